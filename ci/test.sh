@@ -9,10 +9,10 @@ say() { printf '\n== %s\n' "$*"; }
 
 skipped=$(mktemp)
 tell_skipped() {
-    if [ -s "$skipped" ]; then
-        say "skipped on this machine"
-        sort -u "$skipped"
-    fi
+    local missing
+    # A build without io_uring lacks it on purpose.
+    missing=$(grep -v 'this build does not include it' "$skipped" | sort -u) || true
+    [ -z "$missing" ] || { say "skipped on this machine" && echo "$missing"; }
     rm -f "$skipped"
 }
 trap tell_skipped EXIT

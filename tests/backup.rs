@@ -19,6 +19,8 @@ use ringwal::{BackendKind, Builder, Durability, Error, Log, RecoveryPolicy, Seq,
 #[cfg(target_os = "linux")]
 #[path = "backup/btrfs.rs"]
 mod btrfs;
+#[cfg(target_os = "linux")]
+mod common;
 #[path = "backup/ways.rs"]
 mod ways;
 

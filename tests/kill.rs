@@ -1,7 +1,7 @@
 //! Writers that are killed at any moment, one after the other, in one directory that lives through
 //! all of them: no acknowledged record is lost, none is invented, and the log takes new ones.
 //!
-//! A writer is this program again, running the one ignored test. It is killed at a random moment,
+//! A writer is this program again, running the same test. It is killed at a random moment,
 //! or right before or inside the n-th system call of an operation (`kill/points.rs`). After each
 //! death the directory is read without changing it, and compared with the writer's lines;
 //! the next writer's opening has to show the same.
@@ -99,7 +99,7 @@ impl Plan {
     fn start(&self, seed: u64) -> Child {
         let uring = self.life.strategies[0].map_or("", |_| "1");
         process::start(
-            "a_writer",
+            TEST,
             &[
                 ("RINGWAL_WRITER", format!("{seed} {}", self.life.number)),
                 ("RINGWAL_WRITER_DIR", self.life.dir.to_str().unwrap().to_owned()),
@@ -132,10 +132,8 @@ impl Witness for Teller {
     }
 }
 
-#[test]
-#[ignore = "a writer process that the other test starts and kills"]
-fn a_writer() {
-    let Ok(which) = std::env::var("RINGWAL_WRITER") else { return };
+/// The process that the test starts and kills.
+fn write(which: &str) {
     let (seed, cycle) = which.split_once(' ').unwrap();
     let dir = PathBuf::from(std::env::var("RINGWAL_WRITER_DIR").unwrap());
     let uring = std::env::var("RINGWAL_WRITER_URING").unwrap() == "1";
@@ -162,10 +160,14 @@ fn run(plan: &Plan, seed: u64, model: &mut Model, deaths: &mut Deaths) -> Result
     process::hear(plan.start(seed), kill_at, deaths, |line| model.hear(line))
 }
 
+const TEST: &str = "killed_writers_lose_nothing_and_the_next_one_goes_on";
+
 #[test]
 fn killed_writers_lose_nothing_and_the_next_one_goes_on() {
-    let name = "killed_writers_lose_nothing_and_the_next_one_goes_on";
-    let uring = common::uring_runs(name);
+    if let Ok(which) = std::env::var("RINGWAL_WRITER") {
+        return write(&which);
+    }
+    let uring = common::uring_runs(TEST);
     let seed = number("RINGWAL_KILL_SEED").unwrap_or(SEED);
     let cycles = number("RINGWAL_KILL_CYCLES").unwrap_or(CYCLES);
     let parent = tempfile::tempdir().unwrap();

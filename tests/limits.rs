@@ -2,8 +2,7 @@
 //! error names the path, the operation and the cause, no acknowledged record is lost, and the log
 //! continues as soon as possible: at once, or when it is opened again.
 //!
-//! Each case runs in a process of its own, which is this program again with the one ignored test:
-//! a limit would hit the other tests as well. Disks need root and a mount namespace.
+//! Each case runs in a process of its own ([`common::again`]). Disks need root.
 
 #![cfg(target_os = "linux")]
 #![allow(clippy::unwrap_used, reason = "the helpers of a test file are tests")]
@@ -11,18 +10,10 @@
 use std::error::Error as _;
 use std::fs;
 use std::path::{Path, PathBuf};
-use std::process::{Command, Output};
+use std::process::Command;
 use std::time::{Duration, Instant};
 
-use common::uring_runs;
-use descriptors::{
-    no_descriptors_at_open, no_descriptors_at_rotation, no_descriptors_to_cut_the_end,
-};
-use full_store::full_store;
-use large_blocks::on_large_blocks;
-use many::many_segments;
-use notes::{no_room_for_a_note, no_room_for_state};
-use place::{directory_replaced, parent_without_reading, working_directory_changed};
+use common::{again, uring_runs};
 use resource::{Limit, become_nobody, ignore_file_size_signal, shut_down};
 use ringwal::{BackendKind, Blocks, Builder, CorruptionKind, Error, Log, Seq};
 
@@ -47,97 +38,30 @@ const RECORD_BYTES: usize = 10_000;
 
 type Case = fn(&Path, BackendKind);
 
-const CASES: [(&str, Case); 24] = [
-    ("no_room_for_state", no_room_for_state),
-    ("on_large_blocks", on_large_blocks),
-    ("no_room_for_a_note", no_room_for_a_note),
-    ("short_write", short_write),
-    ("no_long_files", no_long_files),
-    ("no_descriptors_at_open", no_descriptors_at_open),
-    ("no_descriptors_at_rotation", no_descriptors_at_rotation),
-    ("no_descriptors_to_cut_the_end", no_descriptors_to_cut_the_end),
-    ("directory_removed", directory_removed),
-    ("directory_renamed", directory_renamed),
-    ("directory_replaced", directory_replaced),
-    ("working_directory_changed", working_directory_changed),
-    ("parent_without_reading", parent_without_reading),
-    ("sealed_segment_removed", sealed_segment_removed),
-    ("active_segment_removed", active_segment_removed),
-    ("lock_removed", lock_removed),
-    ("full_disk", full_disk),
-    ("full_disk_with_reserved_segments", full_disk_with_reserved_segments),
-    ("full_disk_without_preallocation", full_disk_without_preallocation),
-    ("full_btrfs", full_btrfs),
-    ("open_on_a_full_disk", open_on_a_full_disk),
-    ("full_store", full_store),
-    ("disk_gone", disk_gone),
-    ("many_segments", many_segments),
-];
-
 // Starting a case.
 
 /// Makes a small disk of `$IMAGE`.
 const EXT4: &str = "mkfs.ext4 -q \"$IMAGE\" 20M";
 
-/// Runs a case on all backends, each in a process of its own; `disk` makes a file system for it.
-fn run_case(test: &str, name: &str, disk: Option<&str>) {
-    assert!(CASES.iter().any(|(case, _)| *case == name), "there is no case {name}");
-    let mut backends = vec!["std"];
+/// The backend, for the process of a case.
+const BACKEND: &str = "RINGWAL_LIMITED_BACKEND";
+
+/// Runs the case of a test on all backends, each in a process of its own; `disk` makes a file
+/// system for it.
+fn run_case(test: &str, case: Case, disk: Option<&str>) {
+    if let Some(parent) = again::own_dir() {
+        let backend = match std::env::var(BACKEND).unwrap().as_str() {
+            "std" => BackendKind::Std,
+            _ => BackendKind::Uring,
+        };
+        case(&parent.join("log"), backend);
+        assert!(parent.exists());
+        return;
+    }
+    again::run(test, &tempfile::tempdir().unwrap(), disk, &[(BACKEND, "std")]);
     if uring_runs(test) {
-        backends.push("uring");
+        again::run(test, &tempfile::tempdir().unwrap(), disk, &[(BACKEND, "uring")]);
     }
-    for backend in backends {
-        let parent = tempfile::tempdir().unwrap();
-        let program = std::env::current_exe().unwrap();
-        let mut command = match disk {
-            Some(make) => {
-                let script = format!(
-                    "{make} && mkdir \"$DISK\" && mount -o loop \"$IMAGE\" \"$DISK\" || exit 98
-                    exec \"$@\""
-                );
-                let mut command = Command::new("unshare");
-                command.args(["--mount", "--propagation", "private", "sh", "-c", &script, "sh"]);
-                command.arg(program);
-                command
-            }
-            None => Command::new(program),
-        };
-        command.args(["a_limited_process", "--exact", "--ignored", "--nocapture"]);
-        command.env("RINGWAL_LIMITED", name).env("RINGWAL_LIMITED_BACKEND", backend);
-        command.env("IMAGE", parent.path().join("image")).env("DISK", parent.path().join("disk"));
-        let place = if disk.is_some() { "disk/log" } else { "log" };
-        command.env("RINGWAL_LIMITED_DIR", parent.path().join(place));
-        let output = match command.output() {
-            Ok(output) => output,
-            Err(error) => return println!("SKIPPED {test}: no unshare: {error}"),
-        };
-        let said = said(&output);
-        if disk.is_some() && (output.status.code() == Some(98) || said.starts_with("unshare:")) {
-            return println!("SKIPPED {test}: no small disk: {said}");
-        }
-        assert!(output.status.success(), "{name}, {backend}: {said}");
-        assert!(said.contains("1 passed"), "{name}, {backend}: {said}");
-        said.lines().filter(|line| line.contains("SKIPPED")).for_each(|line| println!("{line}"));
-    }
-}
-
-fn said(output: &Output) -> String {
-    let [err, out] = [&output.stderr, &output.stdout].map(|bytes| String::from_utf8_lossy(bytes));
-    format!("{err}{out}")
-}
-
-#[test]
-#[ignore = "a process that the other tests start"]
-fn a_limited_process() {
-    let Ok(name) = std::env::var("RINGWAL_LIMITED") else { return };
-    let dir = PathBuf::from(std::env::var("RINGWAL_LIMITED_DIR").unwrap());
-    let backend = match std::env::var("RINGWAL_LIMITED_BACKEND").unwrap().as_str() {
-        "std" => BackendKind::Std,
-        _ => BackendKind::Uring,
-    };
-    let (_, case) = CASES.iter().find(|(case, _)| *case == name).unwrap();
-    case(&dir, backend);
-    assert!(dir.parent().unwrap().exists());
 }
 
 // Parts of the cases.
@@ -215,7 +139,7 @@ fn assert_failed_for_good(log: &Log, cause: &str) {
 
 #[test]
 fn a_write_that_is_cut_short_ends_the_log_and_loses_nothing() {
-    run_case("a_write_that_is_cut_short_ends_the_log_and_loses_nothing", "short_write", None);
+    run_case("a_write_that_is_cut_short_ends_the_log_and_loses_nothing", short_write, None);
 }
 
 fn short_write(dir: &Path, backend: BackendKind) {
@@ -238,7 +162,7 @@ fn short_write(dir: &Path, backend: BackendKind) {
 #[test]
 fn without_long_files_appends_are_refused_until_the_limit_is_lifted() {
     let test = "without_long_files_appends_are_refused_until_the_limit_is_lifted";
-    run_case(test, "no_long_files", None);
+    run_case(test, no_long_files, None);
 }
 
 fn no_long_files(dir: &Path, backend: BackendKind) {
@@ -262,7 +186,7 @@ fn no_long_files(dir: &Path, backend: BackendKind) {
 #[test]
 fn a_directory_removed_underneath_is_told_and_a_new_log_can_be_made_there() {
     let test = "a_directory_removed_underneath_is_told_and_a_new_log_can_be_made_there";
-    run_case(test, "directory_removed", None);
+    run_case(test, directory_removed, None);
 }
 
 fn directory_removed(dir: &Path, backend: BackendKind) {
@@ -286,7 +210,7 @@ fn remove_dir(dir: &Path) {
 #[test]
 fn a_directory_renamed_underneath_is_told_and_has_everything_when_it_is_back() {
     let test = "a_directory_renamed_underneath_is_told_and_has_everything_when_it_is_back";
-    run_case(test, "directory_renamed", None);
+    run_case(test, directory_renamed, None);
 }
 
 fn directory_renamed(dir: &Path, backend: BackendKind) {
@@ -314,7 +238,7 @@ fn segments(dir: &Path) -> Vec<PathBuf> {
 #[test]
 fn a_sealed_segment_removed_underneath_is_told_by_who_reads_it_and_by_opening() {
     let test = "a_sealed_segment_removed_underneath_is_told_by_who_reads_it_and_by_opening";
-    run_case(test, "sealed_segment_removed", None);
+    run_case(test, sealed_segment_removed, None);
 }
 
 fn sealed_segment_removed(dir: &Path, backend: BackendKind) {
@@ -343,7 +267,7 @@ fn sealed_segment_removed(dir: &Path, backend: BackendKind) {
 #[test]
 fn the_active_segment_removed_underneath_is_told_by_close() {
     let test = "the_active_segment_removed_underneath_is_told_by_close";
-    run_case(test, "active_segment_removed", None);
+    run_case(test, active_segment_removed, None);
 }
 
 fn active_segment_removed(dir: &Path, backend: BackendKind) {
@@ -362,7 +286,7 @@ fn active_segment_removed(dir: &Path, backend: BackendKind) {
 
 #[test]
 fn without_its_lock_file_a_log_goes_on() {
-    run_case("without_its_lock_file_a_log_goes_on", "lock_removed", None);
+    run_case("without_its_lock_file_a_log_goes_on", lock_removed, None);
 }
 
 fn lock_removed(dir: &Path, backend: BackendKind) {
@@ -381,7 +305,7 @@ fn lock_removed(dir: &Path, backend: BackendKind) {
 #[test]
 fn a_full_ext4_refuses_and_the_same_log_goes_on_when_there_is_room() {
     let test = "a_full_ext4_refuses_and_the_same_log_goes_on_when_there_is_room";
-    run_case(test, "full_disk", Some(EXT4));
+    run_case(test, full_disk, Some(EXT4));
 }
 
 fn full_disk(dir: &Path, backend: BackendKind) {
@@ -391,7 +315,7 @@ fn full_disk(dir: &Path, backend: BackendKind) {
 #[test]
 fn on_a_full_ext4_what_is_reserved_can_be_written_and_the_rest_is_refused() {
     let test = "on_a_full_ext4_what_is_reserved_can_be_written_and_the_rest_is_refused";
-    run_case(test, "full_disk_with_reserved_segments", Some(EXT4));
+    run_case(test, full_disk_with_reserved_segments, Some(EXT4));
 }
 
 fn full_disk_with_reserved_segments(dir: &Path, backend: BackendKind) {
@@ -401,7 +325,7 @@ fn full_disk_with_reserved_segments(dir: &Path, backend: BackendKind) {
 #[test]
 fn on_a_full_btrfs_what_is_reserved_can_be_written() {
     let test = "on_a_full_btrfs_what_is_reserved_can_be_written";
-    run_case(test, "full_btrfs", Some("truncate -s 300M \"$IMAGE\" && mkfs.btrfs -q \"$IMAGE\""));
+    run_case(test, full_btrfs, Some("truncate -s 300M \"$IMAGE\" && mkfs.btrfs -q \"$IMAGE\""));
 }
 
 /// Each write to a block takes a new one there, so none may be written twice.
@@ -431,7 +355,7 @@ fn fill_the_disk_and_go_on(dir: &Path, backend: BackendKind, blocks: Blocks) {
 #[test]
 fn on_a_full_disk_a_log_opens_reads_truncates_and_appends_when_there_is_room() {
     let test = "on_a_full_disk_a_log_opens_reads_truncates_and_appends_when_there_is_room";
-    run_case(test, "open_on_a_full_disk", Some(EXT4));
+    run_case(test, open_on_a_full_disk, Some(EXT4));
 }
 
 fn open_on_a_full_disk(dir: &Path, backend: BackendKind) {
@@ -484,7 +408,7 @@ fn make_room(filler: &Path) {
 #[test]
 fn a_full_ext4_without_preallocation_ends_the_log_and_loses_nothing() {
     let test = "a_full_ext4_without_preallocation_ends_the_log_and_loses_nothing";
-    run_case(test, "full_disk_without_preallocation", Some(EXT4));
+    run_case(test, full_disk_without_preallocation, Some(EXT4));
 }
 
 fn full_disk_without_preallocation(dir: &Path, backend: BackendKind) {
@@ -508,7 +432,7 @@ fn full_disk_without_preallocation(dir: &Path, backend: BackendKind) {
 #[test]
 fn a_disk_that_goes_away_is_told_and_has_everything_when_it_is_back() {
     let test = "a_disk_that_goes_away_is_told_and_has_everything_when_it_is_back";
-    run_case(test, "disk_gone", Some(EXT4));
+    run_case(test, disk_gone, Some(EXT4));
 }
 
 fn disk_gone(dir: &Path, backend: BackendKind) {
@@ -529,7 +453,7 @@ fn disk_gone(dir: &Path, backend: BackendKind) {
 fn remount(disk: &Path, image: &Path) {
     let run = |command: &mut Command| {
         let output = command.output().unwrap();
-        assert!(output.status.success(), "{}", said(&output));
+        assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
     };
     run(Command::new("umount").arg(disk));
     run(Command::new("mount").args(["-o", "loop"]).arg(image).arg(disk));

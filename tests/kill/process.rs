@@ -1,9 +1,11 @@
-//! Writer processes: this program again, running one ignored test until it is killed.
+//! Writer processes: this program again, running the same test until it is killed.
 
 use std::collections::BTreeMap;
 use std::io::{BufRead, BufReader, Write};
 use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
+
+use crate::common::again;
 
 /// A moment in the life of a writer: after this many of its lines, and a short time.
 #[derive(Clone, Copy, Debug)]
@@ -12,11 +14,11 @@ pub(crate) struct Moment {
     pub(crate) more: Duration,
 }
 
-/// Starts a process that runs an ignored test of this program, with these variables.
+/// Starts a process that runs this test again, with these variables.
 pub(crate) fn start(test: &str, variables: &[(&str, String)]) -> Child {
-    let mut command = Command::new(std::env::current_exe().unwrap());
-    command.args(["--exact", test, "--ignored", "--nocapture", "--test-threads", "1"]);
-    command.envs(variables.iter().map(|(name, value)| (name, value)));
+    let [program, args @ ..] = again::program(test);
+    let mut command = Command::new(program);
+    command.args(args).envs(variables.iter().map(|(name, value)| (name, value)));
     command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::piped());
     command.spawn().unwrap()
 }

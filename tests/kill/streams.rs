@@ -120,10 +120,8 @@ fn end_of(rng: &mut Rng) -> End {
     }
 }
 
-#[test]
-#[ignore = "a writer process that the other test starts and kills"]
-fn a_writer_of_streams() {
-    let Ok(which) = std::env::var("RINGWAL_WRITER") else { return };
+/// The process that the test starts and kills.
+fn write(which: &str) {
     let (seed, cycle) = which.split_once(' ').unwrap();
     let (seed, cycle): (u64, u64) = (seed.parse().unwrap(), cycle.parse().unwrap());
     let dir = PathBuf::from(std::env::var("RINGWAL_WRITER_DIR").unwrap());
@@ -221,6 +219,9 @@ fn hear(line: &str, of: (u64, u64), all: &mut [Expected]) -> Result<(), String> 
 
 #[test]
 fn killed_writers_of_streams_lose_nothing_and_the_next_one_goes_on() {
+    if let Ok(which) = std::env::var("RINGWAL_WRITER") {
+        return write(&which);
+    }
     let name = "killed_writers_of_streams_lose_nothing_and_the_next_one_goes_on";
     let uring = common::uring_runs(name);
     let seed = number("RINGWAL_KILL_SEED").unwrap_or(SEED);
@@ -240,7 +241,7 @@ fn killed_writers_of_streams_lose_nothing_and_the_next_one_goes_on() {
             End::Moment(moment) => Some(moment),
             End::Point(_) => None,
         };
-        let child = process::start("streams::a_writer_of_streams", &variables);
+        let child = process::start(name, &variables);
         let heard =
             process::hear(child, kill_at, &mut deaths, |line| hear(line, (seed, cycle), &mut all));
         if let Err(broken) = heard {

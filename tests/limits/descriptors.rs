@@ -14,10 +14,10 @@ use crate::{
 #[test]
 fn opening_without_enough_descriptors_says_so_and_leaves_the_log_as_it_was() {
     let test = "opening_without_enough_descriptors_says_so_and_leaves_the_log_as_it_was";
-    run_case(test, "no_descriptors_at_open", None);
+    run_case(test, no_descriptors_at_open, None);
 }
 
-pub(crate) fn no_descriptors_at_open(dir: &Path, backend: BackendKind) {
+fn no_descriptors_at_open(dir: &Path, backend: BackendKind) {
     let log = builder(dir, backend).open().unwrap();
     append(&log, 30);
     log.close().unwrap();
@@ -59,10 +59,10 @@ fn descriptors() -> Vec<PathBuf> {
 #[test]
 fn rotation_without_descriptors_says_so_and_loses_nothing() {
     let test = "rotation_without_descriptors_says_so_and_loses_nothing";
-    run_case(test, "no_descriptors_at_rotation", None);
+    run_case(test, no_descriptors_at_rotation, None);
 }
 
-pub(crate) fn no_descriptors_at_rotation(dir: &Path, backend: BackendKind) {
+fn no_descriptors_at_rotation(dir: &Path, backend: BackendKind) {
     let log = builder(dir, backend).open().unwrap();
     append(&log, 3);
     Limit::Descriptors.set(Some(3));
@@ -87,10 +87,10 @@ pub(crate) fn no_descriptors_at_rotation(dir: &Path, backend: BackendKind) {
 #[test]
 fn cutting_the_end_off_without_descriptors_says_so_and_the_log_goes_on() {
     let test = "cutting_the_end_off_without_descriptors_says_so_and_the_log_goes_on";
-    run_case(test, "no_descriptors_to_cut_the_end", None);
+    run_case(test, no_descriptors_to_cut_the_end, None);
 }
 
-pub(crate) fn no_descriptors_to_cut_the_end(dir: &Path, backend: BackendKind) {
+fn no_descriptors_to_cut_the_end(dir: &Path, backend: BackendKind) {
     // Without a thread that prepares spares meanwhile.
     let log = builder(dir, backend).spare_segments(0).open().unwrap();
     append(&log, 12);

@@ -13,10 +13,10 @@ const VALUE_BYTES: usize = 10_000;
 #[test]
 fn on_a_full_ext4_a_store_of_live_data_takes_deletes_and_compacts() {
     let test = "on_a_full_ext4_a_store_of_live_data_takes_deletes_and_compacts";
-    run_case(test, "full_store", Some(EXT4));
+    run_case(test, full_store, Some(EXT4));
 }
 
-pub(crate) fn full_store(dir: &Path, backend: BackendKind) {
+fn full_store(dir: &Path, backend: BackendKind) {
     let open = || DataWal::builder(dir).backend(backend).segment_bytes(SEGMENT_BYTES).open();
     let store = open().unwrap();
     let value = |n: usize| vec![n as u8; VALUE_BYTES];

@@ -9,16 +9,22 @@ use ringwal::{BackendKind, Seq};
 use crate::{append, builder, run_case};
 
 #[test]
-fn through_the_page_cache_of_an_xfs_with_large_blocks_each_batch_begins_a_block() {
-    let test = "through_the_page_cache_of_an_xfs_with_large_blocks_each_batch_begins_a_block";
-    for block_bytes in [16 << 10, 64 << 10] {
-        let make =
-            format!("truncate -s 320M \"$IMAGE\" && mkfs.xfs -q -b size={block_bytes} \"$IMAGE\"");
-        run_case(test, "on_large_blocks", Some(&make));
-    }
+fn in_blocks_of_16_kib_each_batch_that_is_cached_begins_a_block() {
+    on_xfs("in_blocks_of_16_kib_each_batch_that_is_cached_begins_a_block", 16 << 10);
 }
 
-pub(crate) fn on_large_blocks(dir: &Path, backend: BackendKind) {
+#[test]
+fn in_blocks_of_64_kib_each_batch_that_is_cached_begins_a_block() {
+    on_xfs("in_blocks_of_64_kib_each_batch_that_is_cached_begins_a_block", 64 << 10);
+}
+
+fn on_xfs(test: &str, block_bytes: u32) {
+    let make =
+        format!("truncate -s 320M \"$IMAGE\" && mkfs.xfs -q -b size={block_bytes} \"$IMAGE\"");
+    run_case(test, on_large_blocks, Some(&make));
+}
+
+fn on_large_blocks(dir: &Path, backend: BackendKind) {
     let block_bytes = dir.parent().unwrap().metadata().unwrap().blksize();
     assert!(block_bytes >= 16 << 10);
     for (direct, dir) in [(false, dir.join("cached")), (true, dir.join("direct"))] {

@@ -11,10 +11,10 @@ use crate::run_case;
 #[test]
 fn a_store_of_more_segments_than_descriptors_opens_to_read_and_to_write() {
     let test = "a_store_of_more_segments_than_descriptors_opens_to_read_and_to_write";
-    run_case(test, "many_segments", None);
+    run_case(test, many_segments, None);
 }
 
-pub(crate) fn many_segments(dir: &Path, backend: BackendKind) {
+fn many_segments(dir: &Path, backend: BackendKind) {
     const KEYS: u32 = 1200;
     /// The usual limit, one below the number of files held open, and a very low one.
     const LIMITS: [u64; 3] = [1024, 100, 48];

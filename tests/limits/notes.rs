@@ -5,10 +5,10 @@ use super::*;
 #[test]
 fn a_note_for_which_there_is_no_room_ends_nothing_and_is_tried_again() {
     let test = "a_note_for_which_there_is_no_room_ends_nothing_and_is_tried_again";
-    run_case(test, "no_room_for_a_note", None);
+    run_case(test, no_room_for_a_note, None);
 }
 
-pub(crate) fn no_room_for_a_note(dir: &Path, backend: BackendKind) {
+fn no_room_for_a_note(dir: &Path, backend: BackendKind) {
     ignore_file_size_signal();
     let pause = Some(Duration::from_millis(10));
     let log = builder(dir, backend).segment_bytes(32 << 10).note_after(pause).open().unwrap();
@@ -42,11 +42,11 @@ pub(crate) fn no_room_for_a_note(dir: &Path, backend: BackendKind) {
 #[test]
 fn a_change_of_state_without_room_changes_nothing_and_the_log_goes_on() {
     let test = "a_change_of_state_without_room_changes_nothing_and_the_log_goes_on";
-    run_case(test, "no_room_for_state", None);
+    run_case(test, no_room_for_state, None);
 }
 
 /// As on a full file system that copies on write, where even an overwrite needs room.
-pub(crate) fn no_room_for_state(dir: &Path, backend: BackendKind) {
+fn no_room_for_state(dir: &Path, backend: BackendKind) {
     ignore_file_size_signal();
     let log = builder(dir, backend).segment_bytes(32 << 10).note_after(None).open().unwrap();
     append(&log, 10);

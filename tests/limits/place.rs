@@ -7,11 +7,11 @@ use super::*;
 #[test]
 fn a_directory_that_is_replaced_underneath_is_told_at_the_next_segment() {
     let test = "a_directory_that_is_replaced_underneath_is_told_at_the_next_segment";
-    run_case(test, "directory_replaced", None);
+    run_case(test, directory_replaced, None);
 }
 
 /// A backup is restored over the log of a running service.
-pub(crate) fn directory_replaced(dir: &Path, backend: BackendKind) {
+fn directory_replaced(dir: &Path, backend: BackendKind) {
     let log = builder(dir, backend).open().unwrap();
     append(&log, 30);
     log.close().unwrap();
@@ -43,10 +43,10 @@ fn copy_dir(from: &Path, to: &Path) {
 fn a_log_of_a_relative_path_stays_in_its_directory_when_the_process_changes_to_another() {
     let test =
         "a_log_of_a_relative_path_stays_in_its_directory_when_the_process_changes_to_another";
-    run_case(test, "working_directory_changed", None);
+    run_case(test, working_directory_changed, None);
 }
 
-pub(crate) fn working_directory_changed(dir: &Path, backend: BackendKind) {
+fn working_directory_changed(dir: &Path, backend: BackendKind) {
     let (first, second) = (dir.join("first"), dir.join("second"));
     let relative = Path::new("log");
     for place in [&first, &second] {
@@ -71,11 +71,11 @@ pub(crate) fn working_directory_changed(dir: &Path, backend: BackendKind) {
 #[test]
 fn a_log_begins_where_this_process_may_make_directories_and_not_list_them() {
     let test = "a_log_begins_where_this_process_may_make_directories_and_not_list_them";
-    run_case(test, "parent_without_reading", None);
+    run_case(test, parent_without_reading, None);
 }
 
 /// The name of a new log's directory has to be made durable, and its parent cannot be opened.
-pub(crate) fn parent_without_reading(dir: &Path, backend: BackendKind) {
+fn parent_without_reading(dir: &Path, backend: BackendKind) {
     let set_mode = |path: &Path, mode| {
         fs::set_permissions(path, fs::Permissions::from_mode(mode)).unwrap();
     };

@@ -82,12 +82,10 @@ pub(crate) fn run(args: &SalvageArgs) -> Result<ExitCode, Failure> {
         let config = WalConfig { dir: args.dir.clone(), ..WalConfig::default() };
         WalHandle::builder(config).shard(shard).salvage()?
     };
-    let leaves_out = match (found.lost.first(), found.islands.last()) {
-        (Some(lost), Some(island)) => args.up_to_damage && lost.first_seq < island.first_seq,
-        _ => false,
-    };
-    if let Some(kind) = found.recovery.kind.filter(|kind| knows_what_it_needs(*kind))
-        && leaves_out
+    if args.up_to_damage
+        && let Some(kind) = found.recovery.kind.filter(|kind| knows_what_it_needs(*kind))
+        && let (Some(lost), Some(last)) = (found.lost.first(), found.islands.last())
+        && lost.first_seq < last.first_seq
     {
         return Err(Failure::Request(format!(
             "{} is {kind}, which copies old records to its end: up to the damage, some would be \

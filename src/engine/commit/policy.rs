@@ -229,11 +229,6 @@ impl CommitPolicy {
         (self.is_claimed, self.is_passed) = (false, false);
     }
 
-    /// Records are numbered anew: nobody is in a hurry for the old ones.
-    pub(crate) fn forget_hurry(&mut self) {
-        self.urgent_seq = 0;
-    }
-
     /// Does not delay batches up to `seq`.
     pub(crate) fn hurry(&mut self, seq: u64) {
         self.urgent_seq = self.urgent_seq.max(seq);

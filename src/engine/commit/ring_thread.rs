@@ -210,11 +210,7 @@ impl<Q: IoQueue> RingThread<Q> {
     fn serve(&mut self, committer: &mut Committer, control: Control) {
         match control {
             Control::WantDurable(seq) => {
-                let mut queue = self.shared.queue();
-                // Nothing is in a hurry that is still to come.
-                let appended = queue.appended_seq();
-                queue.policy.hurry(seq.min(appended));
-                drop(queue);
+                self.shared.queue().hurry(seq);
                 committer.want_durable(seq);
             }
             Control::Quiesce(reply) => {

@@ -318,11 +318,12 @@ fn a_delay_holds_the_open_batch_until_it_is_full_or_late_or_urgent() {
     let delay = Duration::from_millis(500);
     let mut queue = queue_with_segment(Limits { batch_delay: delay, ..limits() });
     let now = Instant::now();
+    queue.hurry(100);
     arrive(&mut queue, 1, 8, now);
     assert!(matches!(queue.take(now, Taker::Ring), Next::NotBefore(at) if at == now + delay));
     assert!(matches!(queue.take(now + delay, Taker::Ring), Next::Batch(_)));
     arrive(&mut queue, 1, 8, now);
-    queue.policy.hurry(2);
+    queue.hurry(2);
     assert!(matches!(queue.take(now, Taker::Ring), Next::Batch(_)));
     arrive(&mut queue, 4, 32, now);
     assert!(matches!(queue.take(now, Taker::Ring), Next::Batch(_)));

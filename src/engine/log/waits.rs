@@ -169,6 +169,7 @@ impl Drop for Durable<'_> {
 mod tests {
     use std::pin::pin;
     use std::task::Waker;
+    use std::time::{Duration, Instant};
 
     use super::*;
     use crate::engine::options::Durability;
@@ -211,6 +212,25 @@ mod tests {
         log.append("two").unwrap();
         block_on(waits).unwrap();
         assert_eq!(log.shared().watermarks.waiting(), 0);
+    }
+
+    #[test]
+    fn who_waits_for_a_record_that_is_still_to_come_hears_of_it_also_behind_a_cut() {
+        let dir = tempfile::tempdir().unwrap();
+        let log = open(&dir);
+        log.append("one").unwrap();
+        log.append("two").unwrap();
+        let mut waits = pin!(log.wait_durable_async(Seq::new(3)));
+        assert!(poll(waits.as_mut()).is_pending());
+        log.truncate_after(Seq::FIRST).unwrap();
+        for _ in 0..2 {
+            log.at(Durability::Written).append("again").unwrap();
+        }
+        let patience = Instant::now() + Duration::from_secs(30);
+        while poll(waits.as_mut()).is_pending() {
+            assert!(Instant::now() < patience, "nobody syncs the record");
+            std::thread::yield_now();
+        }
     }
 
     #[test]

@@ -191,9 +191,7 @@ fn a_log_without_records_tells_a_reader_elsewhere_which_number_is_next() {
     let dir = tempfile::tempdir().unwrap();
     let open = || Log::builder(dir.path()).backend(BackendKind::Std).open().unwrap();
     let log = open();
-    for n in 1..=3 {
-        log.append([n]).unwrap();
-    }
+    let second = [1, 2, 3].map(|n: u8| log.submit([n]).unwrap().record_ref())[1];
     log.close().unwrap();
     let log = open();
     assert_eq!(log.truncate_before(Seq::new(4)).unwrap().segments, 1);
@@ -202,6 +200,8 @@ fn a_log_without_records_tells_a_reader_elsewhere_which_number_is_next() {
     assert_eq!((reader.next_seq().get(), reader.end_seq().get()), (4, 3));
     assert!(reader.next().is_none());
     reader.seek(Seq::new(2));
-    let truncated = reader.next().unwrap().unwrap_err();
-    assert!(matches!(truncated, Error::Truncated { first_seq, .. } if first_seq.get() == 4));
+    for truncated in [reader.next().unwrap(), reader.read(second)] {
+        let told = truncated.unwrap_err();
+        assert!(matches!(told, Error::Truncated { first_seq, .. } if first_seq.get() == 4));
+    }
 }

@@ -30,13 +30,18 @@ impl WriteQueue {
         self.batches.front().is_some_and(|batch| batch.sync)
     }
 
+    /// Does not delay what was appended up to `seq`. What is still to come may be delayed.
+    pub(crate) fn hurry(&mut self, seq: u64) {
+        let appended = self.appended_seq();
+        self.policy.hurry(seq.min(appended));
+    }
+
     /// Somebody waits for room, and the open batch, which is delayed, has it: it goes now. Returns
     /// whether the ring thread has to be woken for that.
     pub(crate) fn sends_for_room(&mut self) -> bool {
         let is_delayed = !self.limits.batch_delay.is_zero() && !self.policy.is_in_flight();
         if is_delayed {
-            let appended = self.appended_seq();
-            self.policy.hurry(appended);
+            self.hurry(u64::MAX);
         }
         is_delayed && !self.is_empty()
     }
@@ -60,7 +65,6 @@ impl WriteQueue {
     pub(crate) fn reset_seq(&mut self, next_seq: u64, cuts: u64) {
         debug_assert!(self.batches.is_empty() && self.active.is_none());
         self.next_seq = next_seq;
-        self.policy.forget_hurry();
         self.cuts = cuts as u16;
     }
 
