@@ -10,8 +10,9 @@
 //! In the first table, `x-plain` is a rate as a multiple of one plain log's, and `x-each` as one of
 //! 100 logs, one for each stream.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
@@ -32,154 +33,98 @@ fn new_dir() -> tempfile::TempDir {
     tempfile::tempdir_in(dir).expect("the directory takes files")
 }
 
-/// One side of a comparison. Worker `w` appends its `n`th record.
-trait Side: Sync {
-    fn append(&self, worker: usize, n: u64);
-    fn append_async(&self, worker: usize, n: u64) -> impl Future<Output = ()>;
+/// The logs or the streams that workers append to.
+enum Side {
+    Logs(Vec<Log>),
+    Streams(Vec<Stream>),
 }
 
-struct Plain(Log);
-
-impl Side for Plain {
-    fn append(&self, _: usize, _: u64) {
-        self.0.append(RECORD).expect("the disk takes appends");
+impl Side {
+    fn append(&self, nth: usize) -> ringwal::Result<()> {
+        match self {
+            Side::Logs(logs) => logs[nth % logs.len()].append(RECORD).map(drop),
+            Side::Streams(streams) => streams[nth % streams.len()].append(RECORD).map(drop),
+        }
     }
 
-    async fn append_async(&self, _: usize, _: u64) {
-        self.0.append_async(RECORD).await.expect("the disk takes appends");
-    }
-}
-
-/// One log for each stream.
-struct Each(Vec<Log>);
-
-impl Side for Each {
-    fn append(&self, worker: usize, n: u64) {
-        self.0[(worker + n as usize) % self.0.len()]
-            .append(RECORD)
-            .expect("the disk takes appends");
+    async fn append_async(&self, nth: usize) -> ringwal::Result<()> {
+        let record = &RECORD[..];
+        match self {
+            Side::Logs(logs) => logs[nth % logs.len()].append_async(record).await.map(drop),
+            Side::Streams(all) => all[nth % all.len()].append_async(record).await.map(drop),
+        }
     }
 
-    async fn append_async(&self, worker: usize, n: u64) {
-        let log = &self.0[(worker + n as usize) % self.0.len()];
-        log.append_async(RECORD).await.expect("the disk takes appends");
+    /// How many records it has.
+    fn records(&self) -> ringwal::Result<u64> {
+        match self {
+            Side::Logs(logs) => Ok(logs.iter().map(|log| log.durable_seq().get()).sum()),
+            Side::Streams(streams) => streams.iter().map(|stream| Ok(stream.range()?.end)).sum(),
+        }
     }
 }
 
-struct Many(Vec<Stream>);
+/// What the workers of a measurement share.
+struct Load {
+    side: Side,
+    is_over: AtomicBool,
+    /// The acknowledged records of each worker.
+    done: Vec<Counter>,
+}
 
-impl Many {
-    fn open(dir: &tempfile::TempDir, count: u64) -> Many {
-        let streams = Streams::open(dir.path()).expect("the directory takes a log");
-        Many((0..count).map(|id| streams.stream(id).expect("a number is a stream")).collect())
+/// In a cache line of its own.
+#[derive(Default)]
+#[repr(align(64))]
+struct Counter(AtomicU64);
+
+impl Load {
+    /// Where a worker appends, record by record. As in a service, each worker has streams of its
+    /// own if there are enough.
+    fn turns(&self, worker: usize) -> impl Iterator<Item = usize> {
+        (worker..).step_by(self.done.len()).take_while(|_| !self.is_over.load(Ordering::Relaxed))
     }
 
-    /// As in a service: each worker has streams of its own, if there are enough.
-    fn stream(&self, worker: usize, n: u64, workers: usize) -> &Stream {
-        &self.0[(worker + n as usize * workers) % self.0.len()]
+    fn count(&self, worker: usize, appended: ringwal::Result<()>) {
+        appended.expect("the disk takes appends");
+        self.done[worker].0.fetch_add(1, Ordering::Relaxed);
+    }
+
+    fn acknowledged(&self) -> u64 {
+        self.done.iter().map(|done| done.0.load(Ordering::Relaxed)).sum()
     }
 }
 
-impl Side for (Many, usize) {
-    fn append(&self, worker: usize, n: u64) {
-        self.0.stream(worker, n, self.1).append(RECORD).expect("the disk takes appends");
-    }
-
-    async fn append_async(&self, worker: usize, n: u64) {
-        let stream = self.0.stream(worker, n, self.1);
-        stream.append_async(RECORD).await.expect("the disk takes appends");
-    }
-}
-
-/// Records per second that are acknowledged to `workers` threads, or tasks on one thread.
+/// The records per second that are acknowledged to `workers` threads or tokio tasks, and all
+/// acknowledged records.
 #[expect(clippy::disallowed_methods, reason = "a measurement lasts as long as it is asked to")]
-fn rate(side: &impl Side, workers: usize, by_tasks: bool) -> f64 {
+fn rate(side: Side, workers: usize, by_tasks: bool) -> (f64, u64) {
     let secs = number("RINGWAL_BENCH_SECS", 0.5);
-    let (is_over, done) = (AtomicBool::new(false), AtomicU64::new(0));
-    std::thread::scope(|scope| {
-        let (is_over, done) = (&is_over, &done);
-        if by_tasks {
-            scope.spawn(move || {
-                let runtime = tokio::runtime::Builder::new_current_thread().build();
-                let tasks = (0..workers).map(|worker| async move {
-                    let mut n = 0;
-                    while !is_over.load(Ordering::Relaxed) {
-                        side.append_async(worker, n).await;
-                        done.fetch_add(1, Ordering::Relaxed);
-                        n += 1;
-                    }
-                });
-                runtime.expect("the system has a runtime").block_on(join(tasks.collect()));
-            });
-        } else {
-            for worker in 0..workers {
-                scope.spawn(move || {
-                    let mut n = 0;
-                    while !is_over.load(Ordering::Relaxed) {
-                        side.append(worker, n);
-                        done.fetch_add(1, Ordering::Relaxed);
-                        n += 1;
-                    }
-                });
-            }
-        }
-        std::thread::sleep(Duration::from_secs_f64(secs / 4.0));
-        let (before, since) = (done.load(Ordering::Relaxed), Instant::now());
-        std::thread::sleep(Duration::from_secs_f64(secs));
-        let rate = (done.load(Ordering::Relaxed) - before) as f64 / since.elapsed().as_secs_f64();
-        is_over.store(true, Ordering::Relaxed);
-        rate
-    })
-}
-
-/// Runs all futures, each only when it was woken.
-async fn join(tasks: Vec<impl Future<Output = ()>>) {
-    use std::pin::Pin;
-    use std::sync::{Arc, Mutex};
-    use std::task::{Context, Poll, Wake, Waker};
-
-    #[derive(Default)]
-    struct Woken(Mutex<(Vec<usize>, Option<Waker>)>);
-
-    struct One(Arc<Woken>, usize);
-
-    impl Wake for One {
-        fn wake(self: Arc<One>) {
-            let mut woken = self.0.0.lock().expect("no panic with the lock in hand");
-            woken.0.push(self.1);
-            let all = woken.1.take();
-            drop(woken);
-            all.into_iter().for_each(Waker::wake);
-        }
-    }
-
-    let woken = Arc::new(Woken::default());
-    let waker = |at| Waker::from(Arc::new(One(Arc::clone(&woken), at)));
-    let mut tasks: Vec<_> =
-        tasks.into_iter().enumerate().map(|(at, task)| (Some(Box::pin(task)), waker(at))).collect();
-    let (mut left, mut next) = (tasks.len(), (0..tasks.len()).collect::<Vec<_>>());
-    std::future::poll_fn(|context| {
-        loop {
-            for at in next.drain(..) {
-                let (task, waker) = &mut tasks[at];
-                let Some(running) = task else { continue };
-                if Pin::as_mut(running).poll(&mut Context::from_waker(waker)).is_ready() {
-                    *task = None;
-                    left -= 1;
+    let done = (0..workers).map(|_| Counter::default()).collect();
+    let load = Arc::new(Load { side, is_over: AtomicBool::new(false), done });
+    let runtime = tokio::runtime::Runtime::new().expect("the system has a runtime");
+    let start = |worker| {
+        let load = Arc::clone(&load);
+        match by_tasks {
+            true => runtime.spawn(async move {
+                for nth in load.turns(worker) {
+                    load.count(worker, load.side.append_async(nth).await);
                 }
-            }
-            let mut woken = woken.0.lock().expect("no panic with the lock in hand");
-            std::mem::swap(&mut next, &mut woken.0);
-            if left == 0 {
-                return Poll::Ready(());
-            }
-            if next.is_empty() {
-                woken.1 = Some(context.waker().clone());
-                return Poll::Pending;
-            }
+            }),
+            false => runtime.spawn_blocking(move || {
+                load.turns(worker).for_each(|nth| load.count(worker, load.side.append(nth)));
+            }),
         }
-    })
-    .await;
+    };
+    let running: Vec<_> = (0..workers).map(start).collect();
+    std::thread::sleep(Duration::from_secs_f64(secs / 4.0));
+    let (before, since) = (load.acknowledged(), Instant::now());
+    std::thread::sleep(Duration::from_secs_f64(secs));
+    let rate = (load.acknowledged() - before) as f64 / since.elapsed().as_secs_f64();
+    load.is_over.store(true, Ordering::Relaxed);
+    for worker in running {
+        runtime.block_on(worker).expect("no worker fails");
+    }
+    (rate, load.acknowledged())
 }
 
 fn median(mut values: Vec<f64>) -> f64 {
@@ -200,28 +145,32 @@ const WAYS: [Way; 5] =
     [Way::Plain, Way::Streams(1), Way::Streams(100), Way::Streams(10_000), Way::Each];
 
 impl Way {
-    fn rate(self, workers: usize, by_tasks: bool) -> f64 {
-        let dir = new_dir();
-        match self {
-            Way::Plain => {
-                let log = Log::open(dir.path()).expect("the directory takes a log");
-                rate(&Plain(log), workers, by_tasks)
+    fn open(self, dir: &Path) -> ringwal::Result<Side> {
+        Ok(match self {
+            Way::Plain => Side::Logs(vec![Log::open(dir)?]),
+            Way::Streams(count) => {
+                let streams = Streams::open(dir)?;
+                Side::Streams((0..count).map(|id| streams.stream(id)).collect::<Result<_, _>>()?)
             }
-            Way::Streams(count) => rate(&(Many::open(&dir, count), workers), workers, by_tasks),
             // In small segments, or it would measure how they are prepared.
             Way::Each => {
-                let open = |id| {
-                    let log = Log::builder(dir.path().join(format!("{id}")));
-                    let log = log.segment_bytes(256 << 10).open();
-                    log.expect("the directory takes a log")
-                };
-                rate(&Each((0..100).map(open).collect()), workers, by_tasks)
+                let open =
+                    |id| Log::builder(dir.join(format!("{id}"))).segment_bytes(256 << 10).open();
+                Side::Logs((0..100).map(open).collect::<Result<_, _>>()?)
             }
-        }
+        })
+    }
+
+    fn rate(self, workers: usize, by_tasks: bool) -> ringwal::Result<f64> {
+        let dir = new_dir();
+        let (rate, acknowledged) = rate(self.open(dir.path())?, workers, by_tasks);
+        // Opening verifies the checksum of every record.
+        assert_eq!(self.open(dir.path())?.records()?, acknowledged, "records after recovery");
+        Ok(rate)
     }
 }
 
-fn rates() {
+fn rates() -> Outcome {
     let rounds = number("RINGWAL_BENCH_ROUNDS", 5.0) as usize;
     println!("workers kind     streams  records/s  x-plain  x-each");
     for (workers, by_tasks) in [(16, false), (64, false), (1000, true)] {
@@ -232,7 +181,7 @@ fn rates() {
             let step = 1 + round % (WAYS.len() - 1);
             for nth in 0..WAYS.len() {
                 let at = (round + nth * step) % WAYS.len();
-                found[at] = WAYS[at].rate(workers, by_tasks);
+                found[at] = WAYS[at].rate(workers, by_tasks)?;
             }
         }
         let median_of =
@@ -251,6 +200,7 @@ fn rates() {
             );
         }
     }
+    Ok(())
 }
 
 /// Streams that keep their last records, for 16 times as long as they are.
@@ -351,7 +301,7 @@ fn main() -> Outcome {
     }
     let takes = |part: &str| args.is_empty() || args.iter().any(|arg| arg == part);
     if takes("rates") {
-        rates();
+        rates()?;
     }
     if takes("age") {
         age()?;

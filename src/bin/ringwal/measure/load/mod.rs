@@ -17,7 +17,6 @@
 
 mod appender;
 mod by_hand;
-mod executor;
 mod offered_load;
 mod phase;
 mod prepare;

@@ -1,16 +1,16 @@
-//! The tasks that append: each appends a record and awaits it, again and again.
+//! The tokio tasks that append: each appends a record and awaits it, again and again.
 //!
-//! A histogram for each of thousands of tasks would take gigabytes, so they share a few.
+//! A histogram for each of thousands of tasks would take gigabytes, so each worker has one.
 
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Instant;
 
 use crossbeam_channel::{Sender, bounded, unbounded};
+use tokio::runtime::{Builder, Runtime};
 
 use crate::measure::case::Case;
 use crate::measure::load::appender::Measured;
-use crate::measure::load::executor::Executor;
 use crate::measure::load::phase::{Phase, observe};
 use crate::measure::records::acked::Acked;
 use crate::measure::records::content::Content;
@@ -24,15 +24,24 @@ pub(crate) trait AppendAsync: Clone + Send + Sync + 'static {
     fn append_async(&self, record: &[u8]) -> impl Future<Output = Result<u64, Failure>> + Send;
 }
 
-/// The number of histograms.
-const HISTOGRAMS: usize = 16;
+/// The histogram of a worker, in cache lines of its own.
+#[repr(align(128))]
+struct WorkerLatencies(Mutex<Latencies>);
+
+thread_local! {
+    /// The workers of a runtime have consecutive numbers.
+    static WORKER: usize = {
+        static WORKERS: AtomicUsize = AtomicUsize::new(0);
+        WORKERS.fetch_add(1, Ordering::Relaxed)
+    };
+}
 
 /// What all tasks share.
 struct Shared {
     phase: Phase,
     /// Records acknowledged during the measurement.
     measured: AtomicU64,
-    latencies: Vec<Mutex<Latencies>>,
+    latencies: Vec<WorkerLatencies>,
     /// A failing task reports this to end the measurement at once; the message may go unread.
     failing: Sender<()>,
 }
@@ -52,17 +61,17 @@ pub(crate) fn run_tasks(
     let shared = Arc::new(Shared {
         phase: Phase::default(),
         measured: AtomicU64::new(0),
-        latencies: (0..HISTOGRAMS).map(|_| Mutex::new(Latencies::new())).collect(),
+        latencies: (0..case.workers).map(|_| WorkerLatencies(Latencies::new().into())).collect(),
         failing,
     });
     let (end, ended) = unbounded::<Ended>();
-    let executor = Executor::start(case.workers)?;
+    let runtime = start_runtime(case.workers)?;
     for number in 0..case.threads {
         let (log, shared, end) = (log.clone(), shared.clone(), end.clone());
         let mut acked: Acked = first.filter(|_| number == 0).into_iter().collect();
         let content = Content::new(run, number as u32, case.size);
-        executor.spawn(async move {
-            let result = append_each(&log, &shared, (number, content), &mut acked).await;
+        runtime.spawn(async move {
+            let result = append_each(&log, &shared, content, &mut acked).await;
             if result.is_err() {
                 let _ = shared.failing.try_send(());
             }
@@ -82,35 +91,46 @@ pub(crate) fn run_tasks(
         result = result.and(how);
         tasks += 1;
     }
-    drop(executor);
+    drop(runtime);
     result?;
     if tasks < case.threads {
         return Err(Failure::Invariant(format!("{} tasks panicked", case.threads - tasks)));
     }
     let mut latencies = Latencies::new();
-    for shard in &shared.latencies {
+    for WorkerLatencies(shard) in &shared.latencies {
         latencies.add(&shard.lock().unwrap_or_else(PoisonError::into_inner));
     }
     let records = shared.measured.load(Ordering::Relaxed);
     Ok((Sample { latencies, records, ..measured? }, acked))
 }
 
+fn start_runtime(workers: usize) -> Result<Runtime, Failure> {
+    let build = || Builder::new_multi_thread().worker_threads(workers).thread_name("tasks").build();
+    // Tokio panics if the system refuses its first thread.
+    let refused = |_| Err(std::io::Error::other("the system refused a thread"));
+    let runtime = std::panic::catch_unwind(build).unwrap_or_else(refused);
+    runtime.map_err(|error| Failure::Setup("thread for tasks", error))
+}
+
 async fn append_each(
     log: &impl AppendAsync,
     shared: &Shared,
-    (number, mut content): (usize, Content),
+    mut content: Content,
     acked: &mut Acked,
 ) -> Result<(), Failure> {
-    let latencies = &shared.latencies[number % HISTOGRAMS];
+    let mut measured = 0;
     while !shared.phase.is_over() {
         let record = content.record(acked.records());
         let since = Instant::now();
         let seq = log.append_async(record).await?;
         acked.extend(seq..=seq);
         if shared.phase.counts() {
-            shared.measured.fetch_add(1, Ordering::Relaxed);
+            measured += 1;
+            let worker = WORKER.with(|number| number % shared.latencies.len());
+            let WorkerLatencies(latencies) = &shared.latencies[worker];
             latencies.lock().unwrap_or_else(PoisonError::into_inner).note(since);
         }
     }
+    shared.measured.fetch_add(measured, Ordering::Relaxed);
     Ok(())
 }

@@ -15,9 +15,9 @@ use std::sync::{Mutex, PoisonError};
 use std::thread::{self, JoinHandle};
 
 use crossbeam_channel::{Receiver, Sender, unbounded};
+use tokio::sync::oneshot;
 
 use crate::measure::baseline::by_hand::file::{FRAME_BYTES, HandFile, frame};
-use crate::measure::baseline::by_hand::oneshot::{self, oneshot};
 use crate::output::exit::Failure;
 
 /// A log by hand with a writer thread, which ends when this is dropped.
@@ -58,7 +58,7 @@ impl Channel {
         let mut framed = Vec::with_capacity(FRAME_BYTES + record.len());
         framed.extend_from_slice(&frame);
         framed.extend_from_slice(record);
-        let (answer, ticket) = oneshot();
+        let (answer, ticket) = oneshot::channel();
         let sent = self.records.as_ref().map(|to| to.send(Waiting { framed, answer }));
         match sent {
             Some(Ok(())) => Ok(Ticket(ticket)),
@@ -68,13 +68,13 @@ impl Channel {
 
     /// Waits until a record is durable. Returns its number, from 1.
     pub(crate) fn wait(&self, ticket: Ticket) -> Result<u64, Failure> {
-        self.answered(ticket.0.wait())
+        self.answered(ticket.0.blocking_recv().ok())
     }
 
     /// Appends a record and waits until it is durable, without blocking a thread.
     pub(crate) async fn append_async(&self, record: &[u8]) -> Result<u64, Failure> {
         let Ticket(answer) = self.submit(record)?;
-        self.answered(answer.await)
+        self.answered(answer.await.ok())
     }
 
     fn answered(&self, answer: Option<Answer>) -> Result<u64, Failure> {
@@ -119,7 +119,7 @@ fn write(mut file: HandFile, waiting: &Receiver<Waiting>) {
         buf.clear();
         for answer in answers.drain(..) {
             last += 1;
-            answer.send(failed.clone().map_or(Ok(last), Err));
+            let _nobody_waits = answer.send(failed.clone().map_or(Ok(last), Err));
         }
     }
 }

@@ -16,4 +16,3 @@
 pub(crate) mod channel;
 pub(crate) mod file;
 pub(crate) mod group;
-pub(crate) mod oneshot;
