@@ -26,7 +26,7 @@ pub(crate) trait Compact: Send + Sync + 'static {
     /// Whether it is about to close.
     fn is_closing(&self) -> bool;
 
-    /// Whether enough is dead for a compaction to pay. Every write asks this.
+    /// Whether enough is dead for a compaction to pay. Any write may ask this.
     fn is_due(&self) -> bool;
 
     /// Compacts. Returns whether that did anything.
@@ -97,8 +97,10 @@ impl Compactor {
 
     /// Wakes the thread if a compaction is due.
     pub(crate) fn wake_if_due(&self, store: &impl Compact) {
-        let is_due = self.backoff.is_over() && store.is_due();
-        if is_due && store.log().require_own_process().is_ok() {
+        // A compaction is due for as long as it runs, and finding that out may take locks. So
+        // writers do not ask while a wake-up is pending, nor in a forked child.
+        let may_ask = self.wake.is_empty() && store.log().require_own_process().is_ok();
+        if may_ask && self.backoff.is_over() && store.is_due() {
             self.wake();
         }
     }
@@ -161,6 +163,46 @@ mod tests {
 
     /// Far more than the test takes: only a hang reaches it.
     const PATIENCE: Duration = Duration::from_secs(30);
+
+    #[test]
+    fn writers_do_not_keep_asking_while_a_compaction_runs() {
+        struct Busy(Log, AtomicU64, std::sync::Barrier);
+
+        impl Compact for Busy {
+            fn log(&self) -> &Log {
+                &self.0
+            }
+
+            fn is_closing(&self) -> bool {
+                self.0.check().is_err()
+            }
+
+            fn is_due(&self) -> bool {
+                self.1.fetch_add(1, Ordering::SeqCst);
+                true
+            }
+
+            fn compact_in_background(&self) -> Result<bool> {
+                self.2.wait();
+                self.2.wait();
+                Ok(true)
+            }
+        }
+
+        let dir = tempfile::tempdir().unwrap();
+        let log = Log::open(dir.path()).unwrap();
+        let store = Arc::new(Busy(log, AtomicU64::new(0), std::sync::Barrier::new(2)));
+        let Busy(log, asked, meeting) = &*store;
+        let compactor = Compactor::start(&store).unwrap();
+        compactor.wake();
+        meeting.wait();
+        asked.store(0, Ordering::SeqCst);
+        (0..100).for_each(|_| compactor.wake_if_due(&*store));
+        assert_eq!(asked.load(Ordering::SeqCst), 1);
+        log.close().unwrap();
+        meeting.wait();
+        compactor.stop();
+    }
 
     #[test]
     fn a_futile_attempt_is_followed_by_a_pause_that_doubles_until_one_frees_something() {
