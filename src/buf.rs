@@ -32,6 +32,8 @@ pub const BUF_ALIGN: usize = 4096;
 /// The size of a huge page on x86-64, and on ARM with pages of 4 KiB.
 const HUGE_BYTES: usize = 2 << 20;
 
+const CACHE_LINE_BYTES: usize = 64;
+
 const _: () = assert!(BUF_ALIGN.is_power_of_two() && HUGE_BYTES.is_multiple_of(BUF_ALIGN));
 
 /// Memory for one buffer or several.
@@ -152,6 +154,28 @@ impl DerefMut for AlignedBuf {
 impl fmt::Debug for AlignedBuf {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("AlignedBuf").field("len", &self.len()).finish_non_exhaustive()
+    }
+}
+
+/// Tells the processor that the memory at `address` is about to be written. Any address will do.
+///
+/// Taking or releasing a lock waits for all earlier stores. So an append that writes to the ends of
+/// several lists would wait for one cache miss after the other, with its locks held.
+#[inline(always)]
+pub(crate) fn prefetch<T>(address: *const T) {
+    #[cfg(all(target_arch = "x86_64", target_feature = "sse"))]
+    // SAFETY: the target has SSE. A prefetch is a hint: it accesses nothing and never faults.
+    unsafe {
+        std::arch::x86_64::_mm_prefetch(address.cast(), std::arch::x86_64::_MM_HINT_ET0);
+    }
+    let _elsewhere = address;
+}
+
+/// [`prefetch`] for what will be appended to `items` soon.
+#[inline(always)]
+pub(crate) fn prefetch_after<T>(items: &[T]) {
+    for line in [2, 3] {
+        prefetch(items.as_ptr_range().end.wrapping_byte_add(line * CACHE_LINE_BYTES));
     }
 }
 

@@ -16,6 +16,7 @@ use std::sync::Arc;
 use std::task::{Wake, Waker};
 
 use crate::error::{Error, Result};
+use crate::sync::plain::Mutex;
 use crate::sync::thread::Thread;
 
 /// Identifies the waker of a future: the number of its slot, counted from 1.
@@ -55,9 +56,35 @@ impl Wakers {
     }
 
     /// Wakes all tasks, in the order in which they came. No lock may be held.
-    pub(crate) fn wake(self) {
-        for waker in self.slots.into_iter().flatten() {
+    pub(crate) fn wake(&mut self) {
+        for waker in self.slots.drain(..).flatten() {
             run_foreign(|| waker.wake());
+        }
+    }
+}
+
+/// The memory of [`Wakers`] that were woken, for those of later events.
+#[derive(Debug, Default)]
+pub(crate) struct SlotPool(Mutex<Vec<Wakers>>);
+
+impl SlotPool {
+    /// One for the batch that is woken, two for those in flight, one for the open one.
+    const KEPT_MAX: usize = 4;
+
+    /// Gives `wakers` memory if they have none yet.
+    pub(crate) fn supply(&self, wakers: &mut Wakers) {
+        if wakers.slots.capacity() == 0 {
+            *wakers = self.0.lock().pop().unwrap_or_default();
+        }
+    }
+
+    pub(crate) fn give_back(&self, woken: Wakers) {
+        debug_assert!(woken.slots.is_empty());
+        if woken.slots.capacity() > 0 {
+            let mut kept = self.0.lock();
+            if kept.len() < Self::KEPT_MAX {
+                kept.push(woken);
+            }
         }
     }
 }

@@ -157,3 +157,28 @@ fn a_record_that_joins_a_batch_allocates_nothing() {
         assert!(commits.iter().all(Commit::is_done));
     }
 }
+
+#[cfg(feature = "sim")]
+#[test]
+fn a_task_that_joins_a_batch_allocates_nothing_and_its_future_is_small() {
+    use std::task::{Context, Poll, Waker};
+
+    let _alone = ALONE.lock().unwrap_or_else(PoisonError::into_inner);
+    let log = Log::builder("sim").open_sim(&ringwal::SimDisk::new(1)).unwrap();
+    log.append(RECORD).unwrap();
+    let append = || log.append_async(&RECORD[..]);
+    assert!(size_of_val(&append()) <= 192, "{} bytes", size_of_val(&append()));
+    let context = &mut Context::from_waker(Waker::noop());
+    for warm in [false, true] {
+        let mut tasks: Vec<_> = (0..WINDOW).map(|_| Box::pin(append())).collect();
+        let _opens_the_batch = log.submit(RECORD).unwrap();
+        let before = OWN.get();
+        assert!(tasks.iter_mut().all(|task| task.as_mut().poll(context).is_pending()));
+        let allocations = OWN.get() - before;
+        assert!(!warm || allocations == 0, "{allocations} allocations");
+        while log.step() {}
+        for task in &mut tasks {
+            assert!(matches!(task.as_mut().poll(context), Poll::Ready(Ok(_))));
+        }
+    }
+}

@@ -105,8 +105,8 @@ impl Log {
     /// # Errors
     ///
     /// As [`append`](Self::append).
-    pub async fn append_async(&self, records: impl Records) -> Result<Seq> {
-        self.at(self.durability()).append_async(records).await
+    pub fn append_async(&self, records: impl Records) -> impl Future<Output = Result<Seq>> {
+        self.at(self.durability()).append_async(records)
     }
 
     /// The same calls, with another durability.
@@ -165,16 +165,40 @@ impl<'a> At<'a> {
     /// # Errors
     ///
     /// As [`Log::append_async`].
-    pub async fn append_async(&self, records: impl Records) -> Result<Seq> {
-        let commit = {
-            let payload = records.payload(self.log.options())?;
-            let mut turn = Turn::new(self.log.shared());
-            let push = |queue: &mut WriteQueue, ticket| self.push(queue, &payload, ticket, false);
-            let (commit, role) = poll_fn(|context| turn.poll(context, push)).await?;
-            self.leave_to_the_ring(role);
-            commit
-        };
-        commit.await
+    #[expect(clippy::manual_async_fn, reason = "an async fn stores its arguments twice")]
+    pub fn append_async(self, records: impl Records) -> impl Future<Output = Result<Seq>> {
+        async move {
+            let commit = 'admitted: {
+                if let Some(commit) = self.submit_if_room(&records)? {
+                    break 'admitted commit;
+                }
+                // The rare wait for room is boxed. Thousands of tasks each hold this future, and
+                // every cache line of it is a miss when the task is polled.
+                Box::pin(self.submit_in_line(records)).await?
+            };
+            commit.await
+        }
+    }
+
+    /// Submits if that takes no wait.
+    #[inline(always)]
+    fn submit_if_room(&self, records: &impl Records) -> Result<Option<Commit>> {
+        let (payload, shared) = (records.payload(self.log.options())?, self.log.shared());
+        shared.require_own_process()?;
+        let pushed = self.push(&mut shared.queue(), &payload, None, false);
+        let Ok((commit, role)) = pushed else { return Ok(None) };
+        self.leave_to_the_ring(role);
+        Ok(Some(commit))
+    }
+
+    /// Submits, and waits in the line for room without blocking a thread.
+    async fn submit_in_line(self, records: impl Records) -> Result<Commit> {
+        let payload = records.payload(self.log.options())?;
+        let mut turn = Turn::new(self.log.shared());
+        let push = |queue: &mut WriteQueue, ticket| self.push(queue, &payload, ticket, false);
+        let (commit, role) = poll_fn(|context| turn.poll(context, push)).await?;
+        self.leave_to_the_ring(role);
+        Ok(commit)
     }
 
     pub(crate) fn log(&self) -> &'a Log {

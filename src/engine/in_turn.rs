@@ -72,6 +72,8 @@ impl Log {
 
 impl<'a> InTurn<'a> {
     /// Tries once, without a wait. `waits` says that the thread will [`wait`](Self::wait).
+    // Inlined, like the steps around it, for the reason given at `At::admit`.
+    #[inline(always)]
     pub(crate) fn attempt(&mut self, payload: &Payload<'_>, waits: bool) -> Result<Attempted<'a>> {
         let shared = self.at.log().shared();
         shared.require_own_process()?;
@@ -107,6 +109,7 @@ impl<'a> InTurn<'a> {
     }
 
     /// Leaves the records to the ring thread. The place in the line is left when this is dropped.
+    #[inline(always)]
     pub(crate) fn submit(&self, admitted: Admitted<'a>) -> Commit {
         let Admitted { commit, role, owed } = admitted;
         std::mem::forget(owed);

@@ -82,6 +82,7 @@ impl<'a> Payload<'a> {
         Ok(Payload::of_head(head, Bytes::Whole(record)))
     }
 
+    #[inline(always)]
     fn pieces(pieces: &'a [IoSlice<'a>], options: &LogOptions) -> Result<Payload<'a>> {
         let limit = options.record_bytes_max;
         let bytes = pieces.iter().fold(0_usize, |sum, piece| sum.saturating_add(piece.len()));
@@ -197,6 +198,7 @@ mod sealed {
 
     #[expect(private_interfaces, reason = "a sealed trait")]
     impl Sealed for Pieces<'_> {
+        #[inline(always)]
         fn payload<'a>(&'a self, options: &LogOptions) -> Result<Payload<'a>> {
             Payload::pieces(self.0, options)
         }

@@ -46,6 +46,7 @@ impl<'a> Turn<'a> {
     }
 
     /// Tries once.
+    #[inline(always)]
     pub(super) fn attempt<T>(
         &mut self,
         mut queue: RankedGuard<'a, WriteQueue>,

@@ -138,7 +138,7 @@ impl Drop for Stopped<'_> {
         drop(self.gate.take());
         let mut tasks = self.writing.tasks();
         tasks.openings += 1;
-        let wakers = tasks.wakers.take();
+        let mut wakers = tasks.wakers.take();
         drop(tasks);
         wakers.wake();
     }

@@ -41,6 +41,15 @@ impl OpenStreams {
         self.then_compact(self.shared.submit(writes, durability))
     }
 
+    /// As [`Shared::submit_if_room`].
+    pub(crate) fn submit_if_room(
+        &self,
+        writes: &[Write<'_>],
+        durability: Durability,
+    ) -> Result<Option<(u64, Commit)>> {
+        self.then_compact(self.shared.submit_if_room(writes, durability))
+    }
+
     /// As [`Shared::submit_async`].
     pub(crate) async fn submit_async(
         &self,
@@ -51,6 +60,7 @@ impl OpenStreams {
     }
 
     /// After a write: wakes the compactor if a compaction is due.
+    #[inline(always)]
     fn then_compact<T>(&self, written: Result<T>) -> Result<T> {
         if let Err(Error::NoSpace { .. }) = &written {
             self.needs_room.store(true, Ordering::Relaxed);

@@ -15,6 +15,7 @@
 use std::collections::VecDeque;
 use std::sync::Arc;
 
+use crate::buf::prefetch_after;
 use crate::mutation::mutated;
 
 /// The bytes of a block of small records.
@@ -113,10 +114,7 @@ impl Recent {
         // It may be written already, and gone from here.
         let Some(at) = seq.checked_sub(self.first) else { return };
         let at = at as usize;
-        if at >= self.places.len() {
-            self.places.resize_with(at + 1, || Place::Nowhere);
-        }
-        self.places[at] = match data {
+        let place = match data {
             None => Place::Nowhere,
             Some(Data::Small(data)) => self.store(data),
             Some(Data::Large(data)) => {
@@ -124,6 +122,14 @@ impl Recent {
                 Place::Apart(data)
             }
         };
+        while self.places.len() < at {
+            self.places.push_back(Place::Nowhere);
+        }
+        match self.places.get_mut(at) {
+            Some(overtaken) => *overtaken = place,
+            None => self.places.push_back(place),
+        }
+        prefetch_after(std::slice::from_ref(&self.places[at]));
         while self.held_bytes() > self.bytes_max
             && (self.first <= written || mutated("streams_forget_what_is_on_its_way"))
         {
@@ -147,6 +153,7 @@ impl Recent {
         let block = &mut self.blocks[last];
         let (begin, len) = (block.bytes.len() as u32, data.len() as u32);
         block.bytes.extend_from_slice(data);
+        prefetch_after(&block.bytes);
         block.records += 1;
         Place::Block { number: self.first_block + last as u64, begin, len }
     }

@@ -107,6 +107,7 @@ impl<'a> Step<'a> {
     }
 
     /// Encodes the step of a stream: its head, and the data that follow.
+    #[inline(always)]
     pub(crate) fn encode(&self, id: IdRef<'_>) -> (Head, &'a [u8]) {
         let (kind, index, data) = match *self {
             Step::Record { index, data } => (RECORD, index, data),

@@ -6,6 +6,7 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 
+use crate::buf::prefetch;
 use crate::compaction::Retired;
 use crate::streams::id::{ById, StreamId};
 use crate::streams::live::LiveSegments;
@@ -73,6 +74,9 @@ impl StreamCell {
     }
 
     pub(crate) fn state(&self) -> MutexGuard<'_, StreamState> {
+        // The state is longer than the cache line of its lock.
+        prefetch(std::ptr::from_ref(self).wrapping_byte_add(size_of::<Self>() / 2));
+        prefetch(std::ptr::from_ref(self).wrapping_byte_add(size_of::<Self>() - 1));
         self.state.lock()
     }
 

@@ -7,6 +7,7 @@ use std::borrow::Cow;
 use std::collections::VecDeque;
 use std::sync::Arc;
 
+use crate::buf::prefetch;
 use crate::mutation::mutated;
 use crate::streams::live::LiveSegments;
 use crate::streams::record::Step;
@@ -144,6 +145,16 @@ impl StreamState {
 
     pub(crate) fn bounds(&self) -> &Bounds {
         &self.bounds
+    }
+
+    /// Fetches the memory for the next record's place into the cache.
+    pub(crate) fn prefetch(&self) {
+        if let Some(last) = self.slots.back() {
+            let next = std::ptr::from_ref(last).wrapping_add(1);
+            // It may lie in two cache lines.
+            prefetch(next);
+            prefetch(next.wrapping_add(1));
+        }
     }
 
     /// The places of some records, which the stream has.

@@ -95,9 +95,15 @@ impl Stream {
     ///
     /// As [`append`](Self::append).
     pub async fn append_async(&self, data: impl AsRef<[u8]>) -> Result<u64> {
-        let change = &Change::Append(data.as_ref().into());
-        let write = Write { stream: &self.cell, change };
-        let (index, commit) = self.open.submit_async(&[write], self.durability).await?;
+        let (index, commit) = 'admitted: {
+            let change = &Change::Append(data.as_ref().into());
+            let writes = &[Write { stream: &self.cell, change }];
+            if let Some(admitted) = self.open.submit_if_room(writes, self.durability)? {
+                break 'admitted admitted;
+            }
+            // The rare wait for room is boxed, which keeps this future small.
+            Box::pin(self.open.submit_async(writes, self.durability)).await?
+        };
         commit.await?;
         Ok(index)
     }

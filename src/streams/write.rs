@@ -77,6 +77,23 @@ impl Shared {
         }
     }
 
+    /// [`submit`](Self::submit) if that takes no wait.
+    #[inline(always)]
+    pub(crate) fn submit_if_room(
+        &self,
+        writes: &[Write<'_>],
+        durability: Durability,
+    ) -> Result<Option<(u64, Commit)>> {
+        self.log.require_own_process()?;
+        let mut turn = self.log.at(durability).in_turn();
+        // Dropped before the turn: it may hold the lock that the turn needs to leave the line.
+        let outcome = self.attempt(writes, &mut turn, false)?;
+        Ok(match outcome {
+            Outcome::Taken(admitted, index) => Some((index, turn.submit(admitted))),
+            Outcome::NotYet(_) | Outcome::ShareIsFull(_) => None,
+        })
+    }
+
     /// [`submit`](Self::submit) that blocks no thread.
     pub(crate) async fn submit_async(
         &self,
@@ -117,6 +134,7 @@ impl Shared {
 
     /// Gets the records their numbers, if there is room for them. The streams are locked for that
     /// alone.
+    #[inline(always)]
     fn attempt<'s>(
         &'s self,
         writes: &[Write<'_>],
@@ -125,6 +143,7 @@ impl Shared {
     ) -> Result<Outcome<'s>> {
         let [write] = writes else { return self.attempt_batch(writes, turn, waits) };
         let mut state = write.stream.state();
+        state.prefetch();
         if let Some(seq) = self.waits_for(&mut state, write.change.bytes()) {
             return Ok(Outcome::ShareIsFull(seq));
         }

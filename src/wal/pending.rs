@@ -29,7 +29,7 @@ type Callback = Box<dyn FnOnce(Result<Commit>) + Send>;
 
 impl PendingCommit {
     pub(crate) fn resolve(&self, outcome: Result<Commit>) {
-        let (wakers, callbacks) = {
+        let (mut wakers, callbacks) = {
             let mut state = self.state();
             state.outcome = Some(outcome.clone());
             (state.wakers.take(), std::mem::take(&mut state.callbacks))

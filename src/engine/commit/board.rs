@@ -7,6 +7,7 @@
 
 use std::path::PathBuf;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU32, Ordering};
 use std::task::Waker;
 
 use crate::engine::commit::queue::WriteQueue;
@@ -29,6 +30,11 @@ use crate::sync::{Rank, Ranked, RankedGuard, thread};
 use crate::sys;
 use crate::wakers::{run_foreign, waker_of};
 
+/// In cache lines of its own: the ring thread spins on it while appenders write to the queue.
+#[derive(Default)]
+#[repr(align(128))]
+struct WakeCount(AtomicU32);
+
 pub(crate) struct Board {
     pub(crate) dir: PathBuf,
     queue: Ranked<WriteQueue>,
@@ -43,6 +49,7 @@ pub(crate) struct Board {
     recycled: Ranked<Vec<String>>,
     controls: Sender<Control>,
     wake: Arc<dyn Wake>,
+    wakes: WakeCount,
     #[cfg(feature = "metrics")]
     exporter: Exporter,
     /// How often this process was forked from another one when the log was opened.
@@ -75,6 +82,7 @@ impl Board {
             recycled: Ranked::new(Rank::Leaf, Vec::new()),
             controls,
             wake,
+            wakes: WakeCount::default(),
             forks: sys::watch_forks(),
         }
     }
@@ -98,12 +106,18 @@ impl Board {
 
     pub(crate) fn wake_ring(&self) {
         self.wake.wake();
+        self.wakes.0.fetch_add(1, Ordering::Relaxed);
+    }
+
+    /// How often the ring thread was woken, wrapping around. It is a hint that ends a spin.
+    pub(crate) fn ring_wakes(&self) -> u32 {
+        self.wakes.0.load(Ordering::Relaxed)
     }
 
     /// Sends the ring thread a message. One that has ended answers by dropping it.
     pub(crate) fn control(&self, control: Control) {
         let _ = self.controls.send(control);
-        self.wake.wake();
+        self.wake_ring();
     }
 
     /// Waits until it may be the turn of the thread with this ticket in the line.

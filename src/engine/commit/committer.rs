@@ -51,6 +51,7 @@ use crate::engine::commit::committer::in_flight::{
     BatchStats, BatchWrite, Cost, InFlightOp, SegmentFile, Write, WriteEnd,
 };
 use crate::engine::commit::committer::strategy::StrategySelector;
+use crate::engine::commit::latch::Stage;
 use crate::engine::commit::notifications::Notifications;
 use crate::engine::commit::pipeline::{Pipeline, Submission};
 use crate::engine::commit::policy::Taker;
@@ -97,6 +98,8 @@ pub(crate) struct Round {
     pub(crate) is_left: bool,
     /// The next batch is among it, and can grow no more.
     pub(crate) next_is_full: bool,
+    /// Records of tasks or tickets became durable, and none of a thread that could lead.
+    pub(crate) wakes_tasks: bool,
 }
 
 /// What an appender's attempt to commit a batch came to.
@@ -413,6 +416,9 @@ impl Committer {
             self.publish(board, written, durable, at);
         }
         let may_pass = may_pass && self.outbox.is_empty();
+        let wakes_tasks =
+            matches!(self.notifications.acknowledged.last(), Some((_, Stage::Synced)))
+                && self.finished.last().is_some_and(|batch| batch.waiters == 0);
         let mut queue = board.queue();
         queue.policy.idle_file = idle_file;
         if !self.finished.is_empty() && !mutated("handover_keep_room_secret") {
@@ -427,7 +433,7 @@ impl Committer {
         let is_left = is_left || !self.outbox.is_empty() || self.wants_spare(&queue);
         drop(queue);
         let notifications = Notifications { next, ..self.take_notifications() };
-        Round { notifications, is_left, next_is_full }
+        Round { notifications, is_left, next_is_full, wakes_tasks }
     }
 
     /// Publishes the watermarks if they moved (D1).

@@ -23,6 +23,9 @@
 //!
 //! Threading: any number of waiters; the thread that drives the log raises the word.
 
+#[cfg(test)]
+mod tests;
+
 use std::fmt;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, OnceLock};
@@ -35,7 +38,7 @@ use crate::mutation::mutated;
 use crate::sync::atomic::{AtomicU32, Ordering};
 use crate::sync::{Futex, Mutex, MutexGuard, now};
 use crate::sys;
-use crate::wakers::{Key, Wakers, may_block, run_foreign};
+use crate::wakers::{Key, SlotPool, Wakers, may_block, run_foreign};
 
 /// How far the batch of a latch has come.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -111,6 +114,8 @@ pub(crate) struct OfLog {
     /// The log's directory.
     pub(crate) dir: PathBuf,
     pub(crate) crowd: Crowd,
+    /// The slots of earlier batches, so that a task's waker takes no allocation.
+    pub(crate) slots: SlotPool,
 }
 
 impl Latch {
@@ -232,7 +237,11 @@ impl Latch {
         key: &mut Option<Key>,
     ) -> Poll<Result<()>> {
         match self.check(stage) {
-            Ok(true) => return Poll::Ready(Ok(())),
+            Ok(true) => {
+                // The thread that raised the word takes all wakers: there is nothing to leave.
+                *key = None;
+                return Poll::Ready(Ok(()));
+            }
             Err(error) => return Poll::Ready(Err(error)),
             Ok(false) => {}
         }
@@ -240,7 +249,13 @@ impl Latch {
             return Poll::Ready(Err(forked));
         }
         let waker = waker.clone();
-        let before = self.waiting()[index(stage)].wakers.enter(key, waker);
+        let before = {
+            let wakers = &mut self.waiting()[index(stage)].wakers;
+            if let Some(log) = &self.log {
+                log.slots.supply(wakers);
+            }
+            wakers.enter(key, waker)
+        };
         drop(before);
         if mutated("handover_register_without_a_look") {
             return Poll::Pending;
@@ -326,9 +341,12 @@ impl Latch {
         }
         for stage in [Stage::Written, Stage::Synced] {
             if word >= stage as u32 {
-                let Waiting { wakers, callbacks } =
+                let Waiting { mut wakers, callbacks } =
                     std::mem::take(&mut self.waiting()[index(stage)]);
                 wakers.wake();
+                if let Some(log) = &self.log {
+                    log.slots.give_back(wakers);
+                }
                 for callback in callbacks {
                     let outcome = self.check(stage).map(drop);
                     run_foreign(|| callback(outcome));
@@ -367,109 +385,3 @@ fn index(stage: Stage) -> usize {
 
 const _: () = assert!(PENDING < LED && LED < Stage::Written as u32);
 const _: () = assert!((Stage::Synced as u32) < FAILED);
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use std::time::Duration;
-
-    #[test]
-    fn every_sleeper_is_woken_at_its_level() {
-        let latch = &Latch::new();
-        std::thread::scope(|scope| {
-            let waiters: Vec<_> = (0..8)
-                .map(|n| {
-                    let level = if n % 2 == 0 { Stage::Written } else { Stage::Synced };
-                    scope.spawn(move || latch.wait(level, None))
-                })
-                .collect();
-            latch.reach(Stage::Written);
-            latch.reach(Stage::Synced);
-            for waiter in waiters {
-                assert!(waiter.join().unwrap().unwrap());
-            }
-        });
-    }
-
-    #[test]
-    fn one_appender_leads_and_none_of_those_who_hold_a_ticket() {
-        let latch = &Latch::new();
-        let leaders = &AtomicU32::new(0);
-        std::thread::scope(|scope| {
-            for n in 0..8 {
-                scope.spawn(move || {
-                    if n % 2 == 0 {
-                        return assert!(latch.wait(Stage::Synced, None).unwrap());
-                    }
-                    while latch.wait_or_lead(Stage::Synced, None).unwrap() == Outcome::Lead {
-                        leaders.fetch_add(1, Ordering::SeqCst);
-                        latch.reach(Stage::Synced);
-                    }
-                });
-            }
-            while latch.sleepers.load(Ordering::SeqCst) < 8 {
-                std::thread::yield_now();
-            }
-            latch.call_leader();
-        });
-        assert_eq!(leaders.load(Ordering::SeqCst), 1);
-    }
-
-    #[test]
-    fn a_call_before_anybody_sleeps_is_taken() {
-        let latch = Latch::new();
-        latch.call_leader();
-        assert_eq!(latch.wait_or_lead(Stage::Synced, None).unwrap(), Outcome::Lead);
-        let past = Some(now());
-        assert_eq!(latch.wait_or_lead(Stage::Synced, past).unwrap(), Outcome::TimedOut);
-    }
-
-    #[test]
-    fn a_callback_is_called_once_at_its_stage_and_its_panic_ends_nothing() {
-        let (latch, calls) = (Latch::new(), Arc::new(Mutex::new(Vec::new())));
-        let note = |name| {
-            let calls = Arc::clone(&calls);
-            Box::new(move |outcome: Result<()>| calls.lock().push((name, outcome.is_ok())))
-        };
-        latch.on_reached(Stage::Written, Box::new(|_| panic!("as the test asks for")));
-        latch.on_reached(Stage::Written, note("written"));
-        latch.on_reached(Stage::Synced, note("synced"));
-        latch.reach(Stage::Written);
-        assert_eq!(*calls.lock(), [("written", true)]);
-        latch.fail(&Arc::new(Error::QueueFull));
-        latch.on_reached(Stage::Synced, note("late"));
-        latch.on_reached(Stage::Written, note("later"));
-        let after = [("written", true), ("synced", false), ("late", false), ("later", false)];
-        assert_eq!(*calls.lock(), after);
-    }
-
-    #[test]
-    fn a_failure_reaches_waiters_but_not_what_was_synced_before() {
-        let cause = Arc::new(Error::QueueFull);
-        let latch = Latch::new();
-        latch.reach(Stage::Written);
-        assert!(latch.wait(Stage::Written, None).unwrap());
-        latch.fail(&cause);
-        assert!(matches!(latch.wait(Stage::Synced, None), Err(Error::Poisoned(_))));
-
-        let synced = Latch::new();
-        synced.reach(Stage::Synced);
-        synced.fail(&cause);
-        assert!(synced.wait(Stage::Synced, None).unwrap());
-    }
-
-    #[test]
-    fn a_deadline_that_passed_is_no_failure() {
-        let latch = Latch::new();
-        let deadline = Instant::now() + Duration::from_millis(1);
-        assert!(!latch.wait(Stage::Synced, Some(deadline)).unwrap());
-    }
-
-    #[test]
-    fn a_call_is_passed_on_once_and_can_still_be_taken() {
-        let latch = Latch::new();
-        latch.call_leader();
-        assert!(latch.pass_call_on() && !latch.pass_call_on());
-        assert!(latch.take_call() && !latch.take_call() && !latch.is_called());
-    }
-}

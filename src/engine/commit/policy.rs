@@ -18,10 +18,12 @@
 //! - G2 While batches are in flight, the open one goes when it has as many appends as they have.
 //! - G3 With nothing in flight, it goes when it has all the appends that were outstanding at the
 //!   last completion, or when a usual flush has passed since.
-//! - G4 Where G3 waited in vain, the next batch is not held; if that happens again, the next
-//!   three, seven, up to [`SKIPPED_MAX`]. It was in vain if they did not all come, and also if many
-//!   more came while the batch was in flight: then appenders do not come back together, but each
-//!   in its own time, and a batch is full by chance.
+//! - G4 Where G3 waited in vain, it backs off ([`Backoff`]). It was in vain if they did not all
+//!   come, and also if many more came while the batch was in flight: then appenders do not come
+//!   back together, but each in its own time, and a batch is full by chance.
+//! - G5 A hold pays only if all come back within a flush. Where they take longer, two halves that
+//!   take turns are faster: one is on the disk while the other comes back. So a batch that the ring
+//!   thread takes late was held in vain, and a hold for one half says nothing of a hold for all.
 
 mod ring;
 #[cfg(test)]
@@ -31,6 +33,7 @@ use std::cell::LazyCell;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use crate::engine::commit::backoff::Backoff;
 use crate::engine::commit::latch::Latch;
 pub(crate) use crate::engine::commit::policy::ring::RingState;
 use crate::engine::commit::queue::batch::QueuedBatch;
@@ -51,9 +54,6 @@ const BYTES_OF_SHORT_RECORDS: usize = 256 << 10;
 /// A flush counts for the usual one as so many times that at most: a disk or a process that stood
 /// still for a while says nothing of the next flush.
 const FLUSH_FACTOR_MAX: u32 = 8;
-
-/// So many batches at most are not held after a wait in vain.
-const SKIPPED_MAX: u32 = 63;
 
 /// Appenders come back together if, while a batch of all of them was in flight, there came no more
 /// than one record for so many of its own.
@@ -195,6 +195,9 @@ impl CommitPolicy {
         }
         if due == Due::Now {
             self.was_led = by == Taker::Leader;
+            if by == Taker::Ring {
+                self.delay.expire(front.opened, now);
+            }
             self.delay.taken(u64::from(front.appends), front.opened);
         }
         due
@@ -294,8 +297,9 @@ pub(super) struct CommitDelay {
     usual_flush: Duration,
     /// The batch in flight was held until all were there.
     filled: bool,
-    in_vain: u32,
-    to_skip: u32,
+    /// Hardly anybody was in the queue when the hold began.
+    is_for_all: bool,
+    backoff: Backoff,
 }
 
 impl CommitDelay {
@@ -310,8 +314,8 @@ impl CommitDelay {
             hold_until: None,
             usual_flush: Duration::ZERO,
             filled: false,
-            in_vain: 0,
-            to_skip: 0,
+            is_for_all: false,
+            backoff: Backoff::default(),
         }
     }
 
@@ -348,7 +352,7 @@ impl CommitDelay {
             if appends >= self.outstanding {
                 self.filled = true;
             } else if opened < until {
-                self.held_in_vain();
+                self.backoff.in_vain();
             }
         }
         self.batches_in_flight += 1;
@@ -360,9 +364,11 @@ impl CommitDelay {
         self.hold_until = None;
     }
 
-    fn held_in_vain(&mut self) {
-        self.in_vain = (2 * self.in_vain + 1).min(SKIPPED_MAX);
-        self.to_skip = self.in_vain;
+    /// Ends a hold that has lasted too long by `now`, for a batch that was `opened` during it (G5).
+    fn expire(&mut self, opened: Instant, now: Instant) {
+        if self.hold_until.take_if(|until| (opened..now).contains(until)).is_some() {
+            self.backoff.in_vain();
+        }
     }
 
     /// A batch of `appends` came back after `flush`, while so many others are `waiting` in the
@@ -379,18 +385,17 @@ impl CommitDelay {
             }
         };
         self.hold_until = None;
+        let are_together = waiting * TOGETHER <= appends;
         if std::mem::take(&mut self.filled) {
-            match waiting * TOGETHER > appends {
-                true => self.held_in_vain(),
-                false => self.in_vain = 0,
+            if !are_together {
+                self.backoff.in_vain();
+            } else if self.is_for_all {
+                self.backoff.paid_off();
             }
         }
-        if self.is_in_flight() {
-            return;
-        }
-        match self.to_skip {
-            0 => self.hold_until = Some(now + self.usual_flush.min(self.hold_max)),
-            _ => self.to_skip -= 1,
+        self.is_for_all = are_together;
+        if !self.is_in_flight() && self.backoff.allows() {
+            self.hold_until = Some(now + self.usual_flush.min(self.hold_max));
         }
     }
 }

@@ -41,7 +41,7 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Instant;
 
-use crate::buf::{AlignedBuf, BufPool};
+use crate::buf::{AlignedBuf, BufPool, prefetch_after};
 use crate::engine::commit::latch::{Latch, OfLog};
 use crate::engine::commit::policy::{BYTES, CommitPolicy, Due, Role, Taker};
 use crate::engine::commit::queue::batch::{Arrival, Blocked, Ended, Finished, QueuedBatch};
@@ -185,17 +185,20 @@ impl WriteQueue {
             self.held.give_back(room);
         }
         let Some(batch) = self.batches.back_mut() else { return Err(Blocked::Room) };
+        // Before the copy: an atomic operation waits for all stores before it.
+        let (latch, segment) = (Arc::clone(&batch.latch), batch.segment);
         let at = batch.end;
         copy(&mut batch.buf[at..at + bytes]);
         batch.heads.extend_from_slice(heads);
         batch.end += bytes;
+        prefetch_after(&batch.buf[..batch.end]);
+        prefetch_after(&batch.heads);
         batch.records += records;
         batch.appends += 1;
         batch.waiters += u32::from(waits);
         batch.sync |= sync;
         let first_seq = self.next_seq;
         self.next_seq = next_seq;
-        let (latch, segment) = (Arc::clone(&batch.latch), batch.segment);
         let offset = batch.offset + at as u64;
         let role = match self.batches.front() {
             Some(front) => self.policy.role(front, opens, waits, &now),

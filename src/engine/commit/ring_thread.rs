@@ -12,6 +12,7 @@
 pub(crate) mod control;
 pub(crate) mod note;
 mod quiesce;
+mod spin;
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
@@ -20,6 +21,7 @@ use std::time::{Duration, Instant};
 use crate::engine::commit::committer::{Committer, Shared};
 use crate::engine::commit::ring_thread::control::Control;
 use crate::engine::commit::ring_thread::note::Notes;
+use crate::engine::commit::ring_thread::spin::Spin;
 use crate::error::{Error, Result};
 use crate::io::{Completion, IoQueue, LockGuard};
 use crate::mutation::mutated;
@@ -36,6 +38,9 @@ pub(crate) struct RingThread<Q> {
     notes: Notes,
     /// It runs on a thread of its own, which may block.
     has_thread: bool,
+    /// The last round woke tasks, which may come back at once.
+    expects_tasks: bool,
+    spin: Spin,
     quiescing: Vec<Sender<Result<()>>>,
     /// The io itself failed and cannot be waited for.
     queue_lost: bool,
@@ -58,6 +63,8 @@ impl<Q: IoQueue> RingThread<Q> {
             controls,
             notes,
             has_thread,
+            expects_tasks: false,
+            spin: Spin::default(),
             quiescing: Vec::new(),
             queue_lost: false,
             done: Vec::new(),
@@ -91,17 +98,21 @@ impl<Q: IoQueue> RingThread<Q> {
     /// One round: what was asked for is started, and what completed is reported. Waits for
     /// something to complete for at most `timeout`. Returns whether there will be another.
     pub(crate) fn run_once(&mut self, timeout: Option<Duration>) -> bool {
+        let wakes = self.shared.ring_wakes();
         let Some(pause) = self.start() else { return false };
         if self.queue_lost {
             return self.wait_for_control();
         }
-        let timeout = match pause {
+        let mut timeout = match pause {
             Pause::ToNote => {
                 self.notes.write(&self.shared);
                 return true;
             }
             Pause::Until(at) => earlier(timeout, at.map(|at| at.saturating_duration_since(now()))),
         };
+        if std::mem::take(&mut self.expects_tasks) && self.io.in_flight() == 0 {
+            timeout = self.spin.until(|| self.shared.ring_wakes() != wakes, timeout);
+        }
         let mut done = std::mem::take(&mut self.done);
         let waited = self.io.wait(timeout, &mut done);
         if done.is_empty() && waited.is_ok() {
@@ -151,8 +162,11 @@ impl<Q: IoQueue> RingThread<Q> {
         }
         self.done = done;
         let round = committer.conclude(&shared, completed_at, waited.is_ok());
-        if waited.is_ok() && round.next_is_full {
-            // The next batch can grow no more: the disk works while the others are woken.
+        self.expects_tasks = round.wakes_tasks && self.has_thread;
+        // The disk works while the others are woken, if the next batch can grow no more, or if they
+        // are tasks: this thread has to wake those one by one.
+        let overlaps = round.wakes_tasks && round.is_left;
+        if waited.is_ok() && (round.next_is_full || overlaps) {
             committer.dispatch(&shared);
             committer.hand_over(&mut self.io);
         }

@@ -61,7 +61,7 @@ fn large_batches_are_not_held_and_neither_is_one_whose_leader_is_called() {
     delay.release();
     assert_eq!(delay.due(1, false, now), Due::Now);
     delay.taken(1, now);
-    assert_eq!(delay.in_vain, 0, "it was not held");
+    assert!(delay.backoff.allows(), "it was not held");
 }
 
 #[test]
@@ -88,11 +88,36 @@ fn waits_in_vain_become_rare_and_a_full_batch_brings_them_back() {
         delay.completed(4, 4, now, FLUSH);
     }
     assert_eq!(held, [0, 2, 6, 14]);
-    delay.to_skip = 0;
+    while !delay.backoff.allows() {}
     delay.completed(4, 0, now, FLUSH);
     delay.taken(4, now);
     delay.completed(4, 1, now, FLUSH);
-    assert_eq!(delay.in_vain, 0);
+    delay.backoff.in_vain();
+    assert!(!delay.backoff.allows() && delay.backoff.allows(), "the backoff begins anew");
+}
+
+/// Of 200 batches of 256 tasks, how many are held for all of them, who take so long to come back.
+fn holds_for_all(to_come_back: Duration) -> usize {
+    let ((mut delay, mut now), mut waiting, mut holds) = (after(256), 0, 0);
+    for _ in 0..200 {
+        let (opened, is_held) = (now, delay.holds_until(now).is_some());
+        if is_held {
+            holds += usize::from(waiting == 0);
+            now += if waiting == 0 { to_come_back } else { to_come_back / 2 };
+        }
+        waiting = if is_held { 0 } else { 128 };
+        delay.expire(opened, now);
+        delay.taken(256 - waiting, opened);
+        now += FLUSH;
+        delay.completed(256 - waiting, waiting, now, FLUSH);
+    }
+    holds
+}
+
+#[test]
+fn tasks_that_take_longer_than_a_flush_to_come_back_take_turns_in_halves() {
+    assert_eq!(holds_for_all(FLUSH / 2), 200);
+    assert!(holds_for_all(FLUSH * 3 / 2) < 10);
 }
 
 #[test]
