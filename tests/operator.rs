@@ -5,6 +5,8 @@
 // Helpers of tests may unwrap, too; clippy.toml reaches only the tests themselves.
 #![allow(clippy::unwrap_used)]
 
+#[path = "operator/by_stream.rs"]
+mod by_stream;
 mod command;
 mod common;
 #[path = "operator/examples.rs"]

@@ -172,7 +172,7 @@ fn paste(example: &str) -> Output {
 
 fn make_logs(root: &Path, example: &str) {
     let log = root.join("srv/log");
-    if example.contains("--streams") {
+    if example.contains("--stream") {
         let streams = Streams::builder(&log).engine(|log| log.backend(BackendKind::Std));
         assert_eq!(streams.open().unwrap().stream(7).unwrap().append("record").unwrap(), 0);
     } else {

@@ -45,11 +45,16 @@ pub(crate) struct ExportArgs {
 pub(crate) fn run(args: &ExportArgs) -> Result<ExitCode, Failure> {
     let log = Reading::open(&args.dir, args.shard)?;
     let about = log.recovery().map(about).unwrap_or_default();
-    log.print(&about, &args.range, |out, record| {
-        let (seq, time) = (Integer(record.seq().get()), Integer(record.time_nanos()));
-        let data = Base64Display::new(record.data(), &STANDARD);
-        Ok(writeln!(out, r#"{{"seq":{seq},"time_nanos":{time},"data_b64":"{data}"}}"#))
-    })
+    log.print(
+        &about,
+        &args.range,
+        |_| true,
+        |out, record| {
+            let (seq, time) = (Integer(record.seq().get()), Integer(record.time_nanos()));
+            let data = Base64Display::new(record.data(), &STANDARD);
+            Ok(writeln!(out, r#"{{"seq":{seq},"time_nanos":{time},"data_b64":"{data}"}}"#))
+        },
+    )
 }
 
 /// The line about the log.

@@ -14,7 +14,7 @@ use serde_json::json;
 use crate::options::log_dir::{knows_what_it_needs, log_dir, require_log};
 use crate::output::damage::{damage_to_json, lost_to_json};
 use crate::output::exit::{FAILED, Failure};
-use crate::output::json::{exact, stream_to_json};
+use crate::output::json::{cut_stream_to_json, exact};
 use crate::output::new_dir;
 use crate::output::stream::print;
 use crate::util::text::{count, span};
@@ -330,13 +330,7 @@ fn to_json(outcome: &Outcome, target: Option<&Path>) -> String {
         })
         .collect();
     let lost: Vec<_> = found.lost.iter().map(lost_to_json).collect();
-    let cut = outcome.cut.iter().map(|cut| {
-        json!({
-            "stream": stream_to_json(&cut.id),
-            "next_index": cut.next_index,
-            "records_lost": cut.records_lost,
-        })
-    });
+    let cut = outcome.cut.iter().map(cut_stream_to_json);
     let value = json!({
         "corruption": found.recovery.corruption.as_ref().map(damage_to_json),
         "state_lost": found.is_state_lost,

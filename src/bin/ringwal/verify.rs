@@ -8,16 +8,17 @@ use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
 use ringwal::replication::ShardId;
-use ringwal::streams::StreamsStats;
+use ringwal::streams::{CutStream, StreamsStats};
 use ringwal::{Error, Kind, Log, Loss, Recovery, Verdict};
 use serde_json::json;
 
 use crate::options::log_dir::{log_dir, require_log};
 use crate::output::damage::damage_to_json;
 use crate::output::exit::{FAILED, Failure};
-use crate::output::json::{exact, kind_name};
+use crate::output::json::{cut_stream_to_json, exact, kind_name};
 use crate::output::reading::verified;
 use crate::output::stream::{print, say_also};
+use crate::util::text::count;
 
 /// `ringwal verify`.
 #[derive(Debug, clap::Args)]
@@ -56,13 +57,24 @@ pub(crate) fn run(args: &VerifyArgs) -> Result<ExitCode, Failure> {
             return Err(failure);
         }
     };
+    let cut = streams_with_gaps(&dir, shard, &report);
     match (args.json, streams) {
         (true, streams) => {
             let mut json = to_json(&report);
             json["streams"] = json!(streams.map(|found| found.streams.len()));
+            json["streams_cut"] = cut.iter().map(cut_stream_to_json).collect();
             print(format_args!("{}\n", exact(json)))?;
         }
-        (false, None) => print(format_args!("{report}{}\n", Speed(&report)))?,
+        (false, None) => {
+            print(format_args!("{report}{}\n", Speed(&report)))?;
+            for CutStream { id, next_index, records_lost, .. } in &cut {
+                let later = count(*records_lost, "later record");
+                print(format_args!("stream {id} lacks record {next_index}, and has {later}\n"))?;
+            }
+            if !cut.is_empty() {
+                print("other streams may have lost their last changes, which leaves no gap\n")?;
+            }
+        }
         (false, Some(found)) => {
             let (count, live, all) = (found.streams.len(), found.live_bytes, found.log_bytes);
             print(format_args!(
@@ -85,6 +97,18 @@ fn look(dir: &Path, shard: ShardId) -> Result<(Recovery, Option<StreamsStats>), 
     let has_streams = report.kind == Some(Kind::Streams) && report.verdict != Verdict::Corrupt;
     let streams = has_streams.then(|| StreamsStats::of(Log::builder(dir).shard(shard)));
     Ok((report, streams.transpose()?))
+}
+
+/// The streams in which damage has left a gap. A failure to find them does not hide the verdict.
+fn streams_with_gaps(dir: &Path, shard: ShardId, report: &Recovery) -> Vec<CutStream> {
+    if report.kind != Some(Kind::Streams) || report.verdict != Verdict::Corrupt {
+        return Vec::new();
+    }
+    let found = Log::builder(dir).shard(shard).salvage().and_then(|found| found.cut_streams());
+    found.unwrap_or_else(|error| {
+        say_also(format_args!("ringwal: cannot tell which streams are damaged: {error}"));
+        Vec::new()
+    })
 }
 
 /// How fast the log was read, if that took long enough to tell.

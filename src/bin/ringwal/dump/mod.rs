@@ -3,10 +3,14 @@
 //! Records are printed according to the kind of the log, unless another format was requested.
 
 mod decode;
+mod stream;
 
 use std::path::PathBuf;
 use std::process::ExitCode;
 
+use ringwal::{Kind, Record};
+
+use crate::dump::stream::StreamArgs;
 use crate::options::format::{Format, Framing};
 use crate::options::range::RangeArgs;
 use crate::output::exit::Failure;
@@ -19,6 +23,7 @@ use crate::output::records::write_formatted;
 Examples:
   ringwal dump /srv/log --since 15m                       # what was written in the last 15 minutes
   ringwal dump /srv/log --from 4711 --limit 1 --format jsonl
+  ringwal dump /srv/log --stream 7 --index 0              # in a log of streams
   ringwal dump /srv/log --decode 'protoc --decode_raw'    # records of your own kind
   ringwal dump /srv/log --framing len32 | my-decoder      # the same for millions of records
 
@@ -29,6 +34,8 @@ pub(crate) struct DumpArgs {
     pub(crate) dir: PathBuf,
     #[command(flatten)]
     pub(crate) range: RangeArgs,
+    #[command(flatten)]
+    pub(crate) of: StreamArgs,
     /// How to print a record; the default is the one for the kind of the log, else raw, which
     /// --framing also selects.
     #[arg(long, value_enum)]
@@ -48,12 +55,22 @@ pub(crate) struct DumpArgs {
 /// Runs the command.
 pub(crate) fn run(args: &DumpArgs) -> Result<ExitCode, Failure> {
     let log = Reading::open(&args.dir, args.shard)?;
-    if let Some(command) = &args.decode {
-        return log.print("", &args.range, |out, record| decode::show(command, out, record));
+    let kind = log.recovery().and_then(|found| found.kind);
+    if let Some(other) = kind.filter(|kind| *kind != Kind::Streams && args.of.stream.is_some()) {
+        let dir = log.dir.display();
+        return Err(Failure::Request(format!(
+            "{dir} is {other} and has no streams: leave out --stream"
+        )));
     }
-    let format =
-        Format::chosen(args.format, args.framing, log.recovery().and_then(|found| found.kind));
+    let chooses = |record: &Record| args.of.chooses(record);
+    if let Some(command) = &args.decode {
+        return log
+            .print("", &args.range, chooses, |out, record| decode::show(command, out, record));
+    }
+    let format = Format::chosen(args.format, args.framing, kind);
     let framing = args.framing.unwrap_or(Framing::Lines);
     let dir = log.dir.clone();
-    log.print("", &args.range, |out, record| write_formatted(out, record, &dir, format, framing))
+    log.print("", &args.range, chooses, |out, record| {
+        write_formatted(out, record, &dir, format, framing)
+    })
 }

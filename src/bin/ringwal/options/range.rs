@@ -27,8 +27,8 @@ pub(crate) struct RangeArgs {
 }
 
 impl RangeArgs {
-    /// The chosen records of a log that `reader` reads. Of a log with many other times only the
-    /// headers are read.
+    /// The records in the range that `reader` reads and the caller `chooses`. Of a log with many
+    /// other times only the headers are read.
     ///
     /// # Errors
     ///
@@ -37,6 +37,7 @@ impl RangeArgs {
         &self,
         log: Builder,
         mut reader: Reader,
+        chooses: impl Fn(&Record) -> bool,
     ) -> Result<impl Iterator<Item = Result<Record>>> {
         let mut ranges = self.ranges(log)?.into_iter();
         let mut last = Seq::NONE;
@@ -51,7 +52,8 @@ impl RangeArgs {
             }
             reader.next()
         };
-        Ok(std::iter::from_fn(next).take(limit))
+        let is_shown = move |read: &Result<Record>| read.as_ref().map_or(true, &chooses);
+        Ok(std::iter::from_fn(next).filter(is_shown).take(limit))
     }
 
     /// The numbers of the chosen records, ascending; 0 stands for the first record there is.

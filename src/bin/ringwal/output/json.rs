@@ -11,7 +11,7 @@
 use std::fmt;
 
 use ringwal::Kind;
-use ringwal::streams::StreamId;
+use ringwal::streams::{CutStream, StreamId};
 use serde_json::Value;
 
 /// The largest integer that every JSON reader represents exactly.
@@ -89,6 +89,15 @@ pub(crate) fn stream_to_json(id: &StreamId) -> Value {
         StreamId::Number(number) => (*number).into(),
         StreamId::Name(name) => (**name).into(),
     }
+}
+
+/// A stream that lacks a record.
+pub(crate) fn cut_stream_to_json(cut: &CutStream) -> Value {
+    serde_json::json!({
+        "stream": stream_to_json(&cut.id),
+        "next_index": cut.next_index,
+        "records_lost": cut.records_lost,
+    })
 }
 
 #[cfg(test)]

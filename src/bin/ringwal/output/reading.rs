@@ -46,6 +46,7 @@ impl Reading {
         self,
         heading: &str,
         range: &RangeArgs,
+        chooses: impl Fn(&Record) -> bool,
         show: impl FnMut(&mut dyn Write, &Record) -> Result<io::Result<()>, Failure>,
     ) -> Result<ExitCode, Failure> {
         let found = self.reader.recovery();
@@ -53,7 +54,7 @@ impl Reading {
         let damage = found.filter(|found| found.verdict == Verdict::Corrupt);
         let damage = damage.and_then(|found| found.corruption.clone());
         let log = Log::builder(&self.dir).shard(self.shard);
-        let records = range.records(log, self.reader)?;
+        let records = range.records(log, self.reader, chooses)?;
         let printed = print(heading).and_then(|()| print_each(records, show));
         // Report damage even if the reader stopped before it, or its output failed.
         match (printed, damage.map(|damage| Failure::Log(Error::Corrupt(damage)))) {
