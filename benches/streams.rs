@@ -205,7 +205,7 @@ fn rates() -> Outcome {
 
 /// Streams that keep their last records, for 16 times as long as they are.
 fn age() -> Outcome {
-    println!("streams  live MB  log MB  copied per record  young rec/s  old rec/s");
+    println!("streams  live-MB  log-MB      copies/record  young-rec/s  old-rec/s");
     for count in [1, 100, 10_000] {
         let (dir, kept) = (new_dir(), 200_000 / count);
         let streams =
@@ -263,7 +263,7 @@ fn opened(dir: &str) -> Outcome {
 
 /// Opens logs in a process of their own, which has no memory from writing them.
 fn open() -> Outcome {
-    println!("streams  records  open s  ns per record  memory MB");
+    println!("streams  records  open-s      ns/record  memory-MB");
     let sizes = [(0, 0), (1, 1_000_000), (100, 10_000), (10_000, 100), (100_000, 1)];
     let mut memory = Vec::new();
     for (count, each) in sizes {

@@ -16,7 +16,8 @@
 #   limits    small records and one submitter beside the raw limits, also with busy loops
 #   recovery  opening beside a raw read
 #   age       a log that had 16 times its live bytes appended and truncated beside a young one
-#   streams   1, 100 and 10,000 streams beside one plain log, and beside a log for each of 100
+#   streams   1, 100 and 10,000 streams beside one plain log, and beside a log for each of 100;
+#             what compaction copies, and the time to open
 #   all       everything
 # Where a log is called prepared, its segments are made before its time starts, and the file by hand
 # is as large: for small records those that a log prepares by default, for large ones as many as a
@@ -219,6 +220,10 @@ fi
 if takes streams; then
     keep streams env RINGWAL_BENCH_DIR="$dir" RINGWAL_BENCH_ROUNDS="$rounds" \
         RINGWAL_BENCH_SECS="$secs" cargo bench --quiet --bench streams -- rates
+    for part in age open; do
+        keep "streams-$part" env RINGWAL_BENCH_DIR="$dir" \
+            cargo bench --quiet --bench streams -- "$part"
+    done
 fi
 
 # beside_std TEXT NAME COLUMN=VALUE...: io_uring beside std.
@@ -372,6 +377,13 @@ judge_streams() {
                 verdict "$text: of a log for each" "$(cell streams workers x-each "${row[@]}")" \
                     ">=" 1.0
         done
+    done
+    for streams in 1 100 10000; do
+        text="streams: $streams"
+        verdict "$text: copies for each appended record" \
+            "$(cell streams-age streams copies/record "streams=$streams")" "<=" 1.0
+        verdict "$text: ns to open, for each live record" \
+            "$(cell streams-open streams ns/record "streams=$streams")" shown ""
     done
 }
 

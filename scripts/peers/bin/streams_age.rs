@@ -24,6 +24,8 @@ trait Groups {
     /// The group keeps its records from `first` on.
     fn truncate(&mut self, group: u64, first: u64) -> Res<()>;
     fn make_room(&mut self) -> Res<()>;
+    /// Prints what the written bytes were, if it knows.
+    fn explain(&self, _appended: f64) {}
 }
 
 impl Groups for Streams {
@@ -35,6 +37,13 @@ impl Groups for Streams {
 
     fn truncate(&mut self, group: u64, first: u64) -> Res<()> {
         Ok(self.stream(group)?.truncate_before(first)?)
+    }
+
+    fn explain(&self, appended: f64) {
+        let all = self.metrics();
+        let parts = [all.written_bytes - all.padding_bytes, all.padding_bytes, all.zero_bytes];
+        let [records, padding, zeros] = parts.map(|bytes| bytes as f64 / appended);
+        println!("  of that: {records:.2} records and copies, {padding:.2} padding, {zeros:.2} zeros");
     }
 
     /// It does that by itself.
@@ -118,6 +127,7 @@ fn run(name: &str, dir: &Path, [groups, kept, age]: [u64; 3]) -> Res<()> {
         room as f64 / held as f64,
         appended as f64 / RECORD as f64 / secs,
     );
+    log.explain(appended as f64);
     Ok(())
 }
 
