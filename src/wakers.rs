@@ -49,6 +49,11 @@ impl Wakers {
         waker
     }
 
+    /// How many tasks wait at most: some slots may be empty.
+    pub(crate) fn slots(&self) -> usize {
+        self.slots.len()
+    }
+
     /// Takes all wakers out, to be woken without a lock. Their keys mean nothing any more; a future
     /// that still holds one finds that its event has happened.
     pub(crate) fn take(&mut self) -> Wakers {

@@ -179,6 +179,23 @@ fn threads_get_dense_indexes_and_each_reads_what_it_appended_at_once() {
     assert_eq!(found.len(), 400);
 }
 
+#[test]
+fn tasks_on_one_thread_get_through_a_full_queue_and_full_shares_while_others_give_up() {
+    use common::tasks::{poll_and_drop, run_all};
+
+    let dir = tempfile::tempdir().unwrap();
+    let small = |log: ringwal::Builder| log.batch_bytes(4096).queue_bytes(8192);
+    let streams = Streams::builder(dir.path()).engine(small).open().unwrap();
+    let stream = |task: u8| streams.stream(u64::from(task % 20)).unwrap();
+    let indexes = run_all((0..200).map(async |task| {
+        poll_and_drop(stream(task).append_async([255; 900]), 1);
+        stream(task).append_async([task; 900]).await.unwrap()
+    }));
+    for (task, index) in (0..).zip(indexes) {
+        assert_eq!(stream(task).read(index).unwrap().data(), [task; 900]);
+    }
+}
+
 #[cfg(feature = "sim")]
 mod on_a_simulated_disk {
     use super::*;

@@ -45,8 +45,8 @@ const LAYERS: [&[&str]; 6] = [
 ];
 /// The layer of the facades: they use what the crate root exports, and these modules.
 const FACADE_LAYER: usize = 5;
-const FACADE_MAY_USE: [&str; 8] =
-    ["clock", "compaction", "error", "format", "mutation", "replication", "sync", "wakers"];
+const FACADE_MAY_USE: [&str; 9] =
+    ["buf", "clock", "compaction", "error", "format", "mutation", "replication", "sync", "wakers"];
 /// Exceptions: a facade, and another module that it may use.
 const FACADE_EXCEPTIONS: [(&str, &str); 2] = [
     // It hands on the names of segments, which are not the engine's to export.

@@ -313,6 +313,12 @@ pub trait IoQueue {
         Ok(())
     }
 
+    /// Whether [`start`](Self::start) sends writes on their way. If not, they begin with the next
+    /// wait.
+    fn starts_writes(&self) -> bool {
+        false
+    }
+
     /// Starts the submitted operations and blocks until one completed, another thread called
     /// [`Wake::wake`], or `timeout` passed (`None`: for ever). Appends the completions to `done`.
     /// May return early without any.
@@ -343,6 +349,10 @@ impl IoQueue for Box<dyn IoQueue> {
 
     fn start(&mut self) -> Result<()> {
         (**self).start()
+    }
+
+    fn starts_writes(&self) -> bool {
+        (**self).starts_writes()
     }
 
     fn wait(&mut self, timeout: Option<Duration>, done: &mut Vec<Completion>) -> Result<()> {

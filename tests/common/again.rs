@@ -46,6 +46,7 @@ pub(crate) fn run(test: &str, parent: &TempDir, make: Option<&str>, variables: &
     };
     let output = match command.args(args).envs(variables.iter().copied()).output() {
         Ok(output) => output,
+        Err(error) if make.is_none() => panic!("{test} did not start: {error}"),
         Err(error) => return println!("SKIPPED {test}: no unshare: {error}"),
     };
     let [err, out] = [&output.stderr, &output.stdout].map(|text| String::from_utf8_lossy(text));

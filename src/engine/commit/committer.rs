@@ -30,6 +30,7 @@
 mod dispatch;
 mod failure;
 mod in_flight;
+mod outcome;
 mod segments;
 mod shutdown;
 mod slow;
@@ -50,6 +51,7 @@ use crate::engine::commit::board::Board;
 use crate::engine::commit::committer::in_flight::{
     BatchStats, BatchWrite, Cost, InFlightOp, SegmentFile, Write, WriteEnd,
 };
+use crate::engine::commit::committer::outcome::{Attempt, Round};
 use crate::engine::commit::committer::strategy::StrategySelector;
 use crate::engine::commit::latch::Stage;
 use crate::engine::commit::notifications::Notifications;
@@ -88,29 +90,6 @@ pub(crate) struct Config {
     pub(crate) durable_seq: u64,
     /// Appenders may complete their own batch.
     pub(crate) inline: bool,
-}
-
-/// What a round of completions comes to.
-#[must_use = "someone waits to hear of it"]
-pub(crate) struct Round {
-    pub(crate) notifications: Notifications,
-    /// There is something left for the ring thread.
-    pub(crate) is_left: bool,
-    /// The next batch is among it, and can grow no more.
-    pub(crate) next_is_full: bool,
-    /// Records of tasks or tickets became durable, and none of a thread that could lead.
-    pub(crate) wakes_tasks: bool,
-}
-
-/// What an appender's attempt to commit a batch came to.
-pub(crate) enum Attempt {
-    Done(Round),
-    /// Another thread took the batch.
-    Taken,
-    /// The oldest batch is held until then.
-    NotBefore(Instant),
-    /// The ring thread has to look.
-    ForTheRing,
 }
 
 /// What the handles of a log and its ring thread share.
@@ -429,11 +408,12 @@ impl Committer {
         }
         let next = may_pass.then(|| queue.pass_lead()).flatten();
         let is_left = next.is_none() && !queue.is_empty();
+        let next_has_many = is_left && queue.policy.are_taking_turns();
         let next_is_full = next.is_none() && queue.front_is_closed();
         let is_left = is_left || !self.outbox.is_empty() || self.wants_spare(&queue);
         drop(queue);
         let notifications = Notifications { next, ..self.take_notifications() };
-        Round { notifications, is_left, next_is_full, wakes_tasks }
+        Round { notifications, is_left, next_is_full, wakes_tasks, next_has_many }
     }
 
     /// Publishes the watermarks if they moved (D1).

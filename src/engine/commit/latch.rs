@@ -32,6 +32,7 @@ use std::sync::{Arc, OnceLock};
 use std::task::{Poll, Waker};
 use std::time::Instant;
 
+use crate::engine::commit::backlog::Backlog;
 use crate::engine::commit::crowd::Crowd;
 use crate::error::{Error, Result};
 use crate::mutation::mutated;
@@ -114,6 +115,7 @@ pub(crate) struct OfLog {
     /// The log's directory.
     pub(crate) dir: PathBuf,
     pub(crate) crowd: Crowd,
+    pub(crate) backlog: Backlog,
     /// The slots of earlier batches, so that a task's waker takes no allocation.
     pub(crate) slots: SlotPool,
 }
@@ -239,7 +241,9 @@ impl Latch {
         match self.check(stage) {
             Ok(true) => {
                 // The thread that raised the word takes all wakers: there is nothing to leave.
-                *key = None;
+                if let (Some(_), Some(log)) = (key.take(), &self.log) {
+                    log.backlog.polled(self.address());
+                }
                 return Poll::Ready(Ok(()));
             }
             Err(error) => return Poll::Ready(Err(error)),
@@ -341,18 +345,26 @@ impl Latch {
         }
         for stage in [Stage::Written, Stage::Synced] {
             if word >= stage as u32 {
-                let Waiting { mut wakers, callbacks } =
+                let Waiting { wakers, callbacks } =
                     std::mem::take(&mut self.waiting()[index(stage)]);
-                wakers.wake();
-                if let Some(log) = &self.log {
-                    log.slots.give_back(wakers);
-                }
+                self.wake_tasks(wakers);
                 for callback in callbacks {
                     let outcome = self.check(stage).map(drop);
                     run_foreign(|| callback(outcome));
                 }
             }
         }
+    }
+
+    fn wake_tasks(&self, mut wakers: Wakers) {
+        let Some(log) = &self.log else { return wakers.wake() };
+        log.backlog.woken(self.address(), wakers.slots());
+        wakers.wake();
+        log.slots.give_back(wakers);
+    }
+
+    fn address(&self) -> usize {
+        std::ptr::from_ref(self).addr()
     }
 
     fn failed(&self) -> Error {

@@ -19,6 +19,7 @@
 //! | [`ring_thread`] | the thread that drives it as a rule; an appender may |
 //! | [`latch`], [`watermarks`] | what appenders wait for, and how they are woken |
 //! | [`crowd`] | what many appenders do before they fall asleep |
+//! | [`backlog`] | whether tasks that were woken still wait for their executor |
 //! | [`backoff`] | how soon a wait that was in vain is tried again; pure |
 //! | [`board`] | what every thread may lock, and in which order |
 //! | `queue/spares`, `committer/spares` | when a segment is prepared, how long it is, with what |
@@ -26,6 +27,7 @@
 //! The pure parts know no clock, no file and no thread, so they are tested by the million and serve
 //! any driver. `handover` runs the threads that meet here under checkers of schedules.
 
+mod backlog;
 mod backoff;
 pub(crate) mod board;
 pub(crate) mod committer;

@@ -24,6 +24,8 @@
 //! - G5 A hold pays only if all come back within a flush. Where they take longer, two halves that
 //!   take turns are faster: one is on the disk while the other comes back. So a batch that the ring
 //!   thread takes late was held in vain, and a hold for one half says nothing of a hold for all.
+//! - G6 While the executor of the tasks is behind ([`backlog`](super::backlog)), a batch for which
+//!   no thread waits is held for as long as it is known to be behind, up to [`BACKLOG_HOLD_MAX`].
 
 mod ring;
 #[cfg(test)]
@@ -54,6 +56,9 @@ const BYTES_OF_SHORT_RECORDS: usize = 256 << 10;
 /// A flush counts for the usual one as so many times that at most: a disk or a process that stood
 /// still for a while says nothing of the next flush.
 const FLUSH_FACTOR_MAX: u32 = 8;
+
+/// The longest hold for an executor that is behind. Tasks of other executors pay it too.
+const BACKLOG_HOLD_MAX: Duration = Duration::from_millis(1);
 
 /// Appenders come back together if, while a batch of all of them was in flight, there came no more
 /// than one record for so many of its own.
@@ -110,6 +115,10 @@ pub(crate) struct CommitPolicy {
     /// How long an open batch waits for more records, whatever [`CommitDelay`] says.
     batch_delay: Duration,
     delay: CommitDelay,
+    /// When the last batch came back.
+    completed_at: Option<Instant>,
+    /// The executor of the tasks has enough to do until then (G6).
+    backlog_until: Option<Instant>,
     /// Batches up to here are not delayed.
     urgent_seq: u64,
     /// How many want the log to come to rest: nothing is delayed, and the ring thread does it all.
@@ -132,6 +141,8 @@ impl CommitPolicy {
             batch_records: limits.batch_records,
             batch_delay: limits.batch_delay,
             delay: CommitDelay::new(limits.gather, limits.hold_max),
+            completed_at: None,
+            backlog_until: None,
             urgent_seq: 0,
             frozen: 0,
             is_claimed: false,
@@ -209,6 +220,23 @@ impl CommitPolicy {
         self.delay.completed(appends, waiting, now, took);
     }
 
+    /// A batch came back `now`. The executor `is_behind` if no task of the one before it has run.
+    pub(crate) fn see_backlog(&mut self, is_behind: bool, now: Instant) {
+        let woken_at = self.completed_at.replace(now).filter(|_| is_behind && self.gathers());
+        let hold_max = self.delay.hold_max.min(BACKLOG_HOLD_MAX);
+        self.backlog_until = woken_at.map(|woken_at| now + (now - woken_at).min(hold_max));
+    }
+
+    /// Whether appenders that are expected back are waited for at all.
+    pub(crate) fn gathers(&self) -> bool {
+        self.delay.enabled
+    }
+
+    /// Whether the appenders take turns: a good part of them waited when the last batch came back.
+    pub(crate) fn are_taking_turns(&self) -> bool {
+        !self.delay.is_for_all
+    }
+
     /// Passes the oldest batch to one of its appenders, which has to be called by its latch once
     /// those are awake whom the last batch acknowledged. `None` if the ring thread has to take it.
     pub(crate) fn pass_lead(&mut self, front: &mut QueuedBatch) -> Option<Arc<Latch>> {
@@ -230,6 +258,11 @@ impl CommitPolicy {
     /// The appender that was told to lead leaves it to the ring thread.
     pub(crate) fn give_up_lead(&mut self) {
         (self.is_claimed, self.is_passed) = (false, false);
+    }
+
+    /// Records are numbered anew: nobody is in a hurry for the old ones.
+    pub(crate) fn forget_hurry(&mut self) {
+        self.urgent_seq = 0;
     }
 
     /// Does not delay batches up to `seq`.
@@ -275,6 +308,8 @@ impl CommitPolicy {
         let is_large = is_large(front.records, front.end);
         let due = self.delay.due(u64::from(front.appends), is_large, now);
         let delayed = front.opened + self.batch_delay;
+        let backlog_until = self.backlog_until.filter(|_| front.waiters == 0 && !is_large);
+        let delayed = backlog_until.map_or(delayed, |until| until.max(delayed));
         match due {
             Due::Now if now < delayed => Due::At(delayed),
             Due::At(time) => Due::At(time.max(delayed)),

@@ -40,7 +40,8 @@ pub(crate) struct RingThread<Q> {
     has_thread: bool,
     /// The last round woke tasks, which may come back at once.
     expects_tasks: bool,
-    spin: Spin,
+    /// `None` if it never spins.
+    spin: Option<Spin>,
     quiescing: Vec<Sender<Result<()>>>,
     /// The io itself failed and cannot be waited for.
     queue_lost: bool,
@@ -57,6 +58,7 @@ impl<Q: IoQueue> RingThread<Q> {
         notes: Notes,
         has_thread: bool,
     ) -> RingThread<Q> {
+        let spins = has_thread && shared.queue().policy.gathers();
         RingThread {
             shared,
             io,
@@ -64,7 +66,7 @@ impl<Q: IoQueue> RingThread<Q> {
             notes,
             has_thread,
             expects_tasks: false,
-            spin: Spin::default(),
+            spin: spins.then(Spin::default),
             quiescing: Vec::new(),
             queue_lost: false,
             done: Vec::new(),
@@ -110,8 +112,11 @@ impl<Q: IoQueue> RingThread<Q> {
             }
             Pause::Until(at) => earlier(timeout, at.map(|at| at.saturating_duration_since(now()))),
         };
-        if std::mem::take(&mut self.expects_tasks) && self.io.in_flight() == 0 {
-            timeout = self.spin.until(|| self.shared.ring_wakes() != wakes, timeout);
+        if std::mem::take(&mut self.expects_tasks)
+            && self.io.in_flight() == 0
+            && let Some(spin) = &mut self.spin
+        {
+            timeout = spin.until(|| self.shared.ring_wakes() != wakes, timeout);
         }
         let mut done = std::mem::take(&mut self.done);
         let waited = self.io.wait(timeout, &mut done);
@@ -162,10 +167,10 @@ impl<Q: IoQueue> RingThread<Q> {
         }
         self.done = done;
         let round = committer.conclude(&shared, completed_at, waited.is_ok());
-        self.expects_tasks = round.wakes_tasks && self.has_thread;
+        self.expects_tasks = round.wakes_tasks;
         // The disk works while the others are woken, if the next batch can grow no more, or if they
         // are tasks: this thread has to wake those one by one.
-        let overlaps = round.wakes_tasks && round.is_left;
+        let overlaps = round.wakes_tasks && round.next_has_many && self.io.starts_writes();
         if waited.is_ok() && (round.next_is_full || overlaps) {
             committer.dispatch(&shared);
             committer.hand_over(&mut self.io);

@@ -6,6 +6,7 @@ mod one_sync;
 mod permits;
 mod pipeline;
 mod reserve;
+mod tasks;
 
 use std::sync::Arc;
 use std::task::Waker;
@@ -38,8 +39,8 @@ fn limits() -> Limits {
     }
 }
 
-fn push(queue: &mut WriteQueue, bytes: usize) -> Result<Placed, Blocked> {
-    let arrival = Arrival {
+fn of_a_task(bytes: usize) -> Arrival<'static> {
+    Arrival {
         records: 1,
         heads: &[7; 8],
         bytes,
@@ -48,8 +49,11 @@ fn push(queue: &mut WriteQueue, bytes: usize) -> Result<Placed, Blocked> {
         ticket: None,
         purpose: Purpose::Keep,
         room: None,
-    };
-    queue.push(arrival, Instant::now, |place| place.fill(7))
+    }
+}
+
+fn push(queue: &mut WriteQueue, bytes: usize) -> Result<Placed, Blocked> {
+    queue.push(of_a_task(bytes), Instant::now, |place| place.fill(7))
 }
 
 fn arrive(queue: &mut WriteQueue, records: u32, bytes: usize, now: Instant) -> Role {

@@ -78,7 +78,8 @@ pub struct Metrics {
     pub batch_records: Histogram,
     /// From the first record of a batch to its submission, in microseconds.
     pub queue_micros: Histogram,
-    /// From submission to completion of a batch, in microseconds.
+    /// From submission to completion of a batch, in microseconds. A batch may be submitted before
+    /// the wakers and callbacks of the last one run: if `wake_micros` is long, so is this.
     pub commit_micros: Histogram,
     /// The part of it before the sync, in microseconds, of batches whose sync was a call of its
     /// own ([`Strategy::WriteThenSync`]).

@@ -347,6 +347,10 @@ impl IoQueue for SimQueue {
         self.in_flight.push(InFlight { token, submitted, work, owed: None });
     }
 
+    fn starts_writes(&self) -> bool {
+        true
+    }
+
     fn wait(&mut self, timeout: Option<Duration>, done: &mut Vec<Completion>) -> Result<()> {
         if self.is_busy()? {
             return Ok(());

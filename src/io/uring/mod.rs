@@ -368,6 +368,10 @@ impl IoQueue for UringQueue {
         })
     }
 
+    fn starts_writes(&self) -> bool {
+        true
+    }
+
     fn wait(&mut self, timeout: Option<Duration>, done: &mut Vec<Completion>) -> Result<()> {
         self.unless_failed(|queue| queue.turn(timeout, done))
     }

@@ -65,6 +65,7 @@ impl WriteQueue {
     pub(crate) fn reset_seq(&mut self, next_seq: u64, cuts: u64) {
         debug_assert!(self.batches.is_empty() && self.active.is_none());
         self.next_seq = next_seq;
+        self.policy.forget_hurry();
         self.cuts = cuts as u16;
     }
 

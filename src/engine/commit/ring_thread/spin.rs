@@ -45,7 +45,8 @@ impl Spin {
     }
 }
 
-#[cfg(all(test, not(ringwal_model)))]
+#[cfg(not(ringwal_model))]
+#[cfg(test)]
 mod tests {
     use super::*;
 

@@ -1,0 +1,116 @@
+//! When a batch of tasks goes: they cannot lead, and they come back as fast as their executor is.
+
+use super::*;
+
+const FLUSH: Duration = Duration::from_micros(100);
+
+/// A queue, and the time.
+struct Tasks {
+    queue: WriteQueue,
+    now: Instant,
+}
+
+impl Tasks {
+    fn new(gather: bool) -> Tasks {
+        let limits = Limits { gather, batch_records: 1000, segment_bytes: 1 << 30, ..limits() };
+        Tasks { queue: queue_with_segment(limits), now: Instant::now() }
+    }
+
+    fn append(&mut self, tasks: u32) {
+        for _ in 0..tasks {
+            self.queue.push(of_a_task(8), || self.now, |_| ()).unwrap();
+        }
+    }
+
+    fn held_for(&mut self) -> Option<Duration> {
+        match self.queue.take(self.now, Taker::Ring) {
+            Next::NotBefore(time) => Some(time - self.now),
+            _ => None,
+        }
+    }
+
+    /// Commits the open batch in `took`, while so many others append. Its tasks are woken; the
+    /// result polls one of them.
+    fn commit(&mut self, took: Duration, others: u32) -> impl FnOnce() + use<> {
+        let Next::Batch(batch) = self.queue.take(self.now, Taker::Ring) else { panic!("held") };
+        let QueuedBatch { appends, waiters, buf, heads, latch, .. } = *batch;
+        let mut keys = vec![None; appends as usize];
+        for key in &mut keys {
+            assert!(latch.poll(Stage::Synced, Waker::noop(), key).is_pending());
+        }
+        self.append(others);
+        self.now += took;
+        self.queue.finish(Finished { appends, waiters, took, buf: Some(buf), heads }, self.now);
+        latch.reach(Stage::Synced);
+        move || assert!(latch.poll(Stage::Synced, Waker::noop(), &mut keys[0]).is_ready())
+    }
+}
+
+#[test]
+fn tasks_that_all_came_back_but_later_than_a_flush_are_not_waited_for_again() {
+    for (to_come_back, next_hold) in [(FLUSH / 2, Some(FLUSH)), (FLUSH * 2, None)] {
+        let mut tasks = Tasks::new(true);
+        tasks.append(100);
+        tasks.commit(FLUSH, 0)();
+        tasks.append(100);
+        tasks.now += to_come_back;
+        tasks.commit(FLUSH, 0)();
+        tasks.append(1);
+        assert_eq!(tasks.held_for(), next_hold);
+    }
+}
+
+#[test]
+fn a_few_stragglers_are_no_half_that_takes_turns() {
+    for (others, take_turns) in [(3, false), (80, true)] {
+        let mut tasks = Tasks::new(true);
+        tasks.append(100);
+        tasks.commit(FLUSH, others)();
+        assert_eq!(tasks.queue.policy.are_taking_turns(), take_turns);
+    }
+}
+
+/// Two batches were committed, the second in `took`. A third is open, and G3 does not hold it.
+fn after_two_batches(gather: bool, first_has_run: bool, took: Duration) -> Tasks {
+    let mut tasks = Tasks::new(gather);
+    tasks.append(50);
+    let run = tasks.commit(FLUSH, 0);
+    if first_has_run {
+        run();
+    }
+    tasks.append(50);
+    let _not_run = tasks.commit(took, 50);
+    tasks
+}
+
+#[test]
+fn a_batch_is_held_while_the_executor_is_behind_but_not_for_long() {
+    assert_eq!(after_two_batches(true, true, FLUSH).held_for(), None);
+    assert_eq!(after_two_batches(true, false, FLUSH).held_for(), Some(FLUSH));
+    assert_eq!(after_two_batches(false, false, FLUSH).held_for(), None);
+    let held = after_two_batches(true, false, Duration::from_secs(1)).held_for();
+    assert_eq!(held, Some(Duration::from_millis(1)));
+}
+
+#[test]
+fn neither_a_thread_nor_a_flush_waits_for_an_executor_that_is_behind() {
+    let mut tasks = after_two_batches(true, false, FLUSH);
+    arrive(&mut tasks.queue, 1, 8, tasks.now);
+    assert_eq!(tasks.held_for(), None);
+    let mut tasks = after_two_batches(true, false, FLUSH);
+    tasks.queue.hurry(u64::MAX);
+    assert_eq!(tasks.held_for(), None);
+}
+
+#[test]
+fn a_hurry_does_not_outlive_a_cut() {
+    let mut tasks = Tasks::new(true);
+    tasks.append(100);
+    tasks.queue.hurry(100);
+    tasks.commit(FLUSH, 0)();
+    tasks.queue.leave_segment();
+    tasks.queue.reset_seq(1, 1);
+    tasks.queue.spare_ready(2, 1 << 20);
+    tasks.append(1);
+    assert_eq!(tasks.held_for(), Some(FLUSH));
+}
