@@ -99,7 +99,7 @@
 //!                         segments, bytes, padding_bytes, bytes_cut, cut_at (path, offset),
 //!                         corruption (path, offset, first_seq, last_seq, message), losses (path,
 //!                         first_seq, last_seq), state_missing, state_torn, streams (how many),
-//!                         streams_cut (as in salvage), elapsed_seconds
+//!                         streams_cut (as in salvage; null unless known), elapsed_seconds
 //! stat --json             kind, writer_pid, records, first_seq, last_seq, first_time_nanos,
 //!                         last_time_nanos, missing (first_seq, last_seq: records to which no
 //!                         header leads), checkpoint (seq, time_nanos), closed, state_lost, losses

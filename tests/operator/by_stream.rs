@@ -21,6 +21,8 @@ fn dump_chooses_by_stream_and_index_before_it_counts_its_limit() {
     let text = |args: &[&str]| json(&run(&[&["dump"], args].concat(), &dir))["text"].clone();
     assert_eq!(text(&["--stream", "orders", "--limit", "1"]), "order 0");
     assert_eq!(text(&["--stream", "7", "--index", "4"]), "seven 4");
+    Streams::open(&dir).unwrap().stream("7").unwrap().append("a name").unwrap();
+    assert_eq!(text(&["--stream", "\"7\""]), "a name");
     let (_parent, raw) = new_dir();
     raw_log(&raw, 1);
     assert_eq!(run(&["dump", "--stream", "7"], &raw).status.code(), Some(2));

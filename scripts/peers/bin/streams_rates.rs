@@ -85,7 +85,7 @@ impl Groups {
 fn rate(dir: &Path, is_ringwal: bool, groups: usize, workers: usize, by_tasks: bool) -> Res<f64> {
     std::fs::create_dir(dir)?;
     let log = Arc::new(Groups::open(dir, is_ringwal, groups)?);
-    let runtime = tokio::runtime::Runtime::new()?;
+    let runtime = tokio::runtime::Builder::new_multi_thread().max_blocking_threads(workers).build()?;
     let from = Instant::now() + WARM_UP;
     let start = |worker: usize| {
         let log = Arc::clone(&log);

@@ -62,17 +62,18 @@ pub(crate) fn run(args: &VerifyArgs) -> Result<ExitCode, Failure> {
         (true, streams) => {
             let mut json = to_json(&report);
             json["streams"] = json!(streams.map(|found| found.streams.len()));
-            json["streams_cut"] = cut.iter().map(cut_stream_to_json).collect();
+            let cut = cut.map(|cut| cut.iter().map(cut_stream_to_json).collect::<Vec<_>>());
+            json["streams_cut"] = json!(cut);
             print(format_args!("{}\n", exact(json)))?;
         }
         (false, None) => {
             print(format_args!("{report}{}\n", Speed(&report)))?;
-            for CutStream { id, next_index, records_lost, .. } in &cut {
+            for CutStream { id, next_index, records_lost, .. } in cut.iter().flatten() {
                 let later = count(*records_lost, "later record");
                 print(format_args!("stream {id} lacks record {next_index}, and has {later}\n"))?;
             }
-            if !cut.is_empty() {
-                print("other streams may have lost their last changes, which leaves no gap\n")?;
+            if cut.is_some() {
+                print("any stream may also have lost its last records, or a truncation\n")?;
             }
         }
         (false, Some(found)) => {
@@ -99,16 +100,17 @@ fn look(dir: &Path, shard: ShardId) -> Result<(Recovery, Option<StreamsStats>), 
     Ok((report, streams.transpose()?))
 }
 
-/// The streams in which damage has left a gap. A failure to find them does not hide the verdict.
-fn streams_with_gaps(dir: &Path, shard: ShardId, report: &Recovery) -> Vec<CutStream> {
+/// The streams in which damage has left a gap. `None` unless this is a damaged log of streams, or
+/// if they cannot be found: that must not hide the verdict.
+fn streams_with_gaps(dir: &Path, shard: ShardId, report: &Recovery) -> Option<Vec<CutStream>> {
     if report.kind != Some(Kind::Streams) || report.verdict != Verdict::Corrupt {
-        return Vec::new();
+        return None;
     }
     let found = Log::builder(dir).shard(shard).salvage().and_then(|found| found.cut_streams());
-    found.unwrap_or_else(|error| {
+    if let Err(error) = &found {
         say_also(format_args!("ringwal: cannot tell which streams are damaged: {error}"));
-        Vec::new()
-    })
+    }
+    found.ok()
 }
 
 /// How fast the log was read, if that took long enough to tell.

@@ -74,6 +74,10 @@ impl IoQueue for Blocking {
         self.inner.submit(token, op);
     }
 
+    fn starts_writes(&self) -> bool {
+        true
+    }
+
     fn wait(&mut self, timeout: Option<Duration>, done: &mut Vec<Completion>) -> Result<()> {
         while self.inner.in_flight() > 0 {
             // The disk takes its time, but not for ever.

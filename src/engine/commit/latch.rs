@@ -241,8 +241,8 @@ impl Latch {
         match self.check(stage) {
             Ok(true) => {
                 // The thread that raised the word takes all wakers: there is nothing to leave.
-                if let (Some(_), Some(log)) = (key.take(), &self.log) {
-                    log.backlog.polled(self.address());
+                if key.take().is_some() {
+                    self.task_runs();
                 }
                 return Poll::Ready(Ok(()));
             }
@@ -277,6 +277,7 @@ impl Latch {
         if self.is_forked() {
             return;
         }
+        self.task_runs();
         let waker = self.waiting()[index(stage)].wakers.leave(key);
         drop(waker);
     }
@@ -361,6 +362,12 @@ impl Latch {
         log.backlog.woken(self.address(), wakers.slots());
         wakers.wake();
         log.slots.give_back(wakers);
+    }
+
+    fn task_runs(&self) {
+        if let Some(log) = &self.log {
+            log.backlog.polled(self.address());
+        }
     }
 
     fn address(&self) -> usize {

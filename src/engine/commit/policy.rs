@@ -18,15 +18,17 @@
 //! - G2 While batches are in flight, the open one goes when it has as many appends as they have.
 //! - G3 With nothing in flight, it goes when it has all the appends that were outstanding at the
 //!   last completion, or when a usual flush has passed since.
-//! - G4 Where G3 waited in vain, it backs off ([`Backoff`]). It was in vain if they did not all
-//!   come, and also if many more came while the batch was in flight: then appenders do not come
-//!   back together, but each in its own time, and a batch is full by chance.
+//! - G4 Where G3 waited in vain, it [backs off](super::backoff). It was in vain if they did
+//!   not all come, and also if many more came while the batch was in flight: then appenders do not
+//!   come back together, but each in its own time, and a batch is full by chance.
 //! - G5 A hold pays only if all come back within a flush. Where they take longer, two halves that
 //!   take turns are faster: one is on the disk while the other comes back. So a batch that the ring
 //!   thread takes late was held in vain, and a hold for one half says nothing of a hold for all.
-//! - G6 While the executor of the tasks is behind ([`backlog`](super::backlog)), a batch for which
-//!   no thread waits is held for as long as it is known to be behind, up to [`BACKLOG_HOLD_MAX`].
+//! - G6 While the executor of the tasks is behind ([`backlog`](super::backlog)) and nothing is in
+//!   flight, the batch is held for as long as the executor is known to be behind, up to
+//!   [`BACKLOG_HOLD_MAX`]. A blocking append ends that hold, and so does a wait for room.
 
+mod delay;
 mod ring;
 #[cfg(test)]
 mod tests;
@@ -35,8 +37,9 @@ use std::cell::LazyCell;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use crate::engine::commit::backoff::Backoff;
 use crate::engine::commit::latch::Latch;
+use crate::engine::commit::policy::delay::CommitDelay;
+pub(crate) use crate::engine::commit::policy::delay::Due;
 pub(crate) use crate::engine::commit::policy::ring::RingState;
 use crate::engine::commit::queue::batch::QueuedBatch;
 use crate::engine::commit::queue::limits::Limits;
@@ -53,34 +56,13 @@ pub(crate) const BYTES: usize = 64 << 10;
 const SHORT_RECORD: usize = 1 << 10;
 const BYTES_OF_SHORT_RECORDS: usize = 256 << 10;
 
-/// A flush counts for the usual one as so many times that at most: a disk or a process that stood
-/// still for a while says nothing of the next flush.
-const FLUSH_FACTOR_MAX: u32 = 8;
-
-/// The longest hold for an executor that is behind. Tasks of other executors pay it too.
+/// The longest hold for an executor that is behind. Tickets and other executors pay it too.
 const BACKLOG_HOLD_MAX: Duration = Duration::from_millis(1);
-
-/// Appenders come back together if, while a batch of all of them was in flight, there came no more
-/// than one record for so many of its own.
-const TOGETHER: u64 = 4;
-
-/// One part in so many of the last flush goes into the usual one.
-const SMOOTHING: u32 = 4;
 
 /// Whether a batch is large.
 fn is_large(records: u32, bytes: usize) -> bool {
     let are_short = bytes / (records as usize).max(1) < SHORT_RECORD;
     bytes >= if are_short { BYTES_OF_SHORT_RECORDS } else { BYTES }
-}
-
-/// When a batch is due.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Due {
-    Now,
-    /// Then at the latest.
-    At(Instant),
-    /// When something in flight has completed, or more records are there.
-    AfterLanding,
 }
 
 /// What is to be done, without the lock, for a batch that got a record.
@@ -166,6 +148,10 @@ impl CommitPolicy {
             // Its leader looks after the next one when it is back.
             return Role::Follow;
         }
+        if waits && self.backlog_until.take().is_some() && self.ring.has_timer() {
+            // Its timer may be set for the hold that ends here.
+            return self.wake_if_asleep();
+        }
         let may_lead = waits && self.takes_leaders(front);
         if self.is_claimed || !(may_lead || self.ring.is_asleep()) {
             return Role::Follow;
@@ -206,6 +192,7 @@ impl CommitPolicy {
         }
         if due == Due::Now {
             self.was_led = by == Taker::Leader;
+            self.backlog_until = None;
             if by == Taker::Ring {
                 self.delay.expire(front.opened, now);
             }
@@ -222,9 +209,15 @@ impl CommitPolicy {
 
     /// A batch came back `now`. The executor `is_behind` if no task of the one before it has run.
     pub(crate) fn see_backlog(&mut self, is_behind: bool, now: Instant) {
-        let woken_at = self.completed_at.replace(now).filter(|_| is_behind && self.gathers());
+        let holds = is_behind && self.gathers() && !self.is_in_flight();
+        let woken_at = self.completed_at.replace(now).filter(|_| holds);
         let hold_max = self.delay.hold_max.min(BACKLOG_HOLD_MAX);
         self.backlog_until = woken_at.map(|woken_at| now + (now - woken_at).min(hold_max));
+    }
+
+    /// Whether the open batch may be held although all who were expected are in it.
+    pub(crate) fn delays(&self) -> bool {
+        !self.batch_delay.is_zero() || self.backlog_until.is_some()
     }
 
     /// Whether appenders that are expected back are waited for at all.
@@ -314,123 +307,6 @@ impl CommitPolicy {
             Due::Now if now < delayed => Due::At(delayed),
             Due::At(time) => Due::At(time.max(delayed)),
             due => due,
-        }
-    }
-}
-
-/// How long an open batch is held for appenders that are expected back; see above.
-#[derive(Debug)]
-pub(super) struct CommitDelay {
-    enabled: bool,
-    hold_max: Duration,
-    batches_in_flight: u32,
-    /// The appends in those.
-    in_flight: u64,
-    /// What had no acknowledgement at the last completion, with what it acknowledged.
-    outstanding: u64,
-    hold_until: Option<Instant>,
-    usual_flush: Duration,
-    /// The batch in flight was held until all were there.
-    filled: bool,
-    /// Hardly anybody was in the queue when the hold began.
-    is_for_all: bool,
-    backoff: Backoff,
-}
-
-impl CommitDelay {
-    /// Without `enabled`, every batch is due at once.
-    fn new(enabled: bool, hold_max: Duration) -> CommitDelay {
-        CommitDelay {
-            enabled,
-            hold_max,
-            batches_in_flight: 0,
-            in_flight: 0,
-            outstanding: 0,
-            hold_until: None,
-            usual_flush: Duration::ZERO,
-            filled: false,
-            is_for_all: false,
-            backoff: Backoff::default(),
-        }
-    }
-
-    fn is_in_flight(&self) -> bool {
-        self.batches_in_flight > 0
-    }
-
-    /// When an open batch of `appends` is due.
-    fn due(&self, appends: u64, is_large: bool, now: Instant) -> Due {
-        if !self.enabled || is_large {
-            return Due::Now;
-        }
-        if self.is_in_flight() {
-            let as_many = appends >= self.in_flight;
-            return if as_many { Due::Now } else { Due::AfterLanding };
-        }
-        match self.hold_until {
-            Some(until) if appends < self.outstanding && now < until => Due::At(until),
-            _ => Due::Now,
-        }
-    }
-
-    /// Until when the next batch would be held if its first record came now.
-    fn holds_until(&self, now: Instant) -> Option<Instant> {
-        match self.due(1, false, now) {
-            Due::At(until) => Some(until),
-            Due::Now | Due::AfterLanding => None,
-        }
-    }
-
-    /// A batch of `appends`, of which the first came at `opened`, leaves for the disk.
-    fn taken(&mut self, appends: u64, opened: Instant) {
-        if let Some(until) = self.hold_until.take() {
-            if appends >= self.outstanding {
-                self.filled = true;
-            } else if opened < until {
-                self.backoff.in_vain();
-            }
-        }
-        self.batches_in_flight += 1;
-        self.in_flight += appends;
-    }
-
-    /// The next batch is not held: a leader is called for it.
-    fn release(&mut self) {
-        self.hold_until = None;
-    }
-
-    /// Ends a hold that has lasted too long by `now`, for a batch that was `opened` during it (G5).
-    fn expire(&mut self, opened: Instant, now: Instant) {
-        if self.hold_until.take_if(|until| (opened..now).contains(until)).is_some() {
-            self.backoff.in_vain();
-        }
-    }
-
-    /// A batch of `appends` came back after `flush`, while so many others are `waiting` in the
-    /// queue.
-    fn completed(&mut self, appends: u64, waiting: u64, now: Instant, flush: Duration) {
-        self.batches_in_flight = self.batches_in_flight.saturating_sub(1);
-        self.in_flight = self.in_flight.saturating_sub(appends);
-        self.outstanding = appends + waiting + self.in_flight;
-        self.usual_flush = match self.usual_flush.is_zero() {
-            true => flush,
-            false => {
-                let flush = flush.min(self.usual_flush * FLUSH_FACTOR_MAX);
-                (self.usual_flush * (SMOOTHING - 1) + flush) / SMOOTHING
-            }
-        };
-        self.hold_until = None;
-        let are_together = waiting * TOGETHER <= appends;
-        if std::mem::take(&mut self.filled) {
-            if !are_together {
-                self.backoff.in_vain();
-            } else if self.is_for_all {
-                self.backoff.paid_off();
-            }
-        }
-        self.is_for_all = are_together;
-        if !self.is_in_flight() && self.backoff.allows() {
-            self.hold_until = Some(now + self.usual_flush.min(self.hold_max));
         }
     }
 }

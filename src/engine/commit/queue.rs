@@ -372,7 +372,7 @@ impl WriteQueue {
         self.of_log.crowd.completed(self.threads_in_flight + threads);
         self.threads_in_flight = self.threads_in_flight.saturating_sub(batch.waiters.into());
         self.policy.completed(u64::from(batch.appends), waiting, now, batch.took);
-        self.policy.see_backlog(self.of_log.backlog.take(), now);
+        self.policy.see_backlog(self.of_log.backlog.take() && self.line.is_empty(), now);
         if let Some(buf) = batch.buf {
             self.give_back(buf, batch.heads);
         }

@@ -1,5 +1,7 @@
 //! Chooses the records of one stream.
 
+use std::convert::Infallible;
+
 use ringwal::Record;
 use ringwal::streams::{Step, StreamId};
 
@@ -8,8 +10,9 @@ use ringwal::streams::{Step, StreamId};
 pub(crate) struct StreamArgs {
     /// Only what was written to this stream, given by its number or name. That is its history in
     /// the order of the log, with truncations, truncated records and the copies of a compaction.
-    #[arg(long, value_name = "ID")]
-    pub(super) stream: Option<String>,
+    /// A name of digits needs double quotes: '"7"'.
+    #[arg(long, value_name = "ID", value_parser = parse_id)]
+    pub(super) stream: Option<StreamId>,
     /// Only the records of that stream with this index.
     #[arg(long, value_name = "N", requires = "stream")]
     index: Option<u64>,
@@ -19,11 +22,12 @@ impl StreamArgs {
     pub(super) fn chooses(&self, record: &Record) -> bool {
         let Some(wanted) = &self.stream else { return true };
         let Some((id, step)) = Step::of(record.data()) else { return false };
-        let is_its = match id {
-            StreamId::Number(number) => wanted.parse() == Ok(number),
-            StreamId::Name(name) => *name == **wanted,
-        };
         let has = |wanted| matches!(step, Step::Record { index, .. } if index == wanted);
-        is_its && self.index.is_none_or(has)
+        id == *wanted && self.index.is_none_or(has)
     }
+}
+
+fn parse_id(text: &str) -> Result<StreamId, Infallible> {
+    let quoted = text.strip_prefix('"').and_then(|rest| rest.strip_suffix('"'));
+    Ok(text.parse().map_or_else(|_| quoted.unwrap_or(text).into(), StreamId::Number))
 }

@@ -39,7 +39,7 @@ impl WriteQueue {
     /// Somebody waits for room, and the open batch, which is delayed, has it: it goes now. Returns
     /// whether the ring thread has to be woken for that.
     pub(crate) fn sends_for_room(&mut self) -> bool {
-        let is_delayed = !self.limits.batch_delay.is_zero() && !self.policy.is_in_flight();
+        let is_delayed = self.policy.delays() && !self.policy.is_in_flight();
         if is_delayed {
             self.hurry(u64::MAX);
         }

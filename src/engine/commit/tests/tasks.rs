@@ -93,9 +93,15 @@ fn a_batch_is_held_while_the_executor_is_behind_but_not_for_long() {
 }
 
 #[test]
-fn neither_a_thread_nor_a_flush_waits_for_an_executor_that_is_behind() {
+fn a_thread_a_full_queue_and_a_flush_end_the_hold_for_an_executor_that_is_behind() {
     let mut tasks = after_two_batches(true, false, FLUSH);
-    arrive(&mut tasks.queue, 1, 8, tasks.now);
+    tasks.queue.policy.ring = RingState::Timed;
+    // It could lead, but the timer has to be set anew.
+    tasks.queue.policy.idle_file = tasks.queue.front_file();
+    assert_eq!(arrive(&mut tasks.queue, 1, 8, tasks.now), Role::WakeRing);
+    assert_eq!(tasks.held_for(), None);
+    let mut tasks = after_two_batches(true, false, FLUSH);
+    assert!(tasks.queue.sends_for_room());
     assert_eq!(tasks.held_for(), None);
     let mut tasks = after_two_batches(true, false, FLUSH);
     tasks.queue.hurry(u64::MAX);
