@@ -5,8 +5,9 @@
 //!
 //! raft-engine needs the entries of a group in order, so its callers would have to take turns for a
 //! whole flush. To spare it that, it gets a group for each worker where there are fewer. It has
-//! blocking calls only, so its tasks use `spawn_blocking`. After each measurement the log is opened
-//! again, and must have as many records as were acknowledged.
+//! blocking calls only, so its tasks use `spawn_blocking`, with tokio's default of 512 threads:
+//! 1,000 made it slower. After each measurement the log is opened again, and must have
+//! as many records as were acknowledged.
 use protobuf::well_known_types::BytesValue;
 use raft_engine::{Config, Engine, LogBatch, MessageExt, ReadableSize};
 use ringwal::streams::{Stream, Streams};
@@ -85,7 +86,7 @@ impl Groups {
 fn rate(dir: &Path, is_ringwal: bool, groups: usize, workers: usize, by_tasks: bool) -> Res<f64> {
     std::fs::create_dir(dir)?;
     let log = Arc::new(Groups::open(dir, is_ringwal, groups)?);
-    let runtime = tokio::runtime::Builder::new_multi_thread().max_blocking_threads(workers).build()?;
+    let runtime = tokio::runtime::Runtime::new()?;
     let from = Instant::now() + WARM_UP;
     let start = |worker: usize| {
         let log = Arc::clone(&log);

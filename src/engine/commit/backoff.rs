@@ -1,19 +1,19 @@
-//! Exponential backoff for a wait that may be in vain, counted in batches.
+//! Exponential backoff for an attempt that may be in vain: a hold, a spin, a trial.
 
-/// So many waits at most are skipped after one in vain.
+/// So many attempts at most are skipped after one in vain.
 const SKIPPED_MAX: u32 = 63;
 
-/// After a wait in vain the next one is skipped. If that happens again, the next three, then seven,
-/// up to [`SKIPPED_MAX`].
+/// After an attempt in vain the next one is skipped. If that happens again, the next three, then
+/// seven, up to [`SKIPPED_MAX`].
 #[derive(Debug, Default)]
 pub(super) struct Backoff {
-    /// How many were to be skipped after the last wait in vain.
+    /// How many were to be skipped after the last attempt in vain.
     penalty: u32,
     to_skip: u32,
 }
 
 impl Backoff {
-    /// Whether to wait this time.
+    /// Whether to try this time.
     pub(super) fn allows(&mut self) -> bool {
         let allows = self.to_skip == 0;
         self.to_skip = self.to_skip.saturating_sub(1);

@@ -1,20 +1,22 @@
-//! What an appender does in a crowd before it falls asleep: it gives way.
+//! What an appender does in a crowd before it falls asleep: it gives way, if that is faster.
 //!
 //! To put a thread to sleep and to wake it takes longer than its append. For a few threads that
 //! does not matter, because the disk takes longer still. In a crowd the processors do nothing else.
 //! There an appender gives the processor to the others first, up to [`TURNS`] times. Most often its
 //! record is durable when it has the processor back, and nobody had to wake it.
 //!
-//! A program that shares the processor takes more than a turn each time. If a turn took longer than
-//! [`TURN_MAX`] for each of the crowd, appenders sleep at once for the next [`REST`] batches.
+//! That can double the rate. But a busy program on the same processor may get a whole time slice
+//! for each turn, and then the rate falls to a third. It depends on the kernel's scheduler, so
+//! [`Trials`] measures it: now and then it tries the other way for one period, and keeps the
+//! better.
 //!
-//! Threading: any. What is known of the crowd is a hint: whatever it says, whoever gave way looks
-//! again and sleeps.
+//! Threading: any. [`Crowd`] is a hint: whatever it says, whoever gave way looks again and sleeps.
 
-use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
-use std::time::Duration;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::{Duration, Instant};
 
-use crate::sync::{now, thread};
+use crate::engine::commit::backoff::Backoff;
+use crate::sync::thread;
 
 /// So many threads that wait for an acknowledgement are a crowd.
 const CROWD: u64 = if cfg!(ringwal_shuttle) { 2 } else { 48 };
@@ -22,54 +24,94 @@ const CROWD: u64 = if cfg!(ringwal_shuttle) { 2 } else { 48 };
 /// How often an appender gives way at most.
 const TURNS: u32 = 4;
 
-/// The longest turn for each appender of the crowd. They take a tenth of it.
-const TURN_MAX: Duration = Duration::from_micros(40);
+/// A rate is measured over several time slices of the scheduler, and over several batches.
+const PERIOD: Duration = Duration::from_millis(16);
+const PERIOD_BATCHES: u32 = 8;
 
-/// So many batches after a turn that took too long, appenders sleep at once.
-const REST: u32 = 64;
+/// Giving way has to bring so many times the rate. Where it makes no difference, threads sleep.
+const GAIN_MIN: f64 = 1.05;
 
-/// What all appenders of a log know of each other.
+/// Whether the appenders of a log give way.
 #[derive(Debug, Default)]
-pub(crate) struct Crowd {
-    /// How many there are; zero if they sleep at once.
-    size: AtomicU32,
-    /// A turn took too long.
-    is_late: AtomicBool,
-    /// Batches until they give way again.
-    rest: AtomicU32,
-}
+pub(crate) struct Crowd(AtomicBool);
 
 impl Crowd {
-    /// A batch was finished, when so many threads waited, with its own. The caller has the queue's
-    /// lock.
-    pub(crate) fn completed(&self, waiting: u64) {
-        let rest = match self.is_late.swap(false, Ordering::Relaxed) {
-            true => REST,
-            false => self.rest.load(Ordering::Relaxed).saturating_sub(1),
-        };
-        self.rest.store(rest, Ordering::Relaxed);
-        let size = if rest > 0 || waiting < CROWD { 0 } else { waiting };
-        self.size.store(u32::try_from(size).unwrap_or(u32::MAX), Ordering::Relaxed);
+    pub(crate) fn set(&self, gives_way: bool) {
+        self.0.store(gives_way, Ordering::Relaxed);
     }
 
     /// Gives way, in a crowd, until `is_over` or until it is time to sleep.
     pub(crate) fn give_way(&self, is_over: impl Fn() -> bool) {
-        let size = self.size.load(Ordering::Relaxed);
-        if size == 0 {
+        if !self.0.load(Ordering::Relaxed) {
             return;
         }
-        let mut since = now();
         for _ in 0..TURNS {
             thread::yield_now();
             if is_over() {
                 return;
             }
-            let back = now();
-            if back.saturating_duration_since(since) > TURN_MAX.saturating_mul(size) {
-                self.is_late.store(true, Ordering::Relaxed);
-                return;
+        }
+    }
+}
+
+/// Finds out whether giving way is faster. Pure: it is told the time.
+#[derive(Debug, Default)]
+pub(crate) struct Trials {
+    /// To sleep at once proved better.
+    prefers_sleep: bool,
+    /// This period tries the other way.
+    is_trial: bool,
+    /// The score of the preferred way, smoothed.
+    to_beat: Option<f64>,
+    backoff: Backoff,
+    period: Option<Period>,
+}
+
+#[derive(Debug)]
+struct Period {
+    since: Instant,
+    batches: u32,
+    appends: u64,
+}
+
+impl Trials {
+    /// A batch of so many blocking `appends` was finished, when so many threads were `waiting`,
+    /// with its own. Returns whether appenders give way from now on.
+    pub(crate) fn completed(&mut self, appends: u64, waiting: u64, now: Instant) -> bool {
+        if let Some(period) = &mut self.period {
+            period.batches += 1;
+            period.appends += appends;
+            let took = now - period.since;
+            if took >= PERIOD && period.batches >= PERIOD_BATCHES {
+                let rate = period.appends as f64 / took.as_secs_f64();
+                self.period = None;
+                self.judge(rate);
             }
-            since = back;
+        }
+        if waiting < CROWD {
+            return false;
+        }
+        self.period.get_or_insert(Period { since: now, batches: 0, appends: 0 });
+        self.gives_way()
+    }
+
+    fn gives_way(&self) -> bool {
+        self.prefers_sleep == self.is_trial
+    }
+
+    /// A period has ended.
+    fn judge(&mut self, rate: f64) {
+        let score = if self.gives_way() { rate / GAIN_MIN } else { rate };
+        let to_beat = self.to_beat.unwrap_or(score);
+        if !std::mem::take(&mut self.is_trial) {
+            self.to_beat = Some(to_beat.midpoint(score));
+            self.is_trial = self.backoff.allows();
+        } else if score > to_beat {
+            self.prefers_sleep = !self.prefers_sleep;
+            self.to_beat = Some(score);
+            self.backoff.paid_off();
+        } else {
+            self.backoff.in_vain();
         }
     }
 }
@@ -80,38 +122,29 @@ mod tests {
 
     use super::*;
 
-    /// How often an appender gives way that nobody answers.
-    fn turns(crowd: &Crowd) -> u32 {
-        let turns = Cell::new(0);
-        crowd.give_way(|| {
-            turns.set(turns.get() + 1);
-            false
-        });
-        turns.get()
-    }
-
     #[test]
     fn appenders_give_way_in_a_crowd_alone_and_no_longer_than_they_must() {
-        let crowd = Crowd::default();
-        assert_eq!(turns(&crowd), 0, "nothing is known yet");
-        crowd.completed(CROWD - 1);
-        assert_eq!(turns(&crowd), 0);
-        crowd.completed(u64::MAX);
-        assert_eq!(turns(&crowd), TURNS);
-        let looks = Cell::new(0);
-        crowd.give_way(|| looks.replace(looks.get() + 1) == 1);
-        assert_eq!(looks.get(), 2);
+        let (crowd, mut trials) = (Crowd::default(), Trials::default());
+        for (waiting, over_at, turns) in [(CROWD - 1, 99, 0), (CROWD, 99, TURNS), (CROWD, 2, 2)] {
+            crowd.set(trials.completed(1, waiting, Instant::now()));
+            let looks = Cell::new(0);
+            crowd.give_way(|| looks.replace(looks.get() + 1) + 1 == over_at);
+            assert_eq!(looks.get(), turns);
+        }
     }
 
     #[test]
-    fn after_a_turn_that_took_too_long_appenders_sleep_at_once_for_a_while() {
-        let crowd = Crowd::default();
-        crowd.is_late.store(true, Ordering::Relaxed);
-        for _ in 0..REST {
-            crowd.completed(u64::MAX);
-            assert_eq!(turns(&crowd), 0);
+    fn a_crowd_takes_the_faster_way_as_neighbours_come_and_go() {
+        let (mut trials, mut now, mut gives_way) = (Trials::default(), Instant::now(), false);
+        // The microseconds of a batch if appenders give way. It takes 200 if they sleep.
+        for (micros, pays) in [(100, true), (600, false), (150, true), (200, false)] {
+            let mut right = 0;
+            for _ in 0..200_000 {
+                now += Duration::from_micros(if gives_way { micros } else { 200 });
+                gives_way = trials.completed(CROWD, CROWD, now);
+                right += u32::from(gives_way == pays);
+            }
+            assert!(right > 190_000, "{micros} us: {right} batches");
         }
-        crowd.completed(u64::MAX);
-        assert_eq!(turns(&crowd), TURNS);
     }
 }

@@ -20,7 +20,7 @@
 //! | [`latch`], [`watermarks`] | what appenders wait for, and how they are woken |
 //! | [`crowd`] | what many appenders do before they fall asleep |
 //! | [`backlog`] | whether tasks that were woken still wait for their executor |
-//! | [`backoff`] | how soon a wait that was in vain is tried again; pure |
+//! | [`backoff`] | how soon an attempt that was in vain is repeated; pure |
 //! | [`board`] | what every thread may lock, and in which order |
 //! | `queue/spares`, `committer/spares` | when a segment is prepared, how long it is, with what |
 //!

@@ -42,6 +42,7 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use crate::buf::{AlignedBuf, BufPool, prefetch_after};
+use crate::engine::commit::crowd::Trials;
 use crate::engine::commit::latch::{Latch, OfLog};
 use crate::engine::commit::policy::{BYTES, CommitPolicy, Due, Role, Taker};
 use crate::engine::commit::queue::batch::{Arrival, Blocked, Ended, Finished, QueuedBatch};
@@ -96,6 +97,7 @@ pub(crate) struct WriteQueue {
     batches: VecDeque<QueuedBatch>,
     /// The threads that wait for batches in flight.
     threads_in_flight: u64,
+    trials: Trials,
     next_seq: u64,
     /// How often the end of the log was cut off, counted round and round.
     cuts: u16,
@@ -136,6 +138,7 @@ impl WriteQueue {
             heads: Vec::new(),
             batches: VecDeque::new(),
             threads_in_flight: 0,
+            trials: Trials::default(),
             next_seq,
             cuts: 0,
             of_log: Arc::default(),
@@ -369,7 +372,8 @@ impl WriteQueue {
             self.batches.iter().map(|batch| u64::from(count(batch))).sum()
         };
         let (waiting, threads) = (all(|batch| batch.appends), all(|batch| batch.waiters));
-        self.of_log.crowd.completed(self.threads_in_flight + threads);
+        let threads = self.threads_in_flight + threads;
+        self.of_log.crowd.set(self.trials.completed(batch.waiters.into(), threads, now));
         self.threads_in_flight = self.threads_in_flight.saturating_sub(batch.waiters.into());
         self.policy.completed(u64::from(batch.appends), waiting, now, batch.took);
         self.policy.see_backlog(self.of_log.backlog.take() && self.line.is_empty(), now);
