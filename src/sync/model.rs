@@ -6,10 +6,7 @@ use loom::sync;
 use shuttle::sync;
 
 #[cfg(ringwal_loom)]
-pub(crate) use loom::{
-    sync::{MutexGuard, atomic},
-    thread,
-};
+pub(crate) use loom::sync::{MutexGuard, atomic};
 #[cfg(ringwal_shuttle)]
 pub(crate) use shuttle::{
     sync::{MutexGuard, atomic},
@@ -19,6 +16,30 @@ pub(crate) use shuttle::{
 use std::cell::Cell;
 use std::sync::{OnceLock, PoisonError};
 use std::time::{Duration, Instant};
+
+/// Loom's threads with larger stacks. Its own 32 KiB are too few for a whole log.
+#[cfg(ringwal_loom)]
+pub(crate) mod thread {
+    pub(crate) use loom::thread::*;
+
+    /// Loom counts a stack in words.
+    const STACK_WORDS: usize = 32 << 10;
+
+    pub(crate) struct Builder;
+
+    impl Builder {
+        pub(crate) fn new() -> loom::thread::Builder {
+            loom::thread::Builder::new().stack_size(STACK_WORDS)
+        }
+    }
+
+    #[cfg(test)]
+    pub(crate) fn spawn<T: Send + 'static>(
+        run: impl FnOnce() -> T + Send + 'static,
+    ) -> JoinHandle<T> {
+        Builder::new().spawn(run).unwrap()
+    }
+}
 
 std::thread_local! {
     /// The model's time in nanoseconds. A checker runs all threads of a model on one thread of the

@@ -155,13 +155,13 @@ fn whoever_waits_for_a_watermark_hears_of_it_and_sees_it() {
 }
 
 /// A whole log: two threads, its ring thread, and its end.
-fn appends_of_two(inline: bool, spares: usize) {
+fn appends_of_two(inline: bool) {
     let disk = SimDisk::new(1);
     let builder = Log::builder("handover")
         .segment_bytes(4096)
         .batch_bytes(4096)
         .queue_bytes(4096)
-        .spare_segments(spares)
+        .spare_segments(0)
         .inline(inline)
         // Loom blocks a thread that only tries to take a lock until its holder lets go, also if
         // the holder waits for that thread, as one that closes the log does.
@@ -180,12 +180,17 @@ fn appends_of_two(inline: bool, spares: usize) {
     assert_eq!(disk.users(), 0);
 }
 
+fn all_schedules_of_a_log(inline: bool) {
+    // The stack of a model's first thread cannot be made larger.
+    all_schedules(1, move || thread::spawn(move || appends_of_two(inline)).join().unwrap());
+}
+
 #[test]
 fn appenders_hand_over_to_the_ring_thread_and_hear_of_it() {
-    all_schedules(1, || appends_of_two(false, 0));
+    all_schedules_of_a_log(false);
 }
 
 #[test]
 fn appenders_complete_their_own_batches_beside_the_ring_thread() {
-    all_schedules(1, || appends_of_two(true, 0));
+    all_schedules_of_a_log(true);
 }
