@@ -203,14 +203,18 @@ fn rates() -> Outcome {
     Ok(())
 }
 
-/// Streams that keep their last records, for 16 times as long as they are.
+/// Streams that keep their last records, for 16 times as long as they are. One more stream is never
+/// truncated, so compaction has to carry it along.
 fn age() -> Outcome {
+    const IDLE_RECORDS: u64 = 50_000;
     println!("streams  live-MB  log-MB      copies/record  young-rec/s  old-rec/s");
     for count in [1, 100, 10_000] {
         let (dir, kept) = (new_dir(), 200_000 / count);
         let streams =
             Streams::builder(dir.path()).engine(|log| log.segment_bytes(4 << 20)).open()?;
         let all: Vec<Stream> = (0..count).map(|id| streams.stream(id)).collect::<Result<_, _>>()?;
+        let idle = streams.stream(count)?;
+        (0..IDLE_RECORDS).try_for_each(|_| idle.submit(RECORD).map(drop))?;
         let mut rates = Vec::new();
         let rounds = kept * 16;
         for round in 0..rounds {
@@ -232,7 +236,7 @@ fn age() -> Outcome {
         rates.push((Instant::now(), 0));
         let speed = |at: usize| rates[at].1 as f64 / (rates[at + 1].0 - rates[at].0).as_secs_f64();
         let (stats, metrics) = (streams.stats()?, streams.metrics());
-        let appended = rounds * count;
+        let appended = rounds * count + IDLE_RECORDS;
         // Truncations are records as well, one for each tenth of what is kept.
         let truncations = count * (rounds - kept) / (kept / 10).max(1);
         let copied = metrics.records.saturating_sub(appended + truncations) as f64;
@@ -282,8 +286,9 @@ fn open() -> Outcome {
         let (secs, bytes) = told.trim().split_once(' ').ok_or("the process failed")?;
         let (secs, bytes): (f64, f64) = (secs.parse()?, bytes.parse()?);
         let records = count * each;
-        let nanos = secs * 1e9 / records.max(1) as f64;
-        println!("{count:7}  {records:7}  {secs:6.2}  {nanos:13.0}  {:9.1}", bytes / 1e6);
+        let nanos = ((secs * 1e9) as u64).checked_div(records);
+        let nanos = nanos.map_or("-".to_owned(), |nanos| nanos.to_string());
+        println!("{count:7}  {records:7}  {secs:6.2}  {nanos:>13}  {:9.1}", bytes / 1e6);
         memory.push(bytes);
     }
     let record = (memory[1] - memory[0]) / 1e6;

@@ -382,7 +382,7 @@ judge_streams() {
         text="streams: $streams"
         verdict "$text: copies for each appended record" \
             "$(cell streams-age streams copies/record "streams=$streams")" shown ""
-        verdict "$text: MB on disk at the age of 16, for 200,000 live records" \
+        verdict "$text: MB on disk at the age of 16, for 250,000 live records" \
             "$(cell streams-age streams log-MB "streams=$streams")" shown ""
         verdict "$text: ns to open, for each live record" \
             "$(cell streams-open streams ns/record "streams=$streams")" shown ""
