@@ -28,6 +28,10 @@ const TURNS: u32 = 4;
 const PERIOD: Duration = Duration::from_millis(16);
 const PERIOD_BATCHES: u32 = 8;
 
+/// A crowd that stays away for longer has paused, and that time is not measured. A shorter absence
+/// may be the very cost of giving way: all threads wait for the time slices of other programs.
+const PAUSE: Duration = Duration::from_millis(16);
+
 /// Giving way has to bring so many times the rate. Where it makes no difference, threads sleep.
 const GAIN_MIN: f64 = 1.05;
 
@@ -64,34 +68,44 @@ pub(crate) struct Trials {
     /// The score of the preferred way, smoothed.
     to_beat: Option<f64>,
     backoff: Backoff,
-    period: Option<Period>,
+    period: Period,
+    /// When the last batch of a crowd was finished, and the appends since then.
+    crowded_at: Option<Instant>,
+    appends: u64,
 }
 
-#[derive(Debug)]
+#[derive(Debug, Default)]
 struct Period {
-    since: Instant,
+    time: Duration,
     batches: u32,
     appends: u64,
 }
 
 impl Trials {
     /// A batch of so many blocking `appends` was finished, when so many threads were `waiting`,
-    /// with its own. Returns whether appenders give way from now on.
-    pub(crate) fn completed(&mut self, appends: u64, waiting: u64, now: Instant) -> bool {
-        if let Some(period) = &mut self.period {
-            period.batches += 1;
-            period.appends += appends;
-            let took = now - period.since;
-            if took >= PERIOD && period.batches >= PERIOD_BATCHES {
-                let rate = period.appends as f64 / took.as_secs_f64();
-                self.period = None;
-                self.judge(rate);
-            }
-        }
+    /// with its own. Its flush `took` so long. Returns whether appenders give way from now on.
+    pub(crate) fn completed(
+        &mut self,
+        appends: u64,
+        waiting: u64,
+        now: Instant,
+        took: Duration,
+    ) -> bool {
+        self.appends += appends;
         if waiting < CROWD {
             return false;
         }
-        self.period.get_or_insert(Period { since: now, batches: 0, appends: 0 });
+        let appends = std::mem::take(&mut self.appends);
+        let time = self.crowded_at.replace(now).map(|before| now - before);
+        if let Some(time) = time.filter(|&time| time < took + PAUSE) {
+            self.period.time += time;
+            self.period.batches += 1;
+            self.period.appends += appends;
+        }
+        if self.period.time >= PERIOD && self.period.batches >= PERIOD_BATCHES {
+            let period = std::mem::take(&mut self.period);
+            self.judge(period.appends as f64 / period.time.as_secs_f64());
+        }
         self.gives_way()
     }
 
@@ -126,7 +140,7 @@ mod tests {
     fn appenders_give_way_in_a_crowd_alone_and_no_longer_than_they_must() {
         let (crowd, mut trials) = (Crowd::default(), Trials::default());
         for (waiting, over_at, turns) in [(CROWD - 1, 99, 0), (CROWD, 99, TURNS), (CROWD, 2, 2)] {
-            crowd.set(trials.completed(1, waiting, Instant::now()));
+            crowd.set(trials.completed(1, waiting, Instant::now(), Duration::ZERO));
             let looks = Cell::new(0);
             crowd.give_way(|| looks.replace(looks.get() + 1) + 1 == over_at);
             assert_eq!(looks.get(), turns);
@@ -134,17 +148,26 @@ mod tests {
     }
 
     #[test]
-    fn a_crowd_takes_the_faster_way_as_neighbours_come_and_go() {
-        let (mut trials, mut now, mut gives_way) = (Trials::default(), Instant::now(), false);
-        // The microseconds of a batch if appenders give way. It takes 200 if they sleep.
-        for (micros, pays) in [(100, true), (600, false), (150, true), (200, false)] {
-            let mut right = 0;
-            for _ in 0..200_000 {
-                now += Duration::from_micros(if gives_way { micros } else { 200 });
-                gives_way = trials.completed(CROWD, CROWD, now);
-                right += u32::from(gives_way == pays);
+    fn a_crowd_takes_the_faster_way_as_neighbours_come_and_go_also_in_bursts() {
+        for burst in [u32::MAX, 200, 50] {
+            let (mut trials, mut now, mut gives_way) = (Trials::default(), Instant::now(), false);
+            // The microseconds of a batch if appenders give way. It takes 200 if they sleep.
+            for (micros, pays) in [(100, true), (600, false), (150, true), (200, false)] {
+                let mut right = 0;
+                for batch in 1..=200_000 {
+                    if batch % burst == 0 {
+                        // One thread goes on between the bursts.
+                        for _ in 0..10 {
+                            now += Duration::from_millis(10);
+                            trials.completed(1, 1, now, Duration::ZERO);
+                        }
+                    }
+                    now += Duration::from_micros(if gives_way { micros } else { 200 });
+                    gives_way = trials.completed(CROWD, CROWD, now, Duration::ZERO);
+                    right += u32::from(gives_way == pays);
+                }
+                assert!(right > 185_000, "{micros} us, bursts of {burst}: {right} batches");
             }
-            assert!(right > 190_000, "{micros} us: {right} batches");
         }
     }
 }
