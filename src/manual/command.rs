@@ -123,7 +123,8 @@
 //!                         max), part_nanos, parts (from_nanos, records, batches, bytes)
 //! salvage --json          records_saved, records_lost, saved (first_seq, last_seq, new_first_seq),
 //!                         lost (first_seq, last_seq, after_nanos, before_nanos), streams_cut
-//!                         (stream, next_index, records_lost: those behind a gap), state_lost,
+//!                         (stream, first_index, missing_at_front: how many indexes before it,
+//!                         next_index, records_lost: those behind a gap), state_lost,
 //!                         bad_blocks, next_seq, written_to, corruption (as in verify)
 //! truncate --json         done (false without --execute), segments, bytes, first_seq, writer_pid
 //! checkpoint --json       seq, time_nanos, payload (if it is text), payload_b64

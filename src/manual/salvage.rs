@@ -48,7 +48,8 @@
 //!   the numbers behind them are given again: whoever follows this log has to begin anew. It is
 //!   refused for key-value logs and streams, which copy old records to their end; but without the
 //!   file `state`, nothing tells that a log is one of them.
-//! - *A stream* that lacks a record ends before it, so that its log opens again
+//! - *A stream* begins with the oldest record that it still has, and ends before the next one that
+//!   it lacks, so that its log opens again
 //!   ([`StreamsBuilder::mend`](crate::streams::StreamsBuilder::mend)); the command does that. What
 //!   a stream loses in this way is counted as lost, also for `--max-loss`.
 //!   Replace a Raft node with such a log by a new one: it has forgotten what it told others.

@@ -1,14 +1,16 @@
 //! Mending: makes a log of streams open again after a salvage, which may have left changes behind.
 
+use std::ops::Range;
 use std::path::PathBuf;
 
 use crate::streams::StreamId;
 use crate::streams::builder::StreamsBuilder;
 use crate::streams::record::Step;
-use crate::streams::replay::Replay;
+use crate::streams::replay::{Gap, Replay};
 use crate::{Result, Salvage};
 
-/// A stream that lacks a record after a salvage, and ends before it.
+/// A stream that lacks records after a salvage. It begins with the oldest record that it has, and
+/// ends before the next one that it lacks.
 ///
 /// ```
 /// use ringwal::streams::CutStream;
@@ -22,24 +24,25 @@ use crate::{Result, Salvage};
 pub struct CutStream {
     /// Its number or name.
     pub id: StreamId,
-    /// The index of the record that it lacks, at which it goes on.
+    /// The indexes that it lacks before its oldest record; often none. Either those records are
+    /// lost, or the truncation that removed them is, and with it the stream's metadata.
+    pub missing_at_front: Range<u64>,
+    /// The index at which it goes on.
     pub next_index: u64,
-    /// How many whole records it loses, because they lie behind that one.
+    /// How many whole records it loses, because they lie behind that index.
     pub records_lost: u64,
 }
 
 impl CutStream {
-    fn of(replay: Replay) -> Vec<CutStream> {
-        let gaps = replay.gaps().into_iter();
-        let cut =
-            gaps.map(|(id, gap)| CutStream { id, next_index: gap.index, records_lost: gap.behind });
-        cut.collect()
+    fn of((id, gap): (StreamId, Gap)) -> CutStream {
+        let missing_at_front = gap.first..gap.kept.first;
+        CutStream { id, missing_at_front, next_index: gap.kept.next, records_lost: gap.behind }
     }
 }
 
 impl Salvage {
-    /// The streams that will lack a record in the new log. [`StreamsBuilder::mend`] ends each of
-    /// them there, with one more record of the log. This reads everything that can be saved.
+    /// The streams that will lack a record in the new log. [`StreamsBuilder::mend`] cuts each of
+    /// them, with one more record of the log for each end. This reads everything that can be saved.
     ///
     /// ```
     /// use ringwal::Log;
@@ -59,12 +62,12 @@ impl Salvage {
     pub fn cut_streams(&self) -> Result<Vec<CutStream>> {
         let (dir, mut replay) = (PathBuf::from(self.dir()), Replay::default());
         self.for_each_record(&mut |place, bytes| replay.take(&dir, place, bytes))?;
-        Ok(CutStream::of(replay))
+        Ok(replay.gaps().into_iter().map(CutStream::of).collect())
     }
 }
 
 impl StreamsBuilder {
-    /// Ends each stream that lacks a record before that record, durably, so that a
+    /// [Cuts](CutStream) each stream that lacks a record, durably, so that a
     /// [salvaged](crate::Builder::salvage) log opens again. Returns those streams. Changes nothing
     /// if no record is missing.
     ///
@@ -88,12 +91,15 @@ impl StreamsBuilder {
         let dir = engine.options.dir.clone();
         let mut replay = Replay::default();
         let log = engine.open_replaying(|place, bytes| replay.take(&dir, place, bytes))?;
-        let cut = CutStream::of(replay);
-        for stream in &cut {
-            let (head, _) = Step::End { next: stream.next_index }.encode(stream.id.as_ref());
-            log.append(head.as_slice())?;
+        let gaps = replay.gaps();
+        for (id, Gap { kept, .. }) in &gaps {
+            let beginning = Step::Beginning { first: kept.first, meta: &kept.meta };
+            for step in [beginning, Step::End { next: kept.next }] {
+                let (head, data) = step.encode(id.as_ref());
+                log.append([head.as_slice(), data].concat())?;
+            }
         }
         log.close()?;
-        Ok(cut)
+        Ok(gaps.into_iter().map(CutStream::of).collect())
     }
 }

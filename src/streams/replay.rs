@@ -10,7 +10,7 @@ use std::path::Path;
 
 use crate::mutation::mutated;
 use crate::streams::id::{ById, IdRef, StreamId};
-use crate::streams::record::Step;
+use crate::streams::record::{INDEX_MAX, Step};
 use crate::streams::state::{Bounds, StreamState};
 use crate::{Error, RecordRef, Result, Slot};
 
@@ -29,12 +29,14 @@ struct Replayed {
     beginning: Option<Slot>,
 }
 
-/// Where a stream lacks a record.
+/// What is left of a stream that lacks records.
 #[derive(Debug)]
 pub(crate) struct Gap {
-    /// The index of the first one that it lacks.
-    pub(crate) index: u64,
-    /// How many records it has behind that one.
+    /// Where the stream should begin.
+    pub(crate) first: u64,
+    /// The first of its records that follow each other, with its metadata.
+    pub(crate) kept: Bounds,
+    /// How many records it has behind those.
     pub(crate) behind: u64,
 }
 
@@ -58,7 +60,8 @@ impl Replay {
         let mut streams = Vec::with_capacity(self.streams.len());
         for (id, stream) in self.streams.into_pairs() {
             let state = stream.finish().map_err(|gap| {
-                let reason = format!("stream {id} lacks its record {}", gap.index);
+                let index = if gap.first < gap.kept.first { gap.first } else { gap.kept.next };
+                let reason = format!("stream {id} lacks its record {index}");
                 Error::NotALog { path: dir.to_path_buf(), reason }
             })?;
             if state.bounds().exists() {
@@ -68,7 +71,7 @@ impl Replay {
         Ok(streams)
     }
 
-    /// The streams that lack a record, in order, and the first gap of each.
+    /// The streams that lack a record, in order, and what is left of each.
     pub(crate) fn gaps(self) -> Vec<(StreamId, Gap)> {
         let streams = self.streams.into_pairs();
         let gaps = streams.filter_map(|(id, stream)| Some((id, stream.finish().err()?)));
@@ -82,12 +85,14 @@ impl Replayed {
     fn apply(&mut self, step: &Step<'_>, slot: Slot) {
         match *step {
             Step::Record { index, .. } => return self.enter(index, slot),
+            Step::Beginning { .. } if mutated("streams_replay_no_beginning") => return,
             Step::Beginning { first, .. } => {
                 self.remove_before(first);
                 self.beginning = Some(slot);
             }
             Step::End { .. } if mutated("streams_replay_no_end") => {}
             Step::End { next } => self.remove_from(next),
+            Step::Deletion if mutated("streams_replay_no_deletion") => return,
             Step::Deletion => *self = Replayed::default(),
         }
         self.bounds.apply(step);
@@ -126,15 +131,19 @@ impl Replayed {
         }
     }
 
-    /// The state of the stream, or its first gap.
+    /// The state of the stream, if it lacks no record.
     fn finish(self) -> std::result::Result<StreamState, Gap> {
         let Replayed { runs, mut bounds, beginning } = self;
         let mut behind: u64 = runs.values().map(|run| run.len() as u64).sum();
         let mut slots = VecDeque::new();
+        let first = bounds.first;
+        // A stream cannot begin at every index that a record can have.
+        let oldest = runs.keys().next().filter(|oldest| (first..=INDEX_MAX).contains(oldest));
+        bounds.first = oldest.copied().unwrap_or(first);
         bounds.next = bounds.first;
-        for (first, run) in runs {
-            if first != bounds.next {
-                return Err(Gap { index: bounds.next, behind });
+        for (index, run) in runs {
+            if index != bounds.next {
+                break;
             }
             bounds.next += run.len() as u64;
             behind -= run.len() as u64;
@@ -142,6 +151,9 @@ impl Replayed {
                 true => slots = run,
                 false => slots.extend(run),
             }
+        }
+        if behind > 0 || bounds.first > first {
+            return Err(Gap { first, kept: bounds, behind });
         }
         Ok(StreamState::new(bounds, slots, beginning))
     }

@@ -184,10 +184,12 @@ fn a_salvaged_log_of_streams_opens_and_a_stream_ends_before_the_record_that_it_l
     assert_exit(&done, 1);
     assert!(stdout(&done).contains("goes on at 2, without 2 later records"), "{}", stdout(&done));
     let done = json(&run(&["salvage", "--json", "--to", same.to_str().unwrap()], &dir));
-    let cut = serde_json::json!([{ "stream": 0, "next_index": 2, "records_lost": 2 }]);
+    let cut = serde_json::json!([{
+        "stream": 0, "first_index": 0, "missing_at_front": 0, "next_index": 2, "records_lost": 2
+    }]);
     assert_eq!((&done["streams_cut"], &done["records_lost"]), (&cut, &3.into()));
     let last = json(&run(&["stat", "--json"], &same))["last_seq"].as_u64().unwrap();
-    assert_eq!(done["next_seq"], last + 1, "the end of the stream is a record, too");
+    assert_eq!(done["next_seq"], last + 1, "the ends of the stream are records, too");
     let saved = Streams::open(&new).unwrap();
     let ends = [0, 1].map(|id| saved.stream(id).unwrap().range().unwrap().end);
     assert_eq!(ends, [2, 4]);

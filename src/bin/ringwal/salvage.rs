@@ -120,14 +120,15 @@ pub(crate) fn run(args: &SalvageArgs) -> Result<ExitCode, Failure> {
     }
     let found = &outcome.found;
     let is_whole = lost == 0 && !found.is_state_lost && found.bad_blocks.is_empty();
-    Ok(if is_whole { ExitCode::SUCCESS } else { ExitCode::from(FAILED) })
+    Ok(if is_whole && outcome.cut.is_empty() { ExitCode::SUCCESS } else { ExitCode::from(FAILED) })
 }
 
 /// The streams that will lack a record. Without its state file, a log does not tell its kind.
 fn cut_streams(found: &Salvage) -> Result<Vec<CutStream>, Failure> {
     match found.recovery.kind {
-        _ if found.lost.is_empty() => Ok(Vec::new()),
+        // Also if nothing is lost now: an earlier salvage may have ended before it mended them.
         Some(Kind::Streams) => Ok(found.cut_streams()?),
+        _ if found.lost.is_empty() => Ok(Vec::new()),
         Some(_) => Ok(Vec::new()),
         None => match found.cut_streams() {
             Err(Error::NotALog { .. }) => Ok(Vec::new()),
@@ -152,9 +153,9 @@ impl Outcome {
         self.found.records_lost().saturating_add(self.behind())
     }
 
-    /// The number of the next record. The end of each cut stream is a record, too.
+    /// The number of the next record. Both ends of each cut stream are records, too.
     fn next_seq(&self) -> u64 {
-        self.found.next_seq.get().saturating_add(self.cut.len() as u64)
+        self.found.next_seq.get().saturating_add(2 * self.cut.len() as u64)
     }
 }
 
@@ -251,21 +252,22 @@ fn fmt_streams(outcome: &Outcome, f: &mut fmt::Formatter<'_>) -> fmt::Result {
     if !cut.is_empty() {
         let behind = count(outcome.behind(), "later record");
         let streams = count(cut.len() as u64, "stream");
-        writeln!(
-            f,
-            "streams: one that lacks a record ends before it, and its later ones go as well:"
-        )?;
+        writeln!(f, "streams: one with a gap ends before it, and its later ones go as well:")?;
         writeln!(f, "         {behind} of {streams}")?;
     }
     for stream in cut.iter().take(STREAMS_SHOWN) {
         let (id, behind) = (stream.id.to_string(), count(stream.records_lost, "later record"));
         writeln!(f, "           {id:<24} goes on at {}, without {behind}", stream.next_index)?;
+        let front = &stream.missing_at_front;
+        if !front.is_empty() {
+            writeln!(f, "           {:<24} begins at {}, not at {}", "", front.end, front.start)?;
+        }
     }
     if cut.len() > STREAMS_SHOWN {
         writeln!(f, "           and {} more (--json)", cut.len() - STREAMS_SHOWN)?;
     }
     match found.recovery.kind {
-        Some(Kind::Streams) if !found.lost.is_empty() => {
+        Some(Kind::Streams) if !found.lost.is_empty() || !cut.is_empty() => {
             writeln!(f, "raft:    no node must go on with this log: replace it by a new one")
         }
         _ => Ok(()),

@@ -68,10 +68,7 @@ pub(crate) fn run(args: &VerifyArgs) -> Result<ExitCode, Failure> {
         }
         (false, None) => {
             print(format_args!("{report}{}\n", Speed(&report)))?;
-            for CutStream { id, next_index, records_lost, .. } in cut.iter().flatten() {
-                let later = count(*records_lost, "later record");
-                print(format_args!("stream {id} lacks record {next_index}, and has {later}\n"))?;
-            }
+            cut.iter().flatten().try_for_each(print_cut)?;
             if cut.is_some() {
                 print("any stream may also have lost its last records, or a truncation\n")?;
             }
@@ -89,6 +86,20 @@ pub(crate) fn run(args: &VerifyArgs) -> Result<ExitCode, Failure> {
         Verdict::Corrupt => ExitCode::from(FAILED),
         _ => ExitCode::SUCCESS,
     })
+}
+
+/// Says which records a stream lacks.
+fn print_cut(cut: &CutStream) -> Result<(), Failure> {
+    let CutStream { id, missing_at_front: front, next_index, records_lost, .. } = cut;
+    if !front.is_empty() {
+        let (first, last) = (front.start, front.end - 1);
+        print(format_args!("stream {id} lacks records {first} to {last}, or their truncation\n"))?;
+    }
+    if *records_lost > 0 {
+        let later = count(*records_lost, "later record");
+        print(format_args!("stream {id} lacks record {next_index}, and has {later}\n"))?;
+    }
+    Ok(())
 }
 
 /// Reads all of it; also what a log of streams has.

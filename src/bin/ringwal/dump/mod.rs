@@ -63,14 +63,18 @@ pub(crate) fn run(args: &DumpArgs) -> Result<ExitCode, Failure> {
         )));
     }
     let chooses = |record: &Record| args.of.chooses(record);
-    if let Some(command) = &args.decode {
-        return log
-            .print("", &args.range, chooses, |out, record| decode::show(command, out, record));
-    }
     let format = Format::chosen(args.format, args.framing, kind);
     let framing = args.framing.unwrap_or(Framing::Lines);
     let dir = log.dir.clone();
-    log.print("", &args.range, chooses, |out, record| {
-        write_formatted(out, record, &dir, format, framing)
-    })
+    let code = log.print("", &args.range, chooses, |out, record| match &args.decode {
+        Some(command) => decode::show(command, out, record),
+        None => write_formatted(out, record, &dir, format, framing),
+    })?;
+    match args.of.unseen().filter(|_| args.range.is_whole()) {
+        Some(id) => Err(Failure::Request(format!(
+            "{} has no stream {id}: `ringwal stat --streams` lists those that it has",
+            dir.display()
+        ))),
+        None => Ok(code),
+    }
 }

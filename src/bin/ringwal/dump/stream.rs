@@ -1,5 +1,6 @@
 //! Chooses the records of one stream.
 
+use std::cell::Cell;
 use std::convert::Infallible;
 
 use ringwal::Record;
@@ -16,6 +17,8 @@ pub(crate) struct StreamArgs {
     /// Only the records of that stream with this index.
     #[arg(long, value_name = "N", requires = "stream")]
     index: Option<u64>,
+    #[arg(skip)]
+    is_seen: Cell<bool>,
 }
 
 impl StreamArgs {
@@ -23,7 +26,13 @@ impl StreamArgs {
         let Some(wanted) = &self.stream else { return true };
         let Some((id, step)) = Step::of(record.data()) else { return false };
         let has = |wanted| matches!(step, Step::Record { index, .. } if index == wanted);
+        self.is_seen.update(|is_seen| is_seen || id == *wanted);
         id == *wanted && self.index.is_none_or(has)
+    }
+
+    /// The stream that was asked for, if no record so far belonged to it.
+    pub(super) fn unseen(&self) -> Option<&StreamId> {
+        self.stream.as_ref().filter(|_| !self.is_seen.get())
     }
 }
 

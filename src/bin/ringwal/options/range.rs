@@ -27,6 +27,11 @@ pub(crate) struct RangeArgs {
 }
 
 impl RangeArgs {
+    /// Whether the whole log is searched for the first record to show.
+    pub(crate) fn is_whole(&self) -> bool {
+        [self.from, self.to, self.since, self.until] == [None; 4] && self.limit != Some(0)
+    }
+
     /// The records in the range that `reader` reads and the caller `chooses`. Of a log with many
     /// other times only the headers are read.
     ///

@@ -95,6 +95,8 @@ pub(crate) fn stream_to_json(id: &StreamId) -> Value {
 pub(crate) fn cut_stream_to_json(cut: &CutStream) -> Value {
     serde_json::json!({
         "stream": stream_to_json(&cut.id),
+        "first_index": cut.missing_at_front.end,
+        "missing_at_front": cut.missing_at_front.end - cut.missing_at_front.start,
         "next_index": cut.next_index,
         "records_lost": cut.records_lost,
     })
