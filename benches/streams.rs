@@ -215,7 +215,7 @@ fn age() -> Outcome {
         let all: Vec<Stream> = (0..count).map(|id| streams.stream(id)).collect::<Result<_, _>>()?;
         let idle = streams.stream(count)?;
         (0..IDLE_RECORDS).try_for_each(|_| idle.submit(RECORD).map(drop))?;
-        let mut rates = Vec::new();
+        let (mut rates, mut truncations) = (Vec::new(), 0);
         let rounds = kept * 16;
         for round in 0..rounds {
             if round % (rounds / 16).max(1) == 0 {
@@ -224,8 +224,9 @@ fn age() -> Outcome {
             for stream in &all {
                 let (index, commit) = stream.submit(RECORD)?;
                 drop(commit);
-                if index >= kept && index % (kept / 10).max(1) == 0 {
+                if index > kept && index % (kept / 10).max(1) == 0 {
                     stream.truncate_before(index - kept)?;
+                    truncations += 1;
                 }
             }
             if let Some((_, appended)) = rates.last_mut() {
@@ -237,8 +238,7 @@ fn age() -> Outcome {
         let speed = |at: usize| rates[at].1 as f64 / (rates[at + 1].0 - rates[at].0).as_secs_f64();
         let (stats, metrics) = (streams.stats()?, streams.metrics());
         let appended = rounds * count + IDLE_RECORDS;
-        // Truncations are records as well, one for each tenth of what is kept.
-        let truncations = count * (rounds - kept) / (kept / 10).max(1);
+        // Truncations are records as well.
         let copied = metrics.records.saturating_sub(appended + truncations) as f64;
         println!(
             "{count:7}  {:7.1}  {:6.1}  {:17.2}  {:11.0}  {:9.0}",

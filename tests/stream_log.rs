@@ -31,6 +31,10 @@ fn each_bad_request_has_an_error_of_its_own_and_changes_nothing() {
     let other = streams.stream("other").unwrap();
     assert!(matches!(other.read(0), Err(Error::NoStream { .. })));
     assert!(matches!(other.delete(), Err(Error::NoStream { .. })));
+    for (stream, last) in [(&other, None), (&stream, Some(4))] {
+        stream.truncate_after(last).unwrap();
+        stream.truncate_before(0).unwrap();
+    }
     for name in ["", &"n".repeat(NAME_BYTES_MAX + 1)] {
         assert!(matches!(streams.stream(name), Err(Error::StreamName { .. })));
         assert!(matches!(StreamBatch::new().append(name, ""), Err(Error::StreamName { .. })));
@@ -43,6 +47,7 @@ fn each_bad_request_has_an_error_of_its_own_and_changes_nothing() {
     assert!(matches!(stream.set_meta(long), Err(Error::ValueTooLarge { .. })));
     assert!(matches!(stream.truncate_before(u64::MAX), Err(Error::Option { .. })));
     assert!(matches!(streams.write(&StreamBatch::new()), Err(Error::BatchEmpty)));
+    streams.flush().unwrap();
     assert_eq!((streams.ids().unwrap(), streams.metrics().records), before);
 }
 
@@ -109,22 +114,6 @@ fn shares_out_of_range_are_refused_and_nothing_is_made() {
         assert!(matches!(refused, Err(Error::Option { name: "queue_shares", .. })), "{shares}");
         assert!(!path.exists());
     }
-}
-
-#[test]
-fn a_stream_with_its_share_of_the_queue_waits_and_the_others_go_on() {
-    let dir = tempfile::tempdir().unwrap();
-    let engine = |log: ringwal::Builder| {
-        let delayed = log.batch_delay(std::time::Duration::from_secs(1)).note_after(None);
-        delayed.backend(BackendKind::Std).queue_bytes(1 << 20)
-    };
-    let streams = Streams::builder(dir.path()).engine(engine).queue_shares(256).open().unwrap();
-    let (greedy, other) = (streams.stream(1).unwrap(), streams.stream(2).unwrap());
-    // 4 KiB are its share, and nothing is written for a second.
-    let (_, first) = greedy.submit([7; 3000]).unwrap();
-    drop(other.submit("beside it").unwrap());
-    drop(greedy.submit([7; 3000]).unwrap());
-    assert!(first.is_done(), "there was no room for the second one before");
 }
 
 #[test]
@@ -199,11 +188,51 @@ fn tasks_on_one_thread_get_through_a_full_queue_and_full_shares_while_others_giv
 #[cfg(feature = "sim")]
 mod on_a_simulated_disk {
     use super::*;
+    use ringwal::streams::Stream;
     use ringwal::{SimDisk, SimFault};
 
     fn open(disk: &SimDisk) -> ringwal::Result<Streams> {
         let builder = Streams::builder("sim").engine(|log| log.segment_bytes(16 << 10));
         builder.cache_bytes(0).open_sim(disk)
+    }
+
+    #[test]
+    fn a_stream_with_its_share_of_the_queue_waits_and_the_others_go_on() {
+        let ways: [fn(&Stream); 3] = [
+            |stream| drop(stream.submit([7; 3000]).unwrap()),
+            |stream| drop(stream.set_meta([7; 3000]).unwrap()),
+            |stream| (0..200).for_each(|_| drop(stream.submit("").unwrap())),
+        ];
+        for ask_for_more in ways {
+            // A share is 4 KiB. This disk writes only while somebody waits.
+            let builder = Streams::builder("sim").engine(|log| log.queue_bytes(4 << 20));
+            let streams = builder.queue_shares(1024).open_sim(&SimDisk::new(7)).unwrap();
+            let (greedy, other) = (streams.stream(1).unwrap(), streams.stream(2).unwrap());
+            let (_, first) = greedy.submit([7; 3000]).unwrap();
+            // The record is still in the queue afterwards.
+            greedy.truncate_before(1).unwrap();
+            greedy.delete().unwrap();
+            ask_for_more(&other);
+            assert!(!first.is_done(), "nobody has waited yet");
+            ask_for_more(&greedy);
+            assert!(first.is_done(), "there was no room before");
+        }
+    }
+
+    #[test]
+    fn a_reader_on_a_full_disk_holds_the_log_up_only_until_it_is_dropped() {
+        let disk = SimDisk::new(7);
+        disk.set_capacity(Some(1 << 20));
+        let streams = open(&disk).unwrap();
+        let stream = |nth: u64| streams.stream(nth % 2).unwrap();
+        let count = (0..).take_while(|&nth| stream(nth).append([7; 700]).is_ok()).count();
+        let entries = stream(1).entries(..).unwrap();
+        stream(0).delete().unwrap();
+        assert!(matches!(streams.compact(), Err(Error::NoSpace { .. })));
+        assert_eq!(entries.filter(Result::is_ok).count(), count / 2);
+        stream(1).truncate_before(1).unwrap();
+        streams.compact().unwrap();
+        stream(0).append([7; 700]).unwrap();
     }
 
     #[test]

@@ -153,6 +153,10 @@ impl World {
             }
             self.failed = true;
         }
+        self.work(streams, steps);
+    }
+
+    fn work(&mut self, streams: &Streams, steps: u64) {
         // Tickets, and how many changes there were when each was given.
         let mut tickets: Vec<(Commit, usize)> = Vec::new();
         let mut kept = None;
@@ -169,7 +173,7 @@ impl World {
                     let found = catch_unwind(AssertUnwindSafe(|| contents(streams)));
                     match found {
                         Ok(found) => assert_eq!(found, self.now()),
-                        Err(_) if self.failed => return,
+                        Err(_) if self.failed && !self.disk.struck().is_empty() => return,
                         Err(panicked) => std::panic::resume_unwind(panicked),
                     }
                     Ok(())
@@ -240,6 +244,56 @@ fn prepared(seed: u64) -> (SimDisk, Streams, Model) {
     }
     streams.flush().unwrap();
     (disk, streams, model)
+}
+
+#[test]
+fn a_life_with_changes_and_compactions_survives_a_power_cut_at_each_of_its_calls() {
+    for seed in 0..3 {
+        let is_cut_at = |&at: &u64| {
+            println!("seed {seed}, call {at}");
+            let mut world = World::new(seed);
+            let streams = world.open();
+            world.disk.fail_at(at, SimFault::PowerCut);
+            world.failed = true;
+            world.work(&streams, 60);
+            let is_cut = world.disk.is_off();
+            world.disk = world.disk.crash();
+            world.open();
+            is_cut
+        };
+        assert!((0..).take_while(is_cut_at).count() > 100);
+    }
+}
+
+#[test]
+fn what_is_truncated_in_the_middle_of_a_compaction_does_not_come_back() {
+    let append = |id: u64, byte| (StreamId::from(id), Act::Append(vec![byte; 100]));
+    let change = vec![(StreamId::from(0), Act::TruncateAfter(Some(1))), append(0, 2)];
+    let is_cut_at = |&at: &u64| {
+        let (disk, mut before) = (SimDisk::new(at), Model::new());
+        let streams = open(&disk).unwrap();
+        let mut tickets = (0..30).map(|nth| {
+            let change = vec![append(nth % 2, 1)];
+            apply(&mut before, &change);
+            streams.flush().and_then(|()| streams.submit(&batch_of(&change))).unwrap()
+        });
+        tickets.by_ref().take(29).for_each(drop);
+        // The last ticket is done when compaction first waits, with the live records listed.
+        let (writer, batch) = (streams.clone(), batch_of(&change));
+        let (submitted, has_submitted) = std::sync::mpsc::channel();
+        tickets.next().unwrap().on_done(move |_| drop(submitted.send(writer.submit(&batch))));
+        assert!(has_submitted.try_recv().is_err());
+        disk.fail_at(at, SimFault::PowerCut);
+        let is_cut = streams.compact().is_err();
+        let mut after = before.clone();
+        apply(&mut after, &change);
+        let is_durable = matches!(has_submitted.try_recv(), Ok(Ok(ticket)) if ticket.is_done());
+        assert!(is_cut || is_durable);
+        let (id, found) = (StreamId::from(0), contents(&open(&disk.crash()).unwrap()));
+        assert!(found[&id] == after[&id] || !is_durable && found[&id] == before[&id], "call {at}");
+        is_cut
+    };
+    assert!((0..).take_while(is_cut_at).count() > 20);
 }
 
 #[test]

@@ -7,9 +7,9 @@ use crate::sync::plain::Mutex;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::thread::JoinHandle;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
-use crossbeam_channel::{Receiver, Sender, TrySendError, bounded};
+use crossbeam_channel::{Receiver, RecvTimeoutError, Sender, TrySendError, bounded};
 
 use crate::mutation::mutated;
 use crate::{Error, Log, Result};
@@ -56,11 +56,14 @@ impl Backoff {
         Backoff { start, not_before, failure: Mutex::default() }
     }
 
+    /// When the pause ends, if the last attempt was followed by one.
+    fn end(&self) -> Option<Instant> {
+        let millis = self.not_before.load(Ordering::Relaxed);
+        (millis > 0).then(|| self.start + Duration::from_millis(millis))
+    }
+
     fn is_over(&self) -> bool {
-        let not_before = self.not_before.load(Ordering::Relaxed);
-        not_before == 0
-            || self.start.elapsed().as_millis() as u64 >= not_before
-            || mutated("kv_compact_without_pause")
+        self.end().is_none_or(|end| end <= Instant::now()) || mutated("kv_compact_without_pause")
     }
 
     /// Records an outcome. `futile` counts the attempts in a row that did nothing.
@@ -141,10 +144,20 @@ impl Compactor {
 }
 
 fn run(store: &impl Compact, woken: &Receiver<()>, backoff: &Backoff) {
-    let mut futile = 0;
-    while woken.recv().is_ok() && !store.is_closing() {
-        if backoff.is_over() && store.is_due() {
+    let (mut futile, mut pause_end) = (0, None);
+    // Writers wake nobody during a pause, so the thread looks by itself when it ends.
+    let wait = |pause_end| match pause_end {
+        Some(end) => woken.recv_deadline(end) != Err(RecvTimeoutError::Disconnected),
+        None => woken.recv().is_ok(),
+    };
+    while wait(pause_end) && !store.is_closing() {
+        if !backoff.is_over() {
+            continue;
+        }
+        pause_end = None;
+        if store.is_due() {
             backoff.record(store.compact_in_background(), &mut futile);
+            pause_end = backoff.end();
         }
     }
 }
@@ -155,7 +168,6 @@ mod tests {
 
     use std::sync::mpsc::channel;
     use std::task::{Wake, Waker};
-    use std::time::Duration;
 
     use crate::BackendKind;
     use crate::kv::DataWal;
@@ -164,35 +176,54 @@ mod tests {
     /// Far more than the test takes: only a hang reaches it.
     const PATIENCE: Duration = Duration::from_secs(30);
 
-    #[test]
-    fn writers_do_not_keep_asking_while_a_compaction_runs() {
-        struct Busy(Log, AtomicU64, std::sync::Barrier);
+    /// A log that is always due: how often it was asked, where the test meets each compaction
+    /// twice, and whether that frees anything.
+    struct Busy(Log, AtomicU64, std::sync::Barrier, bool);
 
-        impl Compact for Busy {
-            fn log(&self) -> &Log {
-                &self.0
-            }
-
-            fn is_closing(&self) -> bool {
-                self.0.check().is_err()
-            }
-
-            fn is_due(&self) -> bool {
-                self.1.fetch_add(1, Ordering::SeqCst);
-                true
-            }
-
-            fn compact_in_background(&self) -> Result<bool> {
-                self.2.wait();
-                self.2.wait();
-                Ok(true)
-            }
+    impl Compact for Busy {
+        fn log(&self) -> &Log {
+            &self.0
         }
 
+        fn is_closing(&self) -> bool {
+            self.0.check().is_err()
+        }
+
+        fn is_due(&self) -> bool {
+            self.1.fetch_add(1, Ordering::SeqCst);
+            true
+        }
+
+        fn compact_in_background(&self) -> Result<bool> {
+            self.2.wait();
+            self.2.wait();
+            Ok(self.3)
+        }
+    }
+
+    #[test]
+    fn the_next_attempt_after_a_pause_needs_no_write() {
         let dir = tempfile::tempdir().unwrap();
         let log = Log::open(dir.path()).unwrap();
-        let store = Arc::new(Busy(log, AtomicU64::new(0), std::sync::Barrier::new(2)));
-        let Busy(log, asked, meeting) = &*store;
+        let store = Arc::new(Busy(log, AtomicU64::new(0), std::sync::Barrier::new(2), false));
+        let Busy(log, _, meeting, _) = &*store;
+        let compactor = Compactor::start(&store).unwrap();
+        compactor.wake();
+        // The third meeting is the start of the second attempt.
+        for _ in 0..3 {
+            meeting.wait();
+        }
+        log.close().unwrap();
+        meeting.wait();
+        compactor.stop();
+    }
+
+    #[test]
+    fn writers_do_not_keep_asking_while_a_compaction_runs() {
+        let dir = tempfile::tempdir().unwrap();
+        let log = Log::open(dir.path()).unwrap();
+        let store = Arc::new(Busy(log, AtomicU64::new(0), std::sync::Barrier::new(2), true));
+        let Busy(log, asked, meeting, _) = &*store;
         let compactor = Compactor::start(&store).unwrap();
         compactor.wake();
         meeting.wait();

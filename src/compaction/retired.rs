@@ -50,6 +50,12 @@ impl Retired {
         self.log.truncate_before(needed_from)
     }
 
+    /// Whether [`free`](Self::free) would remove a segment.
+    pub(crate) fn can_free(&self) -> bool {
+        let needed_from = self.segments.lock().needed_from();
+        self.log.segments().get(1).is_some_and(|second| second.first_seq <= needed_from)
+    }
+
     /// Keeps the segments that are not retired yet.
     pub(crate) fn pin(self: &Arc<Retired>) -> Pin {
         let mut segments = self.segments.lock();

@@ -93,6 +93,12 @@ pub(crate) enum Aim {
     Room,
 }
 
+impl Aim {
+    fn of(needs_room: bool) -> Aim {
+        if needs_room || mutated("streams_compact_at_any_price") { Aim::Room } else { Aim::Balance }
+    }
+}
+
 /// A live record, as it was found.
 struct Found {
     stream: Arc<StreamCell>,
@@ -313,23 +319,26 @@ impl Compact for Shared {
         self.closing.load(Ordering::Relaxed)
     }
 
+    /// A full disk alone is no reason: futile attempts would make the compactor pause, and it would
+    /// miss the truncation that helps.
     fn is_due(&self) -> bool {
-        if self.needs_room.load(Ordering::Relaxed) {
-            return true;
-        }
-        let may_pay = self.may_have_space.load(Ordering::Relaxed);
-        let pays = may_pay && !self.worth_compacting(Aim::Balance).is_empty();
-        if may_pay && !pays {
-            self.may_have_space.store(false, Ordering::Relaxed);
+        // Cleared before the look, so that a truncation during it leads to another one.
+        let may_pay = self.may_have_space.load(Ordering::Relaxed)
+            && self.may_have_space.swap(false, Ordering::Acquire);
+        let aim = || Aim::of(self.needs_room.load(Ordering::Relaxed));
+        let pays = may_pay && (self.retired.can_free() || !self.worth_compacting(aim()).is_empty());
+        if pays {
+            self.may_have_space.store(true, Ordering::Release);
         }
         pays
     }
 
     fn compact_in_background(&self) -> Result<bool> {
-        let aim = match self.needs_room.swap(false, Ordering::Relaxed) {
-            true => Aim::Room,
-            false => Aim::Balance,
-        };
+        let aim = Aim::of(self.needs_room.swap(false, Ordering::Relaxed));
         self.compact(aim).map(|done| done != Compacted::default())
     }
 }
+
+#[cfg(test)]
+#[cfg(feature = "sim")]
+mod tests;

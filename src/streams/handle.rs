@@ -34,7 +34,7 @@ use crate::{Backend, BackupReport, Commit, Durability, Error, Metrics, Recovery,
 /// ```
 #[derive(Clone, Debug)]
 pub struct Streams {
-    open: Arc<OpenStreams>,
+    pub(super) open: Arc<OpenStreams>,
     durability: Durability,
 }
 

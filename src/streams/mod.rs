@@ -128,7 +128,7 @@
 //! streams share the engine's batches; those to one stream wait for each other only until they have
 //! their indexes. The `_async` forms block no thread, in any runtime.
 //!
-//! Memory: about 30 bytes for each record that the streams have, 440 for each stream, and
+//! Memory: about 30 bytes for each record that the streams have, 520 for each stream, and
 //! `cache_bytes` for the newest records.
 
 mod batch;

@@ -64,6 +64,7 @@ impl OpenStreams {
     fn then_compact<T>(&self, written: Result<T>) -> Result<T> {
         if let Err(Error::NoSpace { .. }) = &written {
             self.needs_room.store(true, Ordering::Relaxed);
+            self.may_have_space.store(true, Ordering::Release);
         }
         if let Some(compactor) = &self.compactor {
             compactor.wake_if_due(&*self.shared);

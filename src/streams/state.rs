@@ -7,12 +7,13 @@ use std::borrow::Cow;
 use std::collections::VecDeque;
 use std::sync::Arc;
 
+use crate::Slot;
 use crate::buf::prefetch;
+use crate::format::RECORD_HEAD_SIZE;
 use crate::mutation::mutated;
 use crate::streams::live::LiveSegments;
 use crate::streams::record::Step;
 use crate::streams::share::OnItsWay;
-use crate::{Seq, Slot};
 
 /// A stream keeps memory for so many records when it has fewer.
 const CAPACITY_KEPT: usize = 64;
@@ -60,10 +61,12 @@ impl Change<'_> {
         !matches!(self, Change::Append(_) | Change::Meta(_))
     }
 
-    /// The bytes that it adds to the stream.
+    /// The least that it needs of the stream's share of the queue. A change that frees space needs
+    /// none, because it waits for no sync.
     pub(crate) fn bytes(&self) -> u64 {
         match self {
-            Change::Append(data) => data.len() as u64,
+            Change::Append(data) => (RECORD_HEAD_SIZE + data.len()) as u64,
+            Change::Meta(meta) => (RECORD_HEAD_SIZE + meta.len()) as u64,
             _ => 0,
         }
     }
@@ -119,7 +122,7 @@ pub(crate) struct StreamState {
     slots: VecDeque<Slot>,
     /// The newest `Beginning`, unless it says nothing.
     beginning: Option<Slot>,
-    on_its_way: OnItsWay,
+    pub(crate) on_its_way: OnItsWay,
 }
 
 impl StreamState {
@@ -130,7 +133,7 @@ impl StreamState {
     ) -> StreamState {
         debug_assert_eq!(slots.len() as u64, bounds.next - bounds.first);
         let beginning = beginning.filter(|_| !bounds.are_implied());
-        let on_its_way = OnItsWay::new(bounds.next);
+        let on_its_way = OnItsWay::default();
         let mut state = StreamState { bounds, slots, beginning, on_its_way };
         state.give_memory_back();
         state
@@ -174,31 +177,24 @@ impl StreamState {
     pub(crate) fn apply(&mut self, step: &Step<'_>, slot: Slot) -> LiveSegments {
         let Bounds { first, next, .. } = self.bounds;
         let mut dead = LiveSegments::default();
-        let mut bury = |slot: &Slot| dead.add(slot);
+        let bury = |slot: Slot| dead.add(&slot);
         self.bounds.apply(step);
         match step {
             Step::Record { index, .. } => {
                 debug_assert_eq!(*index, next, "indexes are dense");
-                self.on_its_way.add(&slot);
                 self.slots.push_back(slot);
             }
             Step::Beginning { .. } => {
                 let gone = (self.bounds.first - first).min(self.slots.len() as u64);
-                let gone = self.slots.drain(..gone as usize).inspect(&mut bury);
-                self.on_its_way.truncate(first, gone);
-                self.beginning.iter().for_each(bury);
+                self.slots.drain(..gone as usize).chain(self.beginning).for_each(bury);
                 self.beginning = Some(slot).filter(|_| !self.bounds.are_implied());
             }
             Step::End { .. } => {
-                let gone = self.slots.drain((self.bounds.next - first) as usize..);
-                self.on_its_way.truncate(self.bounds.next, gone.inspect(bury));
+                self.slots.drain((self.bounds.next - first) as usize..).for_each(bury);
             }
-            Step::Deletion => {
-                self.slots.iter().chain(&self.beginning).for_each(bury);
-                *self = StreamState::default();
-            }
+            Step::Deletion => self.slots.drain(..).chain(self.beginning.take()).for_each(bury),
         }
-        self.on_its_way.keep(self.bounds.first, self.bounds.next);
+        self.on_its_way.add(slot.seq(), slot.record_bytes());
         self.give_memory_back();
         dead
     }
@@ -232,15 +228,5 @@ impl StreamState {
             }
             LiveStep::Beginning => self.beginning = Some(copy),
         }
-    }
-
-    /// What the stream has to wait for before it may send so many bytes on their way, when it may
-    /// have at most `share` there.
-    pub(crate) fn waits_for(&mut self, bytes: u64, share: u64, durable: Seq) -> Option<Seq> {
-        if self.on_its_way.has_room(bytes, share) {
-            return None;
-        }
-        self.on_its_way.arrive(self.bounds.first, &self.slots, durable);
-        self.on_its_way.waits_for(self.bounds.first, &self.slots, bytes, share)
     }
 }

@@ -185,7 +185,7 @@ impl Stream {
     ///
     /// As [`submit`](Self::submit).
     pub fn truncate_after(&self, index: impl Into<Option<u64>>) -> Result<()> {
-        self.submit_change(&truncation_after(index.into())).map(drop)
+        self.truncate(&truncation_after(index.into()))
     }
 
     /// Removes all records before `index`. It may lie beyond the last record, as after a snapshot
@@ -199,7 +199,7 @@ impl Stream {
     ///
     /// [`Error::Option`] for an index above 2⁶³-1. Else as [`submit`](Self::submit).
     pub fn truncate_before(&self, index: u64) -> Result<()> {
-        self.submit_change(&truncation_before(index)?).map(drop)
+        self.truncate(&truncation_before(index)?)
     }
 
     /// Deletes the stream with its records and its metadata. An append to it begins a new one, with
@@ -212,6 +212,16 @@ impl Stream {
         match self.exists()? {
             true => self.submit_change(&Change::Delete).map(drop),
             false => Err(self.no_stream()),
+        }
+    }
+
+    /// Writes nothing for a truncation that changes nothing.
+    fn truncate(&self, change: &Change<'_>) -> Result<()> {
+        let range = self.range()?;
+        match *change {
+            Change::TruncateEnd(next) if next.max(range.start) >= range.end => Ok(()),
+            Change::TruncateFront(first) if first <= range.start => Ok(()),
+            _ => self.submit_change(change).map(drop),
         }
     }
 

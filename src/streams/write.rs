@@ -11,6 +11,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::task::Poll;
 
+use crate::mutation::mutated;
 use crate::streams::record::Step;
 use crate::streams::shared::{Shared, StreamCell};
 use crate::streams::state::{Bounds, Change, StreamState};
@@ -218,7 +219,9 @@ impl Shared {
     fn waits_for(&self, state: &mut StreamState, bytes: u64) -> Option<Seq> {
         match bytes {
             0 => None,
-            _ => state.waits_for(bytes, self.options.share_bytes, self.log.durable_seq()),
+            _ => {
+                state.on_its_way.waits_for(bytes, self.options.share_bytes, self.log.durable_seq())
+            }
         }
     }
 
@@ -278,7 +281,8 @@ impl<'s> LockedStreams<'s> {
 /// beside them: whoever truncates notes how far.
 fn purpose(writes: &[Write<'_>]) -> Purpose {
     let appends = writes.iter().any(|write| matches!(write.change, Change::Append(_)));
-    match !appends && writes.iter().any(|write| write.change.frees()) {
+    let frees = writes.iter().any(|write| write.change.frees());
+    match !appends && frees && !mutated("streams_truncate_without_reserve") {
         true => Purpose::Delete,
         false => Purpose::Keep,
     }
