@@ -61,7 +61,7 @@
 //! background thread appends those again and removes the segments. So a byte is copied only if that
 //! frees another one, and a stream that nobody truncates is carried along instead of keeping
 //! everything behind it. When the thread has caught up, about half of a log or more is live; right
-//! after a burst with many truncations it was a quarter (25 of 92 MB).
+//! after a burst with many truncations it was a fifth (31 of 151 MB).
 //!
 //! [`Streams::stats`] says which stream has how much, and how much of each segment is live.
 //! [`StreamsStats::of`](crate::streams::StreamsStats::of) says it of a log in another process, and
@@ -72,6 +72,8 @@
 //! with [`NoSpace`](crate::Error::NoSpace) and change nothing, but streams can still be truncated;
 //! then the space comes back, and appends go on. Whoever iterates over
 //! [`Entries`](crate::streams::Entries) keeps the segments that they need until they are dropped.
+//! On a full disk, drop them first: copies may use up the reserve meanwhile, and then truncations
+//! are refused as well.
 //!
 //! # Measured
 //!
@@ -93,7 +95,7 @@
 //!
 //! # One greedy stream
 //!
-//! A stream may fill a quarter of the engine's queue with records that are not durable yet
+//! A stream may fill up to a quarter of the engine's queue with changes that are not durable yet
 //! ([`queue_shares`](crate::streams::StreamsBuilder::queue_shares)). Then its appends wait, and
 //! those of other streams go on.
 //!
@@ -105,7 +107,9 @@
 //! # Other programs
 //!
 //! `ringwal dump DIR` prints what each record of the log says, with its stream and its index, and
-//! [`Step::of`](crate::streams::Step::of) does so in Rust. One process at a time may write.
+//! [`Step::of`](crate::streams::Step::of) does so in Rust. `--stream ID --index N` chooses among
+//! them. `ringwal verify DIR` names the streams and indexes that damage has hit, and
+//! [`salvage`](super::salvage) saves the rest. One process at a time may write.
 //!
 //! [`Streams`]: crate::streams::Streams
 //! [`Streams::stats`]: crate::streams::Streams::stats

@@ -33,8 +33,8 @@
 //!   runs, the threads that append again at once have joined its batch.
 //! - **A crowd** of 48 or more: to put threads to sleep and to wake them would take most of the
 //!   processors' time. So an appender that follows *gives way* first: up to four times it gives the
-//!   processor to the others and looks again. Most often its record is durable by then. Where other
-//!   programs take long turns in between, appenders sleep at once for a while.
+//!   processor to the others and looks again. Most often its record is durable by then. Beside busy
+//!   programs that may be slower than sleeping, so the log measures both and keeps the faster way.
 //! - If nobody waits in the next batch, the first thread that comes back opens it and *holds* it
 //!   until it has as many appends as were outstanding, but no longer than a flush usually takes,
 //!   and 20 ms at most.
@@ -42,8 +42,10 @@
 //!   them. A hold was in vain if some threads did not come back; or if all came back, but more than
 //!   a quarter as many others arrived while their batch was in flight. Then threads do other work
 //!   in between, and each comes in its own time.
-//! - **Tickets and tasks** have no thread that could write: the ring thread does. It wakes all whom
-//!   a batch acknowledged before it takes the next one, unless that one is full.
+//! - **Tickets and tasks** have no thread that could write: the ring thread does. If they all come
+//!   back within a flush, it waits for them, and spins for up to 80 us before it sleeps. Otherwise
+//!   two halves take turns: one is on the disk while the other is woken. While their executor is
+//!   more than a batch behind, the next batch is held for up to 1 ms.
 //! - **Large batches**, of 64 KiB or more, are not held: they go at once, on the ring thread. If
 //!   the records are shorter than 1 KiB on average, the limit is 256 KiB.
 //!
@@ -74,6 +76,11 @@
 //! `write-then-sync` is taken until the log is opened again. A strategy that was asked for never
 //! changes.
 //!
+//! `linked` takes one system call per batch, but always a hand-over to the ring thread and to a
+//! kernel worker. On the virtual disk that was measured, that halves the rate of one thread; in a
+//! crowd it is level with `write-then-sync`. It was nowhere clearly the best there. Try it on a
+//! drive that serves several flushes at once, since it keeps `queue_depth` batches in flight.
+//!
 //! # The options
 //!
 //! These options of [`Builder`](crate::Builder) are options of the command, too. If `linked` is
@@ -84,7 +91,7 @@
 //! | `durability` | `Synced` | the last moments before a power cut may be lost |
 //! | `strategy` | measured | `ringwal bench --strategy` shows another to be better for you |
 //! | `queue_depth` (`--depth`) | 2 | the drive flushes concurrently; not for `write-then-sync` |
-//! | `gather` | on | tails matter more than flushes, and few threads come back at once |
+//! | `gather` | on | tails matter more than flushes: off, nothing is held and nothing spins |
 //! | `inline` | on | appending threads must never do I/O themselves |
 //! | `batch_delay` | 0 | clients are few and sparse, and the disk is paid for by the flush |
 //! | `batch_bytes`, `batch_records` | 1 MiB, 65,536 | one write must not hold up so many records |
