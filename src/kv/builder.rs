@@ -139,6 +139,16 @@ impl DataWalBuilder {
         self.engine(|engine| engine.strategy(strategy))
     }
 
+    /// Whether a batch is held for appenders that are expected back; see [`Builder::gather`].
+    pub fn gather(self, gather: bool) -> DataWalBuilder {
+        self.engine(|engine| engine.gather(gather))
+    }
+
+    /// Whether a thread may write its batch itself; see [`Builder::inline`].
+    pub fn inline(self, inline: bool) -> DataWalBuilder {
+        self.engine(|engine| engine.inline(inline))
+    }
+
     /// Whether io_uring writes bypass the page cache; see [`Builder::direct_io`].
     pub fn direct_io(self, direct: bool) -> DataWalBuilder {
         self.engine(|engine| engine.direct_io(direct))

@@ -13,5 +13,6 @@ pub mod replication;
 pub mod salvage;
 pub mod soak;
 pub mod streams;
+pub mod tasks;
 pub mod testing;
 pub mod tuning;

@@ -95,6 +95,18 @@ impl WalBuilder {
         self
     }
 
+    /// Whether a batch is held for appenders that are expected back; see [`Builder::gather`].
+    pub fn gather(mut self, gather: bool) -> WalBuilder {
+        self.engine = self.engine.gather(gather);
+        self
+    }
+
+    /// Whether a thread may write its batch itself; see [`Builder::inline`].
+    pub fn inline(mut self, inline: bool) -> WalBuilder {
+        self.engine = self.engine.inline(inline);
+        self
+    }
+
     /// Whether io_uring writes bypass the page cache; see [`Builder::direct_io`].
     pub fn direct_io(mut self, direct: bool) -> WalBuilder {
         self.engine = self.engine.direct_io(direct);
