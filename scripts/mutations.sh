@@ -10,6 +10,8 @@ cd "$(dirname "$0")/.."
 export CARGO_TARGET_DIR="${CARGO_TARGET_DIR:-target}/mutations"
 export RUSTFLAGS="${RUSTFLAGS:-} --cfg ringwal_mutations"
 export RUST_BACKTRACE=0 RINGWAL_SIM_SECONDS="${RINGWAL_SIM_SECONDS:-10}"
+# Some bugs of the hand-over show in one of several thousand schedules.
+export RINGWAL_SHUTTLE_ITERATIONS="${RINGWAL_SHUTTLE_ITERATIONS:-50000}"
 
 known=$(grep -rhoE 'mutated\("[a-z_]+"\)' src integrations/*/src | cut -d'"' -f2 | sort -u |
     grep -vx name)

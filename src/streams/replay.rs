@@ -169,9 +169,22 @@ mod tests {
     use super::*;
     use crate::Seq;
 
+    fn slot(seq: u64) -> Slot {
+        Slot::of(RecordRef::new(Seq::new(seq), Seq::new(1), 0, 1)).unwrap()
+    }
+
+    #[test]
+    fn a_copy_replaces_its_original_so_that_it_is_not_copied_again() {
+        let mut stream = Replayed::default();
+        for (seq, index) in [(1, 0), (2, 1), (3, 0)] {
+            stream.apply(&Step::Record { index, data: b"" }, slot(seq));
+        }
+        let state = stream.finish().unwrap();
+        assert_eq!([0, 1].map(|index| state.slot(index)), [Some(slot(3)), Some(slot(2))]);
+    }
+
     #[test]
     fn a_stream_may_begin_again_four_billion_records_later() {
-        let slot = |seq| Slot::of(RecordRef::new(Seq::new(seq), Seq::new(1), 0, 1)).unwrap();
         let mut stream = Replayed::default();
         let record = |index| Step::Record { index, data: b"" };
         (0..3).for_each(|index| stream.apply(&record(index), slot(index + 1)));

@@ -10,7 +10,7 @@
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 /// Fewer tasks than this say nothing of their executor.
-const TASKS_MIN: usize = 8;
+const TASKS_MIN: usize = if cfg!(ringwal_shuttle) { 1 } else { 8 };
 
 const NONE: usize = 0;
 

@@ -132,7 +132,7 @@ impl Shared {
             }
             Attempt::Taken => {}
             Attempt::NotBefore(time) => {
-                return Some(time).filter(|_| !mutated("handover_forget_the_time"));
+                return Some(time).filter(|_| !mutated("forget_the_time"));
             }
             Attempt::ForTheRing => {
                 self.queue().policy.give_up_lead();

@@ -12,11 +12,11 @@
 //!
 //! Threading: any. [`Crowd`] is a hint: whatever it says, whoever gave way looks again and sleeps.
 
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use crate::engine::commit::backoff::Backoff;
-use crate::sync::thread;
+use crate::sync::{now, thread};
 
 /// So many threads that wait for an acknowledgement are a crowd.
 const CROWD: u64 = if cfg!(ringwal_shuttle) { 2 } else { 48 };
@@ -28,8 +28,8 @@ const TURNS: u32 = 4;
 const PERIOD: Duration = Duration::from_millis(16);
 const PERIOD_BATCHES: u32 = 8;
 
-/// A crowd that stays away for longer has paused, and that time is not measured. A shorter absence
-/// may be the very cost of giving way: all threads wait for the time slices of other programs.
+/// A crowd that stays away so much longer than the log held it up has paused. That time is not
+/// measured.
 const PAUSE: Duration = Duration::from_millis(16);
 
 /// Giving way has to bring so many times the rate. Where it makes no difference, threads sleep.
@@ -37,24 +37,38 @@ const GAIN_MIN: f64 = 1.05;
 
 /// Whether the appenders of a log give way.
 #[derive(Debug, Default)]
-pub(crate) struct Crowd(AtomicBool);
+pub(crate) struct Crowd {
+    gives_way: AtomicBool,
+    /// The longest that it took one of them, in whole milliseconds.
+    stall_millis: AtomicU64,
+}
 
 impl Crowd {
     pub(crate) fn set(&self, gives_way: bool) {
-        self.0.store(gives_way, Ordering::Relaxed);
+        self.gives_way.store(gives_way, Ordering::Relaxed);
     }
 
     /// Gives way, in a crowd, until `is_over` or until it is time to sleep.
     pub(crate) fn give_way(&self, is_over: impl Fn() -> bool) {
-        if !self.0.load(Ordering::Relaxed) {
+        if !self.gives_way.load(Ordering::Relaxed) {
             return;
         }
+        let since = now();
         for _ in 0..TURNS {
             thread::yield_now();
             if is_over() {
-                return;
+                break;
             }
         }
+        let millis = (now() - since).as_millis() as u64;
+        if millis > self.stall_millis.load(Ordering::Relaxed) {
+            self.stall_millis.fetch_max(millis, Ordering::Relaxed);
+        }
+    }
+
+    /// The longest that an appender gave way since the last call.
+    pub(crate) fn take_stall(&self) -> Duration {
+        Duration::from_millis(self.stall_millis.swap(0, Ordering::Relaxed))
     }
 }
 
@@ -69,9 +83,10 @@ pub(crate) struct Trials {
     to_beat: Option<f64>,
     backoff: Backoff,
     period: Period,
-    /// When the last batch of a crowd was finished, and the appends since then.
+    /// When the last batch of a crowd was finished; the appends and the longest delay since then.
     crowded_at: Option<Instant>,
     appends: u64,
+    delay: Duration,
 }
 
 #[derive(Debug, Default)]
@@ -83,21 +98,23 @@ struct Period {
 
 impl Trials {
     /// A batch of so many blocking `appends` was finished, when so many threads were `waiting`,
-    /// with its own. Its flush `took` so long. Returns whether appenders give way from now on.
+    /// with its own. The flush and giving way explain an absence as long as `delay`. Returns
+    /// whether appenders give way from now on.
     pub(crate) fn completed(
         &mut self,
         appends: u64,
         waiting: u64,
         now: Instant,
-        took: Duration,
+        delay: Duration,
     ) -> bool {
         self.appends += appends;
+        self.delay = self.delay.max(delay);
         if waiting < CROWD {
             return false;
         }
-        let appends = std::mem::take(&mut self.appends);
+        let (appends, delay) = (std::mem::take(&mut self.appends), std::mem::take(&mut self.delay));
         let time = self.crowded_at.replace(now).map(|before| now - before);
-        if let Some(time) = time.filter(|&time| time < took + PAUSE) {
+        if let Some(time) = time.filter(|&time| time < delay + PAUSE) {
             self.period.time += time;
             self.period.batches += 1;
             self.period.appends += appends;
@@ -145,6 +162,20 @@ mod tests {
             crowd.give_way(|| looks.replace(looks.get() + 1) + 1 == over_at);
             assert_eq!(looks.get(), turns);
         }
+    }
+
+    #[test]
+    fn a_long_stall_from_giving_way_is_no_pause() {
+        let (mut trials, mut now, mut gives_way) = (Trials::default(), Instant::now(), false);
+        let gave_way = (0..10_000).filter(|_| {
+            let stall = if gives_way { 2 * PAUSE } else { Duration::ZERO };
+            now += stall + Duration::from_micros(200);
+            // The first thread that is back tells of it.
+            trials.completed(1, 1, now, stall);
+            gives_way = trials.completed(CROWD, CROWD, now, Duration::ZERO);
+            gives_way
+        });
+        assert!(gave_way.count() < 500);
     }
 
     #[test]

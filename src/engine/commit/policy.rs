@@ -235,7 +235,7 @@ impl CommitPolicy {
     pub(crate) fn pass_lead(&mut self, front: &mut QueuedBatch) -> Option<Arc<Latch>> {
         // L4: one call for each batch. An appender that gave the lead up leaves it to the ring
         // thread.
-        if front.is_called && !mutated("handover_call_twice") {
+        if front.is_called && !mutated("call_twice") {
             return None;
         }
         let is_delayed = !self.batch_delay.is_zero() && !front.is_closed;

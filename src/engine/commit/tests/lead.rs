@@ -67,6 +67,7 @@ fn the_ring_thread_takes_what_is_urgent_and_what_a_leader_gives_up() {
     let (mut queue, now) = after(8, 1);
     assert!(queue.pass_lead().is_some());
     queue.policy.give_up_lead();
+    assert!(queue.pass_lead().is_none(), "its latch cannot call a second leader");
     assert!(matches!(queue.take(now + FLUSH, Taker::Ring), Next::Batch(_)));
 }
 
@@ -77,4 +78,16 @@ fn a_lone_appender_waits_for_nobody_however_many_records_its_batches_have() {
     assert!(matches!(queue.take(now, Taker::Leader), Next::Batch(_)));
     ended(&mut queue, 1, now, FLUSH);
     assert_eq!(arrive(&mut queue, 1, 8, now), Role::Lead);
+}
+
+#[test]
+fn a_leader_that_comes_too_early_is_told_when_to_come_back() {
+    let builder = crate::Log::builder("sim").segment_bytes(1 << 16);
+    let builder = builder.strategy(Some(crate::Strategy::Dsync));
+    let disk = crate::io::SimDisk::new(1);
+    let log = builder.batch_delay(Duration::from_secs(1)).open_sim(&disk).unwrap();
+    drop(log.submit("gives the segment its name").unwrap());
+    log.flush().unwrap();
+    let commit = log.submit("is held").unwrap();
+    assert!(log.shared().commit_inline().is_some() || commit.is_done());
 }
