@@ -210,7 +210,9 @@ mod on_a_simulated_disk {
             let (greedy, other) = (streams.stream(1).unwrap(), streams.stream(2).unwrap());
             let (_, first) = greedy.submit([7; 3000]).unwrap();
             // The record is still in the queue afterwards.
-            greedy.truncate_before(1).unwrap();
+            let mut purge = StreamBatch::new();
+            purge.truncate_before(1, 1).unwrap().set_meta(1, [7; 2000]).unwrap();
+            drop(streams.submit(&purge).unwrap());
             greedy.delete().unwrap();
             ask_for_more(&other);
             assert!(!first.is_done(), "nobody has waited yet");

@@ -5,7 +5,7 @@
 
 use crate::sync::plain::Mutex;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
@@ -47,13 +47,15 @@ struct Backoff {
     start: Instant,
     /// No attempt starts before this many milliseconds after `start`; 0 is no pause.
     not_before: AtomicU64,
+    /// Something was written during the pause, so the thread looks again when it ends.
+    is_asked: AtomicBool,
     failure: Mutex<Option<Arc<Error>>>,
 }
 
 impl Backoff {
     fn new() -> Backoff {
         let (start, not_before) = (Instant::now(), AtomicU64::new(0));
-        Backoff { start, not_before, failure: Mutex::default() }
+        Backoff { start, not_before, is_asked: AtomicBool::new(false), failure: Mutex::default() }
     }
 
     /// When the pause ends, if the last attempt was followed by one.
@@ -64,6 +66,15 @@ impl Backoff {
 
     fn is_over(&self) -> bool {
         self.end().is_none_or(|end| end <= Instant::now()) || mutated("kv_compact_without_pause")
+    }
+
+    /// Whether an attempt may start now. If not, the request is kept for the end of the pause.
+    fn ask(&self) -> bool {
+        let is_over = self.is_over();
+        if !is_over {
+            self.is_asked.store(true, Ordering::Relaxed);
+        }
+        is_over
     }
 
     /// Records an outcome. `futile` counts the attempts in a row that did nothing.
@@ -103,7 +114,7 @@ impl Compactor {
         // A compaction is due for as long as it runs, and finding that out may take locks. So
         // writers do not ask while a wake-up is pending, nor in a forked child.
         let may_ask = self.wake.is_empty() && store.log().require_own_process().is_ok();
-        if may_ask && self.backoff.is_over() && store.is_due() {
+        if may_ask && self.backoff.ask() && store.is_due() {
             self.wake();
         }
     }
@@ -145,17 +156,20 @@ impl Compactor {
 
 fn run(store: &impl Compact, woken: &Receiver<()>, backoff: &Backoff) {
     let (mut futile, mut pause_end) = (0, None);
-    // Writers wake nobody during a pause, so the thread looks by itself when it ends.
-    let wait = |pause_end| match pause_end {
-        Some(end) => woken.recv_deadline(end) != Err(RecvTimeoutError::Disconnected),
-        None => woken.recv().is_ok(),
-    };
-    while wait(pause_end) && !store.is_closing() {
-        if !backoff.is_over() {
+    loop {
+        let waited = match pause_end {
+            Some(end) => woken.recv_deadline(end),
+            None => woken.recv().map_err(RecvTimeoutError::from),
+        };
+        if waited == Err(RecvTimeoutError::Disconnected) || store.is_closing() {
+            return;
+        }
+        if !backoff.ask() {
             continue;
         }
         pause_end = None;
-        if store.is_due() {
+        let is_asked = backoff.is_asked.swap(false, Ordering::Relaxed) || waited.is_ok();
+        if is_asked && store.is_due() {
             backoff.record(store.compact_in_background(), &mut futile);
             pause_end = backoff.end();
         }
@@ -176,62 +190,50 @@ mod tests {
     /// Far more than the test takes: only a hang reaches it.
     const PATIENCE: Duration = Duration::from_secs(30);
 
-    /// A log that is always due: how often it was asked, where the test meets each compaction
-    /// twice, and whether that frees anything.
-    struct Busy(Log, AtomicU64, std::sync::Barrier, bool);
+    /// A log that is always due. Each compaction tells that it has begun, and is told its outcome.
+    struct Due {
+        log: Log,
+        asked: AtomicU64,
+        begun: Sender<()>,
+        outcome: Receiver<bool>,
+    }
 
-    impl Compact for Busy {
+    impl Compact for Due {
         fn log(&self) -> &Log {
-            &self.0
+            &self.log
         }
 
         fn is_closing(&self) -> bool {
-            self.0.check().is_err()
+            self.log.check().is_err()
         }
 
         fn is_due(&self) -> bool {
-            self.1.fetch_add(1, Ordering::SeqCst);
+            self.asked.fetch_add(1, Ordering::SeqCst);
             true
         }
 
         fn compact_in_background(&self) -> Result<bool> {
-            self.2.wait();
-            self.2.wait();
-            Ok(self.3)
+            self.begun.send(()).unwrap();
+            Ok(self.outcome.recv().unwrap())
         }
     }
 
     #[test]
-    fn the_next_attempt_after_a_pause_needs_no_write() {
+    fn writers_ask_once_during_a_compaction_and_that_counts_after_the_pause() {
         let dir = tempfile::tempdir().unwrap();
         let log = Log::open(dir.path()).unwrap();
-        let store = Arc::new(Busy(log, AtomicU64::new(0), std::sync::Barrier::new(2), false));
-        let Busy(log, _, meeting, _) = &*store;
+        let ((begun, has_begun), (end, outcome)) = (bounded(1), bounded(1));
+        let store = Arc::new(Due { log, asked: AtomicU64::new(0), begun, outcome });
         let compactor = Compactor::start(&store).unwrap();
         compactor.wake();
-        // The third meeting is the start of the second attempt.
-        for _ in 0..3 {
-            meeting.wait();
-        }
-        log.close().unwrap();
-        meeting.wait();
-        compactor.stop();
-    }
-
-    #[test]
-    fn writers_do_not_keep_asking_while_a_compaction_runs() {
-        let dir = tempfile::tempdir().unwrap();
-        let log = Log::open(dir.path()).unwrap();
-        let store = Arc::new(Busy(log, AtomicU64::new(0), std::sync::Barrier::new(2), true));
-        let Busy(log, asked, meeting, _) = &*store;
-        let compactor = Compactor::start(&store).unwrap();
-        compactor.wake();
-        meeting.wait();
-        asked.store(0, Ordering::SeqCst);
+        has_begun.recv_timeout(PATIENCE).unwrap();
+        store.asked.store(0, Ordering::SeqCst);
         (0..100).for_each(|_| compactor.wake_if_due(&*store));
-        assert_eq!(asked.load(Ordering::SeqCst), 1);
-        log.close().unwrap();
-        meeting.wait();
+        assert_eq!(store.asked.load(Ordering::SeqCst), 1);
+        end.send(false).unwrap();
+        has_begun.recv_timeout(PATIENCE).unwrap();
+        store.log.close().unwrap();
+        end.send(true).unwrap();
         compactor.stop();
     }
 

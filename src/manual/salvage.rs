@@ -51,7 +51,8 @@
 //! - *A stream* begins with the oldest record that it still has, and ends before the next one that
 //!   it lacks, so that its log opens again
 //!   ([`StreamsBuilder::mend`](crate::streams::StreamsBuilder::mend)); the command does that. What
-//!   a stream loses in this way is counted as lost, also for `--max-loss`.
+//!   a stream loses in this way is counted as lost, also for `--max-loss`. A lost truncation that
+//!   skipped indexes looks like such a gap while the records before it are still in the log.
 //!   Replace a Raft node with such a log by a new one: it has forgotten what it told others.
 //! - *A key-value log* keeps what lies behind the gap. A key whose last change is lost has its
 //!   value from before, or is back after a delete.

@@ -335,7 +335,9 @@ impl Compact for Shared {
 
     fn compact_in_background(&self) -> Result<bool> {
         let aim = Aim::of(self.needs_room.swap(false, Ordering::Relaxed));
-        self.compact(aim).map(|done| done != Compacted::default())
+        let outcome = self.compact(aim);
+        self.needs_room.fetch_or(aim == Aim::Room && outcome.is_err(), Ordering::Relaxed);
+        outcome.map(|done| done != Compacted::default())
     }
 }
 

@@ -54,6 +54,8 @@ mod tests {
     const SHARE: u64 = 1000;
 
     proptest! {
+        #![proptest_config(ProptestConfig { failure_persistence: None, ..Default::default() })]
+
         #[test]
         fn a_stream_never_has_more_than_its_share_and_never_waits_below_half_of_it(
             records in vec((prop_oneof![9 => 1..200_u64, 1 => 1..2 * SHARE], 0..2_u64), 0..200),

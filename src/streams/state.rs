@@ -9,7 +9,6 @@ use std::sync::Arc;
 
 use crate::Slot;
 use crate::buf::prefetch;
-use crate::format::RECORD_HEAD_SIZE;
 use crate::mutation::mutated;
 use crate::streams::live::LiveSegments;
 use crate::streams::record::Step;
@@ -59,16 +58,6 @@ impl Change<'_> {
     /// Whether it lets the log give space back.
     pub(crate) fn frees(&self) -> bool {
         !matches!(self, Change::Append(_) | Change::Meta(_))
-    }
-
-    /// The least that it needs of the stream's share of the queue. A change that frees space needs
-    /// none, because it waits for no sync.
-    pub(crate) fn bytes(&self) -> u64 {
-        match self {
-            Change::Append(data) => (RECORD_HEAD_SIZE + data.len()) as u64,
-            Change::Meta(meta) => (RECORD_HEAD_SIZE + meta.len()) as u64,
-            _ => 0,
-        }
     }
 }
 

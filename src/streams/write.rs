@@ -11,6 +11,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::task::Poll;
 
+use crate::format::RECORD_HEAD_SIZE;
 use crate::mutation::mutated;
 use crate::streams::record::Step;
 use crate::streams::shared::{Shared, StreamCell};
@@ -145,15 +146,17 @@ impl Shared {
         let [write] = writes else { return self.attempt_batch(writes, turn, waits) };
         let mut state = write.stream.state();
         state.prefetch();
-        if let Some(seq) = self.waits_for(&mut state, write.change.bytes()) {
-            return Ok(Outcome::ShareIsFull(seq));
-        }
         let meta = state.bounds().meta_for(write.change);
         let step = write.change.step(state.bounds(), &meta);
         let (head, data) = step.encode(write.stream.id.as_ref());
+        let (bytes, purpose) =
+            (RECORD_HEAD_SIZE + head.as_slice().len() + data.len(), purpose(writes));
+        if let Some(seq) = self.waits_for(&mut state, bytes, purpose) {
+            return Ok(Outcome::ShareIsFull(seq));
+        }
         let pieces = [IoSlice::new(head.as_slice()), IoSlice::new(data)];
         let record = Pieces(&pieces);
-        match turn.attempt(&self.log.payload(&record, purpose(writes))?, waits)? {
+        match turn.attempt(&self.log.payload(&record, purpose)?, waits)? {
             Attempted::NotYet(queued) => Ok(Outcome::NotYet(queued)),
             Attempted::Taken(admitted) => {
                 let index = state.bounds().next;
@@ -172,30 +175,31 @@ impl Shared {
         let mut streams = writes.iter().map(|write| Arc::clone(write.stream)).collect();
         let mut streams = LockedStreams::of(&mut streams);
         let mut bytes = vec![0; streams.states.len()];
-        writes
-            .iter()
-            .for_each(|write| bytes[streams.position(write.stream)] += write.change.bytes());
-        for (state, bytes) in streams.states.iter_mut().zip(bytes) {
-            if let Some(seq) = self.waits_for(state, bytes) {
-                return Ok(Outcome::ShareIsFull(seq));
-            }
-        }
         // What becomes of the streams while the records are encoded; they count only once they have
         // their numbers.
         let mut bounds: Vec<Bounds> =
             streams.states.iter().map(|state| state.bounds().clone()).collect();
         let (mut batch, mut lens) = (Batch::new(), Vec::with_capacity(writes.len()));
         for write in writes {
-            let bounds = &mut bounds[streams.position(write.stream)];
+            let stream = streams.position(write.stream);
+            let bounds = &mut bounds[stream];
             let meta = bounds.meta_for(write.change);
             let step = write.change.step(bounds, &meta);
             let (head, data) = step.encode(write.stream.id.as_ref());
             batch.push_parts([head.as_slice(), data])?;
-            lens.push((head.as_slice().len() + data.len()) as u32);
+            let len = head.as_slice().len() + data.len();
+            lens.push(len as u32);
+            bytes[stream] += RECORD_HEAD_SIZE + len;
             bounds.apply(&step);
         }
+        let purpose = purpose(writes);
+        for (state, bytes) in streams.states.iter_mut().zip(bytes) {
+            if let Some(seq) = self.waits_for(state, bytes, purpose) {
+                return Ok(Outcome::ShareIsFull(seq));
+            }
+        }
         let records = &batch;
-        let payload = self.log.payload(&records, purpose(writes))?;
+        let payload = self.log.payload(&records, purpose)?;
         match turn.attempt(&payload, waits)? {
             Attempted::NotYet(queued) => Ok(Outcome::NotYet(queued)),
             Attempted::Taken(admitted) => {
@@ -216,13 +220,11 @@ impl Shared {
         }
     }
 
-    fn waits_for(&self, state: &mut StreamState, bytes: u64) -> Option<Seq> {
-        match bytes {
-            0 => None,
-            _ => {
-                state.on_its_way.waits_for(bytes, self.options.share_bytes, self.log.durable_seq())
-            }
-        }
+    /// What has to be durable before a stream's share has room. A truncation waits for no sync.
+    fn waits_for(&self, state: &mut StreamState, bytes: usize, purpose: Purpose) -> Option<Seq> {
+        let (share, durable) = (self.options.share_bytes, self.log.durable_seq());
+        let seq = state.on_its_way.waits_for(bytes as u64, share, durable);
+        seq.filter(|_| purpose == Purpose::Keep)
     }
 
     /// A step whose record has a place happens.
@@ -240,6 +242,10 @@ impl Shared {
             records.live.add(&slot);
         }
         let begins_segment = records.live.count() > segments;
+        if begins_segment && matches!(step, Step::Record { .. }) {
+            // Appends get no segment of the reserve, so a shortage is over.
+            self.needs_room.store(false, Ordering::Relaxed);
+        }
         records.live.remove(&dead);
         records.dead_bytes += dead.all().bytes;
         if begins_segment || records.dead_bytes >= self.options.look_bytes {

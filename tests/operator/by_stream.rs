@@ -77,6 +77,7 @@ fn a_stream_whose_beginning_is_lost_keeps_its_records_also_after_half_a_salvage(
         let done = run(&["salvage", "--to", new.to_str().unwrap()], &from);
         assert_exit(&done, 1);
         assert!(stdout(&done).contains("begins at 1000, not at 0"), "{}", stdout(&done));
+        assert!(!stdout(&done).contains("opens as it is"));
         let saved = Streams::open(&new).unwrap().find(7).unwrap();
         assert_eq!(saved.range().unwrap(), 1000..1009);
         assert_eq!(saved.read(1004).unwrap().data(), b"seven 4");

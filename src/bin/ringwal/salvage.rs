@@ -109,7 +109,7 @@ pub(crate) fn run(args: &SalvageArgs) -> Result<ExitCode, Failure> {
     }
     match args.json {
         true => print(to_json(&outcome, target))?,
-        false => print(Next { found: &outcome.found, dir: &args.dir, target })?,
+        false => print(Next { outcome: &outcome, dir: &args.dir, target })?,
     }
     if is_refused {
         let most = args.max_loss.unwrap_or_default();
@@ -169,7 +169,7 @@ impl fmt::Display for Page<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Page { outcome, dir } = self;
         let found = &outcome.found;
-        fmt_damage(found, dir, f)?;
+        fmt_damage(outcome, dir, f)?;
         if let Some(bad) = found.bad_blocks.first() {
             writeln!(
                 f,
@@ -223,9 +223,13 @@ impl fmt::Display for Page<'_> {
 }
 
 /// The first damage.
-fn fmt_damage(found: &Salvage, dir: &Path, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+fn fmt_damage(outcome: &Outcome, dir: &Path, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+    let Outcome { found, cut } = outcome;
     let Some(damage) = &found.recovery.corruption else {
         return match found.recovery.verdict {
+            _ if !cut.is_empty() => {
+                writeln!(f, "damage:  the files are whole, but streams lack records")
+            }
             Verdict::TornTail => {
                 writeln!(f, "damage:  none; an unfinished write at the end is left out")
             }
@@ -276,14 +280,14 @@ fn fmt_streams(outcome: &Outcome, f: &mut fmt::Formatter<'_>) -> fmt::Result {
 
 /// What to do next.
 struct Next<'a> {
-    found: &'a Salvage,
+    outcome: &'a Outcome,
     dir: &'a Path,
     target: Option<&'a Path>,
 }
 
 impl fmt::Display for Next<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Next { found, dir, target } = self;
+        let Next { outcome: Outcome { found, cut }, dir, target } = self;
         let dir = dir.display();
         if found.recovery.kind == Some(Kind::Kv) && !found.lost.is_empty() {
             writeln!(
@@ -298,7 +302,7 @@ impl fmt::Display for Next<'_> {
                  have compared",
                 target.display()
             ),
-            None if found.recovery.corruption.is_none() => Ok(()),
+            None if found.recovery.corruption.is_none() && cut.is_empty() => Ok(()),
             None => {
                 writeln!(f, "next:    look for a backup, or: ringwal salvage {dir} --to NEWDIR")
             }

@@ -19,13 +19,22 @@ fn on_a_full_disk_compaction_is_due_as_soon_as_it_frees_something_and_no_sooner(
     // A quarter is enough only where room is needed.
     streams.stream(0).unwrap().delete().unwrap();
     assert!(streams.open.is_due());
+    let reader = streams.stream(1).unwrap().entries(..).unwrap();
+    assert!(streams.open.compact_in_background().is_err());
+    drop(reader);
+    assert!(streams.open.is_due());
     assert!(streams.open.compact_in_background().unwrap());
     append(0).unwrap();
 }
 
 #[test]
 fn with_room_on_the_disk_each_copied_byte_frees_another_one() {
-    let streams = open(&SimDisk::new(7));
+    let disk = SimDisk::new(7);
+    disk.set_capacity(Some(1 << 20));
+    let streams = open(&disk);
+    // A shortage that is over does not count.
+    (0..).find(|nth| streams.stream(nth % 4).unwrap().append([7; 8000]).is_err());
+    disk.set_capacity(None);
     for nth in 0..200 {
         streams.stream(nth % 4).unwrap().append([7; 8000]).unwrap();
     }
