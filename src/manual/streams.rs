@@ -77,21 +77,21 @@
 //!
 //! # Measured
 //!
-//! Records of 100 bytes, on 2026-12-21, on two processors and ext4. Durable appends, as multiples
-//! of the same load on one plain log, in the first half second of new logs (`cargo bench --bench
+//! Records of 100 bytes, on 2026-12-25, on two processors and ext4. Durable appends, as multiples
+//! of the same load on one plain log, in the first second of new logs (`cargo bench --bench
 //! streams -- rates`):
 //!
 //! | | 1 stream | 100 streams | 10,000 streams | 100 logs |
 //! |---|---|---|---|---|
-//! | 16 threads | 0.89 | 0.85 | 0.87 | 0.22 |
-//! | 64 threads | 0.98 | 0.97 | 0.97 | 0.15 |
-//! | 1,000 tasks | 0.84 | 0.86 | 0.76 | 0.14 |
+//! | 16 threads | 0.93 | 0.93 | 0.92 | 0.21 |
+//! | 64 threads | 0.99 | 0.96 | 0.98 | 0.12 |
+//! | 1,000 tasks | 0.54 | 0.60 | 0.55 | 0.15 |
 //!
-//! Tasks on one thread are bound by the processor, and each stream has memory of its own to touch.
+//! Tasks are bound by the processors, and each stream has a lock and memory of its own to touch.
 //!
-//! An open log takes 28 bytes of memory for each live record, and 440 for each stream. Opening
-//! takes 0.5 us for each live record, and 4 us for each stream with a single one (`cargo bench
-//! --bench streams -- open`).
+//! An open log takes 20 to 30 bytes of memory for each live record, and 520 for each stream.
+//! Opening takes 0.15 to 0.3 us for each live record, and 2 us for each stream with a single one
+//! (`cargo bench --bench streams -- open`).
 //!
 //! # One greedy stream
 //!

@@ -77,9 +77,10 @@
 //! changes.
 //!
 //! `linked` takes one system call per batch, but always a hand-over to the ring thread and to a
-//! kernel worker. On the virtual disk that was measured, that halves the rate of one thread; in a
-//! crowd it is level with `write-then-sync`. It was nowhere clearly the best there. Try it on a
-//! drive that serves several flushes at once, since it keeps `queue_depth` batches in flight.
+//! kernel worker. On the virtual disk that was measured, that halves the rate of one thread, and of
+//! threads on a busy machine. It is level with `write-then-sync` for 64 to 256 threads, thousands
+//! of tasks and large records, and nowhere clearly ahead. Try it on a drive that serves several
+//! flushes at once: it keeps `queue_depth` batches in flight.
 //!
 //! # The options
 //!
