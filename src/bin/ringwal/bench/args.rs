@@ -87,6 +87,10 @@ pub(crate) struct BenchArgs {
     /// Measure the log that one would write by hand as well.
     #[arg(long, value_name = "BOOL", default_value = "true", action = clap::ArgAction::Set)]
     pub(crate) by_hand: bool,
+    /// Prepare one segment of this length, and no spare; by hand, a file as long. If that holds a
+    /// whole measurement, neither side makes room meanwhile. Logs that grow are not affected.
+    #[arg(long, value_name = "BYTES", value_parser = parse_bytes)]
+    pub(crate) prepare: Option<u64>,
     /// Measure each case also with a log that grows: no segment is prepared before its time starts.
     #[arg(long)]
     pub(crate) grow: bool,
@@ -119,7 +123,7 @@ pub(crate) struct BenchArgs {
 }
 
 /// The options that say what to measure.
-const MEASURING: [&str; 20] = [
+const MEASURING: [&str; 21] = [
     "dir",
     "threads",
     "workers",
@@ -134,6 +138,7 @@ const MEASURING: [&str; 20] = [
     "rounds",
     "baselines",
     "by_hand",
+    "prepare",
     "grow",
     "beside_std",
     "drop_caches",

@@ -61,8 +61,8 @@ pub(crate) fn run(args: &BenchArgs) -> Result<ExitCode, Failure> {
     let open = |path: &Option<PathBuf>| path.as_deref().map(ResultFile::open).transpose();
     let (json, html) = (open(&args.json)?, open(&args.html)?);
     let cache_drop = CacheDrop::best(args.drop_caches);
-    let (engine, duration) = (&args.engine, args.secs);
-    let setting = Setting { cache_drop, ..Setting::new(engine, &device, &stop, duration) };
+    let (engine, duration, prepare) = (&args.engine, args.secs, args.prepare);
+    let setting = Setting { cache_drop, prepare, ..Setting::new(engine, &device, &stop, duration) };
     let beside = Beside { baselines: args.baselines, hand: args.by_hand, std: args.beside_std };
     let mut bench = Bench::new(&setting, scratch.path(), &cases, beside)?;
     let recovered_bytes = args.recovered_bytes();

@@ -18,6 +18,8 @@ pub(crate) struct Setting<'a> {
     /// The measurement of a log ends early once so many bytes were written.
     pub(crate) bytes_max: u64,
     pub(crate) cache_drop: CacheDrop,
+    /// The bytes of the one segment of a prepared log, if not as the engine's options say.
+    pub(crate) prepare: Option<u64>,
 }
 
 impl<'a> Setting<'a> {
@@ -29,7 +31,12 @@ impl<'a> Setting<'a> {
         duration: Duration,
     ) -> Setting<'a> {
         let cache_drop = CacheDrop::Advised;
-        Setting { engine, device, stop, duration, bytes_max: u64::MAX, cache_drop }
+        Setting { engine, device, stop, duration, bytes_max: u64::MAX, cache_drop, prepare: None }
+    }
+
+    /// The segments that a prepared log begins with: the bytes of each, and how many are spares.
+    pub(crate) fn prepared_segments(&self) -> (u64, usize) {
+        self.prepare.map_or(self.engine.segments(), |bytes| (bytes, 0))
     }
 
     /// The same setting with a shorter duration, for the time before a measurement: effects of

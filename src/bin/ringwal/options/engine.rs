@@ -161,22 +161,19 @@ impl EngineArgs {
         self.segment_bytes
     }
 
-    /// The number of spare segments.
-    pub(crate) fn spare_segments(&self) -> usize {
-        self.spare_segments.unwrap_or(SPARE_SEGMENTS)
-    }
-
-    /// The bytes of the segments that a new log prepares: the active one and its spares.
-    pub(crate) fn prepared_bytes(&self) -> u64 {
-        let segments = self.spare_segments() as u64 + 1;
-        self.segment_bytes.unwrap_or(SEGMENT_BYTES).saturating_mul(segments)
+    /// The bytes of a segment, and the number of spares.
+    pub(crate) fn segments(&self) -> (u64, usize) {
+        (self.segment_bytes.unwrap_or(SEGMENT_BYTES), self.spare_segments.unwrap_or(SPARE_SEGMENTS))
     }
 
     /// A builder for a log in `dir` that begins with a full segment. Unless the options say
     /// otherwise, its blocks are written before, as in a log that recycles its segments.
-    pub(crate) fn prepared(&self, dir: &std::path::Path) -> Builder {
-        let segment_bytes = self.segment_bytes.unwrap_or(SEGMENT_BYTES);
-        let builder = self.builder(dir).first_segment_bytes(segment_bytes);
+    pub(crate) fn prepared(&self, dir: &std::path::Path, (bytes, spares): (u64, usize)) -> Builder {
+        let builder = self
+            .builder(dir)
+            .segment_bytes(bytes)
+            .first_segment_bytes(bytes)
+            .spare_segments(spares);
         match self.preallocate {
             PreallocateArg::Auto => builder.preallocate(Some(Blocks::Written)),
             _ => builder,

@@ -30,7 +30,8 @@ pub(crate) fn measure(
     case: &Case,
     (path, run): (&Path, u64),
 ) -> Result<HandResult, Failure> {
-    let prepared = if case.grow { 0 } else { setting.engine.prepared_bytes() };
+    let (bytes, spares) = setting.prepared_segments();
+    let prepared = if case.grow { 0 } else { bytes.saturating_mul(1 + spares as u64) };
     let file = HandFile::create(path, prepared, setting.engine.is_synced())?;
     let (sample, acked) = run_load(setting, case, file, run)?;
     let compared = compare(path, run, case.size, &acked)?;

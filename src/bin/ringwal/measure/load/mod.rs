@@ -62,7 +62,7 @@ pub(crate) fn measure(
     let open = || {
         let builder = match case.grow {
             true => setting.engine.builder(dir),
-            false => setting.engine.prepared(dir),
+            false => setting.engine.prepared(dir, setting.prepared_segments()),
         };
         match backend {
             Some(kind) => builder.backend(kind).open(),

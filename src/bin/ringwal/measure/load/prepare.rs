@@ -32,7 +32,7 @@ const LOOK_EVERY: Duration = Duration::from_millis(1);
 /// Waits until a new log in `dir`, which has its first record, has its segments.
 pub(crate) fn prepare(setting: &Setting<'_>, (log, dir): (&Log, &Path)) -> Result<(), Failure> {
     // The first one and its spares.
-    let held = 1 + setting.engine.spare_segments() as u64;
+    let held = 1 + setting.prepared_segments().1 as u64;
     let (mut seen, mut since) = (0, Instant::now());
     loop {
         let metrics = log.metrics();
@@ -73,7 +73,7 @@ mod tests {
         let device = Device::below(parent.path());
         let setting = Setting::new(&engine, &device, stop, Duration::ZERO);
         let dir = parent.path().join("log");
-        let log = engine.prepared(&dir).open().unwrap();
+        let log = engine.prepared(&dir, setting.prepared_segments()).open().unwrap();
         let seq = log.append(vec![7; bytes]).unwrap().get();
         let prepared = prepare(&setting, (&log, &dir)).map(|()| seq);
         (prepared, log.metrics().spares_prepared)
