@@ -35,6 +35,10 @@ const PAUSE: Duration = Duration::from_millis(16);
 /// Giving way has to bring so many times the rate. Where it makes no difference, threads sleep.
 const GAIN_MIN: f64 = 1.05;
 
+/// A trial that loses by this factor was costly, and no matter of chance. It counts as several.
+const CLEAR_LOSS: f64 = 1.5;
+const CLEAR_LOSS_COUNTS: u32 = 4;
+
 /// Whether the appenders of a log give way.
 #[derive(Debug, Default)]
 pub(crate) struct Crowd {
@@ -142,7 +146,8 @@ impl Trials {
             self.to_beat = Some(score);
             self.backoff.paid_off();
         } else {
-            self.backoff.in_vain();
+            let losses = if score * CLEAR_LOSS < to_beat { CLEAR_LOSS_COUNTS } else { 1 };
+            (0..losses).for_each(|_| self.backoff.in_vain());
         }
     }
 }
@@ -162,6 +167,32 @@ mod tests {
             crowd.give_way(|| looks.replace(looks.get() + 1) + 1 == over_at);
             assert_eq!(looks.get(), turns);
         }
+    }
+
+    #[test]
+    fn a_stall_is_told_once() {
+        let (crowd, stall) = (Crowd::default(), Duration::from_millis(2));
+        crowd.set(true);
+        crowd.give_way(|| {
+            let since = Instant::now();
+            while since.elapsed() < stall {}
+            true
+        });
+        assert!(crowd.take_stall() >= stall);
+        assert_eq!(crowd.take_stall(), Duration::ZERO);
+    }
+
+    #[test]
+    fn a_way_that_is_much_slower_is_tried_less_often() {
+        let tries = |rate: f64| {
+            let mut trials = Trials::default();
+            let gave_way = (0..50).filter(|_| {
+                trials.judge(if trials.gives_way() { rate } else { 1.0 });
+                trials.gives_way()
+            });
+            gave_way.count()
+        };
+        assert!(2 * tries(0.3) <= tries(0.9));
     }
 
     #[test]
@@ -197,7 +228,7 @@ mod tests {
                     gives_way = trials.completed(CROWD, CROWD, now, Duration::ZERO);
                     right += u32::from(gives_way == pays);
                 }
-                assert!(right > 185_000, "{micros} us, bursts of {burst}: {right} batches");
+                assert!(right > 190_000, "{micros} us, bursts of {burst}: {right} batches");
             }
         }
     }
