@@ -210,8 +210,7 @@ fn age() -> Outcome {
     println!("streams  live-MB  log-MB      copies/record  young-rec/s  old-rec/s");
     for count in [1, 100, 10_000] {
         let (dir, kept) = (new_dir(), 200_000 / count);
-        let streams =
-            Streams::builder(dir.path()).engine(|log| log.segment_bytes(4 << 20)).open()?;
+        let streams = Streams::builder(dir.path()).segment_bytes(4 << 20).open()?;
         let all: Vec<Stream> = (0..count).map(|id| streams.stream(id)).collect::<Result<_, _>>()?;
         let idle = streams.stream(count)?;
         (0..IDLE_RECORDS).try_for_each(|_| idle.submit(RECORD).map(drop))?;

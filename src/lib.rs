@@ -99,6 +99,7 @@ pub(crate) use engine::records::Payload;
 pub use engine::records::{Pieces, Records};
 pub use engine::recovery::{Loss, Recovery, RecoveryPolicy, Verdict};
 pub use engine::salvage::{BadBlock, Island, LostRecords, Salvage};
+pub(crate) use engine::setters::engine_setters;
 pub use engine::stats::{LogStats, SegmentStats};
 pub(crate) use engine::target_dir;
 pub use engine::ticket::Commit;

@@ -223,7 +223,7 @@ fn events_after_the_checkpoint_are_replayed_and_no_others() {
         let dir = tempfile::tempdir().unwrap();
         let log_dir = dir.path().join("wal");
         let (wal, _, _) = open(variant, dir.path());
-        wal.append_batch(&events(0..10)).unwrap();
+        wal.append(&events(0..10)).unwrap();
         assert_eq!(CheckpointManager::read(&log_dir).unwrap(), None);
         wal.checkpoint(4).unwrap();
         let (seq, time_nanos) = CheckpointManager::read(&log_dir).unwrap().unwrap();
@@ -249,7 +249,7 @@ fn events_after_the_checkpoint_are_replayed_and_no_others() {
 fn a_checkpoint_torn_by_a_crash_leaves_the_one_before() {
     let dir = tempfile::tempdir().unwrap();
     let (wal, _, _) = WalHandle::open(config(dir.path())).unwrap();
-    wal.append_batch(&events(0..10)).unwrap();
+    wal.append(&events(0..10)).unwrap();
     wal.checkpoint(3).unwrap();
     let state = dir.path().join("wal/state");
     let before = fs::read(&state).unwrap();
@@ -356,11 +356,11 @@ fn a_batch_is_numbered_in_order_and_becomes_one_batch_on_disk() {
         let (wal, _, _) = open(variant, dir.path());
         assert_eq!(wal.append(event(3)).unwrap(), 1);
         let batches = wal.metrics().batches;
-        let seqs = wal.append_batch(&events([1, 3, 2, 1, 4])).unwrap();
+        let seqs = wal.append(&events([1, 3, 2, 1, 4])).unwrap();
         assert_eq!(seqs, [2, 0, 3, 0, 4], "{variant:?}");
         assert_eq!(wal.metrics().batches, batches + 1);
-        assert_eq!(wal.append_batch(&events([1, 2])).unwrap(), [0, 0]);
-        assert_eq!(wal.append_batch(&[]).unwrap(), []);
+        assert_eq!(wal.append(&events([1, 2])).unwrap(), [0, 0]);
+        assert_eq!(wal.append(&[]).unwrap(), []);
         drop(wal);
         assert_eq!(open(variant, dir.path()).1, events([3, 1, 2, 4]));
     }

@@ -13,7 +13,7 @@ use std::sync::Arc;
 use std::task::{Context, Poll, Waker};
 use std::time::{Duration, Instant};
 
-use ringwal::kv::DataWal;
+use ringwal::kv::{DataWal, WriteBatch};
 use ringwal::wal::{SignalEvent, WalConfig, WalHandle};
 use ringwal::{BackendKind, Durability, Error, Log};
 
@@ -131,15 +131,18 @@ fn a_child_leaves_events_and_keys_alone(dir: &Path) {
             // A duplicate is no answer either: nobody here may ask for it.
             && is_forked(wal.append(event))
             && is_forked(wal.submit(event))
-            && is_forked(wal.append_batch(&[event]))
-            && is_forked(wal.submit_batch(&[event]))
+            && is_forked(wal.append(&[event]))
+            && is_forked(wal.submit(&[event]))
             && is_forked(store.put("pear", "yellow"))
             && is_forked(polled(store.put_async("pear", "yellow")))
             && is_forked(polled(store.delete_async("pear")))
             && is_forked(polled(store.fsync_async()))
             && is_forked(polled(wal.append_async(other)))
-            && is_forked(polled(wal.append_batch_async(&[other])))
+            && is_forked(polled(wal.append_async(&[other])))
             && is_forked(wal.try_submit(other))
+            && is_forked(polled(wal.reserve(1)))
+            && is_forked(store.submit(WriteBatch::new().delete("pear").unwrap()))
+            && is_forked(polled(store.reserve(1)))
             && is_forked(polled(put))
             && is_forked(store.get("apple"))
             && is_forked(store.delete("pear"))

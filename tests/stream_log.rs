@@ -10,7 +10,7 @@ mod common;
 
 fn open(dir: &std::path::Path) -> Streams {
     let builder = Streams::builder(dir);
-    builder.engine(|log| log.segment_bytes(64 << 10).backend(BackendKind::Std)).open().unwrap()
+    builder.segment_bytes(64 << 10).backend(BackendKind::Std).open().unwrap()
 }
 
 #[test]
@@ -173,8 +173,7 @@ fn tasks_on_one_thread_get_through_a_full_queue_and_full_shares_while_others_giv
     use common::tasks::{poll_and_drop, run_all};
 
     let dir = tempfile::tempdir().unwrap();
-    let small = |log: ringwal::Builder| log.batch_bytes(4096).queue_bytes(8192);
-    let streams = Streams::builder(dir.path()).engine(small).open().unwrap();
+    let streams = Streams::builder(dir.path()).batch_bytes(4096).queue_bytes(8192).open().unwrap();
     let stream = |task: u8| streams.stream(u64::from(task % 20)).unwrap();
     let indexes = run_all((0..200).map(async |task| {
         poll_and_drop(stream(task).append_async([255; 900]), 1);
@@ -192,7 +191,7 @@ mod on_a_simulated_disk {
     use ringwal::{SimDisk, SimFault};
 
     fn open(disk: &SimDisk) -> ringwal::Result<Streams> {
-        let builder = Streams::builder("sim").engine(|log| log.segment_bytes(16 << 10));
+        let builder = Streams::builder("sim").segment_bytes(16 << 10);
         builder.cache_bytes(0).open_sim(disk)
     }
 
@@ -205,7 +204,7 @@ mod on_a_simulated_disk {
         ];
         for ask_for_more in ways {
             // A share is 4 KiB. This disk writes only while somebody waits.
-            let builder = Streams::builder("sim").engine(|log| log.queue_bytes(4 << 20));
+            let builder = Streams::builder("sim").queue_bytes(4 << 20);
             let streams = builder.queue_shares(1024).open_sim(&SimDisk::new(7)).unwrap();
             let (greedy, other) = (streams.stream(1).unwrap(), streams.stream(2).unwrap());
             let (_, first) = greedy.submit([7; 3000]).unwrap();
@@ -274,11 +273,8 @@ mod on_a_simulated_disk {
     fn compaction_copies_records_that_are_larger_than_the_log_takes_by_now() {
         let disk = SimDisk::new(7);
         let limited = |bytes| {
-            let engine = |log: ringwal::Builder| {
-                let log = log.segment_bytes(64 << 10).first_segment_bytes(64 << 10);
-                log.batch_bytes(4096).record_bytes_max(bytes)
-            };
-            Streams::builder("sim").engine(engine).open_sim(&disk).unwrap()
+            let log = Streams::builder("sim").segment_bytes(64 << 10).first_segment_bytes(64 << 10);
+            log.batch_bytes(4096).record_bytes_max(bytes).open_sim(&disk).unwrap()
         };
         let streams = limited(1000);
         let (live, dead) = (streams.stream("live").unwrap(), streams.stream("dead").unwrap());

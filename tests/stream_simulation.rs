@@ -22,7 +22,7 @@ mod rng;
 
 fn open(disk: &SimDisk) -> ringwal::Result<Streams> {
     // So small a cache has only what is on its way, so the disk is read.
-    let builder = Streams::builder("sim").engine(|log| log.segment_bytes(4096)).cache_bytes(0);
+    let builder = Streams::builder("sim").segment_bytes(4096).cache_bytes(0);
     builder.open_sim(disk)
 }
 

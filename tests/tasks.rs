@@ -27,7 +27,7 @@ fn every_future_may_move_between_threads() {
     is_send(&log.append_async("record"));
     is_send(&log.reserve(10));
     is_send(&wal.append_async(event));
-    is_send(&wal.append_batch_async(&[event]));
+    is_send(&wal.append_async(&[event]));
     is_send(&wal.submit(event).unwrap());
     is_send(&store.put_async("k", "v"));
     is_send(&store.delete_async("k"));

@@ -47,6 +47,8 @@ struct Backoff {
     start: Instant,
     /// No attempt starts before this many milliseconds after `start`; 0 is no pause.
     not_before: AtomicU64,
+    /// The same on a full disk, where the pause does not grow.
+    not_before_if_full: AtomicU64,
     /// Something was written during the pause, so the thread looks again when it ends.
     is_asked: AtomicBool,
     failure: Mutex<Option<Arc<Error>>>,
@@ -54,8 +56,19 @@ struct Backoff {
 
 impl Backoff {
     fn new() -> Backoff {
-        let (start, not_before) = (Instant::now(), AtomicU64::new(0));
-        Backoff { start, not_before, is_asked: AtomicBool::new(false), failure: Mutex::default() }
+        Backoff {
+            start: Instant::now(),
+            not_before: AtomicU64::new(0),
+            not_before_if_full: AtomicU64::new(0),
+            is_asked: AtomicBool::new(false),
+            failure: Mutex::default(),
+        }
+    }
+
+    /// The disk is full. Returns whether the pause ends sooner for that.
+    fn shorten(&self) -> bool {
+        let sooner = self.not_before_if_full.load(Ordering::Relaxed);
+        self.not_before.fetch_min(sooner, Ordering::Relaxed) > sooner
     }
 
     /// When the pause ends, if the last attempt was followed by one.
@@ -81,14 +94,13 @@ impl Backoff {
     fn record(&self, outcome: Result<bool>, futile: &mut u32) {
         let is_futile = !matches!(outcome, Ok(true));
         *futile = if is_futile { futile.saturating_add(1) } else { 0 };
+        let now = self.start.elapsed().as_millis() as u64;
+        self.not_before_if_full.store(now + PAUSE_MILLIS, Ordering::Relaxed);
         let pause = match *futile {
             0 => 0,
             // Even a futile attempt may visit all that is live, so it must not run after each
             // write.
-            futile => {
-                let pause = PAUSE_MILLIS << (futile - 1).min(PAUSE_DOUBLINGS_MAX);
-                self.start.elapsed().as_millis() as u64 + pause
-            }
+            futile => now + (PAUSE_MILLIS << (futile - 1).min(PAUSE_DOUBLINGS_MAX)),
         };
         self.not_before.store(pause, Ordering::Relaxed);
         let failed = outcome.err().filter(|error| !matches!(error, Error::Closed));
@@ -109,8 +121,11 @@ impl Compactor {
         Ok(Compactor { wake, thread: Mutex::new(Some(thread)), backoff })
     }
 
-    /// Wakes the thread if a compaction is due.
-    pub(crate) fn wake_if_due(&self, store: &impl Compact) {
+    /// After a write, or its `refusal`: wakes the thread if a compaction is due.
+    pub(crate) fn wake_if_due(&self, store: &impl Compact, refusal: Option<&Error>) {
+        if matches!(refusal, Some(Error::NoSpace { .. })) && self.backoff.shorten() {
+            return self.wake();
+        }
         // A compaction is due for as long as it runs, and finding that out may take locks. So
         // writers do not ask while a wake-up is pending, nor in a forked child.
         let may_ask = self.wake.is_empty() && store.log().require_own_process().is_ok();
@@ -165,6 +180,7 @@ fn run(store: &impl Compact, woken: &Receiver<()>, backoff: &Backoff) {
             return;
         }
         if !backoff.ask() {
+            pause_end = backoff.end();
             continue;
         }
         pause_end = None;
@@ -228,10 +244,27 @@ mod tests {
         compactor.wake();
         has_begun.recv_timeout(PATIENCE).unwrap();
         store.asked.store(0, Ordering::SeqCst);
-        (0..100).for_each(|_| compactor.wake_if_due(&*store));
+        (0..100).for_each(|_| compactor.wake_if_due(&*store, None));
         assert_eq!(store.asked.load(Ordering::SeqCst), 1);
         end.send(false).unwrap();
         has_begun.recv_timeout(PATIENCE).unwrap();
+        store.log.close().unwrap();
+        end.send(true).unwrap();
+        compactor.stop();
+    }
+
+    #[test]
+    fn a_full_disk_cuts_the_longest_pause_short() {
+        let dir = tempfile::tempdir().unwrap();
+        let log = Log::open(dir.path()).unwrap();
+        let ((begun, has_begun), (end, outcome)) = (bounded(1), bounded(1));
+        let store = Arc::new(Due { log, asked: AtomicU64::new(0), begun, outcome });
+        let (compactor, mut futile) = (Compactor::start(&store).unwrap(), PAUSE_DOUBLINGS_MAX);
+        compactor.backoff.record(Ok(false), &mut futile);
+        let source = Arc::new(std::io::ErrorKind::StorageFull.into());
+        compactor.wake_if_due(&*store, Some(&Error::NoSpace { path: "".into(), bytes: 1, source }));
+        has_begun.recv_timeout(PATIENCE).unwrap();
+        assert!(compactor.backoff.start.elapsed() >= Duration::from_millis(PAUSE_MILLIS));
         store.log.close().unwrap();
         end.send(true).unwrap();
         compactor.stop();

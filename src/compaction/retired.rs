@@ -141,6 +141,24 @@ mod tests {
     const PATIENCE: Duration = Duration::from_secs(30);
 
     #[test]
+    fn a_segment_can_be_freed_once_it_is_retired_and_nobody_reads_it() {
+        let dir = tempfile::tempdir().unwrap();
+        let log = Log::open(dir.path()).unwrap();
+        log.append("old").unwrap();
+        log.rotate().unwrap();
+        let (new, retired) = (log.append("new").unwrap(), Retired::new(log));
+        assert!(!retired.can_free());
+        let pin = retired.pin();
+        retired.retire_before(new).unwrap();
+        assert!(!retired.can_free());
+        pin.must_not_wait(true);
+        drop(pin);
+        assert!(retired.can_free());
+        assert_eq!(retired.free().unwrap().segments, 1);
+        assert!(!retired.can_free());
+    }
+
+    #[test]
     fn nobody_waits_for_a_removal_who_only_asks_what_is_retired() {
         let dir = tempfile::tempdir().unwrap();
         let log = Log::open(dir.path().join("log")).unwrap();

@@ -161,7 +161,7 @@ impl RecordLog {
         self.check_poisoned()?;
         checked_lengths(key, payload)?;
         let bytes = entry::encode(record_type, key, payload);
-        let done = self.log.append_noting(bytes, durability, |_| ());
+        let done = self.log.at(durability).append_placed(bytes);
         let commit = self.or_poison(done, "append_record failed")?;
         Ok((commit.record_ref(), self.cursor.advance(key, payload)))
     }

@@ -10,8 +10,6 @@
 use std::future::poll_fn;
 
 use crate::engine::Log;
-use crate::engine::batch::Batch;
-use crate::engine::commit::committer::Shared;
 use crate::engine::commit::latch::Outcome;
 use crate::engine::commit::policy::Role;
 use crate::engine::commit::queue::WriteQueue;
@@ -122,8 +120,15 @@ impl<'a> At<'a> {
     ///
     /// As [`Log::append`].
     pub fn append(&self, records: impl Records) -> Result<Seq> {
+        Ok(self.append_placed(records)?.seq())
+    }
+
+    /// [`append`](Self::append) that returns the ticket, which knows the place.
+    pub(crate) fn append_placed(&self, records: impl Records) -> Result<Commit> {
         let payload = records.payload(self.log.options())?;
-        Ok(self.append_noting(&payload, |_| ())?.seq())
+        may_block()?;
+        let (commit, role) = self.admit(&payload, self.durability.stage().is_some())?;
+        self.wait(commit, role)
     }
 
     /// As [`Log::submit`].
@@ -209,23 +214,6 @@ impl<'a> At<'a> {
         self.durability
     }
 
-    /// Appends and waits as [`append`](Self::append), and shows the ticket before the wait: the
-    /// records have their numbers and places then. The callback must wait for nobody, because this
-    /// thread still owes its batch what it owed.
-    pub(crate) fn append_noting(
-        &self,
-        payload: &Payload<'_>,
-        admitted: impl FnOnce(&Commit),
-    ) -> Result<Commit> {
-        may_block()?;
-        let waits = self.durability.stage().is_some();
-        let (commit, role) = self.admit(payload, waits)?;
-        let owed = Owed(self.log.shared());
-        admitted(&commit);
-        std::mem::forget(owed);
-        self.wait(commit, role)
-    }
-
     /// Waits for a commit of this thread, and commits its batch if that is this thread's part.
     pub(super) fn wait(&self, commit: Commit, role: Role) -> Result<Commit> {
         let shared = self.log.shared();
@@ -252,11 +240,11 @@ impl<'a> At<'a> {
     }
 
     /// Submits with the room of a permit.
-    pub(crate) fn submit_with(&self, payload: &Payload<'_>, room: Room) -> Result<Commit> {
+    pub(crate) fn submit_with(&self, payload: &Payload<'_>, room: Option<Room>) -> Result<Commit> {
         let shared = self.log.shared();
         let mut turn = Turn::with_room(shared);
         let (commit, role) = turn.block_on(self.log, |queue, ticket| {
-            let arrival = Arrival { room: Some(room), ..self.arrival(payload, ticket, false) };
+            let arrival = Arrival { room, ..self.arrival(payload, ticket, false) };
             self.push_arrival(queue, payload, arrival)
         })?;
         self.leave_to_the_ring(role);
@@ -286,7 +274,7 @@ impl<'a> At<'a> {
         }
     }
 
-    fn admit_at_once(&self, payload: &Payload<'_>) -> Result<(Commit, Role)> {
+    pub(super) fn admit_at_once(&self, payload: &Payload<'_>) -> Result<(Commit, Role)> {
         let shared = self.log.shared();
         shared.require_own_process()?;
         let mut queue = shared.queue();
@@ -317,7 +305,7 @@ impl<'a> At<'a> {
     }
 
     #[inline(always)]
-    fn arrival<'p>(
+    pub(super) fn arrival<'p>(
         &self,
         payload: &'p Payload<'_>,
         ticket: Option<u64>,
@@ -336,7 +324,7 @@ impl<'a> At<'a> {
     }
 
     #[inline(always)]
-    fn push_arrival(
+    pub(super) fn push_arrival(
         &self,
         queue: &mut WriteQueue,
         payload: &Payload<'_>,
@@ -348,38 +336,15 @@ impl<'a> At<'a> {
     }
 }
 
-/// The ring thread takes over what an appender owes its batch, if a callback panics.
-pub(super) struct Owed<'a>(pub(super) &'a Shared);
-
-impl Drop for Owed<'_> {
-    fn drop(&mut self) {
-        self.0.queue().policy.give_up_lead();
-        self.0.wake_ring();
-    }
-}
-
 /// What the crate's other logs need of an append.
 impl Log {
-    /// [`At::append_noting`] for a record.
-    pub(crate) fn append_noting(
-        &self,
-        record: impl AsRef<[u8]>,
-        durability: Durability,
-        admitted: impl FnOnce(&Commit),
-    ) -> Result<Commit> {
-        let record = Payload::single(record.as_ref(), self.options())?;
-        self.at(durability).append_noting(&record, admitted)
-    }
-
-    /// [`At::append_noting`] for an atomic batch.
-    pub(crate) fn append_batch_noting(
-        &self,
-        batch: &Batch,
-        durability: Durability,
-        admitted: impl FnOnce(&Commit),
-    ) -> Result<Commit> {
-        let records = Payload::batch(batch, self.options())?;
-        self.at(durability).append_noting(&records, admitted)
+    /// The last record that has this durability, with all before it.
+    pub(crate) fn watermark(&self, durability: Durability) -> Seq {
+        match durability {
+            Durability::Queued => self.appended_seq(),
+            Durability::Written => self.written_seq(),
+            Durability::Synced => self.durable_seq(),
+        }
     }
 
     /// The segments that are held back for records that give room back, and their bytes.

@@ -4,7 +4,7 @@ use crate::error::{Error, Result};
 use crate::format::{RECORD_HEAD_SIZE, RecordCrc, RecordHead};
 
 /// Records that become durable together or not at all, for
-/// [`append_batch`](crate::Log::append).
+/// [`append`](crate::Log::append).
 ///
 /// ```
 /// use ringwal::{Batch, Log, Seq};

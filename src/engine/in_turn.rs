@@ -10,18 +10,20 @@
 use std::task::Waker;
 
 use crate::engine::Log;
-use crate::engine::append::{At, Owed};
+use crate::engine::append::At;
 use crate::engine::commit::committer::Shared;
-use crate::engine::commit::latch::{Latch, Stage};
 use crate::engine::commit::policy::Role;
 use crate::engine::commit::queue::WriteQueue;
+use crate::engine::commit::queue::batch::Arrival;
 use crate::engine::commit::ring_thread::control::Control;
+use crate::engine::permit::Permit;
 use crate::engine::records::{Payload, Records};
 use crate::engine::ticket::Commit;
 use crate::engine::turn::{Attempt, Turn};
-use crate::error::Result;
+use crate::error::{Error, Result};
+use crate::seq::Seq;
 use crate::sync::RankedGuard;
-use crate::wakers::{Key, may_block};
+use crate::wakers::may_block;
 
 pub(crate) use crate::engine::commit::queue::room::Purpose;
 
@@ -29,6 +31,16 @@ pub(crate) use crate::engine::commit::queue::room::Purpose;
 pub(crate) struct InTurn<'a> {
     at: At<'a>,
     turn: Turn<'a>,
+    entrance: Entrance<'a>,
+}
+
+/// How an append gets its room.
+enum Entrance<'a> {
+    /// It waits for it, in the order of arrival.
+    Line,
+    /// At once or never: [`Error::QueueFull`].
+    Now,
+    Permit(Permit<'a>),
 }
 
 /// What an attempt comes to.
@@ -55,7 +67,20 @@ pub(crate) struct Queued<'a> {
 
 impl<'a> At<'a> {
     pub(crate) fn in_turn(&self) -> InTurn<'a> {
-        InTurn { at: *self, turn: Turn::new(self.log().shared()) }
+        InTurn { at: *self, turn: Turn::new(self.log().shared()), entrance: Entrance::Line }
+    }
+
+    /// A turn whose attempt fails where another one would wait.
+    pub(crate) fn at_once(&self) -> InTurn<'a> {
+        InTurn { entrance: Entrance::Now, ..self.in_turn() }
+    }
+}
+
+impl<'a> Permit<'a> {
+    /// A turn with this room. Unless an attempt is taken, the room is given back with the turn.
+    pub(crate) fn in_turn(self) -> InTurn<'a> {
+        let (at, turn) = (self.log.at(self.durability), Turn::with_room(self.log.shared()));
+        InTurn { at, turn, entrance: Entrance::Permit(self) }
     }
 }
 
@@ -78,13 +103,32 @@ impl<'a> InTurn<'a> {
         let shared = self.at.log().shared();
         shared.require_own_process()?;
         let at = self.at;
-        let take = |queue: &mut WriteQueue, ticket| at.push(queue, payload, ticket, waits);
+        let taken =
+            |(commit, role)| Attempted::Taken(Admitted { commit, role, owed: Owed(shared) });
+        let room = match &self.entrance {
+            Entrance::Line => None,
+            Entrance::Now => return at.admit_at_once(payload).map(taken),
+            Entrance::Permit(permit) => permit.room_for(payload)?,
+        };
+        let take = |queue: &mut WriteQueue, ticket| {
+            at.push_arrival(queue, payload, Arrival { room, ..at.arrival(payload, ticket, waits) })
+        };
         match self.turn.attempt(shared.queue(), &take) {
-            Attempt::Done(taken) => {
-                let (commit, role) = taken?;
-                Ok(Attempted::Taken(Admitted { commit, role, owed: Owed(shared) }))
+            Attempt::Done(done) => {
+                if let (Ok(_), Entrance::Permit(permit)) = (&done, &mut self.entrance) {
+                    permit.spend();
+                }
+                done.map(taken)
             }
             Attempt::Wait(queue, ticket) => Ok(Attempted::NotYet(Queued { shared, queue, ticket })),
+        }
+    }
+
+    /// An error unless the thread may block for this append.
+    pub(crate) fn may_block(&self) -> Result<()> {
+        match self.entrance {
+            Entrance::Now => Err(Error::QueueFull),
+            _ => may_block(),
         }
     }
 
@@ -101,8 +145,8 @@ impl<'a> InTurn<'a> {
 
     /// Waits for records of this thread, and commits their batch if that is its part.
     pub(crate) fn wait(self, admitted: Admitted<'a>) -> Result<Commit> {
-        let InTurn { at, turn } = self;
-        drop(turn);
+        let at = self.at;
+        drop(self);
         let Admitted { commit, role, owed } = admitted;
         std::mem::forget(owed);
         at.wait(commit, role)
@@ -132,37 +176,38 @@ impl Queued<'_> {
     }
 }
 
-/// A task's part in the latch of a watermark.
-struct LatchKey<'a> {
-    latch: &'a Latch,
-    key: Option<Key>,
-}
+/// The ring thread takes over what an appender owes its batch, if that gives up after its attempt.
+struct Owed<'a>(&'a Shared);
 
-impl Drop for LatchKey<'_> {
+impl Drop for Owed<'_> {
     fn drop(&mut self) {
-        if let Some(key) = self.key {
-            self.latch.leave(Stage::Synced, key);
-        }
+        self.0.queue().policy.give_up_lead();
+        self.0.wake_ring();
     }
 }
 
+/// For logs whose end is never cut off.
 impl Log {
-    /// [`flush`](Self::flush) for a task, in a log whose end is never cut off.
-    pub(crate) async fn flush_in_turn(&self) -> Result<()> {
+    /// Asks for a sync of everything up to `seq`, which is appended. Returns a ticket for that, or
+    /// `None` if it is durable already.
+    pub(crate) fn sync_through(&self, seq: Seq) -> Result<Option<Commit>> {
         let shared = self.shared();
-        shared.require_own_process()?;
-        let seq = self.appended_seq();
         if self.durable_seq() >= seq {
-            return Ok(());
+            return Ok(None);
         }
         let latch = shared.watermarks.latch_for(seq.get());
         // Check after the registration: a log that ends from here on fails this latch.
-        shared.check()?;
+        shared.check().inspect_err(|_| shared.watermarks.forget(&latch))?;
         shared.control(Control::WantDurable(seq.get()));
-        let mut waiting = LatchKey { latch: &latch, key: None };
-        std::future::poll_fn(|context| {
-            waiting.latch.poll(Stage::Synced, context.waker(), &mut waiting.key)
-        })
-        .await
+        Ok(Some(Commit::of_watermark(seq, latch)))
+    }
+
+    /// [`flush`](Self::flush) for a task.
+    pub(crate) async fn flush_in_turn(&self) -> Result<()> {
+        self.require_own_process()?;
+        match self.sync_through(self.appended_seq())? {
+            Some(synced) => synced.await.map(drop),
+            None => Ok(()),
+        }
     }
 }

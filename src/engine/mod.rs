@@ -36,6 +36,7 @@ pub(crate) mod records;
 pub(crate) mod recovery;
 mod restart;
 pub(crate) mod salvage;
+pub(crate) mod setters;
 #[cfg(any(test, feature = "sim"))]
 pub(crate) mod sim;
 pub(crate) mod state_file;

@@ -5,7 +5,7 @@ use std::fmt;
 use crate::engine::Log;
 use crate::engine::commit::queue::room::Room;
 use crate::engine::options::{Durability, LogOptions};
-use crate::engine::records::Records;
+use crate::engine::records::{Payload, Records};
 use crate::engine::ticket::Commit;
 use crate::error::{Error, Result};
 use crate::format::RECORD_HEAD_SIZE;
@@ -37,8 +37,8 @@ use crate::format::RECORD_HEAD_SIZE;
 /// ```
 #[must_use = "a permit that is dropped gives its room back"]
 pub struct Permit<'a> {
-    log: &'a Log,
-    durability: Durability,
+    pub(super) log: &'a Log,
+    pub(super) durability: Durability,
     room: Option<Room>,
 }
 
@@ -71,16 +71,24 @@ impl<'a> Permit<'a> {
     /// as [`Log::submit`](crate::Log::submit).
     pub fn submit(mut self, records: impl Records) -> Result<Commit> {
         let payload = records.payload(self.log.options())?;
-        let at = self.log.at(self.durability);
-        let Some(room) = self.room else { return at.submit_payload(&payload) };
-        if payload.len() > room.payload {
-            let (bytes, limit) = (payload.len() - RECORD_HEAD_SIZE, self.bytes());
+        let commit =
+            self.log.at(self.durability).submit_with(&payload, self.room_for(&payload)?)?;
+        self.spend();
+        Ok(commit)
+    }
+
+    /// Its room, if that is enough for these records.
+    pub(super) fn room_for(&self, payload: &Payload<'_>) -> Result<Option<Room>> {
+        let (bytes, limit) = (payload.len() - RECORD_HEAD_SIZE, self.bytes());
+        if bytes > limit {
             return Err(Error::RecordTooLarge { bytes: bytes as u64, limit: limit as u64 });
         }
-        let commit = at.submit_with(&payload, room)?;
-        // Now it is the record's.
+        Ok(self.room)
+    }
+
+    /// The room belongs to its records now.
+    pub(super) fn spend(&mut self) {
         self.room = None;
-        Ok(commit)
     }
 }
 

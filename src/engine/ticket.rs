@@ -9,6 +9,7 @@ use std::task::{Context, Poll};
 use std::time::{Duration, Instant};
 
 use crate::engine::commit::latch::{Latch, Outcome, Stage};
+use crate::engine::commit::policy::Role;
 use crate::engine::commit::queue::Placed;
 use crate::engine::options::Durability;
 use crate::engine::read::record::{CutEpoch, RecordRef};
@@ -61,6 +62,13 @@ impl Commit {
         Commit { first_seq, segment, offset, latch, records, bytes, stage, cuts, key: None }
     }
 
+    /// A ticket for the latch of a durable watermark. It knows no place, so no user may get it.
+    pub(super) fn of_watermark(seq: Seq, latch: Arc<Latch>) -> Commit {
+        let (segment, role) = (Seq::NONE.get(), Role::Follow);
+        let placed = Placed { first_seq: seq.get(), latch, segment, offset: 0, cuts: 0, role };
+        Commit::new(placed, 1, 0, Some(Stage::Synced))
+    }
+
     /// The sequence number of the record; of an atomic batch, that of its last one. It counts
     /// only once the commit is done.
     pub fn seq(&self) -> Seq {
@@ -72,14 +80,9 @@ impl Commit {
         self.first_seq..=self.seq()
     }
 
-    /// A ticket for each record of an atomic batch, by its number: all are done together. Only the
-    /// first one knows where its record lies.
-    pub(crate) fn each(&self) -> Vec<Commit> {
-        let records = (0..u64::from(self.records)).map(|index| {
-            let first_seq = Seq::new(self.first_seq.get() + index);
-            Commit { first_seq, records: 1, latch: Arc::clone(&self.latch), key: None, ..*self }
-        });
-        records.collect()
+    /// Whether it acknowledges at least this durability.
+    pub(crate) fn promises(&self, durability: Durability) -> bool {
+        self.stage >= durability.stage()
     }
 
     /// Where the record lies; of an atomic batch, its first one.

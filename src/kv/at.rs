@@ -8,7 +8,7 @@ use crate::kv::DataWalBuilder;
 use crate::kv::index::{KeyHash, Newest};
 use crate::kv::write::{Write, WriteOp};
 use crate::kv::{DataWal, WriteBatch, record};
-use crate::{Durability, Result};
+use crate::{Commit, Durability, InTurn, Result};
 
 /// A store whose writes have one [`Durability`], `Written` or `Synced`: [`DataWal::at`].
 ///
@@ -30,6 +30,43 @@ use crate::{Durability, Result};
 pub struct At<'a> {
     wal: &'a DataWal,
     durability: Durability,
+}
+
+/// Room for a batch, from [`DataWal::reserve`]. Dropped, it gives the room back.
+///
+/// ```
+/// use ringwal::kv::{DataWal, WriteBatch};
+///
+/// let dir = tempfile::tempdir()?;
+/// let store = DataWal::open(dir.path().join("store"))?;
+/// let mut batch = WriteBatch::new();
+/// batch.put("apple", "green")?.delete("pear")?;
+/// tokio::runtime::Runtime::new()?.block_on(async {
+///     let permit = store.reserve(batch.bytes()).await?; // waits here if the disk is behind
+///     permit.submit(&batch)?.await
+/// })?;
+/// assert!(store.contains_key("apple")?);
+/// # Ok::<(), Box<dyn std::error::Error>>(())
+/// ```
+#[derive(Debug)]
+#[must_use = "a permit that is dropped gives its room back"]
+pub struct Permit<'a> {
+    at: At<'a>,
+    room: crate::Permit<'a>,
+}
+
+impl Permit<'_> {
+    /// As [`DataWal::submit`], with room in the queue. It blocks only while a snapshot or a
+    /// compaction waits for the writes in flight, and for a new segment if a compaction or a delete
+    /// has left the one that had the room. A full disk can refuse that segment.
+    ///
+    /// # Errors
+    ///
+    /// [`Error::RecordTooLarge`] for more bytes than were asked for: the room is given back. Else
+    /// as [`DataWal::submit`].
+    pub fn submit(self, batch: &WriteBatch) -> Result<Commit> {
+        self.at.submit_in(self.room.in_turn(), batch)
+    }
 }
 
 impl DataWal {
@@ -126,12 +163,54 @@ impl DataWal {
         self.at_its_own().write_async(batch).await
     }
 
+    /// [`write`](Self::write) that returns at once with a ticket. It blocks only for room, and
+    /// while a snapshot or a compaction waits for the writes in flight. Readers see the batch from
+    /// the moment when it is acknowledged, whether or not anybody waits for the ticket.
+    ///
+    /// ```
+    /// use ringwal::kv::{DataWal, WriteBatch};
+    ///
+    /// let dir = tempfile::tempdir()?;
+    /// let store = DataWal::open(dir.path().join("store"))?;
+    /// let _first = store.submit(WriteBatch::new().put("apple", "green")?)?;
+    /// let second = store.submit(WriteBatch::new().put("pear", "yellow")?)?;
+    /// second.wait()?; // enough for both
+    /// assert_eq!(store.len()?, 2);
+    /// # Ok::<(), Box<dyn std::error::Error>>(())
+    /// ```
+    ///
+    /// # Errors
+    ///
+    /// [`Error::BatchEmpty`], and as `write`; a later failure comes out of the ticket.
+    pub fn submit(&self, batch: &WriteBatch) -> Result<Commit> {
+        self.at_its_own().submit(batch)
+    }
+
+    /// [`submit`](Self::submit) that never blocks.
+    ///
+    /// # Errors
+    ///
+    /// [`Error::QueueFull`] where `submit` would wait. Else as `submit`.
+    pub fn try_submit(&self, batch: &WriteBatch) -> Result<Commit> {
+        self.at_its_own().try_submit(batch)
+    }
+
+    /// Waits for room for a batch of so many [`bytes`](WriteBatch::bytes), without blocking a
+    /// thread and in the order of arrival. It takes nothing of what is reserved for deletes.
+    ///
+    /// # Errors
+    ///
+    /// As [`Log::reserve`](crate::Log::reserve).
+    pub async fn reserve(&self, bytes: usize) -> Result<Permit<'_>> {
+        self.at_its_own().reserve(bytes).await
+    }
+
     fn at_its_own(&self) -> At<'_> {
         self.at(self.store.options.durability())
     }
 }
 
-impl At<'_> {
+impl<'a> At<'a> {
     /// As [`DataWal::put`].
     ///
     /// # Errors
@@ -140,8 +219,7 @@ impl At<'_> {
     pub fn put(&self, key: impl AsRef<[u8]>, value: impl AsRef<[u8]>) -> Result<()> {
         let (record, op) = self.record(key.as_ref(), Some(value.as_ref()))?;
         let done = self.wal.store.write(&self.change(&record, &op, false));
-        self.wal.wake_compactor();
-        done.map(drop)
+        self.wal.wake_compactor(done).map(drop)
     }
 
     /// As [`DataWal::put_async`].
@@ -152,8 +230,7 @@ impl At<'_> {
     pub async fn put_async(self, key: impl AsRef<[u8]>, value: impl AsRef<[u8]>) -> Result<()> {
         let (record, op) = self.record(key.as_ref(), Some(value.as_ref()))?;
         let done = self.wal.store.write_async(&self.change(&record, &op, false)).await;
-        self.wal.wake_compactor();
-        done.map(drop)
+        self.wal.wake_compactor(done).map(drop)
     }
 
     /// As [`DataWal::delete`].
@@ -165,8 +242,7 @@ impl At<'_> {
         let (record, op) = self.record(key.as_ref(), None)?;
         let always = self.wal.store.options.delete_missing;
         let newest = self.wal.store.write(&self.change(&record, &op, !always));
-        self.wal.wake_compactor();
-        newest.map(existed)
+        self.wal.wake_compactor(newest).map(existed)
     }
 
     /// As [`DataWal::delete_async`].
@@ -178,8 +254,7 @@ impl At<'_> {
         let (record, op) = self.record(key.as_ref(), None)?;
         let always = self.wal.store.options.delete_missing;
         let newest = self.wal.store.write_async(&self.change(&record, &op, !always)).await;
-        self.wal.wake_compactor();
-        newest.map(existed)
+        self.wal.wake_compactor(newest).map(existed)
     }
 
     /// As [`DataWal::write`].
@@ -196,8 +271,7 @@ impl At<'_> {
                 self.wal.store.write(&self.changes(&&batch.records, &ops)).map(drop)
             }
         };
-        self.wal.wake_compactor();
-        done
+        self.wal.wake_compactor(done)
     }
 
     /// As [`DataWal::write_async`].
@@ -214,8 +288,45 @@ impl At<'_> {
                 self.wal.store.write_async(&self.changes(&&batch.records, &ops)).await.map(drop)
             }
         };
-        self.wal.wake_compactor();
-        done
+        self.wal.wake_compactor(done)
+    }
+
+    /// As [`DataWal::submit`].
+    ///
+    /// # Errors
+    ///
+    /// As [`DataWal::submit`]; [`Error::Option`] for [`Durability::Queued`].
+    pub fn submit(&self, batch: &WriteBatch) -> Result<Commit> {
+        self.submit_in(self.log()?.in_turn(), batch)
+    }
+
+    /// As [`DataWal::try_submit`].
+    ///
+    /// # Errors
+    ///
+    /// As [`DataWal::try_submit`]; [`Error::Option`] for [`Durability::Queued`].
+    pub fn try_submit(&self, batch: &WriteBatch) -> Result<Commit> {
+        self.submit_in(self.log()?.at_once(), batch)
+    }
+
+    /// As [`DataWal::reserve`].
+    ///
+    /// # Errors
+    ///
+    /// As [`DataWal::reserve`]; [`Error::Option`] for [`Durability::Queued`].
+    pub async fn reserve(self, bytes: usize) -> Result<Permit<'a>> {
+        let room = self.log()?.reserve(bytes).await;
+        Ok(Permit { at: self, room: self.wal.wake_compactor(room)? })
+    }
+
+    fn log(&self) -> Result<crate::At<'a>> {
+        self.durability.require_written()?;
+        Ok(self.wal.store.log.at(self.durability))
+    }
+
+    fn submit_in(&self, turn: InTurn<'a>, batch: &WriteBatch) -> Result<Commit> {
+        let ops = self.ops(batch);
+        self.wal.wake_compactor(self.wal.store.submit(&self.changes(&&batch.records, &ops), turn))
     }
 
     /// The record of a put, or of a delete if there is no value.

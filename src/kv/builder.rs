@@ -7,8 +7,7 @@ use crate::Error;
 use crate::kv::record::RECORD_BYTES_MAX;
 use crate::kv::{DataReader, DataWal};
 use crate::{
-    BackendKind, Blocks, Builder, Durability, Kind, LABEL_BYTES, Log, RecoveryPolicy, Result, Slot,
-    Strategy, between,
+    Builder, Durability, Kind, Log, RecoveryPolicy, Result, Slot, between, engine_setters,
 };
 
 const SEGMENT_BYTES_DEFAULT: u64 = 32 << 20;
@@ -103,11 +102,15 @@ impl DataWalBuilder {
         self
     }
 
-    /// The durability of a put or a delete when it returns. [`Durability::Written`], the default,
-    /// survives the death of the process; [`Durability::Synced`] survives a loss of power.
-    /// [`DataWal::at`] chooses for one call.
-    pub fn durability(self, durability: Durability) -> DataWalBuilder {
-        self.engine(|engine| engine.durability(durability))
+    engine_setters! {
+        /// The durability of a put or a delete when it returns. [`Durability::Written`], the
+        /// default, survives the death of the process; [`Durability::Synced`] survives a loss of
+        /// power. [`DataWal::at`] chooses for one call.
+        durability(durability: Durability);
+        /// The bytes of a segment, 4 KiB to 2 GiB; 32 MiB by default.
+        segment_bytes(bytes: u64);
+        /// How recovery treats damage to acknowledged data; [`RecoveryPolicy::Strict`] by default.
+        recovery(policy: RecoveryPolicy);
     }
 
     /// Whether deleting a key that does not exist still writes a record; false by default.
@@ -122,57 +125,6 @@ impl DataWalBuilder {
     pub fn compact_above_percent(mut self, percent: Option<u8>) -> DataWalBuilder {
         self.options.compact_percent = percent;
         self
-    }
-
-    /// The bytes of a segment, 4 KiB to 2 GiB; 32 MiB by default. See [`Builder::segment_bytes`].
-    pub fn segment_bytes(self, bytes: u64) -> DataWalBuilder {
-        self.engine(|engine| engine.segment_bytes(bytes))
-    }
-
-    /// The I/O backend; see [`Builder::backend`].
-    pub fn backend(self, kind: BackendKind) -> DataWalBuilder {
-        self.engine(|engine| engine.backend(kind))
-    }
-
-    /// How a batch becomes durable; see [`Builder::strategy`].
-    pub fn strategy(self, strategy: Option<Strategy>) -> DataWalBuilder {
-        self.engine(|engine| engine.strategy(strategy))
-    }
-
-    /// Whether a batch is held for appenders that are expected back; see [`Builder::gather`].
-    pub fn gather(self, gather: bool) -> DataWalBuilder {
-        self.engine(|engine| engine.gather(gather))
-    }
-
-    /// Whether a thread may write its batch itself; see [`Builder::inline`].
-    pub fn inline(self, inline: bool) -> DataWalBuilder {
-        self.engine(|engine| engine.inline(inline))
-    }
-
-    /// Whether io_uring writes bypass the page cache; see [`Builder::direct_io`].
-    pub fn direct_io(self, direct: bool) -> DataWalBuilder {
-        self.engine(|engine| engine.direct_io(direct))
-    }
-
-    /// How segments are preallocated; see [`Builder::preallocate`].
-    pub fn preallocate(self, preallocate: Option<Blocks>) -> DataWalBuilder {
-        self.engine(|engine| engine.preallocate(preallocate))
-    }
-
-    /// The number of batches that may be in flight at once; see [`Builder::queue_depth`].
-    pub fn queue_depth(self, depth: usize) -> DataWalBuilder {
-        self.engine(|engine| engine.queue_depth(depth))
-    }
-
-    /// The bytes of the first segment after opening; see [`Builder::first_segment_bytes`].
-    pub fn first_segment_bytes(self, bytes: u64) -> DataWalBuilder {
-        self.engine(|engine| engine.first_segment_bytes(bytes))
-    }
-
-    /// The number of segments that are prepared ahead of the active one; see
-    /// [`Builder::spare_segments`].
-    pub fn spare_segments(self, count: usize) -> DataWalBuilder {
-        self.engine(|engine| engine.spare_segments(count))
     }
 
     /// The number of segments that are reserved for deletes and compaction, 0 to 8; 2 by default.
@@ -190,16 +142,6 @@ impl DataWalBuilder {
     /// [`Stats::reserve_segments`]: crate::kv::Stats::reserve_segments
     pub fn reserve_segments(self, count: usize) -> DataWalBuilder {
         self.engine(|engine| engine.reserve_segments(count))
-    }
-
-    /// How recovery treats damage to acknowledged data; [`RecoveryPolicy::Strict`] by default.
-    pub fn recovery(self, policy: RecoveryPolicy) -> DataWalBuilder {
-        self.engine(|engine| engine.recovery(policy))
-    }
-
-    /// A label of your own; see [`Builder::label`]. A copy of the store keeps it.
-    pub fn label(self, label: [u8; LABEL_BYTES]) -> DataWalBuilder {
-        self.engine(|engine| engine.label(label))
     }
 
     /// Opens the store, or creates it; see [`DataWal::open`].

@@ -131,6 +131,7 @@ impl Store {
         may_block()?;
         let _only_one = self.compacting.lock();
         self.check_open()?;
+        self.writing.catch_up(&self.log)?;
         let mut done = Compacted::from(self.retired.free()?);
         let Some(plan) = CompactionPlan::of(self, above_percent, GROUP_BYTES) else {
             if above_percent.is_none() {

@@ -14,6 +14,7 @@ use crate::kv::builder::StoreOptions;
 use crate::kv::index::Index;
 use crate::kv::snapshot::{SnapshotSource, get};
 use crate::kv::store::{Store, new_secret, replay};
+use crate::kv::writing::Writing;
 use crate::kv::{DataReader, DataWalBuilder, Items, Snapshot};
 use crate::wakers::may_block;
 use crate::{Builder, Log, RecordRef, Result};
@@ -86,7 +87,7 @@ impl DataWal {
             log,
             index: Arc::new(index),
             options,
-            writing: Arc::default(),
+            writing: Writing::new(),
             compacting: Mutex::default(),
             stuck: Mutex::default(),
             closing: AtomicBool::new(false),
@@ -104,7 +105,7 @@ impl DataWal {
     /// [`Error::Closed`] or [`Error::Poisoned`].
     pub fn get(&self, key: impl AsRef<[u8]>) -> Result<Option<Vec<u8>>> {
         let store = &self.store;
-        store.log.require_own_process()?;
+        store.writing.catch_up(&store.log)?;
         let value =
             get(&store.index, |place| store.log.read(place), store.log.dir(), key.as_ref())?;
         if value.is_none() {
@@ -120,7 +121,7 @@ impl DataWal {
     /// [`Error::Closed`] or [`Error::Poisoned`]: after a failure, only reopening tells.
     pub fn contains_key(&self, key: impl AsRef<[u8]>) -> Result<bool> {
         let store = &self.store;
-        store.log.require_own_process()?;
+        store.writing.catch_up(&store.log)?;
         let exists = store.index.get(store.index.hash(key.as_ref())).is_some();
         store.check_usable()?;
         Ok(exists)
@@ -132,6 +133,7 @@ impl DataWal {
     ///
     /// As [`contains_key`](Self::contains_key).
     pub fn len(&self) -> Result<usize> {
+        self.store.writing.catch_up(&self.store.log)?;
         let keys = self.store.index.sums.keys.load(Ordering::Relaxed) as usize;
         self.store.check_usable()?;
         Ok(keys)
@@ -238,10 +240,11 @@ impl DataWal {
     }
 
     /// After a write: wakes the compactor if a compaction is due.
-    pub(crate) fn wake_compactor(&self) {
+    pub(crate) fn wake_compactor<T>(&self, written: Result<T>) -> Result<T> {
         if let Some(compactor) = &self.compactor {
-            compactor.wake_if_due(&*self.store);
+            compactor.wake_if_due(&*self.store, written.as_ref().err());
         }
+        written
     }
 }
 

@@ -360,6 +360,7 @@ impl<'i> ShardGuard<'i> {
 
 /// Records that have numbers and are not acknowledged. Dropped unpublished, they are forgotten.
 #[must_use = "a pending write must be published once it is acknowledged"]
+#[derive(Debug)]
 pub(crate) struct PendingWrite<I: Deref<Target = Index>> {
     index: I,
     entries: Vec<IndexEntry>,

@@ -25,7 +25,8 @@
 //! |---|---|
 //! | `builder` | options and their bounds |
 //! | `handle`, `store` | the open store: get, snapshots, its life |
-//! | `at`, `write`, `writing` | put, delete, batches, for threads and tasks; who writes just now |
+//! | `at`, `write` | put, delete, batches, for threads, tickets and tasks |
+//! | `writing`, `submitted` | who writes just now; the writes that no thread waits for |
 //! | `record`, `batch` | the bytes of a put and of a delete; write batches |
 //! | `index` | the place of the newest record of each key, and the order of its writers |
 //! | `snapshot`, `sort` | all keys as of one number; sorting by key |
@@ -92,10 +93,11 @@ mod snapshot;
 mod sort;
 mod stats;
 mod store;
+mod submitted;
 mod write;
 mod writing;
 
-pub use at::At;
+pub use at::{At, Permit};
 pub use batch::WriteBatch;
 pub use builder::DataWalBuilder;
 pub use compact::Compacted;

@@ -19,10 +19,10 @@ use crate::{Error, Log, RecordRef, Result, Slot};
 #[derive(Debug)]
 pub(crate) struct Store {
     pub(crate) log: Log,
-    /// Shared with the writes of tasks that are on their way: they may outlive the handle.
+    /// Shared with the submitted writes: they may outlive the handle.
     pub(crate) index: Arc<Index>,
     pub(crate) options: StoreOptions,
-    pub(crate) writing: Arc<Writing>,
+    pub(crate) writing: Writing,
     /// Held by the thread that compacts.
     pub(crate) compacting: Mutex<()>,
     pub(crate) retired: Arc<Retired>,

@@ -1,10 +1,10 @@
-//! The way of a write into the log and the index, for a thread and for a task.
+//! The way of a write into the log and the index, for a thread, a ticket and a task.
 //!
-//! Both take the same steps, in [`Store::attempt`]. A thread waits for its record and publishes it.
-//! A task may be dropped at any moment, so what is left to do for its record belongs to the record:
-//! the thread of the log that acknowledges it publishes it, unless the task comes first.
+//! All take the same steps, in [`Store::attempt`]. A thread waits for its record and publishes it.
+//! A ticket or a task may be dropped at any moment, so its write is left to the log
+//! ([`submitted`](super::submitted)).
 
-use crate::sync::plain::{Mutex, RwLockReadGuard};
+use crate::sync::plain::RwLockReadGuard;
 use std::future::poll_fn;
 use std::ops::Deref;
 use std::sync::Arc;
@@ -12,11 +12,11 @@ use std::task::{Context, Poll};
 
 use crate::kv::index::{Index, IndexEntry, KeyHash, Newest, PendingWrite};
 use crate::kv::store::Store;
-use crate::kv::writing::{InFlight, Waits};
+use crate::kv::writing::Waits;
 use crate::mutation::mutated;
 use crate::wakers::may_block;
 use crate::{Admitted, Attempted, Commit, Durability, InTurn, Payload, Purpose, Queued};
-use crate::{Records, Result};
+use crate::{Error, Records, Result};
 
 /// A put, a delete, or a batch of them, on its way to the log.
 pub(crate) struct Write<'r, R> {
@@ -54,28 +54,6 @@ enum Step<'s, I: Deref<Target = Index>> {
     NotYet(Queued<'s>),
 }
 
-/// A task's write that is on its way.
-struct TaskWrite {
-    /// Until it is in the index, or has failed.
-    left: Mutex<Option<(PendingWrite<Arc<Index>>, InFlight)>>,
-}
-
-/// A task's write, its ticket, and the newest record of the first key before.
-type Taken = (Arc<TaskWrite>, Commit, Newest);
-
-impl TaskWrite {
-    /// Does what is left to do, once the record is acknowledged or has failed. Called by the thread
-    /// that acknowledges and by the task, whoever comes first; the other waits that long.
-    fn finish(&self, is_acknowledged: bool) {
-        let mut left = self.left.lock();
-        let Some((pending, in_flight)) = left.take() else { return };
-        if is_acknowledged {
-            pending.publish();
-        }
-        drop(in_flight);
-    }
-}
-
 /// A task that may wait until nobody holds the gate of the writers alone.
 struct Entry<'s> {
     store: &'s Store,
@@ -100,7 +78,7 @@ impl Store {
         let payload = self.log.payload(write.records, write.purpose())?;
         let mut turn = self.log.at(write.durability).in_turn();
         loop {
-            let writing = self.writing.enter();
+            let writing = self.writing.enter(&turn)?;
             match self.attempt(write, &payload, &mut turn, true, &*self.index)? {
                 Step::Nothing => {
                     drop(writing);
@@ -125,6 +103,30 @@ impl Store {
         }
     }
 
+    /// Writes, and returns a ticket as soon as the records have their numbers.
+    pub(crate) fn submit<'s, R: Records>(
+        &'s self,
+        write: &Write<'_, R>,
+        mut turn: InTurn<'s>,
+    ) -> Result<Commit> {
+        self.log.require_own_process()?;
+        let payload = self.log.payload(write.records, write.purpose())?;
+        loop {
+            let writing = self.writing.enter(&turn)?;
+            match self.attempt(write, &payload, &mut turn, false, Arc::clone(&self.index))? {
+                Step::Nothing => return Err(Error::BatchEmpty),
+                Step::Taken(admitted, pending, _) => {
+                    let commit = turn.submit(admitted);
+                    return Ok(self.leave_to_the_log(commit, write.durability, pending, writing));
+                }
+                Step::NotYet(queued) => {
+                    drop(writing);
+                    turn.block(queued)?;
+                }
+            }
+        }
+    }
+
     /// [`write`](Self::write) that blocks no thread.
     pub(crate) async fn write_async<R: Records>(&self, write: &Write<'_, R>) -> Result<Newest> {
         self.log.require_own_process()?;
@@ -135,18 +137,14 @@ impl Store {
             poll_fn(|context| self.poll_write(write, &payload, &mut turn, &mut entry, context))
                 .await?
         };
-        let Some((task, commit, newest)) = taken else {
+        let Some((commit, newest)) = taken else {
             self.check_usable()?;
             if write.relies_on_the_log() {
                 self.log.flush_in_turn().await?;
             }
             return Ok(Newest::Absent);
         };
-        let outcome = commit.await;
-        // In a forked child, the locks of the index belong to the parent.
-        self.log.require_own_process()?;
-        task.finish(outcome.is_ok());
-        outcome.map(|_| newest)
+        commit.await.map(|_| newest)
     }
 
     fn poll_write<'s, R: Records>(
@@ -156,7 +154,7 @@ impl Store {
         turn: &mut InTurn<'s>,
         entry: &mut Entry<'s>,
         context: &Context<'_>,
-    ) -> Poll<Result<Option<Taken>>> {
+    ) -> Poll<Result<Option<(Commit, Newest)>>> {
         self.log.require_own_process()?;
         // Foreign code, so before the locks.
         let waker = context.waker().clone();
@@ -172,30 +170,32 @@ impl Store {
                 Poll::Pending
             }
             Step::Taken(admitted, pending, newest) => {
-                let (task, commit) = self.leave_to_the_log(turn, admitted, pending, writing);
-                Poll::Ready(Ok(Some((task, commit, newest))))
+                let commit = turn.submit(admitted);
+                let commit = self.leave_to_the_log(commit, write.durability, pending, writing);
+                Poll::Ready(Ok(Some((commit, newest))))
             }
         }
     }
 
-    /// From here on the record is on its way, whatever becomes of the task.
-    fn leave_to_the_log<'s>(
-        &'s self,
-        turn: &InTurn<'s>,
-        admitted: Admitted<'s>,
+    /// From here on the write is on its way, whatever becomes of its ticket.
+    fn leave_to_the_log(
+        &self,
+        commit: Commit,
+        durability: Durability,
         pending: PendingWrite<Arc<Index>>,
-        writing: RwLockReadGuard<'s, ()>,
-    ) -> (Arc<TaskWrite>, Commit) {
-        let left = Mutex::new(Some((pending, self.writing.count())));
-        let task = Arc::new(TaskWrite { left });
-        // Counted, so a snapshot waits for it.
+        writing: RwLockReadGuard<'_, ()>,
+    ) -> Commit {
+        let (submitted, seq) = (Arc::clone(self.writing.submitted(durability)), commit.seq());
+        submitted.add(seq, pending);
+        // A snapshot waits for it there.
         drop(writing);
-        let commit = turn.submit(admitted);
-        if !mutated("kv_publish_by_the_task_alone") {
-            let task = Arc::clone(&task);
-            commit.on_done(move |outcome| task.finish(outcome.is_ok()));
+        if !mutated("kv_publish_by_readers_alone") {
+            commit.on_done(move |outcome| match outcome {
+                Ok(_) => submitted.publish_through(seq),
+                Err(_) => submitted.forget(seq),
+            });
         }
-        (task, commit)
+        commit
     }
 
     /// Gets the records their numbers, if there is room for them and reason to write them. The
@@ -209,6 +209,10 @@ impl Store {
         waits: bool,
         index: I,
     ) -> Result<Step<'s, I>> {
+        if write.only_existing {
+            // A delete that is acknowledged needs no second one.
+            self.writing.catch_up(&self.log)?;
+        }
         let mut shards = self.index.lock_shards(write.ops.iter().map(|op| op.hash));
         let newest = match write.ops {
             [op] if !op.is_put => shards.newest(op.hash),

@@ -1,31 +1,31 @@
 //! Who writes just now: what a snapshot waits for, so that it has everything up to a number.
 //!
 //! 1. Each write is noted here from before its record gets a number until readers see it, or until
-//!    it failed. A thread holds the gate shared for that long. A task holds it for an attempt, and
-//!    is counted from then on: it may be dropped, so whoever acknowledges its record counts it off.
+//!    it failed. A thread that waits holds the gate shared for that long. Others hold it for an
+//!    attempt, and their write is [`Submitted`] from then on.
 //! 2. Nobody holds the gate while waiting for room, or while a task is not polled.
-//! 3. Who holds the gate alone waits for the counted ones. They need no thread but the log's.
+//! 3. Who holds the gate alone waits for the submitted writes.
 //! 4. No lock is held while a waker is called or dropped.
 
-use crate::sync::plain::{Condvar, Mutex, MutexGuard, RwLock, RwLockReadGuard, RwLockWriteGuard};
+use crate::sync::plain::{Mutex, MutexGuard, RwLock, RwLockReadGuard, RwLockWriteGuard};
 use std::sync::Arc;
 use std::task::{Poll, Waker};
 
-use crate::Log;
+use crate::kv::submitted::Submitted;
 use crate::mutation::mutated;
 use crate::wakers::{Key, Wakers};
+use crate::{Durability, InTurn, Log, Result};
 
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub(crate) struct Writing {
     gate: RwLock<()>,
     tasks: Mutex<Tasks>,
-    none_in_flight: Condvar,
+    /// Those to be written, and those to be synced.
+    submitted: [Arc<Submitted>; 2],
 }
 
 #[derive(Debug, Default)]
 struct Tasks {
-    /// Writes of tasks that have numbers and are not in the index.
-    in_flight: usize,
     /// Tasks that want to write while somebody holds the gate alone.
     wakers: Wakers,
     /// How often they were woken.
@@ -49,9 +49,17 @@ impl Tasks {
 }
 
 impl Writing {
+    pub(crate) fn new() -> Writing {
+        let submitted = [Durability::Written, Durability::Synced].map(Submitted::new);
+        Writing { gate: RwLock::default(), tasks: Mutex::default(), submitted }
+    }
+
     /// For a thread that is about to write.
-    pub(crate) fn enter(&self) -> RwLockReadGuard<'_, ()> {
-        self.gate.read()
+    pub(crate) fn enter(&self, turn: &InTurn<'_>) -> Result<RwLockReadGuard<'_, ()>> {
+        match self.gate.try_read() {
+            Some(entered) => Ok(entered),
+            None => turn.may_block().map(|()| self.gate.read()),
+        }
     }
 
     /// For a task that is about to write.
@@ -82,48 +90,29 @@ impl Writing {
         drop(waker);
     }
 
-    /// Counts a task's write, for a task that has entered.
-    pub(crate) fn count(self: &Arc<Writing>) -> InFlight {
-        self.tasks().in_flight += 1;
-        InFlight { writing: Arc::clone(self) }
+    pub(crate) fn submitted(&self, durability: Durability) -> &Arc<Submitted> {
+        &self.submitted[usize::from(durability == Durability::Synced)]
+    }
+
+    /// Before a look at the index: shows readers every write that is acknowledged.
+    pub(crate) fn catch_up(&self, log: &Log) -> Result<()> {
+        log.require_own_process()?;
+        if !mutated("kv_read_without_catching_up") {
+            self.submitted.iter().for_each(|submitted| submitted.catch_up(log));
+        }
+        Ok(())
     }
 
     /// Waits until every write that has a number is in the index or has failed, and keeps others
     /// from getting one.
     pub(crate) fn stop(&self, log: &Log) -> Stopped<'_> {
         let gate = self.gate.write();
-        #[cfg(any(test, feature = "sim"))]
-        log.run_until(|| self.tasks().in_flight == 0);
-        #[cfg(not(any(test, feature = "sim")))]
-        let _ = log;
-        let mut tasks = self.tasks();
-        while tasks.in_flight > 0 {
-            tasks = self.none_in_flight.wait(tasks);
-        }
-        drop(tasks);
+        self.submitted.iter().for_each(|submitted| submitted.wait_for_all(log));
         Stopped { writing: self, gate: Some(gate) }
     }
 
     fn tasks(&self) -> MutexGuard<'_, Tasks> {
         self.tasks.lock()
-    }
-}
-
-/// A task's write that has a number and is not in the index yet.
-#[derive(Debug)]
-pub(crate) struct InFlight {
-    writing: Arc<Writing>,
-}
-
-impl Drop for InFlight {
-    fn drop(&mut self) {
-        let mut tasks = self.writing.tasks();
-        tasks.in_flight -= 1;
-        let is_last = tasks.in_flight == 0;
-        drop(tasks);
-        if is_last {
-            self.writing.none_in_flight.notify_all();
-        }
     }
 }
 

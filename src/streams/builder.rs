@@ -1,12 +1,16 @@
 //! The builder of a log of streams: the options of the engine, and two of its own.
 
 use std::path::PathBuf;
+use std::time::Duration;
 
+#[cfg(doc)]
+use crate::Error;
+use crate::replication::ShardId;
 use crate::streams::Streams;
 use crate::streams::shared::{Shared, StreamsOptions};
-use crate::{Builder, Kind, Log, Result, Slot, between};
-#[cfg(doc)]
-use crate::{Durability, Error};
+use crate::{
+    Builder, Durability, Kind, Log, RecoveryPolicy, Result, Slot, between, engine_setters,
+};
 
 const CACHE_BYTES_DEFAULT: usize = 64 << 20;
 const RESERVE_SEGMENTS: usize = 2;
@@ -24,7 +28,8 @@ const LOOKS_PER_SEGMENT: u64 = 4;
 ///
 /// let dir = tempfile::tempdir()?;
 /// let streams = Streams::builder(dir.path().join("log"))
-///     .engine(|log| log.segment_bytes(1 << 20).queue_bytes(32 << 20))
+///     .segment_bytes(1 << 20)
+///     .queue_bytes(32 << 20)
 ///     .cache_bytes(8 << 20)
 ///     .open()?;
 /// # Ok::<(), Box<dyn std::error::Error>>(())
@@ -46,24 +51,39 @@ impl StreamsBuilder {
         }
     }
 
-    /// Sets options of the log that has the streams: its segments, its backend, what recovery does
-    /// about damage, and so on. See [`Builder`]. The kind is not an option, and `segment_bytes` is
-    /// 4 KiB to 2 GiB here. With [`Durability::Written`], an acknowledged record survives the death
-    /// of the process and not a loss of power; `Queued` is refused.
-    pub fn engine(mut self, set: impl FnOnce(Builder) -> Builder) -> StreamsBuilder {
-        self.engine = set(self.engine);
-        self
+    engine_setters! {
+        /// The durability of an acknowledged change. [`Durability::Written`] survives the death of
+        /// the process and not a loss of power; `Queued` is refused.
+        durability(durability: Durability);
+        /// The bytes of a segment, 4 KiB to 2 GiB; 32 MiB by default.
+        segment_bytes(bytes: u64);
+        /// How many freed segments are kept to become spares.
+        recycle_segments(count: usize);
+        /// The most bytes of a record, with its index and the name of its stream.
+        record_bytes_max(bytes: usize);
+        /// The most records of a batch.
+        batch_records(count: usize);
+        /// How long a batch waits for more records.
+        batch_delay(delay: Duration);
+        /// How recovery treats damage to acknowledged data; [`RecoveryPolicy::Strict`] by default.
+        recovery(policy: RecoveryPolicy);
+        /// The log among several in the directory.
+        shard(shard: ShardId);
+    }
+
+    fn engine(self, set: impl FnOnce(Builder) -> Builder) -> StreamsBuilder {
+        StreamsBuilder { engine: set(self.engine), ..self }
     }
 
     /// The memory for the newest records of all streams; 64 MiB by default. They are read without
     /// a look at the disk. Records that are on their way to the disk are kept in any case, so this
-    /// may be exceeded by the engine's `queue_bytes`.
+    /// may be exceeded by `queue_bytes`.
     pub fn cache_bytes(mut self, bytes: usize) -> StreamsBuilder {
         self.cache_bytes = bytes;
         self
     }
 
-    /// Into how many shares the engine's `queue_bytes` are divided, 1 to 1024; 4 by default. One
+    /// Into how many shares `queue_bytes` are divided, 1 to 1024; 4 by default. One
     /// stream may fill at least half a share, and at most a whole one, with changes that are not
     /// durable yet. Then its appends and its metadata wait, and other streams go on. Truncations
     /// count, but never wait for the share. A record that is larger than a share goes alone.

@@ -199,7 +199,8 @@ impl Streams {
     }
 
     /// The error of the last background compaction, if it failed. The next attempt waits for a
-    /// second, and twice as long after each further failure, up to about four minutes.
+    /// second, and twice as long after each further failure, up to about four minutes. A write that
+    /// finds the disk full cuts that back to a second.
     pub fn compaction_failure(&self) -> Option<Arc<Error>> {
         self.open.compaction_failure()
     }

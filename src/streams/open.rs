@@ -67,7 +67,7 @@ impl OpenStreams {
             self.may_have_space.store(true, Ordering::Release);
         }
         if let Some(compactor) = &self.compactor {
-            compactor.wake_if_due(&*self.shared);
+            compactor.wake_if_due(&*self.shared, written.as_ref().err());
         }
         written
     }

@@ -61,7 +61,9 @@ impl Replay {
         for (id, stream) in self.streams.into_pairs() {
             let state = stream.finish().map_err(|gap| {
                 let index = if gap.first < gap.kept.first { gap.first } else { gap.kept.next };
-                let reason = format!("stream {id} lacks its record {index}");
+                let reason = format!(
+                    "stream {id} lacks its record {index}; `ringwal salvage` makes a mended copy"
+                );
                 Error::NotALog { path: dir.to_path_buf(), reason }
             })?;
             if state.bounds().exists() {

@@ -65,6 +65,10 @@ impl Shared {
     ) -> Result<(InTurn<'_>, Admitted<'_>, u64)> {
         // Before any lock: in a forked child, a lock may be held for ever.
         self.log.require_own_process()?;
+        if writes.len() > 1 && mutated("streams_batch_in_two_parts") {
+            self.write(&writes[..1], durability)?;
+            return self.admit(&writes[1..], durability, waits);
+        }
         let mut turn = self.log.at(durability).in_turn();
         loop {
             match self.attempt(writes, &mut turn, waits)? {

@@ -2,17 +2,16 @@
 
 use std::path::Path;
 
-use crate::Blocks;
 #[cfg(any(test, feature = "sim"))]
 use crate::SimDisk;
 use crate::replication::ShardId;
 use crate::wal::dedup::{DedupWindow, ENTRIES_DEFAULT, ENTRIES_MAX};
-use crate::wal::format::EVENT_SIZE;
+use crate::wal::format::{EVENT_BATCH_BYTES, EVENT_SIZE};
 use crate::wal::replay::EventReplay;
 use crate::wal::{LOG_DIR, Opened, WalConfig, WalHandle};
 use crate::{
-    BackendKind, BackupReport, Builder, Durability, Error, Kind, LABEL_BYTES, Log, Rebuild,
-    RecoveryPolicy, Replayed, Result, Salvage, Seq, Strategy, between,
+    BackupReport, Builder, Durability, Error, Kind, Log, Rebuild, RecoveryPolicy, Replayed, Result,
+    Salvage, Seq, between, engine_setters,
 };
 
 /// The smallest and largest segment in bytes; the engine's bounds.
@@ -20,8 +19,6 @@ const SEGMENT_SIZES: (u64, u64) = (128, 64 << 30);
 /// The fewest and most events of a batch; the engine's bounds.
 const BATCH_SIZES: (u64, u64) = (1, 1 << 20);
 
-/// The bytes of an event in a batch, with its record head.
-const EVENT_BATCH_BYTES: usize = crate::format::RECORD_HEAD_SIZE + EVENT_SIZE;
 const BATCH_BYTES_MIN: usize = 1 << 20;
 const QUEUE_BYTES_MIN: usize = 16 << 20;
 
@@ -49,7 +46,11 @@ pub struct WalBuilder {
 
 impl WalBuilder {
     pub(crate) fn new(config: WalConfig) -> WalBuilder {
+        let events = config.batch_size.min(BATCH_SIZES.1 as usize);
+        let batch_bytes = BATCH_BYTES_MIN.max(events * EVENT_BATCH_BYTES);
         let engine = Log::builder(config.log_dir())
+            .batch_bytes(batch_bytes)
+            .queue_bytes(QUEUE_BYTES_MIN.max(2 * batch_bytes))
             .kind(Some(Kind::Events))
             .recovery(RecoveryPolicy::TolerateTail);
         WalBuilder { config, engine, dedup_entries: ENTRIES_DEFAULT }
@@ -65,87 +66,21 @@ impl WalBuilder {
         self
     }
 
-    /// The log among several in the directory; [`ShardId::SINGLE`] by default.
-    pub fn shard(mut self, shard: ShardId) -> WalBuilder {
-        self.engine = self.engine.shard(shard);
-        self
+    engine_setters! {
+        /// The durability of an acknowledged event; [`WalHandle::at`] chooses for one call.
+        durability(durability: Durability);
+        /// How opening treats damage to acknowledged events. The default,
+        /// [`RecoveryPolicy::TolerateTail`], cuts damaged events off at the end of the log, keeps
+        /// the removed bytes in a file beside it, and reports the loss until
+        /// [`acknowledge_loss`](WalHandle::acknowledge_loss). With [`RecoveryPolicy::Strict`],
+        /// damage is an error and nothing changes.
+        recovery(policy: RecoveryPolicy);
+        /// The log among several in the directory; [`ShardId::SINGLE`] by default.
+        shard(shard: ShardId);
     }
 
-    /// The I/O backend; see [`Builder::backend`].
-    pub fn backend(mut self, kind: BackendKind) -> WalBuilder {
-        self.engine = self.engine.backend(kind);
-        self
-    }
-
-    /// How a batch becomes durable; see [`Builder::strategy`].
-    pub fn strategy(mut self, strategy: Option<Strategy>) -> WalBuilder {
-        self.engine = self.engine.strategy(strategy);
-        self
-    }
-
-    /// The number of batches that may be in flight at once; see [`Builder::queue_depth`].
-    pub fn queue_depth(mut self, depth: usize) -> WalBuilder {
-        self.engine = self.engine.queue_depth(depth);
-        self
-    }
-
-    /// The durability of an acknowledged event; see [`Builder::durability`].
-    pub fn durability(mut self, durability: Durability) -> WalBuilder {
-        self.engine = self.engine.durability(durability);
-        self
-    }
-
-    /// Whether a batch is held for appenders that are expected back; see [`Builder::gather`].
-    pub fn gather(mut self, gather: bool) -> WalBuilder {
-        self.engine = self.engine.gather(gather);
-        self
-    }
-
-    /// Whether a thread may write its batch itself; see [`Builder::inline`].
-    pub fn inline(mut self, inline: bool) -> WalBuilder {
-        self.engine = self.engine.inline(inline);
-        self
-    }
-
-    /// Whether io_uring writes bypass the page cache; see [`Builder::direct_io`].
-    pub fn direct_io(mut self, direct: bool) -> WalBuilder {
-        self.engine = self.engine.direct_io(direct);
-        self
-    }
-
-    /// How segments are preallocated; see [`Builder::preallocate`].
-    pub fn preallocate(mut self, preallocate: Option<Blocks>) -> WalBuilder {
-        self.engine = self.engine.preallocate(preallocate);
-        self
-    }
-
-    /// The bytes of the first segment after opening; see [`Builder::first_segment_bytes`].
-    pub fn first_segment_bytes(mut self, bytes: u64) -> WalBuilder {
-        self.engine = self.engine.first_segment_bytes(bytes);
-        self
-    }
-
-    /// The number of segments that are prepared ahead of the active one; see
-    /// [`Builder::spare_segments`].
-    pub fn spare_segments(mut self, count: usize) -> WalBuilder {
-        self.engine = self.engine.spare_segments(count);
-        self
-    }
-
-    /// How opening treats damage to acknowledged events. The default,
-    /// [`RecoveryPolicy::TolerateTail`], cuts damaged events off at the end of the log, keeps the
-    /// removed bytes in a file beside it, and reports the loss until
-    /// [`acknowledge_loss`](WalHandle::acknowledge_loss). With [`RecoveryPolicy::Strict`], damage
-    /// is an error and nothing changes.
-    pub fn recovery(mut self, policy: RecoveryPolicy) -> WalBuilder {
-        self.engine = self.engine.recovery(policy);
-        self
-    }
-
-    /// A label of your own; see [`Builder::label`].
-    pub fn label(mut self, label: [u8; LABEL_BYTES]) -> WalBuilder {
-        self.engine = self.engine.label(label);
-        self
+    fn engine(self, set: impl FnOnce(Builder) -> Builder) -> WalBuilder {
+        WalBuilder { engine: set(self.engine), ..self }
     }
 
     /// Copies the event log into the new directory `target`. This takes no lock, so the log may be
@@ -243,13 +178,10 @@ impl WalBuilder {
         open: impl FnOnce(Builder, &mut dyn FnMut(Replayed<'_>) -> Result<()>) -> Result<Log>,
     ) -> Result<Opened> {
         self.validate()?;
-        let batch_bytes = BATCH_BYTES_MIN.max(self.config.batch_size * EVENT_BATCH_BYTES);
         let engine = self
             .engine
             .segment_bytes(self.config.segment_size)
             .batch_records(self.config.batch_size)
-            .batch_bytes(batch_bytes)
-            .queue_bytes(QUEUE_BYTES_MIN.max(2 * batch_bytes))
             .record_bytes_max(EVENT_SIZE)
             .hold_max(self.config.batch_timeout);
         let detects_duplicates = !self.config.dedup_window.is_zero();

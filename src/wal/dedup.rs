@@ -3,7 +3,7 @@
 //! ```text
 //! table      event -> stamp, the number of its entry
 //! entries    | event, time | event, time | event, time | event, time |   oldest first
-//! in flight                              | appended    | reserved    |   the newest entries
+//! in flight                              | ticket      | ticket      |   the newest entries
 //! ```
 //!
 //! 1. Exact: the window compares the events themselves, all 21 bytes, so it never reports a false
@@ -15,16 +15,12 @@
 //!    clock neither shortens nor extends the window.
 //! 3. Bounded: when the window is full, the oldest entries are forgotten early, and counted. Events
 //!    in flight are never forgotten and may exceed the bound; the engine's queue limits them.
-//! 4. An event is *reserved* until its append gets a sequence number, then *appended* with a ticket
-//!    of the engine, then *settled*. A duplicate gets the first event's ticket and waits outside
-//!    the lock.
-//! 5. A reservation whose append fails is forgotten, and its duplicates fail with it. Its entry is
-//!    removed once no later event is in flight.
-//! 6. Who does not block, a task or `try_submit`, admits and appends in one step, under the lock.
-//!    So nobody ever waits for a reservation of a task, which may be dropped.
-//! 7. No call takes long: it settles and forgets a few entries, but more than it adds.
+//! 4. An event enters when it gets its sequence number, under the same lock. So an entry's number
+//!    follows from its position. It keeps its ticket until that is done: a duplicate waits for it,
+//!    outside the lock.
+//! 5. No call takes long: it settles and forgets a few entries, but more than it adds.
 //!
-//! Threading: any thread may call. There is one short lock; no thread waits or wakes another one
+//! Threading: any thread may call. There is one short lock; no thread waits or calls a waker
 //! while it holds it.
 
 mod table;
@@ -32,13 +28,10 @@ mod table;
 use crate::sync::plain::{Mutex, MutexGuard};
 use std::collections::VecDeque;
 use std::hash::{BuildHasher, Hasher, RandomState};
-use std::ops::Range;
-use std::sync::Arc;
 use std::time::Duration;
 
 use crate::wal::format::EVENT_SIZE;
-use crate::wal::pending::PendingCommit;
-use crate::{Commit, Error};
+use crate::{Commit, Seq};
 
 use table::{EventTable, Lookup};
 
@@ -70,7 +63,7 @@ pub struct DedupWindow {
 }
 
 #[derive(Debug)]
-struct WindowState {
+pub(super) struct WindowState {
     window_nanos: u64,
     entries_max: usize,
     /// The greatest time so far.
@@ -80,8 +73,10 @@ struct WindowState {
     entries: VecDeque<WindowEntry>,
     /// The stamp of the oldest entry.
     first_stamp: u64,
-    /// The progress of the newest entries.
-    in_flight: VecDeque<Progress>,
+    /// The tickets of the newest entries.
+    in_flight: VecDeque<Commit>,
+    /// The last event of the log.
+    last_seq: u64,
     forgotten_early: u64,
 }
 
@@ -91,29 +86,19 @@ struct WindowEntry {
     time_nanos: u64,
 }
 
-/// How far the append of an event has come.
-#[derive(Debug)]
-enum Progress {
-    /// It has no number yet. The first duplicate makes the pending ticket.
-    Reserved(Option<Arc<PendingCommit>>),
-    Appended(Commit),
-    /// It is acknowledged: a duplicate has nothing to wait for.
-    Settled,
-    /// It failed: the entry belongs to no event.
-    Failed,
-}
-
 /// The window's answer to an event.
 #[derive(Debug)]
-pub(crate) enum Admission {
-    /// The event is new, and reserved.
-    New,
-    /// An equal event is durable.
-    Known,
-    /// An equal event was appended and may not be durable yet.
-    Appended(Commit),
-    /// An equal event is about to be appended.
-    Reserved(Arc<PendingCommit>),
+pub(super) enum Found {
+    New(Tagged),
+    /// An equal event has this number at most, and this ticket if it may be in flight.
+    Equal(Seq, Option<Commit>),
+}
+
+/// An event with its tag in the table.
+#[derive(Debug)]
+pub(super) struct Tagged {
+    event: Event,
+    tag: u32,
 }
 
 impl DedupWindow {
@@ -132,6 +117,7 @@ impl DedupWindow {
             entries,
             first_stamp: 0,
             in_flight: VecDeque::new(),
+            last_seq: 0,
             forgotten_early: 0,
         };
         DedupWindow { state: Mutex::new(state) }
@@ -139,14 +125,10 @@ impl DedupWindow {
 
     /// Remembers an event that arrives at `time_nanos`. Returns whether it was new.
     pub fn remember(&self, event: &[u8; EVENT_SIZE], time_nanos: u64) -> bool {
-        let mut state = self.state();
-        state.advance(time_nanos);
-        let (tag, found) = state.find(event);
-        let is_new = state.known(found).is_none();
-        if is_new {
-            state.insert(event, (tag, found), None);
-        }
-        is_new
+        let mut state = self.lock_at(time_nanos);
+        let Found::New(new) = state.look_up(event) else { return false };
+        state.insert(&new);
+        true
     }
 
     /// The number of events in the window.
@@ -170,75 +152,23 @@ impl DedupWindow {
         // Entries are forgotten in order: one with a time in the future would block all later ones.
         let time_nanos = time_nanos.min(now_nanos);
         if now_nanos - time_nanos <= state.window_nanos {
-            state.advance(time_nanos);
-            let found = state.find(event);
-            state.insert(event, found, None);
+            state.last_nanos = state.last_nanos.max(time_nanos);
+            state.advance();
+            let event = state.tagged(event);
+            state.insert(&event);
         }
     }
 
-    /// Reserves the new ones among `events`, and answers each.
-    pub(crate) fn admit<'e>(
-        &self,
-        events: impl Iterator<Item = &'e Event>,
-        now_nanos: u64,
-    ) -> (Reservation<'_>, Vec<Admission>) {
-        let mut state = self.state();
-        let first = state.next_stamp();
-        let admit = |event: &Event| state.admit(event, now_nanos);
-        let admissions = events.map(admit).collect();
-        let stamps = first..state.next_stamp();
-        (Reservation { window: self, stamps }, admissions)
+    /// Recovery has ended with this event.
+    pub(super) fn restored(&self, last_seq: Seq) {
+        self.state().last_seq = last_seq.get();
     }
 
-    /// [`admit`](Self::admit) of one event.
-    pub(crate) fn admit_one(&self, event: &Event, now_nanos: u64) -> (Reservation<'_>, Admission) {
+    /// Locks the window for events that arrive at `now_nanos`.
+    pub(super) fn lock_at(&self, now_nanos: u64) -> MutexGuard<'_, WindowState> {
         let mut state = self.state();
-        let first = state.next_stamp();
-        let admission = state.admit(event, now_nanos);
-        let stamps = first..state.next_stamp();
-        (Reservation { window: self, stamps }, admission)
-    }
-
-    /// Admits events and appends the new ones in one step, under the lock: `append` must not wait,
-    /// and wakes nobody. If it returns no ticket, no trace is left of them, and nobody has seen
-    /// that they were about to be appended.
-    pub(crate) fn admit_at_once<'e>(
-        &self,
-        events: impl Iterator<Item = &'e Event>,
-        now_nanos: u64,
-        append: impl FnOnce(&[Admission]) -> Option<Commit>,
-    ) -> Vec<Admission> {
-        let mut state = self.state();
-        let first = state.next_stamp();
-        let admissions: Vec<_> = events.map(|event| state.admit(event, now_nanos)).collect();
-        let stamps = first..state.next_stamp();
-        let commit = if stamps.is_empty() { None } else { append(&admissions) };
-        let resolve = |stamp| state.resolve(stamp, commit.as_ref());
-        // Of duplicates within the same call.
-        let pending: Vec<_> = stamps.filter_map(resolve).collect();
-        drop(state);
-        if let Some(commit) = commit {
-            pending.iter().for_each(|waiter| waiter.resolve(Ok(commit.clone())));
-        }
-        admissions
-    }
-
-    /// [`admit_at_once`](Self::admit_at_once) of one event.
-    pub(crate) fn admit_one_at_once(
-        &self,
-        event: &Event,
-        now_nanos: u64,
-        append: impl FnOnce() -> Option<Commit>,
-    ) -> Admission {
-        let mut state = self.state();
-        let stamp = state.next_stamp();
-        let admission = state.admit(event, now_nanos);
-        if matches!(admission, Admission::New) {
-            let commit = append();
-            // Nobody has seen the reservation.
-            let _none = state.resolve(stamp, commit.as_ref());
-        }
-        admission
+        state.last_nanos = state.last_nanos.max(now_nanos);
+        state
     }
 
     fn state(&self) -> MutexGuard<'_, WindowState> {
@@ -247,70 +177,48 @@ impl DedupWindow {
 }
 
 impl WindowState {
-    fn next_stamp(&self) -> u64 {
-        self.first_stamp + self.entries.len() as u64
-    }
-
-    fn admit(&mut self, event: &Event, now_nanos: u64) -> Admission {
-        self.advance(now_nanos);
-        let (tag, found) = self.find(event);
-        match self.known(found) {
-            Some(admission) => admission,
-            None => {
-                self.insert(event, (tag, found), Some(Progress::Reserved(None)));
-                Admission::New
-            }
-        }
-    }
-
-    /// The tag of an event, and where it is in the table.
-    fn find(&self, event: &Event) -> (u32, Lookup) {
-        let mut hasher = self.hasher.build_hasher();
-        hasher.write(event);
-        let tag = table::tag(hasher.finish());
-        let found = self.table.find(tag, |low| self.entries[self.index(low)].event == *event);
-        (tag, found)
-    }
-
-    /// The answer to a duplicate; `None` if the event is not in the window.
-    fn known(&mut self, found: Lookup) -> Option<Admission> {
-        let Lookup::Found(_, low) = found else { return None };
+    pub(super) fn look_up(&mut self, event: &Event) -> Found {
+        self.advance();
+        let event = self.tagged(event);
+        let Lookup::Found(_, low) = self.find(&event) else { return Found::New(event) };
         let index = self.index(low);
         if self.is_over(&self.entries[index]) {
-            return None;
+            return Found::New(event);
         }
-        Some(match self.progress(index) {
-            None | Some(Progress::Settled | Progress::Failed) => Admission::Known,
-            Some(Progress::Appended(commit)) => Admission::Appended(commit.clone()),
-            Some(Progress::Reserved(pending)) => {
-                Admission::Reserved(Arc::clone(pending.get_or_insert_default()))
-            }
-        })
+        let newer = self.entries.len() - 1 - index;
+        let seq = Seq::new(self.last_seq.saturating_sub(newer as u64));
+        Found::Equal(seq, self.in_flight.iter().nth_back(newer).cloned())
     }
 
-    /// Adds a new event at the place that [`find`](Self::find) returned. Without `progress` it is
-    /// settled.
-    fn insert(&mut self, event: &Event, found: (u32, Lookup), progress: Option<Progress>) {
+    /// Remembers the events of a commit, in their order.
+    pub(super) fn appended(&mut self, events: impl IntoIterator<Item = Tagged>, commit: &Commit) {
+        for event in events {
+            self.insert(&event);
+            self.in_flight.push_back(commit.clone());
+        }
+        self.last_seq = commit.seq().get();
+    }
+
+    fn tagged(&self, event: &Event) -> Tagged {
+        let mut hasher = self.hasher.build_hasher();
+        hasher.write(event);
+        Tagged { event: *event, tag: table::tag(hasher.finish()) }
+    }
+
+    fn find(&self, Tagged { event, tag }: &Tagged) -> Lookup {
+        self.table.find(*tag, |low| self.entries[self.index(low)].event == *event)
+    }
+
+    fn insert(&mut self, new: &Tagged) {
         // Make room only now: the entry to forget could have been this event's duplicate.
-        let (tag, found) = if self.make_room() { self.find(event) } else { found };
-        let stamp = self.next_stamp();
-        self.table.put(found, tag, stamp as u32);
-        self.entries.push_back(WindowEntry { event: *event, time_nanos: self.last_nanos });
-        match progress {
-            Some(progress) => self.in_flight.push_back(progress),
-            None if self.in_flight.is_empty() => {}
-            None => self.in_flight.push_back(Progress::Settled),
+        for _ in 0..STEPS_MAX {
+            if self.entries.len() < self.entries_max || !self.forget_oldest() {
+                break;
+            }
         }
-    }
-
-    /// Forgets the oldest settled entries until there is room for one more. Returns whether places
-    /// in the table may have changed.
-    fn make_room(&mut self) -> bool {
-        let mut steps = 0;
-        while self.entries.len() >= self.entries_max && steps < STEPS_MAX && self.forget_oldest() {
-            steps += 1;
-        }
-        steps > 0
+        let stamp = self.first_stamp + self.entries.len() as u64;
+        self.table.put(self.find(new), new.tag, stamp as u32);
+        self.entries.push_back(WindowEntry { event: new.event, time_nanos: self.last_nanos });
     }
 
     /// Forgets the oldest entry unless it is in flight. Returns whether it did.
@@ -328,16 +236,12 @@ impl WindowState {
         true
     }
 
-    /// Advances the window to a time: settles acknowledged entries and forgets old ones.
-    fn advance(&mut self, now_nanos: u64) {
-        self.last_nanos = self.last_nanos.max(now_nanos);
+    /// Settles acknowledged entries and forgets old ones.
+    fn advance(&mut self) {
         for _ in 0..STEPS_MAX {
-            match self.in_flight.front() {
-                Some(Progress::Settled | Progress::Failed) => {}
-                Some(Progress::Appended(commit)) if commit.is_done() => {}
-                _ => break,
+            if self.in_flight.pop_front_if(|commit| commit.is_done()).is_none() {
+                break;
             }
-            self.in_flight.pop_front();
         }
         for _ in 0..STEPS_MAX {
             let is_over = self.entries.front().is_some_and(|entry| self.is_over(entry));
@@ -353,9 +257,10 @@ impl WindowState {
 
     /// Removes an event from the table unless a later entry has replaced it.
     fn forget(&mut self, event: &Event, stamp: u64) -> bool {
-        match self.find(event) {
-            (tag, Lookup::Found(at, low)) if low == stamp as u32 => {
-                self.table.remove(tag, at);
+        let event = self.tagged(event);
+        match self.find(&event) {
+            Lookup::Found(at, low) if low == stamp as u32 => {
+                self.table.remove(event.tag, at);
                 true
             }
             _ => false,
@@ -365,80 +270,6 @@ impl WindowState {
     /// The index of the entry whose stamp has these low bits.
     fn index(&self, low: u32) -> usize {
         low.wrapping_sub(self.first_stamp as u32) as usize
-    }
-
-    /// The progress of an entry; `None` if it and all older ones are settled.
-    fn progress(&mut self, index: usize) -> Option<&mut Progress> {
-        let settled = self.entries.len() - self.in_flight.len();
-        self.in_flight.get_mut(index.checked_sub(settled)?)
-    }
-
-    /// Marks a reservation as appended, or forgets it if there is no commit. Returns the pending
-    /// ticket of its duplicates, to be resolved without the lock.
-    fn resolve(&mut self, stamp: u64, commit: Option<&Commit>) -> Option<Arc<PendingCommit>> {
-        let index = self.index(stamp as u32);
-        if commit.is_none() {
-            let event = self.entries[index].event;
-            self.forget(&event, stamp);
-        }
-        let resolved = commit.map_or(Progress::Failed, |commit| Progress::Appended(commit.clone()));
-        let before = std::mem::replace(self.progress(index)?, resolved);
-        // Drop failed entries at the end here: they settle only after all older ones, which in a
-        // failed log never happens.
-        while let Some(Progress::Failed) = self.in_flight.back() {
-            self.in_flight.pop_back();
-            self.entries.pop_back();
-        }
-        match before {
-            Progress::Reserved(pending) => pending,
-            _ => None,
-        }
-    }
-}
-
-/// New events that are about to be appended. Dropped unresolved, it forgets them.
-#[derive(Debug)]
-#[must_use = "reserved events must be appended"]
-pub(crate) struct Reservation<'w> {
-    window: &'w DedupWindow,
-    stamps: Range<u64>,
-}
-
-impl Reservation<'_> {
-    /// The events are appended, all with this ticket.
-    pub(crate) fn appended(mut self, commit: &Commit) {
-        self.resolve(Some(commit), || Ok(commit.clone()));
-    }
-
-    /// The append failed.
-    pub(crate) fn failed(mut self, error: &Error) {
-        self.resolve(None, || Err(error.clone()));
-    }
-
-    fn resolve(
-        &mut self,
-        commit: Option<&Commit>,
-        mut outcome: impl FnMut() -> crate::Result<Commit>,
-    ) {
-        let stamps = std::mem::replace(&mut self.stamps, 0..0);
-        if stamps.is_empty() {
-            return;
-        }
-        let pending: Vec<_> = {
-            let mut state = self.window.state();
-            stamps.filter_map(|stamp| state.resolve(stamp, commit)).collect()
-        };
-        // Without the lock: resolving wakes tasks and threads.
-        for commit in pending {
-            commit.resolve(outcome());
-        }
-    }
-}
-
-impl Drop for Reservation<'_> {
-    fn drop(&mut self) {
-        // Some events are left only if the append panicked.
-        self.resolve(None, || Err(Error::Closed));
     }
 }
 

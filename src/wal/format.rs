@@ -27,6 +27,9 @@ pub use crate::format::HEADER_SIZE;
 /// The size of an event in bytes.
 pub const EVENT_SIZE: usize = 8 + 1 + 4 + 8;
 
+/// The bytes of an event in a batch, with its record head.
+pub(super) const EVENT_BATCH_BYTES: usize = crate::format::RECORD_HEAD_SIZE + EVENT_SIZE;
+
 const SIGNAL_TYPE_AT: usize = 8;
 const WEIGHT_AT: usize = SIGNAL_TYPE_AT + 1;
 const TIMESTAMP_AT: usize = WEIGHT_AT + 4;

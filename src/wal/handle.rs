@@ -4,10 +4,8 @@ use std::path::Path;
 
 use crate::clock::Clock;
 use crate::wal::dedup::DedupWindow;
-use crate::wal::format::EventRecord;
 use crate::wal::replay::EventReplay;
-use crate::wal::ticket::CommitSource;
-use crate::wal::{EventCommit, LOG_DIR, SignalEvent, WalBuilder, WalConfig, WalReport};
+use crate::wal::{LOG_DIR, SignalEvent, WalBuilder, WalConfig, WalReport};
 use crate::{Backend, BackupReport, Error, Log, Loss, Metrics, Result, Seq, Truncated};
 
 /// The result of opening an event log: the handle, the events after the checkpoint in order, and a
@@ -67,6 +65,9 @@ impl WalHandle {
     pub(crate) fn from_replay(log: Log, replay: EventReplay) -> Opened {
         let EventReplay { window, events, clock, .. } = replay;
         let clock = clock.unwrap_or_else(Clock::start);
+        if let Some(window) = &window {
+            window.restored(log.appended_seq());
+        }
         let checkpoint_seq = log.last_checkpoint().map_or(Seq::NONE, |last| last.seq);
         let recovery = log.recovery().clone();
         let report = WalReport {
@@ -81,68 +82,23 @@ impl WalHandle {
         (WalHandle { log, window, clock }, events, report)
     }
 
-    /// Appends an event and blocks until it and every event before it are durable. Returns its
-    /// sequence number. A duplicate is not written; the call returns 0 once the first event is
-    /// durable.
+    /// Blocks until every event so far is durable, also those of a lower
+    /// [`Durability`](crate::Durability). Returns the last one's sequence number.
     ///
     /// # Errors
     ///
-    /// [`Error::NoSpace`]: nothing was written and the event is not remembered. [`Error::Poisoned`]
-    /// with the first failure of the log. A duplicate of an event that fails, fails with it.
-    pub fn append(&self, event: SignalEvent) -> Result<u64> {
-        // Before any lock: in a forked child, it may be held for ever.
-        self.log.require_own_process()?;
-        let bytes = EventRecord::from(event).to_bytes();
-        let Some(window) = &self.window else { return self.log.append(bytes).map(u64::from) };
-        // Reserve before the append: an equal event of another thread is a duplicate from here on.
-        let (reservation, admission) = window.admit_one(&bytes, self.clock.now_nanos());
-        if let Some(source) = CommitSource::of_duplicate(admission, self.log.dir()) {
-            return self.wait_for(&EventCommit { source });
-        }
-        let mut reservation = Some(reservation);
-        // The log calls this once the event has its number, before it waits for the disk.
-        // Duplicates then wait for the ticket, and not for this thread.
-        let appended = self.log.append_noting(bytes, self.log.durability(), |commit| {
-            reservation.take().into_iter().for_each(|first| first.appended(commit));
-        });
-        if let (Err(error), Some(reservation)) = (&appended, reservation) {
-            reservation.failed(error);
-        }
-        appended.map(|commit| commit.seq().get())
+    /// As [`Log::flush`].
+    pub fn flush(&self) -> Result<u64> {
+        self.log.flush().map(u64::from)
     }
 
-    /// Appends an event and returns a ticket at once. Blocks only while the queue is full.
+    /// [`flush`](Self::flush) without blocking a thread, in any runtime.
     ///
     /// # Errors
     ///
-    /// As [`append`](Self::append); the ticket reports a later failure.
-    pub fn submit(&self, event: SignalEvent) -> Result<EventCommit> {
-        self.log.require_own_process()?;
-        let bytes = EventRecord::from(event).to_bytes();
-        let Some(window) = &self.window else {
-            let commit = self.log.submit(bytes)?;
-            return Ok(EventCommit { source: CommitSource::Own(commit) });
-        };
-        let (reservation, admission) = window.admit_one(&bytes, self.clock.now_nanos());
-        if let Some(source) = CommitSource::of_duplicate(admission, self.log.dir()) {
-            return Ok(EventCommit { source });
-        }
-        match self.log.submit(bytes) {
-            Ok(commit) => {
-                reservation.appended(&commit);
-                Ok(EventCommit { source: CommitSource::Own(commit) })
-            }
-            Err(error) => {
-                reservation.failed(&error);
-                Err(error)
-            }
-        }
-    }
-
-    pub(super) fn wait_for(&self, commit: &EventCommit) -> Result<u64> {
-        #[cfg(any(test, feature = "sim"))]
-        self.log.run_until(|| !commit.is_pending());
-        commit.wait()
+    /// As [`Log::flush`].
+    pub async fn flush_async(&self) -> Result<u64> {
+        self.log.flush_async().await.map(u64::from)
     }
 
     /// Runs one step of a log on a simulated disk; see [`Log::step`].

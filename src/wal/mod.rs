@@ -32,10 +32,11 @@
 //! | file | purpose |
 //! |---|---|
 //! | `builder` | options and their bounds |
-//! | `handle`, `ticket` | the open log: append, checkpoint, truncate |
-//! | `tasks` | the appends that block no thread; batches |
+//! | `handle` | the open log: checkpoint, truncate, backup |
+//! | `append`, `ticket` | the forms of an append, and what each waits for |
+//! | `events` | one event or a batch: the way through the window into the log |
 //! | `replay` | the events after the checkpoint, collected at open |
-//! | `dedup`, `pending` | the window of recent events; duplicates of an event in flight |
+//! | `dedup` | the window of recent events |
 //! | [`format`](mod@format) | the 21 bytes of an event; stand-alone batches |
 //! | [`reader`], [`checkpoint`], [`segment`] | reading a log without opening it |
 //!
@@ -58,11 +59,11 @@ pub mod format;
 pub mod reader;
 pub mod segment;
 
+mod append;
 mod builder;
+mod events;
 mod handle;
-mod pending;
 mod replay;
-mod tasks;
 #[cfg(test)]
 mod tests;
 mod ticket;
@@ -71,8 +72,10 @@ use std::fmt;
 use std::path::PathBuf;
 use std::time::Duration;
 
+pub use append::{At, Permit};
 pub use builder::WalBuilder;
 pub use checkpoint::CheckpointManager;
+pub use events::Events;
 pub use handle::{Opened, WalHandle};
 pub use ticket::EventCommit;
 

@@ -1,4 +1,4 @@
-//! The event log over a disk that fails.
+//! The event log over a disk that fails, with next to no room, and step by step.
 
 use crate::sync::plain::Mutex;
 use std::io;
@@ -9,7 +9,7 @@ use std::time::Duration;
 use crate::engine::tests::{QueueFault, open_faulty};
 use crate::wakers::{block_on, poll_once};
 use crate::wal::{SignalEvent, WalConfig, WalHandle};
-use crate::{BackendKind, Error};
+use crate::{BackendKind, Durability, Error, SimDisk, SimFault};
 
 fn event(n: u64) -> SignalEvent {
     SignalEvent { entity_id: n, signal_type: 0, weight: 0.5, timestamp_nanos: n }
@@ -59,7 +59,7 @@ fn a_failure_reaches_every_thread_that_appends_with_its_root_cause() {
         for error in [
             wal.checkpoint(0).unwrap_err(),
             wal.truncate_before(0).unwrap_err(),
-            wal.append_batch(&[event(99_999)]).unwrap_err(),
+            wal.append(&[event(99_999)]).unwrap_err(),
         ] {
             assert!(matches!(error, Error::Poisoned(_)), "{error}");
         }
@@ -74,11 +74,8 @@ fn a_failure_reaches_every_thread_that_appends_with_its_root_cause() {
 /// An event log with room for one block in its queue.
 fn narrow(dir: &std::path::Path, backend: BackendKind) -> WalHandle {
     let config = WalConfig { dir: dir.to_path_buf(), ..WalConfig::default() };
-    let log_dir = config.log_dir();
-    std::fs::create_dir_all(&log_dir).unwrap();
     let builder = WalHandle::builder(config).backend(backend);
-    let narrow = |engine: crate::Builder| engine.batch_bytes(4096).queue_bytes(4096);
-    builder.open_by(|engine, replay| narrow(engine).open_replaying_records(replay)).unwrap().0
+    builder.batch_bytes(4096).queue_bytes(4096).open().unwrap().0
 }
 
 #[test]
@@ -86,10 +83,10 @@ fn an_event_that_finds_no_room_leaves_no_trace_in_the_window() {
     for backend in [BackendKind::Std, BackendKind::Auto] {
         let dir = tempfile::tempdir().unwrap();
         let wal = narrow(dir.path(), backend);
-        let permit = block_on(wal.log.at(wal.log.durability()).reserve(21)).unwrap();
+        let permit = block_on(wal.reserve(1)).unwrap();
         let mut permits = vec![permit];
         // Others may have what is left of the block.
-        while let Poll::Ready(permit) = poll_once(&mut Box::pin(wal.log.reserve(21))) {
+        while let Poll::Ready(permit) = poll_once(&mut Box::pin(wal.reserve(1))) {
             permits.push(permit.unwrap());
         }
         assert!(matches!(wal.try_submit(event(1)), Err(Error::QueueFull)));
@@ -97,7 +94,7 @@ fn an_event_that_finds_no_room_leaves_no_trace_in_the_window() {
         let mut first = Box::pin(wal.append_async(event(1)));
         let mut second = Box::pin(wal.append_async(event(1)));
         let events = [event(2), event(2), event(3)];
-        let mut batch = Box::pin(wal.append_batch_async(&events));
+        let mut batch = Box::pin(wal.append_async(&events));
         assert!(poll_once(&mut first).is_pending() && poll_once(&mut second).is_pending());
         assert!(poll_once(&mut batch).is_pending());
         assert_eq!(wal.dedup_entries(), 0, "nothing that is dropped now is remembered");
@@ -106,8 +103,8 @@ fn an_event_that_finds_no_room_leaves_no_trace_in_the_window() {
         assert_eq!(block_on(second).unwrap(), 1, "the first was dropped, so this one is new");
         assert_eq!(block_on(batch).unwrap(), [2, 0, 3]);
         assert_eq!(block_on(wal.append_async(event(1))).unwrap(), 0);
-        assert_eq!(block_on(wal.append_batch_async(&events)).unwrap(), [0, 0, 0]);
-        assert_eq!(block_on(wal.append_batch_async(&[])).unwrap(), [0; 0]);
+        assert_eq!(block_on(wal.append_async(&events)).unwrap(), [0, 0, 0]);
+        assert_eq!(block_on(wal.append_async(&[])).unwrap(), [0; 0]);
         assert!(wal.try_submit(event(3)).unwrap().is_duplicate());
         // On its way when it is dropped, or the block before has not been given back.
         let _ = poll_once(&mut Box::pin(wal.append_async(event(4))));
@@ -151,4 +148,59 @@ fn many_tasks_on_one_thread_append_each_event_once_with_next_to_no_room() {
     seqs.retain(|&seq| seq != 0);
     seqs.sort_unstable();
     assert_eq!(seqs, (1..=TASKS).collect::<Vec<_>>());
+}
+
+#[test]
+fn a_permit_takes_its_events_where_nobody_else_has_room_and_always_gives_the_room_back() {
+    let dir = tempfile::tempdir().unwrap();
+    let wal = narrow(dir.path(), BackendKind::Auto);
+    let events: Vec<_> = (0..131).map(event).collect();
+    let permit = || block_on(wal.reserve(130)).unwrap();
+    assert!(matches!(permit().submit(&events), Err(Error::RecordTooLarge { .. })));
+    let room = permit();
+    assert!(matches!(wal.try_submit(&events), Err(Error::QueueFull)));
+    assert_eq!(room.submit(&events[..130]).unwrap()[129].wait().unwrap(), 130);
+    assert!(permit().submit(event(0)).unwrap().is_duplicate());
+    assert_eq!(permit().submit(&events).unwrap()[130].wait().unwrap(), 131);
+    assert!(matches!(block_on(wal.reserve(usize::MAX)), Err(Error::RecordTooLarge { .. })));
+}
+
+fn simulated(disk: &SimDisk, entries: usize) -> WalHandle {
+    let config = WalConfig { dir: "sim".into(), segment_size: 1 << 20, ..WalConfig::default() };
+    WalHandle::builder(config).dedup_entries(entries).open_sim(disk).unwrap().0
+}
+
+#[test]
+fn a_duplicate_is_as_durable_as_it_asks_whatever_the_first_event_asked() {
+    const LEVELS: [Durability; 3] = [Durability::Queued, Durability::Written, Durability::Synced];
+    let (disk, mut n) = (SimDisk::new(1), 0);
+    for is_in_flight in [false, true] {
+        let wal = simulated(&disk, 5);
+        for (first, second) in LEVELS.into_iter().flat_map(|a| LEVELS.map(|b| (a, b))) {
+            let tickets = wal.at(first).submit(&[event(n + 1), event(n + 2)]).unwrap();
+            wal.log.run_until(|| is_in_flight || tickets[0].is_done());
+            assert_eq!(wal.at(second).append(event(n + 1)).unwrap(), 0);
+            assert!(wal.log.watermark(second).get() > n, "{second:?} after {first:?}");
+            n += 2;
+            assert_eq!(wal.flush().unwrap(), n);
+        }
+    }
+}
+
+#[test]
+fn events_in_flight_exceed_the_window_and_their_duplicates_fail_with_them() {
+    let disk = SimDisk::new(1);
+    let wal = simulated(&disk, 2);
+    wal.append(event(0)).unwrap();
+    let _first = wal.submit(event(1)).unwrap();
+    assert!(wal.submit(event(0)).unwrap().is_done(), "it waits for no later event");
+    let events: Vec<_> = (1..20_000).chain([7]).map(event).collect();
+    let twin = wal.submit(&events).unwrap().pop();
+    let mut duplicates = wal.submit(&events).unwrap();
+    duplicates.extend(twin);
+    assert!(duplicates.iter().all(|ticket| ticket.is_duplicate() && !ticket.is_done()));
+    (0..20).for_each(|nth| disk.fail_at(nth, SimFault::Errno(5)));
+    wal.flush().unwrap_err();
+    while wal.step() {}
+    assert!(duplicates.iter().all(|ticket| matches!(ticket.wait(), Err(Error::Poisoned(_)))));
 }

@@ -45,7 +45,7 @@ fn events_that_differ_in_one_field_are_no_duplicates() {
     for (seq, event) in (1..).zip(others) {
         assert_eq!(wal.append(event).unwrap(), seq);
     }
-    assert_eq!(wal.append_batch(&others).unwrap(), [0; 5]);
+    assert_eq!(wal.append(&others).unwrap(), [0; 5]);
 }
 
 #[test]
@@ -146,7 +146,7 @@ fn a_window_of_zero_tells_no_duplicates() {
     let config = WalConfig { dedup_window: Duration::ZERO, ..config(dir.path()) };
     let (wal, _, _) = WalHandle::open(config.clone()).unwrap();
     assert_eq!([1, 1, 1].map(|n| wal.append(event(n)).unwrap()), [1, 2, 3]);
-    assert_eq!(wal.append_batch(&events([1, 1])).unwrap(), [4, 5]);
+    assert_eq!(wal.append(&events([1, 1])).unwrap(), [4, 5]);
     wal.checkpoint(3).unwrap();
     drop(wal);
     let (_wal, replayed, report) = WalHandle::open(config).unwrap();
@@ -187,7 +187,7 @@ fn an_event_that_found_no_room_is_not_remembered() {
         for _ in 0..2 {
             let error = wal.append(event(1)).unwrap_err();
             assert!(matches!(error, ringwal::Error::NoSpace { .. }), "{error:?}");
-            let error = wal.append_batch(&events([2, 1, 2])).unwrap_err();
+            let error = wal.append(&events([2, 1, 2])).unwrap_err();
             assert!(matches!(error, ringwal::Error::NoSpace { .. }), "{error:?}");
         }
         assert_eq!(wal.dedup_entries(), 0);

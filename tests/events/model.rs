@@ -82,7 +82,7 @@ fn run(steps: &[Step], segment_size: u64, uring: bool) {
         match step {
             Step::Append(n) => assert_eq!(log.append(event(*n)).unwrap(), model.append(*n)),
             Step::AppendBatch(numbers) => {
-                let seqs = log.append_batch(&events(numbers.iter().copied())).unwrap();
+                let seqs = log.append(&events(numbers.iter().copied())).unwrap();
                 let expected: Vec<u64> = numbers.iter().map(|n| model.append(*n)).collect();
                 assert_eq!(seqs, expected);
             }

@@ -104,7 +104,7 @@ fn make(dir: &Path, config: &WalConfig, checkpoint_seq: u64, closed: bool) {
     let config = WalConfig { dir: whole.path().to_path_buf(), ..config.clone() };
     let (wal, _, _) = WalHandle::open(config).unwrap();
     for n in 0..10 {
-        wal.append_batch(&events(2 * n..2 * n + 2)).unwrap();
+        wal.append(&events(2 * n..2 * n + 2)).unwrap();
     }
     wal.checkpoint(checkpoint_seq).unwrap();
     if closed {
@@ -199,8 +199,8 @@ fn what_was_cut_off_inside_of_a_batch_is_neither_returned_nor_remembered() {
     let dir = tempfile::tempdir().unwrap();
     let config = WalConfig { dir: dir.path().to_path_buf(), ..config(Path::new("")) };
     let (wal, _, _) = WalHandle::open(config.clone()).unwrap();
-    wal.append_batch(&events(0..10)).unwrap();
-    wal.append_batch(&events(10..20)).unwrap();
+    wal.append(&events(0..10)).unwrap();
+    wal.append(&events(10..20)).unwrap();
     wal.checkpoint(3).unwrap();
     wal.shutdown().unwrap();
     let log = Log::builder(dir.path().join("wal")).kind(None).open().unwrap();
@@ -268,7 +268,7 @@ mod reads {
             let config = WalConfig { segment_size, batch_size, ..config(Path::new("sim")) };
             let (wal, _, _) = WalHandle::builder(config).open_sim(&disk).unwrap();
             for n in 0..batches {
-                wal.append_batch(&events(n * batch..(n + 1) * batch)).unwrap();
+                wal.append(&events(n * batch..(n + 1) * batch)).unwrap();
             }
             wal.checkpoint(batch).unwrap();
             wal.shutdown().unwrap();

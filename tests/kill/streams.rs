@@ -145,7 +145,8 @@ fn live(dir: &Path, of: (u64, u64), rng: &mut Rng, uring: bool) -> ringwal::Resu
     let kind = if uring && rng.percent(50) { BackendKind::Uring } else { BackendKind::Std };
     let segment_bytes = rng.pick(&[4096, 16_384, 65_536]);
     let streams = Streams::builder(dir)
-        .engine(|log| log.backend(kind).segment_bytes(segment_bytes))
+        .backend(kind)
+        .segment_bytes(segment_bytes)
         .cache_bytes(rng.pick(&[0, 1 << 20]))
         .open()?;
     let found = contents(&streams);

@@ -52,7 +52,7 @@ fn every_command_teaches_with_an_example_and_has_a_manual_page() {
 #[test]
 fn every_field_of_the_json_is_in_the_manual() {
     let (_parent, dir) = new_dir();
-    let streams = Streams::builder(&dir).engine(|log| log.backend(BackendKind::Std));
+    let streams = Streams::builder(&dir).backend(BackendKind::Std);
     let streams = streams.open().unwrap();
     (0..9).for_each(|n| assert_eq!(streams.stream(7).unwrap().append("record").unwrap(), n));
     streams.close().unwrap();
@@ -173,7 +173,7 @@ fn paste(example: &str) -> Output {
 fn make_logs(root: &Path, example: &str) {
     let log = root.join("srv/log");
     if example.contains("--stream") {
-        let streams = Streams::builder(&log).engine(|log| log.backend(BackendKind::Std));
+        let streams = Streams::builder(&log).backend(BackendKind::Std);
         assert_eq!(streams.open().unwrap().stream(7).unwrap().append("record").unwrap(), 0);
     } else {
         raw_log(&log, 9);

@@ -75,7 +75,7 @@ fn records_to_which_no_header_leads_are_missing() {
 #[test]
 fn the_stream_that_holds_the_disk_comes_first_also_beside_its_writer() {
     let (_parent, dir) = new_dir();
-    let streams = Streams::builder(&dir).engine(|log| log.backend(BackendKind::Std));
+    let streams = Streams::builder(&dir).backend(BackendKind::Std);
     let streams = streams.open().unwrap();
     let shown = run(&["stat", "--streams"], &dir);
     assert_exit(&shown, 0);

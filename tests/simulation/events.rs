@@ -270,7 +270,7 @@ impl Events {
     fn append_batch(&mut self, n: u64) -> Result<(), Broken> {
         let numbers: Vec<u64> = (0..self.rng.below(6)).map(|i| (n + i * i) % DIFFERENT).collect();
         let events: Vec<_> = numbers.iter().map(|&n| event(n)).collect();
-        match self.wal()?.append_batch(&events) {
+        match self.wal()?.append(&events) {
             Ok(seqs) => {
                 for (n, seq) in numbers.into_iter().zip(seqs) {
                     self.appended(n, Ok(seq))?;

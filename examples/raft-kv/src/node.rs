@@ -39,7 +39,7 @@ pub async fn run(args: NodeArgs) -> Result<(), Failure> {
     let addr = place.ok_or_else(|| format!("there is no address for node {}", args.id))?;
 
     let streams = Streams::builder(&args.dir);
-    let streams = streams.engine(|log| log.record_bytes_max(SNAPSHOT_BYTES_MAX)).open()?;
+    let streams = streams.record_bytes_max(SNAPSHOT_BYTES_MAX).open()?;
     let logs = RaftLogs::new(streams);
     let recovery = logs.streams().recovery();
     eprintln!("node {} on {addr}: {:?}, {} records", args.id, recovery.verdict, recovery.records);

@@ -24,8 +24,8 @@ impl StoreBuilder<TypeConfig, Group, Machine, TempDir> for Builder {
     async fn build(&self) -> Result<(TempDir, Group, Machine), StorageError<TypeConfig>> {
         let dir = tempfile::tempdir().unwrap();
         // io_uring has nothing to show in so small a log.
-        let streams = Streams::builder(dir.path())
-            .engine(|log| log.backend(BackendKind::Std).segment_bytes(64 << 10));
+        let streams =
+            Streams::builder(dir.path()).backend(BackendKind::Std).segment_bytes(64 << 10);
         let group = RaftLogs::new(streams.open().unwrap()).group(7).unwrap();
         Ok((dir, group, Machine::default()))
     }

@@ -88,7 +88,7 @@ impl Groups for Engine {
 fn run(name: &str, dir: &Path, [groups, kept, age]: [u64; 3]) -> Res<()> {
     let live = groups * kept * RECORD as u64;
     let mut log: Box<dyn Groups> = match name {
-        "ringwal" => Box::new(Streams::builder(dir).engine(|log| log.segment_bytes(FILE)).open()?),
+        "ringwal" => Box::new(Streams::builder(dir).segment_bytes(FILE).open()?),
         _ => Box::new(Engine::open(Config {
             dir: dir.to_string_lossy().into_owned(),
             batch_compression_threshold: ReadableSize(0),

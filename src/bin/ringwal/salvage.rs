@@ -104,7 +104,7 @@ pub(crate) fn run(args: &SalvageArgs) -> Result<ExitCode, Failure> {
     if let Some(target) = target {
         outcome.found.write_to(target)?;
         if !outcome.cut.is_empty() {
-            Streams::builder(target).engine(|log| log.shard(shard)).mend()?;
+            Streams::builder(target).shard(shard).mend()?;
         }
     }
     match args.json {

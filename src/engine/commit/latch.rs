@@ -285,7 +285,10 @@ impl Latch {
     /// Calls `callback` once the stage is reached or the latch has failed: on the thread that
     /// raises it, or on this one if that has happened.
     pub(crate) fn on_reached(&self, stage: Stage, callback: Callback) {
-        let outcome = {
+        let outcome = if self.is_forked() {
+            // This does not block there.
+            self.wait(stage, None).map(drop)
+        } else {
             let mut waiting = self.waiting();
             // With the lock: a thread that raises the word takes the callbacks afterwards.
             match self.check(stage) {

@@ -85,7 +85,8 @@ impl DataWal {
     }
 
     /// The error of the last background compaction, if it failed. The next attempt waits for a
-    /// second, and twice as long after each further failure, up to about four minutes.
+    /// second, and twice as long after each further failure, up to about four minutes. A write that
+    /// finds the disk full cuts that back to a second.
     pub fn compaction_failure(&self) -> Option<Arc<Error>> {
         self.compactor.as_ref().and_then(Compactor::failure)
     }
@@ -93,6 +94,8 @@ impl DataWal {
     /// Statistics of the store as it is now. They are exact if no thread writes meanwhile. After a
     /// failure or `close`, they are the last known ones.
     pub fn stats(&self) -> Stats {
+        // A forked child gets the figures as they were.
+        let _: Result<()> = self.store.writing.catch_up(&self.store.log);
         let segments = self.store.log.segments();
         let before = self.store.retired.before();
         let (stuck_at, damaged_records) = {

@@ -9,6 +9,7 @@ use std::task::{Wake, Waker};
 use super::*;
 use crate::engine::tests::{QueueFault, open_faulty};
 use crate::kv::{DataWal, WriteBatch};
+use crate::sync::plain::Mutex;
 use crate::wakers::{block_on, poll_once};
 use crate::{BackendKind, Error};
 
@@ -18,9 +19,7 @@ const ALL_ROOM: usize = 3500;
 /// A store with room for one block in its queue.
 fn narrow(dir: &Path, backend: BackendKind) -> DataWal {
     let builder = DataWal::builder(dir).backend(backend).segment_bytes(64 << 10);
-    builder
-        .open_by(|engine, replay| engine.batch_bytes(4096).queue_bytes(4096).open_replaying(replay))
-        .unwrap()
+    builder.batch_bytes(4096).queue_bytes(4096).open().unwrap()
 }
 
 fn on_backends(run: impl Fn(&dyn Fn() -> DataWal)) {
@@ -268,4 +267,64 @@ fn a_waker_that_takes_a_snapshot_or_compacts_is_refused() {
 
 fn record_of(key: &str) -> Vec<u8> {
     crate::kv::record::encode(key.as_bytes(), Some(b"v")).unwrap()
+}
+
+fn put_of(key: &str, value: &str) -> WriteBatch {
+    WriteBatch::new().put(key, value).unwrap().clone()
+}
+
+#[test]
+fn a_permit_takes_its_batch_where_nobody_else_has_room() {
+    on_backends(|open| {
+        let store = open();
+        let batch = put_of("a", &"0".repeat(ALL_ROOM));
+        let too_small = block_on(store.reserve(batch.bytes() - 1)).unwrap();
+        assert!(matches!(too_small.submit(&batch), Err(Error::RecordTooLarge { .. })));
+        let permit = block_on(store.reserve(batch.bytes())).unwrap();
+        assert!(matches!(store.try_submit(&batch), Err(Error::QueueFull)));
+        assert!(store.keys().unwrap().is_empty());
+        permit.submit(&batch).unwrap().wait().unwrap();
+        assert_eq!(number(&store, "a"), Some(0));
+        assert!(matches!(store.submit(&WriteBatch::new()), Err(Error::BatchEmpty)));
+        assert!(matches!(store.at(Durability::Queued).submit(&batch), Err(Error::Option { .. })));
+        drop(store.submit(&put_of("a", "1")).unwrap());
+        drop(store);
+        assert_eq!(number(&open(), "a"), Some(1));
+    });
+}
+
+#[test]
+fn who_must_not_block_does_not_wait_for_a_snapshot() {
+    on_backends(|open| {
+        let (store, batch, mut in_callback) = (open(), put_of("a", "1"), None);
+        let _stopped = store.store().writing.stop(&store.store().log);
+        assert!(matches!(store.try_submit(&batch), Err(Error::QueueFull)));
+        crate::wakers::run_foreign(|| in_callback = Some(store.submit(&batch)));
+        assert!(matches!(in_callback, Some(Err(Error::InWaker))));
+    });
+}
+
+#[test]
+#[cfg(feature = "sim")]
+fn readers_see_a_write_from_the_moment_it_is_acknowledged_and_no_sooner() {
+    let looks: [fn(&DataWal) -> bool; 4] = [
+        |store| number(store, "b") == Some(2),
+        |store| store.contains_key("b").unwrap(),
+        |store| store.len().unwrap() == 2,
+        |store| store.stats().keys == 2,
+    ];
+    for durability in [Durability::Written, Durability::Synced] {
+        for sees in looks {
+            let builder = DataWal::builder("sim").segment_bytes(4096).durability(durability);
+            let store = Arc::new(builder.open_sim(&crate::SimDisk::new(1)).unwrap());
+            let (reader, (tell, told)) = (Arc::clone(&store), std::sync::mpsc::channel());
+            // This callback runs before the one that publishes the second write of the same batch.
+            let first = store.submit(&put_of("a", "1")).unwrap();
+            first.on_done(move |_| tell.send(sees(&reader)).unwrap());
+            drop(store.submit(&put_of("b", "2")).unwrap());
+            assert!(!sees(&store));
+            store.fsync().unwrap();
+            assert_eq!(told.try_recv(), Ok(true));
+        }
+    }
 }

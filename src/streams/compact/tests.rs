@@ -5,7 +5,7 @@ use crate::SimDisk;
 use crate::streams::Streams;
 
 fn open(disk: &SimDisk) -> Streams {
-    Streams::builder("sim").engine(|log| log.segment_bytes(64 << 10)).open_sim(disk).unwrap()
+    Streams::builder("sim").segment_bytes(64 << 10).open_sim(disk).unwrap()
 }
 
 #[test]

@@ -1,14 +1,11 @@
-//! The window: what is a duplicate, for how long, and what in-flight events do to its bound.
+//! The window: what is a duplicate, and for how long.
 
 use std::collections::HashMap;
-use std::path::Path;
 
 use proptest::prelude::*;
 
 use super::*;
 use crate::clock::Clock;
-use crate::wal::EventCommit;
-use crate::wal::ticket::CommitSource;
 
 fn window(nanos: u64, entries_max: usize) -> DedupWindow {
     DedupWindow::new(Duration::from_nanos(nanos), entries_max)
@@ -47,73 +44,6 @@ fn at_the_bound_the_oldest_are_forgotten_and_counted() {
     assert_eq!(window.forgotten_early(), 7);
     assert!(!window.remember(&event(9), 1));
     assert!(window.remember(&event(0), 1));
-}
-
-#[test]
-fn a_reservation_that_fails_is_forgotten_and_fails_its_duplicates() {
-    let window = window(10, 100);
-    let (first, admission) = window.admit_one(&event(1), 1);
-    assert!(matches!(admission, Admission::New));
-    let (_none, admission) = window.admit_one(&event(1), 1);
-    let duplicate =
-        EventCommit { source: CommitSource::of_duplicate(admission, Path::new("log")).unwrap() };
-    first.failed(&Error::Closed);
-    assert!(matches!(duplicate.wait(), Err(Error::Closed)));
-    let (again, admission) = window.admit_one(&event(1), 1);
-    assert!(matches!(admission, Admission::New));
-    drop(again);
-    assert!(window.is_empty());
-}
-
-#[test]
-fn a_future_that_waits_for_a_reservation_is_woken_when_it_is_resolved() {
-    struct Flag(std::sync::atomic::AtomicBool);
-    impl std::task::Wake for Flag {
-        fn wake(self: Arc<Self>) {
-            self.0.store(true, std::sync::atomic::Ordering::Release);
-        }
-    }
-    let flag = Arc::new(Flag(false.into()));
-    let waker = std::task::Waker::from(Arc::clone(&flag));
-    let mut context = std::task::Context::from_waker(&waker);
-
-    let dir = tempfile::tempdir().unwrap();
-    let log = crate::Log::open(dir.path().join("log")).unwrap();
-    let window = window(10, 100);
-    for appends in [false, true] {
-        let (first, _) = window.admit_one(&event(1), 1);
-        let (_none, admission) = window.admit_one(&event(1), 1);
-        let source = CommitSource::of_duplicate(admission, Path::new("log")).unwrap();
-        let mut duplicate = EventCommit { source };
-        assert!(std::pin::pin!(&mut duplicate).poll(&mut context).is_pending());
-        assert!(!flag.0.swap(false, std::sync::atomic::Ordering::AcqRel));
-        if appends {
-            let commit = log.submit(event(1)).unwrap();
-            first.appended(&commit);
-        } else {
-            drop(first);
-        }
-        assert!(flag.0.swap(false, std::sync::atomic::Ordering::AcqRel), "it was woken");
-        match duplicate.wait() {
-            Ok(seq) => assert_eq!((seq, appends), (0, true)),
-            Err(error) => assert!(matches!(error, Error::Closed) && !appends, "{error}"),
-        }
-    }
-}
-
-#[test]
-fn reserved_events_are_not_forgotten_even_beyond_the_bound() {
-    let window = window(u64::MAX, 2);
-    let (first, admissions) = window.admit([event(1), event(2), event(3), event(1)].iter(), 1);
-    assert!(matches!(
-        admissions[..],
-        [Admission::New, Admission::New, Admission::New, Admission::Reserved(_)]
-    ));
-    assert!(!window.remember(&event(1), 2));
-    assert_eq!(window.len(), 3);
-    first.failed(&Error::Closed);
-    assert!(window.remember(&event(4), 3));
-    assert_eq!(window.forgotten_early(), 0);
 }
 
 #[test]
@@ -171,31 +101,6 @@ fn no_part_of_a_table_is_large_when_it_has_all_entries_that_were_asked_for() {
     assert!(table.largest_part() <= 1 << 16, "{}", table.largest_part());
 }
 
-#[test]
-fn refused_appends_keep_no_memory_behind_one_that_never_settles() {
-    let window = window(u64::MAX, 100);
-    let (stuck, _) = window.admit_one(&event(0), 1);
-    for _ in 0..1000 {
-        window.admit_one(&event(1), 1).0.failed(&Error::Closed);
-        window.admit([event(2), event(3)].iter(), 1).0.failed(&Error::Closed);
-    }
-    let held = || {
-        let state = window.state();
-        (state.entries.len(), state.in_flight.len(), state.table.len())
-    };
-    assert_eq!(held(), (1, 1, 1));
-    // Reservations fail in any order, and their stamps are used again.
-    let (first, _) = window.admit_one(&event(1), 1);
-    let (second, _) = window.admit_one(&event(2), 1);
-    first.failed(&Error::Closed);
-    assert_eq!(held(), (3, 3, 2));
-    second.failed(&Error::Closed);
-    assert_eq!(held(), (1, 1, 1));
-    assert!(window.remember(&event(1), 1) && !window.remember(&event(1), 1));
-    stuck.failed(&Error::Closed);
-    assert_eq!(window.len(), 1);
-}
-
 proptest! {
     /// With tags from a few values, so that they collide and wrap around the end.
     #[test]
@@ -240,30 +145,12 @@ proptest! {
         for (number, elapsed, fails) in steps {
             now += elapsed;
             let expected = model.get(&number).is_none_or(|time| now - time > nanos);
-            let (reservation, admission) = window.admit_one(&event(number), now);
-            prop_assert_eq!(matches!(admission, Admission::New), expected);
-            if expected && fails {
-                reservation.failed(&Error::Closed);
-                model.remove(&number);
-            } else if expected {
-                drop(reservation);
+            let found = window.lock_at(now).look_up(&event(number));
+            prop_assert_eq!(matches!(found, Found::New(_)), expected);
+            if expected && !fails {
                 prop_assert!(window.remember(&event(number), now));
                 model.insert(number, now);
             }
         }
     }
-}
-
-#[test]
-fn a_small_window_takes_any_number_of_events_in_flight() {
-    let window = DedupWindow::new(Duration::from_secs(1), 10_000);
-    let event = |n: u32| {
-        let mut event = [0; EVENT_SIZE];
-        event[..4].copy_from_slice(&n.to_le_bytes());
-        event
-    };
-    let events: Vec<Event> = (0..200_000).map(event).collect();
-    let (reservation, admissions) = window.admit(events.iter(), 0);
-    assert!(admissions.iter().all(|admission| matches!(admission, Admission::New)));
-    drop(reservation);
 }

@@ -1,0 +1,245 @@
+//! The forms of an append. They are those of the engine's log, and differ in what they wait for:
+//! room in the queue, the disk, both or neither.
+
+use std::future::poll_fn;
+use std::task::Poll;
+
+#[cfg(doc)]
+use crate::Error;
+use crate::format::RECORD_HEAD_SIZE;
+use crate::wakers::may_block;
+use crate::wal::events::{Attempt, Step};
+use crate::wal::format::EVENT_BATCH_BYTES;
+use crate::wal::{Events, WalHandle};
+use crate::{Admitted, Durability, InTurn, Result};
+
+/// An event log whose appends are acknowledged at one [`Durability`]: [`WalHandle::at`]. That holds
+/// for a duplicate, too, whatever the first event asked for.
+///
+/// ```
+/// # use ringwal::wal::{SignalEvent, WalConfig, WalHandle};
+/// # let dir = tempfile::tempdir()?;
+/// # let config = WalConfig { dir: dir.path().to_path_buf(), ..WalConfig::default() };
+/// # let event = |n| SignalEvent { entity_id: n, signal_type: 0, weight: 1.0, timestamp_nanos: 5 };
+/// let (wal, _, _) = WalHandle::open(config)?;
+/// wal.at(ringwal::Durability::Written).append(event(7))?; // survives this process
+/// assert_eq!(wal.append(event(7))?, 0); // a duplicate; now it survives a loss of power
+/// assert_eq!(wal.durable_seq(), 1);
+/// # Ok::<(), Box<dyn std::error::Error>>(())
+/// ```
+#[derive(Clone, Copy, Debug)]
+pub struct At<'a> {
+    wal: &'a WalHandle,
+    durability: Durability,
+}
+
+/// Room for events, from [`WalHandle::reserve`]. Dropped, it gives the room back.
+///
+/// ```
+/// # use ringwal::wal::{SignalEvent, WalConfig, WalHandle};
+/// # let dir = tempfile::tempdir()?;
+/// # let config = WalConfig { dir: dir.path().to_path_buf(), ..WalConfig::default() };
+/// # let event = |n| SignalEvent { entity_id: n, signal_type: 0, weight: 1.0, timestamp_nanos: 5 };
+/// let (wal, _, _) = WalHandle::open(config)?;
+/// tokio::runtime::Runtime::new()?.block_on(async {
+///     let permit = wal.reserve(1).await?; // waits here if the disk is slower than the tasks
+///     permit.submit(event(7))?.await
+/// })?;
+/// # Ok::<(), Box<dyn std::error::Error>>(())
+/// ```
+#[derive(Debug)]
+#[must_use = "a permit that is dropped gives its room back"]
+pub struct Permit<'a> {
+    at: At<'a>,
+    room: crate::Permit<'a>,
+}
+
+impl WalHandle {
+    /// Appends an event, or several ([`Events`]), and blocks until it and every event before it are
+    /// durable. Returns its sequence number. A duplicate is not written; it gets 0 once the first
+    /// event is durable.
+    ///
+    /// # Errors
+    ///
+    /// [`Error::NoSpace`], [`Error::BatchTooLarge`]: nothing was written, and no event is
+    /// remembered. [`Error::Poisoned`] with the first failure of the log; a duplicate of an event
+    /// that fails, fails with it. [`Error::InWaker`] in a waker or a callback.
+    pub fn append<E: Events>(&self, events: E) -> Result<E::Seqs> {
+        self.at_its_own().append(events)
+    }
+
+    /// Appends events and returns a ticket for each at once. Blocks only for room.
+    ///
+    /// # Errors
+    ///
+    /// As [`append`](Self::append); the ticket reports a later failure.
+    pub fn submit<E: Events>(&self, events: E) -> Result<E::Tickets> {
+        self.at_its_own().submit(events)
+    }
+
+    /// [`submit`](Self::submit) that never blocks.
+    ///
+    /// # Errors
+    ///
+    /// [`Error::QueueFull`] where `submit` would wait: no event is remembered. Else as `submit`.
+    pub fn try_submit<E: Events>(&self, events: E) -> Result<E::Tickets> {
+        self.at_its_own().try_submit(events)
+    }
+
+    /// Waits for room for so many events, without blocking a thread and in the order of arrival.
+    ///
+    /// # Errors
+    ///
+    /// As [`Log::reserve`](crate::Log::reserve).
+    pub async fn reserve(&self, events: usize) -> Result<Permit<'_>> {
+        self.at_its_own().reserve(events).await
+    }
+
+    /// [`append`](Self::append) for a task: it waits without blocking a thread, neither for room
+    /// nor for the disk, in any runtime, also one with a single thread.
+    ///
+    /// A future that is dropped before its first poll, or while it waits for room, appends nothing,
+    /// and an equal event is new: an event is remembered only from the moment when it has its
+    /// number. Later it is on its way and becomes durable all the same.
+    ///
+    /// # Errors
+    ///
+    /// As [`append`](Self::append).
+    pub async fn append_async<E: Events>(&self, events: E) -> Result<E::Seqs> {
+        self.at_its_own().append_async(events).await
+    }
+
+    /// The same calls, with another durability.
+    pub fn at(&self, durability: Durability) -> At<'_> {
+        At { wal: self, durability }
+    }
+
+    fn at_its_own(&self) -> At<'_> {
+        self.at(self.log.durability())
+    }
+}
+
+impl<'a> At<'a> {
+    /// As [`WalHandle::append`].
+    ///
+    /// # Errors
+    ///
+    /// As [`WalHandle::append`].
+    pub fn append<E: Events>(&self, events: E) -> Result<E::Seqs> {
+        may_block()?;
+        let (mut turn, waits) = (self.log().in_turn(), self.durability > Durability::Queued);
+        let (mut tickets, admitted) = self.admit(&events, &mut turn, waits)?;
+        match admitted {
+            Some(admitted) => drop(turn.wait(admitted)?),
+            None => drop(turn),
+        }
+        for commit in E::each(&mut tickets).iter().filter_map(|ticket| ticket.commit.as_ref()) {
+            self.wal.log.wait_for(commit)?;
+        }
+        Ok(E::seqs(&tickets))
+    }
+
+    /// As [`WalHandle::submit`].
+    ///
+    /// # Errors
+    ///
+    /// As [`WalHandle::submit`].
+    pub fn submit<E: Events>(&self, events: E) -> Result<E::Tickets> {
+        self.submit_in(self.log().in_turn(), &events)
+    }
+
+    /// As [`WalHandle::try_submit`].
+    ///
+    /// # Errors
+    ///
+    /// As [`WalHandle::try_submit`].
+    pub fn try_submit<E: Events>(&self, events: E) -> Result<E::Tickets> {
+        self.submit_in(self.log().at_once(), &events)
+    }
+
+    /// As [`WalHandle::reserve`].
+    ///
+    /// # Errors
+    ///
+    /// As [`WalHandle::reserve`].
+    pub async fn reserve(self, events: usize) -> Result<Permit<'a>> {
+        let bytes = events.saturating_mul(EVENT_BATCH_BYTES).saturating_sub(RECORD_HEAD_SIZE);
+        Ok(Permit { at: self, room: self.log().reserve(bytes).await? })
+    }
+
+    /// As [`WalHandle::append_async`].
+    ///
+    /// # Errors
+    ///
+    /// As [`WalHandle::append_async`].
+    pub async fn append_async<E: Events>(self, events: E) -> Result<E::Seqs> {
+        let mut turn = self.log().in_turn();
+        let mut tickets = poll_fn(move |context| -> Poll<Result<E::Tickets>> {
+            // Foreign code, so before the locks.
+            let waker = context.waker().clone();
+            match self.attempt(&events, &mut turn, false)? {
+                Step::Taken(tickets, admitted) => {
+                    drop(admitted.map(|admitted| turn.submit(admitted)));
+                    Poll::Ready(Ok(tickets))
+                }
+                Step::NotYet(queued) => {
+                    drop(queued.wake_by(waker));
+                    Poll::Pending
+                }
+            }
+        })
+        .await?;
+        for ticket in E::each(&mut tickets) {
+            ticket.await?;
+        }
+        Ok(E::seqs(&tickets))
+    }
+
+    fn log(&self) -> crate::At<'a> {
+        self.wal.log.at(self.durability)
+    }
+
+    fn submit_in<E: Events>(&self, mut turn: InTurn<'a>, events: &E) -> Result<E::Tickets> {
+        let (tickets, admitted) = self.admit(events, &mut turn, false)?;
+        drop(admitted.map(|admitted| turn.submit(admitted)));
+        Ok(tickets)
+    }
+
+    /// Blocks until the new events have their numbers.
+    fn admit<E: Events>(
+        &self,
+        events: &E,
+        turn: &mut InTurn<'a>,
+        waits: bool,
+    ) -> Result<(E::Tickets, Option<Admitted<'a>>)> {
+        loop {
+            match self.attempt(events, turn, waits)? {
+                Step::Taken(tickets, admitted) => return Ok((tickets, admitted)),
+                Step::NotYet(queued) => turn.block(queued)?,
+            }
+        }
+    }
+
+    fn attempt<E: Events>(
+        &self,
+        events: &E,
+        turn: &mut InTurn<'a>,
+        waits: bool,
+    ) -> Result<Step<'a, E::Tickets>> {
+        // Before the lock of the window: in a forked child, it may be held for ever.
+        self.wal.log.require_own_process()?;
+        events.attempt(Attempt { wal: self.wal, durability: self.durability, turn, waits })
+    }
+}
+
+impl Permit<'_> {
+    /// Appends events and returns a ticket for each. There is room for them, so it does not block.
+    ///
+    /// # Errors
+    ///
+    /// [`Error::RecordTooLarge`] for more new events than were asked for: the room is given back.
+    /// Else as [`WalHandle::submit`].
+    pub fn submit<E: Events>(self, events: E) -> Result<E::Tickets> {
+        self.at.submit_in(self.room.in_turn(), &events)
+    }
+}

@@ -1,0 +1,196 @@
+//! What an append takes, and its way through the window into the log.
+//!
+//! An attempt looks the events up, gets the new ones their numbers and remembers them, all under
+//! the lock of the window and without a wait. So the window has only events that have a number, in
+//! the order of their numbers, and an attempt that finds no room leaves no trace.
+
+use std::collections::HashSet;
+
+use crate::mutation::mutated;
+use crate::sync::plain::MutexGuard;
+use crate::wal::dedup::{Found, WindowState};
+use crate::wal::format::EventRecord;
+use crate::wal::ticket::DUPLICATE;
+use crate::wal::{EventCommit, SignalEvent, WalHandle};
+use crate::{Admitted, Attempted, Batch, Commit, Durability, InTurn, Purpose, Queued};
+use crate::{Records, Result, Seq};
+
+/// What an append to an event log takes.
+///
+/// - A [`SignalEvent`]: it gets one sequence number, or one ticket.
+/// - A reference to a slice, an array or a vector of them: all or none, in one batch even beyond
+///   `batch_size`. Each gets a number or a ticket, in a vector. An event may be a duplicate of an
+///   earlier one of the same call.
+///
+/// It cannot be implemented outside of this crate.
+///
+/// ```
+/// # use ringwal::wal::{SignalEvent, WalConfig, WalHandle};
+/// # let dir = tempfile::tempdir()?;
+/// # let config = WalConfig { dir: dir.path().to_path_buf(), ..WalConfig::default() };
+/// # let event = |n| SignalEvent { entity_id: n, signal_type: 0, weight: 1.0, timestamp_nanos: 5 };
+/// let (wal, _, _) = WalHandle::open(config)?;
+/// assert_eq!(wal.append(event(7))?, 1);
+/// assert_eq!(wal.append(&[event(8), event(7), event(9), event(8)])?, [2, 0, 3, 0]);
+/// # Ok::<(), Box<dyn std::error::Error>>(())
+/// ```
+#[expect(private_interfaces, reason = "they seal the trait")]
+pub trait Events {
+    /// `u64`, or a vector of them.
+    type Seqs;
+    /// [`EventCommit`], or a vector of them.
+    type Tickets;
+
+    #[doc(hidden)]
+    fn attempt<'a>(&self, attempt: Attempt<'_, 'a>) -> Result<Step<'a, Self::Tickets>>;
+
+    #[doc(hidden)]
+    fn each(tickets: &mut Self::Tickets) -> &mut [EventCommit];
+
+    #[doc(hidden)]
+    fn seqs(tickets: &Self::Tickets) -> Self::Seqs;
+}
+
+#[expect(private_interfaces, reason = "they seal the trait")]
+impl Events for SignalEvent {
+    type Seqs = u64;
+    type Tickets = EventCommit;
+
+    fn attempt<'a>(&self, attempt: Attempt<'_, 'a>) -> Result<Step<'a, EventCommit>> {
+        attempt.one(*self)
+    }
+
+    fn each(ticket: &mut EventCommit) -> &mut [EventCommit] {
+        std::slice::from_mut(ticket)
+    }
+
+    fn seqs(ticket: &EventCommit) -> u64 {
+        ticket.seq
+    }
+}
+
+#[expect(private_interfaces, reason = "they seal the trait")]
+impl<T: AsRef<[SignalEvent]> + ?Sized> Events for &T {
+    type Seqs = Vec<u64>;
+    type Tickets = Vec<EventCommit>;
+
+    fn attempt<'a>(&self, attempt: Attempt<'_, 'a>) -> Result<Step<'a, Vec<EventCommit>>> {
+        attempt.batch(self.as_ref())
+    }
+
+    fn each(tickets: &mut Vec<EventCommit>) -> &mut [EventCommit] {
+        tickets
+    }
+
+    fn seqs(tickets: &Vec<EventCommit>) -> Vec<u64> {
+        tickets.iter().map(|ticket| ticket.seq).collect()
+    }
+}
+
+/// One attempt of an append.
+pub(super) struct Attempt<'t, 'a> {
+    pub(super) wal: &'a WalHandle,
+    pub(super) durability: Durability,
+    pub(super) turn: &'t mut InTurn<'a>,
+    /// Whether the thread will wait for the events.
+    pub(super) waits: bool,
+}
+
+/// What an attempt comes to.
+pub(super) enum Step<'a, T> {
+    /// The tickets, and the records of the new events if there are any.
+    Taken(T, Option<Admitted<'a>>),
+    NotYet(Queued<'a>),
+}
+
+impl<'a> Attempt<'_, 'a> {
+    fn one(mut self, event: SignalEvent) -> Result<Step<'a, EventCommit>> {
+        let event = EventRecord::from(event).to_bytes();
+        let mut window = self.lock_window();
+        let new = match window.as_mut().map(|window| window.look_up(&event)) {
+            Some(Found::Equal(seq, commit)) => {
+                return Ok(Step::Taken(self.duplicate_of(seq, commit)?, None));
+            }
+            Some(Found::New(new)) => Some(new),
+            None => None,
+        };
+        let admitted = match self.append(event)? {
+            Attempted::Taken(admitted) => admitted,
+            Attempted::NotYet(queued) => return Ok(Step::NotYet(queued)),
+        };
+        let commit = admitted.commit().clone();
+        if let Some(mut window) = window {
+            window.appended(new, &commit);
+        }
+        let ticket = EventCommit { seq: commit.seq().get(), commit: Some(commit) };
+        Ok(Step::Taken(ticket, Some(admitted)))
+    }
+
+    fn batch(mut self, events: &[SignalEvent]) -> Result<Step<'a, Vec<EventCommit>>> {
+        let (mut batch, mut tickets) = (Batch::new(), Vec::with_capacity(events.len()));
+        let (mut news, mut seen) = (Vec::new(), HashSet::with_capacity(events.len()));
+        // The tickets that depend on this batch, and whether each has a record in it.
+        let mut waiting = Vec::with_capacity(events.len());
+        let mut window = self.lock_window();
+        for &event in events {
+            let event = EventRecord::from(event).to_bytes();
+            let is_new = match window.as_mut().map(|window| window.look_up(&event)) {
+                Some(Found::Equal(seq, commit)) => {
+                    tickets.push(self.duplicate_of(seq, commit)?);
+                    continue;
+                }
+                Some(Found::New(_)) if !seen.insert(event) => false,
+                Some(Found::New(new)) => {
+                    news.push(new);
+                    true
+                }
+                None => true,
+            };
+            if is_new {
+                batch.push(event)?;
+            }
+            waiting.push((tickets.len(), is_new));
+            tickets.push(EventCommit { seq: DUPLICATE, commit: None });
+        }
+        if batch.is_empty() {
+            return Ok(Step::Taken(tickets, None));
+        }
+        let admitted = match self.append(&batch)? {
+            Attempted::Taken(admitted) => admitted,
+            Attempted::NotYet(queued) => return Ok(Step::NotYet(queued)),
+        };
+        let commit = admitted.commit();
+        if let Some(mut window) = window {
+            window.appended(news, commit);
+        }
+        let mut next = commit.seqs().start().get();
+        for (at, is_new) in waiting {
+            let seq = if is_new { next } else { DUPLICATE };
+            tickets[at] = EventCommit { seq, commit: Some(commit.clone()) };
+            next += u64::from(is_new);
+        }
+        Ok(Step::Taken(tickets, Some(admitted)))
+    }
+
+    /// `None` if duplicates are not detected.
+    fn lock_window(&self) -> Option<MutexGuard<'a, WindowState>> {
+        self.wal.window.as_ref().map(|window| window.lock_at(self.wal.clock.now_nanos()))
+    }
+
+    fn append(&mut self, records: impl Records) -> Result<Attempted<'a>> {
+        self.turn.attempt(&self.wal.log.payload(&records, Purpose::Keep)?, self.waits)
+    }
+
+    /// The ticket for a duplicate of event `seq`, which may have asked for less durability.
+    fn duplicate_of(&self, seq: Seq, commit: Option<Commit>) -> Result<EventCommit> {
+        let is_enough = commit.as_ref().is_some_and(|commit| commit.promises(self.durability));
+        let commit = if self.wal.log.watermark(self.durability) >= seq {
+            None
+        } else if is_enough || mutated("duplicate_as_durable_as_the_first") {
+            commit
+        } else {
+            self.wal.log.sync_through(seq)?
+        };
+        Ok(EventCommit { seq: DUPLICATE, commit })
+    }
+}
