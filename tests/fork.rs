@@ -142,7 +142,6 @@ fn a_child_leaves_events_and_keys_alone(dir: &Path) {
             && is_forked(wal.try_submit(other))
             && is_forked(polled(wal.reserve(1)))
             && is_forked(store.submit(WriteBatch::new().delete("pear").unwrap()))
-            && is_forked(polled(store.reserve(1)))
             && is_forked(polled(put))
             && is_forked(store.get("apple"))
             && is_forked(store.delete("pear"))

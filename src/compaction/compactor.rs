@@ -49,6 +49,8 @@ struct Backoff {
     not_before: AtomicU64,
     /// The same on a full disk, where the pause does not grow.
     not_before_if_full: AtomicU64,
+    /// A write found the disk full since the last attempt ended.
+    was_full: AtomicBool,
     /// Something was written during the pause, so the thread looks again when it ends.
     is_asked: AtomicBool,
     failure: Mutex<Option<Arc<Error>>>,
@@ -60,6 +62,7 @@ impl Backoff {
             start: Instant::now(),
             not_before: AtomicU64::new(0),
             not_before_if_full: AtomicU64::new(0),
+            was_full: AtomicBool::new(false),
             is_asked: AtomicBool::new(false),
             failure: Mutex::default(),
         }
@@ -67,6 +70,7 @@ impl Backoff {
 
     /// The disk is full. Returns whether the pause ends sooner for that.
     fn shorten(&self) -> bool {
+        self.was_full.store(true, Ordering::Relaxed);
         let sooner = self.not_before_if_full.load(Ordering::Relaxed);
         self.not_before.fetch_min(sooner, Ordering::Relaxed) > sooner
     }
@@ -93,7 +97,8 @@ impl Backoff {
     /// Records an outcome. `futile` counts the attempts in a row that did nothing.
     fn record(&self, outcome: Result<bool>, futile: &mut u32) {
         let is_futile = !matches!(outcome, Ok(true));
-        *futile = if is_futile { futile.saturating_add(1) } else { 0 };
+        let before = if self.was_full.swap(false, Ordering::Relaxed) { 0 } else { *futile };
+        *futile = if is_futile { before.saturating_add(1) } else { 0 };
         let now = self.start.elapsed().as_millis() as u64;
         self.not_before_if_full.store(now + PAUSE_MILLIS, Ordering::Relaxed);
         let pause = match *futile {
@@ -283,6 +288,9 @@ mod tests {
             assert!(backoff.not_before.load(Ordering::Relaxed) >= least);
             least = (least * 2).min(PAUSE_MILLIS << PAUSE_DOUBLINGS_MAX);
         }
+        assert!(backoff.shorten());
+        backoff.record(Ok(false), &mut futile);
+        assert_eq!(futile, 1, "the pause does not grow on a full disk");
         backoff.record(Ok(true), &mut futile);
         assert!(backoff.is_over() && futile == 0);
     }

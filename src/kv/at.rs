@@ -32,43 +32,6 @@ pub struct At<'a> {
     durability: Durability,
 }
 
-/// Room for a batch, from [`DataWal::reserve`]. Dropped, it gives the room back.
-///
-/// ```
-/// use ringwal::kv::{DataWal, WriteBatch};
-///
-/// let dir = tempfile::tempdir()?;
-/// let store = DataWal::open(dir.path().join("store"))?;
-/// let mut batch = WriteBatch::new();
-/// batch.put("apple", "green")?.delete("pear")?;
-/// tokio::runtime::Runtime::new()?.block_on(async {
-///     let permit = store.reserve(batch.bytes()).await?; // waits here if the disk is behind
-///     permit.submit(&batch)?.await
-/// })?;
-/// assert!(store.contains_key("apple")?);
-/// # Ok::<(), Box<dyn std::error::Error>>(())
-/// ```
-#[derive(Debug)]
-#[must_use = "a permit that is dropped gives its room back"]
-pub struct Permit<'a> {
-    at: At<'a>,
-    room: crate::Permit<'a>,
-}
-
-impl Permit<'_> {
-    /// As [`DataWal::submit`], with room in the queue. It blocks only while a snapshot or a
-    /// compaction waits for the writes in flight, and for a new segment if a compaction or a delete
-    /// has left the one that had the room. A full disk can refuse that segment.
-    ///
-    /// # Errors
-    ///
-    /// [`Error::RecordTooLarge`] for more bytes than were asked for: the room is given back. Else
-    /// as [`DataWal::submit`].
-    pub fn submit(self, batch: &WriteBatch) -> Result<Commit> {
-        self.at.submit_in(self.room.in_turn(), batch)
-    }
-}
-
 impl DataWal {
     /// The same calls, with another durability.
     pub fn at(&self, durability: Durability) -> At<'_> {
@@ -165,7 +128,8 @@ impl DataWal {
 
     /// [`write`](Self::write) that returns at once with a ticket. It blocks only for room, and
     /// while a snapshot or a compaction waits for the writes in flight. Readers see the batch from
-    /// the moment when it is acknowledged, whether or not anybody waits for the ticket.
+    /// the moment when it is acknowledged, whether or not anybody waits for the ticket. A
+    /// background compaction that it makes due begins with a later write.
     ///
     /// ```
     /// use ringwal::kv::{DataWal, WriteBatch};
@@ -193,16 +157,6 @@ impl DataWal {
     /// [`Error::QueueFull`] where `submit` would wait. Else as `submit`.
     pub fn try_submit(&self, batch: &WriteBatch) -> Result<Commit> {
         self.at_its_own().try_submit(batch)
-    }
-
-    /// Waits for room for a batch of so many [`bytes`](WriteBatch::bytes), without blocking a
-    /// thread and in the order of arrival. It takes nothing of what is reserved for deletes.
-    ///
-    /// # Errors
-    ///
-    /// As [`Log::reserve`](crate::Log::reserve).
-    pub async fn reserve(&self, bytes: usize) -> Result<Permit<'_>> {
-        self.at_its_own().reserve(bytes).await
     }
 
     fn at_its_own(&self) -> At<'_> {
@@ -307,16 +261,6 @@ impl<'a> At<'a> {
     /// As [`DataWal::try_submit`]; [`Error::Option`] for [`Durability::Queued`].
     pub fn try_submit(&self, batch: &WriteBatch) -> Result<Commit> {
         self.submit_in(self.log()?.at_once(), batch)
-    }
-
-    /// As [`DataWal::reserve`].
-    ///
-    /// # Errors
-    ///
-    /// As [`DataWal::reserve`]; [`Error::Option`] for [`Durability::Queued`].
-    pub async fn reserve(self, bytes: usize) -> Result<Permit<'a>> {
-        let room = self.log()?.reserve(bytes).await;
-        Ok(Permit { at: self, room: self.wal.wake_compactor(room)? })
     }
 
     fn log(&self) -> Result<crate::At<'a>> {

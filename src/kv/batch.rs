@@ -1,6 +1,5 @@
 //! Write batches: several puts and deletes that happen all or none.
 
-use crate::format::RECORD_HEAD_SIZE;
 use crate::kv::record;
 use crate::{Batch, Result};
 
@@ -76,12 +75,6 @@ impl WriteBatch {
     /// The number of puts and deletes.
     pub fn len(&self) -> usize {
         self.ops.len()
-    }
-
-    /// The room that [`DataWal::reserve`](crate::kv::DataWal::reserve) needs for it: its keys and
-    /// values, and at most 11 bytes more for each put or delete.
-    pub fn bytes(&self) -> usize {
-        self.records.payload().len().saturating_sub(RECORD_HEAD_SIZE)
     }
 
     /// Whether the batch is empty.

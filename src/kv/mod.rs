@@ -97,7 +97,7 @@ mod submitted;
 mod write;
 mod writing;
 
-pub use at::{At, Permit};
+pub use at::At;
 pub use batch::WriteBatch;
 pub use builder::DataWalBuilder;
 pub use compact::Compacted;

@@ -144,7 +144,10 @@ impl Store {
             }
             return Ok(Newest::Absent);
         };
-        commit.await.map(|_| newest)
+        commit.await?;
+        // So that the caller sees whether a compaction is due.
+        self.writing.catch_up(&self.log)?;
+        Ok(newest)
     }
 
     fn poll_write<'s, R: Records>(

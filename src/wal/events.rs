@@ -20,7 +20,7 @@ use crate::{Records, Result, Seq};
 /// - A [`SignalEvent`]: it gets one sequence number, or one ticket.
 /// - A reference to a slice, an array or a vector of them: all or none, in one batch even beyond
 ///   `batch_size`. Each gets a number or a ticket, in a vector. An event may be a duplicate of an
-///   earlier one of the same call.
+///   earlier one of the same call. The ticket of a duplicate says nothing of those before it.
 ///
 /// It cannot be implemented outside of this crate.
 ///
@@ -183,6 +183,10 @@ impl<'a> Attempt<'_, 'a> {
 
     /// The ticket for a duplicate of event `seq`, which may have asked for less durability.
     fn duplicate_of(&self, seq: Seq, commit: Option<Commit>) -> Result<EventCommit> {
+        if self.wal.log.durable_seq() < seq {
+            // In a log that has failed, the first event may be lost.
+            self.wal.log.check()?;
+        }
         let is_enough = commit.as_ref().is_some_and(|commit| commit.promises(self.durability));
         let commit = if self.wal.log.watermark(self.durability) >= seq {
             None

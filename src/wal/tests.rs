@@ -202,5 +202,6 @@ fn events_in_flight_exceed_the_window_and_their_duplicates_fail_with_them() {
     (0..20).for_each(|nth| disk.fail_at(nth, SimFault::Errno(5)));
     wal.flush().unwrap_err();
     while wal.step() {}
+    assert!(matches!(wal.at(Durability::Queued).append(event(7)), Err(Error::Poisoned(_))));
     assert!(duplicates.iter().all(|ticket| matches!(ticket.wait(), Err(Error::Poisoned(_)))));
 }

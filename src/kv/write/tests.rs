@@ -274,16 +274,15 @@ fn put_of(key: &str, value: &str) -> WriteBatch {
 }
 
 #[test]
-fn a_permit_takes_its_batch_where_nobody_else_has_room() {
+fn a_batch_is_submitted_where_there_is_room_and_needs_nobody_to_wait() {
     on_backends(|open| {
         let store = open();
         let batch = put_of("a", &"0".repeat(ALL_ROOM));
-        let too_small = block_on(store.reserve(batch.bytes() - 1)).unwrap();
-        assert!(matches!(too_small.submit(&batch), Err(Error::RecordTooLarge { .. })));
-        let permit = block_on(store.reserve(batch.bytes())).unwrap();
+        let permit = block_on(store.store().log.reserve(ALL_ROOM)).unwrap();
         assert!(matches!(store.try_submit(&batch), Err(Error::QueueFull)));
         assert!(store.keys().unwrap().is_empty());
-        permit.submit(&batch).unwrap().wait().unwrap();
+        drop(permit);
+        store.submit(&batch).unwrap().wait().unwrap();
         assert_eq!(number(&store, "a"), Some(0));
         assert!(matches!(store.submit(&WriteBatch::new()), Err(Error::BatchEmpty)));
         assert!(matches!(store.at(Durability::Queued).submit(&batch), Err(Error::Option { .. })));

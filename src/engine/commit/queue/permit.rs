@@ -3,13 +3,12 @@
 //! - H1 What is lent, and what is held, is together within the bytes of the queue; but one permit
 //!   may always be given.
 //! - H2 What is held fits into the active segment, or into a spare that is ready. A log that leaves
-//!   its segment for an explicit rotation, or for one of the reserve, breaks this: then a permit
-//!   waits.
+//!   its segment for an explicit rotation breaks this for a moment: then a permit waits.
 //! - H3 In the worst case every permit has a batch of its own, so that is what is held for it.
 
 use crate::engine::commit::queue::WriteQueue;
 use crate::engine::commit::queue::batch::Blocked;
-use crate::engine::commit::queue::room::{Purpose, Room};
+use crate::engine::commit::queue::room::Room;
 use crate::format::HEADER_SIZE;
 
 impl WriteQueue {
@@ -47,7 +46,6 @@ impl WriteQueue {
     fn has_segment_for(&self, need: u64) -> bool {
         let all = need + self.held.bytes() as u64;
         let is_in_active = |active| self.next_place(active) + all <= active.capacity;
-        let active = self.active.as_ref().filter(|_| self.reserve.lets_in(Purpose::Keep));
-        active.is_some_and(is_in_active) || self.has_spare_of(all)
+        self.active.as_ref().is_some_and(is_in_active) || self.has_spare_of(all)
     }
 }
