@@ -50,5 +50,6 @@
 //!
 //! [`WalHandle::append_async`](crate::wal::WalHandle::append_async),
 //! [`DataWal::put_async`](crate::kv::DataWal::put_async) and
-//! [`Stream::append_async`](crate::streams::Stream::append_async) follow the same rules. They have
-//! no permits. `examples/tasks.rs` uses a log, an event log and a store on one thread.
+//! [`Stream::append_async`](crate::streams::Stream::append_async) follow the same rules. Of these,
+//! only the event log has permits. `examples/tasks.rs` uses a log, an event log and a store on one
+//! thread.
