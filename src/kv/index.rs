@@ -2,7 +2,7 @@
 //!
 //! ```text
 //! shard 0..64, by the key's hash
-//!   pending   records that have a number and are not acknowledged    short lock
+//!   pending   hash -> its records that are not acknowledged yet      short lock
 //!   table     hash -> slot of the last acknowledged put              shared lock
 //! ```
 //!
@@ -13,9 +13,10 @@
 //!    superseded: publishing it later has no effect. So a lower number never replaces a higher
 //!    one, and a delete needs no trace in the table.
 //! 3. The records of one call are published under the locks of all their shards at once.
-//! 4. A [`PendingWrite`] that is dropped unpublished is forgotten: its append failed.
+//! 4. A [`PendingWrite`] that is dropped unpublished is forgotten: its append failed, and the log
+//!    has ended.
 //!
-//! Lock order: pending lists by ascending shard, then tables by ascending shard. No thread locks a
+//! Lock order: pending keys by ascending shard, then tables by ascending shard. No thread locks a
 //! table while it waits for the disk, nor anything of the index while it waits for room: the thread
 //! that acknowledges the writes of tasks publishes them, and it must not wait for who waits for it.
 
@@ -72,11 +73,12 @@ impl Hasher for IdentityHasher {
 const ENTRY_BYTES: usize = size_of::<(KeyHash, Slot)>() + 1;
 const _: () = assert!(ENTRY_BYTES == 37);
 
-type ShardTable = HashMap<KeyHash, Slot, BuildHasherDefault<IdentityHasher>>;
+type ByHash<T> = HashMap<KeyHash, T, BuildHasherDefault<IdentityHasher>>;
+type ShardTable = ByHash<Slot>;
 
 #[derive(Debug, Default)]
 struct Shard {
-    pending: Mutex<Vec<PendingRecord>>,
+    pending: Mutex<ByHash<PendingKey>>,
     table: RwLock<ShardTable>,
     /// Records from recovery that are not in the table yet.
     replayed: Vec<IndexEntry>,
@@ -86,14 +88,16 @@ struct Shard {
 /// processor's cache for most of them.
 const REPLAY_RUN: usize = 512;
 
-/// A record that has a number and is not acknowledged.
-#[derive(Debug)]
-struct PendingRecord {
-    hash: KeyHash,
-    seq: u64,
+/// A key with records that have numbers and are not acknowledged. Tickets can make them thousands,
+/// so they are counted, not listed.
+#[derive(Debug, Default)]
+struct PendingKey {
+    records: usize,
+    /// The number of the newest one, and its kind.
+    newest: u64,
     is_put: bool,
-    /// A later record of the key was published first.
-    superseded: bool,
+    /// The highest number that was published meanwhile. It supersedes all lower ones.
+    published: u64,
 }
 
 /// A put or a delete with its place in the log.
@@ -288,19 +292,17 @@ impl Sums {
     }
 }
 
-/// The right to append records of some keys: the pending lists of their shards, locked.
+/// The right to append records of some keys: the pending keys of their shards, locked.
 pub(crate) struct ShardGuard<'i> {
     index: &'i Index,
-    held: Vec<(usize, MutexGuard<'i, Vec<PendingRecord>>)>,
+    held: Vec<(usize, MutexGuard<'i, ByHash<PendingKey>>)>,
 }
 
 impl<'i> ShardGuard<'i> {
     /// The newest record of a key of this guard.
     pub(crate) fn newest(&mut self, hash: KeyHash) -> Newest {
-        let is_newer = |record: &&PendingRecord| record.hash == hash && !record.superseded;
-        let pending = self.pending(hash).iter().filter(is_newer);
-        match pending.max_by_key(|record| record.seq) {
-            Some(record) => Newest::Pending { is_put: record.is_put },
+        match self.pending(hash).get(&hash).filter(|key| key.newest > key.published) {
+            Some(key) => Newest::Pending { is_put: key.is_put },
             None => self.index.get(hash).map_or(Newest::Absent, Newest::Published),
         }
     }
@@ -313,48 +315,32 @@ impl<'i> ShardGuard<'i> {
     {
         debug_assert!(std::ptr::eq(self.index, &*index));
         for entry in &entries {
-            let (hash, seq, is_put) = (entry.hash, entry.slot.seq(), entry.is_put);
-            self.pending(hash).push(PendingRecord { hash, seq, is_put, superseded: false });
+            let key = self.pending(entry.hash).entry(entry.hash).or_default();
+            key.records += 1;
+            (key.newest, key.is_put) = (entry.slot.seq(), entry.is_put);
         }
         PendingWrite { index, entries }
     }
 
-    fn pending(&mut self, hash: KeyHash) -> &mut Vec<PendingRecord> {
+    fn pending(&mut self, hash: KeyHash) -> &mut ByHash<PendingKey> {
         let at = self.held.binary_search_by_key(&hash.shard(), |(at, _)| *at);
         &mut self.held[at.expect("a guard is asked for its own keys")].1
     }
 
-    /// Takes the records of one write, whose numbers follow each other, off the pending lists: they
-    /// are published, or have failed. Returns the numbers of those that a later record of their key
-    /// has superseded, ascending.
-    fn take(&mut self, entries: &[IndexEntry], is_published: bool) -> Vec<u64> {
-        let (Some(first), Some(last)) = (entries.first(), entries.last()) else {
-            return Vec::new();
-        };
-        let own = first.slot.seq()..=last.slot.seq();
-        debug_assert_eq!(own.end() - own.start() + 1, entries.len() as u64);
-        let mut hashes = Vec::new();
-        if entries.len() > 1 && is_published {
-            hashes.extend(entries.iter().map(|entry| entry.hash));
-            hashes.sort_unstable();
+    /// A record is pending no longer: it is published, or has failed. Returns whether a later one
+    /// has superseded it.
+    fn end(&mut self, entry: &IndexEntry, is_published: bool) -> bool {
+        let pending = self.pending(entry.hash);
+        let key = pending.get_mut(&entry.hash).expect("a pending record has counted itself");
+        let is_superseded = key.published > entry.slot.seq();
+        if is_published && !is_superseded {
+            key.published = entry.slot.seq();
         }
-        let is_own_key = |hash: &KeyHash| match entries {
-            [entry] => entry.hash == *hash,
-            _ => hashes.binary_search(hash).is_ok(),
-        };
-        let mut superseded = Vec::new();
-        for (_, pending) in &mut self.held {
-            let taken = pending.extract_if(.., |record| own.contains(&record.seq));
-            superseded.extend(taken.filter(|record| record.superseded).map(|record| record.seq));
-            for other in pending.iter_mut().filter(|other| other.seq < *own.start()) {
-                other.superseded |= is_published && is_own_key(&other.hash);
-            }
+        key.records -= 1;
+        if key.records == 0 {
+            pending.remove(&entry.hash);
         }
-        if mutated("kv_land_in_any_order") {
-            superseded.clear();
-        }
-        superseded.sort_unstable();
-        superseded
+        is_superseded && !mutated("kv_land_in_any_order")
     }
 }
 
@@ -376,10 +362,10 @@ impl<I: Deref<Target = Index>> PendingWrite<I> {
         let mut tables: Vec<_> =
             guard.held.iter().map(|(at, _)| (*at, index.table_mut(*at))).collect();
         let mut changes = Changes::default();
-        let superseded = guard.take(&entries, true);
         for entry in entries {
             changes.add_record(entry.slot.record_bytes());
-            if superseded.binary_search(&entry.slot.seq()).is_err() {
+            let is_superseded = guard.end(&entry, true);
+            if !is_superseded {
                 let shard = entry.hash.shard();
                 if let Ok(at) = tables.binary_search_by_key(&shard, |(at, _)| *at) {
                     changes.apply(&mut tables[at].1, entry);
@@ -396,7 +382,9 @@ impl<I: Deref<Target = Index>> Drop for PendingWrite<I> {
             return;
         }
         let mut guard = self.index.lock_shards(self.entries.iter().map(|entry| entry.hash));
-        let _superseded = guard.take(&self.entries, false);
+        for entry in &self.entries {
+            guard.end(entry, false);
+        }
     }
 }
 

@@ -131,3 +131,24 @@ fn a_write_of_a_million_records_is_published_in_order() {
             .all(|(_, it)| it.is_empty())
     );
 }
+
+#[test]
+fn any_number_of_pending_records_of_a_key_take_one_entry_until_the_last_is_published() {
+    const RECORDS: u64 = 1000;
+    let index = index();
+    let hash = index.hash(b"k");
+    let entries = || index.shards[hash.shard()].pending.lock().len();
+    let write = |seq| (seq, begin(&index, &[entry(&index, "k", seq, true)]));
+    let mut writes: Vec<_> = (1..=RECORDS).map(write).collect();
+    writes.sort_by_key(|(seq, _)| (seq * 37 + 500) % RECORDS);
+    let mut highest = 0;
+    for (seq, write) in writes {
+        assert_eq!(entries(), 1);
+        write.publish();
+        highest = highest.max(seq);
+        assert_eq!(seq_of(&index, "k"), Some(highest));
+        let newest = index.lock_shards([hash]).newest(hash);
+        assert_eq!(newest == Newest::Pending { is_put: true }, highest < RECORDS);
+    }
+    assert_eq!(entries(), 0);
+}
