@@ -18,10 +18,13 @@
 #   age       a log that had 16 times its live bytes appended and truncated beside a young one
 #   streams   1, 100 and 10,000 streams beside one plain log, and beside a log for each of 100;
 #             what compaction copies, and the time to open
+#   peers     the same streams beside raft-engine; PEERBENCH is the run.sh of the harness that
+#             builds scripts/peers (../shared/peerbench/run.sh)
+#   linked    the cells of the table with linked write + fdatasync: shown, not judged
 #   all       everything
-# Where a log is called prepared, its segments are made before its time starts, and the file by hand
-# is as large: for small records those that a log prepares by default, for large ones as many as a
-# burst needs. Needs 2.5 GiB of room.
+# A prepared log has room for the whole measurement before its time starts, and so has the file by
+# hand: SMALL_ROOM (256MiB) for 100 B, LARGE_ROOM (2GiB) for 16 KiB. Raise them with SECS, and on a
+# faster machine. Needs 2.5 GiB of room.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 parts=table
@@ -46,11 +49,11 @@ while [ $# -gt 0 ]; do
     shift
 done
 parts=,$parts,
-parts=${parts//,all,/,table,limits,recovery,age,streams,}
+parts=${parts//,all,/,table,limits,recovery,age,streams,peers,linked,}
 parts=${parts//,table,/,crowd,tasks,large,first,hogs,}
 for part in ${parts//,/ }; do
     case $part in
-    crowd | tasks | large | first | hogs | limits | recovery | age | streams) ;;
+    crowd | tasks | large | first | hogs | limits | recovery | age | streams | peers | linked) ;;
     *)
         echo "unknown part $part; --help lists them" >&2
         exit 2
@@ -171,11 +174,12 @@ list() {
     local IFS=,
     echo "$*"
 }
-burst=(--segment-bytes 64MiB --spare-segments 16)
+small=(--size 100 --prepare "${SMALL_ROOM:-256MiB}")
+burst=(--prepare "${LARGE_ROOM:-2GiB}")
 # Without a ring there would be nothing to show, so it is asked for.
 ring=(--backend uring)
-waiting=(--threads "$(list "${threads[@]}")" --size 100)
-awaiting=(--mode tasks --threads "$(list "${tasks[@]}")" --size 100)
+waiting=(--threads "$(list "${threads[@]}")" "${small[@]}")
+awaiting=(--mode tasks --threads "$(list "${tasks[@]}")" "${small[@]}")
 no_floors=(--floors false)
 
 if takes crowd; then
@@ -188,13 +192,14 @@ if takes large; then
     measure large --threads 16,64 --size 16384 "${ring[@]}" "${burst[@]}" --beside-std
 fi
 if takes first; then
-    measure first --threads 1 --size 100 --grow
+    measure first --threads 1 "${small[@]}" --grow
 fi
 for hogs in 1 2; do
     busy=(--hogs "$hogs" "${no_floors[@]}")
     if takes hogs; then
-        measure "crowd-$hogs" "${waiting[@]}" "${busy[@]}"
-        measure "tasks-$hogs" "${awaiting[@]}" "${busy[@]}"
+        measure "crowd-$hogs" "${waiting[@]}" "${busy[@]}" --grow
+        measure "tasks-$hogs" "${awaiting[@]}" "${busy[@]}" --grow
+        measure "burst-$hogs" --threads 16,64 --size 16384 "${burst[@]}" "${busy[@]}"
     fi
 done
 if takes limits; then
@@ -224,6 +229,17 @@ if takes streams; then
         keep "streams-$part" env RINGWAL_BENCH_DIR="$dir" \
             cargo bench --quiet --bench streams -- "$part"
     done
+fi
+if takes peers; then
+    peerbench=${PEERBENCH:-../shared/peerbench/run.sh}
+    keep peers "$peerbench" streams_rates "$dir" "$rounds"
+    keep peers-age "$peerbench" streams_age "$dir"
+fi
+if takes linked; then
+    linked=("${ring[@]}" --strategy linked "${no_floors[@]}")
+    measure crowd-linked "${waiting[@]}" "${linked[@]}" --grow
+    measure tasks-linked "${awaiting[@]}" "${linked[@]}" --grow
+    measure burst-linked --threads 16,64 --size 16384 "${burst[@]}" "${linked[@]}"
 fi
 
 # beside_std TEXT NAME COLUMN=VALUE...: io_uring beside std.
@@ -299,19 +315,32 @@ judge_first() {
     goal "first append to a new log, in flushes" first x-first "<=" 3 segments=growing
 }
 
-judge_hogs() {
-    local hogs number beside
-    for hogs in 1 2; do
+# all_by_hand TEXT SUFFIX OPERATOR GOAL: each cell of the tables with this suffix, beside the log by
+# hand.
+all_by_hand() {
+    local text="$1: of the log by hand" suffix=$2 judged=(x-hand "$3" "$4") segments number
+    for segments in prepared growing; do
         for number in "${threads[@]}"; do
-            beside="$(threads_of "$number"), 100 B, beside $hogs busy"
-            goal "$number $beside: of the log by hand" "crowd-$hogs" x-hand ">=" 0.9 \
-                "threads=$number"
+            goal "$number $(threads_of "$number"), 100 B, $segments, $text" "crowd-$suffix" \
+                "${judged[@]}" "threads=$number" "segments=$segments"
         done
         for number in "${tasks[@]}"; do
-            goal "$number tasks, 100 B, beside $hogs busy: of the log by hand" "tasks-$hogs" \
-                x-hand ">=" 0.9 "threads=$number"
+            goal "$number tasks, 100 B, $segments, $text" "tasks-$suffix" \
+                "${judged[@]}" "threads=$number" "segments=$segments"
         done
     done
+    for number in 16 64; do
+        goal "$number threads, 16 KiB, $text" "burst-$suffix" "${judged[@]}" "threads=$number"
+    done
+}
+
+judge_hogs() {
+    all_by_hand "beside 1 busy" 1 ">=" 0.9
+    all_by_hand "beside 2 busy" 2 ">=" 0.9
+}
+
+judge_linked() {
+    all_by_hand linked linked shown ""
 }
 
 judge_limits() {
@@ -389,9 +418,29 @@ judge_streams() {
     done
 }
 
+judge_peers() {
+    local workers streams row
+    for workers in "16 threads" "64 threads" "1000 tasks"; do
+        for streams in 1 100 10000; do
+            row=("workers=${workers% *}" "streams=$streams")
+            verdict "$workers, 100 B, streams: $streams: of raft-engine" \
+                "$(cell peers workers x-raft-engine "${row[@]}")" ">=" 1.15 yes \
+                "$(cell peers workers range "${row[@]}")"
+        done
+    done
+    verdict "streams under compaction: bytes written, of raft-engine's" "$(of_peer 4)" shown ""
+    verdict "streams under compaction: room at most, of raft-engine's" "$(of_peer 5)" shown ""
+}
+
+# of_peer FIELD: ringwal's figure in the table of aged streams, divided by raft-engine's.
+of_peer() {
+    awk -v at="$1" '$1 == "ringwal" { own = $at } $1 == "raft-engine" { printf "%.2f", own / $at }' \
+        "$tables/peers-age"
+}
+
 echo
 printf '%-78s %8s  %-8s %s\n' case reached goal verdict
-for part in crowd tasks large first hogs limits recovery age streams; do
+for part in crowd tasks large first hogs limits recovery age streams peers linked; do
     ! takes "$part" || "judge_$part"
 done
 echo

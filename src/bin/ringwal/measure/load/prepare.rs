@@ -91,6 +91,21 @@ mod tests {
     }
 
     #[test]
+    fn room_for_a_whole_measurement_is_one_segment_whatever_the_engine_holds() {
+        let (dir, stop) = (tempfile::tempdir().unwrap(), Stop::new());
+        let engine = parse(&["--segment-bytes", "1MiB", "--spare-segments", "3"]);
+        let device = Device::below(dir.path());
+        let mut setting = Setting::new(&engine, &device, &stop, Duration::ZERO);
+        setting.prepare = Some(4 << 20);
+        let log = engine.prepared(dir.path(), setting.prepared_segments()).open().unwrap();
+        for _ in 0..3 {
+            log.append(vec![7; 1 << 20]).unwrap();
+        }
+        prepare(&setting, (&log, dir.path())).unwrap();
+        assert_eq!((log.segments().len(), log.metrics().spares_prepared), (1, 1));
+    }
+
+    #[test]
     fn a_signal_ends_the_wait() {
         let stop = Stop::new();
         stop.stop("SIGTERM");
