@@ -83,10 +83,11 @@ impl StreamsBuilder {
         self
     }
 
-    /// Into how many shares `queue_bytes` are divided, 1 to 1024; 4 by default. One
-    /// stream may fill at least half a share, and at most a whole one, with changes that are not
-    /// durable yet. Then its appends and its metadata wait, and other streams go on. Truncations
-    /// count, but never wait for the share. A record that is larger than a share goes alone.
+    /// Into how many shares `queue_bytes` are divided, 1 to 1024; 4 by default. One stream may fill
+    /// at least half a share, and at most a whole one, with changes that are not durable yet. Then
+    /// its appends and its metadata wait, and other streams go on. A record that is larger than a
+    /// share goes alone. Truncations count but never wait for the share, nor does metadata in a
+    /// batch of truncations.
     pub fn queue_shares(mut self, shares: u64) -> StreamsBuilder {
         self.queue_shares = shares;
         self

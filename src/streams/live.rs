@@ -70,11 +70,6 @@ impl LiveSegments {
         found.filter(|(found, _)| *found == segment).map_or(Live::default(), |(_, live)| *live)
     }
 
-    /// How many segments have something live.
-    pub(crate) fn count(&self) -> usize {
-        self.segments.len()
-    }
-
     pub(crate) fn all(&self) -> Live {
         self.all
     }

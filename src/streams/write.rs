@@ -241,11 +241,10 @@ impl Shared {
         };
         let mut records = self.records.lock();
         records.recent.push(slot.seq(), data, self.log.written_seq().get());
-        let segments = records.live.count();
         if matches!(step, Step::Record { .. }) || state.beginning() == Some(slot) {
             records.live.add(&slot);
         }
-        let begins_segment = records.live.count() > segments;
+        let begins_segment = slot.seq() == slot.segment().get();
         if begins_segment && matches!(step, Step::Record { .. }) {
             // Appends get no segment of the reserve, so a shortage is over.
             self.needs_room.store(false, Ordering::Relaxed);
