@@ -142,6 +142,7 @@ fn a_child_leaves_events_and_keys_alone(dir: &Path) {
             && is_forked(wal.try_submit(other))
             && is_forked(polled(wal.reserve(1)))
             && is_forked(store.submit(WriteBatch::new().delete("pear").unwrap()))
+            && is_forked(polled(store.submit_async(WriteBatch::new().delete("pear").unwrap())))
             && is_forked(polled(put))
             && is_forked(store.get("apple"))
             && is_forked(store.delete("pear"))
@@ -187,11 +188,14 @@ fn a_child_is_told_of_a_ticket_that_is_under_way(dir: &Path, backend: BackendKin
         let (mut commit, mut ready) = taken.take().unwrap();
         let mut context = Context::from_waker(Waker::noop());
         let polled = Pin::new(&mut commit).poll(&mut context);
+        let (tell, called_back) = std::sync::mpsc::channel();
+        commit.on_done(move |outcome| tell.send(is_forked(outcome)).unwrap());
         // Only a machine that needed a second to get here is too late for the rest.
         let told = commit.is_done()
             || is_forked(commit.wait())
                 && is_forked(commit.wait_timeout(Duration::from_millis(1)))
                 && matches!(polled, Poll::Ready(Err(Error::Forked { .. })))
+                && called_back.try_recv() == Ok(true)
                 && commit.wait().unwrap_err().to_string().contains(dir.to_str().unwrap())
                 && ready.as_mut().poll(&mut context).is_ready();
         let done = done.wait().is_ok();

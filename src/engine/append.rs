@@ -86,6 +86,9 @@ impl Log {
     /// bytes for each record after the first), without blocking a thread and in the order of
     /// arrival. What is submitted with the [`Permit`] is not refused for room.
     ///
+    /// Use or drop a permit before you wait for more room, here or in an append. Else you may wait
+    /// for ever: for the room that you hold, or behind somebody who needs it.
+    ///
     /// # Errors
     ///
     /// [`Error::RecordTooLarge`] for more than the log takes, [`Error::NoSpace`],

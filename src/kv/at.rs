@@ -2,13 +2,11 @@
 //! durability.
 
 #[cfg(doc)]
-use crate::Error;
-#[cfg(doc)]
 use crate::kv::DataWalBuilder;
 use crate::kv::index::{KeyHash, Newest};
 use crate::kv::write::{Write, WriteOp};
 use crate::kv::{DataWal, WriteBatch, record};
-use crate::{Commit, Durability, InTurn, Result};
+use crate::{Commit, Durability, Error, InTurn, Result};
 
 /// A store whose writes have one [`Durability`], `Written` or `Synced`: [`DataWal::at`].
 ///
@@ -159,6 +157,33 @@ impl DataWal {
         self.at_its_own().try_submit(batch)
     }
 
+    /// [`submit`](Self::submit) for a task: it waits for room in the order of arrival, and blocks
+    /// no thread. A future that is dropped before it is ready writes nothing.
+    ///
+    /// This is the store's form of [`Log::reserve`](crate::Log::reserve). It gives no permits:
+    /// compaction needs room too, so a permit that is kept could stop it, and all writers with it.
+    ///
+    /// ```
+    /// use ringwal::kv::{DataWal, WriteBatch};
+    ///
+    /// let dir = tempfile::tempdir()?;
+    /// let store = DataWal::open(dir.path().join("store"))?;
+    /// tokio::runtime::Runtime::new()?.block_on(async {
+    ///     let _first = store.submit_async(WriteBatch::new().put("apple", "green")?).await?;
+    ///     let second = store.submit_async(WriteBatch::new().put("pear", "yellow")?).await?;
+    ///     second.await // enough for both
+    /// })?;
+    /// assert_eq!(store.len()?, 2);
+    /// # Ok::<(), Box<dyn std::error::Error>>(())
+    /// ```
+    ///
+    /// # Errors
+    ///
+    /// As [`submit`](Self::submit).
+    pub async fn submit_async(&self, batch: &WriteBatch) -> Result<Commit> {
+        self.at_its_own().submit_async(batch).await
+    }
+
     fn at_its_own(&self) -> At<'_> {
         self.at(self.store.options.durability())
     }
@@ -261,6 +286,18 @@ impl<'a> At<'a> {
     /// As [`DataWal::try_submit`]; [`Error::Option`] for [`Durability::Queued`].
     pub fn try_submit(&self, batch: &WriteBatch) -> Result<Commit> {
         self.submit_in(self.log()?.at_once(), batch)
+    }
+
+    /// As [`DataWal::submit_async`].
+    ///
+    /// # Errors
+    ///
+    /// As [`submit`](Self::submit).
+    pub async fn submit_async(self, batch: &WriteBatch) -> Result<Commit> {
+        self.durability.require_written()?;
+        let ops = self.ops(batch);
+        let taken = self.wal.store.submit_async(&self.changes(&&batch.records, &ops)).await;
+        self.wal.wake_compactor(taken)?.map(|(commit, _)| commit).ok_or(Error::BatchEmpty)
     }
 
     fn log(&self) -> Result<crate::At<'a>> {

@@ -64,9 +64,10 @@
 //!
 //! A crash during compaction leaves copies and originals, or copies alone. Both are the same store.
 //!
-//! Threading: every method takes `&self` and may be called from any thread. Readers wait only for
-//! the disk. Writers of different keys share the engine's batches; writers of one key wait for each
-//! other only until they have their numbers. The `_async` forms block no thread, in any runtime.
+//! Threading: every method takes `&self` and may be called from any thread. Readers wait for their
+//! own read, and while acknowledged writes enter the index; never for a sync. Writers of different
+//! keys share the engine's batches; writers of one key wait for each other only until they have
+//! their numbers. The `_async` forms block no thread, in any runtime.
 //!
 //! Memory: `index_bytes` of [`Stats`] is the size of the index: 37 bytes for each bucket of its
 //! tables, which are at least seven sixteenths full. That is 42 to 85 bytes for each key, whatever

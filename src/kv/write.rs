@@ -129,15 +129,7 @@ impl Store {
 
     /// [`write`](Self::write) that blocks no thread.
     pub(crate) async fn write_async<R: Records>(&self, write: &Write<'_, R>) -> Result<Newest> {
-        self.log.require_own_process()?;
-        let taken = {
-            let payload = self.log.payload(write.records, write.purpose())?;
-            let mut turn = self.log.at(write.durability).in_turn();
-            let mut entry = Entry { store: self, waits: None };
-            poll_fn(|context| self.poll_write(write, &payload, &mut turn, &mut entry, context))
-                .await?
-        };
-        let Some((commit, newest)) = taken else {
+        let Some((commit, newest)) = self.submit_async(write).await? else {
             self.check_usable()?;
             if write.relies_on_the_log() {
                 self.log.flush_in_turn().await?;
@@ -148,6 +140,18 @@ impl Store {
         // So that the caller sees whether a compaction is due.
         self.writing.catch_up(&self.log)?;
         Ok(newest)
+    }
+
+    /// [`submit`](Self::submit) that blocks no thread. `None` if there is nothing to write.
+    pub(crate) async fn submit_async<R: Records>(
+        &self,
+        write: &Write<'_, R>,
+    ) -> Result<Option<(Commit, Newest)>> {
+        self.log.require_own_process()?;
+        let payload = self.log.payload(write.records, write.purpose())?;
+        let mut turn = self.log.at(write.durability).in_turn();
+        let mut entry = Entry { store: self, waits: None };
+        poll_fn(|context| self.poll_write(write, &payload, &mut turn, &mut entry, context)).await
     }
 
     fn poll_write<'s, R: Records>(

@@ -51,5 +51,7 @@
 //! [`WalHandle::append_async`](crate::wal::WalHandle::append_async),
 //! [`DataWal::put_async`](crate::kv::DataWal::put_async) and
 //! [`Stream::append_async`](crate::streams::Stream::append_async) follow the same rules. Of these,
-//! only the event log has permits. `examples/tasks.rs` uses a log, an event log and a store on one
-//! thread.
+//! only the event log has permits. The other two compact, for which they need room of their own.
+//! A task gets their tickets from [`DataWal::submit_async`](crate::kv::DataWal::submit_async) and
+//! [`Streams::submit_async`](crate::streams::Streams::submit_async); after a timeout around these,
+//! nothing was written. `examples/tasks.rs` uses a log, an event log and a store on one thread.

@@ -87,6 +87,7 @@ impl WalHandle {
     }
 
     /// Waits for room for so many events, without blocking a thread and in the order of arrival.
+    /// Use or drop the permit before you wait for more room: you might wait for your own.
     ///
     /// # Errors
     ///
@@ -237,8 +238,8 @@ impl Permit<'_> {
     ///
     /// # Errors
     ///
-    /// [`Error::RecordTooLarge`] for more new events than were asked for: the room is given back.
-    /// Else as [`WalHandle::submit`].
+    /// [`Error::RecordTooLarge`], which counts in bytes, for more new events than were asked for:
+    /// the room is given back. Else as [`WalHandle::submit`].
     pub fn submit<E: Events>(self, events: E) -> Result<E::Tickets> {
         self.at.submit_in(self.room.in_turn(), &events)
     }

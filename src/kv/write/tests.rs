@@ -293,6 +293,32 @@ fn a_batch_is_submitted_where_there_is_room_and_needs_nobody_to_wait() {
 }
 
 #[test]
+fn a_task_gets_a_ticket_when_there_is_room_and_writes_nothing_if_it_gives_up_before() {
+    on_backends(|open| {
+        let (store, batches) = (open(), [put_of("a", "1"), put_of("b", "2")]);
+        let permit = block_on(store.store().log.reserve(ALL_ROOM)).unwrap();
+        let [mut first, mut second] = batches.each_ref().map(|it| Box::pin(store.submit_async(it)));
+        assert!(poll_once(&mut first).is_pending() && poll_once(&mut second).is_pending());
+        drop((first, permit));
+        block_on(second).unwrap().wait().unwrap();
+        assert_eq!((number(&store, "a"), number(&store, "b")), (None, Some(2)));
+        assert!(matches!(block_on(store.submit_async(&WriteBatch::new())), Err(Error::BatchEmpty)));
+        let queued = block_on(store.at(Durability::Queued).submit_async(&batches[0]));
+        assert!(matches!(queued, Err(Error::Option { .. })));
+    });
+}
+
+#[test]
+#[cfg(feature = "sim")]
+fn a_submitted_write_enters_the_index_although_nobody_reads() {
+    let builder = DataWal::builder("sim").segment_bytes(4096);
+    let store = builder.open_sim(&crate::SimDisk::new(1)).unwrap();
+    drop(store.submit(&put_of("a", "1")).unwrap());
+    store.store().log.flush().unwrap();
+    assert_eq!(store.store().index.slots().len(), 1);
+}
+
+#[test]
 fn who_must_not_block_does_not_wait_for_a_snapshot() {
     on_backends(|open| {
         let (store, batch, mut in_callback) = (open(), put_of("a", "1"), None);
