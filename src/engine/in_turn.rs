@@ -86,6 +86,7 @@ impl<'a> Permit<'a> {
 
 impl Log {
     /// Records for [`InTurn::attempt`], once the log's limits allow them.
+    #[inline(always)]
     pub(crate) fn payload<'r>(
         &self,
         records: &'r impl Records,
@@ -102,7 +103,19 @@ impl<'a> InTurn<'a> {
     pub(crate) fn attempt(&mut self, payload: &Payload<'_>, waits: bool) -> Result<Attempted<'a>> {
         let shared = self.at.log().shared();
         shared.require_own_process()?;
-        let at = self.at;
+        // As a rule there is room at once, and no line.
+        if matches!(self.entrance, Entrance::Line) && self.turn.is_new() {
+            let pushed = self.at.push(&mut shared.queue(), payload, None, waits);
+            if let Ok((commit, role)) = pushed {
+                return Ok(Attempted::Taken(Admitted { commit, role, owed: Owed(shared) }));
+            }
+        }
+        self.attempt_by_entrance(payload, waits)
+    }
+
+    #[inline(never)]
+    fn attempt_by_entrance(&mut self, payload: &Payload<'_>, waits: bool) -> Result<Attempted<'a>> {
+        let (at, shared) = (self.at, self.at.log().shared());
         let taken =
             |(commit, role)| Attempted::Taken(Admitted { commit, role, owed: Owed(shared) });
         let room = match &self.entrance {

@@ -41,6 +41,11 @@ impl<'a> Turn<'a> {
         Turn { has_room: true, ..Turn::new(shared) }
     }
 
+    /// Whether it has no place in the line yet.
+    pub(super) fn is_new(&self) -> bool {
+        self.ticket.is_none()
+    }
+
     pub(super) fn numbers(&self) -> Error {
         used_up(&self.shared.queue())
     }
@@ -135,6 +140,7 @@ impl<'a> Turn<'a> {
         }
     }
 
+    #[cold]
     fn leave(&mut self, mut queue: RankedGuard<'_, WriteQueue>) {
         let Some(ticket) = self.ticket.take() else { return };
         let is_behind = queue.line.is_behind(Some(ticket));
@@ -149,6 +155,7 @@ impl<'a> Turn<'a> {
 }
 
 impl Drop for Turn<'_> {
+    #[inline]
     fn drop(&mut self) {
         if self.ticket.is_some() && !self.shared.is_forked() {
             self.leave(self.shared.queue());

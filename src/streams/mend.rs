@@ -5,7 +5,7 @@ use std::path::PathBuf;
 
 use crate::streams::StreamId;
 use crate::streams::builder::StreamsBuilder;
-use crate::streams::record::Step;
+use crate::streams::record::{Head, Step};
 use crate::streams::replay::{Gap, Replay};
 use crate::{Result, Salvage};
 
@@ -95,8 +95,7 @@ impl StreamsBuilder {
         for (id, Gap { kept, .. }) in &gaps {
             let beginning = Step::Beginning { first: kept.first, meta: &kept.meta };
             for step in [beginning, Step::End { next: kept.next }] {
-                let (head, data) = step.encode(id.as_ref());
-                log.append([head.as_slice(), data].concat())?;
+                log.append(step.encode(id.as_ref(), &mut Head::new()).concat())?;
             }
         }
         log.close()?;

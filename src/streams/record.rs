@@ -77,20 +77,20 @@ pub enum Step<'a> {
     Deletion,
 }
 
-/// The bytes of a step before its data.
-pub(crate) struct Head {
-    bytes: [u8; HEAD_BYTES_MAX],
-    len: usize,
-}
+/// Room for the bytes of a step before its data.
+#[repr(align(8))]
+pub(crate) struct Head([u8; HEAD_BYTES_MAX]);
 
 impl Head {
-    pub(crate) fn as_slice(&self) -> &[u8] {
-        &self.bytes[..self.len]
+    pub(crate) fn new() -> Head {
+        Head([0; HEAD_BYTES_MAX])
     }
 
-    fn push(&mut self, bytes: &[u8]) {
-        self.bytes[self.len..self.len + bytes.len()].copy_from_slice(bytes);
-        self.len += bytes.len();
+    /// Writes a number at `at`, and returns its length.
+    fn put(&mut self, at: usize, number: u64) -> usize {
+        // All of its bytes: that is one store, and what follows overwrites the zeros.
+        self.0[at..at + 8].copy_from_slice(&number.to_le_bytes());
+        (u64::BITS - number.leading_zeros()).div_ceil(8) as usize
     }
 }
 
@@ -106,31 +106,36 @@ impl<'a> Step<'a> {
         Some((id, step))
     }
 
-    /// Encodes the step of a stream: its head, and the data that follow.
+    /// Encodes the step of a stream, in two pieces. Data that fit into `head` are copied there and
+    /// leave the second piece empty: that is faster than a checksum over both.
     #[inline(always)]
-    pub(crate) fn encode(&self, id: IdRef<'_>) -> (Head, &'a [u8]) {
-        let (kind, index, data) = match *self {
+    pub(crate) fn encode(self, id: IdRef<'_>, head: &'a mut Head) -> [&'a [u8]; 2] {
+        let (kind, index, data) = match self {
             Step::Record { index, data } => (RECORD, index, data),
             Step::Beginning { first, meta } => (BEGINNING, first, meta),
             Step::End { next } => (END, next, &[][..]),
             Step::Deletion => (DELETION, 0, &[][..]),
         };
-        let mut head = Head { bytes: [0; HEAD_BYTES_MAX], len: 0 };
-        let index_len = len_of(index);
-        match id {
+        let (id_len, id_end) = match id {
             IdRef::Number(number) => {
-                let len = len_of(number);
-                head.push(&[kind, len as u8 | (index_len as u8) << 4]);
-                head.push(&number.to_le_bytes()[..len]);
+                let len = head.put(2, number);
+                (len as u8, 2 + len)
             }
             IdRef::Name(name) => {
                 // A name was checked when its stream was asked for.
-                head.push(&[kind, IS_NAME | (index_len as u8) << 4, name.len() as u8]);
-                head.push(name.as_bytes());
+                head.0[2] = name.len() as u8;
+                head.0[3..3 + name.len()].copy_from_slice(name.as_bytes());
+                (IS_NAME, 3 + name.len())
             }
-        }
-        head.push(&index.to_le_bytes()[..index_len]);
-        (head, data)
+        };
+        let index_len = head.put(id_end, index);
+        head.0[..2].copy_from_slice(&[kind, id_len | (index_len as u8) << 4]);
+        let end = id_end + index_len;
+        let Some(rest) = head.0.get_mut(end..end + data.len()) else {
+            return [&head.0[..end], data];
+        };
+        rest.copy_from_slice(data);
+        [&head.0[..end + data.len()], &[]]
     }
 
     /// Parses a record; `None` if it does not belong to a log of streams.
@@ -164,11 +169,6 @@ impl<'a> Step<'a> {
     }
 }
 
-/// How many bytes a number needs; none for 0.
-fn len_of(number: u64) -> usize {
-    (u64::BITS - number.leading_zeros()).div_ceil(8) as usize
-}
-
 /// A number of so many bytes, and what follows it.
 fn number(bytes: &[u8], len: u8) -> Option<(u64, &[u8])> {
     let (number, rest) = bytes.split_at_checked(usize::from(len))?;
@@ -182,8 +182,7 @@ mod tests {
     use super::*;
 
     fn encoded(id: IdRef<'_>, step: Step<'_>) -> Vec<u8> {
-        let (head, data) = step.encode(id);
-        [head.as_slice(), data].concat()
+        step.encode(id, &mut Head::new()).concat()
     }
 
     #[test]

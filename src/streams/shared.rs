@@ -13,6 +13,7 @@ use crate::streams::live::LiveSegments;
 use crate::streams::recent::Recent;
 use crate::streams::replay::Replay;
 use crate::streams::state::StreamState;
+use crate::sync::CachePadded;
 use crate::sync::plain::{Mutex, MutexGuard, RwLock};
 use crate::{Builder, Error, Log, RecordRef, Result};
 
@@ -50,7 +51,7 @@ pub(crate) struct Shared {
     streams: RwLock<ById<Arc<StreamCell>>>,
     /// The number of streams at which those that do not exist are removed from memory.
     sweep_at: AtomicUsize,
-    pub(crate) records: Mutex<Records>,
+    pub(crate) records: CachePadded<Mutex<Records>>,
     /// Held by the thread that compacts.
     pub(crate) compacting: Mutex<()>,
     pub(crate) retired: Arc<Retired>,
@@ -109,7 +110,7 @@ impl Shared {
             options,
             streams: RwLock::new(streams),
             sweep_at: AtomicUsize::new(0),
-            records: Mutex::new(Records { recent, live, dead_bytes: 0 }),
+            records: CachePadded(Mutex::new(Records { recent, live, dead_bytes: 0 })),
             compacting: Mutex::default(),
             may_have_space: AtomicBool::new(true),
             needs_room: AtomicBool::new(false),

@@ -161,6 +161,14 @@ impl StreamState {
         self.slots.get(at).copied()
     }
 
+    /// [`apply`](Self::apply) for the next record, of which nothing dies.
+    #[inline(always)]
+    pub(crate) fn push(&mut self, slot: Slot) {
+        self.bounds.next += 1;
+        self.slots.push_back(slot);
+        self.on_its_way.add(slot.seq(), slot.record_bytes());
+    }
+
     /// Takes a step that was appended at `slot`. Returns what is dead from now on. The step itself
     /// is live if it is a record or the [`beginning`](Self::beginning).
     pub(crate) fn apply(&mut self, step: &Step<'_>, slot: Slot) -> LiveSegments {

@@ -13,13 +13,13 @@ use std::task::Poll;
 
 use crate::format::RECORD_HEAD_SIZE;
 use crate::mutation::mutated;
-use crate::streams::record::Step;
+use crate::streams::record::{Head, Step};
 use crate::streams::shared::{Shared, StreamCell};
 use crate::streams::state::{Bounds, Change, StreamState};
 use crate::sync::plain::MutexGuard;
 use crate::wakers::may_block;
 use crate::{Admitted, Attempted, Batch, Commit, InTurn, Pieces, Purpose, Queued};
-use crate::{Durability, RecordRef, Result, Seq};
+use crate::{Durability, RecordRef, Result, Seq, Slot};
 
 /// A change of one stream.
 #[derive(Clone, Copy, Debug)]
@@ -152,15 +152,18 @@ impl Shared {
         state.prefetch();
         let meta = state.bounds().meta_for(write.change);
         let step = write.change.step(state.bounds(), &meta);
-        let (head, data) = step.encode(write.stream.id.as_ref());
-        let (bytes, purpose) =
-            (RECORD_HEAD_SIZE + head.as_slice().len() + data.len(), purpose(writes));
+        let mut head = Head::new();
+        let [first, rest] = step.encode(write.stream.id.as_ref(), &mut head);
+        let (bytes, purpose) = (RECORD_HEAD_SIZE + first.len() + rest.len(), purpose(writes));
         if let Some(seq) = self.waits_for(&mut state, bytes, purpose) {
             return Ok(Outcome::ShareIsFull(seq));
         }
-        let pieces = [IoSlice::new(head.as_slice()), IoSlice::new(data)];
-        let record = Pieces(&pieces);
-        match turn.attempt(&self.log.payload(&record, purpose)?, waits)? {
+        let pieces = Pieces(&[IoSlice::new(first), IoSlice::new(rest)]);
+        let payload = match rest.is_empty() {
+            true => self.log.payload(&first, purpose)?,
+            false => self.log.payload(&pieces, purpose)?,
+        };
+        match turn.attempt(&payload, waits)? {
             Attempted::NotYet(queued) => Ok(Outcome::NotYet(queued)),
             Attempted::Taken(admitted) => {
                 let index = state.bounds().next;
@@ -184,14 +187,15 @@ impl Shared {
         let mut bounds: Vec<Bounds> =
             streams.states.iter().map(|state| state.bounds().clone()).collect();
         let (mut batch, mut lens) = (Batch::new(), Vec::with_capacity(writes.len()));
+        let mut head = Head::new();
         for write in writes {
             let stream = streams.position(write.stream);
             let bounds = &mut bounds[stream];
             let meta = bounds.meta_for(write.change);
             let step = write.change.step(bounds, &meta);
-            let (head, data) = step.encode(write.stream.id.as_ref());
-            batch.push_parts([head.as_slice(), data])?;
-            let len = head.as_slice().len() + data.len();
+            let [first, rest] = step.encode(write.stream.id.as_ref(), &mut head);
+            batch.push_parts([first, rest])?;
+            let len = first.len() + rest.len();
             lens.push(len as u32);
             bytes[stream] += RECORD_HEAD_SIZE + len;
             bounds.apply(&step);
@@ -232,30 +236,43 @@ impl Shared {
     }
 
     /// A step whose record has a place happens.
+    #[inline(always)]
     fn apply(&self, step: &Step<'_>, state: &mut StreamState, place: RecordRef) -> Result<()> {
-        let slot = self.log.slot_of(place)?;
-        let dead = state.apply(step, slot);
-        let data = match *step {
-            Step::Record { data, .. } => Some(data.into()),
-            _ => None,
-        };
-        let mut records = self.records.lock();
-        records.recent.push(slot.seq(), data, self.log.written_seq().get());
-        if matches!(step, Step::Record { .. }) || state.beginning() == Some(slot) {
+        let (slot, written) = (self.log.slot_of(place)?, self.log.written_seq().get());
+        let begins_segment = place.seq() == place.segment();
+        if let Step::Record { data, .. } = *step {
+            state.push(slot);
+            let data = data.into();
+            let mut records = self.records.lock();
+            records.recent.push(slot.seq(), Some(data), written);
             records.live.add(&slot);
+            if begins_segment {
+                // Appends get no segment of the reserve, so a shortage is over.
+                self.needs_room.store(false, Ordering::Relaxed);
+            }
+        } else {
+            self.apply_bounds(step, state, slot, written);
         }
-        let begins_segment = slot.seq() == slot.segment().get();
-        if begins_segment && matches!(step, Step::Record { .. }) {
-            // Appends get no segment of the reserve, so a shortage is over.
-            self.needs_room.store(false, Ordering::Relaxed);
-        }
-        records.live.remove(&dead);
-        records.dead_bytes += dead.all().bytes;
-        if begins_segment || records.dead_bytes >= self.options.look_bytes {
-            records.dead_bytes = 0;
+        if begins_segment {
             self.may_have_space.store(true, Ordering::Relaxed);
         }
         Ok(())
+    }
+
+    /// A step that is no record happens. Records may die of it.
+    fn apply_bounds(&self, step: &Step<'_>, state: &mut StreamState, slot: Slot, written: u64) {
+        let dead = state.apply(step, slot);
+        let mut records = self.records.lock();
+        records.recent.push(slot.seq(), None, written);
+        if state.beginning() == Some(slot) {
+            records.live.add(&slot);
+        }
+        records.live.remove(&dead);
+        records.dead_bytes += dead.all().bytes;
+        if records.dead_bytes >= self.options.look_bytes {
+            records.dead_bytes = 0;
+            self.may_have_space.store(true, Ordering::Relaxed);
+        }
     }
 }
 

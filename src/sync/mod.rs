@@ -24,6 +24,7 @@ mod real {
 }
 
 mod futex;
+mod padded;
 pub(crate) mod plain;
 mod ranked;
 
@@ -36,4 +37,5 @@ pub(crate) use model::*;
 pub(crate) use real::*;
 
 pub(crate) use futex::Futex;
+pub(crate) use padded::CachePadded;
 pub(crate) use ranked::{Rank, Ranked, RankedGuard};

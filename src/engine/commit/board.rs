@@ -26,18 +26,13 @@ use crate::io::Wake;
 use crate::mutation::mutated;
 use crate::replication::ShardId;
 use crate::sync::channel::Sender;
-use crate::sync::{Rank, Ranked, RankedGuard, thread};
+use crate::sync::{CachePadded, Rank, Ranked, RankedGuard, thread};
 use crate::sys;
 use crate::wakers::{run_foreign, waker_of};
 
-/// In cache lines of its own: the ring thread spins on it while appenders write to the queue.
-#[derive(Default)]
-#[repr(align(128))]
-struct WakeCount(AtomicU32);
-
 pub(crate) struct Board {
     pub(crate) dir: PathBuf,
-    queue: Ranked<WriteQueue>,
+    queue: CachePadded<Ranked<WriteQueue>>,
     pub(crate) watermarks: Watermarks,
     /// What was cut off the end.
     pub(crate) cuts: Cuts,
@@ -49,7 +44,8 @@ pub(crate) struct Board {
     recycled: Ranked<Vec<String>>,
     controls: Sender<Control>,
     wake: Arc<dyn Wake>,
-    wakes: WakeCount,
+    /// The ring thread spins on it while appenders write to the queue.
+    wakes: CachePadded<AtomicU32>,
     #[cfg(feature = "metrics")]
     exporter: Exporter,
     /// How often this process was forked from another one when the log was opened.
@@ -73,7 +69,7 @@ impl Board {
             #[cfg(feature = "metrics")]
             exporter: Exporter::new(&dir, shard),
             dir,
-            queue: Ranked::new(Rank::Queue, queue),
+            queue: CachePadded(Ranked::new(Rank::Queue, queue)),
             watermarks: Watermarks::new(durable_seq),
             cuts: Cuts::default(),
             places,
@@ -82,7 +78,7 @@ impl Board {
             recycled: Ranked::new(Rank::Leaf, Vec::new()),
             controls,
             wake,
-            wakes: WakeCount::default(),
+            wakes: CachePadded::default(),
             forks: sys::watch_forks(),
         }
     }
@@ -106,12 +102,12 @@ impl Board {
 
     pub(crate) fn wake_ring(&self) {
         self.wake.wake();
-        self.wakes.0.fetch_add(1, Ordering::Relaxed);
+        self.wakes.fetch_add(1, Ordering::Relaxed);
     }
 
     /// How often the ring thread was woken, wrapping around. It is a hint that ends a spin.
     pub(crate) fn ring_wakes(&self) -> u32 {
-        self.wakes.0.load(Ordering::Relaxed)
+        self.wakes.load(Ordering::Relaxed)
     }
 
     /// Sends the ring thread a message. One that has ended answers by dropping it.

@@ -64,6 +64,7 @@ impl Slot {
 
 impl Log {
     /// The slot for a place that this log has just given.
+    #[inline]
     pub(crate) fn slot_of(&self, place: RecordRef) -> Result<Slot> {
         Slot::of(place).ok_or_else(|| {
             let reason = "one of its segments has 4 GiB or more".to_owned();
