@@ -34,6 +34,8 @@ fn dump_chooses_by_stream_and_index_before_it_counts_its_limit() {
     let unknown = run(&["dump", "--stream", "ordres"], &dir);
     assert_exit(&unknown, 2);
     assert!(stderr(&unknown).contains("no stream \"ordres\""), "{}", stderr(&unknown));
+    let ahead = run(&["dump", "--stream", "7", "--index", "500"], &dir);
+    assert!(stderr(&ahead).contains("no record 500 of stream 7"), "{}", stderr(&ahead));
     assert_exit(&run(&["dump", "--stream", "orders", "--from", "19"], &dir), 0);
     let (_parent, raw) = new_dir();
     raw_log(&raw, 1);

@@ -71,8 +71,8 @@ pub(crate) fn run(args: &DumpArgs) -> Result<ExitCode, Failure> {
         None => write_formatted(out, record, &dir, format, framing),
     })?;
     match args.of.unseen().filter(|_| args.range.is_whole()) {
-        Some(id) => Err(Failure::Request(format!(
-            "{} has no stream {id}: `ringwal stat --streams` lists those that it has",
+        Some(wanted) => Err(Failure::Request(format!(
+            "{} has no {wanted}: `ringwal stat --streams` lists those that it has",
             dir.display()
         ))),
         None => Ok(code),

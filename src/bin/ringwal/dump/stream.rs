@@ -1,7 +1,6 @@
 //! Chooses the records of one stream.
 
 use std::cell::Cell;
-use std::convert::Infallible;
 
 use ringwal::Record;
 use ringwal::streams::{Step, StreamId};
@@ -11,7 +10,7 @@ use ringwal::streams::{Step, StreamId};
 pub(crate) struct StreamArgs {
     /// Only what was written to this stream, given by its number or name. That is its history in
     /// the order of the log, with truncations, truncated records and the copies of a compaction.
-    /// A name of digits needs double quotes: '"7"'.
+    /// A name of digits needs double quotes: '"7"'. These take the escapes that `stat` prints.
     #[arg(long, value_name = "ID", value_parser = parse_id)]
     pub(super) stream: Option<StreamId>,
     /// Only the records of that stream with this index.
@@ -19,6 +18,8 @@ pub(crate) struct StreamArgs {
     index: Option<u64>,
     #[arg(skip)]
     is_seen: Cell<bool>,
+    #[arg(skip)]
+    is_chosen: Cell<bool>,
 }
 
 impl StreamArgs {
@@ -27,16 +28,61 @@ impl StreamArgs {
         let Some((id, step)) = Step::of(record.data()) else { return false };
         let has = |wanted| matches!(step, Step::Record { index, .. } if index == wanted);
         self.is_seen.update(|is_seen| is_seen || id == *wanted);
-        id == *wanted && self.index.is_none_or(has)
+        let chooses = id == *wanted && self.index.is_none_or(has);
+        self.is_chosen.update(|is_chosen| is_chosen || chooses);
+        chooses
     }
 
-    /// The stream that was asked for, if no record so far belonged to it.
-    pub(super) fn unseen(&self) -> Option<&StreamId> {
-        self.stream.as_ref().filter(|_| !self.is_seen.get())
+    /// What was asked for and has not come so far, in words.
+    pub(super) fn unseen(&self) -> Option<String> {
+        let id = self.stream.as_ref().filter(|_| !self.is_chosen.get())?;
+        Some(match self.index.filter(|_| self.is_seen.get()) {
+            Some(index) => format!("record {index} of stream {id}"),
+            None => format!("stream {id}"),
+        })
     }
 }
 
-fn parse_id(text: &str) -> Result<StreamId, Infallible> {
-    let quoted = text.strip_prefix('"').and_then(|rest| rest.strip_suffix('"'));
-    Ok(text.parse().map_or_else(|_| quoted.unwrap_or(text).into(), StreamId::Number))
+fn parse_id(text: &str) -> Result<StreamId, &'static str> {
+    if let Some(quoted) = text.strip_prefix('"').and_then(|rest| rest.strip_suffix('"')) {
+        let name = unescape(quoted).ok_or(r"unknown escape; write \\ for a backslash")?;
+        return Ok(name.as_str().into());
+    }
+    let number = text.parse().ok().filter(|_| !text.starts_with('+'));
+    Ok(number.map_or_else(|| text.into(), StreamId::Number))
+}
+
+/// Undoes the escapes with which a [`StreamId`] is displayed.
+fn unescape(mut text: &str) -> Option<String> {
+    let mut name = String::new();
+    while let Some((plain, escape)) = text.split_once('\\') {
+        name.push_str(plain);
+        let (char, rest) = match escape.split_at_checked(1)? {
+            ("u", rest) => {
+                let (digits, rest) = rest.strip_prefix('{')?.split_once('}')?;
+                (char::from_u32(u32::from_str_radix(digits, 16).ok()?)?, rest)
+            }
+            (letter, rest) => ("\0\t\r\n\\\"".chars().nth("0trn\\\"".find(letter)?)?, rest),
+        };
+        name.push(char);
+        text = rest;
+    }
+    Some(name + text)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_id_is_taken_as_it_is_printed() {
+        for name in ["7", r"a\b", "\"q\" 'q'", "\0\t\r\n", "e\u{301}\u{7f}", r"\u{41}"] {
+            let id = StreamId::from(name);
+            assert_eq!(parse_id(&id.to_string()), Ok(id));
+        }
+        assert_eq!((parse_id("49"), parse_id("+49")), (Ok(49.into()), Ok("+49".into())));
+        for bad in [r#""\""#, r#""\x""#, r#""\u{d800}""#, "\"\\\u{e9}\""] {
+            assert!(parse_id(bad).is_err(), "{bad}");
+        }
+    }
 }
