@@ -120,7 +120,7 @@ cell() {
 # a missed goal. With the operator `shown` there is no goal.
 verdict() {
     local text=$1 value=${2:--} operator=$3 goal=$4 explained=${5:-yes} range=${6:-} word=ok
-    if [ "$operator" = shown ]; then
+    if [ "$operator" = shown ] && [ "$value" != - ]; then
         word=shown
     else
         goals=$((goals + 1))

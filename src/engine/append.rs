@@ -355,6 +355,11 @@ impl Log {
         self.shared().queue().reserve()
     }
 
+    /// The bytes of records, with their heads, that the active segment still takes in one batch.
+    pub(crate) fn segment_room(&self) -> u64 {
+        self.shared().queue().segment_room()
+    }
+
     /// Waits for a commit of this log that was left to the ring thread, on whatever runs that.
     pub(crate) fn wait_for(&self, commit: &Commit) -> Result<Seq> {
         self.inner.run_until(|| !commit.is_pending());

@@ -109,6 +109,8 @@ impl DataWalBuilder {
         durability(durability: Durability);
         /// The bytes of a segment, 4 KiB to 2 GiB; 32 MiB by default.
         segment_bytes(bytes: u64);
+        /// How long a batch waits for more records.
+        batch_delay(delay: std::time::Duration);
         /// How recovery treats damage to acknowledged data; [`RecoveryPolicy::Strict`] by default.
         recovery(policy: RecoveryPolicy);
     }

@@ -32,7 +32,7 @@ mod damage;
 use std::ops::AddAssign;
 use std::sync::atomic::Ordering;
 
-use crate::compaction::Compact;
+use crate::compaction::{Compact, GROUP_BYTES, GroupRoom};
 use crate::kv::compact::damage::Damaged;
 use crate::kv::copy::CopyStats;
 use crate::kv::index::{KeyHash, Newest};
@@ -47,9 +47,6 @@ use crate::{
     Truncated,
 };
 
-/// The most that one group copies, in bytes and records. Writers of its keys wait meanwhile.
-const GROUP_BYTES: u64 = 256 << 10;
-const GROUP_RECORDS: usize = 4096;
 /// The bytes of copies in flight before compaction waits for them.
 const COPIES_BYTES: u64 = 4 << 20;
 
@@ -102,7 +99,7 @@ impl AddAssign for Compacted {
 #[derive(Default)]
 struct Group {
     records: Vec<(KeyHash, Slot, Vec<u8>)>,
-    bytes: u64,
+    room: GroupRoom,
 }
 
 /// The records that were read of a segment.
@@ -305,12 +302,10 @@ impl Store {
         group: &mut Group,
         copies: &mut Copies,
     ) -> Result<()> {
-        let is_full = group.bytes + slot.record_bytes() > GROUP_BYTES;
-        if is_full || group.records.len() >= GROUP_RECORDS {
-            // Before the record is added: a record of the greatest size fills a batch alone.
+        if !group.room.take(&slot) {
             self.copy(group, copies)?;
+            group.room = GroupRoom::after(&slot, &self.log);
         }
-        group.bytes += slot.record_bytes();
         // Owned bytes: a shared window would keep many dead records in memory for a few live ones.
         group.records.push((hash, slot, data));
         Ok(())
@@ -323,8 +318,7 @@ impl Store {
 
     /// Step 1, for one group.
     fn copy(&self, group: &mut Group, copies: &mut Copies) -> Result<()> {
-        group.bytes = 0;
-        let mut records = std::mem::take(&mut group.records);
+        let mut records = std::mem::take(group).records;
         let mut turn = self.log.at(Durability::Written).in_turn();
         let commit = loop {
             let mut batch = Batch::new();

@@ -88,6 +88,9 @@ struct Shard {
 /// processor's cache for most of them.
 const REPLAY_RUN: usize = 512;
 
+/// A shard keeps memory for so many pending keys when it has none.
+const PENDING_KEPT: usize = 256;
+
 /// A key with records that have numbers and are not acknowledged. Tickets can make them thousands,
 /// so they are counted, not listed.
 #[derive(Debug, Default)]
@@ -339,6 +342,9 @@ impl<'i> ShardGuard<'i> {
         key.records -= 1;
         if key.records == 0 {
             pending.remove(&entry.hash);
+        }
+        if pending.is_empty() {
+            pending.shrink_to(PENDING_KEPT);
         }
         is_superseded && !mutated("kv_land_in_any_order")
     }

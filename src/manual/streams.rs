@@ -68,12 +68,22 @@
 //! so does `ringwal stat --streams DIR`. If a log grows, look for the stream with the most
 //! `live_bytes`: only truncating it helps.
 //!
-//! Two segments are held back for truncations and for this copying. So on a full disk appends fail
-//! with [`NoSpace`](crate::Error::NoSpace) and change nothing, but streams can still be truncated;
-//! then the space comes back, and appends go on. Whoever iterates over
-//! [`Entries`](crate::streams::Entries) keeps the segments that they need until they are dropped.
-//! On a full disk, drop them first: copies may use up the reserve meanwhile, and then truncations
-//! are refused as well.
+//! No segment is removed while [`Entries`](crate::streams::Entries) from before its compaction have
+//! records left. Read them to their end, or drop them.
+//!
+//! # A full disk
+//!
+//! Two segments are held back: one for truncations, one for copies. So on a full disk appends fail
+//! with [`NoSpace`](crate::Error::NoSpace) and change nothing, but streams can still be truncated.
+//! Once a tenth of the oldest segments is dead, the space comes back, and appends go on.
+//!
+//! - A truncation that is synced alone takes a block, so thousands of small ones can use up their
+//!   segment. From then on only a truncation that brings that tenth about is taken. If one is
+//!   refused, truncate further, or truncate many streams in one batch.
+//! - Drop `Entries` first: copies may use up the reserve while they keep the originals.
+//! - A live record that is larger than a segment does not fit into the reserve. It stops the
+//!   compaction until it is truncated or the disk has room. To rule that out, keep
+//!   [`record_bytes_max`](crate::streams::StreamsBuilder::record_bytes_max) below `segment_bytes`.
 //!
 //! # Measured
 //!

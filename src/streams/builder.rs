@@ -59,7 +59,8 @@ impl StreamsBuilder {
         segment_bytes(bytes: u64);
         /// How many freed segments are kept to become spares.
         recycle_segments(count: usize);
-        /// The most bytes of a record, with its index and the name of its stream.
+        /// The most bytes of a record, with its index and the name of its stream. Metadata is a
+        /// record too, which a truncation repeats: leave 8 bytes for its index to grow.
         record_bytes_max(bytes: usize);
         /// The most records of a batch.
         batch_records(count: usize);
@@ -83,11 +84,10 @@ impl StreamsBuilder {
         self
     }
 
-    /// Into how many shares `queue_bytes` are divided, 1 to 1024; 4 by default. One stream may fill
-    /// at least half a share, and at most a whole one, with changes that are not durable yet. Then
-    /// its appends and its metadata wait, and other streams go on. A record that is larger than a
-    /// share goes alone. Truncations count but never wait for the share, nor does metadata in a
-    /// batch of truncations.
+    /// Into how many shares `queue_bytes` are divided, 1 to 1024; 4 by default. A stream's appends
+    /// and metadata wait while its changes that are not durable yet fill a share, and never while
+    /// they fill less than half of one. Other streams go on. The change that fills the share may
+    /// exceed it. Truncations count but never wait for it, nor does metadata in a batch of them.
     pub fn queue_shares(mut self, shares: u64) -> StreamsBuilder {
         self.queue_shares = shares;
         self

@@ -33,21 +33,18 @@
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use crate::compaction::Compact;
+use crate::compaction::{Compact, GroupRoom};
 use crate::mutation::mutated;
 use crate::streams::live::LiveSegments;
 use crate::streams::shared::{Shared, StreamCell};
 use crate::streams::state::LiveStep;
-use crate::streams::write::LockedStreams;
+use crate::streams::write::{LockedStreams, Write};
 use crate::wakers::may_block;
 use crate::{
     Attempted, Batch, Commit, Durability, Error, Log, Payload, Record, Result, Segment, Slot,
     Truncated,
 };
 
-/// The most that one batch of copies has, in bytes and records. Their streams wait meanwhile.
-const GROUP_BYTES: u64 = 256 << 10;
-const GROUP_RECORDS: usize = 1024;
 /// The bytes of copies in flight before compaction waits for them.
 const COPIES_BYTES: u64 = 4 << 20;
 /// How many live records one look at all streams may collect, unless a segment has more.
@@ -118,6 +115,23 @@ struct Copies {
 impl Shared {
     /// The sealed segments that are worth a compaction, oldest first.
     pub(crate) fn worth_compacting(&self, aim: Aim) -> Vec<Segment> {
+        self.worth_compacting_without(&LiveSegments::default(), aim)
+    }
+
+    /// Whether more segments would be worth a compaction for room after these changes.
+    pub(crate) fn lets_compaction_go_further(&self, writes: &[Write<'_>]) -> bool {
+        let mut writes = writes.to_vec();
+        writes.sort_by_key(|write| Arc::as_ptr(write.stream));
+        let mut dead = LiveSegments::default();
+        for writes in writes.chunk_by(|one, next| Arc::ptr_eq(one.stream, next.stream)) {
+            let changes = writes.iter().map(|write| write.change);
+            writes[0].stream.state().removed_by(changes).for_each(|slot| dead.add(slot));
+        }
+        let worth = self.worth_compacting(Aim::Room).len();
+        self.worth_compacting_without(&dead, Aim::Room).len() > worth
+    }
+
+    fn worth_compacting_without(&self, dead: &LiveSegments, aim: Aim) -> Vec<Segment> {
         let mut segments = self.log.segments();
         let before = self.retired.before();
         segments.retain(|segment| segment.first_seq >= before);
@@ -132,7 +146,8 @@ impl Shared {
             Aim::Room => (90, 0),
         };
         for (at, segment) in segments.iter().enumerate() {
-            live += records.live.in_segment(segment.first_seq).bytes;
+            let bytes = |of: &LiveSegments| of.in_segment(segment.first_seq).bytes;
+            live += bytes(&records.live).saturating_sub(bytes(dead));
             all += segment.bytes;
             let is_enough = u128::from(live) * 100 <= u128::from(all) * percent;
             if is_enough && all.saturating_sub(live) >= gain_min {
@@ -176,7 +191,7 @@ impl Shared {
             let (mut copies, mut damaged) = (Copies::default(), Vec::new());
             let before = done.copied_records;
             let mut group = Vec::new();
-            let mut bytes = 0;
+            let mut room = GroupRoom::default();
             while let Some(next) = found.next_if(|next| next.slot.segment() == segment.first_seq) {
                 if self.is_closing() {
                     return Err(Error::Closed);
@@ -184,13 +199,10 @@ impl Shared {
                 match self.log.read(next.slot.place()) {
                     Err(Error::Corrupt(damage)) => damaged.push((next, damage)),
                     read => {
-                        let is_full = bytes + next.slot.record_bytes() > GROUP_BYTES;
-                        if is_full || group.len() >= GROUP_RECORDS {
-                            // Before the record is added: the greatest one fills a batch alone.
-                            bytes = 0;
+                        if !room.take(&next.slot) {
                             self.copy(std::mem::take(&mut group), &mut copies, done)?;
+                            room = GroupRoom::after(&next.slot, &self.log);
                         }
-                        bytes += next.slot.record_bytes();
                         group.push((next, read?));
                     }
                 }

@@ -5,9 +5,10 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use crate::compaction::Compactor;
+use crate::mutation::mutated;
 use crate::streams::shared::Shared;
-use crate::streams::write::Write;
-use crate::{Commit, Durability, Error, Result};
+use crate::streams::write::{Request, Write};
+use crate::{Commit, Durability, Error, Purpose, Result};
 
 /// Dropped, it stops the compactor.
 #[derive(Debug)]
@@ -29,7 +30,7 @@ impl OpenStreams {
 
     /// As [`Shared::write`].
     pub(crate) fn write(&self, writes: &[Write<'_>], durability: Durability) -> Result<u64> {
-        self.then_compact(self.shared.write(writes, durability))
+        self.with_last_resort(Request::new(writes, durability), Shared::write)
     }
 
     /// As [`Shared::submit`].
@@ -38,7 +39,7 @@ impl OpenStreams {
         writes: &[Write<'_>],
         durability: Durability,
     ) -> Result<(u64, Commit)> {
-        self.then_compact(self.shared.submit(writes, durability))
+        self.with_last_resort(Request::new(writes, durability), Shared::submit)
     }
 
     /// As [`Shared::submit_if_room`].
@@ -47,7 +48,7 @@ impl OpenStreams {
         writes: &[Write<'_>],
         durability: Durability,
     ) -> Result<Option<(u64, Commit)>> {
-        self.then_compact(self.shared.submit_if_room(writes, durability))
+        self.then_compact(self.shared.submit_if_room(Request::new(writes, durability)))
     }
 
     /// As [`Shared::submit_async`].
@@ -56,15 +57,52 @@ impl OpenStreams {
         writes: &[Write<'_>],
         durability: Durability,
     ) -> Result<(u64, Commit)> {
-        self.then_compact(self.shared.submit_async(writes, durability).await)
+        let request = Request::new(writes, durability);
+        let written = self.then_compact(self.shared.submit_async(request).await);
+        match self.last_resort(request, &written) {
+            Some(again) => self.then_make_room(self.shared.submit_async(again).await),
+            None => written,
+        }
+    }
+
+    fn with_last_resort<T>(
+        &self,
+        request: Request<'_>,
+        write: impl Fn(&Shared, Request<'_>) -> Result<T>,
+    ) -> Result<T> {
+        let written = self.then_compact(write(&self.shared, request));
+        match self.last_resort(request, &written) {
+            Some(again) => self.then_make_room(write(&self.shared, again)),
+            None => written,
+        }
+    }
+
+    /// A small truncation takes more room than it frees, so these can use up their part of the
+    /// reserve. The log would then be full for ever. So one that was refused may use the room of
+    /// the compaction that it makes possible.
+    fn last_resort<'w, T>(&self, request: Request<'w>, written: &Result<T>) -> Option<Request<'w>> {
+        let helps = matches!(written, Err(Error::NoSpace { .. }))
+            && request.purpose == Purpose::Delete
+            && self.lets_compaction_go_further(request.writes)
+            && !mutated("streams_without_last_resort");
+        helps.then_some(Request { purpose: Purpose::Compact, ..request })
+    }
+
+    fn then_make_room<T>(&self, written: Result<T>) -> Result<T> {
+        self.note_shortage();
+        self.then_compact(written)
+    }
+
+    fn note_shortage(&self) {
+        self.needs_room.store(true, Ordering::Relaxed);
+        self.may_have_space.store(true, Ordering::Release);
     }
 
     /// After a write: wakes the compactor if a compaction is due.
     #[inline(always)]
     fn then_compact<T>(&self, written: Result<T>) -> Result<T> {
         if let Err(Error::NoSpace { .. }) = &written {
-            self.needs_room.store(true, Ordering::Relaxed);
-            self.may_have_space.store(true, Ordering::Release);
+            self.note_shortage();
         }
         if let Some(compactor) = &self.compactor {
             compactor.wake_if_due(&*self.shared, written.as_ref().err());

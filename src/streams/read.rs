@@ -139,8 +139,8 @@ pub struct Entries {
     /// The index of the next one.
     next: u64,
     slots: std::vec::IntoIter<Slot>,
-    /// Keeps their segments.
-    pin: Pin,
+    /// Keeps all segments, until the last record is read.
+    pin: Option<Pin>,
 }
 
 impl Entries {
@@ -159,18 +159,19 @@ impl Entries {
         };
         shared.check_usable()?;
         let (shared, stream) = (Arc::clone(shared), Arc::clone(stream));
+        pin.must_not_wait(slots.is_empty());
+        let pin = Some(pin).filter(|_| !slots.is_empty());
         Ok(Entries { shared, stream, next, slots: slots.into_iter(), pin })
     }
-}
 
-impl Entries {
     /// Whether all that are left are in memory now, so that no call waits for the disk, nor does
     /// dropping this. Then a task may iterate by itself, instead of on a thread that may block.
     pub fn are_recent(&self) -> bool {
+        let Some(pin) = &self.pin else { return true };
         let records = self.shared.records.lock();
         let are_recent = self.slots.as_slice().iter().all(|slot| records.recent.has(slot.seq()));
-        let never_waits = are_recent && !self.pin.keeps_any();
-        self.pin.must_not_wait(never_waits);
+        let never_waits = are_recent && !pin.keeps_any();
+        pin.must_not_wait(never_waits);
         never_waits
     }
 }
@@ -203,6 +204,7 @@ impl Iterator for Entries {
         if entry.is_err() {
             self.slots = Vec::new().into_iter();
         }
+        self.pin.take_if(|_| self.slots.as_slice().is_empty());
         Some(entry)
     }
 

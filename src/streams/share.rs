@@ -25,9 +25,9 @@ impl OnItsWay {
         self.newer = Half { bytes: self.newer.bytes + bytes, last_seq: seq };
     }
 
-    /// The record that has to be durable before the stream asks again for so many bytes more. A
-    /// record may always go alone, however large it is.
-    pub(crate) fn waits_for(&mut self, bytes: u64, share: u64, durable: Seq) -> Option<Seq> {
+    /// The record that has to be durable before the stream asks again, if it has filled its share.
+    /// The size of the next change does not count: small ones could keep a large one out for ever.
+    pub(crate) fn waits_for(&mut self, share: u64, durable: Seq) -> Option<Seq> {
         let OnItsWay { older, newer } = self;
         for half in [&mut *older, &mut *newer] {
             if half.last_seq <= durable.get() {
@@ -37,7 +37,7 @@ impl OnItsWay {
         if older.bytes == 0 && newer.bytes >= share / 2 {
             *older = std::mem::take(newer);
         }
-        if older.bytes + newer.bytes + bytes <= share || mutated("streams_share_for_all") {
+        if older.bytes + newer.bytes < share || mutated("streams_share_for_all") {
             return None;
         }
         [older, newer].iter().find(|half| half.bytes > 0).map(|half| Seq::new(half.last_seq))
@@ -57,7 +57,7 @@ mod tests {
         #![proptest_config(ProptestConfig { failure_persistence: None, ..Default::default() })]
 
         #[test]
-        fn a_stream_never_has_more_than_its_share_and_never_waits_below_half_of_it(
+        fn a_stream_waits_when_it_has_its_share_and_never_below_half_of_it(
             records in vec((prop_oneof![9 => 1..200_u64, 1 => 1..2 * SHARE], 0..2_u64), 0..200),
         ) {
             let (mut on_its_way, mut sizes, mut durable) = (OnItsWay::default(), Vec::new(), 0);
@@ -65,12 +65,12 @@ mod tests {
                 let last = sizes.len() as u64;
                 let queued = |durable: u64| sizes[durable as usize..].iter().sum::<u64>();
                 durable = last.min(durable + synced);
-                while let Some(seq) = on_its_way.waits_for(bytes, SHARE, Seq::new(durable)) {
-                    prop_assert!(queued(durable) + bytes > SHARE / 2);
+                while let Some(seq) = on_its_way.waits_for(SHARE, Seq::new(durable)) {
+                    prop_assert!(queued(durable) >= SHARE / 2);
                     prop_assert!((durable + 1..=last).contains(&seq.get()));
                     durable = seq.get();
                 }
-                prop_assert!(durable == last || queued(durable) + bytes <= SHARE);
+                prop_assert!(queued(durable) < SHARE);
                 on_its_way.add(last + 1, bytes);
                 sizes.push(bytes);
             }

@@ -155,6 +155,24 @@ impl StreamState {
         self.slots.range(at(first)..at(next))
     }
 
+    /// What is live now, and would not be after these changes.
+    pub(crate) fn removed_by<'c>(
+        &self,
+        changes: impl Iterator<Item = &'c Change<'c>>,
+    ) -> impl Iterator<Item = &Slot> {
+        let Bounds { first, next, .. } = self.bounds;
+        let (mut kept, mut beginning) = (first..next, None);
+        for change in changes {
+            match *change {
+                Change::TruncateFront(first) => kept.start = first.clamp(kept.start, kept.end),
+                Change::TruncateEnd(next) => kept.end = next.clamp(kept.start, kept.end),
+                Change::Delete => (kept.end, beginning) = (kept.start, self.beginning.as_ref()),
+                Change::Append(_) | Change::Meta(_) => {}
+            }
+        }
+        self.slots(first, kept.start).chain(self.slots(kept.end, next)).chain(beginning)
+    }
+
     /// The place of a record, if the stream has it.
     pub(crate) fn slot(&self, index: u64) -> Option<Slot> {
         let at = usize::try_from(index.checked_sub(self.bounds.first)?).ok()?;

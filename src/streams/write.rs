@@ -11,7 +11,6 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::task::Poll;
 
-use crate::format::RECORD_HEAD_SIZE;
 use crate::mutation::mutated;
 use crate::streams::record::{Head, Step};
 use crate::streams::shared::{Shared, StreamCell};
@@ -28,6 +27,29 @@ pub(crate) struct Write<'w> {
     pub(crate) change: &'w Change<'w>,
 }
 
+/// Changes that happen all or none.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Request<'w> {
+    pub(crate) writes: &'w [Write<'w>],
+    pub(crate) durability: Durability,
+    pub(crate) purpose: Purpose,
+}
+
+impl<'w> Request<'w> {
+    /// On a full disk, changes that free space may use what is reserved for them, also with
+    /// metadata beside them: whoever truncates notes how far.
+    #[inline(always)]
+    pub(crate) fn new(writes: &'w [Write<'w>], durability: Durability) -> Request<'w> {
+        let appends = writes.iter().any(|write| matches!(write.change, Change::Append(_)));
+        let frees = !appends && writes.iter().any(|write| write.change.frees());
+        let purpose = match frees && !mutated("streams_truncate_without_reserve") {
+            true => Purpose::Delete,
+            false => Purpose::Keep,
+        };
+        Request { writes, durability, purpose }
+    }
+}
+
 /// What an attempt comes to.
 enum Outcome<'s> {
     /// The records have their numbers; with the index of the last one that was appended.
@@ -40,43 +62,34 @@ enum Outcome<'s> {
 impl Shared {
     /// Makes changes, all or none, and waits until they are durable. Returns the index of the last
     /// record that was appended.
-    pub(crate) fn write(&self, writes: &[Write<'_>], durability: Durability) -> Result<u64> {
+    pub(crate) fn write(&self, request: Request<'_>) -> Result<u64> {
         may_block()?;
-        let (turn, admitted, index) = self.admit(writes, durability, true)?;
+        let (turn, admitted, index) = self.admit(request, true)?;
         drop(turn.wait(admitted)?);
         Ok(index)
     }
 
     /// Makes changes, all or none, and returns when they have their place in the log.
-    pub(crate) fn submit(
-        &self,
-        writes: &[Write<'_>],
-        durability: Durability,
-    ) -> Result<(u64, Commit)> {
-        let (turn, admitted, index) = self.admit(writes, durability, false)?;
+    pub(crate) fn submit(&self, request: Request<'_>) -> Result<(u64, Commit)> {
+        let (turn, admitted, index) = self.admit(request, false)?;
         Ok((index, turn.submit(admitted)))
     }
 
-    fn admit(
-        &self,
-        writes: &[Write<'_>],
-        durability: Durability,
-        waits: bool,
-    ) -> Result<(InTurn<'_>, Admitted<'_>, u64)> {
+    fn admit(&self, request: Request<'_>, waits: bool) -> Result<(InTurn<'_>, Admitted<'_>, u64)> {
         // Before any lock: in a forked child, a lock may be held for ever.
         self.log.require_own_process()?;
-        if writes.len() > 1 && mutated("streams_batch_in_two_parts") {
-            self.write(&writes[..1], durability)?;
-            return self.admit(&writes[1..], durability, waits);
+        if request.writes.len() > 1 && mutated("streams_batch_in_two_parts") {
+            self.write(Request { writes: &request.writes[..1], ..request })?;
+            return self.admit(Request { writes: &request.writes[1..], ..request }, waits);
         }
-        let mut turn = self.log.at(durability).in_turn();
+        let mut turn = self.log.at(request.durability).in_turn();
         loop {
-            match self.attempt(writes, &mut turn, waits)? {
+            match self.attempt(request, &mut turn, waits)? {
                 Outcome::Taken(admitted, index) => return Ok((turn, admitted, index)),
                 Outcome::NotYet(queued) => turn.block(queued)?,
                 Outcome::ShareIsFull(seq) => {
                     // Who waits for room of its own must not stand in the line for everybody's.
-                    turn = self.log.at(durability).in_turn();
+                    turn = self.log.at(request.durability).in_turn();
                     self.log.wait_durable(seq)?;
                 }
             }
@@ -85,15 +98,11 @@ impl Shared {
 
     /// [`submit`](Self::submit) if that takes no wait.
     #[inline(always)]
-    pub(crate) fn submit_if_room(
-        &self,
-        writes: &[Write<'_>],
-        durability: Durability,
-    ) -> Result<Option<(u64, Commit)>> {
+    pub(crate) fn submit_if_room(&self, request: Request<'_>) -> Result<Option<(u64, Commit)>> {
         self.log.require_own_process()?;
-        let mut turn = self.log.at(durability).in_turn();
+        let mut turn = self.log.at(request.durability).in_turn();
         // Dropped before the turn: it may hold the lock that the turn needs to leave the line.
-        let outcome = self.attempt(writes, &mut turn, false)?;
+        let outcome = self.attempt(request, &mut turn, false)?;
         Ok(match outcome {
             Outcome::Taken(admitted, index) => Some((index, turn.submit(admitted))),
             Outcome::NotYet(_) | Outcome::ShareIsFull(_) => None,
@@ -101,21 +110,17 @@ impl Shared {
     }
 
     /// [`submit`](Self::submit) that blocks no thread.
-    pub(crate) async fn submit_async(
-        &self,
-        writes: &[Write<'_>],
-        durability: Durability,
-    ) -> Result<(u64, Commit)> {
+    pub(crate) async fn submit_async(&self, request: Request<'_>) -> Result<(u64, Commit)> {
         loop {
             self.log.require_own_process()?;
-            let mut turn = self.log.at(durability).in_turn();
+            let mut turn = self.log.at(request.durability).in_turn();
             let attempt = poll_fn(|context| {
                 if let Err(forked) = self.log.require_own_process() {
                     return Poll::Ready(Err(forked));
                 }
                 // Foreign code, so before the locks.
                 let waker = context.waker().clone();
-                match self.attempt(writes, &mut turn, false) {
+                match self.attempt(request, &mut turn, false) {
                     Ok(Outcome::NotYet(queued)) => {
                         let before = queued.wake_by(waker);
                         drop(before);
@@ -143,21 +148,21 @@ impl Shared {
     #[inline(always)]
     fn attempt<'s>(
         &'s self,
-        writes: &[Write<'_>],
+        request: Request<'_>,
         turn: &mut InTurn<'s>,
         waits: bool,
     ) -> Result<Outcome<'s>> {
-        let [write] = writes else { return self.attempt_batch(writes, turn, waits) };
+        let [write] = request.writes else { return self.attempt_batch(request, turn, waits) };
         let mut state = write.stream.state();
         state.prefetch();
+        let purpose = request.purpose;
+        if let Some(seq) = self.waits_for(&mut state, purpose) {
+            return Ok(Outcome::ShareIsFull(seq));
+        }
         let meta = state.bounds().meta_for(write.change);
         let step = write.change.step(state.bounds(), &meta);
         let mut head = Head::new();
         let [first, rest] = step.encode(write.stream.id.as_ref(), &mut head);
-        let (bytes, purpose) = (RECORD_HEAD_SIZE + first.len() + rest.len(), purpose(writes));
-        if let Some(seq) = self.waits_for(&mut state, bytes, purpose) {
-            return Ok(Outcome::ShareIsFull(seq));
-        }
         let pieces = Pieces(&[IoSlice::new(first), IoSlice::new(rest)]);
         let payload = match rest.is_empty() {
             true => self.log.payload(&first, purpose)?,
@@ -167,7 +172,9 @@ impl Shared {
             Attempted::NotYet(queued) => Ok(Outcome::NotYet(queued)),
             Attempted::Taken(admitted) => {
                 let index = state.bounds().next;
-                self.apply(&step, &mut state, admitted.commit().record_ref())?;
+                let place = admitted.commit().record_ref();
+                self.apply(&step, &mut state, place)?;
+                self.see_segment(place, purpose);
                 Ok(Outcome::Taken(admitted, index))
             }
         }
@@ -175,13 +182,16 @@ impl Shared {
 
     fn attempt_batch<'s>(
         &'s self,
-        writes: &[Write<'_>],
+        request: Request<'_>,
         turn: &mut InTurn<'s>,
         waits: bool,
     ) -> Result<Outcome<'s>> {
+        let Request { writes, purpose, .. } = request;
         let mut streams = writes.iter().map(|write| Arc::clone(write.stream)).collect();
         let mut streams = LockedStreams::of(&mut streams);
-        let mut bytes = vec![0; streams.states.len()];
+        if let Some(seq) = streams.states.iter_mut().find_map(|it| self.waits_for(it, purpose)) {
+            return Ok(Outcome::ShareIsFull(seq));
+        }
         // What becomes of the streams while the records are encoded; they count only once they have
         // their numbers.
         let mut bounds: Vec<Bounds> =
@@ -195,16 +205,8 @@ impl Shared {
             let step = write.change.step(bounds, &meta);
             let [first, rest] = step.encode(write.stream.id.as_ref(), &mut head);
             batch.push_parts([first, rest])?;
-            let len = first.len() + rest.len();
-            lens.push(len as u32);
-            bytes[stream] += RECORD_HEAD_SIZE + len;
+            lens.push((first.len() + rest.len()) as u32);
             bounds.apply(&step);
-        }
-        let purpose = purpose(writes);
-        for (state, bytes) in streams.states.iter_mut().zip(bytes) {
-            if let Some(seq) = self.waits_for(state, bytes, purpose) {
-                return Ok(Outcome::ShareIsFull(seq));
-            }
         }
         let records = &batch;
         let payload = self.log.payload(&records, purpose)?;
@@ -212,6 +214,7 @@ impl Shared {
             Attempted::NotYet(queued) => Ok(Outcome::NotYet(queued)),
             Attempted::Taken(admitted) => {
                 let mut place = admitted.commit().record_ref();
+                self.see_segment(place, purpose);
                 let mut index = 0;
                 for (at, write) in writes.iter().enumerate() {
                     place = if at == 0 { place } else { place.next(lens[at]) };
@@ -229,32 +232,34 @@ impl Shared {
     }
 
     /// What has to be durable before a stream's share has room. A truncation waits for no sync.
-    fn waits_for(&self, state: &mut StreamState, bytes: usize, purpose: Purpose) -> Option<Seq> {
+    fn waits_for(&self, state: &mut StreamState, purpose: Purpose) -> Option<Seq> {
         let (share, durable) = (self.options.share_bytes, self.log.durable_seq());
-        let seq = state.on_its_way.waits_for(bytes as u64, share, durable);
+        let seq = state.on_its_way.waits_for(share, durable);
         seq.filter(|_| purpose == Purpose::Keep)
+    }
+
+    /// If a request begins a segment, the one before may be compacted.
+    #[inline(always)]
+    fn see_segment(&self, first: RecordRef, purpose: Purpose) {
+        if first.seq() == first.segment() {
+            // What is kept gets no segment of the reserve, so then a shortage is over.
+            self.needs_room.fetch_and(purpose != Purpose::Keep, Ordering::Relaxed);
+            self.may_have_space.store(true, Ordering::Relaxed);
+        }
     }
 
     /// A step whose record has a place happens.
     #[inline(always)]
     fn apply(&self, step: &Step<'_>, state: &mut StreamState, place: RecordRef) -> Result<()> {
         let (slot, written) = (self.log.slot_of(place)?, self.log.written_seq().get());
-        let begins_segment = place.seq() == place.segment();
         if let Step::Record { data, .. } = *step {
             state.push(slot);
             let data = data.into();
             let mut records = self.records.lock();
             records.recent.push(slot.seq(), Some(data), written);
             records.live.add(&slot);
-            if begins_segment {
-                // Appends get no segment of the reserve, so a shortage is over.
-                self.needs_room.store(false, Ordering::Relaxed);
-            }
         } else {
             self.apply_bounds(step, state, slot, written);
-        }
-        if begins_segment {
-            self.may_have_space.store(true, Ordering::Relaxed);
         }
         Ok(())
     }
@@ -300,16 +305,5 @@ impl<'s> LockedStreams<'s> {
     fn position(&self, stream: &Arc<StreamCell>) -> usize {
         let found = self.streams.binary_search_by_key(&Arc::as_ptr(stream), Arc::as_ptr);
         found.expect("the streams that are asked for are locked")
-    }
-}
-
-/// On a full disk, changes that free space may use what is reserved for them, also with metadata
-/// beside them: whoever truncates notes how far.
-fn purpose(writes: &[Write<'_>]) -> Purpose {
-    let appends = writes.iter().any(|write| matches!(write.change, Change::Append(_)));
-    let frees = writes.iter().any(|write| write.change.frees());
-    match !appends && frees && !mutated("streams_truncate_without_reserve") {
-        true => Purpose::Delete,
-        false => Purpose::Keep,
     }
 }

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use ringwal::kv::DataWal;
+use ringwal::kv::{DataWal, WriteBatch};
 use ringwal::{Durability, Error, SimDisk};
 
 use crate::{Map, contents};
@@ -154,4 +154,28 @@ fn without_a_reserve_a_full_store_refuses_deletes() {
     fill(&store, 700);
     assert!(matches!(store.delete(key(0)), Err(Error::NoSpace { .. })));
     assert_eq!(store.stats().reserve_bytes, 0);
+}
+
+#[test]
+fn compactions_that_copy_nearly_everything_do_not_eat_up_the_reserve() {
+    const BATCH_KEYS: usize = 135;
+    let disk = SimDisk::new(1);
+    disk.set_unit(4096);
+    disk.set_capacity(Some(2 << 20));
+    let store = DataWal::builder("sim").segment_bytes(64 << 10).open_sim(&disk).unwrap();
+    for first in (0..).step_by(BATCH_KEYS) {
+        let mut batch = WriteBatch::new();
+        for key in first..first + BATCH_KEYS {
+            batch.put(format!("{key:05}"), [0; 100]).unwrap();
+        }
+        if store.write(&batch).is_err() {
+            break;
+        }
+    }
+    for key in (0..500).map(|key| format!("{key:05}")) {
+        if store.delete(&key).is_err() {
+            store.compact().unwrap();
+            assert!(store.delete(&key).unwrap());
+        }
+    }
 }

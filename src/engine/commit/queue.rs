@@ -244,6 +244,12 @@ impl WriteQueue {
         self.active.as_ref().map(|active| (active.first_seq, self.next_place(active)))
     }
 
+    /// The payload that one more batch in the active segment could have.
+    pub(crate) fn segment_room(&self) -> u64 {
+        let begins = |active| self.next_place(active) + HEADER_SIZE as u64;
+        self.active.as_ref().map_or(0, |active| active.capacity.saturating_sub(begins(active)))
+    }
+
     /// Closes the open batch and opens one that holds at least `bytes` of payload.
     #[inline(never)]
     fn open_batch(

@@ -2,7 +2,7 @@
 
 use super::*;
 use crate::SimDisk;
-use crate::streams::Streams;
+use crate::streams::{StreamBatch, Streams};
 
 fn open(disk: &SimDisk) -> Streams {
     Streams::builder("sim").segment_bytes(64 << 10).open_sim(disk).unwrap()
@@ -36,7 +36,10 @@ fn with_room_on_the_disk_each_copied_byte_frees_another_one() {
     (0..).find(|nth| streams.stream(nth % 4).unwrap().append([7; 8000]).is_err());
     disk.set_capacity(None);
     for nth in 0..200 {
-        streams.stream(nth % 4).unwrap().append([7; 8000]).unwrap();
+        // As Raft writes, so that no segment begins with a record of a stream.
+        let mut batch = StreamBatch::new();
+        batch.truncate_after(nth % 4, 1 << 40).unwrap().append(nth % 4, [7; 8000]).unwrap();
+        streams.write(&batch).unwrap();
     }
     streams.stream(0).unwrap().delete().unwrap();
     assert!(!streams.open.is_due());
@@ -44,4 +47,53 @@ fn with_room_on_the_disk_each_copied_byte_frees_another_one() {
     assert!(streams.open.is_due());
     let done = streams.open.compact(Aim::Balance).unwrap();
     assert!((1..=done.freed_bytes / 2).contains(&done.copied_bytes), "{done:?}");
+}
+
+#[test]
+fn small_truncations_that_use_up_their_reserve_do_not_keep_a_disk_full() {
+    let mut batch = StreamBatch::new();
+    for _ in 0..142 {
+        batch.append(1, [7; 100]).unwrap();
+    }
+    // With all that may be left over beside whole segments.
+    for left_over in 0..16 {
+        let disk = SimDisk::new(left_over);
+        disk.set_unit(4096);
+        disk.set_capacity(Some((2 << 20) + left_over * 4096));
+        let mut streams = open(&disk);
+        while streams.write(&batch).is_ok() {}
+        let end = streams.stream(1).unwrap().range().unwrap().end;
+        let consume = |streams: &Streams, index| {
+            let mut purge = StreamBatch::new();
+            let purged = streams.write(purge.truncate_before(1, index).unwrap());
+            streams.compact().unwrap();
+            purged
+        };
+        let refused = (1..end).find(|&index| consume(&streams, index).is_err()).unwrap();
+        if left_over % 2 == 1 {
+            streams.close().unwrap();
+            streams = open(&disk);
+        }
+        for index in (refused..end / 2).step_by(50) {
+            let _refused_until_it_helps = consume(&streams, index);
+        }
+        consume(&streams, end / 2).unwrap();
+        let kept = streams.stream(1).unwrap().entries(..).unwrap().map(Result::unwrap);
+        assert!(kept.map(|entry| entry.index()).eq(end / 2..end));
+        streams.write(&batch).unwrap();
+    }
+}
+
+#[test]
+fn entries_that_have_no_record_left_keep_no_segment() {
+    let streams = open(&SimDisk::new(7));
+    let stream = streams.stream(1).unwrap();
+    let _empty = stream.entries(..).unwrap();
+    for _ in 0..20 {
+        stream.append([7; 8000]).unwrap();
+    }
+    let mut read = stream.entries(..2).unwrap();
+    assert_eq!(read.by_ref().count(), 2);
+    stream.delete().unwrap();
+    assert!(streams.compact().unwrap().freed_segments > 0);
 }

@@ -13,34 +13,44 @@
 //! - E1 While the reserve is not whole, what is prepared goes there first.
 //! - E2 A segment of the reserve that was taken takes no record of less purpose, until the reserve
 //!   is whole again: from then on it is a segment like any other.
+//! - E3 Compaction gets whatever room there is. The segment that it has freed is shorter than one
+//!   of the reserve, so where that is refused, half as much is asked for, and so on.
 
 use crate::engine::commit::queue::WriteQueue;
-use crate::engine::commit::queue::room::Purpose;
+use crate::engine::commit::queue::room::{Purpose, ReserveLimits};
 use crate::io::FileId;
+use crate::mutation::mutated;
 
 impl WriteQueue {
     /// The next segment for records of so many bytes, if one is ready.
     pub(super) fn take_spare(&mut self, need: u64, purpose: Purpose) -> Option<(FileId, u64)> {
         let Some(at) = self.spares.iter().position(|&(_, size)| size >= need) else {
-            return self.reserve.take(need, purpose);
+            let taken = self.reserve.take(need, purpose);
+            if purpose == Purpose::Compact && !mutated("compact_into_whole_segments") {
+                self.reserve.compaction_needs = taken.is_none().then_some(need);
+            }
+            return taken;
         };
         self.reserve.least = Purpose::Keep;
         Some(self.spares.remove(at))
     }
 
     pub(super) fn reserve_is_whole(&self) -> bool {
-        self.reserve.ready.len() >= self.limits.reserve.segments
+        let ReserveLimits { segments, bytes } = self.limits.reserve;
+        self.reserve.ready.iter().filter(|&&(_, size)| size >= bytes).count() >= segments
     }
 
     /// The bytes of a segment to prepare for the reserve, if it is not whole.
     pub(super) fn reserve_request(&mut self) -> Option<u64> {
-        self.reserve.is_preparing = !self.reserve_is_whole();
-        self.reserve.is_preparing.then_some(self.limits.reserve.bytes)
+        let bytes = self.reserve.shorter.take().unwrap_or(self.limits.reserve.bytes);
+        self.reserve.preparing = (!self.reserve_is_whole()).then_some(bytes);
+        self.reserve.preparing
     }
 
     /// Takes in what was prepared, if it is for the reserve.
     pub(super) fn reserve_ready(&mut self, file: FileId, capacity: u64) -> bool {
-        if !std::mem::take(&mut self.reserve.is_preparing) {
+        self.reserve.compaction_needs = None;
+        if self.reserve.preparing.take().is_none() {
             return false;
         }
         self.reserve.ready.push((file, capacity));
@@ -50,16 +60,19 @@ impl WriteQueue {
         true
     }
 
-    /// What was being prepared for the reserve did not come about: nobody's wish waits for it.
-    pub(super) fn reserve_refused(&mut self) {
-        if std::mem::take(&mut self.reserve.is_preparing) {
-            self.wanted = None;
-        }
+    /// What was being prepared did not come about. Returns whether less is asked for instead (E3).
+    pub(super) fn reserve_refused(&mut self) -> bool {
+        let Some(refused) = self.reserve.preparing.take() else { return false };
+        let need = self.reserve.compaction_needs.filter(|&need| need < refused);
+        self.reserve.shorter = need.map(|need| need.max(refused / 2));
+        // Nobody else's wish waits for the reserve.
+        (self.reserve.compaction_needs, self.wanted) = (need, need);
+        need.is_some()
     }
 
     /// Whether what is being prepared is for the reserve.
     pub(crate) fn prepares_reserve(&self) -> bool {
-        self.reserve.is_preparing
+        self.reserve.preparing.is_some()
     }
 
     /// How many segments are held back, and their bytes.

@@ -40,8 +40,12 @@ impl ReserveLimits {
 #[derive(Debug, Default)]
 pub(super) struct Reserve {
     pub(super) ready: Vec<(FileId, u64)>,
-    /// What is being prepared is for the reserve.
-    pub(super) is_preparing: bool,
+    /// The bytes of what is being prepared, if that is for the reserve.
+    pub(super) preparing: Option<u64>,
+    /// A compaction cannot go on without a segment of so many bytes.
+    pub(super) compaction_needs: Option<u64>,
+    /// The bytes to ask for next, after more were refused.
+    pub(super) shorter: Option<u64>,
     /// The least purpose that the active segment is for.
     pub(super) least: Purpose,
 }

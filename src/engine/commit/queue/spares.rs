@@ -92,7 +92,9 @@ impl WriteQueue {
     /// There is no room for a spare.
     pub(crate) fn spare_refused(&mut self, cause: Arc<Error>) {
         self.preparing = false;
-        self.reserve_refused();
+        if self.reserve_refused() {
+            return;
+        }
         self.refusals += 1;
         (self.refusal, self.is_answer) = (Some(cause), self.is_asked_for);
     }
