@@ -73,8 +73,9 @@
 //!
 //! For the same reason any other choice is compared again while the log runs. Of every 256 batches,
 //! eight go by `write-then-sync`. Once the chosen strategy is no longer clearly faster,
-//! `write-then-sync` is taken until the log is opened again. A strategy that was asked for never
-//! changes.
+//! `write-then-sync` is taken until the log is opened again. `linked` is also left as soon as a
+//! thread waits in an append, because that thread is faster by itself. A strategy that was asked
+//! for never changes.
 //!
 //! `linked` takes one system call per batch, but always a hand-over to the ring thread and to a
 //! kernel worker. On the virtual disk that was measured, that halves the rate of one thread, and of

@@ -35,7 +35,10 @@ impl Committer {
             metrics.write_micros.record_micros(took.saturating_sub(synced_in));
             metrics.sync_micros.record_micros(synced_in);
         }
-        if by == Taker::Ring && strategy.is_some_and(|it| self.selector.took(it, took)) {
+        let might_lead = stats.waiters > 0 && self.config.inline;
+        let changes =
+            |it| might_lead && self.selector.missed_a_leader() || self.selector.took(it, took);
+        if by == Taker::Ring && strategy.is_some_and(changes) {
             let to = self.selector.now();
             metrics.strategy = Some(to);
             self.notifications.note(|| Event::StrategyChanged { to });

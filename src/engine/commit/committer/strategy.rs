@@ -7,6 +7,9 @@
 //! and when they are not clearly slower than as many before them, all later ones do, until the
 //! log is opened again.
 //!
+//! That comparison does not see what a linked sync costs threads that wait: none of them can commit
+//! its own batch. So the first batch with such a thread ends it.
+//!
 //! Pure: it is told how long a batch took.
 
 use std::collections::VecDeque;
@@ -55,6 +58,16 @@ impl StrategySelector {
         }
         self.batches = (self.batches + 1) % PERIOD;
         if self.batches as usize >= PERIOD as usize - SAMPLE { BASE } else { self.now }
+    }
+
+    /// A thread has waited for the ring thread, and might have led. Returns whether that changed
+    /// the choice.
+    pub(super) fn missed_a_leader(&mut self) -> bool {
+        let changes = !self.fixed && self.now == Strategy::LinkedFsync;
+        if changes {
+            (self.now, self.fixed) = (BASE, true);
+        }
+        changes
     }
 
     /// A batch took so long on the ring thread. Returns whether that changed the choice.
@@ -122,6 +135,20 @@ mod tests {
         let (base, changes) =
             run(&mut selector, 3, |strategy| if strategy == BASE { 9 } else { 1 });
         assert_eq!((base, changes), (3 * PERIOD, 0));
+    }
+
+    #[test]
+    fn a_linked_sync_is_left_for_threads_that_wait_unless_it_was_asked_for() {
+        let linked = Strategy::LinkedFsync;
+        for (first, fixed, then) in [
+            (linked, false, BASE),
+            (linked, true, linked),
+            (Strategy::Dsync, false, Strategy::Dsync),
+        ] {
+            let mut selector = StrategySelector::new(first, fixed);
+            assert_eq!(selector.missed_a_leader(), first != then);
+            assert_eq!((selector.missed_a_leader(), selector.next()), (false, then));
+        }
     }
 
     #[test]
