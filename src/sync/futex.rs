@@ -31,9 +31,9 @@ mod system {
             futex_wait(&self.0, seen, timeout);
         }
 
-        /// Wakes up to `count` of the threads that sleep.
-        pub(crate) fn wake_some(&self, count: u32) {
-            futex_wake(&self.0, count);
+        /// Wakes one of the threads that sleep.
+        pub(crate) fn wake_one(&self) {
+            futex_wake(&self.0, 1);
         }
 
         pub(crate) fn wake_all(&self) {
@@ -91,11 +91,11 @@ mod portable {
             }
         }
 
-        /// Wakes up to `count` of the threads that sleep.
-        pub(crate) fn wake_some(&self, count: u32) {
+        /// Wakes one of the threads that sleep.
+        pub(crate) fn wake_one(&self) {
             // A thread that compared before the number grew has to be waiting by now.
             drop(self.lock.lock());
-            (0..count).for_each(|_| self.cond.notify_one());
+            self.cond.notify_one();
         }
 
         pub(crate) fn wake_all(&self) {

@@ -4,8 +4,8 @@
 //! A latch is raised in stages, from pending to written to synced, or it fails for good. Waking all
 //! threads that sleep on it takes one system call, none if nobody sleeps; each waiting task is
 //! woken by its [`Waker`], and each callback is called, outside of any lock. The threads come
-//! first, and the leader of the next batch behind them or, in a crowd, behind the first few; then
-//! tasks, in order of arrival; then callbacks.
+//! first, and the leader of the next batch behind them; then tasks, in order of arrival; then
+//! callbacks.
 //!
 //! ```text
 //!   PENDING -> LED -> Written -> Synced          PENDING, LED, Written -> FAILED
@@ -60,18 +60,6 @@ const NOT_CALLED: u32 = 0;
 const CALLED: u32 = 1;
 /// A ticket was woken in place of an appender, and has woken all.
 const PASSED_ON: u32 = 2;
-
-/// To wake more sleepers than this takes as long as a flush, or longer. So the leader of the next
-/// batch is called behind the first of them, one part in [`FIRST_PART`], and its flush runs while
-/// the others are woken. At 256 threads 1.15 times the records per second (2026-11-28, two
-/// processors); a half instead of a tenth gives 1.08 times, and shorter tails.
-const MANY: u32 = if CHECKED { 1 } else { 64 };
-
-/// See [`MANY`].
-const FIRST_PART: u32 = if CHECKED { 2 } else { 10 };
-
-/// A checker of schedules has two threads to spare.
-const CHECKED: bool = cfg!(any(ringwal_loom, ringwal_shuttle));
 
 /// What became of a wait.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -222,11 +210,21 @@ impl Latch {
 
     /// Calls one of the appenders that wait to commit the batch. There must be one.
     pub(crate) fn call_leader(&self) {
+        self.offer_lead();
+        self.wake_leader();
+    }
+
+    /// From here on the next appender that looks at the latch leads.
+    fn offer_lead(&self) {
         // L4: the call first.
         self.call.store(CALLED, Ordering::SeqCst);
         self.word.raise(LED);
-        if self.sleepers.load(Ordering::SeqCst) > 0 {
-            self.word.wake_some(1);
+    }
+
+    /// Wakes an appender to lead, unless one has taken the offer.
+    fn wake_leader(&self) {
+        if self.is_called() && self.sleepers.load(Ordering::SeqCst) > 0 {
+            self.word.wake_one();
         }
     }
 
@@ -309,43 +307,46 @@ impl Latch {
 
     /// Raises the latch to `stage` and wakes all who wait for it.
     pub(crate) fn reach(&self, stage: Stage) {
-        self.raise(stage as u32, || ());
+        self.raise(stage as u32, None);
     }
 
     /// [`reach`](Self::reach) that calls the leader of the next batch on the way: behind all who
-    /// are woken if they are few, behind the first part of many.
+    /// are woken. To wake a crowd takes as long as a flush, and this thread may lose its processor
+    /// to them. So there the first who comes back may take the lead.
     pub(crate) fn reach_and_call(&self, stage: Stage, next: &Latch) {
-        self.raise(stage as u32, || next.call_leader());
+        self.raise(stage as u32, Some(next));
     }
 
     /// Fails the latch for everyone who still waits.
     pub(crate) fn fail(&self, cause: &Arc<Error>) {
         if self.word.get() < Stage::Synced as u32 {
             if mutated("handover_fail_before_the_cause") {
-                self.raise(FAILED, || ());
+                self.raise(FAILED, None);
             }
             let _ = self.failure.set(Arc::clone(cause));
-            self.raise(FAILED, || ());
+            self.raise(FAILED, None);
         }
     }
 
-    fn raise(&self, word: u32, call_next: impl FnOnce()) {
+    fn raise(&self, word: u32, next: Option<&Latch>) {
         let unseen =
             mutated("handover_look_before_opening") && self.sleepers.load(Ordering::SeqCst) == 0;
         if self.word.raise(word) >= word {
-            return call_next();
+            return next.into_iter().for_each(Latch::call_leader);
+        }
+        let is_crowd = self.log.as_ref().is_some_and(|log| log.crowd.is_there());
+        if let Some(next) = next.filter(|_| is_crowd) {
+            next.offer_lead();
         }
         // L2: after the word.
-        let sleepers = self.sleepers.load(Ordering::SeqCst);
-        if sleepers > MANY {
-            self.word.wake_some(sleepers / FIRST_PART);
-            call_next();
+        if self.sleepers.load(Ordering::SeqCst) > 0 && !unseen {
             self.word.wake_all();
-        } else {
-            if sleepers > 0 && !unseen {
-                self.word.wake_all();
-            }
-            call_next();
+        }
+        match next {
+            Some(_) if is_crowd && mutated("handover_offer_without_waking") => {}
+            Some(next) if is_crowd => next.wake_leader(),
+            Some(next) => next.call_leader(),
+            None => {}
         }
         for stage in [Stage::Written, Stage::Synced] {
             if word >= stage as u32 {

@@ -380,7 +380,8 @@ impl WriteQueue {
         let (waiting, threads) = (all(|batch| batch.appends), all(|batch| batch.waiters));
         let threads = self.threads_in_flight + threads;
         let delay = batch.took + self.of_log.crowd.take_stall();
-        self.of_log.crowd.set(self.trials.completed(batch.waiters.into(), threads, now, delay));
+        let gives_way = self.trials.completed(batch.waiters.into(), threads, now, delay);
+        self.of_log.crowd.set(threads, gives_way);
         self.threads_in_flight = self.threads_in_flight.saturating_sub(batch.waiters.into());
         self.policy.completed(u64::from(batch.appends), waiting, now, batch.took);
         self.policy.see_backlog(self.of_log.backlog.take() && self.line.is_empty(), now);

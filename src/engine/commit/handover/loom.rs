@@ -6,7 +6,7 @@ use std::task::{Poll, Wake, Waker};
 use std::time::Duration;
 
 use crate::engine::Log;
-use crate::engine::commit::latch::{Latch, Outcome, Stage};
+use crate::engine::commit::latch::{Latch, OfLog, Outcome, Stage};
 use crate::engine::commit::watermarks::Watermarks;
 use crate::engine::options::Durability;
 use crate::error::Error;
@@ -60,6 +60,24 @@ fn one_of_the_appenders_takes_the_call_to_lead() {
         }
         assert_eq!(leaders.load(Ordering::SeqCst), 1);
     });
+}
+
+#[test]
+fn in_a_crowd_the_lead_goes_to_one_who_comes_back_or_else_to_one_who_sleeps() {
+    for comes_back in [false, true] {
+        all_schedules(3, move || {
+            let (log, leaders) = (Arc::<OfLog>::default(), Arc::default());
+            log.crowd.set(u64::MAX, false);
+            let (last, next) = (Latch::of(&log), Latch::of(&log));
+            let ticket = (!comes_back).then(|| waiter(&next, Stage::Synced));
+            let first = appender(&next, &leaders);
+            let second = comes_back.then(|| appender(&next, &leaders));
+            last.reach_and_call(Stage::Synced, &next);
+            second.into_iter().chain([first]).for_each(|appender| appender.join().unwrap());
+            assert!(ticket.is_none_or(|ticket| ticket.join().unwrap().unwrap()));
+            assert_eq!(leaders.load(Ordering::SeqCst), 1);
+        });
+    }
 }
 
 #[test]
