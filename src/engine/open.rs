@@ -360,6 +360,7 @@ fn lock_and_recover(
     let of_state = recovered.state.as_mut().and_then(StateFile::take_lock);
     // The lock is of no use against a process that finds another file under that name.
     storage.must_keep(&name::state_name(shard))?;
+    lock.sign()?;
     Ok((Box::new(Locks { _of_state: of_state, _of_name: lock }), recovered, places))
 }
 

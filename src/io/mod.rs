@@ -185,7 +185,17 @@ pub trait DirWatch: Send + Sync + fmt::Debug {
 }
 
 /// Holds a lock until it is dropped.
-pub trait LockGuard: Send + Sync + fmt::Debug {}
+pub trait LockGuard: Send + Sync + fmt::Debug {
+    /// Writes the number of this process into a new lock file, for [`Error::Locked`]. A power cut
+    /// may leave any bytes in its place, so the directory must be known as a log's by then.
+    ///
+    /// # Errors
+    ///
+    /// [`Error::Io`], but not for lack of room: the number only improves a message.
+    fn sign(&self) -> Result<()> {
+        Ok(())
+    }
+}
 
 /// How a file is opened.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -182,7 +182,7 @@ impl Storage for StdStorage {
         options.read(true).write(true).create(true).truncate(false);
         #[cfg(windows)]
         std::os::windows::fs::OpenOptionsExt::share_mode(&mut options, SHARED_AND_KEPT);
-        let (file, _) = open_regular(&options, &self.real_path(name))
+        let (file, bytes) = open_regular(&options, &self.real_path(name))
             .map_err(|source| Error::io("open", &path, source))?;
         match file.try_lock() {
             Ok(()) => {}
@@ -191,17 +191,37 @@ impl Storage for StdStorage {
             }
             Err(TryLockError::Error(source)) => return Err(Error::io("lock", path, source)),
         }
-        let lock = FileLock::held(file);
-        let pid = format!("{}\n", std::process::id());
-        // Written over the old number, whose block exists, so that a log opens on a full disk too.
-        // If even that fails for lack of space, open it: the number only improves a message.
-        let written = write_all_at(lock.file(), pid.as_bytes(), 0)
-            .and_then(|()| lock.file().set_len(pid.len() as u64))
-            .map_err(|source| Error::io("write", &path, source));
-        match written {
-            Err(error) if !error.is_shortage() => Err(error),
-            _ => Ok(Box::new(lock)),
+        let lock = LockFile { lock: FileLock::held(file), path, is_new: bytes == 0 };
+        if !lock.is_new {
+            // At once, or it would name the wrong process during the recovery.
+            lock.write_pid()?;
         }
+        Ok(Box::new(lock))
+    }
+}
+
+/// A locked file that names its process.
+#[derive(Debug)]
+struct LockFile {
+    lock: FileLock,
+    path: PathBuf,
+    is_new: bool,
+}
+
+impl LockFile {
+    fn write_pid(&self) -> Result<()> {
+        let (file, pid) = (self.lock.file(), format!("{}\n", std::process::id()));
+        // Over the old number, whose block exists, so that it works on a full disk too.
+        let written = write_all_at(file, pid.as_bytes(), 0)
+            .and_then(|()| file.set_len(pid.len() as u64))
+            .map_err(|source| Error::io("write", &self.path, source));
+        written.or_else(|error| if error.is_shortage() { Ok(()) } else { Err(error) })
+    }
+}
+
+impl LockGuard for LockFile {
+    fn sign(&self) -> Result<()> {
+        if self.is_new { self.write_pid() } else { Ok(()) }
     }
 }
 

@@ -40,10 +40,13 @@ fn zeros_go_to_the_open_file_although_its_name_went_to_another() {
 fn a_second_lock_is_refused_with_the_pid_and_changes_nothing() {
     let (dir, storage) = storage();
     let guard = storage.lock("lock").unwrap();
+    let bytes = std::fs::metadata(dir.path().join("lock")).unwrap().len();
+    assert_eq!(bytes, 0, "a power cut has nothing to garble before the log exists");
+    guard.sign().unwrap();
     let before = std::fs::read(dir.path().join("lock")).ok();
     match storage.lock("lock") {
         Err(Error::Locked { pid, path }) => {
-            assert!(pid.is_none() || pid == Some(std::process::id()));
+            assert!(cfg!(windows) || pid == Some(std::process::id()));
             assert_eq!(path, dir.path().join("lock"));
         }
         other => panic!("{other:?}"),
