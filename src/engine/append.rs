@@ -21,6 +21,7 @@ use crate::engine::records::{Payload, Records};
 use crate::engine::ticket::Commit;
 use crate::engine::turn::{Turn, used_up};
 use crate::error::{Error, Result};
+use crate::mutation::mutated;
 use crate::seq::Seq;
 use crate::sync::now;
 use crate::wakers::may_block;
@@ -353,6 +354,18 @@ impl Log {
     /// The segments that are held back for records that give room back, and their bytes.
     pub(crate) fn reserved(&self) -> (u64, u64) {
         self.shared().queue().reserve()
+    }
+
+    /// After a compaction: seals the active segment if it is one of the reserve, which frees its
+    /// unused end. Appends may not use that, and the reserve may need it to become whole.
+    pub(crate) fn restore_reserve(&self) -> Result<()> {
+        if !self.shared().queue().writes_to_reserve() || mutated("keep_the_end_of_the_reserve") {
+            return Ok(());
+        }
+        self.rotate()?;
+        self.shared().queue().want_reserve();
+        self.shared().wake_ring();
+        Ok(())
     }
 
     /// The bytes of records, with their heads, that the active segment still takes in one batch.

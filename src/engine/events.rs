@@ -53,7 +53,7 @@ mod told {
                     debug!(%log, bytes, recycled, "prepared a spare segment");
                 }
                 Event::StrategyChanged { to } => {
-                    info!(%log, strategy = %to, "the chosen way to commit is no longer faster");
+                    info!(%log, strategy = %to, "the chosen way to commit does not suit the load");
                 }
                 Event::Slow(slow) => warn!(
                     %log,

@@ -146,6 +146,7 @@ impl Store {
             self.log.rotate()?;
         }
         done += self.compact_up_to(plan.last_seq)?;
+        self.log.restore_reserve()?;
         Ok(done)
     }
 

@@ -35,6 +35,7 @@
 //!   processors' time. So an appender that follows *gives way* first: up to four times it gives the
 //!   processor to the others and looks again. Most often its record is durable by then. Beside busy
 //!   programs that may be slower than sleeping, so the log measures both and keeps the faster way.
+//!   A crowd takes longer than a flush to come back, so the first who does leads the next batch.
 //! - If nobody waits in the next batch, the first thread that comes back opens it and *holds* it
 //!   until it has as many appends as were outstanding, but no longer than a flush usually takes,
 //!   and 20 ms at most.
@@ -74,8 +75,8 @@
 //! For the same reason any other choice is compared again while the log runs. Of every 256 batches,
 //! eight go by `write-then-sync`. Once the chosen strategy is no longer clearly faster,
 //! `write-then-sync` is taken until the log is opened again. `linked` is also left as soon as a
-//! thread waits in an append, because that thread is faster by itself. A strategy that was asked
-//! for never changes.
+//! thread waits in an append that could commit its batch itself (`inline`). A strategy that was
+//! asked for never changes.
 //!
 //! `linked` takes one system call per batch, but always a hand-over to the ring thread and to a
 //! kernel worker. On the virtual disk that was measured, that halves the rate of one thread, and of

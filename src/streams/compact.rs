@@ -118,14 +118,20 @@ impl Shared {
         self.worth_compacting_without(&LiveSegments::default(), aim)
     }
 
-    /// Whether more segments would be worth a compaction for room after these changes.
+    /// Whether more segments would be worth a compaction for room after these changes, or they
+    /// remove a record that is too large to be copied into the reserve.
     pub(crate) fn lets_compaction_go_further(&self, writes: &[Write<'_>]) -> bool {
         let mut writes = writes.to_vec();
         writes.sort_by_key(|write| Arc::as_ptr(write.stream));
         let mut dead = LiveSegments::default();
         for writes in writes.chunk_by(|one, next| Arc::ptr_eq(one.stream, next.stream)) {
             let changes = writes.iter().map(|write| write.change);
-            writes[0].stream.state().removed_by(changes).for_each(|slot| dead.add(slot));
+            for slot in writes[0].stream.state().removed_by(changes) {
+                if slot.record_bytes() > self.options.segment_bytes {
+                    return true;
+                }
+                dead.add(slot);
+            }
         }
         let worth = self.worth_compacting(Aim::Room).len();
         self.worth_compacting_without(&dead, Aim::Room).len() > worth
@@ -171,6 +177,9 @@ impl Shared {
             let rest = segments.split_off(count);
             self.compact_segments(&segments, &mut done)?;
             segments = rest;
+        }
+        if done.freed_segments > 0 {
+            self.log.restore_reserve()?;
         }
         Ok(done)
     }

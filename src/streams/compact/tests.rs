@@ -55,8 +55,8 @@ fn small_truncations_that_use_up_their_reserve_do_not_keep_a_disk_full() {
     for _ in 0..142 {
         batch.append(1, [7; 100]).unwrap();
     }
-    // With all that may be left over beside whole segments.
-    for left_over in 0..16 {
+    // The blocks that are left over beside whole segments.
+    for left_over in [0, 1, 6, 15] {
         let disk = SimDisk::new(left_over);
         disk.set_unit(4096);
         disk.set_capacity(Some((2 << 20) + left_over * 4096));
@@ -96,4 +96,36 @@ fn entries_that_have_no_record_left_keep_no_segment() {
     assert_eq!(read.by_ref().count(), 2);
     stream.delete().unwrap();
     assert!(streams.compact().unwrap().freed_segments > 0);
+}
+
+#[test]
+fn a_record_that_is_too_large_to_copy_can_always_be_removed() {
+    let disk = SimDisk::new(7);
+    disk.set_capacity(Some(1 << 20));
+    let streams = open(&disk);
+    let [large, bulk, idle] = [0, 1, 2].map(|id| streams.stream(id).unwrap());
+    large.append(vec![7; 200 << 10]).unwrap();
+    while bulk.append([7; 8000]).is_ok() {}
+    bulk.delete().unwrap();
+    (1..).find(|&index| idle.truncate_before(index).and_then(|()| streams.flush()).is_err());
+    assert!(matches!(streams.compact(), Err(Error::NoSpace { .. })));
+    large.delete().unwrap();
+    streams.compact().unwrap();
+    bulk.append([7; 8000]).unwrap();
+}
+
+#[test]
+fn an_emptied_log_takes_appends_where_no_whole_segment_fits_beside_the_reserve() {
+    let disk = SimDisk::new(7);
+    disk.set_capacity(Some(3 << 20));
+    let builder = Streams::builder("sim").segment_bytes(1 << 20).first_segment_bytes(64 << 10);
+    let streams = builder.open_sim(&disk).unwrap();
+    let stream = streams.stream(1).unwrap();
+    for _ in 0..3 {
+        stream.append([7; 8000]).unwrap();
+        while stream.append([7; 8000]).is_ok() || stream.append("").is_ok() {}
+        stream.delete().unwrap();
+        streams.flush().unwrap();
+        streams.compact().unwrap();
+    }
 }

@@ -51,7 +51,7 @@ impl fmt::Display for Summary<'_> {
         )?;
         if let Some(now) = metrics.strategy.filter(|now| *now != self.backend.strategy) {
             let chosen = self.backend.strategy;
-            writeln!(f, "changed:  from {chosen} to {now}, as it was not clearly faster any more")?;
+            writeln!(f, "changed:  from {chosen} to {now}, which suits this load better")?;
         }
         writeln!(
             f,

@@ -108,12 +108,16 @@ impl Committer {
                     return self.fail(error);
                 }
                 board.metrics().spares_refused += 1;
+                self.notifications.room = true;
+                if recycled {
+                    // It could not grow to a full segment. Now its room is free for a shorter one.
+                    return board.queue().spare_given_up();
+                }
                 let refusal = refusal(error, board.dir.join(name), bytes);
                 if !std::mem::replace(&mut self.is_full, true) {
                     self.notifications.note(|| Event::Full { why: refusal.to_string() });
                 }
                 board.queue().spare_refused(Arc::new(refusal));
-                self.notifications.room = true;
             }
         }
     }

@@ -81,10 +81,21 @@ impl WriteQueue {
         (self.reserve.ready.len() as u64, bytes)
     }
 
-    /// Something was removed: what was refused may have room now.
+    /// Whether the active segment is one of the reserve that not all may use (E2).
+    pub(crate) fn writes_to_reserve(&self) -> bool {
+        self.active.is_some() && !self.reserve.lets_in(Purpose::Keep)
+    }
+
+    /// Asks for what the reserve lacks, although no record waits.
+    pub(crate) fn want_reserve(&mut self) {
+        self.wanted.get_or_insert(0);
+    }
+
+    /// Something was removed: what was refused may have room now. That may be little, so segments
+    /// grow anew.
     pub(crate) fn room_came_back(&mut self) {
-        if self.limits.reserve.segments > 0 {
-            self.refusal = None;
+        if self.limits.reserve.segments > 0 && self.refusal.take().is_some() {
+            self.grown_bytes = 0;
         }
     }
 }

@@ -99,6 +99,11 @@ impl WriteQueue {
         (self.refusal, self.is_answer) = (Some(cause), self.is_asked_for);
     }
 
+    /// A spare did not come about, but another one may.
+    pub(crate) fn spare_given_up(&mut self) {
+        (self.preparing, self.reserve.preparing) = (false, None);
+    }
+
     /// How often a spare was refused so far.
     pub(crate) fn refusals(&self) -> u64 {
         self.refusals
