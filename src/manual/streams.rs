@@ -93,9 +93,9 @@
 //!
 //! | | 1 stream | 100 streams | 10,000 streams | 100 logs |
 //! |---|---|---|---|---|
-//! | 16 threads | 0.93 | 0.93 | 0.92 | 0.21 |
-//! | 64 threads | 0.99 | 0.96 | 0.98 | 0.12 |
-//! | 1,000 tasks | 0.54 | 0.60 | 0.55 | 0.15 |
+//! | 16 threads | 0.95 | 0.92 | 0.78 | 0.21 |
+//! | 64 threads | 0.90 | 0.88 | 0.83 | 0.10 |
+//! | 1,000 tasks | 0.70 | 0.80 | 0.63 | 0.12 |
 //!
 //! Tasks are bound by the processors, and each stream has a lock and memory of its own to touch.
 //!

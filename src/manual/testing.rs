@@ -65,6 +65,10 @@
 //! Two days before, `scripts/fuzz.sh 600` tried 692,231 inputs, for ten minutes each but one. None
 //! lost a record or made one up.
 //!
+//! On 2026-12-25, an hour of random changes to streams on ext4 killed 93,000 writers and lost
+//! nothing. `scripts/power-cuts.sh` found that a cut during the very first open could garble the
+//! lock file, so that the directory looked foreign. It stays empty now until the log exists.
+//!
 //! In November 2026, an hour of lives of a log had 11,481,707 crashes, `scripts/sanitize.sh` found
 //! nothing, and `scripts/datawal-import.sh` compared 1,530 directories that datawal wrote.
 //!

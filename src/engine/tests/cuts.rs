@@ -4,7 +4,7 @@ use crate::engine::Log;
 use crate::engine::batch::Batch;
 use crate::error::Error;
 use crate::format::newest;
-use crate::io::BackendKind;
+use crate::io::{BackendKind, SimDisk, SimFault};
 use crate::replication::ShardId;
 use crate::segment::name::segment_filename;
 use crate::seq::Seq;
@@ -75,4 +75,18 @@ fn a_drive_that_returns_a_block_of_a_former_segment_with_the_same_number_is_foun
     std::fs::write(&path, former).unwrap();
     let told = log.reader_from(Seq::new(2)).unwrap().next();
     assert!(matches!(told, Some(Err(Error::Corrupt(_)))), "{told:?}");
+}
+
+#[test]
+fn a_cut_changes_nothing_if_its_segment_cannot_be_opened_to_read_or_to_write() {
+    let disk = SimDisk::new(1);
+    let log = Log::builder("sim").segment_bytes(1 << 16).spare_segments(0).open_sim(&disk).unwrap();
+    batch(&log, 8);
+    log.rotate().unwrap();
+    for opening in 0..2 {
+        disk.fail_at(opening, SimFault::NoDescriptor);
+        assert!(matches!(log.truncate_after(Seq::new(5)), Err(Error::Io { .. })));
+        assert_eq!(log.reader().unwrap().map(Result::unwrap).count(), 8);
+    }
+    assert_eq!(log.append("goes on").unwrap(), Seq::new(9));
 }
