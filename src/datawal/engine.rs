@@ -8,8 +8,8 @@ use anyhow::{Context, Result, bail};
 
 use crate::datawal::errors::to_anyhow;
 use crate::datawal::lock::{self, DirLock, LOCK_FILENAME};
+use crate::datawal::presence::{STATE_NAME, has_log};
 use crate::datawal::segment;
-use crate::format::STATE_BYTES;
 use crate::kv::partial::sync_parent;
 use crate::kv::{KEY_BYTES_MAX, VALUE_BYTES_MAX};
 use crate::mutation::mutated;
@@ -26,8 +26,6 @@ pub(crate) const BULK_SEGMENT_BYTES: u64 = 32 << 20;
 /// The kind, the length of the key, the key, and the payload.
 const RECORD_BYTES_MAX: usize = 1 + 2 + KEY_BYTES_MAX + VALUE_BYTES_MAX;
 
-/// The file that every log has since its first opening.
-const STATE_NAME: &str = "state";
 /// The temporary directory in which a log begins before it moves among other files.
 const BEGUN_NAME: &str = "ringwal-begun.partial";
 
@@ -44,20 +42,6 @@ pub(crate) fn builder(dir: &Path, backend: BackendKind) -> Builder {
         // Nothing appears in the directory between two calls: programs of the crate datawal remove
         // or replace the directory of an open store.
         .spare_segments(0)
-}
-
-/// Whether a log was ever opened in `dir`: there are segments, or a file that may be its `state`.
-pub(crate) fn has_log(dir: &Path) -> Result<bool> {
-    let is_segment = |name: &str| name.starts_with("wal-") && name.ends_with(".seg");
-    let failed = || format!("datawal: list {}", dir.display());
-    for entry in fs::read_dir(dir).with_context(failed)? {
-        if entry.with_context(failed)?.file_name().to_str().is_some_and(is_segment) {
-            return Ok(true);
-        }
-    }
-    // A log creates it with its full length.
-    let is_state = |found: fs::Metadata| found.is_file() && found.len() == STATE_BYTES as u64;
-    Ok(fs::symlink_metadata(dir.join(STATE_NAME)).is_ok_and(is_state))
 }
 
 /// An error if there is no log, but other files have the names that it needs.

@@ -1,7 +1,7 @@
 //! `DirLock`: holds the lock of a log's directory without opening the log.
 
 use std::fs::{File, OpenOptions, TryLockError};
-use std::io::{Read, Seek, Write};
+use std::io::{Read, Write};
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result, anyhow, bail};
@@ -9,6 +9,7 @@ use anyhow::{Context, Result, anyhow, bail};
 use crate::FileLock;
 use crate::create_all;
 use crate::datawal::errors::to_anyhow;
+use crate::datawal::presence::has_log;
 
 /// The name of the lock file in a log's directory: the engine's. That of the crate datawal begins
 /// with a dot.
@@ -63,10 +64,14 @@ impl DirLock {
         }
         let lock = FileLock::held(file);
         let mut file = lock.file();
-        require_lock(&path, file)?;
-        // Best effort: the process number is only for error messages.
-        let _ = file.set_len(0).and_then(|()| file.rewind());
-        let _ = writeln!(file, "{}", std::process::id());
+        // Best effort: the process number is only for error messages. A power cut may garble it, so
+        // it is written only beside a log, where the file cannot be taken for another program's.
+        if has_log(dir)? {
+            let _ = file.set_len(0).and_then(|()| writeln!(file, "{}", std::process::id()));
+        } else {
+            require_lock(&path, file)?;
+            let _ = file.set_len(0);
+        }
         Ok(DirLock { path, _lock: lock })
     }
 

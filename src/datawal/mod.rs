@@ -167,6 +167,7 @@ mod errors;
 mod import;
 mod iter;
 mod leftover;
+mod presence;
 mod reader;
 mod record;
 mod record_log;

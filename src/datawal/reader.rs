@@ -9,6 +9,7 @@ use anyhow::{Context, Result, bail};
 use crate::datawal::RecordIter;
 use crate::datawal::engine::{self, refuse_unimported};
 use crate::datawal::errors::to_anyhow;
+use crate::datawal::presence::has_log;
 use crate::datawal::record::Cursor;
 use crate::{BackendKind, Builder, Reader};
 
@@ -54,7 +55,7 @@ impl RecordLogReader {
         }
         refuse_unimported(dir)?;
         let (mut last, mut damaged) = (0, false);
-        if engine::has_log(dir)? {
+        if has_log(dir)? {
             let cursor = Cell::new(Cursor::FIRST);
             let begin = &mut || cursor.set(Cursor::FIRST);
             // Damage is no error here: a scan reports it when it gets there.
@@ -103,7 +104,7 @@ impl RecordLogReader {
     /// The engine's reader; `None` if the log is gone.
     fn read_only(&self) -> Result<Option<Reader>> {
         let dir = &self.dir;
-        if !engine::has_log(dir)? {
+        if !has_log(dir)? {
             return Ok(None);
         }
         let reader = match self.damaged {

@@ -68,6 +68,18 @@ fn somebody_elses_lock_file_is_not_written_to() {
 }
 
 #[test]
+fn a_power_cut_cannot_make_the_lock_file_look_like_somebody_elses() {
+    let dir = tempfile::tempdir().unwrap();
+    let lock = dir.path().join(LOCK_FILENAME);
+    drop(DirLock::acquire(dir.path()).unwrap());
+    assert_eq!(fs::read(&lock).unwrap(), b"", "there is nothing to garble");
+    drop(RecordLog::open(dir.path()).unwrap());
+    fs::write(&lock, [0xfe; 6]).unwrap();
+    drop(DirLock::acquire(dir.path()).unwrap());
+    assert_eq!(fs::read_to_string(&lock).unwrap(), format!("{}\n", std::process::id()));
+}
+
+#[test]
 fn foreign_files_with_names_of_a_log_are_refused_and_stay() {
     for (name, text) in [("state", "running"), ("state", ""), ("lock", "of a package manager")] {
         for others in [&[][..], &["config.json"], &["lost+found"]] {
