@@ -118,7 +118,7 @@ impl Drop for Pin {
         drop(segments);
         if frees && !self.must_not_wait.load(Ordering::Relaxed) {
             // What cannot be removed now goes with the next compaction.
-            let _: Result<_> = self.retired.free();
+            let _: Result<_> = self.retired.free().and_then(|_| self.log().restore_reserve());
         }
     }
 }

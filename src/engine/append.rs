@@ -356,7 +356,7 @@ impl Log {
         self.shared().queue().reserve()
     }
 
-    /// After a compaction: seals the active segment if it is one of the reserve, which frees its
+    /// After segments were freed: seals the active one if it is of the reserve, which frees its
     /// unused end. Appends may not use that, and the reserve may need it to become whole.
     pub(crate) fn restore_reserve(&self) -> Result<()> {
         if !self.shared().queue().writes_to_reserve() || mutated("keep_the_end_of_the_reserve") {

@@ -135,6 +135,9 @@ impl Store {
                 // The caller may rely on the sync, also where there is nothing to compact.
                 self.log.flush()?;
             }
+            if done.freed_segments > 0 {
+                self.log.restore_reserve()?;
+            }
             return Ok(done);
         };
         let stuck_at = self.stuck.lock().at;

@@ -179,7 +179,7 @@ impl StreamState {
         self.slots.get(at).copied()
     }
 
-    /// [`apply`](Self::apply) for the next record, of which nothing dies.
+    /// Takes the next record, which was appended at `slot`.
     #[inline(always)]
     pub(crate) fn push(&mut self, slot: Slot) {
         self.bounds.next += 1;
@@ -187,18 +187,15 @@ impl StreamState {
         self.on_its_way.add(slot.seq(), slot.record_bytes());
     }
 
-    /// Takes a step that was appended at `slot`. Returns what is dead from now on. The step itself
-    /// is live if it is a record or the [`beginning`](Self::beginning).
+    /// Takes any other step. Returns what is dead from now on. The step itself is live if it is
+    /// the [`beginning`](Self::beginning).
     pub(crate) fn apply(&mut self, step: &Step<'_>, slot: Slot) -> LiveSegments {
-        let Bounds { first, next, .. } = self.bounds;
+        let first = self.bounds.first;
         let mut dead = LiveSegments::default();
         let bury = |slot: Slot| dead.add(&slot);
         self.bounds.apply(step);
         match step {
-            Step::Record { index, .. } => {
-                debug_assert_eq!(*index, next, "indexes are dense");
-                self.slots.push_back(slot);
-            }
+            Step::Record { .. } => debug_assert!(false, "a record is pushed"),
             Step::Beginning { .. } => {
                 let gone = (self.bounds.first - first).min(self.slots.len() as u64);
                 self.slots.drain(..gone as usize).chain(self.beginning).for_each(bury);

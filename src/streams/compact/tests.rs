@@ -1,11 +1,23 @@
 //! When a compaction is due.
 
+use std::task::{Context, Poll, Waker};
+
 use super::*;
 use crate::SimDisk;
 use crate::streams::{StreamBatch, Streams};
 
 fn open(disk: &SimDisk) -> Streams {
     Streams::builder("sim").segment_bytes(64 << 10).open_sim(disk).unwrap()
+}
+
+fn write_as_a_task(streams: &Streams, batch: &StreamBatch) -> Result<()> {
+    let mut task = std::pin::pin!(async { streams.submit_async(batch).await?.await.map(drop) });
+    loop {
+        if let Poll::Ready(written) = task.as_mut().poll(&mut Context::from_waker(Waker::noop())) {
+            return written;
+        }
+        streams.step();
+    }
 }
 
 #[test]
@@ -65,7 +77,11 @@ fn small_truncations_that_use_up_their_reserve_do_not_keep_a_disk_full() {
         let end = streams.stream(1).unwrap().range().unwrap().end;
         let consume = |streams: &Streams, index| {
             let mut purge = StreamBatch::new();
-            let purged = streams.write(purge.truncate_before(1, index).unwrap());
+            purge.truncate_before(1, index).unwrap();
+            let purged = match left_over < 6 {
+                true => streams.write(&purge),
+                false => write_as_a_task(streams, &purge),
+            };
             streams.compact().unwrap();
             purged
         };
@@ -121,9 +137,11 @@ fn an_emptied_log_takes_appends_where_no_whole_segment_fits_beside_the_reserve()
     let builder = Streams::builder("sim").segment_bytes(1 << 20).first_segment_bytes(64 << 10);
     let streams = builder.open_sim(&disk).unwrap();
     let stream = streams.stream(1).unwrap();
-    for _ in 0..3 {
+    for is_read in [false, true, false, true, false] {
         stream.append([7; 8000]).unwrap();
         while stream.append([7; 8000]).is_ok() || stream.append("").is_ok() {}
+        // Then the segments go when the reader does.
+        let _reader = is_read.then(|| stream.entries(..).unwrap());
         stream.delete().unwrap();
         streams.flush().unwrap();
         streams.compact().unwrap();
