@@ -60,7 +60,7 @@ const BYTES_OF_SHORT_RECORDS: usize = 256 << 10;
 const BACKLOG_HOLD_MAX: Duration = Duration::from_millis(1);
 
 /// Whether a batch is large.
-fn is_large(records: u32, bytes: usize) -> bool {
+pub(crate) fn is_large(records: u32, bytes: usize) -> bool {
     let are_short = bytes / (records as usize).max(1) < SHORT_RECORD;
     bytes >= if are_short { BYTES_OF_SHORT_RECORDS } else { BYTES }
 }

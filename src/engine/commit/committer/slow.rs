@@ -3,7 +3,7 @@
 use crate::engine::commit::board::Board;
 use crate::engine::commit::committer::Committer;
 use crate::engine::commit::committer::in_flight::{BatchStats, Cost, InFlightOp};
-use crate::engine::commit::policy::Taker;
+use crate::engine::commit::policy::{Taker, is_large};
 use crate::engine::events::Event;
 use crate::engine::metrics::slow::{SlowCommit, keep};
 use crate::io::Strategy;
@@ -35,7 +35,9 @@ impl Committer {
             metrics.write_micros.record_micros(took.saturating_sub(synced_in));
             metrics.sync_micros.record_micros(synced_in);
         }
-        let might_lead = stats.waiters > 0 && self.config.inline;
+        let bytes = stats.written_bytes - stats.padding_bytes;
+        let is_small = !is_large(stats.records as u32, bytes as usize);
+        let might_lead = stats.waiters > 0 && self.config.inline && is_small;
         let changes =
             |it| might_lead && self.selector.missed_a_leader() || self.selector.took(it, took);
         if by == Taker::Ring && strategy.is_some_and(changes) {
@@ -69,5 +71,27 @@ impl Committer {
         keep(&mut metrics.slow_commits, slow);
         drop(metrics);
         self.notifications.note(|| Event::Slow(slow));
+    }
+}
+
+#[cfg(all(test, not(any(ringwal_loom, ringwal_shuttle))))]
+mod tests {
+    use super::*;
+    use crate::Log;
+    use crate::engine::commit::committer::strategy::StrategySelector;
+    use crate::engine::commit::policy::BYTES;
+
+    #[test]
+    fn a_log_leaves_a_linked_sync_only_for_a_thread_that_could_have_led() {
+        let dir = tempfile::tempdir().unwrap();
+        let log = Log::open(dir.path()).unwrap();
+        log.shared().committer().selector = StrategySelector::new(Strategy::LinkedFsync, false);
+        let strategy = || log.shared().committer().selector.now();
+        log.submit("a ticket").unwrap().wait().unwrap();
+        log.append(vec![7; BYTES]).unwrap();
+        assert_eq!(strategy(), Strategy::LinkedFsync);
+        log.append("a thread waits").unwrap();
+        assert_eq!(strategy(), Strategy::WriteThenSync);
+        assert_eq!(log.metrics().strategy, Some(Strategy::WriteThenSync));
     }
 }
