@@ -62,7 +62,7 @@ impl Case {
     #[track_caller]
     fn assert(&self, done: &Done, stdout: Sink, stderr: Sink) {
         let what = format!("{:?} into {stdout:?} and {stderr:?}: {done:?}", self.args);
-        let what = &what[..what.len().min(3000)];
+        let what = &what[..what.floor_char_boundary(3000)];
         assert_eq!(done.code, Some(self.code(stdout, stderr)), "{what}");
         assert!(!done.stderr.contains("panicked"), "{what}");
         if stdout.is_whole() {
