@@ -360,8 +360,8 @@ impl Copier<'_> {
             return Ok(true);
         }
         for segment in &recovered.segments {
-            // A truncated segment is safe if the snapshot held its file open, and it was read
-            // before it was recycled: otherwise its batches are not valid.
+            // A truncated segment is safe if the snapshot held its file open, and it was not
+            // recycled, which can happen where files cannot be pinned.
             let is_safe = self.is_unchanged(&segment.name)?
                 || snapshot.holds(&segment.name) && self.is_whole(segment, recovered.origin)?;
             if !is_safe {

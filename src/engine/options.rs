@@ -221,7 +221,8 @@ impl Builder {
     }
 
     /// How many segments freed by [`truncate_before`](Log::truncate_before) are kept to become
-    /// spares, 0 to 64; 2 by default.
+    /// spares, 0 to 64; 2 by default. On Unix, a segment that a backup or a
+    /// [`read_only`](Self::read_only) reader holds open is removed instead.
     pub fn recycle_segments(mut self, count: usize) -> Builder {
         self.options.recycle_segments = count;
         self

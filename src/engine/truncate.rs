@@ -8,6 +8,8 @@
 //! - T2 `truncate_after` may cut inside a batch. `state` names the cut before a file is touched.
 //!   From then on no record after it counts, even if it is still on disk. Newest files first.
 //! - T3 A file is recycled only after its old name is durably gone.
+//! - T4 A file that a reader without the lock has pinned is removed, not recycled. The reader keeps
+//!   its bytes, however fast the log turns over, and nobody waits.
 
 use std::sync::Arc;
 
@@ -256,7 +258,7 @@ impl Log {
         self.shared().or_poison(removed)
     }
 
-    /// Removes or recycles the files of freed segments: T1, T3.
+    /// Removes or recycles the files of freed segments: T1, T3, T4.
     fn remove_or_recycle(&self, freed: &[SegmentInfo]) -> Result<()> {
         debug_assert!(freed.is_sorted_by_key(|segment| segment.first_seq), "T1: oldest first");
         let storage = &self.inner.storage;
@@ -264,9 +266,9 @@ impl Log {
         let room = self.options().recycle_segments.saturating_sub(kept);
         let mut recycled = Vec::new();
         for segment in freed {
-            if recycled.len() < room && self.inner.backend.fill {
-                let spare = spare_name(self.options().shard, RECYCLED | segment.first_seq.get());
-                storage.rename(&segment.name, &spare)?;
+            let spare = spare_name(self.options().shard, RECYCLED | segment.first_seq.get());
+            let is_wanted = recycled.len() < room && self.inner.backend.fill;
+            if is_wanted && storage.recycle(&segment.name, &spare)? {
                 recycled.push(spare);
             } else {
                 storage.remove(&segment.name)?;

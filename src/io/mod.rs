@@ -143,6 +143,12 @@ pub trait Storage: Send + Sync + fmt::Debug {
         Err(Error::ReadOnly)
     }
 
+    /// [`rename`](Self::rename) for a file that is to be overwritten. Returns false, and changes
+    /// nothing, if a reader may have [pinned](StorageFile::pin) it.
+    fn recycle(&self, from: &str, to: &str) -> Result<bool> {
+        self.rename(from, to).map(|()| true)
+    }
+
     /// Removes a file. Durable only after [`sync_dir`](Self::sync_dir).
     fn remove(&self, name: &str) -> Result<()> {
         let _refused = name;
@@ -257,6 +263,12 @@ pub trait StorageFile: Send + Sync + fmt::Debug {
     /// exist here.
     fn lock(&self) -> Result<Option<Box<dyn LockGuard>>> {
         Ok(None)
+    }
+
+    /// Keeps every process from [recycling](Storage::recycle) the file while it is open, where
+    /// there are advisory locks. Never waits. Returns false if it is too late for that.
+    fn pin(&self) -> Result<bool> {
+        Ok(true)
     }
 
     /// Makes the content and the length durable.

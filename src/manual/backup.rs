@@ -20,7 +20,11 @@
 //! its name once it is complete, durable, and verified as strictly as an open verifies. Until then
 //! it is below `NAME.PROCESS-NUMBER.partial`; a crash leaves that behind, and the next backup to
 //! NAME removes it.
-//! If the log is damaged, or is truncated without pause, the call fails and there is no copy. The
+//!
+//! A backup holds the oldest segments open, with up to a quarter of the process's descriptors. On
+//! Unix the writer does not recycle these, so truncations of the front do not disturb the copy;
+//! their space comes back when it ends. Any other truncation makes the backup try again. If that
+//! happens a hundred times, or the log is damaged, the call fails and there is no copy. The
 //! copy notes its last record in its `state`, so it notices if that record goes bad
 //! ([`damage`](super::damage)). A plain copy of the files of a killed log does not.
 //!

@@ -269,3 +269,35 @@ fn a_copy_that_is_complete_survives_a_loss_of_power() {
         assert_eq!(records(&disk.crash()), expected(1..=12), "seed {seed}");
     }
 }
+
+#[cfg(unix)]
+#[test]
+fn a_log_that_turns_over_under_a_backup_recycles_none_of_the_segments_that_it_holds() {
+    let dir = tempfile::tempdir().unwrap();
+    let builder = Log::builder(dir.path()).segment_bytes(32 << 10).spare_segments(0);
+    let log = builder.open().unwrap();
+    append(&log, 1..=12);
+    let turn_over = |first: u64| {
+        log.truncate_before(Seq::new(first)).unwrap();
+        append(&log, first..=first + 11);
+        log.metrics().spares_recycled
+    };
+    let snapshot = DirSnapshot::of(Arc::new(StdStorage::new(dir.path())), SINGLE).unwrap();
+    assert_eq!(turn_over(13), 0);
+    let source = BackupSource { storage: Arc::new(snapshot), shard: SINGLE, log: None };
+    let copy = Memory::default();
+    copy_log(&source, &copy).unwrap();
+    assert_eq!(records(&copy), expected(1..=12));
+    assert_eq!(turn_over(25) > 0, log.backend().fill, "later segments are not pinned");
+}
+
+#[cfg(unix)]
+#[test]
+fn a_backup_does_not_wait_for_a_writer_that_is_stopped_with_the_lock_of_a_segment() {
+    let dir = tempfile::tempdir().unwrap();
+    let log = open(dir.path());
+    append(&log, 1..=12);
+    let locked = fs::File::open(log.dir().join(segment_filename(SINGLE, 1))).unwrap();
+    locked.lock().unwrap();
+    assert_eq!(Log::builder(log.dir()).backup_to(dir.path().join("copy")).unwrap().records, 12);
+}

@@ -234,8 +234,8 @@ impl Builder {
     /// Opens the log like [`read_only`](Self::read_only), and passes every record to `replay`, in
     /// order. The reader sees the log as it was at one moment. It holds the oldest segments open,
     /// with up to a quarter of the process's file descriptors. So records that a live writer
-    /// truncates meanwhile stay readable, unless it recycles the files. If a segment that is not
-    /// held open is gone when it is read, the error says so.
+    /// truncates meanwhile stay readable (on Unix), and keep their space until the reader is
+    /// dropped. If a segment that is not held open is gone when it is read, the error says so.
     ///
     /// # Errors
     ///

@@ -3,11 +3,11 @@
 //! 1. `state` is read before the names are listed, and again after the segments are open. If both
 //!    are the same, nothing was truncated in between, so the listed segments are a whole log. If
 //!    only the front was truncated meanwhile, they still are, as long as the old front was listed
-//!    and is open: segments are removed oldest first, so all that the first `state` names are
+//!    and is pinned: segments are removed oldest first, so all that the first `state` names are
 //!    there, and that `state` counts. After a cut at the end, the snapshot is taken again.
 //! 2. From then on the names, `state` and the segments are those of that moment. The oldest
-//!    segments, which are removed first, stay open, up to a part of the descriptors that the
-//!    process may have ([`HELD_PART`]), so that a reader keeps them. The others are opened when
+//!    segments, which are removed first, stay open and pinned, up to a part of the descriptors that
+//!    the process may have ([`HELD_PART`]), so that a reader keeps them. The others are opened when
 //!    they are read; a segment that was removed by then is an error. The last one may still grow.
 //! 3. Nothing can be changed through it.
 
@@ -128,12 +128,15 @@ impl DirSnapshot {
     ) -> Result<Option<DirSnapshot>> {
         let state = content(&**storage, &state_name(shard))?;
         let names = crate::engine::recovery::list(&**storage)?;
-        let mut files = BTreeMap::new();
+        let (mut files, mut are_pinned) = (BTreeMap::new(), true);
         let segments = segments_among(shard, names.clone());
         let begins_at = segments.first().map(|(first_seq, _)| *first_seq);
         for (_, name) in segments.into_iter().take(held_max) {
             match storage.open(&name, Access::Read) {
-                Ok(file) => files.insert(name, SnapshotFile::Open(file.into())),
+                Ok(file) => {
+                    are_pinned &= file.pin()?;
+                    files.insert(name, SnapshotFile::Open(file.into()))
+                }
                 Err(error) if is_missing(&error) => return Ok(None),
                 Err(error) if error.is_shortage() && !files.is_empty() => {
                     // Give half of them back, for the reader and the rest of the process.
@@ -146,7 +149,9 @@ impl DirSnapshot {
             };
         }
         let since = content(&**storage, &state_name(shard))?;
-        if since != state && !is_whole(begins_at, state.as_deref(), since.as_deref()) {
+        // Under the same `state`, a file that is being recycled has no live record.
+        let is_kept = || are_pinned && is_whole(begins_at, state.as_deref(), since.as_deref());
+        if since != state && !is_kept() {
             return Ok(None);
         }
         if let Some(state) = state {

@@ -116,6 +116,10 @@ impl StorageFile for FailingFile {
         Ok(len)
     }
 
+    fn pin(&self) -> Result<bool> {
+        self.file.pin()
+    }
+
     fn is_renamed(&self) -> Result<bool> {
         self.file.is_renamed()
     }

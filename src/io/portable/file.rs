@@ -213,6 +213,16 @@ impl StorageFile for StdFile {
         }
     }
 
+    #[cfg(unix)]
+    fn pin(&self) -> Result<bool> {
+        match self.file.try_lock_shared() {
+            Ok(()) => Ok(!self.is_renamed()?),
+            Err(TryLockError::WouldBlock) => Ok(false),
+            // This file system has no locks. Readers verify what they get in any case.
+            Err(TryLockError::Error(_)) => Ok(true),
+        }
+    }
+
     fn drop_cache(&self) {
         #[cfg(target_os = "linux")]
         sys::drop_cache(&self.file);

@@ -151,6 +151,20 @@ impl Storage for StdStorage {
             .map_err(|source| Error::io("rename", self.path(from), source))
     }
 
+    #[cfg(unix)]
+    fn recycle(&self, from: &str, to: &str) -> Result<bool> {
+        let opened = open_regular(File::options().read(true), &self.real_path(from));
+        // Without a descriptor there is no telling, and a removal needs none.
+        let Ok((file, _)) = opened else { return Ok(false) };
+        let is_pinned = matches!(file.try_lock(), Err(TryLockError::WouldBlock));
+        if is_pinned && !mutated("recycle_what_is_pinned") {
+            return Ok(false);
+        }
+        // Held over the renaming, so that a reader who gets its lock later sees that.
+        let _lock = FileLock::held(file);
+        self.rename(from, to).map(|()| true)
+    }
+
     fn remove(&self, name: &str) -> Result<()> {
         std::fs::remove_file(self.real_path(name))
             .map_err(|source| Error::io("remove", self.path(name), source))

@@ -139,3 +139,15 @@ fn a_write_that_ends_short_is_an_error() {
     let said = String::from_utf8_lossy(&child.stdout);
     assert!(child.status.success() && said.contains("1 passed"), "{said}{child:?}");
 }
+
+#[cfg(unix)]
+#[test]
+fn a_file_is_pinned_or_recycled_whichever_comes_first() {
+    let (_dir, storage) = storage();
+    let [early, late] = ["early", "late"].map(|name| storage.open(name, Access::Create).unwrap());
+    assert!(early.pin().unwrap());
+    assert!(!storage.recycle("early", "spare").unwrap());
+    assert!(storage.recycle("late", "spare").unwrap());
+    assert!(!late.pin().unwrap());
+    assert!(!early.is_renamed().unwrap());
+}
