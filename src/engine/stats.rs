@@ -24,7 +24,7 @@ use crate::io::{Access, StdStorage, Storage};
 use crate::kind::Kind;
 use crate::replication::ShardId;
 use crate::segment::headers::Headers;
-use crate::segment::name::{is_spare, segments_among};
+use crate::segment::name::{count_truncated, is_spare, segments_among};
 use crate::seq::Seq;
 
 /// How often the log is looked at again beside a writer that truncates all the time.
@@ -359,7 +359,7 @@ impl SegmentStats {
 /// Leaves out what was truncated and may still be there.
 fn live_segments(mut segments: Vec<(u64, String)>, state: Option<&State>) -> Vec<(u64, String)> {
     let Some(state) = state else { return segments };
-    let dead = segments.windows(2).take_while(|pair| pair[1].0 <= state.first_seq).count();
+    let dead = count_truncated(&segments, state.first_seq);
     segments.drain(..dead);
     if let (true, Some(cut)) = (state.cutting, state.cuts.newest()) {
         segments.retain(|(first_seq, _)| *first_seq <= cut);

@@ -37,6 +37,12 @@ pub(crate) fn segments_among(
     segments
 }
 
+/// How many of these ascending segments lie wholly before `first_seq`. Their files outlive the
+/// truncation for a moment, or until the next open after a crash.
+pub(crate) fn count_truncated(segments: &[(u64, String)], first_seq: u64) -> usize {
+    segments.windows(2).take_while(|pair| pair[1].0 <= first_seq).count()
+}
+
 /// The name of a shard's `state` file.
 pub(crate) fn state_name(shard: ShardId) -> String {
     format!("{}state", prefix(shard))

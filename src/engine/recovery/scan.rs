@@ -13,7 +13,7 @@ use crate::io::{Access, Storage, StorageFile};
 use crate::mutation::mutated;
 use crate::replication::ShardId;
 use crate::segment::name::{
-    is_expected, is_spare, lost_temp_name, segments_among, state_temp_name,
+    count_truncated, is_expected, is_spare, lost_temp_name, segments_among, state_temp_name,
 };
 use crate::segment::reader::{Origin, Scan, SegmentScanner, Stop, StopKind};
 use crate::seq::Seq;
@@ -207,8 +207,7 @@ impl<'a> DirScan<'a> {
     /// Drops truncated segments from the list and plans their removal: before the first live
     /// record oldest first, behind a cut newest first.
     fn leave_out_truncated(&mut self) {
-        let first_seq = self.state.first_seq;
-        let dead = self.segments.windows(2).take_while(|pair| pair[1].0 <= first_seq).count();
+        let dead = count_truncated(&self.segments, self.state.first_seq);
         self.plan.remove.extend(self.segments.drain(..dead).map(|(_, name)| name));
         if let (true, Some(cut)) = (self.state.cutting, self.state.cuts.newest()) {
             let kept = self.segments.partition_point(|(first_seq, _)| *first_seq <= cut);

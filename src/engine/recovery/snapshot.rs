@@ -5,7 +5,7 @@
 //!    only the front was truncated meanwhile, they still are, as long as the old front was listed
 //!    and is pinned: segments are removed oldest first, so all that the first `state` names are
 //!    there, and that `state` counts. After a cut at the end, the snapshot is taken again.
-//! 2. From then on the names, `state` and the segments are those of that moment. The oldest
+//! 2. From then on the names, `state` and the segments are those of that moment. The oldest live
 //!    segments, which are removed first, stay open and pinned, up to a part of the descriptors that
 //!    the process may have ([`HELD_PART`]), so that a reader keeps them. The others are opened when
 //!    they are read; a segment that was removed by then is an error. The last one may still grow.
@@ -17,11 +17,11 @@ use std::path::Path;
 use std::sync::Arc;
 
 use crate::error::{Corruption, Error, Result};
-use crate::format::newest;
+use crate::format::{State, newest};
 use crate::io::{Access, Storage, StorageFile};
 use crate::mutation::mutated;
 use crate::replication::ShardId;
-use crate::segment::name::{segments_among, state_name};
+use crate::segment::name::{count_truncated, segments_among, state_name};
 use crate::sys;
 
 /// How many attempts a reader makes beside a writer that truncates all the time.
@@ -131,7 +131,10 @@ impl DirSnapshot {
         let (mut files, mut are_pinned) = (BTreeMap::new(), true);
         let segments = segments_among(shard, names.clone());
         let begins_at = segments.first().map(|(first_seq, _)| *first_seq);
-        for (_, name) in segments.into_iter().take(held_max) {
+        // What is truncated already may go at any moment, and a retry would only find the next one.
+        let dead =
+            decode(state.as_deref()).map_or(0, |it| count_truncated(&segments, it.first_seq));
+        for (_, name) in segments.into_iter().skip(dead).take(held_max) {
             match storage.open(&name, Access::Read) {
                 Ok(file) => {
                     are_pinned &= file.pin()?;
@@ -164,13 +167,16 @@ impl DirSnapshot {
 /// Whether segments from `begins_at` on are all that the first `state` names, although by now the
 /// file has changed.
 fn is_whole(begins_at: Option<u64>, state: Option<&[u8]>, since: Option<&[u8]>) -> bool {
-    let decode = |slots: Option<&[u8]>| newest(slots?).ok().map(|(state, _)| state);
     let (Some(state), Some(since)) = (decode(state), decode(since)) else { return false };
     state.log_id == since.log_id
         && state.cuts.count() == since.cuts.count()
         && !(state.cutting || since.cutting)
         && begins_at.is_some_and(|first| first <= state.first_seq)
         && !mutated("ask_for_the_same_state")
+}
+
+fn decode(slots: Option<&[u8]>) -> Option<State> {
+    newest(slots?).ok().map(|(state, _)| state)
 }
 
 /// The bytes of a small file, if it exists.
@@ -247,175 +253,4 @@ impl StorageFile for SnapshotFile {
 }
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::error::{CorruptionKind, Witness};
-    use crate::format::{STATE_BYTES, State, state_file};
-    use crate::io::mem::Memory;
-    use crate::segment::name::segment_filename;
-    use crate::seq::Seq;
-
-    fn damage(offset: u64) -> Corruption {
-        let (kind, witness) = (CorruptionKind::Damaged, Witness::LaterBatch);
-        Corruption::new("wal", offset, (Seq::FIRST, Seq::FIRST), kind, witness)
-    }
-
-    fn missing(name: &str) -> Error {
-        Error::io("open", name, ErrorKind::NotFound.into())
-    }
-
-    #[test]
-    fn damage_and_missing_files_are_reported_if_two_looks_in_a_row_agree() {
-        let dir = Path::new("log");
-        let run = |looks: Vec<Result<(u8, Option<Corruption>)>>| {
-            let mut looks = looks.into_iter();
-            let told = look_again(dir, || looks.next().unwrap());
-            (told.map_err(|error| error.to_string()), looks.len())
-        };
-        assert_eq!(run(vec![Ok((1, None))]), (Ok(1), 0));
-        let other_places = vec![Ok((1, Some(damage(1)))), Ok((2, Some(damage(2)))), Ok((3, None))];
-        assert_eq!(run(other_places), (Ok(3), 0));
-        let same = vec![Ok((1, Some(damage(1)))), Ok((2, Some(damage(1)))), Ok((3, None))];
-        assert_eq!(run(same), (Ok(2), 1));
-        let gone = |names: [&str; 2]| names.map(|name| Err(missing(name))).into_iter();
-        let truncated = gone(["a", "b"]).chain([Ok((3, None))]).collect();
-        assert_eq!(run(truncated), (Ok(3), 0));
-        assert!(run(gone(["a", "a"]).collect()).0.unwrap_err().contains("open failed on a"));
-        let mut offset = 0;
-        let never = look_again(dir, || {
-            offset += 1;
-            Ok(((), Some(damage(offset))))
-        });
-        assert!(never.unwrap_err().to_string().contains("all the time"));
-    }
-
-    #[test]
-    fn the_oldest_segments_stay_readable_and_another_missing_one_is_named() {
-        let (memory, shard) = (Memory::default(), ShardId::SINGLE);
-        let names: Vec<_> = (1..=1200).map(|first| segment_filename(shard, first)).collect();
-        names.iter().for_each(|name| memory.put(name, name.clone().into_bytes()));
-        let storage: Arc<dyn Storage> = Arc::new(memory.clone());
-        let snapshot = DirSnapshot::look(&storage, shard, HELD_DEFAULT).unwrap().unwrap();
-        assert_eq!(snapshot.files.len(), HELD_DEFAULT);
-        assert_eq!(snapshot.list().unwrap().len(), names.len());
-        let read = |name: &str| {
-            let mut bytes = vec![0; name.len()];
-            snapshot.open(name, Access::Read)?.read_at(&mut bytes, 0)?;
-            Ok::<_, Error>(bytes)
-        };
-        assert!(names.iter().all(|name| read(name).unwrap() == name.as_bytes()));
-        let (held, other) = (&names[HELD_DEFAULT - 1], &names[HELD_DEFAULT]);
-        [held, other].into_iter().for_each(|name| memory.remove(name).unwrap());
-        assert_eq!(read(held).unwrap(), held.as_bytes());
-        let told = read(other).unwrap_err().to_string();
-        assert!(told.contains(other.as_str()) && told.contains("open the log again"), "{told}");
-        let absent = snapshot.open("absent", Access::Read).unwrap_err().to_string();
-        assert!(!absent.contains("open the log again"), "{absent}");
-    }
-
-    /// A log whose writer compacts beside its readers: at every look at its files it has one more
-    /// segment at the end and one fewer at the beginning.
-    #[derive(Debug)]
-    struct CompactedLog {
-        memory: Memory,
-        /// Also at the listing of names, so that the segments that were listed are gone.
-        at_listings: bool,
-    }
-
-    impl CompactedLog {
-        const SEGMENTS: u64 = 20;
-
-        fn new(at_listings: bool) -> CompactedLog {
-            let compacted = CompactedLog { memory: Memory::default(), at_listings };
-            (1..=Self::SEGMENTS).for_each(|first| compacted.put(first));
-            compacted.note(1, 1);
-            compacted
-        }
-
-        fn put(&self, first: u64) {
-            self.memory.put(&segment_filename(ShardId::SINGLE, first), vec![1]);
-        }
-
-        fn note(&self, generation: u64, first_seq: u64) {
-            let state = State { generation, ..State::new([7; 16], 0, first_seq) };
-            self.memory.put("state", state_file(&state, None));
-        }
-
-        /// Compacts one more segment.
-        fn compact_one(&self) {
-            let first = segments_among(ShardId::SINGLE, self.memory.names())[0].0;
-            self.put(first + Self::SEGMENTS);
-            self.note(first + 1, first + 1);
-            self.memory.remove(&segment_filename(ShardId::SINGLE, first)).unwrap();
-        }
-    }
-
-    impl Storage for CompactedLog {
-        fn dir(&self) -> &Path {
-            self.memory.dir()
-        }
-
-        fn list(&self) -> Result<Vec<String>> {
-            if self.at_listings {
-                self.compact_one();
-            }
-            self.memory.list()
-        }
-
-        fn open(&self, name: &str, access: Access) -> Result<Box<dyn StorageFile>> {
-            let opened = self.memory.open(name, access);
-            if name != "state" {
-                self.compact_one();
-            }
-            opened
-        }
-    }
-
-    #[test]
-    fn a_writer_that_compacts_all_the_time_keeps_no_reader_from_a_whole_log() {
-        let storage: Arc<dyn Storage> = Arc::new(CompactedLog::new(false));
-        let snapshot = DirSnapshot::of(Arc::clone(&storage), ShardId::SINGLE).unwrap();
-        let listed = segments_among(ShardId::SINGLE, snapshot.list().unwrap());
-        assert_eq!(listed.len() as u64, CompactedLog::SEGMENTS);
-        let mut state = vec![0; STATE_BYTES];
-        snapshot.open("state", Access::Read).unwrap().read_at(&mut state, 0).unwrap();
-        assert_eq!(newest(&state).unwrap().0.first_seq, listed[0].0, "of the same moment");
-        for (_, name) in &listed {
-            snapshot.open(name, Access::Read).unwrap();
-        }
-    }
-
-    #[test]
-    fn a_log_whose_front_was_removed_before_the_listing_is_not_taken_for_a_whole_one() {
-        let storage: Arc<dyn Storage> = Arc::new(CompactedLog::new(true));
-        let told = DirSnapshot::of(storage, ShardId::SINGLE).unwrap_err().to_string();
-        assert!(told.contains("all the time; try again"), "{told}");
-    }
-
-    #[test]
-    fn nothing_can_be_changed_through_a_snapshot() {
-        let (memory, shard) = (Memory::default(), ShardId::SINGLE);
-        let names = [segment_filename(shard, 1), state_name(shard)];
-        names.iter().for_each(|name| memory.put(name, b"content".to_vec()));
-        let snapshot = DirSnapshot::of(Arc::new(memory.clone()), shard).unwrap();
-        for name in &names {
-            let file = snapshot.open(name, Access::Read).unwrap();
-            let mut buf = [0; 8];
-            assert_eq!((file.bytes().unwrap(), file.read_at(&mut buf, 3).unwrap()), (7, 4));
-            assert_eq!(&buf[..4], b"tent");
-            let refused =
-                [file.write_at(b"x", 0), file.write_zeros(0, 1), file.set_bytes(0), file.sync()];
-            for refused in
-                refused.into_iter().chain([snapshot.rename(name, "x"), snapshot.remove(name)])
-            {
-                assert!(matches!(refused, Err(Error::ReadOnly)), "{refused:?}");
-            }
-            for access in [Access::Write, Access::Create] {
-                assert!(matches!(snapshot.open(name, access), Err(Error::ReadOnly)));
-            }
-        }
-        assert!(matches!(snapshot.sync_dir(), Err(Error::ReadOnly)));
-        assert!(matches!(snapshot.lock("lock"), Err(Error::ReadOnly)));
-        assert!(memory.changes().is_empty());
-    }
-}
+mod tests;

@@ -39,7 +39,7 @@ use crate::format::State;
 use crate::io::{Access, Storage};
 use crate::mutation::mutated;
 use crate::replication::ShardId;
-use crate::segment::name::{segment_filename, segments_among, state_name};
+use crate::segment::name::{count_truncated, segment_filename, segments_among, state_name};
 use crate::segment::reader::{Origin, Scan, SegmentScanner};
 use crate::seq::Seq;
 
@@ -145,7 +145,7 @@ impl Proof {
         }
         let state = known(&self.state);
         let mut named = segments_among(self.shard, names);
-        let dead = named.windows(2).take_while(|pair| pair[1].0 <= state.first_seq).count();
+        let dead = count_truncated(&named, state.first_seq);
         named.drain(..dead);
         if let (true, Some(cut)) = (state.cutting, state.cuts.newest()) {
             named.retain(|(first_seq, _)| *first_seq <= cut);
