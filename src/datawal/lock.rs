@@ -1,6 +1,6 @@
 //! `DirLock`: holds the lock of a log's directory without opening the log.
 
-use std::fs::{File, OpenOptions, TryLockError};
+use std::fs::{File, TryLockError};
 use std::io::{Read, Write};
 use std::path::{Path, PathBuf};
 
@@ -45,10 +45,7 @@ impl DirLock {
             .map_err(to_anyhow)
             .with_context(|| format!("datawal: create the directory {}", dir.display()))?;
         let path = dir.join(LOCK_FILENAME);
-        let mut options = OpenOptions::new();
-        let options = options.create(true).read(true).write(true).truncate(false);
-        let file = options
-            .open(&path)
+        let (file, _) = FileLock::open(&path)
             .with_context(|| format!("datawal: open the lock file {}", path.display()))?;
         match file.try_lock() {
             Ok(()) => {}

@@ -79,6 +79,20 @@ fn a_power_cut_cannot_make_the_lock_file_look_like_somebody_elses() {
     assert_eq!(fs::read_to_string(&lock).unwrap(), format!("{}\n", std::process::id()));
 }
 
+#[cfg(unix)]
+#[test]
+fn a_link_in_place_of_the_lock_file_is_not_followed() {
+    let dir = tempfile::tempdir().unwrap();
+    let (log, target) = (dir.path().join("log"), dir.path().join("target"));
+    drop(RecordLog::open(&log).unwrap());
+    fs::write(&target, "of somebody else").unwrap();
+    fs::remove_file(log.join(LOCK_FILENAME)).unwrap();
+    std::os::unix::fs::symlink(&target, log.join(LOCK_FILENAME)).unwrap();
+    let error = DirLock::acquire(&log).unwrap_err();
+    assert!(format!("{error:#}").contains("not a regular file"), "{error:#}");
+    assert_eq!(fs::read(&target).unwrap(), b"of somebody else");
+}
+
 #[test]
 fn foreign_files_with_names_of_a_log_are_refused_and_stay() {
     for (name, text) in [("state", "running"), ("state", ""), ("lock", "of a package manager")] {

@@ -116,6 +116,18 @@ pub(crate) struct FileLock {
 }
 
 impl FileLock {
+    /// Opens or creates a lock file, without locking it. Returns it with its length.
+    pub(crate) fn open(path: &Path) -> io::Result<(File, u64)> {
+        /// Other processes may read and write the file, but not delete it.
+        #[cfg(windows)]
+        const SHARED_AND_KEPT: u32 = 1 | 2;
+        let mut options = regular();
+        options.read(true).write(true).create(true).truncate(false);
+        #[cfg(windows)]
+        std::os::windows::fs::OpenOptionsExt::share_mode(&mut options, SHARED_AND_KEPT);
+        open_regular(&options, path)
+    }
+
     /// Takes over `file`, on which the lock is held.
     pub(crate) fn held(file: File) -> FileLock {
         FileLock { file, forks: sys::watch_forks() }

@@ -153,7 +153,8 @@ impl Storage for StdStorage {
 
     #[cfg(unix)]
     fn recycle(&self, from: &str, to: &str) -> Result<bool> {
-        let opened = open_regular(File::options().read(true), &self.real_path(from));
+        // NFS grants an exclusive lock only on a file that is open for writing.
+        let opened = open_regular(regular().read(true).write(true), &self.real_path(from));
         // Without a descriptor there is no telling, and a removal needs none.
         let Ok((file, _)) = opened else { return Ok(false) };
         let is_pinned = matches!(file.try_lock(), Err(TryLockError::WouldBlock));
@@ -192,11 +193,7 @@ impl Storage for StdStorage {
 
     fn lock(&self, name: &str) -> Result<Box<dyn LockGuard>> {
         let path = self.path(name);
-        let mut options = regular();
-        options.read(true).write(true).create(true).truncate(false);
-        #[cfg(windows)]
-        std::os::windows::fs::OpenOptionsExt::share_mode(&mut options, SHARED_AND_KEPT);
-        let (file, bytes) = open_regular(&options, &self.real_path(name))
+        let (file, bytes) = FileLock::open(&self.real_path(name))
             .map_err(|source| Error::io("open", &path, source))?;
         match file.try_lock() {
             Ok(()) => {}
@@ -238,10 +235,6 @@ impl LockGuard for LockFile {
         if self.is_new { self.write_pid() } else { Ok(()) }
     }
 }
-
-/// Other processes may read and write the lock file, but not delete it.
-#[cfg(windows)]
-const SHARED_AND_KEPT: u32 = 1 | 2;
 
 /// The process that a lock file names.
 fn read_pid(file: &File) -> Option<u32> {
