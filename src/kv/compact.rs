@@ -127,6 +127,14 @@ impl Store {
         self.check_usable()?;
         may_block()?;
         let _only_one = self.compacting.lock();
+        let done = self.compact_as_planned(above_percent)?;
+        if done.freed_segments > 0 {
+            self.log.restore_reserve()?;
+        }
+        Ok(done)
+    }
+
+    fn compact_as_planned(&self, above_percent: Option<u8>) -> Result<Compacted> {
         self.check_open()?;
         self.writing.catch_up(&self.log)?;
         let mut done = Compacted::from(self.retired.free()?);
@@ -134,9 +142,6 @@ impl Store {
             if above_percent.is_none() {
                 // The caller may rely on the sync, also where there is nothing to compact.
                 self.log.flush()?;
-            }
-            if done.freed_segments > 0 {
-                self.log.restore_reserve()?;
             }
             return Ok(done);
         };
@@ -149,7 +154,6 @@ impl Store {
             self.log.rotate()?;
         }
         done += self.compact_up_to(plan.last_seq)?;
-        self.log.restore_reserve()?;
         Ok(done)
     }
 

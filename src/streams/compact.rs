@@ -118,23 +118,23 @@ impl Shared {
         self.worth_compacting_without(&LiveSegments::default(), aim)
     }
 
-    /// Whether more segments would be worth a compaction for room after these changes, or they
-    /// remove a record that is too large to be copied into the reserve.
+    /// Whether compaction needs these changes to make room: nothing is worth it without them, or
+    /// they remove what it may be stuck at in the oldest segment. That is the last live record,
+    /// which may be damaged, or one that is too large to be copied into the reserve.
     pub(crate) fn lets_compaction_go_further(&self, writes: &[Write<'_>]) -> bool {
         let mut writes = writes.to_vec();
         writes.sort_by_key(|write| Arc::as_ptr(write.stream));
         let mut dead = LiveSegments::default();
         for writes in writes.chunk_by(|one, next| Arc::ptr_eq(one.stream, next.stream)) {
             let changes = writes.iter().map(|write| write.change);
-            for slot in writes[0].stream.state().removed_by(changes) {
-                if slot.record_bytes() > self.options.segment_bytes {
-                    return true;
-                }
-                dead.add(slot);
-            }
+            writes[0].stream.state().removed_by(changes).for_each(|slot| dead.add(slot));
         }
-        let worth = self.worth_compacting(Aim::Room).len();
-        self.worth_compacting_without(&dead, Aim::Room).len() > worth
+        let Some(oldest) = self.worth_compacting(Aim::Room).first().map(|it| it.first_seq) else {
+            return !self.worth_compacting_without(&dead, Aim::Room).is_empty();
+        };
+        let (removed, live) =
+            (dead.in_segment(oldest), self.records.lock().live.in_segment(oldest));
+        removed.records > 0 && removed == live || removed.bytes > self.options.segment_bytes
     }
 
     fn worth_compacting_without(&self, dead: &LiveSegments, aim: Aim) -> Vec<Segment> {
@@ -223,9 +223,12 @@ impl Shared {
             if let Some((_, damage)) = damaged.into_iter().find(is_live) {
                 return Err(Error::Corrupt(damage));
             }
-            // Where nothing was copied, the next segment's sync is enough.
-            let is_last = at + 1 == segments.len();
-            if done.copied_records > before || is_last {
+            // Dead segments in a row go with one sync, and before the next copy: that may need their
+            // room, or fail.
+            let is_dead = |next: &Segment| {
+                found.peek().is_none_or(|live| live.slot.segment() > next.first_seq)
+            };
+            if done.copied_records > before || !segments.get(at + 1).is_some_and(is_dead) {
                 self.retire(segment, done)?;
             }
         }

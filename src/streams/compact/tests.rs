@@ -101,6 +101,41 @@ fn small_truncations_that_use_up_their_reserve_do_not_keep_a_disk_full() {
 }
 
 #[test]
+fn truncations_leave_its_room_to_a_compaction_that_has_not_run_yet() {
+    let disk = SimDisk::new(7);
+    disk.set_unit(4096);
+    disk.set_capacity(Some(4 << 20));
+    let streams = open(&disk);
+    let mut batch = StreamBatch::new();
+    for nth in 0..16 {
+        batch.append(nth % 2, [7; 990]).unwrap();
+    }
+    while streams.write(&batch).is_ok() {}
+    let stream = streams.stream(0).unwrap();
+    for index in 1..stream.range().unwrap().end {
+        let _most_are_refused = stream.truncate_before(index).and_then(|()| streams.flush());
+    }
+    assert!(streams.compact().unwrap().freed_segments > 0);
+    stream.delete().unwrap();
+    streams.compact().unwrap();
+    streams.write(&batch).unwrap();
+}
+
+#[test]
+fn dead_segments_go_before_the_copy_that_needs_their_room() {
+    let disk = SimDisk::new(7);
+    disk.set_capacity(Some(2 << 20));
+    let streams = open(&disk);
+    let [large, bulk] = [0, 1].map(|id| streams.stream(id).unwrap());
+    while bulk.append([7; 8000]).unwrap() < 100 {}
+    large.append(vec![7; 200 << 10]).unwrap();
+    while bulk.append([7; 8000]).is_ok() {}
+    bulk.delete().unwrap();
+    assert_eq!(streams.compact().unwrap().copied_records, 1);
+    bulk.append([7; 8000]).unwrap();
+}
+
+#[test]
 fn entries_that_have_no_record_left_keep_no_segment() {
     let streams = open(&SimDisk::new(7));
     let stream = streams.stream(1).unwrap();
