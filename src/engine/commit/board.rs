@@ -157,10 +157,11 @@ impl Board {
     /// Releases the queue and wakes the next in the line: one who was before them has left it, as a
     /// rule with room.
     pub(crate) fn announce_left(&self, mut queue: RankedGuard<'_, WriteQueue>) {
-        let (next, asks) = (queue.line.next_two(), queue.line.asks_for_watch());
+        let has_ample_room = queue.has_ample_room();
+        let (next, asks) = (queue.line.followers(has_ample_room), queue.line.asks_for_watch());
         drop(queue);
         if !mutated("leave_the_line_in_silence") {
-            wake(next.into_iter().flatten());
+            wake(next);
         }
         if asks {
             self.wake_ring();

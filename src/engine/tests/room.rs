@@ -124,6 +124,27 @@ fn whoever_is_woken_and_not_polled_stops_nobody_however_many_there_are() {
 }
 
 #[test]
+fn a_line_ends_soon_where_room_is_ample_and_wakes_few_in_vain_where_it_is_not() {
+    const MIB: usize = 1 << 20;
+    for (queue_bytes, segment_bytes, woken) in
+        [(16 * MIB, 4 << 20, 16), (MIB, 4 << 20, 2), (16 * MIB, 64 << 10, 2)]
+    {
+        let builder = Log::builder("log").queue_bytes(queue_bytes);
+        let builder = builder.segment_bytes(segment_bytes).first_segment_bytes(segment_bytes);
+        let log = builder.open_stepped(&SimDisk::new(1), &mut |_| Ok(())).unwrap();
+        log.append("begins a segment").unwrap();
+        let (shared, task) = (log.shared(), Arc::new(Task));
+        shared.queue().freeze();
+        let mut futures = [(); 100].map(|()| Box::pin(log.append_async("waits")));
+        futures.iter_mut().for_each(|future| assert!(poll(future.as_mut(), &task).is_pending()));
+        shared.queue().thaw();
+        shared.announce_room(shared.queue());
+        assert!(poll(futures[0].as_mut(), &task).is_pending(), "for the disk");
+        assert_eq!(shared.queue().line.len(), futures.len() - 1 - woken);
+    }
+}
+
+#[test]
 fn a_refusal_of_room_that_was_asked_for_earlier_is_no_answer() {
     let log = Log::builder("log").open_stepped(&SimDisk::new(1), &mut |_| Ok(())).unwrap();
     let prepare = || log.shared().queue().spare_request(true).expect("somebody asks for one");

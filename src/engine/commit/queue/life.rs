@@ -99,6 +99,12 @@ impl WriteQueue {
         self.is_empty() && !self.policy.is_in_flight() && self.policy.frozen == 0
     }
 
+    /// Whether half of the memory is free, and the active segment takes another whole batch.
+    pub(crate) fn has_ample_room(&self) -> bool {
+        self.queued_bytes() + self.held.bytes() <= self.limits.queue_bytes / 2
+            && self.segment_room() >= self.limits.batch_bytes as u64
+    }
+
     /// The last sequence number given, 0 if none.
     pub(crate) fn appended_seq(&self) -> u64 {
         self.next_seq - 1

@@ -6,8 +6,10 @@
 //! ```
 //!
 //! Whoever waits, thread or task, has a ticket and a waker. Nobody may take room behind a sleeper,
-//! or behind the one whose turn it is. So a record that needs much gets it. When there is room for
-//! all, thousands are awake soon, and nobody who comes then has to wait.
+//! or behind the one whose turn it is. So a record that needs much gets it.
+//!
+//! While anybody sleeps, newcomers that find no open batch join the line. So a line can outlive its
+//! shortage, as a convoy. Where there is ample room, whoever leaves wakes many, which ends that.
 //!
 //! But a task may be woken and never polled: it waits for another one, which waits here
 //! ([`watch`]).
@@ -23,6 +25,11 @@ use crate::mutation::mutated;
 
 /// The tickets of those who have no permit begin here.
 const WITHOUT_ROOM: u64 = 1 << 63;
+
+/// Whoever leaves the line wakes so many: few, because those who find no room are woken in vain;
+/// or, if there is ample room, more than can join meanwhile.
+const WAKES: usize = 2;
+const WAKES_IF_AMPLE: usize = 16;
 
 #[derive(Debug, Default)]
 pub(crate) struct Line {
@@ -92,9 +99,15 @@ impl Line {
         self.next()
     }
 
-    /// The wakers of the first two who are asleep, to be called without a lock.
-    pub(crate) fn next_two(&mut self) -> [Option<Waker>; 2] {
-        [self.next(), self.next()]
+    /// The wakers of those who follow one who has left, to be called without a lock.
+    pub(crate) fn followers(
+        &mut self,
+        has_ample_room: bool,
+    ) -> impl Iterator<Item = Waker> + use<> {
+        let count = if has_ample_room { WAKES_IF_AMPLE } else { WAKES };
+        let wakers: [_; WAKES_IF_AMPLE] =
+            std::array::from_fn(|nth| if nth < count { self.next() } else { None });
+        wakers.into_iter().flatten()
     }
 
     /// The waker of the first who is asleep.
@@ -164,7 +177,7 @@ mod tests {
         assert!(sleep(&mut line, one) && line.is_behind(Some(two)), "it found too little");
         assert!(line.first().is_some() && line.leave(one).is_none());
         // One who has left wakes two, who do not wait for each other.
-        assert!(line.next_two().iter().all(Option::is_some));
+        assert_eq!(line.followers(false).count(), 2);
         assert!(!line.is_behind(Some(three)) && !line.is_behind(None) && line.is_empty());
         assert!(sleep(&mut line, two) && line.is_behind(Some(three)));
         assert!(line.leave(two).is_some() && !line.is_behind(None));
@@ -209,8 +222,8 @@ mod tests {
     fn who_is_polled_in_its_sleep_does_not_make_the_line_move() {
         let (mut line, tickets) = line_of(4);
         let mut now = Instant::now();
-        assert!(line.next_two().iter().all(Option::is_some) && line.first().is_some());
-        assert!(line.leave(tickets[0]).is_none() && line.next_two()[0].is_some());
+        assert!(line.followers(false).count() == 2 && line.first().is_some());
+        assert!(line.leave(tickets[0]).is_none() && line.followers(false).count() == 1);
         sleep(&mut line, tickets[3]);
         assert!(line.asks_for_watch());
         let is_mended = (0..50).any(|_| {
