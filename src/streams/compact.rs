@@ -223,8 +223,8 @@ impl Shared {
             if let Some((_, damage)) = damaged.into_iter().find(is_live) {
                 return Err(Error::Corrupt(damage));
             }
-            // Dead segments in a row go with one sync, and before the next copy: that may need their
-            // room, or fail.
+            // Dead segments in a row go with one sync, and before the next copy: that may need
+            // their room, or fail.
             let is_dead = |next: &Segment| {
                 found.peek().is_none_or(|live| live.slot.segment() > next.first_seq)
             };

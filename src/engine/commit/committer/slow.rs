@@ -74,7 +74,8 @@ impl Committer {
     }
 }
 
-#[cfg(all(test, not(any(ringwal_loom, ringwal_shuttle))))]
+#[cfg(test)]
+#[cfg(not(any(ringwal_loom, ringwal_shuttle)))]
 mod tests {
     use super::*;
     use crate::Log;
