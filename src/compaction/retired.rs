@@ -50,6 +50,18 @@ impl Retired {
         self.log.truncate_before(needed_from)
     }
 
+    /// Does `work`, and restores the log's reserve if that has freed segments, also if it failed
+    /// afterwards.
+    pub(crate) fn restoring_reserve<T>(&self, work: impl FnOnce() -> Result<T>) -> Result<T> {
+        let first_seq = self.log.first_seq();
+        let outcome = work();
+        if self.log.first_seq() == first_seq {
+            return outcome;
+        }
+        let restored = self.log.restore_reserve();
+        outcome.and_then(|done| restored.map(|()| done))
+    }
+
     /// Whether [`free`](Self::free) would remove a segment.
     pub(crate) fn can_free(&self) -> bool {
         let needed_from = self.segments.lock().needed_from();
@@ -118,7 +130,7 @@ impl Drop for Pin {
         drop(segments);
         if frees && !self.must_not_wait.load(Ordering::Relaxed) {
             // What cannot be removed now goes with the next compaction.
-            let _: Result<_> = self.retired.free().and_then(|_| self.log().restore_reserve());
+            let _: Result<_> = self.retired.restoring_reserve(|| self.retired.free());
         }
     }
 }

@@ -64,7 +64,8 @@ impl Log {
     }
 
     /// Appends records and returns at once with a ticket. Blocks only for room, in the order of
-    /// arrival: while the queue is full, or no segment is ready.
+    /// arrival: while the queue is full, or no segment is ready. Those who wait are woken several
+    /// at a time, so their sequence numbers may be in another order.
     ///
     /// # Errors
     ///

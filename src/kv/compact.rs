@@ -127,11 +127,7 @@ impl Store {
         self.check_usable()?;
         may_block()?;
         let _only_one = self.compacting.lock();
-        let done = self.compact_as_planned(above_percent)?;
-        if done.freed_segments > 0 {
-            self.log.restore_reserve()?;
-        }
-        Ok(done)
+        self.retired.restoring_reserve(|| self.compact_as_planned(above_percent))
     }
 
     fn compact_as_planned(&self, above_percent: Option<u8>) -> Result<Compacted> {

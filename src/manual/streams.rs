@@ -79,7 +79,7 @@
 //!
 //! - A truncation that is synced alone takes a block, so thousands of small ones can use up their
 //!   segment. From then on only a truncation that brings that tenth about is taken. If one is
-//!   refused, truncate further, or truncate many streams in one batch.
+//!   refused, call `compact`; then truncate further, or truncate many streams in one batch.
 //! - Drop `Entries` first: copies may use up the reserve while they keep the originals.
 //! - A live record that is larger than a segment does not fit into the reserve. It stops the
 //!   compaction until it is truncated or the disk has room. To rule that out, keep

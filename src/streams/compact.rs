@@ -41,8 +41,8 @@ use crate::streams::state::LiveStep;
 use crate::streams::write::{LockedStreams, Write};
 use crate::wakers::may_block;
 use crate::{
-    Attempted, Batch, Commit, Durability, Error, Log, Payload, Record, Result, Segment, Slot,
-    Truncated,
+    Attempted, Batch, Commit, Corruption, Durability, Error, Log, Payload, Record, Result, Segment,
+    Slot, Truncated,
 };
 
 /// The bytes of copies in flight before compaction waits for them.
@@ -119,22 +119,24 @@ impl Shared {
     }
 
     /// Whether compaction needs these changes to make room: nothing is worth it without them, or
-    /// they remove what it may be stuck at in the oldest segment. That is the last live record,
-    /// which may be damaged, or one that is too large to be copied into the reserve.
+    /// they remove a record that it is stuck at. That one is damaged, or too large to be copied
+    /// into the reserve.
     pub(crate) fn lets_compaction_go_further(&self, writes: &[Write<'_>]) -> bool {
         let mut writes = writes.to_vec();
         writes.sort_by_key(|write| Arc::as_ptr(write.stream));
-        let mut dead = LiveSegments::default();
+        let damaged = self.records.lock().damaged.clone();
+        let (mut dead, mut removes_damage) = (LiveSegments::default(), false);
         for writes in writes.chunk_by(|one, next| Arc::ptr_eq(one.stream, next.stream)) {
             let changes = writes.iter().map(|write| write.change);
-            writes[0].stream.state().removed_by(changes).for_each(|slot| dead.add(slot));
+            for slot in writes[0].stream.state().removed_by(changes) {
+                dead.add(slot);
+                removes_damage |= damaged.binary_search(&slot.seq()).is_ok();
+            }
         }
         let Some(oldest) = self.worth_compacting(Aim::Room).first().map(|it| it.first_seq) else {
             return !self.worth_compacting_without(&dead, Aim::Room).is_empty();
         };
-        let (removed, live) =
-            (dead.in_segment(oldest), self.records.lock().live.in_segment(oldest));
-        removed.records > 0 && removed == live || removed.bytes > self.options.segment_bytes
+        removes_damage || dead.in_segment(oldest).bytes > self.options.segment_bytes
     }
 
     fn worth_compacting_without(&self, dead: &LiveSegments, aim: Aim) -> Vec<Segment> {
@@ -169,6 +171,10 @@ impl Shared {
         self.check_usable()?;
         may_block()?;
         let _only_one = self.compacting.lock();
+        self.retired.restoring_reserve(|| self.compact_for(aim))
+    }
+
+    fn compact_for(&self, aim: Aim) -> Result<Compacted> {
         let mut done = Compacted::default();
         done.add_freed(self.retired.free()?);
         let mut segments = self.worth_compacting(aim);
@@ -177,9 +183,6 @@ impl Shared {
             let rest = segments.split_off(count);
             self.compact_segments(&segments, &mut done)?;
             segments = rest;
-        }
-        if done.freed_segments > 0 {
-            self.log.restore_reserve()?;
         }
         Ok(done)
     }
@@ -218,11 +221,7 @@ impl Shared {
             }
             self.copy(group, &mut copies, done)?;
             self.relocate(&mut copies)?;
-            let is_live =
-                |(found, _): &(Found, _)| found.stream.state().is_at(found.step, found.slot);
-            if let Some((_, damage)) = damaged.into_iter().find(is_live) {
-                return Err(Error::Corrupt(damage));
-            }
+            self.require_dead(damaged)?;
             // Dead segments in a row go with one sync, and before the next copy: that may need
             // their room, or fail.
             let is_dead = |next: &Segment| {
@@ -233,6 +232,13 @@ impl Shared {
             }
         }
         Ok(())
+    }
+
+    /// An error if some of these damaged records are still live. They are noted.
+    fn require_dead(&self, mut damaged: Vec<(Found, Corruption)>) -> Result<()> {
+        damaged.retain(|(found, _)| found.stream.state().is_at(found.step, found.slot));
+        self.records.lock().damaged = damaged.iter().map(|(found, _)| found.slot.seq()).collect();
+        damaged.into_iter().next().map_or(Ok(()), |(_, damage)| Err(Error::Corrupt(damage)))
     }
 
     /// Step 3. Nothing live is in this segment and in those before it.

@@ -79,7 +79,7 @@ impl OpenStreams {
 
     /// A small truncation takes more room than it frees, so these can use up their part of the
     /// reserve. The log would then be full for ever. So one that was refused may use the room of
-    /// the compaction that it makes possible.
+    /// compaction, if that cannot go on without it.
     fn last_resort<'w, T>(&self, request: Request<'w>, written: &Result<T>) -> Option<Request<'w>> {
         let helps = matches!(written, Err(Error::NoSpace { .. }))
             && request.purpose == Purpose::Delete

@@ -41,6 +41,8 @@ pub(crate) struct Records {
     pub(crate) live: LiveSegments,
     /// What has died since somebody looked for space.
     pub(crate) dead_bytes: u64,
+    /// The live records at which the last compaction stopped, by ascending sequence number.
+    pub(crate) damaged: Vec<u64>,
 }
 
 /// An open log of streams.
@@ -104,13 +106,14 @@ impl Shared {
             streams.get_or_insert(cell.id.as_ref(), || Arc::clone(&cell));
         }
         let recent = Recent::new(log.appended_seq().next().get(), options.cache_bytes);
+        let records = Records { recent, live, dead_bytes: 0, damaged: Vec::new() };
         Ok(Shared {
             retired: Retired::new(log.clone()),
             log,
             options,
             streams: RwLock::new(streams),
             sweep_at: AtomicUsize::new(0),
-            records: CachePadded(Mutex::new(Records { recent, live, dead_bytes: 0 })),
+            records: CachePadded(Mutex::new(records)),
             compacting: Mutex::default(),
             may_have_space: AtomicBool::new(true),
             needs_room: AtomicBool::new(false),

@@ -161,15 +161,17 @@ impl StreamState {
         changes: impl Iterator<Item = &'c Change<'c>>,
     ) -> impl Iterator<Item = &Slot> {
         let Bounds { first, next, .. } = self.bounds;
-        let (mut kept, mut beginning) = (first..next, None);
+        let (mut kept, mut keeps_beginning) = (first..next, true);
         for change in changes {
             match *change {
                 Change::TruncateFront(first) => kept.start = first.clamp(kept.start, kept.end),
                 Change::TruncateEnd(next) => kept.end = next.clamp(kept.start, kept.end),
-                Change::Delete => (kept.end, beginning) = (kept.start, self.beginning.as_ref()),
+                Change::Delete => kept.end = kept.start,
                 Change::Append(_) | Change::Meta(_) => {}
             }
+            keeps_beginning &= matches!(change, Change::Append(_) | Change::TruncateEnd(_));
         }
+        let beginning = self.beginning.as_ref().filter(|_| !keeps_beginning);
         self.slots(first, kept.start).chain(self.slots(kept.end, next)).chain(beginning)
     }
 

@@ -127,20 +127,24 @@ impl DirSnapshot {
         held_max: usize,
     ) -> Result<Option<DirSnapshot>> {
         let state = content(&**storage, &state_name(shard))?;
-        let names = crate::engine::recovery::list(&**storage)?;
+        let mut names = crate::engine::recovery::list(&**storage)?;
         let (mut files, mut are_pinned) = (BTreeMap::new(), true);
-        let segments = segments_among(shard, names.clone());
+        let mut segments = segments_among(shard, names.clone());
         let begins_at = segments.first().map(|(first_seq, _)| *first_seq);
-        // What is truncated already may go at any moment, and a retry would only find the next one.
         let dead =
             decode(state.as_deref()).map_or(0, |it| count_truncated(&segments, it.first_seq));
-        for (_, name) in segments.into_iter().skip(dead).take(held_max) {
+        let live = segments.len() - dead;
+        // Those that are truncated already come last: only a salvage reads them.
+        segments.rotate_left(dead);
+        for (nth, (_, name)) in segments.into_iter().take(held_max).enumerate() {
             match storage.open(&name, Access::Read) {
                 Ok(file) => {
-                    are_pinned &= file.pin()?;
-                    files.insert(name, SnapshotFile::Open(file.into()))
+                    are_pinned &= file.pin()? || nth >= live;
+                    files.insert(name, SnapshotFile::Open(file.into()));
                 }
-                Err(error) if is_missing(&error) => return Ok(None),
+                Err(error) if is_missing(&error) && nth < live => return Ok(None),
+                // Another look would only miss the next one that the writer removes.
+                Err(error) if is_missing(&error) => names.retain(|listed| *listed != name),
                 Err(error) if error.is_shortage() && !files.is_empty() => {
                     // Give half of them back, for the reader and the rest of the process.
                     for _ in 0..files.len().div_ceil(2) {
@@ -149,7 +153,7 @@ impl DirSnapshot {
                     break;
                 }
                 Err(error) => return Err(error),
-            };
+            }
         }
         let since = content(&**storage, &state_name(shard))?;
         // Under the same `state`, a file that is being recycled has no live record.

@@ -122,6 +122,27 @@ fn truncations_leave_its_room_to_a_compaction_that_has_not_run_yet() {
 }
 
 #[test]
+fn damaged_records_that_keep_a_disk_full_can_be_removed_one_stream_after_the_other() {
+    let disk = SimDisk::new(7);
+    disk.set_capacity(Some(1 << 20));
+    let streams = Streams::builder("sim").segment_bytes(64 << 10).cache_bytes(0);
+    let streams = streams.open_sim(&disk).unwrap();
+    let [one, other, bulk, idle] = [0, 1, 2, 3].map(|id| streams.stream(id).unwrap());
+    let places = [&one, &other].map(|stream| stream.submit([7; 100]).unwrap().1.record_ref());
+    while bulk.append([7; 8000]).is_ok() {}
+    let oldest = disk.names().into_iter().filter(|name| name.starts_with("wal-")).min().unwrap();
+    places.iter().for_each(|place| disk.damage(&oldest, place.offset() + 50, b"damage"));
+    bulk.delete().unwrap();
+    (1..).find(|&index| idle.truncate_before(index).and_then(|()| streams.flush()).is_err());
+    for damaged in [one, other] {
+        assert!(matches!(streams.compact(), Err(Error::Corrupt(_))));
+        damaged.delete().unwrap();
+    }
+    streams.compact().unwrap();
+    bulk.append([7; 8000]).unwrap();
+}
+
+#[test]
 fn dead_segments_go_before_the_copy_that_needs_their_room() {
     let disk = SimDisk::new(7);
     disk.set_capacity(Some(2 << 20));

@@ -1,7 +1,7 @@
 //! The line of those who wait for room, in the order in which they came.
 //!
 //! ```text
-//! room ──> the first has its turn ─┬─ takes room, leaves ──> two are woken ──> four ──> ...
+//! room ──> the first has its turn ─┬─ takes room, leaves ──> wakes the next few ──> ...
 //!                                  └─ finds too little: sleeps again
 //! ```
 //!

@@ -172,6 +172,9 @@ fn a_reader_does_not_wait_for_the_files_of_a_long_truncation_to_go() {
     memory.put("state", state_file(&State::new([7; 16], 0, first_seq), None));
     let snapshot = DirSnapshot::of(Arc::new(TruncatedLog(memory)), shard).unwrap();
     assert!(snapshot.holds(&segment_filename(shard, first_seq)));
+    for name in snapshot.list().unwrap() {
+        snapshot.open(&name, Access::Read).expect("a salvage reads all that are listed");
+    }
 }
 
 #[test]
