@@ -9,6 +9,13 @@ use super::dice::Dice;
 /// The unit of a torn write: after a crash each sector is old, new or garbage as a whole.
 pub(super) const SECTOR_BYTES: usize = 512;
 
+/// `bytes.resize(len, 0)`. Without optimization that writes byte by byte, which took half of the
+/// time of the slowest tests.
+fn resize(bytes: &mut Vec<u8>, len: usize) {
+    bytes.truncate(len);
+    bytes.append(&mut vec![0; len - bytes.len()]);
+}
+
 /// A change of a file that is not known to be on stable storage.
 #[derive(Clone, Debug)]
 pub(super) struct PendingChange {
@@ -51,7 +58,7 @@ impl Change {
             Change::Write { offset, data, live } => {
                 let end = offset + data.len();
                 if bytes.len() < end {
-                    bytes.resize(end, 0);
+                    resize(bytes, end);
                 }
                 for (sector, _) in (offset / SECTOR_BYTES..).zip(live).filter(|(_, live)| **live) {
                     let from = (sector * SECTOR_BYTES).max(*offset);
@@ -59,7 +66,7 @@ impl Change {
                     bytes[from..to].copy_from_slice(&data[from - offset..to - offset]);
                 }
             }
-            Change::Length(len) => bytes.resize(*len, 0),
+            Change::Length(len) => resize(bytes, *len),
         }
     }
 
@@ -164,7 +171,7 @@ impl Inode {
         let end = (sectors.end * SECTOR_BYTES).min(self.seen.len());
         let start = (sectors.start * SECTOR_BYTES).min(end);
         if self.before.len() < end {
-            self.before.resize(end, 0);
+            resize(&mut self.before, end);
         }
         self.before[start..end].copy_from_slice(&self.seen[start..end]);
         change.apply(&mut self.seen);
@@ -279,13 +286,13 @@ impl Inode {
             match &pending.change {
                 Change::Length(len) => {
                     if dice.percent(mood.names) {
-                        self.durable.resize(*len, 0);
+                        resize(&mut self.durable, *len);
                     }
                 }
                 Change::Write { offset, data, live } => {
                     let end = offset + data.len();
                     if end > self.durable.len() && dice.percent(mood.names) {
-                        self.durable.resize(end, 0);
+                        resize(&mut self.durable, end);
                     }
                     settle_write(&mut self.durable, (*offset, data, live), mood, dice);
                 }
