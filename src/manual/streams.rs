@@ -61,7 +61,7 @@
 //! background thread appends those again and removes the segments. So a byte is copied only if that
 //! frees another one, and a stream that nobody truncates is carried along instead of keeping
 //! everything behind it. When the thread has caught up, about half of a log or more is live; right
-//! after a burst with many truncations it was a fifth (31 of 151 MB).
+//! after a burst with many truncations it was an eighth to a fifth (31 of 151 to 238 MB).
 //!
 //! [`Streams::stats`] says which stream has how much, and how much of each segment is live.
 //! [`StreamsStats::of`](crate::streams::StreamsStats::of) says it of a log in another process, and

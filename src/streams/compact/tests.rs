@@ -127,8 +127,9 @@ fn damaged_records_that_keep_a_disk_full_can_be_removed_one_stream_after_the_oth
     disk.set_capacity(Some(1 << 20));
     let streams = Streams::builder("sim").segment_bytes(64 << 10).cache_bytes(0);
     let streams = streams.open_sim(&disk).unwrap();
-    let [one, other, bulk, idle] = [0, 1, 2, 3].map(|id| streams.stream(id).unwrap());
-    let places = [&one, &other].map(|stream| stream.submit([7; 100]).unwrap().1.record_ref());
+    let [one, other, beginning, bulk, idle] = [0, 1, 2, 3, 4].map(|id| streams.stream(id).unwrap());
+    let [first, second] = [&one, &other].map(|stream| stream.submit([7; 100]).unwrap().1);
+    let places = [first, second, beginning.set_meta([7; 100]).unwrap()].map(|it| it.record_ref());
     while bulk.append([7; 8000]).is_ok() {}
     let oldest = disk.names().into_iter().filter(|name| name.starts_with("wal-")).min().unwrap();
     places.iter().for_each(|place| disk.damage(&oldest, place.offset() + 50, b"damage"));
@@ -138,6 +139,9 @@ fn damaged_records_that_keep_a_disk_full_can_be_removed_one_stream_after_the_oth
         assert!(matches!(streams.compact(), Err(Error::Corrupt(_))));
         damaged.delete().unwrap();
     }
+    // A truncation writes the metadata anew.
+    assert!(matches!(streams.compact(), Err(Error::Corrupt(_))));
+    beginning.truncate_before(1).unwrap();
     streams.compact().unwrap();
     bulk.append([7; 8000]).unwrap();
 }
