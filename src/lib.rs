@@ -60,6 +60,7 @@ pub mod wal;
 mod buf;
 mod clock;
 mod compaction;
+mod crc;
 mod engine;
 mod filesystem;
 #[cfg(not(feature = "internals"))]

@@ -27,6 +27,7 @@ const LAYERS: [&[&str]; 6] = [
     &[
         "buf",
         "clock",
+        "crc",
         "error",
         "filesystem",
         "kind",
@@ -56,10 +57,11 @@ const FACADE_EXCEPTIONS: [(&str, &str); 2] = [
 ];
 
 /// Where `unsafe` may be, and nowhere else.
-const UNSAFE_ISLANDS: [&str; 10] = [
+const UNSAFE_ISLANDS: [&str; 11] = [
     // The command sees only the public API, so it cannot use `src/sys.rs`.
     "src/bin/ringwal/util/system.rs",
     "src/buf.rs",
+    "src/crc.rs",
     "src/io/uring/",
     "src/sys.rs",
     "tests/allocations.rs",

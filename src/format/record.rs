@@ -3,6 +3,7 @@
 //! The CRC also covers the length, so a record can be read and verified alone.
 
 use super::{RECORD_HEAD_SIZE, u32_at};
+use crate::crc;
 use crate::mutation::mutated;
 
 /// The 8 bytes before a record's own bytes.
@@ -30,6 +31,7 @@ impl RecordHead {
     /// # Panics
     ///
     /// If there are more than `u32::MAX` bytes; the limit of every log is lower.
+    #[inline]
     pub fn of(bytes: &[u8]) -> RecordHead {
         let len = u32::try_from(bytes.len()).expect("a record of at most u32::MAX bytes");
         let mut crc = RecordCrc::new(len);
@@ -38,6 +40,7 @@ impl RecordHead {
     }
 
     /// Encodes the head as it lies on disk.
+    #[inline]
     pub fn to_bytes(self) -> [u8; RECORD_HEAD_SIZE] {
         let mut bytes = [0; RECORD_HEAD_SIZE];
         bytes[..4].copy_from_slice(&self.len.to_le_bytes());
@@ -80,13 +83,15 @@ pub struct RecordCrc {
 
 impl RecordCrc {
     /// Begins the CRC of a record of `len` bytes.
+    #[inline]
     pub fn new(len: u32) -> RecordCrc {
-        RecordCrc { crc: crc32c::crc32c(&len.to_le_bytes()) }
+        RecordCrc { crc: crc::append(0, &len.to_le_bytes()) }
     }
 
     /// Adds the next bytes.
+    #[inline]
     pub fn update(&mut self, bytes: &[u8]) {
-        self.crc = crc32c::crc32c_append(self.crc, bytes);
+        self.crc = crc::append(self.crc, bytes);
     }
 
     /// The CRC of all bytes so far.
