@@ -163,10 +163,17 @@ impl fmt::Debug for AlignedBuf {
 /// several lists would wait for one cache miss after the other, with its locks held.
 #[inline(always)]
 pub(crate) fn prefetch<T>(address: *const T) {
-    #[cfg(all(target_arch = "x86_64", target_feature = "sse"))]
-    // SAFETY: the target has SSE. A prefetch is a hint: it accesses nothing and never faults.
+    // The intrinsic would fetch it only to be read, unless the build asks for `prfchw`. A line that
+    // another processor has would then travel twice.
+    #[cfg(all(target_arch = "x86_64", not(miri)))]
+    // SAFETY: a prefetch is a hint: it accesses nothing and never faults. Processors without this
+    // one take it for a NOP.
     unsafe {
-        std::arch::x86_64::_mm_prefetch(address.cast(), std::arch::x86_64::_MM_HINT_ET0);
+        std::arch::asm!(
+            "prefetchw [{}]",
+            in(reg) address,
+            options(nostack, preserves_flags, readonly),
+        );
     }
     let _elsewhere = address;
 }

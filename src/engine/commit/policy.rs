@@ -137,6 +137,7 @@ impl CommitPolicy {
 
     /// Who looks after the oldest batch, now that one more record is there. The record `opens` a
     /// batch or not, and its thread `waits` or not.
+    #[inline]
     pub(crate) fn role<F: FnOnce() -> Instant>(
         &mut self,
         front: &QueuedBatch,

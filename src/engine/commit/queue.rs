@@ -211,6 +211,7 @@ impl WriteQueue {
         Ok(Placed { first_seq, latch, segment, offset, cuts, role })
     }
 
+    #[inline]
     fn open_takes(&self, records: u32, bytes: usize) -> bool {
         self.batches.back().is_some_and(|batch| {
             !batch.is_closed
