@@ -374,6 +374,18 @@ impl Log {
         self.shared().queue().segment_room()
     }
 
+    /// How many records were appended to a sealed segment since the log was opened, and their bytes
+    /// with their heads.
+    pub(crate) fn appended_to(&self, segment: Seq) -> (u64, u64) {
+        let segments = self.shared().segments();
+        let at = segments.binary_search_by_key(&segment, |info| info.first_seq).ok();
+        let appended = at.map(|at| &segments[at]).and_then(|info| {
+            let bytes = info.payload_bytes?;
+            Some((info.last_seq.get() - segment.get() + 1, bytes))
+        });
+        appended.unwrap_or_default()
+    }
+
     /// Waits for a commit of this log that was left to the ring thread, on whatever runs that.
     pub(crate) fn wait_for(&self, commit: &Commit) -> Result<Seq> {
         self.inner.run_until(|| !commit.is_pending());

@@ -77,8 +77,8 @@ impl StreamsBuilder {
     }
 
     /// The memory for the newest records of all streams; 64 MiB by default. They are read without
-    /// a look at the disk. Records that are on their way to the disk are kept in any case, so this
-    /// may be exceeded by `queue_bytes`.
+    /// a look at the disk. The copies that compaction makes count as new. Records that are on their
+    /// way to the disk are kept in any case, so this may be exceeded by `queue_bytes`.
     pub fn cache_bytes(mut self, bytes: usize) -> StreamsBuilder {
         self.cache_bytes = bytes;
         self

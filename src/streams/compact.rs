@@ -35,7 +35,7 @@ use std::sync::atomic::Ordering;
 
 use crate::compaction::{Compact, GroupRoom};
 use crate::mutation::mutated;
-use crate::streams::live::LiveSegments;
+use crate::streams::live::BySegment;
 use crate::streams::shared::{Shared, StreamCell};
 use crate::streams::state::LiveStep;
 use crate::streams::write::{LockedStreams, Write};
@@ -115,7 +115,7 @@ struct Copies {
 impl Shared {
     /// The sealed segments that are worth a compaction, oldest first.
     pub(crate) fn worth_compacting(&self, aim: Aim) -> Vec<Segment> {
-        self.worth_compacting_without(&LiveSegments::default(), aim)
+        self.worth_compacting_without(&BySegment::default(), aim)
     }
 
     /// Whether compaction needs these changes to make room: nothing is worth it without them, or
@@ -124,8 +124,8 @@ impl Shared {
     pub(crate) fn lets_compaction_go_further(&self, writes: &[Write<'_>]) -> bool {
         let mut writes = writes.to_vec();
         writes.sort_by_key(|write| Arc::as_ptr(write.stream));
-        let damaged = self.records.lock().damaged.clone();
-        let (mut dead, mut removes_damage) = (LiveSegments::default(), false);
+        let damaged = self.accounts.lock().damaged.clone();
+        let (mut dead, mut removes_damage) = (BySegment::default(), false);
         for writes in writes.chunk_by(|one, next| Arc::ptr_eq(one.stream, next.stream)) {
             let changes = writes.iter().map(|write| write.change);
             for slot in writes[0].stream.state().removed_by(changes) {
@@ -139,7 +139,7 @@ impl Shared {
         removes_damage || dead.in_segment(oldest).bytes > self.options.segment_bytes
     }
 
-    fn worth_compacting_without(&self, dead: &LiveSegments, aim: Aim) -> Vec<Segment> {
+    fn worth_compacting_without(&self, dead: &BySegment, aim: Aim) -> Vec<Segment> {
         let mut segments = self.log.segments();
         let before = self.retired.before();
         segments.retain(|segment| segment.first_seq >= before);
@@ -147,15 +147,15 @@ impl Shared {
         // frees that frees all before it.
         let sealed = segments.iter().take_while(|segment| segment.last_seq.is_some()).count();
         segments.truncate(sealed);
-        let records = self.records.lock();
+        let accounts = self.accounts.lock();
         let (mut live, mut all, mut worth) = (0, 0, 0);
         let (percent, gain_min) = match aim {
             Aim::Balance => (50, self.options.segment_bytes),
             Aim::Room => (90, 0),
         };
         for (at, segment) in segments.iter().enumerate() {
-            let bytes = |of: &LiveSegments| of.in_segment(segment.first_seq).bytes;
-            live += bytes(&records.live).saturating_sub(bytes(dead));
+            let bytes = accounts.live_in(&self.log, segment.first_seq).bytes;
+            live += bytes.saturating_sub(dead.in_segment(segment.first_seq).bytes);
             all += segment.bytes;
             let is_enough = u128::from(live) * 100 <= u128::from(all) * percent;
             if is_enough && all.saturating_sub(live) >= gain_min {
@@ -189,9 +189,9 @@ impl Shared {
 
     /// How many of the segments one look at all streams is enough for.
     fn in_one_look(&self, segments: &[Segment]) -> usize {
-        let (records, mut sum) = (self.records.lock(), 0);
+        let (accounts, mut sum) = (self.accounts.lock(), 0);
         let fits = |segment: &&Segment| {
-            sum += records.live.in_segment(segment.first_seq).records;
+            sum += accounts.live_in(&self.log, segment.first_seq).records;
             sum <= LOOK_RECORDS
         };
         segments.iter().take_while(fits).count().max(1)
@@ -237,7 +237,7 @@ impl Shared {
     /// An error if some of these damaged records are still live. They are noted.
     fn require_dead(&self, mut damaged: Vec<(Found, Corruption)>) -> Result<()> {
         damaged.retain(|(found, _)| found.stream.state().is_at(found.step, found.slot));
-        self.records.lock().damaged = damaged.iter().map(|(found, _)| found.slot.seq()).collect();
+        self.accounts.lock().damaged = damaged.iter().map(|(found, _)| found.slot.seq()).collect();
         damaged.into_iter().next().map_or(Ok(()), |(_, damage)| Err(Error::Corrupt(damage)))
     }
 
@@ -247,6 +247,7 @@ impl Shared {
         if !mutated("streams_free_unsynced") {
             self.log.flush()?;
         }
+        self.accounts.lock().forget_before(last_seq.next());
         let freed = self.retired.retire_before(last_seq.next())?;
         done.add_freed(freed);
         Ok(())
@@ -307,15 +308,17 @@ impl Shared {
             }
         };
         drop(turn);
-        let mut place = commit.record_ref();
+        let (mut place, mut accounts) = (commit.record_ref(), self.accounts.lock());
         for (at, (found, record)) in group.into_iter().enumerate() {
             place = if at == 0 { place } else { place.next(record.data().len() as u32) };
             let copy = self.log.slot_of(place)?;
+            accounts.bury(&copy);
             copies.bytes += copy.record_bytes();
             done.copied_records += 1;
             done.copied_bytes += copy.record_bytes();
             copies.moves.push((found, copy));
         }
+        drop(accounts);
         copies.last = Some(commit);
         if copies.bytes >= COPIES_BYTES { self.relocate(copies) } else { Ok(()) }
     }
@@ -328,11 +331,9 @@ impl Shared {
             let mut state = found.stream.state();
             if state.is_at(found.step, found.slot) && !mutated("streams_relocate_nothing") {
                 state.relocate(found.step, copy);
-                let mut original = LiveSegments::default();
-                original.add(&found.slot);
-                let mut records = self.records.lock();
-                records.live.add(&copy);
-                records.live.remove(&original);
+                let mut accounts = self.accounts.lock();
+                accounts.adopted.add(&copy);
+                accounts.bury(&found.slot);
             }
         }
         copies.bytes = 0;

@@ -119,7 +119,7 @@
 //! | `open`, `shared` | the open log: with its compactor, and what all handles share |
 //! | `state` | the bounds of a stream, and the place of each record |
 //! | `write`, `share` | the way of a change into the log; how much of the queue a stream fills |
-//! | `read`, `recent` | entries, by their places, or from memory while they are new |
+//! | `read` | entries, by their places |
 //! | `replay`, `mend` | from the records of a log to its streams; also if some are lost |
 //! | `compact`, `live` | freeing space; how much of each segment is live |
 //! | `stats` | which stream holds what |
@@ -140,7 +140,6 @@ mod live;
 mod mend;
 mod open;
 mod read;
-mod recent;
 mod record;
 mod replay;
 mod share;

@@ -6,7 +6,7 @@ use std::sync::atomic::Ordering;
 
 use crate::compaction::Compactor;
 use crate::mutation::mutated;
-use crate::streams::shared::Shared;
+use crate::streams::shared::{Shared, StreamCell};
 use crate::streams::write::{Request, Write};
 use crate::{Commit, Durability, Error, Purpose, Result};
 
@@ -42,13 +42,14 @@ impl OpenStreams {
         self.with_last_resort(Request::new(writes, durability), Shared::submit)
     }
 
-    /// As [`Shared::submit_if_room`].
-    pub(crate) fn submit_if_room(
+    /// As [`Shared::append_if_room`].
+    pub(crate) fn append_if_room(
         &self,
-        writes: &[Write<'_>],
+        stream: &Arc<StreamCell>,
+        data: &[u8],
         durability: Durability,
     ) -> Result<Option<(u64, Commit)>> {
-        self.then_compact(self.shared.submit_if_room(Request::new(writes, durability)))
+        self.then_compact(self.shared.append_if_room(stream, data, durability))
     }
 
     /// As [`Shared::submit_async`].
@@ -101,10 +102,12 @@ impl OpenStreams {
     /// After a write: wakes the compactor if a compaction is due.
     #[inline(always)]
     fn then_compact<T>(&self, written: Result<T>) -> Result<T> {
-        if let Err(Error::NoSpace { .. }) = &written {
+        let is_full = matches!(written, Err(Error::NoSpace { .. }));
+        if is_full {
             self.note_shortage();
         }
-        if let Some(compactor) = &self.compactor {
+        let may_be_due = is_full || self.may_have_space.load(Ordering::Relaxed);
+        if let Some(compactor) = self.compactor.as_ref().filter(|_| may_be_due) {
             compactor.wake_if_due(&*self.shared, written.as_ref().err());
         }
         written

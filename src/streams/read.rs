@@ -24,14 +24,9 @@ use crate::{Error, Record, Result, Slot};
 #[derive(Clone)]
 pub struct Entry {
     index: u64,
-    data: Data,
-}
-
-#[derive(Clone)]
-enum Data {
-    Recent(Arc<[u8]>),
     /// A record of the log, and where in it the data begin.
-    Read(Record, usize),
+    record: Record,
+    at: usize,
 }
 
 impl Entry {
@@ -42,18 +37,12 @@ impl Entry {
 
     /// Its bytes.
     pub fn data(&self) -> &[u8] {
-        match &self.data {
-            Data::Recent(data) => data,
-            Data::Read(record, at) => &record.data()[*at..],
-        }
+        &self.record.data()[self.at..]
     }
 
     /// Its bytes, in memory of their own.
     pub fn into_data(self) -> Vec<u8> {
-        match self.data {
-            Data::Recent(data) => data.to_vec(),
-            Data::Read(record, at) => record.into_data_after(at),
-        }
+        self.record.into_data_after(self.at)
     }
 }
 
@@ -98,17 +87,13 @@ impl Shared {
     }
 
     fn read_at(&self, stream: &StreamCell, index: u64, slot: Slot) -> Result<Entry> {
-        let recent = self.records.lock().recent.get(slot.seq());
-        if let Some(data) = recent {
-            return Ok(Entry { index, data: Data::Recent(data) });
-        }
-        let record = self.log.read(slot.place())?;
+        let record = self.log.read_appended(slot.place())?;
         match Step::parse(record.data()) {
             Some((id, Step::Record { index: found, data }))
                 if id == stream.id.as_ref() && found == index =>
             {
                 let at = record.data().len() - data.len();
-                Ok(Entry { index, data: Data::Read(record, at) })
+                Ok(Entry { index, record, at })
             }
             _ => Err(slot.not_the_record(self.log.dir())),
         }
@@ -168,8 +153,8 @@ impl Entries {
     /// dropping this. Then a task may iterate by itself, instead of on a thread that may block.
     pub fn are_recent(&self) -> bool {
         let Some(pin) = &self.pin else { return true };
-        let records = self.shared.records.lock();
-        let are_recent = self.slots.as_slice().iter().all(|slot| records.recent.has(slot.seq()));
+        let oldest = self.slots.as_slice().iter().map(|slot| slot.place().seq()).min();
+        let are_recent = oldest.is_none_or(|seq| self.shared.log.is_recent(seq));
         let never_waits = are_recent && !pin.keeps_any();
         pin.must_not_wait(never_waits);
         never_waits

@@ -27,6 +27,7 @@ impl OnItsWay {
 
     /// The record that has to be durable before the stream asks again, if it has filled its share.
     /// The size of the next change does not count: small ones could keep a large one out for ever.
+    #[inline]
     pub(crate) fn waits_for(&mut self, share: u64, durable: Seq) -> Option<Seq> {
         let OnItsWay { older, newer } = self;
         for half in [&mut *older, &mut *newer] {

@@ -1,6 +1,6 @@
-//! What the handles of all streams share: the log, the streams by their ids, the newest records.
+//! What the handles of all streams share: the log, the streams by their ids, the accounts.
 //!
-//! Lock order: `streams`, then streams by their address, then the engine's queue or `records`.
+//! Lock order: `streams`, then streams by their address, then `accounts`, then the engine's locks.
 //! Nobody waits for room or for the disk with a lock in hand.
 
 use std::sync::Arc;
@@ -9,8 +9,7 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use crate::buf::prefetch;
 use crate::compaction::Retired;
 use crate::streams::id::{ById, StreamId};
-use crate::streams::live::LiveSegments;
-use crate::streams::recent::Recent;
+use crate::streams::live::Accounts;
 use crate::streams::replay::Replay;
 use crate::streams::state::StreamState;
 use crate::sync::CachePadded;
@@ -34,17 +33,6 @@ pub(crate) struct StreamsOptions {
     pub(crate) look_bytes: u64,
 }
 
-/// What is known of the records of all streams together.
-#[derive(Debug)]
-pub(crate) struct Records {
-    pub(crate) recent: Recent,
-    pub(crate) live: LiveSegments,
-    /// What has died since somebody looked for space.
-    pub(crate) dead_bytes: u64,
-    /// The live records at which the last compaction stopped, by ascending sequence number.
-    pub(crate) damaged: Vec<u64>,
-}
-
 /// An open log of streams.
 #[derive(Debug)]
 pub(crate) struct Shared {
@@ -53,7 +41,7 @@ pub(crate) struct Shared {
     streams: RwLock<ById<Arc<StreamCell>>>,
     /// The number of streams at which those that do not exist are removed from memory.
     sweep_at: AtomicUsize,
-    pub(crate) records: CachePadded<Mutex<Records>>,
+    pub(crate) accounts: CachePadded<Mutex<Accounts>>,
     /// Held by the thread that compacts.
     pub(crate) compacting: Mutex<()>,
     pub(crate) retired: Arc<Retired>,
@@ -76,6 +64,7 @@ impl StreamCell {
         Arc::new(StreamCell { id, state: Mutex::new(state) })
     }
 
+    #[inline]
     pub(crate) fn state(&self) -> MutexGuard<'_, StreamState> {
         // The state is longer than the cache line of its lock.
         prefetch(std::ptr::from_ref(self).wrapping_byte_add(size_of::<Self>() / 2));
@@ -99,21 +88,20 @@ impl Shared {
         let mut replay = Replay::default();
         let log = open_log(engine, &mut |place, bytes| replay.take(&dir, place, bytes))?;
         let found = replay.finish(&dir)?;
-        let (mut streams, mut live) = (ById::default(), LiveSegments::default());
+        let (mut streams, mut accounts) = (ById::default(), Accounts::default());
         for (id, state) in found {
-            state.live().for_each(|(_, slot)| live.add(&slot));
+            state.live().for_each(|(_, slot)| accounts.adopted.add(&slot));
             let cell = StreamCell::new(id, state);
             streams.get_or_insert(cell.id.as_ref(), || Arc::clone(&cell));
         }
-        let recent = Recent::new(log.appended_seq().next().get(), options.cache_bytes);
-        let records = Records { recent, live, dead_bytes: 0, damaged: Vec::new() };
+        log.keep_recent(options.cache_bytes);
         Ok(Shared {
             retired: Retired::new(log.clone()),
             log,
             options,
             streams: RwLock::new(streams),
             sweep_at: AtomicUsize::new(0),
-            records: CachePadded(Mutex::new(records)),
+            accounts: CachePadded(Mutex::new(accounts)),
             compacting: Mutex::default(),
             may_have_space: AtomicBool::new(true),
             needs_room: AtomicBool::new(false),

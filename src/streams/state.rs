@@ -10,7 +10,7 @@ use std::sync::Arc;
 use crate::Slot;
 use crate::buf::prefetch;
 use crate::mutation::mutated;
-use crate::streams::live::LiveSegments;
+use crate::streams::live::BySegment;
 use crate::streams::record::Step;
 use crate::streams::share::OnItsWay;
 
@@ -42,6 +42,7 @@ pub(crate) enum Change<'d> {
 impl Change<'_> {
     /// The step that makes this change in a stream of these bounds. `meta` is the stream's metadata
     /// if it begins elsewhere from now on ([`Bounds::meta_for`]).
+    #[inline(always)]
     pub(crate) fn step<'a>(&'a self, bounds: &Bounds, meta: &'a Option<Arc<[u8]>>) -> Step<'a> {
         match self {
             Change::Append(data) => Step::Record { index: bounds.next, data },
@@ -78,6 +79,7 @@ impl Bounds {
     }
 
     /// The metadata that the step of a change repeats.
+    #[inline(always)]
     pub(crate) fn meta_for(&self, change: &Change<'_>) -> Option<Arc<[u8]>> {
         match change {
             Change::TruncateFront(_) => Some(Arc::clone(&self.meta)),
@@ -140,6 +142,7 @@ impl StreamState {
     }
 
     /// Fetches the memory for the next record's place into the cache.
+    #[inline]
     pub(crate) fn prefetch(&self) {
         if let Some(last) = self.slots.back() {
             let next = std::ptr::from_ref(last).wrapping_add(1);
@@ -191,9 +194,9 @@ impl StreamState {
 
     /// Takes any other step. Returns what is dead from now on. The step itself is live if it is
     /// the [`beginning`](Self::beginning).
-    pub(crate) fn apply(&mut self, step: &Step<'_>, slot: Slot) -> LiveSegments {
+    pub(crate) fn apply(&mut self, step: &Step<'_>, slot: Slot) -> BySegment {
         let first = self.bounds.first;
-        let mut dead = LiveSegments::default();
+        let mut dead = BySegment::default();
         let bury = |slot: Slot| dead.add(&slot);
         self.bounds.apply(step);
         match step {

@@ -4,7 +4,7 @@ use std::cell::RefCell;
 use std::sync::Arc;
 
 use crate::streams::StreamId;
-use crate::streams::live::{Live, LiveSegments};
+use crate::streams::live::{BySegment, Count};
 use crate::streams::replay::Replay;
 use crate::streams::shared::{Shared, StreamCell};
 use crate::streams::state::StreamState;
@@ -106,29 +106,24 @@ impl StreamsStats {
         {
             return Err(Error::Corrupt(corruption.clone()));
         }
-        let (mut live, mut streams) = (LiveSegments::default(), Vec::new());
+        let (mut live, mut streams) = (BySegment::default(), Vec::new());
         for (id, state) in replay.into_inner().finish(dir)? {
-            state.live().for_each(|(_, slot)| live.add(&slot));
-            streams.push(StreamStats::of(&id, &state));
+            streams.push(StreamStats::of(&id, &state, &mut live));
         }
         Ok(StreamsStats::new(streams, &reader.found_segments(), &live))
     }
 
-    fn new(
-        mut streams: Vec<StreamStats>,
-        segments: &[Segment],
-        live: &LiveSegments,
-    ) -> StreamsStats {
+    fn new(mut streams: Vec<StreamStats>, segments: &[Segment], live: &BySegment) -> StreamsStats {
         streams.sort_unstable_by(|a, b| a.id.cmp(&b.id));
         let segments = segments.iter().map(|segment| {
-            let Live { records: live_records, bytes: live_bytes } =
+            let Count { records: live_records, bytes: live_bytes } =
                 live.in_segment(segment.first_seq);
             let (first_seq, bytes) = (segment.first_seq, segment.bytes);
             SegmentUse { first_seq, bytes, live_bytes, live_records }
         });
         let segments: Vec<SegmentUse> = segments.collect();
         StreamsStats {
-            live_bytes: live.all().bytes,
+            live_bytes: live.bytes(),
             log_bytes: segments.iter().map(|segment| segment.bytes).sum(),
             reserve_bytes: 0,
             streams,
@@ -139,19 +134,21 @@ impl StreamsStats {
 
 impl Shared {
     pub(crate) fn stats(&self) -> StreamsStats {
-        let of = |stream: &Arc<StreamCell>| StreamStats::of(&stream.id, &stream.state());
+        let mut live = BySegment::default();
+        let of = |stream: &Arc<StreamCell>| StreamStats::of(&stream.id, &stream.state(), &mut live);
         let streams = self.all().iter().map(of).collect();
-        let segments = self.log.segments();
-        let stats = StreamsStats::new(streams, &segments, &self.records.lock().live);
+        let stats = StreamsStats::new(streams, &self.log.segments(), &live);
         StreamsStats { reserve_bytes: self.log.reserved().1, ..stats }
     }
 }
 
 impl StreamStats {
-    fn of(id: &StreamId, state: &StreamState) -> StreamStats {
-        let (mut live, mut oldest_segment) = (Live::default(), None);
+    /// What is live of the stream is added to `all`.
+    fn of(id: &StreamId, state: &StreamState, all: &mut BySegment) -> StreamStats {
+        let (mut live, mut oldest_segment) = (Count::default(), None);
         for (_, slot) in state.live() {
-            live.add(Live::of(&slot));
+            live.add(Count::of(&slot));
+            all.add(&slot);
             let oldest = oldest_segment.get_or_insert(slot.segment());
             *oldest = slot.segment().min(*oldest);
         }

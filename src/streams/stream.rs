@@ -96,11 +96,12 @@ impl Stream {
     /// As [`append`](Self::append).
     pub async fn append_async(&self, data: impl AsRef<[u8]>) -> Result<u64> {
         let (index, commit) = 'admitted: {
-            let change = &Change::Append(data.as_ref().into());
-            let writes = &[Write { stream: &self.cell, change }];
-            if let Some(admitted) = self.open.submit_if_room(writes, self.durability)? {
+            let data = data.as_ref();
+            if let Some(admitted) = self.open.append_if_room(&self.cell, data, self.durability)? {
                 break 'admitted admitted;
             }
+            let change = &Change::Append(data.into());
+            let writes = &[Write { stream: &self.cell, change }];
             // The rare wait for room is boxed, which keeps this future small.
             Box::pin(self.open.submit_async(writes, self.durability)).await?
         };

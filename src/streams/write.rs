@@ -96,10 +96,18 @@ impl Shared {
         }
     }
 
-    /// [`submit`](Self::submit) if that takes no wait.
+    /// [`submit`](Self::submit) of one record, if that takes no wait. All of the way is inlined
+    /// here, so the compiler leaves out what only other changes need.
     #[inline(always)]
-    pub(crate) fn submit_if_room(&self, request: Request<'_>) -> Result<Option<(u64, Commit)>> {
+    pub(crate) fn append_if_room(
+        &self,
+        stream: &Arc<StreamCell>,
+        data: &[u8],
+        durability: Durability,
+    ) -> Result<Option<(u64, Commit)>> {
         self.log.require_own_process()?;
+        let writes = &[Write { stream, change: &Change::Append(data.into()) }];
+        let request = Request { writes, durability, purpose: Purpose::Keep };
         let mut turn = self.log.at(request.durability).in_turn();
         // Dropped before the turn: it may hold the lock that the turn needs to leave the line.
         let outcome = self.attempt(request, &mut turn, false)?;
@@ -232,6 +240,7 @@ impl Shared {
     }
 
     /// What has to be durable before a stream's share has room. A truncation waits for no sync.
+    #[inline(always)]
     fn waits_for(&self, state: &mut StreamState, purpose: Purpose) -> Option<Seq> {
         let (share, durable) = (self.options.share_bytes, self.log.durable_seq());
         let seq = state.on_its_way.waits_for(share, durable);
@@ -251,31 +260,25 @@ impl Shared {
     /// A step whose record has a place happens.
     #[inline(always)]
     fn apply(&self, step: &Step<'_>, state: &mut StreamState, place: RecordRef) -> Result<()> {
-        let (slot, written) = (self.log.slot_of(place)?, self.log.written_seq().get());
-        if let Step::Record { data, .. } = *step {
-            state.push(slot);
-            let data = data.into();
-            let mut records = self.records.lock();
-            records.recent.push(slot.seq(), Some(data), written);
-            records.live.add(&slot);
-        } else {
-            self.apply_bounds(step, state, slot, written);
+        let slot = self.log.slot_of(place)?;
+        match step {
+            Step::Record { .. } => state.push(slot),
+            _ => self.apply_bounds(step, state, slot),
         }
         Ok(())
     }
 
     /// A step that is no record happens. Records may die of it.
-    fn apply_bounds(&self, step: &Step<'_>, state: &mut StreamState, slot: Slot, written: u64) {
+    fn apply_bounds(&self, step: &Step<'_>, state: &mut StreamState, slot: Slot) {
         let dead = state.apply(step, slot);
-        let mut records = self.records.lock();
-        records.recent.push(slot.seq(), None, written);
-        if state.beginning() == Some(slot) {
-            records.live.add(&slot);
+        let mut accounts = self.accounts.lock();
+        if state.beginning() != Some(slot) {
+            accounts.bury(&slot);
         }
-        records.live.remove(&dead);
-        records.dead_bytes += dead.all().bytes;
-        if records.dead_bytes >= self.options.look_bytes {
-            records.dead_bytes = 0;
+        accounts.bury_all(&dead);
+        accounts.unseen_bytes += dead.bytes();
+        if accounts.unseen_bytes >= self.options.look_bytes {
+            accounts.unseen_bytes = 0;
             self.may_have_space.store(true, Ordering::Relaxed);
         }
     }

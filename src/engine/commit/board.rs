@@ -1,13 +1,17 @@
 //! What every thread of a log may lock: the queue, the segments, the metrics; and what it reads
 //! without a lock.
 //!
-//! Lock order: the queue before the segments or the metrics, which are leaves. The queue is locked
-//! for the length of one copy at most, and nothing across a wake. A thread that has one of these
-//! locks cannot take the committer's, which comes first: a [`Board`] does not lead to it.
+//! Lock order: the queue before the segments, the metrics or the recent batches, which are leaves.
+//! The queue is locked for about the length of one copy, and nothing across a wake. A thread that
+//! has one of these locks cannot take the committer's, which comes first: a [`Board`] does not lead
+//! to it.
 
+use crate::engine::commit::queue::Next;
+use crate::engine::read::recent::Recent;
+use crate::sync::plain::RwLock;
 use std::path::PathBuf;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
+use std::sync::{Arc, OnceLock};
 use std::task::Waker;
 
 use crate::engine::commit::queue::WriteQueue;
@@ -38,6 +42,8 @@ pub(crate) struct Board {
     pub(crate) cuts: Cuts,
     /// Where some batches lie.
     pub(crate) places: Places,
+    /// The newest batches, in a log that keeps them.
+    pub(crate) recent: OnceLock<CachePadded<RwLock<Recent>>>,
     segments: Ranked<Vec<SegmentInfo>>,
     metrics: Ranked<Metrics>,
     /// Retired files that may become spares.
@@ -73,6 +79,7 @@ impl Board {
             watermarks: Watermarks::new(durable_seq),
             cuts: Cuts::default(),
             places,
+            recent: OnceLock::new(),
             segments: Ranked::new(Rank::Leaf, segments),
             metrics: Ranked::new(Rank::Leaf, Metrics::default()),
             recycled: Ranked::new(Rank::Leaf, Vec::new()),
@@ -83,8 +90,22 @@ impl Board {
         }
     }
 
+    #[inline]
     pub(crate) fn queue(&self) -> RankedGuard<'_, WriteQueue> {
         self.queue.lock()
+    }
+
+    /// Releases the queue from which this was taken. A log that keeps recent batches keeps it.
+    pub(crate) fn release(&self, queue: RankedGuard<'_, WriteQueue>, taken: &Next) {
+        let (Next::Batch(batch), Some(recent)) = (taken, self.recent.get()) else { return };
+        if mutated("streams_let_go_before_the_cache") {
+            drop(queue);
+            thread::yield_now();
+            return recent.write().keep(batch, self.watermarks.written());
+        }
+        let mut recent = recent.write();
+        drop(queue);
+        recent.keep(batch, self.watermarks.written());
     }
 
     /// The live segments, oldest first; the active one has no last sequence number.

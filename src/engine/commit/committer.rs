@@ -260,7 +260,7 @@ impl Committer {
             return Attempt::ForTheRing;
         }
         let taken = queue.take(now(), Taker::Leader);
-        drop(queue);
+        board.release(queue, &taken);
         let batch = match taken {
             Next::Batch(batch) => batch,
             Next::Nothing => return Attempt::Taken,
@@ -316,6 +316,7 @@ impl Committer {
         let strategy = batch.sync.then(|| self.selector.next());
         let len = header.frame_bytes() as usize;
         let write_bytes = self.files.get_mut(&batch.file).map_or(len, |file| {
+            file.payload_bytes += u64::from(header.payload_bytes);
             zeros::write_bytes(&mut file.never_written, offset, len, batch.buf.len())
         });
         let id = self.pipeline.submitted(Submission {

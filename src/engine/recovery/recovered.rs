@@ -32,6 +32,8 @@ pub(crate) struct SegmentInfo {
     pub(crate) last_seq: Seq,
     /// The end of its last batch.
     pub(crate) bytes: u64,
+    /// The bytes of its records with their heads, if it was sealed since the log was opened.
+    pub(crate) payload_bytes: Option<u64>,
     pub(crate) name: String,
     /// How often the end of the log had been cut off when the segment began, from its salt; the
     /// count wraps around. `None` without a salt.

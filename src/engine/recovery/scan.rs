@@ -237,6 +237,7 @@ impl<'a> DirScan<'a> {
                     first_seq: Seq::new(*first_seq),
                     last_seq: Seq::new(next_seq).prev(),
                     bytes: tail.bytes,
+                    payload_bytes: None,
                     name: name.clone(),
                     cuts: tail.cuts,
                 });

@@ -4,7 +4,7 @@ use std::task::{Context, Poll, Waker};
 
 use super::*;
 use crate::SimDisk;
-use crate::streams::{StreamBatch, Streams};
+use crate::streams::{SegmentUse, StreamBatch, Streams};
 
 fn open(disk: &SimDisk) -> Streams {
     Streams::builder("sim").segment_bytes(64 << 10).open_sim(disk).unwrap()
@@ -59,6 +59,58 @@ fn with_room_on_the_disk_each_copied_byte_frees_another_one() {
     assert!(streams.open.is_due());
     let done = streams.open.compact(Aim::Balance).unwrap();
     assert!((1..=done.freed_bytes / 2).contains(&done.copied_bytes), "{done:?}");
+}
+
+#[test]
+fn the_accounts_agree_with_the_streams_after_any_change_also_on_a_full_disk() {
+    let disk = SimDisk::new(7);
+    let mut streams = open(&disk);
+    let (mut dice, mut compared, mut copied, mut failed) = (7_u64, 0, 0, 0);
+    let mut roll = |sides: u64| {
+        dice = dice.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1);
+        (dice >> 33) % sides
+    };
+    for step in 1..=3000 {
+        // The first streams are the busy ones.
+        let stream = streams.stream(roll(6).min(roll(6))).unwrap();
+        let range = stream.range().unwrap();
+        let index = range.start + roll(range.end - range.start + 1);
+        let _may_be_refused = match roll(100) {
+            0 => stream.delete(),
+            1..4 => stream.truncate_after(index),
+            4..8 => stream.truncate_before(index),
+            8..14 => stream.set_meta(vec![7; roll(3) as usize * 100]).map(drop),
+            _ => stream.append(vec![7; roll(6000) as usize]).map(drop),
+        };
+        if step % 50 == 0 {
+            // Some end half-way, with copies that have not taken the place of their originals.
+            disk.set_capacity((step % 200 == 0).then_some(0));
+            match streams.compact() {
+                Ok(done) => copied += done.copied_records,
+                Err(_) => failed += 1,
+            }
+            disk.set_capacity(None);
+        }
+        if step % 700 == 0 {
+            streams.close().unwrap();
+            streams = open(&disk);
+        }
+        if step % 10 == 0 {
+            compared += compare_accounts(&streams);
+        }
+    }
+    assert!(compared > 1000 && copied > 100 && failed > 0, "{compared}, {copied}, {failed}");
+}
+
+/// Returns how many segments were compared.
+fn compare_accounts(streams: &Streams) -> usize {
+    let (log, found) = (&streams.open.log, streams.stats().unwrap().segments);
+    let sealed = log.segments().into_iter().zip(found).filter(|(it, _)| it.last_seq.is_some());
+    let compare = |(segment, found): &(Segment, SegmentUse)| {
+        let live = streams.open.accounts.lock().live_in(log, segment.first_seq);
+        assert_eq!((live.records, live.bytes), (found.live_records, found.live_bytes));
+    };
+    sealed.inspect(compare).count()
 }
 
 #[test]

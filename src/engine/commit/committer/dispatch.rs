@@ -40,7 +40,7 @@ impl Committer {
                 Next::Nothing | Next::Batch(_) => RingState::Awake,
             };
             queue.policy.idle_file = self.idle_file();
-            drop(queue);
+            board.release(queue, &taken);
             if let Some(bytes) = request {
                 self.prepare(board, bytes);
             }

@@ -10,7 +10,7 @@ use crate::error::Result;
 use crate::io::{CommitFile, FileId, Op, Strategy};
 
 /// What the committer knows of a file that it writes.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(super) struct SegmentFile {
     pub(super) name: String,
     pub(super) salt: u64,
@@ -18,6 +18,8 @@ pub(super) struct SegmentFile {
     pub(super) commits: Option<Arc<dyn CommitFile>>,
     /// What has room, but was never written.
     pub(super) never_written: Range<u64>,
+    /// The bytes of its records so far, with their heads.
+    pub(super) payload_bytes: u64,
 }
 
 /// What an operation in flight is for.
@@ -26,7 +28,7 @@ pub(super) enum InFlightOp {
     Write(BatchWrite),
     Sync { file: FileId, since: u64 },
     Install { file: FileId, first_seq: u64, name: String },
-    Seal { first_seq: u64, last_seq: u64, bytes: u64 },
+    Seal { first_seq: u64, last_seq: u64, bytes: u64, payload_bytes: u64 },
     Prepare { file: FileId, name: String, bytes: u64, recycled: bool },
     Discard,
 }

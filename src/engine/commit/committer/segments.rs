@@ -2,7 +2,7 @@
 
 use crate::engine::commit::board::Board;
 use crate::engine::commit::committer::Committer;
-use crate::engine::commit::committer::in_flight::InFlightOp;
+use crate::engine::commit::committer::in_flight::{InFlightOp, SegmentFile};
 use crate::engine::commit::pipeline::Action;
 use crate::engine::events::Event;
 use crate::engine::recovery::SegmentInfo;
@@ -31,9 +31,10 @@ impl Committer {
                 }
                 Action::Seal { file, first_seq, last_seq, bytes } => {
                     let Some(segment) = self.files.remove(&file) else { return };
+                    let SegmentFile { name, payload_bytes, .. } = segment;
                     self.submit(
-                        InFlightOp::Seal { first_seq, last_seq, bytes },
-                        FileOp::Seal { file, name: segment.name, bytes },
+                        InFlightOp::Seal { first_seq, last_seq, bytes, payload_bytes },
+                        FileOp::Seal { file, name, bytes },
                     );
                 }
             }
@@ -61,19 +62,21 @@ impl Committer {
             InFlightOp::Install { file, first_seq, name } => {
                 let first_seq = Seq::new(first_seq);
                 let cuts = Some(self.config.cuts as u16);
-                let info = SegmentInfo { first_seq, last_seq: Seq::NONE, bytes: 0, name, cuts };
+                let (last_seq, payload_bytes) = (Seq::NONE, None);
+                let info = SegmentInfo { first_seq, last_seq, bytes: 0, payload_bytes, name, cuts };
                 board.segments().push(info);
                 board.metrics().rotations += 1;
                 self.files_made.0 += 1;
                 self.notifications.note(|| Event::Rotated { first_seq: first_seq.get() });
                 self.pipeline.installed(file);
             }
-            InFlightOp::Seal { first_seq, last_seq, bytes } => {
+            InFlightOp::Seal { first_seq, last_seq, bytes, payload_bytes } => {
                 // Only now may the file be removed or recycled: nobody writes it any more.
                 let mut segments = board.segments();
                 if let Some(sealed) = segments.iter_mut().find(|s| s.first_seq.get() == first_seq) {
                     sealed.last_seq = Seq::new(last_seq);
                     sealed.bytes = bytes;
+                    sealed.payload_bytes = Some(payload_bytes);
                 }
             }
             InFlightOp::Write(_) | InFlightOp::Prepare { .. } | InFlightOp::Discard => {}

@@ -58,8 +58,7 @@ impl Committer {
         if mutated("reuse_salt") {
             salt = 1;
         }
-        let (commits, never_written) = (None, 0..0);
-        self.files.insert(file, SegmentFile { name: name.clone(), salt, commits, never_written });
+        self.files.insert(file, SegmentFile { name: name.clone(), salt, ..Default::default() });
         let bytes = asked.next_multiple_of(self.config.unit);
         let recycled = reuse.is_some();
         // What is held back must have its room, whatever other segments have.

@@ -7,6 +7,7 @@ use std::sync::Arc;
 use crate::engine::commit::latch::{Latch, OfLog};
 use crate::engine::commit::queue::WriteQueue;
 use crate::engine::commit::queue::batch::Ended;
+use crate::error::Result;
 use crate::io::FileId;
 
 impl WriteQueue {
@@ -28,6 +29,17 @@ impl WriteQueue {
     /// Whether the oldest batch asks for stable storage, as far as it goes.
     pub(crate) fn front_syncs(&self) -> bool {
         self.batches.front().is_some_and(|batch| batch.sync)
+    }
+
+    /// What follows an offset in the batch of the record `seq`, if that is still here. An error
+    /// once the queue has dropped its batches.
+    pub(crate) fn bytes_at(&self, seq: u64, offset: u64) -> Result<Option<&[u8]>> {
+        if let Some(ended) = self.ended() {
+            return Err(ended.into());
+        }
+        let batch = self.batches.get(self.batches.partition_point(|batch| batch.last_seq() < seq));
+        let batch = batch.filter(|batch| batch.first_seq <= seq);
+        Ok(batch.map(|batch| &batch.buf[(offset - batch.offset) as usize..batch.end]))
     }
 
     /// Does not delay what was appended up to `seq`. What is still to come may be delayed.

@@ -155,6 +155,7 @@ impl Proof {
             first_seq: Seq::new(*first_seq),
             last_seq: Seq::new(next(index).or(state.cuts.end_of(*first_seq)).unwrap_or(0)),
             bytes: 0,
+            payload_bytes: None,
             name: name.clone(),
             cuts: None,
         };

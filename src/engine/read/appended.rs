@@ -1,0 +1,123 @@
+//! Reading a record as soon as it is appended, wherever it is by then.
+//!
+//! ```text
+//!   queue ──> recent ──> only on the disk
+//! ```
+//!
+//! An append does nothing for this. Whoever takes a batch for the disk locks the [`Recent`] batches
+//! before it releases the queue. So a reader that misses a record in the queue finds it there, or
+//! it is written.
+
+use crate::engine::Log;
+use crate::engine::read::recent::Recent;
+use crate::engine::read::record::{Record, RecordRef};
+use crate::error::Result;
+use crate::format::RECORD_HEAD_SIZE;
+use crate::segment::window::Slice;
+use crate::seq::Seq;
+use crate::sync::CachePadded;
+use crate::sync::plain::RwLock;
+
+/// The most that a reader copies under a lock, for which appends may wait.
+const PIECE_BYTES: usize = 64 << 10;
+
+/// For logs whose end is never cut off.
+impl Log {
+    /// Keeps the newest records in memory from now on: so many bytes, and all that are not written
+    /// yet. To be called before the first append.
+    pub(crate) fn keep_recent(&self, bytes_max: usize) {
+        let recent = Recent::new(self.appended_seq().next().get(), bytes_max);
+        self.shared().recent.get_or_init(|| CachePadded(RwLock::new(recent)));
+    }
+
+    /// Whether this record and all later ones are in memory now.
+    pub(crate) fn is_recent(&self, seq: Seq) -> bool {
+        self.shared().recent.get().is_some_and(|recent| seq.get() >= recent.read().first_seq())
+    }
+
+    /// [`read`](Self::read) that looks in memory first, so it finds a record that is not written
+    /// yet. The place must be one that this log has given.
+    pub(crate) fn read_appended(&self, place: RecordRef) -> Result<Record> {
+        self.require_own_process()?;
+        if !self.is_recent(place.seq()) {
+            return self.read(place);
+        }
+        let (len, begin) = (place.bytes() as usize, place.offset() + RECORD_HEAD_SIZE as u64);
+        let mut data = Vec::with_capacity(len);
+        while data.len() < len {
+            let (offset, wanted) = (begin + data.len() as u64, PIECE_BYTES.min(len - data.len()));
+            let copy = |bytes: &[u8]| data.extend_from_slice(&bytes[..wanted.min(bytes.len())]);
+            if self.look_at(place.seq().get(), offset, copy)?.is_none() {
+                return self.read(place);
+            }
+        }
+        Ok(Record { data: Slice::after(data, 0), record_ref: place, time_nanos: 0 })
+    }
+
+    /// Shows the bytes of the record `seq` from an offset on, or some of them, under a lock. `None`
+    /// if it has left the memory.
+    fn look_at(&self, seq: u64, offset: u64, look: impl FnOnce(&[u8])) -> Result<Option<()>> {
+        let shared = self.shared();
+        let Some(recent) = shared.recent.get() else { return Ok(None) };
+        let cached = recent.read();
+        if seq < cached.next_seq() {
+            return Ok(cached.bytes_at(seq, offset).map(look));
+        }
+        drop(cached);
+        if let Some(bytes) = shared.queue().bytes_at(seq, offset)? {
+            look(bytes);
+            return Ok(Some(()));
+        }
+        Ok(recent.read().bytes_at(seq, offset).map(look))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use super::*;
+    use crate::io::SimDisk;
+    use crate::{Durability, Error};
+
+    #[test]
+    fn a_record_is_read_at_every_step_of_its_way_and_a_failure_is_told() {
+        let disk = SimDisk::new(7);
+        let log = Log::builder("sim").open_sim(&disk).unwrap();
+        log.keep_recent(0);
+        let long: Vec<u8> = (0..3 * PIECE_BYTES).map(|at| (at % 251) as u8).collect();
+        let read = |place| log.read_appended(place).map(Record::into_data);
+        let (first, second) = (log.submit("first").unwrap(), log.submit(&long).unwrap());
+        while !second.is_done() {
+            assert_eq!(read(first.record_ref()).unwrap(), b"first");
+            assert_eq!(read(second.record_ref()).unwrap(), long);
+            log.step();
+        }
+        assert!(log.is_recent(first.seq()));
+        log.append("third").unwrap();
+        assert!(!log.is_recent(second.seq()));
+        assert_eq!(read(second.record_ref()).unwrap(), long);
+
+        let lost = log.submit("lost").unwrap();
+        assert!(log.is_recent(lost.seq()));
+        log.shared().poison(&Arc::new(Error::QueueFull));
+        assert!(matches!(read(lost.record_ref()), Err(Error::Poisoned(_))));
+    }
+
+    #[test]
+    fn a_reader_never_falls_between_the_queue_and_the_cache() {
+        let dir = tempfile::tempdir().unwrap();
+        let log = Log::builder(dir.path()).durability(Durability::Written).open().unwrap();
+        log.keep_recent(0);
+        for nth in 0..300_u32 {
+            let commit = log.submit(nth.to_le_bytes()).unwrap();
+            while !commit.is_done() {
+                assert_eq!(
+                    log.read_appended(commit.record_ref()).unwrap().data(),
+                    nth.to_le_bytes()
+                );
+                std::thread::yield_now();
+            }
+        }
+    }
+}
