@@ -8,16 +8,17 @@
 //! parts that they name are run: `rates`, `age`, `open` (on Linux).
 //!
 //! In the first table, `x-plain` is a rate as a multiple of one plain log's, and `x-each` as one of
-//! 100 logs, one for each stream.
+//! 100 logs, one for each stream. The row `lists` shows what an index of 10,000 streams costs by
+//! itself: the appenders of a plain log note each record in one of so many lists.
 
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
-use ringwal::Log;
 use ringwal::streams::{Stream, Streams};
+use ringwal::{Log, Seq};
 
 type Outcome = Result<(), Box<dyn std::error::Error>>;
 
@@ -37,6 +38,14 @@ fn new_dir() -> tempfile::TempDir {
 enum Side {
     Logs(Vec<Log>),
     Streams(Vec<Stream>),
+    Lists(Log, Vec<List>),
+}
+
+/// The places of some records, in as many bytes as a stream takes for them.
+type List = Arc<Mutex<Vec<[u32; 5]>>>;
+
+fn note(lists: &[List], nth: usize, seq: Seq) {
+    lists[nth % lists.len()].lock().expect("no worker fails").push([seq.get() as u32; 5]);
 }
 
 impl Side {
@@ -44,6 +53,7 @@ impl Side {
         match self {
             Side::Logs(logs) => logs[nth % logs.len()].append(RECORD).map(drop),
             Side::Streams(streams) => streams[nth % streams.len()].append(RECORD).map(drop),
+            Side::Lists(log, lists) => log.append(RECORD).map(|seq| note(lists, nth, seq)),
         }
     }
 
@@ -52,6 +62,7 @@ impl Side {
         match self {
             Side::Logs(logs) => logs[nth % logs.len()].append_async(record).await.map(drop),
             Side::Streams(all) => all[nth % all.len()].append_async(record).await.map(drop),
+            Side::Lists(log, all) => log.append_async(record).await.map(|seq| note(all, nth, seq)),
         }
     }
 
@@ -60,6 +71,7 @@ impl Side {
         match self {
             Side::Logs(logs) => Ok(logs.iter().map(|log| log.durable_seq().get()).sum()),
             Side::Streams(streams) => streams.iter().map(|stream| Ok(stream.range()?.end)).sum(),
+            Side::Lists(log, _) => Ok(log.durable_seq().get()),
         }
     }
 }
@@ -137,12 +149,14 @@ fn median(mut values: Vec<f64>) -> f64 {
 enum Way {
     Plain,
     Streams(u64),
+    /// A plain log, and a list for each of 10,000 streams.
+    Lists,
     /// A log for each of 100 streams.
     Each,
 }
 
-const WAYS: [Way; 5] =
-    [Way::Plain, Way::Streams(1), Way::Streams(100), Way::Streams(10_000), Way::Each];
+const WAYS: [Way; 6] =
+    [Way::Plain, Way::Streams(1), Way::Streams(100), Way::Streams(10_000), Way::Lists, Way::Each];
 
 impl Way {
     fn open(self, dir: &Path) -> ringwal::Result<Side> {
@@ -151,6 +165,9 @@ impl Way {
             Way::Streams(count) => {
                 let streams = Streams::open(dir)?;
                 Side::Streams((0..count).map(|id| streams.stream(id)).collect::<Result<_, _>>()?)
+            }
+            Way::Lists => {
+                Side::Lists(Log::open(dir)?, (0..10_000).map(|_| List::default()).collect())
             }
             // In small segments, or it would measure how they are prepared.
             Way::Each => {
@@ -178,9 +195,10 @@ fn rates() -> Outcome {
         let mut found = vec![[0.0; WAYS.len()]; rounds];
         for (round, found) in found.iter_mut().enumerate() {
             // Each has other neighbours in each round: what one leaves to the disk slows the next.
-            let step = 1 + round % (WAYS.len() - 1);
+            // These are the rows of a balanced Latin square (Williams, 1949).
             for nth in 0..WAYS.len() {
-                let at = (round + nth * step) % WAYS.len();
+                let step = if nth % 2 == 1 { nth.div_ceil(2) } else { WAYS.len() - nth / 2 };
+                let at = (round + step) % WAYS.len();
                 found[at] = WAYS[at].rate(workers, by_tasks)?;
             }
         }
@@ -190,6 +208,7 @@ fn rates() -> Outcome {
             let streams = match way {
                 Way::Plain => "plain".to_owned(),
                 Way::Streams(count) => count.to_string(),
+                Way::Lists => "lists".to_owned(),
                 Way::Each => "each".to_owned(),
             };
             println!(

@@ -406,6 +406,8 @@ judge_streams() {
                 verdict "$text: of a log for each" "$(cell streams workers x-each "${row[@]}")" \
                     ">=" 1.0
         done
+        verdict "$workers, 100 B, a plain log and 10000 lists: of one plain log" \
+            "$(cell streams workers x-plain "workers=${workers% *}" streams=lists)" shown ""
     done
     for streams in 1 100 10000; do
         text="streams: $streams"
