@@ -61,7 +61,7 @@
 //! background thread appends those again and removes the segments. So a byte is copied only if that
 //! frees another one, and a stream that nobody truncates is carried along instead of keeping
 //! everything behind it. When the thread has caught up, about half of a log or more is live; right
-//! after a burst with many truncations it was an eighth to a fifth (31 of 151 to 238 MB).
+//! after a burst with many truncations it was a ninth to a fifth (31 of 151 to 269 MB).
 //!
 //! [`Streams::stats`] says which stream has how much, and how much of each segment is live.
 //! [`StreamsStats::of`](crate::streams::StreamsStats::of) says it of a log in another process, and
@@ -93,9 +93,9 @@
 //!
 //! | | 1 stream | 100 streams | 10,000 streams | 100 logs |
 //! |---|---|---|---|---|
-//! | 16 threads | 0.95 | 0.92 | 0.78 | 0.21 |
-//! | 64 threads | 0.90 | 0.88 | 0.83 | 0.10 |
-//! | 1,000 tasks | 0.70 | 0.80 | 0.63 | 0.12 |
+//! | 16 threads | 0.89 | 0.97 | 1.00 | 0.26 |
+//! | 64 threads | 0.93 | 1.02 | 0.91 | 0.14 |
+//! | 1,000 tasks | 0.81 | 0.86 | 0.75 | 0.14 |
 //!
 //! Tasks are bound by the processors, and each stream has a lock and memory of its own to touch.
 //!

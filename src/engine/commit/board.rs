@@ -6,16 +6,13 @@
 //! has one of these locks cannot take the committer's, which comes first: a [`Board`] does not lead
 //! to it.
 
-use crate::engine::commit::queue::Next;
-use crate::engine::read::recent::Recent;
-use crate::sync::plain::RwLock;
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::task::Waker;
 
-use crate::engine::commit::queue::WriteQueue;
 use crate::engine::commit::queue::batch::Ended;
+use crate::engine::commit::queue::{Next, WriteQueue};
 use crate::engine::commit::ring_thread::control::Control;
 use crate::engine::commit::watermarks::Watermarks;
 use crate::engine::events::tell_failed;
@@ -24,12 +21,14 @@ use crate::engine::metrics::Metrics;
 use crate::engine::metrics::export::{Exporter, Numbers, Reading};
 use crate::engine::read::cuts::Cuts;
 use crate::engine::read::places::Places;
+use crate::engine::read::recent::Recent;
 use crate::engine::recovery::SegmentInfo;
 use crate::error::{Error, Result};
 use crate::io::Wake;
 use crate::mutation::mutated;
 use crate::replication::ShardId;
 use crate::sync::channel::Sender;
+use crate::sync::plain::RwLock;
 use crate::sync::{CachePadded, Rank, Ranked, RankedGuard, thread};
 use crate::sys;
 use crate::wakers::{run_foreign, waker_of};
@@ -95,10 +94,10 @@ impl Board {
         self.queue.lock()
     }
 
-    /// Releases the queue from which this was taken. A log that keeps recent batches keeps it.
+    /// Releases the queue after a `take`. In a log that keeps recent batches, this one goes there.
     pub(crate) fn release(&self, queue: RankedGuard<'_, WriteQueue>, taken: &Next) {
         let (Next::Batch(batch), Some(recent)) = (taken, self.recent.get()) else { return };
-        if mutated("streams_let_go_before_the_cache") {
+        if mutated("let_go_before_the_cache") {
             drop(queue);
             thread::yield_now();
             return recent.write().keep(batch, self.watermarks.written());
