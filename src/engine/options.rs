@@ -291,7 +291,7 @@ impl Builder {
         self
     }
 
-    /// Whether a waiting appender may write and sync a small batch itself while nothing is in
+    /// Whether a waiting appender may write and sync a batch itself while nothing is in
     /// flight, which saves two hand-overs between threads; true by default. It has no effect with
     /// [`Strategy::LinkedFsync`], which needs the ring. Turn it off if appending threads have
     /// different priorities, because one of them then works for the others, or if they must not do

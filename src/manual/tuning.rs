@@ -47,8 +47,9 @@
 //!   back within a flush, it waits for them, and spins for up to 80 us before it sleeps. Otherwise
 //!   two halves take turns: one is on the disk while the other is woken. While their executor is
 //!   more than a batch behind, the next batch is held for up to 1 ms.
-//! - **Large batches**, of 64 KiB or more, are not held: they go at once, on the ring thread. If
-//!   the records are shorter than 1 KiB on average, the limit is 256 KiB.
+//! - **Large batches**, of 64 KiB or more, are not held. Behind another batch, the ring thread
+//!   starts one before it wakes anybody. If the records are shorter than 1 KiB on average, the
+//!   limit is 256 KiB.
 //!
 //! # Where the blocks of a segment come from
 //!

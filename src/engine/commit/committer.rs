@@ -9,10 +9,9 @@
 //! The ring thread ([`RingThread`](crate::engine::commit::ring_thread::RingThread)) drives it as a
 //! rule. To wake that thread and to be woken by it are two hand-overs, and on an idle machine each
 //! costs as much as a good part of a flush. So an appender that waits anyway, and finds everything
-//! at rest, commits the small batch that is due by itself
-//! ([`commit_inline`](Shared::commit_inline)). It leaves to the ring
-//! thread what is large or due beside something in flight, the first batch of a segment, whose name
-//! has to become durable beside it, and spares.
+//! at rest, commits the batch that is due by itself ([`commit_inline`](Shared::commit_inline)). It
+//! leaves to the ring thread a large batch that waits behind another, what is due beside something
+//! in flight, the first batch of a segment, whose name has to become durable beside it, and spares.
 //!
 //! Either driver holds the lock from the moment it takes a batch until it has submitted or
 //! completed it. So the order of batches, the watermarks and the first failure do not depend on who
@@ -410,7 +409,7 @@ impl Committer {
         let next = may_pass.then(|| queue.pass_lead()).flatten();
         let is_left = next.is_none() && !queue.is_empty();
         let next_has_many = is_left && queue.policy.are_taking_turns();
-        let next_is_full = next.is_none() && queue.front_is_closed();
+        let next_is_full = next.is_none() && queue.front_is_full();
         let is_left = is_left || !self.outbox.is_empty() || self.wants_spare(&queue);
         drop(queue);
         let notifications = Notifications { next, ..self.take_notifications() };

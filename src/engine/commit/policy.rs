@@ -14,7 +14,8 @@
 //!
 //! The rules of the hold:
 //!
-//! - G1 A large batch ([`BYTES`]) goes at once.
+//! - G1 A large batch ([`BYTES`]) goes at once. Behind another batch, the ring thread starts it
+//!   before it wakes anybody, so the disk does not wait for them.
 //! - G2 While batches are in flight, the open one goes when it has as many appends as they have.
 //! - G3 With nothing in flight, it goes when it has all the appends that were outstanding at the
 //!   last completion, or when a usual flush has passed since.
@@ -46,9 +47,8 @@ use crate::engine::commit::queue::limits::Limits;
 use crate::io::FileId;
 use crate::mutation::mutated;
 
-/// A batch of so many bytes is large: it is not held, and not written by an appender. Its transfer
-/// takes the time, so to wait for more records saves little, and no appender should be held up by
-/// it.
+/// A batch of so many bytes is large. Its transfer takes the time, so it waits neither for more
+/// records nor for a leader.
 pub(crate) const BYTES: usize = 64 << 10;
 
 /// Of records that are shorter than this on average, it takes so many bytes: hundreds of appenders
@@ -240,7 +240,8 @@ impl CommitPolicy {
             return None;
         }
         let is_delayed = !self.batch_delay.is_zero() && !front.is_closed;
-        if front.waiters == 0 || !self.takes_leaders(front) || is_delayed || self.frozen > 0 {
+        let can_wait = !is_large(front.records, front.end) && self.frozen == 0;
+        if front.waiters == 0 || !self.takes_leaders(front) || is_delayed || !can_wait {
             return None;
         }
         front.is_called = true;
@@ -276,9 +277,7 @@ impl CommitPolicy {
 
     /// Whether an appender may commit this batch by itself.
     fn takes_leaders(&self, front: &QueuedBatch) -> bool {
-        self.idle_file == Some(front.file)
-            && !self.delay.is_in_flight()
-            && !is_large(front.records, front.end)
+        self.idle_file == Some(front.file) && !self.delay.is_in_flight()
     }
 
     fn wake_if_asleep(&mut self) -> Role {

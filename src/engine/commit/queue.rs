@@ -365,7 +365,7 @@ impl WriteQueue {
             Due::At(time) => return Next::NotBefore(time),
             Due::AfterLanding => return Next::Nothing,
         }
-        if !self.front_is_closed() {
+        if self.batches.front().is_some_and(|front| !front.is_closed) {
             self.close_open();
         }
         let Some(batch) = self.batches.pop_front() else { return Next::Nothing };

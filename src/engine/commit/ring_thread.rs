@@ -168,8 +168,8 @@ impl<Q: IoQueue> RingThread<Q> {
         self.done = done;
         let round = committer.conclude(&shared, completed_at, waited.is_ok());
         self.expects_tasks = round.wakes_tasks;
-        // The disk works while the others are woken, if the next batch can grow no more, or if they
-        // are tasks: this thread has to wake those one by one.
+        // The disk works while the others are woken, if the next batch is closed or large, or if
+        // they are tasks: this thread has to wake those one by one.
         let overlaps = round.wakes_tasks && round.next_has_many && self.io.starts_writes();
         if waited.is_ok() && (round.next_is_full || overlaps) {
             committer.dispatch(&shared);

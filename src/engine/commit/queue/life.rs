@@ -5,6 +5,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use crate::engine::commit::latch::{Latch, OfLog};
+use crate::engine::commit::policy::is_large;
 use crate::engine::commit::queue::WriteQueue;
 use crate::engine::commit::queue::batch::Ended;
 use crate::error::Result;
@@ -16,9 +17,10 @@ impl WriteQueue {
         self.batches.front().map(|batch| batch.file)
     }
 
-    /// Whether the oldest batch can grow no more.
-    pub(crate) fn front_is_closed(&self) -> bool {
-        self.batches.front().is_some_and(|front| front.is_closed)
+    /// Whether the oldest batch gains nothing by a wait: it is closed, or large.
+    pub(crate) fn front_is_full(&self) -> bool {
+        let front = self.batches.front();
+        front.is_some_and(|front| front.is_closed || is_large(front.records, front.end))
     }
 
     /// The file that batches are placed in.

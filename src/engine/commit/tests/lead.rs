@@ -1,6 +1,7 @@
 //! The lead of the next batch, passed on by the thread that finished the last one.
 
 use super::*;
+use crate::engine::commit::policy::BYTES;
 
 const FLUSH: Duration = Duration::from_millis(1);
 
@@ -54,6 +55,37 @@ fn the_lead_is_passed_only_to_one_who_waits_and_can_write() {
     assert!(queue.pass_lead().is_none(), "the ring thread brings the log to rest");
     queue.thaw();
     assert!(queue.pass_lead().is_some());
+}
+
+#[test]
+fn a_large_batch_is_led_by_whoever_makes_it_large_but_waits_for_no_leader() {
+    let (now, batch_bytes) = (Instant::now(), 2 * BYTES);
+    let room = Limits { batch_bytes, queue_bytes: 8 * BYTES, segment_bytes: 1 << 20, ..limits() };
+    let mut queue = queue_with_segment(room);
+    queue.policy.idle_file = Some(1);
+    assert_eq!(arrive(&mut queue, 1, BYTES, now), Role::Lead);
+    assert!(matches!(queue.take(now, Taker::Leader), Next::Batch(_)));
+    assert_eq!(arrive(&mut queue, 1, BYTES, now), Role::Follow);
+    ended(&mut queue, 1, now, FLUSH);
+    assert!(queue.pass_lead().is_none());
+    assert!(matches!(queue.take(now, Taker::Ring), Next::Batch(_)));
+}
+
+#[test]
+fn a_large_batch_is_on_its_way_before_the_last_one_is_acknowledged_and_a_small_one_is_not() {
+    for (bytes, has_left) in [(BYTES, true), (100, false)] {
+        let builder = crate::Log::builder("sim").strategy(Some(Strategy::WriteThenSync));
+        let log = builder.open_sim(&crate::io::SimDisk::new(1)).unwrap();
+        log.append("gives the segment its name").unwrap();
+        let first = [(); 8].map(|()| log.submit("of the first batch").unwrap());
+        // Taken here, so that it is still in flight when the next record comes.
+        log.shared().committer().dispatch(log.shared());
+        drop(log.submit(vec![7; bytes]).unwrap());
+        let (shared, (tell, told)) = (log.clone(), std::sync::mpsc::channel());
+        first[0].on_done(move |_| tell.send(shared.shared().queue().is_empty()).unwrap());
+        log.wait_for(&first[0]).unwrap();
+        assert_eq!(told.try_recv(), Ok(has_left), "{bytes} bytes");
+    }
 }
 
 #[test]
