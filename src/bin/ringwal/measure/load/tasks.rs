@@ -1,6 +1,7 @@
 //! The tokio tasks that append: each appends a record and awaits it, again and again.
 //!
-//! A histogram for each of thousands of tasks would take gigabytes, so each worker has one.
+//! What is noted of an append belongs to the worker that ran it. A histogram for each of thousands
+//! of tasks would take gigabytes, and a list for each would cost a cache miss for every record.
 
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
@@ -24,9 +25,13 @@ pub(crate) trait AppendAsync: Clone + Send + Sync + 'static {
     fn append_async(&self, record: &[u8]) -> impl Future<Output = Result<u64, Failure>> + Send;
 }
 
-/// The histogram of a worker, in cache lines of its own.
+/// What a worker notes, in cache lines of its own.
 #[repr(align(128))]
-struct WorkerLatencies(Mutex<Latencies>);
+struct Notes {
+    latencies: Latencies,
+    /// The number of a task's record, the task, and the sequence number that was acknowledged.
+    acked: Vec<(u64, usize, u64)>,
+}
 
 thread_local! {
     /// The workers of a runtime have consecutive numbers.
@@ -41,13 +46,10 @@ struct Shared {
     phase: Phase,
     /// Records acknowledged during the measurement.
     measured: AtomicU64,
-    latencies: Vec<WorkerLatencies>,
+    workers: Vec<Mutex<Notes>>,
     /// A failing task reports this to end the measurement at once; the message may go unread.
     failing: Sender<()>,
 }
-
-/// What a task ends with: its number, what was acknowledged to it, and why it failed.
-type Ended = (usize, Acked, Result<(), Failure>);
 
 /// Measures the tasks of `case`. Record 0 of task 0 was acknowledged as `first`, if there is one.
 pub(crate) fn run_tasks(
@@ -58,36 +60,35 @@ pub(crate) fn run_tasks(
     log: impl AppendAsync,
 ) -> Result<Measured, Failure> {
     let (failing, failed) = bounded(1);
+    let notes = |_| Mutex::new(Notes { latencies: Latencies::new(), acked: Vec::new() });
     let shared = Arc::new(Shared {
         phase: Phase::default(),
         measured: AtomicU64::new(0),
-        latencies: (0..case.workers).map(|_| WorkerLatencies(Latencies::new().into())).collect(),
+        workers: (0..case.workers).map(notes).collect(),
         failing,
     });
-    let (end, ended) = unbounded::<Ended>();
+    let (end, ended) = unbounded();
     let runtime = start_runtime(case.workers)?;
     for number in 0..case.threads {
         let (log, shared, end) = (log.clone(), shared.clone(), end.clone());
-        let mut acked: Acked = first.filter(|_| number == 0).into_iter().collect();
+        let from = u64::from(first.is_some() && number == 0);
         let content = Content::new(run, number as u32, case.size);
         runtime.spawn(async move {
-            let result = append_each(&log, &shared, content, &mut acked).await;
+            let result = append_each(&log, &shared, content, (number, from)).await;
             if result.is_err() {
                 let _ = shared.failing.try_send(());
             }
             drop(log);
             // The receiver waits for all tasks.
-            let _ = end.send((number, acked, result));
+            let _ = end.send(result);
         });
     }
     drop((log, end));
     let measured = observe(setting, counts, &shared.phase, &failed);
     shared.phase.end();
-    let mut acked = vec![Acked::default(); case.threads];
     let mut result = Ok(());
     let mut tasks = 0;
-    for (number, own, how) in ended.iter().take(case.threads) {
-        acked[number] = own;
+    for how in ended.iter().take(case.threads) {
         result = result.and(how);
         tasks += 1;
     }
@@ -97,8 +98,16 @@ pub(crate) fn run_tasks(
         return Err(Failure::Invariant(format!("{} tasks panicked", case.threads - tasks)));
     }
     let mut latencies = Latencies::new();
-    for WorkerLatencies(shard) in &shared.latencies {
-        latencies.add(&shard.lock().unwrap_or_else(PoisonError::into_inner));
+    let mut noted = Vec::from_iter(first.map(|seq| (0, 0, seq)));
+    for notes in &shared.workers {
+        let mut notes = notes.lock().unwrap_or_else(PoisonError::into_inner);
+        latencies.add(&notes.latencies);
+        noted.append(&mut notes.acked);
+    }
+    noted.sort_unstable();
+    let mut acked = vec![Acked::default(); case.threads];
+    for (_, task, seq) in noted {
+        acked[task].extend(seq..=seq);
     }
     let records = shared.measured.load(Ordering::Relaxed);
     Ok((Sample { latencies, records, ..measured? }, acked))
@@ -112,24 +121,25 @@ fn start_runtime(workers: usize) -> Result<Runtime, Failure> {
     runtime.map_err(|error| Failure::Setup("thread for tasks", error))
 }
 
+/// Appends the records of a `task`, `from` this one on.
 async fn append_each(
     log: &impl AppendAsync,
     shared: &Shared,
     mut content: Content,
-    acked: &mut Acked,
+    (task, from): (usize, u64),
 ) -> Result<(), Failure> {
     let mut measured = 0;
-    while !shared.phase.is_over() {
-        let record = content.record(acked.records());
+    for number in (from..).take_while(|_| !shared.phase.is_over()) {
+        let record = content.record(number);
         let since = Instant::now();
         let seq = log.append_async(record).await?;
-        acked.extend(seq..=seq);
+        let notes = &shared.workers[WORKER.with(|worker| worker % shared.workers.len())];
+        let mut notes = notes.lock().unwrap_or_else(PoisonError::into_inner);
         if shared.phase.counts() {
             measured += 1;
-            let worker = WORKER.with(|number| number % shared.latencies.len());
-            let WorkerLatencies(latencies) = &shared.latencies[worker];
-            latencies.lock().unwrap_or_else(PoisonError::into_inner).note(since);
+            notes.latencies.note(since);
         }
+        notes.acked.push((number, task, seq));
     }
     shared.measured.fetch_add(measured, Ordering::Relaxed);
     Ok(())
