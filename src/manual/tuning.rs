@@ -47,9 +47,9 @@
 //!   back within a flush, it waits for them, and spins for up to 80 us before it sleeps. Otherwise
 //!   two halves take turns: one is on the disk while the other is woken. While their executor is
 //!   more than a batch behind, the next batch is held for up to 1 ms.
-//! - **Large batches**, of 64 KiB or more, are not held. Behind another batch, the ring thread
-//!   starts one before it wakes anybody. If the records are shorter than 1 KiB on average, the
-//!   limit is 256 KiB.
+//! - **Large batches**, of 64 KiB or more, are not held. The ring thread writes them, unless one
+//!   thread appends alone. On io_uring it starts the next one before it wakes anybody. If the
+//!   records are shorter than 1 KiB on average, the limit is 256 KiB.
 //!
 //! # Where the blocks of a segment come from
 //!
@@ -76,7 +76,7 @@
 //! For the same reason any other choice is compared again while the log runs. Of every 256 batches,
 //! eight go by `write-then-sync`. Once the chosen strategy is no longer clearly faster,
 //! `write-then-sync` is taken until the log is opened again. `linked` is also left as soon as a
-//! thread waits in an append that could commit its batch itself (`inline`). A strategy that was
+//! thread waits in an append that could commit a small batch itself (`inline`). A strategy that was
 //! asked for never changes.
 //!
 //! `linked` takes one system call per batch, but always a hand-over to the ring thread and to a

@@ -10,8 +10,9 @@
 //! rule. To wake that thread and to be woken by it are two hand-overs, and on an idle machine each
 //! costs as much as a good part of a flush. So an appender that waits anyway, and finds everything
 //! at rest, commits the batch that is due by itself ([`commit_inline`](Shared::commit_inline)). It
-//! leaves to the ring thread a large batch that waits behind another, what is due beside something
-//! in flight, the first batch of a segment, whose name has to become durable beside it, and spares.
+//! leaves to the ring thread a large batch unless it is the only appender, what is due beside
+//! something in flight, the first batch of a segment, whose name has to become durable beside it,
+//! and spares.
 //!
 //! Either driver holds the lock from the moment it takes a batch until it has submitted or
 //! completed it. So the order of batches, the watermarks and the first failure do not depend on who

@@ -14,8 +14,8 @@
 //!
 //! The rules of the hold:
 //!
-//! - G1 A large batch ([`BYTES`]) goes at once. Behind another batch, the ring thread starts it
-//!   before it wakes anybody, so the disk does not wait for them.
+//! - G1 A large batch ([`BYTES`]) goes at once. If the ring thread has written the one before it,
+//!   it starts the write before it wakes anybody, where its queue can do that.
 //! - G2 While batches are in flight, the open one goes when it has as many appends as they have.
 //! - G3 With nothing in flight, it goes when it has all the appends that were outstanding at the
 //!   last completion, or when a usual flush has passed since.
@@ -47,9 +47,10 @@ use crate::engine::commit::queue::limits::Limits;
 use crate::io::FileId;
 use crate::mutation::mutated;
 
-/// A batch of so many bytes is large. Its transfer takes the time, so it waits neither for more
-/// records nor for a leader.
-pub(crate) const BYTES: usize = 64 << 10;
+/// A batch of so many bytes is large. Its transfer takes the time, so to wait for more records
+/// saves little. Unless its appender is alone, it is the ring thread's, which can start the next
+/// write early. The checker of schedules has short records only.
+pub(crate) const BYTES: usize = if cfg!(ringwal_shuttle) { 1 << 10 } else { 64 << 10 };
 
 /// Of records that are shorter than this on average, it takes so many bytes: hundreds of appenders
 /// with small records would otherwise need two flushes instead of one.
@@ -240,8 +241,7 @@ impl CommitPolicy {
             return None;
         }
         let is_delayed = !self.batch_delay.is_zero() && !front.is_closed;
-        let can_wait = !is_large(front.records, front.end) && self.frozen == 0;
-        if front.waiters == 0 || !self.takes_leaders(front) || is_delayed || !can_wait {
+        if front.waiters == 0 || !self.takes_leaders(front) || is_delayed || self.frozen > 0 {
             return None;
         }
         front.is_called = true;
@@ -277,7 +277,10 @@ impl CommitPolicy {
 
     /// Whether an appender may commit this batch by itself.
     fn takes_leaders(&self, front: &QueuedBatch) -> bool {
-        self.idle_file == Some(front.file) && !self.delay.is_in_flight()
+        let is_alone = front.appends == 1 && !front.is_closed && self.delay.outstanding <= 1;
+        self.idle_file == Some(front.file)
+            && !self.delay.is_in_flight()
+            && (is_alone || !is_large(front.records, front.end))
     }
 
     fn wake_if_asleep(&mut self) -> Role {

@@ -44,7 +44,7 @@ use std::time::Instant;
 use crate::buf::{AlignedBuf, BufPool, prefetch_after};
 use crate::engine::commit::crowd::Trials;
 use crate::engine::commit::latch::{Latch, OfLog};
-use crate::engine::commit::policy::{BYTES, CommitPolicy, Due, Role, Taker};
+use crate::engine::commit::policy::{CommitPolicy, Due, Role, Taker};
 use crate::engine::commit::queue::batch::{Arrival, Blocked, Ended, Finished, QueuedBatch};
 use crate::engine::commit::queue::limits::Limits;
 use crate::engine::commit::queue::line::Line;
@@ -53,6 +53,9 @@ use crate::error::Error;
 use crate::format::{HEADER_SIZE, RECORD_HEAD_SIZE};
 use crate::io::FileId;
 use crate::mutation::mutated;
+
+/// After a batch of so many bytes, buffers lie in huge pages.
+const HUGE_FROM_BYTES: usize = 64 << 10;
 
 /// Where records went.
 #[derive(Debug)]
@@ -90,7 +93,7 @@ pub(crate) enum Next {
 pub(crate) struct WriteQueue {
     limits: Limits,
     pool: BufPool,
-    /// The last batch that was closed has [`BYTES`] or more.
+    /// The last batch that was closed has [`HUGE_FROM_BYTES`] or more.
     is_large: bool,
     /// Memory for heads, to be used again.
     heads: Vec<Vec<u8>>,
@@ -340,7 +343,7 @@ impl WriteQueue {
     fn close_open(&mut self) {
         let Some(batch) = self.batches.back_mut().filter(|batch| !batch.is_closed) else { return };
         batch.is_closed = true;
-        self.is_large = batch.end >= BYTES;
+        self.is_large = batch.end >= HUGE_FROM_BYTES;
         if let Some(active) = &mut self.active {
             let padded = (batch.end as u64).next_multiple_of(self.limits.unit);
             active.position = batch.offset + padded;

@@ -170,8 +170,8 @@ impl<Q: IoQueue> RingThread<Q> {
         self.expects_tasks = round.wakes_tasks;
         // The disk works while the others are woken, if the next batch is closed or large, or if
         // they are tasks: this thread has to wake those one by one.
-        let overlaps = round.wakes_tasks && round.next_has_many && self.io.starts_writes();
-        if waited.is_ok() && (round.next_is_full || overlaps) {
+        let overlaps = round.next_is_full || round.wakes_tasks && round.next_has_many;
+        if overlaps && waited.is_ok() && self.io.starts_writes() {
             committer.dispatch(&shared);
             committer.hand_over(&mut self.io);
         }

@@ -49,7 +49,7 @@ pub(crate) struct EngineArgs {
     /// Let a small batch wait for appenders that are expected back, no longer than a flush takes.
     #[arg(long, value_name = "BOOL", action = clap::ArgAction::Set)]
     gather: Option<bool>,
-    /// Let an appender write and sync a small batch itself while nothing is in flight.
+    /// Let an appender write and sync a batch itself while nothing is in flight.
     #[arg(long, value_name = "BOOL", action = clap::ArgAction::Set)]
     inline: Option<bool>,
     /// Maximum number of bytes appended but not yet written.

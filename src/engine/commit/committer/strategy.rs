@@ -8,7 +8,7 @@
 //! log is opened again.
 //!
 //! That comparison does not see what a linked sync costs threads that wait: none of them can commit
-//! its own batch. So the first batch that such a thread could have led ends it.
+//! its own batch. So the first small batch that such a thread could have led ends it.
 //!
 //! Pure: it is told how long a batch took.
 

@@ -34,7 +34,7 @@ pub(super) struct CommitDelay {
     /// The appends in those.
     in_flight: u64,
     /// What had no acknowledgement at the last completion, with what it acknowledged.
-    outstanding: u64,
+    pub(super) outstanding: u64,
     hold_until: Option<Instant>,
     usual_flush: Duration,
     /// The batch in flight was held until all were there.

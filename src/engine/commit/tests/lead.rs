@@ -58,7 +58,7 @@ fn the_lead_is_passed_only_to_one_who_waits_and_can_write() {
 }
 
 #[test]
-fn a_large_batch_is_led_by_whoever_makes_it_large_but_waits_for_no_leader() {
+fn a_large_batch_is_led_only_by_an_appender_that_is_alone() {
     let (now, batch_bytes) = (Instant::now(), 2 * BYTES);
     let room = Limits { batch_bytes, queue_bytes: 8 * BYTES, segment_bytes: 1 << 20, ..limits() };
     let mut queue = queue_with_segment(room);
@@ -69,6 +69,11 @@ fn a_large_batch_is_led_by_whoever_makes_it_large_but_waits_for_no_leader() {
     ended(&mut queue, 1, now, FLUSH);
     assert!(queue.pass_lead().is_none());
     assert!(matches!(queue.take(now, Taker::Ring), Next::Batch(_)));
+    ended(&mut queue, 1, now, FLUSH);
+    assert_eq!(arrive(&mut queue, 1, 8, now), Role::Lead);
+    assert!(matches!(queue.take(now, Taker::Leader), Next::Batch(_)));
+    ended(&mut queue, 2, now, FLUSH);
+    assert_eq!(arrive(&mut queue, 1, BYTES, now), Role::Follow, "another one is expected back");
 }
 
 #[test]

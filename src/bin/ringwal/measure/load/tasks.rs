@@ -102,7 +102,7 @@ pub(crate) fn run_tasks(
     for notes in &shared.workers {
         let mut notes = notes.lock().unwrap_or_else(PoisonError::into_inner);
         latencies.add(&notes.latencies);
-        noted.append(&mut notes.acked);
+        noted.extend(std::mem::take(&mut notes.acked));
     }
     noted.sort_unstable();
     let mut acked = vec![Acked::default(); case.threads];
