@@ -32,9 +32,11 @@ pub(crate) fn make_dir(options: &LogOptions) -> Result<()> {
     let names = storage.list()?;
     let (shard, state) = (options.shard, name::state_name(options.shard));
     let lock = name::lock_name(shard);
-    let is_file = |n: &str| fs::symlink_metadata(storage.real_path(n)).is_ok_and(|n| n.is_file());
+    // A writer may have retired a segment since it was listed.
+    let is_no_file =
+        |n: &str| fs::symlink_metadata(storage.real_path(n)).is_ok_and(|n| !n.is_file());
     let is_own = |n: &str| n == state || n == lock || name::parse_segment(shard, n).is_some();
-    if let Some(foreign) = names.iter().find(|n| is_own(n.as_str()) && !is_file(n.as_str())) {
+    if let Some(foreign) = names.iter().find(|n| is_own(n.as_str()) && is_no_file(n.as_str())) {
         let reason = format!("{foreign:?} in it is not a regular file");
         return Err(Error::NotALog { path: dir.clone(), reason });
     }
@@ -90,5 +92,34 @@ fn is_lock(storage: &StdStorage, name: &str) -> bool {
         // Windows lets nobody read a locked file. If it is a log's, locking it will say so.
         (Ok(len), Err(_)) if cfg!(windows) => len <= BYTES_MAX,
         _ => false,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::thread;
+
+    use super::*;
+
+    use crate::engine::Log;
+
+    #[test]
+    fn a_segment_that_is_retired_meanwhile_is_no_foreign_file() {
+        let dir = tempfile::tempdir().unwrap();
+        let log = Log::builder(dir.path()).open().unwrap();
+        let segment = dir.path().join(name::segment_filename(log.options().shard, 7));
+        let retired = dir.path().join("retired");
+        fs::write(&segment, "").unwrap();
+        thread::scope(|scope| {
+            let renames = scope.spawn(|| {
+                for _ in 0..2000 {
+                    fs::rename(&segment, &retired).unwrap();
+                    fs::rename(&retired, &segment).unwrap();
+                }
+            });
+            while !renames.is_finished() {
+                make_dir(log.options()).unwrap();
+            }
+        });
     }
 }

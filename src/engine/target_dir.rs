@@ -22,14 +22,15 @@ pub(crate) fn replaceable(dir: &Path) -> Result<PathBuf> {
 
 /// The metadata of a path, if it exists; an error for a symbolic link that leads nowhere.
 pub(crate) fn found(path: &Path) -> io::Result<Option<fs::Metadata>> {
+    let is_link = || fs::symlink_metadata(path).is_ok_and(|found| found.is_symlink());
     match fs::metadata(path) {
         Ok(found) => Ok(Some(found)),
         Err(error) if error.kind() != ErrorKind::NotFound => Err(error),
-        Err(_) if fs::symlink_metadata(path).is_err() => Ok(None),
-        Err(_) => {
+        Err(_) if is_link() => {
             let reason = "it is a symbolic link that leads nowhere";
             Err(io::Error::new(ErrorKind::InvalidFilename, reason))
         }
+        Err(_) => Ok(None),
     }
 }
 
@@ -99,4 +100,29 @@ pub(crate) fn require_outside(log: &Path, target: &Path) -> Result<()> {
     let source =
         io::Error::new(ErrorKind::InvalidFilename, "it is inside the log; name another place");
     Err(Error::io("making a copy", target, source))
+}
+
+#[cfg(test)]
+mod tests {
+    use std::thread;
+
+    use super::*;
+
+    #[test]
+    fn a_directory_that_appears_meanwhile_is_no_dangling_link() {
+        let parent = tempfile::tempdir().unwrap();
+        let (made, target) = (parent.path().join("made"), parent.path().join("target"));
+        fs::create_dir(&made).unwrap();
+        thread::scope(|scope| {
+            let renames = scope.spawn(|| {
+                for _ in 0..2000 {
+                    fs::rename(&made, &target).unwrap();
+                    fs::rename(&target, &made).unwrap();
+                }
+            });
+            while !renames.is_finished() {
+                found(&target).unwrap();
+            }
+        });
+    }
 }
