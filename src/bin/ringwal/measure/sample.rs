@@ -18,7 +18,11 @@ impl Latencies {
     }
 
     pub(crate) fn note(&mut self, since: Instant) {
-        let nanos = u64::try_from(since.elapsed().as_nanos()).unwrap_or(u64::MAX);
+        self.record(since.elapsed());
+    }
+
+    pub(crate) fn record(&mut self, time: Duration) {
+        let nanos = u64::try_from(time.as_nanos()).unwrap_or(u64::MAX);
         // The histogram resizes itself, so recording cannot fail.
         let _ = self.0.record(nanos);
     }

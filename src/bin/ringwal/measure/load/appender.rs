@@ -3,7 +3,7 @@
 use std::collections::VecDeque;
 use std::ops::RangeInclusive;
 use std::thread;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use crossbeam_channel::bounded;
 
@@ -19,6 +19,10 @@ use crate::output::exit::Failure;
 /// Only one in this many async records is timed: reading the clock twice takes about as long as
 /// such an append.
 const TIMED_EVERY: u64 = 16;
+
+/// A thread lists so many times before it moves them to its histogram. A histogram grows to more
+/// than 100 KiB, and the page faults of a thousand of them would be part of the measurement.
+const TIMES_MAX: usize = 4096;
 
 /// A measurement, and what was acknowledged to each thread in all phases.
 pub(crate) type Measured = (Sample, Vec<Acked>);
@@ -70,6 +74,7 @@ pub(crate) fn run_threads(
                 worker.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic));
             result = result.and(ended);
             latencies.add(&worker.latencies);
+            worker.times.into_iter().for_each(|time| latencies.record(time));
             records += worker.measured;
             acked.push(worker.acked);
         }
@@ -89,6 +94,8 @@ pub(crate) struct Appender<'a> {
     /// Records acknowledged during the measurement.
     measured: u64,
     latencies: Latencies,
+    /// What is not in the histogram yet.
+    times: Vec<Duration>,
 }
 
 impl<'a> Appender<'a> {
@@ -109,6 +116,7 @@ impl<'a> Appender<'a> {
             acked,
             measured: 0,
             latencies: Latencies::new(),
+            times: Vec::new(),
         }
     }
 
@@ -194,8 +202,9 @@ impl<'a> Appender<'a> {
         let records = self.appended - before;
         if self.phase.counts() {
             self.measured += records;
-            if let Some(since) = since {
-                self.latencies.note(since);
+            self.times.extend(since.map(|since| since.elapsed()));
+            if self.times.len() == TIMES_MAX {
+                self.times.drain(..).for_each(|time| self.latencies.record(time));
             }
         }
     }
