@@ -57,7 +57,7 @@ fn assert_keys(value: &Value, keys: &[&str]) {
     }
 }
 
-const FIGURES: [&str; 12] = [
+const FIGURES: [&str; 13] = [
     "acked_per_second",
     "p50_micros",
     "p99_micros",
@@ -70,6 +70,7 @@ const FIGURES: [&str; 12] = [
     "padding_share",
     "mib_per_second",
     "records_per_batch",
+    "stolen_share",
 ];
 
 #[test]

@@ -20,7 +20,9 @@ Example:
 Lists are separated by commas; every combination is a case. Each case gets a new \
 log in a temporary directory that is removed afterwards. Before the measurement starts, a log \
 gets one record and prepares its segments, a full one and --spare-segments; the files of the \
-raw limits are allocated in advance, too. Times are in microseconds. x-floor is the rate as a \
+raw limits are allocated in advance, too. Times are in microseconds. stolen is the share of the \
+processors' time that the host of a virtual machine kept; its pauses are in the percentiles. \
+x-floor is the rate as a \
 multiple of one pwrite + fdatasync at a time; x-ideal as a multiple of one direct write of all \
 outstanding records + fdatasync; x-hand as a multiple of the log that one would write by hand, \
 with as many threads or tasks. All are measured in the same round. By hand, threads share a buffer \

@@ -117,11 +117,12 @@ pub(crate) enum Figure {
     Padding,
     MibPerSecond,
     BatchRecords,
+    Stolen,
 }
 
 impl Figure {
     /// All figures, with their names in JSON.
-    pub(crate) const ALL: [(Figure, &str); 12] = [
+    pub(crate) const ALL: [(Figure, &str); 13] = [
         (Figure::PerSecond, "acked_per_second"),
         (Figure::P50, "p50_micros"),
         (Figure::P99, "p99_micros"),
@@ -134,6 +135,7 @@ impl Figure {
         (Figure::Padding, "padding_share"),
         (Figure::MibPerSecond, "mib_per_second"),
         (Figure::BatchRecords, "records_per_batch"),
+        (Figure::Stolen, "stolen_share"),
     ];
 }
 
@@ -156,6 +158,7 @@ impl Sample {
             Figure::Padding => ratio(self.padding_bytes, self.moved_bytes),
             Figure::BatchRecords => ratio(self.moved_records, self.writes),
             Figure::MibPerSecond => Some(self.moved_bytes as f64 / seconds / MIB),
+            Figure::Stolen => self.spent.stolen_share,
         }
     }
 
@@ -192,8 +195,8 @@ pub(crate) mod tests {
 
     pub(crate) fn sample(records: u64, flushes: Option<u64>) -> Sample {
         let cpu = Some(Duration::from_millis(500));
-        let spent =
-            Spent { elapsed: Duration::from_secs(2), cpu, flushes, device_bytes: Some(8192) };
+        let (elapsed, device_bytes) = (Duration::from_secs(2), Some(8192));
+        let spent = Spent { elapsed, cpu, flushes, device_bytes, stolen_share: None };
         Sample {
             records,
             latencies: Latencies::new(),

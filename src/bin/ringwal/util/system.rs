@@ -54,6 +54,63 @@ pub(crate) fn soft_limit(_limit: Limit) -> Option<u64> {
     None
 }
 
+pub(crate) use cpu_clock::CpuClock;
+
+#[cfg(target_os = "linux")]
+mod cpu_clock {
+    use std::os::unix::thread::JoinHandleExt;
+    use std::thread::JoinHandle;
+    use std::time::Duration;
+
+    /// A clock that runs while a thread does, or any thread of the process.
+    #[derive(Clone, Copy, Debug)]
+    pub(crate) struct CpuClock(libc::clockid_t);
+
+    impl CpuClock {
+        pub(crate) fn of_process() -> Option<CpuClock> {
+            Some(CpuClock(libc::CLOCK_PROCESS_CPUTIME_ID))
+        }
+
+        pub(crate) fn of_thread(thread: &JoinHandle<()>) -> Option<CpuClock> {
+            let (thread, mut clock) = (thread.as_pthread_t() as libc::pthread_t, 0);
+            // SAFETY: the handle is borrowed, so the thread is neither joined nor detached. The
+            // call writes one number to a local.
+            let code = unsafe { libc::pthread_getcpuclockid(thread, &raw mut clock) };
+            (code == 0).then_some(CpuClock(clock))
+        }
+
+        /// `None` once its thread has ended.
+        pub(crate) fn read(self) -> Option<Duration> {
+            let mut time = std::mem::MaybeUninit::<libc::timespec>::zeroed();
+            // SAFETY: `time` has room for one such struct; an unknown clock is an error.
+            let code = unsafe { libc::clock_gettime(self.0, time.as_mut_ptr()) };
+            // SAFETY: it was zeroed, which is a valid value of this plain C struct.
+            let time = unsafe { time.assume_init() };
+            (code == 0).then(|| Duration::new(time.tv_sec as u64, time.tv_nsec as u32))
+        }
+    }
+}
+
+#[cfg(not(target_os = "linux"))]
+mod cpu_clock {
+    #[derive(Clone, Copy, Debug)]
+    pub(crate) enum CpuClock {}
+
+    impl CpuClock {
+        pub(crate) fn of_process() -> Option<CpuClock> {
+            None
+        }
+
+        pub(crate) fn of_thread(_thread: &std::thread::JoinHandle<()>) -> Option<CpuClock> {
+            None
+        }
+
+        pub(crate) fn read(self) -> Option<std::time::Duration> {
+            match self {}
+        }
+    }
+}
+
 #[cfg(unix)]
 mod unix {
     use std::ffi::CString;

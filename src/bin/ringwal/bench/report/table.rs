@@ -22,7 +22,7 @@ pub(crate) struct Table<'a> {
     pub(crate) results: &'a Results,
 }
 
-const CASE_HEADING: [&str; 34] = [
+const CASE_HEADING: [&str; 35] = [
     "mode",
     "threads",
     "size",
@@ -36,6 +36,7 @@ const CASE_HEADING: [&str; 34] = [
     "p99.9",
     "max",
     "cpu-us",
+    "stolen",
     "flushes",
     "bytes",
     "padding",
@@ -59,7 +60,7 @@ const CASE_HEADING: [&str; 34] = [
     "rounds",
 ];
 
-const HAND_HEADING: [&str; 17] = [
+const HAND_HEADING: [&str; 18] = [
     "by-hand",
     "mode",
     "threads",
@@ -73,6 +74,7 @@ const HAND_HEADING: [&str; 17] = [
     "p99.9",
     "max",
     "cpu-us",
+    "stolen",
     "flushes",
     "batch",
     "compared",
@@ -192,6 +194,7 @@ fn case_row(result: &CaseResult) -> Vec<String> {
         median(Figure::P999, 0),
         median(Figure::Max, 0),
         median(Figure::CpuMicros, 2),
+        median(Figure::Stolen, 2),
         median(Figure::Flushes, 4),
         median(Figure::Bytes, 0),
         median(Figure::Padding, 2),
@@ -235,6 +238,7 @@ fn hand_row(result: &CaseResult) -> Vec<String> {
         median(Figure::P999, 0),
         median(Figure::Max, 0),
         median(Figure::CpuMicros, 2),
+        median(Figure::Stolen, 2),
         median(Figure::Flushes, 4),
         median(Figure::BatchRecords, 1),
         rounds().map(|round| round.compared).sum::<u64>().to_string(),

@@ -1,5 +1,4 @@
-//! The machine and its disk, the process's CPU time, the device's flushes, and background load on
-//! the processors.
+//! The machine and its disk, and what a measurement costs there: CPU time and the device's flushes.
 //!
 //! 1. A figure that is unavailable is `None`, never 0.
 //! 2. The device's figures cover the whole device, including other programs' writes, so they are an
@@ -7,6 +6,7 @@
 //! 3. The CPU time excludes the background load.
 
 pub(crate) mod cache_drop;
+pub(crate) mod cpu;
 pub(crate) mod disk;
 pub(crate) mod facts;
 pub(crate) mod host;
@@ -15,12 +15,10 @@ pub(crate) mod wake_up;
 
 use std::fs;
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
-use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
-use crate::output::exit::Failure;
+use crate::measure::machine::cpu::cpu_time;
+use crate::measure::machine::host::StrainMark;
 
 /// The block device below a directory, if it can be determined.
 #[derive(Debug)]
@@ -118,6 +116,7 @@ pub(crate) struct Mark {
     at: Instant,
     cpu: Option<Duration>,
     device: Option<Figures>,
+    strain: StrainMark,
 }
 
 /// The difference between a mark and now.
@@ -127,12 +126,14 @@ pub(crate) struct Spent {
     pub(crate) cpu: Option<Duration>,
     pub(crate) flushes: Option<u64>,
     pub(crate) device_bytes: Option<u64>,
+    /// The share of the processors' time that the host of a virtual machine kept.
+    pub(crate) stolen_share: Option<f64>,
 }
 
 impl Mark {
     pub(crate) fn now(device: &Device) -> Mark {
-        let (cpu, device) = (cpu_time(), device.figures());
-        Mark { at: Instant::now(), cpu, device }
+        let (strain, device, cpu) = (StrainMark::now(), device.figures(), cpu_time());
+        Mark { at: Instant::now(), cpu, device, strain }
     }
 
     pub(crate) fn elapsed(&self) -> Duration {
@@ -142,72 +143,17 @@ impl Mark {
     /// The counters since the mark, for a measurement that ended after `elapsed`. They are read one
     /// after the other, so they may cover a little more, never less.
     pub(crate) fn spent(&self, device: &Device, elapsed: Duration) -> Spent {
-        let (device, cpu) = (device.figures(), cpu_time());
+        let (cpu, device) = (cpu_time(), device.figures());
         let since = |figure: fn(&Figures) -> u64| {
             let (then, now) = (self.device.as_ref()?, device.as_ref()?);
             Some(figure(now).saturating_sub(figure(then)))
         };
         Spent {
             elapsed,
-            cpu: self.cpu.and_then(|then| cpu?.checked_sub(then)),
+            cpu: self.cpu.and_then(|then| Some(cpu?.saturating_sub(then))),
             flushes: since(|figures| figures.flushes),
             device_bytes: since(|figures| figures.written_bytes),
-        }
-    }
-}
-
-/// The CPU time of all live threads, except for the background load.
-///
-/// The kernel keeps it per thread in nanoseconds; the total of the process has a resolution of 10
-/// ms.
-fn cpu_time() -> Option<Duration> {
-    let mut nanos = 0;
-    for task in fs::read_dir("/proc/self/task").ok()? {
-        let task = task.ok()?.path();
-        let read = |entry| fs::read_to_string(task.join(entry));
-        // The time of a thread that ended is lost; none ends during a measurement.
-        let (Ok(name), Ok(figures)) = (read("comm"), read("schedstat")) else { continue };
-        if name.trim_end() != BACKGROUND_THREAD {
-            nanos += figures.split_ascii_whitespace().next()?.parse::<u64>().ok()?;
-        }
-    }
-    (nanos > 0).then(|| Duration::from_nanos(nanos))
-}
-
-/// The name of a background thread; the kernel keeps 15 bytes of it.
-const BACKGROUND_THREAD: &str = "bench-hog";
-
-/// Threads that keep processors busy until this is dropped.
-#[derive(Debug)]
-pub(crate) struct BackgroundLoad {
-    stop: Arc<AtomicBool>,
-    threads: Vec<JoinHandle<()>>,
-}
-
-impl BackgroundLoad {
-    pub(crate) fn start(count: u32) -> Result<BackgroundLoad, Failure> {
-        let mut background =
-            BackgroundLoad { stop: Arc::new(AtomicBool::new(false)), threads: Vec::new() };
-        for _ in 0..count {
-            let stop = background.stop.clone();
-            let thread = std::thread::Builder::new().name(BACKGROUND_THREAD.into());
-            let thread = thread.spawn(move || {
-                while !stop.load(Ordering::Relaxed) {
-                    std::hint::spin_loop();
-                }
-            });
-            background.threads.push(thread.map_err(|error| Failure::Setup("busy thread", error))?);
-        }
-        Ok(background)
-    }
-}
-
-impl Drop for BackgroundLoad {
-    fn drop(&mut self) {
-        self.stop.store(true, Ordering::Relaxed);
-        for thread in self.threads.drain(..) {
-            // The loop cannot panic.
-            let _ended = thread.join();
+            stolen_share: self.strain.since().stolen_share,
         }
     }
 }
