@@ -13,4 +13,5 @@ RUSTDOCFLAGS="-D warnings" cargo doc --locked --no-deps -p ringwal-openraft
 say "tests"
 cargo test "${members[@]}"
 say "three processes that are killed"
-cargo run --locked -p ringwal-raft-kv -- torture --seconds "${1:-60}"
+# The tests have built it. `cargo run` would build it again, without their features.
+"${CARGO_TARGET_DIR:-target}/debug/ringwal-raft-kv" torture --seconds "${1:-60}"

@@ -9,6 +9,8 @@ dir=$(mktemp -d "${TMPDIR:-/tmp}/ringwal-soak.XXXXXX")
 echo "soak in $dir"
 # The gate ignores options from the caller's environment.
 for name in $(compgen -e | grep '^RINGWAL_SOAK_' || true); do unset "$name"; done
-cargo run --locked --all-features --bin ringwal -- soak --duration "${1:-1m}" --progress-secs 5 \
+# With a test beside it, this is the build that ci/test.sh has made. `cargo run` would make another.
+cargo build --locked --all-features --bin ringwal --test soak
+"${CARGO_TARGET_DIR:-target}/debug/ringwal" soak --duration "${1:-1m}" --progress-secs 5 \
     --kill --restart-every 10000 --compact-every 5000 --work-dir "$dir" --log-dir "$dir"
 rm -r "$dir"

@@ -66,8 +66,8 @@ impl Window {
     /// The window's memory, resized to `size`, with its last `held` bytes moved to the front.
     fn carry(&mut self, held: usize, size: usize) -> &mut Vec<u8> {
         let from = self.bytes.len() - held;
-        let is_large = self.bytes.capacity() > 2 * size.max(WINDOW_BYTES);
-        match Arc::get_mut(&mut self.bytes).filter(|_| !is_large) {
+        let suits = (size / 2..=2 * size.max(WINDOW_BYTES)).contains(&self.bytes.capacity());
+        match Arc::get_mut(&mut self.bytes).filter(|_| suits) {
             Some(bytes) if from > 0 => bytes.copy_within(from.., 0),
             Some(_) => {}
             None => {

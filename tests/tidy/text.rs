@@ -8,8 +8,8 @@ pub(crate) fn blank(text: &str) -> String {
     let mut code = String::with_capacity(text.len());
     let mut rest = text;
     while let Some(c) = rest.chars().next() {
-        let before = code.chars().next_back();
-        let length = literal_length(rest, before);
+        let may_begin = matches!(c, '/' | '"' | '\'' | 'b' | 'c' | 'r');
+        let length = if may_begin { literal_length(rest, code.chars().next_back()) } else { 0 };
         if length == 0 {
             code.push(c);
             rest = &rest[c.len_utf8()..];
