@@ -55,7 +55,8 @@ fn refuse_foreign(dir: &Path) -> Result<()> {
     };
     let is_there = |path: &Path| fs::symlink_metadata(path).is_ok();
     let (state, lock) = (dir.join(STATE_NAME), dir.join(LOCK_FILENAME));
-    let foreign = if is_there(&state) {
+    // Another opener may have made `state` since the first look.
+    let foreign = if is_there(&state) && !has_log(dir)? {
         STATE_NAME
     } else if is_there(&lock) && !is_lock(&lock).unwrap_or(true) {
         LOCK_FILENAME
@@ -113,7 +114,16 @@ pub(crate) fn begin_among_other_files(dir: &Path, backend: BackendKind) -> Resul
     if !entries.any(is_other) || has_log(dir)? {
         return Ok(());
     }
+    begin_unless_begun(dir, backend)
+}
+
+/// Looks again with the lock: a new `state` must not replace that of a log which another opener has
+/// begun meanwhile.
+fn begin_unless_begun(dir: &Path, backend: BackendKind) -> Result<()> {
     let _lock = DirLock::acquire(dir)?;
+    if has_log(dir)? {
+        return Ok(());
+    }
     let failed = || format!("datawal: begin a log in {}", dir.display());
     let (begun, state) = (dir.join(BEGUN_NAME), dir.join(STATE_NAME));
     let made = builder(&begun, backend).open().and_then(|log| log.close());
@@ -127,4 +137,20 @@ pub(crate) fn begin_among_other_files(dir: &Path, backend: BackendKind) -> Resul
         synced => synced.map_err(to_anyhow).with_context(failed)?,
     }
     fs::remove_dir_all(&begun).with_context(failed)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_opener_that_saw_no_log_leaves_the_one_alone_that_was_begun_meanwhile() {
+        let dir = tempfile::tempdir().unwrap();
+        let open = || builder(dir.path(), BackendKind::Std).open().unwrap();
+        let log = open();
+        let seq = log.append("kept").unwrap();
+        log.close().unwrap();
+        begin_unless_begun(dir.path(), BackendKind::Std).unwrap();
+        assert_eq!(open().durable_seq(), seq);
+    }
 }

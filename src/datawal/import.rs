@@ -150,13 +150,14 @@ enum OnDamage {
 }
 
 fn run(from: &Path, to: &Path, on_damage: OnDamage) -> Result<Imported> {
-    let ids = segment::list(from)?;
-    if ids.is_empty() {
+    if segment::list(from)?.is_empty() {
         let reason = "it has no file of the crate datawal, such as 00000001.dwal".to_owned();
         return Err(Error::NotALog { path: from.to_path_buf(), reason });
     }
     require_outside(from, to)?;
     let _lock = lock(from)?;
+    // With the lock: the last writer may have added a file before it went.
+    let ids = segment::list(from)?;
     let partial = PartialDir::create(to)?;
     let imported = copy(from, &ids, &partial.content(), on_damage)?;
     partial.finish(None)?;

@@ -4,12 +4,11 @@ use std::fs::{File, TryLockError};
 use std::io::{Read, Write};
 use std::path::{Path, PathBuf};
 
-use anyhow::{Context, Result, anyhow, bail};
+use anyhow::{Context, Result, bail};
 
-use crate::FileLock;
-use crate::create_all;
 use crate::datawal::errors::to_anyhow;
 use crate::datawal::presence::has_log;
+use crate::{Error, FileLock, create_all};
 
 /// The name of the lock file in a log's directory: the engine's. That of the crate datawal begins
 /// with a dot.
@@ -50,10 +49,8 @@ impl DirLock {
         match file.try_lock() {
             Ok(()) => {}
             Err(TryLockError::WouldBlock) => {
-                return Err(anyhow!(
-                    "datawal: log directory is already locked: {}; close it there first",
-                    path.display()
-                ));
+                let what = format!("datawal: log directory is already locked: {}", path.display());
+                return Err(to_anyhow(Error::Locked { path, pid: None }).context(what));
             }
             Err(TryLockError::Error(error)) => {
                 return Err(error).with_context(|| format!("datawal: lock {}", path.display()));

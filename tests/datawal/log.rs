@@ -203,6 +203,27 @@ fn a_second_writer_is_told_that_the_log_is_locked() {
 }
 
 #[test]
+fn of_several_first_openers_each_appends_or_is_told_that_the_log_is_locked() {
+    for round in 0..20 {
+        let dir = tempfile::tempdir().unwrap();
+        if round % 2 == 1 {
+            std::fs::write(dir.path().join("notes"), "of another program").unwrap();
+        }
+        let append = || loop {
+            match RecordLog::open(dir.path()) {
+                Ok(mut log) => return log.append(b"mine").and_then(|_| log.close()).unwrap(),
+                Err(error) => {
+                    let cause = error.downcast_ref::<ringwal::Error>();
+                    assert!(matches!(cause, Some(ringwal::Error::Locked { .. })), "{error:#}");
+                }
+            }
+        };
+        std::thread::scope(|scope| (0..3).for_each(|_| drop(scope.spawn(append))));
+        assert_eq!(RecordLog::open(dir.path()).unwrap().scan_iter().unwrap().count(), 3);
+    }
+}
+
+#[test]
 fn a_handle_that_failed_says_so_in_the_words_of_datawal_and_still_reads() {
     on_backends(
         "a_handle_that_failed_says_so_in_the_words_of_datawal_and_still_reads",
