@@ -8,6 +8,7 @@ use std::io::ErrorKind;
 use std::path::Path;
 
 use crate::engine::options::LogOptions;
+use crate::engine::recovery::snapshot::is_missing;
 use crate::engine::target_dir::found;
 use crate::error::{Error, Result};
 use crate::io::{Access, StdStorage, Storage};
@@ -44,9 +45,11 @@ pub(crate) fn make_dir(options: &LogOptions) -> Result<()> {
         return Ok(());
     }
     // A log would begin here, so there must be no foreign files.
-    let foreign = names.iter().find(|n| !name::is_expected(n));
-    let foreign_lock = || names.iter().find(|n| **n == lock && !is_lock(&storage, n));
-    if let Some(foreign) = foreign.or_else(foreign_lock) {
+    let mut foreign = names.iter().find(|n| !name::is_expected(n));
+    if foreign.is_none() && names.contains(&lock) && !is_lock(&storage, &lock)? {
+        foreign = Some(&lock);
+    }
+    if let Some(foreign) = foreign {
         let reason = format!("it has other files, such as {foreign:?}, and no segment");
         return Err(Error::NotALog { path: dir.clone(), reason });
     }
@@ -81,18 +84,21 @@ pub(crate) fn create_all(dir: &Path) -> Result<()> {
 
 /// Whether this may be a log's lock file: it is empty or has the number of a process, or zeros, if
 /// the power failed before its content was written.
-fn is_lock(storage: &StdStorage, name: &str) -> bool {
+fn is_lock(storage: &StdStorage, name: &str) -> Result<bool> {
     const BYTES_MAX: u64 = 16;
-    let Ok(file) = storage.open(name, Access::Read) else { return false };
+    let file = match storage.open(name, Access::Read) {
+        Err(error) if is_missing(&error) => return Ok(true),
+        opened => opened?,
+    };
     let mut bytes = [0; BYTES_MAX as usize];
-    match (file.bytes(), file.read_at(&mut bytes, 0)) {
+    Ok(match (file.bytes(), file.read_at(&mut bytes, 0)) {
         (Ok(len), Ok(read)) if len <= BYTES_MAX => {
             bytes[..read].iter().all(|byte| byte.is_ascii_digit() || matches!(byte, b'\n' | 0))
         }
         // Windows lets nobody read a locked file. If it is a log's, locking it will say so.
         (Ok(len), Err(_)) if cfg!(windows) => len <= BYTES_MAX,
         _ => false,
-    }
+    })
 }
 
 #[cfg(test)]

@@ -215,16 +215,19 @@ impl Tail {
     }
 
     fn try_read(&mut self) -> Result<Option<Record>> {
-        let mut truncated_at = None;
+        let mut failed_at = None;
         self.sleeper.looks();
         loop {
             let next = self.next_seq();
             if next <= self.reader.end_seq() {
                 match self.reader.next() {
                     Some(Ok(record)) => return Ok(Some(record)),
-                    // Perhaps the end was cut off, but behind what was shown.
-                    Some(Err(Error::Truncated { .. })) if truncated_at != Some(next) => {
-                        truncated_at = Some(next);
+                    // Perhaps the end was cut off, but behind what was shown. Or a segment got its
+                    // name while the directory was listed, and only the one after it was seen.
+                    Some(Err(Error::Truncated { .. } | Error::Corrupt(_)))
+                        if failed_at != Some(next) =>
+                    {
+                        failed_at = Some(next);
                         self.begin_again(next)?;
                         continue;
                     }

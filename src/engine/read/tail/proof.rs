@@ -59,15 +59,7 @@ pub(super) struct Proof {
 
 impl Proof {
     pub(super) fn new(storage: Arc<dyn Storage>, shard: ShardId) -> Result<Proof> {
-        let Some(watch) = Watch::open(&*storage, shard)? else {
-            if let Some(damage) = lost_state(&*storage, shard, &list(&*storage)?)? {
-                return Err(Error::Corrupt(damage));
-            }
-            let reason = "it has no `state` file, which tells what is durable; open the log once \
-                          to make one";
-            let path = storage.dir().to_path_buf();
-            return Err(Error::NotALog { path, reason: reason.to_owned() });
-        };
+        let watch = watch_state(&*storage, shard)?;
         let (state, _) = watch.state()?;
         let files = FileCache::new(Arc::clone(&storage), shard, Origin::of(&state));
         let mut proof = Proof {
@@ -201,4 +193,18 @@ impl Proof {
         }
         Ok(())
     }
+}
+
+/// Opens `state`, or tells why there is none.
+fn watch_state(storage: &dyn Storage, shard: ShardId) -> Result<Arc<Watch>> {
+    if let Some(watch) = Watch::open(storage, shard)? {
+        return Ok(watch);
+    }
+    if let Some(damage) = lost_state(storage, shard, &list(storage)?)? {
+        // The names may be those of a log that has begun since the first look.
+        return Watch::open(storage, shard)?.ok_or(Error::Corrupt(damage));
+    }
+    let reason =
+        "it has no `state` file, which tells what is durable; open the log once to make one";
+    Err(Error::NotALog { path: storage.dir().to_path_buf(), reason: reason.to_owned() })
 }

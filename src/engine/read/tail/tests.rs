@@ -7,6 +7,7 @@ use std::time::Duration;
 use super::*;
 use crate::engine::options::Durability;
 use crate::io::BackendKind;
+use crate::segment::name::segment_filename;
 use crate::wakers::run_foreign;
 
 /// Longer than any test takes: a wait that lasts so long is an error.
@@ -302,4 +303,41 @@ fn a_call_between_the_last_look_and_the_sleep_brings_another_look() {
     assert_eq!(now_there(&mut tail), Vec::<u64>::new());
     Arc::clone(&tail.sleeper).wake();
     assert!(tail.sleep(Waker::noop()).unwrap(), "what it was called for may be new");
+}
+
+#[test]
+fn a_segment_that_a_listing_missed_is_no_damage_but_one_that_is_gone_is() {
+    for comes_back in [true, false] {
+        let dir = tempfile::tempdir().unwrap();
+        let log = builder(dir.path()).open().unwrap();
+        for seq in 1..=3 {
+            append(&log, seq..=seq);
+            log.rotate().unwrap();
+        }
+        let name = segment_filename(log.options().shard, log.segments()[1].first_seq.get());
+        let (second, aside) = (dir.path().join(name), dir.path().join("aside"));
+        log.close().unwrap();
+        std::fs::rename(&second, &aside).unwrap();
+        let mut tail = builder(dir.path()).tail(TailFrom::First).unwrap();
+        if comes_back {
+            std::fs::rename(&aside, &second).unwrap();
+            assert_eq!(now_there(&mut tail), seqs(1..=3));
+        } else {
+            assert!(matches!(tail.find_map(Result::err), Some(Error::Corrupt(_))));
+        }
+    }
+}
+
+#[test]
+fn a_log_that_begins_while_a_tail_looks_for_it_is_not_damaged() {
+    for _ in 0..30 {
+        let dir = tempfile::tempdir().unwrap();
+        std::thread::scope(|scope| {
+            let writer = scope.spawn(|| builder(dir.path()).open().unwrap());
+            while !writer.is_finished() {
+                let error = builder(dir.path()).tail(TailFrom::First).err();
+                assert!(matches!(error, None | Some(Error::NotALog { .. })), "{error:?}");
+            }
+        });
+    }
 }
