@@ -10,7 +10,6 @@ use std::io::{BufRead, BufReader, Write};
 use std::ops::RangeInclusive;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
-use std::thread;
 use std::time::Instant;
 
 use ringwal::{Builder, Commit, Log, Seq};
@@ -100,11 +99,7 @@ impl AgedLog {
     }
 
     /// Appends records and waits for all of them.
-    ///
-    /// The system accounts a thread's CPU time at its ticks and when it yields, so the thread
-    /// yields before the counters are read.
     fn append(&mut self, records: u64) -> Result<Appended, Failure> {
-        thread::yield_now();
         let mark = Mark::now(&self.device);
         let mut pending: VecDeque<Commit> = VecDeque::with_capacity(self.plan.window);
         for _ in 0..records {
@@ -127,7 +122,6 @@ impl AgedLog {
             commit.wait()?;
         }
         let elapsed = mark.elapsed();
-        thread::yield_now();
         let spent = mark.spent(&self.device, elapsed);
         let cpu_seconds = spent.cpu.map(|cpu| cpu.as_secs_f64());
         Ok(Appended { records, seconds: elapsed.as_secs_f64(), cpu_seconds })

@@ -202,9 +202,7 @@ impl RawFile {
     fn read(&self, setting: &Setting<'_>) -> Result<Sample, Failure> {
         let mark = Mark::now(setting.device);
         let read = read_files(std::slice::from_ref(self), setting.stop)?;
-        let mut spent = mark.spent(setting.device, mark.elapsed());
-        // The readers have ended, and their CPU time is lost.
-        spent.cpu = None;
+        let spent = mark.spent(setting.device, mark.elapsed());
         Ok(Sample {
             records: read.pieces,
             latencies: read.latencies,

@@ -54,17 +54,17 @@ pub(crate) fn observe(
     failed: &Receiver<()>,
 ) -> Result<Sample, Failure> {
     watch(&setting.warm_up(), counts, failed, &|| true, &mut Vec::new())?;
-    let before = counts();
     let mark = Mark::now(setting.device);
+    let before = counts();
     phase.now.store(MEASURE, Ordering::Relaxed);
     let mut timeline = vec![Tick { at: Duration::ZERO, counts: before }];
     let has_counted = || phase.has_counted.load(Ordering::Relaxed);
     let watched = watch(setting, counts, failed, &has_counted, &mut timeline);
     let elapsed = mark.elapsed();
     phase.now.store(COOL_DOWN, Ordering::Relaxed);
+    let after = counts();
     let spent = mark.spent(setting.device, elapsed);
     watched?;
-    let after = counts();
     Ok(Sample {
         records: 0,
         latencies: Latencies::new(),
