@@ -5,8 +5,9 @@ use std::time::{Duration, SystemTime};
 use ringwal::Backend;
 
 use crate::measure::machine::disk::{Disk, Fact};
-use crate::measure::machine::host::{Host, Strain};
+use crate::measure::machine::host::Host;
 use crate::measure::machine::mount::Mount;
+use crate::measure::machine::strain::Strain;
 use crate::measure::sample::{Figure, Latencies, Sample};
 use crate::output::quantity::Count;
 

@@ -11,6 +11,7 @@ pub(crate) mod disk;
 pub(crate) mod facts;
 pub(crate) mod host;
 pub(crate) mod mount;
+pub(crate) mod strain;
 pub(crate) mod wake_up;
 
 use std::fs;
@@ -18,7 +19,7 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use crate::measure::machine::cpu::cpu_time;
-use crate::measure::machine::host::StrainMark;
+use crate::measure::machine::strain::StrainMark;
 
 /// The block device below a directory, if it can be determined.
 #[derive(Debug)]

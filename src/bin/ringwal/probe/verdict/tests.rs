@@ -4,8 +4,9 @@ use std::path::PathBuf;
 use std::time::SystemTime;
 
 use crate::measure::machine::disk::{Disk, Fact};
-use crate::measure::machine::host::{Host, Strain};
+use crate::measure::machine::host::Host;
 use crate::measure::machine::mount::Mount;
+use crate::measure::machine::strain::Strain;
 use crate::probe::findings::{DurableWrites, Files, Io, LogLoad, Method, Times};
 use crate::probe::logs::LOADS;
 use crate::probe::writes::{DEPTHS, SIZES};
