@@ -222,13 +222,21 @@ impl Tail {
             if next <= self.reader.end_seq() {
                 match self.reader.next() {
                     Some(Ok(record)) => return Ok(Some(record)),
-                    // Perhaps the end was cut off, but behind what was shown. Or a segment got its
-                    // name while the directory was listed, and only the one after it was seen.
-                    Some(Err(Error::Truncated { .. } | Error::Corrupt(_)))
-                        if failed_at != Some(next) =>
-                    {
+                    // Perhaps the end was cut off, but behind what was shown.
+                    Some(Err(Error::Truncated { .. })) if failed_at != Some(next) => {
                         failed_at = Some(next);
                         self.begin_again(next)?;
+                        continue;
+                    }
+                    // Perhaps a segment got its name while the directory was listed, and only the
+                    // one after it was seen.
+                    Some(Err(damage @ Error::Corrupt(_))) if failed_at != Some(next) => {
+                        failed_at = Some(next);
+                        self.begin_again(next)?;
+                        if self.reader.end_seq() < next {
+                            // The record was proven. Now the damage hides the proof.
+                            return Err(damage);
+                        }
                         continue;
                     }
                     Some(Err(error)) => return Err(error),

@@ -341,3 +341,19 @@ fn a_log_that_begins_while_a_tail_looks_for_it_is_not_damaged() {
         });
     }
 }
+
+#[test]
+fn damage_to_a_proven_record_is_told_although_it_hides_the_proof() {
+    let dir = tempfile::tempdir().unwrap();
+    let log = builder(dir.path()).segment_bytes(1 << 20).open().unwrap();
+    log.append("to be damaged").unwrap();
+    append(&log, 2..=3);
+    let mut tail = builder(dir.path()).tail(TailFrom::First).unwrap();
+    let path = dir.path().join(segment_filename(log.options().shard, 1));
+    let mut bytes = std::fs::read(&path).unwrap();
+    let at = bytes.windows(7).position(|bytes| bytes == b"damaged").unwrap();
+    bytes[at] ^= 1;
+    std::fs::write(&path, bytes).unwrap();
+    let read = tail.next_timeout(Duration::ZERO);
+    assert!(matches!(read, Err(Error::Corrupt(_))), "{read:?}");
+}
