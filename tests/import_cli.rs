@@ -117,7 +117,8 @@ fn an_interrupted_import_leaves_nothing_and_the_next_one_removes_what_a_killed_o
             std::thread::yield_now();
         }
         command::signal(importer.child.id(), signal);
-        // It still waits for lines: its input is open.
+        // `wait` would close its input, and it might finish before it sees the signal.
+        let _open = importer.child.stdin.take().unwrap();
         assert!(!importer.child.wait().unwrap().success());
         assert_eq!(entries(), left, "{signal}");
     }
