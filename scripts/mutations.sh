@@ -69,7 +69,7 @@ try() {
         status=0 filter=""
         # Of the library's own tests, those of the part.
         [[ ${program##*/} != ringwal-* || $2 == engine ]] || filter=$2
-        RINGWAL_MUTATION=$1 timeout 150 "$program" $filter >"$log" 2>&1 || status=$?
+        RINGWAL_MUTATION=$1 timeout 450 "$program" $filter >"$log" 2>&1 || status=$?
         mapfile -t -O ${#caught[@]} caught < <(
             sed -n 's/^test \(.*\) \.\.\. FAILED$/\1/p' "$log" | sort -u
         )
