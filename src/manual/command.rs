@@ -163,7 +163,7 @@
 //! Both logs are read back after each measurement, and every record that was acknowledged is
 //! compared; a record that differs fails the run. Ratios are made within a round; the table has the
 //! medians of the rounds and their ranges. On a virtual machine, look at `stolen` before you trust
-//! a percentile: a host that enforces a quota stops the busier log for longer.
+//! a percentile: a host may stop the busier log for longer.
 //!
 //! ```text
 //! ringwal bench --mode tasks --threads 64,1000,16000 --size 100    tasks, on --workers threads

@@ -73,8 +73,7 @@ pub(crate) fn run_threads(
             let (worker, ended) =
                 worker.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic));
             result = result.and(ended);
-            latencies.add(&worker.latencies);
-            worker.times.into_iter().for_each(|time| latencies.record(time));
+            worker.times.add_to(&mut latencies);
             records += worker.measured;
             acked.push(worker.acked);
         }
@@ -93,9 +92,32 @@ pub(crate) struct Appender<'a> {
     acked: Acked,
     /// Records acknowledged during the measurement.
     measured: u64,
-    latencies: Latencies,
+    times: Times,
+}
+
+/// The times of a thread's appends.
+struct Times {
+    histogram: Latencies,
     /// What is not in the histogram yet.
-    times: Vec<Duration>,
+    listed: Vec<Duration>,
+}
+
+impl Times {
+    fn new() -> Times {
+        Times { histogram: Latencies::new(), listed: Vec::new() }
+    }
+
+    fn note(&mut self, time: Duration) {
+        self.listed.push(time);
+        if self.listed.len() == TIMES_MAX {
+            self.listed.drain(..).for_each(|time| self.histogram.record(time));
+        }
+    }
+
+    fn add_to(&self, all: &mut Latencies) {
+        all.add(&self.histogram);
+        self.listed.iter().for_each(|&time| all.record(time));
+    }
 }
 
 impl<'a> Appender<'a> {
@@ -115,8 +137,7 @@ impl<'a> Appender<'a> {
             appended,
             acked,
             measured: 0,
-            latencies: Latencies::new(),
-            times: Vec::new(),
+            times: Times::new(),
         }
     }
 
@@ -202,10 +223,25 @@ impl<'a> Appender<'a> {
         let records = self.appended - before;
         if self.phase.counts() {
             self.measured += records;
-            self.times.extend(since.map(|since| since.elapsed()));
-            if self.times.len() == TIMES_MAX {
-                self.times.drain(..).for_each(|time| self.latencies.record(time));
+            if let Some(since) = since {
+                self.times.note(since.elapsed());
             }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn every_time_counts_once_whether_it_is_still_listed_or_not() {
+        for count in [1, TIMES_MAX, 2 * TIMES_MAX + 1] {
+            let (mut times, mut all) = (Times::new(), Latencies::new());
+            (0..count).for_each(|_| times.note(Duration::from_micros(1)));
+            assert!(times.listed.len() < TIMES_MAX);
+            times.add_to(&mut all);
+            assert_eq!(all.count(), count as u64);
         }
     }
 }

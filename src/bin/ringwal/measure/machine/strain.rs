@@ -32,7 +32,10 @@ impl StrainMark {
 
     /// What has happened since.
     pub(crate) fn since(&self) -> Strain {
-        let now = StrainMark::now();
+        self.until(&StrainMark::now())
+    }
+
+    fn until(&self, now: &StrainMark) -> Strain {
         let share = || {
             let ((stolen, all), (stolen_now, all_now)) = (self.ticks?, now.ticks?);
             let all = all_now.checked_sub(all).filter(|&all| all > 0)?;
@@ -95,8 +98,11 @@ mod tests {
     }
 
     #[test]
-    fn the_stolen_share_is_a_share() {
-        let strain = StrainMark::now().since();
-        assert!(strain.stolen_share.is_none_or(|share| (0.0..=1.0).contains(&share)));
+    fn the_stolen_share_is_of_the_ticks_between_two_marks() {
+        let mark = |ticks, throttled| StrainMark { ticks: Some(ticks), throttled: Some(throttled) };
+        let before = mark((10, 100), 1);
+        let strain = before.until(&mark((60, 300), 4));
+        assert_eq!(strain, Strain { stolen_share: Some(0.25), throttled: Some(3) });
+        assert_eq!(before.until(&before).stolen_share, None);
     }
 }
