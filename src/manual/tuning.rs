@@ -23,33 +23,34 @@
 //! # When a batch goes, and which thread writes it
 //!
 //! An appender computes its checksum, holds a lock for the time of a copy, and leaves its record in
-//! the *open batch*. The engine allocates memory for a batch, never for a record. When the batch
-//! goes to the disk, and on which thread, depends on the records that are outstanding:
+//! the *open batch*. The engine allocates memory for a batch, never for a record.
 //!
-//! - **A single appender** writes and syncs its own batch on its own thread. That takes two system
-//!   calls, as a raw write and flush do, and no hand-over to another thread.
-//! - **Many waiting threads**: one of them, the *leader*, writes and syncs the batch. It wakes the
-//!   threads whose records were in it, and then the leader of the next batch. By the time that one
-//!   runs, the threads that append again at once have joined its batch.
+//! One rule says when the batch goes: **it waits for appenders that are on their way, while that
+//! costs less than the flush that it saves.**
+//!
+//! - Appenders that are back within about a flush go together. The batch is *held* until it has as
+//!   many appends as were outstanding, 20 ms at most.
+//! - If they do not come in time, the next batches are not held: one, three, seven, up to 63 of
+//!   them. Then two halves take turns, and one is on the disk while the other comes back. This is
+//!   also what happens with threads that do other work in between.
+//! - Tasks that were woken and have not run yet are on their way, too. While their executor is more
+//!   than a batch behind, the next batch waits for 384 appends, 1 ms at most.
+//! - A *large* batch is not held, since its bytes take the time. Large is 64 KiB, or 256 KB for
+//!   each millisecond that a flush takes if that is more.
+//!
+//! Which thread writes it depends on who appends:
+//!
+//! - **Threads that wait**: one of them, the *leader*, writes and syncs the batch. It calls the
+//!   leader of the next batch, and then wakes the others. So a single appender makes two system
+//!   calls, as a raw write and flush do, and hands nothing over.
 //! - **A crowd** of 48 or more: to put threads to sleep and to wake them would take most of the
 //!   processors' time. So an appender that follows *gives way* first: up to four times it gives the
-//!   processor to the others and looks again. Most often its record is durable by then. Beside busy
-//!   programs that may be slower than sleeping, so the log measures both and keeps the faster way.
-//!   A crowd takes longer than a flush to come back, so the first who does leads the next batch.
-//! - If nobody waits in the next batch, the first thread that comes back opens it and *holds* it
-//!   until it has as many appends as were outstanding, but no longer than a flush usually takes,
-//!   and 20 ms at most.
-//! - **A hold in vain** suspends the holds for the next batches: one, three, seven, up to 63 of
-//!   them. A hold was in vain if some threads did not come back; or if all came back, but more than
-//!   a quarter as many others arrived while their batch was in flight. Then threads do other work
-//!   in between, and each comes in its own time.
-//! - **Tickets and tasks** have no thread that could write: the ring thread does. If they all come
-//!   back within a flush, it waits for them, and spins for up to 80 us before it sleeps. Otherwise
-//!   two halves take turns: one is on the disk while the other is woken. While their executor is
-//!   more than a batch behind, the next batch is held for up to 1 ms.
-//! - **Large batches**, of 64 KiB or more, are not held. The ring thread writes them, unless one
-//!   thread appends alone. On io_uring it starts the next one before it wakes anybody. If the
-//!   records are shorter than 1 KiB on average, the limit is 256 KiB.
+//!   processor to the others and looks again. Most often its record is durable by then, and no
+//!   batch is held for it. Beside busy programs or on a slow disk it may be better to sleep, so the
+//!   log measures both and keeps the faster way.
+//! - **Tickets and tasks** have no thread that could write: the ring thread does. It also writes
+//!   large batches, unless one thread appends alone. On io_uring it starts a batch that is due
+//!   before it wakes them. With nothing to write, it spins for up to 80 us before it sleeps.
 //!
 //! # Where the blocks of a segment come from
 //!

@@ -3,7 +3,7 @@
 //! Many tasks can keep their executor busier than the disk. A task that is acknowledged sooner
 //! then only waits longer to be polled, and each small flush takes processor time from all of them.
 //! The sign: a whole batch has completed, and no task of the batch before it has run yet. The
-//! [`policy`](super::policy) holds the next batch then (G6).
+//! [`policy`](super::policy) holds the next batch then.
 //!
 //! Threading: any. This is a hint, and it is good for one batch.
 

@@ -121,6 +121,8 @@ impl Shared {
         // Not if another thread has it: that one may be at the disk.
         let attempt = match self.committer.try_lock() {
             Some(mut committer) => committer.commit_one(self),
+            // The time of a hold has passed, but the batch left before that.
+            None if self.queue().policy.is_led() => Attempt::Taken,
             None => Attempt::ForTheRing,
         };
         match attempt {
@@ -409,12 +411,11 @@ impl Committer {
         }
         let next = may_pass.then(|| queue.pass_lead()).flatten();
         let is_left = next.is_none() && !queue.is_empty();
-        let next_has_many = is_left && queue.policy.are_taking_turns();
-        let next_is_full = next.is_none() && queue.front_is_full();
+        let next_is_full = is_left && queue.front_is_full();
         let is_left = is_left || !self.outbox.is_empty() || self.wants_spare(&queue);
         drop(queue);
         let notifications = Notifications { next, ..self.take_notifications() };
-        Round { notifications, is_left, next_is_full, wakes_tasks, next_has_many }
+        Round { notifications, is_left, next_is_full, wakes_tasks }
     }
 
     /// Publishes the watermarks if they moved (D1).

@@ -39,24 +39,17 @@ const GAIN_MIN: f64 = 1.05;
 const CLEAR_LOSS: f64 = 1.5;
 const CLEAR_LOSS_COUNTS: u32 = 4;
 
-/// Whether the appenders of a log are a crowd, and give way.
+/// Whether the appenders of a log give way.
 #[derive(Debug, Default)]
 pub(crate) struct Crowd {
-    is_there: AtomicBool,
     gives_way: AtomicBool,
     /// The longest that it took one of them, in whole milliseconds.
     stall_millis: AtomicU64,
 }
 
 impl Crowd {
-    /// So many threads are `waiting`.
-    pub(crate) fn set(&self, waiting: u64, gives_way: bool) {
-        self.is_there.store(waiting >= CROWD, Ordering::Relaxed);
+    pub(crate) fn set(&self, gives_way: bool) {
         self.gives_way.store(gives_way, Ordering::Relaxed);
-    }
-
-    pub(crate) fn is_there(&self) -> bool {
-        self.is_there.load(Ordering::Relaxed)
     }
 
     /// Gives way, in a crowd, until `is_over` or until it is time to sleep.
@@ -169,7 +162,7 @@ mod tests {
     fn appenders_give_way_in_a_crowd_alone_and_no_longer_than_they_must() {
         let (crowd, mut trials) = (Crowd::default(), Trials::default());
         for (waiting, over_at, turns) in [(CROWD - 1, 99, 0), (CROWD, 99, TURNS), (CROWD, 2, 2)] {
-            crowd.set(waiting, trials.completed(1, waiting, Instant::now(), Duration::ZERO));
+            crowd.set(trials.completed(1, waiting, Instant::now(), Duration::ZERO));
             let looks = Cell::new(0);
             crowd.give_way(|| looks.replace(looks.get() + 1) + 1 == over_at);
             assert_eq!(looks.get(), turns);
@@ -179,7 +172,7 @@ mod tests {
     #[test]
     fn a_stall_is_told_once() {
         let (crowd, stall) = (Crowd::default(), Duration::from_millis(2));
-        crowd.set(CROWD, true);
+        crowd.set(true);
         crowd.give_way(|| {
             let since = Instant::now();
             while since.elapsed() < stall {}

@@ -3,9 +3,8 @@
 //!
 //! A latch is raised in stages, from pending to written to synced, or it fails for good. Waking all
 //! threads that sleep on it takes one system call, none if nobody sleeps; each waiting task is
-//! woken by its [`Waker`], and each callback is called, outside of any lock. The threads come
-//! first, and the leader of the next batch behind them; then tasks, in order of arrival; then
-//! callbacks.
+//! woken by its [`Waker`], and each callback is called, outside of any lock. The leader of the
+//! next batch comes first; then threads; then tasks, in order of arrival; then callbacks.
 //!
 //! ```text
 //!   PENDING -> LED -> Written -> Synced          PENDING, LED, Written -> FAILED
@@ -210,20 +209,10 @@ impl Latch {
 
     /// Calls one of the appenders that wait to commit the batch. There must be one.
     pub(crate) fn call_leader(&self) {
-        self.offer_lead();
-        self.wake_leader();
-    }
-
-    /// From here on the next appender that looks at the latch leads.
-    fn offer_lead(&self) {
         // L4: the call first.
         self.call.store(CALLED, Ordering::SeqCst);
         self.word.raise(LED);
-    }
-
-    /// Wakes an appender to lead, unless one has taken the offer.
-    fn wake_leader(&self) {
-        if self.is_called() && self.sleepers.load(Ordering::SeqCst) > 0 {
+        if self.sleepers.load(Ordering::SeqCst) > 0 && !mutated("handover_call_without_waking") {
             self.word.wake_one();
         }
     }
@@ -310,9 +299,8 @@ impl Latch {
         self.raise(stage as u32, None);
     }
 
-    /// [`reach`](Self::reach) that calls the leader of the next batch on the way: behind all who
-    /// are woken. To wake a crowd takes as long as a flush, and this thread may lose its processor
-    /// to them. So there the first who comes back may take the lead.
+    /// [`reach`](Self::reach) that calls the leader of the next batch before it wakes anybody, so
+    /// that the disk need not wait for all of them.
     pub(crate) fn reach_and_call(&self, stage: Stage, next: &Latch) {
         self.raise(stage as u32, Some(next));
     }
@@ -331,22 +319,14 @@ impl Latch {
     fn raise(&self, word: u32, next: Option<&Latch>) {
         let unseen =
             mutated("handover_look_before_opening") && self.sleepers.load(Ordering::SeqCst) == 0;
-        if self.word.raise(word) >= word {
-            return next.into_iter().for_each(Latch::call_leader);
-        }
-        let is_crowd = self.log.as_ref().is_some_and(|log| log.crowd.is_there());
-        if let Some(next) = next.filter(|_| is_crowd) {
-            next.offer_lead();
+        let before = self.word.raise(word);
+        next.into_iter().for_each(Latch::call_leader);
+        if before >= word {
+            return;
         }
         // L2: after the word.
         if self.sleepers.load(Ordering::SeqCst) > 0 && !unseen {
             self.word.wake_all();
-        }
-        match next {
-            Some(_) if is_crowd && mutated("handover_offer_without_waking") => {}
-            Some(next) if is_crowd => next.wake_leader(),
-            Some(next) => next.call_leader(),
-            None => {}
         }
         for stage in [Stage::Written, Stage::Synced] {
             if word >= stage as u32 {

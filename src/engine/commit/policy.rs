@@ -1,33 +1,34 @@
 //! When the open batch goes to the disk, and who takes it there.
 //!
-//! A flush costs the same for one record as for a hundred. So the next batch goes when those whom
-//! the last one acknowledged have had their turn, and not before:
+//! **A batch waits for appenders that are on their way, while that costs less than the flush that
+//! it saves. Otherwise it goes at once.**
 //!
-//! - The thread that finishes a batch wakes them all, and behind them the *leader* of the next one:
-//!   an appender that waits in it already. By the time the leader has a processor, the others have
-//!   come back, as far as they do so at once. That holds on an idle machine, on a busy one, and for
-//!   threads that think. A crowd takes longer than a flush to come back, so there the first leads.
-//! - While one leads, all others follow. In a crowd they give way before they sleep
-//!   ([`crowd`](crate::engine::commit::crowd)).
-//! - If nobody waits in the next batch, the first to come back opens it and holds it for the
-//!   others. [`CommitDelay`] says for how long. It knows no clock: it is told the time.
+//! Appenders that are back within a flush go together. Slower ones take turns in two halves:
 //!
-//! The rules of the hold:
+//! ```text
+//!   together   disk        ─ all ─────       ─ all ─────       ─ all ─────
+//!              appenders              ─ all ─           ─ all ─
 //!
-//! - G1 A large batch ([`BYTES`]) goes at once. If the ring thread has written the one before it,
-//!   it starts the write before it wakes anybody, where its queue can do that.
-//! - G2 While batches are in flight, the open one goes when it has as many appends as they have.
-//! - G3 With nothing in flight, it goes when it has all the appends that were outstanding at the
-//!   last completion, or when a usual flush has passed since.
-//! - G4 Where G3 waited in vain, it [backs off](super::backoff). It was in vain if they did
-//!   not all come, and also if many more came while the batch was in flight: then appenders do not
-//!   come back together, but each in its own time, and a batch is full by chance.
-//! - G5 A hold pays only if all come back within a flush. Where they take longer, two halves that
-//!   take turns are faster: one is on the disk while the other comes back. So a batch that the ring
-//!   thread takes late was held in vain, and a hold for one half says nothing of a hold for all.
-//! - G6 While the executor of the tasks is behind ([`backlog`](super::backlog)) and nothing is in
-//!   flight, the batch is held for as long as the executor is known to be behind, up to
-//!   [`BACKLOG_HOLD_MAX`]. A blocking append ends that hold, and so does a wait for room.
+//!   in turns   disk        ─ one half ─ the other ─ one half ─ the other ─
+//!              appenders               ─ one half ─ the other ─ one half ─
+//! ```
+//!
+//! [`CommitDelay`] knows who is on the way, and so what the open batch is *held* for:
+//!
+//! | on their way | the batch waits for | at most |
+//! |---|---|---|
+//! | those whom the last batch acknowledged | all who were outstanding | about a flush |
+//! | tasks in their executor's [`backlog`](super::backlog) | a few hundred | 1 ms |
+//! | those of the batches in flight | as many as those have | until these are back |
+//!
+//! Whether appenders are back within a flush shows only by a try. After a hold in vain the log
+//! [backs off](super::backoff). A large batch is never held, since its bytes take the time.
+//!
+//! A batch that is due is written by its *leader*, an appender that waits for it anyway: the one
+//! that makes it due, the first one when the hold is over, or the one that is called when the batch
+//! before it is back. The call comes before anybody else is woken. All others follow, and in a
+//! [`crowd`](super::crowd) they give way before they sleep. Tasks and tickets cannot lead; their
+//! batches, and large ones, are the ring thread's.
 
 mod delay;
 mod ring;
@@ -40,31 +41,12 @@ use std::time::{Duration, Instant};
 
 use crate::engine::commit::latch::Latch;
 use crate::engine::commit::policy::delay::CommitDelay;
-pub(crate) use crate::engine::commit::policy::delay::Due;
+pub(crate) use crate::engine::commit::policy::delay::{BYTES, Completed, Due};
 pub(crate) use crate::engine::commit::policy::ring::RingState;
 use crate::engine::commit::queue::batch::QueuedBatch;
 use crate::engine::commit::queue::limits::Limits;
 use crate::io::FileId;
 use crate::mutation::mutated;
-
-/// A batch of so many bytes is large. Its transfer takes the time, so to wait for more records
-/// saves little. Unless its appender is alone, it is the ring thread's, which can start the next
-/// write early. The checker of schedules has short records only.
-pub(crate) const BYTES: usize = if cfg!(ringwal_shuttle) { 1 << 10 } else { 64 << 10 };
-
-/// Of records that are shorter than this on average, it takes so many bytes: hundreds of appenders
-/// with small records would otherwise need two flushes instead of one.
-const SHORT_RECORD: usize = 1 << 10;
-const BYTES_OF_SHORT_RECORDS: usize = 256 << 10;
-
-/// The longest hold for an executor that is behind. Tickets and other executors pay it too.
-const BACKLOG_HOLD_MAX: Duration = Duration::from_millis(1);
-
-/// Whether a batch is large.
-pub(crate) fn is_large(records: u32, bytes: usize) -> bool {
-    let are_short = bytes / (records as usize).max(1) < SHORT_RECORD;
-    bytes >= if are_short { BYTES_OF_SHORT_RECORDS } else { BYTES }
-}
 
 /// What is to be done, without the lock, for a batch that got a record.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -98,18 +80,12 @@ pub(crate) struct CommitPolicy {
     /// How long an open batch waits for more records, whatever [`CommitDelay`] says.
     batch_delay: Duration,
     delay: CommitDelay,
-    /// When the last batch came back.
-    completed_at: Option<Instant>,
-    /// The executor of the tasks has enough to do until then (G6).
-    backlog_until: Option<Instant>,
     /// Batches up to here are not delayed.
     urgent_seq: u64,
     /// How many want the log to come to rest: nothing is delayed, and the ring thread does it all.
     pub(crate) frozen: u32,
     /// An appender was told to commit the oldest batch, and has not come for it yet.
     is_claimed: bool,
-    /// It was passed to one that waited: it is due as soon as that one runs.
-    is_passed: bool,
     /// An appender took the last batch, not the ring thread.
     was_led: bool,
     /// The file that an appender may write by itself: nothing else moves there. The committer says
@@ -124,12 +100,9 @@ impl CommitPolicy {
             batch_records: limits.batch_records,
             batch_delay: limits.batch_delay,
             delay: CommitDelay::new(limits.gather, limits.hold_max),
-            completed_at: None,
-            backlog_until: None,
             urgent_seq: 0,
             frozen: 0,
             is_claimed: false,
-            is_passed: false,
             was_led: false,
             idle_file: None,
             ring: RingState::default(),
@@ -146,11 +119,10 @@ impl CommitPolicy {
         waits: bool,
         now: &LazyCell<Instant, F>,
     ) -> Role {
-        if self.was_led && self.delay.is_in_flight() {
-            // Its leader looks after the next one when it is back.
+        if self.is_led() {
             return Role::Follow;
         }
-        if waits && self.backlog_until.take().is_some() && self.ring.has_timer() {
+        if waits && self.delay.forget_backlog() && self.ring.has_timer() {
             // Its timer may be set for the hold that ends here.
             return self.wake_if_asleep();
         }
@@ -183,43 +155,34 @@ impl CommitPolicy {
             let held_until = if self.was_led { None } else { self.delay.holds_until(now) };
             return held_until.map_or(Due::AfterLanding, Due::At);
         };
-        if by == Taker::Ring && self.is_passed && !self.is_urgent(front) {
-            // Its leader comes behind those who were just woken.
+        if by == Taker::Ring && self.is_claimed && !self.is_urgent(front) {
+            // Its leader is on the way.
             return Due::AfterLanding;
         }
-        // A leader that was called does not wait any longer: it had to wait for its turn.
-        let due = if self.is_passed { Due::Now } else { self.due(front, now) };
+        let due = self.due(front, now);
         if !mutated("handover_keep_the_claim") {
             self.give_up_lead();
         }
         if due == Due::Now {
             self.was_led = by == Taker::Leader;
-            self.backlog_until = None;
-            if by == Taker::Ring {
-                self.delay.expire(front.opened, now);
-            }
-            self.delay.taken(u64::from(front.appends), front.opened);
+            self.delay.taken(u64::from(front.appends), front.opened, now);
         }
         due
     }
 
-    /// A batch of `appends` came back after `took`, well or not, while so many others are `waiting`
-    /// in the queue.
-    pub(crate) fn completed(&mut self, appends: u64, waiting: u64, now: Instant, took: Duration) {
-        self.delay.completed(appends, waiting, now, took);
-    }
-
-    /// A batch came back `now`. The executor `is_behind` if no task of the one before it has run.
-    pub(crate) fn see_backlog(&mut self, is_behind: bool, now: Instant) {
-        let holds = is_behind && self.gathers() && !self.is_in_flight();
-        let woken_at = self.completed_at.replace(now).filter(|_| holds);
-        let hold_max = self.delay.hold_max.min(BACKLOG_HOLD_MAX);
-        self.backlog_until = woken_at.map(|woken_at| now + (now - woken_at).min(hold_max));
+    /// A batch came back `now`, well or not.
+    pub(crate) fn completed(&mut self, batch: Completed, now: Instant) {
+        self.delay.completed(batch, now);
     }
 
     /// Whether the open batch may be held although all who were expected are in it.
     pub(crate) fn delays(&self) -> bool {
-        !self.batch_delay.is_zero() || self.backlog_until.is_some()
+        !self.batch_delay.is_zero() || self.delay.awaits_backlog()
+    }
+
+    /// Whether a batch gains nothing by a wait: it is closed, or large.
+    pub(crate) fn is_full(&self, batch: &QueuedBatch) -> bool {
+        batch.is_closed || self.delay.is_large(batch.end)
     }
 
     /// Whether appenders that are expected back are waited for at all.
@@ -227,13 +190,8 @@ impl CommitPolicy {
         self.delay.enabled
     }
 
-    /// Whether the appenders take turns: a good part of them waited when the last batch came back.
-    pub(crate) fn are_taking_turns(&self) -> bool {
-        !self.delay.is_for_all
-    }
-
-    /// Passes the oldest batch to one of its appenders, which has to be called by its latch once
-    /// those are awake whom the last batch acknowledged. `None` if the ring thread has to take it.
+    /// Passes the oldest batch to one of its appenders, which has to be called by its latch. `None`
+    /// if the ring thread has to take it.
     pub(crate) fn pass_lead(&mut self, front: &mut QueuedBatch) -> Option<Arc<Latch>> {
         // L4: one call for each batch. An appender that gave the lead up leaves it to the ring
         // thread.
@@ -245,14 +203,13 @@ impl CommitPolicy {
             return None;
         }
         front.is_called = true;
-        (self.is_claimed, self.is_passed) = (true, true);
-        self.delay.release();
+        self.is_claimed = true;
         Some(Arc::clone(&front.latch))
     }
 
     /// The appender that was told to lead leaves it to the ring thread.
     pub(crate) fn give_up_lead(&mut self) {
-        (self.is_claimed, self.is_passed) = (false, false);
+        self.is_claimed = false;
     }
 
     /// Records are numbered anew: nobody is in a hurry for the old ones.
@@ -270,6 +227,11 @@ impl CommitPolicy {
         self.delay.is_in_flight()
     }
 
+    /// Whether an appender is at the disk. It looks after the next batch when it is back.
+    pub(crate) fn is_led(&self) -> bool {
+        self.was_led && self.is_in_flight()
+    }
+
     /// Batches that were taken and have not come back.
     pub(crate) fn in_flight(&self) -> usize {
         self.delay.batches_in_flight as usize
@@ -280,7 +242,7 @@ impl CommitPolicy {
         let is_alone = front.appends == 1 && !front.is_closed && self.delay.outstanding <= 1;
         self.idle_file == Some(front.file)
             && !self.delay.is_in_flight()
-            && (is_alone || !is_large(front.records, front.end))
+            && (is_alone || !self.delay.is_large(front.end))
     }
 
     fn wake_if_asleep(&mut self) -> Role {
@@ -290,22 +252,19 @@ impl CommitPolicy {
         }
     }
 
-    /// Whether somebody waits for the oldest batch who must not wait for its leader's turn.
+    /// Whether somebody waits for the oldest batch who must not wait for its leader.
     fn is_urgent(&self, front: &QueuedBatch) -> bool {
         front.first_seq <= self.urgent_seq || self.frozen > 0
     }
 
     /// When the oldest batch is due.
     fn due(&self, front: &QueuedBatch, now: Instant) -> Due {
-        let is_full = front.is_closed || front.records >= self.batch_records;
-        if is_full || self.is_urgent(front) {
+        let takes_no_more = front.is_closed || front.records >= self.batch_records;
+        if takes_no_more || self.is_urgent(front) {
             return Due::Now;
         }
-        let is_large = is_large(front.records, front.end);
-        let due = self.delay.due(u64::from(front.appends), is_large, now);
+        let due = self.delay.due(u64::from(front.appends), front.end, now);
         let delayed = front.opened + self.batch_delay;
-        let backlog_until = self.backlog_until.filter(|_| front.waiters == 0 && !is_large);
-        let delayed = backlog_until.map_or(delayed, |until| until.max(delayed));
         match due {
             Due::Now if now < delayed => Due::At(delayed),
             Due::At(time) => Due::At(time.max(delayed)),

@@ -44,7 +44,7 @@ use std::time::Instant;
 use crate::buf::{AlignedBuf, BufPool, prefetch_after};
 use crate::engine::commit::crowd::Trials;
 use crate::engine::commit::latch::{Latch, OfLog};
-use crate::engine::commit::policy::{CommitPolicy, Due, Role, Taker};
+use crate::engine::commit::policy::{CommitPolicy, Completed, Due, Role, Taker};
 use crate::engine::commit::queue::batch::{Arrival, Blocked, Ended, Finished, QueuedBatch};
 use crate::engine::commit::queue::limits::Limits;
 use crate::engine::commit::queue::line::Line;
@@ -381,14 +381,16 @@ impl WriteQueue {
         let all = |count: fn(&QueuedBatch) -> u32| -> u64 {
             self.batches.iter().map(|batch| u64::from(count(batch))).sum()
         };
-        let (waiting, threads) = (all(|batch| batch.appends), all(|batch| batch.waiters));
-        let threads = self.threads_in_flight + threads;
+        let (waiting, queued_threads) = (all(|batch| batch.appends), all(|batch| batch.waiters));
+        let threads = self.threads_in_flight + queued_threads;
         let delay = batch.took + self.of_log.crowd.take_stall();
         let gives_way = self.trials.completed(batch.waiters.into(), threads, now, delay);
-        self.of_log.crowd.set(threads, gives_way);
+        self.of_log.crowd.set(gives_way);
         self.threads_in_flight = self.threads_in_flight.saturating_sub(batch.waiters.into());
-        self.policy.completed(u64::from(batch.appends), waiting, now, batch.took);
-        self.policy.see_backlog(self.of_log.backlog.take() && self.line.is_empty(), now);
+        // Who waits for room must not wait for an executor as well, and neither must a thread.
+        let has_backlog = self.of_log.backlog.take() && self.line.is_empty() && queued_threads == 0;
+        let (appends, took) = (batch.appends.into(), batch.took);
+        self.policy.completed(Completed { appends, took, waiting, has_backlog, gives_way }, now);
         if let Some(buf) = batch.buf {
             self.give_back(buf, batch.heads);
         }

@@ -168,9 +168,9 @@ impl<Q: IoQueue> RingThread<Q> {
         self.done = done;
         let round = committer.conclude(&shared, completed_at, waited.is_ok());
         self.expects_tasks = round.wakes_tasks;
-        // The disk works while the others are woken, if the next batch is closed or large, or if
-        // they are tasks: this thread has to wake those one by one.
-        let overlaps = round.next_is_full || round.wakes_tasks && round.next_has_many;
+        // What is due starts now, so that the disk works while the others are woken. But threads
+        // are woken by one call, which is sooner done than a write is started.
+        let overlaps = round.next_is_full || round.wakes_tasks && round.is_left;
         if overlaps && waited.is_ok() && self.io.starts_writes() {
             committer.dispatch(&shared);
             committer.hand_over(&mut self.io);

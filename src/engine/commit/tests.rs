@@ -346,7 +346,7 @@ fn one_appender_is_told_to_commit_what_is_due_and_no_other() {
     let (mut queue, now) = inline_queue();
     assert_eq!(arrive(&mut queue, 1, 8, now), Role::Lead);
     assert_eq!(arrive(&mut queue, 1, 8, now), Role::Follow, "the first is on its way to it");
-    assert!(matches!(queue.take(now, Taker::Ring), Next::Batch(batch) if batch.records == 2));
+    assert!(matches!(queue.take(now, Taker::Leader), Next::Batch(batch) if batch.records == 2));
     assert_eq!(arrive(&mut queue, 1, 8, now), Role::Follow, "the one in flight looks after it");
 }
 
@@ -357,9 +357,9 @@ fn the_first_to_come_back_sets_a_time_and_the_last_commits() {
     for _ in 0..3 {
         arrive(&mut queue, 1, 8, now);
     }
-    assert!(take(&mut queue).is_some());
+    assert!(matches!(queue.take(now, Taker::Leader), Next::Batch(_)));
     ended(&mut queue, 3, now, flush);
-    assert_eq!(arrive(&mut queue, 1, 8, now), Role::LeadAt(now + flush));
+    assert_eq!(arrive(&mut queue, 1, 8, now), Role::LeadAt(now + flush * 5 / 4));
     assert_eq!(arrive(&mut queue, 1, 8, now), Role::Follow);
     assert_eq!(arrive(&mut queue, 1, 8, now), Role::Lead);
 }

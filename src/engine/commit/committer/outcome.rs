@@ -14,8 +14,6 @@ pub(crate) struct Round {
     pub(crate) next_is_full: bool,
     /// Records of tasks or tickets became durable, and none of a thread that could lead.
     pub(crate) wakes_tasks: bool,
-    /// The next batch is worth a flush without them.
-    pub(crate) next_has_many: bool,
 }
 
 /// What an appender's attempt to commit a batch came to.

@@ -3,7 +3,7 @@
 use crate::engine::commit::board::Board;
 use crate::engine::commit::committer::Committer;
 use crate::engine::commit::committer::in_flight::{BatchStats, Cost, InFlightOp};
-use crate::engine::commit::policy::{Taker, is_large};
+use crate::engine::commit::policy::{BYTES, Taker};
 use crate::engine::events::Event;
 use crate::engine::metrics::slow::{SlowCommit, keep};
 use crate::io::Strategy;
@@ -36,7 +36,7 @@ impl Committer {
             metrics.sync_micros.record_micros(synced_in);
         }
         let bytes = stats.written_bytes - stats.padding_bytes;
-        let is_small = !is_large(stats.records as u32, bytes as usize);
+        let is_small = bytes < BYTES as u64;
         let might_lead = stats.waiters > 0 && self.config.inline && is_small;
         let changes =
             |it| might_lead && self.selector.missed_a_leader() || self.selector.took(it, took);
@@ -80,7 +80,6 @@ mod tests {
     use super::*;
     use crate::Log;
     use crate::engine::commit::committer::strategy::StrategySelector;
-    use crate::engine::commit::policy::BYTES;
 
     #[test]
     fn a_log_leaves_a_linked_sync_only_for_a_thread_that_could_have_led() {

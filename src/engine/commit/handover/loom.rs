@@ -63,11 +63,10 @@ fn one_of_the_appenders_takes_the_call_to_lead() {
 }
 
 #[test]
-fn in_a_crowd_the_lead_goes_to_one_who_comes_back_or_else_to_one_who_sleeps() {
+fn the_lead_goes_to_one_who_comes_back_or_else_to_one_who_sleeps() {
     for comes_back in [false, true] {
         all_schedules(3, move || {
             let (log, leaders) = (Arc::<OfLog>::default(), Arc::default());
-            log.crowd.set(u64::MAX, false);
             let (last, next) = (Latch::of(&log), Latch::of(&log));
             let ticket = (!comes_back).then(|| waiter(&next, Stage::Synced));
             let first = appender(&next, &leaders);

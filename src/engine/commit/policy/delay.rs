@@ -1,19 +1,35 @@
-//! The commit delay: the rules G1 to G5 of the [policy](super).
+//! The commit delay: whom the open batch waits for, and for how long ([policy](super)).
 
 use std::time::{Duration, Instant};
 
 use crate::engine::commit::backoff::Backoff;
 
+/// No shorter batch is large. The checker of schedules has short records only.
+pub(crate) const BYTES: usize = if cfg!(ringwal_shuttle) { 1 << 10 } else { 64 << 10 };
+
+/// What a slow disk transfers: 256 MB/s.
+const BYTES_PER_MICRO: usize = if cfg!(ringwal_shuttle) { 0 } else { 256 };
+
 /// A flush counts for the usual one as so many times that at most: a disk or a process that stood
 /// still for a while says nothing of the next flush.
-const FLUSH_FACTOR_MAX: u32 = 8;
-
-/// Appenders come back together if, while a batch of all of them was in flight, there came no more
-/// than one record for so many of its own.
-const TOGETHER: u64 = 4;
+const FLUSH_FACTOR_MAX: u32 = 2;
 
 /// One part in so many of the last flush goes into the usual one.
 const SMOOTHING: u32 = 4;
+
+/// A batch had all appenders but for stragglers if it had so many for each that came meanwhile.
+const TOGETHER: u64 = 4;
+
+/// A hold for all may take one part in so many longer than a flush: it also saves a hand-over. A
+/// hold for a part of them ends that much sooner.
+const MARGIN: u32 = 4;
+
+/// The longest hold for an executor that is behind. Tickets and other executors pay it too.
+const BACKLOG_HOLD_MAX: Duration = Duration::from_millis(1);
+
+/// So many appends end that hold. A flush costs each of them next to nothing, and the executor
+/// might run dry while a longer batch is on the disk.
+pub(super) const BACKLOG_APPENDS: u64 = 384;
 
 /// When a batch is due.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -25,23 +41,52 @@ pub(crate) enum Due {
     AfterLanding,
 }
 
-/// How long an open batch is held for appenders that are expected back.
+/// The open batch waits for so many `appends`, but not beyond `until`.
+#[derive(Clone, Copy, Debug)]
+struct Hold {
+    appends: u64,
+    until: Instant,
+    awaited: Awaited,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Awaited {
+    /// The appenders of the last batch, which were all.
+    All,
+    /// The same, but others wait already. That a half is back in time says nothing of all.
+    Part,
+    /// Tasks that were woken and have not run yet.
+    Backlog,
+}
+
+/// How long an open batch is held. It knows no clock: it is told the time.
 #[derive(Debug)]
 pub(super) struct CommitDelay {
     pub(super) enabled: bool,
-    pub(super) hold_max: Duration,
+    hold_max: Duration,
     pub(super) batches_in_flight: u32,
     /// The appends in those.
     in_flight: u64,
     /// What had no acknowledgement at the last completion, with what it acknowledged.
     pub(super) outstanding: u64,
-    hold_until: Option<Instant>,
+    completed_at: Option<Instant>,
     usual_flush: Duration,
-    /// The batch in flight was held until all were there.
-    filled: bool,
-    /// Hardly anybody was in the queue when the hold began.
-    pub(super) is_for_all: bool,
-    pub(super) backoff: Backoff,
+    large_bytes: usize,
+    hold: Option<Hold>,
+    backoff: Backoff,
+}
+
+/// A batch that came back.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Completed {
+    pub(crate) appends: u64,
+    pub(crate) took: Duration,
+    /// The appends in the queue.
+    pub(crate) waiting: u64,
+    /// No task of the batch before it has run yet.
+    pub(crate) has_backlog: bool,
+    /// Its threads are a crowd that gives way. A hold would use up their turns.
+    pub(crate) gives_way: bool,
 }
 
 impl CommitDelay {
@@ -53,10 +98,10 @@ impl CommitDelay {
             batches_in_flight: 0,
             in_flight: 0,
             outstanding: 0,
-            hold_until: None,
+            completed_at: None,
             usual_flush: Duration::ZERO,
-            filled: false,
-            is_for_all: false,
+            large_bytes: BYTES,
+            hold: None,
             backoff: Backoff::default(),
         }
     }
@@ -65,79 +110,89 @@ impl CommitDelay {
         self.batches_in_flight > 0
     }
 
-    /// When an open batch of `appends` is due.
-    pub(super) fn due(&self, appends: u64, is_large: bool, now: Instant) -> Due {
-        if !self.enabled || is_large {
-            return Due::Now;
-        }
-        if self.is_in_flight() {
-            let as_many = appends >= self.in_flight;
-            return if as_many { Due::Now } else { Due::AfterLanding };
-        }
-        match self.hold_until {
-            Some(until) if appends < self.outstanding && now < until => Due::At(until),
+    /// Whether to transfer so many bytes may take as long as a usual flush. Then the disk has more
+    /// to lose by a wait than to gain.
+    pub(super) fn is_large(&self, bytes: usize) -> bool {
+        bytes >= self.large_bytes
+    }
+
+    /// When an open batch of so many `appends` and `bytes` is due.
+    pub(super) fn due(&self, appends: u64, bytes: usize, now: Instant) -> Due {
+        match self.hold {
+            _ if self.is_large(bytes) => Due::Now,
+            _ if self.enabled && appends < self.in_flight => Due::AfterLanding,
+            Some(hold) if appends < hold.appends && now < hold.until => Due::At(hold.until),
             _ => Due::Now,
         }
     }
 
     /// Until when the next batch would be held if its first record came now.
     pub(super) fn holds_until(&self, now: Instant) -> Option<Instant> {
-        match self.due(1, false, now) {
+        match self.due(1, 0, now) {
             Due::At(until) => Some(until),
             Due::Now | Due::AfterLanding => None,
         }
     }
 
+    pub(super) fn awaits_backlog(&self) -> bool {
+        self.hold.is_some_and(|hold| hold.awaited == Awaited::Backlog)
+    }
+
+    /// Ends a hold for an executor that is behind. Returns whether there was one.
+    pub(super) fn forget_backlog(&mut self) -> bool {
+        self.hold.take_if(|hold| hold.awaited == Awaited::Backlog).is_some()
+    }
+
     /// A batch of `appends`, of which the first came at `opened`, leaves for the disk.
-    pub(super) fn taken(&mut self, appends: u64, opened: Instant) {
-        if let Some(until) = self.hold_until.take() {
-            if appends >= self.outstanding {
-                self.filled = true;
-            } else if opened < until {
-                self.backoff.in_vain();
+    pub(super) fn taken(&mut self, appends: u64, opened: Instant, now: Instant) {
+        if let Some(hold) = self.hold.take().filter(|hold| opened < hold.until) {
+            match (hold.awaited, appends >= hold.appends && now < hold.until) {
+                (Awaited::All, true) => self.backoff.paid_off(),
+                (Awaited::All | Awaited::Part, false) => self.backoff.in_vain(),
+                (Awaited::Part | Awaited::Backlog, _) => {}
             }
         }
         self.batches_in_flight += 1;
         self.in_flight += appends;
     }
 
-    /// The next batch is not held: a leader is called for it.
-    pub(super) fn release(&mut self) {
-        self.hold_until = None;
-    }
-
-    /// Ends a hold that has lasted too long by `now`, for a batch that was `opened` during it (G5).
-    pub(super) fn expire(&mut self, opened: Instant, now: Instant) {
-        if self.hold_until.take_if(|until| (opened..now).contains(until)).is_some() {
-            self.backoff.in_vain();
-        }
-    }
-
-    /// A batch of `appends` came back after `flush`, while so many others are `waiting` in the
-    /// queue.
-    pub(super) fn completed(&mut self, appends: u64, waiting: u64, now: Instant, flush: Duration) {
+    /// A batch came back `now`.
+    pub(super) fn completed(&mut self, batch: Completed, now: Instant) {
         self.batches_in_flight = self.batches_in_flight.saturating_sub(1);
-        self.in_flight = self.in_flight.saturating_sub(appends);
-        self.outstanding = appends + waiting + self.in_flight;
+        self.in_flight = self.in_flight.saturating_sub(batch.appends);
+        self.outstanding = batch.appends + batch.waiting + self.in_flight;
         self.usual_flush = match self.usual_flush.is_zero() {
-            true => flush,
+            true => batch.took,
             false => {
-                let flush = flush.min(self.usual_flush * FLUSH_FACTOR_MAX);
+                let flush = batch.took.min(self.usual_flush * FLUSH_FACTOR_MAX);
                 (self.usual_flush * (SMOOTHING - 1) + flush) / SMOOTHING
             }
         };
-        self.hold_until = None;
-        let are_together = waiting * TOGETHER <= appends;
-        if std::mem::take(&mut self.filled) {
-            if !are_together {
-                self.backoff.in_vain();
-            } else if self.is_for_all {
-                self.backoff.paid_off();
+        if !self.enabled {
+            return;
+        }
+        let micros = self.usual_flush.min(self.hold_max).as_micros() as usize;
+        self.large_bytes = micros.saturating_mul(BYTES_PER_MICRO).max(BYTES);
+        self.hold = self.next_hold(batch, now);
+        self.completed_at = Some(now);
+    }
+
+    fn next_hold(&mut self, batch: Completed, now: Instant) -> Option<Hold> {
+        if self.is_in_flight() {
+            return None;
+        }
+        let margin = self.usual_flush / MARGIN;
+        let (awaited, appends, time) = match self.completed_at.filter(|_| batch.has_backlog) {
+            // The executor is at least that far behind.
+            Some(woken_at) => {
+                (Awaited::Backlog, BACKLOG_APPENDS, (now - woken_at).min(BACKLOG_HOLD_MAX))
             }
-        }
-        self.is_for_all = are_together;
-        if !self.is_in_flight() && self.backoff.allows() {
-            self.hold_until = Some(now + self.usual_flush.min(self.hold_max));
-        }
+            None if batch.gives_way || !self.backoff.allows() => return None,
+            None if batch.waiting * TOGETHER <= batch.appends => {
+                (Awaited::All, self.outstanding, self.usual_flush + margin)
+            }
+            None => (Awaited::Part, self.outstanding, self.usual_flush - margin),
+        };
+        Some(Hold { appends, until: now + time.min(self.hold_max), awaited })
     }
 }

@@ -1,104 +1,119 @@
 //! The hold of the open batch, round by round.
 
+use super::delay::BACKLOG_APPENDS;
 use super::*;
 
 const FLUSH: Duration = Duration::from_micros(100);
 
-/// A delay that has just acknowledged a batch of `records` at the returned time.
-fn after(records: u64) -> (CommitDelay, Instant) {
+/// How long a batch is held for all appenders, and for a part of them.
+const FOR_ALL: Duration = Duration::from_micros(125);
+const FOR_A_PART: Duration = Duration::from_micros(75);
+
+fn back(appends: u64, waiting: u64) -> Completed {
+    Completed { appends, took: FLUSH, waiting, has_backlog: false, gives_way: false }
+}
+
+/// A delay whose first batch has just come back, at the returned time.
+fn after(batch: Completed) -> (CommitDelay, Instant) {
     let (mut delay, now) = (CommitDelay::new(true, Duration::MAX), Instant::now());
-    delay.taken(records, now);
-    delay.completed(records, 0, now, FLUSH);
+    delay.taken(batch.appends, now, now);
+    delay.completed(batch, now);
     (delay, now)
 }
 
 #[test]
 fn the_first_record_ever_and_a_lone_appender_are_never_held() {
-    let now = Instant::now();
-    assert_eq!(CommitDelay::new(true, Duration::MAX).due(1, false, now), Due::Now);
-    let (delay, now) = after(1);
-    assert_eq!(delay.due(1, false, now), Due::Now);
+    assert_eq!(CommitDelay::new(true, Duration::MAX).due(1, 0, Instant::now()), Due::Now);
+    let (delay, now) = after(back(1, 0));
+    assert_eq!(delay.due(1, 0, now), Due::Now);
     assert_eq!(delay.holds_until(now), None);
 }
 
 #[test]
-fn a_batch_goes_when_all_are_back_or_a_flush_has_passed() {
-    let (delay, now) = after(16);
-    assert_eq!(delay.due(15, false, now), Due::At(now + FLUSH));
-    assert_eq!(delay.holds_until(now), Some(now + FLUSH));
-    assert_eq!(delay.due(16, false, now), Due::Now);
-    assert_eq!(delay.due(15, false, now + FLUSH), Due::Now);
-    assert_eq!(delay.holds_until(now + FLUSH), None);
+fn a_batch_goes_when_all_are_back_or_about_a_flush_has_passed() {
+    for (batch, time) in [(back(16, 0), FOR_ALL), (back(14, 2), FOR_ALL), (back(8, 8), FOR_A_PART)]
+    {
+        let (delay, now) = after(batch);
+        assert_eq!(delay.due(15, 0, now), Due::At(now + time));
+        assert_eq!(delay.holds_until(now), Some(now + time));
+        assert_eq!(delay.due(16, 0, now), Due::Now);
+        assert_eq!(delay.due(15, 0, now + time), Due::Now);
+        assert_eq!(delay.holds_until(now + time), None);
+    }
 }
 
 #[test]
 fn a_batch_is_held_no_longer_than_allowed() {
     let (mut delay, now) = (CommitDelay::new(true, FLUSH / 4), Instant::now());
-    delay.taken(16, now);
-    delay.completed(16, 0, now, FLUSH);
-    assert_eq!(delay.due(15, false, now), Due::At(now + FLUSH / 4));
-}
-
-#[test]
-fn batches_of_short_records_are_large_later() {
-    assert!(!is_large(500, BYTES) && is_large(500, BYTES_OF_SHORT_RECORDS));
-    assert!(is_large(64, BYTES) && !is_large(1, BYTES - 1));
+    delay.taken(16, now, now);
+    delay.completed(back(16, 0), now);
+    assert_eq!(delay.due(15, 0, now), Due::At(now + FLUSH / 4));
 }
 
 #[test]
 fn a_flush_that_stood_still_makes_no_long_hold() {
-    let (mut delay, now) = after(8);
-    delay.taken(8, now);
-    delay.completed(8, 0, now, Duration::from_secs(60));
-    assert!(matches!(delay.due(7, false, now), Due::At(until) if until <= now + 4 * FLUSH));
+    let (mut delay, now) = after(back(8, 0));
+    delay.taken(8, now, now);
+    delay.completed(Completed { took: Duration::from_secs(60), ..back(8, 0) }, now);
+    assert!(matches!(delay.due(7, 0, now), Due::At(until) if until <= now + 2 * FLUSH));
 }
 
 #[test]
-fn large_batches_are_not_held_and_neither_is_one_whose_leader_is_called() {
-    let (mut delay, now) = after(16);
-    assert_eq!(delay.due(1, true, now), Due::Now);
-    assert_ne!(delay.due(1, false, now), Due::Now);
-    delay.release();
-    assert_eq!(delay.due(1, false, now), Due::Now);
-    delay.taken(1, now);
-    assert!(delay.backoff.allows(), "it was not held");
+fn a_large_batch_is_not_held_and_the_slower_the_flush_the_more_bytes_that_takes() {
+    for (took, large) in [(FLUSH, BYTES), (Duration::from_millis(2), 512_000)] {
+        let (delay, now) = after(Completed { took, ..back(16, 0) });
+        assert_eq!(delay.due(1, large, now), Due::Now);
+        assert_ne!(delay.due(1, large - 1, now), Due::Now);
+    }
+}
+
+#[test]
+fn a_crowd_that_gives_way_is_not_waited_for() {
+    let (delay, now) = after(Completed { gives_way: true, ..back(64, 0) });
+    assert_eq!(delay.holds_until(now), None);
 }
 
 #[test]
 fn beside_one_in_flight_only_a_batch_of_its_size_goes() {
     let (mut delay, now) = (CommitDelay::new(true, Duration::MAX), Instant::now());
-    delay.taken(4, now);
-    assert_eq!(delay.due(3, false, now), Due::AfterLanding);
-    assert_eq!(delay.due(4, false, now), Due::Now);
-    delay.completed(4, 3, now, FLUSH);
-    assert_eq!(delay.due(6, false, now), Due::At(now + FLUSH), "three wait, four come back");
+    delay.taken(4, now, now);
+    assert_eq!(delay.due(3, 0, now), Due::AfterLanding);
+    assert_eq!(delay.due(4, 0, now), Due::Now);
+    delay.completed(back(4, 3), now);
+    assert_eq!(delay.due(6, 0, now), Due::At(now + FOR_A_PART), "three wait, four come back");
 }
 
 #[test]
-fn waits_in_vain_become_rare_and_a_full_batch_brings_them_back() {
-    let (mut delay, mut now) = after(8);
-    let mut held = Vec::new();
-    for round in 0..20 {
-        if delay.due(4, false, now) != Due::Now {
-            held.push(round);
-            now += FLUSH;
-        }
-        delay.taken(4, now - FLUSH);
-        // Four were in it, and four more are always said to be on their way.
-        delay.completed(4, 4, now, FLUSH);
-    }
-    assert_eq!(held, [0, 2, 6, 14]);
-    while !delay.backoff.allows() {}
-    delay.completed(4, 0, now, FLUSH);
-    delay.taken(4, now);
-    delay.completed(4, 1, now, FLUSH);
-    delay.backoff.in_vain();
-    assert!(!delay.backoff.allows() && delay.backoff.allows(), "the backoff begins anew");
+fn a_hold_for_an_executor_ends_with_enough_appends_and_is_never_in_vain() {
+    let (mut delay, now) = after(back(50, 0));
+    delay.taken(50, now, now);
+    let now = now + FLUSH;
+    delay.completed(Completed { has_backlog: true, ..back(50, 50) }, now);
+    assert_eq!(delay.due(BACKLOG_APPENDS - 1, 0, now), Due::At(now + FLUSH));
+    assert_eq!(delay.due(BACKLOG_APPENDS, 0, now), Due::Now);
+    delay.taken(60, now, now + FLUSH);
+    delay.completed(back(60, 0), now + 2 * FLUSH);
+    assert!(delay.holds_until(now + 2 * FLUSH).is_some());
+}
+
+#[test]
+fn holds_in_vain_become_rare_and_one_that_pays_brings_them_back() {
+    let (mut delay, now) = after(back(8, 0));
+    // Whether the batch was held. One of the eight may come too late for it.
+    let mut round = |appends| {
+        let is_held = delay.holds_until(now).is_some();
+        delay.taken(appends, now, now);
+        delay.completed(back(appends, 8 - appends), now);
+        is_held
+    };
+    assert_eq!((0..30).filter(|_| round(7)).collect::<Vec<_>>(), [0, 2, 6, 14]);
+    assert!(round(8));
+    assert_eq!([7, 7, 7].map(round), [true, false, true], "the backoff begins anew");
 }
 
 /// Of 200 batches of 256 tasks, how many are held for all of them, who take so long to come back.
 fn holds_for_all(to_come_back: Duration) -> usize {
-    let ((mut delay, mut now), mut waiting, mut holds) = (after(256), 0, 0);
+    let ((mut delay, mut now), mut waiting, mut holds) = (after(back(256, 0)), 0, 0);
     for _ in 0..200 {
         let (opened, is_held) = (now, delay.holds_until(now).is_some());
         if is_held {
@@ -106,31 +121,16 @@ fn holds_for_all(to_come_back: Duration) -> usize {
             now += if waiting == 0 { to_come_back } else { to_come_back / 2 };
         }
         waiting = if is_held { 0 } else { 128 };
-        delay.expire(opened, now);
-        delay.taken(256 - waiting, opened);
+        delay.taken(256 - waiting, opened, now);
         now += FLUSH;
-        delay.completed(256 - waiting, waiting, now, FLUSH);
+        delay.completed(back(256 - waiting, waiting), now);
     }
     holds
 }
 
 #[test]
-fn tasks_that_take_longer_than_a_flush_to_come_back_take_turns_in_halves() {
-    assert_eq!(holds_for_all(FLUSH / 2), 200);
-    assert!(holds_for_all(FLUSH * 3 / 2) < 10);
-}
-
-#[test]
-fn a_batch_that_is_full_by_chance_was_held_in_vain() {
-    let (mut delay, now) = after(8);
-    let mut held = Vec::new();
-    for round in 0..20 {
-        if delay.due(4, false, now) != Due::Now {
-            held.push(round);
-        }
-        // As many as were outstanding, but of others: half as many came meanwhile.
-        delay.taken(8, now);
-        delay.completed(8, 4, now, FLUSH);
-    }
-    assert_eq!(held, [0, 2, 6, 14]);
+fn appenders_that_take_longer_than_a_flush_to_come_back_take_turns_in_halves() {
+    assert_eq!(holds_for_all(FLUSH), 200);
+    // A half of them is back in time, and that must not end the backoff.
+    assert!(holds_for_all(FLUSH * 7 / 5) < 10);
 }

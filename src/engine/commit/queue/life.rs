@@ -5,7 +5,6 @@ use std::path::Path;
 use std::sync::Arc;
 
 use crate::engine::commit::latch::{Latch, OfLog};
-use crate::engine::commit::policy::is_large;
 use crate::engine::commit::queue::WriteQueue;
 use crate::engine::commit::queue::batch::Ended;
 use crate::error::Result;
@@ -19,8 +18,7 @@ impl WriteQueue {
 
     /// Whether the oldest batch gains nothing by a wait: it is closed, or large.
     pub(crate) fn front_is_full(&self) -> bool {
-        let front = self.batches.front();
-        front.is_some_and(|front| front.is_closed || is_large(front.records, front.end))
+        self.batches.front().is_some_and(|front| self.policy.is_full(front))
     }
 
     /// The file that batches are placed in.

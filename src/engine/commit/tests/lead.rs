@@ -2,8 +2,9 @@
 
 use super::*;
 use crate::engine::commit::policy::BYTES;
+use crate::engine::records::Records;
 
-const FLUSH: Duration = Duration::from_millis(1);
+const FLUSH: Duration = Duration::from_micros(100);
 
 /// A queue whose last batch of `back` records has just come back, with `waiting` in the next one.
 fn after(back: u32, waiting: u32) -> (WriteQueue, Instant) {
@@ -21,16 +22,47 @@ fn after(back: u32, waiting: u32) -> (WriteQueue, Instant) {
 }
 
 #[test]
-fn the_next_batch_waits_for_its_leader_and_for_those_who_came_back_before_it() {
+fn the_leader_that_is_called_holds_its_batch_for_the_others_and_the_last_of_them_takes_it() {
     let (mut queue, now) = after(8, 2);
     assert!(queue.pass_lead().is_some());
     assert_eq!(arrive(&mut queue, 1, 8, now), Role::Follow, "one leads already");
-    assert!(matches!(queue.take(now, Taker::Ring), Next::Nothing), "not the ring thread");
-    let next = queue.take(now, Taker::Leader);
-    assert!(matches!(next, Next::Batch(batch) if batch.records == 3), "and it is not held");
-    // Once more, and no hold was in vain.
-    ended(&mut queue, 3, now, FLUSH);
-    assert_eq!(arrive(&mut queue, 1, 8, now), Role::LeadAt(now + FLUSH));
+    assert!(matches!(queue.take(now + 2 * FLUSH, Taker::Ring), Next::Nothing), "nor the ring");
+    assert!(matches!(queue.take(now, Taker::Leader), Next::NotBefore(_)));
+    for _ in 0..6 {
+        assert_eq!(arrive(&mut queue, 1, 8, now), Role::Follow);
+    }
+    assert_eq!(arrive(&mut queue, 1, 8, now), Role::Lead);
+    assert!(matches!(queue.take(now, Taker::Leader), Next::Batch(batch) if batch.records == 10));
+}
+
+#[test]
+fn after_a_hold_in_vain_the_leader_that_is_called_goes_at_once() {
+    let (mut queue, now) = after(8, 8);
+    assert!(queue.pass_lead().is_some());
+    assert!(matches!(queue.take(now + FLUSH, Taker::Leader), Next::Batch(_)));
+    arrive(&mut queue, 1, 8, now + FLUSH);
+    ended(&mut queue, 8, now + 2 * FLUSH, FLUSH);
+    assert!(queue.pass_lead().is_some());
+    assert!(matches!(queue.take(now + 2 * FLUSH, Taker::Leader), Next::Batch(_)));
+}
+
+#[test]
+fn a_holder_whose_batch_is_at_the_disk_with_another_leader_lets_the_ring_thread_sleep() {
+    for (by, wakes) in [(Taker::Leader, 0), (Taker::Ring, 1)] {
+        let log = crate::Log::builder("sim").open_sim(&crate::io::SimDisk::new(1)).unwrap();
+        log.append("gives the segment its name").unwrap();
+        let shared = log.shared();
+        let (committer, before) = (shared.committer(), shared.ring_wakes());
+        let (at, mut queue) = (Instant::now(), shared.queue());
+        queue.push(of_a_task(8), || at, |_| ()).unwrap();
+        assert!(matches!(queue.take(at + Duration::from_secs(1), by), Next::Batch(_)));
+        drop(queue);
+        assert_eq!(shared.commit_inline(), None);
+        assert_eq!(shared.ring_wakes() - before, wakes, "{by:?}");
+        drop(committer);
+        // The batch was never written.
+        shared.panicked("this test");
+    }
 }
 
 #[test]
@@ -76,20 +108,30 @@ fn a_large_batch_is_led_only_by_an_appender_that_is_alone() {
     assert_eq!(arrive(&mut queue, 1, BYTES, now), Role::Follow, "another one is expected back");
 }
 
+/// Appends as a thread that waits, and leaves the batch to the ring thread.
+fn arrive_as_a_thread(log: &crate::Log, records: impl Records) {
+    let (payload, mut queue) = (records.payload(log.options()).unwrap(), log.shared().queue());
+    drop(log.at(log.durability()).push(&mut queue, &payload, None, true).unwrap());
+    queue.policy.give_up_lead();
+}
+
 #[test]
-fn a_large_batch_is_on_its_way_before_the_last_one_is_acknowledged_and_a_small_one_is_not() {
-    for (bytes, has_left) in [(BYTES, true), (100, false)] {
+fn a_batch_leaves_before_the_last_one_is_acknowledged_if_it_is_large_or_tasks_are_to_be_woken() {
+    for (has_thread, bytes, has_left) in [(true, BYTES, true), (true, 8, false), (false, 8, true)] {
         let builder = crate::Log::builder("sim").strategy(Some(Strategy::WriteThenSync));
         let log = builder.open_sim(&crate::io::SimDisk::new(1)).unwrap();
         log.append("gives the segment its name").unwrap();
         let first = [(); 8].map(|()| log.submit("of the first batch").unwrap());
+        if has_thread {
+            arrive_as_a_thread(&log, "of the first batch");
+        }
         // Taken here, so that it is still in flight when the next record comes.
         log.shared().committer().dispatch(log.shared());
         drop(log.submit(vec![7; bytes]).unwrap());
         let (shared, (tell, told)) = (log.clone(), std::sync::mpsc::channel());
         first[0].on_done(move |_| tell.send(shared.shared().queue().is_empty()).unwrap());
         log.wait_for(&first[0]).unwrap();
-        assert_eq!(told.try_recv(), Ok(has_left), "{bytes} bytes");
+        assert_eq!(told.try_recv(), Ok(has_left), "{bytes} bytes, {has_thread}");
     }
 }
 
@@ -105,7 +147,7 @@ fn the_ring_thread_takes_what_is_urgent_and_what_a_leader_gives_up() {
     assert!(queue.pass_lead().is_some());
     queue.policy.give_up_lead();
     assert!(queue.pass_lead().is_none(), "its latch cannot call a second leader");
-    assert!(matches!(queue.take(now + FLUSH, Taker::Ring), Next::Batch(_)));
+    assert!(matches!(queue.take(now + 2 * FLUSH, Taker::Ring), Next::Batch(_)));
 }
 
 #[test]
