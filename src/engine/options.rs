@@ -275,8 +275,8 @@ impl Builder {
     }
 
     /// Whether a small batch may wait for appenders that were just acknowledged and are expected
-    /// back, for one usual flush and 20 ms at most; true by default. Without it, a batch is written
-    /// as soon as possible, which costs more flushes.
+    /// back, for about one usual flush and 20 ms at most; true by default. Without it, a batch is
+    /// written as soon as possible, which costs more flushes.
     ///
     /// It also lets the ring thread spin for up to 80 us for tasks that it has just woken, and hold
     /// their next batch for up to 1 ms while their executor is behind.

@@ -124,8 +124,8 @@ pub struct WalConfig {
     /// The most events of a batch, 1 to 1,048,576.
     pub batch_size: usize,
     /// The longest time that an event waits for others to fill its batch. This is a bound, not a
-    /// delay: an event waits while earlier batches are written, and behind one for a usual flush at
-    /// most.
+    /// delay: an event waits while earlier batches are written, and behind one for about a usual
+    /// flush.
     pub batch_timeout: Duration,
     /// How long the log remembers an event to detect duplicates; zero turns detection off.
     pub dedup_window: Duration,

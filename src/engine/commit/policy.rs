@@ -175,7 +175,7 @@ impl CommitPolicy {
         self.delay.completed(batch, now);
     }
 
-    /// Whether the open batch may be held although all who were expected are in it.
+    /// Whether the open batch may be held by the user's delay, or for an executor that is behind.
     pub(crate) fn delays(&self) -> bool {
         !self.batch_delay.is_zero() || self.delay.awaits_backlog()
     }

@@ -387,10 +387,12 @@ impl WriteQueue {
         let gives_way = self.trials.completed(batch.waiters.into(), threads, now, delay);
         self.of_log.crowd.set(gives_way);
         self.threads_in_flight = self.threads_in_flight.saturating_sub(batch.waiters.into());
-        // Who waits for room must not wait for an executor as well, and neither must a thread.
-        let has_backlog = self.of_log.backlog.take() && self.line.is_empty() && queued_threads == 0;
+        // A hold would use up the turns of a crowd, and keep the memory that others wait for.
+        let may_hold = !gives_way && self.line.is_empty();
+        // A thread does not wait for an executor.
+        let has_backlog = self.of_log.backlog.take() && queued_threads == 0;
         let (appends, took) = (batch.appends.into(), batch.took);
-        self.policy.completed(Completed { appends, took, waiting, has_backlog, gives_way }, now);
+        self.policy.completed(Completed { appends, took, waiting, has_backlog, may_hold }, now);
         if let Some(buf) = batch.buf {
             self.give_back(buf, batch.heads);
         }

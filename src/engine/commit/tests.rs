@@ -346,6 +346,7 @@ fn one_appender_is_told_to_commit_what_is_due_and_no_other() {
     let (mut queue, now) = inline_queue();
     assert_eq!(arrive(&mut queue, 1, 8, now), Role::Lead);
     assert_eq!(arrive(&mut queue, 1, 8, now), Role::Follow, "the first is on its way to it");
+    assert!(matches!(queue.take(now, Taker::Ring), Next::Nothing), "it is left to that one");
     assert!(matches!(queue.take(now, Taker::Leader), Next::Batch(batch) if batch.records == 2));
     assert_eq!(arrive(&mut queue, 1, 8, now), Role::Follow, "the one in flight looks after it");
 }

@@ -7,7 +7,8 @@ use crate::engine::commit::backoff::Backoff;
 /// No shorter batch is large. The checker of schedules has short records only.
 pub(crate) const BYTES: usize = if cfg!(ringwal_shuttle) { 1 << 10 } else { 64 << 10 };
 
-/// What a slow disk transfers: 256 MB/s.
+/// What a disk is taken to transfer: 256 MB/s. On a slower one only a full batch is large, and a
+/// hold costs little beside its long writes.
 const BYTES_PER_MICRO: usize = if cfg!(ringwal_shuttle) { 0 } else { 256 };
 
 /// A flush counts for the usual one as so many times that at most: a disk or a process that stood
@@ -85,8 +86,8 @@ pub(crate) struct Completed {
     pub(crate) waiting: u64,
     /// No task of the batch before it has run yet.
     pub(crate) has_backlog: bool,
-    /// Its threads are a crowd that gives way. A hold would use up their turns.
-    pub(crate) gives_way: bool,
+    /// A hold would not keep others from coming.
+    pub(crate) may_hold: bool,
 }
 
 impl CommitDelay {
@@ -178,7 +179,8 @@ impl CommitDelay {
     }
 
     fn next_hold(&mut self, batch: Completed, now: Instant) -> Option<Hold> {
-        if self.is_in_flight() {
+        // A lone appender is not held, so it says nothing of whether holds pay.
+        if !batch.may_hold || self.is_in_flight() || self.outstanding <= 1 {
             return None;
         }
         let margin = self.usual_flush / MARGIN;
@@ -187,7 +189,7 @@ impl CommitDelay {
             Some(woken_at) => {
                 (Awaited::Backlog, BACKLOG_APPENDS, (now - woken_at).min(BACKLOG_HOLD_MAX))
             }
-            None if batch.gives_way || !self.backoff.allows() => return None,
+            None if !self.backoff.allows() => return None,
             None if batch.waiting * TOGETHER <= batch.appends => {
                 (Awaited::All, self.outstanding, self.usual_flush + margin)
             }

@@ -10,7 +10,7 @@ const FOR_ALL: Duration = Duration::from_micros(125);
 const FOR_A_PART: Duration = Duration::from_micros(75);
 
 fn back(appends: u64, waiting: u64) -> Completed {
-    Completed { appends, took: FLUSH, waiting, has_backlog: false, gives_way: false }
+    Completed { appends, took: FLUSH, waiting, has_backlog: false, may_hold: true }
 }
 
 /// A delay whose first batch has just come back, at the returned time.
@@ -68,9 +68,16 @@ fn a_large_batch_is_not_held_and_the_slower_the_flush_the_more_bytes_that_takes(
 }
 
 #[test]
-fn a_crowd_that_gives_way_is_not_waited_for() {
-    let (delay, now) = after(Completed { gives_way: true, ..back(64, 0) });
-    assert_eq!(delay.holds_until(now), None);
+fn appenders_that_meet_now_and_then_are_rarely_held_for_each_other() {
+    let (mut delay, now) = after(back(1, 0));
+    let mut commit = |waiting| {
+        let is_held = delay.holds_until(now).is_some();
+        delay.taken(1, now, now);
+        delay.completed(back(1, waiting), now);
+        is_held
+    };
+    let held = (0..300).filter(|batch| commit(u64::from(batch % 3 == 0))).count();
+    assert!((1..10).contains(&held), "{held}");
 }
 
 #[test]

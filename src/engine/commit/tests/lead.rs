@@ -36,6 +36,20 @@ fn the_leader_that_is_called_holds_its_batch_for_the_others_and_the_last_of_them
 }
 
 #[test]
+fn no_batch_is_held_for_a_crowd_that_gives_way() {
+    for (threads, is_held) in [(20, true), (100, false)] {
+        let (mut queue, now) = inline_queue();
+        for _ in 0..threads {
+            arrive(&mut queue, 1, 8, now);
+        }
+        let Next::Batch(batch) = queue.take(now, Taker::Leader) else { panic!("held") };
+        let QueuedBatch { appends, waiters, buf, heads, .. } = *batch;
+        queue.finish(Finished { appends, waiters, took: FLUSH, buf: Some(buf), heads }, now);
+        assert_eq!(arrive(&mut queue, 1, 8, now) != Role::Lead, is_held);
+    }
+}
+
+#[test]
 fn after_a_hold_in_vain_the_leader_that_is_called_goes_at_once() {
     let (mut queue, now) = after(8, 8);
     assert!(queue.pass_lead().is_some());
