@@ -13,7 +13,7 @@
 #   large     records of 16 KiB beside the ideal batch
 #   first     one thread beside the floor, and the first append to a new log
 #   hogs      threads and tasks beside one and two busy loops
-#   table     these five: the default, about 30 minutes
+#   table     these five: the default, about 20 minutes
 #   limits    small records and one submitter beside the raw limits, also with busy loops
 #   recovery  opening beside a raw read
 #   age       a log that had 16 times its live bytes appended and truncated beside a young one
