@@ -101,6 +101,35 @@ fn a_thread_a_full_queue_and_a_flush_end_the_hold_for_an_executor_that_is_behind
 }
 
 #[test]
+fn no_batch_is_held_while_somebody_waits_for_room() {
+    for waits_for_room in [false, true] {
+        let mut tasks = Tasks::new(true);
+        tasks.append(50);
+        if waits_for_room {
+            let ticket = tasks.queue.line.join(false);
+            tasks.queue.line.sleep(ticket, Waker::noop().clone());
+        }
+        tasks.commit(FLUSH, 0)();
+        // The queue is empty, so this is the hold of the next batch.
+        assert_eq!(tasks.held_for().is_none(), waits_for_room);
+    }
+}
+
+#[test]
+fn a_thread_that_is_in_the_queue_already_does_not_wait_for_an_executor() {
+    let mut tasks = Tasks::new(true);
+    tasks.append(50);
+    let _not_run = tasks.commit(FLUSH, 0);
+    tasks.append(50);
+    assert!(matches!(tasks.queue.take(tasks.now, Taker::Ring), Next::Batch(_)));
+    arrive(&mut tasks.queue, 1, 8, tasks.now);
+    tasks.now += FLUSH;
+    ended(&mut tasks.queue, 50, tasks.now, FLUSH);
+    tasks.append(50);
+    assert_eq!(tasks.held_for(), None);
+}
+
+#[test]
 fn a_hurry_does_not_outlive_a_cut() {
     let mut tasks = Tasks::new(true);
     tasks.append(100);
@@ -110,5 +139,5 @@ fn a_hurry_does_not_outlive_a_cut() {
     tasks.queue.reset_seq(1, 1);
     tasks.queue.spare_ready(2, 1 << 20);
     tasks.append(1);
-    assert!(tasks.held_for().is_some());
+    assert_eq!(tasks.held_for(), Some(FLUSH * 5 / 4));
 }
