@@ -77,6 +77,11 @@ pub(crate) struct BenchArgs {
     /// Duration of each measurement, in seconds.
     #[arg(long, value_name = "S", default_value = "1", value_parser = parse_secs)]
     pub(crate) secs: Duration,
+    /// The logs of a case and their raw limits take turns of so many milliseconds, until each has
+    /// had --secs. Short turns even out a disk whose speed varies.
+    #[arg(long, value_name = "MILLIS", default_value = "20",
+          value_parser = clap::value_parser!(u64).range(1..=TURN_MILLIS_MAX))]
+    pub(crate) turn_ms: u64,
     /// Number of rounds; the table shows medians.
     #[arg(long, value_name = "N", default_value = "3",
           value_parser = clap::value_parser!(u32).range(1..=1000))]
@@ -124,7 +129,7 @@ pub(crate) struct BenchArgs {
 }
 
 /// The options that say what to measure.
-const MEASURING: [&str; 21] = [
+const MEASURING: [&str; 22] = [
     "dir",
     "threads",
     "workers",
@@ -136,6 +141,7 @@ const MEASURING: [&str; 21] = [
     "bytes",
     "ages",
     "secs",
+    "turn_ms",
     "rounds",
     "baselines",
     "by_hand",
@@ -278,6 +284,7 @@ const WINDOW_MAX: usize = 1 << 20;
 const TASKS_MAX: usize = 1 << 17;
 /// A thread ends only after it has finished thinking.
 const THINK_MICROS_MAX: u64 = 1_000_000;
+const TURN_MILLIS_MAX: u64 = 600_000;
 const BURST_MAX: u64 = 1 << 20;
 
 fn parse_record(text: &str) -> Result<usize, String> {
@@ -427,6 +434,7 @@ pub(crate) mod tests {
             ["--mode", "fast"],
             ["--secs", "0"],
             ["--secs", "nan"],
+            ["--turn-ms", "0"],
             ["--think-us", "1,x"],
             ["--think-us", "1000001"],
             ["--burst", "0"],

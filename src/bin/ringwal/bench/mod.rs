@@ -2,7 +2,7 @@
 //! that one would write by hand, in one run.
 //!
 //! ```text
-//! round 1: baselines of case 1, case 1, by hand │ baselines of case 2, ... │ ... │ bandwidths
+//! round 1: case 1: log, by hand and raw limits, in turns │ case 2: ... │ ... │ bandwidths
 //! round 2: the same, and so on; then medians over rounds, ratios within rounds
 //! age: an old log and a young one, interleaved
 //! recovery: a raw read of a log's files, the log opened and read, and so on
@@ -10,7 +10,8 @@
 //!
 //! 1. No figure of a log is shown unless every acknowledged record was compared after the log was
 //!    reopened. One record that differs is an error, and no table is printed.
-//! 2. A baseline runs at most once per round, right before the first case that is compared with it.
+//! 2. Both sides of a ratio took short turns with each other. A baseline that several cases are
+//!    compared with is shown as it was beside the first of them.
 //! 3. The blocks of the baseline files are allocated before they are measured, and a log has
 //!    prepared its segments: as many as it is configured to hold.
 //! 4. Everything happens in a scratch directory that is removed at the end, except after a
@@ -29,6 +30,7 @@ mod rounds;
 
 use std::path::PathBuf;
 use std::process::ExitCode;
+use std::time::Duration;
 
 use crate::bench::report::results::Place;
 use crate::bench::report::{json, page, table};
@@ -63,7 +65,9 @@ pub(crate) fn run(args: &BenchArgs) -> Result<ExitCode, Failure> {
     let (json, html) = (open(&args.json)?, open(&args.html)?);
     let cache_drop = CacheDrop::best(args.drop_caches);
     let (engine, duration, prepare) = (&args.engine, args.secs, args.prepare);
-    let setting = Setting { cache_drop, prepare, ..Setting::new(engine, &device, &stop, duration) };
+    let turn = Duration::from_millis(args.turn_ms);
+    let setting = Setting::new(engine, &device, &stop, duration);
+    let setting = Setting { turn, cache_drop, prepare, ..setting };
     let beside = Beside { baselines: args.baselines, hand: args.by_hand, std: args.beside_std };
     let mut bench = Bench::new(&setting, scratch.path(), &cases, beside)?;
     let recovered_bytes = args.recovered_bytes();

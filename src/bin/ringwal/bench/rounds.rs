@@ -2,7 +2,6 @@
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::time::Duration;
 
 use ringwal::BackendKind;
 use ringwal::io::{QueueOptions, StdStorage, Strategy, open_queue};
@@ -10,12 +9,12 @@ use ringwal::io::{QueueOptions, StdStorage, Strategy, open_queue};
 use crate::bench::aged::{AgedResult, AgedRow, Plan, measure as measure_aged};
 use crate::bench::recovery::Recoverable;
 use crate::bench::report::results::{
-    CaseResult, CaseRound, HandRound, RecoveryResult, Results, baselines_of, batch_bound, pwrite,
+    CaseResult, CaseRound, HandRound, RecoveryResult, Results, batch_bound, pwrite, ring_baselines,
 };
 use crate::measure::baseline::raw::{Baseline, RawFiles};
 use crate::measure::baseline::ring::Ring;
 use crate::measure::case::Case;
-use crate::measure::load::{HandResult, LoadResult, measure as measure_load, measure_by_hand};
+use crate::measure::load::{Engine, Kind, LoadResult, Raw, Variant, measure as measure_load};
 use crate::measure::sample::{Figure, Sample};
 use crate::measure::scratch::remove_dir;
 use crate::measure::setting::Setting;
@@ -81,13 +80,17 @@ impl<'a> Bench<'a> {
     pub(crate) fn measure(&mut self, cases: &[Case], rounds: u32) -> Result<(), Failure> {
         let progress = Progress::of_measurements(u64::from(rounds) * cases.len() as u64);
         let measured = (0..rounds as usize).try_for_each(|round| {
-            for (at, case) in cases.iter().enumerate() {
-                for baseline in baselines_of(case) {
+            let mut found = Vec::with_capacity(cases.len());
+            // A log that grows follows the same log prepared.
+            for load in cases.chunk_by(|_, next| next.grow) {
+                found.extend(self.measure_load(load, round)?);
+                for baseline in ring_baselines(&load[0]) {
                     self.measure_baseline(baseline, round)?;
                 }
-                let found = self.measure_case(case, round)?;
-                self.results.cases[at].rounds.push(found);
-                progress.add(1);
+                progress.add(load.len() as u64);
+            }
+            for (result, found) in self.results.cases.iter_mut().zip(found) {
+                result.rounds.push(found);
             }
             self.measure_baseline(Baseline::SequentialWrite, round)?;
             self.measure_baseline(Baseline::SequentialRead, round)
@@ -106,11 +109,20 @@ impl<'a> Bench<'a> {
         if baseline.is_synced() && self.baseline_sample(&baseline, &warm_up)?.is_none() {
             return Ok(());
         }
-        let Some(sample) = self.baseline_sample(&baseline, self.setting)? else { return Ok(()) };
+        if let Some(sample) = self.baseline_sample(&baseline, self.setting)? {
+            self.keep_baseline(baseline, sample, round);
+        }
+        Ok(())
+    }
+
+    /// Keeps the first measurement of a baseline in a round.
+    fn keep_baseline(&mut self, baseline: Baseline, sample: Sample, round: usize) {
+        if self.results.has_baseline(&baseline, round) {
+            return;
+        }
         let judged = baseline.is_synced() && self.setting.device.counts_every_flush();
         let unexplained = if judged { sample.is_unexplained(baseline.outstanding()) } else { None };
         self.results.add_baseline(baseline, sample, unexplained);
-        Ok(())
     }
 
     /// Recovers a log of `bytes` for each size, once per round.
@@ -174,61 +186,71 @@ impl<'a> Bench<'a> {
         ring.as_mut().map(|ring| ring.measure(setting, depth, size)).transpose()
     }
 
-    /// Measures the log and the one by hand, in turns the one or the other first.
-    fn measure_case(&mut self, case: &Case, round: usize) -> Result<CaseRound, Failure> {
-        let early = if round % 2 == 1 { self.measure_by_hand(case)? } else { None };
-        let loaded = self.measure_log(case, None)?;
-        let on_std = match self.beside.std {
-            true => Some(self.measure_log(case, Some(BackendKind::Std))?.sample),
-            false => None,
+    /// Measures the cases of one load in turns with all that they are compared with.
+    fn measure_load(&mut self, cases: &[Case], round: usize) -> Result<Vec<CaseRound>, Failure> {
+        let (load, Beside { baselines, hand, std }) = (&cases[0], self.beside);
+        let kinds = [(Kind::Log, true), (Kind::OnStd, std), (Kind::ByHand, hand)];
+        let kinds = kinds.into_iter().filter_map(|(kind, is_wanted)| is_wanted.then_some(kind));
+        let of = |case: &Case| {
+            let grow = case.grow;
+            kinds.clone().map(move |kind| Variant { kind, grow })
         };
-        let by_hand = if round % 2 == 1 { early } else { self.measure_by_hand(case)? };
-        let rate = |sample: &Sample| sample.figure(Figure::PerSecond).filter(|rate| *rate > 0.0);
-        let to = |rate: Option<f64>| Some(loaded.sample.figure(Figure::PerSecond)? / rate?);
-        let raw = |baseline| self.results.rate(&baseline, round).filter(|rate| *rate > 0.0);
-        let floor = raw(pwrite(case));
-        let flushes = |time: Duration| Some(time.as_secs_f64() * floor?);
-        Ok(CaseRound {
+        let variants: Vec<Variant> = cases.iter().flat_map(of).collect();
+        let limits = if baselines { vec![pwrite(load), batch_bound(load)] } else { Vec::new() };
+        let files = &self.files;
+        let raw = |&limit| -> Raw<'_> { Box::new(move |setting| files.measure(setting, &limit)) };
+        let raw: Vec<Raw<'_>> = limits.iter().map(raw).collect();
+        self.run += 1;
+        let place = (&*self.dir.join("logs"), self.run);
+        let (loaded, samples) = measure_load(self.setting, load, place, (&variants, &raw))?;
+        drop(raw);
+        let rates = [0, 1].map(|limit| samples.get(limit).and_then(rate));
+        let mut loaded = loaded.into_iter();
+        let mut rounds: Vec<CaseRound> = Vec::new();
+        for case in cases {
+            let prepared = rounds.first().and_then(|it| rate(&it.sample));
+            rounds.extend(self.case_round(case, &mut loaded, rates, prepared));
+        }
+        for (limit, sample) in limits.into_iter().zip(samples) {
+            self.keep_baseline(limit, sample, round);
+        }
+        Ok(rounds)
+    }
+
+    /// Takes the results of a case's variants, and compares them with each other and with the rates
+    /// of the raw limits and of the same log prepared.
+    fn case_round(
+        &self,
+        case: &Case,
+        loaded: &mut impl Iterator<Item = LoadResult>,
+        [floor, batch_bound]: [Option<f64>; 2],
+        prepared: Option<f64>,
+    ) -> Option<CaseRound> {
+        let LoadResult { sample, compared, engine } = loaded.next()?;
+        let Engine { backend, metrics, first_append } = engine?;
+        let on_std = self.beside.std.then(|| loaded.next()).flatten().map(|it| it.sample);
+        let by_hand = self.beside.hand.then(|| loaded.next()).flatten().map(|it| HandRound {
+            unexplained: self.is_unexplained(case, &it.sample),
+            sample: it.sample,
+            compared: it.compared,
+        });
+        let to = |other: Option<f64>| Some(sample.figure(Figure::PerSecond)? / other?);
+        let flushes = |rate| first_append.as_secs_f64() * rate;
+        Some(CaseRound {
             to_baseline: to(floor),
-            to_batch_bound: to(raw(batch_bound(case))),
+            to_batch_bound: to(batch_bound),
             to_hand: to(by_hand.as_ref().and_then(|it| rate(&it.sample))),
-            to_prepared: to(self.results.prepared(case, round).and_then(rate)),
+            to_prepared: to(prepared),
             to_std: to(on_std.as_ref().and_then(rate)),
-            first_append_flushes: Some(loaded.first_append).filter(|_| case.grow).and_then(flushes),
-            unexplained: self.is_unexplained(case, &loaded.sample),
-            sample: loaded.sample,
-            compared: loaded.compared,
-            backend: loaded.backend,
-            metrics: loaded.metrics,
+            first_append_flushes: floor.filter(|_| case.grow).map(flushes),
+            unexplained: self.is_unexplained(case, &sample),
+            sample,
+            compared,
+            backend,
+            metrics,
             by_hand,
             on_std,
         })
-    }
-
-    fn measure_log(
-        &mut self,
-        case: &Case,
-        backend: Option<BackendKind>,
-    ) -> Result<LoadResult, Failure> {
-        self.run += 1;
-        let dir = self.dir.join("log");
-        let loaded = measure_load(self.setting, case, (&dir, self.run), backend)?;
-        remove_dir(&dir)?;
-        Ok(loaded)
-    }
-
-    fn measure_by_hand(&mut self, case: &Case) -> Result<Option<HandRound>, Failure> {
-        if !self.beside.hand {
-            return Ok(None);
-        }
-        self.run += 1;
-        let dir = self.dir.join("by-hand");
-        std::fs::create_dir(&dir).map_err(|error| Failure::Raw(dir.clone(), error))?;
-        let HandResult { sample, compared } =
-            measure_by_hand(self.setting, case, (&dir.join("records"), self.run))?;
-        remove_dir(&dir)?;
-        let unexplained = self.is_unexplained(case, &sample);
-        Ok(Some(HandRound { sample, compared, unexplained }))
     }
 
     /// Whether the flushes of the device cannot explain a rate, where that can be judged.
@@ -236,4 +258,9 @@ impl<'a> Bench<'a> {
         let judged = self.setting.engine.is_synced() && self.setting.device.counts_every_flush();
         judged.then(|| sample.is_unexplained(case.outstanding())).flatten()
     }
+}
+
+/// The records a second, if there were any.
+fn rate(sample: &Sample) -> Option<f64> {
+    sample.figure(Figure::PerSecond).filter(|rate| *rate > 0.0)
 }

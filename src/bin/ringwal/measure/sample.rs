@@ -1,5 +1,6 @@
 //! The result of one measurement, and the figures derived from it.
 
+use std::ops::{Add, Sub};
 use std::time::{Duration, Instant};
 
 use hdrhistogram::Histogram;
@@ -65,7 +66,7 @@ impl Latencies {
 pub(crate) const QUANTILES: [f64; 14] =
     [0.0, 0.1, 0.25, 0.5, 0.75, 0.9, 0.95, 0.98, 0.99, 0.995, 0.998, 0.999, 0.9999, 1.0];
 
-/// What a log has written since it was opened.
+/// What a log has written.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Counts {
     pub(crate) bytes: u64,
@@ -75,10 +76,38 @@ pub(crate) struct Counts {
     pub(crate) rotations: u64,
 }
 
-/// What a log had written at a moment of its measurement.
+impl Counts {
+    fn each(self, other: Counts, with: fn(u64, u64) -> u64) -> Counts {
+        Counts {
+            bytes: with(self.bytes, other.bytes),
+            padding: with(self.padding, other.padding),
+            records: with(self.records, other.records),
+            batches: with(self.batches, other.batches),
+            rotations: with(self.rotations, other.rotations),
+        }
+    }
+}
+
+impl Add for Counts {
+    type Output = Counts;
+
+    fn add(self, other: Counts) -> Counts {
+        self.each(other, u64::add)
+    }
+}
+
+impl Sub for Counts {
+    type Output = Counts;
+
+    fn sub(self, other: Counts) -> Counts {
+        self.each(other, u64::sub)
+    }
+}
+
+/// What a log had written in its measured time, up to a moment.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Tick {
-    /// Since the measurement began.
+    /// The measured time so far.
     pub(crate) at: Duration,
     pub(crate) counts: Counts,
 }
@@ -140,6 +169,38 @@ impl Figure {
 }
 
 impl Sample {
+    /// The sum of no turns.
+    pub(crate) fn empty() -> Sample {
+        Sample {
+            records: 0,
+            latencies: Latencies::new(),
+            spent: Spent::NOTHING,
+            moved_bytes: 0,
+            padding_bytes: 0,
+            moved_records: 0,
+            writes: 0,
+            timeline: Vec::new(),
+        }
+    }
+
+    /// Adds the next turn.
+    pub(crate) fn add(&mut self, turn: Sample) {
+        if self.timeline.is_empty() && !turn.timeline.is_empty() {
+            self.timeline.push(Tick { at: Duration::ZERO, counts: Counts::default() });
+        }
+        if let Some(&Tick { at, counts }) = self.timeline.last() {
+            let later = |tick: &Tick| Tick { at: at + tick.at, counts: counts + tick.counts };
+            self.timeline.extend(turn.timeline.iter().map(later));
+        }
+        self.records += turn.records;
+        self.latencies.add(&turn.latencies);
+        self.spent.add(turn.spent);
+        self.moved_bytes += turn.moved_bytes;
+        self.padding_bytes += turn.padding_bytes;
+        self.moved_records += turn.moved_records;
+        self.writes += turn.writes;
+    }
+
     /// The figure, if available.
     pub(crate) fn figure(&self, figure: Figure) -> Option<f64> {
         let per_record = |amount: f64| (self.records > 0).then(|| amount / self.records as f64);
@@ -165,10 +226,11 @@ impl Sample {
     /// Whether more records became durable than the counted device flushes can explain.
     ///
     /// With `outstanding` unacknowledged records, one flush can acknowledge at most that many,
-    /// because the next ones are written after it began. One flush may have ended before the count
+    /// because the next ones are written after it began. In each turn, one flush may have ended before the count
     /// began, and one may have been counted late.
     pub(crate) fn is_unexplained(&self, outstanding: usize) -> Option<bool> {
-        let possible = (self.spent.flushes? + 2).saturating_mul(outstanding as u64);
+        let possible =
+            (self.spent.flushes? + 2 * self.spent.turns).saturating_mul(outstanding as u64);
         Some(self.records > possible)
     }
 }
@@ -196,7 +258,7 @@ pub(crate) mod tests {
     pub(crate) fn sample(records: u64, flushes: Option<u64>) -> Sample {
         let cpu = Some(Duration::from_millis(500));
         let (elapsed, device_bytes) = (Duration::from_secs(2), Some(8192));
-        let spent = Spent { elapsed, cpu, flushes, device_bytes, stolen_share: None };
+        let spent = Spent { elapsed, cpu, flushes, device_bytes, stolen_share: None, turns: 1 };
         Sample {
             records,
             latencies: Latencies::new(),
@@ -234,6 +296,25 @@ pub(crate) mod tests {
         assert_eq!(sample.figure(Figure::Padding), Some(0.25));
         assert_eq!(sample.figure(Figure::BatchRecords), Some(2.0));
         assert_eq!(sample.figure(Figure::P50), None);
+    }
+
+    #[test]
+    fn a_sample_is_the_sum_of_its_turns() {
+        let mut sum = Sample::empty();
+        for (records, stolen_share) in [(1000, Some(0.5)), (2000, Some(0.25)), (3000, None)] {
+            let mut turn = sample(records, Some(198));
+            let counts = Counts { records, ..Counts::default() };
+            turn.timeline.push(Tick { at: turn.spent.elapsed, counts });
+            turn.spent.stolen_share = stolen_share;
+            sum.add(turn);
+        }
+        let figures = [Figure::PerSecond, Figure::CpuMicros, Figure::Padding, Figure::Stolen];
+        assert_eq!(figures.map(|it| sum.figure(it).unwrap()), [1000.0, 250.0, 0.25, 0.375]);
+        let ticks = sum.timeline.iter().map(|tick| (tick.at.as_secs(), tick.counts.records));
+        assert!(ticks.eq([(0, 0), (2, 1000), (4, 3000), (6, 6000)]));
+        assert_eq!((sum.is_unexplained(10), sum.is_unexplained(9)), (Some(false), Some(true)));
+        sum.add(sample(1, None));
+        assert_eq!(sum.figure(Figure::Flushes), None);
     }
 
     #[test]

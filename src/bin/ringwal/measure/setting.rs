@@ -15,6 +15,8 @@ pub(crate) struct Setting<'a> {
     pub(crate) device: &'a Device,
     pub(crate) stop: &'a Stop,
     pub(crate) duration: Duration,
+    /// What is measured beside each other takes turns of this length.
+    pub(crate) turn: Duration,
     /// The measurement of a log ends early once so many bytes were written.
     pub(crate) bytes_max: u64,
     pub(crate) cache_drop: CacheDrop,
@@ -23,15 +25,24 @@ pub(crate) struct Setting<'a> {
 }
 
 impl<'a> Setting<'a> {
-    /// A setting without a limit of bytes, and with caches that are only advised to drop files.
+    /// A setting with one turn, without a limit of bytes, and with caches that are only advised to drop files.
     pub(crate) fn new(
         engine: &'a EngineArgs,
         device: &'a Device,
         stop: &'a Stop,
         duration: Duration,
     ) -> Setting<'a> {
-        let cache_drop = CacheDrop::Advised;
-        Setting { engine, device, stop, duration, bytes_max: u64::MAX, cache_drop, prepare: None }
+        let (turn, cache_drop) = (Duration::MAX, CacheDrop::Advised);
+        Setting {
+            engine,
+            device,
+            stop,
+            duration,
+            turn,
+            bytes_max: u64::MAX,
+            cache_drop,
+            prepare: None,
+        }
     }
 
     /// The segments that a prepared log begins with: the bytes of each, and how many are spares.

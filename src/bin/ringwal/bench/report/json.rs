@@ -21,6 +21,7 @@ pub(crate) fn to_json(args: &BenchArgs, place: &Place<'_>, results: &Results) ->
         "version": env!("CARGO_PKG_VERSION"),
         "command": std::env::args().collect::<Vec<_>>(),
         "seconds": args.secs.as_secs_f64(),
+        "turn_millis": args.turn_ms,
         "rounds": args.rounds,
         "hogs": args.background,
         "with_floors": args.baselines,
@@ -176,7 +177,7 @@ fn rounded(value: f64) -> f64 {
     format!("{value:.5e}").parse().unwrap_or(value)
 }
 
-/// Milliseconds since the start; the records, batches and rotations since the log was opened.
+/// The measured milliseconds so far, and the records, batches and rotations in them.
 fn tick(tick: &Tick) -> Value {
     let Counts { records, batches, rotations, .. } = tick.counts;
     json!([tick.at.as_millis() as u64, records, batches, rotations])

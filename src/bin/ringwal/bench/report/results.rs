@@ -1,6 +1,6 @@
 //! The results of a run: every case and baseline, round by round, and their ratios.
 //!
-//! A ratio is computed within a round, from measurements seconds apart, before the median over
+//! A ratio is computed within a round, from measurements that took turns, before the median over
 //! rounds is taken: a drift during the run affects both sides.
 
 use ringwal::{Backend, Metrics};
@@ -195,20 +195,7 @@ impl RecoveryResult {
 impl Results {
     /// Whether the baseline was measured in the round (from 0).
     pub(crate) fn has_baseline(&self, baseline: &Baseline, round: usize) -> bool {
-        self.rate(baseline, round).is_some()
-    }
-
-    /// The records per second of a baseline in a round.
-    pub(crate) fn rate(&self, baseline: &Baseline, round: usize) -> Option<f64> {
-        let result = self.baselines.iter().find(|result| result.baseline == *baseline)?;
-        result.rounds.get(round)?.0.figure(Figure::PerSecond)
-    }
-
-    /// The measurement of a prepared log with the load of a case that grows, in a round.
-    pub(crate) fn prepared(&self, case: &Case, round: usize) -> Option<&Sample> {
-        let prepared = Case { grow: false, ..*case };
-        let result = self.cases.iter().find(|it| case.grow && it.case == prepared)?;
-        result.rounds.get(round).map(|round| &round.sample)
+        self.baselines.iter().any(|it| it.baseline == *baseline && round < it.rounds.len())
     }
 
     pub(crate) fn add_baseline(
@@ -226,16 +213,17 @@ impl Results {
     }
 }
 
-/// The baselines of a case.
-pub(crate) fn baselines_of(case: &Case) -> Vec<Baseline> {
+/// The baselines of a case that need a ring.
+pub(crate) fn ring_baselines(case: &Case) -> Vec<Baseline> {
     let (size, depth) = (case.size, case.ring_depth());
-    let mut baselines = vec![pwrite(case), batch_bound(case)];
-    if case.mode != Mode::Tasks {
-        baselines.push(Baseline::Dsync { depth, size });
-        baselines.push(Baseline::Linked { depth: 1, size });
-        baselines.push(Baseline::Linked { depth, size });
+    match case.mode {
+        Mode::Tasks => Vec::new(),
+        _ => vec![
+            Baseline::Dsync { depth, size },
+            Baseline::Linked { depth: 1, size },
+            Baseline::Linked { depth, size },
+        ],
     }
-    baselines
 }
 
 /// The baseline for one write and sync at a time.
@@ -259,8 +247,7 @@ mod tests {
         let (one, other) = (Baseline::Pwrite { size: 100 }, Baseline::Pwrite { size: 200 });
         results.add_baseline(one, sample(1000, None), None);
         results.add_baseline(one, sample(2000, None), None);
-        assert_eq!(results.rate(&one, 1), Some(1000.0));
-        assert!(results.has_baseline(&one, 0) && !results.has_baseline(&one, 2));
+        assert!(results.has_baseline(&one, 1) && !results.has_baseline(&one, 2));
         assert!(!results.has_baseline(&other, 0));
         assert_eq!(results.baselines[0].median(Figure::PerSecond), Some(750.0));
     }

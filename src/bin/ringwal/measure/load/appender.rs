@@ -1,19 +1,20 @@
-//! The threads that append, and what each of them does until the end.
+//! The threads that append, and what each of them does in a turn.
 
 use std::collections::VecDeque;
 use std::ops::RangeInclusive;
 use std::thread;
 use std::time::{Duration, Instant};
 
-use crossbeam_channel::bounded;
+use ringwal::{Batch, Commit};
 
-use crate::measure::case::Case;
+use crate::measure::baseline::by_hand::group::Frames;
+use crate::measure::case::{Case, Mode};
 use crate::measure::load::offered_load::OfferedLoad;
-use crate::measure::load::phase::{Phase, observe};
+use crate::measure::load::subject::{Subject, Tally, Target};
+use crate::measure::load::turns::{Seat, Turns};
 use crate::measure::records::acked::Acked;
 use crate::measure::records::content::Content;
-use crate::measure::sample::{Counts, Latencies, Sample};
-use crate::measure::setting::Setting;
+use crate::measure::sample::Latencies;
 use crate::output::exit::Failure;
 
 /// Only one in this many async records is timed: reading the clock twice takes about as long as
@@ -24,71 +25,72 @@ const TIMED_EVERY: u64 = 16;
 /// than 100 KiB, and the page faults of a thousand of them would be part of the measurement.
 const TIMES_MAX: usize = 4096;
 
-/// A measurement, and what was acknowledged to each thread in all phases.
-pub(crate) type Measured = (Sample, Vec<Acked>);
-
-/// Measures the threads of `case`, each of which does `work` until the end. Record 0 of thread 0
-/// was acknowledged as `first`, if there is one.
-pub(crate) fn run_threads(
-    setting: &Setting<'_>,
+/// Runs the threads of `case` while this one does `observe`, which ends the turns. Returns what
+/// they have noted of each subject, too.
+pub(super) fn run_threads<T>(
     case: &Case,
-    (run, first): (u64, Option<u64>),
-    counts: &dyn Fn() -> Counts,
-    work: impl Fn(&mut Appender<'_>) -> Result<(), Failure> + Sync,
-) -> Result<Measured, Failure> {
-    let phase = Phase::default();
-    // A failing thread reports this to end the measurement at once; the message may go unread.
-    let (failing, failed) = bounded(1);
+    run: u64,
+    (subjects, turns): (&[Subject], &Turns),
+    observe: impl FnOnce() -> Result<T, Failure>,
+) -> Result<(Vec<Tally>, T), Failure> {
     thread::scope(|scope| {
-        let mut workers = Vec::with_capacity(case.threads);
-        let mut started = Ok(());
-        for number in 0..case.threads as u32 {
-            let (phase, failing, work) = (&phase, failing.clone(), &work);
-            let worker = thread::Builder::new().name(format!("append-{number}"));
-            let worker = worker.spawn_scoped(scope, move || {
-                let acked = first.filter(|_| number == 0).into_iter().collect();
-                let content = Content::new(run, number, case.size);
-                let offered = OfferedLoad::new(case, run, number);
-                let mut worker = Appender::new(phase, case, (content, offered), acked);
-                let ended = work(&mut worker);
-                if ended.is_err() {
-                    // A full channel means that another thread failed first.
-                    let _ = failing.try_send(());
-                }
-                (worker, ended)
-            });
-            match worker {
-                Ok(worker) => workers.push(worker),
-                Err(error) => {
-                    started = Err(Failure::Setup("thread to append", error));
-                    break;
-                }
+        let mut threads = Vec::with_capacity(case.threads);
+        let started = (0..case.threads as u32).try_for_each(|number| {
+            let thread = thread::Builder::new().name(format!("append-{number}"));
+            let follow = move || follow_turns(case, (run, number), subjects, Seat(turns));
+            let thread = thread.spawn_scoped(scope, follow);
+            threads.push(thread.map_err(|error| Failure::Setup("thread to append", error))?);
+            Ok(())
+        });
+        let observed = started.and_then(|()| observe());
+        let mut tallies: Vec<Tally> = subjects.iter().map(|_| Tally::new()).collect();
+        for thread in threads {
+            let notes = thread.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic))?;
+            for (tally, notes) in tallies.iter_mut().zip(notes) {
+                notes.times.add_to(&mut tally.latencies);
+                tally.measured += notes.measured;
+                tally.acked.push(notes.acked);
             }
         }
-        let measured = started.and_then(|()| observe(setting, counts, &phase, &failed));
-        phase.end();
-        let mut result = Ok(());
-        let (mut latencies, mut records, mut acked) = (Latencies::new(), 0, Vec::new());
-        for worker in workers {
-            let (worker, ended) =
-                worker.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic));
-            result = result.and(ended);
-            worker.times.add_to(&mut latencies);
-            records += worker.measured;
-            acked.push(worker.acked);
-        }
-        result?;
-        Ok((Sample { latencies, records, ..measured? }, acked))
+        Ok((tallies, observed?))
     })
 }
 
-/// One appending thread.
-pub(crate) struct Appender<'a> {
-    phase: &'a Phase,
+/// The life of a thread. Returns its notes of each subject.
+fn follow_turns(
+    case: &Case,
+    (run, number): (u64, u32),
+    subjects: &[Subject],
+    seat: Seat<'_>,
+) -> Result<Vec<Notes>, Failure> {
+    let mut content = Content::new(run, number, case.size);
+    let mut offered = OfferedLoad::new(case, run, number);
+    let notes = |subject: &Subject| Notes {
+        acked: subject.first.filter(|_| number == 0).into_iter().collect(),
+        measured: 0,
+        times: Times::new(),
+    };
+    let mut all: Vec<Notes> = subjects.iter().map(notes).collect();
+    while let Some(subject) = seat.next() {
+        let (content, offered, notes) = (&mut content, &mut offered, &mut all[subject]);
+        let mut appender = Appender { seat: &seat, subject, case, content, offered, notes };
+        appender.append_to(&subjects[subject].target)?;
+    }
+    Ok(all)
+}
+
+/// A thread in the turn of a subject.
+struct Appender<'a> {
+    seat: &'a Seat<'a>,
+    subject: usize,
     case: &'a Case,
-    content: Content,
-    offered: OfferedLoad,
-    appended: u64,
+    content: &'a mut Content,
+    offered: &'a mut OfferedLoad,
+    notes: &'a mut Notes,
+}
+
+/// What a thread notes of a subject.
+struct Notes {
     acked: Acked,
     /// Records acknowledged during the measurement.
     measured: u64,
@@ -120,34 +122,56 @@ impl Times {
     }
 }
 
-impl<'a> Appender<'a> {
-    /// A worker whose first records were already `acked`.
-    fn new(
-        phase: &'a Phase,
-        case: &'a Case,
-        (content, offered): (Content, OfferedLoad),
-        acked: Acked,
-    ) -> Appender<'a> {
-        let appended = acked.records();
-        Appender {
-            phase,
-            case,
-            content,
-            offered,
-            appended,
-            acked,
-            measured: 0,
-            times: Times::new(),
+impl Appender<'_> {
+    /// Appends as the case says, until the turn is over.
+    fn append_to(&mut self, target: &Target) -> Result<(), Failure> {
+        match (target, self.case.mode) {
+            (Target::Log(log, _), Mode::Async) => {
+                let wait = |ticket: Commit| Ok(ticket.wait()?.get());
+                self.append_window(|record| Ok(log.submit(record)?), wait)
+            }
+            (Target::Log(log, _), Mode::Batch) => {
+                let push = |batch: &mut Batch, record: &[u8]| Ok(batch.push(record).map(drop)?);
+                let append = |batch: &mut Batch| {
+                    let last = log.append(&*batch)?.get();
+                    batch.clear();
+                    Ok(last)
+                };
+                self.append_batches(Batch::new(), push, append)
+            }
+            (Target::Log(log, _), _) => self.append_each(|record| Ok(log.append(record)?.get())),
+            (Target::Group(group, _), Mode::Batch) => {
+                let push = |frames: &mut Frames, record: &[u8]| group.push(frames, record);
+                let append = |frames: &mut Frames| {
+                    let last = group.append_all(frames)?;
+                    frames.clear();
+                    Ok(last)
+                };
+                self.append_batches(Frames::default(), push, append)
+            }
+            (Target::Group(group, _), _) => self.append_each(|record| group.append(record)),
+            (Target::Channel(channel, _), _) => {
+                self.append_window(|record| channel.submit(record), |ticket| channel.wait(ticket))
+            }
         }
     }
 
+    fn is_on(&self) -> bool {
+        self.seat.is_on(self.subject)
+    }
+
+    /// The number of this thread's records that the subject has acknowledged.
+    fn appended(&self) -> u64 {
+        self.notes.acked.records()
+    }
+
     /// Appends a record and waits for it, again and again.
-    pub(crate) fn append_each(
+    fn append_each(
         &mut self,
         append: impl Fn(&[u8]) -> Result<u64, Failure>,
     ) -> Result<(), Failure> {
-        while !self.phase.is_over() {
-            let record = self.content.record(self.appended);
+        while self.is_on() {
+            let record = self.content.record(self.notes.acked.records());
             let since = Instant::now();
             let seq = append(record)?;
             self.note(seq..=seq, Some(since));
@@ -158,16 +182,16 @@ impl<'a> Appender<'a> {
     }
 
     /// Keeps a window of records outstanding and waits for the oldest.
-    pub(crate) fn append_window<T>(
+    fn append_window<T>(
         &mut self,
         submit: impl Fn(&[u8]) -> Result<T, Failure>,
         wait: impl Fn(T) -> Result<u64, Failure>,
     ) -> Result<(), Failure> {
         let mut pending: VecDeque<T> = VecDeque::with_capacity(self.case.window);
         let mut timed = VecDeque::new();
-        let mut submitted = self.appended;
+        let mut submitted = self.appended();
         loop {
-            let ends = self.phase.is_over();
+            let ends = !self.is_on();
             if ends || pending.len() == self.case.window || self.offered.is_due() {
                 let Some(oldest) = pending.pop_front() else {
                     if ends {
@@ -177,7 +201,7 @@ impl<'a> Appender<'a> {
                     continue;
                 };
                 let seq = wait(oldest)?;
-                let since = match self.appended.is_multiple_of(TIMED_EVERY) {
+                let since = match self.appended().is_multiple_of(TIMED_EVERY) {
                     true => timed.pop_front(),
                     false => None,
                 };
@@ -195,15 +219,15 @@ impl<'a> Appender<'a> {
     }
 
     /// Appends a batch of a window of records and waits for it, again and again.
-    pub(crate) fn append_batches<B>(
+    fn append_batches<B>(
         &mut self,
         mut batch: B,
         push: impl Fn(&mut B, &[u8]) -> Result<(), Failure>,
         append: impl Fn(&mut B) -> Result<u64, Failure>,
     ) -> Result<(), Failure> {
         let window = self.case.window;
-        while !self.phase.is_over() {
-            for number in (self.appended..).take(window) {
+        while self.is_on() {
+            for number in (self.appended()..).take(window) {
                 push(&mut batch, self.content.record(number))?;
             }
             let since = Instant::now();
@@ -217,14 +241,12 @@ impl<'a> Appender<'a> {
 
     /// Notes acknowledged records, the next ones of this thread.
     fn note(&mut self, seqs: RangeInclusive<u64>, since: Option<Instant>) {
-        let before = self.appended;
-        self.acked.extend(seqs);
-        self.appended = self.acked.records();
-        let records = self.appended - before;
-        if self.phase.counts() {
-            self.measured += records;
+        let before = self.appended();
+        self.notes.acked.extend(seqs);
+        if self.seat.counts(self.subject) {
+            self.notes.measured += self.appended() - before;
             if let Some(since) = since {
-                self.times.note(since.elapsed());
+                self.notes.times.note(since.elapsed());
             }
         }
     }

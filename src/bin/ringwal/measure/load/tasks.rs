@@ -3,29 +3,22 @@
 //! What is noted of an append belongs to the worker that ran it. A histogram for each of thousands
 //! of tasks would take gigabytes, and a list for each would cost a cache miss for every record.
 
-use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Instant;
 
-use crossbeam_channel::{Sender, bounded, unbounded};
+use crossbeam_channel::unbounded;
 use tokio::runtime::{Builder, Runtime};
 
 use crate::measure::case::Case;
-use crate::measure::load::appender::Measured;
-use crate::measure::load::phase::{Phase, observe};
+use crate::measure::load::subject::{Subject, Tally, Target};
+use crate::measure::load::turns::{Seat, Turns};
 use crate::measure::records::acked::Acked;
 use crate::measure::records::content::Content;
-use crate::measure::sample::{Counts, Latencies, Sample};
-use crate::measure::setting::Setting;
+use crate::measure::sample::Latencies;
 use crate::output::exit::Failure;
 
-/// A log that a task appends to.
-pub(crate) trait AppendAsync: Clone + Send + Sync + 'static {
-    /// Appends a record and waits until it is durable. Returns its number.
-    fn append_async(&self, record: &[u8]) -> impl Future<Output = Result<u64, Failure>> + Send;
-}
-
-/// What a worker notes, in cache lines of its own.
+/// What a worker notes of a subject, in cache lines of its own.
 #[repr(align(128))]
 struct Notes {
     latencies: Latencies,
@@ -43,74 +36,65 @@ thread_local! {
 
 /// What all tasks share.
 struct Shared {
-    phase: Phase,
-    /// Records acknowledged during the measurement.
-    measured: AtomicU64,
-    workers: Vec<Mutex<Notes>>,
-    /// A failing task reports this to end the measurement at once; the message may go unread.
-    failing: Sender<()>,
+    subjects: Arc<[Subject]>,
+    turns: Arc<Turns>,
+    /// For each subject, those of each worker.
+    notes: Vec<Vec<Mutex<Notes>>>,
 }
 
-/// Measures the tasks of `case`. Record 0 of task 0 was acknowledged as `first`, if there is one.
-pub(crate) fn run_tasks(
-    setting: &Setting<'_>,
+/// Runs the tasks of `case` while this thread does `observe`, which ends the turns. Returns what
+/// they have noted of each subject, too.
+pub(super) fn run_tasks<T>(
     case: &Case,
-    (run, first): (u64, Option<u64>),
-    counts: &dyn Fn() -> Counts,
-    log: impl AppendAsync,
-) -> Result<Measured, Failure> {
-    let (failing, failed) = bounded(1);
+    run: u64,
+    (subjects, turns): (&Arc<[Subject]>, &Arc<Turns>),
+    observe: impl FnOnce() -> Result<T, Failure>,
+) -> Result<(Vec<Tally>, T), Failure> {
     let notes = |_| Mutex::new(Notes { latencies: Latencies::new(), acked: Vec::new() });
-    let shared = Arc::new(Shared {
-        phase: Phase::default(),
-        measured: AtomicU64::new(0),
-        workers: (0..case.workers).map(notes).collect(),
-        failing,
-    });
+    let notes = subjects.iter().map(|_| (0..case.workers).map(notes).collect()).collect();
+    let shared = Arc::new(Shared { subjects: subjects.clone(), turns: turns.clone(), notes });
     let (end, ended) = unbounded();
     let runtime = start_runtime(case.workers)?;
-    for number in 0..case.threads {
-        let (log, shared, end) = (log.clone(), shared.clone(), end.clone());
-        let from = u64::from(first.is_some() && number == 0);
-        let content = Content::new(run, number as u32, case.size);
+    for task in 0..case.threads {
+        let (shared, end) = (shared.clone(), end.clone());
+        let content = Content::new(run, task as u32, case.size);
         runtime.spawn(async move {
-            let result = append_each(&log, &shared, content, (number, from)).await;
-            if result.is_err() {
-                let _ = shared.failing.try_send(());
-            }
-            drop(log);
             // The receiver waits for all tasks.
-            let _ = end.send(result);
+            let _ = end.send(append_each(&shared, content, task).await);
         });
     }
-    drop((log, end));
-    let measured = observe(setting, counts, &shared.phase, &failed);
-    shared.phase.end();
-    let mut result = Ok(());
-    let mut tasks = 0;
-    for how in ended.iter().take(case.threads) {
-        result = result.and(how);
-        tasks += 1;
-    }
+    drop(end);
+    let observed = observe();
+    let ended: Vec<_> = ended.iter().collect();
     drop(runtime);
-    result?;
-    if tasks < case.threads {
-        return Err(Failure::Invariant(format!("{} tasks panicked", case.threads - tasks)));
+    let panicked = case.threads - ended.len();
+    ended.into_iter().collect::<Result<(), _>>()?;
+    if panicked > 0 {
+        return Err(Failure::Invariant(format!("{panicked} tasks panicked")));
     }
+    let observed = observed?;
+    let tallies = subjects.iter().zip(&shared.notes);
+    Ok((tallies.map(|(subject, notes)| tally(subject, notes, case.threads)).collect(), observed))
+}
+
+fn tally(subject: &Subject, workers: &[Mutex<Notes>], tasks: usize) -> Tally {
     let mut latencies = Latencies::new();
-    let mut noted = Vec::from_iter(first.map(|seq| (0, 0, seq)));
-    for notes in &shared.workers {
-        let mut notes = notes.lock().unwrap_or_else(PoisonError::into_inner);
+    let mut noted = Vec::from_iter(subject.first.map(|seq| (0, 0, seq)));
+    for notes in workers {
+        let mut notes = lock(notes);
         latencies.add(&notes.latencies);
         noted.extend(std::mem::take(&mut notes.acked));
     }
     noted.sort_unstable();
-    let mut acked = vec![Acked::default(); case.threads];
+    let mut acked = vec![Acked::default(); tasks];
     for (_, task, seq) in noted {
         acked[task].extend(seq..=seq);
     }
-    let records = shared.measured.load(Ordering::Relaxed);
-    Ok((Sample { latencies, records, ..measured? }, acked))
+    Tally { measured: latencies.count(), latencies, acked }
+}
+
+fn lock(notes: &Mutex<Notes>) -> MutexGuard<'_, Notes> {
+    notes.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 fn start_runtime(workers: usize) -> Result<Runtime, Failure> {
@@ -121,26 +105,35 @@ fn start_runtime(workers: usize) -> Result<Runtime, Failure> {
     runtime.map_err(|error| Failure::Setup("thread for tasks", error))
 }
 
-/// Appends the records of a `task`, `from` this one on.
-async fn append_each(
-    log: &impl AppendAsync,
-    shared: &Shared,
-    mut content: Content,
-    (task, from): (usize, u64),
-) -> Result<(), Failure> {
-    let mut measured = 0;
-    for number in (from..).take_while(|_| !shared.phase.is_over()) {
-        let record = content.record(number);
-        let since = Instant::now();
-        let seq = log.append_async(record).await?;
-        let notes = &shared.workers[WORKER.with(|worker| worker % shared.workers.len())];
-        let mut notes = notes.lock().unwrap_or_else(PoisonError::into_inner);
-        if shared.phase.counts() {
-            measured += 1;
-            notes.latencies.note(since);
+/// Appends the records of a `task`, at least one in each turn.
+async fn append_each(shared: &Shared, mut content: Content, task: usize) -> Result<(), Failure> {
+    let seat = Seat(&shared.turns);
+    let before = |subject: &Subject| u64::from(subject.first.is_some() && task == 0);
+    let mut appended: Vec<u64> = shared.subjects.iter().map(before).collect();
+    while let Some(subject) = seat.next_async().await {
+        let (target, workers) = (&shared.subjects[subject].target, &shared.notes[subject]);
+        for number in appended[subject].. {
+            let record = content.record(number);
+            let since = Instant::now();
+            let seq = match target {
+                Target::Log(log, _) => log.append_async(record).await?.get(),
+                Target::Channel(channel, _) => channel.append_async(record).await?,
+                Target::Group(group, _) => group.append(record)?,
+            };
+            {
+                let mut notes = lock(&workers[WORKER.with(|worker| worker % workers.len())]);
+                if seat.counts(subject) {
+                    notes.latencies.note(since);
+                }
+                notes.acked.push((number, task, seq));
+            }
+            if !seat.is_on(subject) {
+                appended[subject] = number + 1;
+                break;
+            }
+            // An append that is acknowledged when it is queued need not let another task run.
+            tokio::task::coop::consume_budget().await;
         }
-        notes.acked.push((number, task, seq));
     }
-    shared.measured.fetch_add(measured, Ordering::Relaxed);
     Ok(())
 }

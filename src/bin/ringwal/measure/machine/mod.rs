@@ -15,6 +15,7 @@ pub(crate) mod strain;
 pub(crate) mod wake_up;
 
 use std::fs;
+use std::ops::Add;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
@@ -129,6 +130,41 @@ pub(crate) struct Spent {
     pub(crate) device_bytes: Option<u64>,
     /// The share of the processors' time that the host of a virtual machine kept.
     pub(crate) stolen_share: Option<f64>,
+    /// How many such differences this is the sum of.
+    pub(crate) turns: u64,
+}
+
+impl Spent {
+    /// The sum of none.
+    pub(crate) const NOTHING: Spent = Spent {
+        elapsed: Duration::ZERO,
+        cpu: Some(Duration::ZERO),
+        flushes: Some(0),
+        device_bytes: Some(0),
+        stolen_share: None,
+        turns: 0,
+    };
+
+    pub(crate) fn add(&mut self, other: Spent) {
+        fn sum<T: Add<Output = T>>(one: Option<T>, other: Option<T>) -> Option<T> {
+            Some(one? + other?)
+        }
+        let elapsed = self.elapsed + other.elapsed;
+        let weight = other.elapsed.div_duration_f64(elapsed);
+        // A turn that is shorter than a tick of the kernel has no share.
+        let stolen_share = match (self.stolen_share, other.stolen_share) {
+            (Some(one), Some(other)) => Some(one + (other - one) * weight),
+            (one, other) => one.or(other),
+        };
+        *self = Spent {
+            elapsed,
+            cpu: sum(self.cpu, other.cpu),
+            flushes: sum(self.flushes, other.flushes),
+            device_bytes: sum(self.device_bytes, other.device_bytes),
+            stolen_share,
+            turns: self.turns + other.turns,
+        };
+    }
 }
 
 impl Mark {
@@ -155,6 +191,7 @@ impl Mark {
             flushes: since(|figures| figures.flushes),
             device_bytes: since(|figures| figures.written_bytes),
             stolen_share: self.strain.since().stolen_share,
+            turns: 1,
         }
     }
 }
