@@ -35,7 +35,8 @@ const PAUSE: Duration = Duration::from_millis(16);
 /// Giving way has to bring so many times the rate. Where it makes no difference, threads sleep.
 const GAIN_MIN: f64 = 1.05;
 
-/// A trial that loses by this factor was costly, and no matter of chance. It counts as several.
+/// A way that loses by this factor was costly, and no matter of chance, whether it was the one on
+/// trial or the other. That counts as several trials in vain.
 const CLEAR_LOSS: f64 = 1.5;
 const CLEAR_LOSS_COUNTS: u32 = 4;
 
@@ -141,14 +142,17 @@ impl Trials {
         if !std::mem::take(&mut self.is_trial) {
             self.to_beat = Some(to_beat.midpoint(score));
             self.is_trial = self.backoff.allows();
-        } else if score > to_beat {
+            return;
+        }
+        let has_won = score > to_beat;
+        if has_won {
             self.prefers_sleep = !self.prefers_sleep;
             self.to_beat = Some(score);
             self.backoff.paid_off();
-        } else {
-            let losses = if score * CLEAR_LOSS < to_beat { CLEAR_LOSS_COUNTS } else { 1 };
-            (0..losses).for_each(|_| self.backoff.in_vain());
         }
+        let is_clear = score.max(to_beat) > score.min(to_beat) * CLEAR_LOSS;
+        let losses = if is_clear { CLEAR_LOSS_COUNTS } else { u32::from(!has_won) };
+        (0..losses).for_each(|_| self.backoff.in_vain());
     }
 }
 
@@ -193,6 +197,17 @@ mod tests {
             gave_way.count()
         };
         assert!(2 * tries(0.3) <= tries(0.9));
+    }
+
+    #[test]
+    fn a_way_that_has_just_lost_clearly_is_not_tried_again_at_once() {
+        let mut trials = Trials::default();
+        let gave_way = (0..16).filter(|_| {
+            let gives_way = trials.gives_way();
+            trials.judge(if gives_way { 0.3 } else { 1.0 });
+            gives_way
+        });
+        assert_eq!(gave_way.collect::<Vec<_>>(), [0]);
     }
 
     #[test]
