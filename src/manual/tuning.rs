@@ -34,9 +34,10 @@
 //!   them. Then two halves take turns, and one is on the disk while the other comes back. This is
 //!   also what happens with threads that do other work in between.
 //! - Tasks that were woken and have not run yet are on their way, too. While their executor is more
-//!   than a batch behind, the next batch waits for 384 appends, 1 ms at most.
-//! - A *large* batch is not held, since its bytes take the time. Large is 64 KiB, or 256 KB for
-//!   each millisecond that a flush takes if that is more.
+//!   than a batch behind, the next batch waits for 384 appends, or for a quarter of those tasks if
+//!   that is more; 1 ms at most.
+//! - Otherwise a *large* batch is not held, since its bytes take the time. Large is 64 KiB. With
+//!   `gather` it is 256 KB for each millisecond that a flush takes, if that is more.
 //!
 //! Which thread writes it depends on who appends:
 //!

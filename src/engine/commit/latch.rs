@@ -31,7 +31,7 @@ use std::sync::{Arc, OnceLock};
 use std::task::{Poll, Waker};
 use std::time::Instant;
 
-use crate::engine::commit::backlog::Backlog;
+use crate::engine::commit::backlog::{Backlog, Position};
 use crate::engine::commit::crowd::Crowd;
 use crate::error::{Error, Result};
 use crate::mutation::mutated;
@@ -89,6 +89,8 @@ pub(crate) struct Latch {
     call: AtomicU32,
     /// For the stage written, and for synced.
     waiting: Mutex<[Waiting; 2]>,
+    /// Where its tasks are in the backlog, once they are woken.
+    position: Position,
     failure: OnceLock<Arc<Error>>,
     log: Option<Arc<OfLog>>,
     /// How often the process had been forked when the latch was made. In a child nobody will raise
@@ -343,19 +345,15 @@ impl Latch {
 
     fn wake_tasks(&self, mut wakers: Wakers) {
         let Some(log) = &self.log else { return wakers.wake() };
-        log.backlog.woken(self.address(), wakers.slots());
+        log.backlog.woken(&self.position, wakers.slots() as u64);
         wakers.wake();
         log.slots.give_back(wakers);
     }
 
     fn task_runs(&self) {
         if let Some(log) = &self.log {
-            log.backlog.polled(self.address());
+            log.backlog.polled(&self.position);
         }
-    }
-
-    fn address(&self) -> usize {
-        std::ptr::from_ref(self).addr()
     }
 
     fn failed(&self) -> Error {

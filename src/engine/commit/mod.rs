@@ -19,7 +19,7 @@
 //! | [`ring_thread`] | the thread that drives it as a rule; an appender may |
 //! | [`latch`], [`watermarks`] | what appenders wait for, and how they are woken |
 //! | [`crowd`] | what many appenders do before they fall asleep |
-//! | [`backlog`] | whether tasks that were woken still wait for their executor |
+//! | [`backlog`] | how many tasks that were woken still wait for their executor |
 //! | [`backoff`] | how soon an attempt that was in vain is repeated; pure |
 //! | [`board`] | what every thread may lock, and in which order |
 //! | `queue/spares`, `committer/spares` | when a segment is prepared, how long it is, with what |

@@ -18,11 +18,11 @@
 //! | on their way | the batch waits for | at most |
 //! |---|---|---|
 //! | those whom the last batch acknowledged | all who were outstanding | about a flush |
-//! | tasks in their executor's [`backlog`](super::backlog) | a few hundred | 1 ms |
+//! | tasks in their executor's [`backlog`](super::backlog) | a few hundred, or a quarter | 1 ms |
 //! | those of the batches in flight | as many as those have | until these are back |
 //!
 //! Whether appenders are back within a flush shows only by a try. After a hold in vain the log
-//! [backs off](super::backoff). A large batch is never held, since its bytes take the time.
+//! [backs off](super::backoff). A large batch is held for a backlog only: its bytes take the time.
 //!
 //! A batch that is due is written by its *leader*, an appender that waits for it anyway: the one
 //! that makes it due, the first one when the hold is over, or the one that is called when the batch
@@ -40,8 +40,10 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use crate::engine::commit::latch::Latch;
+#[cfg(test)]
+pub(crate) use crate::engine::commit::policy::delay::BYTES;
 use crate::engine::commit::policy::delay::CommitDelay;
-pub(crate) use crate::engine::commit::policy::delay::{BYTES, Completed, Due};
+pub(crate) use crate::engine::commit::policy::delay::{Completed, Due};
 pub(crate) use crate::engine::commit::policy::ring::RingState;
 use crate::engine::commit::queue::batch::QueuedBatch;
 use crate::engine::commit::queue::limits::Limits;
@@ -183,6 +185,11 @@ impl CommitPolicy {
     /// Whether a batch gains nothing by a wait: it is closed, or large.
     pub(crate) fn is_full(&self, batch: &QueuedBatch) -> bool {
         batch.is_closed || self.delay.is_large(batch.end)
+    }
+
+    /// Whether a batch of so many bytes is the ring thread's, unless one thread appends alone.
+    pub(crate) fn is_large(&self, bytes: usize) -> bool {
+        self.delay.is_large(bytes)
     }
 
     /// Whether appenders that are expected back are waited for at all.

@@ -390,9 +390,9 @@ impl WriteQueue {
         // A hold would use up the turns of a crowd, and keep the memory that others wait for.
         let may_hold = !gives_way && self.line.is_empty();
         // A thread does not wait for an executor.
-        let has_backlog = self.of_log.backlog.take() && queued_threads == 0;
+        let backlog = Some(self.of_log.backlog.take()).filter(|_| queued_threads == 0).unwrap_or(0);
         let (appends, took) = (batch.appends.into(), batch.took);
-        self.policy.completed(Completed { appends, took, waiting, has_backlog, may_hold }, now);
+        self.policy.completed(Completed { appends, took, waiting, backlog, may_hold }, now);
         if let Some(buf) = batch.buf {
             self.give_back(buf, batch.heads);
         }

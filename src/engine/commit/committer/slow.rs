@@ -3,7 +3,7 @@
 use crate::engine::commit::board::Board;
 use crate::engine::commit::committer::Committer;
 use crate::engine::commit::committer::in_flight::{BatchStats, Cost, InFlightOp};
-use crate::engine::commit::policy::{BYTES, Taker};
+use crate::engine::commit::policy::Taker;
 use crate::engine::events::Event;
 use crate::engine::metrics::slow::{SlowCommit, keep};
 use crate::io::Strategy;
@@ -19,6 +19,11 @@ impl Committer {
         cost: &Cost,
     ) {
         let Cost { took, synced_in, by } = *cost;
+        let bytes = (stats.written_bytes - stats.padding_bytes) as usize;
+        let might_lead = by == Taker::Ring
+            && stats.waiters > 0
+            && self.config.inline
+            && !board.queue().policy.is_large(bytes);
         let mut metrics = board.metrics();
         metrics.records += stats.records;
         metrics.record_bytes += stats.record_bytes;
@@ -35,9 +40,6 @@ impl Committer {
             metrics.write_micros.record_micros(took.saturating_sub(synced_in));
             metrics.sync_micros.record_micros(synced_in);
         }
-        let bytes = stats.written_bytes - stats.padding_bytes;
-        let is_small = bytes < BYTES as u64;
-        let might_lead = stats.waiters > 0 && self.config.inline && is_small;
         let changes =
             |it| might_lead && self.selector.missed_a_leader() || self.selector.took(it, took);
         if by == Taker::Ring && strategy.is_some_and(changes) {
@@ -77,14 +79,18 @@ impl Committer {
 #[cfg(test)]
 #[cfg(not(any(ringwal_loom, ringwal_shuttle)))]
 mod tests {
+    use std::time::{Duration, Instant};
+
     use super::*;
     use crate::Log;
     use crate::engine::commit::committer::strategy::StrategySelector;
+    use crate::engine::commit::policy::{BYTES, Completed};
 
     #[test]
     fn a_log_leaves_a_linked_sync_only_for_a_thread_that_could_have_led() {
         let dir = tempfile::tempdir().unwrap();
-        let log = Log::open(dir.path()).unwrap();
+        // The longest hold bounds what is large, however long a flush takes here.
+        let log = Log::builder(dir.path()).hold_max(Duration::ZERO).open().unwrap();
         log.shared().committer().selector = StrategySelector::new(Strategy::LinkedFsync, false);
         let strategy = || log.shared().committer().selector.now();
         log.submit("a ticket").unwrap().wait().unwrap();
@@ -92,6 +98,18 @@ mod tests {
         assert_eq!(strategy(), Strategy::LinkedFsync);
         log.append("a thread waits").unwrap();
         assert_eq!(strategy(), Strategy::WriteThenSync);
+        assert_eq!(log.metrics().strategy, Some(Strategy::WriteThenSync));
+    }
+
+    #[test]
+    fn after_slow_flushes_a_longer_batch_is_one_that_a_thread_could_have_led() {
+        let dir = tempfile::tempdir().unwrap();
+        let log = Log::open(dir.path()).unwrap();
+        log.shared().committer().selector = StrategySelector::new(Strategy::LinkedFsync, false);
+        let took = Duration::from_millis(10);
+        let slow = Completed { appends: 1, took, waiting: 0, backlog: 0, may_hold: true };
+        log.shared().queue().policy.completed(slow, Instant::now());
+        log.append(vec![7; 2 * BYTES]).unwrap();
         assert_eq!(log.metrics().strategy, Some(Strategy::WriteThenSync));
     }
 }

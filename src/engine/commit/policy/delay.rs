@@ -28,9 +28,14 @@ const MARGIN: u32 = 4;
 /// The longest hold for an executor that is behind. Tickets and other executors pay it too.
 const BACKLOG_HOLD_MAX: Duration = Duration::from_millis(1);
 
-/// So many appends end that hold. A flush costs each of them next to nothing, and the executor
-/// might run dry while a longer batch is on the disk.
+/// A smaller backlog says nothing of the executor.
+const BACKLOG_MIN: u64 = if cfg!(ringwal_shuttle) { 1 } else { 8 };
+
+/// So many appends end that hold, or one part in so many of the backlog if that is more. A flush
+/// costs each of them next to nothing, and the executor might run dry while a longer batch is on
+/// the disk.
 pub(super) const BACKLOG_APPENDS: u64 = 384;
+const BACKLOG_PARTS: u64 = 4;
 
 /// When a batch is due.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -84,8 +89,8 @@ pub(crate) struct Completed {
     pub(crate) took: Duration,
     /// The appends in the queue.
     pub(crate) waiting: u64,
-    /// No task of the batch before it has run yet.
-    pub(crate) has_backlog: bool,
+    /// The tasks of earlier batches that have not run yet.
+    pub(crate) backlog: u64,
     /// A hold would not keep others from coming.
     pub(crate) may_hold: bool,
 }
@@ -120,7 +125,8 @@ impl CommitDelay {
     /// When an open batch of so many `appends` and `bytes` is due.
     pub(super) fn due(&self, appends: u64, bytes: usize, now: Instant) -> Due {
         match self.hold {
-            _ if self.is_large(bytes) => Due::Now,
+            // Behind a busy executor the disk has time to spare.
+            _ if self.is_large(bytes) && !self.awaits_backlog() => Due::Now,
             _ if self.enabled && appends < self.in_flight => Due::AfterLanding,
             Some(hold) if appends < hold.appends && now < hold.until => Due::At(hold.until),
             _ => Due::Now,
@@ -184,10 +190,12 @@ impl CommitDelay {
             return None;
         }
         let margin = self.usual_flush / MARGIN;
-        let (awaited, appends, time) = match self.completed_at.filter(|_| batch.has_backlog) {
-            // The executor is at least that far behind.
+        let has_backlog = batch.backlog >= BACKLOG_MIN;
+        let (awaited, appends, time) = match self.completed_at.filter(|_| has_backlog) {
             Some(woken_at) => {
-                (Awaited::Backlog, BACKLOG_APPENDS, (now - woken_at).min(BACKLOG_HOLD_MAX))
+                let appends = BACKLOG_APPENDS.max(batch.backlog / BACKLOG_PARTS);
+                // The executor is at least that far behind.
+                (Awaited::Backlog, appends, (now - woken_at).min(BACKLOG_HOLD_MAX))
             }
             None if !self.backoff.allows() => return None,
             None if batch.waiting * TOGETHER <= batch.appends => {

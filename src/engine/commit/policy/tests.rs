@@ -10,7 +10,7 @@ const FOR_ALL: Duration = Duration::from_micros(125);
 const FOR_A_PART: Duration = Duration::from_micros(75);
 
 fn back(appends: u64, waiting: u64) -> Completed {
-    Completed { appends, took: FLUSH, waiting, has_backlog: false, may_hold: true }
+    Completed { appends, took: FLUSH, waiting, backlog: 0, may_hold: true }
 }
 
 /// A delay whose first batch has just come back, at the returned time.
@@ -92,15 +92,17 @@ fn beside_one_in_flight_only_a_batch_of_its_size_goes() {
 
 #[test]
 fn a_hold_for_an_executor_ends_with_enough_appends_and_is_never_in_vain() {
-    let (mut delay, now) = after(back(50, 0));
-    delay.taken(50, now, now);
-    let now = now + FLUSH;
-    delay.completed(Completed { has_backlog: true, ..back(50, 50) }, now);
-    assert_eq!(delay.due(BACKLOG_APPENDS - 1, 0, now), Due::At(now + FLUSH));
-    assert_eq!(delay.due(BACKLOG_APPENDS, 0, now), Due::Now);
-    delay.taken(60, now, now + FLUSH);
-    delay.completed(back(60, 0), now + 2 * FLUSH);
-    assert!(delay.holds_until(now + 2 * FLUSH).is_some());
+    for (backlog, enough) in [(50, BACKLOG_APPENDS), (8000, 2000)] {
+        let (mut delay, now) = after(back(50, 0));
+        delay.taken(50, now, now);
+        let now = now + FLUSH;
+        delay.completed(Completed { backlog, ..back(50, 50) }, now);
+        assert_eq!(delay.due(enough - 1, BYTES, now), Due::At(now + FLUSH), "however large");
+        assert_eq!(delay.due(enough, 0, now), Due::Now);
+        delay.taken(60, now, now + FLUSH);
+        delay.completed(back(60, 0), now + 2 * FLUSH);
+        assert!(delay.holds_until(now + 2 * FLUSH).is_some());
+    }
 }
 
 #[test]
