@@ -6,8 +6,8 @@
 # not explain; then the exit code is 1. Run it by hand before a release, on a machine that does
 # nothing else; CI measures no times.
 #   scripts/bench-gate.sh [--parts LIST] [DIR]     measures in DIR
-# Environment: ROUNDS (9), SECS (0.25) of each measurement: the speed of a shared disk changes within
-# a second, so many short rounds compare better than a few long ones. Parts, separated by commas:
+# Environment: ROUNDS (5), SECS (0.4) of each measurement. Within a round, both sides of a ratio take
+# turns of 20 ms. Parts, separated by commas:
 #   crowd     threads that wait: by hand, p99, io_uring beside std, growing beside prepared
 #   tasks     the same for tasks, and processor time at 16,000 of them beside 256
 #   large     records of 16 KiB beside the ideal batch
@@ -24,8 +24,8 @@
 #   linked    the cells of the table with linked write + fdatasync: shown, not judged
 #   all       everything
 # A prepared log has room for the whole measurement before its time starts, and so has the file by
-# hand: SMALL_ROOM (96MiB) for 100 B, LARGE_ROOM (768MiB) for 16 KiB. Raise them with SECS, and on a
-# faster machine. Needs 2.5 GiB of room.
+# hand: SMALL_ROOM (192MiB) for 100 B, LARGE_ROOM (1GiB) for 16 KiB. Raise them with SECS, and on a
+# faster machine. Needs 3.5 GiB of room.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 parts=table
@@ -62,8 +62,8 @@ for part in ${parts//,/ }; do
     esac
 done
 dir=$(realpath "$dir")
-rounds=${ROUNDS:-9}
-secs=${SECS:-0.25}
+rounds=${ROUNDS:-5}
+secs=${SECS:-0.4}
 cargo build --quiet --release --features cli
 ringwal=${CARGO_TARGET_DIR:-target}/release/ringwal
 tables=$(mktemp -d)
@@ -175,8 +175,8 @@ list() {
     local IFS=,
     echo "$*"
 }
-small=(--size 100 --prepare "${SMALL_ROOM:-96MiB}")
-burst=(--prepare "${LARGE_ROOM:-768MiB}")
+small=(--size 100 --prepare "${SMALL_ROOM:-192MiB}")
+burst=(--prepare "${LARGE_ROOM:-1GiB}")
 # Without a ring there would be nothing to show, so it is asked for.
 ring=(--backend uring)
 waiting=(--threads "$(list "${threads[@]}")" "${small[@]}")

@@ -153,10 +153,7 @@ fn every_mode_stands_beside_the_log_that_one_would_write_by_hand() {
             assert_keys(by_hand, &FIGURES);
             let found = by_hand["records_compared"].as_u64().unwrap();
             assert!(found > 0 && found >= by_hand["records"].as_u64().unwrap(), "{mode}: {round}");
-            // On a busy machine, a round may end before anything is acknowledged.
-            let has_both = round["records"] != 0 && by_hand["records"] != 0;
-            let ratio = round["ratio_to_by_hand"].as_f64();
-            assert!(!has_both || ratio.is_some_and(|ratio| ratio > 0.0), "{round}");
+            assert!(round["ratio_to_by_hand"].as_f64().unwrap() > 0.0, "{round}");
             compared += found;
         }
         assert!(row.contains(&("compared".into(), compared.to_string())), "{table}");
@@ -197,9 +194,7 @@ fn a_log_that_grows_is_told_from_the_same_log_prepared() {
         }
         let medians = &case["medians"];
         assert_eq!(medians["first_append_in_flushes"].is_null(), !grows, "{case}");
-        // On a busy machine, a round may end before anything is acknowledged.
-        let has_both = grows && cases[at - 1]["rounds"][0]["records"] != 0;
-        assert_eq!(medians["ratio_to_prepared"].is_null(), !has_both, "{case}");
+        assert_eq!(medians["ratio_to_prepared"].is_null(), !grows, "{case}");
     }
 }
 
@@ -212,6 +207,17 @@ fn a_log_is_shown_beside_itself_on_the_std_backend() {
         }
         assert_keys(&case["rounds"][0]["on_std"], &FIGURES);
     }
+}
+
+#[test]
+fn appenders_follow_the_turns_also_where_an_append_never_waits() {
+    let options = ["--mode", "blocking,async,tasks", "--window", "8", "--threads", "9"];
+    let turns = ["--workers", "1", "--durability", "queued", "--turn-ms", "5", "--secs", "0.02"];
+    let parent = tempfile::tempdir().unwrap();
+    let args = [&["bench", "--size", "100", "--rounds", "1"], &options[..], &turns].concat();
+    let output = run(&args, parent.path());
+    assert_exit(&output, 0);
+    assert_eq!(rows(&String::from_utf8(output.stdout).unwrap(), "mode ").len(), 3);
 }
 
 #[test]

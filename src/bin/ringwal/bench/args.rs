@@ -24,7 +24,7 @@ are allocated in advance, too. Times are in microseconds. stolen is the share of
 time that the host of a virtual machine kept; its pauses are in the percentiles. x-floor is the \
 rate as a multiple of one pwrite + fdatasync at a time; x-ideal as a multiple of one direct write \
 of all outstanding records + fdatasync; x-hand as a multiple of the log that one would write by \
-hand, with as many threads or tasks. All are measured in the same round. By hand, threads share a \
+hand, with as many threads or tasks. All take turns in the same round. By hand, threads share a \
 buffer with a mutex and condition variables, and one of them writes and syncs for all; tickets \
 and tasks have a channel, a writer thread and a oneshot for each record. --grow measures each \
 case again with nothing prepared, neither for the log nor by hand. x-first is the time of its \
@@ -93,8 +93,9 @@ pub(crate) struct BenchArgs {
     /// Measure the log that one would write by hand as well.
     #[arg(long, value_name = "BOOL", default_value = "true", action = clap::ArgAction::Set)]
     pub(crate) by_hand: bool,
-    /// Prepare one segment of this length, and no spare; by hand, a file as long. If that holds a
-    /// whole measurement, neither side makes room meanwhile. Logs that grow are not affected.
+    /// Prepare one segment of this length, and no spare; by hand, a file as long. If that holds
+    /// the records of twice --secs (three times with thousands of tasks), neither side makes room
+    /// meanwhile. Logs that grow are not affected.
     #[arg(long, value_name = "BYTES", value_parser = parse_bytes)]
     pub(crate) prepare: Option<u64>,
     /// Measure each case also with a log that grows: no segment is prepared before its time starts.

@@ -226,8 +226,8 @@ impl Sample {
     /// Whether more records became durable than the counted device flushes can explain.
     ///
     /// With `outstanding` unacknowledged records, one flush can acknowledge at most that many,
-    /// because the next ones are written after it began. In each turn, one flush may have ended before the count
-    /// began, and one may have been counted late.
+    /// because the next ones are written after it began. In each turn, one flush may have ended
+    /// before the count began, and one may have been counted late.
     pub(crate) fn is_unexplained(&self, outstanding: usize) -> Option<bool> {
         let possible =
             (self.spent.flushes? + 2 * self.spent.turns).saturating_mul(outstanding as u64);

@@ -25,7 +25,8 @@ pub(crate) struct Setting<'a> {
 }
 
 impl<'a> Setting<'a> {
-    /// A setting with one turn, without a limit of bytes, and with caches that are only advised to drop files.
+    /// A setting with one turn, without a limit of bytes, and with caches that are only advised to
+    /// drop files.
     pub(crate) fn new(
         engine: &'a EngineArgs,
         device: &'a Device,
