@@ -49,9 +49,9 @@ impl Wakers {
         waker
     }
 
-    /// How many tasks wait at most: some slots may be empty.
-    pub(crate) fn slots(&self) -> usize {
-        self.slots.len()
+    /// How many tasks wait.
+    pub(crate) fn count(&self) -> usize {
+        self.slots.iter().flatten().count()
     }
 
     /// Takes all wakers out, to be woken without a lock. Their keys mean nothing any more; a future

@@ -345,7 +345,7 @@ impl Latch {
 
     fn wake_tasks(&self, mut wakers: Wakers) {
         let Some(log) = &self.log else { return wakers.wake() };
-        log.backlog.woken(&self.position, wakers.slots() as u64);
+        log.backlog.woken(&self.position, wakers.count() as u64);
         wakers.wake();
         log.slots.give_back(wakers);
     }

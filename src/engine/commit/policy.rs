@@ -182,7 +182,7 @@ impl CommitPolicy {
         !self.batch_delay.is_zero() || self.delay.awaits_backlog()
     }
 
-    /// Whether a batch gains nothing by a wait: it is closed, or large.
+    /// Whether a batch has enough for the disk: it is closed, or large.
     pub(crate) fn is_full(&self, batch: &QueuedBatch) -> bool {
         batch.is_closed || self.delay.is_large(batch.end)
     }

@@ -10,7 +10,7 @@ pub(crate) struct Round {
     pub(crate) notifications: Notifications,
     /// There is something left for the ring thread.
     pub(crate) is_left: bool,
-    /// The next batch is among it, and gains nothing by a wait.
+    /// The next batch is among it, and has enough for the disk.
     pub(crate) next_is_full: bool,
     /// Records of tasks or tickets became durable, and none of a thread that could lead.
     pub(crate) wakes_tasks: bool,

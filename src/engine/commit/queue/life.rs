@@ -16,7 +16,7 @@ impl WriteQueue {
         self.batches.front().map(|batch| batch.file)
     }
 
-    /// Whether the oldest batch gains nothing by a wait: it is closed, or large.
+    /// Whether the oldest batch has enough for the disk: it is closed, or large.
     pub(crate) fn front_is_full(&self) -> bool {
         self.batches.front().is_some_and(|front| self.policy.is_full(front))
     }

@@ -141,3 +141,22 @@ fn a_hurry_does_not_outlive_a_cut() {
     tasks.append(1);
     assert_eq!(tasks.held_for(), Some(FLUSH * 5 / 4));
 }
+
+#[test]
+fn futures_that_were_dropped_are_no_backlog() {
+    let mut tasks = Tasks::new(true);
+    tasks.append(50);
+    let Next::Batch(batch) = tasks.queue.take(tasks.now, Taker::Ring) else { panic!("held") };
+    let mut keys = [None; 50];
+    for key in &mut keys {
+        assert!(batch.latch.poll(Stage::Synced, Waker::noop(), key).is_pending());
+    }
+    // The last one stays, and with it the slots of all.
+    keys[..49].iter().for_each(|key| batch.latch.leave(Stage::Synced, key.unwrap()));
+    ended(&mut tasks.queue, 50, tasks.now, FLUSH);
+    batch.latch.reach(Stage::Synced);
+    tasks.append(50);
+    let _not_run = tasks.commit(FLUSH, 50);
+    tasks.append(50);
+    assert_eq!(tasks.held_for(), None);
+}
