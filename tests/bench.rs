@@ -212,7 +212,7 @@ fn a_log_is_shown_beside_itself_on_the_std_backend() {
 #[test]
 fn appenders_follow_the_turns_also_where_an_append_never_waits() {
     let options = ["--mode", "blocking,async,tasks", "--window", "8", "--threads", "9"];
-    let turns = ["--workers", "1", "--durability", "queued", "--turn-ms", "5", "--secs", "0.02"];
+    let turns = ["--workers", "1", "--durability", "queued", "--secs", "0.02"];
     let parent = tempfile::tempdir().unwrap();
     let args = [&["bench", "--size", "100", "--rounds", "1"], &options[..], &turns].concat();
     let output = run(&args, parent.path());

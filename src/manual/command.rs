@@ -162,9 +162,10 @@
 //!
 //! The speed of a shared disk changes within a second. So all logs of a case are open at once, and
 //! the same threads or tasks append to one after the other, for 20 ms each (`--turn-ms`). The raw
-//! limits get their turns as well. A turn is measured once all appenders have followed and a few
-//! batches are written, and it begins and ends with an acknowledgement. What a log does in the
-//! background can fall into the turn of another; a turn as long as `--secs` rules that out.
+//! limits get their turns as well. A turn is measured once all appenders have followed (those that
+//! think are not waited for) and a few batches are written, and it has whole batches. What a log
+//! does in the background can fall into the turn of another; a turn as long as `--secs` makes that
+//! rare.
 //!
 //! Both logs are read back after each measurement, and every record that was acknowledged is
 //! compared; a record that differs fails the run. Ratios are made within a round; the table has the

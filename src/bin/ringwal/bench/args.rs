@@ -78,10 +78,11 @@ pub(crate) struct BenchArgs {
     #[arg(long, value_name = "S", default_value = "1", value_parser = parse_secs)]
     pub(crate) secs: Duration,
     /// The logs of a case and their raw limits take turns of so many milliseconds, until each has
-    /// had --secs. Short turns even out a disk whose speed varies.
+    /// had --secs. Short turns even out a disk whose speed varies. With --durability queued
+    /// each has one turn: its queue would drain in the turns of the others.
     #[arg(long, value_name = "MILLIS", default_value = "20",
           value_parser = clap::value_parser!(u64).range(1..=TURN_MILLIS_MAX))]
-    pub(crate) turn_ms: u64,
+    turn_ms: u64,
     /// Number of rounds; the table shows medians.
     #[arg(long, value_name = "N", default_value = "3",
           value_parser = clap::value_parser!(u32).range(1..=1000))]
@@ -93,9 +94,10 @@ pub(crate) struct BenchArgs {
     /// Measure the log that one would write by hand as well.
     #[arg(long, value_name = "BOOL", default_value = "true", action = clap::ArgAction::Set)]
     pub(crate) by_hand: bool,
-    /// Prepare one segment of this length, and no spare; by hand, a file as long. If that holds
-    /// the records of twice --secs (three times with thousands of tasks), neither side makes room
-    /// meanwhile. Logs that grow are not affected.
+    /// Prepare one segment of this length, and no spare; by hand, a file as long. If that holds a
+    /// whole measurement, neither side makes room meanwhile. Turns are measured only in part: allow
+    /// for twice --secs, and for four times with slow flushes or thousands of tasks. Logs that grow
+    /// are not affected.
     #[arg(long, value_name = "BYTES", value_parser = parse_bytes)]
     pub(crate) prepare: Option<u64>,
     /// Measure each case also with a log that grows: no segment is prepared before its time starts.
@@ -186,6 +188,11 @@ impl ModeArg {
 }
 
 impl BenchArgs {
+    /// The length of a turn.
+    pub(crate) fn turn(&self) -> Duration {
+        if self.engine.is_written() { Duration::from_millis(self.turn_ms) } else { self.secs }
+    }
+
     /// The bytes of records in the log to recover.
     pub(crate) fn recovered_bytes(&self) -> u64 {
         self.bytes.unwrap_or(RECOVERED_BYTES)
@@ -371,6 +378,12 @@ pub(crate) mod tests {
         assert_eq!(offered, [(0, 1), (70, 8)]);
         let never = cases(&["--burst", "8"]);
         assert!(matches!(never, Err(Failure::Request(_))), "{never:?}");
+    }
+
+    #[test]
+    fn logs_that_acknowledge_what_is_queued_take_one_turn() {
+        let turn = |level| parse(&["--durability", level, "--turn-ms", "5", "--secs", "2"]).turn();
+        assert_eq!(["written", "queued"].map(|level| turn(level).as_millis()), [5, 2000]);
     }
 
     #[test]

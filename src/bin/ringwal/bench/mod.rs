@@ -30,7 +30,6 @@ mod rounds;
 
 use std::path::PathBuf;
 use std::process::ExitCode;
-use std::time::Duration;
 
 use crate::bench::report::results::Place;
 use crate::bench::report::{json, page, table};
@@ -65,9 +64,8 @@ pub(crate) fn run(args: &BenchArgs) -> Result<ExitCode, Failure> {
     let (json, html) = (open(&args.json)?, open(&args.html)?);
     let cache_drop = CacheDrop::best(args.drop_caches);
     let (engine, duration, prepare) = (&args.engine, args.secs, args.prepare);
-    let turn = Duration::from_millis(args.turn_ms);
     let setting = Setting::new(engine, &device, &stop, duration);
-    let setting = Setting { turn, cache_drop, prepare, ..setting };
+    let setting = Setting { turn: args.turn(), cache_drop, prepare, ..setting };
     let beside = Beside { baselines: args.baselines, hand: args.by_hand, std: args.beside_std };
     let mut bench = Bench::new(&setting, scratch.path(), &cases, beside)?;
     let recovered_bytes = args.recovered_bytes();

@@ -21,7 +21,7 @@ pub(crate) fn to_json(args: &BenchArgs, place: &Place<'_>, results: &Results) ->
         "version": env!("CARGO_PKG_VERSION"),
         "command": std::env::args().collect::<Vec<_>>(),
         "seconds": args.secs.as_secs_f64(),
-        "turn_millis": args.turn_ms,
+        "turn_millis": args.turn().as_millis() as u64,
         "rounds": args.rounds,
         "hogs": args.background,
         "with_floors": args.baselines,

@@ -3,7 +3,7 @@
 use std::fs::{File, OpenOptions};
 use std::io;
 use std::path::{Path, PathBuf};
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::time::Instant;
 
 use ringwal::io::{AlignedBuf, BUF_ALIGN};
@@ -26,6 +26,8 @@ pub(crate) struct RawFile {
     pub(crate) bytes: u64,
     /// Whether each write extends it.
     pub(crate) grows: bool,
+    /// Where writes that wrap around go on.
+    pub(crate) next: AtomicU64,
 }
 
 impl RawFile {
@@ -44,7 +46,7 @@ impl RawFile {
             Ok(file)
         };
         match made() {
-            Ok(file) => Ok(RawFile { file, path, bytes, grows: false }),
+            Ok(file) => Ok(RawFile { file, path, bytes, grows: false, next: 0.into() }),
             Err(error) => Err(Failure::Raw(path, error)),
         }
     }
@@ -66,7 +68,7 @@ impl RawFile {
         };
         match opened() {
             Ok((file, bytes, not_direct)) => {
-                Ok((RawFile { file, path, bytes, grows: false }, not_direct))
+                Ok((RawFile { file, path, bytes, grows: false, next: 0.into() }, not_direct))
             }
             Err(error) => Err(Failure::Raw(path, error)),
         }

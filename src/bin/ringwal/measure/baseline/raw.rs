@@ -9,6 +9,7 @@
 //! 3. An unavailable baseline is left out with a reason, never estimated.
 
 use std::path::Path;
+use std::sync::atomic::Ordering;
 use std::time::Instant;
 
 use ringwal::io::{AlignedBuf, BUF_ALIGN};
@@ -160,12 +161,12 @@ impl RawFile {
         let mut buf = AlignedBuf::zeroed(writes.len);
         fill(&mut buf, writes.len as u64);
         let mut latencies = Latencies::new();
-        let (mut ops, mut at) = (0, 0);
+        let wraps = writes.sync_each && !self.grows;
+        let (mut ops, mut at) = (0, if wraps { self.next.load(Ordering::Relaxed) } else { 0 });
         if self.grows {
             self.file.set_len(0).and_then(|()| self.file.sync_all()).map_err(failed)?;
         }
         let mark = Mark::now(setting.device);
-        let wraps = writes.sync_each && !self.grows;
         let ops_max = if wraps { u64::MAX } else { self.bytes / writes.len as u64 };
         while ops == 0 || (ops < ops_max && mark.elapsed() < setting.duration) {
             if setting.stop.is_stopped() {
@@ -182,6 +183,9 @@ impl RawFile {
             latencies.note(since);
             at += writes.len as u64;
             ops += 1;
+        }
+        if wraps {
+            self.next.store(at, Ordering::Relaxed);
         }
         if !writes.sync_each {
             self.file.sync_data().map_err(failed)?;

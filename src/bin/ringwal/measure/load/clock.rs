@@ -9,9 +9,10 @@
 //! order that is drawn anew for each lap, and a sample is the sum of its turns.
 //!
 //! 1. Nothing is measured before all appenders have left the subject before, and this one has
-//!    written a few batches. Its first turn is a warm-up, and is not measured at all.
-//! 2. The measured part begins and ends with an acknowledgement. So it has whole batches also on a
-//!    slow disk, and the end of a turn does not cut a stall short.
+//!    written a few batches. The first time, that takes a whole warm-up. Threads that think
+//!    are not waited for.
+//! 2. The measured part begins and ends when a batch is acknowledged. So it has whole batches also
+//!    on a slow disk, and the end of a turn does not cut a stall short.
 
 use std::time::{Duration, Instant};
 
@@ -77,6 +78,9 @@ impl<'a> Clock<'a> {
         while !order.is_empty() && !self.turns.is_over() {
             order.sort_by_cached_key(|_| splitmix64(&mut seed));
             for &at in &order {
+                if self.turns.is_over() {
+                    break;
+                }
                 let sample = &mut samples[at];
                 let time = self.setting.duration.saturating_sub(sample.spent.elapsed).min(turn);
                 sample.add(match at.checked_sub(subjects) {
@@ -105,7 +109,7 @@ impl<'a> Clock<'a> {
             let has_settled = || (self.counts)(subject).batches >= batches + SETTLE_BATCHES;
             let left = self.setting.warm_up().duration.saturating_sub(since.elapsed());
             self.poll(left, has_settled)?;
-            self.wait_for_acknowledgement()?;
+            self.wait_for_batch(subject)?;
         }
         let before = (self.counts)(subject);
         let mark = Mark::now(self.setting.device);
@@ -118,7 +122,7 @@ impl<'a> Clock<'a> {
             self.pause(time.saturating_sub(mark.elapsed()).min(self.setting.duration / TICKS))?;
             timeline.push(Tick { at: mark.elapsed(), counts: (self.counts)(subject) - before });
         }
-        self.wait_for_acknowledgement()?;
+        self.wait_for_batch(subject)?;
         self.turns.set_measured(false);
         let elapsed = mark.elapsed();
         let counts = (self.counts)(subject) - before;
@@ -167,7 +171,10 @@ impl<'a> Clock<'a> {
         self.poll(Duration::MAX, || self.turns.arrived() >= self.followers)
     }
 
-    fn wait_for_acknowledgement(&self) -> Result<(), Failure> {
+    /// Waits until a subject has written another batch, and an appender has heard from it.
+    fn wait_for_batch(&self, subject: usize) -> Result<(), Failure> {
+        let batches = (self.counts)(subject).batches;
+        self.poll(Duration::MAX, || (self.counts)(subject).batches > batches)?;
         self.turns.ask();
         self.poll(Duration::MAX, || self.turns.is_answered())
     }
@@ -233,7 +240,9 @@ mod tests {
         let (engine, device, stop) = (parse(&[]), Device::below(dir.path()), Stop::new());
         let turn = duration / 4;
         let setting = Setting { turn, ..Setting::new(&engine, &device, &stop, duration) };
-        let (turns, counts) = (Turns::new(), |_| Counts::default());
+        let (turns, batches) = (Turns::new(), AtomicU64::new(0));
+        let counts =
+            |_| Counts { batches: batches.fetch_add(1, Ordering::Relaxed), ..Counts::default() };
         let raw: Raw<'_> = Box::new(|setting| {
             raw();
             let mut sample = sample(1, None);

@@ -61,7 +61,7 @@ longer than shown at 99.9 %.";
 const STAGE_NOTE: &str = "The mean life of a batch: it gathers records, goes to the disk, and its \
 appenders are woken. The dashed line is the median of one raw write and sync.";
 const BATCH_NOTE: &str = "Records that shared a flush, with the most appenders, in the last \
-round. A vertical line is the end of a segment.";
+round. A vertical line is the end of a segment, if that fell into the measured time.";
 const PADDING_NOTE: &str = "An acknowledged block is never written again, so a batch ends at a \
 block. Fuller batches waste less.";
 
