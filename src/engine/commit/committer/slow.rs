@@ -110,6 +110,6 @@ mod tests {
         let slow = Completed { appends: 1, took, waiting: 0, backlog: 0, may_hold: true };
         log.shared().queue().policy.completed(slow, Instant::now());
         log.append(vec![7; 2 * BYTES]).unwrap();
-        assert_eq!(log.metrics().strategy, Some(Strategy::WriteThenSync));
+        assert_eq!(log.shared().committer().selector.now(), Strategy::WriteThenSync);
     }
 }
