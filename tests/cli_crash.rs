@@ -170,7 +170,7 @@ fn a_bench_that_is_hung_up_removes_its_directory() {
     let mut bench = command.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();
     let scratch = dir.join(format!("ringwal-bench-{}", bench.id()));
     // It measures once its log is there.
-    while !scratch.join("log/state").exists() {
+    while !scratch.join("logs/0/state").exists() {
         assert!(bench.try_wait().unwrap().is_none(), "it ended by itself");
         std::thread::yield_now();
     }
