@@ -113,14 +113,28 @@ impl AlignedBuf {
     ///
     /// If `bytes` exceeds `isize::MAX`. Aborts, as all allocations do, when memory is exhausted.
     pub fn zeroed(bytes: usize) -> AlignedBuf {
-        let allocation = Arc::new(Allocation::zeroed(bytes, BUF_ALIGN));
+        AlignedBuf::whole(Allocation::zeroed(bytes, BUF_ALIGN))
+    }
+
+    /// The same in huge pages where the system has some, as the buffers of large batches are.
+    /// `bytes` is rounded up to a multiple of 2 MiB.
+    ///
+    /// # Panics
+    ///
+    /// As [`zeroed`](Self::zeroed).
+    pub fn zeroed_huge(bytes: usize) -> AlignedBuf {
+        AlignedBuf::whole(Allocation::zeroed(bytes, HUGE_BYTES))
+    }
+
+    fn whole(allocation: Allocation) -> AlignedBuf {
+        let allocation = Arc::new(allocation);
         AlignedBuf { ptr: allocation.aligned, len: allocation.size, allocation }
     }
 
     /// As many buffers of `bytes`, a multiple of [`BUF_ALIGN`], as the huge pages hold that one of
     /// them needs.
     fn in_huge_pages(bytes: usize) -> Vec<AlignedBuf> {
-        let allocation = Arc::new(Allocation::zeroed(bytes, HUGE_BYTES));
+        let AlignedBuf { allocation, .. } = AlignedBuf::zeroed_huge(bytes);
         let buffers = (0..allocation.size / bytes).map(|index| AlignedBuf {
             // SAFETY: `index + 1` times `bytes` is at most the size of the allocation.
             ptr: unsafe { allocation.aligned.add(index * bytes) },

@@ -265,6 +265,23 @@ fn a_log_has_its_segments_before_its_time_starts() {
 }
 
 #[test]
+fn a_case_that_needs_more_room_than_was_prepared_is_named() {
+    // One batch is longer than the small room. The large one takes a thread that thinks so long
+    // ten seconds or more.
+    for (room, is_outgrown) in [("64KiB", true), ("40MiB", false)] {
+        let dir = tempfile::tempdir().unwrap();
+        let args = ["bench", "--secs", "0.001", "--rounds", "1", "--floors", "false", "--grow"];
+        let load = ["--threads", "1", "--size", "1000", "--mode", "batch", "--window", "70"];
+        let more = ["--think-us", "20000", "--prepare", room];
+        let output = run(&[&args[..], &load, &more].concat(), dir.path());
+        assert_exit(&output, 0);
+        let table = String::from_utf8(output.stdout).unwrap();
+        let named = table.matches("OUTGROWN: --mode batch --threads 1 --size 1000").count();
+        assert_eq!(named, usize::from(is_outgrown), "{table}");
+    }
+}
+
+#[test]
 fn each_floor_is_measured_once_a_round_or_left_out_by_name() {
     let (table, results) = bench_rounds("2", &[]);
     let floors = results["floors"].as_array().unwrap();

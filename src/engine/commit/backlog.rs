@@ -2,8 +2,9 @@
 //!
 //! Many tasks can keep their executor busier than the disk. A task that is acknowledged sooner
 //! then only waits longer to be polled, and each small flush takes processor time from all of them.
-//! So the [`policy`](super::policy) holds the next batch for a part of the *backlog*: the tasks
-//! that were woken after the newest batch of which one has run.
+//! So the [`policy`](super::policy) holds the next batch for a few hundred appends, or for a
+//! quarter of the *backlog* if that is more. The backlog is the tasks that were woken after the
+//! newest batch of which one has run.
 //!
 //! Threading: any. This is a hint, and it is good for one batch.
 

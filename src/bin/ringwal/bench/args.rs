@@ -18,19 +18,25 @@ Example:
   ringwal bench /srv --threads 1,16,64 --size 100
 
 Lists are separated by commas; every combination is a case. Each case gets a new log in a \
-temporary directory that is removed afterwards. Before the measurement starts, a log gets one \
-record and prepares its segments, a full one and --spare-segments; the files of the raw limits \
-are allocated in advance, too. Times are in microseconds. stolen is the share of the processors' \
-time that the host of a virtual machine kept; its pauses are in the percentiles. x-floor is the \
-rate as a multiple of one pwrite + fdatasync at a time; x-ideal as a multiple of one direct write \
-of all outstanding records + fdatasync; x-hand as a multiple of the log that one would write by \
-hand, with as many threads or tasks. All take turns in the same round. By hand, threads share a \
-buffer with a mutex and condition variables, and one of them writes and syncs for all; tickets \
-and tasks have a channel, a writer thread and a oneshot for each record. --grow measures each \
-case again with nothing prepared, neither for the log nor by hand. x-first is the time of its \
-first append, in pwrites + fdatasyncs. --mode age takes --bytes, --ages, --size and --window. It \
-appends fixed amounts instead of running for --secs, and interleaves each aged log with a young \
-one.")]
+temporary directory that is removed afterwards. All logs of a case are on the disk together: two, \
+three with --beside-std, and twice as many with --grow. Before the measurement starts, a log gets \
+one record and prepares its segments, a full one and --spare-segments; the files of the raw limits \
+are allocated in advance, too.
+
+Times are in microseconds. stolen is the share of the processors' time that the host of a virtual \
+machine kept; its pauses are in the percentiles. x-floor is the rate as a multiple of one pwrite + \
+fdatasync at a time; x-ideal as a multiple of one direct write of all outstanding records + \
+fdatasync; x-hand as a multiple of the log that one would write by hand, with as many threads or \
+tasks. All take turns in the same round.
+
+By hand, threads share a buffer with a mutex and condition variables, and one of them writes and \
+syncs for all; tickets and tasks have a channel, a writer thread and a oneshot for each record.
+
+--grow measures each case again with nothing prepared, neither for the log nor by hand. x-first is \
+the time of its first append, in pwrites + fdatasyncs.
+
+--mode age takes --bytes, --ages, --size and --window. It appends fixed amounts instead of running \
+for --secs, and interleaves each aged log with a young one.")]
 pub(crate) struct BenchArgs {
     /// A directory on the file system to measure [default: the current one].
     pub(crate) dir: Option<PathBuf>,
@@ -96,8 +102,8 @@ pub(crate) struct BenchArgs {
     pub(crate) by_hand: bool,
     /// Prepare one segment of this length, and no spare; by hand, a file as long. If that holds a
     /// whole measurement, neither side makes room meanwhile. Turns are measured only in part: allow
-    /// for twice --secs, and for four times with slow flushes or thousands of tasks. Logs that grow
-    /// are not affected.
+    /// for twice --secs, and for four times with slow flushes or thousands of tasks. The report
+    /// says where it was too little. Logs that grow are not affected.
     #[arg(long, value_name = "BYTES", value_parser = parse_bytes)]
     pub(crate) prepare: Option<u64>,
     /// Measure each case also with a log that grows: no segment is prepared before its time starts.

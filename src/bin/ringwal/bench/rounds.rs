@@ -226,10 +226,13 @@ impl<'a> Bench<'a> {
         [floor, batch_bound]: [Option<f64>; 2],
         prepared: Option<f64>,
     ) -> Option<CaseRound> {
-        let LoadResult { sample, compared, engine } = loaded.next()?;
+        let LoadResult { sample, compared, is_outgrown, engine } = loaded.next()?;
         let Engine { backend, metrics, first_append } = engine?;
-        let on_std = self.beside.std.then(|| loaded.next()).flatten().map(|it| it.sample);
-        let by_hand = self.beside.hand.then(|| loaded.next()).flatten().map(|it| HandRound {
+        let others = [self.beside.std, self.beside.hand].map(|it| it.then(|| loaded.next())?);
+        let is_outgrown = is_outgrown || others.iter().flatten().any(|it| it.is_outgrown);
+        let [on_std, by_hand] = others;
+        let on_std = on_std.map(|it| it.sample);
+        let by_hand = by_hand.map(|it| HandRound {
             unexplained: self.is_unexplained(case, &it.sample),
             sample: it.sample,
             compared: it.compared,
@@ -244,6 +247,7 @@ impl<'a> Bench<'a> {
             to_std: to(on_std.as_ref().and_then(rate)),
             first_append_flushes: floor.filter(|_| case.grow).map(flushes),
             unexplained: self.is_unexplained(case, &sample),
+            is_outgrown,
             sample,
             compared,
             backend,

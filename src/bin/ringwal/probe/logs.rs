@@ -42,7 +42,7 @@ fn measure_one(
     let (mut loaded, _) = measure_load(setting, &case(appenders, tasks), log, (&[variant], &[]))?;
     // However slow the disk is, a turn ends with an acknowledgement.
     let nothing = || Failure::Invariant("a measurement ended without an append".to_owned());
-    let Some(LoadResult { ref sample, compared, engine: Some(engine) }) = loaded.pop() else {
+    let Some(LoadResult { ref sample, compared, engine: Some(engine), .. }) = loaded.pop() else {
         return Err(nothing());
     };
     Ok(LogLoad {

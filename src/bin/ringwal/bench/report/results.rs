@@ -51,6 +51,8 @@ pub(crate) struct CaseRound {
     pub(crate) first_append_flushes: Option<f64>,
     /// Whether the device flushes cannot explain the rate, where that can be judged.
     pub(crate) unexplained: Option<bool>,
+    /// The log, or one that it is compared with, wrote more than `--prepare` had made room for.
+    pub(crate) is_outgrown: bool,
     /// The log by hand, under the same load.
     pub(crate) by_hand: Option<HandRound>,
     /// The same log on the std backend.

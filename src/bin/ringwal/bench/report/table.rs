@@ -107,6 +107,7 @@ impl fmt::Display for Table<'_> {
         writeln!(f)?;
         if !self.results.cases.is_empty() {
             write_rows(f, &CASE_HEADING, self.results.cases.iter().map(case_row).collect())?;
+            write_outgrown(f, &self.results.cases)?;
             writeln!(f)?;
         }
         let by_hand = |case: &&CaseResult| case.rounds.iter().any(|it| it.by_hand.is_some());
@@ -173,6 +174,20 @@ impl fmt::Display for Beside<'_> {
             Err(reason) => write!(f, "flushes are not counted: {reason}"),
         }
     }
+}
+
+/// Names the cases that were not prepared for all of their time.
+fn write_outgrown(f: &mut fmt::Formatter<'_>, results: &[CaseResult]) -> fmt::Result {
+    let outgrown = results.iter().filter(|it| it.rounds.iter().any(|round| round.is_outgrown));
+    for CaseResult { case, .. } in outgrown {
+        let (mode, threads, size) = (case.mode, case.threads, case.size);
+        writeln!(
+            f,
+            "OUTGROWN: --mode {mode} --threads {threads} --size {size} wrote more than was \
+             prepared, so a log grew while it was measured. Raise --prepare."
+        )?;
+    }
+    Ok(())
 }
 
 fn case_row(result: &CaseResult) -> Vec<String> {

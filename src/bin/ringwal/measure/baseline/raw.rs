@@ -79,6 +79,10 @@ impl Baseline {
 const FILE_BYTES_MIN: u64 = 64 << 20;
 const BUFFERED_BYTES_MIN: u64 = 16 << 20;
 
+/// Longer writes come from huge pages, as the log's large batches do. Otherwise the log could be
+/// faster than its limit.
+const SMALL_BYTES_MAX: usize = 64 << 10;
+
 /// The prepared files.
 pub(crate) struct RawFiles {
     buffered: RawFile,
@@ -158,8 +162,12 @@ struct Writes {
 impl RawFile {
     fn write(&self, setting: &Setting<'_>, writes: &Writes) -> Result<Sample, Failure> {
         let failed = |error| Failure::Raw(self.path.clone(), error);
-        let mut buf = AlignedBuf::zeroed(writes.len);
-        fill(&mut buf, writes.len as u64);
+        let mut buf = match writes.len > SMALL_BYTES_MAX {
+            true => AlignedBuf::zeroed_huge(writes.len),
+            false => AlignedBuf::zeroed(writes.len),
+        };
+        let buf = &mut buf[..writes.len];
+        fill(buf, writes.len as u64);
         let mut latencies = Latencies::new();
         let wraps = writes.sync_each && !self.grows;
         let (mut ops, mut at) = (0, if wraps { self.next.load(Ordering::Relaxed) } else { 0 });
@@ -176,7 +184,7 @@ impl RawFile {
                 at = 0;
             }
             let since = Instant::now();
-            write_all_at(&self.file, &buf[..writes.len], at).map_err(failed)?;
+            write_all_at(&self.file, buf, at).map_err(failed)?;
             if writes.sync_each {
                 self.file.sync_data().map_err(failed)?;
             }
@@ -223,4 +231,31 @@ impl RawFile {
 /// Rounds up to the alignment of direct writes.
 pub(crate) fn padded(bytes: usize) -> usize {
     bytes.max(1).next_multiple_of(BUF_ALIGN)
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use super::*;
+
+    use crate::measure::machine::Device;
+    use crate::options::engine::tests::parse;
+    use crate::util::signal::Stop;
+
+    #[test]
+    fn each_turn_writes_on_where_the_last_one_ended_and_goes_round_the_file() {
+        const LEN: usize = 100;
+        let (dir, engine, stop) = (tempfile::tempdir().unwrap(), parse(&[]), Stop::new());
+        let device = Device::below(dir.path());
+        let one_write = Setting::new(&engine, &device, &stop, Duration::ZERO);
+        let file = RawFile::filled(dir.path().join("raw"), 3 * LEN as u64 + 1).unwrap();
+        let writes = Writes { len: LEN, records: 1, payload: LEN, sync_each: true };
+        for written in [1, 2, 3, 3] {
+            assert_eq!(file.write(&one_write, &writes).unwrap().writes, 1);
+            let bytes = std::fs::read(&file.path).unwrap();
+            let has_noise = |piece: &&[u8]| piece.iter().any(|&byte| byte != 0);
+            assert_eq!(bytes.chunks(LEN).filter(has_noise).count(), written);
+        }
+    }
 }

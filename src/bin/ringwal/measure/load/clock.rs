@@ -230,9 +230,10 @@ mod tests {
     use crate::util::signal::Stop;
 
     /// Runs the clock for two subjects and a raw limit, beside threads that `append` again and
-    /// again. Returns the samples.
+    /// again. It looks at the `batches` of both. Returns the samples.
     fn observed(
         (duration, threads): (Duration, usize),
+        batches: impl Fn() -> u64,
         append: impl Fn(&Seat<'_>, usize) + Sync,
         raw: impl Fn(),
     ) -> Vec<Sample> {
@@ -240,9 +241,8 @@ mod tests {
         let (engine, device, stop) = (parse(&[]), Device::below(dir.path()), Stop::new());
         let turn = duration / 4;
         let setting = Setting { turn, ..Setting::new(&engine, &device, &stop, duration) };
-        let (turns, batches) = (Turns::new(), AtomicU64::new(0));
-        let counts =
-            |_| Counts { batches: batches.fetch_add(1, Ordering::Relaxed), ..Counts::default() };
+        let turns = Turns::new();
+        let counts = |_| Counts { batches: batches(), ..Counts::default() };
         let raw: Raw<'_> = Box::new(|setting| {
             raw();
             let mut sample = sample(1, None);
@@ -264,6 +264,12 @@ mod tests {
         })
     }
 
+    /// A count of batches that grows by one in so many looks.
+    fn one_in(looks: u64) -> impl Fn() -> u64 {
+        let so_far = AtomicU64::new(0);
+        move || so_far.fetch_add(1, Ordering::Relaxed) / looks
+    }
+
     #[test]
     fn each_gets_its_time_and_nobody_else_appends_meanwhile() {
         let (duration, appending) = (Duration::from_millis(20), Mutex::new([0; 2]));
@@ -275,7 +281,7 @@ mod tests {
             appending[subject] -= 1;
         };
         let raw = || assert_eq!(*appending.lock().unwrap(), [0, 0]);
-        let samples = observed((duration, 8), append, raw);
+        let samples = observed((duration, 8), one_in(1), append, raw);
         assert!(samples.iter().all(|sample| sample.spent.elapsed >= duration), "{samples:?}");
         assert_eq!(samples[2].records, 4, "one for each turn, and none for settling");
     }
@@ -288,7 +294,17 @@ mod tests {
             while since.elapsed() < 10 * POLL {}
             counted[subject].fetch_add(u64::from(seat.counts(subject)), Ordering::Relaxed);
         };
-        observed((Duration::ZERO, 1), append, || {});
+        observed((Duration::ZERO, 1), one_in(1), append, || {});
         assert!(counted.iter().all(|counted| counted.load(Ordering::Relaxed) > 0));
+    }
+
+    #[test]
+    fn a_turn_lasts_until_a_batch_was_written_whatever_is_acknowledged_before() {
+        let append = |seat: &Seat<'_>, subject: usize| {
+            seat.counts(subject);
+            std::thread::yield_now();
+        };
+        let samples = observed((Duration::ZERO, 1), one_in(20), append, || {});
+        assert_eq!([samples[0].writes, samples[1].writes], [1, 1]);
     }
 }

@@ -42,6 +42,8 @@ pub(crate) struct LoadResult {
     pub(crate) sample: Sample,
     /// Records compared after the log was reopened: all that were acknowledged.
     pub(crate) compared: u64,
+    /// It wrote more than [`Setting::prepare`] had made room for.
+    pub(crate) is_outgrown: bool,
     /// The log by hand has none.
     pub(crate) engine: Option<Engine>,
 }
@@ -147,9 +149,11 @@ impl Subject {
         sample: Sample,
     ) -> Result<LoadResult, Failure> {
         let sample = Sample { records: measured, latencies, ..sample };
+        let room = setting.prepare.filter(|_| !self.variant.grow);
+        let is_outgrown = room.is_some_and(|room| self.counts().bytes > room);
         let Target::Log(log, first_append) = &self.target else {
             let compared = compare_by_hand(&self.path, self.run, self.size, &acked)?;
-            return Ok(LoadResult { sample, compared, engine: None });
+            return Ok(LoadResult { sample, compared, is_outgrown, engine: None });
         };
         log.close()?;
         let (backend, metrics) = (log.backend().clone(), log.metrics());
@@ -157,7 +161,7 @@ impl Subject {
         let compared = check(&log, self.run, self.size, &acked)?;
         log.close()?;
         let engine = Some(Engine { backend, metrics, first_append: *first_append });
-        Ok(LoadResult { sample, compared, engine })
+        Ok(LoadResult { sample, compared, is_outgrown, engine })
     }
 }
 
