@@ -9,8 +9,8 @@
 //! the write took a third of the time, and with its flush 0.7 of it (2026-12-21).
 //!
 //! Invariants:
-//! 1. An [`Allocation`] comes from the global allocator with exactly its `layout`, and is freed
-//!    with it once, after the last buffer in it.
+//! 1. An [`Allocation`] comes from the global allocator with exactly its `layout`, or is a mapping
+//!    of that size. It is freed in the same way, once, after the last buffer in it.
 //! 2. The buffers of an allocation do not overlap.
 //! 3. All of its bytes are initialised.
 //!
@@ -56,19 +56,34 @@ impl Allocation {
     fn zeroed(bytes: usize, align: usize) -> Allocation {
         let size = bytes.max(1).next_multiple_of(align);
         let layout = Layout::from_size_align(size + align, 1).expect("a size below isize::MAX");
-        // SAFETY: `layout` has a size of more than `align`, so it is not zero.
-        let start = unsafe { alloc_zeroed(layout) };
-        let Some(start) = NonNull::new(start) else { handle_alloc_error(layout) };
+        let start = match align {
+            #[cfg(target_os = "linux")]
+            HUGE_BYTES => map_huge(layout.size()),
+            // SAFETY: `layout` has a size of more than `align`, so it is not zero.
+            _ => NonNull::new(unsafe { alloc_zeroed(layout) }),
+        };
+        let Some(start) = start else { handle_alloc_error(layout) };
         // SAFETY: the next multiple of `align` is at most that far away, and `size` bytes follow.
         let aligned = unsafe { start.add(start.align_offset(align)) };
-        #[cfg(target_os = "linux")]
-        if align == HUGE_BYTES {
-            // SAFETY: the pages belong to this allocation, and the advice changes no content. If it
-            // is refused, usual pages do.
-            unsafe { libc::madvise(aligned.as_ptr().cast(), size, libc::MADV_HUGEPAGE) };
-        }
         Allocation { start, layout, aligned, size, align }
     }
+}
+
+/// Maps zeros that become huge pages where they are touched, if the system has some. The heap would
+/// not do: what it hands out again keeps the small pages that it had.
+#[cfg(target_os = "linux")]
+fn map_huge(bytes: usize) -> Option<NonNull<u8>> {
+    let access = libc::PROT_READ | libc::PROT_WRITE;
+    let kind = libc::MAP_PRIVATE | libc::MAP_ANONYMOUS;
+    // SAFETY: a new mapping at an address of the system's choice touches no other memory.
+    let start = unsafe { libc::mmap(std::ptr::null_mut(), bytes, access, kind, -1, 0) };
+    if start == libc::MAP_FAILED {
+        return None;
+    }
+    // SAFETY: this is that mapping, and the advice changes no content. If it is refused, usual
+    // pages do.
+    unsafe { libc::madvise(start, bytes, libc::MADV_HUGEPAGE) };
+    NonNull::new(start.cast())
 }
 
 // SAFETY: the allocation itself reads and writes no byte; its buffers do, each its own.
@@ -78,8 +93,14 @@ unsafe impl Sync for Allocation {}
 
 impl Drop for Allocation {
     fn drop(&mut self) {
-        // SAFETY: invariant 1, and nothing can use the memory after the last buffer is gone.
-        unsafe { dealloc(self.start.as_ptr(), self.layout) }
+        let (start, layout) = (self.start.as_ptr(), self.layout);
+        match self.align {
+            #[cfg(target_os = "linux")]
+            // SAFETY: invariant 1, and nothing can use the memory after the last buffer is gone.
+            HUGE_BYTES => _ = unsafe { libc::munmap(start.cast(), layout.size()) },
+            // SAFETY: as above.
+            _ => unsafe { dealloc(start, layout) },
+        }
     }
 }
 
@@ -325,6 +346,21 @@ mod tests {
         assert!((1..).zip(&buffers).all(|(mark, buf)| buf.iter().all(|&byte| byte == mark)));
         buffers.drain(..).for_each(|buf| pool.give_back(buf));
         assert!(pool.take(10, 0, false).unwrap().is_huge(), "they are used again");
+    }
+
+    #[test]
+    #[cfg(all(target_os = "linux", not(miri)))]
+    fn huge_pages_are_new_memory_also_where_the_heap_has_some_to_use_again() {
+        for _ in 0..2 {
+            drop(std::hint::black_box(vec![1_u8; 4 * HUGE_BYTES]));
+        }
+        let mut buf = AlignedBuf::zeroed_huge(1);
+        let mut resident = [0_u8; HUGE_BYTES / BUF_ALIGN];
+        // SAFETY: the buffer begins at a page, and no page is smaller than `BUF_ALIGN`: so there is
+        // a byte for each.
+        let told =
+            unsafe { libc::mincore(buf.as_mut_ptr().cast(), buf.len(), resident.as_mut_ptr()) };
+        assert_eq!((told, resident.iter().filter(|&page| page & 1 == 1).count()), (0, 0));
     }
 
     #[test]
