@@ -101,6 +101,25 @@ impl WalHandle {
         self.log.flush_async().await.map(u64::from)
     }
 
+    /// Blocks until the event `seq` is durable. If it is not appended yet, another thread has to
+    /// append up to it.
+    ///
+    /// # Errors
+    ///
+    /// As [`Log::wait_durable`].
+    pub fn wait_durable(&self, seq: u64) -> Result<()> {
+        self.log.wait_durable(Seq::new(seq))
+    }
+
+    /// [`wait_durable`](Self::wait_durable) without blocking a thread, in any runtime.
+    ///
+    /// # Errors
+    ///
+    /// As [`Log::wait_durable`].
+    pub async fn wait_durable_async(&self, seq: u64) -> Result<()> {
+        self.log.wait_durable_async(Seq::new(seq)).await
+    }
+
     /// Runs one step of a log on a simulated disk; see [`Log::step`].
     #[cfg(any(test, feature = "sim"))]
     pub fn step(&self) -> bool {
@@ -125,6 +144,27 @@ impl WalHandle {
     /// As [`checkpoint`](Self::checkpoint).
     pub async fn checkpoint_async(&self, seq: u64) -> Result<()> {
         self.log.checkpoint_async(Seq::new(seq), []).await
+    }
+
+    /// [`checkpoint`](Self::checkpoint) at `seq` and [`truncate_before`](Self::truncate_before)
+    /// what it covers, in one step: after a crash both have happened, or neither. Appends go on
+    /// meanwhile.
+    ///
+    /// # Errors
+    ///
+    /// As [`checkpoint`](Self::checkpoint).
+    pub fn checkpoint_and_truncate(&self, seq: u64) -> Result<Truncated> {
+        self.log.checkpoint_and_truncate(Seq::new(seq), [])
+    }
+
+    /// [`checkpoint_and_truncate`](Self::checkpoint_and_truncate) without blocking a thread, in any
+    /// runtime.
+    ///
+    /// # Errors
+    ///
+    /// As [`checkpoint`](Self::checkpoint).
+    pub async fn checkpoint_and_truncate_async(&self, seq: u64) -> Result<Truncated> {
+        self.log.checkpoint_and_truncate_async(Seq::new(seq), []).await
     }
 
     /// Frees the segments that have only events before `seq`, oldest first. Events after the

@@ -171,6 +171,34 @@ fn simulated(disk: &SimDisk, entries: usize) -> WalHandle {
 }
 
 #[test]
+fn the_watermark_is_waited_for_by_threads_and_by_tasks() {
+    let wal = simulated(&SimDisk::new(1), 10);
+    let mut waits = Box::pin(wal.wait_durable_async(2));
+    assert!(poll_once(&mut waits).is_pending());
+    let first = wal.at(Durability::Queued).submit(event(1)).unwrap();
+    assert_eq!((first.seq(), wal.durable_seq()), (1, 0));
+    wal.wait_durable(first.seq()).unwrap();
+    assert_eq!(wal.durable_seq(), 1);
+    assert!(poll_once(&mut waits).is_pending());
+    wal.append(event(2)).unwrap();
+    assert!(matches!(poll_once(&mut waits), Poll::Ready(Ok(()))));
+}
+
+#[test]
+fn one_call_makes_a_checkpoint_and_frees_what_it_covers() {
+    let dir = tempfile::tempdir().unwrap();
+    let config = WalConfig { dir: dir.path().into(), segment_size: 128, ..WalConfig::default() };
+    let (wal, _, _) = WalHandle::open(config.clone()).unwrap();
+    (1..=6).for_each(|n| assert_eq!(wal.append(event(n)).unwrap(), n));
+    assert!(matches!(wal.checkpoint_and_truncate(7), Err(Error::OutOfRange { .. })));
+    assert_eq!(wal.checkpoint_and_truncate(2).unwrap().first_seq.get(), 3);
+    assert_eq!(block_on(wal.checkpoint_and_truncate_async(4)).unwrap().first_seq.get(), 5);
+    wal.shutdown().unwrap();
+    let (_, events, report) = WalHandle::open(config).unwrap();
+    assert_eq!((events, report.checkpoint_seq), (vec![event(5), event(6)], 4));
+}
+
+#[test]
 fn a_duplicate_is_as_durable_as_it_asks_whatever_the_first_event_asked() {
     const LEVELS: [Durability; 3] = [Durability::Queued, Durability::Written, Durability::Synced];
     let (disk, mut n) = (SimDisk::new(1), 0);

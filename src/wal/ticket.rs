@@ -24,6 +24,7 @@ pub(super) const DUPLICATE: u64 = 0;
 /// let (wal, _, _) = WalHandle::open(config)?;
 /// let event = SignalEvent { entity_id: 1, signal_type: 0, weight: 1.0, timestamp_nanos: 5 };
 /// let (first, second) = (wal.submit(event)?, wal.submit(event)?);
+/// assert_eq!((first.seq(), second.seq()), (1, 0)); // known at once
 /// assert_eq!((first.wait()?, second.wait()?), (1, 0));
 /// # Ok::<(), Box<dyn std::error::Error>>(())
 /// ```
@@ -36,6 +37,12 @@ pub struct EventCommit {
 }
 
 impl EventCommit {
+    /// The sequence number of the event, or 0 for a duplicate. It counts only once the ticket is
+    /// done.
+    pub fn seq(&self) -> u64 {
+        self.seq
+    }
+
     /// Blocks until the event is durable. Returns its sequence number, or 0 for a duplicate.
     ///
     /// # Errors
