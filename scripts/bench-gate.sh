@@ -24,8 +24,8 @@
 #   linked    the cells of the table with linked write + fdatasync: shown, not judged
 #   all       everything
 # A prepared log has room for the whole measurement before its time starts, and so has the file by
-# hand: SMALL_ROOM (192MiB) for 100 B, LARGE_ROOM (1GiB) for 16 KiB. Raise them with SECS, and on a
-# faster machine. Needs 3.5 GiB of room.
+# hand: SMALL_ROOM (256MiB) for 100 B, LARGE_ROOM (1GiB) for 16 KiB. Raise them with SECS, and on a
+# faster machine: a case that outgrows its room is a missed goal. Needs 3.5 GiB of room.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 parts=table
@@ -70,6 +70,7 @@ tables=$(mktemp -d)
 trap 'rm -rf "$tables"' EXIT
 goals=0
 missed=0
+outgrown=()
 begun=$SECONDS
 
 # takes PART: whether it was asked for.
@@ -82,6 +83,9 @@ measure() {
     local name=$1
     shift
     keep "$name" "$ringwal" bench "$dir" --rounds "$rounds" --secs "$secs" "$@"
+    if [[ " $* " == *" --prepare "* ]] && grep -q '^OUTGROWN' "$tables/$name"; then
+        outgrown+=("$name")
+    fi
 }
 
 # keep NAME COMMAND...: runs a command and keeps its table under NAME. If that fails, all of its
@@ -175,7 +179,7 @@ list() {
     local IFS=,
     echo "$*"
 }
-small=(--size 100 --prepare "${SMALL_ROOM:-192MiB}")
+small=(--size 100 --prepare "${SMALL_ROOM:-256MiB}")
 burst=(--prepare "${LARGE_ROOM:-1GiB}")
 # Without a ring there would be nothing to show, so it is asked for.
 ring=(--backend uring)
@@ -445,6 +449,9 @@ echo
 printf '%-78s %8s  %-8s %s\n' case reached goal verdict
 for part in crowd tasks large first hogs limits recovery age streams peers linked; do
     ! takes "$part" || "judge_$part"
+done
+for name in ${outgrown[@]+"${outgrown[@]}"}; do
+    verdict "$name: room for the whole measurement; raise SMALL_ROOM or LARGE_ROOM" - ">=" 1
 done
 echo
 echo "$((goals - missed)) of $goals goals reached in $((SECONDS - begun)) s," \

@@ -266,18 +266,24 @@ fn a_log_has_its_segments_before_its_time_starts() {
 
 #[test]
 fn a_case_that_needs_more_room_than_was_prepared_is_named() {
-    // One batch is longer than the small room. The large one takes a thread that thinks so long
-    // ten seconds or more.
-    for (room, is_outgrown) in [("64KiB", true), ("40MiB", false)] {
+    // One batch is longer than the small rooms. The large one takes a thread that thinks so long
+    // about ten seconds to fill.
+    for (room, is_outgrown) in [
+        (["--prepare", "64KiB"], true),
+        (["--prepare", "40MiB"], false),
+        (["--segment-bytes", "32KiB"], true),
+    ] {
         let dir = tempfile::tempdir().unwrap();
         let args = ["bench", "--secs", "0.001", "--rounds", "1", "--floors", "false", "--grow"];
         let load = ["--threads", "1", "--size", "1000", "--mode", "batch", "--window", "70"];
-        let more = ["--think-us", "20000", "--prepare", room];
-        let output = run(&[&args[..], &load, &more].concat(), dir.path());
+        let more = ["--think-us", "20000"];
+        let output = run(&[&args[..], &load, &more, &room].concat(), dir.path());
         assert_exit(&output, 0);
         let table = String::from_utf8(output.stdout).unwrap();
-        let named = table.matches("OUTGROWN: --mode batch --threads 1 --size 1000").count();
-        assert_eq!(named, usize::from(is_outgrown), "{table}");
+        let says = |row: &Vec<_>| row.contains(&("outgrown".into(), "YES".into()));
+        let prepared_and_growing: Vec<bool> = rows(&table, "mode").iter().map(says).collect();
+        assert_eq!(prepared_and_growing, [is_outgrown, false], "{table}");
+        assert_eq!(table.contains("OUTGROWN"), is_outgrown, "{table}");
     }
 }
 

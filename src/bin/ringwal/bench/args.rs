@@ -30,7 +30,8 @@ fdatasync; x-hand as a multiple of the log that one would write by hand, with as
 tasks. All take turns in the same round.
 
 By hand, threads share a buffer with a mutex and condition variables, and one of them writes and \
-syncs for all; tickets and tasks have a channel, a writer thread and a oneshot for each record.
+syncs for all; tickets and tasks have a channel, a writer thread and a oneshot for each record. \
+They wait for their write also with --durability queued.
 
 --grow measures each case again with nothing prepared, neither for the log nor by hand. x-first is \
 the time of its first append, in pwrites + fdatasyncs.
@@ -80,7 +81,8 @@ pub(crate) struct BenchArgs {
     #[arg(long, value_name = "LIST", value_delimiter = ',', default_value = "1,4,16",
           value_parser = clap::value_parser!(u64).range(1..=AGE_MAX))]
     pub(crate) ages: Vec<u64>,
-    /// Duration of each measurement, in seconds.
+    /// Duration of each measurement, in seconds. To compare each record afterwards takes up to 100
+    /// bytes of memory for it.
     #[arg(long, value_name = "S", default_value = "1", value_parser = parse_secs)]
     pub(crate) secs: Duration,
     /// The logs of a case and their raw limits take turns of so many milliseconds, until each has
@@ -102,8 +104,8 @@ pub(crate) struct BenchArgs {
     pub(crate) by_hand: bool,
     /// Prepare one segment of this length, and no spare; by hand, a file as long. If that holds a
     /// whole measurement, neither side makes room meanwhile. Turns are measured only in part: allow
-    /// for twice --secs, and for four times with slow flushes or thousands of tasks. The report
-    /// says where it was too little. Logs that grow are not affected.
+    /// for twice --secs, and for four times with slow flushes or thousands of tasks. The column
+    /// outgrown says where it was too little. Logs that grow are not affected.
     #[arg(long, value_name = "BYTES", value_parser = parse_bytes)]
     pub(crate) prepare: Option<u64>,
     /// Measure each case also with a log that grows: no segment is prepared before its time starts.

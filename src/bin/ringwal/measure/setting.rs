@@ -51,6 +51,12 @@ impl<'a> Setting<'a> {
         self.prepare.map_or(self.engine.segments(), |bytes| (bytes, 0))
     }
 
+    /// The bytes of all of them.
+    pub(crate) fn prepared_bytes(&self) -> u64 {
+        let (bytes, spares) = self.prepared_segments();
+        bytes.saturating_mul(1 + spares as u64)
+    }
+
     /// The same setting with a shorter duration, for the time before a measurement: effects of
     /// earlier work, such as discards and throttling, should have ended.
     pub(crate) fn warm_up(&self) -> Setting<'a> {

@@ -51,7 +51,7 @@ pub(crate) struct CaseRound {
     pub(crate) first_append_flushes: Option<f64>,
     /// Whether the device flushes cannot explain the rate, where that can be judged.
     pub(crate) unexplained: Option<bool>,
-    /// The log, or one that it is compared with, wrote more than `--prepare` had made room for.
+    /// The log, or one that it is compared with, wrote more than was prepared.
     pub(crate) is_outgrown: bool,
     /// The log by hand, under the same load.
     pub(crate) by_hand: Option<HandRound>,
@@ -139,6 +139,10 @@ impl CaseResult {
 
     pub(crate) fn compared(&self) -> u64 {
         self.rounds.iter().map(|round| round.compared).sum()
+    }
+
+    pub(crate) fn is_outgrown(&self) -> bool {
+        self.rounds.iter().any(|round| round.is_outgrown)
     }
 
     pub(crate) fn is_unexplained(&self) -> bool {

@@ -22,7 +22,7 @@ pub(crate) struct Table<'a> {
     pub(crate) results: &'a Results,
 }
 
-const CASE_HEADING: [&str; 35] = [
+const CASE_HEADING: [&str; 36] = [
     "mode",
     "threads",
     "size",
@@ -30,6 +30,7 @@ const CASE_HEADING: [&str; 35] = [
     "think",
     "burst",
     "segments",
+    "outgrown",
     "acked/s",
     "p50",
     "p99",
@@ -107,7 +108,6 @@ impl fmt::Display for Table<'_> {
         writeln!(f)?;
         if !self.results.cases.is_empty() {
             write_rows(f, &CASE_HEADING, self.results.cases.iter().map(case_row).collect())?;
-            write_outgrown(f, &self.results.cases)?;
             writeln!(f)?;
         }
         let by_hand = |case: &&CaseResult| case.rounds.iter().any(|it| it.by_hand.is_some());
@@ -124,6 +124,13 @@ impl fmt::Display for Table<'_> {
         }
         if !self.results.baselines.is_empty() {
             self.write_baselines(f)?;
+        }
+        if self.results.cases.iter().any(CaseResult::is_outgrown) {
+            writeln!(
+                f,
+                "OUTGROWN: in those rows more was written than had been prepared, so a log grew \
+                 while it was measured. --prepare gives it more room."
+            )?;
         }
         if self.results.cases.iter().any(CaseResult::is_unexplained)
             || self.results.baselines.iter().any(BaselineResult::is_unexplained)
@@ -176,20 +183,6 @@ impl fmt::Display for Beside<'_> {
     }
 }
 
-/// Names the cases that were not prepared for all of their time.
-fn write_outgrown(f: &mut fmt::Formatter<'_>, results: &[CaseResult]) -> fmt::Result {
-    let outgrown = results.iter().filter(|it| it.rounds.iter().any(|round| round.is_outgrown));
-    for CaseResult { case, .. } in outgrown {
-        let (mode, threads, size) = (case.mode, case.threads, case.size);
-        writeln!(
-            f,
-            "OUTGROWN: --mode {mode} --threads {threads} --size {size} wrote more than was \
-             prepared, so a log grew while it was measured. Raise --prepare."
-        )?;
-    }
-    Ok(())
-}
-
 fn case_row(result: &CaseResult) -> Vec<String> {
     let case = &result.case;
     let median = |figure, digits| number(result.median(figure), digits);
@@ -203,6 +196,7 @@ fn case_row(result: &CaseResult) -> Vec<String> {
         case.think.as_micros().to_string(),
         case.burst.to_string(),
         case.segments().to_owned(),
+        if result.is_outgrown() { "YES" } else { "no" }.to_owned(),
         median(Figure::PerSecond, 0),
         median(Figure::P50, 0),
         median(Figure::P99, 0),

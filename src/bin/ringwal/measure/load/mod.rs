@@ -54,8 +54,9 @@ pub(crate) fn measure(
     let open = |(number, &variant): (usize, _)| {
         Subject::open(setting, case, variant, (dir.join(number.to_string()), run))
     };
-    let subjects: Arc<[Subject]> =
-        variants.iter().enumerate().map(open).collect::<Result<_, _>>()?;
+    // Those that grow are last. Their first append is timed, so it comes before the others' zeros.
+    let opened: Vec<_> = variants.iter().enumerate().rev().map(open).collect::<Result<_, _>>()?;
+    let subjects: Arc<[Subject]> = opened.into_iter().rev().collect();
     let turns = Arc::new(Turns::new());
     let counts = |subject: usize| subjects[subject].counts();
     // A thread that thinks does not append, and may think for longer than a turn.

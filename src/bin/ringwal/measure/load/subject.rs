@@ -42,7 +42,7 @@ pub(crate) struct LoadResult {
     pub(crate) sample: Sample,
     /// Records compared after the log was reopened: all that were acknowledged.
     pub(crate) compared: u64,
-    /// It wrote more than [`Setting::prepare`] had made room for.
+    /// It wrote more than was prepared for it.
     pub(crate) is_outgrown: bool,
     /// The log by hand has none.
     pub(crate) engine: Option<Engine>,
@@ -149,8 +149,7 @@ impl Subject {
         sample: Sample,
     ) -> Result<LoadResult, Failure> {
         let sample = Sample { records: measured, latencies, ..sample };
-        let room = setting.prepare.filter(|_| !self.variant.grow);
-        let is_outgrown = room.is_some_and(|room| self.counts().bytes > room);
+        let is_outgrown = !self.variant.grow && self.counts().bytes > setting.prepared_bytes();
         let Target::Log(log, first_append) = &self.target else {
             let compared = compare_by_hand(&self.path, self.run, self.size, &acked)?;
             return Ok(LoadResult { sample, compared, is_outgrown, engine: None });
@@ -182,8 +181,7 @@ fn open_by_hand(
     grow: bool,
     path: &Path,
 ) -> Result<Target, Failure> {
-    let (bytes, spares) = setting.prepared_segments();
-    let prepared = if grow { 0 } else { bytes.saturating_mul(1 + spares as u64) };
+    let prepared = if grow { 0 } else { setting.prepared_bytes() };
     let file = HandFile::create(path, prepared, setting.engine.is_synced())?;
     let written = file.written();
     Ok(match mode {
