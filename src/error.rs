@@ -323,7 +323,7 @@ impl fmt::Display for Error {
             Error::InWaker => write!(
                 f,
                 "a waker must not block; let the task that it wakes make the call, or use \
-                 try_append"
+                 try_submit"
             ),
             Error::Import { path, offset, reason } => {
                 write!(f, "byte {offset} of {}: {reason}; nothing was imported", path.display())

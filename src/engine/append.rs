@@ -86,7 +86,8 @@ impl Log {
 
     /// Waits for room for one record of so many bytes, or for a batch of so many with its heads (8
     /// bytes for each record after the first), without blocking a thread and in the order of
-    /// arrival. What is submitted with the [`Permit`] is not refused for room.
+    /// arrival. What is submitted with the [`Permit`] neither waits nor is refused for room, unless
+    /// the log is rotated or its end truncated meanwhile: see [`Permit::submit`].
     ///
     /// Use or drop a permit before you wait for more room, here or in an append. Else you may wait
     /// for ever: for the room that you hold, or behind somebody who needs it.

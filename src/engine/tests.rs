@@ -215,7 +215,7 @@ fn a_full_disk_refuses_appends_until_there_is_room() {
 }
 
 #[test]
-fn try_append_never_waits_and_reports_a_full_disk() {
+fn try_submit_never_waits_and_reports_a_full_disk() {
     let dir = tempfile::tempdir().unwrap();
     let full =
         QueueFault { kind: "prepare", nth: 0, error: io::ErrorKind::StorageFull, for_good: true };

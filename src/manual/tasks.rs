@@ -36,6 +36,10 @@
 //! | [`try_submit`](crate::Log::try_submit) | an error | a [`Commit`](crate::Commit) to await |
 //! | [`submit`](crate::Log::submit) | the thread blocks: not for tasks | a `Commit` |
 //!
+//! A permit's `submit` blocks in one case: while another thread is in `rotate`, `truncate_after` or
+//! `restart_at`, for about two flushes. A program that calls those beside its tasks should use
+//! `append_async`.
+//!
 //! Records become durable in the order of their numbers. So a task with many synced records
 //! outstanding only has to await the newest commit.
 //!

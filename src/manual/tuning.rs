@@ -97,7 +97,7 @@
 //! | `durability` | `Synced` | the last moments before a power cut may be lost |
 //! | `strategy` | measured | `ringwal bench --strategy` shows another to be better for you |
 //! | `queue_depth` (`--depth`) | 2 | the drive flushes concurrently; not for `write-then-sync` |
-//! | `gather` | on | tails matter more than flushes: off, nothing is held and nothing spins |
+//! | `gather` | on | tails matter more than flushes: off, no batch is held |
 //! | `inline` | on | appending threads must never do I/O themselves |
 //! | `batch_delay` | 0 | clients are few and sparse, and the disk is paid for by the flush |
 //! | `batch_bytes`, `batch_records` | 1 MiB, 65,536 | one write must not hold up so many records |
