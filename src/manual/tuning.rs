@@ -82,10 +82,10 @@
 //! asked for never changes.
 //!
 //! `linked` takes one system call per batch, but always a hand-over to the ring thread and to a
-//! kernel worker. On the virtual disk that was measured, that halves the rate of one thread, and of
-//! threads on a busy machine. It is level with `write-then-sync` for 64 to 256 threads, thousands
-//! of tasks and large records, and nowhere clearly ahead. Try it on a drive that serves several
-//! flushes at once: it keeps `queue_depth` batches in flight.
+//! kernel worker. On the virtual disk that was measured, that costs up to 16 threads about a
+//! quarter of their rate, and threads on a busy machine about half. It is within a tenth of
+//! `write-then-sync` for thousands of tasks and for 64 threads, and nowhere clearly ahead. Try it
+//! on a drive that serves several flushes at once: it keeps `queue_depth` batches in flight.
 //!
 //! # The options
 //!
