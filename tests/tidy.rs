@@ -331,7 +331,7 @@ fn the_command_uses_its_streams_through_one_module() {
     ] {
         assert_eq!(count("src/bin/ringwal/a.rs", text), 1, "{text}");
     }
-    assert_eq!(count("src/bin/ringwal/output/stream.rs", "fn f() { io::stdout(); }"), 0);
+    assert_eq!(count("src/bin/ringwal/output/stdio.rs", "fn f() { io::stdout(); }"), 0);
     assert_eq!(count("src/bin/ringwal/a.rs", "use crate::stream::stdout; fn f() { stdout(); }"), 0);
     let tested = "#[cfg(test)]\nmod tests {\n fn f() { println!(); }\n}\n";
     assert_eq!(count("src/bin/ringwal/a.rs", tested), 0);
@@ -339,7 +339,7 @@ fn the_command_uses_its_streams_through_one_module() {
 
 /// Calls that panic, give up or end the process if a stream of the command fails.
 fn streams(source: &Source) -> Vec<String> {
-    const MODULE: &str = "src/bin/ringwal/output/stream.rs";
+    const MODULE: &str = "src/bin/ringwal/output/stdio.rs";
     const PRINTS: [&str; 7] =
         ["println!", "print!", "eprintln!", "eprint!", "dbg!", "error.exit()", "Args::parse()"];
     const NAMES: [&str; 3] = ["stdout", "stderr", "stdin"];
@@ -353,7 +353,7 @@ fn streams(source: &Source) -> Vec<String> {
             && words(line).any(|word| NAMES.contains(&word));
         is_io || PRINTS.iter().any(|print| line.contains(print))
     });
-    bad.map(|(_, number)| source.complaint(number, "streams are for stream.rs")).collect()
+    bad.map(|(_, number)| source.complaint(number, "streams are for stdio.rs")).collect()
 }
 
 #[test]

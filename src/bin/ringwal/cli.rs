@@ -4,28 +4,29 @@ use std::process::ExitCode;
 
 use clap::{CommandFactory, Parser, Subcommand};
 
-use crate::append::AppendArgs;
-use crate::backup::BackupArgs;
-use crate::bench::BenchArgs;
-use crate::checkpoint::CheckpointArgs;
-use crate::dump::DumpArgs;
-use crate::export::ExportArgs;
-use crate::generate::{CompletionsArgs, ManArgs};
-use crate::import::ImportArgs;
-use crate::inspect::InspectArgs;
-use crate::output::exit::Failure;
-use crate::probe::ProbeArgs;
-use crate::recover::RecoverArgs;
-use crate::salvage::SalvageArgs;
-use crate::soak::{SoakArgs, WriterArgs};
-use crate::stat::StatArgs;
-use crate::tail::TailArgs;
-use crate::truncate::TruncateArgs;
-use crate::verify::VerifyArgs;
-use crate::{
-    append, backup, bench, checkpoint, dump, export, generate, import, inspect, probe, recover,
-    salvage, soak, stat, tail, truncate, verify,
+use crate::commands::append::AppendArgs;
+use crate::commands::backup::BackupArgs;
+use crate::commands::checkpoint::CheckpointArgs;
+use crate::commands::dump::DumpArgs;
+use crate::commands::export::ExportArgs;
+use crate::commands::import::ImportArgs;
+use crate::commands::inspect::InspectArgs;
+use crate::commands::recover::RecoverArgs;
+use crate::commands::salvage::SalvageArgs;
+use crate::commands::shell_files::{CompletionsArgs, ManArgs};
+use crate::commands::stat::StatArgs;
+use crate::commands::tail::TailArgs;
+use crate::commands::truncate::TruncateArgs;
+use crate::commands::verify::VerifyArgs;
+use crate::commands::{
+    append, backup, checkpoint, dump, export, import, inspect, recover, salvage, shell_files, stat,
+    tail, truncate, verify,
 };
+use crate::lab::bench::BenchArgs;
+use crate::lab::probe::ProbeArgs;
+use crate::lab::soak::{SoakArgs, WriterArgs};
+use crate::lab::{bench, probe, soak};
+use crate::output::exit::Failure;
 
 const EXIT_CODES: &str = "\
 Exit codes, the same for every command:
@@ -118,8 +119,8 @@ impl Command {
             Command::Probe(args) => probe::run(args),
             Command::Bench(args) => bench::run(args),
             Command::Soak(args) => soak::run(args),
-            Command::Completions(args) => generate::completions(args, Args::command()),
-            Command::Man(args) => generate::man(args, Args::command()),
+            Command::Completions(args) => shell_files::completions(args, Args::command()),
+            Command::Man(args) => shell_files::man(args, Args::command()),
             Command::SoakWriter(args) => soak::run_writer(args),
         }
     }

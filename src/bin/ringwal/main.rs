@@ -18,53 +18,35 @@
 //! 2. Commands that only read do not modify the log and take no lock, so they can run beside a live
 //!    writer. The others refuse a log that is in use.
 //! 3. Standard output carries data; standard error carries messages for people.
-//! 4. All access to the standard streams goes through `output::stream`, which also documents how
+//! 4. All access to the standard streams goes through `output::stdio`, which also documents how
 //!    their errors are handled.
 //!
 //! The command uses only the public API of the crate.
 //!
-//! `cli` is on top and names every command. Each command has a file or a folder of its own and
-//! imports no other command. What they share lies below them: `measure`, `page`, `output`,
-//! `options` and `util` (checked in `tests/tidy/circles.rs`).
+//! `cli` names every command. `commands` has those that work on a log, and `lab` those that
+//! measure. Both use `output`, `options` and `util`. `tests/repo` checks these layers.
 
-mod append;
-mod backup;
-mod bench;
-mod checkpoint;
 mod cli;
-mod dump;
-mod export;
-mod generate;
-mod import;
-mod inspect;
-mod measure;
+mod commands;
+mod lab;
 mod options;
 mod output;
-mod page;
-mod probe;
-mod recover;
-mod salvage;
-mod soak;
-mod stat;
-mod tail;
-mod truncate;
 mod util;
-mod verify;
 
 use std::process::ExitCode;
 
 use clap::{CommandFactory, Parser};
 
 use cli::Args;
-use output::refused;
-use output::stream::say_also;
+use output::stdio::say_also;
+use output::usage;
 use util::system;
 
 fn main() -> ExitCode {
     system::ignore_file_size_signal();
     let result = match Args::try_parse() {
         Ok(args) => args.command.run(),
-        Err(error) => refused::tell(&error, Args::command()).map(ExitCode::from),
+        Err(error) => usage::tell(&error, Args::command()).map(ExitCode::from),
     };
     result.unwrap_or_else(|failure| {
         say_also(format_args!("ringwal: {failure}"));

@@ -9,7 +9,7 @@ use ringwal::replication::ShardId;
 use ringwal::wal::segment::segment_filename;
 use ringwal::{Error, Kind};
 
-use crate::util::holder::holder;
+use crate::util::lock_holder::holder;
 
 /// Maximum number of shards that a message lists.
 const SHARDS_SHOWN: usize = 8;

@@ -4,7 +4,7 @@
 use ringwal::{Log, Recovery};
 
 use crate::output::exit::Failure;
-use crate::output::stream::say;
+use crate::output::stdio::say;
 
 /// Tells the losses where the whole report is not printed.
 pub(crate) fn tell_losses(found: &Recovery) -> Result<(), Failure> {

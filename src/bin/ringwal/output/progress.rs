@@ -4,7 +4,7 @@ use std::fmt;
 
 use indicatif::{ProgressBar, ProgressState, ProgressStyle};
 
-use crate::output::stream::{stderr_is_terminal, stdout_is_terminal};
+use crate::output::stdio::{stderr_is_terminal, stdout_is_terminal};
 
 /// The progress of the records.
 #[derive(Debug)]

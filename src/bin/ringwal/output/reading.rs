@@ -16,7 +16,7 @@ use crate::output::exit::Failure;
 use crate::output::losses::tell_losses;
 use crate::output::progress::Progress;
 use crate::output::records::print_each;
-use crate::output::stream::{print, say_also};
+use crate::output::stdio::{print, say_also};
 
 /// A log that was opened to print it.
 #[derive(Debug)]

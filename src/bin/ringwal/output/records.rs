@@ -12,7 +12,7 @@ use ringwal::{Error, Record, Result};
 use crate::options::format::{Format, Framing};
 use crate::output::exit::Failure;
 use crate::output::json::{Integer, Weight};
-use crate::output::stream::{say_also, stdout, unless_closed};
+use crate::output::stdio::{say_also, stdout, unless_closed};
 
 /// The first 16 hex digits of the BLAKE3 hash of a record, as acknowledgements and `--format
 /// digest` show it.

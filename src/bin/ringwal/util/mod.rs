@@ -1,7 +1,6 @@
-//! Helpers below every command: processes, signals, random numbers, system calls.
+//! Helpers below every command: file locks, signals, random numbers, system calls.
 
-pub(crate) mod holder;
-pub(crate) mod process;
+pub(crate) mod lock_holder;
 pub(crate) mod random;
 pub(crate) mod signal;
 pub(crate) mod system;

@@ -1,0 +1,106 @@
+//! `ringwal checkpoint`: shows the last checkpoint of a log, or sets one.
+
+use std::path::{Path, PathBuf};
+use std::process::ExitCode;
+
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
+use ringwal::replication::ShardId;
+use ringwal::{Checkpoint, Error, Log, Seq};
+use serde_json::json;
+
+use crate::options::log_dir::{knows_what_it_needs, log_dir, require_log};
+use crate::output::exit::Failure;
+use crate::output::json::exact;
+use crate::output::reading::verified;
+use crate::output::stdio::print;
+use crate::util::time;
+
+/// `ringwal checkpoint`.
+#[derive(Debug, clap::Args)]
+#[command(after_help = "\
+Examples:
+  ringwal checkpoint /srv/log                 # the last one; also beside a live writer
+  ringwal checkpoint /srv/log --set 4711      # everything up to record 4711 is safe elsewhere
+
+A service sets its own checkpoints. Set one by hand only when you know what the service has applied:
+it does not get the records before it again. A log that is in use is refused.")]
+pub(crate) struct CheckpointArgs {
+    /// The log's directory, or that of an event log, which keeps its log in `wal/`.
+    pub(crate) dir: PathBuf,
+    /// Note that every record up to this one is safe elsewhere.
+    #[arg(long, value_name = "SEQ", value_parser = clap::value_parser!(u64).range(1..))]
+    pub(crate) set: Option<u64>,
+    /// The service's own note in the new checkpoint, such as the name of a snapshot.
+    #[arg(long, value_name = "TEXT", requires = "set")]
+    pub(crate) payload: Option<String>,
+    /// Print one JSON object.
+    #[arg(long)]
+    pub(crate) json: bool,
+    /// Which log in the directory.
+    #[arg(long, value_name = "N", default_value_t = 0)]
+    pub(crate) shard: u16,
+}
+
+/// Runs the command.
+pub(crate) fn run(args: &CheckpointArgs) -> Result<ExitCode, Failure> {
+    let (dir, shard) = (log_dir(&args.dir), ShardId::new(args.shard));
+    require_log(&dir, shard)?;
+    if let Some(seq) = args.set {
+        let payload = args.payload.as_deref();
+        // First, without changing anything: opening would already cut off a torn tail.
+        check(&dir, shard, seq, payload)?;
+        let log = Log::builder(&dir).shard(shard).kind(None).open()?;
+        log.checkpoint(Seq::new(seq), payload.unwrap_or_default())?;
+        log.close()?;
+    }
+    let last = Checkpoint::read_shard(&dir, shard)?;
+    print(if args.json { to_json(last.as_ref()) } else { show(last.as_ref()) })?;
+    Ok(ExitCode::SUCCESS)
+}
+
+/// An error if the log can have no such checkpoint.
+fn check(dir: &Path, shard: ShardId, seq: u64, payload: Option<&str>) -> Result<(), Failure> {
+    let found = verified(dir, shard)?;
+    if let Some(kind) = found.kind.filter(|kind| knows_what_it_needs(*kind)) {
+        let told = format!("{} is {kind}, which has no checkpoints of its user", dir.display());
+        return Err(Failure::Request(told));
+    }
+    if let Some(damage) = found.corruption {
+        return Err(Error::Corrupt(damage).into());
+    }
+    if seq > found.last_seq.get() {
+        let told = match found.last_seq {
+            Seq::NONE => "the log has no records yet".to_owned(),
+            last => format!("there is no record {seq}: the last one is {last}"),
+        };
+        return Err(Failure::Request(told));
+    }
+    let last = Checkpoint::read_shard(dir, shard)?;
+    if last.is_some_and(|last| !last.payload.is_empty()) && payload.is_none() {
+        let told = "the last checkpoint has a payload, which belongs to its record: give the new \
+                    one with --payload";
+        return Err(Failure::Request(told.to_owned()));
+    }
+    Ok(())
+}
+
+fn show(last: Option<&Checkpoint>) -> String {
+    let Some(last) = last else { return "checkpoint: none\n".to_owned() };
+    let made = time::show(last.time_nanos);
+    let payload = match last.payload.as_slice() {
+        [] => String::new(),
+        bytes => format!("payload:    \"{}\"\n", bytes.escape_ascii()),
+    };
+    format!("checkpoint: {}, made {made}\n{payload}", last.seq)
+}
+
+fn to_json(last: Option<&Checkpoint>) -> String {
+    let value = json!({
+        "seq": last.map(|last| last.seq.get()),
+        "time_nanos": last.map(|last| last.time_nanos),
+        "payload": last.and_then(|last| std::str::from_utf8(&last.payload).ok()),
+        "payload_b64": last.map(|last| STANDARD.encode(&last.payload)),
+    });
+    format!("{}\n", exact(value))
+}

@@ -1,0 +1,212 @@
+//! The damage of a log: each place with its bytes and the likely cause, and every run of valid
+//! batches around it.
+
+use std::collections::BTreeMap;
+use std::fmt;
+use std::fs::{self, File};
+use std::io::{self, Read, Seek, SeekFrom};
+use std::path::{Path, PathBuf};
+use std::process::ExitCode;
+
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
+use ringwal::format::{self, State, newest};
+use ringwal::replication::ShardId;
+use ringwal::{Island, Log, Salvage};
+use serde_json::json;
+
+use super::cause::{Scene, WINDOW_BYTES};
+use super::hex::Hex;
+use crate::options::log_dir::{segment_files, segment_number, state_path};
+use crate::output::damage::{damage_to_json, lost_to_json};
+use crate::output::exit::{FAILED, Failure};
+use crate::output::json::exact;
+use crate::output::stdio::print;
+use crate::util::text::{count, span};
+use crate::util::time;
+
+/// So many bytes of each place are shown.
+const SHOWN_BYTES: usize = 128;
+/// Of more places only the first ones are shown.
+const PLACES_SHOWN: usize = 20;
+
+/// Prints the damage.
+pub(super) fn show(dir: &Path, shard: ShardId, is_json: bool) -> Result<ExitCode, Failure> {
+    let found = Log::builder(dir).shard(shard).salvage()?;
+    let state = fs::read(state_path(dir, shard)).ok();
+    let state = state.and_then(|state| newest(&state).ok()).map(|(state, _)| state);
+    let files = segment_files(dir, shard);
+    let scenes = Scenes { found: &found, files: &files, shard, state: state.as_ref() };
+    let all = scenes.places();
+    let places: Vec<Place> = all.iter().take(PLACES_SHOWN).map(|it| scenes.look(*it)).collect();
+    match is_json {
+        true => print(to_json(&found, &places))?,
+        false => {
+            let hidden = all.len() - places.len();
+            print(Page { found: &found, dir, places: &places, hidden })?;
+        }
+    }
+    Ok(match &found.recovery.corruption {
+        Some(_) => ExitCode::from(FAILED),
+        None => ExitCode::SUCCESS,
+    })
+}
+
+/// Where a batch is missing, and what lies there instead.
+struct Place {
+    path: PathBuf,
+    offset: u64,
+    /// The record that should begin there.
+    expected_seq: u64,
+    /// The first bytes.
+    bytes: Vec<u8>,
+    /// The likely cause, unless the file cannot be read.
+    likely: io::Result<String>,
+}
+
+struct Scenes<'a> {
+    found: &'a Salvage,
+    files: &'a BTreeMap<u64, PathBuf>,
+    shard: ShardId,
+    state: Option<&'a State>,
+}
+
+impl<'a> Scenes<'a> {
+    /// Where batches are missing: file, offset, and the record that should begin there.
+    fn places(&self) -> Vec<(&'a Path, u64, u64)> {
+        let mut places: Vec<(&'a Path, u64, u64)> = Vec::new();
+        if let Some(damage) = self.found.recovery.corruption.as_ref().filter(|it| it.path.is_file())
+            && segment_number(self.shard, &name_of(&damage.path)).is_some()
+        {
+            places.push((&damage.path, damage.offset, damage.first_seq.get()));
+        }
+        let mut add = |path: &'a Path, offset: u64, seq: u64| {
+            if !places.iter().any(|(_, _, known)| *known == seq) {
+                places.push((path, offset, seq));
+            }
+        };
+        for lost in &self.found.lost {
+            let (first, last) = (lost.first_seq.get(), lost.last_seq.get());
+            let before = |island: &&Island| island.last_seq.next() == lost.first_seq;
+            if !self.files.contains_key(&first)
+                && let Some(island) = self.found.islands.iter().find(before)
+            {
+                add(&island.path, island.end, first);
+            }
+            // Segments that begin with a lost record.
+            self.files.range(first..=last).for_each(|(seq, path)| add(path, 0, *seq));
+        }
+        places
+    }
+
+    fn look(&self, (path, offset, expected_seq): (&Path, u64, u64)) -> Place {
+        let mut bytes = Vec::new();
+        let read = File::open(path).and_then(|mut file| {
+            file.seek(SeekFrom::Start(offset))?;
+            file.take(WINDOW_BYTES as u64).read_to_end(&mut bytes)
+        });
+        let mut segments: Vec<u64> = self.found.islands.iter().map(|it| it.segment.get()).collect();
+        segments.dedup();
+        let segment = segment_number(self.shard, &name_of(path)).unwrap_or_default();
+        let place = format::Place { log: self.state.map(State::log_tag), segment };
+        let scene = Scene { offset, bytes: &bytes, place, segments: &segments, expected_seq };
+        let likely = read.map(|_| scene.cause());
+        bytes.truncate(SHOWN_BYTES);
+        Place { path: path.to_path_buf(), offset, expected_seq, bytes, likely }
+    }
+}
+
+fn name_of(path: &Path) -> String {
+    path.file_name().map(|name| name.to_string_lossy().into_owned()).unwrap_or_default()
+}
+
+/// The damage on a page.
+struct Page<'a> {
+    found: &'a Salvage,
+    dir: &'a Path,
+    places: &'a [Place],
+    /// How many more places there are.
+    hidden: usize,
+}
+
+impl fmt::Display for Page<'_> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Page { found, dir, places, hidden } = self;
+        let Some(damage) = &found.recovery.corruption else {
+            return writeln!(f, "no damage: {}", count(found.records(), "record"));
+        };
+        writeln!(f, "{damage}")?;
+        for Place { path, offset, expected_seq, bytes, likely } in *places {
+            writeln!(f, "\n{}, byte {offset}: record {expected_seq}", path.display())?;
+            match likely {
+                Ok(cause) => writeln!(f, "{}  likely:  {cause}", Hex { bytes, at: *offset })?,
+                Err(error) => writeln!(f, "  cannot be read: {error}")?,
+            }
+        }
+        if *hidden > 0 {
+            writeln!(f, "\nand {hidden} more places")?;
+        }
+        Islands(found).fmt(f)?;
+        let dir = dir.display();
+        writeln!(f, "next:  ringwal salvage {dir} --dry-run says what a new log would have")
+    }
+}
+
+/// The damage as a line of JSON.
+fn to_json(found: &Salvage, places: &[Place]) -> String {
+    let place_to_json = |place: &Place| {
+        json!({
+            "path": place.path.display().to_string(),
+            "offset": place.offset,
+            "expected_seq": place.expected_seq,
+            "data_b64": STANDARD.encode(&place.bytes),
+            "likely": place.likely.as_ref().ok(),
+        })
+    };
+    let island_to_json = |island: &Island| {
+        json!({
+            "path": island.path.display().to_string(),
+            "offset": island.offset,
+            "end": island.end,
+            "first_seq": island.first_seq.get(),
+            "last_seq": island.last_seq.get(),
+            "first_time_nanos": island.first_time_nanos,
+            "last_time_nanos": island.last_time_nanos,
+        })
+    };
+    let value = json!({
+        "corruption": found.recovery.corruption.as_ref().map(damage_to_json),
+        "places": places.iter().map(place_to_json).collect::<Vec<_>>(),
+        "islands": found.islands.iter().map(island_to_json).collect::<Vec<_>>(),
+        "records_lost": found.records_lost(),
+        "lost": found.lost.iter().map(lost_to_json).collect::<Vec<_>>(),
+    });
+    format!("{}\n", exact(value))
+}
+
+/// The runs of valid batches, and what is lost.
+struct Islands<'a>(&'a Salvage);
+
+impl fmt::Display for Islands<'_> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Islands(found) = self;
+        writeln!(f, "\nvalid batches\n{:>12} {:>12}  {:<24}  file", "first", "last", "written")?;
+        for island in &found.islands {
+            let (first, last) = (island.first_seq, island.last_seq);
+            let (written, name) = (time::show(island.first_time_nanos), name_of(&island.path));
+            let (offset, end) = (island.offset, island.end);
+            writeln!(f, "{first:>12} {last:>12}  {written:<24}  {name}, bytes {offset} to {end}")?;
+        }
+        let spans = found.lost.iter().map(|it| span(it.first_seq.get(), it.last_seq.get()));
+        let spans: Vec<String> = spans.collect();
+        match spans.as_slice() {
+            [] => writeln!(f, "\nlost:  no record that anything still tells of"),
+            _ => writeln!(
+                f,
+                "\nlost:  {}: {}",
+                count(found.records_lost(), "record"),
+                spans.join(", ")
+            ),
+        }
+    }
+}

@@ -1,0 +1,175 @@
+//! The shape of a workload: sizes of records and batches, and rates over time.
+
+use std::fmt;
+use std::path::Path;
+use std::process::ExitCode;
+
+use hdrhistogram::Histogram;
+use indicatif::HumanCount;
+use ringwal::replication::ShardId;
+use ringwal::{Log, LogStats};
+use serde_json::json;
+
+use crate::output::exit::Failure;
+use crate::output::json::exact;
+use crate::output::stdio::print;
+use crate::util::time;
+
+/// The time of the log is divided into so many parts.
+const PARTS: usize = 20;
+/// The length of the longest bar.
+const BAR_COLUMNS: f64 = 30.0;
+const NANOS_PER_SECOND: f64 = 1e9;
+
+/// Reads the log and prints the shape of its workload.
+pub(super) fn show(dir: &Path, shard: ShardId, is_json: bool) -> Result<ExitCode, Failure> {
+    let log = || Log::builder(dir).shard(shard);
+    let mut workload = Workload::of(&log().stats()?);
+    log().stats_of_each(|_, _, header| {
+        let (records, bytes) = (u64::from(header.records), header.end_bytes());
+        workload.add(header.time_nanos, records, bytes);
+    })?;
+    let mut damage = None;
+    for record in log().read_only()? {
+        match record {
+            Ok(record) => note(&mut workload.record_bytes, record.data().len() as u64),
+            Err(error) => damage = Some(Failure::Log(error)),
+        }
+    }
+    match is_json {
+        true => print(workload.to_json())?,
+        false => print(&workload)?,
+    }
+    damage.map_or(Ok(ExitCode::SUCCESS), Err)
+}
+
+/// Adds a value. The histogram resizes itself, so this cannot fail; `saturating_record` would not
+/// resize.
+fn note(sizes: &mut Histogram<u64>, value: u64) {
+    let _ = sizes.record(value);
+}
+
+struct Workload {
+    /// The time of the first batch, and the length of a part.
+    start: u64,
+    part_nanos: u64,
+    parts: [Part; PARTS],
+    record_bytes: Histogram<u64>,
+    batch_bytes: Histogram<u64>,
+    batch_records: Histogram<u64>,
+}
+
+/// What was written in a part of the time.
+#[derive(Clone, Copy, Default)]
+struct Part {
+    records: u64,
+    batches: u64,
+    bytes: u64,
+}
+
+impl Workload {
+    fn of(stats: &LogStats) -> Workload {
+        let written = stats.segments.iter().filter(|segment| segment.batches > 0);
+        let start = written.clone().map(|segment| segment.first_time_nanos).min().unwrap_or(0);
+        let end = written.map(|segment| segment.last_time_nanos).max().unwrap_or(0);
+        let part_nanos = end.saturating_sub(start) / PARTS as u64 + 1;
+        // Three digits of precision are within the limits of the type.
+        let histogram = || Histogram::new(3).expect("a precision that the histogram has");
+        let (record_bytes, batch_bytes, batch_records) = (histogram(), histogram(), histogram());
+        let parts = [Part::default(); PARTS];
+        Workload { start, part_nanos, parts, record_bytes, batch_bytes, batch_records }
+    }
+
+    fn add(&mut self, time_nanos: u64, records: u64, bytes: u64) {
+        let at = time_nanos.saturating_sub(self.start) / self.part_nanos;
+        let part = &mut self.parts[(at as usize).min(PARTS - 1)];
+        part.records += records;
+        part.batches += 1;
+        part.bytes += bytes;
+        note(&mut self.batch_records, records);
+        note(&mut self.batch_bytes, bytes);
+    }
+}
+
+impl Workload {
+    /// The shape as a line of JSON.
+    fn to_json(&self) -> String {
+        let sizes = |sizes: &Histogram<u64>| {
+            json!({
+                "count": sizes.len(),
+                "mean": sizes.mean(),
+                "p50": sizes.value_at_quantile(0.5),
+                "p90": sizes.value_at_quantile(0.9),
+                "p99": sizes.value_at_quantile(0.99),
+                "max": sizes.max(),
+            })
+        };
+        let part = |(part, from): (&Part, u64)| {
+            json!({
+                "from_nanos": from,
+                "records": part.records,
+                "batches": part.batches,
+                "bytes": part.bytes,
+            })
+        };
+        let value = json!({
+            "record_bytes": sizes(&self.record_bytes),
+            "batch_records": sizes(&self.batch_records),
+            "batch_bytes": sizes(&self.batch_bytes),
+            "part_nanos": self.part_nanos,
+            "parts": self.parts.iter().zip(self.starts()).map(part).collect::<Vec<_>>(),
+        });
+        format!("{}\n", exact(value))
+    }
+
+    /// When each part begins.
+    fn starts(&self) -> impl Iterator<Item = u64> {
+        (0..).map(|index| self.start + index * self.part_nanos)
+    }
+}
+
+impl fmt::Display for Workload {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        writeln!(
+            f,
+            "{:<20} {:>12} {:>10} {:>10} {:>10} {:>10}",
+            "", "count", "median", "p90", "p99", "most"
+        )?;
+        for (name, sizes) in [
+            ("bytes per record", &self.record_bytes),
+            ("records per batch", &self.batch_records),
+            ("bytes per batch", &self.batch_bytes),
+        ] {
+            let at = |quantile| sizes.value_at_quantile(quantile);
+            let (count, most) = (HumanCount(sizes.len()).to_string(), sizes.max());
+            let (median, p90, p99) = (at(0.5), at(0.9), at(0.99));
+            writeln!(f, "{name:<20} {count:>12} {median:>10} {p90:>10} {p99:>10} {most:>10}")?;
+        }
+        if self.part_nanos == 1 {
+            // All was written at one moment, so there is no rate.
+            return Ok(());
+        }
+        let seconds = self.part_nanos as f64 / NANOS_PER_SECOND;
+        let most = self.parts.iter().map(|part| part.records).max().unwrap_or(0).max(1);
+        writeln!(
+            f,
+            "\n{:<24} {:>12} {:>10} {:>14}",
+            "from", "records/s", "MiB/s", "records/batch"
+        )?;
+        for (part, from) in self.parts.iter().zip(self.starts()) {
+            let from = time::show(from);
+            let (records, mib) = (part.records as f64, part.bytes as f64 / f64::from(1 << 20));
+            let bar = "#".repeat((BAR_COLUMNS * records / most as f64).round() as usize);
+            let rate = records / seconds;
+            let line = format!(
+                "{from:<24} {rate:>12.*} {:>10.2} {:>14.1}  {bar}",
+                // A slow log would show the same number for different rates.
+                usize::from(rate < 10.0),
+                mib / seconds,
+                records / part.batches.max(1) as f64
+            );
+            writeln!(f, "{}", line.trim_end())?;
+        }
+        Ok(())
+    }
+}

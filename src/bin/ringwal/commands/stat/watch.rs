@@ -1,0 +1,73 @@
+//! What was appended since the last line, again and again.
+
+use std::io::Write;
+use std::time::{Duration, Instant};
+
+use crossbeam_channel::RecvTimeoutError;
+use ringwal::LogStats;
+
+use crate::output::exit::Failure;
+use crate::output::stdio::{stdout, unless_closed};
+use crate::util::signal::{Stop, stop_on_signals};
+
+/// The columns of [`line`].
+pub(super) const HEADINGS: &str = "
+   records/s     batches/s  records/batch        MiB/s    last record  segments
+";
+
+/// Refreshes the statistics every so often, and prints a line of them, until the reader is
+/// gone or a signal comes.
+pub(super) fn each(
+    stats: &mut LogStats,
+    every: Duration,
+    line: impl Fn(&LogStats, &Since) -> String,
+) -> Result<(), Failure> {
+    let stop = Stop::new();
+    stop_on_signals(&stop).map_err(|error| Failure::Setup("signal handlers", error))?;
+    let mut since = Since::of(stats);
+    while stop.receiver().recv_timeout(every) == Err(RecvTimeoutError::Timeout) {
+        stats.refresh()?;
+        let line = line(stats, &since);
+        since = Since::of(stats);
+        let written = stdout().write_all(line.as_bytes());
+        if !unless_closed(written).map_err(Failure::Output)? {
+            break;
+        }
+    }
+    Ok(())
+}
+
+/// The counts at the last line.
+#[derive(Debug)]
+pub(super) struct Since {
+    at: Instant,
+    records: u64,
+    batches: u64,
+    bytes: u64,
+}
+
+impl Since {
+    fn of(stats: &LogStats) -> Since {
+        let batches = &stats.batch_records;
+        let (records, count) = (batches.sum(), batches.count());
+        Since { at: Instant::now(), records, batches: count, bytes: stats.batch_bytes.sum() }
+    }
+}
+
+pub(super) fn line(stats: &LogStats, since: &Since) -> String {
+    let now = Since::of(stats);
+    let seconds = now.at.duration_since(since.at).as_secs_f64();
+    // After a truncation of the end the counts begin anew.
+    let grown = |now: u64, then: u64| now.saturating_sub(then) as f64;
+    let (records, batches) = (grown(now.records, since.records), grown(now.batches, since.batches));
+    let mib = grown(now.bytes, since.bytes) / f64::from(1 << 20);
+    format!(
+        "{:>12.0} {:>13.0} {:>14.1} {:>12.2} {:>14} {:>9}\n",
+        records / seconds,
+        batches / seconds,
+        if batches > 0.0 { records / batches } else { 0.0 },
+        mib / seconds,
+        stats.last_seq,
+        stats.segments.len()
+    )
+}

@@ -1,0 +1,132 @@
+//! `ringwal truncate`: frees old segments of a log that no service has open.
+
+use std::path::{Path, PathBuf};
+use std::process::ExitCode;
+
+use indicatif::BinaryBytes;
+use ringwal::replication::ShardId;
+use ringwal::{Error, Log, Seq, Truncated};
+use serde_json::json;
+
+use crate::options::log_dir::{knows_what_it_needs, log_dir, require_log, writer_of};
+use crate::output::exit::Failure;
+use crate::output::json::exact;
+use crate::output::reading::verified;
+use crate::output::stdio::print;
+use crate::util::text::count;
+
+/// `ringwal truncate`.
+#[derive(Debug, clap::Args)]
+#[command(after_help = "\
+Examples:
+  ringwal truncate /srv/log --before 4711              # what this would free; nothing is changed
+  ringwal truncate /srv/log --before 4711 --execute    # frees it, for good
+
+Whole segments are freed, so some records before SEQ may stay. Records behind the last checkpoint
+are refused, because nobody has said that they are safe elsewhere. So is a damaged log, which both
+forms look for by reading all of it; and one that is in use: its service truncates it
+(Log::truncate_before).")]
+pub(crate) struct TruncateArgs {
+    /// The log's directory, or that of an event log, which keeps its log in `wal/`.
+    pub(crate) dir: PathBuf,
+    /// The first record that has to stay.
+    #[arg(long, value_name = "SEQ")]
+    pub(crate) before: u64,
+    /// Do it; without this, only say what would be freed.
+    #[arg(long)]
+    pub(crate) execute: bool,
+    /// Also free records that no checkpoint covers.
+    #[arg(long)]
+    pub(crate) beyond_checkpoint: bool,
+    /// Print one JSON object.
+    #[arg(long)]
+    pub(crate) json: bool,
+    /// Which log in the directory.
+    #[arg(long, value_name = "N", default_value_t = 0)]
+    pub(crate) shard: u16,
+}
+
+/// Runs the command.
+pub(crate) fn run(args: &TruncateArgs) -> Result<ExitCode, Failure> {
+    let (dir, shard, before) =
+        (log_dir(&args.dir), ShardId::new(args.shard), Seq::new(args.before));
+    require_log(&dir, shard)?;
+    let stats = Log::builder(&dir).shard(shard).stats()?;
+    if let Some(kind) = stats.kind.filter(|kind| knows_what_it_needs(*kind)) {
+        return Err(Failure::Request(format!(
+            "{} is {kind}: its oldest records may still be needed, so only its own program can \
+             free them",
+            dir.display()
+        )));
+    }
+    let covered = stats.checkpoint.as_ref().map_or(Seq::NONE, |last| last.seq);
+    if before > covered.next() && !args.beyond_checkpoint {
+        return Err(Failure::Request(match &stats.checkpoint {
+            Some(_) => format!(
+                "the last checkpoint covers the records up to {covered}: name at most {}, or add \
+                 --beyond-checkpoint if nobody needs the others",
+                covered.next()
+            ),
+            None => format!(
+                "no checkpoint says that records are safe elsewhere: add --beyond-checkpoint if \
+                 nobody needs those before {before}"
+            ),
+        }));
+    }
+    let writer = writer_of(&dir, shard);
+    if writer.is_none() && !(args.execute && stats.missing().is_empty()) {
+        require_whole(&dir, shard)?;
+    }
+    if before > stats.last_seq.next() {
+        let last = stats.last_seq;
+        let told = format!("the last record is {last}: name at most {}", last.next());
+        return Err(Failure::Request(told));
+    }
+    if !args.execute {
+        let freed = stats.freed_before(before);
+        if args.json {
+            print(to_json(&freed, false, writer))?;
+            return Ok(ExitCode::SUCCESS);
+        }
+        let next = match writer {
+            _ if freed.segments == 0 => String::new(),
+            Some(pid) => format!("the log is in use by process {pid}, which has to free them\n"),
+            None => "nothing was changed; --execute frees them for good\n".to_owned(),
+        };
+        print(format_args!("would free {}{next}", show(&freed)))?;
+        return Ok(ExitCode::SUCCESS);
+    }
+    let log = Log::builder(&dir).shard(shard).kind(None).open()?;
+    let freed = log.truncate_before(before)?;
+    log.close()?;
+    match args.json {
+        true => print(to_json(&freed, true, None))?,
+        false => print(format_args!("freed {}", show(&freed)))?,
+    }
+    Ok(ExitCode::SUCCESS)
+}
+
+/// The error with which opening a damaged log would refuse.
+fn require_whole(dir: &Path, shard: ShardId) -> Result<(), Failure> {
+    let found = verified(dir, shard)?;
+    found.corruption.map_or(Ok(()), |damage| Err(Error::Corrupt(damage).into()))
+}
+
+fn show(freed: &Truncated) -> String {
+    if freed.segments == 0 {
+        return "nothing: no segment ends before that record, and only whole ones go\n".to_owned();
+    }
+    let (segments, bytes) = (count(freed.segments as u64, "segment"), BinaryBytes(freed.bytes));
+    format!("{segments}, {bytes}; the first record is {} then\n", freed.first_seq)
+}
+
+fn to_json(freed: &Truncated, is_done: bool, writer: Option<u32>) -> String {
+    let value = json!({
+        "done": is_done,
+        "segments": freed.segments,
+        "bytes": freed.bytes,
+        "first_seq": freed.first_seq.get(),
+        "writer_pid": writer,
+    });
+    format!("{}\n", exact(value))
+}

@@ -1,0 +1,192 @@
+//! `ringwal verify`: reads everything, changes nothing, reports the state of the log.
+//!
+//! Exit codes: 0 for a clean log or a torn tail, 1 for a corrupt log or a failing disk, 2 for a
+//! path that is not a log or cannot be read. `--json` prints an object in each case.
+
+use std::fmt;
+use std::path::{Path, PathBuf};
+use std::process::ExitCode;
+
+use ringwal::replication::ShardId;
+use ringwal::streams::{CutStream, StreamsStats};
+use ringwal::{Error, Kind, Log, Loss, Recovery, Verdict};
+use serde_json::json;
+
+use crate::options::log_dir::{log_dir, require_log};
+use crate::output::damage::damage_to_json;
+use crate::output::exit::{FAILED, Failure};
+use crate::output::json::{cut_stream_to_json, exact, kind_name};
+use crate::output::reading::verified;
+use crate::output::stdio::{print, say_also};
+use crate::util::text::count;
+
+/// `ringwal verify`.
+#[derive(Debug, clap::Args)]
+#[command(after_help = "\
+Examples:
+  ringwal verify /srv/log
+  ringwal verify /srv/log --json | jq -r .verdict
+
+Exit code 1 means damage: `ringwal inspect --damage` shows it, `ringwal salvage` saves the rest.")]
+pub(crate) struct VerifyArgs {
+    /// The log's directory, or that of an event log, which keeps its log in `wal/`.
+    pub(crate) dir: PathBuf,
+    /// Print the report as one JSON object on standard output; if there is no report, the object
+    /// gives the reason.
+    #[arg(long)]
+    pub(crate) json: bool,
+    /// Which log in the directory.
+    #[arg(long, value_name = "N", default_value_t = 0)]
+    pub(crate) shard: u16,
+}
+
+/// Runs the command.
+pub(crate) fn run(args: &VerifyArgs) -> Result<ExitCode, Failure> {
+    let dir = log_dir(&args.dir);
+    let shard = ShardId::new(args.shard);
+    let (report, streams) = match look(&dir, shard) {
+        Ok(found) => found,
+        Err(error) => {
+            let failure = Failure::from(error);
+            if args.json {
+                let printed = print(format_args!("{}\n", refusal_to_json(&dir, &failure)));
+                if let Err(unprinted) = printed {
+                    say_also(format_args!("ringwal: {unprinted}"));
+                }
+            }
+            return Err(failure);
+        }
+    };
+    let cut = streams_with_gaps(&dir, shard, &report);
+    match (args.json, streams) {
+        (true, streams) => {
+            let mut json = to_json(&report);
+            json["streams"] = json!(streams.map(|found| found.streams.len()));
+            let cut = cut.map(|cut| cut.iter().map(cut_stream_to_json).collect::<Vec<_>>());
+            json["streams_cut"] = json!(cut);
+            print(format_args!("{}\n", exact(json)))?;
+        }
+        (false, None) => {
+            print(format_args!("{report}{}\n", Speed(&report)))?;
+            cut.iter().flatten().try_for_each(print_cut)?;
+            if cut.is_some() {
+                print("any stream may also have lost its last records, or a truncation\n")?;
+            }
+        }
+        (false, Some(found)) => {
+            let (count, live, all) = (found.streams.len(), found.live_bytes, found.log_bytes);
+            print(format_args!(
+                "{report}{}\n{count} streams, each with all of its records; {live} of {all} bytes \
+                 are live\n",
+                Speed(&report)
+            ))?;
+        }
+    }
+    Ok(match report.verdict {
+        Verdict::Corrupt => ExitCode::from(FAILED),
+        _ => ExitCode::SUCCESS,
+    })
+}
+
+/// Says which records a stream lacks.
+fn print_cut(cut: &CutStream) -> Result<(), Failure> {
+    let CutStream { id, missing_at_front: front, next_index, records_lost, .. } = cut;
+    if !front.is_empty() {
+        let (first, last) = (front.start, front.end - 1);
+        print(format_args!("stream {id} lacks records {first} to {last}, or their truncation\n"))?;
+    }
+    if *records_lost > 0 {
+        let later = count(*records_lost, "later record");
+        print(format_args!("stream {id} lacks record {next_index}, and has {later}\n"))?;
+    }
+    Ok(())
+}
+
+/// Reads all of it; also what a log of streams has.
+fn look(dir: &Path, shard: ShardId) -> Result<(Recovery, Option<StreamsStats>), Error> {
+    require_log(dir, shard)?;
+    let report = verified(dir, shard)?;
+    let has_streams = report.kind == Some(Kind::Streams) && report.verdict != Verdict::Corrupt;
+    let streams = has_streams.then(|| StreamsStats::of(Log::builder(dir).shard(shard)));
+    Ok((report, streams.transpose()?))
+}
+
+/// The streams in which damage has left a gap. `None` unless this is a damaged log of streams, or
+/// if they cannot be found: that must not hide the verdict.
+fn streams_with_gaps(dir: &Path, shard: ShardId, report: &Recovery) -> Option<Vec<CutStream>> {
+    if report.kind != Some(Kind::Streams) || report.verdict != Verdict::Corrupt {
+        return None;
+    }
+    let found = Log::builder(dir).shard(shard).salvage().and_then(|found| found.cut_streams());
+    if let Err(error) = &found {
+        say_also(format_args!("ringwal: cannot tell which streams are damaged: {error}"));
+    }
+    found.ok()
+}
+
+/// How fast the log was read, if that took long enough to tell.
+struct Speed<'a>(&'a Recovery);
+
+impl fmt::Display for Speed<'_> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        const SECONDS_MIN: f64 = 0.1;
+        let (seconds, mib) =
+            (self.0.elapsed.as_secs_f64(), self.0.bytes as f64 / f64::from(1 << 20));
+        if seconds < SECONDS_MIN { Ok(()) } else { write!(f, ", {:.0} MiB/s", mib / seconds) }
+    }
+}
+
+/// The reason why there is no report.
+fn refusal_to_json(dir: &Path, failure: &Failure) -> serde_json::Value {
+    let verdict = match failure {
+        Failure::Log(Error::NotALog { .. }) => "not-a-log",
+        Failure::Log(Error::UnsupportedVersion { .. }) => "unsupported-version",
+        Failure::Log(Error::Corrupt(_)) => "corrupt",
+        _ => "unreadable",
+    };
+    json!({ "verdict": verdict, "path": show(dir), "message": failure.to_string() })
+}
+
+fn to_json(report: &Recovery) -> serde_json::Value {
+    let verdict = match report.verdict {
+        Verdict::Clean => "clean",
+        Verdict::TornTail => "torn-tail",
+        Verdict::Corrupt => "corrupt",
+        Verdict::Stale => "stale",
+        _ => "unknown",
+    };
+    let cut_at = report.cut_at.as_ref();
+    json!({
+        "verdict": verdict,
+        "kind": report.kind.and_then(kind_name),
+        "label": report.label.map(|label| label.escape_ascii().to_string()),
+        "rule": report.rule,
+        "segments": report.segments,
+        "batches": report.batches,
+        "records": report.records,
+        "bytes": report.bytes,
+        "padding_bytes": report.padding_bytes,
+        "first_seq": report.first_seq.get(),
+        "last_seq": report.last_seq.get(),
+        "bytes_cut": report.bytes_cut,
+        "cut_at": cut_at.map(|(path, offset)| json!({ "path": show(path), "offset": offset })),
+        "corruption": report.corruption.as_ref().map(damage_to_json),
+        "losses": report.losses.iter().map(loss_to_json).collect::<Vec<_>>(),
+        "state_missing": report.state_missing,
+        "state_torn": report.state_torn,
+        "elapsed_seconds": report.elapsed.as_secs_f64(),
+    })
+}
+
+/// Unacknowledged records that earlier recoveries cut off.
+fn loss_to_json(loss: &Loss) -> serde_json::Value {
+    json!({
+        "path": show(&loss.path),
+        "first_seq": loss.first_seq.get(),
+        "last_seq": loss.last_seq.get(),
+    })
+}
+
+fn show(path: &Path) -> String {
+    path.display().to_string()
+}

@@ -1,0 +1,474 @@
+//! The options of `ringwal bench`, and the cases that they select.
+
+use std::num::NonZeroUsize;
+use std::path::PathBuf;
+use std::time::Duration;
+
+use clap::ValueEnum;
+
+use crate::lab::measure::case::{Case, Mode};
+use crate::options::engine::EngineArgs;
+use crate::options::parse::{THREADS_MAX, parse_bytes, parse_secs, parse_size, parse_threads};
+use crate::output::exit::Failure;
+
+/// `ringwal bench`.
+#[derive(Debug, clap::Args)]
+#[command(after_help = "\
+Example:
+  ringwal bench /srv --threads 1,16,64 --size 100
+
+Lists are separated by commas; every combination is a case. Each case gets a new log in a \
+temporary directory that is removed afterwards. All logs of a case are on the disk together: two, \
+three with --beside-std, and twice as many with --grow. Before the measurement starts, a log gets \
+one record and prepares its segments, a full one and --spare-segments; the files of the raw limits \
+are allocated in advance, too.
+
+Times are in microseconds. stolen is the share of the processors' time that the host of a virtual \
+machine kept; its pauses are in the percentiles. x-floor is the rate as a multiple of one pwrite + \
+fdatasync at a time; x-ideal as a multiple of one direct write of all outstanding records + \
+fdatasync; x-hand as a multiple of the log that one would write by hand, with as many threads or \
+tasks. All take turns in the same round.
+
+By hand, threads share a buffer with a mutex and condition variables, and one of them writes and \
+syncs for all; tickets and tasks have a channel, a writer thread and a oneshot for each record. \
+They wait for their write also with --durability queued.
+
+--grow measures each case again with nothing prepared, neither for the log nor by hand. x-first is \
+the time of its first append, in pwrites + fdatasyncs.
+
+--mode age takes --bytes, --ages, --size and --window. It appends fixed amounts instead of running \
+for --secs, and interleaves each aged log with a young one.")]
+pub(crate) struct BenchArgs {
+    /// A directory on the file system to measure [default: the current one].
+    pub(crate) dir: Option<PathBuf>,
+    /// Number of appending threads; in the mode tasks, of tasks.
+    #[arg(long, value_name = "LIST", value_delimiter = ',', default_value = "1,16,64,256",
+          value_parser = parse_crowd)]
+    pub(crate) threads: Vec<NonZeroUsize>,
+    /// Number of threads that run the tasks [default: the processors].
+    #[arg(long, value_name = "N", value_parser = parse_threads)]
+    pub(crate) workers: Option<NonZeroUsize>,
+    /// Record size.
+    #[arg(long, value_name = "LIST", value_delimiter = ',', default_value = "100,1024,16384",
+          value_parser = parse_record)]
+    pub(crate) size: Vec<usize>,
+    /// How threads append.
+    #[arg(
+        long,
+        value_enum,
+        value_name = "LIST",
+        value_delimiter = ',',
+        default_value = "blocking"
+    )]
+    pub(crate) mode: Vec<ModeArg>,
+    /// Number of records that an async thread, or the thread that ages a log, keeps outstanding; or
+    /// that make up an atomic batch.
+    #[arg(long, value_name = "N", default_value = "256", value_parser = parse_window)]
+    pub(crate) window: NonZeroUsize,
+    /// Mean think time of a thread between bursts, in microseconds; pauses are random.
+    #[arg(long, value_name = "LIST", value_delimiter = ',', default_value = "0",
+          value_parser = clap::value_parser!(u64).range(0..=THINK_MICROS_MAX))]
+    pub(crate) think_us: Vec<u64>,
+    /// Number of appends in a burst, before a thread thinks.
+    #[arg(long, value_name = "N", default_value = "1",
+          value_parser = clap::value_parser!(u64).range(1..=BURST_MAX))]
+    pub(crate) burst: u64,
+    /// Bytes of records in the log to recover [default: 512MiB], or live in an aged log [default:
+    /// 32MiB].
+    #[arg(long, value_name = "BYTES", value_parser = parse_log)]
+    pub(crate) bytes: Option<u64>,
+    /// Ages of logs: the total bytes appended, as multiples of the live bytes.
+    #[arg(long, value_name = "LIST", value_delimiter = ',', default_value = "1,4,16",
+          value_parser = clap::value_parser!(u64).range(1..=AGE_MAX))]
+    pub(crate) ages: Vec<u64>,
+    /// Duration of each measurement, in seconds. To compare each record afterwards takes up to 100
+    /// bytes of memory for it.
+    #[arg(long, value_name = "S", default_value = "1", value_parser = parse_secs)]
+    pub(crate) secs: Duration,
+    /// The logs of a case and their raw limits take turns of so many milliseconds, until each has
+    /// had --secs. Short turns even out a disk whose speed varies. With --durability queued
+    /// each has one turn: its queue would drain in the turns of the others.
+    #[arg(long, value_name = "MILLIS", default_value = "20",
+          value_parser = clap::value_parser!(u64).range(1..=TURN_MILLIS_MAX))]
+    turn_ms: u64,
+    /// Number of rounds; the table shows medians.
+    #[arg(long, value_name = "N", default_value = "3",
+          value_parser = clap::value_parser!(u32).range(1..=1000))]
+    pub(crate) rounds: u32,
+    /// Measure the raw limits as well; without them, compare runs with different options.
+    #[arg(long = "floors", value_name = "BOOL", default_value = "true",
+          action = clap::ArgAction::Set)]
+    pub(crate) baselines: bool,
+    /// Measure the log that one would write by hand as well.
+    #[arg(long, value_name = "BOOL", default_value = "true", action = clap::ArgAction::Set)]
+    pub(crate) by_hand: bool,
+    /// Prepare one segment of this length, and no spare; by hand, a file as long. If that holds a
+    /// whole measurement, neither side makes room meanwhile. Turns are measured only in part: allow
+    /// for twice --secs, and for four times with slow flushes or thousands of tasks. The column
+    /// outgrown says where it was too little. Logs that grow are not affected.
+    #[arg(long, value_name = "BYTES", value_parser = parse_bytes)]
+    pub(crate) prepare: Option<u64>,
+    /// Measure each case also with a log that grows: no segment is prepared before its time starts.
+    #[arg(long)]
+    pub(crate) grow: bool,
+    /// Measure each case also on the std backend.
+    #[arg(long)]
+    pub(crate) beside_std: bool,
+    /// As root, drop the caches of the whole system before a log is opened cold; otherwise advise
+    /// the system to drop the files.
+    #[arg(long, value_name = "BOOL", default_value = "true", action = clap::ArgAction::Set)]
+    pub(crate) drop_caches: bool,
+    /// Number of busy loops to run beside everything, raw limits included: services share their
+    /// machine.
+    #[arg(long = "hogs", value_name = "N", default_value = "0",
+          value_parser = clap::value_parser!(u32).range(0..=256))]
+    pub(crate) background: u32,
+    /// Write all measurements, round by round, to this file.
+    #[arg(long, value_name = "FILE")]
+    pub(crate) json: Option<PathBuf>,
+    /// Write the results to this file as well, as a page for a browser.
+    #[arg(long, value_name = "FILE")]
+    pub(crate) html: Option<PathBuf>,
+    /// Measure nothing, but compare the results that two runs wrote with --json.
+    #[arg(long, num_args = 2, value_names = ["FIRST", "SECOND"], conflicts_with_all = MEASURING)]
+    pub(crate) compare: Option<Vec<PathBuf>>,
+    /// Own one log, in this directory, for the process that measures it.
+    #[arg(long = "life", value_name = "DIR", hide = true)]
+    pub(crate) aged_log: Option<PathBuf>,
+    #[command(flatten)]
+    pub(crate) engine: EngineArgs,
+}
+
+/// The options that say what to measure.
+const MEASURING: [&str; 22] = [
+    "dir",
+    "threads",
+    "workers",
+    "size",
+    "mode",
+    "window",
+    "think_us",
+    "burst",
+    "bytes",
+    "ages",
+    "secs",
+    "turn_ms",
+    "rounds",
+    "baselines",
+    "by_hand",
+    "prepare",
+    "grow",
+    "beside_std",
+    "drop_caches",
+    "background",
+    "json",
+    "EngineArgs",
+];
+
+/// What to measure.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+pub(crate) enum ModeArg {
+    /// Each thread appends a record and waits for it.
+    Blocking,
+    /// Each thread keeps a window of records outstanding and waits for the oldest.
+    Async,
+    /// Each thread appends an atomic batch of a window of records and waits for it.
+    Batch,
+    /// Each task appends a record and awaits it. A few threads run all tasks.
+    Tasks,
+    /// Open and read a log in one thread, beside a raw read of its files.
+    Recovery,
+    /// Compare a log that was appended to and truncated for a long time with a young one: the cost
+    /// of appending, memory, and the time to open it.
+    Age,
+}
+
+impl ModeArg {
+    fn appends(&self) -> Option<Mode> {
+        match self {
+            ModeArg::Blocking => Some(Mode::Blocking),
+            ModeArg::Async => Some(Mode::Async),
+            ModeArg::Batch => Some(Mode::Batch),
+            ModeArg::Tasks => Some(Mode::Tasks),
+            ModeArg::Recovery | ModeArg::Age => None,
+        }
+    }
+}
+
+impl BenchArgs {
+    /// The length of a turn.
+    pub(crate) fn turn(&self) -> Duration {
+        if self.engine.is_written() { Duration::from_millis(self.turn_ms) } else { self.secs }
+    }
+
+    /// The bytes of records in the log to recover.
+    pub(crate) fn recovered_bytes(&self) -> u64 {
+        self.bytes.unwrap_or(RECOVERED_BYTES)
+    }
+
+    /// The record sizes of the logs to recover.
+    pub(crate) fn recoveries(&self) -> Result<Vec<usize>, Failure> {
+        let mut sizes = Vec::new();
+        if self.mode.contains(&ModeArg::Recovery) {
+            for &size in &self.size {
+                if self.recovered_bytes().div_ceil(size as u64) > RECOVERED_RECORDS_MAX {
+                    return Err(Failure::Request(format!(
+                        "{} bytes of records of {size} are more than {RECOVERED_RECORDS_MAX} \
+                         records: lower --bytes or raise --size",
+                        self.recovered_bytes()
+                    )));
+                }
+                if !sizes.contains(&size) {
+                    sizes.push(size);
+                }
+            }
+        }
+        Ok(sizes)
+    }
+
+    /// All combinations of the appending modes, in the order of the lists.
+    pub(crate) fn cases(&self) -> Result<Vec<Case>, Failure> {
+        if self.burst > 1 && self.think_us.iter().all(|&micros| micros == 0) {
+            return Err(Failure::Request(
+                "--burst needs think time between bursts: give --think-us as well".to_owned(),
+            ));
+        }
+        let mut cases = Vec::new();
+        for mode in self.mode.iter().filter_map(ModeArg::appends) {
+            for &size in &self.size {
+                for &think in &self.think_us {
+                    for &threads in &self.threads {
+                        let case = self.case(mode, size, think, threads.get())?;
+                        let growing = self.grow.then_some(Case { grow: true, ..case });
+                        for case in [case].into_iter().chain(growing) {
+                            if !cases.contains(&case) {
+                                cases.push(case);
+                            }
+                        }
+                    }
+                }
+            }
+        }
+        Ok(cases)
+    }
+
+    fn case(&self, mode: Mode, size: usize, think: u64, threads: usize) -> Result<Case, Failure> {
+        if mode != Mode::Tasks && threads > THREADS_MAX {
+            return Err(Failure::Request(format!(
+                "{threads} threads in the mode {mode}, expected at most {THREADS_MAX}: only --mode \
+                 tasks takes more"
+            )));
+        }
+        if mode == Mode::Tasks && think > 0 {
+            return Err(Failure::Request(
+                "tasks do not think: leave out --think-us or --mode tasks".to_owned(),
+            ));
+        }
+        let window = match mode {
+            Mode::Blocking | Mode::Tasks => 1,
+            Mode::Async | Mode::Batch => self.window.get(),
+        };
+        let processors = || std::thread::available_parallelism().map_or(1, NonZeroUsize::get);
+        let workers = self.workers.map_or_else(processors, NonZeroUsize::get);
+        let (think, burst) = match think {
+            0 => (Duration::ZERO, 1),
+            micros => (Duration::from_micros(micros), self.burst),
+        };
+        let case = Case { mode, threads, workers, size, window, think, burst, grow: false };
+        let bytes = case.outstanding().saturating_mul(size);
+        if bytes > OUTSTANDING_BYTES_MAX {
+            return Err(Failure::Request(format!(
+                "{mode} with {threads} threads, a window of {window} and {size} bytes has {bytes} \
+                 bytes outstanding, expected at most {OUTSTANDING_BYTES_MAX}: lower one of them"
+            )));
+        }
+        Ok(case)
+    }
+}
+
+/// The batch bound writes this much at once, which must fit a buffer and a file of reasonable size.
+const OUTSTANDING_BYTES_MAX: usize = 256 << 20;
+/// The default limit of a log.
+const RECORD_BYTES_MAX: usize = 64 << 20;
+/// Acknowledged sequence numbers are kept in memory for the comparison.
+const RECOVERED_RECORDS_MAX: u64 = 1 << 25;
+const RECOVERED_BYTES: u64 = 512 << 20;
+const RECOVERED_BYTES_MAX: u64 = 64 << 30;
+const AGE_MAX: u64 = 1 << 20;
+const WINDOW_MAX: usize = 1 << 20;
+/// Each task keeps a record and what was acknowledged to it.
+const TASKS_MAX: usize = 1 << 17;
+/// A thread ends only after it has finished thinking.
+const THINK_MICROS_MAX: u64 = 1_000_000;
+const TURN_MILLIS_MAX: u64 = 600_000;
+const BURST_MAX: u64 = 1 << 20;
+
+fn parse_record(text: &str) -> Result<usize, String> {
+    match parse_size(text)? {
+        bytes @ 1..=RECORD_BYTES_MAX => Ok(bytes),
+        _ => Err(format!("expected 1 to {RECORD_BYTES_MAX} bytes")),
+    }
+}
+
+fn parse_log(text: &str) -> Result<u64, String> {
+    match parse_bytes(text)? {
+        bytes @ 1..=RECOVERED_BYTES_MAX => Ok(bytes),
+        _ => Err(format!("expected 1 to {RECOVERED_BYTES_MAX} bytes")),
+    }
+}
+
+/// A number of threads or of tasks.
+fn parse_crowd(text: &str) -> Result<NonZeroUsize, String> {
+    text.parse()
+        .ok()
+        .filter(|tasks: &NonZeroUsize| tasks.get() <= TASKS_MAX)
+        .ok_or_else(|| format!("expected a number from 1 to {TASKS_MAX}"))
+}
+
+fn parse_window(text: &str) -> Result<NonZeroUsize, String> {
+    text.parse()
+        .ok()
+        .filter(|window: &NonZeroUsize| window.get() <= WINDOW_MAX)
+        .ok_or_else(|| format!("expected a number from 1 to {WINDOW_MAX}"))
+}
+
+#[cfg(test)]
+pub(crate) mod tests {
+    use super::*;
+
+    use clap::Parser;
+
+    /// `ringwal bench` without the rest of the command line.
+    #[derive(Debug, Parser)]
+    struct BenchOnly {
+        #[command(flatten)]
+        args: BenchArgs,
+    }
+
+    pub(crate) fn parse(args: &[&str]) -> BenchArgs {
+        BenchOnly::try_parse_from([&["bench"], args].concat()).unwrap().args
+    }
+
+    fn cases(args: &[&str]) -> Result<Vec<Case>, Failure> {
+        parse(args).cases()
+    }
+
+    #[test]
+    fn recovery_is_no_case_and_takes_the_sizes_once() {
+        let args = parse(&["--mode", "recovery,blocking", "--size", "100,200,100"]);
+        assert_eq!(args.recoveries().unwrap(), [100, 200]);
+        assert!(args.cases().unwrap().iter().all(|case| case.mode == Mode::Blocking));
+        assert!(parse(&["--size", "1"]).recoveries().unwrap().is_empty());
+        let many = parse(&["--mode", "recovery", "--size", "1"]).recoveries();
+        assert!(matches!(many, Err(Failure::Request(_))), "{many:?}");
+    }
+
+    #[test]
+    fn every_combination_is_a_case_once() {
+        let found =
+            cases(&["--threads", "1,2,2", "--size", "100,1KiB", "--mode", "blocking,async"]);
+        let found = found.unwrap();
+        assert_eq!(found.len(), 8);
+        let (think, burst) = (Duration::ZERO, 1);
+        let (mode, threads, workers) = (Mode::Async, 2, found[0].workers);
+        let (size, window, grow) = (1024, 256, false);
+        let last = Case { mode, threads, workers, size, window, think, burst, grow };
+        assert_eq!(found.last(), Some(&last));
+        assert_eq!((found[0].window, last.outstanding()), (1, 512));
+    }
+
+    #[test]
+    fn bursts_are_those_of_the_cases_with_time_to_think() {
+        let found = cases(&["--threads", "1", "--size", "1", "--think-us", "0,70", "--burst", "8"]);
+        let found = found.unwrap();
+        let offered: Vec<_> =
+            found.iter().map(|case| (case.think.as_micros(), case.burst)).collect();
+        assert_eq!(offered, [(0, 1), (70, 8)]);
+        let never = cases(&["--burst", "8"]);
+        assert!(matches!(never, Err(Failure::Request(_))), "{never:?}");
+    }
+
+    #[test]
+    fn logs_that_acknowledge_what_is_queued_take_one_turn() {
+        let turn = |level| parse(&["--durability", level, "--turn-ms", "5", "--secs", "2"]).turn();
+        assert_eq!(["written", "queued"].map(|level| turn(level).as_millis()), [5, 2000]);
+    }
+
+    #[test]
+    fn what_no_machine_holds_is_refused() {
+        let huge = cases(&["--mode", "batch", "--threads", "1024", "--size", "1MiB"]);
+        assert!(matches!(huge, Err(Failure::Request(_))), "{huge:?}");
+    }
+
+    #[test]
+    fn a_log_that_grows_follows_the_same_log_prepared() {
+        let found = cases(&["--threads", "1,2", "--size", "1", "--grow"]).unwrap();
+        let found: Vec<_> = found.iter().map(|case| (case.threads, case.segments())).collect();
+        assert_eq!(found, [(1, "prepared"), (1, "growing"), (2, "prepared"), (2, "growing")],);
+    }
+
+    #[test]
+    fn only_tasks_come_by_the_thousand_and_none_of_them_thinks() {
+        let many = ["--threads", "16000", "--size", "100"];
+        let tasks = cases(&[&many[..], &["--mode", "tasks", "--workers", "3"]].concat()).unwrap();
+        assert_eq!((tasks[0].outstanding(), tasks[0].workers), (16_000, 3));
+        for refused in [&["--mode", "blocking"][..], &["--mode", "tasks", "--think-us", "5"]] {
+            let refused = cases(&[&many, refused].concat());
+            assert!(matches!(refused, Err(Failure::Request(_))), "{refused:?}");
+        }
+    }
+
+    #[test]
+    fn to_compare_is_not_to_measure() {
+        let compare = ["bench", "--compare", "a", "b"];
+        let parsed = |more: &[&str]| BenchOnly::try_parse_from([&compare, more].concat());
+        assert_eq!(parsed(&["--html", "c"]).unwrap().args.compare.unwrap().len(), 2);
+        let command = <BenchOnly as clap::CommandFactory>::command();
+        for arg in command.get_arguments().filter(|arg| arg.get_long().is_some()) {
+            let name = arg.get_long().unwrap();
+            if ["compare", "html", "life", "help"].contains(&name) {
+                continue;
+            }
+            let flag = format!("--{name}");
+            let default = arg.get_default_values().first().and_then(|it| it.to_str());
+            let possible = arg.get_possible_values();
+            let value = default.or(possible.first().map(|it| it.get_name())).unwrap_or("1");
+            let given = match arg.get_action().takes_values() {
+                true => vec![&*flag, value],
+                false => vec![&*flag],
+            };
+            let refused = parsed(&given).unwrap_err();
+            assert_eq!(refused.kind(), clap::error::ErrorKind::ArgumentConflict, "{flag}");
+        }
+    }
+
+    #[test]
+    fn wrong_values_are_refused() {
+        for args in [
+            ["--threads", "1,x"],
+            ["--threads", "1,,2"],
+            ["--threads", "0"],
+            ["--threads", "200000"],
+            ["--workers", "0"],
+            ["--by-hand", "no"],
+            ["--size", "0"],
+            ["--size", "65MiB"],
+            ["--mode", "fast"],
+            ["--secs", "0"],
+            ["--secs", "nan"],
+            ["--turn-ms", "0"],
+            ["--think-us", "1,x"],
+            ["--think-us", "1000001"],
+            ["--burst", "0"],
+            ["--floors", "no"],
+            ["--rounds", "0"],
+            ["--bytes", "0"],
+            ["--ages", "0"],
+            ["--ages", "1,,4"],
+            ["--ages", "2000000"],
+        ] {
+            let parsed = BenchOnly::try_parse_from([&["bench"], &args[..]].concat());
+            assert!(parsed.is_err(), "{args:?}");
+        }
+    }
+}

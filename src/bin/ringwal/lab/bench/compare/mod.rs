@@ -1,0 +1,190 @@
+//! `ringwal bench --compare`: two runs side by side, and which of their differences are noise.
+//!
+//! A difference counts if no round of the one run lies among those of the other. With few rounds
+//! that happens to equal runs as well, so the report says how often to expect it.
+
+mod runs;
+
+use std::fmt;
+use std::path::{Path, PathBuf};
+use std::process::ExitCode;
+
+use serde_json::json;
+
+use crate::lab::html::bars::{Bars, Row, Span};
+use crate::lab::html::colors::Ink;
+use crate::lab::html::lines::Axis;
+use crate::lab::html::scale::Scale;
+use crate::lab::html::{Chart, Content, Page, Section, Table, run_facts};
+use crate::lab::report::quantity::{Count, Micros};
+use crate::lab::report::result_file::ResultFile;
+use crate::lab::report::rows::write_rows;
+use crate::output::exit::Failure;
+use crate::output::stdio::print;
+
+use runs::{Difference, Run, Verdict, differences};
+
+/// What is compared: the list, the field, its name, how it is written, and whether more is better.
+const FIGURES: [Compared; 4] = [
+    ("cases", "acked_per_second", "Appends a second", |it| Count(it).to_string(), true),
+    ("cases", "ratio_to_floor", "Appends for each raw flush", |it| format!("{it:.2}"), true),
+    ("cases", "p99_micros", "Waits, 99th percentile", |it| Micros(it).to_string(), false),
+    ("floors", "acked_per_second", "Raw limits, a second", |it| Count(it).to_string(), true),
+];
+
+type Compared = (&'static str, &'static str, &'static str, fn(f64) -> String, bool);
+
+/// Two runs, figure by figure.
+struct Comparison {
+    runs: [Run; 2],
+    figures: Vec<(Compared, Vec<Difference>)>,
+}
+
+/// Compares the two runs in `paths`.
+pub(crate) fn run(paths: &[PathBuf], html: Option<&Path>) -> Result<ExitCode, Failure> {
+    let [first, second] = paths else {
+        return Err(Failure::Request("--compare takes two files".to_owned()));
+    };
+    let runs = [Run::read(first)?, Run::read(second)?];
+    let of = |it: Compared| (it, differences((&runs[0], &runs[1]), it.0, it.1));
+    let figures = FIGURES.map(of).into_iter().filter(|(_, found)| !found.is_empty()).collect();
+    let comparison = Comparison { runs, figures };
+    if comparison.figures.is_empty() {
+        return Err(Failure::Request("the two runs have no case in common".to_owned()));
+    }
+    if let Some(path) = html {
+        ResultFile::open(path)?.replace(&comparison.page().html()?)?;
+    }
+    print(&comparison)?;
+    Ok(ExitCode::SUCCESS)
+}
+
+fn word(verdict: Verdict) -> &'static str {
+    match verdict {
+        Verdict::Higher => "higher",
+        Verdict::Lower => "lower",
+        Verdict::Noise => "noise",
+        Verdict::Unknown => "one-round",
+    }
+}
+
+/// How many of the differences are real, in a sentence.
+fn finding(name: &str, found: &[Difference]) -> String {
+    let count = |verdict| found.iter().filter(|it| it.verdict() == verdict).count();
+    let all = found.len();
+    let differs = match (count(Verdict::Higher), count(Verdict::Lower)) {
+        _ if count(Verdict::Unknown) == all => {
+            "one round tells no difference from noise".to_owned()
+        }
+        (0, 0) => "all differences are noise".to_owned(),
+        (higher, 0) => format!("the second run is higher in {higher} of {all} cases"),
+        (0, lower) => format!("the second run is lower in {lower} of {all} cases"),
+        (higher, lower) => {
+            format!("the second run is higher in {higher} and lower in {lower} of {all} cases")
+        }
+    };
+    format!("{name}: {differs}")
+}
+
+/// How many differences to expect between equal runs.
+fn by_chance(found: &[Difference]) -> String {
+    let count: f64 = found.iter().map(Difference::chance).sum();
+    format!("Between two equal runs, {count:.2} of {} cases would differ by chance.", found.len())
+}
+
+impl fmt::Display for Comparison {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        for (at, run) in ["first:  ", "second: "].iter().zip(&self.runs) {
+            writeln!(f, "{at}{}", run.path.display())?;
+        }
+        for ((_, _, name, show, _), found) in &self.figures {
+            writeln!(f, "\n{}\n{}", finding(name, found), by_chance(found))?;
+            let heading = ["case", "first", "second", "x", "x-range", "verdict"];
+            let rows = found.iter().map(|it| cells(it, *show)).collect();
+            write_rows(f, &heading, rows)?;
+        }
+        Ok(())
+    }
+}
+
+fn cells(difference: &Difference, show: fn(f64) -> String) -> Vec<String> {
+    let (first, second) = difference.medians();
+    let [least, middle, most] = difference.ratios();
+    vec![
+        difference.what.clone(),
+        show(first),
+        show(second),
+        format!("{middle:.2}"),
+        format!("{least:.2}..{most:.2}"),
+        word(difference.verdict()).to_owned(),
+    ]
+}
+
+impl Comparison {
+    fn page(&self) -> Page {
+        let sections = self.figures.iter().map(|((_, _, name, show, more), found)| Section {
+            finding: finding(name, found),
+            note: format!(
+                "The second run as a multiple of the first. The dot compares the medians, the bar \
+                 covers what any two rounds give. {}",
+                by_chance(found)
+            ),
+            content: vec![
+                Content::Charts(vec![(String::new(), chart(found, *more))]),
+                Content::Table(Table {
+                    heading: ["", "first", "second", "ratio", "range", "verdict"]
+                        .map(str::to_owned)
+                        .into(),
+                    rows: found.iter().map(|it| cells(it, *show)).collect(),
+                }),
+            ],
+        });
+        let paths = self.runs.each_ref().map(|run| run.path.display().to_string());
+        let commands = self.runs.iter().zip(["first run", "second run"]).map(|(run, name)| {
+            let words = run.json["command"].as_array().into_iter().flatten();
+            let words: Vec<&str> = words.filter_map(|word| word.as_str()).collect();
+            (name.to_owned(), words.join(" "))
+        });
+        let mut facts: Vec<_> = commands.collect();
+        facts.extend(run_facts(Vec::new(), std::time::SystemTime::now()));
+        let [first, second] = &self.runs;
+        Page {
+            command: "ringwal bench --compare",
+            title: finding(self.figures[0].0.2, &self.figures[0].1),
+            lead: format!("{} beside {}", paths[1], paths[0]),
+            sections: sections.collect(),
+            facts,
+            data: json!({ "first": first.json, "second": second.json }),
+        }
+    }
+}
+
+fn chart(found: &[Difference], more_is_better: bool) -> Chart {
+    let row = |it: &Difference| {
+        let [least, middle, most] = it.ratios();
+        let ink = match it.verdict() {
+            Verdict::Noise | Verdict::Unknown => Ink::Neutral,
+            Verdict::Higher if more_is_better => Ink::Good,
+            Verdict::Lower if !more_is_better => Ink::Good,
+            _ => Ink::Bad,
+        };
+        let tip = format!("{least:.2} to {most:.2}");
+        Row {
+            name: it.what.clone(),
+            spans: vec![Span { from: least, to: most, ink, half: 2.0, tip }],
+            dots: vec![(middle, ink, format!("{middle:.2}"))],
+            note: format!("{middle:.2} {}", word(it.verdict())),
+        }
+    };
+    let ends = found.iter().flat_map(|it| it.ratios());
+    let least = ends.clone().fold(0.5, f64::min);
+    let most = ends.fold(2.0, f64::max);
+    let x = Axis {
+        title: String::new(),
+        scale: Scale::log(least, most),
+        ticks: None,
+        show: |value| format!("{value}"),
+    };
+    let limits = vec![(1.0, "the same".to_owned())];
+    Chart::Bars(Bars { x, rows: found.iter().map(row).collect(), limits })
+}

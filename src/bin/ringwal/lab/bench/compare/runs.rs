@@ -1,0 +1,191 @@
+//! Two runs, read from the files that `--json` wrote, and what differs between them.
+
+use std::fs;
+use std::path::{Path, PathBuf};
+
+use serde_json::Value;
+
+use crate::lab::measure::sample::median;
+use crate::output::exit::Failure;
+
+/// A run.
+pub(crate) struct Run {
+    pub(crate) path: PathBuf,
+    pub(crate) json: Value,
+}
+
+/// A figure in both runs.
+#[derive(Clone, Debug, PartialEq)]
+pub(crate) struct Difference {
+    /// What was measured, in words.
+    pub(crate) what: String,
+    /// By round.
+    pub(crate) first: Vec<f64>,
+    pub(crate) second: Vec<f64>,
+}
+
+/// What a difference amounts to.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Verdict {
+    /// Every round of the second run is above every round of the first.
+    Higher,
+    /// Every round of the second run is below every round of the first.
+    Lower,
+    /// The rounds of the runs overlap.
+    Noise,
+    /// A single round says nothing about noise.
+    Unknown,
+}
+
+impl Run {
+    /// Reads a run.
+    pub(crate) fn read(path: &Path) -> Result<Run, Failure> {
+        let text = fs::read(path).map_err(|error| Failure::Raw(path.to_path_buf(), error))?;
+        let json: Value = serde_json::from_slice(&text).unwrap_or_default();
+        if !json["cases"].is_array() || !json["floors"].is_array() {
+            let path = path.display();
+            return Err(Failure::Request(format!("{path} is no result of `ringwal bench --json`")));
+        }
+        Ok(Run { path: path.to_path_buf(), json })
+    }
+
+    /// The values of a field in all rounds of each entry of a list, with the name of the entry.
+    fn figures(&self, list: &str, field: &str) -> Vec<(String, Vec<f64>)> {
+        let entries = self.json[list].as_array().into_iter().flatten();
+        let figures = entries.map(|entry| {
+            let rounds = entry["rounds"].as_array().into_iter().flatten();
+            // A round that acknowledged nothing has no ratio to another.
+            let values = rounds.filter_map(|round| round[field].as_f64()).filter(|it| *it > 0.0);
+            (if list == "cases" { case_name(entry) } else { floor_name(entry) }, values.collect())
+        });
+        figures.filter(|(_, values): &(_, Vec<f64>)| !values.is_empty()).collect()
+    }
+}
+
+/// A field of all entries of a list that both runs have.
+pub(crate) fn differences(
+    (first, second): (&Run, &Run),
+    list: &str,
+    field: &str,
+) -> Vec<Difference> {
+    let seconds = second.figures(list, field);
+    let pairs = first.figures(list, field).into_iter().filter_map(|(what, first)| {
+        let second = seconds.iter().find(|(name, _)| *name == what)?.1.clone();
+        Some(Difference { what, first, second })
+    });
+    pairs.collect()
+}
+
+fn text(value: &Value) -> String {
+    value.as_str().map_or_else(|| value.to_string(), str::to_owned)
+}
+
+fn case_name(case: &Value) -> String {
+    let [mode, threads, size, segments] =
+        ["mode", "threads", "size", "segments"].map(|key| text(&case[key]));
+    let mut name = format!("{mode}, {threads} x {size} B, {segments}");
+    for (key, usual) in [("window", 1), ("think_micros", 0), ("burst", 1)] {
+        if case[key].as_u64().is_some_and(|value| value != usual) {
+            name += &format!(", {} {}", key.replace('_', "-"), case[key]);
+        }
+    }
+    name
+}
+
+fn floor_name(floor: &Value) -> String {
+    format!("{}, {} x {} B", text(&floor["floor"]), floor["at_once"], floor["size"])
+}
+
+impl Difference {
+    /// The medians of both runs.
+    pub(crate) fn medians(&self) -> (f64, f64) {
+        let of = |values: &[f64]| median(values.iter().copied().map(Some)).unwrap_or_default();
+        (of(&self.first), of(&self.second))
+    }
+
+    /// The second run as a multiple of the first: the least, that of the medians, and the greatest
+    /// that two rounds give.
+    pub(crate) fn ratios(&self) -> [f64; 3] {
+        let least = |values: &[f64]| values.iter().copied().fold(f64::INFINITY, f64::min);
+        let most = |values: &[f64]| values.iter().copied().fold(0.0, f64::max);
+        let (first, second) = self.medians();
+        [
+            least(&self.second) / most(&self.first).max(f64::MIN_POSITIVE),
+            second / first.max(f64::MIN_POSITIVE),
+            most(&self.second) / least(&self.first).max(f64::MIN_POSITIVE),
+        ]
+    }
+
+    pub(crate) fn verdict(&self) -> Verdict {
+        match self.ratios() {
+            _ if self.first.len() < 2 || self.second.len() < 2 => Verdict::Unknown,
+            [least, ..] if least > 1.0 => Verdict::Higher,
+            [.., most] if most < 1.0 => Verdict::Lower,
+            _ => Verdict::Noise,
+        }
+    }
+
+    /// How likely the rounds of two equal runs do not overlap either, by chance: of all orders of
+    /// the rounds, two separate the runs.
+    pub(crate) fn chance(&self) -> f64 {
+        let (first, second) = (self.first.len() as f64, self.second.len() as f64);
+        let mut orders = 1.0;
+        let mut placed = 0.0;
+        while placed < first {
+            placed += 1.0;
+            orders *= (second + placed) / placed;
+        }
+        (2.0 / orders).min(1.0)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use serde_json::json;
+
+    fn difference(first: &[f64], second: &[f64]) -> Difference {
+        Difference { what: String::new(), first: first.into(), second: second.into() }
+    }
+
+    #[test]
+    fn only_rounds_that_do_not_overlap_are_a_difference() {
+        for (first, second, verdict) in [
+            (&[10.0, 11.0, 12.0][..], &[13.0, 14.0, 20.0][..], Verdict::Higher),
+            (&[10.0, 11.0, 12.0], &[5.0, 9.0, 9.5], Verdict::Lower),
+            (&[10.0, 11.0, 14.0], &[13.0, 14.5, 20.0], Verdict::Noise),
+            (&[10.0], &[20.0], Verdict::Unknown),
+        ] {
+            assert_eq!(difference(first, second).verdict(), verdict, "{first:?} {second:?}");
+        }
+        let [least, middle, most] = difference(&[10.0, 20.0], &[30.0, 40.0]).ratios();
+        assert_eq!((least, most), (1.5, 4.0));
+        assert!((middle - 35.0 / 15.0).abs() < 1e-9);
+    }
+
+    #[test]
+    fn the_chance_of_a_false_difference_falls_with_the_rounds() {
+        let chance = |rounds: usize| difference(&vec![1.0; rounds], &vec![1.0; rounds]).chance();
+        assert!((chance(3) - 0.1).abs() < 1e-9, "2 of 20 orders");
+        assert!((chance(5) - 2.0 / 252.0).abs() < 1e-9);
+        assert!((chance(1) - 1.0).abs() < 1e-9);
+    }
+
+    #[test]
+    fn runs_are_matched_by_what_they_measured() {
+        let run = |threads: u64, rate: f64| {
+            let case = json!({
+                "mode": "blocking", "threads": threads, "size": 100, "segments": "prepared",
+                "window": 1, "think_micros": 0, "burst": 1,
+                "rounds": [{ "acked_per_second": rate }],
+            });
+            Run { path: PathBuf::new(), json: json!({ "cases": [case], "floors": [] }) }
+        };
+        let field = "acked_per_second";
+        let found = differences((&run(4, 10.0), &run(4, 20.0)), "cases", field);
+        assert_eq!(found.len(), 1);
+        assert_eq!(found[0].what, "blocking, 4 x 100 B, prepared");
+        assert_eq!(found[0].medians(), (10.0, 20.0));
+        assert_eq!(differences((&run(4, 10.0), &run(5, 20.0)), "cases", field), []);
+    }
+}

@@ -1,0 +1,365 @@
+//! The sections about appending: rates, waits, their distribution, stages, batches and padding.
+
+use crate::lab::bench::report::page::loads::{Load, who};
+use crate::lab::bench::report::results::{CaseResult, Results, batch_bound, pwrite};
+use crate::lab::html::bars::{Bars, Row, Span};
+use crate::lab::html::colors::Ink;
+use crate::lab::html::lines::{Axis, Curve, Lines};
+use crate::lab::html::scale::{Scale, nines_of};
+use crate::lab::html::{Chart, Content, Section, Table};
+use crate::lab::measure::baseline::raw::Baseline;
+use crate::lab::measure::sample::{Figure, Latencies, Sample};
+use crate::lab::report::quantity::{Count, Micros};
+
+/// All sections, each with one chart for each load.
+pub(crate) fn sections(results: &Results, loads: &[Load<'_>]) -> Vec<Section> {
+    let of = |finding: String, note: &str, chart: &dyn Fn(&Load<'_>) -> Option<Chart>| {
+        let charts = loads.iter().filter_map(|load| Some((load.name.clone(), chart(load)?)));
+        let mut charts: Vec<_> = charts.collect();
+        align(&mut charts);
+        let mut content = Vec::new();
+        let mut rest = charts.into_iter().peekable();
+        while rest.peek().is_some() {
+            content.push(Content::Charts(rest.by_ref().take(3).collect()));
+        }
+        Section { finding, note: note.to_owned(), content }
+    };
+    let load = &loads[0];
+    let mut rates = of(rate_finding(results), RATE_NOTE, &|load| Some(rates(results, load)));
+    rates.content.push(Content::Table(table(results)));
+    let waits = of(wait_finding(load), WAIT_NOTE, &|load| Some(waits(results, load)));
+    let tails = of(tail_finding(load), TAIL_NOTE, &|load| tails(results, load));
+    let mut stages = of(stage_finding(load), STAGE_NOTE, &|load| Some(stages(results, load)));
+    let keys = STAGES.map(|(_, name, ink)| (ink, name)).to_vec();
+    stages.content.insert(0, Content::Keys(keys));
+    let batches = of(batch_finding(load), BATCH_NOTE, &batches);
+    let padding = of(padding_finding(load), PADDING_NOTE, &|load| Some(padding(results, load)));
+    vec![rates, waits, tails, stages, batches, padding]
+}
+
+/// Gives curves that stand beside each other the same scale, the widest of theirs.
+fn align(charts: &mut [(String, Chart)]) {
+    let scale = |chart: &Chart| match chart {
+        Chart::Lines(lines) => Some(lines.y.scale),
+        Chart::Bars(_) => None,
+    };
+    let widest = charts.iter().filter_map(|(_, chart)| scale(chart)).reduce(Scale::union);
+    for (_, chart) in charts {
+        if let (Chart::Lines(lines), Some(widest)) = (chart, widest) {
+            lines.y.scale = widest;
+        }
+    }
+}
+
+const RATE_NOTE: &str = "`by hand` is a log as one would write it in an afternoon, under the same \
+load. `one each` writes and syncs one record at a time; `one for all` writes all outstanding \
+records at once and syncs: the raw limits of this disk.";
+const WAIT_NOTE: &str = "From the call until the record is durable. `disk` is the median of one \
+write and sync.";
+const TAIL_NOTE: &str = "Each label to the right has one more nine: of 1,000 appends, one waits \
+longer than shown at 99.9 %.";
+const STAGE_NOTE: &str = "The mean life of a batch: it gathers records, goes to the disk, and its \
+appenders are woken. The dashed line is the median of one raw write and sync.";
+const BATCH_NOTE: &str = "Records that shared a flush, with the most appenders, in the last \
+round. A vertical line is the end of a segment, if that fell into the measured time.";
+const PADDING_NOTE: &str = "An acknowledged block is never written again, so a batch ends at a \
+block. Fuller batches waste less.";
+
+/// A stage of a batch: its mean time, its name, its colour.
+type Stage = (fn(&CaseResult) -> Option<f64>, &'static str, Ink);
+
+const STAGES: [Stage; 3] = [
+    (|it| Some(it.rounds.last()?.metrics.queue_micros.mean()), "gathers records", Ink::LogFaint),
+    (|it| Some(it.rounds.last()?.metrics.commit_micros.mean()), "on the disk", Ink::Log),
+    (|it| Some(it.rounds.last()?.metrics.wake_micros.mean()), "wakes appenders", Ink::Other),
+];
+
+fn rate_finding(results: &Results) -> String {
+    let range = |of: fn(&CaseResult) -> Option<f64>| {
+        let values = || results.cases.iter().filter_map(of);
+        let (least, most) = (values().min_by(f64::total_cmp)?, values().max_by(f64::total_cmp)?);
+        Some((least, most))
+    };
+    let hand = range(CaseResult::times_by_hand);
+    let floor = range(|case| case.ratio(|round| round.to_baseline));
+    match (hand, floor) {
+        (Some((least, most)), Some((_, times))) => format!(
+            "The log reaches {least:.2} to {most:.2} times the rate of a log by hand, and up to \
+             {times:.0} times that of one flush for each record"
+        ),
+        (Some((least, most)), None) => {
+            format!("The log reaches {least:.2} to {most:.2} times the rate of a log by hand")
+        }
+        (None, Some((_, times))) => {
+            format!("The log reaches up to {times:.0} times the rate of one flush for each record")
+        }
+        (None, None) => "Records that the log makes durable in a second".to_owned(),
+    }
+}
+
+fn rates(results: &Results, load: &Load<'_>) -> Chart {
+    chart(results, load, Figure::PerSecond, ("appends a second", count))
+}
+
+fn padding(results: &Results, load: &Load<'_>) -> Chart {
+    match chart(results, load, Figure::Padding, ("part of the written bytes", percent)) {
+        Chart::Lines(mut lines) => {
+            lines.y.scale = Scale::linear(1.0);
+            Chart::Lines(lines)
+        }
+        other => other,
+    }
+}
+
+/// A figure of the log, of that by hand, and of the raw limits.
+fn chart(
+    results: &Results,
+    load: &Load<'_>,
+    figure: Figure,
+    (title, show): (&str, fn(f64) -> String),
+) -> Chart {
+    let raw = |of: fn(&crate::lab::measure::case::Case) -> Baseline, case: &CaseResult| {
+        let baseline = of(&case.case);
+        results.baselines.iter().find(|it| it.baseline == baseline)?.median(figure)
+    };
+    let curves = [
+        curve("one for all", Ink::Limit, load, |case| raw(batch_bound, case)),
+        curve("one each", Ink::Limit, load, |case| raw(pwrite, case)),
+        curve("by hand", Ink::Other, load, |case| case.hand_median(figure)),
+        curve("log", Ink::Log, load, |case| case.median(figure)),
+    ];
+    lines(load, curves.into(), (title, show))
+}
+
+fn waits(results: &Results, load: &Load<'_>) -> Chart {
+    let disk = |case: &CaseResult| {
+        let baseline = pwrite(&case.case);
+        results.baselines.iter().find(|it| it.baseline == baseline)?.median(Figure::P50)
+    };
+    let curves = vec![
+        curve("disk", Ink::Limit, load, disk),
+        curve("by hand p99", Ink::Other, load, |case| case.hand_median(Figure::P99)),
+        curve("p50", Ink::LogFaint, load, |case| case.median(Figure::P50)),
+        curve("p99", Ink::Log, load, |case| case.median(Figure::P99)),
+        curve("p99.9", Ink::Third, load, |case| case.median(Figure::P999)),
+    ];
+    lines(load, curves, ("wait for an append", micros))
+}
+
+fn curve(name: &str, ink: Ink, load: &Load<'_>, of: impl Fn(&CaseResult) -> Option<f64>) -> Curve {
+    let points = load.cases.iter().filter_map(|it| Some((it.case.threads as f64, of(it)?)));
+    Curve { name: name.to_owned(), ink, points: points.collect(), dots: ink != Ink::Limit }
+}
+
+/// Curves over the number of appenders.
+fn lines(load: &Load<'_>, curves: Vec<Curve>, (title, show): (&str, fn(f64) -> String)) -> Chart {
+    let appenders: Vec<f64> = load.cases.iter().map(|it| it.case.threads as f64).collect();
+    let most = appenders.iter().copied().fold(1.0, f64::max);
+    let x = Axis {
+        title: "appenders".to_owned(),
+        scale: Scale::log(appenders[0], most),
+        ticks: Some(appenders),
+        show: count,
+    };
+    let y = Axis { title: title.to_owned(), scale: scale_of(&curves), ticks: None, show };
+    Chart::Lines(Lines { x, y, curves, marks: None })
+}
+
+fn scale_of(curves: &[Curve]) -> Scale {
+    Scale::of(curves.iter().flat_map(|curve| curve.points.iter().map(|point| point.1)))
+}
+
+fn wait_finding(load: &Load<'_>) -> String {
+    let (case, fewest) = (load.largest(), load.cases[0]);
+    let shown = |value: Option<f64>| value.map_or("?".to_owned(), |it| Micros(it).to_string());
+    format!(
+        "With {}, half of the appends wait up to {} and 99 in 100 up to {}; with {}, {} and {}",
+        who(&fewest.case),
+        shown(fewest.median(Figure::P50)),
+        shown(fewest.median(Figure::P99)),
+        who(&case.case),
+        shown(case.median(Figure::P50)),
+        shown(case.median(Figure::P99)),
+    )
+}
+
+/// The waits of all rounds together.
+fn merged<'a>(samples: impl Iterator<Item = &'a Sample>) -> Latencies {
+    let mut all = Latencies::new();
+    samples.for_each(|sample| all.add(&sample.latencies));
+    all
+}
+
+fn tail_finding(load: &Load<'_>) -> String {
+    let case = load.largest();
+    let own = merged(case.rounds.iter().map(|round| &round.sample));
+    let hand = merged(case.rounds.iter().filter_map(|it| Some(&it.by_hand.as_ref()?.sample)));
+    let at = |it: &Latencies| it.micros_at(0.999);
+    let beside = at(&hand).map_or_else(String::new, |it| format!(" (by hand: {})", Micros(it)));
+    let slowest = at(&own).map_or_else(|| "?".to_owned(), |it| Micros(it).to_string());
+    format!("With {}, one append in 1,000 waits longer than {slowest}{beside}", who(&case.case))
+}
+
+fn tails(results: &Results, load: &Load<'_>) -> Option<Chart> {
+    let case = load.largest();
+    let own = merged(case.rounds.iter().map(|round| &round.sample));
+    // Fewer appends say nothing about rarer waits.
+    let nines = (own.count() as f64).log10().floor().clamp(2.0, 4.0);
+    let curve = |name: &str, ink, latencies: Latencies| {
+        let points: Vec<_> = latencies.distribution();
+        let points = points.into_iter().filter(|it| nines_of(it.0) <= nines).collect();
+        Curve { name: name.to_owned(), ink, points, dots: false }
+    };
+    let raw = results.baselines.iter().find(|it| it.baseline == pwrite(&case.case));
+    let raw = merged(raw.into_iter().flat_map(|it| it.rounds.iter().map(|round| &round.0)));
+    let hand = merged(case.rounds.iter().filter_map(|it| Some(&it.by_hand.as_ref()?.sample)));
+    let curves = vec![
+        curve("disk", Ink::Limit, raw),
+        curve("by hand", Ink::Other, hand),
+        curve("log", Ink::Log, own),
+    ];
+    let x = Axis {
+        title: format!("of the appends of {}", who(&case.case)),
+        scale: Scale::Tail { nines },
+        ticks: None,
+        show: |quantile| format!("{} %", (quantile * 1e6).round() / 1e4),
+    };
+    let title = "wait at most".to_owned();
+    let y = Axis { title, scale: scale_of(&curves), ticks: None, show: micros };
+    Some(Chart::Lines(Lines { x, y, curves, marks: None }))
+}
+
+fn stage_finding(load: &Load<'_>) -> String {
+    let case = load.largest();
+    let times = STAGES.map(|(of, ..)| of(case).unwrap_or_default());
+    let all: f64 = times.iter().sum();
+    let [gathers, disk, wakes] = times.map(|time| time / all.max(f64::MIN_POSITIVE) * 100.0);
+    format!(
+        "With {}, a batch spends {disk:.0} % of its life on the disk, {gathers:.0} % gathering \
+         records and {wakes:.0} % waking appenders",
+        who(&case.case)
+    )
+}
+
+fn stages(results: &Results, load: &Load<'_>) -> Chart {
+    let row = |case: &&CaseResult| {
+        let mut from = 0.0;
+        let spans = STAGES.map(|(of, name, ink)| {
+            let start = from;
+            from += of(case).unwrap_or_default();
+            let tip = format!("{name}: {}", Micros(from - start));
+            Span { from: start, to: from, ink, half: 7.0, tip }
+        });
+        let note = Micros(from).to_string();
+        Row { name: who(&case.case), spans: spans.into(), dots: Vec::new(), note }
+    };
+    let rows: Vec<Row> = load.cases.iter().map(row).collect();
+    let most = rows.iter().filter_map(|row| Some(row.spans.last()?.to)).fold(0.0, f64::max);
+    let baseline = pwrite(&load.cases[0].case);
+    let disk = results.baselines.iter().find(|it| it.baseline == baseline);
+    let disk = disk.and_then(|it| it.median(Figure::P50)).filter(|it| *it <= most);
+    let limits = disk.map(|it| (it, "one write".to_owned())).into_iter().collect();
+    let scale = Scale::linear(most);
+    let x = Axis { title: String::new(), scale, ticks: None, show: micros };
+    Chart::Bars(Bars { x, rows, limits })
+}
+
+fn batch_finding(load: &Load<'_>) -> String {
+    let case = load.largest();
+    let shown = |value: Option<f64>| value.map_or("?".to_owned(), |it| format!("{it:.0}"));
+    let own = shown(case.median(Figure::BatchRecords));
+    let beside = case.hand_median(Figure::BatchRecords);
+    let beside = beside.map_or_else(String::new, |it| format!(" (by hand: {it:.0})"));
+    format!("With {}, {own} records share a flush{beside}", who(&case.case))
+}
+
+fn batches(load: &Load<'_>) -> Option<Chart> {
+    let round = load.largest().rounds.last()?;
+    let curve = |name: &str, ink, sample: &Sample| {
+        let steps = sample.timeline.windows(2).filter_map(|pair| {
+            let batches = pair[1].counts.batches - pair[0].counts.batches;
+            let records = pair[1].counts.records - pair[0].counts.records;
+            (batches > 0).then(|| (pair[1].at.as_secs_f64(), records as f64 / batches as f64))
+        });
+        Curve { name: name.to_owned(), ink, points: steps.collect(), dots: false }
+    };
+    let mut curves = Vec::new();
+    if let Some(by_hand) = &round.by_hand {
+        curves.push(curve("by hand", Ink::Other, &by_hand.sample));
+    }
+    curves.push(curve("log", Ink::Log, &round.sample));
+    let timeline = &round.sample.timeline;
+    let rotated = timeline.windows(2).filter(|it| it[1].counts.rotations > it[0].counts.rotations);
+    let ends: Vec<f64> = rotated.map(|pair| pair[1].at.as_secs_f64()).collect();
+    let seconds = timeline.last()?.at.as_secs_f64();
+    let x = Axis {
+        title: "seconds".to_owned(),
+        scale: Scale::Linear { to: seconds },
+        ticks: None,
+        show: |seconds| format!("{}", (seconds * 100.0).round() / 100.0),
+    };
+    let title = "records in a batch".to_owned();
+    let most = curves.iter().flat_map(|it| &it.points).map(|it| it.1).fold(0.0, f64::max);
+    let y = Axis { title, scale: Scale::linear(most), ticks: None, show: count };
+    let marks = (!ends.is_empty()).then_some(("next segment", ends));
+    Some(Chart::Lines(Lines { x, y, curves, marks }))
+}
+
+fn padding_finding(load: &Load<'_>) -> String {
+    let shown = |case: &CaseResult| case.median(Figure::Padding).map_or("?".to_owned(), percent);
+    let (few, many) = (load.cases[0], load.largest());
+    format!(
+        "With {}, {} of the written bytes are padding; with {}, {}",
+        who(&few.case),
+        shown(few),
+        who(&many.case),
+        shown(many)
+    )
+}
+
+fn table(results: &Results) -> Table {
+    type Column = (&'static str, Figure, fn(f64) -> String);
+    const FIGURES: [Column; 7] = [
+        ("a second", Figure::PerSecond, count),
+        ("p50", Figure::P50, micros),
+        ("p99", Figure::P99, micros),
+        ("p99.9", Figure::P999, micros),
+        ("max", Figure::Max, micros),
+        ("in a batch", Figure::BatchRecords, |value| format!("{value:.1}")),
+        ("padding", Figure::Padding, percent),
+    ];
+    let cell = |value: Option<f64>, show: fn(f64) -> String| value.map_or("-".to_owned(), show);
+    let mut rows = Vec::new();
+    let mut add = |name: String, size: usize, who: String, of: &dyn Fn(Figure) -> Option<f64>| {
+        let figures = FIGURES.iter().map(|&(_, figure, show)| cell(of(figure), show));
+        rows.push([name, who, size.to_string()].into_iter().chain(figures).collect());
+    };
+    for case in &results.cases {
+        let segments = case.case.segments();
+        let name = format!("log, {}, {segments}", case.case.mode);
+        add(name, case.case.size, who(&case.case), &|figure| case.median(figure));
+        if case.rounds.iter().any(|round| round.by_hand.is_some()) {
+            let name = format!("by hand, {}, {segments}", case.case.mode);
+            add(name, case.case.size, who(&case.case), &|figure| case.hand_median(figure));
+        }
+    }
+    for raw in &results.baselines {
+        let at_once = format!("{} at once", Count(raw.baseline.outstanding() as f64));
+        let name = format!("limit: {}", raw.baseline.name());
+        add(name, raw.baseline.size(), at_once, &|figure| raw.median(figure));
+    }
+    let heading = ["", "appenders", "bytes"].into_iter().chain(FIGURES.map(|(name, ..)| name));
+    Table { heading: heading.map(str::to_owned).collect(), rows }
+}
+
+fn count(value: f64) -> String {
+    Count(value).to_string()
+}
+
+fn micros(value: f64) -> String {
+    Micros(value).to_string()
+}
+
+fn percent(share: f64) -> String {
+    format!("{:.0} %", share * 100.0)
+}

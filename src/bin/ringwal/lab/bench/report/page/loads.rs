@@ -1,0 +1,60 @@
+//! Cases that differ only in the number of appenders, which is what the charts run over.
+
+use crate::lab::bench::report::results::CaseResult;
+use crate::lab::measure::case::{Case, Mode};
+use crate::lab::report::quantity::{Bytes, Count};
+
+/// Such cases, by their number of appenders.
+pub(crate) struct Load<'a> {
+    /// What tells it from the others.
+    pub(crate) name: String,
+    pub(crate) cases: Vec<&'a CaseResult>,
+}
+
+impl Load<'_> {
+    /// The case with the most appenders.
+    pub(crate) fn largest(&self) -> &CaseResult {
+        // A load has at least the case that it was made for.
+        self.cases[self.cases.len() - 1]
+    }
+}
+
+/// The loads of a run, in the order of the cases.
+pub(crate) fn loads(cases: &[CaseResult]) -> Vec<Load<'_>> {
+    let same = |one: &Case, other: &Case| Case { threads: one.threads, ..*other } == *one;
+    let mut loads: Vec<Load<'_>> = Vec::new();
+    for result in cases {
+        match loads.iter_mut().find(|load| same(&load.cases[0].case, &result.case)) {
+            Some(load) => load.cases.push(result),
+            None => loads.push(Load { name: String::new(), cases: vec![result] }),
+        }
+    }
+    let differs =
+        |of: fn(&Case) -> u64| cases.iter().any(|result| of(&result.case) != of(&cases[0].case));
+    let modes = differs(|case| case.mode as u64);
+    let grows = differs(|case| u64::from(case.grow));
+    let thinks = differs(|case| case.think.as_micros() as u64);
+    for load in &mut loads {
+        let case = &load.cases[0].case;
+        let mut name = format!("records of {}", Bytes(case.size as f64));
+        if modes {
+            name += &format!(", {}", case.mode);
+        }
+        if thinks {
+            name += &format!(", {} us between them", case.think.as_micros());
+        }
+        if grows {
+            name += &format!(", {}", case.segments());
+        }
+        load.name = name;
+        load.cases.sort_by_key(|result| result.case.threads);
+    }
+    loads
+}
+
+/// The appenders of a case in words.
+pub(crate) fn who(case: &Case) -> String {
+    let what = if case.mode == Mode::Tasks { "task" } else { "thread" };
+    let plural = if case.threads == 1 { "" } else { "s" };
+    format!("{} {what}{plural}", Count(case.threads as f64))
+}

@@ -1,0 +1,47 @@
+//! The results as a page: each figure of the log beside that of the log by hand and the raw limits
+//! of the same run.
+
+mod appends;
+mod loads;
+mod others;
+
+use serde_json::Value;
+
+use crate::lab::bench::args::BenchArgs;
+use crate::lab::bench::report::results::{CaseResult, Results};
+use crate::lab::html::{Page, run_facts, with_options};
+use crate::lab::measure::machine::facts::Facts;
+use crate::lab::measure::sample::Figure;
+use crate::lab::report::quantity::{Bytes, Count};
+
+use loads::{loads, who};
+
+/// The page. `facts` are those of the place that was measured.
+pub(crate) fn page(results: &Results, facts: Facts, data: Value) -> Page {
+    let loads = loads(&results.cases);
+    let mut sections = Vec::new();
+    if !loads.is_empty() {
+        sections.extend(appends::sections(results, &loads));
+    }
+    sections.extend(others::sections(results));
+    let lead = format!(
+        "Medians of {} rounds of {} s. Every acknowledged record was read back and compared.",
+        data["rounds"], data["seconds"]
+    );
+    let facts = run_facts(with_options::<BenchArgs>(facts), std::time::SystemTime::now());
+    Page { command: "ringwal bench", title: title(results), lead, sections, facts, data }
+}
+
+/// The best rate of the log, beside the log by hand.
+fn title(results: &Results) -> String {
+    let rate = |case: &CaseResult| case.median(Figure::PerSecond);
+    let rated = results.cases.iter().filter_map(|case| Some((rate(case)?, case)));
+    let Some((rate, best)) = rated.max_by(|one, other| one.0.total_cmp(&other.0)) else {
+        return "How long logs take to open".to_owned();
+    };
+    let (who, size) = (who(&best.case), Bytes(best.case.size as f64));
+    let beside = best
+        .times_by_hand()
+        .map_or_else(String::new, |ratio| format!(", {ratio:.2} times as many as a log by hand"));
+    format!("{who} make {} records of {size} a second durable{beside}", Count(rate))
+}

@@ -1,0 +1,63 @@
+//! The sections about opening logs, and about old ones.
+
+use crate::lab::bench::aged::results::AGED_RATIOS;
+use crate::lab::bench::recovery::RECOVERY_FIGURES;
+use crate::lab::bench::report::results::Results;
+use crate::lab::html::{Content, Section, Table};
+use crate::lab::report::quantity::Bytes;
+use crate::lab::report::rows::{number, range};
+
+/// The sections that the run has results for.
+pub(crate) fn sections(results: &Results) -> Vec<Section> {
+    [recoveries(results), ages(results)].into_iter().flatten().collect()
+}
+
+fn recoveries(results: &Results) -> Option<Section> {
+    let first = results.recoveries.first()?;
+    let last = first.rounds.last()?;
+    let finding = format!(
+        "A log of {} opens in {:.2} s, every record verified: {:.2} times as fast as its files \
+         are read",
+        Bytes(last.bytes as f64),
+        first.median(|round| round.opened.as_secs_f64()).unwrap_or_default(),
+        first.median(|round| round.ratio()).unwrap_or_default(),
+    );
+    let mut heading = vec!["bytes of a record".to_owned(), "records".to_owned()];
+    heading.extend(RECOVERY_FIGURES.map(|(_, name, _)| name.replace('_', " ")));
+    let rows = results.recoveries.iter().map(|result| {
+        let records = result.rounds.last().map(|round| round.records as f64);
+        let mut row = vec![result.size.to_string(), number(records, 0)];
+        row.extend(RECOVERY_FIGURES.map(|(figure, ..)| number(result.median(figure), 3)));
+        row
+    });
+    let table = Table { heading, rows: rows.collect() };
+    let note = "Cold: the files were dropped from the page cache before.".to_owned();
+    Some(Section { finding, note, content: vec![Content::Table(table)] })
+}
+
+fn ages(results: &Results) -> Option<Section> {
+    let result = results.ages.first()?;
+    let oldest = result.rows.iter().max_by_key(|row| row.age)?;
+    let (ratio, ..) = AGED_RATIOS[0];
+    let finding = format!(
+        "After {} times its live bytes, an append takes {} times the processor time of a young log",
+        oldest.age,
+        number(oldest.median(ratio), 2)
+    );
+    let mut heading = vec!["age".to_owned(), "bytes of a record".to_owned()];
+    for (_, name, _) in AGED_RATIOS {
+        heading.extend([name.replace('_', " "), "range".to_owned()]);
+    }
+    let rows = results.ages.iter().flat_map(|result| {
+        result.rows.iter().map(|row| {
+            let mut cells = vec![row.age.to_string(), result.plan.size.to_string()];
+            for (ratio, ..) in AGED_RATIOS {
+                cells.extend([number(row.median(ratio), 3), range(row.rounds.iter().map(ratio))]);
+            }
+            cells
+        })
+    });
+    let table = Table { heading, rows: rows.collect() };
+    let note = "Everything is relative to a young log with as many live bytes.".to_owned();
+    Some(Section { finding, note, content: vec![Content::Table(table)] })
+}

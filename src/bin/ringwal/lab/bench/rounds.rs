@@ -1,0 +1,270 @@
+//! Measures everything that a run asks for, round by round.
+
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use ringwal::BackendKind;
+use ringwal::io::{QueueOptions, StdStorage, Strategy, open_queue};
+
+use crate::lab::bench::aged::{AgedResult, AgedRow, Plan, measure as measure_aged};
+use crate::lab::bench::recovery::Recoverable;
+use crate::lab::bench::report::results::{
+    CaseResult, CaseRound, HandRound, RecoveryResult, Results, batch_bound, pwrite, ring_baselines,
+};
+use crate::lab::measure::baseline::raw::{Baseline, RawFiles};
+use crate::lab::measure::baseline::ring::Ring;
+use crate::lab::measure::case::Case;
+use crate::lab::measure::load::{Engine, Kind, LoadResult, Raw, Variant, measure as measure_load};
+use crate::lab::measure::sample::{Figure, Sample};
+use crate::lab::measure::scratch::remove_dir;
+use crate::lab::measure::setting::Setting;
+use crate::output::exit::Failure;
+use crate::output::progress::Progress;
+
+/// What is measured beside the logs.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Beside {
+    /// The raw limits of the file system.
+    pub(crate) baselines: bool,
+    /// The log by hand.
+    pub(crate) hand: bool,
+    /// The same log on the std backend.
+    pub(crate) std: bool,
+}
+
+/// A run of the benchmark.
+pub(crate) struct Bench<'a> {
+    setting: &'a Setting<'a>,
+    dir: PathBuf,
+    beside: Beside,
+    pub(crate) files: RawFiles,
+    linked: Option<Ring>,
+    dsync: Option<Ring>,
+    pub(crate) results: Results,
+    pub(crate) filesystem: String,
+    /// Counts the measurements of logs, so that each appends different bytes.
+    run: u64,
+}
+
+impl<'a> Bench<'a> {
+    /// Prepares the baseline files.
+    pub(crate) fn new(
+        setting: &'a Setting<'a>,
+        dir: &Path,
+        cases: &[Case],
+        beside: Beside,
+    ) -> Result<Bench<'a>, Failure> {
+        let most = |of: fn(&Case) -> usize| cases.iter().map(of).max().unwrap_or(1);
+        let files = RawFiles::new(dir, most(|case| case.outstanding() * case.size))?;
+        let (depth, size) = (most(Case::ring_depth), most(|case| case.size));
+        let mut results = Results::default();
+        let mut ring = |strategy, baseline: Baseline| {
+            Ok::<_, Failure>(match Ring::new(dir, strategy, depth, size)? {
+                Ok(ring) => Some(ring),
+                Err(reason) => {
+                    results.left_out.push((baseline.name(), reason));
+                    None
+                }
+            })
+        };
+        let linked = ring(Strategy::LinkedFsync, Baseline::Linked { depth, size })?;
+        let dsync = ring(Strategy::Dsync, Baseline::Dsync { depth, size })?;
+        results.cases = cases.iter().map(|&case| CaseResult { case, rounds: Vec::new() }).collect();
+        let options = QueueOptions { kind: BackendKind::Std, ..QueueOptions::default() };
+        let storage = Arc::new(StdStorage::new(dir));
+        let filesystem = open_queue(storage, &options, "raw-std")?.1.filesystem;
+        let dir = dir.to_path_buf();
+        Ok(Bench { setting, dir, beside, files, linked, dsync, results, filesystem, run: 0 })
+    }
+
+    pub(crate) fn measure(&mut self, cases: &[Case], rounds: u32) -> Result<(), Failure> {
+        let progress = Progress::of_measurements(u64::from(rounds) * cases.len() as u64);
+        let measured = (0..rounds as usize).try_for_each(|round| {
+            let mut found = Vec::with_capacity(cases.len());
+            // A log that grows follows the same log prepared.
+            for load in cases.chunk_by(|_, next| next.grow) {
+                found.extend(self.measure_load(load, round)?);
+                for baseline in ring_baselines(&load[0]) {
+                    self.measure_baseline(baseline, round)?;
+                }
+                progress.add(load.len() as u64);
+            }
+            for (result, found) in self.results.cases.iter_mut().zip(found) {
+                result.rounds.push(found);
+            }
+            self.measure_baseline(Baseline::SequentialWrite, round)?;
+            self.measure_baseline(Baseline::SequentialRead, round)
+        });
+        progress.clear();
+        measured
+    }
+
+    /// Measures a baseline, unless baselines are off, it was measured in this round, or it is
+    /// unavailable.
+    fn measure_baseline(&mut self, baseline: Baseline, round: usize) -> Result<(), Failure> {
+        if !self.beside.baselines || self.results.has_baseline(&baseline, round) {
+            return Ok(());
+        }
+        let warm_up = self.setting.warm_up();
+        if baseline.is_synced() && self.baseline_sample(&baseline, &warm_up)?.is_none() {
+            return Ok(());
+        }
+        if let Some(sample) = self.baseline_sample(&baseline, self.setting)? {
+            self.keep_baseline(baseline, sample, round);
+        }
+        Ok(())
+    }
+
+    /// Keeps the first measurement of a baseline in a round.
+    fn keep_baseline(&mut self, baseline: Baseline, sample: Sample, round: usize) {
+        if self.results.has_baseline(&baseline, round) {
+            return;
+        }
+        let judged = baseline.is_synced() && self.setting.device.counts_every_flush();
+        let unexplained = if judged { sample.is_unexplained(baseline.outstanding()) } else { None };
+        self.results.add_baseline(baseline, sample, unexplained);
+    }
+
+    /// Recovers a log of `bytes` for each size, once per round.
+    pub(crate) fn measure_recoveries(
+        &mut self,
+        sizes: &[usize],
+        (rounds, bytes): (u32, u64),
+    ) -> Result<(), Failure> {
+        let progress = Progress::of_measurements(u64::from(rounds) * sizes.len() as u64);
+        let measured = sizes.iter().try_for_each(|&size| {
+            self.run += 1;
+            let dir = self.dir.join("log");
+            let log = Recoverable::fill(self.setting, &dir, self.run, (bytes, size))?;
+            let mut result = RecoveryResult { size, rounds: Vec::new() };
+            for _ in 0..rounds {
+                result.rounds.push(log.measure(self.setting)?);
+                progress.add(1);
+            }
+            self.results.recoveries.push(result);
+            remove_dir(&dir)
+        });
+        progress.clear();
+        measured
+    }
+
+    /// Ages a log for each plan and age, once per round, beside a young one.
+    pub(crate) fn measure_ages(&mut self, plans: Vec<Plan>, rounds: u32) -> Result<(), Failure> {
+        let per_round: usize = plans.iter().map(|plan| plan.ages.len()).sum();
+        let progress = Progress::of_measurements(u64::from(rounds) * per_round as u64);
+        let result = |plan: Plan| {
+            let rows = plan.ages.iter().map(|&age| AgedRow { age, rounds: Vec::new() });
+            AgedResult { rows: rows.collect(), plan }
+        };
+        self.results.ages = plans.into_iter().map(result).collect();
+        let measured = (0..rounds).try_for_each(|_| {
+            for AgedResult { plan, rows } in &mut self.results.ages {
+                for row in rows {
+                    self.run += 1;
+                    let which = (self.run, row.age);
+                    row.rounds.push(measure_aged(self.setting, &self.dir, plan, which)?);
+                    progress.add(1);
+                }
+            }
+            Ok(())
+        });
+        progress.clear();
+        measured
+    }
+
+    /// Measures a baseline; `None` if its ring is unavailable.
+    fn baseline_sample(
+        &mut self,
+        baseline: &Baseline,
+        setting: &Setting<'_>,
+    ) -> Result<Option<Sample>, Failure> {
+        let (ring, depth, size) = match *baseline {
+            Baseline::Dsync { depth, size } => (&mut self.dsync, depth, size),
+            Baseline::Linked { depth, size } => (&mut self.linked, depth, size),
+            _ => return self.files.measure(setting, baseline).map(Some),
+        };
+        ring.as_mut().map(|ring| ring.measure(setting, depth, size)).transpose()
+    }
+
+    /// Measures the cases of one load in turns with all that they are compared with.
+    fn measure_load(&mut self, cases: &[Case], round: usize) -> Result<Vec<CaseRound>, Failure> {
+        let (load, Beside { baselines, hand, std }) = (&cases[0], self.beside);
+        let kinds = [(Kind::Log, true), (Kind::OnStd, std), (Kind::ByHand, hand)];
+        let kinds = kinds.into_iter().filter_map(|(kind, is_wanted)| is_wanted.then_some(kind));
+        let of = |case: &Case| {
+            let grow = case.grow;
+            kinds.clone().map(move |kind| Variant { kind, grow })
+        };
+        let variants: Vec<Variant> = cases.iter().flat_map(of).collect();
+        let limits = if baselines { vec![pwrite(load), batch_bound(load)] } else { Vec::new() };
+        let files = &self.files;
+        let raw = |&limit| -> Raw<'_> { Box::new(move |setting| files.measure(setting, &limit)) };
+        let raw: Vec<Raw<'_>> = limits.iter().map(raw).collect();
+        self.run += 1;
+        let place = (&*self.dir.join("logs"), self.run);
+        let (loaded, samples) = measure_load(self.setting, load, place, (&variants, &raw))?;
+        drop(raw);
+        let rates = [0, 1].map(|limit| samples.get(limit).and_then(rate));
+        let mut loaded = loaded.into_iter();
+        let mut rounds: Vec<CaseRound> = Vec::new();
+        for case in cases {
+            let prepared = rounds.first().and_then(|it| rate(&it.sample));
+            rounds.extend(self.case_round(case, &mut loaded, rates, prepared));
+        }
+        for (limit, sample) in limits.into_iter().zip(samples) {
+            self.keep_baseline(limit, sample, round);
+        }
+        Ok(rounds)
+    }
+
+    /// Takes the results of a case's variants, and compares them with each other and with the rates
+    /// of the raw limits and of the same log prepared.
+    fn case_round(
+        &self,
+        case: &Case,
+        loaded: &mut impl Iterator<Item = LoadResult>,
+        [floor, batch_bound]: [Option<f64>; 2],
+        prepared: Option<f64>,
+    ) -> Option<CaseRound> {
+        let LoadResult { sample, compared, is_outgrown, engine } = loaded.next()?;
+        let Engine { backend, metrics, first_append } = engine?;
+        let others = [self.beside.std, self.beside.hand].map(|it| it.then(|| loaded.next())?);
+        let is_outgrown = is_outgrown || others.iter().flatten().any(|it| it.is_outgrown);
+        let [on_std, by_hand] = others;
+        let on_std = on_std.map(|it| it.sample);
+        let by_hand = by_hand.map(|it| HandRound {
+            unexplained: self.is_unexplained(case, &it.sample),
+            sample: it.sample,
+            compared: it.compared,
+        });
+        let to = |other: Option<f64>| Some(sample.figure(Figure::PerSecond)? / other?);
+        let flushes = |rate| first_append.as_secs_f64() * rate;
+        Some(CaseRound {
+            to_baseline: to(floor),
+            to_batch_bound: to(batch_bound),
+            to_hand: to(by_hand.as_ref().and_then(|it| rate(&it.sample))),
+            to_prepared: to(prepared),
+            to_std: to(on_std.as_ref().and_then(rate)),
+            first_append_flushes: floor.filter(|_| case.grow).map(flushes),
+            unexplained: self.is_unexplained(case, &sample),
+            is_outgrown,
+            sample,
+            compared,
+            backend,
+            metrics,
+            by_hand,
+            on_std,
+        })
+    }
+
+    /// Whether the flushes of the device cannot explain a rate, where that can be judged.
+    fn is_unexplained(&self, case: &Case, sample: &Sample) -> Option<bool> {
+        let judged = self.setting.engine.is_synced() && self.setting.device.counts_every_flush();
+        judged.then(|| sample.is_unexplained(case.outstanding())).flatten()
+    }
+}
+
+/// The records a second, if there were any.
+fn rate(sample: &Sample) -> Option<f64> {
+    sample.figure(Figure::PerSecond).filter(|rate| *rate > 0.0)
+}

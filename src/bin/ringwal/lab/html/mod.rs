@@ -1,0 +1,285 @@
+//! A page for a browser: one file that asks nobody for anything and can be read without its script.
+//!
+//! ```text
+//! title ─ lead ─ sections: a finding, its charts, the table behind them ─ facts ─ the data as JSON
+//! ```
+//!
+//! 1. Every chart says in a sentence, computed from the data, what it shows.
+//! 2. Whatever comes from outside is escaped ([`escape`]).
+//! 3. The script only adds: tips that look better, and curves that can be hidden.
+
+pub(crate) mod bars;
+mod canvas;
+pub(crate) mod colors;
+mod escape;
+pub(crate) mod lines;
+pub(crate) mod scale;
+
+use std::fmt::Write as _;
+use std::time::SystemTime;
+
+use clap::ArgAction;
+use serde_json::Value;
+
+use crate::lab::html::bars::Bars;
+use crate::lab::html::colors::Ink;
+use crate::lab::html::escape::{Data, Escaped, Heading, Prose};
+use crate::lab::html::lines::Lines;
+use crate::lab::report::quantity::Date;
+use crate::output::exit::Failure;
+
+/// A page. All texts are plain text.
+pub(crate) struct Page {
+    /// The command that made it.
+    pub(crate) command: &'static str,
+    /// The most important finding.
+    pub(crate) title: String,
+    pub(crate) lead: String,
+    pub(crate) sections: Vec<Section>,
+    /// Machine, disk, options: names and values.
+    pub(crate) facts: Vec<(String, String)>,
+    pub(crate) data: Value,
+}
+
+/// A part of a page.
+pub(crate) struct Section {
+    /// What it shows, in a sentence.
+    pub(crate) finding: String,
+    /// How to read it.
+    pub(crate) note: String,
+    pub(crate) content: Vec<Content>,
+}
+
+/// What a section may have.
+pub(crate) enum Content {
+    /// Grades, or other things with a heading each.
+    Cards(Vec<Card>),
+    /// Colours and what they stand for.
+    Keys(Vec<(Ink, &'static str)>),
+    /// Charts beside each other, with a title each.
+    Charts(Vec<(String, Chart)>),
+    /// The table behind the charts, folded.
+    Table(Table),
+    List(Vec<(String, String)>),
+}
+
+pub(crate) struct Card {
+    pub(crate) ink: Ink,
+    pub(crate) label: String,
+    pub(crate) title: String,
+    pub(crate) text: String,
+    pub(crate) small: String,
+}
+
+pub(crate) enum Chart {
+    Lines(Lines),
+    Bars(Bars),
+}
+
+pub(crate) struct Table {
+    pub(crate) heading: Vec<String>,
+    pub(crate) rows: Vec<Vec<String>>,
+}
+
+/// The width of the text, and of a chart that is alone.
+const WIDTH: f64 = 1080.0;
+/// The gap between charts.
+const GAP: f64 = 32.0;
+/// The width of a chart on a telephone.
+const NARROW: f64 = 340.0;
+
+const STYLE: &str = include_str!("style.css");
+const SCRIPT: &str = include_str!("script.js");
+
+impl Page {
+    /// The page as HTML.
+    pub(crate) fn html(&self) -> Result<String, Failure> {
+        let mut html = String::with_capacity(1 << 18);
+        let (title, command) = (Escaped(&self.title), self.command);
+        // Writing to a string cannot fail, here and below.
+        let _ = write!(
+            html,
+            "<!doctype html>\n<html lang=\"en\">\n<head>\n<meta charset=\"utf-8\">\n\
+             <meta name=\"viewport\" content=\"width=device-width,initial-scale=1\">\n\
+             <meta name=\"color-scheme\" content=\"light dark\">\n\
+             <title>{title} ({command})</title>\n<style>\n{}{STYLE}</style>\n</head>\n<body>\n\
+             <header><p class=\"command\">{command}</p><h1>{}</h1><p class=\"lead\">{}</p>\
+             </header>\n<main>\n",
+            colors::style(),
+            Heading(&self.title),
+            Escaped(&self.lead),
+        );
+        for section in &self.sections {
+            section.write(&mut html)?;
+        }
+        html += "<section class=\"facts\"><h2>Machine and run</h2>\n";
+        write_list(&mut html, &self.facts, write_fact);
+        let _ = write!(
+            html,
+            "</section>\n</main>\n<footer>Made by ringwal {}. All of the data is in this page, as \
+             JSON in the element <code>#data</code>.</footer>\n\
+             <script type=\"application/json\" id=\"data\">{}</script>\n\
+             <script>\n{SCRIPT}</script>\n</body>\n</html>\n",
+            env!("CARGO_PKG_VERSION"),
+            Data(&self.data)
+        );
+        Ok(html)
+    }
+}
+
+impl Section {
+    fn write(&self, html: &mut String) -> Result<(), Failure> {
+        let _ = writeln!(html, "<section><h2>{}</h2>", Heading(&self.finding));
+        if !self.note.is_empty() {
+            let _ = writeln!(html, "<p class=\"note\">{}</p>", Prose(&self.note));
+        }
+        for content in &self.content {
+            match content {
+                Content::Cards(cards) => write_cards(html, cards),
+                Content::Keys(keys) => write_keys(html, keys),
+                Content::Charts(charts) => write_charts(html, charts)?,
+                Content::Table(table) => table.write(html),
+                Content::List(list) => write_list(html, list, write_prose),
+            }
+        }
+        *html += "</section>\n";
+        Ok(())
+    }
+}
+
+impl Table {
+    fn write(&self, html: &mut String) {
+        *html += "<details><summary>The figures</summary><div class=\"scroll\"><table><thead><tr>";
+        for name in &self.heading {
+            let _ = write!(html, "<th>{}</th>", Escaped(name));
+        }
+        *html += "</tr></thead><tbody>\n";
+        for row in &self.rows {
+            *html += "<tr>";
+            for cell in row {
+                let _ = write!(html, "<td>{}</td>", Escaped(cell));
+            }
+            *html += "</tr>\n";
+        }
+        *html += "</tbody></table></div></details>\n";
+    }
+}
+
+impl Chart {
+    /// The chart as SVG.
+    fn draw(&self, width: f64, label: &str) -> Result<String, Failure> {
+        match self {
+            Chart::Lines(lines) => {
+                // Wide charts are flatter.
+                let height = (width * 0.68).clamp(232.0, 300.0);
+                lines.draw((width, height), label)
+            }
+            Chart::Bars(bars) => bars.draw(width, label),
+        }
+    }
+}
+
+fn write_cards(html: &mut String, cards: &[Card]) {
+    *html += "<div class=\"cards\">\n";
+    for Card { ink, label, title, text, small } in cards {
+        let _ = writeln!(
+            html,
+            "<div class=\"card\" style=\"--ink:var(--{})\"><p class=\"grade\">{}</p><h3>{}</h3>\
+             <p>{}</p><p class=\"small\">{}</p></div>",
+            ink.variable(),
+            Escaped(label),
+            Escaped(title),
+            Escaped(text),
+            Escaped(small)
+        );
+    }
+    *html += "</div>\n";
+}
+
+fn write_keys(html: &mut String, keys: &[(Ink, &str)]) {
+    *html += "<p class=\"keys\">";
+    for (ink, name) in keys {
+        let (variable, name) = (ink.variable(), Escaped(name));
+        let _ = write!(html, "<span style=\"--ink:var(--{variable})\">{name}</span>");
+    }
+    *html += "</p>\n";
+}
+
+/// Facts with their labels.
+type Facts = Vec<(&'static str, String)>;
+
+/// The facts of a page: those of the place, then the command and its time.
+pub(crate) fn run_facts(facts: Facts, at: SystemTime) -> Vec<(String, String)> {
+    let command = std::env::args().collect::<Vec<_>>().join(" ");
+    let run = [("command", command), ("date", Date(at).to_string())];
+    facts.into_iter().chain(run).map(|(name, fact)| (name.to_owned(), fact)).collect()
+}
+
+/// The facts, with all options of the command `A` as they apply: also those of the environment, and
+/// what was not given.
+pub(crate) fn with_options<A: clap::Args>(mut facts: Facts) -> Facts {
+    let mut command = A::augment_args(clap::Command::new(""));
+    // The name of the command takes the place of the program's. It was parsed before.
+    let Ok(given) = command.try_get_matches_from_mut(std::env::args_os().skip(1)) else {
+        return facts;
+    };
+    let options = command.get_arguments().filter(|arg| !arg.is_hide_set()).filter_map(|arg| {
+        let (id, flag) = (arg.get_id().as_str(), arg.get_long()?);
+        match arg.get_action() {
+            ArgAction::SetTrue => given.get_flag(id).then(|| format!("--{flag}")),
+            action if action.takes_values() => {
+                let values = given.get_raw(id)?.map(|value| value.to_string_lossy());
+                Some(format!("--{flag} {}", values.collect::<Vec<_>>().join(",")))
+            }
+            _ => None,
+        }
+    });
+    facts.push(("options", options.collect::<Vec<_>>().join(" ")));
+    facts
+}
+
+/// Writes charts beside each other, once for wide windows and once for narrow ones: letters that
+/// are scaled with the window could not be read.
+fn write_charts(html: &mut String, charts: &[(String, Chart)]) -> Result<(), Failure> {
+    let columns = charts.len().clamp(1, 3);
+    let wide = (WIDTH - GAP * (columns - 1) as f64) / columns as f64;
+    let _ = writeln!(html, "<div class=\"charts\" style=\"--columns:{columns}\">");
+    for (title, chart) in charts {
+        *html += "<figure>";
+        if !title.is_empty() {
+            let _ = write!(html, "<figcaption>{}</figcaption>", Escaped(title));
+        }
+        let label = if title.is_empty() { "a chart of the figures below" } else { title };
+        if wide > NARROW {
+            let _ = write!(html, "<div class=\"wide\">{}</div>", chart.draw(wide, label)?);
+        }
+        let class = if wide > NARROW { "narrow" } else { "only" };
+        let _ = write!(html, "<div class=\"{class}\">{}</div>", chart.draw(NARROW, label)?);
+        *html += "</figure>\n";
+    }
+    *html += "</div>\n";
+    Ok(())
+}
+
+fn write_list(html: &mut String, list: &[(String, String)], write: fn(&mut String, &str)) {
+    *html += "<dl>\n";
+    for (name, value) in list {
+        let _ = write!(html, "<dt>{}</dt><dd>", Escaped(name));
+        write(html, value);
+        *html += "</dd>\n";
+    }
+    *html += "</dl>\n";
+}
+
+fn write_prose(html: &mut String, text: &str) {
+    let _ = write!(html, "{}", Prose(text));
+}
+
+/// A fact may have options of a command: a line ends before one, and not between its dashes.
+fn write_fact(html: &mut String, fact: &str) {
+    let mut parts = fact.split(" --");
+    let _ = write!(html, "{}", Escaped(parts.next().unwrap_or_default()));
+    for option in parts {
+        let _ = write!(html, " <span class=\"option\">--{}</span>", Escaped(option));
+    }
+}

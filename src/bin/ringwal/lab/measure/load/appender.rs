@@ -1,0 +1,269 @@
+//! The threads that append, and what each of them does in a turn.
+
+use std::collections::VecDeque;
+use std::ops::RangeInclusive;
+use std::thread;
+use std::time::{Duration, Instant};
+
+use ringwal::{Batch, Commit};
+
+use crate::lab::measure::baseline::wal::group::Frames;
+use crate::lab::measure::case::{Case, Mode};
+use crate::lab::measure::load::offered_load::OfferedLoad;
+use crate::lab::measure::load::subject::{Subject, Tally, Target};
+use crate::lab::measure::load::time_slices::{Seat, Turns};
+use crate::lab::measure::records::acked::Acked;
+use crate::lab::measure::records::content::Content;
+use crate::lab::measure::sample::Latencies;
+use crate::output::exit::Failure;
+
+/// Only one in this many async records is timed: reading the clock twice takes about as long as
+/// such an append.
+const TIMED_EVERY: u64 = 16;
+
+/// A thread lists so many times before it moves them to its histogram. A histogram grows to more
+/// than 100 KiB, and the page faults of a thousand of them would be part of the measurement.
+const TIMES_MAX: usize = 4096;
+
+/// Runs the threads of `case` while this one does `observe`, which ends the turns. Returns what
+/// they have noted of each subject, too.
+pub(super) fn run_threads<T>(
+    case: &Case,
+    run: u64,
+    (subjects, turns): (&[Subject], &Turns),
+    observe: impl FnOnce() -> Result<T, Failure>,
+) -> Result<(Vec<Tally>, T), Failure> {
+    thread::scope(|scope| {
+        let mut threads = Vec::with_capacity(case.threads);
+        let started = (0..case.threads as u32).try_for_each(|number| {
+            let thread = thread::Builder::new().name(format!("append-{number}"));
+            let follow = move || follow_turns(case, (run, number), subjects, Seat(turns));
+            let thread = thread.spawn_scoped(scope, follow);
+            threads.push(thread.map_err(|error| Failure::Setup("thread to append", error))?);
+            Ok(())
+        });
+        let observed = started.and_then(|()| observe());
+        let mut tallies: Vec<Tally> = subjects.iter().map(|_| Tally::new()).collect();
+        for thread in threads {
+            let notes = thread.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic))?;
+            for (tally, notes) in tallies.iter_mut().zip(notes) {
+                notes.times.add_to(&mut tally.latencies);
+                tally.measured += notes.measured;
+                tally.acked.push(notes.acked);
+            }
+        }
+        Ok((tallies, observed?))
+    })
+}
+
+/// The life of a thread. Returns its notes of each subject.
+fn follow_turns(
+    case: &Case,
+    (run, number): (u64, u32),
+    subjects: &[Subject],
+    seat: Seat<'_>,
+) -> Result<Vec<Notes>, Failure> {
+    let mut content = Content::new(run, number, case.size);
+    let mut offered = OfferedLoad::new(case, run, number);
+    let notes = |subject: &Subject| Notes {
+        acked: subject.first.filter(|_| number == 0).into_iter().collect(),
+        measured: 0,
+        times: Times::new(),
+    };
+    let mut all: Vec<Notes> = subjects.iter().map(notes).collect();
+    while let Some(subject) = seat.next() {
+        let (content, offered, notes) = (&mut content, &mut offered, &mut all[subject]);
+        let mut appender = Appender { seat: &seat, subject, case, content, offered, notes };
+        appender.append_to(&subjects[subject].target)?;
+    }
+    Ok(all)
+}
+
+/// A thread in the turn of a subject.
+struct Appender<'a> {
+    seat: &'a Seat<'a>,
+    subject: usize,
+    case: &'a Case,
+    content: &'a mut Content,
+    offered: &'a mut OfferedLoad,
+    notes: &'a mut Notes,
+}
+
+/// What a thread notes of a subject.
+struct Notes {
+    acked: Acked,
+    /// Records acknowledged during the measurement.
+    measured: u64,
+    times: Times,
+}
+
+/// The times of a thread's appends.
+struct Times {
+    histogram: Latencies,
+    /// What is not in the histogram yet.
+    listed: Vec<Duration>,
+}
+
+impl Times {
+    fn new() -> Times {
+        Times { histogram: Latencies::new(), listed: Vec::new() }
+    }
+
+    fn note(&mut self, time: Duration) {
+        self.listed.push(time);
+        if self.listed.len() == TIMES_MAX {
+            self.listed.drain(..).for_each(|time| self.histogram.record(time));
+        }
+    }
+
+    fn add_to(&self, all: &mut Latencies) {
+        all.add(&self.histogram);
+        self.listed.iter().for_each(|&time| all.record(time));
+    }
+}
+
+impl Appender<'_> {
+    /// Appends as the case says, until the turn is over.
+    fn append_to(&mut self, target: &Target) -> Result<(), Failure> {
+        match (target, self.case.mode) {
+            (Target::Log(log, _), Mode::Async) => {
+                let wait = |ticket: Commit| Ok(ticket.wait()?.get());
+                self.append_window(|record| Ok(log.submit(record)?), wait)
+            }
+            (Target::Log(log, _), Mode::Batch) => {
+                let push = |batch: &mut Batch, record: &[u8]| Ok(batch.push(record).map(drop)?);
+                let append = |batch: &mut Batch| {
+                    let last = log.append(&*batch)?.get();
+                    batch.clear();
+                    Ok(last)
+                };
+                self.append_batches(Batch::new(), push, append)
+            }
+            (Target::Log(log, _), _) => self.append_each(|record| Ok(log.append(record)?.get())),
+            (Target::Group(group, _), Mode::Batch) => {
+                let push = |frames: &mut Frames, record: &[u8]| group.push(frames, record);
+                let append = |frames: &mut Frames| {
+                    let last = group.append_all(frames)?;
+                    frames.clear();
+                    Ok(last)
+                };
+                self.append_batches(Frames::default(), push, append)
+            }
+            (Target::Group(group, _), _) => self.append_each(|record| group.append(record)),
+            (Target::Channel(channel, _), _) => {
+                self.append_window(|record| channel.submit(record), |ticket| channel.wait(ticket))
+            }
+        }
+    }
+
+    fn is_on(&self) -> bool {
+        self.seat.is_on(self.subject)
+    }
+
+    /// The number of this thread's records that the subject has acknowledged.
+    fn appended(&self) -> u64 {
+        self.notes.acked.records()
+    }
+
+    /// Appends a record and waits for it, again and again.
+    fn append_each(
+        &mut self,
+        append: impl Fn(&[u8]) -> Result<u64, Failure>,
+    ) -> Result<(), Failure> {
+        while self.is_on() {
+            let record = self.content.record(self.notes.acked.records());
+            let since = Instant::now();
+            let seq = append(record)?;
+            self.note(seq..=seq, Some(since));
+            self.offered.count();
+            self.offered.pause();
+        }
+        Ok(())
+    }
+
+    /// Keeps a window of records outstanding and waits for the oldest.
+    fn append_window<T>(
+        &mut self,
+        submit: impl Fn(&[u8]) -> Result<T, Failure>,
+        wait: impl Fn(T) -> Result<u64, Failure>,
+    ) -> Result<(), Failure> {
+        let mut pending: VecDeque<T> = VecDeque::with_capacity(self.case.window);
+        let mut timed = VecDeque::new();
+        let mut submitted = self.appended();
+        loop {
+            let ends = !self.is_on();
+            if ends || pending.len() == self.case.window || self.offered.is_due() {
+                let Some(oldest) = pending.pop_front() else {
+                    if ends {
+                        return Ok(());
+                    }
+                    self.offered.pause();
+                    continue;
+                };
+                let seq = wait(oldest)?;
+                let since = match self.appended().is_multiple_of(TIMED_EVERY) {
+                    true => timed.pop_front(),
+                    false => None,
+                };
+                self.note(seq..=seq, since);
+                continue;
+            }
+            let record = self.content.record(submitted);
+            if submitted.is_multiple_of(TIMED_EVERY) {
+                timed.push_back(Instant::now());
+            }
+            pending.push_back(submit(record)?);
+            submitted += 1;
+            self.offered.count();
+        }
+    }
+
+    /// Appends a batch of a window of records and waits for it, again and again.
+    fn append_batches<B>(
+        &mut self,
+        mut batch: B,
+        push: impl Fn(&mut B, &[u8]) -> Result<(), Failure>,
+        append: impl Fn(&mut B) -> Result<u64, Failure>,
+    ) -> Result<(), Failure> {
+        let window = self.case.window;
+        while self.is_on() {
+            for number in (self.appended()..).take(window) {
+                push(&mut batch, self.content.record(number))?;
+            }
+            let since = Instant::now();
+            let last = append(&mut batch)?;
+            self.note(last + 1 - window as u64..=last, Some(since));
+            self.offered.count();
+            self.offered.pause();
+        }
+        Ok(())
+    }
+
+    /// Notes acknowledged records, the next ones of this thread.
+    fn note(&mut self, seqs: RangeInclusive<u64>, since: Option<Instant>) {
+        let before = self.appended();
+        self.notes.acked.extend(seqs);
+        if self.seat.counts(self.subject) {
+            self.notes.measured += self.appended() - before;
+            if let Some(since) = since {
+                self.notes.times.note(since.elapsed());
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn every_time_counts_once_whether_it_is_still_listed_or_not() {
+        for count in [1, TIMES_MAX, 2 * TIMES_MAX + 1] {
+            let (mut times, mut all) = (Times::new(), Latencies::new());
+            (0..count).for_each(|_| times.note(Duration::from_micros(1)));
+            assert!(times.listed.len() < TIMES_MAX);
+            times.add_to(&mut all);
+            assert_eq!(all.count(), count as u64);
+        }
+    }
+}

@@ -1,0 +1,310 @@
+//! Gives out the turns, and reads the counters around the measured part of each.
+//!
+//! ```text
+//! subject   log                 │ by hand             │ raw limit      │ by hand ...
+//!           follow settle ═════ │ follow settle ═════ │ rest ─── ═════ │
+//! ```
+//!
+//! The speed of a shared disk changes within a second. So what is compared takes short turns, in an
+//! order that is drawn anew for each lap, and a sample is the sum of its turns.
+//!
+//! 1. Nothing is measured before all appenders have left the subject before, and this one has
+//!    written a few batches. The first time, that takes a whole warm-up. Threads that think
+//!    are not waited for.
+//! 2. The measured part begins and ends when a batch is acknowledged. So it has whole batches also
+//!    on a slow disk, and the end of a turn does not cut a stall short.
+
+use std::time::{Duration, Instant};
+
+use crossbeam_channel::RecvTimeoutError;
+use tokio::sync::RwLockWriteGuard;
+
+use crate::lab::measure::load::time_slices::{REST, Turns};
+use crate::lab::measure::machine::Mark;
+use crate::lab::measure::sample::{Counts, Sample, Tick};
+use crate::lab::measure::setting::{Setting, stopped};
+use crate::output::exit::Failure;
+use crate::util::random::splitmix64;
+
+/// Measures a raw limit for the duration of a setting, on this thread.
+pub(crate) type Raw<'a> = Box<dyn Fn(&Setting<'_>) -> Result<Sample, Failure> + 'a>;
+
+/// A subject settles for one part in so many of a turn, and for so many batches.
+const SETTLE_PARTS: u32 = 5;
+const SETTLE_BATCHES: u64 = 4;
+
+/// How often a measurement is looked at. A look takes microseconds.
+const TICKS: u32 = 50;
+
+/// How often the clock looks whether what it waits for has happened.
+const POLL: Duration = Duration::from_micros(500);
+
+/// When it is dropped, all turns are over.
+pub(super) struct Clock<'a> {
+    setting: &'a Setting<'a>,
+    turns: &'a Turns,
+    /// So many appenders are waited for at each turn.
+    followers: usize,
+    counts: &'a dyn Fn(usize) -> Counts,
+    turn: usize,
+    held: Option<RwLockWriteGuard<'a, ()>>,
+}
+
+impl<'a> Clock<'a> {
+    /// Begins with a rest, in which the appenders can be started.
+    pub(super) fn new(
+        setting: &'a Setting<'a>,
+        turns: &'a Turns,
+        followers: usize,
+        counts: &'a dyn Fn(usize) -> Counts,
+    ) -> Clock<'a> {
+        Clock { setting, turns, followers, counts, turn: REST, held: Some(turns.hold()) }
+    }
+
+    /// Measures so many `subjects` and then the `raw` limits, each for the duration of the setting.
+    /// What the appenders count is filled in later. If one of them fails, this ends early; the
+    /// appender itself returns the reason.
+    pub(super) fn observe(
+        mut self,
+        subjects: usize,
+        raw: &[Raw<'_>],
+        mut seed: u64,
+    ) -> Result<Vec<Sample>, Failure> {
+        self.wait_for_followers()?;
+        let mut order = Vec::from_iter(0..subjects + raw.len());
+        let mut samples: Vec<Sample> = order.iter().map(|_| Sample::empty()).collect();
+        let (warm_up, turn) = (self.setting.warm_up().duration, self.setting.turn);
+        let mut settle = warm_up;
+        while !order.is_empty() && !self.turns.is_over() {
+            order.sort_by_cached_key(|_| splitmix64(&mut seed));
+            for &at in &order {
+                if self.turns.is_over() {
+                    break;
+                }
+                let sample = &mut samples[at];
+                let time = self.setting.duration.saturating_sub(sample.spent.elapsed).min(turn);
+                sample.add(match at.checked_sub(subjects) {
+                    None => self.turn_of(at, settle, time)?,
+                    Some(limit) => self.turn_of_raw(&raw[limit], settle, time)?,
+                });
+            }
+            settle = warm_up.min(turn / SETTLE_PARTS);
+            order.retain(|&at| {
+                let is_full = at < subjects && self.is_full(at);
+                samples[at].spent.elapsed < self.setting.duration && !is_full
+            });
+        }
+        Ok(samples)
+    }
+
+    fn turn_of(
+        &mut self,
+        subject: usize,
+        settle: Duration,
+        time: Duration,
+    ) -> Result<Sample, Failure> {
+        if self.switch_to(subject)? {
+            let (since, batches) = (Instant::now(), (self.counts)(subject).batches);
+            self.wait(settle, || self.is_full(subject))?;
+            let has_settled = || (self.counts)(subject).batches >= batches + SETTLE_BATCHES;
+            let left = self.setting.warm_up().duration.saturating_sub(since.elapsed());
+            self.poll(left, has_settled)?;
+            self.wait_for_batch(subject)?;
+        }
+        let before = (self.counts)(subject);
+        let mark = Mark::now(self.setting.device);
+        self.turns.set_measured(true);
+        let mut timeline = Vec::new();
+        while mark.elapsed() < time && !self.turns.is_over() {
+            if !timeline.is_empty() && self.is_full(subject) {
+                break;
+            }
+            self.pause(time.saturating_sub(mark.elapsed()).min(self.setting.duration / TICKS))?;
+            timeline.push(Tick { at: mark.elapsed(), counts: (self.counts)(subject) - before });
+        }
+        self.wait_for_batch(subject)?;
+        self.turns.set_measured(false);
+        let elapsed = mark.elapsed();
+        let counts = (self.counts)(subject) - before;
+        timeline.pop();
+        timeline.push(Tick { at: elapsed, counts });
+        Ok(Sample {
+            spent: mark.spent(self.setting.device, elapsed),
+            moved_bytes: counts.bytes,
+            padding_bytes: counts.padding,
+            moved_records: counts.records,
+            writes: counts.batches,
+            timeline,
+            ..Sample::empty()
+        })
+    }
+
+    fn turn_of_raw(
+        &mut self,
+        raw: &Raw<'_>,
+        settle: Duration,
+        time: Duration,
+    ) -> Result<Sample, Failure> {
+        self.switch_to(REST)?;
+        raw(&Setting { duration: settle, ..*self.setting })?;
+        raw(&Setting { duration: time, ..*self.setting })
+    }
+
+    /// Begins a turn, and waits until the appenders have followed. Returns false if it is on
+    /// already.
+    fn switch_to(&mut self, turn: usize) -> Result<bool, Failure> {
+        if std::mem::replace(&mut self.turn, turn) == turn {
+            return Ok(false);
+        }
+        let held = (turn == REST).then(|| self.turns.hold());
+        self.turns.begin(turn);
+        self.held = held;
+        self.wait_for_followers().map(|()| true)
+    }
+
+    /// Whether a subject has written more than [`Setting::bytes_max`].
+    fn is_full(&self, subject: usize) -> bool {
+        (self.counts)(subject).bytes > self.setting.bytes_max
+    }
+
+    fn wait_for_followers(&self) -> Result<(), Failure> {
+        self.poll(Duration::MAX, || self.turns.arrived() >= self.followers)
+    }
+
+    /// Waits until a subject has written another batch, and an appender has heard from it.
+    fn wait_for_batch(&self, subject: usize) -> Result<(), Failure> {
+        let batches = (self.counts)(subject).batches;
+        self.poll(Duration::MAX, || (self.counts)(subject).batches > batches)?;
+        self.turns.ask();
+        self.poll(Duration::MAX, || self.turns.is_answered())
+    }
+
+    /// Waits for `time`, and looks at each tick whether it `is_done` before.
+    fn wait(&self, time: Duration, is_done: impl Fn() -> bool) -> Result<(), Failure> {
+        self.look_every(self.setting.duration / TICKS, time, is_done)
+    }
+
+    /// The same, but it looks often.
+    fn poll(&self, time: Duration, is_done: impl Fn() -> bool) -> Result<(), Failure> {
+        self.look_every(POLL, time, is_done)
+    }
+
+    fn look_every(
+        &self,
+        step: Duration,
+        time: Duration,
+        is_done: impl Fn() -> bool,
+    ) -> Result<(), Failure> {
+        let since = Instant::now();
+        while since.elapsed() < time && !is_done() && !self.turns.is_over() {
+            self.pause(step.min(time.saturating_sub(since.elapsed())))?;
+        }
+        Ok(())
+    }
+
+    fn pause(&self, time: Duration) -> Result<(), Failure> {
+        match self.setting.stop.receiver().recv_timeout(time) {
+            Err(RecvTimeoutError::Timeout) => Ok(()),
+            _ => Err(stopped(self.setting)),
+        }
+    }
+}
+
+impl Drop for Clock<'_> {
+    fn drop(&mut self) {
+        self.turns.end();
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Mutex;
+    use std::sync::atomic::{AtomicU64, Ordering};
+
+    use super::*;
+
+    use crate::lab::measure::load::time_slices::Seat;
+    use crate::lab::measure::machine::Device;
+    use crate::lab::measure::sample::tests::sample;
+    use crate::options::engine::tests::parse;
+    use crate::util::signal::Stop;
+
+    /// Runs the clock for two subjects and a raw limit, beside threads that `append` again and
+    /// again. It looks at the `batches` of both. Returns the samples.
+    fn observed(
+        (duration, threads): (Duration, usize),
+        batches: impl Fn() -> u64,
+        append: impl Fn(&Seat<'_>, usize) + Sync,
+        raw: impl Fn(),
+    ) -> Vec<Sample> {
+        let dir = tempfile::tempdir().unwrap();
+        let (engine, device, stop) = (parse(&[]), Device::below(dir.path()), Stop::new());
+        let turn = duration / 4;
+        let setting = Setting { turn, ..Setting::new(&engine, &device, &stop, duration) };
+        let turns = Turns::new();
+        let counts = |_| Counts { batches: batches(), ..Counts::default() };
+        let raw: Raw<'_> = Box::new(|setting| {
+            raw();
+            let mut sample = sample(1, None);
+            sample.spent.elapsed = setting.duration;
+            Ok(sample)
+        });
+        let follow = || {
+            let seat = Seat(&turns);
+            while let Some(subject) = seat.next() {
+                while seat.is_on(subject) {
+                    append(&seat, subject);
+                }
+            }
+        };
+        let clock = Clock::new(&setting, &turns, threads, &counts);
+        std::thread::scope(|scope| {
+            (0..threads).for_each(|_| drop(scope.spawn(follow)));
+            clock.observe(2, &[raw], 7).unwrap()
+        })
+    }
+
+    /// A count of batches that grows by one in so many looks.
+    fn one_in(looks: u64) -> impl Fn() -> u64 {
+        let so_far = AtomicU64::new(0);
+        move || so_far.fetch_add(1, Ordering::Relaxed) / looks
+    }
+
+    #[test]
+    fn each_gets_its_time_and_nobody_else_appends_meanwhile() {
+        let (duration, appending) = (Duration::from_millis(20), Mutex::new([0; 2]));
+        let append = |seat: &Seat<'_>, subject: usize| {
+            appending.lock().unwrap()[subject] += 1;
+            std::thread::yield_now();
+            let mut appending = appending.lock().unwrap();
+            assert!(!seat.counts(subject) || appending[1 - subject] == 0);
+            appending[subject] -= 1;
+        };
+        let raw = || assert_eq!(*appending.lock().unwrap(), [0, 0]);
+        let samples = observed((duration, 8), one_in(1), append, raw);
+        assert!(samples.iter().all(|sample| sample.spent.elapsed >= duration), "{samples:?}");
+        assert_eq!(samples[2].records, 4, "one for each turn, and none for settling");
+    }
+
+    #[test]
+    fn a_turn_lasts_until_something_was_acknowledged() {
+        let counted = [AtomicU64::new(0), AtomicU64::new(0)];
+        let append = |seat: &Seat<'_>, subject: usize| {
+            let since = Instant::now();
+            while since.elapsed() < 10 * POLL {}
+            counted[subject].fetch_add(u64::from(seat.counts(subject)), Ordering::Relaxed);
+        };
+        observed((Duration::ZERO, 1), one_in(1), append, || {});
+        assert!(counted.iter().all(|counted| counted.load(Ordering::Relaxed) > 0));
+    }
+
+    #[test]
+    fn a_turn_lasts_until_a_batch_was_written_whatever_is_acknowledged_before() {
+        let append = |seat: &Seat<'_>, subject: usize| {
+            seat.counts(subject);
+            std::thread::yield_now();
+        };
+        let samples = observed((Duration::ZERO, 1), one_in(20), append, || {});
+        assert_eq!([samples[0].writes, samples[1].writes], [1, 1]);
+    }
+}

@@ -1,0 +1,117 @@
+//! Prepares a new log before it is measured: its first record was appended, and now its segments
+//! are waited for. Then it is like a log in use, which recycles full segments.
+//!
+//! ```text
+//! record 0 of thread 0 ─ active segment ─ spare ─ spare ─ ... │ threads start, warm up, ...
+//! ```
+//!
+//! The baselines write to files whose blocks were written before the measurement, so the log gets
+//! the same chance: as many segments as it is configured to hold. Further segments it must create
+//! while it is measured.
+//!
+//! 1. The first record is acknowledged and compared like all others, but not measured.
+//! 2. A refused spare is not waited for: the log itself reports a full disk.
+//!
+//! Threading: this runs on the main thread before any other starts.
+
+use std::io;
+use std::path::Path;
+use std::time::{Duration, Instant};
+
+use crossbeam_channel::RecvTimeoutError;
+use ringwal::Log;
+
+use crate::lab::measure::setting::{Setting, stopped};
+use crate::output::exit::Failure;
+
+/// The time limit for one segment: 64 GiB at half a GiB per second.
+const SEGMENT_WITHIN: Duration = Duration::from_secs(128);
+
+const LOOK_EVERY: Duration = Duration::from_millis(1);
+
+/// Waits until a new log in `dir`, which has its first record, has its segments.
+pub(crate) fn prepare(setting: &Setting<'_>, (log, dir): (&Log, &Path)) -> Result<(), Failure> {
+    // The first one and its spares.
+    let held = 1 + setting.prepared_segments().1 as u64;
+    let (mut seen, mut since) = (0, Instant::now());
+    loop {
+        let metrics = log.metrics();
+        if metrics.spares_refused > 0 || metrics.spares_prepared >= held {
+            return Ok(());
+        }
+        if metrics.spares_prepared > seen {
+            (seen, since) = (metrics.spares_prepared, Instant::now());
+        } else if since.elapsed() > SEGMENT_WITHIN {
+            // A failed log reports why.
+            log.close()?;
+            let what = format!(
+                "{}: the next one was not prepared within {} s; lower --segment-bytes",
+                dir.display(),
+                SEGMENT_WITHIN.as_secs()
+            );
+            let source = io::Error::new(io::ErrorKind::TimedOut, what);
+            return Err(Failure::Setup("segments of the log", source));
+        }
+        if setting.stop.receiver().recv_timeout(LOOK_EVERY) != Err(RecvTimeoutError::Timeout) {
+            return Err(stopped(setting));
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    use crate::lab::measure::machine::Device;
+    use crate::options::engine::tests::parse;
+    use crate::util::signal::Stop;
+
+    /// The result with these options, and the number of prepared segments.
+    fn prepared(more: &[&str], bytes: usize, stop: &Stop) -> (Result<u64, Failure>, u64) {
+        let parent = tempfile::tempdir().unwrap();
+        let engine = parse(more);
+        let device = Device::below(parent.path());
+        let setting = Setting::new(&engine, &device, stop, Duration::ZERO);
+        let dir = parent.path().join("log");
+        let log = engine.prepared(&dir, setting.prepared_segments()).open().unwrap();
+        let seq = log.append(vec![7; bytes]).unwrap().get();
+        let prepared = prepare(&setting, (&log, &dir)).map(|()| seq);
+        (prepared, log.metrics().spares_prepared)
+    }
+
+    #[test]
+    fn a_log_has_all_the_segments_that_it_holds() {
+        for (bytes, spares) in [(100, "1"), (100, "0"), (100, "5"), (300_000, "3")] {
+            let options = ["--segment-bytes", "1MiB", "--spare-segments", spares];
+            let (seq, segments) = prepared(&options, bytes, &Stop::new());
+            assert_eq!((seq.unwrap(), segments), (1, 1 + spares.parse::<u64>().unwrap()));
+        }
+        let (seq, segments) = prepared(&["--segment-bytes", "1MiB"], 100, &Stop::new());
+        assert_eq!((seq.unwrap(), segments), (1, 2), "the engine holds one by default");
+    }
+
+    #[test]
+    fn room_for_a_whole_measurement_is_one_segment_whatever_the_engine_holds() {
+        let (dir, stop) = (tempfile::tempdir().unwrap(), Stop::new());
+        let engine = parse(&["--segment-bytes", "1MiB", "--spare-segments", "3"]);
+        let device = Device::below(dir.path());
+        let mut setting = Setting::new(&engine, &device, &stop, Duration::ZERO);
+        setting.prepare = Some(4 << 20);
+        let log = engine.prepared(dir.path(), setting.prepared_segments()).open().unwrap();
+        for _ in 0..3 {
+            log.append(vec![7; 1 << 20]).unwrap();
+        }
+        prepare(&setting, (&log, dir.path())).unwrap();
+        assert_eq!((log.segments().len(), log.metrics().spares_prepared), (1, 1));
+    }
+
+    #[test]
+    fn a_signal_ends_the_wait() {
+        let stop = Stop::new();
+        stop.stop("SIGTERM");
+        let options = ["--segment-bytes", "64MiB", "--spare-segments", "16"];
+        let (ended, segments) = prepared(&options, 100, &stop);
+        assert!(matches!(ended, Err(Failure::Stopped("SIGTERM"))), "{ended:?}");
+        assert!(segments < 17);
+    }
+}

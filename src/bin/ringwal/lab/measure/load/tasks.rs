@@ -1,0 +1,139 @@
+//! The tokio tasks that append: each appends a record and awaits it, again and again.
+//!
+//! What is noted of an append belongs to the worker that ran it. A histogram for each of thousands
+//! of tasks would take gigabytes, and a list for each would cost a cache miss for every record.
+
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Instant;
+
+use crossbeam_channel::unbounded;
+use tokio::runtime::{Builder, Runtime};
+
+use crate::lab::measure::case::Case;
+use crate::lab::measure::load::subject::{Subject, Tally, Target};
+use crate::lab::measure::load::time_slices::{Seat, Turns};
+use crate::lab::measure::records::acked::Acked;
+use crate::lab::measure::records::content::Content;
+use crate::lab::measure::sample::Latencies;
+use crate::output::exit::Failure;
+
+/// What a worker notes of a subject, in cache lines of its own.
+#[repr(align(128))]
+struct Notes {
+    latencies: Latencies,
+    /// The number of a task's record, the task, and the sequence number that was acknowledged.
+    acked: Vec<(u64, usize, u64)>,
+}
+
+thread_local! {
+    /// The workers of a runtime have consecutive numbers.
+    static WORKER: usize = {
+        static WORKERS: AtomicUsize = AtomicUsize::new(0);
+        WORKERS.fetch_add(1, Ordering::Relaxed)
+    };
+}
+
+/// What all tasks share.
+struct Shared {
+    subjects: Arc<[Subject]>,
+    turns: Arc<Turns>,
+    /// For each subject, those of each worker.
+    notes: Vec<Vec<Mutex<Notes>>>,
+}
+
+/// Runs the tasks of `case` while this thread does `observe`, which ends the turns. Returns what
+/// they have noted of each subject, too.
+pub(super) fn run_tasks<T>(
+    case: &Case,
+    run: u64,
+    (subjects, turns): (&Arc<[Subject]>, &Arc<Turns>),
+    observe: impl FnOnce() -> Result<T, Failure>,
+) -> Result<(Vec<Tally>, T), Failure> {
+    let notes = |_| Mutex::new(Notes { latencies: Latencies::new(), acked: Vec::new() });
+    let notes = subjects.iter().map(|_| (0..case.workers).map(notes).collect()).collect();
+    let shared = Arc::new(Shared { subjects: subjects.clone(), turns: turns.clone(), notes });
+    let (end, ended) = unbounded();
+    let runtime = start_runtime(case.workers)?;
+    for task in 0..case.threads {
+        let (shared, end) = (shared.clone(), end.clone());
+        let content = Content::new(run, task as u32, case.size);
+        runtime.spawn(async move {
+            // The receiver waits for all tasks.
+            let _ = end.send(append_each(&shared, content, task).await);
+        });
+    }
+    drop(end);
+    let observed = observe();
+    let ended: Vec<_> = ended.iter().collect();
+    drop(runtime);
+    let panicked = case.threads - ended.len();
+    ended.into_iter().collect::<Result<(), _>>()?;
+    if panicked > 0 {
+        return Err(Failure::Invariant(format!("{panicked} tasks panicked")));
+    }
+    let observed = observed?;
+    let tallies = subjects.iter().zip(&shared.notes);
+    Ok((tallies.map(|(subject, notes)| tally(subject, notes, case.threads)).collect(), observed))
+}
+
+fn tally(subject: &Subject, workers: &[Mutex<Notes>], tasks: usize) -> Tally {
+    let mut latencies = Latencies::new();
+    let mut noted = Vec::from_iter(subject.first.map(|seq| (0, 0, seq)));
+    for notes in workers {
+        let mut notes = lock(notes);
+        latencies.add(&notes.latencies);
+        noted.extend(std::mem::take(&mut notes.acked));
+    }
+    noted.sort_unstable();
+    let mut acked = vec![Acked::default(); tasks];
+    for (_, task, seq) in noted {
+        acked[task].extend(seq..=seq);
+    }
+    Tally { measured: latencies.count(), latencies, acked }
+}
+
+fn lock(notes: &Mutex<Notes>) -> MutexGuard<'_, Notes> {
+    notes.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+fn start_runtime(workers: usize) -> Result<Runtime, Failure> {
+    let build = || Builder::new_multi_thread().worker_threads(workers).thread_name("tasks").build();
+    // Tokio panics if the system refuses its first thread.
+    let refused = |_| Err(std::io::Error::other("the system refused a thread"));
+    let runtime = std::panic::catch_unwind(build).unwrap_or_else(refused);
+    runtime.map_err(|error| Failure::Setup("thread for tasks", error))
+}
+
+/// Appends the records of a `task`, at least one in each turn.
+async fn append_each(shared: &Shared, mut content: Content, task: usize) -> Result<(), Failure> {
+    let seat = Seat(&shared.turns);
+    let before = |subject: &Subject| u64::from(subject.first.is_some() && task == 0);
+    let mut appended: Vec<u64> = shared.subjects.iter().map(before).collect();
+    while let Some(subject) = seat.next_async().await {
+        let (target, workers) = (&shared.subjects[subject].target, &shared.notes[subject]);
+        for number in appended[subject].. {
+            let record = content.record(number);
+            let since = Instant::now();
+            let seq = match target {
+                Target::Log(log, _) => log.append_async(record).await?.get(),
+                Target::Channel(channel, _) => channel.append_async(record).await?,
+                Target::Group(group, _) => group.append(record)?,
+            };
+            {
+                let mut notes = lock(&workers[WORKER.with(|worker| worker % workers.len())]);
+                if seat.counts(subject) {
+                    notes.latencies.note(since);
+                }
+                notes.acked.push((number, task, seq));
+            }
+            if !seat.is_on(subject) {
+                appended[subject] = number + 1;
+                break;
+            }
+            // An append that is acknowledged when it is queued need not let another task run.
+            tokio::task::coop::consume_budget().await;
+        }
+    }
+    Ok(())
+}

@@ -1,0 +1,127 @@
+//! What the kernel tells about the disk below a directory.
+
+use std::fs;
+use std::path::{Path, PathBuf};
+
+use crate::lab::measure::machine::block_device;
+use crate::lab::measure::machine::mount::Mount;
+
+/// A fact, or why it is not known.
+pub(crate) type Fact = Result<String, String>;
+
+/// A block device, as the kernel describes it. Nothing here was measured.
+#[derive(Clone, Debug)]
+pub(crate) struct Disk {
+    pub(crate) name: Fact,
+    pub(crate) model: Fact,
+    pub(crate) bytes: Fact,
+    /// Whether the kernel takes it for a disk that rotates. Virtual disks say so of any.
+    pub(crate) rotates: Fact,
+    pub(crate) scheduler: Fact,
+    pub(crate) logical_block_bytes: Fact,
+    pub(crate) physical_block_bytes: Fact,
+    /// `write back` if the kernel has to flush a volatile cache, else `write through`.
+    pub(crate) write_cache: Fact,
+    /// Whether it takes forced writes (FUA), which need no flush.
+    pub(crate) forced_writes: Fact,
+    /// Whether it can make blocks read as zeros without writing them.
+    pub(crate) zeros_by_command: Fact,
+    /// The devices that it is made of.
+    pub(crate) made_of: Vec<String>,
+}
+
+impl Disk {
+    /// The disk that `dir` is on.
+    pub(crate) fn below(dir: &Path) -> Disk {
+        let found = block_device(dir).or_else(|why| by_source(dir).ok_or(why));
+        let path = found.as_ref().map(|(_, path)| path.clone()).map_err(Clone::clone);
+        let read = |entry: &str| -> Fact {
+            let path = path.clone()?.join(entry);
+            let text = fs::read_to_string(&path);
+            let text = text.map_err(|error| format!("{}: {error}", path.display()))?;
+            Ok(text.trim().to_owned())
+        };
+        let yes_or_no = |entry: &str| read(entry).map(|text| yes(text != "0"));
+        let slaves = path.as_ref().ok().and_then(|path| fs::read_dir(path.join("slaves")).ok());
+        let slaves = slaves.into_iter().flatten().flatten();
+        Disk {
+            name: found.map(|(name, _)| name),
+            model: read("device/model"),
+            bytes: read("size").and_then(|sectors| bytes_of(&sectors)),
+            rotates: yes_or_no("queue/rotational"),
+            scheduler: read("queue/scheduler").map(|all| chosen(&all).to_owned()),
+            logical_block_bytes: read("queue/logical_block_size"),
+            physical_block_bytes: read("queue/physical_block_size"),
+            write_cache: read("queue/write_cache"),
+            forced_writes: yes_or_no("queue/fua"),
+            zeros_by_command: yes_or_no("queue/write_zeroes_max_bytes"),
+            made_of: slaves.map(|entry| entry.file_name().to_string_lossy().into()).collect(),
+        }
+    }
+
+    /// All facts, with their names in JSON and for people.
+    pub(crate) fn facts(&self) -> [(&'static str, &'static str, &Fact); 10] {
+        [
+            ("name", "disk", &self.name),
+            ("model", "model", &self.model),
+            ("bytes", "bytes", &self.bytes),
+            ("rotates", "rotates, says the kernel", &self.rotates),
+            ("scheduler", "scheduler", &self.scheduler),
+            ("logical_block_bytes", "logical block", &self.logical_block_bytes),
+            ("physical_block_bytes", "physical block", &self.physical_block_bytes),
+            ("write_cache", "write cache", &self.write_cache),
+            ("forced_writes", "forced writes (FUA)", &self.forced_writes),
+            ("zeros_by_command", "zeros without writing them", &self.zeros_by_command),
+        ]
+    }
+}
+
+pub(crate) fn yes(is_so: bool) -> String {
+    if is_so { "yes" } else { "no" }.to_owned()
+}
+
+/// The device that the table of mounts names: some file systems have a device number of their own.
+fn by_source(dir: &Path) -> Option<(String, PathBuf)> {
+    let source = Mount::of(dir).ok()?.source;
+    let device = fs::canonicalize(source.starts_with("/dev/").then_some(source)?).ok()?;
+    let name = device.file_name()?.to_string_lossy().into_owned();
+    let path = fs::canonicalize(Path::new("/sys/class/block").join(&name)).ok()?;
+    match path.parent().filter(|_| path.join("partition").exists()) {
+        Some(whole) => Some((whole.file_name()?.to_string_lossy().into_owned(), whole.into())),
+        None => Some((name, path)),
+    }
+}
+
+/// The kernel counts sectors of 512 bytes, whatever the disk has.
+fn bytes_of(sectors: &str) -> Fact {
+    let sectors: u64 = sectors.parse().map_err(|_| format!("{sectors:?} is no number"))?;
+    Ok((sectors.saturating_mul(512)).to_string())
+}
+
+/// The one in brackets, as in `none [mq-deadline] kyber`.
+fn chosen(all: &str) -> &str {
+    let inside = all.split_once('[').and_then(|(_, rest)| rest.split_once(']'));
+    inside.map_or(all, |(chosen, _)| chosen)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_scheduler_in_brackets_is_the_chosen_one() {
+        assert_eq!(chosen("none [mq-deadline] kyber"), "mq-deadline");
+        assert_eq!(chosen("none"), "none");
+        assert_eq!(bytes_of("8"), Ok("4096".to_owned()));
+        assert!(bytes_of("x").is_err());
+    }
+
+    #[test]
+    fn a_place_without_a_disk_has_reasons_and_no_facts() {
+        let disk = Disk::below(Path::new("/proc"));
+        for (name, _, fact) in disk.facts() {
+            assert!(fact.as_ref().is_err_and(|why| !why.is_empty()), "{name}: {fact:?}");
+        }
+        assert!(disk.made_of.is_empty());
+    }
+}

@@ -1,0 +1,58 @@
+//! The machine, the disk and the mount in a few lines. What is not known is said to be unknown.
+
+use std::path::Path;
+
+use crate::lab::measure::machine::disk::{Disk, Fact};
+use crate::lab::measure::machine::host::Host;
+use crate::lab::measure::machine::mount::Mount;
+use crate::lab::report::quantity::Bytes;
+
+/// Facts with their labels.
+pub(crate) type Facts = Vec<(&'static str, String)>;
+
+/// What the kernel tells about the place of `dir`.
+pub(crate) fn of(dir: &Path) -> Facts {
+    lines(&Host::read(), &Disk::below(dir), &Mount::of(dir))
+}
+
+/// The facts in a few lines.
+pub(crate) fn lines(host: &Host, disk: &Disk, mount: &Result<Mount, String>) -> Facts {
+    let machine = format!(
+        "{}, {} processors ({}), {} of memory, virtual: {}, container: {}",
+        known(&host.kernel),
+        known(&host.processors),
+        known(&host.processor),
+        known(&host.memory),
+        known(&host.is_virtual),
+        known(&host.container),
+    );
+    let bytes = disk.bytes.as_ref().ok().and_then(|text| text.parse().ok());
+    let bytes = bytes.map_or_else(|| "unknown size".to_owned(), |it| Bytes(it).to_string());
+    let made_of = match disk.made_of.is_empty() {
+        true => String::new(),
+        false => format!(" (made of {})", disk.made_of.join(", ")),
+    };
+    let disk = format!(
+        "{}{made_of}, {bytes}, model: {}, scheduler: {}, blocks of {} bytes (physical {}), write \
+         cache: {}, forced writes (FUA): {}, zeros without writing them: {}",
+        known(&disk.name),
+        known(&disk.model),
+        known(&disk.scheduler),
+        known(&disk.logical_block_bytes),
+        known(&disk.physical_block_bytes),
+        known(&disk.write_cache),
+        known(&disk.forced_writes),
+        known(&disk.zeros_by_command),
+    );
+    let mount = match mount {
+        Ok(Mount { point, filesystem, options, .. }) => {
+            format!("{filesystem} on {} ({})", point.display(), options.join(","))
+        }
+        Err(_) => "unknown".to_owned(),
+    };
+    vec![("machine", machine), ("disk", disk), ("mount", mount)]
+}
+
+pub(crate) fn known(fact: &Fact) -> &str {
+    fact.as_deref().unwrap_or("unknown")
+}

@@ -1,0 +1,221 @@
+//! The machine and its disk, and what a measurement costs there: CPU time and the device's flushes.
+//!
+//! 1. A figure that is unavailable is `None`, never 0.
+//! 2. The device's figures cover the whole device, including other programs' writes, so they are an
+//!    upper bound on what a log did.
+//! 3. The CPU time excludes the background load.
+
+pub(crate) mod cache_drop;
+pub(crate) mod cpu;
+pub(crate) mod cpu_steal;
+pub(crate) mod disk;
+pub(crate) mod facts;
+pub(crate) mod host;
+pub(crate) mod mount;
+pub(crate) mod wake_up;
+
+use std::fs;
+use std::ops::Add;
+use std::path::{Path, PathBuf};
+use std::time::{Duration, Instant};
+
+use crate::lab::measure::machine::cpu::cpu_time;
+use crate::lab::measure::machine::cpu_steal::StrainMark;
+
+/// The block device below a directory, if it can be determined.
+#[derive(Debug)]
+pub(crate) struct Device {
+    /// Its name, or why it is unknown.
+    pub(crate) name: Result<String, String>,
+    /// `write back` or `write through`, as the kernel reports it.
+    pub(crate) write_cache: Option<String>,
+    /// Whether the device supports forced writes (FUA), which are not counted as flushes.
+    pub(crate) forced_writes: bool,
+    stat: Option<PathBuf>,
+}
+
+impl Device {
+    /// The device of the file system that `dir` is on.
+    pub(crate) fn below(dir: &Path) -> Device {
+        match find(dir) {
+            Ok((name, path)) => {
+                let queue = |entry| fs::read_to_string(path.join("queue").join(entry)).ok();
+                Device {
+                    name: Ok(name),
+                    write_cache: queue("write_cache").map(|text| text.trim().to_owned()),
+                    forced_writes: queue("fua").is_some_and(|text| text.trim() == "1"),
+                    stat: Some(path.join("stat")),
+                }
+            }
+            Err(reason) => {
+                Device { name: Err(reason), write_cache: None, forced_writes: false, stat: None }
+            }
+        }
+    }
+
+    /// Whether every durable write needs a flush that the device counts.
+    pub(crate) fn counts_every_flush(&self) -> bool {
+        self.write_cache.as_deref() == Some("write back") && !self.forced_writes
+    }
+
+    fn figures(&self) -> Option<Figures> {
+        parse_stat(&fs::read_to_string(self.stat.as_ref()?).ok()?)
+    }
+}
+
+/// The device of the file system that `dir` is on, if it counts its flushes.
+fn find(dir: &Path) -> Result<(String, PathBuf), String> {
+    let (name, whole) = block_device(dir)?;
+    let stacked = fs::read_dir(whole.join("slaves")).is_ok_and(|mut below| below.next().is_some());
+    if stacked {
+        return Err(format!("{name} is stacked on other devices and does not count flushes"));
+    }
+    Ok((name, whole))
+}
+
+/// The name of the block device that `dir` is on, and its directory in `/sys`.
+#[cfg(target_os = "linux")]
+pub(crate) fn block_device(dir: &Path) -> Result<(String, PathBuf), String> {
+    use std::os::unix::fs::MetadataExt;
+
+    let dev = fs::metadata(dir).map_err(|error| error.to_string())?.dev();
+    let major = ((dev >> 8) & 0xfff) | ((dev >> 32) & !0xfff);
+    let minor = (dev & 0xff) | ((dev >> 12) & 0xffff_ff00);
+    let path = fs::canonicalize(format!("/sys/dev/block/{major}:{minor}"))
+        .map_err(|_| "the file system is not on a single block device".to_owned())?;
+    let whole = match path.parent() {
+        Some(parent) if path.join("partition").exists() => parent.to_path_buf(),
+        _ => path,
+    };
+    let name = whole.file_name().unwrap_or_default().to_string_lossy().into_owned();
+    Ok((name, whole))
+}
+
+#[cfg(not(target_os = "linux"))]
+pub(crate) fn block_device(_dir: &Path) -> Result<(String, PathBuf), String> {
+    Err("it is known on Linux only".to_owned())
+}
+
+/// The counters of a device since it was attached.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+struct Figures {
+    flushes: u64,
+    written_bytes: u64,
+}
+
+/// A line of `/sys/block/*/stat`: 7 is the sectors written, 16 the flushes (Linux 5.5 or newer).
+fn parse_stat(text: &str) -> Option<Figures> {
+    const SECTOR_BYTES: u64 = 512;
+    let mut fields = text.split_ascii_whitespace().map(|field| field.parse::<u64>().ok());
+    let sectors = fields.nth(6)??;
+    let flushes = fields.nth(8)??;
+    Some(Figures { flushes, written_bytes: sectors * SECTOR_BYTES })
+}
+
+/// A moment and the counters at it.
+#[derive(Debug)]
+pub(crate) struct Mark {
+    at: Instant,
+    cpu: Option<Duration>,
+    device: Option<Figures>,
+    strain: StrainMark,
+}
+
+/// The difference between a mark and now.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Spent {
+    pub(crate) elapsed: Duration,
+    pub(crate) cpu: Option<Duration>,
+    pub(crate) flushes: Option<u64>,
+    pub(crate) device_bytes: Option<u64>,
+    /// The share of the processors' time that the host of a virtual machine kept.
+    pub(crate) stolen_share: Option<f64>,
+    /// How many such differences this is the sum of.
+    pub(crate) turns: u64,
+}
+
+impl Spent {
+    /// The sum of none.
+    pub(crate) const NOTHING: Spent = Spent {
+        elapsed: Duration::ZERO,
+        cpu: Some(Duration::ZERO),
+        flushes: Some(0),
+        device_bytes: Some(0),
+        stolen_share: None,
+        turns: 0,
+    };
+
+    pub(crate) fn add(&mut self, other: Spent) {
+        fn sum<T: Add<Output = T>>(one: Option<T>, other: Option<T>) -> Option<T> {
+            Some(one? + other?)
+        }
+        let elapsed = self.elapsed + other.elapsed;
+        let weight = other.elapsed.div_duration_f64(elapsed);
+        // A turn that is shorter than a tick of the kernel has no share.
+        let stolen_share = match (self.stolen_share, other.stolen_share) {
+            (Some(one), Some(other)) => Some(one + (other - one) * weight),
+            (one, other) => one.or(other),
+        };
+        *self = Spent {
+            elapsed,
+            cpu: sum(self.cpu, other.cpu),
+            flushes: sum(self.flushes, other.flushes),
+            device_bytes: sum(self.device_bytes, other.device_bytes),
+            stolen_share,
+            turns: self.turns + other.turns,
+        };
+    }
+}
+
+impl Mark {
+    pub(crate) fn now(device: &Device) -> Mark {
+        let (strain, device, cpu) = (StrainMark::now(), device.figures(), cpu_time());
+        Mark { at: Instant::now(), cpu, device, strain }
+    }
+
+    pub(crate) fn elapsed(&self) -> Duration {
+        self.at.elapsed()
+    }
+
+    /// The counters since the mark, for a measurement that ended after `elapsed`. They are read one
+    /// after the other, so they may cover a little more, never less.
+    pub(crate) fn spent(&self, device: &Device, elapsed: Duration) -> Spent {
+        let (cpu, device) = (cpu_time(), device.figures());
+        let since = |figure: fn(&Figures) -> u64| {
+            let (then, now) = (self.device.as_ref()?, device.as_ref()?);
+            Some(figure(now).saturating_sub(figure(then)))
+        };
+        Spent {
+            elapsed,
+            cpu: self.cpu.and_then(|then| Some(cpu?.saturating_sub(then))),
+            flushes: since(|figures| figures.flushes),
+            device_bytes: since(|figures| figures.written_bytes),
+            stolen_share: self.strain.since().stolen_share,
+            turns: 1,
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn flushes_are_the_sixteenth_field() {
+        let line = " 10 20 30 40 50 60 70 80 0 100 110 1 2 3 4 160 170\n";
+        let figures = Figures { flushes: 160, written_bytes: 70 * 512 };
+        assert_eq!(parse_stat(line), Some(figures));
+        for older in ["", "1 2 3", "1 2 3 4 5 6 7 8 9 10 11 12 13 14 15"] {
+            assert_eq!(parse_stat(older), None, "{older}");
+        }
+    }
+
+    #[test]
+    fn a_figure_that_cannot_be_had_is_not_zero() {
+        let device = Device::below(Path::new("/proc"));
+        assert!(device.name.is_err(), "{device:?}");
+        let spent = Mark::now(&device).spent(&device, Duration::ZERO);
+        assert_eq!((spent.flushes, spent.device_bytes), (None, None));
+        assert!(!device.counts_every_flush());
+    }
+}

@@ -1,0 +1,60 @@
+//! What it costs to wake a thread that sleeps: the part of an append that no disk explains.
+
+use std::time::{Duration, Instant};
+
+use crossbeam_channel::{RecvTimeoutError, bounded};
+
+use crate::lab::measure::sample::Latencies;
+use crate::lab::measure::setting::{Setting, stopped};
+use crate::output::exit::Failure;
+
+/// How long the thread sleeps before each wake-up: as long as a fast disk takes for a flush, so
+/// that an idle processor has time to fall asleep as well.
+const ASLEEP: Duration = Duration::from_micros(500);
+
+/// Wakes a sleeping thread again and again, for the duration of the setting. The times are those
+/// from the call that wakes it until it runs.
+pub(crate) fn measure(setting: &Setting<'_>) -> Result<Latencies, Failure> {
+    let (wake, woken) = bounded::<Instant>(1);
+    let sleeper = std::thread::Builder::new().name("sleeper".into()).spawn(move || {
+        let mut latencies = Latencies::new();
+        woken.iter().for_each(|since| latencies.note(since));
+        latencies
+    });
+    let sleeper = sleeper.map_err(|error| Failure::Setup("thread to wake", error))?;
+    let (started, mut result) = (Instant::now(), Ok(()));
+    // At least once, however busy the machine is.
+    let mut wakes = 0;
+    while result.is_ok() && (wakes == 0 || started.elapsed() < setting.duration) {
+        wakes += 1;
+        if setting.stop.receiver().recv_timeout(ASLEEP) != Err(RecvTimeoutError::Timeout) {
+            result = Err(stopped(setting));
+        } else if wake.send(Instant::now()).is_err() {
+            result = Err(Failure::Invariant("the thread to wake is gone".to_owned()));
+        }
+    }
+    drop(wake);
+    let latencies = sleeper.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic));
+    result.map(|()| latencies)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    use std::path::Path;
+
+    use crate::lab::measure::machine::Device;
+    use crate::options::engine::EngineArgs;
+    use crate::util::signal::Stop;
+
+    #[test]
+    fn a_thread_is_woken_until_the_time_is_over_or_a_signal_comes() {
+        let (engine, device, stop) =
+            (EngineArgs::default(), Device::below(Path::new(".")), Stop::new());
+        let setting = Setting::new(&engine, &device, &stop, Duration::from_millis(5));
+        assert!(measure(&setting).unwrap().count() > 0);
+        stop.stop("SIGINT");
+        assert!(matches!(measure(&setting), Err(Failure::Stopped("SIGINT"))));
+    }
+}

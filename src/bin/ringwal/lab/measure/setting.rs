@@ -1,0 +1,72 @@
+//! What all measurements of a run share.
+
+use std::time::Duration;
+
+use crate::lab::measure::machine::Device;
+use crate::lab::measure::machine::cache_drop::CacheDrop;
+use crate::options::engine::EngineArgs;
+use crate::output::exit::Failure;
+use crate::util::signal::Stop;
+
+/// What all measurements of a run share.
+#[derive(Clone, Copy)]
+pub(crate) struct Setting<'a> {
+    pub(crate) engine: &'a EngineArgs,
+    pub(crate) device: &'a Device,
+    pub(crate) stop: &'a Stop,
+    pub(crate) duration: Duration,
+    /// What is measured beside each other takes turns of this length.
+    pub(crate) turn: Duration,
+    /// The measurement of a log ends early once so many bytes were written.
+    pub(crate) bytes_max: u64,
+    pub(crate) cache_drop: CacheDrop,
+    /// The bytes of the one segment of a prepared log, if not as the engine's options say.
+    pub(crate) prepare: Option<u64>,
+}
+
+impl<'a> Setting<'a> {
+    /// A setting with one turn, without a limit of bytes, and with caches that are only advised to
+    /// drop files.
+    pub(crate) fn new(
+        engine: &'a EngineArgs,
+        device: &'a Device,
+        stop: &'a Stop,
+        duration: Duration,
+    ) -> Setting<'a> {
+        let (turn, cache_drop) = (Duration::MAX, CacheDrop::Advised);
+        Setting {
+            engine,
+            device,
+            stop,
+            duration,
+            turn,
+            bytes_max: u64::MAX,
+            cache_drop,
+            prepare: None,
+        }
+    }
+
+    /// The segments that a prepared log begins with: the bytes of each, and how many are spares.
+    pub(crate) fn prepared_segments(&self) -> (u64, usize) {
+        self.prepare.map_or(self.engine.segments(), |bytes| (bytes, 0))
+    }
+
+    /// The bytes of all of them.
+    pub(crate) fn prepared_bytes(&self) -> u64 {
+        let (bytes, spares) = self.prepared_segments();
+        bytes.saturating_mul(1 + spares as u64)
+    }
+
+    /// The same setting with a shorter duration, for the time before a measurement: effects of
+    /// earlier work, such as discards and throttling, should have ended.
+    pub(crate) fn warm_up(&self) -> Setting<'a> {
+        Setting { duration: (self.duration / 4).min(WARM_UP_MAX), ..*self }
+    }
+}
+
+const WARM_UP_MAX: Duration = Duration::from_millis(500);
+
+/// The failure of a run that a signal stopped.
+pub(crate) fn stopped(setting: &Setting<'_>) -> Failure {
+    Failure::Stopped(setting.stop.reason().unwrap_or("a signal"))
+}

@@ -1,0 +1,187 @@
+//! What a probe finds out: facts that the kernel tells, and measurements. No opinion.
+
+use std::time::{Duration, SystemTime};
+
+use ringwal::Backend;
+
+use crate::lab::measure::machine::cpu_steal::Strain;
+use crate::lab::measure::machine::disk::{Disk, Fact};
+use crate::lab::measure::machine::host::Host;
+use crate::lab::measure::machine::mount::Mount;
+use crate::lab::measure::sample::{Figure, Latencies, Sample};
+use crate::lab::report::quantity::Count;
+
+/// Everything that a probe found.
+#[derive(Clone, Debug)]
+pub(crate) struct Findings {
+    /// The directory, as the user named it.
+    pub(crate) dir: String,
+    pub(crate) at: SystemTime,
+    pub(crate) host: Host,
+    pub(crate) disk: Disk,
+    pub(crate) mount: Result<Mount, String>,
+    pub(crate) io: Io,
+    /// From the call that wakes a thread until it runs.
+    pub(crate) wake_up: Times,
+    pub(crate) writes: Vec<DurableWrites>,
+    /// Methods that this machine refuses, and why.
+    pub(crate) left_out: Vec<(String, String)>,
+    pub(crate) logs: Vec<LogLoad>,
+    pub(crate) strain: Strain,
+}
+
+/// How the log would do its I/O here.
+#[derive(Clone, Debug)]
+pub(crate) struct Io {
+    /// The kind of backend that runs.
+    pub(crate) backend: String,
+    /// The file system, as the log knows it.
+    pub(crate) filesystem: String,
+    pub(crate) direct_io: bool,
+    /// What the offset and length of a direct write must be a multiple of, found by trying.
+    pub(crate) direct_unit_bytes: Fact,
+    /// Whether io_uring can be used, or why not.
+    pub(crate) uring: Fact,
+    /// Everything that was refused, with advice.
+    pub(crate) refused: Vec<String>,
+}
+
+impl Io {
+    pub(crate) fn new(backend: &Backend, direct_unit_bytes: Fact) -> Io {
+        let refused: Vec<String> = backend.refused.iter().map(ToString::to_string).collect();
+        let uring = match backend.kind {
+            ringwal::BackendKind::Uring => Ok(format!("available ({})", backend.ring_flags)),
+            _ => Err(refused.first().cloned().unwrap_or_else(|| "refused".to_owned())),
+        };
+        Io {
+            backend: backend.kind.to_string(),
+            filesystem: backend.filesystem.clone(),
+            direct_io: backend.direct_io,
+            direct_unit_bytes,
+            uring,
+            refused,
+        }
+    }
+}
+
+/// Times of one kind of call, in microseconds.
+#[derive(Clone, Copy, Debug, PartialEq)]
+pub(crate) struct Times {
+    pub(crate) count: u64,
+    pub(crate) mean: f64,
+    pub(crate) p50: f64,
+    pub(crate) p99: f64,
+    pub(crate) max: f64,
+}
+
+impl Times {
+    /// `None` without a single call.
+    pub(crate) fn of(latencies: &Latencies) -> Option<Times> {
+        Some(Times {
+            count: latencies.count(),
+            mean: latencies.mean_micros()?,
+            p50: latencies.micros_at(0.5)?,
+            p99: latencies.micros_at(0.99)?,
+            max: latencies.micros_at(1.0)?,
+        })
+    }
+}
+
+/// The files that durable writes go to.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Files {
+    /// All blocks were written before.
+    Prepared,
+    /// Each write extends the file.
+    Growing,
+}
+
+impl Files {
+    pub(crate) fn name(self) -> &'static str {
+        match self {
+            Files::Prepared => "prepared",
+            Files::Growing => "growing",
+        }
+    }
+}
+
+/// A way to make a write durable.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Method {
+    /// `pwrite` through the page cache, then `fdatasync`.
+    Cached,
+    /// A direct write, then `fdatasync`.
+    Direct,
+    /// One direct write with `RWF_DSYNC`, through io_uring.
+    Dsync,
+    /// A direct write linked to an `fdatasync`, through io_uring.
+    Linked,
+}
+
+impl Method {
+    pub(crate) fn name(self) -> &'static str {
+        match self {
+            Method::Cached => "write+fdatasync",
+            Method::Direct => "direct+fdatasync",
+            Method::Dsync => "rwf-dsync",
+            Method::Linked => "linked-fsync",
+        }
+    }
+}
+
+/// Durable writes of one kind.
+#[derive(Clone, Debug)]
+pub(crate) struct DurableWrites {
+    pub(crate) files: Files,
+    pub(crate) method: Method,
+    pub(crate) size: usize,
+    /// The writes in flight.
+    pub(crate) depth: usize,
+    pub(crate) times: Times,
+    pub(crate) per_second: f64,
+    /// The share of the time in which a write had been waiting for more than [`LATE`].
+    pub(crate) late_share: f64,
+    /// Whether the device has counted too few flushes for that, if it counts them.
+    pub(crate) unexplained: Option<bool>,
+}
+
+/// The log under one load.
+#[derive(Clone, Debug)]
+pub(crate) struct LogLoad {
+    pub(crate) appenders: usize,
+    /// Whether they are tasks; else threads.
+    pub(crate) tasks: bool,
+    pub(crate) times: Times,
+    pub(crate) per_second: f64,
+    /// Bytes written to the log in a second, padding included.
+    pub(crate) mib_per_second: f64,
+    pub(crate) records_per_batch: f64,
+    pub(crate) late_share: f64,
+    pub(crate) strategy: String,
+    /// Records that were read back and compared.
+    pub(crate) compared: u64,
+}
+
+impl LogLoad {
+    /// The appenders in words.
+    pub(crate) fn who(&self) -> String {
+        let what = if self.tasks { "task" } else { "thread" };
+        let plural = if self.appenders == 1 { "" } else { "s" };
+        format!("{} {what}{plural}", Count(self.appenders as f64))
+    }
+}
+
+/// A write that takes longer is late: what etcd asks of 99 in 100.
+pub(crate) const LATE: Duration = Duration::from_millis(10);
+
+/// The share of a measurement in which a call had been waiting for more than [`LATE`], with so many
+/// callers at a time.
+pub(crate) fn late_share(sample: &Sample, callers: usize) -> f64 {
+    let time = sample.spent.elapsed.as_secs_f64().max(f64::MIN_POSITIVE) * callers as f64;
+    (sample.latencies.beyond(LATE).as_secs_f64() / time).min(1.0)
+}
+
+/// A figure of a sample that has at least one record.
+pub(crate) fn figure(sample: &Sample, figure: Figure) -> f64 {
+    sample.figure(figure).unwrap_or_default()
+}

@@ -1,0 +1,135 @@
+//! `ringwal probe`: says in about 20 seconds what a disk is good for, and which settings suit it.
+//!
+//! ```text
+//! the kernel's facts ─► findings ─► verdict (pure) ─► text, JSON, a page
+//! durable writes, the log itself ─►┘
+//! ```
+//!
+//! 1. What cannot be read is said to be unknown, with the reason. Nothing is guessed.
+//! 2. It takes at most [`ROOM_BYTES`] in a directory of its own, and removes it, after a signal
+//!    too.
+//! 3. Everything that the log acknowledges is compared, as `bench` does.
+
+mod args;
+mod findings;
+mod json;
+mod logs;
+mod page;
+mod text;
+mod verdict;
+mod writes;
+
+use std::io;
+use std::path::Path;
+use std::process::ExitCode;
+use std::sync::Arc;
+use std::time::{Duration, SystemTime};
+
+use ringwal::io::{QueueOptions, StdStorage, open_queue};
+
+use crate::lab::measure::baseline::files::RawFile;
+use crate::lab::measure::machine::Device;
+use crate::lab::measure::machine::cpu_steal::StrainMark;
+use crate::lab::measure::machine::disk::Disk;
+use crate::lab::measure::machine::host::Host;
+use crate::lab::measure::machine::mount::Mount;
+use crate::lab::measure::machine::wake_up;
+use crate::lab::measure::scratch::Scratch;
+use crate::lab::measure::setting::Setting;
+use crate::lab::probe::findings::{Findings, Io, Times};
+use crate::lab::report::quantity::Bytes;
+use crate::lab::report::result_file::ResultFile;
+use crate::options::engine::EngineArgs;
+use crate::output::exit::Failure;
+use crate::output::json::exact;
+use crate::output::progress::Progress;
+use crate::output::stdio::{print, say_also};
+use crate::util::signal::{Stop, stop_on_signals};
+use crate::util::system::available_bytes;
+
+pub(crate) use args::ProbeArgs;
+
+/// The most that a probe takes on the disk.
+const ROOM_BYTES: u64 = 512 << 20;
+/// A measurement of the log ends once it has written so much.
+const LOG_BYTES_MAX: u64 = 128 << 20;
+
+/// Runs the command.
+pub(crate) fn run(args: &ProbeArgs) -> Result<ExitCode, Failure> {
+    let stop = Stop::new();
+    stop_on_signals(&stop).map_err(|error| Failure::Setup("signal handlers", error))?;
+    require_room(&args.dir)?;
+    let mut scratch = Scratch::new(Some(&args.dir), "probe")?;
+    let html = args.html.as_deref().map(ResultFile::open).transpose()?;
+    let findings = find(args, &stop, scratch.path());
+    if findings.as_ref().is_err_and(Failure::is_evidence) {
+        scratch.keep();
+        say_also(format_args!("ringwal: the log stays in {}", scratch.path().display()));
+    }
+    drop(scratch);
+    let findings = findings?;
+    let verdict = verdict::judge(&findings);
+    let printed = match args.json {
+        true => print(format_args!("{:#}\n", exact(json::to_json(&findings, &verdict)))),
+        false => print(text::Text { findings: &findings, verdict: &verdict }),
+    };
+    if let Some(file) = html {
+        file.replace(&page::page(&findings, &verdict).html()?)?;
+    }
+    printed?;
+    Ok(ExitCode::SUCCESS)
+}
+
+/// Returns an error unless the disk has room for a probe, where that is known.
+fn require_room(dir: &Path) -> Result<(), Failure> {
+    match available_bytes(dir) {
+        Some(available) if available < ROOM_BYTES => {
+            let (dir, available, room) =
+                (dir.display(), Bytes(available as f64), Bytes(ROOM_BYTES as f64));
+            let what = format!("{dir} has {available}, and a probe takes up to {room}: free some");
+            let error = io::Error::new(io::ErrorKind::StorageFull, what);
+            Err(Failure::Setup("room on the disk", error))
+        }
+        _ => Ok(()),
+    }
+}
+
+/// Finds out everything, with files in `dir`.
+fn find(args: &ProbeArgs, stop: &Stop, dir: &Path) -> Result<Findings, Failure> {
+    let (engine, device) = (EngineArgs::default(), Device::below(dir));
+    let share = |of: f64| Setting {
+        bytes_max: LOG_BYTES_MAX,
+        ..Setting::new(&engine, &device, stop, args.secs.mul_f64(of).max(Duration::from_millis(1)))
+    };
+    let progress = Progress::of_measurements(u64::from(writes::COUNT) + logs::LOADS.len() as u64);
+    let strain = StrainMark::now();
+    let (at, storage) = (SystemTime::now(), Arc::new(StdStorage::new(dir)));
+    let (queue, backend) = open_queue(storage, &QueueOptions::default(), "raw-auto")?;
+    drop(queue);
+    let unit = RawFile::direct_unit(&dir.join("raw-unit")).map(|unit| unit.to_string());
+    let wake_up = wake_up::measure(&share(WAKE_UP_SHARE))?;
+    let missing = || Failure::Request("no thread was woken in time: raise --secs".to_owned());
+    let wake_up = Times::of(&wake_up).ok_or_else(missing)?;
+    let measured = writes::measure(&share(WRITE_SHARE), dir, &progress)
+        .and_then(|writes| Ok((writes, logs::measure(&share(LOG_SHARE), dir, &progress)?)));
+    progress.clear();
+    let (writes, logs) = measured?;
+    Ok(Findings {
+        dir: args.dir.display().to_string(),
+        at,
+        host: Host::read(),
+        disk: Disk::below(dir),
+        mount: Mount::of(dir),
+        io: Io::new(&backend, unit),
+        wake_up,
+        writes: writes.measured,
+        left_out: writes.left_out,
+        logs,
+        strain: strain.since(),
+    })
+}
+
+/// What one measurement gets of the whole time. The rest goes into preparing and comparing.
+const WAKE_UP_SHARE: f64 = 0.015;
+const WRITE_SHARE: f64 = 0.0125;
+const LOG_SHARE: f64 = 0.075;

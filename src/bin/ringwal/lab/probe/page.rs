@@ -1,0 +1,215 @@
+//! The findings and their verdict as a page.
+
+use crate::lab::html::bars::{Bars, Row, Span};
+use crate::lab::html::colors::Ink;
+use crate::lab::html::lines::{Axis, Curve, Lines};
+use crate::lab::html::scale::Scale;
+use crate::lab::html::{Card, Chart, Content, Page, Section, Table, run_facts, with_options};
+use crate::lab::probe::args::ProbeArgs;
+use crate::lab::probe::findings::{DurableWrites, Files, Findings, LATE, LogLoad, Times};
+use crate::lab::probe::json::to_json;
+use crate::lab::probe::logs::RECORD_BYTES;
+use crate::lab::probe::text::{facts, percent};
+use crate::lab::probe::verdict::{Grade, Verdict};
+use crate::lab::probe::writes::SIZES;
+use crate::lab::report::quantity::{Count, Date, Micros};
+
+/// The page.
+pub(crate) fn page(findings: &Findings, verdict: &Verdict) -> Page {
+    let mut sections = vec![judged(verdict)];
+    sections.extend(writes(findings));
+    sections.push(log(findings));
+    sections.push(settings(verdict));
+    Page {
+        command: "ringwal probe",
+        title: verdict.summary.clone(),
+        lead: format!("Measured in {} on {}.", findings.dir, Date(findings.at)),
+        sections,
+        facts: run_facts(with_options::<ProbeArgs>(facts(findings)), findings.at),
+        data: to_json(findings, verdict),
+    }
+}
+
+fn judged(verdict: &Verdict) -> Section {
+    let card = |it: &crate::lab::probe::verdict::Judged| Card {
+        ink: match it.grade {
+            Grade::Good => Ink::Good,
+            Grade::Usable => Ink::Fair,
+            Grade::TooSlow | Grade::NotDurable => Ink::Bad,
+        },
+        label: it.grade.to_string(),
+        title: format!("For {}", it.what),
+        text: it.reason.clone(),
+        small: it.source.to_owned(),
+    };
+    let warnings = verdict.warnings.iter().map(|it| ("Warning".to_owned(), it.clone()));
+    let mut content = vec![Content::Cards(verdict.uses.iter().map(card).collect())];
+    if !verdict.warnings.is_empty() {
+        content.push(Content::List(warnings.collect()));
+    }
+    let finding = match verdict.warnings.len() {
+        0 => "What it is good for".to_owned(),
+        1 => "What it is good for, and one thing to look into".to_owned(),
+        many => format!("What it is good for, and {many} things to look into"),
+    };
+    Section { finding, note: String::new(), content }
+}
+
+/// The cost of durable writes: a chart for each size, with a row for each method.
+fn writes(findings: &Findings) -> Option<Section> {
+    let rows = &findings.writes;
+    let small = rows.iter().filter(|it| it.size == SIZES[0] && it.depth == 1);
+    let best = small.clone().min_by(|a, b| a.times.p50.total_cmp(&b.times.p50))?;
+    let worst = small.max_by(|a, b| a.times.p50.total_cmp(&b.times.p50))?;
+    let finding = format!(
+        "A durable write of 4 KiB takes {} at best ({}, {} file), and {} at worst ({}, {} file)",
+        Micros(best.times.p50),
+        best.method.name(),
+        best.files.name(),
+        Micros(worst.times.p50),
+        worst.method.name(),
+        worst.files.name(),
+    );
+    let values = rows.iter().flat_map(|it| [it.times.p50, it.times.max]);
+    let least = values.clone().fold(f64::INFINITY, f64::min);
+    let scale = Scale::log(least, values.fold(0.0, f64::max).max(LATE.as_secs_f64() * 1e6));
+    let chart = |size: usize, files: Files| {
+        let rows = rows.iter().filter(|it| it.size == size && it.files == files).map(write_row);
+        let title = format!("{} KiB, {} file", size / 1024, files.name());
+        let limits = vec![(LATE.as_secs_f64() * 1e6, Micros(LATE.as_secs_f64() * 1e6).to_string())];
+        (title, Chart::Bars(Bars { x: micros_axis(scale), rows: rows.collect(), limits }))
+    };
+    let pair = |size| vec![chart(size, Files::Prepared), chart(size, Files::Growing)];
+    let note = "The dot is the median, the bar reaches to the 99th percentile, and the thin line \
+                to the slowest write. Behind each: how many a second.";
+    let heading = ["files", "bytes", "method", "at once", "p50", "p99", "max", "a second", "late"];
+    let cells = |it: &DurableWrites| {
+        let head = [it.files.name().to_owned(), Count(it.size as f64).to_string()];
+        let method = [it.method.name().to_owned(), it.depth.to_string()];
+        let tail = [Count(it.per_second).to_string(), percent(it.late_share)];
+        [&head[..], &method, &times_cells(&it.times), &tail].concat()
+    };
+    Some(Section {
+        finding,
+        note: note.to_owned(),
+        content: vec![
+            Content::Charts(pair(SIZES[0])),
+            Content::Charts(pair(SIZES[1])),
+            Content::Table(table(&heading, rows.iter().map(cells).collect())),
+        ],
+    })
+}
+
+fn write_row(row: &DurableWrites) -> Row {
+    let times = &row.times;
+    let name = match row.depth {
+        1 => row.method.name().to_owned(),
+        depth => format!("{}, {depth} at once", row.method.name()),
+    };
+    let span = |from: f64, to: f64, half, what: &str| Span {
+        from,
+        to,
+        ink: Ink::LogFaint,
+        half,
+        tip: format!("{what} {}", Micros(to)),
+    };
+    Row {
+        name,
+        spans: vec![
+            span(times.p99, times.max, 0.75, "slowest"),
+            span(times.p50, times.p99, 3.5, "p99"),
+        ],
+        dots: vec![(times.p50, Ink::Log, format!("median {}", Micros(times.p50)))],
+        note: format!("{}/s", Count(row.per_second)),
+    }
+}
+
+/// The log against the number of appenders.
+fn log(findings: &Findings) -> Section {
+    let logs = &findings.logs;
+    let best = logs.iter().max_by(|a, b| a.per_second.total_cmp(&b.per_second));
+    let finding = best.map_or_else(String::new, |best| {
+        format!(
+            "{} append {} records a second, each durable after {} (median)",
+            best.who(),
+            Count(best.per_second),
+            Micros(best.times.p50)
+        )
+    });
+    let x = |points: &[(f64, f64)]| Axis {
+        title: "appenders, the last ones tasks".to_owned(),
+        scale: Scale::log(1.0, points.iter().map(|it| it.0).fold(1.0, f64::max)),
+        ticks: Some(points.iter().map(|it| it.0).collect()),
+        show: |value| Count(value).to_string(),
+    };
+    let curve = |name: &str, ink, of: fn(&LogLoad) -> f64| Curve {
+        name: name.to_owned(),
+        ink,
+        points: logs.iter().map(|it| (it.appenders as f64, of(it))).collect(),
+        dots: true,
+    };
+    let rate = curve("log", Ink::Log, |it| it.per_second);
+    let waits = vec![
+        curve("median", Ink::Log, |it| it.times.p50),
+        curve("p99", Ink::Third, |it| it.times.p99),
+        curve("slowest", Ink::Other, |it| it.times.max),
+    ];
+    let scale = |curves: &[Curve]| {
+        Scale::of(
+            curves.iter().flat_map(|it| &it.points).map(|it| it.1).collect::<Vec<_>>().into_iter(),
+        )
+    };
+    let y = Axis {
+        title: "appends a second".to_owned(),
+        scale: scale(std::slice::from_ref(&rate)),
+        ticks: None,
+        show: |value| Count(value).to_string(),
+    };
+    let rates = Lines { x: x(&rate.points), y, curves: vec![rate], marks: None };
+    let y = Axis { title: "wait for an append".to_owned(), ..micros_axis(scale(&waits)) };
+    let waits = Lines { x: x(&waits[0].points), y, curves: waits, marks: None };
+    let heading =
+        ["appenders", "a second", "p50", "p99", "max", "late", "records a flush", "strategy"];
+    let cells = |it: &LogLoad| {
+        let head = [it.who(), Count(it.per_second).to_string()];
+        let batch = format!("{:.1}", it.records_per_batch);
+        let tail = [percent(it.late_share), batch, it.strategy.clone()];
+        [&head[..], &times_cells(&it.times), &tail].concat()
+    };
+    Section {
+        finding,
+        note: format!(
+            "Records of {RECORD_BYTES} bytes. All that were acknowledged were read back and \
+             compared."
+        ),
+        content: vec![
+            Content::Charts(vec![
+                ("How many".to_owned(), Chart::Lines(rates)),
+                ("How long each waits".to_owned(), Chart::Lines(waits)),
+            ]),
+            Content::Table(table(&heading, logs.iter().map(cells).collect())),
+        ],
+    }
+}
+
+fn settings(verdict: &Verdict) -> Section {
+    let list = verdict.settings.iter();
+    let list = list.map(|it| (format!("{}: {}", it.option, it.value), format!("{}.", it.reason)));
+    Section {
+        finding: "Settings that suit it".to_owned(),
+        note: "Options of the log's builder, and why.".to_owned(),
+        content: vec![Content::List(list.collect())],
+    }
+}
+
+fn micros_axis(scale: Scale) -> Axis {
+    Axis { title: String::new(), scale, ticks: None, show: |value| Micros(value).to_string() }
+}
+
+fn times_cells(times: &Times) -> [String; 3] {
+    [times.p50, times.p99, times.max].map(|micros| Micros(micros).to_string())
+}
+
+fn table(heading: &[&str], rows: Vec<Vec<String>>) -> Table {
+    Table { heading: heading.iter().map(|&name| name.to_owned()).collect(), rows }
+}

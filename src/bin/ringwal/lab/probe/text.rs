@@ -1,0 +1,175 @@
+//! The findings and their verdict as text for a terminal, at most 100 columns wide.
+
+use std::fmt;
+
+use crate::lab::measure::machine::facts;
+use crate::lab::measure::machine::facts::{Facts, known};
+use crate::lab::probe::findings::{DurableWrites, Findings, LogLoad};
+use crate::lab::probe::logs::RECORD_BYTES;
+use crate::lab::probe::verdict::Verdict;
+use crate::lab::report::quantity::{Count, Date, Micros};
+use crate::lab::report::rows::write_rows;
+
+/// Displays all of it; the verdict comes last, where a terminal stops.
+pub(crate) struct Text<'a> {
+    pub(crate) findings: &'a Findings,
+    pub(crate) verdict: &'a Verdict,
+}
+
+const COLUMNS: usize = 100;
+const LABEL: usize = 12;
+
+impl fmt::Display for Text<'_> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Text { findings, verdict } = self;
+        writeln!(f, "{} on {}\n", findings.dir, Date(findings.at))?;
+        for (label, fact) in facts(findings) {
+            write_wrapped(f, label, &fact)?;
+        }
+        writeln!(
+            f,
+            "\nA durable write, in microseconds (`late`: time spent waiting beyond 10 ms)"
+        )?;
+        let heading = ["files", "bytes", "method", "at-once", "p50", "p99", "max", "per-s", "late"];
+        write_rows(f, &heading, findings.writes.iter().map(write_row).collect())?;
+        for (what, why) in &findings.left_out {
+            write_wrapped(f, "left out", &format!("{what}: {why}"))?;
+        }
+        writeln!(f, "\nThe log, with records of {RECORD_BYTES} bytes, all read back and compared")?;
+        let heading =
+            ["appenders", "appends/s", "p50", "p99", "max", "late", "per-flush", "strategy"];
+        write_rows(f, &heading, findings.logs.iter().map(log_row).collect())?;
+
+        writeln!(f, "\n{}\n", verdict.summary)?;
+        for judged in &verdict.uses {
+            let grade = judged.grade.to_string();
+            write_wrapped(f, &grade, &format!("for {}: {}", judged.what, judged.reason))?;
+            write_wrapped(f, "", judged.source)?;
+        }
+        writeln!(f, "\nSettings")?;
+        for setting in &verdict.settings {
+            write_wrapped(f, "", &format!("{}: {}", setting.option, setting.value))?;
+            write_wrapped(f, "", &format!("  {}", setting.reason))?;
+        }
+        for warning in &verdict.warnings {
+            writeln!(f)?;
+            write_wrapped(f, "WARNING", warning)?;
+        }
+        Ok(())
+    }
+}
+
+/// The facts in a few lines.
+pub(crate) fn facts(findings: &Findings) -> Facts {
+    let Findings { host, disk, mount, io, wake_up, .. } = findings;
+    let mut facts = facts::lines(host, disk, mount);
+    let wake_up = format!(
+        "a sleeping thread runs after {} (p99 {}); idle driver: {}, governor: {}",
+        Micros(wake_up.p50),
+        Micros(wake_up.p99),
+        known(&host.idle_driver),
+        known(&host.frequency_governor),
+    );
+    let direct = match (&io.direct_unit_bytes, io.direct_io) {
+        (Ok(unit), true) => format!("yes, in multiples of {unit} bytes"),
+        (Ok(unit), false) => {
+            format!("accepted in multiples of {unit} bytes, but the log does not rely on it here")
+        }
+        (Err(why), _) => format!("no: {why}"),
+    };
+    facts.insert(1, ("wake-up", wake_up));
+    facts.push(("direct I/O", direct));
+    facts.push(("io_uring", io.uring.clone().unwrap_or_else(|why| format!("not used: {why}"))));
+    facts
+}
+
+/// A share in percent; a small one is not rounded to nothing.
+pub(crate) fn percent(share: f64) -> String {
+    match share * 100.0 {
+        0.0 => "0 %".to_owned(),
+        tiny if tiny < 0.1 => "<0.1 %".to_owned(),
+        percent => format!("{percent:.1} %"),
+    }
+}
+
+fn write_row(row: &DurableWrites) -> Vec<String> {
+    let times = &row.times;
+    vec![
+        row.files.name().to_owned(),
+        Count(row.size as f64).to_string(),
+        row.method.name().to_owned(),
+        row.depth.to_string(),
+        Count(times.p50).to_string(),
+        Count(times.p99).to_string(),
+        Count(times.max).to_string(),
+        Count(row.per_second).to_string(),
+        percent(row.late_share),
+    ]
+}
+
+fn log_row(row: &LogLoad) -> Vec<String> {
+    let times = &row.times;
+    vec![
+        row.who(),
+        Count(row.per_second).to_string(),
+        Count(times.p50).to_string(),
+        Count(times.p99).to_string(),
+        Count(times.max).to_string(),
+        percent(row.late_share),
+        format!("{:.1}", row.records_per_batch),
+        row.strategy.clone(),
+    ]
+}
+
+/// Writes a text beside its label, broken at spaces.
+fn write_wrapped(f: &mut fmt::Formatter<'_>, label: &str, text: &str) -> fmt::Result {
+    let indent = text.len() - text.trim_start().len();
+    let mut line = format!("{label:<LABEL$} {}", " ".repeat(indent));
+    let start = line.chars().count();
+    let mut length = start;
+    for word in text.split_whitespace() {
+        let more = word.chars().count();
+        if length > start && length + 1 + more > COLUMNS {
+            writeln!(f, "{line}")?;
+            (line, length) = (" ".repeat(start), start);
+        }
+        if length > start {
+            line.push(' ');
+            length += 1;
+        }
+        line.push_str(word);
+        length += more;
+    }
+    writeln!(f, "{}", line.trim_end())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    struct Wrapped<'a>(&'a str, &'a str);
+
+    impl fmt::Display for Wrapped<'_> {
+        fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+            write_wrapped(f, self.0, self.1)
+        }
+    }
+
+    #[test]
+    fn long_texts_are_broken_at_spaces_beside_their_label() {
+        let text = "word ".repeat(40);
+        let wrapped = Wrapped("disk", &text).to_string();
+        let lines: Vec<&str> = wrapped.lines().collect();
+        assert!(lines.len() > 1 && lines.iter().all(|line| line.chars().count() <= COLUMNS));
+        assert!(
+            lines[0].starts_with("disk         word") && lines[1].starts_with("             w")
+        );
+        assert_eq!(wrapped.matches("word").count(), 40);
+        assert_eq!(Wrapped("", "").to_string(), "\n");
+    }
+
+    #[test]
+    fn a_small_share_is_not_nothing() {
+        assert_eq!([0.0, 0.0001, 0.123].map(percent), ["0 %", "<0.1 %", "12.3 %"]);
+    }
+}

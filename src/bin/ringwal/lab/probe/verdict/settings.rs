@@ -1,0 +1,120 @@
+//! The settings that the measurements speak for.
+
+use crate::lab::probe::findings::{DurableWrites, Files, Findings, Method};
+use crate::lab::probe::writes::{DEPTHS, SIZES};
+use crate::lab::report::quantity::{Count, Micros};
+
+/// A method has to be so much faster to be worth a change.
+const CLEARLY: f64 = 2.0;
+/// The engine's default, and the longest sensible segment.
+const SEGMENT_MIB: f64 = 32.0;
+const SEGMENT_MIB_MAX: f64 = 1024.0;
+/// A segment should last so long, because each one costs a rename and two syncs.
+const SEGMENT_SECONDS: f64 = 1.0;
+
+/// A setting to take.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Setting {
+    /// An option of the log's builder, or what to do besides.
+    pub(crate) option: &'static str,
+    pub(crate) value: String,
+    /// The measurement behind it.
+    pub(crate) reason: String,
+}
+
+/// The settings for what was found.
+pub(super) fn choose(findings: &Findings) -> Vec<Setting> {
+    let all = [appenders(findings), strategy(findings), depth(findings), segment(findings)];
+    all.into_iter().flatten().collect()
+}
+
+fn find(findings: &Findings, files: Files, method: Method, depth: usize) -> Option<&DurableWrites> {
+    findings.writes.iter().find(|it| {
+        it.files == files && it.method == method && it.depth == depth && it.size == SIZES[0]
+    })
+}
+
+/// More appenders at a time are what makes a log fast, so this comes first.
+fn appenders(findings: &Findings) -> Option<Setting> {
+    let one = findings.logs.first()?;
+    let best = findings.logs.iter().max_by(|a, b| a.per_second.total_cmp(&b.per_second))?;
+    let gain = best.per_second / one.per_second;
+    (gain >= CLEARLY).then(|| Setting {
+        option: "appenders",
+        value: "many at a time".to_owned(),
+        reason: format!(
+            "{} reach {} records a second, {gain:.0} times as many as one: they share a flush",
+            best.who(),
+            Count(best.per_second)
+        ),
+    })
+}
+
+fn strategy(findings: &Findings) -> Option<Setting> {
+    let p50 = |method| Some(find(findings, Files::Prepared, method, 1)?.times.p50);
+    let base = p50(Method::Direct).or_else(|| p50(Method::Cached))?;
+    let others = [Method::Dsync, Method::Linked].into_iter().filter_map(|it| Some((it, p50(it)?)));
+    let best = others.min_by(|a, b| a.1.total_cmp(&b.1));
+    let reason = match best {
+        Some((method, micros)) if micros * CLEARLY < base => format!(
+            "{} takes {} where a write and an fdatasync take {}, and the log notices that itself",
+            method.name(),
+            Micros(micros),
+            Micros(base)
+        ),
+        Some((method, micros)) => format!(
+            "no method is clearly faster: {} for a write and an fdatasync, {} by {}",
+            Micros(base),
+            Micros(micros),
+            method.name()
+        ),
+        None => format!("a write and an fdatasync take {}, and nothing else works", Micros(base)),
+    };
+    Some(Setting { option: "strategy", value: "auto (default)".to_owned(), reason })
+}
+
+fn depth(findings: &Findings) -> Option<Setting> {
+    let [one, many] = DEPTHS;
+    let dsync = |depth| find(findings, Files::Prepared, Method::Dsync, depth);
+    let (alone, together) = (dsync(one)?, dsync(many)?);
+    let write_then_sync = find(findings, Files::Prepared, Method::Direct, one)?;
+    let gain = together.per_second / alone.per_second;
+    // Concurrent writes pay off only if one of them is not slower than the usual way.
+    let pays = gain >= CLEARLY * 2.0 && alone.times.p50 <= write_then_sync.times.p50;
+    let (value, reason) = match pays {
+        true => (
+            format!("{many}, to try"),
+            format!(
+                "{many} direct writes in flight reach {gain:.1} times the rate of one: compare \
+                 with `ringwal bench --strategy dsync --depth {many}`"
+            ),
+        ),
+        false => (
+            "2 (default)".to_owned(),
+            format!(
+                "{many} small writes in flight reach {gain:.1} times the rate of one; a batch does \
+                     the same with one flush"
+            ),
+        ),
+    };
+    Some(Setting { option: "queue_depth", value, reason })
+}
+
+fn segment(findings: &Findings) -> Option<Setting> {
+    let fastest =
+        findings.logs.iter().max_by(|a, b| a.mib_per_second.total_cmp(&b.mib_per_second))?;
+    let rate = fastest.mib_per_second;
+    let seconds = SEGMENT_MIB / rate.max(f64::MIN_POSITIVE);
+    let (value, lasts) = if seconds >= SEGMENT_SECONDS {
+        ("32 MiB (default)".to_owned(), "lasts")
+    } else {
+        let mib = ((rate * SEGMENT_SECONDS).min(SEGMENT_MIB_MAX) as u64).next_power_of_two();
+        (format!("{mib} MiB for such a load"), "of 32 MiB lasts only")
+    };
+    let reason = format!(
+        "{} wrote {rate:.0} MiB a second; then a segment {lasts} {}",
+        fastest.who(),
+        Micros(seconds * 1e6)
+    );
+    Some(Setting { option: "segment_bytes", value, reason })
+}

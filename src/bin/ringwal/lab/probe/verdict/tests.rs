@@ -1,0 +1,243 @@
+use super::*;
+
+use std::path::PathBuf;
+use std::time::SystemTime;
+
+use crate::lab::measure::machine::cpu_steal::Strain;
+use crate::lab::measure::machine::disk::{Disk, Fact};
+use crate::lab::measure::machine::host::Host;
+use crate::lab::measure::machine::mount::Mount;
+use crate::lab::probe::findings::{DurableWrites, Files, Io, LogLoad, Method, Times};
+use crate::lab::probe::logs::LOADS;
+use crate::lab::probe::writes::{DEPTHS, SIZES};
+
+fn fact(text: &str) -> Fact {
+    Ok(text.to_owned())
+}
+
+/// Times around a median, in microseconds.
+fn times(p50: f64) -> Times {
+    Times { count: 1000, mean: p50 * 1.1, p50, p99: p50 * 3.0, max: p50 * 8.0 }
+}
+
+fn mounted(filesystem: &str, options: &[&str]) -> Result<Mount, String> {
+    Ok(Mount {
+        point: PathBuf::from("/data"),
+        filesystem: filesystem.to_owned(),
+        source: "/dev/sda1".to_owned(),
+        options: options.iter().map(|&option| option.to_owned()).collect(),
+    })
+}
+
+/// Durable writes of `micros` by every method.
+fn writes_of(micros: f64) -> Vec<DurableWrites> {
+    let mut writes = Vec::new();
+    for files in [Files::Prepared, Files::Growing] {
+        for method in [Method::Cached, Method::Direct, Method::Dsync, Method::Linked] {
+            for (size, depth) in SIZES.into_iter().flat_map(|size| DEPTHS.map(|it| (size, it))) {
+                writes.push(DurableWrites {
+                    files,
+                    method,
+                    size,
+                    depth,
+                    times: times(micros),
+                    per_second: 1e6 / micros,
+                    late_share: 0.0,
+                    unexplained: Some(false),
+                });
+            }
+        }
+    }
+    writes
+}
+
+/// A physical disk that takes `micros` for a durable write, by every method.
+fn disk_of(micros: f64) -> Findings {
+    let unknown = || Err("not in this test".to_owned());
+    let load = |(appenders, tasks): (usize, bool)| LogLoad {
+        appenders,
+        tasks,
+        times: times(micros * 1.2),
+        per_second: appenders as f64 * 8e5 / micros,
+        mib_per_second: 1.0,
+        records_per_batch: appenders as f64,
+        late_share: 0.0,
+        strategy: "write-then-sync".to_owned(),
+        compared: 1000,
+    };
+    Findings {
+        dir: "/data".to_owned(),
+        at: SystemTime::UNIX_EPOCH,
+        host: Host {
+            kernel: fact("Linux 6.12"),
+            processors: fact("8"),
+            processor: unknown(),
+            memory: unknown(),
+            is_virtual: fact("no"),
+            container: fact("no trace of one"),
+            idle_driver: unknown(),
+            frequency_governor: unknown(),
+        },
+        disk: Disk {
+            name: fact("sda"),
+            model: unknown(),
+            bytes: fact("1000000000000"),
+            rotates: fact("no"),
+            scheduler: fact("none"),
+            logical_block_bytes: fact("512"),
+            physical_block_bytes: fact("4096"),
+            write_cache: fact("write back"),
+            forced_writes: fact("yes"),
+            zeros_by_command: fact("no"),
+            made_of: Vec::new(),
+        },
+        mount: mounted("ext4", &["rw", "relatime"]),
+        io: Io {
+            backend: "io_uring".to_owned(),
+            filesystem: "ext4".to_owned(),
+            direct_io: true,
+            direct_unit_bytes: fact("512"),
+            uring: fact("available"),
+            refused: Vec::new(),
+        },
+        wake_up: times(20.0),
+        writes: writes_of(micros),
+        left_out: Vec::new(),
+        logs: LOADS.into_iter().map(load).collect(),
+        strain: Strain { stolen_share: Some(0.0), throttled: Some(0) },
+    }
+}
+
+fn grades(findings: &Findings) -> Vec<Grade> {
+    judge(findings).uses.iter().map(|it| it.grade).collect()
+}
+
+/// Asserts that no use is recommended, and that a warning says why.
+#[track_caller]
+fn assert_forgets(findings: &Findings, why: &str) {
+    let verdict = judge(findings);
+    assert!(verdict.uses.iter().all(|it| it.grade == Grade::NotDurable), "{verdict:?}");
+    assert!(verdict.summary.starts_with("Keep no log here"), "{}", verdict.summary);
+    assert!(verdict.warnings[0].contains(why), "{}", verdict.warnings[0]);
+}
+
+#[test]
+fn a_good_drive_is_good_for_everything_and_raises_no_doubt() {
+    let verdict = judge(&disk_of(400.0));
+    assert!(verdict.uses.iter().all(|it| it.grade == Grade::Good), "{verdict:?}");
+    assert_eq!(
+        verdict.summary,
+        "This disk is good for a Raft log, an OLTP log and an event store."
+    );
+    assert_eq!(verdict.warnings, [""; 0]);
+    assert!(verdict.uses[0].reason.contains("p99 1.4 ms (limit 10 ms)"), "{verdict:?}");
+    assert!(verdict.uses.iter().all(|it| !it.source.is_empty()));
+}
+
+#[test]
+fn a_liar_that_acknowledges_in_5_microseconds_is_good_for_nothing() {
+    assert_forgets(&disk_of(5.0), "5 us, which no disk can do");
+    let mut memory = disk_of(5.0);
+    memory.disk.name = fact("pmem0");
+    assert_eq!(grades(&memory), [Grade::Good; 3], "memory that keeps its content can");
+}
+
+#[test]
+fn a_slow_platter_is_too_slow_for_raft_and_still_holds_events() {
+    let mut platter = disk_of(10_000.0);
+    platter.disk.rotates = fact("yes");
+    assert_eq!(grades(&platter), [Grade::Usable, Grade::Usable, Grade::Good]);
+    let mut slower = disk_of(60_000.0);
+    slower.disk.rotates = fact("yes");
+    let verdict = judge(&slower);
+    assert_eq!(
+        verdict.summary,
+        "This disk is usable for an event store, too slow for a Raft log and an OLTP log."
+    );
+    assert!(verdict.uses[0].reason.contains("216 ms (limit 100 ms)"), "{verdict:?}");
+    assert_eq!(verdict.warnings, [""; 0]);
+}
+
+#[test]
+fn a_platter_that_answers_before_it_has_turned_is_not_believed() {
+    let mut platter = disk_of(300.0);
+    platter.disk.rotates = fact("yes");
+    assert_forgets(&platter, "needs milliseconds for a turn");
+    // Every virtual disk says that it rotates.
+    platter.host.is_virtual = fact("yes");
+    assert_eq!(grades(&platter), [Grade::Good; 3]);
+    platter.host.is_virtual = Err("unknown".to_owned());
+    assert_eq!(grades(&platter), [Grade::Good; 3]);
+}
+
+#[test]
+fn memory_and_file_systems_that_do_not_flush_are_good_for_nothing() {
+    let mut found = disk_of(400.0);
+    found.mount = mounted("tmpfs", &["rw"]);
+    assert_forgets(&found, "it is memory");
+    found.mount = Err("no table of mounts here".to_owned());
+    found.io.filesystem = "tmpfs".to_owned();
+    assert_forgets(&found, "it is memory");
+    found.mount = mounted("ext4", &["rw", "nobarrier"]);
+    assert_forgets(&found, "nobarrier");
+    found.mount = mounted("ext4", &["rw"]);
+    found.writes[3].unexplained = Some(true);
+    assert_forgets(&found, "drops flushes");
+}
+
+#[test]
+fn a_network_file_system_is_judged_by_its_speed_with_a_warning() {
+    for name in ["nfs4", "cifs", "fuse.sshfs"] {
+        let mut found = disk_of(900.0);
+        found.mount = mounted(name, &["rw"]);
+        let verdict = judge(&found);
+        assert_eq!(verdict.uses[0].grade, Grade::Good);
+        assert!(verdict.warnings[0].contains(&format!("is {name}: a server")), "{verdict:?}");
+    }
+}
+
+#[test]
+fn what_distorts_the_measurement_or_is_refused_is_a_warning() {
+    let mut found = disk_of(400.0);
+    found.io.refused = vec!["io_uring was refused: EPERM".to_owned()];
+    found.io.backend = "std".to_owned();
+    found.strain = Strain { stolen_share: Some(0.2), throttled: Some(7) };
+    found.wake_up = times(700.0);
+    found.mount = mounted("overlay", &[]);
+    let warnings = judge(&found).warnings;
+    let words = ["volume", "EPERM. The log runs on std", "20 %", "7 times", "To wake a thread"];
+    assert_eq!(warnings.len(), words.len(), "{warnings:?}");
+    for (warning, words) in warnings.iter().zip(words) {
+        assert!(warning.contains(words), "{warning}");
+    }
+    let mut busy = disk_of(12_000.0);
+    busy.wake_up = times(4_000.0);
+    assert!(judge(&busy).warnings[0].contains("the processors are busy, and"));
+    let own_power = judge(&disk_of(30.0)).warnings;
+    assert!(own_power[0].contains("power loss protection"), "{own_power:?}");
+}
+
+#[test]
+fn settings_follow_from_the_measurements() {
+    let value = |findings: &Findings, option: &str| {
+        let settings = judge(findings).settings;
+        let found = settings.iter().find(|it| it.option == option);
+        found.unwrap_or_else(|| panic!("no {option} in {settings:?}")).value.clone()
+    };
+    let mut found = disk_of(400.0);
+    for (option, default) in [
+        ("strategy", "auto (default)"),
+        ("queue_depth", "2 (default)"),
+        ("segment_bytes", "32 MiB (default)"),
+    ] {
+        assert_eq!(value(&found, option), default);
+    }
+    for row in &mut found.writes {
+        if row.method == Method::Dsync && row.depth > 1 {
+            row.per_second *= 7.0;
+        }
+    }
+    found.logs[3].mib_per_second = 100.0;
+    assert_eq!(value(&found, "queue_depth"), "8, to try");
+    assert_eq!(value(&found, "segment_bytes"), "128 MiB for such a load");
+}

@@ -1,0 +1,129 @@
+//! The uses that a disk is judged for, and their limits.
+
+use std::fmt;
+
+use crate::lab::probe::findings::{Findings, LogLoad, Times};
+use crate::lab::report::quantity::{Count, Micros};
+
+/// How well a disk suits a use.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Grade {
+    Good,
+    Usable,
+    TooSlow,
+    /// It may forget what it acknowledged, so its speed says nothing.
+    NotDurable,
+}
+
+impl fmt::Display for Grade {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.pad(match self {
+            Grade::Good => "good",
+            Grade::Usable => "usable",
+            Grade::TooSlow => "too slow",
+            Grade::NotDurable => "not durable",
+        })
+    }
+}
+
+/// A disk judged for a use.
+#[derive(Clone, Debug)]
+pub(crate) struct Judged {
+    /// The use, with its article.
+    pub(crate) what: &'static str,
+    pub(crate) grade: Grade,
+    /// The figures beside their limits.
+    pub(crate) reason: String,
+    /// Where the limits come from.
+    pub(crate) source: &'static str,
+}
+
+/// A use, the load that stands for it, and what is asked of it.
+struct Use {
+    what: &'static str,
+    /// The number of appenders whose waits count.
+    appenders: usize,
+    limits: &'static [Limit],
+    source: &'static str,
+}
+
+/// The limits of a figure, in milliseconds.
+struct Limit {
+    name: &'static str,
+    figure: fn(&Times) -> f64,
+    good: f64,
+    usable: f64,
+}
+
+const USES: [Use; 3] = [
+    Use {
+        what: "a Raft log",
+        appenders: 1,
+        limits: &[
+            Limit { name: "p99", figure: |times| times.p99, good: 10.0, usable: 100.0 },
+            Limit { name: "longest", figure: |times| times.max, good: 100.0, usable: 1000.0 },
+        ],
+        source: "etcd asks for a p99 below 10 ms; it sends a heartbeat every 100 ms, and holds an \
+                 election after 1 s without one (etcd.io/docs: FAQ, Tuning)",
+    },
+    Use {
+        what: "an OLTP log",
+        appenders: 16,
+        limits: &[Limit { name: "mean", figure: |times| times.mean, good: 5.0, usable: 15.0 }],
+        source: "Those who run SQL Server want 1 to 5 ms for a write to the transaction log, and \
+                 look into more than 15 ms (sql-sasquatch.blogspot.com, February 2015)",
+    },
+    Use {
+        what: "an event store",
+        appenders: 1000,
+        limits: &[Limit { name: "p99", figure: |times| times.p99, good: 100.0, usable: 1000.0 }],
+        source: "An answer within 100 ms feels immediate, and after 1 s people notice that they \
+                 wait (Nielsen, Usability Engineering, 1993)",
+    },
+];
+
+/// With fewer appends, the 99th percentile is the longest one.
+const APPENDS_MIN: u64 = 100;
+
+/// Judges the findings for each use.
+pub(super) fn judge(findings: &Findings, forgets: bool) -> Vec<Judged> {
+    let load = |it: &Use| findings.logs.iter().find(|load| load.appenders == it.appenders);
+    let judged = USES.iter().filter_map(|it| Some(it.judge(load(it)?, forgets)));
+    judged.collect()
+}
+
+impl Use {
+    fn judge(&self, load: &LogLoad, forgets: bool) -> Judged {
+        let grade = self.limits.iter().map(|limit| limit.grade(&load.times)).max();
+        let grade = match grade {
+            _ if forgets => Grade::NotDurable,
+            Some(grade) => grade,
+            None => Grade::Good,
+        };
+        let figures: Vec<String> = self.limits.iter().map(|it| it.shown(&load.times)).collect();
+        let mut reason = format!("{} with {}", figures.join(", "), load.who());
+        if self.appenders >= 16 {
+            reason += &format!(", {} appends a second", Count(load.per_second));
+        }
+        if load.times.count < APPENDS_MIN {
+            reason += &format!("; only {} appends were measured", load.times.count);
+        }
+        Judged { what: self.what, grade, reason, source: self.source }
+    }
+}
+
+impl Limit {
+    fn grade(&self, times: &Times) -> Grade {
+        match (self.figure)(times) / 1e3 {
+            millis if millis <= self.good => Grade::Good,
+            millis if millis <= self.usable => Grade::Usable,
+            _ => Grade::TooSlow,
+        }
+    }
+
+    fn shown(&self, times: &Times) -> String {
+        let limit = if self.grade(times) == Grade::TooSlow { self.usable } else { self.good };
+        let (figure, limit) = (Micros((self.figure)(times)), Micros(limit * 1e3));
+        format!("{} {figure} (limit {limit})", self.name)
+    }
+}

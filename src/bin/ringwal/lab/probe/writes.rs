@@ -1,0 +1,136 @@
+//! The cost of a durable write by each method: on files whose blocks exist and on files that grow,
+//! one at a time and several in flight.
+
+use std::fs;
+use std::path::Path;
+
+use ringwal::io::Strategy;
+
+use crate::lab::measure::baseline::raw::{Baseline, RawFiles};
+use crate::lab::measure::baseline::ring::Ring;
+use crate::lab::measure::sample::{Figure, Sample};
+use crate::lab::measure::scratch::remove_dir;
+use crate::lab::measure::setting::Setting;
+use crate::lab::probe::findings::{DurableWrites, Files, Method, Times, figure, late_share};
+use crate::output::exit::Failure;
+use crate::output::progress::Progress;
+
+/// A usual small batch, and one that many appenders fill.
+pub(crate) const SIZES: [usize; 2] = [4 << 10, 64 << 10];
+/// Writes in flight.
+pub(crate) const DEPTHS: [usize; 2] = [1, 8];
+/// The most that a growing file grows.
+const GROWTH_BYTES: u64 = 64 << 20;
+
+/// The number of measurements: two methods that block, and two that take several at a time.
+pub(crate) const COUNT: u32 = 2 * SIZES.len() as u32 * (2 + 2 * DEPTHS.len() as u32);
+
+/// What was measured, and what was refused.
+#[derive(Default)]
+pub(crate) struct Writes {
+    pub(crate) measured: Vec<DurableWrites>,
+    pub(crate) left_out: Vec<(String, String)>,
+}
+
+/// Measures all of them in `dir`, and leaves nothing there.
+pub(crate) fn measure(
+    setting: &Setting<'_>,
+    dir: &Path,
+    progress: &Progress,
+) -> Result<Writes, Failure> {
+    let mut writes = Writes::default();
+    for files in [Files::Prepared, Files::Growing] {
+        let dir = dir.join(files.name());
+        fs::create_dir(&dir).map_err(|error| Failure::Raw(dir.clone(), error))?;
+        writes.measure_blocking(setting, &dir, files, progress)?;
+        for (method, strategy) in
+            [(Method::Dsync, Strategy::Dsync), (Method::Linked, Strategy::LinkedFsync)]
+        {
+            writes.measure_in_flight(setting, &dir, (files, method, strategy), progress)?;
+        }
+        remove_dir(&dir)?;
+    }
+    Ok(writes)
+}
+
+impl Writes {
+    fn measure_blocking(
+        &mut self,
+        setting: &Setting<'_>,
+        dir: &Path,
+        files: Files,
+        progress: &Progress,
+    ) -> Result<(), Failure> {
+        let raw = match files {
+            Files::Prepared => RawFiles::new(dir, SIZES[SIZES.len() - 1])?,
+            Files::Growing => RawFiles::growing(dir, GROWTH_BYTES)?,
+        };
+        if let (Some(reason), Files::Prepared) = (&raw.not_direct, files) {
+            self.left_out.push((Method::Direct.name().to_owned(), reason.clone()));
+        }
+        for size in SIZES {
+            let cached = (Method::Cached, Baseline::Pwrite { size });
+            let direct = (Method::Direct, Baseline::BatchBound { records: 1, size });
+            for (method, baseline) in [cached, direct] {
+                if method == Method::Cached || raw.not_direct.is_none() {
+                    let sample = raw.measure(setting, &baseline)?;
+                    self.add(setting, (files, method, size, 1), &sample);
+                }
+                progress.add(1);
+            }
+        }
+        Ok(())
+    }
+
+    fn measure_in_flight(
+        &mut self,
+        setting: &Setting<'_>,
+        dir: &Path,
+        (files, method, strategy): (Files, Method, Strategy),
+        progress: &Progress,
+    ) -> Result<(), Failure> {
+        let depth = DEPTHS[DEPTHS.len() - 1];
+        for size in SIZES {
+            let ring = match files {
+                Files::Prepared => Ring::new(dir, strategy, depth, size)?,
+                Files::Growing => Ring::growing(dir, strategy, depth, GROWTH_BYTES)?,
+            };
+            match ring {
+                Ok(mut ring) => {
+                    for depth in DEPTHS {
+                        let sample = ring.measure(setting, depth, size)?;
+                        self.add(setting, (files, method, size, depth), &sample);
+                    }
+                }
+                Err(reason) => {
+                    let what = format!("{} on {} files", method.name(), files.name());
+                    if !self.left_out.iter().any(|(known, _)| *known == what) {
+                        self.left_out.push((what, reason));
+                    }
+                }
+            }
+            progress.add(DEPTHS.len() as u64);
+        }
+        Ok(())
+    }
+
+    fn add(
+        &mut self,
+        setting: &Setting<'_>,
+        (files, method, size, depth): (Files, Method, usize, usize),
+        sample: &Sample,
+    ) {
+        let Some(times) = Times::of(&sample.latencies) else { return };
+        let judged = setting.device.counts_every_flush();
+        self.measured.push(DurableWrites {
+            files,
+            method,
+            size,
+            depth,
+            times,
+            per_second: figure(sample, Figure::PerSecond),
+            late_share: late_share(sample, depth),
+            unexplained: judged.then(|| sample.is_unexplained(depth)).flatten(),
+        });
+    }
+}

@@ -1,0 +1,5 @@
+//! Parts of the lab's reports: number formats, table rows and result files.
+
+pub(crate) mod quantity;
+pub(crate) mod result_file;
+pub(crate) mod rows;

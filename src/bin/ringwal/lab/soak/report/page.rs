@@ -1,0 +1,192 @@
+//! The time series of a run as a page.
+
+use std::time::SystemTime;
+
+use serde_json::{Value, json};
+
+use crate::lab::html::colors::Ink;
+use crate::lab::html::lines::{Axis, Curve, Lines};
+use crate::lab::html::scale::Scale;
+use crate::lab::html::{Chart, Content, Page, Section, Table, run_facts, with_options};
+use crate::lab::measure::machine::facts::Facts;
+use crate::lab::report::quantity::{Count, Micros};
+use crate::lab::soak::args::SoakArgs;
+use crate::lab::soak::report::bounds::bounds;
+use crate::lab::soak::report::time_series::{COLUMNS, Row};
+
+/// More points than this are indistinguishable.
+const POINTS_MAX: usize = 400;
+
+/// The page of a run that ended as `outcome` says: with its number of keys, or with a failure.
+pub(crate) fn page(rows: &[Row], outcome: Result<usize, String>, facts: Facts) -> Page {
+    let operations = rows.last().map_or(0, |row| {
+        let counts = &row.counts;
+        counts.puts + counts.deletes + counts.gets
+    });
+    let seconds = rows.last().map_or(0.0, |row| row.elapsed.as_secs_f64());
+    let operations = Count(operations as f64);
+    let (title, lead) = match outcome {
+        Ok(keys) => (
+            format!("{operations} operations in {}, and every answer was right", span(seconds)),
+            format!(
+                "At the end, {} keys had the values that they should have.",
+                Count(keys as f64)
+            ),
+        ),
+        Err(failure) => (format!("A check failed after {operations} operations"), failure),
+    };
+    Page {
+        command: "ringwal soak",
+        title,
+        lead,
+        sections: vec![speed(rows), resources(rows)],
+        facts: run_facts(with_options::<SoakArgs>(facts), SystemTime::now()),
+        data: json!({
+            "version": env!("CARGO_PKG_VERSION"),
+            "columns": COLUMNS,
+            "rows": values(rows),
+        }),
+    }
+}
+
+fn values(rows: &[Row]) -> Vec<Value> {
+    rows.iter().map(|row| json!(row.values())).collect()
+}
+
+/// A time in the unit that suits it.
+fn span(seconds: f64) -> String {
+    match seconds {
+        short if short < 120.0 => format!("{short:.0} s"),
+        minutes if minutes < 7200.0 => format!("{:.0} minutes", minutes / 60.0),
+        hours => format!("{:.1} hours", hours / 3600.0),
+    }
+}
+
+fn speed(rows: &[Row]) -> Section {
+    let rates: Vec<(f64, f64)> = rates(rows);
+    let mean = rates.iter().map(|rate| rate.1).sum::<f64>() / rates.len().max(1) as f64;
+    let rate = vec![Curve { name: "all".to_owned(), ink: Ink::Log, points: rates, dots: false }];
+    let waits = |half: &str, most: &str| {
+        let curves =
+            vec![curve(rows, half, "median", Ink::Log), curve(rows, most, "p99", Ink::Other)];
+        lines(curves, |micros| Micros(micros).to_string())
+    };
+    Section {
+        finding: format!("{} operations a second on average", Count(mean)),
+        note: "Puts, deletes and reads, by the time since the start.".to_owned(),
+        content: vec![
+            Content::Charts(vec![
+                ("operations a second".to_owned(), lines(rate, |rate| Count(rate).to_string())),
+                ("wait for a put".to_owned(), waits("put_p50_us", "put_p99_us")),
+                ("wait for an fsync".to_owned(), waits("fsync_p50_us", "fsync_p99_us")),
+            ]),
+            Content::Table(table(rows)),
+        ],
+    }
+}
+
+fn resources(rows: &[Row]) -> Section {
+    let (finding, list) = match bounds(rows) {
+        Ok(bounds) if bounds.iter().all(|bound| bound.holds()) => {
+            ("Nothing grew from the first half of the run to the second".to_owned(), bounds)
+        }
+        Ok(bounds) => {
+            ("Something grew from the first half of the run to the second".to_owned(), bounds)
+        }
+        Err(reason) => (format!("Whether anything grew is not judged: {reason}"), Vec::new()),
+    };
+    let bound = |bound: &crate::lab::soak::report::bounds::Bound| {
+        (if bound.holds() { "holds" } else { "broken" }.to_owned(), bound.to_string())
+    };
+    let chart = |column: &str, show| lines(vec![curve(rows, column, "peak", Ink::Log)], show);
+    let mut memory = curve(rows, "resident_kib", "peak", Ink::Log);
+    memory.points.iter_mut().for_each(|point| point.1 /= 1024.0);
+    let mut content = vec![Content::Charts(vec![
+        ("resident MiB".to_owned(), lines(vec![memory], |mib| Count(mib).to_string())),
+        ("open descriptors".to_owned(), chart("descriptors", |count| Count(count).to_string())),
+        ("segments".to_owned(), chart("segments", |count| Count(count).to_string())),
+    ])];
+    if !list.is_empty() {
+        content.push(Content::List(list.iter().map(bound).collect()));
+    }
+    Section { finding, note: "The peak since the row before.".to_owned(), content }
+}
+
+/// The operations a second between each two rows.
+fn rates(rows: &[Row]) -> Vec<(f64, f64)> {
+    let done = |row: &Row| (row.counts.puts + row.counts.deletes + row.counts.gets) as f64;
+    let mut before = (0.0, 0.0);
+    let rates = thinned(rows).filter_map(|row| {
+        let now = (row.elapsed.as_secs_f64(), done(row));
+        let (seconds, operations) = (now.0 - before.0, now.1 - before.1);
+        before = now;
+        // At its end, a run compares, and does nothing else.
+        (seconds > 0.0 && operations > 0.0).then_some((now.0, operations / seconds))
+    });
+    rates.collect()
+}
+
+fn thinned(rows: &[Row]) -> impl Iterator<Item = &Row> {
+    rows.iter().step_by(rows.len().div_ceil(POINTS_MAX).max(1))
+}
+
+fn curve(rows: &[Row], column: &str, name: &str, ink: Ink) -> Curve {
+    let at = COLUMNS.iter().position(|known| *known == column);
+    let point = |row: &Row| {
+        let values = row.values();
+        Some((values[0]?, values[at?]?))
+    };
+    let points = thinned(rows).filter_map(point).collect();
+    Curve { name: name.to_owned(), ink, points, dots: false }
+}
+
+fn lines(curves: Vec<Curve>, show: fn(f64) -> String) -> Chart {
+    let most = |of: fn(&(f64, f64)) -> f64| {
+        curves.iter().flat_map(|curve| &curve.points).map(of).fold(0.0, f64::max)
+    };
+    let x = Axis {
+        title: "since the start".to_owned(),
+        scale: Scale::Linear { to: most(|point| point.0).max(1.0) },
+        ticks: None,
+        show: span,
+    };
+    let scale = Scale::of(curves.iter().flat_map(|curve| curve.points.iter().map(|point| point.1)));
+    let y = Axis { title: String::new(), scale, ticks: None, show };
+    Chart::Lines(Lines { x, y, curves, marks: None })
+}
+
+/// The rows that the charts show.
+fn table(rows: &[Row]) -> Table {
+    let cell = |value: Option<f64>| value.map_or("-".to_owned(), |value| Count(value).to_string());
+    Table {
+        heading: COLUMNS.map(|name| name.replace('_', " ")).into(),
+        rows: thinned(rows).map(|row| row.values().map(cell).into()).collect(),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    use crate::lab::soak::report::time_series::tests::row;
+
+    #[test]
+    fn a_page_tells_the_outcome_and_whether_something_grew() {
+        let rows = |growth: u64| -> Vec<Row> {
+            (1..=20).map(|at| row(at * 60, 40_000 + growth * at, 10, at)).collect()
+        };
+        let html = |growth, outcome| page(&rows(growth), outcome, Vec::new()).html().unwrap();
+        let clean = html(0, Ok(7));
+        assert!(
+            clean.contains("<h1>12,000 operations in 20 minutes, and every answer was right</h1>")
+        );
+        assert!(clean.contains("Nothing grew") && clean.contains("7 keys"));
+        let leaking = html(9000, Err("an <invariant> failed".to_owned()));
+        assert!(leaking.contains("<h1>A check failed after 12,000 operations</h1>"));
+        assert!(
+            leaking.contains("Something grew") && leaking.contains("an &lt;invariant&gt; failed")
+        );
+        let nothing = page(&[], Ok(0), Vec::new()).html().unwrap();
+        assert!(nothing.contains("not judged: the run was too short"));
+    }
+}
