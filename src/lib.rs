@@ -76,35 +76,35 @@ mod wakers;
 
 pub use engine::Log;
 pub use engine::append::At;
-pub use engine::backup::BackupReport;
-pub use engine::batch::Batch;
-pub use engine::checkpoint::Checkpoint;
+pub(crate) use engine::append::admission::{Admitted, Attempted, InTurn, Purpose, Queued};
+pub use engine::append::batch::Batch;
+pub use engine::append::permit::Permit;
+pub(crate) use engine::append::records::Payload;
+pub use engine::append::records::{Pieces, Records};
+pub use engine::append::ticket::Commit;
+pub use engine::copy::backup::BackupReport;
+pub use engine::copy::rebuild::Rebuild;
+pub use engine::copy::salvage::{BadBlock, Island, LostRecords, Salvage};
 #[cfg(feature = "datawal")]
-pub(crate) use engine::directory::create_all;
-pub(crate) use engine::in_turn::{Admitted, Attempted, InTurn, Purpose, Queued};
-pub use engine::metrics::{Histogram, Metrics, SlowCommit};
-pub(crate) use engine::options::between;
-pub use engine::options::{Builder, Durability};
+pub(crate) use engine::dir::log_dir::create_all;
 #[cfg(feature = "internals")]
 #[doc(hidden)]
-pub use engine::partial_dir::remove_unfinished;
-pub(crate) use engine::partial_dir::{PartialDir, with_temporary_name};
-pub use engine::permit::Permit;
+pub use engine::dir::partial_dir::remove_unfinished;
+pub(crate) use engine::dir::partial_dir::{PartialDir, with_temporary_name};
+pub(crate) use engine::dir::target_dir;
+pub use engine::maintenance::stats::{LogStats, SegmentStats};
+pub use engine::maintenance::truncate::{Segment, Truncated};
+pub use engine::manifest::checkpoint::Checkpoint;
+pub use engine::metrics::{Histogram, Metrics, SlowCommit};
+pub(crate) use engine::options::between;
+pub(crate) use engine::options::setters::engine_setters;
+pub use engine::options::{Builder, Durability};
 pub use engine::read::reader::Reader;
-pub use engine::read::record::{Record, RecordRef};
 pub use engine::read::replay::{Replayed, Restore};
 pub(crate) use engine::read::slot::Slot;
 pub use engine::read::tail::{Tail, TailFrom, TailStopper};
-pub use engine::rebuild::Rebuild;
-pub(crate) use engine::records::Payload;
-pub use engine::records::{Pieces, Records};
+pub use engine::record::{Record, RecordRef};
 pub use engine::recovery::{Loss, Recovery, RecoveryPolicy, Verdict};
-pub use engine::salvage::{BadBlock, Island, LostRecords, Salvage};
-pub(crate) use engine::setters::engine_setters;
-pub use engine::stats::{LogStats, SegmentStats};
-pub(crate) use engine::target_dir;
-pub use engine::ticket::Commit;
-pub use engine::truncate::{Segment, Truncated};
 pub use error::{Corruption, CorruptionKind, Error, Result, Witness};
 #[cfg(feature = "datawal")]
 pub(crate) use io::FileLock;

@@ -1,26 +1,24 @@
 //! The handle of a log, which users hold, and the open log behind it.
 
-mod notes;
-mod notes_async;
-mod waits;
+mod close;
 
 use std::fmt;
 use std::panic::{RefUnwindSafe, UnwindSafe};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use crate::engine::checkpoint::Checkpoint;
+use crate::engine::catalog::file_cache::FileCache;
 use crate::engine::commit::committer::Shared;
 use crate::engine::commit::latch::Stage;
 use crate::engine::commit::queue::WriteQueue;
 use crate::engine::commit::ring_thread::control::Control;
 #[cfg(any(test, feature = "sim"))]
 use crate::engine::commit::stepped::Stepped;
+use crate::engine::manifest::checkpoint::Checkpoint;
+use crate::engine::manifest::state_file::StateFile;
 use crate::engine::metrics::Metrics;
 use crate::engine::options::{Builder, Durability, LogOptions};
-use crate::engine::read::file_cache::FileCache;
 use crate::engine::recovery::Recovery;
-use crate::engine::state_file::StateFile;
 use crate::error::Result;
 use crate::io::{Backend, LockGuard, Storage};
 use crate::mutation::mutated;
@@ -241,7 +239,7 @@ pub(crate) struct OpenLog {
     pub(crate) recovery: Recovery,
     /// The lock also serialises all changes to `state` or the list of segments from outside the
     /// commit path: truncation, rotation, checkpoints, closing.
-    state: Arc<Mutex<StateFile>>,
+    pub(super) state: Arc<Mutex<StateFile>>,
     /// A copy of the checkpoint in `state`, so that reading it does not wait for a truncation.
     pub(crate) last_checkpoint: Mutex<Option<Checkpoint>>,
     /// A copy of the vote in `state`, likewise.

@@ -1,51 +1,39 @@
 //! The engine: one log, from its handle down to the ring thread.
 //!
-//! | where | what it does |
+//! Each part imports only the parts listed below it; `tests/repo` checks that there is no cycle.
+//!
+//! | part | job |
 //! |---|---|
-//! | `log`, `options`, `open`, `close`, `directory` | a log's life: the handle, opening, closing |
-//! | `append`, `records`, `batch`, `permit`, `ticket` | what a caller holds: bytes in, ticket out |
-//! | `commit/` | the way of an appended record, from the queue to its acknowledgement |
-//! | `recovery/`, `state_file` | from the files on disk to a log, or to a report of the damage |
-//! | `read/` | records from disk: in order, by their position, or while recovery verifies them |
-//! | `truncate`, `checkpoint`, `backup` | truncation at both ends, rotation, checkpoints, copies |
-//! | `salvage/`, `rebuild` | what is good in a damaged log, into a new one |
-//! | `new_log`, `partial_dir`, `target_dir` | new directories that appear once they are complete |
-//! | `metrics/`, `events` | counters, histograms and events, for those who watch a log |
-//! | `stats` | what a log has, from the headers on disk |
-//! | `sim` | logs on a simulated disk, without a thread |
+//! | `sim`, `open` | open a log, on a simulated disk or a real one |
+//! | `copy/` | write a new log: backup, salvage, rebuild |
+//! | `maintenance/` | checkpoint, truncate, rotate, restart, statistics |
+//! | `read/` | readers, replay and tails |
+//! | `append/` | accept records, apply backpressure, wait for durability |
+//! | `dir/` | create and check directories |
+//! | `log`, `options` | the handle and its builder |
+//! | `catalog/`, `record` | the segments that readers see; a record and its position |
+//! | `commit/` | group commit: queue, policy, committer, ring thread |
+//! | `metrics/` | counters, histograms and tracing events |
+//! | `recovery/` | scan a directory, classify damage, repair |
+//! | `manifest/` | the `state` file |
 
 pub(crate) mod append;
-pub(crate) mod backup;
-pub(crate) mod batch;
-pub(crate) mod checkpoint;
-mod close;
+mod catalog;
 pub(crate) mod commit;
-pub(crate) mod directory;
-pub(crate) mod events;
-pub(crate) mod in_turn;
+pub(crate) mod copy;
+pub(crate) mod dir;
 mod log;
+pub(crate) mod maintenance;
+pub(crate) mod manifest;
 pub(crate) mod metrics;
-mod new_log;
 mod open;
 pub(crate) mod options;
-pub(crate) mod partial_dir;
-pub(crate) mod permit;
 pub(crate) mod read;
-pub(crate) mod rebuild;
-pub(crate) mod records;
+pub(crate) mod record;
 pub(crate) mod recovery;
-mod restart;
-pub(crate) mod salvage;
-pub(crate) mod setters;
 #[cfg(any(test, feature = "sim"))]
 pub(crate) mod sim;
-pub(crate) mod state_file;
-pub(crate) mod stats;
-pub(crate) mod target_dir;
 #[cfg(test)]
 pub(crate) mod tests;
-pub(crate) mod ticket;
-pub(crate) mod truncate;
-mod turn;
 
 pub use log::Log;

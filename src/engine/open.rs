@@ -8,25 +8,26 @@ use std::cell::RefCell;
 use std::sync::Arc;
 
 use crate::engine::Log;
-use crate::engine::commit::board::Board;
 use crate::engine::commit::committer::{Committer, Config, Shared};
 use crate::engine::commit::queue::WriteQueue;
+use crate::engine::commit::queue::capacity::ReserveLimits;
 use crate::engine::commit::queue::limits::Limits;
-use crate::engine::commit::queue::room::ReserveLimits;
 use crate::engine::commit::ring_thread::RingThread;
-use crate::engine::commit::ring_thread::note::Notes;
+use crate::engine::commit::ring_thread::watermark_writer::Notes;
+use crate::engine::commit::shared_state::Board;
+use crate::engine::commit::sparse_index::{BatchPlace, PlaceStep, Places};
 #[cfg(any(test, feature = "sim"))]
 use crate::engine::commit::stepped::Stepped;
-use crate::engine::directory::make_dir;
-use crate::engine::events::tell_opened;
+use crate::engine::dir::log_dir::make_dir;
 use crate::engine::log::{OpenLog, Running};
+use crate::engine::manifest::identity::Mode;
+use crate::engine::manifest::state_file::StateFile;
+use crate::engine::metrics::trace::tell_opened;
 use crate::engine::options::{Builder, LogOptions};
-use crate::engine::read::places::{BatchPlace, PlaceStep, Places};
 use crate::engine::read::reader::Reader;
 use crate::engine::read::replay::{self, OnStep};
 use crate::engine::recovery::snapshot::look_again;
-use crate::engine::recovery::{self, Mode, Recovered, RecoveredBatch, Recovery};
-use crate::engine::state_file::StateFile;
+use crate::engine::recovery::{self, Recovered, RecoveredBatch, Recovery};
 use crate::error::{Error, Result};
 use crate::format::State;
 use crate::io::{

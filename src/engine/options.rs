@@ -1,11 +1,14 @@
 //! The options of a log, and the builder with which users set them.
 
+pub(crate) mod setters;
+
 use std::path::PathBuf;
 use std::time::Duration;
 
 #[cfg(doc)]
 use crate::engine::Log;
-use crate::engine::recovery::{Identity, RecoveryPolicy};
+use crate::engine::manifest::identity::Identity;
+use crate::engine::recovery::RecoveryPolicy;
 use crate::error::{Error, Result};
 use crate::format::{HEADER_SIZE, RECORD_HEAD_SIZE};
 use crate::io::{BackendKind, Blocks, Strategy};

@@ -10,14 +10,14 @@
 use std::sync::Arc;
 
 use crate::engine::Log;
-use crate::engine::backup::BackupReport;
 use crate::engine::commit::stepped::Stepped;
+use crate::engine::copy::backup::BackupReport;
+use crate::engine::copy::salvage::Salvage;
 use crate::engine::options::Builder;
-use crate::engine::read::record::RecordRef;
 use crate::engine::read::replay::{OnRecord, Replayed, Restore, after_checkpoint, records_only};
 use crate::engine::read::tail::{Tail, TailFrom};
+use crate::engine::record::RecordRef;
 use crate::engine::recovery::Recovery;
-use crate::engine::salvage::Salvage;
 use crate::error::Result;
 use crate::io::{IoQueue, SimDisk, open_queue};
 

@@ -1,8 +1,10 @@
 //! The engine on I/O queues that fail on demand.
 
+mod backpressure;
 mod cuts;
+#[cfg(any(ringwal_loom, ringwal_shuttle))]
+pub(crate) mod handover;
 mod page_cache;
-mod room;
 mod spares;
 mod state_machine;
 

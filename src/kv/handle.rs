@@ -14,7 +14,7 @@ use crate::kv::builder::StoreOptions;
 use crate::kv::index::Index;
 use crate::kv::snapshot::{SnapshotSource, get};
 use crate::kv::store::{Store, new_secret, replay};
-use crate::kv::writing::Writing;
+use crate::kv::write_gate::Writing;
 use crate::kv::{DataReader, DataWalBuilder, Items, Snapshot};
 use crate::wakers::may_block;
 use crate::{Builder, Log, RecordRef, Result};

@@ -16,7 +16,7 @@ use std::fs::{self, File};
 use std::io::{BufRead, BufReader, BufWriter, ErrorKind, Read, Seek, Write};
 use std::path::Path;
 
-use crate::kv::line::{parse_line, write_line};
+use crate::kv::json_line::{parse_line, write_line};
 use crate::kv::partial::ExportTarget;
 use crate::kv::record::{KEY_BYTES_MAX, KvRecord, VALUE_BYTES_MAX};
 use crate::kv::{DataReader, DataWal, Snapshot, WriteBatch, sort};

@@ -26,7 +26,7 @@
 //! | `builder` | options and their bounds |
 //! | `handle`, `store` | the open store: get, snapshots, its life |
 //! | `at`, `write` | put, delete, batches, for threads, tickets and tasks |
-//! | `writing`, `submitted` | who writes just now; the writes that no thread waits for |
+//! | `write_gate`, `pending_writes` | writes in progress; writes that no thread waits for |
 //! | `record`, `batch` | the bytes of a put and of a delete; write batches |
 //! | `index` | the place of the newest record of each key, and the order of its writers |
 //! | `snapshot`, `sort` | all keys as of one number; sorting by key |
@@ -34,7 +34,7 @@
 //! | `damaged` | the damaged records that stop a compaction |
 //! | `copy` | the live records in a new store |
 //! | `partial` | files that are renamed when they are complete |
-//! | `jsonl`, `line` | export and import as JSON lines |
+//! | `jsonl`, `json_line` | export and import as JSON lines |
 //! | `reader` | a store read without opening it |
 //!
 //! Invariants:
@@ -84,9 +84,10 @@ mod copy;
 mod damaged;
 mod handle;
 mod index;
+mod json_line;
 mod jsonl;
-mod line;
 pub(crate) mod partial;
+mod pending_writes;
 mod plan;
 mod reader;
 mod record;
@@ -94,9 +95,8 @@ mod snapshot;
 mod sort;
 mod stats;
 mod store;
-mod submitted;
 mod write;
-mod writing;
+mod write_gate;
 
 pub use at::At;
 pub use batch::WriteBatch;

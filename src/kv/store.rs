@@ -11,7 +11,7 @@ use crate::kv::builder::StoreOptions;
 use crate::kv::damaged::Stuck;
 use crate::kv::index::{Index, IndexEntry};
 use crate::kv::record::KvRecord;
-use crate::kv::writing::Writing;
+use crate::kv::write_gate::Writing;
 use crate::mutation::mutated;
 use crate::{Error, Log, RecordRef, Result, Slot};
 

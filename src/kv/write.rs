@@ -2,7 +2,7 @@
 //!
 //! All take the same steps, in [`Store::attempt`]. A thread waits for its record and publishes it.
 //! A ticket or a task may be dropped at any moment, so its write is left to the log
-//! ([`submitted`](super::submitted)).
+//! ([`submitted`](super::pending_writes)).
 
 use crate::sync::plain::RwLockReadGuard;
 use std::future::poll_fn;
@@ -12,7 +12,7 @@ use std::task::{Context, Poll};
 
 use crate::kv::index::{Index, IndexEntry, KeyHash, Newest, PendingWrite};
 use crate::kv::store::Store;
-use crate::kv::writing::Waits;
+use crate::kv::write_gate::Waits;
 use crate::mutation::mutated;
 use crate::wakers::may_block;
 use crate::{Admitted, Attempted, Commit, Durability, InTurn, Payload, Purpose, Queued};

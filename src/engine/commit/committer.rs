@@ -47,7 +47,6 @@ use std::time::Instant;
 use slab::Slab;
 
 use crate::clock::Clock;
-use crate::engine::commit::board::Board;
 use crate::engine::commit::committer::in_flight::{
     BatchStats, BatchWrite, Cost, InFlightOp, SegmentFile, Write, WriteEnd,
 };
@@ -59,8 +58,9 @@ use crate::engine::commit::pipeline::{Pipeline, Submission};
 use crate::engine::commit::policy::Taker;
 use crate::engine::commit::queue::Next;
 use crate::engine::commit::queue::batch::{Finished, QueuedBatch};
+use crate::engine::commit::shared_state::Board;
+use crate::engine::commit::sparse_index::{BatchPlace, PlaceStep};
 use crate::engine::metrics::slow::UsualTime;
-use crate::engine::read::places::{BatchPlace, PlaceStep};
 use crate::error::Error;
 use crate::format::{self, BatchHeader, HEADER_SIZE, Place, RECORD_HEAD_SIZE};
 use crate::io::{Blocks, FileId, Op, Strategy};

@@ -32,7 +32,7 @@ use std::task::{Poll, Waker};
 use std::time::Instant;
 
 use crate::engine::commit::backlog::{Backlog, Position};
-use crate::engine::commit::crowd::Crowd;
+use crate::engine::commit::yield_policy::Crowd;
 use crate::error::{Error, Result};
 use crate::mutation::mutated;
 use crate::sync::atomic::{AtomicU32, Ordering};

@@ -18,31 +18,33 @@
 //! | [`committer`] | takes a batch, has it written, publishes that and tells its appenders |
 //! | [`ring_thread`] | the thread that drives it as a rule; an appender may |
 //! | [`latch`], [`watermarks`] | what appenders wait for, and how they are woken |
-//! | [`crowd`] | what many appenders do before they fall asleep |
+//! | [`yield_policy`] | whether appenders under contention yield before they sleep |
 //! | [`backlog`] | how many tasks that were woken still wait for their executor |
 //! | [`backoff`] | how soon an attempt that was in vain is repeated; pure |
-//! | [`board`] | what every thread may lock, and in which order |
+//! | [`shared_state`] | what every thread may lock, and in which order |
+//! | [`sparse_index`], [`batch_cache`], [`truncations`] | what a commit records for readers |
 //! | `queue/spares`, `committer/spares` | when a segment is prepared, how long it is, with what |
 //!
 //! The pure parts know no clock, no file and no thread, so they are tested by the million and serve
-//! any driver. `handover` runs the threads that meet here under checkers of schedules.
+//! any driver. `engine/tests/handover` runs the commit path under model checkers.
 
 mod backlog;
 mod backoff;
-pub(crate) mod board;
+pub(crate) mod batch_cache;
 pub(crate) mod committer;
-pub(crate) mod crowd;
-#[cfg(all(test, any(ringwal_loom, ringwal_shuttle)))]
-pub(crate) mod handover;
 pub(crate) mod latch;
 pub(crate) mod notifications;
 pub(crate) mod pipeline;
 pub(crate) mod policy;
 pub(crate) mod queue;
 pub(crate) mod ring_thread;
+pub(crate) mod shared_state;
+pub(crate) mod sparse_index;
 #[cfg(any(test, feature = "sim"))]
 pub(crate) mod stepped;
+pub(crate) mod truncations;
 pub(crate) mod watermarks;
+pub(crate) mod yield_policy;
 
 #[cfg(test)]
 mod tests;

@@ -6,11 +6,11 @@ use std::time::Instant;
 
 use crate::engine::commit::latch::Latch;
 use crate::engine::commit::pipeline::Acknowledgement;
-use crate::engine::events::Event;
+use crate::engine::metrics::trace::Event;
 use crate::error::Error;
 
 /// What others are to be told once the committer's lock is released
-/// ([`Board::notify`](crate::engine::commit::board::Board::notify)): whoever is woken may be
+/// ([`Board::notify`](crate::engine::commit::shared_state::Board::notify)): whoever is woken may be
 /// foreign code.
 #[derive(Debug, Default)]
 #[must_use = "someone waits to hear of it"]

@@ -28,13 +28,13 @@
 //!   Others may join the batch that is open, which takes nothing away from those who wait.
 
 pub(crate) mod batch;
-mod life;
+pub(crate) mod capacity;
+mod emergency_segments;
 pub(crate) mod limits;
-mod line;
 mod permit;
-mod reserve;
-pub(crate) mod room;
 mod spares;
+mod transitions;
+mod wait_list;
 
 use std::cell::LazyCell;
 use std::collections::VecDeque;
@@ -42,13 +42,13 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use crate::buf::{AlignedBuf, BufPool, prefetch_after};
-use crate::engine::commit::crowd::Trials;
 use crate::engine::commit::latch::{Latch, OfLog};
 use crate::engine::commit::policy::{CommitPolicy, Completed, Due, Role, Taker};
 use crate::engine::commit::queue::batch::{Arrival, Blocked, Ended, Finished, QueuedBatch};
+use crate::engine::commit::queue::capacity::{Held, Purpose, Reserve, Room};
 use crate::engine::commit::queue::limits::Limits;
-use crate::engine::commit::queue::line::Line;
-use crate::engine::commit::queue::room::{Held, Purpose, Reserve, Room};
+use crate::engine::commit::queue::wait_list::Line;
+use crate::engine::commit::yield_policy::Trials;
 use crate::error::Error;
 use crate::format::{HEADER_SIZE, RECORD_HEAD_SIZE};
 use crate::io::FileId;

@@ -10,9 +10,9 @@
 //! except while it waits for the io and while it wakes others.
 
 pub(crate) mod control;
-pub(crate) mod note;
 mod quiesce;
 mod spin;
+pub(crate) mod watermark_writer;
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
@@ -20,8 +20,8 @@ use std::time::{Duration, Instant};
 
 use crate::engine::commit::committer::{Committer, Shared};
 use crate::engine::commit::ring_thread::control::Control;
-use crate::engine::commit::ring_thread::note::Notes;
 use crate::engine::commit::ring_thread::spin::Spin;
+use crate::engine::commit::ring_thread::watermark_writer::Notes;
 use crate::error::{Error, Result};
 use crate::io::{Completion, IoQueue, LockGuard};
 use crate::mutation::mutated;

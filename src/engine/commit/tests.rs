@@ -1,11 +1,11 @@
 //! The two state machines on their own, and together against a plain model of a disk.
 
+mod emergency_segments;
 mod growth;
 mod lead;
 mod one_sync;
 mod permits;
 mod pipeline;
-mod reserve;
 mod tasks;
 
 use std::sync::Arc;
@@ -15,8 +15,8 @@ use std::time::{Duration, Instant};
 use super::pipeline::{Action, Pipeline, Submission};
 use super::policy::{RingState, Role, Taker};
 use super::queue::batch::{Arrival, Blocked, Finished, QueuedBatch};
+use super::queue::capacity::{Purpose, ReserveLimits, Room};
 use super::queue::limits::Limits;
-use super::queue::room::{Purpose, ReserveLimits, Room};
 use super::queue::{Next, Placed, WriteQueue};
 use crate::engine::commit::latch::Stage;
 use crate::error::Error;

@@ -12,6 +12,7 @@
 )]
 pub(crate) mod export;
 pub(crate) mod slow;
+pub(crate) mod trace;
 
 use std::time::Duration;
 

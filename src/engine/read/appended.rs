@@ -9,8 +9,8 @@
 //! it is written.
 
 use crate::engine::Log;
-use crate::engine::read::recent::Recent;
-use crate::engine::read::record::{Record, RecordRef};
+use crate::engine::commit::batch_cache::Recent;
+use crate::engine::record::{Record, RecordRef};
 use crate::error::Result;
 use crate::format::RECORD_HEAD_SIZE;
 use crate::segment::window::Slice;

@@ -6,7 +6,7 @@
 //! - If records are cut off at the end ([`Log::truncate_after`]), it fails where they began. It
 //!   never shows the records that replaced them, and never calls them damage.
 //! - The same holds for a reader beside a writer in another process: after each batch, and before
-//!   it reports an error, it looks at `state` once more ([`watch`](crate::engine::read::watch)).
+//!   it reports an error, it looks at `state` once more ([`watch`](crate::engine::catalog::state_watch)).
 //! - On a damaged log, the damage is the last item.
 //! - After an error the reader yields nothing more.
 //! - A record is a slice of the memory that its part of the file was read into; nothing is copied
@@ -20,12 +20,12 @@ use std::sync::Arc;
 
 use crate::engine::Log;
 use crate::engine::append::At;
+use crate::engine::catalog::file_cache::FileCache;
+use crate::engine::catalog::segments::Segments;
+use crate::engine::catalog::state_watch::{Truncation, Watch};
+use crate::engine::commit::truncations::CutMark;
 use crate::engine::options::Durability;
-use crate::engine::read::cuts::CutMark;
-use crate::engine::read::file_cache::FileCache;
-use crate::engine::read::record::{CutEpoch, Record, RecordRef};
-use crate::engine::read::segments::Segments;
-use crate::engine::read::watch::{Truncation, Watch};
+use crate::engine::record::{CutEpoch, Record, RecordRef};
 use crate::engine::recovery::{Recovered, Recovery, Verdict};
 use crate::error::{Error, Result};
 use crate::format::{RECORD_HEAD_SIZE, Walk};

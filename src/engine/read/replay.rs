@@ -9,14 +9,15 @@
 use std::sync::Arc;
 
 use crate::engine::Log;
-use crate::engine::checkpoint::Checkpoint;
+use crate::engine::catalog::file_cache::FileCache;
+use crate::engine::catalog::state_watch::Watch;
+use crate::engine::manifest::checkpoint::Checkpoint;
+use crate::engine::manifest::identity::Mode;
 use crate::engine::options::Builder;
-use crate::engine::read::file_cache::FileCache;
 use crate::engine::read::reader::Reader;
-use crate::engine::read::record::{CutEpoch, RecordRef};
-use crate::engine::read::watch::Watch;
+use crate::engine::record::{CutEpoch, RecordRef};
 use crate::engine::recovery::snapshot::{DirSnapshot, look_again};
-use crate::engine::recovery::{self, Mode, OnBatch, RecoveredBatch};
+use crate::engine::recovery::{self, OnBatch, RecoveredBatch};
 use crate::error::{Error, Result};
 use crate::format::State;
 use crate::io::{StdStorage, Storage};

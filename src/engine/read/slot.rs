@@ -3,7 +3,7 @@
 use std::path::Path;
 
 use crate::engine::Log;
-use crate::engine::read::record::RecordRef;
+use crate::engine::record::RecordRef;
 use crate::error::{Corruption, CorruptionKind, Error, Result, Witness};
 use crate::format::RECORD_HEAD_SIZE;
 use crate::seq::Seq;

@@ -2,11 +2,11 @@
 
 use std::path::Path;
 
-use crate::engine::checkpoint::Checkpoint;
+use crate::engine::manifest::checkpoint::Checkpoint;
+use crate::engine::manifest::state_file::{StateFile, StateOnDisk};
 use crate::engine::recovery::lost_state::lost_state;
 use crate::engine::recovery::recovered::list;
 use crate::engine::recovery::scan::known;
-use crate::engine::state_file::{StateFile, StateOnDisk};
 use crate::error::{Error, Result};
 use crate::io::StdStorage;
 use crate::replication::ShardId;

@@ -6,7 +6,7 @@
 //! 1. The *scan* ([`scan`]) lists the directory, loads `state`, and reads the segments in order. It
 //!    changes nothing. The tables ([`table`]) classify what it finds.
 //! 2. If a table refuses, or the log has another kind or label than the caller asked for
-//!    ([`identity`]), recovery fails and the directory is as it was.
+//!    ([`identity`](crate::engine::manifest::identity)), recovery fails and the directory is as it was.
 //! 3. The *repair* ([`repair`]) carries out the scan's plan. Each step is durable before the next:
 //!    keep the bytes that tolerated damage takes ([`Loss`]); create a missing `state`, or overwrite
 //!    what a torn write left in it; remove spares and truncated segments; trim segments to their
@@ -21,10 +21,9 @@
 //!
 //! Threading: one thread; to repair, it must hold the log's lock.
 //!
-//! Recovery does not look for records behind damage: a salvage does ([`crate::engine::salvage`]).
+//! Recovery does not look for records behind damage: a salvage does ([`crate::engine::copy::salvage`]).
 
 mod checkpoint;
-mod identity;
 pub(crate) mod lost;
 mod lost_state;
 mod recover;
@@ -32,16 +31,15 @@ mod recovered;
 pub(crate) mod repair;
 mod report;
 mod scan;
+mod segment_end;
 pub(crate) mod snapshot;
 mod table;
-mod tail;
 #[cfg(test)]
 mod tests;
 
 pub use lost::Loss;
 pub use report::{Recovery, RecoveryPolicy, Verdict};
 
-pub(crate) use identity::{Identity, Mode};
 pub(crate) use lost_state::lost_state;
 pub(crate) use recover::{recover, recover_showing};
 pub(crate) use recovered::{OnBatch, Recovered, RecoveredBatch, SegmentInfo, list};

@@ -2,7 +2,7 @@
 
 use std::time::Instant;
 
-use crate::engine::recovery::identity::{Identity, Mode};
+use crate::engine::manifest::identity::{Identity, Mode};
 use crate::engine::recovery::recovered::{OnBatch, Recovered, list};
 use crate::engine::recovery::report::RecoveryPolicy;
 use crate::engine::recovery::scan::DirScan;

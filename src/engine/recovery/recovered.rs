@@ -3,8 +3,8 @@
 use std::io;
 use std::ops::RangeInclusive;
 
+use crate::engine::manifest::state_file::StateFile;
 use crate::engine::recovery::report::Recovery;
-use crate::engine::state_file::StateFile;
 use crate::error::{Error, Result};
 use crate::io::Storage;
 use crate::segment::reader::{Origin, ScannedBatch};

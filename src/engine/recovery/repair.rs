@@ -1,9 +1,9 @@
 //! The repair: carries out the changes that a scan planned, in an order in which a crash between
 //! any two is harmless.
 
-use super::identity::Identity;
 use super::lost::Keep;
-use crate::engine::state_file::StateFile;
+use crate::engine::manifest::identity::Identity;
+use crate::engine::manifest::state_file::StateFile;
 use crate::error::{Error, Result};
 use crate::format::{STATE_BYTES, State};
 use crate::io::{Access, Storage};
@@ -117,6 +117,8 @@ pub(crate) fn ended_at(state: &State, last_seq: u64) -> State {
     if let Some(checkpoint) = &mut state.checkpoint {
         checkpoint.seq = checkpoint.seq.min(last_seq);
     }
-    debug_assert!(state.last_seq <= last_seq && super::tail::checkpoint_seq(&state) <= last_seq);
+    debug_assert!(
+        state.last_seq <= last_seq && super::segment_end::checkpoint_seq(&state) <= last_seq
+    );
     state
 }

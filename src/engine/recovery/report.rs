@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use super::lost::Loss;
-use crate::engine::checkpoint::Checkpoint;
+use crate::engine::manifest::checkpoint::Checkpoint;
 use crate::error::{Corruption, CorruptionKind};
 use crate::format::State;
 use crate::kind::{Kind, LABEL_BYTES, NO_LABEL, ShowLabel};

@@ -6,7 +6,7 @@ use std::ops::RangeInclusive;
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use crate::engine::state_file::{StateFile, StateOnDisk};
+use crate::engine::manifest::state_file::{StateFile, StateOnDisk};
 use crate::error::{Corruption, Error, Result};
 use crate::format::{State, VERSION};
 use crate::io::{Access, Storage, StorageFile};
@@ -18,14 +18,14 @@ use crate::segment::name::{
 use crate::segment::reader::{Origin, Scan, SegmentScanner, Stop, StopKind};
 use crate::seq::Seq;
 
-use super::identity::{Identity, Mode};
 use super::lost::{Keep, losses_among};
 use super::lost_state::{segments_seen, state_damage};
 use super::recovered::{OnBatch, Recovered, RecoveredBatch, SegmentInfo, list};
 use super::repair::{RepairPlan, ended_at};
 use super::report::{Recovery, RecoveryPolicy, Verdict};
+use super::segment_end::{Tail, checkpoint_seq};
 use super::table::{DirAction, DirFacts, End, SegmentsSeen, StateSeen, TailAction};
-use super::tail::{Tail, checkpoint_seq};
+use crate::engine::manifest::identity::{Identity, Mode};
 
 /// How far [`Mode::ReadAgain`] looks for a batch behind zeros: over a whole lost batch of the usual
 /// largest size.

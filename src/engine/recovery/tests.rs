@@ -1,6 +1,7 @@
 //! Damaged logs on real bytes, one test for each row of the tables and each rule of repair.
 
 use super::*;
+use crate::engine::manifest::identity::{Identity, Mode};
 use crate::error::{Corruption, CorruptionKind, Witness};
 use crate::error::{Error, Result};
 use crate::format::{Checkpoint, State, state_file};
@@ -14,7 +15,7 @@ mod crash;
 mod cuts;
 mod directory;
 mod repair;
-mod tail;
+mod segment_end;
 
 const UNIT: u64 = 4096;
 

@@ -1,7 +1,7 @@
 //! Logs whose end was cut: their files, and readers beside the cut.
 
 use crate::engine::Log;
-use crate::engine::batch::Batch;
+use crate::engine::append::batch::Batch;
 use crate::error::Error;
 use crate::format::newest;
 use crate::io::{BackendKind, SimDisk, SimFault};

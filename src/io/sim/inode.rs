@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 use std::ops::Range;
 
-use super::dice::Dice;
+use super::rng::Dice;
 
 /// The unit of a torn write: after a crash each sector is old, new or garbage as a whole.
 pub(super) const SECTOR_BYTES: usize = 512;

@@ -55,17 +55,17 @@ use std::sync::Arc;
 
 use crate::error::{Error, Result};
 
-use dice::Dice;
 use fault::{Call, Struck};
+use rng::Dice;
 use state::DiskState;
 
 pub use fault::SimFault;
 pub(crate) use queue::{SimQueue, SimWake};
 
-mod dice;
 mod fault;
 mod inode;
 mod queue;
+mod rng;
 mod state;
 mod storage;
 #[cfg(test)]

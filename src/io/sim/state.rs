@@ -5,9 +5,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use std::path::PathBuf;
 
-use super::dice::Dice;
 use super::fault::{PlannedFaults, SimFault, Struck};
 use super::inode::{Inode, Mood, SECTOR_BYTES};
+use super::rng::Dice;
 
 /// A directory and everything in it.
 #[derive(Clone, Debug)]

@@ -2,11 +2,11 @@
 
 use std::time::Instant;
 
-use crate::engine::commit::board::Board;
 use crate::engine::commit::committer::Committer;
 use crate::engine::commit::committer::in_flight::{InFlightOp, WriteEnd};
 use crate::engine::commit::policy::{RingState, Taker};
 use crate::engine::commit::queue::{Next, WriteQueue};
+use crate::engine::commit::shared_state::Board;
 use crate::io::{Completion, IoQueue, Op};
 use crate::mutation::mutated;
 use crate::sync::now;

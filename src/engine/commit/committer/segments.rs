@@ -1,10 +1,10 @@
 //! What a committer does with segments beside writing to them: it names, syncs and seals them.
 
-use crate::engine::commit::board::Board;
 use crate::engine::commit::committer::Committer;
 use crate::engine::commit::committer::in_flight::{InFlightOp, SegmentFile};
 use crate::engine::commit::pipeline::Action;
-use crate::engine::events::Event;
+use crate::engine::commit::shared_state::Board;
+use crate::engine::metrics::trace::Event;
 use crate::engine::recovery::SegmentInfo;
 use crate::error::Result;
 use crate::io::{FileOp, Op};

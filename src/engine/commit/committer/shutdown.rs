@@ -1,9 +1,9 @@
 //! What a committer does beside committing batches: it comes to rest, goes on from somewhere else,
 //! and ends.
 
-use crate::engine::commit::board::Board;
 use crate::engine::commit::committer::Committer;
 use crate::engine::commit::committer::in_flight::InFlightOp;
+use crate::engine::commit::shared_state::Board;
 use crate::format::CutHistory;
 use crate::mutation::mutated;
 

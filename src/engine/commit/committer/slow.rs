@@ -1,11 +1,11 @@
 //! Counts completed batches, and notes the slow ones with what else was going on.
 
-use crate::engine::commit::board::Board;
 use crate::engine::commit::committer::Committer;
 use crate::engine::commit::committer::in_flight::{BatchStats, Cost, InFlightOp};
 use crate::engine::commit::policy::Taker;
-use crate::engine::events::Event;
+use crate::engine::commit::shared_state::Board;
 use crate::engine::metrics::slow::{SlowCommit, keep};
+use crate::engine::metrics::trace::Event;
 use crate::io::Strategy;
 use crate::seq::Seq;
 

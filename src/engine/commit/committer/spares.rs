@@ -9,11 +9,11 @@
 
 use std::sync::Arc;
 
-use crate::engine::commit::board::Board;
 use crate::engine::commit::committer::Committer;
 use crate::engine::commit::committer::in_flight::{InFlightOp, SegmentFile};
 use crate::engine::commit::queue::WriteQueue;
-use crate::engine::events::Event;
+use crate::engine::commit::shared_state::Board;
+use crate::engine::metrics::trace::Event;
 use crate::error::{Error, Result};
 use crate::format::CutHistory;
 use crate::io::{Blocks, FileId, FileOp};

@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 
 use crate::buf::AlignedBuf;
 use crate::engine::commit::latch::Latch;
-use crate::engine::commit::queue::room::{Purpose, Room};
+use crate::engine::commit::queue::capacity::{Purpose, Room};
 use crate::error::Error;
 use crate::io::FileId;
 

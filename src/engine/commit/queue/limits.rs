@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use crate::engine::commit::queue::room::ReserveLimits;
+use crate::engine::commit::queue::capacity::ReserveLimits;
 
 /// See above.
 #[derive(Clone, Debug)]

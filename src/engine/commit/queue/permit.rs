@@ -8,7 +8,7 @@
 
 use crate::engine::commit::queue::WriteQueue;
 use crate::engine::commit::queue::batch::Blocked;
-use crate::engine::commit::queue::room::Room;
+use crate::engine::commit::queue::capacity::Room;
 use crate::format::HEADER_SIZE;
 
 impl WriteQueue {

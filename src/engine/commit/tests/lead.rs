@@ -1,8 +1,8 @@
 //! The lead of the next batch, passed on by the thread that finished the last one.
 
 use super::*;
+use crate::engine::append::records::Records;
 use crate::engine::commit::policy::BYTES;
-use crate::engine::records::Records;
 
 const FLUSH: Duration = Duration::from_micros(100);
 

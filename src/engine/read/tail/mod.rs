@@ -29,10 +29,10 @@ use std::task::{Context, Poll, Waker};
 use std::time::{Duration, Instant};
 
 use crate::engine::Log;
+use crate::engine::catalog::segments::Segments;
 use crate::engine::options::Builder;
 use crate::engine::read::reader::Reader;
-use crate::engine::read::record::Record;
-use crate::engine::read::segments::Segments;
+use crate::engine::record::Record;
 use crate::error::{Error, Result};
 use crate::io::{StdStorage, Storage};
 use crate::kind::Kind;

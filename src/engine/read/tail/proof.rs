@@ -27,11 +27,11 @@
 
 use std::sync::Arc;
 
-use crate::engine::read::cuts::CutMark;
-use crate::engine::read::file_cache::FileCache;
+use crate::engine::catalog::file_cache::FileCache;
+use crate::engine::catalog::segments::Segments;
+use crate::engine::catalog::state_watch::Watch;
+use crate::engine::commit::truncations::CutMark;
 use crate::engine::read::reader::Reader;
-use crate::engine::read::segments::Segments;
-use crate::engine::read::watch::Watch;
 use crate::engine::recovery::snapshot::is_missing;
 use crate::engine::recovery::{SegmentInfo, known, list, lost_state};
 use crate::error::{Error, Result};

@@ -2,10 +2,10 @@
 
 use std::sync::Arc;
 
+use crate::engine::catalog::file_cache::FileCache;
+use crate::engine::catalog::segments::Segments;
 use crate::engine::commit::committer::Shared;
-use crate::engine::read::file_cache::FileCache;
 use crate::engine::read::reader::Reader;
-use crate::engine::read::segments::Segments;
 use crate::engine::read::tail::proof::Proof;
 use crate::engine::read::tail::wakeup::DirWatcher;
 use crate::error::{Error, Result};

@@ -1,0 +1,226 @@
+//! Appends under a lock of the caller's, which is held for an attempt and never for a wait.
+//!
+//! The crate's other logs have an order of their own: that of the writers of a key, and that of
+//! equal events. Its lock is held while the record gets its number. Were it held while its thread
+//! waits for room, a task that wants it would block its thread, on which another task may be the
+//! one whose turn it is; and the thread that gives room could not take it to tell of the last
+//! records. So an attempt does not wait. If it is not taken, the caller gives its locks back, waits
+//! for its turn in the line, and tries again from the beginning.
+
+use std::task::Waker;
+
+use crate::engine::Log;
+use crate::engine::append::At;
+use crate::engine::append::permit::Permit;
+use crate::engine::append::records::{Payload, Records};
+use crate::engine::append::ticket::Commit;
+use crate::engine::append::waiter::{Attempt, Turn};
+use crate::engine::commit::committer::Shared;
+use crate::engine::commit::policy::Role;
+use crate::engine::commit::queue::WriteQueue;
+use crate::engine::commit::queue::batch::Arrival;
+use crate::engine::commit::ring_thread::control::Control;
+use crate::error::{Error, Result};
+use crate::seq::Seq;
+use crate::sync::RankedGuard;
+use crate::wakers::may_block;
+
+pub(crate) use crate::engine::commit::queue::capacity::Purpose;
+
+/// The attempts of one append, with its place in the line once it has one. Dropped, it leaves that.
+pub(crate) struct InTurn<'a> {
+    at: At<'a>,
+    turn: Turn<'a>,
+    entrance: Entrance<'a>,
+}
+
+/// How an append gets its room.
+enum Entrance<'a> {
+    /// It waits for it, in the order of arrival.
+    Line,
+    /// At once or never: [`Error::QueueFull`].
+    Now,
+    Permit(Permit<'a>),
+}
+
+/// What an attempt comes to.
+pub(crate) enum Attempted<'a> {
+    /// The records have their numbers.
+    Taken(Admitted<'a>),
+    NotYet(Queued<'a>),
+}
+
+/// Records that have their numbers. What their thread owes to their batch is done by
+/// [`InTurn::wait`] or [`InTurn::submit`]; by the ring thread if this is dropped.
+pub(crate) struct Admitted<'a> {
+    commit: Commit,
+    role: Role,
+    owed: Owed<'a>,
+}
+
+/// A place in the line, and the lock of the queue: to be let go of at once.
+pub(crate) struct Queued<'a> {
+    shared: &'a Shared,
+    queue: RankedGuard<'a, WriteQueue>,
+    ticket: u64,
+}
+
+impl<'a> At<'a> {
+    pub(crate) fn in_turn(&self) -> InTurn<'a> {
+        InTurn { at: *self, turn: Turn::new(self.log().shared()), entrance: Entrance::Line }
+    }
+
+    /// A turn whose attempt fails where another one would wait.
+    pub(crate) fn at_once(&self) -> InTurn<'a> {
+        InTurn { entrance: Entrance::Now, ..self.in_turn() }
+    }
+}
+
+impl<'a> Permit<'a> {
+    /// A turn with this room. Unless an attempt is taken, the room is given back with the turn.
+    pub(crate) fn in_turn(self) -> InTurn<'a> {
+        let (at, turn) = (self.log.at(self.durability), Turn::with_room(self.log.shared()));
+        InTurn { at, turn, entrance: Entrance::Permit(self) }
+    }
+}
+
+impl Log {
+    /// Records for [`InTurn::attempt`], once the log's limits allow them.
+    #[inline(always)]
+    pub(crate) fn payload<'r>(
+        &self,
+        records: &'r impl Records,
+        purpose: Purpose,
+    ) -> Result<Payload<'r>> {
+        Ok(records.payload(self.options())?.purpose(purpose))
+    }
+}
+
+impl<'a> InTurn<'a> {
+    /// Tries once, without a wait. `waits` says that the thread will [`wait`](Self::wait).
+    // Inlined, like the steps around it, for the reason given at `At::admit`.
+    #[inline(always)]
+    pub(crate) fn attempt(&mut self, payload: &Payload<'_>, waits: bool) -> Result<Attempted<'a>> {
+        let shared = self.at.log().shared();
+        shared.require_own_process()?;
+        // As a rule there is room at once, and no line.
+        if matches!(self.entrance, Entrance::Line) && self.turn.is_new() {
+            let pushed = self.at.push(&mut shared.queue(), payload, None, waits);
+            if let Ok((commit, role)) = pushed {
+                return Ok(Attempted::Taken(Admitted { commit, role, owed: Owed(shared) }));
+            }
+        }
+        self.attempt_by_entrance(payload, waits)
+    }
+
+    #[inline(never)]
+    fn attempt_by_entrance(&mut self, payload: &Payload<'_>, waits: bool) -> Result<Attempted<'a>> {
+        let (at, shared) = (self.at, self.at.log().shared());
+        let taken =
+            |(commit, role)| Attempted::Taken(Admitted { commit, role, owed: Owed(shared) });
+        let room = match &self.entrance {
+            Entrance::Line => None,
+            Entrance::Now => return at.admit_at_once(payload).map(taken),
+            Entrance::Permit(permit) => permit.room_for(payload)?,
+        };
+        let take = |queue: &mut WriteQueue, ticket| {
+            at.push_arrival(queue, payload, Arrival { room, ..at.arrival(payload, ticket, waits) })
+        };
+        match self.turn.attempt(shared.queue(), &take) {
+            Attempt::Done(done) => {
+                if let (Ok(_), Entrance::Permit(permit)) = (&done, &mut self.entrance) {
+                    permit.spend();
+                }
+                done.map(taken)
+            }
+            Attempt::Wait(queue, ticket) => Ok(Attempted::NotYet(Queued { shared, queue, ticket })),
+        }
+    }
+
+    /// An error unless the thread may block for this append.
+    pub(crate) fn may_block(&self) -> Result<()> {
+        match self.entrance {
+            Entrance::Now => Err(Error::QueueFull),
+            _ => may_block(),
+        }
+    }
+
+    /// Blocks until another attempt is worth while. The caller's locks are to be free.
+    pub(crate) fn block(&self, queued: Queued<'a>) -> Result<()> {
+        let Queued { queue, ticket, .. } = queued;
+        if let Err(in_waker) = may_block() {
+            drop(queue);
+            return Err(in_waker);
+        }
+        drop(self.at.log().inner.wait_for_room(queue, ticket));
+        Ok(())
+    }
+
+    /// Waits for records of this thread, and commits their batch if that is its part.
+    pub(crate) fn wait(self, admitted: Admitted<'a>) -> Result<Commit> {
+        let at = self.at;
+        drop(self);
+        let Admitted { commit, role, owed } = admitted;
+        std::mem::forget(owed);
+        at.wait(commit, role)
+    }
+
+    /// Leaves the records to the ring thread. The place in the line is left when this is dropped.
+    #[inline(always)]
+    pub(crate) fn submit(&self, admitted: Admitted<'a>) -> Commit {
+        let Admitted { commit, role, owed } = admitted;
+        std::mem::forget(owed);
+        self.at.leave_to_the_ring(role);
+        commit
+    }
+}
+
+impl Admitted<'_> {
+    pub(crate) fn commit(&self) -> &Commit {
+        &self.commit
+    }
+}
+
+impl Queued<'_> {
+    /// Has `waker` called when another attempt is worth while. The waker that it replaces is
+    /// returned, to be dropped without a lock.
+    pub(crate) fn wake_by(self, waker: Waker) -> Option<Waker> {
+        self.shared.sleep_in_line(self.queue, self.ticket, waker)
+    }
+}
+
+/// The ring thread takes over what an appender owes its batch, if that gives up after its attempt.
+struct Owed<'a>(&'a Shared);
+
+impl Drop for Owed<'_> {
+    fn drop(&mut self) {
+        self.0.queue().policy.give_up_lead();
+        self.0.wake_ring();
+    }
+}
+
+/// For logs whose end is never cut off.
+impl Log {
+    /// Asks for a sync of everything up to `seq`, which is appended. Returns a ticket for that, or
+    /// `None` if it is durable already.
+    pub(crate) fn sync_through(&self, seq: Seq) -> Result<Option<Commit>> {
+        let shared = self.shared();
+        if self.durable_seq() >= seq {
+            return Ok(None);
+        }
+        let latch = shared.watermarks.latch_for(seq.get());
+        // Check after the registration: a log that ends from here on fails this latch.
+        shared.check().inspect_err(|_| shared.watermarks.forget(&latch))?;
+        shared.control(Control::WantDurable(seq.get()));
+        Ok(Some(Commit::of_watermark(seq, latch)))
+    }
+
+    /// [`flush`](Self::flush) for a task.
+    pub(crate) async fn flush_in_turn(&self) -> Result<()> {
+        self.require_own_process()?;
+        match self.sync_through(self.appended_seq())? {
+            Some(synced) => synced.await.map(drop),
+            None => Ok(()),
+        }
+    }
+}

@@ -1,0 +1,117 @@
+//! The newest batches of a log, in memory: those in flight, and as many before them as a limit
+//! allows.
+//!
+//! ```text
+//!  blocks   [ gone | 5..9 | 10..][..30 | 31..33 |   ]
+//!                   written       in flight
+//! ```
+//!
+//! 1. A batch comes when it is taken for the disk. Its payload is copied in one piece, so a record
+//!    costs nothing but its bytes.
+//! 2. The oldest batches go first. One that is not written yet stays: nobody could read it
+//!    elsewhere.
+//! 3. The end of the log is never cut off, so a sequence number has one place for ever.
+
+use std::collections::VecDeque;
+
+use crate::engine::commit::queue::batch::QueuedBatch;
+use crate::format::HEADER_SIZE;
+use crate::mutation::mutated;
+
+const BLOCK_BYTES: usize = 64 << 10;
+
+/// A batch whose payload is in the blocks.
+#[derive(Debug)]
+struct Kept {
+    last_seq: u64,
+    /// Where the payload begins in its segment.
+    offset: u64,
+    /// Where it begins here, counted from the first byte that was ever kept.
+    position: u64,
+}
+
+#[derive(Debug)]
+pub(crate) struct Recent {
+    /// The first record of the first batch, or of the next one.
+    first_seq: u64,
+    batches: VecDeque<Kept>,
+    /// The payloads, without gaps. All blocks but the last one are full.
+    blocks: VecDeque<Vec<u8>>,
+    /// The positions of the first block, and of the next payload.
+    begin: u64,
+    end: u64,
+    bytes_max: usize,
+}
+
+impl Recent {
+    pub(crate) fn new(first_seq: u64, bytes_max: usize) -> Recent {
+        let (batches, blocks) = (VecDeque::new(), VecDeque::new());
+        Recent { first_seq, batches, blocks, begin: 0, end: 0, bytes_max }
+    }
+
+    /// Keeps the next batch. `written` is the last record that the operating system has.
+    pub(crate) fn keep(&mut self, batch: &QueuedBatch, written: u64) {
+        let offset = batch.offset + HEADER_SIZE as u64;
+        self.push(batch.last_seq(), offset, &batch.buf[HEADER_SIZE..batch.end], written);
+    }
+
+    fn push(&mut self, last_seq: u64, offset: u64, mut payload: &[u8], written: u64) {
+        self.make_room(payload.len(), written);
+        self.batches.push_back(Kept { last_seq, offset, position: self.end });
+        self.end += payload.len() as u64;
+        while !payload.is_empty() {
+            match self.blocks.back_mut().filter(|last| last.len() < BLOCK_BYTES) {
+                Some(last) => {
+                    let (piece, rest) =
+                        payload.split_at(payload.len().min(BLOCK_BYTES - last.len()));
+                    last.extend_from_slice(piece);
+                    payload = rest;
+                }
+                None => self.blocks.push_back(Vec::with_capacity(BLOCK_BYTES)),
+            }
+        }
+    }
+
+    /// Lets old batches go until so many bytes more are within the limit.
+    fn make_room(&mut self, bytes: usize, written: u64) {
+        let may_go = |batch: &mut Kept| {
+            batch.last_seq <= written || mutated("streams_forget_what_is_on_its_way")
+        };
+        while self.held_bytes_with(bytes) > self.bytes_max
+            && let Some(oldest) = self.batches.pop_front_if(may_go)
+        {
+            self.first_seq = oldest.last_seq + 1;
+            let needed = self.batches.front().map_or(self.end, |batch| batch.position);
+            while needed - self.begin >= BLOCK_BYTES as u64 {
+                self.blocks.pop_front();
+                self.begin += BLOCK_BYTES as u64;
+            }
+        }
+    }
+
+    /// The memory that it takes to keep one more batch of so many bytes.
+    fn held_bytes_with(&self, bytes: usize) -> usize {
+        let blocks = ((self.end - self.begin) as usize + bytes).next_multiple_of(BLOCK_BYTES);
+        blocks + (self.batches.len() + 1) * size_of::<Kept>()
+    }
+
+    pub(crate) fn first_seq(&self) -> u64 {
+        self.first_seq
+    }
+
+    /// The first record that is still to come here.
+    pub(crate) fn next_seq(&self) -> u64 {
+        self.batches.back().map_or(self.first_seq, |batch| batch.last_seq + 1)
+    }
+
+    /// What follows an offset in the batch of the record `seq`, up to the end of a block.
+    pub(crate) fn bytes_at(&self, seq: u64, offset: u64) -> Option<&[u8]> {
+        let batch = self.batches.get(self.batches.partition_point(|it| it.last_seq < seq));
+        let batch = batch.filter(|_| seq >= self.first_seq)?;
+        let at = (batch.position + (offset - batch.offset) - self.begin) as usize;
+        Some(&self.blocks[at / BLOCK_BYTES][at % BLOCK_BYTES..])
+    }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,69 @@
+//! What the cache keeps, and for how long.
+
+use proptest::collection::vec;
+use proptest::prelude::*;
+
+use super::*;
+use crate::engine::record::RecordRef;
+use crate::format::RECORD_HEAD_SIZE;
+use crate::seq::Seq;
+
+fn data_of(place: RecordRef) -> Vec<u8> {
+    let mut data = [place.seq().get() as u8, 1, 2].repeat(place.bytes() as usize / 3 + 1);
+    data.truncate(place.bytes() as usize);
+    data
+}
+
+/// Keeps a batch of records of these lengths, which follow those in `places`.
+fn push(recent: &mut Recent, places: &mut Vec<RecordRef>, lens: &[u32], written: u64) {
+    let (offset, mut payload) = (places.len() as u64 % 7 * 4096, Vec::new());
+    for &len in lens {
+        let seq = Seq::new(places.len() as u64 + 1);
+        let place = RecordRef::new(seq, Seq::FIRST, offset + payload.len() as u64, len);
+        payload.extend([0xff; RECORD_HEAD_SIZE]);
+        payload.extend_from_slice(&data_of(place));
+        places.push(place);
+    }
+    recent.push(places.len() as u64, offset, &payload, written);
+}
+
+fn get(recent: &Recent, place: RecordRef) -> Option<Vec<u8>> {
+    let (seq, mut data) = (place.seq().get(), Vec::new());
+    while data.len() < place.bytes() as usize {
+        let bytes =
+            recent.bytes_at(seq, place.offset() + (RECORD_HEAD_SIZE + data.len()) as u64)?;
+        data.extend_from_slice(&bytes[..bytes.len().min(place.bytes() as usize - data.len())]);
+    }
+    Some(data)
+}
+
+/// Some are longer than two blocks.
+fn lens() -> impl Strategy<Value = u32> {
+    prop_oneof![9 => 1..9000_u32, 1 => 1..150_000_u32]
+}
+
+proptest! {
+    #![proptest_config(ProptestConfig { failure_persistence: None, ..Default::default() })]
+
+    #[test]
+    fn the_oldest_batches_go_first_and_none_that_is_not_written(
+        limit in prop_oneof![Just(0), 0..8 * BLOCK_BYTES],
+        batches in vec((vec(lens(), 1..4), 0..8_u64), 1..30),
+    ) {
+        let (mut recent, mut places, mut written) = (Recent::new(1, limit), Vec::new(), 0);
+        for (lens, progress) in batches {
+            written = (written + progress).min(places.len() as u64);
+            push(&mut recent, &mut places, &lens, written);
+            prop_assert!(recent.first_seq <= written + 1);
+            let is_within = recent.blocks.len() * BLOCK_BYTES <= limit;
+            prop_assert!(is_within || recent.batches[0].last_seq > written);
+            let gone = &places[..recent.first_seq as usize - 1];
+            let all_bytes: usize = places.iter().map(|place| place.bytes() as usize).sum();
+            prop_assert!(gone.is_empty() || all_bytes + 2 * BLOCK_BYTES > limit);
+            for &place in &places {
+                let kept = (place.seq().get() >= recent.first_seq).then(|| data_of(place));
+                prop_assert!(get(&recent, place) == kept, "{place:?}");
+            }
+        }
+    }
+}

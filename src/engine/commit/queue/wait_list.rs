@@ -1,0 +1,268 @@
+//! The line of those who wait for room, in the order in which they came.
+//!
+//! ```text
+//! room ──> the first has its turn ─┬─ takes room, leaves ──> wakes the next few ──> ...
+//!                                  └─ finds too little: sleeps again
+//! ```
+//!
+//! Whoever waits, thread or task, has a ticket and a waker. Nobody may take room behind a sleeper,
+//! or behind the one whose turn it is. So a record that needs much gets it.
+//!
+//! While anybody sleeps, newcomers that find no open batch join the line. So a line can outlive its
+//! shortage, as a convoy. Where there is ample room, whoever leaves wakes many, which ends that.
+//!
+//! But a task may be woken and never polled: it waits for another one, which waits here
+//! ([`watch`]).
+
+mod stall_detector;
+
+use std::collections::BTreeMap;
+use std::task::Waker;
+use std::time::Instant;
+
+use crate::engine::commit::queue::wait_list::stall_detector::Watch;
+use crate::mutation::mutated;
+
+/// The tickets of those who have no permit begin here.
+const WITHOUT_ROOM: u64 = 1 << 63;
+
+/// Whoever leaves the line wakes so many: few, because those who find no room are woken in vain;
+/// or, if there is ample room, more than can join meanwhile.
+const WAKES: usize = 2;
+const WAKES_IF_AMPLE: usize = 16;
+
+#[derive(Debug, Default)]
+pub(crate) struct Line {
+    asleep: BTreeMap<u64, Waker>,
+    /// Was woken because there is room, and has not tried yet.
+    turn: Option<u64>,
+    last: u64,
+    watch: Watch,
+    turns_missed: u64,
+}
+
+impl Line {
+    /// The next place in the line. Who `has_room` by a permit comes before all others: they may be
+    /// waiting for that very room.
+    pub(crate) fn join(&mut self, has_room: bool) -> u64 {
+        self.last += 1;
+        if has_room { self.last } else { self.last | WITHOUT_ROOM }
+    }
+
+    /// How many are asleep.
+    #[cfg(test)]
+    pub(crate) fn len(&self) -> usize {
+        self.asleep.len()
+    }
+
+    /// Whether somebody else comes before the one with this ticket, or without any.
+    pub(crate) fn is_behind(&self, ticket: Option<u64>) -> bool {
+        let first = self.asleep.keys().next().copied().into_iter().chain(self.turn).min();
+        first.is_some_and(|first| ticket.is_none_or(|ticket| first < ticket))
+    }
+
+    /// Falls asleep until the waker is called. The one that it replaces is returned, to be dropped
+    /// without a lock.
+    pub(crate) fn sleep(&mut self, ticket: u64, waker: Waker) -> Option<Waker> {
+        self.end_turn(ticket);
+        let before = self.asleep.insert(ticket, waker);
+        self.came(ticket, before)
+    }
+
+    /// Leaves the line; the waker is to be dropped without a lock.
+    pub(crate) fn leave(&mut self, ticket: u64) -> Option<Waker> {
+        self.end_turn(ticket);
+        let before = self.asleep.remove(&ticket);
+        self.came(ticket, before)
+    }
+
+    /// Who was awake has come. Others may be polled at any time, which moves nothing.
+    fn came(&mut self, ticket: u64, before: Option<Waker>) -> Option<Waker> {
+        if before.is_none() {
+            self.watch.came(ticket);
+        }
+        before
+    }
+
+    fn end_turn(&mut self, ticket: u64) {
+        self.turn = self.turn.filter(|turn| *turn != ticket);
+    }
+
+    /// There is room, so it is the turn of the first. Returns its waker, to be called without a
+    /// lock; `None` if it is awake already.
+    pub(crate) fn first(&mut self) -> Option<Waker> {
+        let first = *self.asleep.first_key_value()?.0;
+        if self.turn.is_some_and(|turn| turn < first) {
+            return None;
+        }
+        self.turn = Some(first);
+        self.next()
+    }
+
+    /// The wakers of those who follow one who has left, to be called without a lock.
+    pub(crate) fn followers(
+        &mut self,
+        has_ample_room: bool,
+    ) -> impl Iterator<Item = Waker> + use<> {
+        let count = if has_ample_room { WAKES_IF_AMPLE } else { WAKES };
+        let wakers: [_; WAKES_IF_AMPLE] =
+            std::array::from_fn(|nth| if nth < count { self.next() } else { None });
+        wakers.into_iter().flatten()
+    }
+
+    /// The waker of the first who is asleep.
+    pub(crate) fn next(&mut self) -> Option<Waker> {
+        let (ticket, waker) = self.asleep.pop_first()?;
+        self.watch.woken = ticket;
+        Some(waker)
+    }
+
+    pub(crate) fn is_empty(&self) -> bool {
+        self.asleep.is_empty()
+    }
+
+    /// Whether the ring thread has to be woken to look after the line from now on.
+    pub(crate) fn asks_for_watch(&mut self) -> bool {
+        let is_quiet = self.turn.is_none() && self.is_empty();
+        // In a model of all schedules, a wake-up that is lost is to be found, not mended.
+        let is_model = cfg!(any(ringwal_loom, ringwal_shuttle));
+        !is_quiet && !is_model && self.watch.begin() && !mutated("wait_for_who_never_comes")
+    }
+
+    /// Whether the ring thread looks after the line.
+    pub(crate) fn is_watched(&self) -> bool {
+        self.watch.is_on()
+    }
+
+    /// When it has to look again.
+    pub(crate) fn next_look(&self) -> Option<Instant> {
+        self.watch.next_look()
+    }
+
+    /// How often a turn was not taken.
+    pub(crate) fn turns_missed(&self) -> u64 {
+        self.turns_missed
+    }
+
+    /// It looks. The log `rests` if it has nothing to do. Returns whom to wake without a lock,
+    /// because those who were woken before them do not come.
+    pub(crate) fn look(&mut self, now: Instant, rests: bool) -> Vec<Waker> {
+        let count = self.watch.look(now, rests, (self.turn, self.is_empty()));
+        if count > 0 {
+            self.turns_missed += u64::from(self.turn.take().is_some());
+        }
+        match count {
+            // With the turn: it may wait for the room of a permit, and nobody is to overtake it.
+            1 => self.first().into_iter().collect(),
+            _ => (0..count).map_while(|_| self.next()).collect(),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::engine::commit::queue::wait_list::stall_detector::LOOK_EVERY;
+
+    #[test]
+    fn nobody_overtakes_a_sleeper_or_the_one_whose_turn_it_is() {
+        let mut line = Line::default();
+        assert!(!line.is_behind(None));
+        let [one, two, three] = [(); 3].map(|()| line.join(false));
+        let sleep = |line: &mut Line, ticket| line.sleep(ticket, Waker::noop().clone()).is_none();
+        assert!([one, two, three].into_iter().all(|ticket| sleep(&mut line, ticket)));
+        assert!(line.is_behind(None) && line.is_behind(Some(two)) && !line.is_behind(Some(one)));
+        assert!(line.first().is_some() && line.first().is_none(), "it is awake");
+        assert!(line.is_behind(Some(two)), "it has its turn");
+        assert!(sleep(&mut line, one) && line.is_behind(Some(two)), "it found too little");
+        assert!(line.first().is_some() && line.leave(one).is_none());
+        // One who has left wakes two, who do not wait for each other.
+        assert_eq!(line.followers(false).count(), 2);
+        assert!(!line.is_behind(Some(three)) && !line.is_behind(None) && line.is_empty());
+        assert!(sleep(&mut line, two) && line.is_behind(Some(three)));
+        assert!(line.leave(two).is_some() && !line.is_behind(None));
+    }
+
+    /// A line in which so many sleep, and their tickets.
+    fn line_of(count: usize) -> (Line, Vec<u64>) {
+        let mut line = Line::default();
+        let tickets: Vec<u64> = (0..count).map(|_| line.join(false)).collect();
+        tickets.iter().for_each(|ticket| sleep(&mut line, *ticket));
+        (line, tickets)
+    }
+
+    fn sleep(line: &mut Line, ticket: u64) {
+        assert!(line.sleep(ticket, Waker::noop().clone()).is_none());
+    }
+
+    /// Looks until somebody is woken; returns after how many looks, and how many were.
+    fn looks(line: &mut Line, now: &mut Instant, rests: bool) -> Option<(usize, usize)> {
+        (1..100).find_map(|count| {
+            *now += LOOK_EVERY;
+            let woken = line.look(*now, rests).len();
+            (woken > 0).then_some((count, woken))
+        })
+    }
+
+    #[test]
+    fn when_nobody_comes_ever_more_are_woken() {
+        let (mut line, tickets) = line_of(8);
+        let mut now = Instant::now();
+        assert!(line.first().is_some() && line.asks_for_watch() && !line.asks_for_watch());
+        assert_eq!(looks(&mut line, &mut now, true), Some((2, 1)));
+        assert_eq!(looks(&mut line, &mut now, true), Some((1, 2)));
+        assert_eq!(looks(&mut line, &mut now, true), Some((1, 4)));
+        assert!(!line.is_behind(None), "nobody who comes now waits for them");
+        assert_eq!(looks(&mut line, &mut now, true), None);
+        tickets.iter().for_each(|ticket| assert!(line.leave(*ticket).is_none()));
+        assert_eq!((line.next_look(), line.asks_for_watch()), (None, false));
+    }
+
+    #[test]
+    fn who_is_polled_in_its_sleep_does_not_make_the_line_move() {
+        let (mut line, tickets) = line_of(4);
+        let mut now = Instant::now();
+        assert!(line.followers(false).count() == 2 && line.first().is_some());
+        assert!(line.leave(tickets[0]).is_none() && line.followers(false).count() == 1);
+        sleep(&mut line, tickets[3]);
+        assert!(line.asks_for_watch());
+        let is_mended = (0..50).any(|_| {
+            now += LOOK_EVERY;
+            drop(line.sleep(tickets[3], Waker::noop().clone()));
+            !line.look(now, true).is_empty()
+        });
+        assert!(is_mended, "nobody takes the turn of the third");
+    }
+
+    #[test]
+    fn a_line_that_moves_is_left_alone() {
+        let (mut line, tickets) = line_of(3);
+        let mut now = Instant::now();
+        assert!(line.first().is_some() && line.asks_for_watch());
+        assert_eq!(looks(&mut line, &mut now, false), None, "the disk is slow");
+        for _ in 0..9 {
+            // It comes, and finds too little.
+            sleep(&mut line, tickets[0]);
+            now += LOOK_EVERY;
+            assert!(line.look(now, true).is_empty() && line.first().is_some());
+        }
+    }
+
+    #[test]
+    fn who_is_slow_gets_more_time_for_the_next_turn() {
+        let (mut line, tickets) = line_of(1);
+        let mut now = Instant::now();
+        let mut before = 0;
+        for n in 0..9 {
+            let others = [(); 2].map(|()| line.join(false));
+            others.iter().for_each(|ticket| sleep(&mut line, *ticket));
+            assert!(line.first().is_some());
+            line.asks_for_watch();
+            let (count, _) = looks(&mut line, &mut now, true).unwrap();
+            assert!(count > before || n > 3 && count < 12, "{count}, {before}");
+            before = count;
+            others.iter().for_each(|ticket| drop(line.leave(*ticket)));
+            sleep(&mut line, tickets[0]);
+        }
+    }
+}

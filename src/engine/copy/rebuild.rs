@@ -1,0 +1,278 @@
+//! Writes a log as files, from records that have their numbers and times already.
+//!
+//! 1. Each batch that is pushed becomes one batch of the new log, with the time that is given. The
+//!    first record gets the number that the caller names, and all others follow.
+//! 2. The new log has an id of its own: batches of the two logs never count in each other.
+//! 3. Batches are not padded, since nothing is appended behind them: every life of a log begins a
+//!    segment of its own.
+//!
+//! Threading: one thread.
+
+use std::path::Path;
+use std::time::Instant;
+
+use crate::engine::copy::backup::BackupReport;
+use crate::engine::copy::new_log::{NewDir, complete};
+use crate::engine::options::{Builder, LogOptions};
+use crate::error::{Error, Result};
+use crate::format::{
+    self, BatchHeader, CutHistory, HEADER_SIZE, Place, RECORD_HEAD_SIZE, RecordHead, State, seal,
+};
+use crate::io::{Access, Storage, StorageFile};
+use crate::replication::ShardId;
+use crate::segment::name::segment_filename;
+use crate::seq::Seq;
+
+/// A new log that is written from records which have their numbers and times already: an import, or
+/// a copy of some records of another log.
+///
+/// The directory appears, whole and durable, when [`finish`](Rebuild::finish) returns. If the value
+/// is dropped before, nothing remains.
+///
+/// ```
+/// use ringwal::{Log, Seq};
+///
+/// let dir = tempfile::tempdir()?;
+/// let mut log = Log::builder(dir.path().join("log")).rebuild(Seq::new(17))?;
+/// log.push(1_700_000_000_000_000_000, ["order 17 paid", "order 17 sent"])?; // one atomic batch
+/// let made = log.finish()?;
+/// assert_eq!((made.first_seq.get(), made.last_seq.get()), (17, 18));
+///
+/// let log = Log::open(dir.path().join("log"))?;
+/// assert_eq!(log.append("order 17 returned")?, Seq::new(19));
+/// # Ok::<(), Box<dyn std::error::Error>>(())
+/// ```
+#[derive(Debug)]
+#[must_use = "nothing remains of a log that is not finished"]
+pub struct Rebuild {
+    storage: Box<dyn Storage>,
+    /// `None` on a simulated disk.
+    dir: Option<NewDir>,
+    state: State,
+    segment_bytes: u64,
+    segment: Option<OpenSegment>,
+    next_seq: u64,
+    /// The batch that is being made, and its record heads.
+    frame: Vec<u8>,
+    heads: Vec<u8>,
+    start: Instant,
+}
+
+/// The segment that takes the next batch.
+#[derive(Debug)]
+struct OpenSegment {
+    file: Box<dyn StorageFile>,
+    first_seq: u64,
+    salt: u64,
+    bytes: u64,
+}
+
+impl Builder {
+    /// Begins a new log in a directory that is missing or empty; its first record gets the number
+    /// `first_seq`. Of the options, the shard, the kind, the label and `segment_bytes` count.
+    ///
+    /// # Errors
+    ///
+    /// [`Error::NotEmpty`]; [`Error::OutOfRange`] for number 0; [`Error::NoSpace`], [`Error::Io`].
+    pub fn rebuild(self, first_seq: Seq) -> Result<Rebuild> {
+        self.rebuild_below(first_seq, None, None)
+    }
+
+    /// [`rebuild`](Self::rebuild) as a copy of the log in `like`; the log gets a directory of its
+    /// own inside the new one if `inner` names it.
+    pub(crate) fn rebuild_below(
+        self,
+        first_seq: Seq,
+        like: Option<&Path>,
+        inner: Option<&str>,
+    ) -> Result<Rebuild> {
+        let dir = NewDir::begin(&self.options.dir, like)?;
+        let storage = Box::new(dir.storage(inner)?);
+        Ok(Rebuild { dir: Some(dir), ..Rebuild::new(storage, &self.options, first_seq)? })
+    }
+}
+
+impl Rebuild {
+    /// Begins a new log in an empty storage.
+    pub(crate) fn new(
+        storage: Box<dyn Storage>,
+        options: &LogOptions,
+        first_seq: Seq,
+    ) -> Result<Rebuild> {
+        let (min, max) = (Seq::FIRST, Seq::new(u64::MAX - 1));
+        if first_seq < min || first_seq > max {
+            return Err(Error::OutOfRange { op: "rebuild", seq: first_seq, min, max });
+        }
+        let mut log_id = [0; 16];
+        fill_random(&mut log_id, &*storage)?;
+        let state = State::new(log_id, options.shard.get(), first_seq.get());
+        Ok(Rebuild {
+            storage,
+            dir: None,
+            state: options.identity.completed(&state),
+            segment_bytes: options.segment_bytes,
+            segment: None,
+            next_seq: first_seq.get(),
+            frame: Vec::new(),
+            heads: Vec::new(),
+            start: Instant::now(),
+        })
+    }
+
+    /// The number that the next record gets.
+    pub fn next_seq(&self) -> Seq {
+        Seq::new(self.next_seq)
+    }
+
+    /// Writes these records as one atomic batch of that time, in nanoseconds since the Unix epoch.
+    /// Returns the number of the last one.
+    ///
+    /// # Errors
+    ///
+    /// [`Error::BatchEmpty`], [`Error::BatchTooLarge`] and [`Error::SeqsUsedUp`], after which the
+    /// log takes other batches; [`Error::NoSpace`] and [`Error::Io`], after which it is of no use.
+    pub fn push<R: AsRef<[u8]>>(
+        &mut self,
+        time_nanos: u64,
+        records: impl IntoIterator<Item = R>,
+    ) -> Result<Seq> {
+        self.frame.clear();
+        self.frame.resize(HEADER_SIZE, 0);
+        self.heads.clear();
+        for record in records {
+            let record = record.as_ref();
+            let bytes = (self.frame.len() + RECORD_HEAD_SIZE + record.len()) as u64;
+            if bytes > BATCH_BYTES_MAX {
+                return Err(Error::BatchTooLarge { bytes, limit: BATCH_BYTES_MAX });
+            }
+            let head = RecordHead::of(record).to_bytes();
+            self.heads.extend(head);
+            self.frame.extend(head);
+            self.frame.extend(record);
+        }
+        let count = (self.heads.len() / RECORD_HEAD_SIZE) as u64;
+        if count == 0 {
+            return Err(Error::BatchEmpty);
+        }
+        if count > u64::MAX - self.next_seq {
+            return Err(Error::SeqsUsedUp { last_seq: self.next_seq().prev() });
+        }
+        self.write(time_nanos, count)?;
+        Ok(self.next_seq().prev())
+    }
+
+    /// Seals the frame and writes it.
+    fn write(&mut self, time_nanos: u64, count: u64) -> Result<()> {
+        let is_full = |segment: &OpenSegment| segment.bytes >= self.segment_bytes;
+        let segment = match self.segment.take().filter(|segment| !is_full(segment)) {
+            Some(segment) => segment,
+            None => self.begin_segment()?,
+        };
+        let name = self.name_of(segment.first_seq);
+        let segment = self.segment.insert(segment);
+        let header = BatchHeader {
+            unit_log2: 0,
+            shard: self.state.shard,
+            first_seq: self.next_seq,
+            time_nanos,
+            salt: segment.salt,
+            // The whole log is durable before it gets its name.
+            durable_seq: self.next_seq - 1,
+            // Both fit: the frame has less than 2^32 bytes.
+            records: count as u32,
+            payload_bytes: (self.frame.len() - HEADER_SIZE) as u32,
+        };
+        let place = Place { log: Some(self.state.log_tag()), segment: segment.first_seq };
+        seal(&mut self.frame, Some(&place), &header, &self.heads);
+        let bytes = self.frame.len() as u64;
+        let written = segment.file.write_at(&self.frame, segment.bytes);
+        written.map_err(|error| error.or_no_space(self.storage.dir().join(name), bytes))?;
+        segment.bytes += bytes;
+        self.next_seq += count;
+        Ok(())
+    }
+
+    fn begin_segment(&self) -> Result<OpenSegment> {
+        let name = self.name_of(self.next_seq);
+        let file = self.storage.open(&name, Access::Create);
+        let file = file.map_err(|error| error.or_no_space(self.storage.dir().join(&name), 0))?;
+        let mut salt = [0; 8];
+        fill_random(&mut salt, &*self.storage)?;
+        let salt = u64::from_le_bytes(salt).max(CutHistory::SALT_MIN);
+        let salt = CutHistory::mark(self.state.cuts.count(), salt);
+        Ok(OpenSegment { file, first_seq: self.next_seq, salt, bytes: 0 })
+    }
+
+    fn name_of(&self, first_seq: u64) -> String {
+        segment_filename(ShardId(self.state.shard), first_seq)
+    }
+
+    /// Gives the new log a checkpoint up to the record `seq`, made at that time, in nanoseconds
+    /// since the Unix epoch. The last call counts.
+    ///
+    /// # Errors
+    ///
+    /// [`Error::OutOfRange`] if `seq` is not written yet, [`Error::RecordTooLarge`] for a payload
+    /// over [`PAYLOAD_BYTES_MAX`](crate::Checkpoint::PAYLOAD_BYTES_MAX).
+    pub fn checkpoint(
+        &mut self,
+        seq: Seq,
+        time_nanos: u64,
+        payload: impl AsRef<[u8]>,
+    ) -> Result<()> {
+        let payload = payload.as_ref().to_vec();
+        let (bytes, limit) = (payload.len() as u64, format::PAYLOAD_MAX as u64);
+        if bytes > limit {
+            return Err(Error::RecordTooLarge { bytes, limit });
+        }
+        let (min, max) = (Seq::NONE, self.next_seq().prev());
+        if seq > max {
+            return Err(Error::OutOfRange { op: "checkpoint", seq, min, max });
+        }
+        self.set_checkpoint(Some(format::Checkpoint { seq: seq.get(), time_nanos, payload }));
+        Ok(())
+    }
+
+    /// The last checkpoint that the new log will have.
+    pub(crate) fn set_checkpoint(&mut self, checkpoint: Option<format::Checkpoint>) {
+        self.state.checkpoint = checkpoint;
+    }
+
+    /// Completes the log: syncs everything, reads it back, and gives the directory its name.
+    ///
+    /// # Errors
+    ///
+    /// [`Error::NoSpace`], [`Error::Io`]. Nothing remains then.
+    pub fn finish(mut self) -> Result<BackupReport> {
+        let (first_seq, last_seq) = (self.state.first_seq, self.next_seq - 1);
+        self.segment = None;
+        self.state.generation = 1;
+        self.state.last_seq = last_seq;
+        self.state.clean = true;
+        let (shard, records) = (ShardId(self.state.shard), self.next_seq - first_seq);
+        let expected = (first_seq, last_seq, records);
+        let back = complete(&*self.storage, shard, Some(&self.state), expected)?;
+        if let Some(dir) = self.dir.take() {
+            dir.finish()?;
+        }
+        Ok(BackupReport {
+            first_seq: Seq::new(first_seq),
+            last_seq: Seq::new(last_seq),
+            records,
+            segments: back.segments,
+            bytes: back.bytes,
+            losses: Vec::new(),
+            elapsed: self.start.elapsed(),
+        })
+    }
+}
+
+/// The largest frame: its lengths are stored in 32 bits.
+const BATCH_BYTES_MAX: u64 = u32::MAX as u64;
+
+fn fill_random(bytes: &mut [u8], storage: &dyn Storage) -> Result<()> {
+    getrandom::fill(bytes).map_err(|error| {
+        let source = std::io::Error::other(error.to_string());
+        Error::io("get random bytes for", storage.dir(), source)
+    })
+}

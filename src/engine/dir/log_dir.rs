@@ -1,0 +1,131 @@
+//! The directory of a log: creates it for opening, or checks that it may hold one.
+//!
+//! A log begins only in a directory that is new, empty, or its own. No file is created or changed
+//! before that is known.
+
+use std::fs;
+use std::io::ErrorKind;
+use std::path::Path;
+
+use crate::engine::dir::target_dir::found;
+use crate::engine::options::LogOptions;
+use crate::engine::recovery::snapshot::is_missing;
+use crate::error::{Error, Result};
+use crate::io::{Access, StdStorage, Storage};
+use crate::segment::name;
+
+/// Creates the directory durably, or checks that an existing one may hold a log.
+pub(crate) fn make_dir(options: &LogOptions) -> Result<()> {
+    let dir = &options.dir;
+    match fs::metadata(dir) {
+        Ok(found) if !found.is_dir() => {
+            let reason = "it is a file, not a directory".to_owned();
+            return Err(Error::NotALog { path: dir.clone(), reason });
+        }
+        Ok(_) => {}
+        Err(error) if error.kind() == ErrorKind::NotFound => {
+            found(dir).map_err(|error| Error::io("open", dir, error))?;
+            create_all(dir)?;
+        }
+        Err(error) => return Err(Error::io("look at", dir, error)),
+    }
+    let storage = StdStorage::new(dir);
+    let names = storage.list()?;
+    let (shard, state) = (options.shard, name::state_name(options.shard));
+    let lock = name::lock_name(shard);
+    // A writer may have retired a segment since it was listed.
+    let is_no_file =
+        |n: &str| fs::symlink_metadata(storage.real_path(n)).is_ok_and(|n| !n.is_file());
+    let is_own = |n: &str| n == state || n == lock || name::parse_segment(shard, n).is_some();
+    if let Some(foreign) = names.iter().find(|n| is_own(n.as_str()) && is_no_file(n.as_str())) {
+        let reason = format!("{foreign:?} in it is not a regular file");
+        return Err(Error::NotALog { path: dir.clone(), reason });
+    }
+    if names.iter().any(|n| *n == state || name::parse_segment(shard, n).is_some()) {
+        return Ok(());
+    }
+    // A log would begin here, so there must be no foreign files.
+    let mut foreign = names.iter().find(|n| !name::is_expected(n));
+    if foreign.is_none() && names.contains(&lock) && !is_lock(&storage, &lock)? {
+        foreign = Some(&lock);
+    }
+    if let Some(foreign) = foreign {
+        let reason = format!("it has other files, such as {foreign:?}, and no segment");
+        return Err(Error::NotALog { path: dir.clone(), reason });
+    }
+    Ok(())
+}
+
+/// Creates a directory and those above it that are missing. Each name is durable before there is
+/// anything below it, so a directory that exists need not be synced again. If one cannot be made,
+/// none is left.
+pub(crate) fn create_all(dir: &Path) -> Result<()> {
+    let is_missing = |at: &&Path| *at != Path::new("") && !at.is_dir();
+    let missing: Vec<&Path> = dir.ancestors().take_while(is_missing).collect();
+    let mut made = Vec::new();
+    let created = missing.iter().rev().try_for_each(|path| {
+        match fs::create_dir(path) {
+            Ok(()) => made.push(path),
+            // Another process was faster.
+            Err(_) if path.is_dir() => {}
+            Err(source) => {
+                let failed = Error::io("create the directory", dir, source);
+                return Err(failed.or_no_space(dir.to_path_buf(), 0));
+            }
+        }
+        StdStorage::new(*path).sync_parent()
+    });
+    if created.is_err() {
+        // Best effort: another process may have put something there by now.
+        made.iter().rev().for_each(|path| drop(fs::remove_dir(path)));
+    }
+    created
+}
+
+/// Whether this may be a log's lock file: it is empty or has the number of a process, or zeros, if
+/// the power failed before its content was written.
+fn is_lock(storage: &StdStorage, name: &str) -> Result<bool> {
+    const BYTES_MAX: u64 = 16;
+    let file = match storage.open(name, Access::Read) {
+        Err(error) if is_missing(&error) => return Ok(true),
+        opened => opened?,
+    };
+    let mut bytes = [0; BYTES_MAX as usize];
+    Ok(match (file.bytes(), file.read_at(&mut bytes, 0)) {
+        (Ok(len), Ok(read)) if len <= BYTES_MAX => {
+            bytes[..read].iter().all(|byte| byte.is_ascii_digit() || matches!(byte, b'\n' | 0))
+        }
+        // Windows lets nobody read a locked file. If it is a log's, locking it will say so.
+        (Ok(len), Err(_)) if cfg!(windows) => len <= BYTES_MAX,
+        _ => false,
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use std::thread;
+
+    use super::*;
+
+    use crate::engine::Log;
+
+    #[test]
+    fn a_segment_that_is_retired_meanwhile_is_no_foreign_file() {
+        let dir = tempfile::tempdir().unwrap();
+        let log = Log::builder(dir.path()).open().unwrap();
+        let segment = dir.path().join(name::segment_filename(log.options().shard, 7));
+        let retired = dir.path().join("retired");
+        fs::write(&segment, "").unwrap();
+        thread::scope(|scope| {
+            let renames = scope.spawn(|| {
+                for _ in 0..2000 {
+                    fs::rename(&segment, &retired).unwrap();
+                    fs::rename(&retired, &segment).unwrap();
+                }
+            });
+            while !renames.is_finished() {
+                make_dir(log.options()).unwrap();
+            }
+        });
+    }
+}

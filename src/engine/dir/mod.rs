@@ -1,0 +1,11 @@
+//! Directories: of a log, and of its copies.
+//!
+//! | file | job |
+//! |---|---|
+//! | `log_dir` | creates a log's directory, or checks that it may hold a log |
+//! | `partial_dir` | a new directory that gets its final name once it is complete |
+//! | `target_dir` | which existing directory a copy may replace |
+
+pub(crate) mod log_dir;
+pub(crate) mod partial_dir;
+pub(crate) mod target_dir;

@@ -1,0 +1,197 @@
+//! Notes in `state` for tasks: checkpoints and votes that block no thread of a runtime.
+//!
+//! A note is a blocking write and a sync, and may have to wait for a truncation. It is rare, so
+//! each has a thread of its own for as long as it takes.
+//!
+//! A future may be dropped while its thread waits for the lock of `state`. Then its note is not
+//! made: a later one may have been made meanwhile, and a vote must never go back.
+
+use std::future::poll_fn;
+use std::io;
+use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::sync::Arc;
+use std::task::{Poll, Waker};
+
+use crate::engine::Log;
+use crate::engine::maintenance::truncate::Truncated;
+use crate::engine::manifest::state_file::StateFile;
+use crate::error::{Error, Result};
+use crate::mutation::mutated;
+use crate::seq::Seq;
+use crate::sync::{Mutex, thread};
+use crate::wakers::run_foreign;
+
+/// The outcome of a call on another thread, and who waits for it.
+struct Call<T> {
+    outcome: Option<Result<T>>,
+    waker: Option<Waker>,
+}
+
+impl Log {
+    /// [`checkpoint`](Self::checkpoint) without blocking a thread, in any runtime. If the future is
+    /// dropped before it is ready, the checkpoint is made or not; but it never replaces one that is
+    /// made after that.
+    ///
+    /// # Errors
+    ///
+    /// As [`checkpoint`](Self::checkpoint).
+    pub async fn checkpoint_async(&self, seq: Seq, payload: impl AsRef<[u8]>) -> Result<()> {
+        let payload = payload.as_ref().to_vec();
+        self.on_a_thread(move |log, file| log.checkpoint_in(file, seq, &payload)).await
+    }
+
+    /// [`checkpoint_and_truncate`](Self::checkpoint_and_truncate), likewise.
+    ///
+    /// # Errors
+    ///
+    /// As [`checkpoint`](Self::checkpoint).
+    pub async fn checkpoint_and_truncate_async(
+        &self,
+        seq: Seq,
+        payload: impl AsRef<[u8]>,
+    ) -> Result<Truncated> {
+        let payload = payload.as_ref().to_vec();
+        let truncate =
+            move |log: &Log, file: &mut _| log.checkpoint_and_truncate_in(file, seq, &payload);
+        self.on_a_thread(truncate).await
+    }
+
+    /// [`save_vote`](Self::save_vote), likewise.
+    ///
+    /// # Errors
+    ///
+    /// As [`save_vote`](Self::save_vote).
+    pub async fn save_vote_async(&self, vote: impl AsRef<[u8]>) -> Result<()> {
+        let vote = vote.as_ref().to_vec();
+        self.on_a_thread(move |log, file| log.save_vote_in(file, &vote)).await
+    }
+
+    /// Runs a call that changes `state` on a thread of its own.
+    async fn on_a_thread<T: Send + 'static>(
+        &self,
+        call: impl FnOnce(&Log, &mut StateFile) -> Result<T> + Send + 'static,
+    ) -> Result<T> {
+        self.require_own_process()?;
+        #[cfg(any(test, feature = "sim"))]
+        if self.inner.stepped.is_some() {
+            return call(self, &mut self.inner.state());
+        }
+        let shared = Arc::new(Mutex::new(Call { outcome: None, waker: None }));
+        let (log, theirs) = (self.clone(), Arc::clone(&shared));
+        let run = move || {
+            let mut file = log.inner.state();
+            let is_dropped = Arc::strong_count(&theirs) == 1;
+            if is_dropped && !mutated("note_for_nobody") {
+                return;
+            }
+            let outcome = catch_unwind(AssertUnwindSafe(|| call(&log, &mut file)));
+            drop(file);
+            let outcome = outcome.unwrap_or_else(|_| {
+                let source = io::Error::other("the thread of a note panicked; this is a defect");
+                Err(Error::io("write to", log.dir(), source))
+            });
+            drop(log);
+            let mut call = theirs.lock();
+            call.outcome = Some(outcome);
+            let waker = call.waker.take();
+            drop(call);
+            run_foreign(|| waker.into_iter().for_each(Waker::wake));
+        };
+        let started = thread::Builder::new().name("ringwal-note".to_owned()).spawn(run);
+        started.map_err(|source: io::Error| Error::io("start a thread", self.dir(), source))?;
+        poll_fn(|context| {
+            // Foreign code, so before the lock.
+            let waker = context.waker().clone();
+            let mut call = shared.lock();
+            match call.outcome.take() {
+                Some(outcome) => Poll::Ready(outcome),
+                None => {
+                    let before = call.waker.replace(waker);
+                    drop(call);
+                    drop(before);
+                    Poll::Pending
+                }
+            }
+        })
+        .await
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::io::BackendKind;
+    use crate::wakers::{block_on, poll_once};
+
+    #[test]
+    fn a_call_that_panics_leaves_nobody_waiting() {
+        let dir = tempfile::tempdir().unwrap();
+        let log = Log::builder(dir.path()).backend(BackendKind::Std).open().unwrap();
+        let ended = block_on(log.on_a_thread(|_, _| -> Result<()> { panic!("on purpose") }));
+        assert!(ended.unwrap_err().to_string().contains("defect"));
+    }
+
+    #[test]
+    fn a_vote_whose_future_was_dropped_replaces_no_later_one() {
+        let dir = tempfile::tempdir().unwrap();
+        let log = Log::builder(dir.path()).backend(BackendKind::Std).open().unwrap();
+        // As a truncation holds it.
+        let mut state = log.inner.state();
+        let mut dropped = Box::pin(log.save_vote_async("term 7"));
+        assert!(poll_once(&mut dropped).is_pending());
+        drop(dropped);
+        log.save_vote_in(&mut state, b"term 8").unwrap();
+        drop(state);
+        while Arc::strong_count(&log.inner) > 1 {
+            std::thread::yield_now();
+        }
+        assert_eq!(log.vote(), b"term 8");
+    }
+
+    #[test]
+    fn a_callback_may_drop_the_last_handle_while_state_is_locked() {
+        let dir = tempfile::tempdir().unwrap();
+        let log = Log::builder(dir.path()).backend(BackendKind::Std).open().unwrap();
+        let state = Arc::clone(&log.inner.state);
+        // As the ring thread holds it while it notes something.
+        let locked = state.lock();
+        let (done, is_done) = std::sync::mpsc::channel();
+        let dropper = std::thread::spawn(move || {
+            run_foreign(|| drop(log));
+            done.send(()).unwrap();
+        });
+        let outcome = is_done.recv_timeout(std::time::Duration::from_secs(30));
+        drop(locked);
+        dropper.join().unwrap();
+        outcome.unwrap();
+    }
+
+    #[test]
+    fn tasks_make_checkpoints_and_votes_that_last() {
+        let dir = tempfile::tempdir().unwrap();
+        let open = || Log::builder(dir.path()).backend(BackendKind::Std).segment_bytes(4096).open();
+        let log = open().unwrap();
+        (0..9).for_each(|n| {
+            log.append([n; 2000]).unwrap();
+        });
+        block_on(log.checkpoint_async(Seq::new(3), "three")).unwrap();
+        block_on(log.save_vote_async("term 7")).unwrap();
+        let freed = block_on(log.checkpoint_and_truncate_async(Seq::new(8), "eight")).unwrap();
+        assert!(freed.segments > 0);
+        let early = block_on(log.checkpoint_async(Seq::new(7), ""));
+        assert!(matches!(early, Err(Error::OutOfRange { .. })));
+        let long = block_on(log.save_vote_async([0; Log::VOTE_BYTES_MAX + 1]));
+        assert!(matches!(long, Err(Error::RecordTooLarge { .. })));
+        log.close().unwrap();
+        let log = open().unwrap();
+        let last = log.last_checkpoint().unwrap();
+        assert_eq!(
+            (last.seq.get(), &last.payload[..], log.vote()),
+            (8, &b"eight"[..], b"term 7".to_vec())
+        );
+        log.truncate_after(Seq::new(8)).unwrap();
+        log.restart_at(Seq::new(50), "").unwrap();
+        drop(log);
+        assert_eq!(open().unwrap().vote(), b"term 7", "it outlives every record");
+    }
+}

@@ -1,0 +1,174 @@
+//! Notes of the log's user: checkpoints in `state`, and acknowledged losses.
+
+use std::time::SystemTime;
+
+use crate::engine::Log;
+use crate::engine::manifest::checkpoint::Checkpoint;
+use crate::engine::manifest::state_file::StateFile;
+use crate::error::{Error, Result};
+use crate::format::{self, State};
+use crate::mutation::mutated;
+use crate::segment::name::LostName;
+use crate::seq::Seq;
+use crate::sync::MutexGuard;
+use crate::wakers::may_block;
+
+impl Log {
+    /// Notes durably that every record up to `seq` is safe elsewhere, with up to
+    /// [`Checkpoint::PAYLOAD_BYTES_MAX`] bytes of the caller's. After a crash in between, the
+    /// previous checkpoint counts. Nothing is truncated.
+    ///
+    /// # Errors
+    ///
+    /// [`Error::OutOfRange`] if `seq` is not durable yet or lies before the last checkpoint,
+    /// [`Error::RecordTooLarge`] if the payload is, [`Error::StatesUsedUp`]; these change nothing.
+    /// Else as [`append`](Log::append).
+    pub fn checkpoint(&self, seq: Seq, payload: impl AsRef<[u8]>) -> Result<()> {
+        self.shared().require_own_process()?;
+        may_block()?;
+        self.checkpoint_in(&mut self.inner.state(), seq, payload.as_ref())
+    }
+
+    /// [`checkpoint`](Self::checkpoint) for who has the lock.
+    pub(crate) fn checkpoint_in(
+        &self,
+        file: &mut StateFile,
+        seq: Seq,
+        payload: &[u8],
+    ) -> Result<()> {
+        self.shared().check()?;
+        file.require_generations()?;
+        let of = (seq, self.durable_seq());
+        let state = self.with_checkpoint(file.current(), of, payload)?;
+        self.write_state(file, state)?;
+        self.show_checkpoint(file.current());
+        Ok(())
+    }
+
+    /// Makes `state` the one that counts. Where there is no room for it, nothing has changed and
+    /// the log goes on; any other failure ends the log.
+    pub(crate) fn write_state(&self, file: &mut StateFile, state: State) -> Result<()> {
+        match file.write(state) {
+            Err(error @ Error::NoSpace { .. }) if !mutated("end_for_a_note") => Err(error),
+            written => self.shared().or_poison(written),
+        }
+    }
+
+    /// The state with a checkpoint at `seq`, which is at most `max`; or an error if there can be
+    /// none.
+    pub(crate) fn with_checkpoint(
+        &self,
+        state: &State,
+        (seq, max): (Seq, Seq),
+        payload: &[u8],
+    ) -> Result<State> {
+        let limit = Checkpoint::PAYLOAD_BYTES_MAX as u64;
+        if payload.len() as u64 > limit {
+            return Err(Error::RecordTooLarge { bytes: payload.len() as u64, limit });
+        }
+        let mut state = state.clone();
+        let min = Seq::new(state.checkpoint.as_ref().map_or(0, |last| last.seq));
+        if seq < min || seq > max {
+            return Err(Error::OutOfRange { op: "checkpoint", seq, min, max });
+        }
+        let since_epoch = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH);
+        let time_nanos = since_epoch.map_or(0, |t| u64::try_from(t.as_nanos()).unwrap_or(0));
+        state.last_seq = state.last_seq.max(self.durable_seq().get());
+        state.clean = false;
+        state.checkpoint =
+            Some(format::Checkpoint { seq: seq.get(), time_nanos, payload: payload.to_vec() });
+        Ok(state)
+    }
+
+    /// The checkpoint in this state is the last one.
+    pub(crate) fn show_checkpoint(&self, state: &State) {
+        *self.last() = Checkpoint::of(state);
+    }
+
+    /// Notes up to [`VOTE_BYTES_MAX`](Self::VOTE_BYTES_MAX) bytes durably, in place of those
+    /// before. For what a replica must not forget whatever becomes of the log: in Raft, its term
+    /// and its vote. It costs one write and one sync; checkpoints and truncations leave it as it
+    /// is.
+    ///
+    /// ```
+    /// use ringwal::Log;
+    ///
+    /// let dir = tempfile::tempdir()?;
+    /// let log = Log::open(dir.path().join("log"))?;
+    /// assert!(log.vote().is_empty());
+    /// log.save_vote("term 7, for node 3")?;
+    /// drop(log);
+    /// assert_eq!(Log::open(dir.path().join("log"))?.vote(), b"term 7, for node 3");
+    /// # Ok::<(), Box<dyn std::error::Error>>(())
+    /// ```
+    ///
+    /// # Errors
+    ///
+    /// [`Error::RecordTooLarge`] if the vote is, [`Error::StatesUsedUp`], [`Error::NoSpace`]; these
+    /// change nothing. Else as [`append`](Log::append).
+    pub fn save_vote(&self, vote: impl AsRef<[u8]>) -> Result<()> {
+        self.require_own_process()?;
+        may_block()?;
+        self.save_vote_in(&mut self.inner.state(), vote.as_ref())
+    }
+
+    /// [`save_vote`](Self::save_vote) for who has the lock.
+    pub(crate) fn save_vote_in(&self, file: &mut StateFile, vote: &[u8]) -> Result<()> {
+        let (vote, limit) = (vote.to_vec(), Log::VOTE_BYTES_MAX as u64);
+        if vote.len() as u64 > limit {
+            return Err(Error::RecordTooLarge { bytes: vote.len() as u64, limit });
+        }
+        self.shared().check()?;
+        file.require_generations()?;
+        let state = State { vote, ..file.current().clone() };
+        self.write_state(file, state)?;
+        self.inner.last_vote.lock().clone_from(&file.current().vote);
+        Ok(())
+    }
+
+    /// What [`save_vote`](Self::save_vote) noted last; empty if nothing was.
+    pub fn vote(&self) -> Vec<u8> {
+        self.inner.last_vote.lock().clone()
+    }
+
+    /// The largest vote, in bytes.
+    pub const VOTE_BYTES_MAX: usize = format::VOTE_MAX;
+
+    /// The last checkpoint, if there is one.
+    pub fn last_checkpoint(&self) -> Option<Checkpoint> {
+        self.last().clone()
+    }
+
+    fn last(&self) -> MutexGuard<'_, Option<Checkpoint>> {
+        self.inner.last_checkpoint.lock()
+    }
+
+    /// Acknowledges the records lost to tolerated damage
+    /// ([`Recovery::losses`](crate::Recovery::losses)): later openings no longer report them.
+    /// Renames the `lost-*.bin` files to `lost-*.seen`; these stay until you remove them. Returns
+    /// how many losses there were.
+    ///
+    /// # Errors
+    ///
+    /// [`Error::Closed`], [`Error::Poisoned`]; [`Error::Io`] if a file cannot be renamed: then its
+    /// loss is reported again.
+    pub fn acknowledge_loss(&self) -> Result<usize> {
+        self.require_own_process()?;
+        may_block()?;
+        // Acknowledge one at a time.
+        let _state = self.inner.state();
+        self.shared().check()?;
+        let (storage, shard) = (&self.inner.storage, self.options().shard);
+        let names = storage.list()?;
+        let lost = names.iter().filter_map(|name| LostName::parse(shard, name));
+        let mut acknowledged = 0;
+        for lost in lost.filter(|lost| !lost.seen) {
+            storage.rename(&lost.name(shard), &LostName { seen: true, ..lost }.name(shard))?;
+            acknowledged += 1;
+        }
+        if acknowledged > 0 {
+            storage.sync_dir()?;
+        }
+        Ok(acknowledged)
+    }
+}

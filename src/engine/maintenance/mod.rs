@@ -1,0 +1,15 @@
+//! Maintenance: calls that manage a log without appending to it.
+//!
+//! | file | job |
+//! |---|---|
+//! | `checkpoint` | stores checkpoints and votes, and acknowledges losses |
+//! | `blocking` | runs those calls for tasks, on a thread of their own |
+//! | `truncate` | rotation, and truncation at both ends |
+//! | `restart` | restarts the log at a higher sequence number |
+//! | `stats` | statistics from the batch headers |
+
+mod blocking;
+mod checkpoint;
+mod restart;
+pub(crate) mod stats;
+pub(crate) mod truncate;

@@ -1,0 +1,377 @@
+//! Statistics of a log from the headers of its batches, with or without a live writer.
+//!
+//! 1. Nothing is verified: the statistics say what the headers claim. That makes them quick.
+//!    [`Builder::verify`] reads the records.
+//! 2. A refresh reads what was written since, and not the headers before it.
+//! 3. Nothing is changed, and no lock is taken. A segment that a writer removes meanwhile is left
+//!    out.
+
+use std::ops::RangeInclusive;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use crate::engine::maintenance::truncate::Truncated;
+use crate::engine::manifest::checkpoint::Checkpoint;
+use crate::engine::manifest::state_file::{StateFile, StateOnDisk};
+use crate::engine::metrics::Histogram;
+use crate::engine::options::Builder;
+use crate::engine::recovery::lost::losses_among;
+use crate::engine::recovery::snapshot::is_missing;
+use crate::engine::recovery::{Loss, known, list};
+use crate::error::{Error, Result};
+use crate::format::{BatchHeader, State};
+use crate::io::{Access, StdStorage, Storage};
+use crate::kind::Kind;
+use crate::replication::ShardId;
+use crate::segment::headers::Headers;
+use crate::segment::name::{count_truncated, is_spare, segments_among};
+use crate::seq::Seq;
+
+/// How often the log is looked at again beside a writer that truncates all the time.
+const LOOKS_MAX: u32 = 10;
+
+/// A callback that gets the header of each batch, with its file and its offset.
+type OnHeader<'f> = dyn FnMut(&Path, u64, &BatchHeader) + 'f;
+
+/// What a log has, by the headers of its batches and its `state` file; see [`Builder::stats`].
+///
+/// ```
+/// use ringwal::{Log, Seq};
+///
+/// let dir = tempfile::tempdir()?;
+/// let log = Log::open(dir.path().join("log"))?;
+/// log.append("one")?;
+/// let mut stats = Log::builder(log.dir()).stats()?;
+/// assert_eq!((stats.records(), stats.batch_records.count()), (1, 1));
+/// log.append("two")?;
+/// log.checkpoint(Seq::new(2), "")?;
+/// stats.refresh()?; // reads only what is new
+/// assert_eq!((stats.records(), stats.checkpoint.is_some()), (2, true));
+/// # Ok::<(), Box<dyn std::error::Error>>(())
+/// ```
+#[derive(Debug)]
+#[non_exhaustive]
+pub struct LogStats {
+    /// The log's kind, if its `state` names one.
+    pub kind: Option<Kind>,
+    /// The first live record.
+    pub first_seq: Seq,
+    /// The last record; the one before `first_seq` if there are none. Beside a live writer it may
+    /// not be durable yet.
+    pub last_seq: Seq,
+    /// The segments, oldest first.
+    pub segments: Vec<SegmentStats>,
+    /// The number of spare files, which wait to become segments, and their bytes.
+    pub spares: (u64, u64),
+    /// The last checkpoint.
+    pub checkpoint: Option<Checkpoint>,
+    /// Whether the log was closed cleanly, and not opened and appended to since.
+    pub is_closed: bool,
+    /// Whether the `state` file is missing or unreadable.
+    pub is_state_lost: bool,
+    /// Losses of earlier openings that nobody has acknowledged.
+    pub losses: Vec<Loss>,
+    /// Records per batch.
+    pub batch_records: Histogram,
+    /// Bytes per batch, without padding.
+    pub batch_bytes: Histogram,
+    storage: Arc<dyn Storage>,
+    shard: ShardId,
+    /// How often the end had been cut off.
+    cuts: u64,
+    /// The first live record by `state`, and the last one that it knows to be durable.
+    noted: (Seq, Seq),
+}
+
+/// One segment of [`LogStats`].
+///
+/// ```
+/// let dir = tempfile::tempdir()?;
+/// let log = ringwal::Log::open(dir.path().join("log"))?;
+/// log.append("one")?;
+/// let segment = &ringwal::Log::builder(log.dir()).stats()?.segments[0];
+/// assert_eq!((segment.records, segment.record_bytes), (1, 3));
+/// # Ok::<(), Box<dyn std::error::Error>>(())
+/// ```
+#[derive(Clone, Debug)]
+#[non_exhaustive]
+pub struct SegmentStats {
+    /// The file.
+    pub path: PathBuf,
+    /// The first record.
+    pub first_seq: Seq,
+    /// The last record; the one before `first_seq` if there is none yet.
+    pub last_seq: Seq,
+    /// How many batches it has.
+    pub batches: u64,
+    /// How many records.
+    pub records: u64,
+    /// The bytes of the records, without their heads.
+    pub record_bytes: u64,
+    /// The bytes of padding between batches.
+    pub padding_bytes: u64,
+    /// The bytes of all batches, with the padding that the file has.
+    pub bytes: u64,
+    /// The length of the file. An active segment has its full length from the start.
+    pub file_bytes: u64,
+    /// When the first batch was written, in nanoseconds since the Unix epoch; 0 without a batch.
+    pub first_time_nanos: u64,
+    /// When the last batch was written.
+    pub last_time_nanos: u64,
+    name: String,
+    headers: Headers,
+    /// Whether a later segment was there, so that this one is complete.
+    is_sealed: bool,
+}
+
+impl Builder {
+    /// What the log has, by the headers of its batches: quick also for a large log, since no record
+    /// is read. Changes nothing, takes no lock, and works beside a live writer.
+    ///
+    /// # Errors
+    ///
+    /// [`Error::NotALog`], [`Error::UnsupportedVersion`], [`Error::Io`].
+    pub fn stats(self) -> Result<LogStats> {
+        self.stats_of_each(|_, _, _| ())
+    }
+
+    /// [`stats`](Self::stats), and calls `on_header` with the file, the offset and the header of
+    /// each batch, in order.
+    ///
+    /// # Errors
+    ///
+    /// As [`stats`](Self::stats).
+    pub fn stats_of_each(
+        self,
+        mut on_header: impl FnMut(&Path, u64, &BatchHeader),
+    ) -> Result<LogStats> {
+        let mut stats = LogStats {
+            kind: None,
+            first_seq: Seq::FIRST,
+            last_seq: Seq::NONE,
+            segments: Vec::new(),
+            spares: (0, 0),
+            checkpoint: None,
+            is_closed: false,
+            is_state_lost: false,
+            losses: Vec::new(),
+            batch_records: Histogram::default(),
+            batch_bytes: Histogram::default(),
+            storage: Arc::new(StdStorage::new(&self.options.dir)),
+            shard: self.options.shard,
+            cuts: 0,
+            noted: (Seq::FIRST, Seq::NONE),
+        };
+        stats.read(&mut on_header)?;
+        Ok(stats)
+    }
+}
+
+impl LogStats {
+    /// How many records the log has.
+    pub fn records(&self) -> u64 {
+        self.segments.iter().map(|segment| segment.records).sum()
+    }
+
+    /// The records to which no header leads, although a later segment or `state` proves that they
+    /// were there: segments are missing, or headers damaged. [`Builder::verify`] says what it is.
+    pub fn missing(&self) -> Vec<RangeInclusive<Seq>> {
+        let ends = self.segments.iter().map(|segment| segment.last_seq.next());
+        let begins = self.segments.iter().map(|segment| segment.first_seq);
+        let begins = begins.chain([self.noted.1.next()]);
+        let gaps = std::iter::once(self.noted.0).chain(ends).zip(begins);
+        gaps.filter(|(first, next)| first < next).map(|(first, next)| first..=next.prev()).collect()
+    }
+
+    /// Brings the statistics up to date. The histograms keep what was truncated since.
+    ///
+    /// # Errors
+    ///
+    /// As [`Builder::stats`].
+    pub fn refresh(&mut self) -> Result<()> {
+        self.read(&mut |_, _, _| ())
+    }
+
+    /// What [`Log::truncate_before`](crate::Log::truncate_before) would free, once the last segment
+    /// is sealed: whole segments that have only records before `seq`.
+    pub fn freed_before(&self, seq: Seq) -> Truncated {
+        let goes = |segment: &&SegmentStats| segment.records > 0 && segment.last_seq < seq;
+        let freed = self.segments.iter().take_while(goes);
+        let (count, bytes) = freed.fold((0, 0), |(n, bytes), it| (n + 1, bytes + it.file_bytes));
+        let kept = self.segments.get(count).map(|segment| segment.first_seq);
+        let first_seq = kept.unwrap_or(self.last_seq.next());
+        Truncated { segments: count, bytes, first_seq }
+    }
+
+    /// Reads what is new. A writer may truncate the log meanwhile, so records are missing if two
+    /// looks in a row miss them.
+    fn read(&mut self, on_header: &mut OnHeader<'_>) -> Result<()> {
+        self.look(on_header)?;
+        let mut missing = self.missing();
+        for _ in 0..LOOKS_MAX {
+            if missing.is_empty() {
+                break;
+            }
+            self.look(&mut |_, _, _| ())?;
+            let before = std::mem::replace(&mut missing, self.missing());
+            if missing == before {
+                break;
+            }
+        }
+        Ok(())
+    }
+
+    fn look(&mut self, on_header: &mut OnHeader<'_>) -> Result<()> {
+        let storage = Arc::clone(&self.storage);
+        let names = list(&*storage)?;
+        let state = match StateFile::open(&*storage, self.shard, &names, false)? {
+            StateOnDisk::Valid(file) => Some(known(file.current())),
+            StateOnDisk::Missing | StateOnDisk::Unreadable => None,
+        };
+        self.take_state(state.as_ref());
+        self.losses = losses_among(storage.dir(), self.shard, &names);
+        self.spares = (0, 0);
+        for name in names.iter().filter(|name| is_spare(self.shard, name)) {
+            if let Some(file) = or_gone(storage.open(name, Access::Read))? {
+                self.spares = (self.spares.0 + 1, self.spares.1 + file.bytes()?);
+            }
+        }
+        let segments = segments_among(self.shard, names);
+        if state.is_none() && segments.is_empty() {
+            let reason = "it has neither a segment nor a state file".to_owned();
+            return Err(Error::NotALog { path: storage.dir().to_path_buf(), reason });
+        }
+        let live = live_segments(segments, state.as_ref());
+        self.segments.retain(|old| live.iter().any(|(_, name)| *name == old.name));
+        let tag = state.as_ref().map(State::log_tag);
+        for (index, (first_seq, name)) in live.iter().enumerate() {
+            let next = live.get(index + 1).map(|(next, _)| *next);
+            let at = self.segments.partition_point(|old| old.first_seq.get() < *first_seq);
+            if self.segments.get(at).is_none_or(|old| old.name != *name) {
+                let headers = Headers::new(self.shard.get(), tag, *first_seq);
+                let path = storage.dir().join(name);
+                self.segments.insert(at, SegmentStats::new(path, name, headers));
+            }
+            let cut = state.as_ref().and_then(|state| state.cuts.end_of(*first_seq));
+            let limit = next.map_or(u64::MAX, |next| next - 1).min(cut.unwrap_or(u64::MAX));
+            if !self.read_segment(at, (limit, next.is_some()), on_header)? {
+                self.segments.remove(at);
+            }
+        }
+        let first = self.segments.first().map(|segment| segment.first_seq);
+        let last = self.segments.iter().rev().find(|segment| segment.records > 0);
+        let noted = state.as_ref().map(|state| Seq::new(state.first_seq));
+        self.noted.0 = noted.or(first).unwrap_or(Seq::FIRST);
+        // Later, if the oldest segments are missing.
+        self.first_seq = first.map_or(self.noted.0, |first| first.max(self.noted.0));
+        self.last_seq = last.map_or(self.first_seq.prev(), |last| last.last_seq);
+        Ok(())
+    }
+
+    fn take_state(&mut self, state: Option<&State>) {
+        let cuts = state.map_or(0, |state| state.cuts.count());
+        if cuts != self.cuts {
+            // Segments may have been replaced by others with the same names.
+            self.segments.clear();
+            (self.batch_records, self.batch_bytes) = Default::default();
+        }
+        self.cuts = cuts;
+        let last_seq = state.map_or(0, |state| {
+            state.checkpoint.as_ref().map_or(0, |last| last.seq).max(state.last_seq)
+        });
+        self.noted.1 = Seq::new(last_seq);
+        self.is_state_lost = state.is_none();
+        self.kind = state.and_then(|state| state.kind);
+        self.is_closed = state.is_some_and(|state| state.clean);
+        self.checkpoint = state.and_then(Checkpoint::of);
+    }
+
+    /// Reads on in one segment. False if it is gone.
+    fn read_segment(
+        &mut self,
+        at: usize,
+        (limit, is_sealed): (u64, bool),
+        on_header: &mut OnHeader<'_>,
+    ) -> Result<bool> {
+        let segment = &mut self.segments[at];
+        if segment.is_sealed {
+            return Ok(true);
+        }
+        let Some(file) = or_gone(self.storage.open(&segment.name, Access::Read))? else {
+            return Ok(false);
+        };
+        segment.file_bytes = file.bytes()?;
+        while segment.headers.next_seq() <= limit
+            && let Some((offset, header)) = segment.headers.next(&*file)?
+        {
+            segment.add(&header, limit);
+            self.batch_records.record(u64::from(header.records));
+            self.batch_bytes.record(header.end_bytes());
+            on_header(&segment.path, offset, &header);
+        }
+        // Closing trims the padding behind the last batch.
+        let trimmed = segment.bytes.saturating_sub(segment.file_bytes);
+        segment.bytes -= trimmed;
+        segment.padding_bytes = segment.padding_bytes.saturating_sub(trimmed);
+        segment.is_sealed = is_sealed;
+        Ok(true)
+    }
+}
+
+impl SegmentStats {
+    fn new(path: PathBuf, name: &str, headers: Headers) -> SegmentStats {
+        let first_seq = Seq::new(headers.next_seq());
+        SegmentStats {
+            path,
+            first_seq,
+            last_seq: first_seq.prev(),
+            batches: 0,
+            records: 0,
+            record_bytes: 0,
+            padding_bytes: 0,
+            bytes: 0,
+            file_bytes: 0,
+            first_time_nanos: 0,
+            last_time_nanos: 0,
+            name: name.to_owned(),
+            headers,
+            is_sealed: false,
+        }
+    }
+
+    /// Adds a batch, of which the records up to `limit` count.
+    fn add(&mut self, header: &BatchHeader, limit: u64) {
+        let last_seq = header.last_seq().min(limit);
+        let heads = u64::from(header.records) * crate::format::RECORD_HEAD_SIZE as u64;
+        if self.batches == 0 {
+            self.first_time_nanos = header.time_nanos;
+        }
+        self.batches += 1;
+        self.records += last_seq - header.first_seq + 1;
+        self.record_bytes += u64::from(header.payload_bytes) - heads;
+        self.padding_bytes += header.frame_bytes() - header.end_bytes();
+        self.last_seq = Seq::new(last_seq);
+        self.last_time_nanos = header.time_nanos;
+        self.bytes = self.headers.offset();
+    }
+}
+
+/// Leaves out what was truncated and may still be there.
+fn live_segments(mut segments: Vec<(u64, String)>, state: Option<&State>) -> Vec<(u64, String)> {
+    let Some(state) = state else { return segments };
+    let dead = count_truncated(&segments, state.first_seq);
+    segments.drain(..dead);
+    if let (true, Some(cut)) = (state.cutting, state.cuts.newest()) {
+        segments.retain(|(first_seq, _)| *first_seq <= cut);
+    }
+    segments
+}
+
+/// `None` if a writer has removed the file meanwhile.
+fn or_gone<T>(opened: Result<T>) -> Result<Option<T>> {
+    match opened {
+        Ok(file) => Ok(Some(file)),
+        Err(error) if is_missing(&error) => Ok(None),
+        Err(error) => Err(error),
+    }
+}

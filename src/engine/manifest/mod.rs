@@ -1,0 +1,11 @@
+//! The manifest of a log: its `state` file and the values stored in it.
+//!
+//! | file | job |
+//! |---|---|
+//! | `state_file` | loads and atomically replaces the file |
+//! | `checkpoint` | the user's checkpoint |
+//! | `identity` | the log's kind and label |
+
+pub(crate) mod checkpoint;
+pub(crate) mod identity;
+pub(crate) mod state_file;
