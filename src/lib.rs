@@ -76,7 +76,7 @@ mod wakers;
 
 pub use engine::Log;
 pub use engine::append::At;
-pub(crate) use engine::append::admission::{Admitted, Attempted, InTurn, Purpose, Queued};
+pub(crate) use engine::append::admission::{Admission, Admitted, Attempted, Purpose, Queued};
 pub use engine::append::batch::Batch;
 pub use engine::append::permit::Permit;
 pub(crate) use engine::append::records::Payload;

@@ -13,9 +13,9 @@ use crate::engine::commit::queue::WriteQueue;
 use crate::engine::commit::queue::capacity::ReserveLimits;
 use crate::engine::commit::queue::limits::Limits;
 use crate::engine::commit::ring_thread::RingThread;
-use crate::engine::commit::ring_thread::watermark_writer::Notes;
-use crate::engine::commit::shared_state::Board;
-use crate::engine::commit::sparse_index::{BatchPlace, PlaceStep, Places};
+use crate::engine::commit::ring_thread::watermark_writer::WatermarkWriter;
+use crate::engine::commit::shared_state::SharedState;
+use crate::engine::commit::sparse_index::{BatchPlace, PlaceStep, SparseIndex};
 #[cfg(any(test, feature = "sim"))]
 use crate::engine::commit::stepped::Stepped;
 use crate::engine::dir::log_dir::make_dir;
@@ -91,10 +91,10 @@ impl Builder {
         make_queue: impl FnOnce(Arc<dyn Storage>, &QueueOptions, &str) -> Queue + Send + 'static,
     ) -> Result<Log> {
         let options = self.options;
-        let (lock, recovered, places) = lock_and_recover(&options, &*storage, replay)?;
+        let (lock, recovered, sparse_index) = lock_and_recover(&options, &*storage, replay)?;
         let Recovered { state, segments, next_seq, report, .. } = recovered;
         let Some(state) = state else { return Err(Error::Closed) };
-        let resume = Resume::of(state, segments, next_seq, places);
+        let resume = Resume::of(state, segments, next_seq, sparse_index);
         let state = Arc::clone(&resume.state);
 
         let (started, thread) = start(&options, &storage, make_queue, resume)?;
@@ -124,12 +124,12 @@ impl Builder {
         self.options.dir = disk.dir().to_path_buf();
         let options = self.options;
         let storage: Arc<dyn Storage> = Arc::new(disk.clone());
-        let (lock, recovered, places) = lock_and_recover(&options, &*storage, replay)?;
+        let (lock, recovered, sparse_index) = lock_and_recover(&options, &*storage, replay)?;
         let Recovered { state, segments, next_seq, report, .. } = recovered;
         let Some(state) = state else { return Err(Error::Closed) };
         let (queue, backend) = SimQueue::new(disk, &queue_options(&options));
         let sleep = queue.sleep();
-        let resume = Resume::of(state, segments, next_seq, places);
+        let resume = Resume::of(state, segments, next_seq, sparse_index);
         let state = Arc::clone(&resume.state);
         let (shared, ring_thread) = assemble(&options, queue, &backend, resume, false);
         let running = Running { thread: None, lock: Some(lock) };
@@ -217,7 +217,7 @@ struct Resume {
     /// The last durable record by `state`.
     noted_seq: u64,
     segments: Vec<recovery::SegmentInfo>,
-    places: Places,
+    sparse_index: SparseIndex,
     durable_seq: u64,
 }
 
@@ -226,13 +226,13 @@ impl Resume {
         state: StateFile,
         segments: Vec<recovery::SegmentInfo>,
         next_seq: Seq,
-        places: Places,
+        sparse_index: SparseIndex,
     ) -> Resume {
         let (log_tag, noted_seq) = (state.current().log_tag(), state.current().last_seq);
         let cuts = state.current().cuts.count();
         let state = Arc::new(Mutex::new(state));
         let durable_seq = next_seq.get() - 1;
-        Resume { state, log_tag, cuts, noted_seq, segments, places, durable_seq }
+        Resume { state, log_tag, cuts, noted_seq, segments, sparse_index, durable_seq }
     }
 }
 
@@ -275,8 +275,8 @@ fn assemble<Q: IoQueue>(
     resume: Resume,
     has_thread: bool,
 ) -> (Arc<Shared>, RingThread<Q>) {
-    let Resume { state, log_tag, cuts, noted_seq, segments, places, durable_seq } = resume;
-    let notes = Notes::new(state, options.note_after, noted_seq);
+    let Resume { state, log_tag, cuts, noted_seq, segments, sparse_index, durable_seq } = resume;
+    let notes = WatermarkWriter::new(state, options.note_after, noted_seq);
     let limits = Limits {
         unit: backend.unit_bytes,
         batch_bytes: options.batch_bytes,
@@ -320,8 +320,8 @@ fn assemble<Q: IoQueue>(
     let wake = io.waker();
     let dir = options.dir.clone();
     let committer = Committer::new(config);
-    let board = Board::new(dir, options.shard, queue, segments, places, sender, wake);
-    let shared = Arc::new(Shared::new(board, committer));
+    let shared = SharedState::new(dir, options.shard, queue, segments, sparse_index, sender, wake);
+    let shared = Arc::new(Shared::new(shared, committer));
     shared.metrics().strategy = Some(backend.strategy);
     let ring_thread = RingThread::new(Arc::clone(&shared), io, controls, notes, has_thread);
     (shared, ring_thread)
@@ -341,7 +341,7 @@ fn lock_and_recover(
     options: &LogOptions,
     storage: &dyn Storage,
     replay: &mut OnStep<'_>,
-) -> Result<(Box<dyn LockGuard>, Recovered, Places)> {
+) -> Result<(Box<dyn LockGuard>, Recovered, SparseIndex)> {
     let lock_name = name::lock_name(options.shard);
     let lock = storage
         .lock(&lock_name)
@@ -350,10 +350,10 @@ fn lock_and_recover(
     let (identity, mode) = (&options.identity, Mode::Repair);
     let replay = RefCell::new(replay);
     let on_state = &mut |state: &State| replay::emit_checkpoint(&mut **replay.borrow_mut(), state);
-    let places = Places::new(options.segment_bytes);
+    let sparse_index = SparseIndex::new(options.segment_bytes);
     let mut step = PlaceStep::default();
     let on_batch = &mut |batch: RecoveredBatch<'_>| {
-        note(&places, &mut step, &batch);
+        note(&sparse_index, &mut step, &batch);
         replay::emit(&mut **replay.borrow_mut(), &batch)
     };
     let mut recovered =
@@ -362,16 +362,16 @@ fn lock_and_recover(
     // The lock is of no use against a process that finds another file under that name.
     storage.must_keep(&name::state_name(shard))?;
     lock.sign()?;
-    Ok((Box::new(Locks { _of_state: of_state, _of_name: lock }), recovered, places))
+    Ok((Box::new(Locks { _of_state: of_state, _of_name: lock }), recovered, sparse_index))
 }
 
 /// Notes the place of a batch, if it counts from its beginning on.
-fn note(places: &Places, step: &mut PlaceStep, batch: &RecoveredBatch<'_>) {
+fn note(sparse_index: &SparseIndex, step: &mut PlaceStep, batch: &RecoveredBatch<'_>) {
     let header = batch.batch.header();
     let (first_seq, segment) = (header.first_seq, batch.segment.get());
     if batch.counts.contains(&first_seq) {
         let (offset, salt) = (batch.batch.offset(), header.salt);
-        step.see(places, BatchPlace { first_seq, segment, offset, salt });
+        step.see(sparse_index, BatchPlace { first_seq, segment, offset, salt });
     }
 }
 

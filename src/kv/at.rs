@@ -6,7 +6,7 @@ use crate::kv::DataWalBuilder;
 use crate::kv::index::{KeyHash, Newest};
 use crate::kv::write::{Write, WriteOp};
 use crate::kv::{DataWal, WriteBatch, record};
-use crate::{Commit, Durability, Error, InTurn, Result};
+use crate::{Admission, Commit, Durability, Error, Result};
 
 /// A store whose writes have one [`Durability`], `Written` or `Synced`: [`DataWal::at`].
 ///
@@ -276,7 +276,7 @@ impl<'a> At<'a> {
     ///
     /// As [`DataWal::submit`]; [`Error::Option`] for [`Durability::Queued`].
     pub fn submit(&self, batch: &WriteBatch) -> Result<Commit> {
-        self.submit_in(self.log()?.in_turn(), batch)
+        self.submit_in(self.log()?.admission(), batch)
     }
 
     /// As [`DataWal::try_submit`].
@@ -305,9 +305,10 @@ impl<'a> At<'a> {
         Ok(self.wal.store.log.at(self.durability))
     }
 
-    fn submit_in(&self, turn: InTurn<'a>, batch: &WriteBatch) -> Result<Commit> {
+    fn submit_in(&self, admission: Admission<'a>, batch: &WriteBatch) -> Result<Commit> {
         let ops = self.ops(batch);
-        self.wal.wake_compactor(self.wal.store.submit(&self.changes(&&batch.records, &ops), turn))
+        self.wal
+            .wake_compactor(self.wal.store.submit(&self.changes(&&batch.records, &ops), admission))
     }
 
     /// The record of a put, or of a delete if there is no value.

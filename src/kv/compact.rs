@@ -132,7 +132,7 @@ impl Store {
 
     fn compact_as_planned(&self, above_percent: Option<u8>) -> Result<Compacted> {
         self.check_open()?;
-        self.writing.catch_up(&self.log)?;
+        self.write_gate.catch_up(&self.log)?;
         let mut done = Compacted::from(self.retired.free()?);
         let Some(plan) = CompactionPlan::of(self, above_percent, GROUP_BYTES) else {
             if above_percent.is_none() {
@@ -317,13 +317,13 @@ impl Store {
 
     /// Waits until every write that has a number by now is in the index, or has failed.
     fn wait_for_writers(&self) {
-        drop(self.writing.stop(&self.log));
+        drop(self.write_gate.stop(&self.log));
     }
 
     /// Step 1, for one group.
     fn copy(&self, group: &mut Group, copies: &mut Copies) -> Result<()> {
         let mut records = std::mem::take(group).records;
-        let mut turn = self.log.at(Durability::Written).in_turn();
+        let mut admission = self.log.at(Durability::Written).admission();
         let commit = loop {
             let mut batch = Batch::new();
             let mut shards = self.index.lock_shards(records.iter().map(|(hash, _, _)| *hash));
@@ -336,16 +336,16 @@ impl Store {
             if batch.is_empty() {
                 return Ok(());
             }
-            let attempted = turn.attempt(&Payload::copies(&batch)?, false)?;
+            let attempted = admission.attempt(&Payload::copies(&batch)?, false)?;
             // The copies have their numbers: writers of these keys may go on, with higher ones. Or
             // they wait for room, and what is live by then is looked at again.
             drop(shards);
             match attempted {
-                Attempted::Taken(admitted) => break turn.submit(admitted),
-                Attempted::NotYet(queued) => turn.block(queued)?,
+                Attempted::Taken(admitted) => break admission.submit(admitted),
+                Attempted::NotYet(queued) => admission.block(queued)?,
             }
         };
-        drop(turn);
+        drop(admission);
         let mut place = commit.record_ref();
         for (at, (hash, from, data)) in records.iter().enumerate() {
             place = if at == 0 { place } else { place.next(data.len() as u32) };

@@ -14,7 +14,7 @@ use crate::kv::builder::StoreOptions;
 use crate::kv::index::Index;
 use crate::kv::snapshot::{SnapshotSource, get};
 use crate::kv::store::{Store, new_secret, replay};
-use crate::kv::write_gate::Writing;
+use crate::kv::write_gate::WriteGate;
 use crate::kv::{DataReader, DataWalBuilder, Items, Snapshot};
 use crate::wakers::may_block;
 use crate::{Builder, Log, RecordRef, Result};
@@ -87,7 +87,7 @@ impl DataWal {
             log,
             index: Arc::new(index),
             options,
-            writing: Writing::new(),
+            write_gate: WriteGate::new(),
             compacting: Mutex::default(),
             stuck: Mutex::default(),
             closing: AtomicBool::new(false),
@@ -105,7 +105,7 @@ impl DataWal {
     /// [`Error::Closed`] or [`Error::Poisoned`].
     pub fn get(&self, key: impl AsRef<[u8]>) -> Result<Option<Vec<u8>>> {
         let store = &self.store;
-        store.writing.catch_up(&store.log)?;
+        store.write_gate.catch_up(&store.log)?;
         let value =
             get(&store.index, |place| store.log.read(place), store.log.dir(), key.as_ref())?;
         if value.is_none() {
@@ -121,7 +121,7 @@ impl DataWal {
     /// [`Error::Closed`] or [`Error::Poisoned`]: after a failure, only reopening tells.
     pub fn contains_key(&self, key: impl AsRef<[u8]>) -> Result<bool> {
         let store = &self.store;
-        store.writing.catch_up(&store.log)?;
+        store.write_gate.catch_up(&store.log)?;
         let exists = store.index.get(store.index.hash(key.as_ref())).is_some();
         store.check_usable()?;
         Ok(exists)
@@ -133,7 +133,7 @@ impl DataWal {
     ///
     /// As [`contains_key`](Self::contains_key).
     pub fn len(&self) -> Result<usize> {
-        self.store.writing.catch_up(&self.store.log)?;
+        self.store.write_gate.catch_up(&self.store.log)?;
         let keys = self.store.index.sums.keys.load(Ordering::Relaxed) as usize;
         self.store.check_usable()?;
         Ok(keys)
@@ -191,7 +191,7 @@ impl DataWal {
         self.store.check_usable()?;
         may_block()?;
         let snapshot = Snapshot::new(SnapshotSource::Open(self.store.retired.pin()), || {
-            let _no_writer = self.store.writing.stop(&self.store.log);
+            let _no_writer = self.store.write_gate.stop(&self.store.log);
             (self.store.index.slots(), self.store.log.appended_seq())
         });
         // Check again: a write that failed meanwhile may exist after reopening.

@@ -20,7 +20,7 @@ type Writes = VecDeque<(Seq, PendingWrite<Arc<Index>>)>;
 
 /// The submitted writes of one durability.
 #[derive(Debug)]
-pub(crate) struct Submitted {
+pub(crate) struct PendingWrites {
     durability: Durability,
     writes: Mutex<Writes>,
     /// The number of the oldest one; `u64::MAX` if there is none.
@@ -28,10 +28,10 @@ pub(crate) struct Submitted {
     emptied: Condvar,
 }
 
-impl Submitted {
-    pub(crate) fn new(durability: Durability) -> Arc<Submitted> {
+impl PendingWrites {
+    pub(crate) fn new(durability: Durability) -> Arc<PendingWrites> {
         let (oldest, emptied) = (AtomicU64::new(u64::MAX), Condvar::default());
-        Arc::new(Submitted { durability, writes: Mutex::default(), oldest, emptied })
+        Arc::new(PendingWrites { durability, writes: Mutex::default(), oldest, emptied })
     }
 
     pub(crate) fn add(&self, seq: Seq, write: PendingWrite<Arc<Index>>) {

@@ -11,7 +11,7 @@ use crate::kv::builder::StoreOptions;
 use crate::kv::damaged::Stuck;
 use crate::kv::index::{Index, IndexEntry};
 use crate::kv::record::KvRecord;
-use crate::kv::write_gate::Writing;
+use crate::kv::write_gate::WriteGate;
 use crate::mutation::mutated;
 use crate::{Error, Log, RecordRef, Result, Slot};
 
@@ -22,7 +22,7 @@ pub(crate) struct Store {
     /// Shared with the submitted writes: they may outlive the handle.
     pub(crate) index: Arc<Index>,
     pub(crate) options: StoreOptions,
-    pub(crate) writing: Writing,
+    pub(crate) write_gate: WriteGate,
     /// Held by the thread that compacts.
     pub(crate) compacting: Mutex<()>,
     pub(crate) retired: Arc<Retired>,

@@ -15,7 +15,7 @@ use crate::kv::store::Store;
 use crate::kv::write_gate::Waits;
 use crate::mutation::mutated;
 use crate::wakers::may_block;
-use crate::{Admitted, Attempted, Commit, Durability, InTurn, Payload, Purpose, Queued};
+use crate::{Admission, Admitted, Attempted, Commit, Durability, Payload, Purpose, Queued};
 use crate::{Error, Records, Result};
 
 /// A put, a delete, or a batch of them, on its way to the log.
@@ -63,7 +63,7 @@ struct Entry<'s> {
 impl Drop for Entry<'_> {
     fn drop(&mut self) {
         if let Some(waits) = self.waits.filter(|_| self.store.log.require_own_process().is_ok()) {
-            self.store.writing.leave(waits);
+            self.store.write_gate.leave(waits);
         }
     }
 }
@@ -76,12 +76,12 @@ impl Store {
         self.log.require_own_process()?;
         may_block()?;
         let payload = self.log.payload(write.records, write.purpose())?;
-        let mut turn = self.log.at(write.durability).in_turn();
+        let mut admission = self.log.at(write.durability).admission();
         loop {
-            let writing = self.writing.enter(&turn)?;
-            match self.attempt(write, &payload, &mut turn, true, &*self.index)? {
+            let entered = self.write_gate.enter(&admission)?;
+            match self.attempt(write, &payload, &mut admission, true, &*self.index)? {
                 Step::Nothing => {
-                    drop(writing);
+                    drop(entered);
                     self.check_usable()?;
                     if write.relies_on_the_log() {
                         self.log.flush()?;
@@ -91,13 +91,13 @@ impl Store {
                 Step::Taken(admitted, pending, newest) => {
                     // Publish only what is acknowledged. On an error, dropping `pending` forgets
                     // the records.
-                    drop(turn.wait(admitted)?);
+                    drop(admission.wait(admitted)?);
                     pending.publish();
                     return Ok(newest);
                 }
                 Step::NotYet(queued) => {
-                    drop(writing);
-                    turn.block(queued)?;
+                    drop(entered);
+                    admission.block(queued)?;
                 }
             }
         }
@@ -107,21 +107,21 @@ impl Store {
     pub(crate) fn submit<'s, R: Records>(
         &'s self,
         write: &Write<'_, R>,
-        mut turn: InTurn<'s>,
+        mut admission: Admission<'s>,
     ) -> Result<Commit> {
         self.log.require_own_process()?;
         let payload = self.log.payload(write.records, write.purpose())?;
         loop {
-            let writing = self.writing.enter(&turn)?;
-            match self.attempt(write, &payload, &mut turn, false, Arc::clone(&self.index))? {
+            let entered = self.write_gate.enter(&admission)?;
+            match self.attempt(write, &payload, &mut admission, false, Arc::clone(&self.index))? {
                 Step::Nothing => return Err(Error::BatchEmpty),
                 Step::Taken(admitted, pending, _) => {
-                    let commit = turn.submit(admitted);
-                    return Ok(self.leave_to_the_log(commit, write.durability, pending, writing));
+                    let commit = admission.submit(admitted);
+                    return Ok(self.leave_to_the_log(commit, write.durability, pending, entered));
                 }
                 Step::NotYet(queued) => {
-                    drop(writing);
-                    turn.block(queued)?;
+                    drop(entered);
+                    admission.block(queued)?;
                 }
             }
         }
@@ -138,7 +138,7 @@ impl Store {
         };
         commit.await?;
         // So that the caller sees whether a compaction is due.
-        self.writing.catch_up(&self.log)?;
+        self.write_gate.catch_up(&self.log)?;
         Ok(newest)
     }
 
@@ -149,36 +149,37 @@ impl Store {
     ) -> Result<Option<(Commit, Newest)>> {
         self.log.require_own_process()?;
         let payload = self.log.payload(write.records, write.purpose())?;
-        let mut turn = self.log.at(write.durability).in_turn();
+        let mut admission = self.log.at(write.durability).admission();
         let mut entry = Entry { store: self, waits: None };
-        poll_fn(|context| self.poll_write(write, &payload, &mut turn, &mut entry, context)).await
+        poll_fn(|context| self.poll_write(write, &payload, &mut admission, &mut entry, context))
+            .await
     }
 
     fn poll_write<'s, R: Records>(
         &'s self,
         write: &Write<'_, R>,
         payload: &Payload<'_>,
-        turn: &mut InTurn<'s>,
+        admission: &mut Admission<'s>,
         entry: &mut Entry<'s>,
         context: &Context<'_>,
     ) -> Poll<Result<Option<(Commit, Newest)>>> {
         self.log.require_own_process()?;
         // Foreign code, so before the locks.
         let waker = context.waker().clone();
-        let Poll::Ready(writing) = self.writing.poll_enter(&waker, &mut entry.waits) else {
+        let Poll::Ready(entered) = self.write_gate.poll_enter(&waker, &mut entry.waits) else {
             return Poll::Pending;
         };
-        match self.attempt(write, payload, turn, false, Arc::clone(&self.index))? {
+        match self.attempt(write, payload, admission, false, Arc::clone(&self.index))? {
             Step::Nothing => Poll::Ready(Ok(None)),
             Step::NotYet(queued) => {
                 let before = queued.wake_by(waker);
-                drop(writing);
+                drop(entered);
                 drop(before);
                 Poll::Pending
             }
             Step::Taken(admitted, pending, newest) => {
-                let commit = turn.submit(admitted);
-                let commit = self.leave_to_the_log(commit, write.durability, pending, writing);
+                let commit = admission.submit(admitted);
+                let commit = self.leave_to_the_log(commit, write.durability, pending, entered);
                 Poll::Ready(Ok(Some((commit, newest))))
             }
         }
@@ -190,12 +191,12 @@ impl Store {
         commit: Commit,
         durability: Durability,
         pending: PendingWrite<Arc<Index>>,
-        writing: RwLockReadGuard<'_, ()>,
+        entered: RwLockReadGuard<'_, ()>,
     ) -> Commit {
-        let (submitted, seq) = (Arc::clone(self.writing.submitted(durability)), commit.seq());
+        let (submitted, seq) = (Arc::clone(self.write_gate.submitted(durability)), commit.seq());
         submitted.add(seq, pending);
         // A snapshot waits for it there.
-        drop(writing);
+        drop(entered);
         if !mutated("kv_publish_by_readers_alone") {
             commit.on_done(move |outcome| match outcome {
                 Ok(_) => submitted.publish_through(seq),
@@ -212,13 +213,13 @@ impl Store {
         &'s self,
         write: &Write<'_, R>,
         payload: &Payload<'_>,
-        turn: &mut InTurn<'s>,
+        admission: &mut Admission<'s>,
         waits: bool,
         index: I,
     ) -> Result<Step<'s, I>> {
         if write.only_existing {
             // A delete that is acknowledged needs no second one.
-            self.writing.catch_up(&self.log)?;
+            self.write_gate.catch_up(&self.log)?;
         }
         let mut shards = self.index.lock_shards(write.ops.iter().map(|op| op.hash));
         let newest = match write.ops {
@@ -231,7 +232,7 @@ impl Store {
         if write.only_existing && newest == Newest::Absent {
             return Ok(Step::Nothing);
         }
-        match turn.attempt(payload, waits)? {
+        match admission.attempt(payload, waits)? {
             Attempted::NotYet(queued) => Ok(Step::NotYet(queued)),
             Attempted::Taken(admitted) => {
                 let mut place = admitted.commit().record_ref();

@@ -1,8 +1,9 @@
-//! Who writes just now: what a snapshot waits for, so that it has everything up to a number.
+//! The write gate: a snapshot waits here for the writes in progress, so that it is complete up to a
+//! sequence number.
 //!
 //! 1. Each write is noted here from before its record gets a number until readers see it, or until
 //!    it failed. A thread that waits holds the gate shared for that long. Others hold it for an
-//!    attempt, and their write is [`Submitted`] from then on.
+//!    attempt, and their write is in [`PendingWrites`] from then on.
 //! 2. Nobody holds the gate while waiting for room, or while a task is not polled.
 //! 3. Who holds the gate alone waits for the submitted writes.
 //! 4. No lock is held while a waker is called or dropped.
@@ -11,17 +12,17 @@ use crate::sync::plain::{Mutex, MutexGuard, RwLock, RwLockReadGuard, RwLockWrite
 use std::sync::Arc;
 use std::task::{Poll, Waker};
 
-use crate::kv::pending_writes::Submitted;
+use crate::kv::pending_writes::PendingWrites;
 use crate::mutation::mutated;
 use crate::wakers::{Key, Wakers};
-use crate::{Durability, InTurn, Log, Result};
+use crate::{Admission, Durability, Log, Result};
 
 #[derive(Debug)]
-pub(crate) struct Writing {
+pub(crate) struct WriteGate {
     gate: RwLock<()>,
     tasks: Mutex<Tasks>,
     /// Those to be written, and those to be synced.
-    submitted: [Arc<Submitted>; 2],
+    submitted: [Arc<PendingWrites>; 2],
 }
 
 #[derive(Debug, Default)]
@@ -48,17 +49,17 @@ impl Tasks {
     }
 }
 
-impl Writing {
-    pub(crate) fn new() -> Writing {
-        let submitted = [Durability::Written, Durability::Synced].map(Submitted::new);
-        Writing { gate: RwLock::default(), tasks: Mutex::default(), submitted }
+impl WriteGate {
+    pub(crate) fn new() -> WriteGate {
+        let submitted = [Durability::Written, Durability::Synced].map(PendingWrites::new);
+        WriteGate { gate: RwLock::default(), tasks: Mutex::default(), submitted }
     }
 
     /// For a thread that is about to write.
-    pub(crate) fn enter(&self, turn: &InTurn<'_>) -> Result<RwLockReadGuard<'_, ()>> {
+    pub(crate) fn enter(&self, admission: &Admission<'_>) -> Result<RwLockReadGuard<'_, ()>> {
         match self.gate.try_read() {
             Some(entered) => Ok(entered),
-            None => turn.may_block().map(|()| self.gate.read()),
+            None => admission.may_block().map(|()| self.gate.read()),
         }
     }
 
@@ -90,7 +91,7 @@ impl Writing {
         drop(waker);
     }
 
-    pub(crate) fn submitted(&self, durability: Durability) -> &Arc<Submitted> {
+    pub(crate) fn submitted(&self, durability: Durability) -> &Arc<PendingWrites> {
         &self.submitted[usize::from(durability == Durability::Synced)]
     }
 
@@ -108,7 +109,7 @@ impl Writing {
     pub(crate) fn stop(&self, log: &Log) -> Stopped<'_> {
         let gate = self.gate.write();
         self.submitted.iter().for_each(|submitted| submitted.wait_for_all(log));
-        Stopped { writing: self, gate: Some(gate) }
+        Stopped { write_gate: self, gate: Some(gate) }
     }
 
     fn tasks(&self) -> MutexGuard<'_, Tasks> {
@@ -118,14 +119,14 @@ impl Writing {
 
 /// Nobody writes until this is dropped.
 pub(crate) struct Stopped<'a> {
-    writing: &'a Writing,
+    write_gate: &'a WriteGate,
     gate: Option<RwLockWriteGuard<'a, ()>>,
 }
 
 impl Drop for Stopped<'_> {
     fn drop(&mut self) {
         drop(self.gate.take());
-        let mut tasks = self.writing.tasks();
+        let mut tasks = self.write_gate.tasks();
         tasks.openings += 1;
         let mut wakers = tasks.wakers.take();
         drop(tasks);

@@ -282,7 +282,7 @@ impl Shared {
         copies: &mut Copies,
         done: &mut Compacted,
     ) -> Result<()> {
-        let mut turn = self.log.at(Durability::Written).in_turn();
+        let mut admission = self.log.at(Durability::Written).admission();
         let commit = loop {
             let mut streams: Vec<Arc<StreamCell>> =
                 group.iter().map(|(found, _)| Arc::clone(&found.stream)).collect();
@@ -298,16 +298,16 @@ impl Shared {
             if batch.is_empty() {
                 return Ok(());
             }
-            let attempted = turn.attempt(&Payload::copies(&batch)?, false)?;
+            let attempted = admission.attempt(&Payload::copies(&batch)?, false)?;
             // The copies have their numbers: whatever changes these streams now comes later. Or
             // they wait for room, and what is live by then is looked at again.
             drop(locked);
             match attempted {
-                Attempted::Taken(admitted) => break turn.submit(admitted),
-                Attempted::NotYet(queued) => turn.block(queued)?,
+                Attempted::Taken(admitted) => break admission.submit(admitted),
+                Attempted::NotYet(queued) => admission.block(queued)?,
             }
         };
-        drop(turn);
+        drop(admission);
         let (mut place, mut accounts) = (commit.record_ref(), self.accounts.lock());
         for (at, (found, record)) in group.into_iter().enumerate() {
             place = if at == 0 { place } else { place.next(record.data().len() as u32) };

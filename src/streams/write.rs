@@ -17,7 +17,7 @@ use crate::streams::shared::{Shared, StreamCell};
 use crate::streams::state::{Bounds, Change, StreamState};
 use crate::sync::plain::MutexGuard;
 use crate::wakers::may_block;
-use crate::{Admitted, Attempted, Batch, Commit, InTurn, Pieces, Purpose, Queued};
+use crate::{Admission, Admitted, Attempted, Batch, Commit, Pieces, Purpose, Queued};
 use crate::{Durability, RecordRef, Result, Seq, Slot};
 
 /// A change of one stream.
@@ -64,32 +64,36 @@ impl Shared {
     /// record that was appended.
     pub(crate) fn write(&self, request: Request<'_>) -> Result<u64> {
         may_block()?;
-        let (turn, admitted, index) = self.admit(request, true)?;
-        drop(turn.wait(admitted)?);
+        let (admission, admitted, index) = self.admit(request, true)?;
+        drop(admission.wait(admitted)?);
         Ok(index)
     }
 
     /// Makes changes, all or none, and returns when they have their place in the log.
     pub(crate) fn submit(&self, request: Request<'_>) -> Result<(u64, Commit)> {
-        let (turn, admitted, index) = self.admit(request, false)?;
-        Ok((index, turn.submit(admitted)))
+        let (admission, admitted, index) = self.admit(request, false)?;
+        Ok((index, admission.submit(admitted)))
     }
 
-    fn admit(&self, request: Request<'_>, waits: bool) -> Result<(InTurn<'_>, Admitted<'_>, u64)> {
+    fn admit(
+        &self,
+        request: Request<'_>,
+        waits: bool,
+    ) -> Result<(Admission<'_>, Admitted<'_>, u64)> {
         // Before any lock: in a forked child, a lock may be held for ever.
         self.log.require_own_process()?;
         if request.writes.len() > 1 && mutated("streams_batch_in_two_parts") {
             self.write(Request { writes: &request.writes[..1], ..request })?;
             return self.admit(Request { writes: &request.writes[1..], ..request }, waits);
         }
-        let mut turn = self.log.at(request.durability).in_turn();
+        let mut admission = self.log.at(request.durability).admission();
         loop {
-            match self.attempt(request, &mut turn, waits)? {
-                Outcome::Taken(admitted, index) => return Ok((turn, admitted, index)),
-                Outcome::NotYet(queued) => turn.block(queued)?,
+            match self.attempt(request, &mut admission, waits)? {
+                Outcome::Taken(admitted, index) => return Ok((admission, admitted, index)),
+                Outcome::NotYet(queued) => admission.block(queued)?,
                 Outcome::ShareIsFull(seq) => {
                     // Who waits for room of its own must not stand in the line for everybody's.
-                    turn = self.log.at(request.durability).in_turn();
+                    admission = self.log.at(request.durability).admission();
                     self.log.wait_durable(seq)?;
                 }
             }
@@ -108,11 +112,11 @@ impl Shared {
         self.log.require_own_process()?;
         let writes = &[Write { stream, change: &Change::Append(data.into()) }];
         let request = Request { writes, durability, purpose: Purpose::Keep };
-        let mut turn = self.log.at(request.durability).in_turn();
+        let mut admission = self.log.at(request.durability).admission();
         // Dropped before the turn: it may hold the lock that the turn needs to leave the line.
-        let outcome = self.attempt(request, &mut turn, false)?;
+        let outcome = self.attempt(request, &mut admission, false)?;
         Ok(match outcome {
-            Outcome::Taken(admitted, index) => Some((index, turn.submit(admitted))),
+            Outcome::Taken(admitted, index) => Some((index, admission.submit(admitted))),
             Outcome::NotYet(_) | Outcome::ShareIsFull(_) => None,
         })
     }
@@ -121,21 +125,21 @@ impl Shared {
     pub(crate) async fn submit_async(&self, request: Request<'_>) -> Result<(u64, Commit)> {
         loop {
             self.log.require_own_process()?;
-            let mut turn = self.log.at(request.durability).in_turn();
+            let mut admission = self.log.at(request.durability).admission();
             let attempt = poll_fn(|context| {
                 if let Err(forked) = self.log.require_own_process() {
                     return Poll::Ready(Err(forked));
                 }
                 // Foreign code, so before the locks.
                 let waker = context.waker().clone();
-                match self.attempt(request, &mut turn, false) {
+                match self.attempt(request, &mut admission, false) {
                     Ok(Outcome::NotYet(queued)) => {
                         let before = queued.wake_by(waker);
                         drop(before);
                         Poll::Pending
                     }
                     Ok(Outcome::Taken(admitted, index)) => {
-                        Poll::Ready(Ok(Ok((index, turn.submit(admitted)))))
+                        Poll::Ready(Ok(Ok((index, admission.submit(admitted)))))
                     }
                     Ok(Outcome::ShareIsFull(seq)) => Poll::Ready(Ok(Err(seq))),
                     Err(error) => Poll::Ready(Err(error)),
@@ -144,7 +148,7 @@ impl Shared {
             match attempt.await? {
                 Ok(submitted) => return Ok(submitted),
                 Err(share_is_full) => {
-                    drop(turn);
+                    drop(admission);
                     self.log.wait_durable_async(share_is_full).await?;
                 }
             }
@@ -157,10 +161,10 @@ impl Shared {
     fn attempt<'s>(
         &'s self,
         request: Request<'_>,
-        turn: &mut InTurn<'s>,
+        admission: &mut Admission<'s>,
         waits: bool,
     ) -> Result<Outcome<'s>> {
-        let [write] = request.writes else { return self.attempt_batch(request, turn, waits) };
+        let [write] = request.writes else { return self.attempt_batch(request, admission, waits) };
         let mut state = write.stream.state();
         state.prefetch();
         let purpose = request.purpose;
@@ -176,7 +180,7 @@ impl Shared {
             true => self.log.payload(&first, purpose)?,
             false => self.log.payload(&pieces, purpose)?,
         };
-        match turn.attempt(&payload, waits)? {
+        match admission.attempt(&payload, waits)? {
             Attempted::NotYet(queued) => Ok(Outcome::NotYet(queued)),
             Attempted::Taken(admitted) => {
                 let index = state.bounds().next;
@@ -191,7 +195,7 @@ impl Shared {
     fn attempt_batch<'s>(
         &'s self,
         request: Request<'_>,
-        turn: &mut InTurn<'s>,
+        admission: &mut Admission<'s>,
         waits: bool,
     ) -> Result<Outcome<'s>> {
         let Request { writes, purpose, .. } = request;
@@ -218,7 +222,7 @@ impl Shared {
         }
         let records = &batch;
         let payload = self.log.payload(&records, purpose)?;
-        match turn.attempt(&payload, waits)? {
+        match admission.attempt(&payload, waits)? {
             Attempted::NotYet(queued) => Ok(Outcome::NotYet(queued)),
             Attempted::Taken(admitted) => {
                 let mut place = admitted.commit().record_ref();

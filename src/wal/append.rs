@@ -11,7 +11,7 @@ use crate::wakers::may_block;
 use crate::wal::events::{Attempt, Step};
 use crate::wal::format::EVENT_BATCH_BYTES;
 use crate::wal::{Events, WalHandle};
-use crate::{Admitted, Durability, InTurn, Result};
+use crate::{Admission, Admitted, Durability, Result};
 
 /// An event log whose appends are acknowledged at one [`Durability`]: [`WalHandle::at`]. That holds
 /// for a duplicate, too, whatever the first event asked for.
@@ -128,11 +128,11 @@ impl<'a> At<'a> {
     /// As [`WalHandle::append`].
     pub fn append<E: Events>(&self, events: E) -> Result<E::Seqs> {
         may_block()?;
-        let (mut turn, waits) = (self.log().in_turn(), self.durability > Durability::Queued);
-        let (mut tickets, admitted) = self.admit(&events, &mut turn, waits)?;
+        let (mut admission, waits) = (self.log().admission(), self.durability > Durability::Queued);
+        let (mut tickets, admitted) = self.admit(&events, &mut admission, waits)?;
         match admitted {
-            Some(admitted) => drop(turn.wait(admitted)?),
-            None => drop(turn),
+            Some(admitted) => drop(admission.wait(admitted)?),
+            None => drop(admission),
         }
         for commit in E::each(&mut tickets).iter().filter_map(|ticket| ticket.commit.as_ref()) {
             self.wal.log.wait_for(commit)?;
@@ -146,7 +146,7 @@ impl<'a> At<'a> {
     ///
     /// As [`WalHandle::submit`].
     pub fn submit<E: Events>(&self, events: E) -> Result<E::Tickets> {
-        self.submit_in(self.log().in_turn(), &events)
+        self.submit_in(self.log().admission(), &events)
     }
 
     /// As [`WalHandle::try_submit`].
@@ -174,13 +174,13 @@ impl<'a> At<'a> {
     ///
     /// As [`WalHandle::append_async`].
     pub async fn append_async<E: Events>(self, events: E) -> Result<E::Seqs> {
-        let mut turn = self.log().in_turn();
+        let mut admission = self.log().admission();
         let mut tickets = poll_fn(move |context| -> Poll<Result<E::Tickets>> {
             // Foreign code, so before the locks.
             let waker = context.waker().clone();
-            match self.attempt(&events, &mut turn, false)? {
+            match self.attempt(&events, &mut admission, false)? {
                 Step::Taken(tickets, admitted) => {
-                    drop(admitted.map(|admitted| turn.submit(admitted)));
+                    drop(admitted.map(|admitted| admission.submit(admitted)));
                     Poll::Ready(Ok(tickets))
                 }
                 Step::NotYet(queued) => {
@@ -200,9 +200,9 @@ impl<'a> At<'a> {
         self.wal.log.at(self.durability)
     }
 
-    fn submit_in<E: Events>(&self, mut turn: InTurn<'a>, events: &E) -> Result<E::Tickets> {
-        let (tickets, admitted) = self.admit(events, &mut turn, false)?;
-        drop(admitted.map(|admitted| turn.submit(admitted)));
+    fn submit_in<E: Events>(&self, mut admission: Admission<'a>, events: &E) -> Result<E::Tickets> {
+        let (tickets, admitted) = self.admit(events, &mut admission, false)?;
+        drop(admitted.map(|admitted| admission.submit(admitted)));
         Ok(tickets)
     }
 
@@ -210,13 +210,13 @@ impl<'a> At<'a> {
     fn admit<E: Events>(
         &self,
         events: &E,
-        turn: &mut InTurn<'a>,
+        admission: &mut Admission<'a>,
         waits: bool,
     ) -> Result<(E::Tickets, Option<Admitted<'a>>)> {
         loop {
-            match self.attempt(events, turn, waits)? {
+            match self.attempt(events, admission, waits)? {
                 Step::Taken(tickets, admitted) => return Ok((tickets, admitted)),
-                Step::NotYet(queued) => turn.block(queued)?,
+                Step::NotYet(queued) => admission.block(queued)?,
             }
         }
     }
@@ -224,12 +224,12 @@ impl<'a> At<'a> {
     fn attempt<E: Events>(
         &self,
         events: &E,
-        turn: &mut InTurn<'a>,
+        admission: &mut Admission<'a>,
         waits: bool,
     ) -> Result<Step<'a, E::Tickets>> {
         // Before the lock of the window: in a forked child, it may be held for ever.
         self.wal.log.require_own_process()?;
-        events.attempt(Attempt { wal: self.wal, durability: self.durability, turn, waits })
+        events.attempt(Attempt { wal: self.wal, durability: self.durability, admission, waits })
     }
 }
 
@@ -241,6 +241,6 @@ impl Permit<'_> {
     /// [`Error::RecordTooLarge`], which counts in bytes, for more new events than were asked for:
     /// the room is given back. Else as [`WalHandle::submit`].
     pub fn submit<E: Events>(self, events: E) -> Result<E::Tickets> {
-        self.at.submit_in(self.room.in_turn(), &events)
+        self.at.submit_in(self.room.admission(), &events)
     }
 }

@@ -12,7 +12,7 @@ use crate::wal::dedup::{Found, WindowState};
 use crate::wal::format::EventRecord;
 use crate::wal::ticket::DUPLICATE;
 use crate::wal::{EventCommit, SignalEvent, WalHandle};
-use crate::{Admitted, Attempted, Batch, Commit, Durability, InTurn, Purpose, Queued};
+use crate::{Admission, Admitted, Attempted, Batch, Commit, Durability, Purpose, Queued};
 use crate::{Records, Result, Seq};
 
 /// What an append to an event log takes.
@@ -91,7 +91,7 @@ impl<T: AsRef<[SignalEvent]> + ?Sized> Events for &T {
 pub(super) struct Attempt<'t, 'a> {
     pub(super) wal: &'a WalHandle,
     pub(super) durability: Durability,
-    pub(super) turn: &'t mut InTurn<'a>,
+    pub(super) admission: &'t mut Admission<'a>,
     /// Whether the thread will wait for the events.
     pub(super) waits: bool,
 }
@@ -178,7 +178,7 @@ impl<'a> Attempt<'_, 'a> {
     }
 
     fn append(&mut self, records: impl Records) -> Result<Attempted<'a>> {
-        self.turn.attempt(&self.wal.log.payload(&records, Purpose::Keep)?, self.waits)
+        self.admission.attempt(&self.wal.log.payload(&records, Purpose::Keep)?, self.waits)
     }
 
     /// The ticket for a duplicate of event `seq`, which may have asked for less durability.

@@ -1,4 +1,4 @@
-//! Appends under a lock of the caller's, which is held for an attempt and never for a wait.
+//! Admission: appends under a caller's lock, which is held for an attempt and never for a wait.
 //!
 //! The crate's other logs have an order of their own: that of the writers of a key, and that of
 //! equal events. Its lock is held while the record gets its number. Were it held while its thread
@@ -14,7 +14,7 @@ use crate::engine::append::At;
 use crate::engine::append::permit::Permit;
 use crate::engine::append::records::{Payload, Records};
 use crate::engine::append::ticket::Commit;
-use crate::engine::append::waiter::{Attempt, Turn};
+use crate::engine::append::waiter::{Attempt, Waiter};
 use crate::engine::commit::committer::Shared;
 use crate::engine::commit::policy::Role;
 use crate::engine::commit::queue::WriteQueue;
@@ -28,16 +28,16 @@ use crate::wakers::may_block;
 pub(crate) use crate::engine::commit::queue::capacity::Purpose;
 
 /// The attempts of one append, with its place in the line once it has one. Dropped, it leaves that.
-pub(crate) struct InTurn<'a> {
+pub(crate) struct Admission<'a> {
     at: At<'a>,
-    turn: Turn<'a>,
-    entrance: Entrance<'a>,
+    waiter: Waiter<'a>,
+    mode: AdmissionMode<'a>,
 }
 
 /// How an append gets its room.
-enum Entrance<'a> {
+enum AdmissionMode<'a> {
     /// It waits for it, in the order of arrival.
-    Line,
+    Wait,
     /// At once or never: [`Error::QueueFull`].
     Now,
     Permit(Permit<'a>),
@@ -51,11 +51,11 @@ pub(crate) enum Attempted<'a> {
 }
 
 /// Records that have their numbers. What their thread owes to their batch is done by
-/// [`InTurn::wait`] or [`InTurn::submit`]; by the ring thread if this is dropped.
+/// [`Admission::wait`] or [`Admission::submit`]; by the ring thread if this is dropped.
 pub(crate) struct Admitted<'a> {
     commit: Commit,
     role: Role,
-    owed: Owed<'a>,
+    lead: LeadGuard<'a>,
 }
 
 /// A place in the line, and the lock of the queue: to be let go of at once.
@@ -66,26 +66,26 @@ pub(crate) struct Queued<'a> {
 }
 
 impl<'a> At<'a> {
-    pub(crate) fn in_turn(&self) -> InTurn<'a> {
-        InTurn { at: *self, turn: Turn::new(self.log().shared()), entrance: Entrance::Line }
+    pub(crate) fn admission(&self) -> Admission<'a> {
+        Admission { at: *self, waiter: Waiter::new(self.log().shared()), mode: AdmissionMode::Wait }
     }
 
     /// A turn whose attempt fails where another one would wait.
-    pub(crate) fn at_once(&self) -> InTurn<'a> {
-        InTurn { entrance: Entrance::Now, ..self.in_turn() }
+    pub(crate) fn at_once(&self) -> Admission<'a> {
+        Admission { mode: AdmissionMode::Now, ..self.admission() }
     }
 }
 
 impl<'a> Permit<'a> {
     /// A turn with this room. Unless an attempt is taken, the room is given back with the turn.
-    pub(crate) fn in_turn(self) -> InTurn<'a> {
-        let (at, turn) = (self.log.at(self.durability), Turn::with_room(self.log.shared()));
-        InTurn { at, turn, entrance: Entrance::Permit(self) }
+    pub(crate) fn admission(self) -> Admission<'a> {
+        let (at, waiter) = (self.log.at(self.durability), Waiter::with_room(self.log.shared()));
+        Admission { at, waiter, mode: AdmissionMode::Permit(self) }
     }
 }
 
 impl Log {
-    /// Records for [`InTurn::attempt`], once the log's limits allow them.
+    /// Records for [`Admission::attempt`], once the log's limits allow them.
     #[inline(always)]
     pub(crate) fn payload<'r>(
         &self,
@@ -96,7 +96,7 @@ impl Log {
     }
 }
 
-impl<'a> InTurn<'a> {
+impl<'a> Admission<'a> {
     /// Tries once, without a wait. `waits` says that the thread will [`wait`](Self::wait).
     // Inlined, like the steps around it, for the reason given at `At::admit`.
     #[inline(always)]
@@ -104,31 +104,31 @@ impl<'a> InTurn<'a> {
         let shared = self.at.log().shared();
         shared.require_own_process()?;
         // As a rule there is room at once, and no line.
-        if matches!(self.entrance, Entrance::Line) && self.turn.is_new() {
+        if matches!(self.mode, AdmissionMode::Wait) && self.waiter.is_new() {
             let pushed = self.at.push(&mut shared.queue(), payload, None, waits);
             if let Ok((commit, role)) = pushed {
-                return Ok(Attempted::Taken(Admitted { commit, role, owed: Owed(shared) }));
+                return Ok(Attempted::Taken(Admitted { commit, role, lead: LeadGuard(shared) }));
             }
         }
-        self.attempt_by_entrance(payload, waits)
+        self.attempt_by_mode(payload, waits)
     }
 
     #[inline(never)]
-    fn attempt_by_entrance(&mut self, payload: &Payload<'_>, waits: bool) -> Result<Attempted<'a>> {
+    fn attempt_by_mode(&mut self, payload: &Payload<'_>, waits: bool) -> Result<Attempted<'a>> {
         let (at, shared) = (self.at, self.at.log().shared());
         let taken =
-            |(commit, role)| Attempted::Taken(Admitted { commit, role, owed: Owed(shared) });
-        let room = match &self.entrance {
-            Entrance::Line => None,
-            Entrance::Now => return at.admit_at_once(payload).map(taken),
-            Entrance::Permit(permit) => permit.room_for(payload)?,
+            |(commit, role)| Attempted::Taken(Admitted { commit, role, lead: LeadGuard(shared) });
+        let room = match &self.mode {
+            AdmissionMode::Wait => None,
+            AdmissionMode::Now => return at.admit_at_once(payload).map(taken),
+            AdmissionMode::Permit(permit) => permit.room_for(payload)?,
         };
         let take = |queue: &mut WriteQueue, ticket| {
             at.push_arrival(queue, payload, Arrival { room, ..at.arrival(payload, ticket, waits) })
         };
-        match self.turn.attempt(shared.queue(), &take) {
+        match self.waiter.attempt(shared.queue(), &take) {
             Attempt::Done(done) => {
-                if let (Ok(_), Entrance::Permit(permit)) = (&done, &mut self.entrance) {
+                if let (Ok(_), AdmissionMode::Permit(permit)) = (&done, &mut self.mode) {
                     permit.spend();
                 }
                 done.map(taken)
@@ -139,8 +139,8 @@ impl<'a> InTurn<'a> {
 
     /// An error unless the thread may block for this append.
     pub(crate) fn may_block(&self) -> Result<()> {
-        match self.entrance {
-            Entrance::Now => Err(Error::QueueFull),
+        match self.mode {
+            AdmissionMode::Now => Err(Error::QueueFull),
             _ => may_block(),
         }
     }
@@ -160,16 +160,16 @@ impl<'a> InTurn<'a> {
     pub(crate) fn wait(self, admitted: Admitted<'a>) -> Result<Commit> {
         let at = self.at;
         drop(self);
-        let Admitted { commit, role, owed } = admitted;
-        std::mem::forget(owed);
+        let Admitted { commit, role, lead } = admitted;
+        std::mem::forget(lead);
         at.wait(commit, role)
     }
 
     /// Leaves the records to the ring thread. The place in the line is left when this is dropped.
     #[inline(always)]
     pub(crate) fn submit(&self, admitted: Admitted<'a>) -> Commit {
-        let Admitted { commit, role, owed } = admitted;
-        std::mem::forget(owed);
+        let Admitted { commit, role, lead } = admitted;
+        std::mem::forget(lead);
         self.at.leave_to_the_ring(role);
         commit
     }
@@ -185,14 +185,14 @@ impl Queued<'_> {
     /// Has `waker` called when another attempt is worth while. The waker that it replaces is
     /// returned, to be dropped without a lock.
     pub(crate) fn wake_by(self, waker: Waker) -> Option<Waker> {
-        self.shared.sleep_in_line(self.queue, self.ticket, waker)
+        self.shared.sleep_in_wait_list(self.queue, self.ticket, waker)
     }
 }
 
 /// The ring thread takes over what an appender owes its batch, if that gives up after its attempt.
-struct Owed<'a>(&'a Shared);
+struct LeadGuard<'a>(&'a Shared);
 
-impl Drop for Owed<'_> {
+impl Drop for LeadGuard<'_> {
     fn drop(&mut self) {
         self.0.queue().policy.give_up_lead();
         self.0.wake_ring();

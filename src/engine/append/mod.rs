@@ -5,7 +5,7 @@
 //! says who commits the batch (`Role`): this thread, another one, or the ring thread.
 //!
 //! [`At`] has all forms of an append. They differ in what they wait for: room in the queue, the
-//! disk, both or neither. [`turn`](super::append::waiter) waits for room.
+//! disk, both or neither. [`waiter`](super::append::waiter) waits for room.
 //!
 //! | file | job |
 //! |---|---|
@@ -29,12 +29,12 @@ use crate::engine::Log;
 use crate::engine::append::permit::Permit;
 use crate::engine::append::records::{Payload, Records};
 use crate::engine::append::ticket::Commit;
-use crate::engine::append::waiter::{Turn, used_up};
+use crate::engine::append::waiter::{Waiter, used_up};
 use crate::engine::commit::latch::Outcome;
 use crate::engine::commit::policy::Role;
 use crate::engine::commit::queue::WriteQueue;
 use crate::engine::commit::queue::batch::{Arrival, Blocked};
-use crate::engine::commit::queue::capacity::Room;
+use crate::engine::commit::queue::capacity::PermitBytes;
 use crate::engine::options::Durability;
 use crate::error::{Error, Result};
 use crate::mutation::mutated;
@@ -181,9 +181,9 @@ impl<'a> At<'a> {
     /// As [`Log::reserve`].
     pub async fn reserve(&self, bytes: usize) -> Result<Permit<'a>> {
         let payload = Permit::payload_of(bytes, self.log.options())?;
-        let mut turn = Turn::new(self.log.shared());
+        let mut waiter = Waiter::new(self.log.shared());
         let hold = |queue: &mut WriteQueue, ticket| queue.hold(payload, ticket);
-        let room = poll_fn(|context| turn.poll(context, hold)).await?;
+        let room = poll_fn(|context| waiter.poll(context, hold)).await?;
         Ok(Permit::new(self.log, self.durability, room))
     }
 
@@ -221,9 +221,9 @@ impl<'a> At<'a> {
     /// Submits, and waits in the line for room without blocking a thread.
     async fn submit_in_line(self, records: impl Records) -> Result<Commit> {
         let payload = records.payload(self.log.options())?;
-        let mut turn = Turn::new(self.log.shared());
+        let mut waiter = Waiter::new(self.log.shared());
         let push = |queue: &mut WriteQueue, ticket| self.push(queue, &payload, ticket, false);
-        let (commit, role) = poll_fn(|context| turn.poll(context, push)).await?;
+        let (commit, role) = poll_fn(|context| waiter.poll(context, push)).await?;
         self.leave_to_the_ring(role);
         Ok(commit)
     }
@@ -262,10 +262,14 @@ impl<'a> At<'a> {
     }
 
     /// Submits with the room of a permit.
-    pub(crate) fn submit_with(&self, payload: &Payload<'_>, room: Option<Room>) -> Result<Commit> {
+    pub(crate) fn submit_with(
+        &self,
+        payload: &Payload<'_>,
+        room: Option<PermitBytes>,
+    ) -> Result<Commit> {
         let shared = self.log.shared();
-        let mut turn = Turn::with_room(shared);
-        let (commit, role) = turn.block_on(self.log, |queue, ticket| {
+        let mut waiter = Waiter::with_room(shared);
+        let (commit, role) = waiter.block_on(self.log, |queue, ticket| {
             let arrival = Arrival { room, ..self.arrival(payload, ticket, false) };
             self.push_arrival(queue, payload, arrival)
         })?;
@@ -290,8 +294,8 @@ impl<'a> At<'a> {
         match pushed {
             Ok(admitted) => Ok(admitted),
             Err(Blocked::Ended(ended)) => Err(ended.into()),
-            Err(Blocked::Numbers) => Err(Turn::new(shared).numbers()),
-            Err(Blocked::Room | Blocked::Segment) => Turn::new(shared)
+            Err(Blocked::Numbers) => Err(Waiter::new(shared).numbers()),
+            Err(Blocked::Capacity | Blocked::Segment) => Waiter::new(shared)
                 .block_on(self.log, |queue, ticket| self.push(queue, payload, ticket, waits)),
         }
     }
@@ -304,7 +308,7 @@ impl<'a> At<'a> {
             Ok(admitted) => Ok(admitted),
             Err(Blocked::Ended(ended)) => Err(ended.into()),
             Err(Blocked::Numbers) => Err(used_up(&queue)),
-            Err(Blocked::Room) => Err(Error::QueueFull),
+            Err(Blocked::Capacity) => Err(Error::QueueFull),
             Err(Blocked::Segment) => {
                 let refusal = queue.take_refusal();
                 drop(queue);

@@ -5,7 +5,7 @@ use std::fmt;
 use crate::engine::Log;
 use crate::engine::append::records::{Payload, Records};
 use crate::engine::append::ticket::Commit;
-use crate::engine::commit::queue::capacity::Room;
+use crate::engine::commit::queue::capacity::PermitBytes;
 use crate::engine::options::{Durability, LogOptions};
 use crate::error::{Error, Result};
 use crate::format::RECORD_HEAD_SIZE;
@@ -39,11 +39,11 @@ use crate::format::RECORD_HEAD_SIZE;
 pub struct Permit<'a> {
     pub(super) log: &'a Log,
     pub(super) durability: Durability,
-    room: Option<Room>,
+    room: Option<PermitBytes>,
 }
 
 impl<'a> Permit<'a> {
-    pub(crate) fn new(log: &'a Log, durability: Durability, room: Room) -> Permit<'a> {
+    pub(crate) fn new(log: &'a Log, durability: Durability, room: PermitBytes) -> Permit<'a> {
         Permit { log, durability, room: Some(room) }
     }
 
@@ -78,7 +78,7 @@ impl<'a> Permit<'a> {
     }
 
     /// Its room, if that is enough for these records.
-    pub(super) fn room_for(&self, payload: &Payload<'_>) -> Result<Option<Room>> {
+    pub(super) fn room_for(&self, payload: &Payload<'_>) -> Result<Option<PermitBytes>> {
         let (bytes, limit) = (payload.len() - RECORD_HEAD_SIZE, self.bytes());
         if bytes > limit {
             return Err(Error::RecordTooLarge { bytes: bytes as u64, limit: limit as u64 });

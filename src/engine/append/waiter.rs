@@ -1,5 +1,4 @@
-//! Waiting for room in the queue: the same for a thread and a task. Both have a place in one line,
-//! and a waker.
+//! A waiter for queue capacity. Threads and tasks share one wait list, and each has a waker.
 
 use std::task::{Context, Poll};
 
@@ -15,7 +14,7 @@ use crate::wakers::may_block;
 
 /// The turn of somebody who wants room in the queue: a place in the line, if there is none at once.
 /// The place is left whatever happens.
-pub(super) struct Turn<'a> {
+pub(super) struct Waiter<'a> {
     shared: &'a Shared,
     ticket: Option<u64>,
     /// It has room by a permit, and waits for a segment or the end of a rotation.
@@ -31,14 +30,14 @@ pub(super) enum Attempt<'a, T> {
     Wait(RankedGuard<'a, WriteQueue>, u64),
 }
 
-impl<'a> Turn<'a> {
-    pub(super) fn new(shared: &'a Shared) -> Turn<'a> {
-        Turn { shared, ticket: None, has_room: false, refusals_before: None }
+impl<'a> Waiter<'a> {
+    pub(super) fn new(shared: &'a Shared) -> Waiter<'a> {
+        Waiter { shared, ticket: None, has_room: false, refusals_before: None }
     }
 
     /// The turn of somebody who has a permit.
-    pub(super) fn with_room(shared: &'a Shared) -> Turn<'a> {
-        Turn { has_room: true, ..Turn::new(shared) }
+    pub(super) fn with_room(shared: &'a Shared) -> Waiter<'a> {
+        Waiter { has_room: true, ..Waiter::new(shared) }
     }
 
     /// Whether it has no place in the line yet.
@@ -64,11 +63,12 @@ impl<'a> Turn<'a> {
                 Ok(taken) => return Attempt::Done(Ok(taken)),
                 Err(Blocked::Ended(ended)) => return Attempt::Done(Err(ended.into())),
                 Err(Blocked::Numbers) => return Attempt::Done(Err(used_up(&queue))),
-                Err(Blocked::Room) => {
+                Err(Blocked::Capacity) => {
                     if queue.sends_for_room() {
                         self.shared.wake_ring();
                     }
-                    let ticket = *self.ticket.get_or_insert_with(|| queue.line.join(self.has_room));
+                    let ticket =
+                        *self.ticket.get_or_insert_with(|| queue.wait_list.join(self.has_room));
                     return Attempt::Wait(queue, ticket);
                 }
                 Err(Blocked::Segment) => match self.refusals_before {
@@ -81,7 +81,7 @@ impl<'a> Turn<'a> {
                         // What was prepared meanwhile went to somebody else or is too small, so
                         // another one has been asked for: the ring thread may sleep again.
                         let ticket =
-                            *self.ticket.get_or_insert_with(|| queue.line.join(self.has_room));
+                            *self.ticket.get_or_insert_with(|| queue.wait_list.join(self.has_room));
                         if !mutated("handover_ask_in_silence") {
                             self.shared.wake_ring();
                         }
@@ -112,7 +112,7 @@ impl<'a> Turn<'a> {
         match self.attempt(self.shared.queue(), &take) {
             Attempt::Done(result) => Poll::Ready(result),
             Attempt::Wait(queue, ticket) => {
-                drop(self.shared.sleep_in_line(queue, ticket, waker));
+                drop(self.shared.sleep_in_wait_list(queue, ticket, waker));
                 Poll::Pending
             }
         }
@@ -143,8 +143,8 @@ impl<'a> Turn<'a> {
     #[cold]
     fn leave(&mut self, mut queue: RankedGuard<'_, WriteQueue>) {
         let Some(ticket) = self.ticket.take() else { return };
-        let is_behind = queue.line.is_behind(Some(ticket));
-        let waker = queue.line.leave(ticket);
+        let is_behind = queue.wait_list.is_behind(Some(ticket));
+        let waker = queue.wait_list.leave(ticket);
         match is_behind {
             // Those behind it wait for the sleeper before all of them.
             true => drop(queue),
@@ -154,7 +154,7 @@ impl<'a> Turn<'a> {
     }
 }
 
-impl Drop for Turn<'_> {
+impl Drop for Waiter<'_> {
     #[inline]
     fn drop(&mut self) {
         if self.ticket.is_some() && !self.shared.is_forked() {

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use crate::engine::catalog::state_watch::{Truncation, Watch};
+use crate::engine::catalog::state_watch::{StateWatch, Truncation};
 use crate::engine::commit::committer::Shared;
 use crate::engine::commit::sparse_index::BatchPlace;
 use crate::engine::commit::truncations::CutMark;
@@ -16,7 +16,7 @@ use crate::seq::Seq;
 #[derive(Clone)]
 pub(crate) enum Segments {
     /// The segments as recovery found them, and the watch on later truncations.
-    Fixed(Arc<[SegmentInfo]>, Option<Arc<Watch>>),
+    Fixed(Arc<[SegmentInfo]>, Option<Arc<StateWatch>>),
     /// The segments of a log that is open here.
     Live(Arc<Shared>),
 }
@@ -42,7 +42,7 @@ impl Segments {
     pub(crate) fn mark(&self) -> CutMark {
         match self {
             Segments::Fixed(..) => CutMark::default(),
-            Segments::Live(shared) => shared.cuts.mark(),
+            Segments::Live(shared) => shared.truncations.mark(),
         }
     }
 
@@ -50,7 +50,7 @@ impl Segments {
     pub(crate) fn left_since(&self, mark: CutMark) -> Seq {
         let left = match self {
             Segments::Fixed(..) => None,
-            Segments::Live(shared) => shared.cuts.left_since(mark),
+            Segments::Live(shared) => shared.truncations.left_since(mark),
         };
         Seq::new(left.unwrap_or(u64::MAX))
     }
@@ -86,7 +86,7 @@ impl Segments {
     pub(crate) fn place(&self, segment: Seq, seq: Seq) -> Option<BatchPlace> {
         match self {
             Segments::Fixed(..) => None,
-            Segments::Live(shared) => shared.places.before(segment.get(), seq.get()),
+            Segments::Live(shared) => shared.sparse_index.before(segment.get(), seq.get()),
         }
     }
 

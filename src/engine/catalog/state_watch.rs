@@ -20,7 +20,7 @@ use crate::seq::Seq;
 use crate::sync::plain::Mutex;
 
 /// The `state` of a log that another process may be writing.
-pub(crate) struct Watch {
+pub(crate) struct StateWatch {
     file: Box<dyn StorageFile>,
     last: Mutex<Seen>,
 }
@@ -33,9 +33,9 @@ struct Seen {
     left: Option<u64>,
 }
 
-impl Watch {
+impl StateWatch {
     /// Begins to watch; call it before reading any other file. `None` without a valid `state`.
-    pub(crate) fn open(storage: &dyn Storage, shard: ShardId) -> Result<Option<Arc<Watch>>> {
+    pub(crate) fn open(storage: &dyn Storage, shard: ShardId) -> Result<Option<Arc<StateWatch>>> {
         let name = state_name(shard);
         if !list(storage)?.contains(&name) {
             return Ok(None);
@@ -44,7 +44,7 @@ impl Watch {
         let slots = read(&*file)?;
         let Ok((state, _)) = newest(&slots) else { return Ok(None) };
         let last = Mutex::new(Seen { slots, state, left: None });
-        Ok(Some(Arc::new(Watch { file, last })))
+        Ok(Some(Arc::new(StateWatch { file, last })))
     }
 
     /// The truncation that took `seq`, if there was one since.

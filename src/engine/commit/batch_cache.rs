@@ -1,5 +1,4 @@
-//! The newest batches of a log, in memory: those in flight, and as many before them as a limit
-//! allows.
+//! The batch cache: the batches in flight, and the newest durable ones up to a size limit.
 //!
 //! ```text
 //!  blocks   [ gone | 5..9 | 10..][..30 | 31..33 |   ]
@@ -31,7 +30,7 @@ struct Kept {
 }
 
 #[derive(Debug)]
-pub(crate) struct Recent {
+pub(crate) struct BatchCache {
     /// The first record of the first batch, or of the next one.
     first_seq: u64,
     batches: VecDeque<Kept>,
@@ -43,10 +42,10 @@ pub(crate) struct Recent {
     bytes_max: usize,
 }
 
-impl Recent {
-    pub(crate) fn new(first_seq: u64, bytes_max: usize) -> Recent {
+impl BatchCache {
+    pub(crate) fn new(first_seq: u64, bytes_max: usize) -> BatchCache {
         let (batches, blocks) = (VecDeque::new(), VecDeque::new());
-        Recent { first_seq, batches, blocks, begin: 0, end: 0, bytes_max }
+        BatchCache { first_seq, batches, blocks, begin: 0, end: 0, bytes_max }
     }
 
     /// Keeps the next batch. `written` is the last record that the operating system has.

@@ -58,7 +58,7 @@ use crate::engine::commit::pipeline::{Pipeline, Submission};
 use crate::engine::commit::policy::Taker;
 use crate::engine::commit::queue::Next;
 use crate::engine::commit::queue::batch::{Finished, QueuedBatch};
-use crate::engine::commit::shared_state::Board;
+use crate::engine::commit::shared_state::SharedState;
 use crate::engine::commit::sparse_index::{BatchPlace, PlaceStep};
 use crate::engine::metrics::slow::UsualTime;
 use crate::error::Error;
@@ -94,13 +94,13 @@ pub(crate) struct Config {
 
 /// What the handles of a log and its ring thread share.
 pub(crate) struct Shared {
-    board: Board,
+    state: SharedState,
     committer: Ranked<Committer>,
 }
 
 impl Shared {
-    pub(crate) fn new(board: Board, committer: Committer) -> Shared {
-        Shared { board, committer: Ranked::new(Rank::Committer, committer) }
+    pub(crate) fn new(state: SharedState, committer: Committer) -> Shared {
+        Shared { state, committer: Ranked::new(Rank::Committer, committer) }
     }
 
     pub(crate) fn committer(&self) -> RankedGuard<'_, Committer> {
@@ -190,10 +190,10 @@ impl Shared {
 }
 
 impl Deref for Shared {
-    type Target = Board;
+    type Target = SharedState;
 
-    fn deref(&self) -> &Board {
-        &self.board
+    fn deref(&self) -> &SharedState {
+        &self.state
     }
 }
 
@@ -251,24 +251,24 @@ impl Committer {
     }
 
     /// Commits the batch that is due with two blocking calls, on an appender's thread.
-    pub(crate) fn commit_one(&mut self, board: &Board) -> Attempt {
+    pub(crate) fn commit_one(&mut self, shared: &SharedState) -> Attempt {
         if self.failure.is_some() || self.stopping {
             return Attempt::ForTheRing;
         }
-        let mut queue = board.queue();
+        let mut queue = shared.queue();
         debug_assert_eq!(queue.policy.idle_file, self.idle_file());
         // Another batch than expected may be due by now.
         if queue.front_file().is_some_and(|file| queue.policy.idle_file != Some(file)) {
             return Attempt::ForTheRing;
         }
         let taken = queue.take(now(), Taker::Leader);
-        board.release(queue, &taken);
+        shared.release(queue, &taken);
         let batch = match taken {
             Next::Batch(batch) => batch,
             Next::Nothing => return Attempt::Taken,
             Next::NotBefore(time) => return Attempt::NotBefore(time),
         };
-        let (task, write) = self.begin(board, *batch);
+        let (task, write) = self.begin(shared, *batch);
         let Some(commits) = self.files.get(&write.file).and_then(|file| file.commits.as_ref())
         else {
             self.submit(InFlightOp::Write(task), write);
@@ -280,8 +280,8 @@ impl Committer {
                 Err(error) => (Err(error), None),
             };
         let (buf, at) = (Some(write.buf), now());
-        self.wrote(board, task, WriteEnd { result, buf, synced_in, at, by: Taker::Leader });
-        let mut round = self.conclude(board, at, true);
+        self.wrote(shared, task, WriteEnd { result, buf, synced_in, at, by: Taker::Leader });
+        let mut round = self.conclude(shared, at, true);
         round.is_left |= std::mem::take(&mut self.is_noted);
         Attempt::Done(round)
     }
@@ -299,7 +299,7 @@ impl Committer {
     }
 
     /// Seals a batch and enters it into the pipeline.
-    fn begin(&mut self, board: &Board, mut batch: QueuedBatch) -> (BatchWrite, Write) {
+    fn begin(&mut self, shared: &SharedState, mut batch: QueuedBatch) -> (BatchWrite, Write) {
         let now = now();
         let header = BatchHeader {
             unit_log2: self.config.unit.trailing_zeros() as u8,
@@ -314,7 +314,7 @@ impl Committer {
         let place = Place { log: Some(self.config.log_tag), segment: batch.segment };
         let (first_seq, segment, offset) = (batch.first_seq, batch.segment, batch.offset);
         let noted = BatchPlace { first_seq, segment, offset, salt: header.salt };
-        self.place_step.see(&board.places, noted);
+        self.place_step.see(&shared.sparse_index, noted);
         let strategy = batch.sync.then(|| self.selector.next());
         let len = header.frame_bytes() as usize;
         let write_bytes = self.files.get_mut(&batch.file).map_or(len, |file| {
@@ -369,7 +369,7 @@ impl Committer {
     }
 
     /// Takes the end of a batch in.
-    fn wrote(&mut self, board: &Board, write: BatchWrite, end: WriteEnd) {
+    fn wrote(&mut self, shared: &SharedState, write: BatchWrite, end: WriteEnd) {
         let BatchWrite { id, strategy, stats, heads } = write;
         let took = end.at.saturating_duration_since(stats.submitted);
         let lost = mutated("leak_buffers") && end.result.is_err();
@@ -382,12 +382,12 @@ impl Committer {
             return self.fail(error);
         }
         self.pipeline.write_done(id);
-        self.count(board, &stats, strategy, &Cost { took, synced_in: end.synced_in, by: end.by });
+        self.count(shared, &stats, strategy, &Cost { took, synced_in: end.synced_in, by: end.by });
     }
 
     /// Ends a round in which something completed: publishes how far the log is, gives the batches
     /// back to the queue and, if it `may_pass` the lead of the next one, does that.
-    pub(crate) fn conclude(&mut self, board: &Board, at: Instant, may_pass: bool) -> Round {
+    pub(crate) fn conclude(&mut self, shared: &SharedState, at: Instant, may_pass: bool) -> Round {
         let mut reached = None;
         if self.failure.is_none() {
             reached = Some(self.pipeline.advance(&mut self.notifications.acknowledged));
@@ -395,16 +395,16 @@ impl Committer {
         }
         let idle_file = self.idle_file();
         if let Some((written, durable)) = reached {
-            self.publish(board, written, durable, at);
+            self.publish(shared, written, durable, at);
         }
         let may_pass = may_pass && self.outbox.is_empty();
         let wakes_tasks =
             matches!(self.notifications.acknowledged.last(), Some((_, Stage::Synced)))
                 && self.finished.last().is_some_and(|batch| batch.waiters == 0);
-        let mut queue = board.queue();
+        let mut queue = shared.queue();
         queue.policy.idle_file = idle_file;
         if !self.finished.is_empty() && !mutated("handover_keep_room_secret") {
-            self.notifications.room |= !queue.line.is_empty();
+            self.notifications.room |= !queue.wait_list.is_empty();
         }
         for batch in self.finished.drain(..) {
             queue.finish(batch, at);
@@ -419,8 +419,8 @@ impl Committer {
     }
 
     /// Publishes the watermarks if they moved (D1).
-    fn publish(&mut self, board: &Board, written: u64, durable: u64, completed_at: Instant) {
-        let watermarks = &board.watermarks;
+    fn publish(&mut self, shared: &SharedState, written: u64, durable: u64, completed_at: Instant) {
+        let watermarks = &shared.watermarks;
         if (written, durable) == (watermarks.written(), watermarks.durable()) {
             return;
         }

@@ -32,7 +32,7 @@ use std::task::{Poll, Waker};
 use std::time::Instant;
 
 use crate::engine::commit::backlog::{Backlog, Position};
-use crate::engine::commit::yield_policy::Crowd;
+use crate::engine::commit::yield_policy::YieldPolicy;
 use crate::error::{Error, Result};
 use crate::mutation::mutated;
 use crate::sync::atomic::{AtomicU32, Ordering};
@@ -103,7 +103,7 @@ pub(crate) struct Latch {
 pub(crate) struct OfLog {
     /// The log's directory.
     pub(crate) dir: PathBuf,
-    pub(crate) crowd: Crowd,
+    pub(crate) yield_policy: YieldPolicy,
     pub(crate) backlog: Backlog,
     /// The slots of earlier batches, so that a task's waker takes no allocation.
     pub(crate) slots: SlotPool,
@@ -158,7 +158,7 @@ impl Latch {
         self.require_own_process()?;
         may_block()?;
         if let (Waiter::Appender, Some(log)) = (who, &self.log) {
-            log.crowd.give_way(|| self.word.get() >= stage as u32 || self.is_called());
+            log.yield_policy.give_way(|| self.word.get() >= stage as u32 || self.is_called());
             if self.check(stage)? {
                 return Ok(Outcome::Reached);
             }

@@ -10,8 +10,8 @@ use crate::engine::metrics::trace::Event;
 use crate::error::Error;
 
 /// What others are to be told once the committer's lock is released
-/// ([`Board::notify`](crate::engine::commit::shared_state::Board::notify)): whoever is woken may be
-/// foreign code.
+/// ([`SharedState::notify`](crate::engine::commit::shared_state::SharedState::notify)): whoever is
+/// woken may be foreign code.
 #[derive(Debug, Default)]
 #[must_use = "someone waits to hear of it"]
 pub(crate) struct Notifications {

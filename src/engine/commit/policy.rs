@@ -27,8 +27,8 @@
 //! A batch that is due is written by its *leader*, an appender that waits for it anyway: the one
 //! that makes it due, the first one when the hold is over, or the one that is called when the batch
 //! before it is back. The call comes before anybody else is woken. All others follow, and in a
-//! [`crowd`](super::yield_policy) they give way before they sleep. Tasks and tickets cannot lead; their
-//! batches, and large ones, are the ring thread's.
+//! [`yield_policy`](super::yield_policy) they give way before they sleep. Tasks and tickets cannot
+//! lead; their batches, and large ones, are the ring thread's.
 
 mod delay;
 mod ring;

@@ -45,10 +45,10 @@ use crate::buf::{AlignedBuf, BufPool, prefetch_after};
 use crate::engine::commit::latch::{Latch, OfLog};
 use crate::engine::commit::policy::{CommitPolicy, Completed, Due, Role, Taker};
 use crate::engine::commit::queue::batch::{Arrival, Blocked, Ended, Finished, QueuedBatch};
-use crate::engine::commit::queue::capacity::{Held, Purpose, Reserve, Room};
+use crate::engine::commit::queue::capacity::{OutstandingPermits, PermitBytes, Purpose, Reserve};
 use crate::engine::commit::queue::limits::Limits;
-use crate::engine::commit::queue::wait_list::Line;
-use crate::engine::commit::yield_policy::Trials;
+use crate::engine::commit::queue::wait_list::WaitList;
+use crate::engine::commit::yield_policy::YieldTuner;
 use crate::error::Error;
 use crate::format::{HEADER_SIZE, RECORD_HEAD_SIZE};
 use crate::io::FileId;
@@ -100,7 +100,7 @@ pub(crate) struct WriteQueue {
     batches: VecDeque<QueuedBatch>,
     /// The threads that wait for batches in flight.
     threads_in_flight: u64,
-    trials: Trials,
+    trials: YieldTuner,
     next_seq: u64,
     /// How often the end of the log was cut off, counted round and round.
     cuts: u16,
@@ -124,9 +124,9 @@ pub(crate) struct WriteQueue {
     ended: Option<Ended>,
     pub(crate) policy: CommitPolicy,
     /// Threads and tasks that wait for room.
-    pub(crate) line: Line,
+    pub(crate) wait_list: WaitList,
     /// Room that permits have.
-    held: Held,
+    held: OutstandingPermits,
 }
 
 impl WriteQueue {
@@ -141,7 +141,7 @@ impl WriteQueue {
             heads: Vec::new(),
             batches: VecDeque::new(),
             threads_in_flight: 0,
-            trials: Trials::default(),
+            trials: YieldTuner::default(),
             next_seq,
             cuts: 0,
             of_log: Arc::default(),
@@ -156,8 +156,8 @@ impl WriteQueue {
             refusals: 0,
             refusal: None,
             ended: None,
-            line: Line::default(),
-            held: Held::default(),
+            wait_list: WaitList::default(),
+            held: OutstandingPermits::default(),
         }
     }
 
@@ -176,7 +176,7 @@ impl WriteQueue {
             return Err(Blocked::Ended(ended.clone()));
         }
         if self.policy.frozen > 0 {
-            return Err(Blocked::Room);
+            return Err(Blocked::Capacity);
         }
         let Some(next_seq) = self.next_seq.checked_add(u64::from(records)) else {
             return Err(Blocked::Numbers);
@@ -190,7 +190,7 @@ impl WriteQueue {
         } else if let Some(room) = room {
             self.held.give_back(room);
         }
-        let Some(batch) = self.batches.back_mut() else { return Err(Blocked::Room) };
+        let Some(batch) = self.batches.back_mut() else { return Err(Blocked::Capacity) };
         // Before the copy: an atomic operation waits for all stores before it.
         let (latch, segment) = (Arc::clone(&batch.latch), batch.segment);
         let at = batch.end;
@@ -261,7 +261,7 @@ impl WriteQueue {
         bytes: usize,
         ticket: Option<u64>,
         purpose: Purpose,
-        room: Option<Room>,
+        room: Option<PermitBytes>,
         now: Instant,
     ) -> Result<(), Blocked> {
         let need = HEADER_SIZE + bytes;
@@ -288,12 +288,12 @@ impl WriteQueue {
         let may_take = match is_permitted {
             true => self.pool.has_small_room(need, held),
             false => {
-                let is_behind = self.line.is_behind(ticket) && !mutated("overtake_who_waits");
+                let is_behind = self.wait_list.is_behind(ticket) && !mutated("overtake_who_waits");
                 !is_behind && self.pool.has_room(need, held)
             }
         };
         if !may_take {
-            return Err(Blocked::Room);
+            return Err(Blocked::Capacity);
         }
         if !(self.reserve.lets_in(purpose) && self.fits_active(need as u64)) {
             let need = match held {
@@ -310,11 +310,11 @@ impl WriteQueue {
         self.close_open();
         let (Some(active), Some(buf)) = (&self.active, self.pool.take(need, held, self.is_large))
         else {
-            return Err(Blocked::Room);
+            return Err(Blocked::Capacity);
         };
         // Usual buffers may be larger than the batch limit (they are aligned), never smaller.
         let usual = self.limits.batch_bytes.max(need).min(buf.len());
-        if !self.limits.batch_delay.is_zero() && !self.line.is_empty() {
+        if !self.limits.batch_delay.is_zero() && !self.wait_list.is_empty() {
             // Somebody waits for the memory that it takes.
             self.policy.hurry(self.next_seq);
         }
@@ -383,12 +383,12 @@ impl WriteQueue {
         };
         let (waiting, queued_threads) = (all(|batch| batch.appends), all(|batch| batch.waiters));
         let threads = self.threads_in_flight + queued_threads;
-        let delay = batch.took + self.of_log.crowd.take_stall();
+        let delay = batch.took + self.of_log.yield_policy.take_stall();
         let gives_way = self.trials.completed(batch.waiters.into(), threads, now, delay);
-        self.of_log.crowd.set(gives_way);
+        self.of_log.yield_policy.set(gives_way);
         self.threads_in_flight = self.threads_in_flight.saturating_sub(batch.waiters.into());
         // A hold would use up the turns of a crowd, and keep the memory that others wait for.
-        let may_hold = !gives_way && self.line.is_empty();
+        let may_hold = !gives_way && self.wait_list.is_empty();
         // A thread does not wait for an executor.
         let backlog = Some(self.of_log.backlog.take()).filter(|_| queued_threads == 0).unwrap_or(0);
         let (appends, took) = (batch.appends.into(), batch.took);

@@ -21,7 +21,7 @@ use std::time::{Duration, Instant};
 use crate::engine::commit::committer::{Committer, Shared};
 use crate::engine::commit::ring_thread::control::Control;
 use crate::engine::commit::ring_thread::spin::Spin;
-use crate::engine::commit::ring_thread::watermark_writer::Notes;
+use crate::engine::commit::ring_thread::watermark_writer::WatermarkWriter;
 use crate::error::{Error, Result};
 use crate::io::{Completion, IoQueue, LockGuard};
 use crate::mutation::mutated;
@@ -35,7 +35,7 @@ pub(crate) struct RingThread<Q> {
     shared: Arc<Shared>,
     io: Q,
     controls: Receiver<Control>,
-    notes: Notes,
+    notes: WatermarkWriter,
     /// It runs on a thread of its own, which may block.
     has_thread: bool,
     /// The last round woke tasks, which may come back at once.
@@ -55,7 +55,7 @@ impl<Q: IoQueue> RingThread<Q> {
         shared: Arc<Shared>,
         io: Q,
         controls: Receiver<Control>,
-        notes: Notes,
+        notes: WatermarkWriter,
         has_thread: bool,
     ) -> RingThread<Q> {
         let spins = has_thread && shared.queue().policy.gathers();

@@ -1,22 +1,22 @@
-//! What every thread of a log may lock: the queue, the segments, the metrics; and what it reads
-//! without a lock.
+//! The state that all threads of a log share: the queue, the segments, the metrics and the
+//! watermarks.
 //!
 //! Lock order: the queue before the segments, the metrics or the recent batches, which are leaves.
 //! The queue is locked for about the length of one copy, and nothing across a wake. A thread that
-//! has one of these locks cannot take the committer's, which comes first: a [`Board`] does not lead
-//! to it.
+//! has one of these locks cannot take the committer's, which comes first: a [`SharedState`] does
+//! not lead to it.
 
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::task::Waker;
 
-use crate::engine::commit::batch_cache::Recent;
+use crate::engine::commit::batch_cache::BatchCache;
 use crate::engine::commit::queue::batch::Ended;
 use crate::engine::commit::queue::{Next, WriteQueue};
 use crate::engine::commit::ring_thread::control::Control;
-use crate::engine::commit::sparse_index::Places;
-use crate::engine::commit::truncations::Cuts;
+use crate::engine::commit::sparse_index::SparseIndex;
+use crate::engine::commit::truncations::Truncations;
 use crate::engine::commit::watermarks::Watermarks;
 use crate::engine::metrics::Metrics;
 #[cfg(feature = "metrics")]
@@ -33,16 +33,16 @@ use crate::sync::{CachePadded, Rank, Ranked, RankedGuard, thread};
 use crate::sys;
 use crate::wakers::{run_foreign, waker_of};
 
-pub(crate) struct Board {
+pub(crate) struct SharedState {
     pub(crate) dir: PathBuf,
     queue: CachePadded<Ranked<WriteQueue>>,
     pub(crate) watermarks: Watermarks,
     /// What was cut off the end.
-    pub(crate) cuts: Cuts,
+    pub(crate) truncations: Truncations,
     /// Where some batches lie.
-    pub(crate) places: Places,
+    pub(crate) sparse_index: SparseIndex,
     /// The newest batches, in a log that keeps them.
-    pub(crate) recent: OnceLock<CachePadded<RwLock<Recent>>>,
+    pub(crate) batch_cache: OnceLock<CachePadded<RwLock<BatchCache>>>,
     segments: Ranked<Vec<SegmentInfo>>,
     metrics: Ranked<Metrics>,
     /// Retired files that may become spares.
@@ -57,28 +57,28 @@ pub(crate) struct Board {
     forks: u32,
 }
 
-impl Board {
+impl SharedState {
     pub(crate) fn new(
         dir: PathBuf,
         shard: ShardId,
         queue: WriteQueue,
         segments: Vec<SegmentInfo>,
-        places: Places,
+        sparse_index: SparseIndex,
         controls: Sender<Control>,
         wake: Arc<dyn Wake>,
-    ) -> Board {
+    ) -> SharedState {
         let durable_seq = queue.appended_seq();
         #[cfg(not(feature = "metrics"))]
         let _not_reported = shard;
-        Board {
+        SharedState {
             #[cfg(feature = "metrics")]
             exporter: Exporter::new(&dir, shard),
             dir,
             queue: CachePadded(Ranked::new(Rank::Queue, queue)),
             watermarks: Watermarks::new(durable_seq),
-            cuts: Cuts::default(),
-            places,
-            recent: OnceLock::new(),
+            truncations: Truncations::default(),
+            sparse_index,
+            batch_cache: OnceLock::new(),
             segments: Ranked::new(Rank::Leaf, segments),
             metrics: Ranked::new(Rank::Leaf, Metrics::default()),
             recycled: Ranked::new(Rank::Leaf, Vec::new()),
@@ -96,15 +96,17 @@ impl Board {
 
     /// Releases the queue after a `take`. In a log that keeps recent batches, this one goes there.
     pub(crate) fn release(&self, queue: RankedGuard<'_, WriteQueue>, taken: &Next) {
-        let (Next::Batch(batch), Some(recent)) = (taken, self.recent.get()) else { return };
+        let (Next::Batch(batch), Some(batch_cache)) = (taken, self.batch_cache.get()) else {
+            return;
+        };
         if mutated("let_go_before_the_cache") {
             drop(queue);
             thread::yield_now();
-            return recent.write().keep(batch, self.watermarks.written());
+            return batch_cache.write().keep(batch, self.watermarks.written());
         }
-        let mut recent = recent.write();
+        let mut batch_cache = batch_cache.write();
         drop(queue);
-        recent.keep(batch, self.watermarks.written());
+        batch_cache.keep(batch, self.watermarks.written());
     }
 
     /// The live segments, oldest first; the active one has no last sequence number.
@@ -142,21 +144,21 @@ impl Board {
         queue: RankedGuard<'a, WriteQueue>,
         ticket: u64,
     ) -> RankedGuard<'a, WriteQueue> {
-        drop(self.sleep_in_line(queue, ticket, waker_of(thread::current())));
+        drop(self.sleep_in_wait_list(queue, ticket, waker_of(thread::current())));
         thread::park();
         self.queue()
     }
 
     /// Releases the queue; `waker` is called when it may be the turn of the one with this ticket.
     /// The waker that it replaces is returned, to be dropped without a lock.
-    pub(crate) fn sleep_in_line(
+    pub(crate) fn sleep_in_wait_list(
         &self,
         mut queue: RankedGuard<'_, WriteQueue>,
         ticket: u64,
         waker: Waker,
     ) -> Option<Waker> {
-        let before = queue.line.sleep(ticket, waker);
-        let asks = queue.line.asks_for_watch();
+        let before = queue.wait_list.sleep(ticket, waker);
+        let asks = queue.wait_list.asks_for_watch();
         drop(queue);
         if asks {
             self.wake_ring();
@@ -166,7 +168,7 @@ impl Board {
 
     /// Releases the queue and wakes the first of those who wait for room in it.
     pub(crate) fn announce_room(&self, mut queue: RankedGuard<'_, WriteQueue>) {
-        let (first, asks) = (queue.line.first(), queue.line.asks_for_watch());
+        let (first, asks) = (queue.wait_list.first(), queue.wait_list.asks_for_watch());
         drop(queue);
         wake(first);
         if asks {
@@ -178,7 +180,8 @@ impl Board {
     /// rule with room.
     pub(crate) fn announce_left(&self, mut queue: RankedGuard<'_, WriteQueue>) {
         let has_ample_room = queue.has_ample_room();
-        let (next, asks) = (queue.line.followers(has_ample_room), queue.line.asks_for_watch());
+        let (next, asks) =
+            (queue.wait_list.followers(has_ample_room), queue.wait_list.asks_for_watch());
         drop(queue);
         if !mutated("leave_the_line_in_silence") {
             wake(next);
@@ -190,7 +193,7 @@ impl Board {
 
     /// Releases the queue and wakes everyone who waits for room: there will be none.
     pub(crate) fn announce_end(&self, mut queue: RankedGuard<'_, WriteQueue>) {
-        let all: Vec<Waker> = std::iter::from_fn(|| queue.line.next()).collect();
+        let all: Vec<Waker> = std::iter::from_fn(|| queue.wait_list.next()).collect();
         drop(queue);
         wake(all);
     }

@@ -1,5 +1,4 @@
-//! Where some batches lie, so that a reader that begins in the middle of a segment need not scan it
-//! from its beginning.
+//! A sparse index of batch offsets, so that a reader can start in the middle of a segment.
 //!
 //! ```text
 //! segment  |b|b|b|b|b|b|b|b|b|b|b|b|b|b|b|b|..
@@ -42,16 +41,16 @@ pub(crate) struct BatchPlace {
 
 /// The noted batches of a log, ascending.
 #[derive(Debug)]
-pub(crate) struct Places {
+pub(crate) struct SparseIndex {
     step: AtomicU64,
     noted: Mutex<Vec<BatchPlace>>,
 }
 
-impl Places {
+impl SparseIndex {
     /// No notes yet, for a log with segments of so many bytes.
-    pub(crate) fn new(segment_bytes: u64) -> Places {
+    pub(crate) fn new(segment_bytes: u64) -> SparseIndex {
         let step = (segment_bytes / PLACES_PER_SEGMENT).clamp(STEP_BYTES_MIN, STEP_BYTES_MAX);
-        Places { step: AtomicU64::new(step), noted: Mutex::default() }
+        SparseIndex { step: AtomicU64::new(step), noted: Mutex::default() }
     }
 
     /// The least distance from one note to the next.
@@ -104,14 +103,14 @@ pub(crate) struct PlaceStep {
 
 impl PlaceStep {
     /// Notes the batch, if the last note is far enough behind it.
-    pub(crate) fn see(&mut self, places: &Places, place: BatchPlace) {
+    pub(crate) fn see(&mut self, sparse_index: &SparseIndex, place: BatchPlace) {
         if self.segment != place.segment {
             // The beginning of a segment needs no note.
-            *self = PlaceStep { segment: place.segment, next: places.step() };
+            *self = PlaceStep { segment: place.segment, next: sparse_index.step() };
         }
         if place.offset >= self.next {
-            self.next = place.offset + places.step();
-            places.note(place);
+            self.next = place.offset + sparse_index.step();
+            sparse_index.note(place);
         }
     }
 }
@@ -120,38 +119,38 @@ impl PlaceStep {
 mod tests {
     use super::*;
 
-    fn see(places: &Places, step: &mut PlaceStep, segment: u64, batches: u64) {
+    fn see(sparse_index: &SparseIndex, step: &mut PlaceStep, segment: u64, batches: u64) {
         for n in 0..batches {
             let place = BatchPlace { first_seq: segment + n, segment, offset: n * 512, salt: 9 };
-            step.see(places, place);
+            step.see(sparse_index, place);
         }
     }
 
     #[test]
     fn a_record_is_found_from_a_batch_of_its_segment_at_most_a_step_away() {
-        let (places, mut step) = (Places::new(1 << 17), PlaceStep::default());
-        assert_eq!(places.step(), 1024);
-        see(&places, &mut step, 1, 256);
-        see(&places, &mut step, 257, 256);
+        let (sparse_index, mut step) = (SparseIndex::new(1 << 17), PlaceStep::default());
+        assert_eq!(sparse_index.step(), 1024);
+        see(&sparse_index, &mut step, 1, 256);
+        see(&sparse_index, &mut step, 257, 256);
         for seq in 1..=512 {
             let segment = if seq <= 256 { 1 } else { 257 };
-            let from = places.before(segment, seq).map_or(segment, |place| place.first_seq);
+            let from = sparse_index.before(segment, seq).map_or(segment, |place| place.first_seq);
             assert!(from <= seq && seq - from <= 2, "{seq}: {from}");
         }
-        places.forget_after(300);
-        assert!(places.before(257, 400).unwrap().first_seq <= 300);
-        places.forget_before(257);
-        assert_eq!(places.before(1, 100), None);
-        assert!(places.before(257, 300).is_some());
+        sparse_index.forget_after(300);
+        assert!(sparse_index.before(257, 400).unwrap().first_seq <= 300);
+        sparse_index.forget_before(257);
+        assert_eq!(sparse_index.before(1, 100), None);
+        assert!(sparse_index.before(257, 300).is_some());
     }
 
     #[test]
     fn memory_is_bounded_however_long_the_log_is() {
-        let (places, mut step) = (Places::new(128), PlaceStep::default());
-        see(&places, &mut step, 1, 100_000);
-        assert!(places.noted.lock().len() <= PLACES_MAX);
+        let (sparse_index, mut step) = (SparseIndex::new(128), PlaceStep::default());
+        see(&sparse_index, &mut step, 1, 100_000);
+        assert!(sparse_index.noted.lock().len() <= PLACES_MAX);
         for seq in (1..=100_000).step_by(997) {
-            let from = places.before(1, seq).map_or(1, |place| place.first_seq);
+            let from = sparse_index.before(1, seq).map_or(1, |place| place.first_seq);
             assert!(seq - from <= 64, "{seq}: {from}");
         }
     }

@@ -15,7 +15,7 @@ use std::time::{Duration, Instant};
 use super::pipeline::{Action, Pipeline, Submission};
 use super::policy::{RingState, Role, Taker};
 use super::queue::batch::{Arrival, Blocked, Finished, QueuedBatch};
-use super::queue::capacity::{Purpose, ReserveLimits, Room};
+use super::queue::capacity::{PermitBytes, Purpose, ReserveLimits};
 use super::queue::limits::Limits;
 use super::queue::{Next, Placed, WriteQueue};
 use crate::engine::commit::latch::Stage;
@@ -158,28 +158,28 @@ fn records_share_a_batch_until_it_is_taken() {
 #[test]
 fn who_waits_for_room_is_not_overtaken_by_those_who_need_less() {
     let mut queue = queue_with_segment(Limits { segment_bytes: 1 << 20, ..limits() });
-    let is_full = |placed: &Result<Placed, Blocked>| matches!(placed, Err(Blocked::Room));
+    let is_full = |placed: &Result<Placed, Blocked>| matches!(placed, Err(Blocked::Capacity));
     let mut in_flight = Vec::new();
     while push(&mut queue, 8000).is_ok() {
         in_flight.push(take(&mut queue).unwrap());
     }
     assert_eq!(in_flight.len(), 4, "the memory is used up");
-    let [large, second] = [(); 2].map(|()| queue.line.join(false));
-    queue.line.sleep(second, Waker::noop().clone());
+    let [large, second] = [(); 2].map(|()| queue.wait_list.join(false));
+    queue.wait_list.sleep(second, Waker::noop().clone());
     for left in (0..4).rev() {
-        queue.line.sleep(large, Waker::noop().clone());
+        queue.wait_list.sleep(large, Waker::noop().clone());
         give_back(&mut queue, *in_flight.pop().unwrap());
-        assert!(queue.line.first().is_some(), "{left} left");
+        assert!(queue.wait_list.first().is_some(), "{left} left");
         // There is room for these, and nobody may take it.
         assert!(is_full(&push(&mut queue, 100)) && is_full(&push_in_line(&mut queue, 100, second)));
         assert_eq!(push_in_line(&mut queue, 30_000, large).is_ok(), left == 0, "{left} left");
     }
-    queue.line.leave(large);
-    assert!(!queue.line.is_empty(), "somebody else is the first now");
+    queue.wait_list.leave(large);
+    assert!(!queue.wait_list.is_empty(), "somebody else is the first now");
     let large = take(&mut queue).unwrap();
     give_back(&mut queue, *large);
     assert!(push_in_line(&mut queue, 100, second).is_ok());
-    queue.line.leave(second);
+    queue.wait_list.leave(second);
     assert!(push(&mut queue, 100).is_ok(), "the batch is open");
 }
 
@@ -308,13 +308,13 @@ fn memory_is_bounded_and_one_large_record_passes_alone() {
     let limits = Limits { queue_bytes: 8192, segment_bytes: 1 << 20, ..limits() };
     let mut queue = queue_with_segment(limits);
     push(&mut queue, 8128).unwrap();
-    assert!(matches!(push(&mut queue, 8000), Err(Blocked::Room)));
+    assert!(matches!(push(&mut queue, 8000), Err(Blocked::Capacity)));
     assert_eq!(queue.queued_bytes(), 8192);
     let batch = take(&mut queue).unwrap();
-    assert!(matches!(push(&mut queue, 100), Err(Blocked::Room)), "it is still in flight");
+    assert!(matches!(push(&mut queue, 100), Err(Blocked::Capacity)), "it is still in flight");
     give_back(&mut queue, *batch);
     push(&mut queue, 100_000).unwrap();
-    assert!(matches!(push(&mut queue, 100_000), Err(Blocked::Room)));
+    assert!(matches!(push(&mut queue, 100_000), Err(Blocked::Capacity)));
 }
 
 #[test]

@@ -1,4 +1,4 @@
-//! The cuts of an open log's end, for the readers beside them.
+//! Truncations of an open log's end, as concurrent readers see them.
 //!
 //! 1. A cut is counted before it changes anything. If a reader sees the same count after a read as
 //!    before it, it has read no record that replaced a removed one.
@@ -16,7 +16,7 @@ const CUTS_KEPT: usize = 64;
 
 /// The cuts of a log since it was opened.
 #[derive(Debug, Default)]
-pub(crate) struct Cuts {
+pub(crate) struct Truncations {
     count: AtomicU64,
     list: Mutex<List>,
 }
@@ -41,13 +41,13 @@ pub(crate) struct CutMark {
     limit: Option<u64>,
 }
 
-impl Cuts {
+impl Truncations {
     fn list(&self) -> MutexGuard<'_, List> {
         self.list.lock()
     }
 
-    /// From now on, a reader that began before [`Cuts::finish`] shows no record after `seq`.
-    /// Returns what [`Cuts::cancel`] needs.
+    /// From now on, a reader that began before [`Truncations::finish`] shows no record after `seq`.
+    /// Returns what [`Truncations::cancel`] needs.
     pub(crate) fn begin(&self, seq: u64) -> Earlier {
         let mut list = self.list();
         let before = Earlier(list.cuts.clone());
@@ -99,7 +99,7 @@ mod tests {
 
     #[test]
     fn the_lowest_cut_since_a_mark_counts_however_many_there_were() {
-        let cuts = Cuts::default();
+        let cuts = Truncations::default();
         let mut marks = Vec::new();
         let positions: Vec<u64> = (0..300).map(|n| 1000 + n * 37 % 91 + n).collect();
         for &position in &positions {
@@ -119,7 +119,7 @@ mod tests {
 
     #[test]
     fn nobody_begins_to_read_behind_a_cut_that_is_under_way() {
-        let cuts = Cuts::default();
+        let cuts = Truncations::default();
         let _before = cuts.begin(5);
         let mark = cuts.mark();
         cuts.finish();
@@ -128,7 +128,7 @@ mod tests {
 
     #[test]
     fn a_cut_that_was_cancelled_ends_no_reader_and_hides_no_earlier_one() {
-        let cuts = Cuts::default();
+        let cuts = Truncations::default();
         let first = cuts.mark();
         let _before = cuts.begin(8);
         cuts.finish();

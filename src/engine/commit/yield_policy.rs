@@ -1,4 +1,4 @@
-//! What an appender does in a crowd before it falls asleep: it gives way, if that is faster.
+//! The yield policy: under contention an appender yields before it sleeps, if that is faster.
 //!
 //! To put a thread to sleep and to wake it takes longer than its append. For a few threads that
 //! does not matter, because the disk takes longer still. In a crowd the processors do nothing else.
@@ -7,10 +7,11 @@
 //!
 //! That can double the rate. But a busy program on the same processor may get a whole time slice
 //! for each turn, and then the rate falls to a third. It depends on the kernel's scheduler, so
-//! [`Trials`] measures it: now and then it tries the other way for one period, and keeps the
+//! [`YieldTuner`] measures it: now and then it tries the other way for one period, and keeps the
 //! better.
 //!
-//! Threading: any. [`Crowd`] is a hint: whatever it says, whoever gave way looks again and sleeps.
+//! Threading: any. [`YieldPolicy`] is a hint: whatever it says, whoever gave way looks again and
+//! sleeps.
 
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
@@ -42,13 +43,13 @@ const CLEAR_LOSS_COUNTS: u32 = 4;
 
 /// Whether the appenders of a log give way.
 #[derive(Debug, Default)]
-pub(crate) struct Crowd {
+pub(crate) struct YieldPolicy {
     gives_way: AtomicBool,
     /// The longest that it took one of them, in whole milliseconds.
     stall_millis: AtomicU64,
 }
 
-impl Crowd {
+impl YieldPolicy {
     pub(crate) fn set(&self, gives_way: bool) {
         self.gives_way.store(gives_way, Ordering::Relaxed);
     }
@@ -79,7 +80,7 @@ impl Crowd {
 
 /// Finds out whether giving way is faster. Pure: it is told the time.
 #[derive(Debug, Default)]
-pub(crate) struct Trials {
+pub(crate) struct YieldTuner {
     /// To sleep at once proved better.
     prefers_sleep: bool,
     /// This period tries the other way.
@@ -101,7 +102,7 @@ struct Period {
     appends: u64,
 }
 
-impl Trials {
+impl YieldTuner {
     /// A batch of so many blocking `appends` was finished, when so many threads were `waiting`,
     /// with its own. The flush and giving way explain an absence as long as `delay`. Returns
     /// whether appenders give way from now on.
@@ -164,32 +165,32 @@ mod tests {
 
     #[test]
     fn appenders_give_way_in_a_crowd_alone_and_no_longer_than_they_must() {
-        let (crowd, mut trials) = (Crowd::default(), Trials::default());
+        let (yield_policy, mut trials) = (YieldPolicy::default(), YieldTuner::default());
         for (waiting, over_at, turns) in [(CROWD - 1, 99, 0), (CROWD, 99, TURNS), (CROWD, 2, 2)] {
-            crowd.set(trials.completed(1, waiting, Instant::now(), Duration::ZERO));
+            yield_policy.set(trials.completed(1, waiting, Instant::now(), Duration::ZERO));
             let looks = Cell::new(0);
-            crowd.give_way(|| looks.replace(looks.get() + 1) + 1 == over_at);
+            yield_policy.give_way(|| looks.replace(looks.get() + 1) + 1 == over_at);
             assert_eq!(looks.get(), turns);
         }
     }
 
     #[test]
     fn a_stall_is_told_once() {
-        let (crowd, stall) = (Crowd::default(), Duration::from_millis(2));
-        crowd.set(true);
-        crowd.give_way(|| {
+        let (yield_policy, stall) = (YieldPolicy::default(), Duration::from_millis(2));
+        yield_policy.set(true);
+        yield_policy.give_way(|| {
             let since = Instant::now();
             while since.elapsed() < stall {}
             true
         });
-        assert!(crowd.take_stall() >= stall);
-        assert_eq!(crowd.take_stall(), Duration::ZERO);
+        assert!(yield_policy.take_stall() >= stall);
+        assert_eq!(yield_policy.take_stall(), Duration::ZERO);
     }
 
     #[test]
     fn a_way_that_is_much_slower_is_tried_less_often() {
         let tries = |rate: f64| {
-            let mut trials = Trials::default();
+            let mut trials = YieldTuner::default();
             let gave_way = (0..50).filter(|_| {
                 trials.judge(if trials.gives_way() { rate } else { 1.0 });
                 trials.gives_way()
@@ -201,7 +202,7 @@ mod tests {
 
     #[test]
     fn a_way_that_has_just_lost_clearly_is_not_tried_again_at_once() {
-        let mut trials = Trials::default();
+        let mut trials = YieldTuner::default();
         let gave_way = (0..16).filter(|_| {
             let gives_way = trials.gives_way();
             trials.judge(if gives_way { 0.3 } else { 1.0 });
@@ -212,7 +213,7 @@ mod tests {
 
     #[test]
     fn a_long_stall_from_giving_way_is_no_pause() {
-        let (mut trials, mut now, mut gives_way) = (Trials::default(), Instant::now(), false);
+        let (mut trials, mut now, mut gives_way) = (YieldTuner::default(), Instant::now(), false);
         let gave_way = (0..10_000).filter(|_| {
             let stall = if gives_way { 2 * PAUSE } else { Duration::ZERO };
             now += stall + Duration::from_micros(200);
@@ -227,7 +228,8 @@ mod tests {
     #[test]
     fn a_crowd_takes_the_faster_way_as_neighbours_come_and_go_also_in_bursts() {
         for burst in [u32::MAX, 200, 50] {
-            let (mut trials, mut now, mut gives_way) = (Trials::default(), Instant::now(), false);
+            let (mut trials, mut now, mut gives_way) =
+                (YieldTuner::default(), Instant::now(), false);
             // The microseconds of a batch if appenders give way. It takes 200 if they sleep.
             for (micros, pays) in [(100, true), (600, false), (150, true), (200, false)] {
                 let mut right = 0;

@@ -173,7 +173,7 @@ impl Log {
     pub(crate) fn backup_below(&self, target: &Path, inner: Option<&str>) -> Result<BackupReport> {
         may_block()?;
         self.check()?;
-        let (mark, written_seq) = (self.shared().cuts.mark(), self.written_seq());
+        let (mark, written_seq) = (self.shared().truncations.mark(), self.written_seq());
         let storage = Arc::clone(&self.inner.storage);
         let log = Some((self, mark, written_seq));
         back_up(&BackupSource { storage, shard: self.options().shard, log }, target, inner)
@@ -193,7 +193,7 @@ impl BackupSource<'_> {
     /// The last record that the copy must have.
     fn needed_seq(&self) -> Seq {
         let Some((log, mark, written_seq)) = self.log else { return Seq::NONE };
-        let left = log.shared().cuts.left_since(mark).map_or(written_seq, Seq::new);
+        let left = log.shared().truncations.left_since(mark).map_or(written_seq, Seq::new);
         left.min(written_seq)
     }
 

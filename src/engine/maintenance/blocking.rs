@@ -1,4 +1,4 @@
-//! Notes in `state` for tasks: checkpoints and votes that block no thread of a runtime.
+//! Checkpoints and votes for tasks: the blocking write of `state` runs on another thread.
 //!
 //! A note is a blocking write and a sync, and may have to wait for a truncation. It is rare, so
 //! each has a thread of its own for as long as it takes.

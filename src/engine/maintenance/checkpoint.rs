@@ -1,4 +1,4 @@
-//! Notes of the log's user: checkpoints in `state`, and acknowledged losses.
+//! Stores checkpoints and votes in `state`, and acknowledges losses.
 
 use std::time::SystemTime;
 

@@ -252,7 +252,7 @@ impl Log {
         debug_assert!(is_noted || mutated("truncate_without_state"), "T1");
         self.show_checkpoint(file.current());
         self.shared().segments().drain(..freed.len());
-        self.shared().places.forget_before(first_seq.get());
+        self.shared().sparse_index.forget_before(first_seq.get());
         self.inner.files.retain(|kept| kept >= first_seq);
         let removed = self.remove_or_recycle(freed);
         self.shared().or_poison(removed)
@@ -362,11 +362,11 @@ impl Log {
         state.last_seq = seq.get();
         state.clean = false;
         let shared = self.shared();
-        let before = shared.cuts.begin(seq.get());
+        let before = shared.truncations.begin(seq.get());
         let written = self.write_state(&mut file, state);
         if matches!(written, Err(Error::NoSpace { .. })) {
             // After any other failure the cut may count, so readers go on as if it did.
-            shared.cuts.cancel(before);
+            shared.truncations.cancel(before);
         }
         written?;
         debug_assert!(file.current().cutting || mutated("forget_cut"), "T2");
@@ -374,13 +374,13 @@ impl Log {
         let storage = &*self.inner.storage;
         shared.or_poison(repair::carry_out(storage, &planned.plan, Some(&mut file)))?;
         *shared.segments() = planned.kept;
-        shared.places.forget_after(seq.get());
+        shared.sparse_index.forget_after(seq.get());
         self.inner.files.retain(|_| false);
         let (reply, answer) = bounded(1);
         shared.control(Control::Reset(seq.get(), count, reply));
         self.inner.run_until(|| !answer.is_empty());
         let _ = answer.recv();
-        shared.cuts.finish();
+        shared.truncations.finish();
         drop(frozen);
         Ok(())
     }

@@ -1,4 +1,4 @@
-//! What a log tells a subscriber of the crate `tracing`; without that feature, nothing.
+//! Events for the crate `tracing`. Without that feature they compile to nothing.
 //!
 //! A subscriber is foreign code. So whatever holds a lock only notes an event, and it is told with
 //! everything else that others have to hear ([`Notifications`]).

@@ -4,12 +4,12 @@
 //!   queue ──> recent ──> only on the disk
 //! ```
 //!
-//! An append does nothing for this. Whoever takes a batch for the disk locks the [`Recent`] batches
+//! An append does nothing for this. Whoever takes a batch for the disk locks the [`BatchCache`]
 //! before it releases the queue. So a reader that misses a record in the queue finds it there, or
 //! it is written.
 
 use crate::engine::Log;
-use crate::engine::commit::batch_cache::Recent;
+use crate::engine::commit::batch_cache::BatchCache;
 use crate::engine::record::{Record, RecordRef};
 use crate::error::Result;
 use crate::format::RECORD_HEAD_SIZE;
@@ -26,13 +26,16 @@ impl Log {
     /// Keeps the newest records in memory from now on: so many bytes, and all that are not written
     /// yet. To be called before the first append.
     pub(crate) fn keep_recent(&self, bytes_max: usize) {
-        let recent = Recent::new(self.appended_seq().next().get(), bytes_max);
-        self.shared().recent.get_or_init(|| CachePadded(RwLock::new(recent)));
+        let batch_cache = BatchCache::new(self.appended_seq().next().get(), bytes_max);
+        self.shared().batch_cache.get_or_init(|| CachePadded(RwLock::new(batch_cache)));
     }
 
     /// Whether this record and all later ones are in memory now.
     pub(crate) fn is_recent(&self, seq: Seq) -> bool {
-        self.shared().recent.get().is_some_and(|recent| seq.get() >= recent.read().first_seq())
+        self.shared()
+            .batch_cache
+            .get()
+            .is_some_and(|batch_cache| seq.get() >= batch_cache.read().first_seq())
     }
 
     /// [`read`](Self::read) that looks in memory first, so it finds a record that is not written
@@ -58,8 +61,8 @@ impl Log {
     /// if it has left the memory.
     fn look_at(&self, seq: u64, offset: u64, look: impl FnOnce(&[u8])) -> Result<Option<()>> {
         let shared = self.shared();
-        let Some(recent) = shared.recent.get() else { return Ok(None) };
-        let cached = recent.read();
+        let Some(batch_cache) = shared.batch_cache.get() else { return Ok(None) };
+        let cached = batch_cache.read();
         if seq < cached.next_seq() {
             return Ok(cached.bytes_at(seq, offset).map(look));
         }
@@ -68,7 +71,7 @@ impl Log {
             look(bytes);
             return Ok(Some(()));
         }
-        Ok(recent.read().bytes_at(seq, offset).map(look))
+        Ok(batch_cache.read().bytes_at(seq, offset).map(look))
     }
 }
 

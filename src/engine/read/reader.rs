@@ -6,7 +6,8 @@
 //! - If records are cut off at the end ([`Log::truncate_after`]), it fails where they began. It
 //!   never shows the records that replaced them, and never calls them damage.
 //! - The same holds for a reader beside a writer in another process: after each batch, and before
-//!   it reports an error, it looks at `state` once more ([`watch`](crate::engine::catalog::state_watch)).
+//!   it reports an error, it looks at `state` once more
+//!   ([`state_watch`](crate::engine::catalog::state_watch)).
 //! - On a damaged log, the damage is the last item.
 //! - After an error the reader yields nothing more.
 //! - A record is a slice of the memory that its part of the file was read into; nothing is copied
@@ -22,7 +23,7 @@ use crate::engine::Log;
 use crate::engine::append::At;
 use crate::engine::catalog::file_cache::FileCache;
 use crate::engine::catalog::segments::Segments;
-use crate::engine::catalog::state_watch::{Truncation, Watch};
+use crate::engine::catalog::state_watch::{StateWatch, Truncation};
 use crate::engine::commit::truncations::CutMark;
 use crate::engine::options::Durability;
 use crate::engine::record::{CutEpoch, Record, RecordRef};
@@ -93,7 +94,7 @@ impl Reader {
     pub(crate) fn of_segments(
         files: FileCache,
         shard: ShardId,
-        watch: Option<Arc<Watch>>,
+        watch: Option<Arc<StateWatch>>,
         recovered: Recovered,
     ) -> Reader {
         let (segments, recovery) = (recovered.segments, recovered.report);
@@ -421,7 +422,7 @@ impl At<'_> {
     fn readable(&self) -> Result<(CutMark, Seq)> {
         let log = self.log();
         log.shared().check()?;
-        let mark = log.shared().cuts.mark();
+        let mark = log.shared().truncations.mark();
         let end = match self.durability() {
             Durability::Synced => log.durable_seq(),
             Durability::Written => log.written_seq(),

@@ -10,7 +10,7 @@ use std::sync::Arc;
 
 use crate::engine::Log;
 use crate::engine::catalog::file_cache::FileCache;
-use crate::engine::catalog::state_watch::Watch;
+use crate::engine::catalog::state_watch::StateWatch;
 use crate::engine::manifest::checkpoint::Checkpoint;
 use crate::engine::manifest::identity::Mode;
 use crate::engine::options::Builder;
@@ -265,7 +265,7 @@ impl Builder {
         replay: &mut dyn FnMut(RecordRef, &[u8]) -> Result<()>,
     ) -> Result<Reader> {
         let storage = Arc::new(StdStorage::new(&self.options.dir));
-        let watch = Watch::open(&*storage, self.options.shard)?;
+        let watch = StateWatch::open(&*storage, self.options.shard)?;
         let storage = Arc::new(DirSnapshot::of(storage, self.options.shard)?);
         let replay = &mut |record: Replayed<'_>| replay(record.record_ref(), record.data());
         let replay = &mut records_only(replay);
@@ -320,7 +320,7 @@ impl Builder {
         let (shard, policy) = (self.options.shard, self.options.policy);
         let (recovered, watch) = look_again(storage.dir(), || {
             begin();
-            let watch = Watch::open(&*storage, shard)?;
+            let watch = StateWatch::open(&*storage, shard)?;
             let identity = &self.options.identity;
             let recovered = recovery::recover(&*storage, shard, policy, identity, mode, on_batch)?;
             let damage = recovered.report.corruption.clone();

@@ -6,7 +6,8 @@
 //! 1. The *scan* ([`scan`]) lists the directory, loads `state`, and reads the segments in order. It
 //!    changes nothing. The tables ([`table`]) classify what it finds.
 //! 2. If a table refuses, or the log has another kind or label than the caller asked for
-//!    ([`identity`](crate::engine::manifest::identity)), recovery fails and the directory is as it was.
+//!    ([`identity`](crate::engine::manifest::identity)), recovery fails and the directory is as it
+//!    was.
 //! 3. The *repair* ([`repair`]) carries out the scan's plan. Each step is durable before the next:
 //!    keep the bytes that tolerated damage takes ([`Loss`]); create a missing `state`, or overwrite
 //!    what a torn write left in it; remove spares and truncated segments; trim segments to their
@@ -21,7 +22,8 @@
 //!
 //! Threading: one thread; to repair, it must hold the log's lock.
 //!
-//! Recovery does not look for records behind damage: a salvage does ([`crate::engine::copy::salvage`]).
+//! Recovery does not look for records behind damage: a salvage does
+//! ([`crate::engine::copy::salvage`]).
 
 mod checkpoint;
 pub(crate) mod lost;

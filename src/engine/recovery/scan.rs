@@ -23,7 +23,7 @@ use super::lost_state::{segments_seen, state_damage};
 use super::recovered::{OnBatch, Recovered, RecoveredBatch, SegmentInfo, list};
 use super::repair::{RepairPlan, ended_at};
 use super::report::{Recovery, RecoveryPolicy, Verdict};
-use super::segment_end::{Tail, checkpoint_seq};
+use super::segment_end::{SegmentEnd, checkpoint_seq};
 use super::table::{DirAction, DirFacts, End, SegmentsSeen, StateSeen, TailAction};
 use crate::engine::manifest::identity::{Identity, Mode};
 
@@ -102,12 +102,12 @@ impl<'a> DirScan<'a> {
         let first_seq = self.state.first_seq;
         let next_seq = match live.first() {
             Some((first, _)) if *first > first_seq => {
-                self.classify(&Tail::without_file(first_seq), Some(*first))?;
+                self.classify(&SegmentEnd::without_file(first_seq), Some(*first))?;
                 self.scan_all(&live, on_batch)?
             }
             Some(_) => self.scan_all(&live, on_batch)?,
             None => {
-                self.classify(&Tail::without_file(first_seq), None)?;
+                self.classify(&SegmentEnd::without_file(first_seq), None)?;
                 first_seq
             }
         };
@@ -261,7 +261,7 @@ impl<'a> DirScan<'a> {
         name: &str,
         next: Option<u64>,
         on_batch: &mut OnBatch<'_>,
-    ) -> Result<Tail> {
+    ) -> Result<SegmentEnd> {
         let limit = self.limit(first_seq, next);
         let file = self.open(name, next.is_none())?;
         let scanner = SegmentScanner::new(file, self.shard.get(), self.origin, first_seq)?;
@@ -269,11 +269,11 @@ impl<'a> DirScan<'a> {
         if self.mode == Mode::ReadAgain {
             scanner = scanner.looking_ahead(LOOK_AHEAD_BYTES);
         }
-        let mut tail = Tail {
+        let mut tail = SegmentEnd {
             name: Some(name.to_owned()),
             file_bytes: scanner.file_bytes(),
             limit,
-            ..Tail::without_file(first_seq)
+            ..SegmentEnd::without_file(first_seq)
         };
         let mut padding = 0;
         while tail.next_seq <= limit {
@@ -374,7 +374,7 @@ impl<'a> DirScan<'a> {
 
     /// Classifies a tail by the table; `next` is the first record of the next segment. Returns
     /// whether the scan may go on behind it.
-    fn classify(&mut self, tail: &Tail, next: Option<u64>) -> Result<bool> {
+    fn classify(&mut self, tail: &SegmentEnd, next: Option<u64>) -> Result<bool> {
         let row = tail.facts(&self.state, next, self.policy).classify();
         if self.report.verdict != Verdict::Corrupt {
             self.report.verdict = row.verdict;
@@ -417,7 +417,7 @@ impl<'a> DirScan<'a> {
         Ok(())
     }
 
-    fn count_cut(&mut self, tail: &Tail) {
+    fn count_cut(&mut self, tail: &SegmentEnd) {
         let Some(name) = &tail.name else { return };
         self.report.bytes_cut = tail.file_bytes - tail.offset;
         self.report.cut_at = Some((self.path(name), tail.offset));

@@ -1,6 +1,7 @@
-//! The tail of a segment: where its valid batches end, and the evidence about what is missing.
+//! The end of a segment: where its valid batches stop, and the evidence about what is missing.
 //!
-//! Pure: recovery's scan fills a [`Tail`] in, and the table classifies its [`facts`](Tail::facts).
+//! Pure: the scan fills in a [`SegmentEnd`], and the table classifies its
+//! [`facts`](SegmentEnd::facts).
 
 use std::path::{Path, PathBuf};
 
@@ -13,7 +14,7 @@ use crate::seq::Seq;
 
 /// Where the valid batches of a segment end.
 #[derive(Debug)]
-pub(super) struct Tail {
+pub(super) struct SegmentEnd {
     /// The segment; `None` if there is no file.
     pub(super) name: Option<String>,
     pub(super) end: End,
@@ -38,9 +39,9 @@ pub(super) struct Tail {
     pub(super) other_log_seq: u64,
 }
 
-impl Tail {
-    pub(super) fn without_file(next_seq: u64) -> Tail {
-        Tail {
+impl SegmentEnd {
+    pub(super) fn without_file(next_seq: u64) -> SegmentEnd {
+        SegmentEnd {
             name: None,
             end: End::OfFile,
             offset: 0,

@@ -1,4 +1,4 @@
-//! Waiting for room, as a task.
+//! Backpressure on tasks.
 
 use std::pin::pin;
 use std::sync::Arc;
@@ -55,7 +55,7 @@ fn who_has_a_permit_does_not_wait_behind_those_who_wait_for_its_room() {
     let permit = permit.unwrap();
     let shared = log.shared();
     let until_waiting = |count| {
-        while shared.queue().line.len() < count {
+        while shared.queue().wait_list.len() < count {
             std::thread::yield_now();
         }
     };
@@ -107,7 +107,7 @@ fn whoever_is_woken_and_not_polled_stops_nobody_however_many_there_are() {
     futures.iter_mut().for_each(|future| assert!(poll(future.as_mut(), &task).is_pending()));
     let (other, done) = (log.clone(), std::sync::mpsc::channel());
     let appender = std::thread::spawn(move || done.0.send(other.append("other")).unwrap());
-    while log.shared().queue().line.len() < 10 {
+    while log.shared().queue().wait_list.len() < 10 {
         std::thread::yield_now();
     }
     log.shared().queue().thaw();
@@ -140,7 +140,7 @@ fn a_line_ends_soon_where_room_is_ample_and_wakes_few_in_vain_where_it_is_not() 
         shared.queue().thaw();
         shared.announce_room(shared.queue());
         assert!(poll(futures[0].as_mut(), &task).is_pending(), "for the disk");
-        assert_eq!(shared.queue().line.len(), futures.len() - 1 - woken);
+        assert_eq!(shared.queue().wait_list.len(), futures.len() - 1 - woken);
     }
 }
 

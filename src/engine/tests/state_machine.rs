@@ -157,7 +157,7 @@ fn a_reader_that_begins_anywhere_yields_the_same_also_after_cuts_and_reopening()
     data(&log, 200);
     let is_noted = |log: &Log| {
         let (segment, last) = (log.segments().last().unwrap().first_seq, log.durable_seq());
-        log.shared().places.before(segment.get(), last.get()).is_some()
+        log.shared().sparse_index.before(segment.get(), last.get()).is_some()
     };
     assert!(is_noted(&log));
     assert_eq!(check(&log), 200);
@@ -177,7 +177,7 @@ fn a_reader_that_is_made_beside_a_cut_shows_nothing_that_came_behind_it() {
     for n in 1..=10 {
         log.append([n]).unwrap();
     }
-    let (mark, end) = (log.shared().cuts.mark(), log.durable_seq());
+    let (mark, end) = (log.shared().truncations.mark(), log.durable_seq());
     log.truncate_after(Seq::new(5)).unwrap();
     log.append("another 6").unwrap();
     let shown: Result<Vec<_>> = log.reader_at(Seq::FIRST, end, mark).collect();

@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 use std::ops::Range;
 
-use super::rng::Dice;
+use super::rng::Rng;
 
 /// The unit of a torn write: after a crash each sector is old, new or garbage as a whole.
 pub(super) const SECTOR_BYTES: usize = 512;
@@ -99,11 +99,11 @@ pub(super) struct Mood {
 }
 
 impl Mood {
-    pub(super) fn roll(dice: &mut Dice) -> Mood {
-        let done = [0, 100, 50, 90, 10][dice.below(5)];
-        let garbage = [0, 0, 50, 100][dice.below(4)];
-        let names = [0, 100, 50, 50][dice.below(4)];
-        Mood { done, garbage, whole: dice.percent(30), names }
+    pub(super) fn roll(rng: &mut Rng) -> Mood {
+        let done = [0, 100, 50, 90, 10][rng.below(5)];
+        let garbage = [0, 0, 50, 100][rng.below(4)];
+        let names = [0, 100, 50, 50][rng.below(4)];
+        Mood { done, garbage, whole: rng.percent(30), names }
     }
 }
 
@@ -115,10 +115,10 @@ enum SectorFate {
     Garbage,
 }
 
-fn fate(mood: Mood, dice: &mut Dice) -> SectorFate {
-    if dice.percent(mood.done) {
+fn fate(mood: Mood, rng: &mut Rng) -> SectorFate {
+    if rng.percent(mood.done) {
         SectorFate::Done
-    } else if dice.percent(mood.garbage) {
+    } else if rng.percent(mood.garbage) {
         SectorFate::Garbage
     } else {
         SectorFate::Dropped
@@ -210,15 +210,15 @@ impl Inode {
     }
 
     /// A sector with wrong bytes.
-    pub(super) fn rotten_sector(&self, sector: usize, dice: &mut Dice) -> Vec<u8> {
+    pub(super) fn rotten_sector(&self, sector: usize, rng: &mut Rng) -> Vec<u8> {
         let good = self.sector(sector);
         let mut rotten = good.clone();
-        if dice.percent(50) {
-            spoil(&mut rotten, dice);
+        if rng.percent(50) {
+            spoil(&mut rotten, rng);
         }
         if rotten == good {
-            let at = dice.below(rotten.len());
-            rotten[at] ^= 1 << dice.below(8);
+            let at = rng.below(rotten.len());
+            rotten[at] ^= 1 << rng.below(8);
         }
         rotten
     }
@@ -278,33 +278,33 @@ impl Inode {
     }
 
     /// Decides by chance what stable storage has of the changes that `which` selects.
-    fn settle(&mut self, mood: Mood, dice: &mut Dice, which: impl Fn(&PendingChange) -> bool) {
+    fn settle(&mut self, mood: Mood, rng: &mut Rng, which: impl Fn(&PendingChange) -> bool) {
         let (settled, left) = std::mem::take(&mut self.pending).into_iter().partition(which);
         self.pending = left;
         let settled: Vec<PendingChange> = settled;
         for pending in settled {
             match &pending.change {
                 Change::Length(len) => {
-                    if dice.percent(mood.names) {
+                    if rng.percent(mood.names) {
                         resize(&mut self.durable, *len);
                     }
                 }
                 Change::Write { offset, data, live } => {
                     let end = offset + data.len();
-                    if end > self.durable.len() && dice.percent(mood.names) {
+                    if end > self.durable.len() && rng.percent(mood.names) {
                         resize(&mut self.durable, end);
                     }
-                    settle_write(&mut self.durable, (*offset, data, live), mood, dice);
+                    settle_write(&mut self.durable, (*offset, data, live), mood, rng);
                 }
             }
         }
     }
 
     /// Lets further reads come from stable storage, except for changes that still wait for a sync.
-    pub(super) fn drop_cache(&mut self, dice: &mut Dice) {
+    pub(super) fn drop_cache(&mut self, rng: &mut Rng) {
         if self.pending.iter().any(|pending| pending.lost) {
-            let mood = Mood::roll(dice);
-            self.settle(mood, dice, |pending| pending.lost);
+            let mood = Mood::roll(rng);
+            self.settle(mood, rng, |pending| pending.lost);
             self.see_again();
         }
     }
@@ -317,16 +317,16 @@ impl Inode {
     }
 
     /// The file after a power cut.
-    pub(super) fn crash(&mut self, mood: Mood, dice: &mut Dice) {
-        self.settle(mood, dice, |_| true);
+    pub(super) fn crash(&mut self, mood: Mood, rng: &mut Rng) {
+        self.settle(mood, rng, |_| true);
         self.seen.clone_from(&self.durable);
     }
 
     /// The file after the process died: each change in flight is done or not.
-    pub(super) fn kill(&mut self, now: u64, dice: &mut Dice) {
+    pub(super) fn kill(&mut self, now: u64, rng: &mut Rng) {
         for pending in &mut self.pending {
             if pending.completed.is_none() && !pending.lost {
-                pending.completed = dice.percent(50).then_some(now);
+                pending.completed = rng.percent(50).then_some(now);
                 if pending.completed.is_some() {
                     pending.change.apply(&mut self.seen);
                 }
@@ -356,12 +356,12 @@ fn settle_write(
     image: &mut [u8],
     (offset, data, live): (usize, &[u8], &[bool]),
     mood: Mood,
-    dice: &mut Dice,
+    rng: &mut Rng,
 ) {
-    let all = fate(mood, dice);
+    let all = fate(mood, rng);
     let first = offset / SECTOR_BYTES;
     for (sector, live) in (first..).zip(live) {
-        let fate = if mood.whole { all } else { fate(mood, dice) };
+        let fate = if mood.whole { all } else { fate(mood, rng) };
         let (start, end) = (sector * SECTOR_BYTES, (sector + 1) * SECTOR_BYTES);
         let end = end.min(image.len());
         if !live || start >= end {
@@ -372,17 +372,17 @@ fn settle_write(
             image[from..to].copy_from_slice(&data[from - offset..to - offset]);
         }
         if fate == SectorFate::Garbage {
-            spoil(&mut image[start..end], dice);
+            spoil(&mut image[start..end], rng);
         }
     }
 }
 
 /// Replaces a sector or its end with garbage, but never a part of an aligned word.
-fn spoil(sector: &mut [u8], dice: &mut Dice) {
-    let from = if dice.percent(50) { 0 } else { dice.below(sector.len()) & !7 };
-    match dice.below(4) {
+fn spoil(sector: &mut [u8], rng: &mut Rng) {
+    let from = if rng.percent(50) { 0 } else { rng.below(sector.len()) & !7 };
+    match rng.below(4) {
         0 => sector[from..].fill(0),
         1 => sector[from..].fill(0xff),
-        _ => sector[from..].fill_with(|| dice.next() as u8),
+        _ => sector[from..].fill_with(|| rng.next() as u8),
     }
 }

@@ -56,7 +56,7 @@ use std::sync::Arc;
 use crate::error::{Error, Result};
 
 use fault::{Call, Struck};
-use rng::Dice;
+use rng::Rng;
 use state::DiskState;
 
 pub use fault::SimFault;
@@ -118,7 +118,7 @@ pub struct SimDisk {
 impl SimDisk {
     /// An empty disk whose chance follows from `seed`.
     pub fn new(seed: u64) -> SimDisk {
-        SimDisk::of(DiskState::new(Dice::new(seed)))
+        SimDisk::of(DiskState::new(Rng::new(seed)))
     }
 
     fn of(state: DiskState) -> SimDisk {
@@ -165,7 +165,7 @@ impl SimDisk {
     /// Moves the state out, and turns this disk off.
     fn leave(&self) -> DiskState {
         let mut state = self.state();
-        let mut after = DiskState::new(state.dice.clone());
+        let mut after = DiskState::new(state.rng.clone());
         std::mem::swap(&mut *state, &mut after);
         state.off = true;
         state.calls = after.calls;

@@ -113,7 +113,7 @@ impl SimQueue {
     }
 
     fn roll(&self, bound: usize) -> usize {
-        self.disk.state().dice.below(bound)
+        self.disk.state().rng.below(bound)
     }
 
     /// Advances one operation; returns its completion if it is done.
@@ -277,7 +277,7 @@ impl SimDisk {
                 if let Some(inode) = state.inodes.get_mut(open.inode) {
                     if is_short {
                         let sectors = inode.bytes_of(id) / SECTOR_BYTES;
-                        let keep = state.dice.below(sectors.max(1)) * SECTOR_BYTES;
+                        let keep = state.rng.below(sectors.max(1)) * SECTOR_BYTES;
                         inode.shorten(id, keep, now);
                     } else if is_cancelled {
                         inode.cancel(id);

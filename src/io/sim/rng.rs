@@ -1,12 +1,12 @@
-//! A repeatable source of chance: one seed, one sequence.
+//! A seeded random number generator.
 
 /// SplitMix64: small, seedable, and good enough to choose faults.
 #[derive(Clone, Debug)]
-pub(super) struct Dice(u64);
+pub(super) struct Rng(u64);
 
-impl Dice {
-    pub(super) fn new(seed: u64) -> Dice {
-        Dice(seed)
+impl Rng {
+    pub(super) fn new(seed: u64) -> Rng {
+        Rng(seed)
     }
 
     pub(super) fn next(&mut self) -> u64 {

@@ -7,13 +7,13 @@ use std::path::PathBuf;
 
 use super::fault::{PlannedFaults, SimFault, Struck};
 use super::inode::{Inode, Mood, SECTOR_BYTES};
-use super::rng::Dice;
+use super::rng::Rng;
 
 /// A directory and everything in it.
 #[derive(Clone, Debug)]
 pub(super) struct DiskState {
     pub(super) dir: PathBuf,
-    pub(super) dice: Dice,
+    pub(super) rng: Rng,
     pub(super) inodes: Vec<Inode>,
     pub(super) names: BTreeMap<String, usize>,
     /// The directory's own name is durable. Until then a power cut may take all of it.
@@ -37,10 +37,10 @@ pub(super) struct DiskState {
 }
 
 impl DiskState {
-    pub(super) fn new(dice: Dice) -> DiskState {
+    pub(super) fn new(rng: Rng) -> DiskState {
         DiskState {
             dir: PathBuf::from("/sim"),
-            dice,
+            rng,
             inodes: Vec::new(),
             names: BTreeMap::new(),
             is_kept: false,
@@ -89,7 +89,7 @@ impl DiskState {
         struck: Struck,
     ) -> Option<(usize, Vec<u8>)> {
         let (first, end) = (bytes.start / SECTOR_BYTES, bytes.end.div_ceil(SECTOR_BYTES));
-        let sector = first + self.dice.below(end - first);
+        let sector = first + self.rng.below(end - first);
         if let Some(line) = self.plans.struck.last_mut() {
             let start = sector * SECTOR_BYTES;
             line.push_str(&format!(" of {start}..{}", start + SECTOR_BYTES));
@@ -98,11 +98,11 @@ impl DiskState {
             SimFault::StaleRead => self.inodes[inode].sector_before(sector),
             SimFault::MisdirectedRead => {
                 let named: Vec<usize> = self.names.values().copied().collect();
-                let other = &self.inodes[named[self.dice.below(named.len())]];
+                let other = &self.inodes[named[self.rng.below(named.len())]];
                 let sectors = other.seen.len().div_ceil(SECTOR_BYTES).max(1);
-                other.sector(self.dice.below(sectors))
+                other.sector(self.rng.below(sectors))
             }
-            _ => self.inodes[inode].rotten_sector(sector, &mut self.dice),
+            _ => self.inodes[inode].rotten_sector(sector, &mut self.rng),
         };
         wrong.resize(SECTOR_BYTES, 0);
         if struck.for_good {
@@ -119,19 +119,19 @@ impl DiskState {
 
     /// Turns the directory into what a power cut leaves.
     pub(super) fn crash(&mut self) {
-        let mood = Mood::roll(&mut self.dice);
+        let mood = Mood::roll(&mut self.rng);
         for changes in std::mem::take(&mut self.name_changes) {
-            if self.dice.percent(mood.names) {
+            if self.rng.percent(mood.names) {
                 apply_names(&mut self.durable_names, &changes);
             }
         }
-        self.is_kept = self.is_kept || self.dice.percent(mood.names);
+        self.is_kept = self.is_kept || self.rng.percent(mood.names);
         if !self.is_kept {
             self.durable_names.clear();
         }
         self.names.clone_from(&self.durable_names);
         for inode in &mut self.inodes {
-            inode.crash(mood, &mut self.dice);
+            inode.crash(mood, &mut self.rng);
         }
         self.forget_process();
     }
@@ -140,7 +140,7 @@ impl DiskState {
     pub(super) fn kill(&mut self) {
         let now = self.tick();
         for inode in &mut self.inodes {
-            inode.kill(now, &mut self.dice);
+            inode.kill(now, &mut self.rng);
         }
         self.forget_process();
     }

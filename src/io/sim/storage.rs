@@ -214,7 +214,7 @@ impl SimFile {
                 if let Some(inode) = state.inodes.get_mut(self.inode) {
                     inode.begin(id, change, !is_short);
                     if is_short {
-                        let keep = state.dice.below(inode.bytes_of(id).max(1));
+                        let keep = state.rng.below(inode.bytes_of(id).max(1));
                         inode.shorten(id, keep, id);
                     }
                 }
@@ -297,9 +297,9 @@ impl StorageFile for SimFile {
 
     fn drop_cache(&self) {
         let mut state = self.disk.state();
-        let DiskState { inodes, dice, .. } = &mut *state;
+        let DiskState { inodes, rng, .. } = &mut *state;
         if let Some(inode) = inodes.get_mut(self.inode) {
-            inode.drop_cache(dice);
+            inode.drop_cache(rng);
         }
     }
 }

@@ -95,7 +95,7 @@ impl DataWal {
     /// failure or `close`, they are the last known ones.
     pub fn stats(&self) -> Stats {
         // A forked child gets the figures as they were.
-        let _: Result<()> = self.store.writing.catch_up(&self.store.log);
+        let _: Result<()> = self.store.write_gate.catch_up(&self.store.log);
         let segments = self.store.log.segments();
         let before = self.store.retired.before();
         let (stuck_at, damaged_records) = {

@@ -175,7 +175,7 @@ impl Wake for Flag {
 fn a_task_that_meets_a_snapshot_is_woken_behind_it() {
     let dir = tempfile::tempdir().unwrap();
     let store = narrow(dir.path(), BackendKind::Std);
-    let stopped = store.store().writing.stop(&store.store().log);
+    let stopped = store.store().write_gate.stop(&store.store().log);
     let flag = Arc::new(Flag(AtomicBool::new(false)));
     let waker = Waker::from(Arc::clone(&flag));
     let mut context = Context::from_waker(&waker);
@@ -196,7 +196,7 @@ fn a_task_that_was_woken_takes_nobodys_place_when_the_gate_closes_again() {
     for drops in [false, true] {
         let dir = tempfile::tempdir().unwrap();
         let store = narrow(dir.path(), BackendKind::Std);
-        let stop = || store.store().writing.stop(&store.store().log);
+        let stop = || store.store().write_gate.stop(&store.store().log);
         let flag = Arc::new(Flag(AtomicBool::new(false)));
         let waker = Waker::from(Arc::clone(&flag));
         let mut first = Box::pin(store.put_async("k", "1"));
@@ -240,7 +240,7 @@ fn a_log_that_fails_fails_its_tasks_and_forgets_their_records() {
             }
         }
         // Nobody is waited for who is gone.
-        drop(store.store().writing.stop(&store.store().log));
+        drop(store.store().write_gate.stop(&store.store().log));
         assert!(store.store().log.flush().is_err());
         assert!(matches!(store.snapshot(), Err(Error::Poisoned(_))));
         assert!(matches!(block_on(store.put_async("k", "2")), Err(Error::Poisoned(_))));
@@ -322,7 +322,7 @@ fn a_submitted_write_enters_the_index_although_nobody_reads() {
 fn who_must_not_block_does_not_wait_for_a_snapshot() {
     on_backends(|open| {
         let (store, batch, mut in_callback) = (open(), put_of("a", "1"), None);
-        let _stopped = store.store().writing.stop(&store.store().log);
+        let _stopped = store.store().write_gate.stop(&store.store().log);
         assert!(matches!(store.try_submit(&batch), Err(Error::QueueFull)));
         crate::wakers::run_foreign(|| in_callback = Some(store.submit(&batch)));
         assert!(matches!(in_callback, Some(Err(Error::InWaker))));

@@ -15,7 +15,7 @@ fn data_of(place: RecordRef) -> Vec<u8> {
 }
 
 /// Keeps a batch of records of these lengths, which follow those in `places`.
-fn push(recent: &mut Recent, places: &mut Vec<RecordRef>, lens: &[u32], written: u64) {
+fn push(batch_cache: &mut BatchCache, places: &mut Vec<RecordRef>, lens: &[u32], written: u64) {
     let (offset, mut payload) = (places.len() as u64 % 7 * 4096, Vec::new());
     for &len in lens {
         let seq = Seq::new(places.len() as u64 + 1);
@@ -24,14 +24,14 @@ fn push(recent: &mut Recent, places: &mut Vec<RecordRef>, lens: &[u32], written:
         payload.extend_from_slice(&data_of(place));
         places.push(place);
     }
-    recent.push(places.len() as u64, offset, &payload, written);
+    batch_cache.push(places.len() as u64, offset, &payload, written);
 }
 
-fn get(recent: &Recent, place: RecordRef) -> Option<Vec<u8>> {
+fn get(batch_cache: &BatchCache, place: RecordRef) -> Option<Vec<u8>> {
     let (seq, mut data) = (place.seq().get(), Vec::new());
     while data.len() < place.bytes() as usize {
         let bytes =
-            recent.bytes_at(seq, place.offset() + (RECORD_HEAD_SIZE + data.len()) as u64)?;
+            batch_cache.bytes_at(seq, place.offset() + (RECORD_HEAD_SIZE + data.len()) as u64)?;
         data.extend_from_slice(&bytes[..bytes.len().min(place.bytes() as usize - data.len())]);
     }
     Some(data)
@@ -50,19 +50,19 @@ proptest! {
         limit in prop_oneof![Just(0), 0..8 * BLOCK_BYTES],
         batches in vec((vec(lens(), 1..4), 0..8_u64), 1..30),
     ) {
-        let (mut recent, mut places, mut written) = (Recent::new(1, limit), Vec::new(), 0);
+        let (mut batch_cache, mut places, mut written) = (BatchCache::new(1, limit), Vec::new(), 0);
         for (lens, progress) in batches {
             written = (written + progress).min(places.len() as u64);
-            push(&mut recent, &mut places, &lens, written);
-            prop_assert!(recent.first_seq <= written + 1);
-            let is_within = recent.blocks.len() * BLOCK_BYTES <= limit;
-            prop_assert!(is_within || recent.batches[0].last_seq > written);
-            let gone = &places[..recent.first_seq as usize - 1];
+            push(&mut batch_cache, &mut places, &lens, written);
+            prop_assert!(batch_cache.first_seq <= written + 1);
+            let is_within = batch_cache.blocks.len() * BLOCK_BYTES <= limit;
+            prop_assert!(is_within || batch_cache.batches[0].last_seq > written);
+            let gone = &places[..batch_cache.first_seq as usize - 1];
             let all_bytes: usize = places.iter().map(|place| place.bytes() as usize).sum();
             prop_assert!(gone.is_empty() || all_bytes + 2 * BLOCK_BYTES > limit);
             for &place in &places {
-                let kept = (place.seq().get() >= recent.first_seq).then(|| data_of(place));
-                prop_assert!(get(&recent, place) == kept, "{place:?}");
+                let kept = (place.seq().get() >= batch_cache.first_seq).then(|| data_of(place));
+                prop_assert!(get(&batch_cache, place) == kept, "{place:?}");
             }
         }
     }

@@ -6,7 +6,7 @@ use crate::engine::commit::committer::Committer;
 use crate::engine::commit::committer::in_flight::{InFlightOp, WriteEnd};
 use crate::engine::commit::policy::{RingState, Taker};
 use crate::engine::commit::queue::{Next, WriteQueue};
-use crate::engine::commit::shared_state::Board;
+use crate::engine::commit::shared_state::SharedState;
 use crate::io::{Completion, IoQueue, Op};
 use crate::mutation::mutated;
 use crate::sync::now;
@@ -14,15 +14,15 @@ use crate::sync::now;
 impl Committer {
     /// Starts all that can be started. Returns when to look again: the open batch may go then, if
     /// it only waits for more records; or the line for room may not have moved.
-    pub(crate) fn dispatch(&mut self, board: &Board) -> Option<Instant> {
+    pub(crate) fn dispatch(&mut self, shared: &SharedState) -> Option<Instant> {
         if self.failure.is_some() {
             return None;
         }
         loop {
             self.act();
-            let mut queue = board.queue();
-            self.look_after_the_line(board, &mut queue);
-            let look_at = queue.line.next_look();
+            let mut queue = shared.queue();
+            self.look_after_the_line(shared, &mut queue);
+            let look_at = queue.wait_list.next_look();
             let request = self.spare_request(&mut queue);
             let has_slot = self.has_slot_for_next(&queue);
             let taken = match has_slot {
@@ -31,7 +31,7 @@ impl Committer {
             };
             if mutated("handover_fall_asleep_late") {
                 drop(queue);
-                queue = board.queue();
+                queue = shared.queue();
             }
             // With the lock under which the queue was found empty: whoever comes next sees it.
             queue.policy.ring = match &taken {
@@ -40,13 +40,13 @@ impl Committer {
                 Next::Nothing | Next::Batch(_) => RingState::Awake,
             };
             queue.policy.idle_file = self.idle_file();
-            board.release(queue, &taken);
+            shared.release(queue, &taken);
             if let Some(bytes) = request {
-                self.prepare(board, bytes);
+                self.prepare(shared, bytes);
             }
             match taken {
                 Next::Batch(batch) => {
-                    let (task, write) = self.begin(board, *batch);
+                    let (task, write) = self.begin(shared, *batch);
                     self.submit(InFlightOp::Write(task), write);
                 }
                 Next::NotBefore(at) => return Some(look_at.map_or(at, |look_at| look_at.min(at))),
@@ -56,12 +56,12 @@ impl Committer {
     }
 
     /// Wakes others in the line for room, if those who were woken do not come.
-    fn look_after_the_line(&mut self, board: &Board, queue: &mut WriteQueue) {
-        if !queue.line.is_watched() {
+    fn look_after_the_line(&mut self, shared: &SharedState, queue: &mut WriteQueue) {
+        if !queue.wait_list.is_watched() {
             return;
         }
-        let late = queue.line.look(now(), !self.moves() && queue.rests());
-        board.metrics().turns_missed = queue.line.turns_missed();
+        let late = queue.wait_list.look(now(), !self.moves() && queue.rests());
+        shared.metrics().turns_missed = queue.wait_list.turns_missed();
         self.notifications.late.extend(late);
     }
 
@@ -86,7 +86,7 @@ impl Committer {
     /// Takes the end of an operation in, which came at that time.
     pub(crate) fn complete(
         &mut self,
-        board: &Board,
+        shared: &SharedState,
         completion: Completion,
         at: Instant,
         io: &impl IoQueue,
@@ -95,7 +95,7 @@ impl Committer {
         let Completion { result, buf, synced_in, never_written, .. } = completion;
         match task {
             InFlightOp::Write(write) => {
-                self.wrote(board, write, WriteEnd { result, buf, synced_in, at, by: Taker::Ring });
+                self.wrote(shared, write, WriteEnd { result, buf, synced_in, at, by: Taker::Ring });
             }
             InFlightOp::Prepare { file, name, bytes, recycled } => {
                 let reserved = never_written.is_some() && !recycled;
@@ -104,9 +104,9 @@ impl Committer {
                     let makes_blocks = |_: &_| !self.config.copies_on_write;
                     segment.never_written = never_written.filter(makes_blocks).unwrap_or_default();
                 }
-                self.prepared(board, file, &name, (bytes, recycled, reserved), result);
+                self.prepared(shared, file, &name, (bytes, recycled, reserved), result);
             }
-            task => self.changed(board, task, result),
+            task => self.changed(shared, task, result),
         }
     }
 }

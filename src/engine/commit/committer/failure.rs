@@ -1,8 +1,8 @@
 //! The first failure of a log, which is its last one (D2): nothing is retried on the same file,
 //! because nobody knows what a failed write or sync left there.
 //!
-//! [`Board::poison`](crate::engine::commit::shared_state::Board::poison) tells everyone who waits, once no
-//! lock is held.
+//! [`SharedState::poison`](crate::engine::commit::shared_state::SharedState::poison) tells everyone
+//! who waits, once no lock is held.
 
 use std::sync::Arc;
 

@@ -3,7 +3,7 @@
 use crate::engine::commit::committer::Committer;
 use crate::engine::commit::committer::in_flight::{InFlightOp, SegmentFile};
 use crate::engine::commit::pipeline::Action;
-use crate::engine::commit::shared_state::Board;
+use crate::engine::commit::shared_state::SharedState;
 use crate::engine::metrics::trace::Event;
 use crate::engine::recovery::SegmentInfo;
 use crate::error::Result;
@@ -42,7 +42,7 @@ impl Committer {
     }
 
     /// One of those operations ended.
-    pub(super) fn changed(&mut self, board: &Board, task: InFlightOp, result: Result<()>) {
+    pub(super) fn changed(&mut self, shared: &SharedState, task: InFlightOp, result: Result<()>) {
         if let (true, Err(_), InFlightOp::Sync { file, since }) =
             (mutated("retry_failed_sync"), &result, &task)
         {
@@ -57,22 +57,22 @@ impl Committer {
         match task {
             InFlightOp::Sync { file, since } => {
                 self.pipeline.sync_done(file, since);
-                board.metrics().separate_syncs += 1;
+                shared.metrics().separate_syncs += 1;
             }
             InFlightOp::Install { file, first_seq, name } => {
                 let first_seq = Seq::new(first_seq);
                 let cuts = Some(self.config.cuts as u16);
                 let (last_seq, payload_bytes) = (Seq::NONE, None);
                 let info = SegmentInfo { first_seq, last_seq, bytes: 0, payload_bytes, name, cuts };
-                board.segments().push(info);
-                board.metrics().rotations += 1;
+                shared.segments().push(info);
+                shared.metrics().rotations += 1;
                 self.files_made.0 += 1;
                 self.notifications.note(|| Event::Rotated { first_seq: first_seq.get() });
                 self.pipeline.installed(file);
             }
             InFlightOp::Seal { first_seq, last_seq, bytes, payload_bytes } => {
                 // Only now may the file be removed or recycled: nobody writes it any more.
-                let mut segments = board.segments();
+                let mut segments = shared.segments();
                 if let Some(sealed) = segments.iter_mut().find(|s| s.first_seq.get() == first_seq) {
                     sealed.last_seq = Seq::new(last_seq);
                     sealed.bytes = bytes;

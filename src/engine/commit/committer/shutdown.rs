@@ -3,7 +3,7 @@
 
 use crate::engine::commit::committer::Committer;
 use crate::engine::commit::committer::in_flight::InFlightOp;
-use crate::engine::commit::shared_state::Board;
+use crate::engine::commit::shared_state::SharedState;
 use crate::format::CutHistory;
 use crate::mutation::mutated;
 
@@ -14,7 +14,7 @@ impl Committer {
     }
 
     /// Goes on after `seq`. Nothing may be in flight.
-    pub(crate) fn reset(&mut self, board: &Board, seq: u64, cuts: u64) {
+    pub(crate) fn reset(&mut self, shared: &SharedState, seq: u64, cuts: u64) {
         self.pipeline.reset(seq);
         self.config.cuts = cuts;
         // Those that are left are spares: what they become begins after the cut.
@@ -22,8 +22,8 @@ impl Committer {
             file.salt = CutHistory::mark(cuts, file.salt);
         }
         // First: who sees the watermark set back sees why.
-        board.queue().reset_seq(seq + 1, cuts);
-        board.watermarks.reset(seq);
+        shared.queue().reset_seq(seq + 1, cuts);
+        shared.watermarks.reset(seq);
     }
 
     /// Up to where everything is durable.
@@ -45,14 +45,14 @@ impl Committer {
 
     /// Retires the active segment, once the queue is empty. Returns whether all segments are
     /// sealed and all records durable.
-    pub(crate) fn quiesce(&mut self, board: &Board) -> bool {
-        if !board.queue().is_empty() || self.moves() {
+    pub(crate) fn quiesce(&mut self, shared: &SharedState) -> bool {
+        if !shared.queue().is_empty() || self.moves() {
             return false;
         }
         self.pipeline.retire();
         self.act();
         let rests = self.pipeline.is_idle() && !self.moves();
-        let mut queue = board.queue();
+        let mut queue = shared.queue();
         queue.policy.idle_file = self.idle_file();
         if rests {
             queue.leave_segment();
@@ -61,9 +61,9 @@ impl Committer {
     }
 
     /// Nothing more will be asked: gives the spares back.
-    pub(crate) fn stop(&mut self, board: &Board) {
+    pub(crate) fn stop(&mut self, shared: &SharedState) {
         self.stopping = true;
-        let spares = board.queue().take_spares();
+        let spares = shared.queue().take_spares();
         for file in spares {
             if mutated("leave_spares") {
                 continue;

@@ -3,7 +3,7 @@
 use crate::engine::commit::committer::Committer;
 use crate::engine::commit::committer::in_flight::{BatchStats, Cost, InFlightOp};
 use crate::engine::commit::policy::Taker;
-use crate::engine::commit::shared_state::Board;
+use crate::engine::commit::shared_state::SharedState;
 use crate::engine::metrics::slow::{SlowCommit, keep};
 use crate::engine::metrics::trace::Event;
 use crate::io::Strategy;
@@ -13,7 +13,7 @@ impl Committer {
     /// A batch was completed.
     pub(super) fn count(
         &mut self,
-        board: &Board,
+        shared: &SharedState,
         stats: &BatchStats,
         strategy: Option<Strategy>,
         cost: &Cost,
@@ -23,8 +23,8 @@ impl Committer {
         let might_lead = by == Taker::Ring
             && stats.waiters > 0
             && self.config.inline
-            && !board.queue().policy.is_large(bytes);
-        let mut metrics = board.metrics();
+            && !shared.queue().policy.is_large(bytes);
+        let mut metrics = shared.metrics();
         metrics.records += stats.records;
         metrics.record_bytes += stats.record_bytes;
         metrics.batches += 1;

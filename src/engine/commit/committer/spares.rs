@@ -12,7 +12,7 @@ use std::sync::Arc;
 use crate::engine::commit::committer::Committer;
 use crate::engine::commit::committer::in_flight::{InFlightOp, SegmentFile};
 use crate::engine::commit::queue::WriteQueue;
-use crate::engine::commit::shared_state::Board;
+use crate::engine::commit::shared_state::SharedState;
 use crate::engine::metrics::trace::Event;
 use crate::error::{Error, Result};
 use crate::format::CutHistory;
@@ -37,20 +37,20 @@ impl Committer {
 
     /// Starts a spare of `asked` bytes. The file is rounded up to whole units; what only the
     /// rounding brought is not offered, so a tiny segment still holds no more than it was asked to.
-    pub(super) fn prepare(&mut self, board: &Board, asked: u64) {
+    pub(super) fn prepare(&mut self, shared: &SharedState, asked: u64) {
         self.next_file += 1;
         let file = self.next_file;
         let name = spare_name(self.config.shard, file);
-        let reuse = board.recycled().pop();
+        let reuse = shared.recycled().pop();
         // What is recycled has its blocks already.
         let asked = match &reuse {
-            Some(_) => board.queue().full_segment_bytes(asked),
+            Some(_) => shared.queue().full_segment_bytes(asked),
             None => asked,
         };
         let mut salt = [0; 8];
         if let Err(error) = getrandom::fill(&mut salt) {
             let source = std::io::Error::other(error.to_string());
-            return self.fail(Error::io("get random bytes for", &board.dir, source));
+            return self.fail(Error::io("get random bytes for", &shared.dir, source));
         }
         // Salt 0 means a stand-alone batch.
         let salt = u64::from_le_bytes(salt).max(CutHistory::SALT_MIN);
@@ -62,7 +62,7 @@ impl Committer {
         let bytes = asked.next_multiple_of(self.config.unit);
         let recycled = reuse.is_some();
         // What is held back must have its room, whatever other segments have.
-        let is_for_all = !board.queue().prepares_reserve();
+        let is_for_all = !shared.queue().prepares_reserve();
         let blocks = match (self.config.blocks, self.files_made.0) {
             (Blocks::AsTheyCome, _) if is_for_all => Blocks::AsTheyCome,
             (_, 0) if is_for_all && !self.config.copies_on_write => Blocks::Written,
@@ -77,7 +77,7 @@ impl Committer {
 
     pub(super) fn prepared(
         &mut self,
-        board: &Board,
+        shared: &SharedState,
         file: FileId,
         name: &str,
         (bytes, recycled, reserved): (u64, bool, bool),
@@ -85,7 +85,7 @@ impl Committer {
     ) {
         match result {
             Ok(()) => {
-                let mut metrics = board.metrics();
+                let mut metrics = shared.metrics();
                 metrics.spares_prepared += 1;
                 metrics.spares_recycled += u64::from(recycled);
                 metrics.spares_reserved += u64::from(reserved);
@@ -94,7 +94,7 @@ impl Committer {
                 if self.stopping {
                     return self.discard(file);
                 }
-                board.queue().spare_ready(file, bytes);
+                shared.queue().spare_ready(file, bytes);
                 self.notifications.room = true;
                 self.notifications.note(|| Event::SparePrepared { bytes, recycled });
                 if std::mem::take(&mut self.is_full) {
@@ -106,17 +106,17 @@ impl Committer {
                 if !error.is_shortage() {
                     return self.fail(error);
                 }
-                board.metrics().spares_refused += 1;
+                shared.metrics().spares_refused += 1;
                 self.notifications.room = true;
                 if recycled {
                     // It could not grow to a full segment. Now its room is free for a shorter one.
-                    return board.queue().spare_given_up();
+                    return shared.queue().spare_given_up();
                 }
-                let refusal = refusal(error, board.dir.join(name), bytes);
+                let refusal = refusal(error, shared.dir.join(name), bytes);
                 if !std::mem::replace(&mut self.is_full, true) {
                     self.notifications.note(|| Event::Full { why: refusal.to_string() });
                 }
-                board.queue().spare_refused(Arc::new(refusal));
+                shared.queue().spare_refused(Arc::new(refusal));
             }
         }
     }

@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 
 use crate::buf::AlignedBuf;
 use crate::engine::commit::latch::Latch;
-use crate::engine::commit::queue::capacity::{Purpose, Room};
+use crate::engine::commit::queue::capacity::{PermitBytes, Purpose};
 use crate::error::Error;
 use crate::io::FileId;
 
@@ -70,7 +70,7 @@ pub(crate) struct Arrival<'a> {
     /// Its ticket in the line of those who wait for room.
     pub(crate) ticket: Option<u64>,
     /// The room that a permit holds for it.
-    pub(crate) room: Option<Room>,
+    pub(crate) room: Option<PermitBytes>,
     /// What it is for.
     pub(crate) purpose: Purpose,
 }
@@ -79,7 +79,7 @@ pub(crate) struct Arrival<'a> {
 #[derive(Debug)]
 pub(crate) enum Blocked {
     /// Memory is used up, or the log stands still for a moment.
-    Room,
+    Capacity,
     /// No prepared segment has room; one has been asked for, and the driver must be woken.
     Segment,
     /// There are no sequence numbers left for them, and there never will be.

@@ -1,4 +1,4 @@
-//! What records are for, and the room that is kept for some of them.
+//! Reserved capacity: the bytes of permits, and which writes may use emergency segments.
 
 use crate::io::FileId;
 use crate::mutation::mutated;
@@ -80,7 +80,7 @@ impl Reserve {
 
 /// The room of one permit.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Room {
+pub(crate) struct PermitBytes {
     /// Of the queue's memory, and of a segment.
     pub(super) bytes: usize,
     /// The most payload that it is for, with the heads of the records.
@@ -89,20 +89,20 @@ pub(crate) struct Room {
 
 /// What is held in all.
 #[derive(Debug, Default)]
-pub(super) struct Held {
+pub(super) struct OutstandingPermits {
     bytes: usize,
 }
 
-impl Held {
+impl OutstandingPermits {
     pub(super) fn bytes(&self) -> usize {
         if mutated("permits_hold_nothing") { 0 } else { self.bytes }
     }
 
-    pub(super) fn give_back(&mut self, room: Room) {
+    pub(super) fn give_back(&mut self, room: PermitBytes) {
         self.bytes -= room.bytes;
     }
 
-    pub(super) fn hold(&mut self, room: Room) {
+    pub(super) fn hold(&mut self, room: PermitBytes) {
         self.bytes += room.bytes;
     }
 }

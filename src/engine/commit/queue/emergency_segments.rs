@@ -1,4 +1,4 @@
-//! The queue's reserve: segments that are held back for records that give room back.
+//! Emergency segments: spares that only deletes and compaction may use.
 //!
 //! A log gives room back by writing: a delete, or the copy of what is to stay. So a log that is
 //! full to the last block could never be emptied. Some spares are therefore not for everybody.

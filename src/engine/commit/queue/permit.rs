@@ -8,21 +8,25 @@
 
 use crate::engine::commit::queue::WriteQueue;
 use crate::engine::commit::queue::batch::Blocked;
-use crate::engine::commit::queue::capacity::Room;
+use crate::engine::commit::queue::capacity::PermitBytes;
 use crate::format::HEADER_SIZE;
 
 impl WriteQueue {
     /// Holds room for `payload` bytes, for the one with this ticket in the line.
-    pub(crate) fn hold(&mut self, payload: usize, ticket: Option<u64>) -> Result<Room, Blocked> {
+    pub(crate) fn hold(
+        &mut self,
+        payload: usize,
+        ticket: Option<u64>,
+    ) -> Result<PermitBytes, Blocked> {
         if let Some(ended) = &self.ended {
             return Err(Blocked::Ended(ended.clone()));
         }
         let bytes = self.pool.least_size(HEADER_SIZE + payload);
         if self.policy.frozen > 0
-            || self.line.is_behind(ticket)
+            || self.wait_list.is_behind(ticket)
             || !self.pool.has_small_room(bytes, self.held.bytes())
         {
-            return Err(Blocked::Room);
+            return Err(Blocked::Capacity);
         }
         if !self.has_segment_for(bytes as u64) {
             // With room for more of them: else each would need a segment of its own.
@@ -31,13 +35,13 @@ impl WriteQueue {
             self.wanted = Some(self.wanted.unwrap_or(0).max(want as u64));
             return Err(Blocked::Segment);
         }
-        let room = Room { bytes, payload };
+        let room = PermitBytes { bytes, payload };
         self.held.hold(room);
         Ok(room)
     }
 
     /// A permit is not used.
-    pub(crate) fn drop_room(&mut self, room: Room) {
+    pub(crate) fn drop_room(&mut self, room: PermitBytes) {
         self.held.give_back(room);
     }
 

@@ -1,5 +1,4 @@
-//! What a queue goes through beside records: it stands still for a moment, leaves its segment, goes
-//! on from somewhere else, and ends.
+//! State transitions of the queue: freeze, rotate, reset and end.
 
 use std::path::Path;
 use std::sync::Arc;

@@ -1,4 +1,4 @@
-//! The line of those who wait for room, in the order in which they came.
+//! The wait list: appenders that wait for queue capacity, in FIFO order.
 //!
 //! ```text
 //! room ──> the first has its turn ─┬─ takes room, leaves ──> wakes the next few ──> ...
@@ -20,7 +20,7 @@ use std::collections::BTreeMap;
 use std::task::Waker;
 use std::time::Instant;
 
-use crate::engine::commit::queue::wait_list::stall_detector::Watch;
+use crate::engine::commit::queue::wait_list::stall_detector::StallDetector;
 use crate::mutation::mutated;
 
 /// The tickets of those who have no permit begin here.
@@ -32,16 +32,16 @@ const WAKES: usize = 2;
 const WAKES_IF_AMPLE: usize = 16;
 
 #[derive(Debug, Default)]
-pub(crate) struct Line {
+pub(crate) struct WaitList {
     asleep: BTreeMap<u64, Waker>,
     /// Was woken because there is room, and has not tried yet.
     turn: Option<u64>,
     last: u64,
-    watch: Watch,
+    watch: StallDetector,
     turns_missed: u64,
 }
 
-impl Line {
+impl WaitList {
     /// The next place in the line. Who `has_room` by a permit comes before all others: they may be
     /// waiting for that very room.
     pub(crate) fn join(&mut self, has_room: bool) -> u64 {
@@ -166,103 +166,118 @@ mod tests {
 
     #[test]
     fn nobody_overtakes_a_sleeper_or_the_one_whose_turn_it_is() {
-        let mut line = Line::default();
-        assert!(!line.is_behind(None));
-        let [one, two, three] = [(); 3].map(|()| line.join(false));
-        let sleep = |line: &mut Line, ticket| line.sleep(ticket, Waker::noop().clone()).is_none();
-        assert!([one, two, three].into_iter().all(|ticket| sleep(&mut line, ticket)));
-        assert!(line.is_behind(None) && line.is_behind(Some(two)) && !line.is_behind(Some(one)));
-        assert!(line.first().is_some() && line.first().is_none(), "it is awake");
-        assert!(line.is_behind(Some(two)), "it has its turn");
-        assert!(sleep(&mut line, one) && line.is_behind(Some(two)), "it found too little");
-        assert!(line.first().is_some() && line.leave(one).is_none());
+        let mut wait_list = WaitList::default();
+        assert!(!wait_list.is_behind(None));
+        let [one, two, three] = [(); 3].map(|()| wait_list.join(false));
+        let sleep = |wait_list: &mut WaitList, ticket| {
+            wait_list.sleep(ticket, Waker::noop().clone()).is_none()
+        };
+        assert!([one, two, three].into_iter().all(|ticket| sleep(&mut wait_list, ticket)));
+        assert!(
+            wait_list.is_behind(None)
+                && wait_list.is_behind(Some(two))
+                && !wait_list.is_behind(Some(one))
+        );
+        assert!(wait_list.first().is_some() && wait_list.first().is_none(), "it is awake");
+        assert!(wait_list.is_behind(Some(two)), "it has its turn");
+        assert!(
+            sleep(&mut wait_list, one) && wait_list.is_behind(Some(two)),
+            "it found too little"
+        );
+        assert!(wait_list.first().is_some() && wait_list.leave(one).is_none());
         // One who has left wakes two, who do not wait for each other.
-        assert_eq!(line.followers(false).count(), 2);
-        assert!(!line.is_behind(Some(three)) && !line.is_behind(None) && line.is_empty());
-        assert!(sleep(&mut line, two) && line.is_behind(Some(three)));
-        assert!(line.leave(two).is_some() && !line.is_behind(None));
+        assert_eq!(wait_list.followers(false).count(), 2);
+        assert!(
+            !wait_list.is_behind(Some(three)) && !wait_list.is_behind(None) && wait_list.is_empty()
+        );
+        assert!(sleep(&mut wait_list, two) && wait_list.is_behind(Some(three)));
+        assert!(wait_list.leave(two).is_some() && !wait_list.is_behind(None));
     }
 
     /// A line in which so many sleep, and their tickets.
-    fn line_of(count: usize) -> (Line, Vec<u64>) {
-        let mut line = Line::default();
-        let tickets: Vec<u64> = (0..count).map(|_| line.join(false)).collect();
-        tickets.iter().for_each(|ticket| sleep(&mut line, *ticket));
-        (line, tickets)
+    fn line_of(count: usize) -> (WaitList, Vec<u64>) {
+        let mut wait_list = WaitList::default();
+        let tickets: Vec<u64> = (0..count).map(|_| wait_list.join(false)).collect();
+        tickets.iter().for_each(|ticket| sleep(&mut wait_list, *ticket));
+        (wait_list, tickets)
     }
 
-    fn sleep(line: &mut Line, ticket: u64) {
-        assert!(line.sleep(ticket, Waker::noop().clone()).is_none());
+    fn sleep(wait_list: &mut WaitList, ticket: u64) {
+        assert!(wait_list.sleep(ticket, Waker::noop().clone()).is_none());
     }
 
     /// Looks until somebody is woken; returns after how many looks, and how many were.
-    fn looks(line: &mut Line, now: &mut Instant, rests: bool) -> Option<(usize, usize)> {
+    fn looks(wait_list: &mut WaitList, now: &mut Instant, rests: bool) -> Option<(usize, usize)> {
         (1..100).find_map(|count| {
             *now += LOOK_EVERY;
-            let woken = line.look(*now, rests).len();
+            let woken = wait_list.look(*now, rests).len();
             (woken > 0).then_some((count, woken))
         })
     }
 
     #[test]
     fn when_nobody_comes_ever_more_are_woken() {
-        let (mut line, tickets) = line_of(8);
+        let (mut wait_list, tickets) = line_of(8);
         let mut now = Instant::now();
-        assert!(line.first().is_some() && line.asks_for_watch() && !line.asks_for_watch());
-        assert_eq!(looks(&mut line, &mut now, true), Some((2, 1)));
-        assert_eq!(looks(&mut line, &mut now, true), Some((1, 2)));
-        assert_eq!(looks(&mut line, &mut now, true), Some((1, 4)));
-        assert!(!line.is_behind(None), "nobody who comes now waits for them");
-        assert_eq!(looks(&mut line, &mut now, true), None);
-        tickets.iter().for_each(|ticket| assert!(line.leave(*ticket).is_none()));
-        assert_eq!((line.next_look(), line.asks_for_watch()), (None, false));
+        assert!(
+            wait_list.first().is_some()
+                && wait_list.asks_for_watch()
+                && !wait_list.asks_for_watch()
+        );
+        assert_eq!(looks(&mut wait_list, &mut now, true), Some((2, 1)));
+        assert_eq!(looks(&mut wait_list, &mut now, true), Some((1, 2)));
+        assert_eq!(looks(&mut wait_list, &mut now, true), Some((1, 4)));
+        assert!(!wait_list.is_behind(None), "nobody who comes now waits for them");
+        assert_eq!(looks(&mut wait_list, &mut now, true), None);
+        tickets.iter().for_each(|ticket| assert!(wait_list.leave(*ticket).is_none()));
+        assert_eq!((wait_list.next_look(), wait_list.asks_for_watch()), (None, false));
     }
 
     #[test]
     fn who_is_polled_in_its_sleep_does_not_make_the_line_move() {
-        let (mut line, tickets) = line_of(4);
+        let (mut wait_list, tickets) = line_of(4);
         let mut now = Instant::now();
-        assert!(line.followers(false).count() == 2 && line.first().is_some());
-        assert!(line.leave(tickets[0]).is_none() && line.followers(false).count() == 1);
-        sleep(&mut line, tickets[3]);
-        assert!(line.asks_for_watch());
+        assert!(wait_list.followers(false).count() == 2 && wait_list.first().is_some());
+        assert!(wait_list.leave(tickets[0]).is_none() && wait_list.followers(false).count() == 1);
+        sleep(&mut wait_list, tickets[3]);
+        assert!(wait_list.asks_for_watch());
         let is_mended = (0..50).any(|_| {
             now += LOOK_EVERY;
-            drop(line.sleep(tickets[3], Waker::noop().clone()));
-            !line.look(now, true).is_empty()
+            drop(wait_list.sleep(tickets[3], Waker::noop().clone()));
+            !wait_list.look(now, true).is_empty()
         });
         assert!(is_mended, "nobody takes the turn of the third");
     }
 
     #[test]
     fn a_line_that_moves_is_left_alone() {
-        let (mut line, tickets) = line_of(3);
+        let (mut wait_list, tickets) = line_of(3);
         let mut now = Instant::now();
-        assert!(line.first().is_some() && line.asks_for_watch());
-        assert_eq!(looks(&mut line, &mut now, false), None, "the disk is slow");
+        assert!(wait_list.first().is_some() && wait_list.asks_for_watch());
+        assert_eq!(looks(&mut wait_list, &mut now, false), None, "the disk is slow");
         for _ in 0..9 {
             // It comes, and finds too little.
-            sleep(&mut line, tickets[0]);
+            sleep(&mut wait_list, tickets[0]);
             now += LOOK_EVERY;
-            assert!(line.look(now, true).is_empty() && line.first().is_some());
+            assert!(wait_list.look(now, true).is_empty() && wait_list.first().is_some());
         }
     }
 
     #[test]
     fn who_is_slow_gets_more_time_for_the_next_turn() {
-        let (mut line, tickets) = line_of(1);
+        let (mut wait_list, tickets) = line_of(1);
         let mut now = Instant::now();
         let mut before = 0;
         for n in 0..9 {
-            let others = [(); 2].map(|()| line.join(false));
-            others.iter().for_each(|ticket| sleep(&mut line, *ticket));
-            assert!(line.first().is_some());
-            line.asks_for_watch();
-            let (count, _) = looks(&mut line, &mut now, true).unwrap();
+            let others = [(); 2].map(|()| wait_list.join(false));
+            others.iter().for_each(|ticket| sleep(&mut wait_list, *ticket));
+            assert!(wait_list.first().is_some());
+            wait_list.asks_for_watch();
+            let (count, _) = looks(&mut wait_list, &mut now, true).unwrap();
             assert!(count > before || n > 3 && count < 12, "{count}, {before}");
             before = count;
-            others.iter().for_each(|ticket| drop(line.leave(*ticket)));
-            sleep(&mut line, tickets[0]);
+            others.iter().for_each(|ticket| drop(wait_list.leave(*ticket)));
+            sleep(&mut wait_list, tickets[0]);
         }
     }
 }

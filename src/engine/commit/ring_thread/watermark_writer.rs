@@ -1,4 +1,4 @@
-//! The durable note of the watermark after a pause.
+//! Writes the durable watermark to `state` when the log becomes idle.
 //!
 //! A batch is proven to have been acknowledged by what was written after it. The last one of a log
 //! that was not closed has nothing behind it, so damage to it looks like a torn write. When nothing
@@ -23,7 +23,7 @@ use crate::mutation::mutated;
 use crate::sync::Mutex;
 
 /// What is known about the note of one log.
-pub(crate) struct Notes {
+pub(crate) struct WatermarkWriter {
     state: Arc<Mutex<StateFile>>,
     /// How long nothing must have become durable; `None` is never.
     after: Option<Duration>,
@@ -32,9 +32,13 @@ pub(crate) struct Notes {
     seen: Option<(u64, Instant)>,
 }
 
-impl Notes {
-    pub(crate) fn new(state: Arc<Mutex<StateFile>>, after: Option<Duration>, noted: u64) -> Notes {
-        Notes { state, after, noted_seq: noted, seen: None }
+impl WatermarkWriter {
+    pub(crate) fn new(
+        state: Arc<Mutex<StateFile>>,
+        after: Option<Duration>,
+        noted: u64,
+    ) -> WatermarkWriter {
+        WatermarkWriter { state, after, noted_seq: noted, seen: None }
     }
 
     /// Whether a record that becomes durable asks for a note, so that the ring thread has to hear

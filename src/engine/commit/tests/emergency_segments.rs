@@ -1,4 +1,4 @@
-//! Which records get a segment that is held back.
+//! Which records may use an emergency segment.
 
 use std::sync::Arc;
 use std::time::Instant;

@@ -3,7 +3,7 @@
 use super::*;
 
 /// Pushes with the room of a permit.
-fn push_with(queue: &mut WriteQueue, bytes: usize, room: Room) -> Result<Placed, Blocked> {
+fn push_with(queue: &mut WriteQueue, bytes: usize, room: PermitBytes) -> Result<Placed, Blocked> {
     let arrival = Arrival {
         records: 1,
         heads: &[7; 8],
@@ -23,16 +23,16 @@ fn what_is_held_goes_to_nobody_else_and_is_never_refused() {
     for unit in [512, 4096] {
         let mut queue = queue_with_segment(Limits { segment_bytes: 1 << 20, unit, ..limits() });
         // Four buffers of 8 KiB; eight permits in the worst case have a batch of 4 KiB each.
-        let rooms: Vec<Room> = (0..8).map(|_| queue.hold(1000, None).unwrap()).collect();
-        assert!(matches!(queue.hold(1000, None), Err(Blocked::Room)));
-        assert!(matches!(push(&mut queue, 100), Err(Blocked::Room)));
+        let rooms: Vec<PermitBytes> = (0..8).map(|_| queue.hold(1000, None).unwrap()).collect();
+        assert!(matches!(queue.hold(1000, None), Err(Blocked::Capacity)));
+        assert!(matches!(push(&mut queue, 100), Err(Blocked::Capacity)));
         let mut in_flight = Vec::new();
         for room in rooms {
             push_with(&mut queue, 1000, room).unwrap();
             in_flight.push(take(&mut queue).unwrap());
         }
         assert!(queue.queued_bytes() <= 32_768, "{}", queue.queued_bytes());
-        assert!(matches!(push(&mut queue, 100), Err(Blocked::Room)), "all is in flight");
+        assert!(matches!(push(&mut queue, 100), Err(Blocked::Capacity)), "all is in flight");
         for batch in in_flight {
             give_back(&mut queue, *batch);
         }
@@ -44,7 +44,7 @@ fn what_is_held_goes_to_nobody_else_and_is_never_refused() {
 fn a_permit_that_is_dropped_gives_its_room_back() {
     let mut queue = queue_with_segment(Limits { segment_bytes: 1 << 20, ..limits() });
     let room = queue.hold(30_000, None).unwrap();
-    assert!(matches!(push(&mut queue, 100), Err(Blocked::Room)));
+    assert!(matches!(push(&mut queue, 100), Err(Blocked::Capacity)));
     queue.drop_room(room);
     push(&mut queue, 100).unwrap();
 }
@@ -69,7 +69,7 @@ fn a_record_without_a_permit_leaves_the_segment_to_those_with_one() {
 fn a_permit_for_more_than_the_whole_memory_is_given_alone() {
     let mut queue = queue_with_segment(Limits { segment_bytes: 1 << 20, ..limits() });
     let room = queue.hold(100_000, None).unwrap();
-    assert!(matches!(queue.hold(1, None), Err(Blocked::Room)));
+    assert!(matches!(queue.hold(1, None), Err(Blocked::Capacity)));
     push_with(&mut queue, 100_000, room).unwrap();
 }
 

@@ -106,8 +106,8 @@ fn no_batch_is_held_while_somebody_waits_for_room() {
         let mut tasks = Tasks::new(true);
         tasks.append(50);
         if waits_for_room {
-            let ticket = tasks.queue.line.join(false);
-            tasks.queue.line.sleep(ticket, Waker::noop().clone());
+            let ticket = tasks.queue.wait_list.join(false);
+            tasks.queue.wait_list.sleep(ticket, Waker::noop().clone());
         }
         tasks.commit(FLUSH, 0)();
         // The queue is empty, so this is the hold of the next batch.

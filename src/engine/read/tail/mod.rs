@@ -345,7 +345,7 @@ impl Log {
         let checkpoint = self.last_checkpoint().map(|last| last.seq);
         let from = from.into();
         loop {
-            let mark = self.shared().cuts.mark();
+            let mark = self.shared().truncations.mark();
             let left = Segments::Live(Arc::clone(&self.inner.shared)).left_since(mark);
             let durable = self.durable_seq().min(left);
             let next = begin(from, self.first_seq(), checkpoint, durable)?;
@@ -353,7 +353,7 @@ impl Log {
             let source = Source::Here { shared, files, shard: self.options().shard };
             let tail = Tail::new(source, next, self.recovery().kind)?;
             // Else records that came behind a cut may have the numbers before `next`.
-            if self.shared().cuts.mark() == mark {
+            if self.shared().truncations.mark() == mark {
                 return Ok(tail);
             }
         }

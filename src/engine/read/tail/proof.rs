@@ -17,7 +17,7 @@
 //!   records up to the watermark are in the listed segments, and were durable before they were
 //!   read.
 //! - F3 After a cut the watermark is lower. Whoever reads a batch looks at `state` after it
-//!   ([`Watch`]), and a cut is named there before it changes any file. From then on this proof
+//!   ([`StateWatch`]), and a cut is named there before it changes any file. From then on this proof
 //!   counts no more, and another one is made.
 //!
 //! The last batch of a log has nothing behind it. It is proven by the next one, or by the note
@@ -29,7 +29,7 @@ use std::sync::Arc;
 
 use crate::engine::catalog::file_cache::FileCache;
 use crate::engine::catalog::segments::Segments;
-use crate::engine::catalog::state_watch::Watch;
+use crate::engine::catalog::state_watch::StateWatch;
 use crate::engine::commit::truncations::CutMark;
 use crate::engine::read::reader::Reader;
 use crate::engine::recovery::snapshot::is_missing;
@@ -48,7 +48,7 @@ pub(super) struct Proof {
     storage: Arc<dyn Storage>,
     shard: ShardId,
     files: Arc<FileCache>,
-    watch: Arc<Watch>,
+    watch: Arc<StateWatch>,
     /// The state that the list of segments goes with.
     state: State,
     segments: Arc<[SegmentInfo]>,
@@ -196,13 +196,13 @@ impl Proof {
 }
 
 /// Opens `state`, or tells why there is none.
-fn watch_state(storage: &dyn Storage, shard: ShardId) -> Result<Arc<Watch>> {
-    if let Some(watch) = Watch::open(storage, shard)? {
+fn watch_state(storage: &dyn Storage, shard: ShardId) -> Result<Arc<StateWatch>> {
+    if let Some(watch) = StateWatch::open(storage, shard)? {
         return Ok(watch);
     }
     if let Some(damage) = lost_state(storage, shard, &list(storage)?)? {
         // The names may be those of a log that has begun since the first look.
-        return Watch::open(storage, shard)?.ok_or(Error::Corrupt(damage));
+        return StateWatch::open(storage, shard)?.ok_or(Error::Corrupt(damage));
     }
     let reason =
         "it has no `state` file, which tells what is durable; open the log once to make one";

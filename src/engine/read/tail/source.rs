@@ -118,5 +118,5 @@ impl Source {
 
 /// The last record that remains after the cuts since `reader` began, in a log of this process.
 pub(super) fn left_here(shared: &Shared, reader: &Reader) -> Seq {
-    Seq::new(shared.cuts.left_since(reader.mark).unwrap_or(u64::MAX))
+    Seq::new(shared.truncations.left_since(reader.mark).unwrap_or(u64::MAX))
 }

@@ -2,7 +2,7 @@
 //! that add up.
 
 use crate::lab::html::canvas::{Canvas, LETTERS, Side, draw, width_of};
-use crate::lab::html::colors::Ink;
+use crate::lab::html::colors::ChartColor;
 use crate::lab::html::lines::Axis;
 use crate::output::exit::Failure;
 
@@ -21,7 +21,7 @@ pub(crate) struct Row {
     pub(crate) name: String,
     /// Thick and thin lines from one value to another.
     pub(crate) spans: Vec<Span>,
-    pub(crate) dots: Vec<(f64, Ink, String)>,
+    pub(crate) dots: Vec<(f64, ChartColor, String)>,
     /// What is written at its right end.
     pub(crate) note: String,
 }
@@ -31,7 +31,7 @@ pub(crate) struct Row {
 pub(crate) struct Span {
     pub(crate) from: f64,
     pub(crate) to: f64,
-    pub(crate) ink: Ink,
+    pub(crate) color: ChartColor,
     /// Half of its height, in pixels.
     pub(crate) half: f64,
     pub(crate) tip: String,
@@ -64,9 +64,9 @@ impl Bars {
                 } else {
                     ((0.0, middle), middle)
                 };
-                canvas.text(&row.name, name, Side::Left, Ink::Text)?;
+                canvas.text(&row.name, name, Side::Left, ChartColor::Text)?;
                 row.draw(canvas, y, &at)?;
-                canvas.text(&row.note, (width, y), Side::Right, Ink::Muted)?;
+                canvas.text(&row.note, (width, y), Side::Right, ChartColor::Muted)?;
             }
             Ok(())
         })
@@ -82,19 +82,24 @@ impl Bars {
         let mut free_from = f64::NEG_INFINITY;
         for tick in ticks {
             let (x, text) = (at(tick), (self.x.show)(tick));
-            canvas.line(&[(x, top), (x, bottom)], Ink::Grid, 1.0)?;
+            canvas.line(&[(x, top), (x, bottom)], ChartColor::Grid, 1.0)?;
             let half = width_of(&text) / 2.0;
             if x - half >= free_from {
-                canvas.text(&text, (x, bottom + 0.9 * LETTERS), Side::Middle, Ink::Muted)?;
+                canvas.text(&text, (x, bottom + 0.9 * LETTERS), Side::Middle, ChartColor::Muted)?;
                 free_from = x + half + MARGIN;
             }
         }
         let middle = f64::midpoint(at(0.0), at(f64::MAX));
-        canvas.text(&self.x.title, (middle, bottom + 2.3 * LETTERS), Side::Middle, Ink::Muted)?;
+        canvas.text(
+            &self.x.title,
+            (middle, bottom + 2.3 * LETTERS),
+            Side::Middle,
+            ChartColor::Muted,
+        )?;
         for (value, name) in &self.limits {
             let x = at(*value);
-            canvas.line(&[(x, top), (x, bottom)], Ink::Limit, 1.5)?;
-            canvas.text(name, (x, 0.6 * LETTERS), Side::Middle, Ink::Limit)?;
+            canvas.line(&[(x, top), (x, bottom)], ChartColor::Limit, 1.5)?;
+            canvas.text(name, (x, 0.6 * LETTERS), Side::Middle, ChartColor::Limit)?;
         }
         Ok(())
     }
@@ -107,15 +112,15 @@ impl Row {
         y: f64,
         at: &dyn Fn(f64) -> f64,
     ) -> Result<(), Failure> {
-        for Span { from, to, ink, half, tip } in &self.spans {
+        for Span { from, to, color, half, tip } in &self.spans {
             // A span that is too short to be seen is still there.
             let (from, to) = (at(*from), at(*to).max(at(*from) + 1.0));
-            canvas.bar((from, y - half), (to, y + half), *ink)?;
+            canvas.bar((from, y - half), (to, y + half), *color)?;
             canvas.tip((f64::midpoint(from, to), y), (to - from).clamp(8.0, 14.0) / 2.0 + 2.0, tip);
         }
-        for (value, ink, tip) in &self.dots {
+        for (value, color, tip) in &self.dots {
             let x = at(*value);
-            canvas.dot((x, y), 4.5, *ink)?;
+            canvas.dot((x, y), 4.5, *color)?;
             canvas.tip((x, y), 9.0, tip);
         }
         Ok(())
@@ -138,11 +143,12 @@ mod tests {
             ticks: None,
             show,
         };
-        let span = Span { from: 5.0, to: 5.0, ink: Ink::Log, half: 3.0, tip: "here".into() };
+        let span =
+            Span { from: 5.0, to: 5.0, color: ChartColor::Log, half: 3.0, tip: "here".into() };
         let row = |name: &str| Row {
             name: name.into(),
             spans: vec![span.clone()],
-            dots: vec![(5.0, Ink::Log, "p50".into())],
+            dots: vec![(5.0, ChartColor::Log, "p50".into())],
             note: "the end".into(),
         };
         let limits = vec![(10.0, "limit".to_owned())];

@@ -6,7 +6,7 @@ use plotters::coord::Shift;
 use plotters::prelude::*;
 use plotters::style::text_anchor::{HPos, Pos, VPos};
 
-use crate::lab::html::colors::Ink;
+use crate::lab::html::colors::ChartColor;
 use crate::lab::html::escape::Escaped;
 use crate::output::exit::Failure;
 
@@ -75,31 +75,37 @@ pub(crate) fn width_of(text: &str) -> f64 {
 }
 
 impl Canvas<'_> {
-    pub(crate) fn line(&mut self, points: &[(f64, f64)], ink: Ink, width: f64) -> Drawn {
+    pub(crate) fn line(&mut self, points: &[(f64, f64)], color: ChartColor, width: f64) -> Drawn {
         let points: Vec<_> = points.iter().copied().map(units).collect();
-        let style = ink.color().stroke_width((width * UNITS) as u32);
+        let style = color.rgb().stroke_width((width * UNITS) as u32);
         self.area.draw(&PathElement::new(points, style)).map_err(failed)
     }
 
-    pub(crate) fn dot(&mut self, at: (f64, f64), radius: f64, ink: Ink) -> Drawn {
-        let dot = Circle::new(units(at), (radius * UNITS) as i32, ink.color().filled());
+    pub(crate) fn dot(&mut self, at: (f64, f64), radius: f64, color: ChartColor) -> Drawn {
+        let dot = Circle::new(units(at), (radius * UNITS) as i32, color.rgb().filled());
         self.area.draw(&dot).map_err(failed)
     }
 
-    pub(crate) fn bar(&mut self, from: (f64, f64), to: (f64, f64), ink: Ink) -> Drawn {
-        let bar = Rectangle::new([units(from), units(to)], ink.color().filled());
+    pub(crate) fn bar(&mut self, from: (f64, f64), to: (f64, f64), color: ChartColor) -> Drawn {
+        let bar = Rectangle::new([units(from), units(to)], color.rgb().filled());
         self.area.draw(&bar).map_err(failed)
     }
 
     /// A text whose `side` is at a place; its middle has the height of the place.
-    pub(crate) fn text(&mut self, text: &str, at: (f64, f64), side: Side, ink: Ink) -> Drawn {
+    pub(crate) fn text(
+        &mut self,
+        text: &str,
+        at: (f64, f64),
+        side: Side,
+        color: ChartColor,
+    ) -> Drawn {
         let side = match side {
             Side::Left => HPos::Left,
             Side::Middle => HPos::Center,
             Side::Right => HPos::Right,
         };
         let size = (LETTERS * UNITS * LINE_HEIGHT).round() as i32;
-        let font = ("sans-serif", size).into_font().color(&ink.color());
+        let font = ("sans-serif", size).into_font().color(&color.rgb());
         let style = font.pos(Pos::new(side, VPos::Center));
         self.area.draw(&Text::new(text.to_owned(), units(at), style)).map_err(failed)
     }

@@ -1,7 +1,7 @@
 //! Curves over a common x-axis, each with its name at its end.
 
 use crate::lab::html::canvas::{Canvas, LETTERS, Side, draw, width_of};
-use crate::lab::html::colors::Ink;
+use crate::lab::html::colors::ChartColor;
 use crate::lab::html::scale::Scale;
 use crate::output::exit::Failure;
 
@@ -29,7 +29,7 @@ pub(crate) struct Axis {
 #[derive(Clone, Debug)]
 pub(crate) struct Curve {
     pub(crate) name: String,
-    pub(crate) ink: Ink,
+    pub(crate) color: ChartColor,
     pub(crate) points: Vec<(f64, f64)>,
     /// Whether its points are marked.
     pub(crate) dots: bool,
@@ -75,11 +75,16 @@ impl Lines {
     }
 
     fn draw_y_axis(&self, canvas: &mut Canvas<'_>, plot: &Plot) -> Result<(), Failure> {
-        canvas.text(&self.y.title, (0.0, LETTERS / 2.0 + 1.0), Side::Left, Ink::Muted)?;
+        canvas.text(&self.y.title, (0.0, LETTERS / 2.0 + 1.0), Side::Left, ChartColor::Muted)?;
         for tick in self.y.scale.ticks(Y_TICKS) {
             let y = plot.y(&self.y, tick);
-            canvas.line(&[(plot.left, y), (plot.right, y)], Ink::Grid, 1.0)?;
-            canvas.text(&(self.y.show)(tick), (plot.left - MARGIN, y), Side::Right, Ink::Muted)?;
+            canvas.line(&[(plot.left, y), (plot.right, y)], ChartColor::Grid, 1.0)?;
+            canvas.text(
+                &(self.y.show)(tick),
+                (plot.left - MARGIN, y),
+                Side::Right,
+                ChartColor::Muted,
+            )?;
         }
         Ok(())
     }
@@ -95,25 +100,40 @@ impl Lines {
         for tick in ticks {
             let (x, text) = (plot.x(&self.x, tick), (self.x.show)(tick));
             let half = width_of(&text) / 2.0;
-            canvas.line(&[(x, plot.bottom), (x, plot.bottom + 4.0)], Ink::Neutral, 1.0)?;
+            canvas.line(&[(x, plot.bottom), (x, plot.bottom + 4.0)], ChartColor::Neutral, 1.0)?;
             // Labels that would touch are left out.
             if x - half >= free_from {
-                canvas.text(&text, (x, plot.bottom + 1.2 * LETTERS), Side::Middle, Ink::Muted)?;
+                canvas.text(
+                    &text,
+                    (x, plot.bottom + 1.2 * LETTERS),
+                    Side::Middle,
+                    ChartColor::Muted,
+                )?;
                 free_from = x + half + MARGIN;
             }
         }
         let middle =
             f64::midpoint(plot.left, plot.right).min(width - width_of(&self.x.title) / 2.0);
-        canvas.text(&self.x.title, (middle, height - 0.6 * LETTERS), Side::Middle, Ink::Muted)?;
+        canvas.text(
+            &self.x.title,
+            (middle, height - 0.6 * LETTERS),
+            Side::Middle,
+            ChartColor::Muted,
+        )?;
         if let Some((name, marks)) = &self.marks {
             for mark in marks {
                 let x = plot.x(&self.x, *mark);
-                canvas.line(&[(x, plot.top), (x, plot.bottom)], Ink::Neutral, 1.0)?;
+                canvas.line(&[(x, plot.top), (x, plot.bottom)], ChartColor::Neutral, 1.0)?;
                 canvas.tip((x, plot.top), 6.0, &format!("{name} at {}", (self.x.show)(*mark)));
             }
             if let Some(first) = marks.first() {
                 let x = plot.x(&self.x, *first).min(plot.right - width_of(name));
-                canvas.text(name, (x + 4.0, plot.top + LETTERS / 2.0), Side::Left, Ink::Muted)?;
+                canvas.text(
+                    name,
+                    (x + 4.0, plot.top + LETTERS / 2.0),
+                    Side::Left,
+                    ChartColor::Muted,
+                )?;
             }
         }
         Ok(())
@@ -128,14 +148,14 @@ impl Lines {
         let place = |&(x, y): &(f64, f64)| (plot.x(&self.x, x), plot.y(&self.y, y));
         let places: Vec<_> = curve.points.iter().map(place).collect();
         if places.len() > 1 {
-            let width = if curve.ink == Ink::Limit { 1.5 } else { 2.25 };
-            canvas.line(&places, curve.ink, width)?;
+            let width = if curve.color == ChartColor::Limit { 1.5 } else { 2.25 };
+            canvas.line(&places, curve.color, width)?;
         }
         // A line of one point could not be seen.
         let dots = curve.dots || places.len() == 1;
         for (at, (x, y)) in places.into_iter().zip(&curve.points) {
             if dots {
-                canvas.dot(at, 3.25, curve.ink)?;
+                canvas.dot(at, 3.25, curve.color)?;
             }
             let (x, y) = ((self.x.show)(*x), (self.y.show)(*y));
             canvas.tip(at, 9.0, &format!("{}, {}: {y}", curve.name, self.x.title_of(&x)));
@@ -151,7 +171,7 @@ impl Lines {
         named.sort_by(|one, other| one.0.total_cmp(&other.0));
         let heights: Vec<f64> = named.iter().map(|it| it.0).collect();
         for (y, (_, curve)) in apart(&heights, (plot.top, plot.bottom)).into_iter().zip(named) {
-            canvas.text(&curve.name, (plot.right + MARGIN, y), Side::Left, curve.ink)?;
+            canvas.text(&curve.name, (plot.right + MARGIN, y), Side::Left, curve.color)?;
         }
         Ok(())
     }
@@ -215,8 +235,12 @@ mod tests {
         for points in [vec![], vec![(1.0, 5.0)], vec![(1.0, 5.0), (16.0, 4000.0)]] {
             let values = points.iter().map(|point: &(f64, f64)| point.1);
             let y = axis("a second", Scale::of(values));
-            let curve =
-                Curve { name: "<log>".into(), ink: Ink::Log, points: points.clone(), dots: true };
+            let curve = Curve {
+                name: "<log>".into(),
+                color: ChartColor::Log,
+                points: points.clone(),
+                dots: true,
+            };
             let x = axis("threads", Scale::log(1.0, 16.0));
             let chart = Lines { x, y, curves: vec![curve], marks: Some(("end", vec![2.0])) };
             let svg = chart.draw((360.0, 240.0), "a \"label\"").unwrap();

@@ -1,4 +1,4 @@
-//! A page for a browser: one file that asks nobody for anything and can be read without its script.
+//! A self-contained HTML report, which loads nothing from the network and needs no script.
 //!
 //! ```text
 //! title ─ lead ─ sections: a finding, its charts, the table behind them ─ facts ─ the data as JSON
@@ -22,7 +22,7 @@ use clap::ArgAction;
 use serde_json::Value;
 
 use crate::lab::html::bars::Bars;
-use crate::lab::html::colors::Ink;
+use crate::lab::html::colors::ChartColor;
 use crate::lab::html::escape::{Data, Escaped, Heading, Prose};
 use crate::lab::html::lines::Lines;
 use crate::lab::report::quantity::Date;
@@ -55,7 +55,7 @@ pub(crate) enum Content {
     /// Grades, or other things with a heading each.
     Cards(Vec<Card>),
     /// Colours and what they stand for.
-    Keys(Vec<(Ink, &'static str)>),
+    Keys(Vec<(ChartColor, &'static str)>),
     /// Charts beside each other, with a title each.
     Charts(Vec<(String, Chart)>),
     /// The table behind the charts, folded.
@@ -64,7 +64,7 @@ pub(crate) enum Content {
 }
 
 pub(crate) struct Card {
-    pub(crate) ink: Ink,
+    pub(crate) color: ChartColor,
     pub(crate) label: String,
     pub(crate) title: String,
     pub(crate) text: String,
@@ -181,12 +181,12 @@ impl Chart {
 
 fn write_cards(html: &mut String, cards: &[Card]) {
     *html += "<div class=\"cards\">\n";
-    for Card { ink, label, title, text, small } in cards {
+    for Card { color, label, title, text, small } in cards {
         let _ = writeln!(
             html,
             "<div class=\"card\" style=\"--ink:var(--{})\"><p class=\"grade\">{}</p><h3>{}</h3>\
              <p>{}</p><p class=\"small\">{}</p></div>",
-            ink.variable(),
+            color.variable(),
             Escaped(label),
             Escaped(title),
             Escaped(text),
@@ -196,10 +196,10 @@ fn write_cards(html: &mut String, cards: &[Card]) {
     *html += "</div>\n";
 }
 
-fn write_keys(html: &mut String, keys: &[(Ink, &str)]) {
+fn write_keys(html: &mut String, keys: &[(ChartColor, &str)]) {
     *html += "<p class=\"keys\">";
-    for (ink, name) in keys {
-        let (variable, name) = (ink.variable(), Escaped(name));
+    for (color, name) in keys {
+        let (variable, name) = (color.variable(), Escaped(name));
         let _ = write!(html, "<span style=\"--ink:var(--{variable})\">{name}</span>");
     }
     *html += "</p>\n";

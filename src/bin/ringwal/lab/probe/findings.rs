@@ -4,7 +4,7 @@ use std::time::{Duration, SystemTime};
 
 use ringwal::Backend;
 
-use crate::lab::measure::machine::cpu_steal::Strain;
+use crate::lab::measure::machine::cpu_steal::CpuSteal;
 use crate::lab::measure::machine::disk::{Disk, Fact};
 use crate::lab::measure::machine::host::Host;
 use crate::lab::measure::machine::mount::Mount;
@@ -27,7 +27,7 @@ pub(crate) struct Findings {
     /// Methods that this machine refuses, and why.
     pub(crate) left_out: Vec<(String, String)>,
     pub(crate) logs: Vec<LogLoad>,
-    pub(crate) strain: Strain,
+    pub(crate) strain: CpuSteal,
 }
 
 /// How the log would do its I/O here.

@@ -1,7 +1,7 @@
 //! The findings and their verdict as a page.
 
 use crate::lab::html::bars::{Bars, Row, Span};
-use crate::lab::html::colors::Ink;
+use crate::lab::html::colors::ChartColor;
 use crate::lab::html::lines::{Axis, Curve, Lines};
 use crate::lab::html::scale::Scale;
 use crate::lab::html::{Card, Chart, Content, Page, Section, Table, run_facts, with_options};
@@ -32,10 +32,10 @@ pub(crate) fn page(findings: &Findings, verdict: &Verdict) -> Page {
 
 fn judged(verdict: &Verdict) -> Section {
     let card = |it: &crate::lab::probe::verdict::Judged| Card {
-        ink: match it.grade {
-            Grade::Good => Ink::Good,
-            Grade::Usable => Ink::Fair,
-            Grade::TooSlow | Grade::NotDurable => Ink::Bad,
+        color: match it.grade {
+            Grade::Good => ChartColor::Good,
+            Grade::Usable => ChartColor::Fair,
+            Grade::TooSlow | Grade::NotDurable => ChartColor::Bad,
         },
         label: it.grade.to_string(),
         title: format!("For {}", it.what),
@@ -109,7 +109,7 @@ fn write_row(row: &DurableWrites) -> Row {
     let span = |from: f64, to: f64, half, what: &str| Span {
         from,
         to,
-        ink: Ink::LogFaint,
+        color: ChartColor::LogFaint,
         half,
         tip: format!("{what} {}", Micros(to)),
     };
@@ -119,7 +119,7 @@ fn write_row(row: &DurableWrites) -> Row {
             span(times.p99, times.max, 0.75, "slowest"),
             span(times.p50, times.p99, 3.5, "p99"),
         ],
-        dots: vec![(times.p50, Ink::Log, format!("median {}", Micros(times.p50)))],
+        dots: vec![(times.p50, ChartColor::Log, format!("median {}", Micros(times.p50)))],
         note: format!("{}/s", Count(row.per_second)),
     }
 }
@@ -142,17 +142,17 @@ fn log(findings: &Findings) -> Section {
         ticks: Some(points.iter().map(|it| it.0).collect()),
         show: |value| Count(value).to_string(),
     };
-    let curve = |name: &str, ink, of: fn(&LogLoad) -> f64| Curve {
+    let curve = |name: &str, color, of: fn(&LogLoad) -> f64| Curve {
         name: name.to_owned(),
-        ink,
+        color,
         points: logs.iter().map(|it| (it.appenders as f64, of(it))).collect(),
         dots: true,
     };
-    let rate = curve("log", Ink::Log, |it| it.per_second);
+    let rate = curve("log", ChartColor::Log, |it| it.per_second);
     let waits = vec![
-        curve("median", Ink::Log, |it| it.times.p50),
-        curve("p99", Ink::Third, |it| it.times.p99),
-        curve("slowest", Ink::Other, |it| it.times.max),
+        curve("median", ChartColor::Log, |it| it.times.p50),
+        curve("p99", ChartColor::Third, |it| it.times.p99),
+        curve("slowest", ChartColor::Other, |it| it.times.max),
     ];
     let scale = |curves: &[Curve]| {
         Scale::of(

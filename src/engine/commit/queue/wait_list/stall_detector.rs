@@ -1,4 +1,4 @@
-//! The ring thread's look at a line that may not move.
+//! The stall detector: the ring thread checks that the wait list makes progress.
 //!
 //! A future that was woken and is not polled would stop the log: all others wait behind it, and it
 //! may wait for one of them, as in a loop over `select!`. So while somebody waits, the ring thread
@@ -16,7 +16,7 @@ pub(super) const LOOK_EVERY: Duration = Duration::from_millis(100);
 const DOUBLINGS_MAX: u32 = 3;
 
 #[derive(Debug, Default)]
-pub(super) struct Watch {
+pub(super) struct StallDetector {
     is_on: bool,
     next_look: Option<Instant>,
     /// The ticket of the last one who was woken.
@@ -31,7 +31,7 @@ pub(super) struct Watch {
     late: Option<(u64, u32)>,
 }
 
-impl Watch {
+impl StallDetector {
     /// The one with this ticket tries again, or leaves.
     pub(super) fn came(&mut self, ticket: u64) {
         self.has_come |= ticket <= self.woken;
@@ -64,7 +64,8 @@ impl Watch {
             return 0;
         }
         if turn.is_none() && is_empty {
-            *self = Watch { woken: self.woken, late: self.late, ..Watch::default() };
+            *self =
+                StallDetector { woken: self.woken, late: self.late, ..StallDetector::default() };
             return 0;
         }
         self.next_look = Some(now + LOOK_EVERY);

@@ -12,7 +12,7 @@ use std::process::ExitCode;
 use serde_json::json;
 
 use crate::lab::html::bars::{Bars, Row, Span};
-use crate::lab::html::colors::Ink;
+use crate::lab::html::colors::ChartColor;
 use crate::lab::html::lines::Axis;
 use crate::lab::html::scale::Scale;
 use crate::lab::html::{Chart, Content, Page, Section, Table, run_facts};
@@ -162,17 +162,17 @@ impl Comparison {
 fn chart(found: &[Difference], more_is_better: bool) -> Chart {
     let row = |it: &Difference| {
         let [least, middle, most] = it.ratios();
-        let ink = match it.verdict() {
-            Verdict::Noise | Verdict::Unknown => Ink::Neutral,
-            Verdict::Higher if more_is_better => Ink::Good,
-            Verdict::Lower if !more_is_better => Ink::Good,
-            _ => Ink::Bad,
+        let color = match it.verdict() {
+            Verdict::Noise | Verdict::Unknown => ChartColor::Neutral,
+            Verdict::Higher if more_is_better => ChartColor::Good,
+            Verdict::Lower if !more_is_better => ChartColor::Good,
+            _ => ChartColor::Bad,
         };
         let tip = format!("{least:.2} to {most:.2}");
         Row {
             name: it.what.clone(),
-            spans: vec![Span { from: least, to: most, ink, half: 2.0, tip }],
-            dots: vec![(middle, ink, format!("{middle:.2}"))],
+            spans: vec![Span { from: least, to: most, color, half: 2.0, tip }],
+            dots: vec![(middle, color, format!("{middle:.2}"))],
             note: format!("{middle:.2} {}", word(it.verdict())),
         }
     };

@@ -11,7 +11,7 @@ use crate::lab::measure::baseline::wal::group::Frames;
 use crate::lab::measure::case::{Case, Mode};
 use crate::lab::measure::load::offered_load::OfferedLoad;
 use crate::lab::measure::load::subject::{Subject, Tally, Target};
-use crate::lab::measure::load::time_slices::{Seat, Turns};
+use crate::lab::measure::load::time_slices::{Seat, TimeSlices};
 use crate::lab::measure::records::acked::Acked;
 use crate::lab::measure::records::content::Content;
 use crate::lab::measure::sample::Latencies;
@@ -30,7 +30,7 @@ const TIMES_MAX: usize = 4096;
 pub(super) fn run_threads<T>(
     case: &Case,
     run: u64,
-    (subjects, turns): (&[Subject], &Turns),
+    (subjects, turns): (&[Subject], &TimeSlices),
     observe: impl FnOnce() -> Result<T, Failure>,
 ) -> Result<(Vec<Tally>, T), Failure> {
     thread::scope(|scope| {

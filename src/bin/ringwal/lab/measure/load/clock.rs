@@ -19,7 +19,7 @@ use std::time::{Duration, Instant};
 use crossbeam_channel::RecvTimeoutError;
 use tokio::sync::RwLockWriteGuard;
 
-use crate::lab::measure::load::time_slices::{REST, Turns};
+use crate::lab::measure::load::time_slices::{REST, TimeSlices};
 use crate::lab::measure::machine::Mark;
 use crate::lab::measure::sample::{Counts, Sample, Tick};
 use crate::lab::measure::setting::{Setting, stopped};
@@ -42,7 +42,7 @@ const POLL: Duration = Duration::from_micros(500);
 /// When it is dropped, all turns are over.
 pub(super) struct Clock<'a> {
     setting: &'a Setting<'a>,
-    turns: &'a Turns,
+    turns: &'a TimeSlices,
     /// So many appenders are waited for at each turn.
     followers: usize,
     counts: &'a dyn Fn(usize) -> Counts,
@@ -54,7 +54,7 @@ impl<'a> Clock<'a> {
     /// Begins with a rest, in which the appenders can be started.
     pub(super) fn new(
         setting: &'a Setting<'a>,
-        turns: &'a Turns,
+        turns: &'a TimeSlices,
         followers: usize,
         counts: &'a dyn Fn(usize) -> Counts,
     ) -> Clock<'a> {
@@ -241,7 +241,7 @@ mod tests {
         let (engine, device, stop) = (parse(&[]), Device::below(dir.path()), Stop::new());
         let turn = duration / 4;
         let setting = Setting { turn, ..Setting::new(&engine, &device, &stop, duration) };
-        let turns = Turns::new();
+        let turns = TimeSlices::new();
         let counts = |_| Counts { batches: batches(), ..Counts::default() };
         let raw: Raw<'_> = Box::new(|setting| {
             raw();

@@ -32,7 +32,7 @@ use crate::lab::measure::load::appender::run_threads;
 use crate::lab::measure::load::clock::Clock;
 use crate::lab::measure::load::subject::Subject;
 use crate::lab::measure::load::tasks::run_tasks;
-use crate::lab::measure::load::time_slices::Turns;
+use crate::lab::measure::load::time_slices::TimeSlices;
 use crate::lab::measure::sample::Sample;
 use crate::lab::measure::scratch::remove_dir;
 use crate::lab::measure::setting::Setting;
@@ -57,7 +57,7 @@ pub(crate) fn measure(
     // Those that grow are last. Their first append is timed, so it comes before the others' zeros.
     let opened: Vec<_> = variants.iter().enumerate().rev().map(open).collect::<Result<_, _>>()?;
     let subjects: Arc<[Subject]> = opened.into_iter().rev().collect();
-    let turns = Arc::new(Turns::new());
+    let turns = Arc::new(TimeSlices::new());
     let counts = |subject: usize| subjects[subject].counts();
     // A thread that thinks does not append, and may think for longer than a turn.
     let followers = if case.think.is_zero() { case.threads } else { 0 };

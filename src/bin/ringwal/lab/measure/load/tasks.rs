@@ -12,7 +12,7 @@ use tokio::runtime::{Builder, Runtime};
 
 use crate::lab::measure::case::Case;
 use crate::lab::measure::load::subject::{Subject, Tally, Target};
-use crate::lab::measure::load::time_slices::{Seat, Turns};
+use crate::lab::measure::load::time_slices::{Seat, TimeSlices};
 use crate::lab::measure::records::acked::Acked;
 use crate::lab::measure::records::content::Content;
 use crate::lab::measure::sample::Latencies;
@@ -37,7 +37,7 @@ thread_local! {
 /// What all tasks share.
 struct Shared {
     subjects: Arc<[Subject]>,
-    turns: Arc<Turns>,
+    turns: Arc<TimeSlices>,
     /// For each subject, those of each worker.
     notes: Vec<Vec<Mutex<Notes>>>,
 }
@@ -47,7 +47,7 @@ struct Shared {
 pub(super) fn run_tasks<T>(
     case: &Case,
     run: u64,
-    (subjects, turns): (&Arc<[Subject]>, &Arc<Turns>),
+    (subjects, turns): (&Arc<[Subject]>, &Arc<TimeSlices>),
     observe: impl FnOnce() -> Result<T, Failure>,
 ) -> Result<(Vec<Tally>, T), Failure> {
     let notes = |_| Mutex::new(Notes { latencies: Latencies::new(), acked: Vec::new() });

@@ -1,5 +1,5 @@
-//! Whose turn it is: the log that all threads or tasks append to now. The [clock](super::clock)
-//! says so, and each appender follows when its last append is acknowledged.
+//! Time slices: which log all threads or tasks append to now. The [clock](super::clock) switches
+//! the log, and each appender follows once its last append is acknowledged.
 
 use std::sync::atomic::{AtomicUsize, Ordering};
 
@@ -7,7 +7,7 @@ use tokio::sync::{RwLock, RwLockWriteGuard};
 
 /// What the clock and the appenders share.
 #[derive(Debug)]
-pub(super) struct Turns {
+pub(super) struct TimeSlices {
     /// A subject or [`REST`], and the flags below.
     state: AtomicUsize,
     /// The appenders that have followed to this turn.
@@ -25,10 +25,10 @@ const ASKED: usize = 1 << 9;
 const OVER: usize = 1 << 10;
 
 /// The clock's side.
-impl Turns {
+impl TimeSlices {
     /// Begins with a rest.
-    pub(super) fn new() -> Turns {
-        Turns { state: REST.into(), arrived: 0.into(), rest: RwLock::new(()) }
+    pub(super) fn new() -> TimeSlices {
+        TimeSlices { state: REST.into(), arrived: 0.into(), rest: RwLock::new(()) }
     }
 
     /// Whoever comes to a rest waits until this is dropped.
@@ -73,7 +73,7 @@ impl Turns {
 
 /// An appender's side. If one appender leaves, by a failure or a panic, all turns are over.
 #[derive(Debug)]
-pub(super) struct Seat<'a>(pub(super) &'a Turns);
+pub(super) struct Seat<'a>(pub(super) &'a TimeSlices);
 
 impl Seat<'_> {
     /// Follows to the next turn of a subject, after a rest if there is one. `None` at the end.
@@ -130,7 +130,7 @@ mod tests {
 
     #[test]
     fn a_late_acknowledgement_of_the_turn_before_neither_counts_nor_answers() {
-        let turns = Turns::new();
+        let turns = TimeSlices::new();
         let seat = Seat(&turns);
         turns.begin(0);
         assert_eq!((seat.next(), turns.arrived(), seat.counts(0)), (Some(0), 1, false));
@@ -143,7 +143,7 @@ mod tests {
 
     #[test]
     fn one_who_leaves_ends_all_turns() {
-        let turns = Turns::new();
+        let turns = TimeSlices::new();
         let seat = Seat(&turns);
         drop(Seat(&turns));
         turns.begin(0);

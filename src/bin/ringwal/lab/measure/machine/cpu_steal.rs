@@ -5,14 +5,14 @@ use std::path::{Path, PathBuf};
 
 /// How much of the processors a run did not get.
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
-pub(crate) struct Strain {
+pub(crate) struct CpuSteal {
     /// The share of the time that other virtual machines took.
     pub(crate) stolen_share: Option<f64>,
     /// How often the quota of the container's processors was used up.
     pub(crate) throttled: Option<u64>,
 }
 
-/// The counters of [`Strain`] at a moment.
+/// The counters of [`CpuSteal`] at a moment.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct StrainMark {
     ticks: Option<(u64, u64)>,
@@ -31,18 +31,18 @@ impl StrainMark {
     }
 
     /// What has happened since.
-    pub(crate) fn since(&self) -> Strain {
+    pub(crate) fn since(&self) -> CpuSteal {
         self.until(&StrainMark::now())
     }
 
-    fn until(&self, now: &StrainMark) -> Strain {
+    fn until(&self, now: &StrainMark) -> CpuSteal {
         let share = || {
             let ((stolen, all), (stolen_now, all_now)) = (self.ticks?, now.ticks?);
             let all = all_now.checked_sub(all).filter(|&all| all > 0)?;
             Some(stolen_now.saturating_sub(stolen) as f64 / all as f64)
         };
         let throttled = self.throttled.and_then(|then| now.throttled?.checked_sub(then));
-        Strain { stolen_share: share(), throttled }
+        CpuSteal { stolen_share: share(), throttled }
     }
 }
 
@@ -102,7 +102,7 @@ mod tests {
         let mark = |ticks, throttled| StrainMark { ticks: Some(ticks), throttled: Some(throttled) };
         let before = mark((10, 100), 1);
         let strain = before.until(&mark((60, 300), 4));
-        assert_eq!(strain, Strain { stolen_share: Some(0.25), throttled: Some(3) });
+        assert_eq!(strain, CpuSteal { stolen_share: Some(0.25), throttled: Some(3) });
         assert_eq!(before.until(&before).stolen_share, None);
     }
 }

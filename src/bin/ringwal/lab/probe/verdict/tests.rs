@@ -3,7 +3,7 @@ use super::*;
 use std::path::PathBuf;
 use std::time::SystemTime;
 
-use crate::lab::measure::machine::cpu_steal::Strain;
+use crate::lab::measure::machine::cpu_steal::CpuSteal;
 use crate::lab::measure::machine::disk::{Disk, Fact};
 use crate::lab::measure::machine::host::Host;
 use crate::lab::measure::machine::mount::Mount;
@@ -104,7 +104,7 @@ fn disk_of(micros: f64) -> Findings {
         writes: writes_of(micros),
         left_out: Vec::new(),
         logs: LOADS.into_iter().map(load).collect(),
-        strain: Strain { stolen_share: Some(0.0), throttled: Some(0) },
+        strain: CpuSteal { stolen_share: Some(0.0), throttled: Some(0) },
     }
 }
 
@@ -201,7 +201,7 @@ fn what_distorts_the_measurement_or_is_refused_is_a_warning() {
     let mut found = disk_of(400.0);
     found.io.refused = vec!["io_uring was refused: EPERM".to_owned()];
     found.io.backend = "std".to_owned();
-    found.strain = Strain { stolen_share: Some(0.2), throttled: Some(7) };
+    found.strain = CpuSteal { stolen_share: Some(0.2), throttled: Some(7) };
     found.wake_up = times(700.0);
     found.mount = mounted("overlay", &[]);
     let warnings = judge(&found).warnings;

@@ -1,4 +1,4 @@
-//! What speaks against a disk, or against the measurement.
+//! Warnings about the disk or the measurement.
 
 use crate::lab::probe::findings::{DurableWrites, Files, Findings, Io, Method};
 use crate::lab::report::quantity::{Count, Micros};

@@ -4,7 +4,7 @@ use std::time::SystemTime;
 
 use serde_json::{Value, json};
 
-use crate::lab::html::colors::Ink;
+use crate::lab::html::colors::ChartColor;
 use crate::lab::html::lines::{Axis, Curve, Lines};
 use crate::lab::html::scale::Scale;
 use crate::lab::html::{Chart, Content, Page, Section, Table, run_facts, with_options};
@@ -65,10 +65,13 @@ fn span(seconds: f64) -> String {
 fn speed(rows: &[Row]) -> Section {
     let rates: Vec<(f64, f64)> = rates(rows);
     let mean = rates.iter().map(|rate| rate.1).sum::<f64>() / rates.len().max(1) as f64;
-    let rate = vec![Curve { name: "all".to_owned(), ink: Ink::Log, points: rates, dots: false }];
+    let rate =
+        vec![Curve { name: "all".to_owned(), color: ChartColor::Log, points: rates, dots: false }];
     let waits = |half: &str, most: &str| {
-        let curves =
-            vec![curve(rows, half, "median", Ink::Log), curve(rows, most, "p99", Ink::Other)];
+        let curves = vec![
+            curve(rows, half, "median", ChartColor::Log),
+            curve(rows, most, "p99", ChartColor::Other),
+        ];
         lines(curves, |micros| Micros(micros).to_string())
     };
     Section {
@@ -98,8 +101,9 @@ fn resources(rows: &[Row]) -> Section {
     let bound = |bound: &crate::lab::soak::report::bounds::Bound| {
         (if bound.holds() { "holds" } else { "broken" }.to_owned(), bound.to_string())
     };
-    let chart = |column: &str, show| lines(vec![curve(rows, column, "peak", Ink::Log)], show);
-    let mut memory = curve(rows, "resident_kib", "peak", Ink::Log);
+    let chart =
+        |column: &str, show| lines(vec![curve(rows, column, "peak", ChartColor::Log)], show);
+    let mut memory = curve(rows, "resident_kib", "peak", ChartColor::Log);
     memory.points.iter_mut().for_each(|point| point.1 /= 1024.0);
     let mut content = vec![Content::Charts(vec![
         ("resident MiB".to_owned(), lines(vec![memory], |mib| Count(mib).to_string())),
@@ -130,14 +134,14 @@ fn thinned(rows: &[Row]) -> impl Iterator<Item = &Row> {
     rows.iter().step_by(rows.len().div_ceil(POINTS_MAX).max(1))
 }
 
-fn curve(rows: &[Row], column: &str, name: &str, ink: Ink) -> Curve {
+fn curve(rows: &[Row], column: &str, name: &str, color: ChartColor) -> Curve {
     let at = COLUMNS.iter().position(|known| *known == column);
     let point = |row: &Row| {
         let values = row.values();
         Some((values[0]?, values[at?]?))
     };
     let points = thinned(rows).filter_map(point).collect();
-    Curve { name: name.to_owned(), ink, points, dots: false }
+    Curve { name: name.to_owned(), color, points, dots: false }
 }
 
 fn lines(curves: Vec<Curve>, show: fn(f64) -> String) -> Chart {

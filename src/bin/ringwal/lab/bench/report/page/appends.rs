@@ -3,7 +3,7 @@
 use crate::lab::bench::report::page::loads::{Load, who};
 use crate::lab::bench::report::results::{CaseResult, Results, batch_bound, pwrite};
 use crate::lab::html::bars::{Bars, Row, Span};
-use crate::lab::html::colors::Ink;
+use crate::lab::html::colors::ChartColor;
 use crate::lab::html::lines::{Axis, Curve, Lines};
 use crate::lab::html::scale::{Scale, nines_of};
 use crate::lab::html::{Chart, Content, Section, Table};
@@ -30,7 +30,7 @@ pub(crate) fn sections(results: &Results, loads: &[Load<'_>]) -> Vec<Section> {
     let waits = of(wait_finding(load), WAIT_NOTE, &|load| Some(waits(results, load)));
     let tails = of(tail_finding(load), TAIL_NOTE, &|load| tails(results, load));
     let mut stages = of(stage_finding(load), STAGE_NOTE, &|load| Some(stages(results, load)));
-    let keys = STAGES.map(|(_, name, ink)| (ink, name)).to_vec();
+    let keys = STAGES.map(|(_, name, color)| (color, name)).to_vec();
     stages.content.insert(0, Content::Keys(keys));
     let batches = of(batch_finding(load), BATCH_NOTE, &batches);
     let padding = of(padding_finding(load), PADDING_NOTE, &|load| Some(padding(results, load)));
@@ -66,12 +66,16 @@ const PADDING_NOTE: &str = "An acknowledged block is never written again, so a b
 block. Fuller batches waste less.";
 
 /// A stage of a batch: its mean time, its name, its colour.
-type Stage = (fn(&CaseResult) -> Option<f64>, &'static str, Ink);
+type Stage = (fn(&CaseResult) -> Option<f64>, &'static str, ChartColor);
 
 const STAGES: [Stage; 3] = [
-    (|it| Some(it.rounds.last()?.metrics.queue_micros.mean()), "gathers records", Ink::LogFaint),
-    (|it| Some(it.rounds.last()?.metrics.commit_micros.mean()), "on the disk", Ink::Log),
-    (|it| Some(it.rounds.last()?.metrics.wake_micros.mean()), "wakes appenders", Ink::Other),
+    (
+        |it| Some(it.rounds.last()?.metrics.queue_micros.mean()),
+        "gathers records",
+        ChartColor::LogFaint,
+    ),
+    (|it| Some(it.rounds.last()?.metrics.commit_micros.mean()), "on the disk", ChartColor::Log),
+    (|it| Some(it.rounds.last()?.metrics.wake_micros.mean()), "wakes appenders", ChartColor::Other),
 ];
 
 fn rate_finding(results: &Results) -> String {
@@ -123,10 +127,10 @@ fn chart(
         results.baselines.iter().find(|it| it.baseline == baseline)?.median(figure)
     };
     let curves = [
-        curve("one for all", Ink::Limit, load, |case| raw(batch_bound, case)),
-        curve("one each", Ink::Limit, load, |case| raw(pwrite, case)),
-        curve("by hand", Ink::Other, load, |case| case.hand_median(figure)),
-        curve("log", Ink::Log, load, |case| case.median(figure)),
+        curve("one for all", ChartColor::Limit, load, |case| raw(batch_bound, case)),
+        curve("one each", ChartColor::Limit, load, |case| raw(pwrite, case)),
+        curve("by hand", ChartColor::Other, load, |case| case.hand_median(figure)),
+        curve("log", ChartColor::Log, load, |case| case.median(figure)),
     ];
     lines(load, curves.into(), (title, show))
 }
@@ -137,18 +141,28 @@ fn waits(results: &Results, load: &Load<'_>) -> Chart {
         results.baselines.iter().find(|it| it.baseline == baseline)?.median(Figure::P50)
     };
     let curves = vec![
-        curve("disk", Ink::Limit, load, disk),
-        curve("by hand p99", Ink::Other, load, |case| case.hand_median(Figure::P99)),
-        curve("p50", Ink::LogFaint, load, |case| case.median(Figure::P50)),
-        curve("p99", Ink::Log, load, |case| case.median(Figure::P99)),
-        curve("p99.9", Ink::Third, load, |case| case.median(Figure::P999)),
+        curve("disk", ChartColor::Limit, load, disk),
+        curve("by hand p99", ChartColor::Other, load, |case| case.hand_median(Figure::P99)),
+        curve("p50", ChartColor::LogFaint, load, |case| case.median(Figure::P50)),
+        curve("p99", ChartColor::Log, load, |case| case.median(Figure::P99)),
+        curve("p99.9", ChartColor::Third, load, |case| case.median(Figure::P999)),
     ];
     lines(load, curves, ("wait for an append", micros))
 }
 
-fn curve(name: &str, ink: Ink, load: &Load<'_>, of: impl Fn(&CaseResult) -> Option<f64>) -> Curve {
+fn curve(
+    name: &str,
+    color: ChartColor,
+    load: &Load<'_>,
+    of: impl Fn(&CaseResult) -> Option<f64>,
+) -> Curve {
     let points = load.cases.iter().filter_map(|it| Some((it.case.threads as f64, of(it)?)));
-    Curve { name: name.to_owned(), ink, points: points.collect(), dots: ink != Ink::Limit }
+    Curve {
+        name: name.to_owned(),
+        color,
+        points: points.collect(),
+        dots: color != ChartColor::Limit,
+    }
 }
 
 /// Curves over the number of appenders.
@@ -205,18 +219,18 @@ fn tails(results: &Results, load: &Load<'_>) -> Option<Chart> {
     let own = merged(case.rounds.iter().map(|round| &round.sample));
     // Fewer appends say nothing about rarer waits.
     let nines = (own.count() as f64).log10().floor().clamp(2.0, 4.0);
-    let curve = |name: &str, ink, latencies: Latencies| {
+    let curve = |name: &str, color, latencies: Latencies| {
         let points: Vec<_> = latencies.distribution();
         let points = points.into_iter().filter(|it| nines_of(it.0) <= nines).collect();
-        Curve { name: name.to_owned(), ink, points, dots: false }
+        Curve { name: name.to_owned(), color, points, dots: false }
     };
     let raw = results.baselines.iter().find(|it| it.baseline == pwrite(&case.case));
     let raw = merged(raw.into_iter().flat_map(|it| it.rounds.iter().map(|round| &round.0)));
     let hand = merged(case.rounds.iter().filter_map(|it| Some(&it.by_hand.as_ref()?.sample)));
     let curves = vec![
-        curve("disk", Ink::Limit, raw),
-        curve("by hand", Ink::Other, hand),
-        curve("log", Ink::Log, own),
+        curve("disk", ChartColor::Limit, raw),
+        curve("by hand", ChartColor::Other, hand),
+        curve("log", ChartColor::Log, own),
     ];
     let x = Axis {
         title: format!("of the appends of {}", who(&case.case)),
@@ -244,11 +258,11 @@ fn stage_finding(load: &Load<'_>) -> String {
 fn stages(results: &Results, load: &Load<'_>) -> Chart {
     let row = |case: &&CaseResult| {
         let mut from = 0.0;
-        let spans = STAGES.map(|(of, name, ink)| {
+        let spans = STAGES.map(|(of, name, color)| {
             let start = from;
             from += of(case).unwrap_or_default();
             let tip = format!("{name}: {}", Micros(from - start));
-            Span { from: start, to: from, ink, half: 7.0, tip }
+            Span { from: start, to: from, color, half: 7.0, tip }
         });
         let note = Micros(from).to_string();
         Row { name: who(&case.case), spans: spans.into(), dots: Vec::new(), note }
@@ -275,19 +289,19 @@ fn batch_finding(load: &Load<'_>) -> String {
 
 fn batches(load: &Load<'_>) -> Option<Chart> {
     let round = load.largest().rounds.last()?;
-    let curve = |name: &str, ink, sample: &Sample| {
+    let curve = |name: &str, color, sample: &Sample| {
         let steps = sample.timeline.windows(2).filter_map(|pair| {
             let batches = pair[1].counts.batches - pair[0].counts.batches;
             let records = pair[1].counts.records - pair[0].counts.records;
             (batches > 0).then(|| (pair[1].at.as_secs_f64(), records as f64 / batches as f64))
         });
-        Curve { name: name.to_owned(), ink, points: steps.collect(), dots: false }
+        Curve { name: name.to_owned(), color, points: steps.collect(), dots: false }
     };
     let mut curves = Vec::new();
     if let Some(by_hand) = &round.by_hand {
-        curves.push(curve("by hand", Ink::Other, &by_hand.sample));
+        curves.push(curve("by hand", ChartColor::Other, &by_hand.sample));
     }
-    curves.push(curve("log", Ink::Log, &round.sample));
+    curves.push(curve("log", ChartColor::Log, &round.sample));
     let timeline = &round.sample.timeline;
     let rotated = timeline.windows(2).filter(|it| it[1].counts.rotations > it[0].counts.rotations);
     let ends: Vec<f64> = rotated.map(|pair| pair[1].at.as_secs_f64()).collect();
