@@ -30,7 +30,7 @@ say "licences, sources and advisories"
 if cargo deny --version >/dev/null 2>&1; then
     cargo deny --locked check
 else
-    echo "SKIPPED advisories: there is no cargo-deny; tests/package.rs checks licences and sources"
+    echo "SKIPPED advisories: there is no cargo-deny; tests/repo/package.rs checks licences and sources"
 fi
 
 say "the API since the last version"

@@ -27,9 +27,9 @@ use ringwal::wal::{SignalEvent, WalConfig, WalHandle};
 type Outcome<T> = Result<T, Box<dyn Error + Send + Sync>>;
 
 /// The number of producers.
-pub const PRODUCERS: u64 = 4;
+const PRODUCERS: u64 = 4;
 /// The number of events of each producer.
-pub const EVENTS_PER_PRODUCER: u64 = 1000;
+const EVENTS_PER_PRODUCER: u64 = 1000;
 /// The number of events between two snapshots.
 const SNAPSHOT_EVERY: u64 = 200;
 /// The log does not detect duplicates of truncated events after a restart. So it keeps the last
@@ -39,18 +39,18 @@ const KEEP_EVENTS: u64 = 500;
 const KILL_AFTER: [usize; 4] = [1, 300, 1200, 700];
 
 /// The environment variables that tell a child its directory, and where each producer goes on.
-pub const DIR: &str = "RINGWAL_INGEST_DIR";
+const DIR: &str = "RINGWAL_INGEST_DIR";
 const RESUME: &str = "RINGWAL_INGEST_RESUME";
 
 /// The result that the service computes from the events.
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
-pub struct Totals {
+struct Totals {
     /// The sequence number of the last event that is included.
-    pub seq: u64,
+    seq: u64,
     /// The number of events.
-    pub events: u64,
+    events: u64,
     /// The sum of their entity ids.
-    pub sum: u64,
+    sum: u64,
 }
 
 impl Totals {
@@ -80,7 +80,7 @@ impl Totals {
 }
 
 /// The totals after all events.
-pub fn expected() -> Totals {
+fn expected() -> Totals {
     let events = PRODUCERS * EVENTS_PER_PRODUCER;
     Totals { seq: events, events, sum: (0..events).sum() }
 }
@@ -111,7 +111,7 @@ fn start(dir: &Path) -> Outcome<(WalHandle, Totals)> {
 }
 
 /// The child: several producers, and one thread that applies the events that they appended.
-pub fn serve(dir: &Path) -> Outcome<()> {
+fn serve(dir: &Path) -> Outcome<()> {
     let (wal, totals) = start(dir)?;
     let resume = std::env::var(RESUME)?;
     let resume = resume.split(',').map(str::parse).collect::<Result<Vec<u64>, _>>()?;
@@ -169,7 +169,7 @@ fn apply(
 
 /// The supervisor: runs children by `command` until the producers have no events left, and kills
 /// all but the last child. Returns the totals after a final replay.
-pub fn supervise(dir: &Path, command: impl Fn() -> Command) -> Outcome<Totals> {
+fn supervise(dir: &Path, command: impl Fn() -> Command) -> Outcome<Totals> {
     let mut resume = [0; PRODUCERS as usize];
     for kill_after in KILL_AFTER.into_iter().chain([usize::MAX]) {
         let mut child = command()
@@ -207,7 +207,6 @@ fn read_acks(child: &mut Child, kill_after: usize, resume: &mut [u64]) -> Outcom
     Ok(acks)
 }
 
-#[allow(dead_code, reason = "a test includes this file as a module and has its own main")]
 fn main() -> Outcome<()> {
     if let Some(dir) = std::env::var_os(DIR) {
         return serve(&PathBuf::from(dir));
@@ -218,4 +217,29 @@ fn main() -> Outcome<()> {
     assert_eq!(totals, expected(), "every event counts once");
     println!("{totals:?}: as expected");
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// The children are this test binary again.
+    #[test]
+    fn a_service_that_is_killed_again_and_again_has_exact_totals() {
+        if let Some(dir) = std::env::var_os(DIR) {
+            println!(); // the test harness leaves its line open
+            return serve(Path::new(&dir)).unwrap();
+        }
+        let dir = tempfile::tempdir().unwrap();
+        let command = || {
+            let mut command = Command::new(std::env::current_exe().unwrap());
+            let name = "tests::a_service_that_is_killed_again_and_again_has_exact_totals";
+            command.args([name, "--exact", "--nocapture"]);
+            command
+        };
+        let totals = supervise(dir.path(), command).unwrap();
+        assert_eq!(totals, expected());
+        let first = ringwal::wal::segment::list_segments(&dir.path().join("wal")).unwrap()[0].0;
+        assert!(first > 1, "it truncated what it had in its snapshots");
+    }
 }

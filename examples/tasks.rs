@@ -15,7 +15,7 @@ use tokio::task::JoinSet;
 type Outcome<T> = Result<T, Box<dyn Error + Send + Sync>>;
 
 /// The number of tasks.
-pub const TASKS: u64 = 500;
+const TASKS: u64 = 500;
 
 /// What the tasks share.
 struct Service {
@@ -47,7 +47,7 @@ async fn order(service: Arc<Service>, task: u64) -> Outcome<Seq> {
 }
 
 /// Runs all tasks on this thread, and checks what they left behind.
-pub fn run(dir: &Path) -> Outcome<()> {
+fn run(dir: &Path) -> Outcome<()> {
     let config = WalConfig { dir: dir.join("events"), ..WalConfig::default() };
     let service = Arc::new(Service {
         log: Log::open(dir.join("log"))?,
@@ -82,10 +82,18 @@ pub fn run(dir: &Path) -> Outcome<()> {
     Ok(())
 }
 
-#[allow(dead_code, reason = "a test runs `run` in a directory of its own")]
 fn main() -> Outcome<()> {
     let dir = std::env::temp_dir().join(format!("ringwal-tasks-{}", std::process::id()));
     let outcome = run(&dir);
     std::fs::remove_dir_all(&dir)?;
     outcome
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn many_tasks_on_one_thread_append_reserve_and_put_and_all_of_it_is_there() {
+        let dir = tempfile::tempdir().unwrap();
+        super::run(dir.path()).unwrap();
+    }
 }

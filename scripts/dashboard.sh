@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # Loads the dashboard for Grafana as far as that goes without Grafana: into the typed models of its
-# SDK, and each query into a Prometheus that scrapes `examples/prometheus.rs`. Fails for a field or
+# SDK, and each query into a Prometheus that scrapes `examples/prometheus/main.rs`. Fails for a field or
 # unit that the models do not know, and for a query that is an error, gives no data, or gives two
 # lines with the same legend.
 #

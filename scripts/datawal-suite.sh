@@ -3,7 +3,7 @@
 # ringwal::datawal. Prints which tests pass, and why the others cannot. Fails if a test fails and no
 # reason is listed in src/datawal/suite.md, and if a listed test passes.
 #
-# Conversely, tests/datawal/surface.rs, which uses every public name of that crate, runs against the
+# Conversely, tests/facades/datawal/surface.rs, which uses every public name of that crate, runs against the
 # crate itself. That shows that our test states the names of that crate correctly.
 #
 #   scripts/datawal-suite.sh [FILTER]     only the tests whose names contain FILTER
@@ -45,7 +45,7 @@ anyhow = "1"
 datawal = "=$version"
 tempfile = "3"
 TOML
-    grep -vx 'use ringwal::datawal;' tests/datawal/surface.rs >"$surface/tests/surface.rs"
+    grep -vx 'use ringwal::datawal;' tests/facades/datawal/surface.rs >"$surface/tests/surface.rs"
 }
 
 # A package of their name that re-exports the facade, so that their files need no change.

@@ -4,13 +4,13 @@
 #
 #   scripts/file-systems.sh [KIND...]     without KIND, all of them; see `make` below
 #
-# TESTS='NAME...' chooses the test programs; with TESTS='' there are none.
+# TESTS='NAME...' chooses modules of tests/log and tests/facades; TESTS='' runs no tests.
 set -uo pipefail
 cd "$(dirname "$0")/.."
 kinds=(ext4 ext4-4k-sectors xfs xfs-4k-sectors xfs-64k-blocks btrfs btrfs-nodatacow f2fs tmpfs overlayfs
     fuse)
 [ $# -eq 0 ] || kinds=("$@")
-read -ra tests <<<"${TESTS-api edges model replay events kv}"
+read -ra tests <<<"${TESTS-api edge_cases model replay events kv}"
 
 if [ "$(id -u)" -ne 0 ] || [ ! -e /dev/loop-control ]; then
     echo "SKIPPED file systems: they need root and /dev/loop-control"
@@ -79,15 +79,15 @@ program=${CARGO_TARGET_DIR:-target}/debug/ringwal
 programs=()
 if [ ${#tests[@]} -gt 0 ]; then
     mapfile -t programs < <(cargo test --locked --all-features --no-run \
-        "${tests[@]/#/--test=}" 2>&1 | sed -n 's/.*Executable.*(\(.*\))$/\1/p')
-    [ ${#programs[@]} -eq ${#tests[@]} ] || exit 2
+        --test log --test facades 2>&1 | sed -n 's/.*Executable.*(\(.*\))$/\1/p')
+    [ ${#programs[@]} -eq 2 ] || exit 2
 fi
 
 # Runs the tests with their directories on the disk; prints how many passed.
 run_tests() {
     local test passed=0 failed=0
     for test in "${programs[@]}"; do
-        TMPDIR=$disk "$test" >"$scratch/said" 2>&1 || failed=1
+        TMPDIR=$disk "$test" "${tests[@]/%/::}" >"$scratch/said" 2>&1 || failed=1
         passed=$((passed + $(sed -n 's/^test result: .* \([0-9]*\) passed.*/\1/p' "$scratch/said")))
         [ $failed -eq 0 ] || break
     done

@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
 # Runs each fuzz target for SECONDS (default 60) with cargo-fuzz, AddressSanitizer and a nightly
 # compiler, starting from the golden corpus, and prints the number of inputs. Findings are in
-# fuzz/artifacts; copy one to tests/fuzz/kept/<target>/, where the stable test replays it.
+# fuzz/artifacts; copy one to tests/format/fuzz/kept/<target>/, where the stable test replays it.
 # `scripts/fuzz.sh 60 state` runs only the target `state`.
 set -euo pipefail
 cd "$(dirname "$0")/.."
@@ -16,7 +16,7 @@ if ! cargo fuzz --version >/dev/null 2>&1; then
     cargo install cargo-fuzz --locked --root target/tools || skip "cargo-fuzz cannot be installed"
 fi
 
-RINGWAL_FUZZ_SEEDS="$PWD/fuzz/corpus" cargo test --quiet --features sim --test fuzz_corpus >/dev/null
+RINGWAL_FUZZ_SEEDS="$PWD/fuzz/corpus" cargo test --quiet --features sim --test format fuzz_corpus >/dev/null
 failed=0
 for target in "${targets[@]}"; do
     log="fuzz/$target.log"

@@ -7,8 +7,8 @@
 #                                           trixie-backports the newest one; without RELEASE, all
 #
 # Needs qemu-system-x86_64, mkfs.ext4 and the packages of Debian; no root. QEMU emulates the
-# processor, so it takes minutes for each. TESTS='NAME...' chooses the test programs (`lib` has the
-# tests inside of the library: the engine, recovery, both backends), KILLS=n how many kills.
+# processor, so it takes minutes for each. TESTS='NAME...' chooses modules of tests/log and
+# tests/facades, and `lib` for the unit tests. KILLS=n sets the number of kills.
 # FILE_SYSTEM=f2fs or 9p has the logs there and not on ext4, with bookworm only, whose modules are
 # not compressed; f2fs needs mkfs.f2fs.
 set -euo pipefail
@@ -36,10 +36,12 @@ mkdir -p "$scratch/disk/tests" "$scratch/root"/{bin,dev,proc,sys,modules,disk,lo
 cargo build --quiet --locked --all-features --bin ringwal
 strip -o "$scratch/disk/ringwal" "${CARGO_TARGET_DIR:-target}/debug/ringwal"
 if [ ${#tests[@]} -gt 0 ]; then
-    programs=("${tests[@]/#/--test=}")
-    cargo test --locked --all-features --no-run "${programs[@]/#--test=lib/--lib}" 2>&1 |
-        sed -n 's/.*Executable.* .*\/\(.*\)\.rs (\(.*\))$/\1 \2/p' |
-        while read -r name program; do strip -o "$scratch/disk/tests/$name" "$program"; done
+    programs=(--test log --test facades)
+    [[ " ${tests[*]} " != *" lib "* ]] || programs+=(--lib)
+    cargo test --locked --all-features --no-run "${programs[@]}" 2>&1 |
+        sed -n 's/.*Executable.*(\(.*\))$/\1/p' |
+        while read -r program; do strip -o "$scratch/disk/tests/${program##*/}" "$program"; done
+    echo "${tests[@]/%/::}" >"$scratch/disk/filters"
 fi
 # The libraries that they need: there are none on those machines.
 find "$scratch/disk" -type f -exec ldd {} + | grep -oP '^\t[^/]*\K/\S+' | sort -u |
@@ -70,7 +72,8 @@ tests)
     for program in /disk/tests/*; do
         [ -e "$program" ] || continue
         echo "program ${program##*/}"
-        timeout 3600 "$program" || echo "program ${program##*/} FAILED"
+        case $program in */ringwal-*) filters= ;; *) filters=$(cat /disk/filters) ;; esac
+        timeout 3600 "$program" $filters || echo "program ${program##*/} FAILED"
     done
     ;;
 write)

@@ -5,9 +5,8 @@
 #
 #   scripts/other-targets.sh [TARGET...]     without TARGET, all of those below
 #
-# TESTS='NAME...' chooses the test programs; `lib` has the tests inside of the library: the engine,
-# recovery, the format and the simulated disk. The command is built with musl only: its tests start
-# programs.
+# TESTS='NAME...' chooses modules of tests/log and tests/facades, and `lib` for the unit tests. The
+# command is built with musl only: its tests start programs.
 set -uo pipefail
 cd "$(dirname "$0")/.."
 targets=(x86_64-unknown-linux-musl i686-unknown-linux-gnu s390x-unknown-linux-gnu
@@ -95,22 +94,24 @@ C
 
 said=$(mktemp)
 trap 'rm -f "$said"' EXIT
-programs=()
-for test in "${tests[@]}"; do
-    [ "$test" = lib ] && programs+=(--lib) || programs+=("--test=$test")
-done
+run_tests() {
+    local name
+    name=$(tr a-z- A-Z_ <<<"$target")
+    env "CARGO_TARGET_${name}_LINKER=$linker" "CARGO_TARGET_${name}_RUSTFLAGS=$flags" \
+        ${runner:+"CARGO_TARGET_${name}_RUNNER=$runner"} \
+        cargo test --locked -Zbuild-std --target "$target" --no-fail-fast \
+        --config "profile.dev.opt-level=$level" --config profile.dev.build-override.opt-level=0 \
+        --features "$features" "$@" >>"$said" 2>&1 || broken=1
+}
 broken=0
 for target in "${targets[@]}"; do
     if ! prepare "$target"; then
         echo "SKIPPED $target: $why"
         continue
     fi
-    name=$(tr a-z- A-Z_ <<<"$target")
-    env "CARGO_TARGET_${name}_LINKER=$linker" "CARGO_TARGET_${name}_RUSTFLAGS=$flags" \
-        ${runner:+"CARGO_TARGET_${name}_RUNNER=$runner"} \
-        cargo test --locked -Zbuild-std --target "$target" --no-fail-fast \
-        --config "profile.dev.opt-level=$level" --config profile.dev.build-override.opt-level=0 \
-        --features "$features" "${programs[@]}" >"$said" 2>&1 || broken=1
+    : >"$said"
+    [[ " ${tests[*]} " != *" lib "* ]] || run_tests --lib
+    [ "${tests[*]}" = lib ] || run_tests --test log --test facades -- "${tests[@]/%/::}"
     awk -v target="$target" '
         /^test result:/ { passed += $4; failed += $6 }
         END { print target ": " passed + 0 " tests pass, " failed + 0 " fail" }' "$said"

@@ -5,5 +5,5 @@
 set -eu
 cd "$(dirname "$0")/.."
 mkdir -p tests/corpus
-RINGWAL_REGENERATE_CORPUS=1 cargo test --quiet --features internals --test format_golden -- this_version_still_writes
+RINGWAL_REGENERATE_CORPUS=1 cargo test --quiet --features internals --test format -- this_version_still_writes
 git diff --stat -- tests/corpus

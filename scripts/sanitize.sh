@@ -36,7 +36,7 @@ address() {
     echo "leak:ringwal::io::uring::tests::" >"$supp"
     export LSAN_OPTIONS="suppressions=$supp:print_suppressions=0:fast_unwind_on_malloc=0"
     run address --lib -- "${tests[@]}" segment:: recovery
-    run address --test api --test events
+    run address --test log --test facades -- api:: events::
     rm -f "$supp"
 }
 
@@ -49,7 +49,7 @@ thread() {
         return
     fi
     run thread -Zbuild-std --lib -- "${tests[@]}"
-    run thread -Zbuild-std --test api --test events
+    run thread -Zbuild-std --test log --test facades -- api:: events::
 }
 
 [ $# -eq 0 ] && set -- address thread

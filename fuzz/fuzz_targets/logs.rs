@@ -5,7 +5,6 @@
 //! fuzzer mutates what a log is made of.
 
 #![no_main]
-#![allow(dead_code, reason = "the other targets")]
 
 use libfuzzer_sys::arbitrary::{self, Arbitrary};
 use ringwal::format::{
@@ -13,12 +12,9 @@ use ringwal::format::{
     push_record, seal, state_file,
 };
 
-#[path = "../../tests/fuzz/files.rs"]
-mod files;
-#[path = "../../tests/fuzz/targets.rs"]
-mod targets;
+use ringwal_fuzz::targets;
 
-use files::{Files, LOG_ID, place};
+use ringwal_fuzz::files::{Files, LOG_ID, place};
 
 /// A log, and what happens to it.
 #[derive(Arbitrary, Debug)]
@@ -53,11 +49,18 @@ enum Record {
     /// A stand-alone batch.
     StandAlone(u8),
     /// Frames for the next numbers in this very segment; somebody guessed the tag and the salt.
-    Frames { tag: u64, salt: u64, skip: u8, shift: bool },
+    Frames {
+        tag: u64,
+        salt: u64,
+        skip: u8,
+        shift: bool,
+    },
     /// The beginning of a batch in some version.
     Version(u8),
     /// The segment so far, as it lies on disk.
-    Copy { shift: bool },
+    Copy {
+        shift: bool,
+    },
 }
 
 #[derive(Arbitrary, Debug)]

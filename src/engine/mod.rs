@@ -1,6 +1,6 @@
 //! The engine: one log, from its handle down to the ring thread.
 //!
-//! Each part imports only the parts listed below it; `tests/repo` checks that there is no cycle.
+//! A part imports only parts in later rows. `tests/repo` checks that there is no cycle.
 //!
 //! | part | job |
 //! |---|---|

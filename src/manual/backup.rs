@@ -41,8 +41,8 @@
 //! syncs, so the copy is durable only after `sync`. Verify the copy before you trust it: `ringwal
 //! verify COPY`. `cp --reflink` is as good, if the file system supports it.
 //!
-//! Each of these ways is tested a hundred times (`tests/backup.rs`); the copies of an open log are
-//! made beside appends, rotations and truncations. `rsync`, and btrfs with its snapshots and
+//! Each of these ways is tested a hundred times (`tests/log/backup.rs`); the copies of an open log
+//! are made beside appends, rotations and truncations. `rsync`, and btrfs with its snapshots and
 //! reflinks, are tested where the machine has them.
 //!
 //! # Not safe

@@ -81,5 +81,5 @@
 //! a removed file that is open keeps its name (NTFS before version 1903 of Windows 10, Wine 8), a
 //! follower may call records missing that were cut off.
 //!
-//! The random lives and the faults of `tests/simulation.rs` also run on a simulated disk that
+//! The random lives and the faults of `tests/simulation/log.rs` also run on a simulated disk that
 //! locks, renames and removes files as Windows does ([`testing`](super::testing)).

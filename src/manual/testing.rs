@@ -72,7 +72,7 @@
 //! In November 2026, an hour of lives of a log had 11,481,707 crashes, `scripts/sanitize.sh` found
 //! nothing, and `scripts/datawal-import.sh` compared 1,530 directories that datawal wrote.
 //!
-//! The bugs that the simulation found before are in `tests/simulation/found.rs`.
+//! The bugs that the simulation found before are in `tests/simulation/log/found.rs`.
 //!
 //! Under ext4 unflushed writes tear at 512 bytes; under xfs and btrfs at 4 KiB, because xfs itself
 //! cannot be mounted after smaller tears.

@@ -5,7 +5,7 @@ use std::io::{BufRead, BufReader, Write};
 use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
 
-use crate::common::again;
+use support::subprocess;
 
 /// A moment in the life of a writer: after this many of its lines, and a short time.
 #[derive(Clone, Copy, Debug)]
@@ -16,7 +16,7 @@ pub(crate) struct Moment {
 
 /// Starts a process that runs this test again, with these variables.
 pub(crate) fn start(test: &str, variables: &[(&str, String)]) -> Child {
-    let [program, args @ ..] = again::program(test);
+    let [program, args @ ..] = subprocess::program(test);
     let mut command = Command::new(program);
     command.args(args).envs(variables.iter().map(|(name, value)| (name, value)));
     command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::piped());

@@ -20,11 +20,10 @@ use std::time::{Duration, Instant};
 use ringwal::streams::{StreamId, Streams};
 use ringwal::{BackendKind, Commit, Durability};
 
-use crate::common;
 use crate::points::{self, Point};
 use crate::process::{self, Deaths, Moment, number, tell};
-use crate::rng::Rng;
-use crate::stream_model::{Change, Model, apply, batch_of, change, contents, contents_of};
+use support::rng::Rng;
+use support::stream_model::{Change, Model, apply, batch_of, change, contents, contents_of};
 
 const CYCLES: u64 = 60;
 const SEED: u64 = 1;
@@ -224,7 +223,7 @@ fn killed_writers_of_streams_lose_nothing_and_the_next_one_goes_on() {
         return write(&which);
     }
     let name = "killed_writers_of_streams_lose_nothing_and_the_next_one_goes_on";
-    let uring = common::uring_runs(name);
+    let uring = support::uring_runs(name);
     let seed = number("RINGWAL_KILL_SEED").unwrap_or(SEED);
     let cycles = number("RINGWAL_KILL_CYCLES").unwrap_or(CYCLES);
     let parent = tempfile::tempdir().unwrap();

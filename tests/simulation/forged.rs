@@ -7,7 +7,7 @@ use ringwal::format::{
     BatchHeader, HEADER_SIZE, Place, RecordHead, VERSION, encode_stand_alone, push_record, seal,
 };
 
-use crate::rng::Rng;
+use support::rng::Rng;
 
 /// Up to here in a record that is alone in its batch, a block of 512 bytes ends.
 const TO_A_BLOCK: usize = 512 - HEADER_SIZE - 8;

@@ -17,13 +17,10 @@ use std::process::ExitCode;
 use std::str::FromStr;
 
 use check::Totals;
-use rng::Rng;
+use support::rng::Rng;
 
 mod check;
-mod life;
-#[allow(dead_code, reason = "it is shared with tests")]
-#[path = "../../../tests/simulation/rng.rs"]
-mod rng;
+mod workload;
 
 /// Why it ends early: in the words of whoever noticed.
 type Broken = String;
@@ -82,7 +79,7 @@ fn run(arguments: &Arguments) -> Result<Totals, Broken> {
     for round in 0..arguments.rounds {
         let scratch = scratch()?;
         let (dir, mut rng) = (scratch.path().join("old"), Rng::of_step(arguments.seed, round));
-        let broken = match life::live(&dir, &mut rng) {
+        let broken = match workload::live(&dir, &mut rng) {
             Ok(()) => check::check(&dir, scratch.path(), &mut totals),
             Err(broken) => Err(broken),
         };

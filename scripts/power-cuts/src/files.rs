@@ -10,11 +10,11 @@ use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex};
 
-use crate::model::Broken;
-use crate::rng::Rng;
-use crate::workload::Witness;
 use crate::world::{BLOCK, Blocks, Fate, Recorder, Recording, World};
 use served::Directory;
+use support::crash::model::Broken;
+use support::crash::workload::Witness;
+use support::rng::Rng;
 
 mod served;
 

@@ -19,11 +19,11 @@ use fuser::{
     WriteFlags,
 };
 
-use crate::model::Broken;
 use crate::mounts::{Mount, run};
-use crate::rng::Rng;
-use crate::workload::Witness;
 use crate::world::{BLOCK, Blocks, Fate, Recorder, Recording, World, dawdle};
+use support::crash::model::Broken;
+use support::crash::workload::Witness;
+use support::rng::Rng;
 
 /// What happens to the device.
 #[derive(Clone, Debug)]

@@ -22,25 +22,16 @@ use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::time::Instant;
 
-use model::{Broken, Death, Found, Model};
-use record::Ident;
 use ringwal::{BackendKind, Log, Strategy};
-use rng::Rng;
-use workload::{Life, Witness, live};
+use support::crash::model::{Broken, Death, Found, Model};
+use support::crash::record::Ident;
+use support::crash::workload::{Life, Witness, live};
+use support::rng::Rng;
 use world::{Recording, World};
 
 mod files;
 mod image;
-#[path = "../../../tests/kill/model.rs"]
-mod model;
 mod mounts;
-#[path = "../../../tests/kill/record.rs"]
-mod record;
-#[allow(dead_code, reason = "the simulation of the tests uses more of it")]
-#[path = "../../../tests/simulation/rng.rs"]
-mod rng;
-#[path = "../../../tests/kill/workload.rs"]
-mod workload;
 mod world;
 
 /// How many moments of one recording are tried.

@@ -3,7 +3,7 @@
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use crate::model::Broken;
+use support::crash::model::Broken;
 
 /// Runs a command; what it says is in the error.
 pub(crate) fn run(program: &str, arguments: &[&str]) -> Result<String, Broken> {

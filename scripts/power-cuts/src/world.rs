@@ -4,9 +4,9 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use crate::model::Broken;
-use crate::rng::Rng;
-use crate::workload::Witness;
+use support::crash::model::Broken;
+use support::crash::workload::Witness;
+use support::rng::Rng;
 
 /// A kind of disk.
 pub(crate) trait World {

@@ -12,8 +12,8 @@ use fuser::{
 };
 
 use crate::files::{Operation, Tree};
-use crate::rng::Rng;
 use crate::world::{BLOCK, Recorder, dawdle};
+use support::rng::Rng;
 
 /// The kernel asks each time.
 const AT_ONCE: Duration = Duration::ZERO;

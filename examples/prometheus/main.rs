@@ -1,0 +1,77 @@
+//! A service whose log is watched by Prometheus: it appends, and serves the log's numbers on
+//! `/metrics`. `examples/prometheus-dashboard.json` is a dashboard for Grafana.
+//!
+//! Run it with `cargo run --release --features metrics --example prometheus`, and look at what it
+//! serves with `curl http://127.0.0.1:9184/metrics`.
+//!
+//! A service that has tokio lets the exporter serve itself (its feature `http-listener`).
+
+use std::error::Error;
+use std::io::{BufRead, BufReader, Write};
+use std::net::{TcpListener, TcpStream};
+use std::time::Duration;
+
+use metrics_exporter_prometheus::{Matcher, PrometheusBuilder, PrometheusHandle};
+use ringwal::Log;
+
+/// Upper bounds in seconds: from a fast drive's flush to what nobody wants to wait for.
+const SECONDS: [f64; 12] =
+    [50e-6, 100e-6, 250e-6, 500e-6, 1e-3, 2.5e-3, 5e-3, 10e-3, 25e-3, 100e-3, 500e-3, 2.5];
+
+/// Upper bounds of records in a batch.
+const RECORDS: [f64; 6] = [1.0, 4.0, 16.0, 64.0, 256.0, 1024.0];
+
+/// Installs the recorder. Do it before you open a log: a log reports to the one that it finds then.
+///
+/// # Errors
+///
+/// If there is another recorder.
+fn install() -> Result<PrometheusHandle, Box<dyn Error>> {
+    let builder = PrometheusBuilder::new()
+        .set_buckets_for_metric(Matcher::Suffix("_seconds".to_owned()), &SECONDS)?
+        .set_buckets_for_metric(Matcher::Suffix("_records".to_owned()), &RECORDS)?;
+    Ok(builder.install_recorder()?)
+}
+
+/// Answers one request with the numbers of all logs.
+///
+/// # Errors
+///
+/// If the client has gone.
+fn answer(client: &TcpStream, recorder: &PrometheusHandle) -> std::io::Result<()> {
+    let request = BufReader::new(client).lines();
+    // The head of a request ends with an empty line.
+    for line in request {
+        if line?.is_empty() {
+            break;
+        }
+    }
+    let text = recorder.render();
+    let head =
+        "HTTP/1.1 200 OK\r\nContent-Type: text/plain; version=0.0.4\r\nConnection: close\r\n";
+    let mut client = client;
+    write!(client, "{head}Content-Length: {}\r\n\r\n{text}", text.len())
+}
+
+fn main() -> Result<(), Box<dyn Error>> {
+    let recorder = install()?;
+    let dir = std::env::temp_dir().join(format!("ringwal-prometheus-{}", std::process::id()));
+    let log = Log::open(&dir)?;
+    std::thread::spawn(move || {
+        while log.append("a request that was answered").is_ok() {
+            std::thread::park_timeout(Duration::from_millis(2)); // until the next request
+        }
+    });
+    let listener = TcpListener::bind("127.0.0.1:9184")?;
+    println!("http://{}/metrics, until you press Ctrl-C", listener.local_addr()?);
+    println!("the log is in {}", dir.display());
+    for client in listener.incoming() {
+        if let Err(error) = client.and_then(|client| answer(&client, &recorder)) {
+            eprintln!("a client went away: {error}");
+        }
+    }
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,135 @@
+//! What a log reports to Prometheus is what [`Log::metrics`] says, and the dashboard shows it.
+
+#![allow(clippy::unwrap_used, reason = "the helpers of a test file are tests")]
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::io::{Read, Write};
+use std::net::{TcpListener, TcpStream};
+
+use metrics_exporter_prometheus::PrometheusHandle;
+use ringwal::{Durability, Log, Seq, Strategy};
+
+/// Asks for the numbers as Prometheus does.
+fn scrape(recorder: &PrometheusHandle) -> String {
+    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+    let mut client = TcpStream::connect(listener.local_addr().unwrap()).unwrap();
+    client.write_all(b"GET /metrics HTTP/1.1\r\nHost: x\r\n\r\n").unwrap();
+    super::answer(&listener.accept().unwrap().0, recorder).unwrap();
+    let mut answer = String::new();
+    client.read_to_string(&mut answer).unwrap();
+    let (head, body) = answer.split_once("\r\n\r\n").unwrap();
+    assert!(head.starts_with("HTTP/1.1 200 OK"), "{head}");
+    body.to_owned()
+}
+
+/// The values of one log, by name; for a histogram the name ends in `_sum` or `_count`.
+fn values(scraped: &str, dir: &str) -> BTreeMap<String, f64> {
+    let lines = scraped.lines().filter(|line| !line.starts_with('#') && line.contains(dir));
+    let value = |line: &str| {
+        let (series, value) = line.rsplit_once(' ')?;
+        let name = series.split('{').next()?;
+        (!series.contains("le=")).then(|| (name.to_owned(), value.parse().unwrap()))
+    };
+    lines.filter_map(value).collect()
+}
+
+#[test]
+fn what_prometheus_scrapes_is_what_the_log_says_and_the_dashboard_uses_it() {
+    let recorder = super::install().unwrap();
+    let parent = tempfile::tempdir().unwrap();
+    let dir = parent.path().join("log");
+    let strategy = Some(Strategy::WriteThenSync);
+    let log = Log::builder(&dir).segment_bytes(65_536).strategy(strategy).open().unwrap();
+    std::thread::scope(|scope| {
+        for _ in 0..4 {
+            scope.spawn(|| {
+                (0..50).for_each(|_| {
+                    log.append([7; 1000]).unwrap();
+                })
+            });
+        }
+    });
+    log.at(Durability::Written).append("last").unwrap();
+    log.checkpoint(Seq::new(100), "").unwrap();
+    log.close().unwrap();
+
+    let (scraped, metrics) = (scrape(&recorder), log.metrics());
+    let found = values(&scraped, dir.to_str().unwrap());
+    for (name, expected) in [
+        ("ringwal_records_total", metrics.records),
+        ("ringwal_record_bytes_total", metrics.record_bytes),
+        ("ringwal_batches_total", metrics.batches),
+        ("ringwal_inline_batches_total", metrics.inline_batches),
+        ("ringwal_synced_batches_total", metrics.synced_batches),
+        ("ringwal_separate_syncs_total", metrics.separate_syncs),
+        ("ringwal_written_bytes_total", metrics.written_bytes),
+        ("ringwal_padding_bytes_total", metrics.padding_bytes),
+        ("ringwal_zero_bytes_total", metrics.zero_bytes),
+        ("ringwal_rotations_total", metrics.rotations),
+        ("ringwal_spares_prepared_total", metrics.spares_prepared),
+        ("ringwal_slow_commits_total", metrics.slow_batches),
+        ("ringwal_failures_total", 0),
+        ("ringwal_durable_seq", 201),
+        ("ringwal_written_seq", 201),
+        ("ringwal_appended_seq", 201),
+        ("ringwal_in_flight_batches", 0),
+        ("ringwal_queued_bytes", 0),
+        ("ringwal_batch_records_count", metrics.batch_records.count()),
+        ("ringwal_batch_records_sum", metrics.batch_records.sum()),
+        ("ringwal_queue_seconds_count", metrics.queue_micros.count()),
+        ("ringwal_commit_seconds_count", metrics.commit_micros.count()),
+        ("ringwal_write_seconds_count", metrics.write_micros.count()),
+        ("ringwal_sync_seconds_count", metrics.sync_micros.count()),
+        ("ringwal_wake_seconds_count", metrics.wake_micros.count()),
+    ] {
+        assert_eq!(found.get(name), Some(&(expected as f64)), "{name}\n{scraped}");
+    }
+    let seconds = metrics.commit_micros.sum() as f64 / 1e6;
+    assert!((found["ringwal_commit_seconds_sum"] - seconds).abs() < 1e-6);
+
+    assert_dashboard_shows(&scraped);
+
+    // A log that is opened again goes on counting.
+    let log = Log::open(&dir).unwrap();
+    log.append("again").unwrap();
+    log.close().unwrap();
+    let records = values(&scrape(&recorder), dir.to_str().unwrap())["ringwal_records_total"];
+    assert_eq!(records, metrics.records as f64 + 1.0);
+}
+
+/// Which units of Grafana fit what a query gives.
+fn units_of(query: &str) -> &'static [&'static str] {
+    let is_rate = query.starts_with("rate(") && !query.contains(" / ");
+    match query {
+        _ if query.starts_with("histogram_quantile(") && query.contains("_seconds_") => &["s"],
+        _ if query.starts_with("60 * rate(") => &["opm"],
+        _ if is_rate && query.contains("_bytes_total") => &["Bps"],
+        _ if is_rate => &["ops"],
+        _ if query.contains("_bytes{") => &["bytes"],
+        _ => &["none", "short"],
+    }
+}
+
+/// Every name in the dashboard is one that is served, and every kind of name is shown.
+fn assert_dashboard_shows(scraped: &str) {
+    let dashboard = include_str!("../prometheus-dashboard.json");
+    let dashboard: serde_json::Value = serde_json::from_str(dashboard).unwrap();
+    let panels = dashboard["panels"].as_array().unwrap();
+    let served: BTreeSet<&str> =
+        scraped.lines().filter_map(|line| line.split(['{', ' ']).next()).collect();
+    let mut shown = BTreeSet::new();
+    for panel in panels.iter().filter(|panel| panel["type"] != "row") {
+        assert!(panel["title"].is_string() && panel["gridPos"]["w"].is_u64(), "{panel}");
+        let unit = panel["fieldConfig"]["defaults"]["unit"].as_str().unwrap();
+        for target in panel["targets"].as_array().unwrap() {
+            let query = target["expr"].as_str().unwrap();
+            assert!(units_of(query).contains(&unit), "{unit} for {query}");
+            let words = query.split(|c: char| !(c.is_alphanumeric() || c == '_'));
+            for name in words.filter(|word| word.starts_with("ringwal_")) {
+                assert!(served.contains(name), "{name} in {query}");
+                shown.insert(name.to_owned());
+            }
+        }
+    }
+    assert!(shown.len() > 15, "{shown:?}");
+}

@@ -1,0 +1,121 @@
+//! What a log store refuses, and what the groups of a node share.
+
+use std::io::ErrorKind;
+
+use openraft::alias::{EntryOf, LogIdOf, VoteOf};
+use openraft::entry::RaftEntry;
+use openraft::storage::{IOFlushed, RaftLogReader, RaftLogStorage};
+use openraft::type_config::TypeConfigExt;
+use openraft::vote::RaftLeaderId;
+use openraft::vote::leader_id_adv::LeaderId;
+use ringwal::streams::{StreamId, Streams};
+use ringwal_openraft::RaftLogs;
+
+use super::Group;
+use super::support::TypeConfig;
+
+fn log_id(term: u64, index: u64) -> LogIdOf<TypeConfig> {
+    LogIdOf::<TypeConfig>::new(LeaderId::new(term, 1).to_committed(), index)
+}
+
+fn entries(indexes: std::ops::Range<u64>) -> impl Iterator<Item = EntryOf<TypeConfig>> + Send {
+    indexes.map(|index| EntryOf::<TypeConfig>::new_normal(log_id(1, index), format!("e{index}")))
+}
+
+/// Appends and waits until it is durable.
+async fn append(group: &mut Group, indexes: std::ops::Range<u64>) -> std::io::Result<()> {
+    let (sender, flushed) = TypeConfig::oneshot();
+    group.append(entries(indexes), IOFlushed::signal(sender)).await?;
+    flushed.await.unwrap()
+}
+
+#[tokio::test]
+async fn a_vote_never_goes_back() {
+    let dir = tempfile::tempdir().unwrap();
+    let logs = RaftLogs::open(dir.path()).unwrap();
+    let mut group: Group = logs.group(1).unwrap();
+    let vote = VoteOf::<TypeConfig>::new(3, 2);
+    group.save_vote(&vote).await.unwrap();
+    group.save_vote(&vote).await.unwrap();
+    let refused = group.save_vote(&VoteOf::<TypeConfig>::new(2, 9)).await.unwrap_err();
+    assert_eq!(refused.kind(), ErrorKind::InvalidInput);
+    assert!(refused.to_string().contains("cannot go back"), "{refused}");
+    assert_eq!(group.get_log_reader().await.read_vote().await.unwrap(), Some(vote));
+}
+
+#[tokio::test]
+async fn an_entry_that_leaves_a_hole_is_refused_and_changes_nothing() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut group: Group = RaftLogs::open(dir.path()).unwrap().group(1).unwrap();
+    append(&mut group, 0..3).await.unwrap();
+    for hole in [4..6, 1..2] {
+        let refused = append(&mut group, hole).await.unwrap_err();
+        assert_eq!(refused.kind(), ErrorKind::InvalidInput, "{refused}");
+        assert!(refused.to_string().contains("leaves a hole"), "{refused}");
+    }
+    // Also if it comes behind more than goes into one batch.
+    let large = |index| EntryOf::<TypeConfig>::new_normal(log_id(1, index), "x".repeat(200_000));
+    let holed = [3, 4, 5, 7].map(large);
+    assert!(group.append(holed, IOFlushed::noop()).await.is_err());
+    assert_eq!(group.get_log_state().await.unwrap().last_log_id, Some(log_id(1, 2)));
+    group.purge(log_id(1, 9)).await.unwrap();
+    assert!(append(&mut group, 11..12).await.is_err(), "10 is missing");
+    append(&mut group, 10..12).await.unwrap();
+    let read = group.get_log_reader().await.try_get_log_entries(..).await.unwrap();
+    assert_eq!(read, entries(10..12).collect::<Vec<_>>());
+}
+
+#[tokio::test]
+async fn a_group_has_one_store_and_goes_when_it_is_deleted() {
+    let dir = tempfile::tempdir().unwrap();
+    let logs = RaftLogs::open(dir.path()).unwrap();
+    let mut group: Group = logs.group(1).unwrap();
+    assert_eq!(logs.group::<TypeConfig>(1).unwrap_err().kind(), ErrorKind::ResourceBusy);
+    assert_eq!(logs.delete(1).unwrap_err().kind(), ErrorKind::ResourceBusy);
+    assert_eq!(logs.delete(2).unwrap_err().kind(), ErrorKind::NotFound);
+    append(&mut group, 0..1).await.unwrap();
+    drop(group);
+    assert_eq!(logs.groups().unwrap(), [1]);
+    logs.delete(1).unwrap();
+    assert_eq!(logs.groups().unwrap(), []);
+}
+
+#[tokio::test]
+async fn groups_share_syncs_and_a_log_with_streams_of_the_users_own() {
+    let dir = tempfile::tempdir().unwrap();
+    let streams = Streams::open(dir.path()).unwrap();
+    streams.stream("mine").unwrap().append("hello").unwrap();
+    let logs = RaftLogs::new(streams);
+    let before = logs.streams().metrics().synced_batches;
+    let mut groups: Vec<Group> = (0..50).map(|id| logs.group(id).unwrap()).collect();
+    let mut flushed = Vec::new();
+    for group in &mut groups {
+        let (sender, receiver) = TypeConfig::oneshot();
+        group.append(entries(0..4), IOFlushed::signal(sender)).await.unwrap();
+        flushed.push(receiver);
+    }
+    for receiver in flushed {
+        receiver.await.unwrap().unwrap();
+    }
+    let syncs = logs.streams().metrics().synced_batches - before;
+    assert!(syncs < 50, "{syncs} syncs for 50 groups");
+    assert_eq!(logs.groups().unwrap().len(), 50);
+    assert!(logs.streams().ids().unwrap().contains(&StreamId::from("mine")));
+}
+
+#[tokio::test]
+async fn a_large_append_is_split_and_told_once() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut group: Group = RaftLogs::open(dir.path()).unwrap().group(1).unwrap();
+    let large = |index| {
+        EntryOf::<TypeConfig>::new_normal(log_id(1, index), "x".repeat(100_000 + index as usize))
+    };
+    let (sender, flushed) = TypeConfig::oneshot();
+    group.append((0..20).map(large), IOFlushed::signal(sender)).await.unwrap();
+    flushed.await.unwrap().unwrap();
+    let mut reader = group.get_log_reader().await;
+    let all = reader.try_get_log_entries(..).await.unwrap();
+    assert_eq!(all, (0..20).map(large).collect::<Vec<_>>());
+    let some = reader.limited_get_log_entries(3, 1000).await.unwrap();
+    assert_eq!(some, all[3..]);
+}

@@ -1,0 +1,226 @@
+//! The pages that `probe`, `bench` and `soak` write: they say what their data says, ask the network
+//! for nothing, and show whatever comes from outside as text. A browser opens them where there is
+//! one.
+
+mod browser;
+
+use std::fs;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+
+use crate::command::{assert_exit, run, stderr};
+use serde_json::{Value, json};
+use tempfile::TempDir;
+
+/// A name that would become an element if it were not escaped.
+const NAME: &str = "a <b onload='x()'> & \"page\"";
+
+const BENCH: [&str; 11] = [
+    "bench",
+    "--secs",
+    "0.02",
+    "--threads",
+    "1,4",
+    "--size",
+    "100",
+    "--drop-caches",
+    "false",
+    "--rounds",
+    "2",
+];
+
+/// A page with its data.
+struct Page {
+    _parent: TempDir,
+    path: PathBuf,
+    html: String,
+    data: Value,
+}
+
+impl Page {
+    /// Runs a command that writes a page.
+    fn of(args: &[&str]) -> Page {
+        let parent = tempfile::tempdir().unwrap();
+        let path = parent.path().join(format!("{NAME}.html"));
+        let dir = parent.path().join("measured");
+        fs::create_dir(&dir).unwrap();
+        let args = [args, &["--html", path.to_str().unwrap()]].concat();
+        let output = match args[0] {
+            "soak" => {
+                let mut command = Command::new(env!("CARGO_BIN_EXE_ringwal"));
+                command.args(args).args(["--work-dir", "w", "--log-dir", "l"]).current_dir(&dir);
+                command.output().unwrap()
+            }
+            _ => run(&args, &dir),
+        };
+        assert_exit(&output, 0);
+        Page::read(parent, path)
+    }
+
+    fn read(parent: TempDir, path: PathBuf) -> Page {
+        let html = fs::read_to_string(&path).unwrap();
+        let (_, data) = html.split_once("<script type=\"application/json\" id=\"data\">").unwrap();
+        let data = serde_json::from_str(data.split_once("</script>").unwrap().0).unwrap();
+        Page { _parent: parent, path, html, data }
+    }
+
+    /// Asserts what holds for every page.
+    #[track_caller]
+    fn assert_sound(&self) {
+        let before_data = self.html.split("<script").next().unwrap();
+        for asks in
+            ["http:", "https:", "src=", "href=", "url(", "@import", "<link", "<img", "<iframe"]
+        {
+            assert!(!before_data.contains(asks), "{asks}");
+        }
+        let script = self.html.rsplit_once("<script>").unwrap().1;
+        for asks in ["fetch", "XMLHttp", "import", "http", "WebSocket", "eval"] {
+            assert!(!script.contains(asks), "{asks}");
+        }
+        assert!(!self.html.contains("<b onload"), "a name became an element");
+        assert!(before_data.contains("a &lt;b onload="), "the command is not shown");
+        assert_well_formed(before_data);
+        let findings: Vec<&str> = between(before_data, "<h2>", "</h2>").collect();
+        assert!(findings.len() > 1 && findings.iter().all(|it| it.len() > 10), "{findings:?}");
+        assert!(findings.iter().all(|it| !it.contains("NaN") && !it.contains("inf")));
+    }
+
+    /// Whether a table has a number; it is shown without its fraction.
+    fn has(&self, number: f64) -> bool {
+        let cells = between(&self.html, "<td>", "</td>");
+        let shown = cells.filter_map(|cell| cell.replace(',', "").parse::<f64>().ok());
+        shown.into_iter().any(|shown| (shown - number).abs() <= 1.0)
+    }
+}
+
+fn between<'a>(text: &'a str, start: &'a str, end: &'a str) -> impl Iterator<Item = &'a str> {
+    text.split(start).skip(1).filter_map(move |rest| Some(rest.split_once(end)?.0))
+}
+
+/// Panics unless every element of a body is closed, in order.
+#[track_caller]
+fn assert_well_formed(html: &str) {
+    const EMPTY: [&str; 2] = ["meta", "!doctype"];
+    let mut open = Vec::new();
+    for tag in html.split('<').skip(1) {
+        let name = tag.split(|c: char| c.is_whitespace() || c == '>').next().unwrap();
+        let inside = tag.split('>').next().unwrap();
+        match name.strip_prefix('/') {
+            Some(name) => assert_eq!(open.pop(), Some(name), "{inside}"),
+            None if inside.ends_with('/') || EMPTY.contains(&name) => {}
+            None => open.push(name),
+        }
+    }
+    assert_eq!(open, ["html", "body"], "the scripts and the end follow");
+}
+
+#[test]
+fn a_page_lists_the_options_of_its_run_also_those_that_were_not_given() {
+    let page = Page::of(&["soak", "--operations", "500", "--compact-every", "70"]);
+    let options = between(&page.html, "<dt>options</dt><dd>", "</dd>").next().unwrap();
+    assert!(
+        options.contains("--operations 500") && options.contains("--compact-every 70"),
+        "{options}"
+    );
+    assert!(options.contains("--backend auto") && !options.contains("--kill"), "{options}");
+}
+
+#[test]
+fn the_page_of_a_benchmark_shows_its_data() {
+    let results = tempfile::NamedTempFile::new().unwrap();
+    let page = Page::of(&[&BENCH[..], &["--json", results.path().to_str().unwrap()]].concat());
+    page.assert_sound();
+    let written: Value = serde_json::from_slice(&fs::read(results.path()).unwrap()).unwrap();
+    assert_eq!(page.data, written);
+    for case in written["cases"].as_array().unwrap() {
+        for medians in ["medians", "by_hand_medians"] {
+            let rate = case[medians]["acked_per_second"].as_f64().unwrap();
+            assert!(page.has(rate), "{rate} of {case}");
+        }
+        let timeline = case["rounds"][0]["timeline"].as_array().unwrap();
+        assert!(timeline.len() > 1, "{case}");
+    }
+    for curve in ["log", "by hand", "one each", "one for all"] {
+        assert!(page.html.contains(&format!(">\n{curve}\n</text>")), "{curve}");
+    }
+    browser::assert_shown("the_page_of_a_benchmark", &page.path);
+}
+
+#[test]
+fn the_page_of_a_probe_shows_its_verdict() {
+    let page = Page::of(&["probe", "--secs", "0.5"]);
+    page.assert_sound();
+    let verdict = &page.data["verdict"];
+    let title = between(&page.html, "<h1>", "</h1>").next().unwrap();
+    assert_eq!(title, verdict["summary"].as_str().unwrap());
+    for judged in verdict["uses"].as_array().unwrap() {
+        let grade = format!("<p class=\"grade\">{}</p>", judged["grade"].as_str().unwrap());
+        assert!(page.html.contains(&grade), "{judged}");
+    }
+    for write in page.data["writes"].as_array().unwrap() {
+        let rate = write["per_second"].as_f64().unwrap();
+        assert!(page.has(rate), "{write}");
+    }
+    browser::assert_shown("the_page_of_a_probe", &page.path);
+}
+
+#[test]
+fn the_page_of_a_soak_shows_its_rows() {
+    let page = Page::of(&["soak", "--operations", "500"]);
+    page.assert_sound();
+    let rows = page.data["rows"].as_array().unwrap();
+    assert_eq!(page.data["columns"].as_array().unwrap().len(), rows[0].as_array().unwrap().len());
+    let title = between(&page.html, "<h1>", "</h1>").next().unwrap();
+    assert!(title.starts_with("500 operations in "), "{title}");
+    browser::assert_shown("the_page_of_a_soak", &page.path);
+}
+
+/// The results of a run with four cases, whose rates are multiplied.
+fn results(times: f64) -> Value {
+    // In the last round, nothing was acknowledged.
+    let rounds = [100.0, 110.0, 90.0, 0.0].map(|rate| json!({ "acked_per_second": rate * times }));
+    let case = |threads: u64| {
+        json!({
+            "mode": "blocking", "threads": threads, "size": 100, "segments": "prepared",
+            "window": 1, "think_micros": 0, "burst": 1, "rounds": rounds,
+        })
+    };
+    let cases = [1, 2, 3, 4].map(case);
+    json!({ "command": ["ringwal", NAME], "cases": cases, "floors": [] })
+}
+
+fn compare(first: &Path, second: &Path, html: &Path) -> std::process::Output {
+    let mut command = Command::new(env!("CARGO_BIN_EXE_ringwal"));
+    command.args(["bench", "--compare"]).args([first, second]).arg("--html").arg(html);
+    command.output().unwrap()
+}
+
+#[test]
+fn two_runs_are_compared_and_noise_is_called_noise() {
+    let parent = tempfile::tempdir().unwrap();
+    let file = |name: &str| parent.path().join(name);
+    let one = results(1.0);
+    fs::write(file("one.json"), one.to_string()).unwrap();
+    fs::write(file("fast.json"), results(2.0).to_string()).unwrap();
+
+    for (second, same, words) in [
+        ("one.json", true, "Appends a second: all differences are noise"),
+        ("fast.json", false, "Appends a second: the second run is higher in 4 of 4 cases"),
+    ] {
+        let html = file(&format!("{NAME}.html"));
+        let output = compare(&file("one.json"), &file(second), &html);
+        assert_exit(&output, 0);
+        let text = String::from_utf8(output.stdout).unwrap();
+        assert!(text.contains(words) && text.contains("would differ by chance"), "{text}");
+        assert_eq!(text.contains("higher\n"), !same, "{text}");
+        let page = Page::read(tempfile::tempdir().unwrap(), html);
+        page.assert_sound();
+        assert_eq!(page.data["first"], one);
+    }
+
+    fs::write(file("other.json"), "{}").unwrap();
+    let output = compare(&file("one.json"), &file("other.json"), &file("none.html"));
+    assert_exit(&output, 2);
+    assert!(stderr(&output).contains("other.json is no result of `ringwal bench --json`"));
+    assert!(!file("none.html").exists());
+}

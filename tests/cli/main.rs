@@ -1,0 +1,22 @@
+//! The command `ringwal`, run as a process.
+
+#![allow(clippy::unwrap_used, reason = "test helpers may panic")]
+
+mod bench;
+mod command;
+mod crash;
+mod damage_reports;
+mod events;
+#[cfg(target_os = "linux")]
+mod full_disk;
+mod html;
+mod import;
+mod operator;
+mod probe;
+mod round_trip;
+mod soak;
+#[cfg(target_os = "linux")]
+mod stdio;
+mod tail;
+#[cfg(ringwal_uring)]
+mod uring_refused;

@@ -1,0 +1,193 @@
+//! The help of each command, and what the manual says about its output: the examples work when they
+//! are pasted into a shell, and every field of the JSON is listed.
+
+use std::collections::BTreeSet;
+use std::fs;
+use std::path::Path;
+use std::process::{Command, Output, Stdio};
+
+use ringwal::BackendKind;
+use ringwal::datawal::RecordType;
+use ringwal::datawal::format::encode_record;
+use ringwal::streams::Streams;
+use serde_json::Value;
+
+use super::{json, raw_log, stdout};
+use crate::command::{assert_exit, damage_the_middle, new_dir, run, stderr};
+
+fn ringwal(args: &[&str]) -> String {
+    let done = Command::new(env!("CARGO_BIN_EXE_ringwal")).args(args).output().unwrap();
+    assert_exit(&done, 0);
+    stdout(&done)
+}
+
+/// The names of all commands.
+fn commands() -> Vec<String> {
+    let help = ringwal(&["--help"]);
+    let listed = help.lines().skip_while(|line| *line != "Commands:").skip(1);
+    let commands: Vec<String> = listed
+        .take_while(|line| !line.is_empty())
+        .filter(|line| line.starts_with("  ") && !line.starts_with("   "))
+        .filter_map(|line| line.split_whitespace().next())
+        .filter(|name| *name != "help")
+        .map(str::to_owned)
+        .collect();
+    assert!(commands.len() > 14, "{help}");
+    commands
+}
+
+#[test]
+fn every_command_teaches_with_an_example_and_has_a_manual_page() {
+    let pages = tempfile::tempdir().unwrap();
+    let pages = pages.path().join("man1");
+    ringwal(&["man", pages.to_str().unwrap()]);
+    let completions = ringwal(&["completions", "bash"]);
+    for name in commands() {
+        assert!(!examples(&name).is_empty(), "{name} has no example");
+        let page = fs::read_to_string(pages.join(format!("ringwal-{name}.1"))).unwrap();
+        assert!(page.contains(&format!("ringwal {name}")) && completions.contains(&name));
+    }
+}
+
+#[test]
+fn every_field_of_the_json_is_in_the_manual() {
+    let (_parent, dir) = new_dir();
+    let streams = Streams::builder(&dir).backend(BackendKind::Std);
+    let streams = streams.open().unwrap();
+    (0..9).for_each(|n| assert_eq!(streams.stream(7).unwrap().append("record").unwrap(), n));
+    streams.close().unwrap();
+    let whole = json(&run(&["stat", "--streams", "--json"], &dir));
+    damage_the_middle(&dir);
+    let (_parent, raw) = new_dir();
+    raw_log(&raw, 1);
+    let checkpoint = ["checkpoint", "--set", "1", "--json"];
+    let truncate = ["truncate", "--before", "1", "--json"];
+    let mut found = vec![whole, json(&run(&checkpoint, &raw)), json(&run(&truncate, &raw))];
+    for args in [
+        &["verify"][..],
+        &["stat"],
+        &["inspect", "--seq", "5"],
+        &["inspect", "--damage"],
+        &["inspect", "--stats"],
+        &["salvage", "--dry-run"],
+    ] {
+        found.push(json(&run(&[args, &["--json"]].concat(), &dir)));
+    }
+    let manual = include_str!("../../../src/manual/command.rs");
+    let is_name = |c: char| c.is_alphanumeric() || c == '_';
+    let words: BTreeSet<&str> = manual.split(|c| !is_name(c)).collect();
+    let mut fields = BTreeSet::new();
+    found.iter().for_each(|value| add_fields(value, &mut fields));
+    assert!(fields.len() > 60, "{fields:?}");
+    let missing: Vec<_> = fields.iter().filter(|it| !words.contains(it.as_str())).collect();
+    assert!(missing.is_empty(), "{missing:?}");
+}
+
+fn add_fields(value: &Value, fields: &mut BTreeSet<String>) {
+    match value {
+        Value::Object(object) => object.iter().for_each(|(name, value)| {
+            fields.insert(name.clone());
+            add_fields(value, fields);
+        }),
+        Value::Array(values) => values.iter().for_each(|value| add_fields(value, fields)),
+        _ => {}
+    }
+}
+
+/// The lines of a command's examples.
+fn examples(command: &str) -> Vec<String> {
+    let help = ringwal(&[command, "--help"]);
+    let lines = help.lines().skip_while(|line| !line.starts_with("Example")).skip(1);
+    let lines: Vec<String> = lines.take_while(|it| !it.is_empty()).map(str::to_owned).collect();
+    assert!(lines.iter().any(|line| line.contains(&format!("ringwal {command}"))), "{help}");
+    lines
+}
+
+/// Examples that run for long or without an end, or in one shell alone; other tests run them.
+const LEFT_OUT: [&str; 6] = ["probe", "bench", "soak", "--follow", "--watch", "fpath"];
+
+#[test]
+#[cfg(unix)]
+fn the_examples_in_the_help_work_when_they_are_pasted() {
+    let mut tried = 0;
+    for command in commands() {
+        for example in examples(&command) {
+            if LEFT_OUT.iter().any(|part| example.contains(part)) {
+                continue;
+            }
+            let needed = ["jq", "zstd"].into_iter().find(|it| example.contains(it) && !has(it));
+            if let Some(needed) = needed {
+                println!("SKIPPED {example}: {needed} is missing");
+                continue;
+            }
+            let done = paste(&example);
+            assert!(done.status.success(), "{example}: {}", stderr(&done));
+            for told in ["error", "ringwal:", "not found"] {
+                assert!(!stderr(&done).contains(told), "{example}: {}", stderr(&done));
+            }
+            tried += 1;
+        }
+    }
+    assert!(tried > 20, "only {tried} examples");
+}
+
+fn has(program: &str) -> bool {
+    let mut command = Command::new(program);
+    command.arg("--version").stdout(Stdio::null()).stderr(Stdio::null()).status().is_ok()
+}
+
+/// Runs an example in a shell, on a machine that has what the example names.
+#[cfg(unix)]
+fn paste(example: &str) -> Output {
+    let root = tempfile::tempdir().unwrap();
+    let at = |path: &str| root.path().join(path);
+    for dir in [
+        "bin",
+        "srv/old",
+        "backup",
+        "var/lib/app",
+        "etc/bash_completion.d",
+        "usr/local/share/man/man1",
+        ".config/fish/completions",
+    ] {
+        fs::create_dir_all(at(dir)).unwrap();
+    }
+    make_logs(root.path(), example);
+    std::os::unix::fs::symlink(env!("CARGO_BIN_EXE_ringwal"), at("bin/ringwal")).unwrap();
+    for stand_in in ["protoc", "my-decoder", "man"] {
+        fs::write(at("bin").join(stand_in), "#!/bin/sh\ncat > /dev/null\n").unwrap();
+        let mode = std::os::unix::fs::PermissionsExt::from_mode(0o755);
+        fs::set_permissions(at("bin").join(stand_in), mode).unwrap();
+    }
+    // The logs have nine records.
+    let mut line = example.replace("4711", "7");
+    for dir in ["/srv", "/backup", "/var/lib", "/etc", "/usr/local"] {
+        line = line.replace(&format!(" {dir}"), &format!(" {}{dir}", root.path().display()));
+    }
+    let path = format!("{}:{}", at("bin").display(), std::env::var("PATH").unwrap());
+    let mut shell = Command::new("sh");
+    shell.args(["-c", &line]).current_dir(root.path()).stdin(Stdio::null());
+    shell.env("PATH", path).env("HOME", root.path()).output().unwrap()
+}
+
+fn make_logs(root: &Path, example: &str) {
+    let log = root.join("srv/log");
+    if example.contains("--stream") {
+        let streams = Streams::builder(&log).backend(BackendKind::Std);
+        assert_eq!(streams.open().unwrap().stream(7).unwrap().append("record").unwrap(), 0);
+    } else {
+        raw_log(&log, 9);
+    }
+    if example.contains("truncate") {
+        assert_exit(&run(&["checkpoint", "--set", "8"], &log), 0);
+    }
+    raw_log(&root.join("var/lib/app/log"), 9);
+    fs::write(root.join("lines.txt"), "one\ntwo\n").unwrap();
+    let record = encode_record(RecordType::Put, 1, b"key", b"value").unwrap();
+    fs::write(root.join("srv/old/00000001.dwal"), record).unwrap();
+    let lines = root.join("log.jsonl");
+    fs::write(&lines, run(&["export"], &log).stdout).unwrap();
+    if example.contains("zstdcat") {
+        assert!(Command::new("zstd").arg("-q").arg(lines).status().unwrap().success());
+    }
+}

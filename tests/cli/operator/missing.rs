@@ -1,0 +1,114 @@
+//! A log whose files were deleted by accident, or whose segments are damaged in several places.
+
+use std::fs;
+
+use serde_json::json;
+
+use super::{json, raw_log, stdout};
+use crate::command::{assert_exit, new_dir, run, segments, stderr};
+
+#[test]
+fn records_of_a_deleted_segment_are_missing_with_their_numbers_for_every_tool() {
+    for (index, first, last) in [(0, 1, 4), (1, 5, 8), (2, 9, 12)] {
+        let (_parent, dir) = new_dir();
+        (0..3).for_each(|_| raw_log(&dir, 4));
+        fs::remove_file(&segments(&dir)[index]).unwrap();
+        let within = (first + 1).to_string();
+        for args in [&["tail"][..], &["export"], &["dump"]] {
+            let done = run(&[args, &["--from", &within]].concat(), &dir);
+            assert_exit(&done, 1);
+            let told = stderr(&done);
+            assert!(told.contains(&format!("records {first} to {last} ")), "{args:?}: {told}");
+            assert!(told.contains("missing") && !told.contains("truncated"), "{args:?}: {told}");
+        }
+        let range = json!({ "first_seq": first, "last_seq": last });
+        let stat = json(&run(&["stat", "--json"], &dir));
+        assert_eq!(stat["missing"], json!([range]));
+        let verified = json(&run(&["verify", "--json"], &dir));
+        assert_eq!(stat["first_seq"], verified["first_seq"]);
+        let damage = &verified["corruption"];
+        assert_eq!((&damage["first_seq"], &damage["last_seq"]), (&first.into(), &last.into()));
+        let read =
+            verified["last_seq"].as_u64().unwrap() + 1 - verified["first_seq"].as_u64().unwrap();
+        assert_eq!(verified["records"], read, "the range is that of the records: {verified}");
+        let refused = run(&["inspect", "--seq", &within], &dir);
+        assert_exit(&refused, 2);
+        let told = format!("no batch has record {within}: it is lost ({first} to {last})");
+        assert!(stderr(&refused).contains(&told), "{}", stderr(&refused));
+    }
+}
+
+#[test]
+fn a_log_without_any_segment_has_lost_all_of_its_records() {
+    let (_parent, dir) = new_dir();
+    raw_log(&dir, 4);
+    segments(&dir).iter().for_each(|segment| fs::remove_file(segment).unwrap());
+    for args in [&["tail"][..], &["export"], &["truncate", "--before", "2", "--beyond-checkpoint"]]
+    {
+        let done = run(args, &dir);
+        assert_exit(&done, 1);
+        assert!(stderr(&done).contains("records 1 to 4 "), "{args:?}: {}", stderr(&done));
+    }
+    assert!(stdout(&run(&["stat"], &dir)).contains("missing:    1 to 4,"));
+    assert!(stdout(&run(&["verify"], &dir)).contains("records:  none that can be read"));
+}
+
+#[test]
+fn a_trial_of_a_truncation_refuses_a_damaged_log_as_the_truncation_does() {
+    let (_parent, dir) = new_dir();
+    (0..3).for_each(|_| raw_log(&dir, 4));
+    fs::remove_file(&segments(&dir)[1]).unwrap();
+    let args = ["truncate", "--before", "5", "--beyond-checkpoint"];
+    let tried = run(&args, &dir);
+    assert_exit(&tried, 1);
+    let done = run(&[&args[..], &["--execute"]].concat(), &dir);
+    assert_exit(&done, 1);
+    assert_eq!(stderr(&tried), stderr(&done));
+    assert!(stdout(&run(&["stat"], &dir)).contains("to free:    nothing, as long as"));
+}
+
+#[test]
+fn each_damaged_place_is_shown_where_it_is_also_at_the_start_of_a_segment() {
+    let (_parent, dir) = new_dir();
+    (0..3).for_each(|_| raw_log(&dir, 4));
+    let damage = |index: usize, batch: usize| {
+        let segment = &segments(&dir)[index];
+        let mut bytes = fs::read(segment).unwrap();
+        bytes[batch * 4096 + 73] ^= 1;
+        fs::write(segment, bytes).unwrap();
+    };
+    damage(0, 1);
+    damage(1, 0);
+    let places = |dir| {
+        let found = json(&run(&["inspect", "--damage", "--json"], dir));
+        let place = |place: &serde_json::Value| {
+            let path = place["path"].as_str().unwrap();
+            let index = segments(dir).iter().position(|it| it.to_str() == Some(path)).unwrap();
+            let number = |name: &str| place[name].as_u64().unwrap();
+            assert!(place["likely"].as_str().unwrap().contains("one flipped bit"), "{place}");
+            (index, number("offset"), number("expected_seq"))
+        };
+        found["places"].as_array().unwrap().iter().map(place).collect::<Vec<_>>()
+    };
+    assert_eq!(places(&dir), [(0, 4096, 2), (1, 0, 5)]);
+    // The last record of a segment and the first one of the next are lost as one range.
+    damage(1, 3);
+    damage(2, 0);
+    assert_eq!(places(&dir), [(0, 4096, 2), (1, 0, 5), (1, 3 * 4096, 8), (2, 0, 9)]);
+}
+
+#[test]
+fn without_its_state_file_a_log_is_damaged_for_those_who_need_it() {
+    let (_parent, dir) = new_dir();
+    raw_log(&dir, 4);
+    fs::remove_file(dir.join("state")).unwrap();
+    for args in [&["tail"][..], &["checkpoint"], &["export"], &["verify"]] {
+        let done = run(args, &dir);
+        assert_exit(&done, 1);
+        let told = stderr(&done) + &stdout(&done);
+        assert!(told.contains("the state file is missing or unreadable"), "{args:?}: {told}");
+    }
+    assert!(stdout(&run(&["stat"], &dir)).contains("checkpoint: unknown"));
+    let shown = stdout(&run(&["inspect", "--damage"], &dir));
+    assert!(shown.contains("lost:  no record that anything still tells of"), "{shown}");
+}

@@ -1,0 +1,111 @@
+//! `stat`: what a log has, once or again and again, and which stream holds the disk.
+
+use std::fs;
+
+use ringwal::BackendKind;
+use ringwal::streams::Streams;
+use serde_json::Value;
+
+use super::{json, raw_log, stdout};
+use crate::command::{assert_exit, new_dir, ringwal, run, stderr};
+
+#[test]
+fn statistics_are_those_of_verification() {
+    let (_parent, dir) = new_dir();
+    raw_log(&dir, 20);
+    raw_log(&dir, 5);
+    let (stat, verified) =
+        (json(&run(&["stat", "--json"], &dir)), json(&run(&["verify", "--json"], &dir)));
+    for field in ["kind", "records", "first_seq", "last_seq"] {
+        assert_eq!(stat[field], verified[field], "{field}");
+    }
+    assert_eq!(stat["batch_records"]["count"], verified["batches"]);
+    assert_eq!(stat["segments"].as_array().unwrap().len() as u64, verified["segments"]);
+    assert_eq!(stat["closed"], true);
+    let padding = |segment: &Value| segment["padding_bytes"].as_u64().unwrap();
+    let paddings: Vec<u64> = stat["segments"].as_array().unwrap().iter().map(padding).collect();
+    assert_eq!(verified["padding_bytes"], paddings.iter().sum::<u64>(), "what is in the files");
+    let shown = stdout(&run(&["stat"], &dir));
+    let records =
+        "batches:    25, with 1.0 records on average; half have at most 1, 99 % at most 1";
+    assert!(shown.contains(records), "{shown}");
+    let bytes = format!("all at most {} B\n", stat["batch_bytes"]["max"]);
+    assert!(shown.contains(&bytes), "{shown}");
+}
+
+#[test]
+fn a_watched_log_shows_what_is_appended_until_the_reader_is_gone() {
+    use std::io::{BufRead, BufReader};
+    use std::process::Stdio;
+    let (_parent, dir) = new_dir();
+    raw_log(&dir, 2);
+    let mut watch = ringwal(&["stat", "--json", "--watch=0.1"], &dir);
+    let mut watch = watch.stdout(Stdio::piped()).spawn().unwrap();
+    let mut lines = BufReader::new(watch.stdout.take().unwrap()).lines();
+    raw_log(&dir, 3);
+    let is_there = |line: std::io::Result<String>| {
+        serde_json::from_str::<Value>(&line.unwrap()).unwrap()["last_seq"] == 5
+    };
+    assert!(lines.any(is_there));
+    drop(lines);
+    assert!(watch.wait().unwrap().success(), "a closed pipe is no failure");
+}
+
+#[test]
+fn records_to_which_no_header_leads_are_missing() {
+    let (_parent, dir) = new_dir();
+    raw_log(&dir, 9);
+    raw_log(&dir, 3);
+    assert_eq!(json(&run(&["stat", "--json"], &dir))["missing"], serde_json::json!([]));
+    let first = fs::read_dir(&dir).unwrap().map(|entry| entry.unwrap().path());
+    let first =
+        first.filter(|path| path.extension().is_some_and(|end| end == "seg")).min().unwrap();
+    let mut bytes = fs::read(&first).unwrap();
+    bytes[4 * 4096..][..64].fill(0);
+    fs::write(&first, bytes).unwrap();
+    let found = json(&run(&["stat", "--json"], &dir));
+    assert_eq!(found["missing"], serde_json::json!([{ "first_seq": 5, "last_seq": 9 }]));
+    let shown = stdout(&run(&["stat"], &dir));
+    assert!(shown.contains("missing:    5 to 9") && shown.contains("ringwal verify"), "{shown}");
+    fs::remove_file(first).unwrap();
+    let found = json(&run(&["stat", "--json"], &dir));
+    assert_eq!(found["missing"], serde_json::json!([{ "first_seq": 1, "last_seq": 9 }]));
+}
+
+#[test]
+fn the_stream_that_holds_the_disk_comes_first_also_beside_its_writer() {
+    let (_parent, dir) = new_dir();
+    let streams = Streams::builder(&dir).backend(BackendKind::Std);
+    let streams = streams.open().unwrap();
+    let shown = run(&["stat", "--streams"], &dir);
+    assert_exit(&shown, 0);
+    assert!(stdout(&shown).starts_with("0 streams"), "{}", stdout(&shown));
+    streams.stream(7).unwrap().append("record").unwrap();
+    let large = streams.stream("large").unwrap();
+    (0..5).for_each(|index| assert_eq!(large.append([7; 10_000]).unwrap(), index));
+    large.truncate_before(2).unwrap();
+    for is_open in [true, false] {
+        let found = json(&run(&["stat", "--streams", "--json"], &dir));
+        let [first, second] = &found["streams"].as_array().unwrap()[..] else {
+            panic!("two streams: {found}");
+        };
+        assert_eq!((&first["stream"], &second["stream"]), (&"large".into(), &7.into()));
+        assert_eq!((&first["first_index"], &first["next_index"]), (&2.into(), &5.into()));
+        let held = first["live_bytes"].as_u64().unwrap();
+        assert!((30_000..31_000).contains(&held), "three of five records: {found}");
+        let shown = stdout(&run(&["stat", "--streams"], &dir));
+        assert!(shown.starts_with("2 streams") && shown.trim_end().ends_with(" 7"), "{shown}");
+        if is_open {
+            streams.close().unwrap();
+        }
+    }
+    assert!(stdout(&run(&["verify"], &dir)).contains("2 streams"));
+    let dumped = stdout(&run(&["dump"], &dir));
+    assert!(dumped.contains(r#""stream":"large","step":"record","index":4"#), "{dumped}");
+
+    let (_parent, raw) = new_dir();
+    raw_log(&raw, 1);
+    let refused = run(&["stat", "--streams"], &raw);
+    assert_exit(&refused, 2);
+    assert!(stderr(&refused).contains("is a raw log: it has no streams"), "{}", stderr(&refused));
+}

@@ -1,0 +1,105 @@
+//! `ringwal probe` as a process: it ends in a verdict, tells what it found, and leaves nothing
+//! behind. How fast a disk is, is not tested; what a speed means is (`probe/verdict/tests.rs`).
+
+use std::fs;
+
+#[cfg(unix)]
+use crate::command::Writer;
+use crate::command::{assert_exit, run, stderr};
+use serde_json::Value;
+
+/// As short as a probe can be.
+const TINY: [&str; 3] = ["probe", "--secs", "0.5"];
+
+#[test]
+fn a_probe_ends_in_a_verdict_and_leaves_nothing_behind() {
+    let parent = tempfile::tempdir().unwrap();
+    let output = run(&TINY, parent.path());
+    assert_exit(&output, 0);
+    let text = String::from_utf8(output.stdout).unwrap();
+    for part in ["machine ", "disk ", "io_uring ", "write+fdatasync", "1,000 tasks", "Settings"] {
+        assert!(text.contains(part), "no {part}: {text}");
+    }
+    for what in ["for a Raft log: ", "for an OLTP log: ", "for an event store: "] {
+        assert_eq!(text.matches(what).count(), 1, "{what}: {text}");
+    }
+    assert!(text.lines().all(|line| line.chars().count() <= 110), "{text}");
+    assert_eq!(fs::read_dir(parent.path()).unwrap().count(), 0);
+}
+
+#[test]
+fn everything_is_there_as_json_and_what_is_unknown_has_a_reason() {
+    let parent = tempfile::tempdir().unwrap();
+    let output = run(&[&TINY[..], &["--json"]].concat(), parent.path());
+    assert_exit(&output, 0);
+    let found: Value = serde_json::from_slice(&output.stdout).unwrap();
+    assert_eq!(found["dir"], parent.path().to_str().unwrap());
+    for part in ["machine", "disk"] {
+        for (name, fact) in found[part].as_object().unwrap() {
+            let why = &found[part]["unknown"][name];
+            assert_eq!(fact.is_null(), why.is_string(), "{part} {name}: {fact} {why}");
+        }
+    }
+    let writes = found["writes"].as_array().unwrap();
+    for files in ["prepared", "growing"] {
+        for bytes in [4096, 65536] {
+            let is_asked = |it: &&Value| {
+                it["files"] == files && it["bytes"] == bytes && it["method"] == "write+fdatasync"
+            };
+            let row = writes.iter().find(is_asked).unwrap();
+            let figure = |name: &str| row[name].as_f64().unwrap();
+            assert!(figure("p50_micros") > 0.0 && figure("p50_micros") <= figure("p99_micros"));
+            assert!(figure("p99_micros") <= figure("max_micros"), "{row}");
+            assert!((0.0..=1.0).contains(&figure("late_share")), "{row}");
+        }
+    }
+    let logs = found["log"].as_array().unwrap();
+    let appenders: Vec<_> = logs.iter().map(|it| it["appenders"].as_u64().unwrap()).collect();
+    assert_eq!(appenders, [1, 16, 256, 1000]);
+    assert!(logs.iter().all(|it| it["records_compared"].as_u64() >= it["count"].as_u64()));
+    assert_eq!(found["verdict"]["uses"].as_array().unwrap().len(), 3);
+}
+
+#[cfg(unix)]
+#[test]
+fn a_signal_ends_a_probe_and_leaves_nothing_behind() {
+    for (signal, name) in [(libc::SIGINT, "SIGINT"), (libc::SIGTERM, "SIGTERM")] {
+        let parent = tempfile::tempdir().unwrap();
+        let mut probe = Writer::start(&["probe", "--secs", "600"], parent.path());
+        let scratch = parent.path().join(format!("ringwal-probe-{}", probe.child.id()));
+        while !scratch.exists() {
+            assert_eq!(probe.child.try_wait().unwrap(), None, "it ended by itself");
+            std::thread::yield_now();
+        }
+        probe.signal(signal);
+        assert_eq!(probe.end().code(), Some(1), "{name}");
+        assert_eq!(fs::read_dir(parent.path()).unwrap().count(), 0, "{name}");
+    }
+}
+
+#[test]
+fn a_missing_directory_is_named_and_not_made() {
+    let parent = tempfile::tempdir().unwrap();
+    let missing = parent.path().join("missing");
+    let output = run(&TINY, &missing);
+    assert_exit(&output, 2);
+    assert!(stderr(&output).contains("missing"), "{}", stderr(&output));
+    assert!(!missing.exists());
+}
+
+#[cfg(target_os = "linux")]
+#[test]
+fn a_disk_without_room_for_a_probe_is_refused() {
+    let parent = tempfile::tempdir().unwrap();
+    // A small disk of its own, which goes with the process.
+    let script = r#"mount -t tmpfs -o size=10m none "$1" && exec "$2" probe "$1""#;
+    let mut probe = std::process::Command::new("unshare");
+    probe.args(["--user", "--map-root-user", "--mount", "sh", "-c", script, "sh"]);
+    let probe = probe.arg(parent.path()).arg(env!("CARGO_BIN_EXE_ringwal")).output();
+    let told = probe.map_or_else(|error| error.to_string(), |output| stderr(&output));
+    if !told.contains("ringwal:") {
+        println!("SKIPPED a_disk_without_room_for_a_probe_is_refused: {told}");
+        return;
+    }
+    assert!(told.contains("a probe takes up to 512 MiB: free some"), "{told}");
+}

@@ -1,0 +1,9 @@
+//! The logs built on the engine: the event log, the key-value log, streams and datawal.
+
+#![allow(clippy::unwrap_used, reason = "test helpers may panic")]
+
+#[cfg(feature = "datawal")]
+mod datawal;
+mod events;
+mod kv;
+mod streams;

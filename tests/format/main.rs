@@ -1,0 +1,10 @@
+//! The file format: golden files, and the fuzz targets on a stable compiler.
+
+#![allow(clippy::unwrap_used, reason = "test helpers may panic")]
+
+#[cfg(feature = "sim")]
+#[allow(unreachable_pub, reason = "it is also the library of the package in fuzz/")]
+mod fuzz;
+#[cfg(feature = "sim")]
+mod fuzz_corpus;
+mod golden;

@@ -1,0 +1,15 @@
+//! The public API of `Log`, on a real disk and on every backend.
+
+#![allow(clippy::unwrap_used, reason = "test helpers may panic")]
+
+mod api;
+mod backup;
+mod bad_input;
+mod damage_reports;
+mod edge_cases;
+mod idle_watermark;
+mod kind;
+mod model;
+mod replay;
+mod segment_waits;
+mod tasks;

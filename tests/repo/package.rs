@@ -1,0 +1,67 @@
+//! The published package, and the packages that this one pulls in.
+
+use std::process::Command;
+
+use serde_json::Value;
+use spdx::{Expression, ParseMode};
+
+/// The output of a cargo command on this package.
+fn cargo(args: &[&str]) -> String {
+    let cargo = std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into());
+    let output =
+        Command::new(cargo).args(args).current_dir(env!("CARGO_MANIFEST_DIR")).output().unwrap();
+    assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
+    String::from_utf8(output.stdout).unwrap()
+}
+
+/// The licences in deny.toml.
+fn allowed() -> Vec<&'static str> {
+    let (_, list) = include_str!("../../deny.toml").split_once("\nallow = [").unwrap();
+    list.split_once(']').unwrap().0.split('"').skip(1).step_by(2).collect()
+}
+
+/// Whether one may use a package under some of the allowed licences.
+fn is_allowed(licence: &str) -> bool {
+    let expression = Expression::parse_mode(licence, ParseMode::LAX).unwrap();
+    expression.evaluate(|needed| allowed().contains(&needed.to_string().as_str()))
+}
+
+#[test]
+fn every_dependency_has_an_allowed_licence_and_is_from_the_registry() {
+    let metadata = cargo(&["metadata", "--locked", "--all-features", "--format-version", "1"]);
+    let metadata: Value = serde_json::from_str(&metadata).unwrap();
+    let packages = metadata["packages"].as_array().unwrap();
+    let mut others = 0;
+    // The packages of this repository have no source.
+    for package in packages.iter().filter(|package| !package["source"].is_null()) {
+        let name = &package["name"];
+        let registry = "registry+https://github.com/rust-lang/crates.io-index";
+        assert_eq!(package["source"], registry, "{name}");
+        let licence = package["license"].as_str().unwrap_or_else(|| panic!("{name} has none"));
+        assert!(is_allowed(licence), "{name}: {licence}");
+        others += 1;
+    }
+    assert!(others > 50, "only {others} packages were looked at");
+}
+
+#[test]
+fn a_licence_that_nobody_allowed_is_refused() {
+    assert!(is_allowed("MIT/GPL-3.0"));
+    assert!(!is_allowed("GPL-3.0-only"));
+    assert!(!is_allowed("MIT AND GPL-3.0-only"));
+}
+
+#[test]
+fn the_package_has_the_sources_and_what_a_reader_needs_and_no_tools_of_ours() {
+    let files = cargo(&["package", "--list", "--allow-dirty", "--locked"]);
+    let files: Vec<&str> = files.lines().collect();
+    for needed in ["src/lib.rs", "src/bin/ringwal/main.rs", "examples/ingest.rs"] {
+        assert!(files.contains(&needed), "{needed} is missing");
+    }
+    for needed in ["README.md", "CHANGELOG.md", "LICENSE-MIT", "LICENSE-APACHE"] {
+        assert!(files.contains(&needed), "{needed} is missing");
+    }
+    for ours in ["tests/", "scripts/", "fuzz/", "ci/", ".ci/"] {
+        assert!(!files.iter().any(|file| file.starts_with(ours)), "{ours} travels");
+    }
+}

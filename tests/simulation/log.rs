@@ -1,0 +1,221 @@
+//! Random runs of a log and of an event log on a simulated disk, with power cuts at any moment,
+//! against a model; and every fault at every call.
+//!
+//! `RINGWAL_SIM_SEED=n` replays one seed, with `RINGWAL_SIM_STEPS` only some of its steps.
+//! `RINGWAL_SIM_SECONDS=n` runs fresh seeds for longer.
+
+use std::cell::Cell;
+use std::collections::BTreeSet;
+use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::sync::Once;
+use std::time::{Duration, Instant, SystemTime};
+
+use events::Events;
+use faults::{FAULTS, SCENARIOS};
+use model::Broken;
+use steps::{Steps, shrink};
+use world::{Figures, World};
+
+mod acts;
+mod descriptors;
+mod directory;
+mod events;
+mod faults;
+mod follow;
+mod found;
+mod model;
+mod promises;
+mod reads;
+mod steps;
+mod world;
+
+/// Seeds that find three old bugs if they come back: a torn write of `state` completed by a
+/// later one; a truncated segment that is shown again; a close that hangs after the queue failed.
+/// They become other runs when the test draws differently; `found` keeps the exact cases.
+const KEPT: [u64; 8] = [1619, 200770, 75, 100093, 200619, 2, 100029, 200046];
+
+/// How a run failed, its events, and the steps it took.
+struct Failure {
+    broken: String,
+    story: Vec<String>,
+    taken: BTreeSet<u64>,
+}
+
+/// Runs a seed, or only the given steps of it.
+type Live = fn(seed: u64, steps: Steps, tell: bool) -> Result<Figures, Failure>;
+
+fn live_log(seed: u64, steps: Steps, tell: bool) -> Result<Figures, Failure> {
+    let mut world = World::new(seed, steps);
+    if tell {
+        world.tell_all();
+    }
+    let outcome = survive(|| world.run());
+    let (calls, taken) = (world.disk.trace(), world.path.taken);
+    world.story.extend(calls.into_iter().rev().take(12).rev());
+    let story = world.story;
+    outcome.map(|()| world.figures).map_err(|broken| Failure { broken, story, taken })
+}
+
+fn live_events(seed: u64, steps: Steps, tell: bool) -> Result<Figures, Failure> {
+    let mut events = Events::new(seed, steps);
+    events.telling = tell;
+    let outcome = survive(|| events.run());
+    let (story, taken) = (events.story, events.path.taken);
+    outcome.map(|()| events.figures).map_err(|broken| Failure { broken, story, taken })
+}
+
+/// The message of a panic.
+fn survive<T>(run: impl FnOnce() -> Result<T, Broken>) -> Result<T, Broken> {
+    catch_unwind(AssertUnwindSafe(run)).unwrap_or_else(|panic| {
+        let text = panic.downcast_ref::<String>().cloned();
+        let text = text.or(panic.downcast_ref::<&str>().map(|text| (*text).to_owned()));
+        Err(text.unwrap_or_else(|| "it panicked".to_owned()))
+    })
+}
+
+thread_local! {
+/// Whether panics of this thread are not printed.
+    static IS_QUIET: Cell<bool> = const { Cell::new(false) };
+}
+
+/// Fails with the shortest run of the seed it can find that still breaks a promise.
+fn report(live: Live, seed: u64, failure: Failure) -> ! {
+    const PATIENCE: Duration = Duration::from_secs(20);
+    // Otherwise a run that panics would print the panic at each attempt.
+    static HOOK: Once = Once::new();
+    HOOK.call_once(|| {
+        let usual = std::panic::take_hook();
+        std::panic::set_hook(Box::new(move |info| {
+            if !IS_QUIET.get() {
+                usual(info);
+            }
+        }));
+    });
+    IS_QUIET.set(true);
+    let total = failure.taken.len();
+    let fails = |steps: &BTreeSet<u64>| live(seed, Steps::Only(steps.clone()), false).is_err();
+    let steps = Steps::Only(shrink(failure.taken, PATIENCE, fails));
+    let shortest = live(seed, steps.clone(), true).err();
+    IS_QUIET.set(false);
+    let (broken, story) = shortest.map_or((failure.broken, failure.story), |f| (f.broken, f.story));
+    for line in &story {
+        eprintln!("  {line}");
+    }
+    let test = std::thread::current().name().unwrap_or("random").to_owned();
+    panic!(
+        "seed {seed}, shrunk from {total} steps: {broken}\nreplay with: RINGWAL_SIM_SEED={seed} \
+         RINGWAL_SIM_STEPS={steps} cargo test --features sim --test simulation {test}"
+    );
+}
+
+/// Runs the seed from the environment, or fresh ones for a while.
+fn assert_lives_break_no_promise(live: Live) {
+    if let Some(seed) = number("RINGWAL_SIM_SEED") {
+        let steps = std::env::var("RINGWAL_SIM_STEPS").map(|steps| steps.parse().unwrap());
+        if let Err(failure) = live(seed, steps.unwrap_or_default(), false) {
+            report(live, seed, failure);
+        }
+        return;
+    }
+    let seconds = number("RINGWAL_SIM_SECONDS").unwrap_or(20);
+    let epoch = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).unwrap();
+    let first = number("RINGWAL_SIM_FROM").unwrap_or(epoch.as_nanos() as u64 >> 10);
+    let started = Instant::now();
+    let mut total = Figures::default();
+    let mut seeds = 0;
+    for seed in first.. {
+        if started.elapsed() >= Duration::from_secs(seconds) {
+            break;
+        }
+        if number("RINGWAL_SIM_VERBOSE").is_some() {
+            eprintln!("seed {seed}");
+        }
+        match live(seed, Steps::All, false) {
+            Ok(figures) => total.add(figures),
+            Err(failure) => report(live, seed, failure),
+        }
+        seeds += 1;
+    }
+    let rate = total.crashes as f64 / started.elapsed().as_secs_f64();
+    println!("{seeds} seeds, {total:?}, {rate:.0} crashes a second");
+    assert!(total.crashes > 0, "nothing crashed");
+}
+
+fn number(name: &str) -> Option<u64> {
+    std::env::var(name).ok().map(|value| value.parse().unwrap())
+}
+
+/// Makes every call of every scenario fail, once and for good.
+#[track_caller]
+fn assert_faults_are_told(seed: u64) {
+    let (mut runs, mut struck) = (0u64, 0u64);
+    for (scenario, fault) in SCENARIOS.iter().flat_map(|s| FAULTS.map(|fault| (s, fault))) {
+        for for_good in [false, true] {
+            let (mut at, mut came) = (0, true);
+            while came {
+                let run = || faults::world(seed).run_with(scenario, (at, fault, for_good));
+                came = survive(run).unwrap_or_else(|broken| {
+                    let name = scenario.name;
+                    panic!("seed {seed}, {name}: {fault} at {at}, for good: {for_good}: {broken}")
+                });
+                at += 1;
+                runs += 1;
+                struck += u64::from(came);
+            }
+        }
+    }
+    println!("{runs} runs, {struck} with a fault");
+    assert!(struck > 1000, "only {struck} faults in {runs} runs");
+}
+
+#[test]
+fn a_fault_at_any_call_is_told_and_loses_nothing_with_linked_syncs() {
+    assert_faults_are_told(3);
+}
+
+#[test]
+fn a_fault_at_any_call_is_told_and_loses_nothing_with_dsync() {
+    assert_faults_are_told(1);
+}
+
+#[test]
+fn a_fault_at_any_call_is_told_and_loses_nothing_with_write_then_sync() {
+    assert_faults_are_told(2);
+}
+
+#[test]
+fn a_fault_at_any_call_is_told_and_loses_nothing_on_a_disk_like_that_of_windows() {
+    assert_faults_are_told(8);
+}
+
+#[test]
+fn a_wrong_read_is_named_and_hides_nothing_that_has_a_later_witness() {
+    let mut counts = [0; 5];
+    for seed in number("RINGWAL_SIM_SEED").map_or(0..40, |seed| seed..seed + 1) {
+        if let Err(broken) = reads::try_all(seed, &mut counts) {
+            panic!("RINGWAL_SIM_SEED={seed}: {broken}");
+        }
+    }
+    let [_, whole, corrupt, shorter, state] = counts;
+    println!("whole {whole}, an error {corrupt}, without a witness {shorter}, of state {state}");
+    assert!(whole > 0 && corrupt > 0 && shorter > 0);
+}
+
+#[test]
+fn kept_seeds_break_no_promise() {
+    for seed in KEPT {
+        if let Err(failure) = live_log(seed, Steps::All, false) {
+            report(live_log, seed, failure);
+        }
+    }
+}
+
+#[test]
+fn random_lives_break_no_promise() {
+    assert_lives_break_no_promise(live_log);
+}
+
+#[test]
+fn random_lives_of_an_event_log_break_no_promise() {
+    assert_lives_break_no_promise(live_events);
+}

@@ -1,0 +1,9 @@
+//! Every kind of log on a simulated disk, with power cuts and I/O faults, checked against models.
+
+#![allow(clippy::unwrap_used, reason = "test helpers may panic")]
+
+mod forged;
+mod kv;
+mod log;
+mod streams;
+mod wakeups;
