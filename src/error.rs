@@ -307,6 +307,8 @@ impl Error {
 }
 
 impl fmt::Display for Error {
+    #[allow(clippy::too_many_lines, reason = "one match, so that a new variant needs a message")]
+    #[deny(clippy::wildcard_enum_match_arm, clippy::match_wildcard_for_single_variants)]
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Error::Closed => write!(f, "the log is closed; open it again to go on"),
@@ -366,15 +368,6 @@ impl fmt::Display for Error {
                 )
             }
             Error::BackendRefused { reason } => write!(f, "{reason}"),
-            other => other.fmt_missing(f),
-        }
-    }
-}
-
-impl Error {
-    /// Messages about records that are not where they were looked for.
-    fn fmt_missing(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
             Error::NotThere { seq, path, offset } => write!(
                 f,
                 "record {seq} is not at byte {offset} of {}; use the place that the log reported",
@@ -395,13 +388,6 @@ impl Error {
                 f,
                 "stream {stream} has no record {index} yet; its next one will be {next_index}"
             ),
-            refusal => refusal.fmt_refusal(f),
-        }
-    }
-
-    /// Messages about requests beyond a limit, after which nothing was done.
-    fn fmt_refusal(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
             Error::BatchEmpty => write!(f, "an atomic batch needs at least one record"),
             Error::BatchTooLarge { bytes, limit } => {
                 write!(f, "an atomic batch of {bytes} bytes is over the limit of {limit}; split it")
@@ -458,8 +444,6 @@ impl Error {
             Error::ValueTooLarge { bytes, limit } => {
                 write!(f, "a value of {bytes} bytes is over the limit of {limit}; split it")
             }
-            // `fmt` writes all others.
-            _ => Ok(()),
         }
     }
 }

@@ -268,11 +268,14 @@ fn functions_fit_a_screen() {
     let body = |lines| format!("fn f(x: [u8; 3]) -> u8 {{{}}}\nfn g();\n", "\n".repeat(lines));
     assert_eq!(complaints(function_lines, "src/a.rs", &body(70)), 1);
     assert_eq!(complaints(function_lines, "src/a.rs", &body(69)), 0);
+    let exempt = format!("#[allow(clippy::too_many_lines)]\n{}", body(70));
+    assert_eq!(complaints(function_lines, "src/a.rs", &exempt), 0);
 }
 
 fn function_lines(source: &Source) -> Vec<String> {
     let long = functions(&source.code)
         .into_iter()
+        .filter(|function| !function.attributes.contains("clippy::too_many_lines"))
         .filter(|function| function.body.matches('\n').count() + 1 > FUNCTION_LINES_MAX);
     long.map(|function| {
         source.complaint(function.line, format!("{} has more than 70 lines", function.name))
