@@ -9,9 +9,7 @@ use std::sync::Arc;
 
 use crate::engine::catalog::file_cache::FileCache;
 use crate::engine::commit::committer::Shared;
-use crate::engine::commit::latch::Stage;
 use crate::engine::commit::queue::WriteQueue;
-use crate::engine::commit::ring_thread::control::Control;
 #[cfg(any(test, feature = "sim"))]
 use crate::engine::commit::stepped::Stepped;
 use crate::engine::manifest::checkpoint::Checkpoint;
@@ -21,7 +19,6 @@ use crate::engine::options::{Builder, Durability, LogOptions};
 use crate::engine::recovery::Recovery;
 use crate::error::Result;
 use crate::io::{Backend, LockGuard, Storage};
-use crate::mutation::mutated;
 use crate::segment::reader::Origin;
 use crate::seq::Seq;
 use crate::sync::thread::JoinHandle;
@@ -66,50 +63,6 @@ impl Log {
     /// A builder for the log in `dir`.
     pub fn builder(dir: impl AsRef<Path>) -> Builder {
         Builder::new(PathBuf::from(dir.as_ref()))
-    }
-
-    /// Blocks until every record appended so far, by any thread and with any durability, survives
-    /// power loss. Returns the last of their sequence numbers.
-    ///
-    /// # Errors
-    ///
-    /// [`Error::Closed`](crate::Error::Closed) or [`Error::Poisoned`](crate::Error::Poisoned).
-    pub fn flush(&self) -> Result<Seq> {
-        self.shared().require_own_process()?;
-        let seq = self.appended_seq();
-        // Records that are truncated meanwhile never become durable.
-        self.wait_unless(seq, || self.appended_seq() < seq)?;
-        Ok(seq)
-    }
-
-    /// Blocks until the durable watermark reaches `seq`. If `seq` is not appended yet, another
-    /// thread has to append up to it.
-    ///
-    /// # Errors
-    ///
-    /// [`Error::Closed`](crate::Error::Closed) or [`Error::Poisoned`](crate::Error::Poisoned).
-    pub fn wait_durable(&self, seq: Seq) -> Result<()> {
-        self.wait_unless(seq, || false)
-    }
-
-    /// [`wait_durable`](Self::wait_durable), unless `is_truncated` says that `seq` never becomes
-    /// durable.
-    pub(crate) fn wait_unless(&self, seq: Seq, is_truncated: impl Fn() -> bool) -> Result<()> {
-        if self.durable_seq() >= seq {
-            return Ok(());
-        }
-        may_block()?;
-        let shared = self.shared();
-        shared.require_own_process()?;
-        let latch = shared.watermarks.latch_for(seq.get());
-        // Check after the registration: a log that ends from here on fails this latch.
-        shared.check()?;
-        if is_truncated() && !mutated("flush_in_vain") {
-            return Ok(());
-        }
-        shared.control(Control::WantDurable(seq.get()));
-        self.inner.run_until(|| !matches!(latch.check(Stage::Synced), Ok(false)));
-        latch.wait(Stage::Synced, None).map(|_| ())
     }
 
     /// The first record that is not truncated; one more than [`durable_seq`](Self::durable_seq) if

@@ -15,6 +15,7 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::Duration;
 
 use crate::engine::Log;
+use crate::engine::append::flush::Target;
 use crate::engine::options::{Builder, Durability};
 use crate::error::{Error, Result};
 use crate::io::{
@@ -247,8 +248,8 @@ fn a_log_dropped_with_batches_in_flight_flushes_them() {
 fn a_wait_for_records_that_were_truncated_meanwhile_ends() {
     let log = Log::builder("sim").open_sim(&SimDisk::new(1)).unwrap();
     log.append("kept").unwrap();
-    let truncated = Seq::new(5);
-    log.wait_unless(truncated, || log.appended_seq() < truncated).unwrap();
+    log.block_until_durable(Target::Appended(Seq::new(5))).unwrap();
+    assert_eq!(log.shared().watermarks.waiting(), 0);
     assert_eq!(log.flush().unwrap(), Seq::new(1));
 }
 

@@ -216,7 +216,7 @@ impl DataWal {
     /// As [`fsync`](Self::fsync).
     pub async fn fsync_async(&self) -> Result<()> {
         self.store.check_usable()?;
-        self.store.log.flush_in_turn().await
+        self.store.log.flush_async().await.map(drop)
     }
 
     /// The store's directory.

@@ -132,7 +132,7 @@ impl Store {
         let Some((commit, newest)) = self.submit_async(write).await? else {
             self.check_usable()?;
             if write.relies_on_the_log() {
-                self.log.flush_in_turn().await?;
+                self.log.flush_async().await?;
             }
             return Ok(Newest::Absent);
         };

@@ -19,9 +19,7 @@ use crate::engine::commit::committer::Shared;
 use crate::engine::commit::policy::Role;
 use crate::engine::commit::queue::WriteQueue;
 use crate::engine::commit::queue::batch::Arrival;
-use crate::engine::commit::ring_thread::control::Control;
 use crate::error::{Error, Result};
-use crate::seq::Seq;
 use crate::sync::RankedGuard;
 use crate::wakers::may_block;
 
@@ -196,31 +194,5 @@ impl Drop for LeadGuard<'_> {
     fn drop(&mut self) {
         self.0.queue().policy.give_up_lead();
         self.0.wake_ring();
-    }
-}
-
-/// For logs whose end is never cut off.
-impl Log {
-    /// Asks for a sync of everything up to `seq`, which is appended. Returns a ticket for that, or
-    /// `None` if it is durable already.
-    pub(crate) fn sync_through(&self, seq: Seq) -> Result<Option<Commit>> {
-        let shared = self.shared();
-        if self.durable_seq() >= seq {
-            return Ok(None);
-        }
-        let latch = shared.watermarks.latch_for(seq.get());
-        // Check after the registration: a log that ends from here on fails this latch.
-        shared.check().inspect_err(|_| shared.watermarks.forget(&latch))?;
-        shared.control(Control::WantDurable(seq.get()));
-        Ok(Some(Commit::of_watermark(seq, latch)))
-    }
-
-    /// [`flush`](Self::flush) for a task.
-    pub(crate) async fn flush_in_turn(&self) -> Result<()> {
-        self.require_own_process()?;
-        match self.sync_through(self.appended_seq())? {
-            Some(synced) => synced.await.map(drop),
-            None => Ok(()),
-        }
     }
 }

@@ -1,4 +1,4 @@
-//! Waiting for the durable watermark without a thread.
+//! Waiting for the durable watermark: as a thread, as a task, or with a ticket.
 
 use std::future::Future;
 use std::pin::Pin;
@@ -6,14 +6,55 @@ use std::sync::Arc;
 use std::task::{Context, Poll};
 
 use crate::engine::Log;
+use crate::engine::append::ticket::Commit;
 use crate::engine::commit::latch::{Latch, Stage};
 use crate::engine::commit::ring_thread::control::Control;
 use crate::error::Result;
 use crate::mutation::mutated;
 use crate::seq::Seq;
-use crate::wakers::Key;
+use crate::wakers::{Key, may_block};
+
+/// The record that a caller waits for.
+#[derive(Clone, Copy)]
+pub(crate) enum Target {
+    /// A record that was appended. If it is truncated meanwhile it never becomes durable, so the
+    /// wait ends.
+    Appended(Seq),
+    /// A record that may still have to be appended.
+    Any(Seq),
+}
+
+impl Target {
+    fn seq(self) -> Seq {
+        let (Target::Appended(seq) | Target::Any(seq)) = self;
+        seq
+    }
+}
 
 impl Log {
+    /// Blocks until every record appended so far, by any thread and with any durability, survives
+    /// power loss. Returns the last of their sequence numbers.
+    ///
+    /// # Errors
+    ///
+    /// [`Error::Closed`](crate::Error::Closed) or [`Error::Poisoned`](crate::Error::Poisoned).
+    pub fn flush(&self) -> Result<Seq> {
+        self.shared().require_own_process()?;
+        let seq = self.appended_seq();
+        self.block_until_durable(Target::Appended(seq))?;
+        Ok(seq)
+    }
+
+    /// Blocks until the durable watermark reaches `seq`. If `seq` is not appended yet, another
+    /// thread has to append up to it.
+    ///
+    /// # Errors
+    ///
+    /// [`Error::Closed`](crate::Error::Closed) or [`Error::Poisoned`](crate::Error::Poisoned).
+    pub fn wait_durable(&self, seq: Seq) -> Result<()> {
+        self.block_until_durable(Target::Any(seq))
+    }
+
     /// [`flush`](Log::flush) without blocking a thread, in any runtime: done when every record
     /// appended before its first poll survives power loss. Dropping the future cancels nothing but
     /// the wait.
@@ -49,7 +90,7 @@ impl Log {
     pub async fn flush_async(&self) -> Result<Seq> {
         self.shared().require_own_process()?;
         let seq = self.appended_seq();
-        Durable::new(self, seq, true).await?;
+        Durable::new(self, Target::Appended(seq)).await?;
         Ok(seq)
     }
 
@@ -92,48 +133,76 @@ impl Log {
     ///
     /// As [`wait_durable`](Log::wait_durable).
     pub async fn wait_durable_async(&self, seq: Seq) -> Result<()> {
-        Durable::new(self, seq, false).await
+        Durable::new(self, Target::Any(seq)).await
+    }
+
+    pub(crate) fn block_until_durable(&self, target: Target) -> Result<()> {
+        // A waker may ask as long as the call does not have to block.
+        if self.durable_seq() < target.seq() {
+            may_block()?;
+        }
+        let Some(latch) = self.request_durable(target)? else { return Ok(()) };
+        self.step_until_open(&latch);
+        latch.wait(Stage::Synced, None).map(drop)
+    }
+
+    /// Requests a sync through `seq`, for a log whose end is never truncated. Returns a ticket for
+    /// the sync, or `None` if `seq` is already durable.
+    pub(crate) fn sync_through(&self, seq: Seq) -> Result<Option<Commit>> {
+        let latch = self.request_durable(Target::Any(seq))?;
+        Ok(latch.map(|latch| Commit::of_watermark(seq, latch)))
+    }
+
+    /// Registers a waiter on the durable watermark and asks the ring thread for the sync. Returns
+    /// the latch to wait on, or `None` if there is nothing to wait for.
+    fn request_durable(&self, target: Target) -> Result<Option<Arc<Latch>>> {
+        let (shared, seq) = (self.shared(), target.seq());
+        if self.durable_seq() >= seq {
+            return Ok(None);
+        }
+        shared.require_own_process()?;
+        let latch = shared.watermarks.latch_for(seq.get());
+        // Check after the registration: a log that ends from here on fails this latch.
+        let usable = shared.check();
+        let is_truncated = matches!(target, Target::Appended(_)) && self.appended_seq() < seq;
+        if usable.is_err() || is_truncated && !mutated("flush_in_vain") {
+            shared.watermarks.forget(&latch);
+            return usable.map(|()| None);
+        }
+        shared.control(Control::WantDurable(seq.get()));
+        Ok(Some(latch))
+    }
+
+    /// On a simulated disk, does the ring thread's work until the latch opens or fails.
+    fn step_until_open(&self, latch: &Latch) {
+        self.inner.run_until(|| !matches!(latch.check(Stage::Synced), Ok(false)));
     }
 }
 
 /// The durable watermark reaches a number.
 struct Durable<'a> {
     log: &'a Log,
-    seq: Seq,
-    /// It was appended, so it is done as well if it is truncated.
-    was_appended: bool,
+    target: Target,
     latch: Option<Arc<Latch>>,
     key: Option<Key>,
 }
 
 impl Durable<'_> {
-    fn new(log: &Log, seq: Seq, was_appended: bool) -> Durable<'_> {
-        Durable { log, seq, was_appended, latch: None, key: None }
+    fn new(log: &Log, target: Target) -> Durable<'_> {
+        Durable { log, target, latch: None, key: None }
     }
 
-    /// The latch to wait for, or `None` if there is nothing to wait for.
+    /// The latch to wait on, or `None` if there is nothing to wait for.
     fn register(&mut self) -> Result<Option<Arc<Latch>>> {
-        if let Some(latch) = &self.latch {
-            return Ok(Some(Arc::clone(latch)));
+        if self.latch.is_none() {
+            self.latch = self.log.request_durable(self.target)?;
+            if let Some(latch) = &self.latch
+                && self.log.appended_seq() >= self.target.seq()
+            {
+                self.log.step_until_open(latch);
+            }
         }
-        let shared = self.log.shared();
-        if self.log.durable_seq() >= self.seq {
-            return Ok(None);
-        }
-        shared.require_own_process()?;
-        let latch = self.latch.insert(shared.watermarks.latch_for(self.seq.get()));
-        let latch = Arc::clone(latch);
-        // Check after the registration: a log that ends from here on fails this latch.
-        shared.check()?;
-        let appended = self.log.appended_seq();
-        if self.was_appended && appended < self.seq {
-            return Ok(None);
-        }
-        shared.control(Control::WantDurable(self.seq.get()));
-        if appended >= self.seq {
-            self.log.inner.run_until(|| !matches!(latch.check(Stage::Synced), Ok(false)));
-        }
-        Ok(Some(latch))
+        Ok(self.latch.clone())
     }
 }
 
@@ -168,31 +237,16 @@ impl Drop for Durable<'_> {
 #[cfg(test)]
 mod tests {
     use std::pin::pin;
-    use std::task::Waker;
     use std::time::{Duration, Instant};
 
     use super::*;
     use crate::engine::options::Durability;
     use crate::error::Error;
     use crate::io::BackendKind;
+    use crate::wakers::{block_on, poll_once};
 
     fn open(dir: &tempfile::TempDir) -> Log {
         Log::builder(dir.path()).backend(BackendKind::Std).segment_bytes(65_536).open().unwrap()
-    }
-
-    fn poll<T>(future: Pin<&mut impl Future<Output = T>>) -> Poll<T> {
-        future.poll(&mut Context::from_waker(Waker::noop()))
-    }
-
-    /// Polls until it is done.
-    fn block_on<T>(future: impl Future<Output = T>) -> T {
-        let mut future = pin!(future);
-        loop {
-            match poll(future.as_mut()) {
-                Poll::Ready(done) => return done,
-                Poll::Pending => std::thread::yield_now(),
-            }
-        }
     }
 
     #[test]
@@ -201,13 +255,13 @@ mod tests {
         let log = open(&dir);
         for _ in 0..100 {
             let mut dropped = Box::pin(log.wait_durable_async(Seq::new(2)));
-            assert!(poll(dropped.as_mut()).is_pending());
+            assert!(poll_once(&mut dropped).is_pending());
         }
         assert_eq!(log.shared().watermarks.waiting(), 0);
         let mut waits = pin!(log.wait_durable_async(Seq::new(2)));
-        assert!(poll(waits.as_mut()).is_pending());
+        assert!(poll_once(&mut waits).is_pending());
         log.append("one").unwrap();
-        assert!(poll(waits.as_mut()).is_pending());
+        assert!(poll_once(&mut waits).is_pending());
         assert_eq!(log.shared().watermarks.waiting(), 1);
         log.append("two").unwrap();
         block_on(waits).unwrap();
@@ -221,13 +275,13 @@ mod tests {
         log.append("one").unwrap();
         log.append("two").unwrap();
         let mut waits = pin!(log.wait_durable_async(Seq::new(3)));
-        assert!(poll(waits.as_mut()).is_pending());
+        assert!(poll_once(&mut waits).is_pending());
         log.truncate_after(Seq::FIRST).unwrap();
         for _ in 0..2 {
             log.at(Durability::Written).append("again").unwrap();
         }
         let patience = Instant::now() + Duration::from_secs(30);
-        while poll(waits.as_mut()).is_pending() {
+        while poll_once(&mut waits).is_pending() {
             assert!(Instant::now() < patience, "nobody syncs the record");
             std::thread::yield_now();
         }
@@ -250,9 +304,11 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let log = open(&dir);
         let mut waits = pin!(log.wait_durable_async(Seq::new(1)));
-        assert!(poll(waits.as_mut()).is_pending());
+        assert!(poll_once(&mut waits).is_pending());
         log.close().unwrap();
         assert!(matches!(block_on(waits), Err(Error::Closed)));
         assert!(matches!(block_on(log.wait_durable_async(Seq::new(1))), Err(Error::Closed)));
+        assert!(matches!(log.wait_durable(Seq::new(1)), Err(Error::Closed)));
+        assert_eq!(log.shared().watermarks.waiting(), 0, "a failed wait stays registered");
     }
 }

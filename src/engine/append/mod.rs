@@ -17,7 +17,7 @@
 
 pub(crate) mod admission;
 pub(crate) mod batch;
-mod flush;
+pub(crate) mod flush;
 pub(crate) mod permit;
 pub(crate) mod records;
 pub(crate) mod ticket;
