@@ -1,7 +1,8 @@
 //! Deliberate bugs. `scripts/mutations.sh` switches them on one at a time, to see that a test
 //! catches each. A normal build has none of them.
 //!
-//! A bug is a condition with a name, at the line that it breaks: `if !mutated("skip_sync")`.
+//! A hook in the source only skips a step or disables a check: `if !mutated("skip_sync")`. A bug
+//! that needs code of its own is a patch in `scripts/mutations/`.
 
 /// Whether the bug of this name is switched on.
 #[cfg(not(ringwal_mutations))]

@@ -2,7 +2,6 @@
 //! off. Recovery uses it to ignore the records and segments that a cut removed.
 
 use super::u64_at;
-use crate::mutation::mutated;
 
 /// The most cuts that a `state` file remembers.
 pub const CUTS_MAX: usize = 48;
@@ -124,7 +123,6 @@ impl CutHistory {
 
     /// The salt of a segment that begins after `count` cuts.
     pub(crate) fn mark(count: u64, salt: u64) -> u64 {
-        let count = if mutated("forget_when_it_began") { 0 } else { count };
         (salt & !(LIVES - 1)) | (count % LIVES)
     }
 

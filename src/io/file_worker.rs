@@ -219,12 +219,6 @@ pub(crate) fn execute<F>(
                 (opened, _) => opened?,
             };
             storage.may_lose(&name)?;
-            if mutated("rewrite_tail_block") {
-                let mut tail = [0; 512];
-                let at = bytes.saturating_sub(1) / 512 * 512;
-                let len = file.read_at(&mut tail, at)?;
-                file.write_at(&tail[..len], at)?;
-            }
             if file.bytes()? != bytes {
                 file.set_bytes(bytes)?;
             }

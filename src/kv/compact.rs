@@ -259,9 +259,6 @@ impl Store {
             let record = match self.log.read(slot.place()) {
                 Err(Error::Corrupt(corruption)) => {
                     damaged.push((slot, corruption));
-                    if mutated("kv_stop_at_damage") {
-                        self.require_none(std::mem::take(&mut damaged))?;
-                    }
                     continue;
                 }
                 read => read?,

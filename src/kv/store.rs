@@ -12,7 +12,6 @@ use crate::kv::damaged::Stuck;
 use crate::kv::index::{Index, IndexEntry};
 use crate::kv::record::KvRecord;
 use crate::kv::write_gate::WriteGate;
-use crate::mutation::mutated;
 use crate::{Error, Log, RecordRef, Result, Slot};
 
 /// An open store.
@@ -64,9 +63,6 @@ impl Store {
     /// the last records exist, so every answer from the index is checked with this, afterwards: a
     /// record that fails leaves the index only when the log has ended.
     pub(crate) fn check_usable(&self) -> Result<()> {
-        if mutated("kv_answer_when_ended") {
-            return self.check_open();
-        }
         self.log.require_own_process()?;
         self.check_open()?;
         self.log.check()

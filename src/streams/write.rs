@@ -82,10 +82,6 @@ impl Shared {
     ) -> Result<(Admission<'_>, Admitted<'_>, u64)> {
         // Before any lock: in a forked child, a lock may be held for ever.
         self.log.require_own_process()?;
-        if request.writes.len() > 1 && mutated("streams_batch_in_two_parts") {
-            self.write(Request { writes: &request.writes[..1], ..request })?;
-            return self.admit(Request { writes: &request.writes[1..], ..request }, waits);
-        }
         let mut admission = self.log.at(request.durability).admission();
         loop {
             match self.attempt(request, &mut admission, waits)? {

@@ -153,7 +153,6 @@ impl<C: RaftTypeConfig> RaftLogStorage<C> for GroupLog<C> {
         }
         // The newest is durable only with all before it.
         match newest {
-            Some(_) if mutated("openraft_call_back_early") => callback.io_completed(Ok(())),
             Some(commit) => {
                 commit.on_done(|done| callback.io_completed(done.map(drop).map_err(io_error)))
             }

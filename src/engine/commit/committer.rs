@@ -361,19 +361,14 @@ impl Committer {
 
     /// The time of a batch that is begun now, never before that of the batch before it.
     fn time_nanos(&self, now: Instant) -> u64 {
-        if mutated("time_by_the_wall") {
-            Clock::start().now_nanos()
-        } else {
-            self.clock.nanos_at(now)
-        }
+        self.clock.nanos_at(now)
     }
 
     /// Takes the end of a batch in.
     fn wrote(&mut self, shared: &SharedState, write: BatchWrite, end: WriteEnd) {
         let BatchWrite { id, strategy, stats, heads } = write;
         let took = end.at.saturating_duration_since(stats.submitted);
-        let lost = mutated("leak_buffers") && end.result.is_err();
-        let buf = end.buf.filter(|_| !lost);
+        let buf = end.buf;
         let (appends, waiters) = (stats.appends, stats.waiters);
         self.finished.push(Finished { appends, waiters, took, buf, heads });
         if let Err(error) = end.result
@@ -423,9 +418,6 @@ impl Committer {
         let watermarks = &shared.watermarks;
         if (written, durable) == (watermarks.written(), watermarks.durable()) {
             return;
-        }
-        if mutated("publish_after_wake") {
-            self.notifications.acknowledged.drain(..).for_each(|(latch, level)| latch.reach(level));
         }
         watermarks.publish(written, durable);
         self.notifications.completed_at = Some(completed_at);

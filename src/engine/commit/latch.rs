@@ -310,24 +310,19 @@ impl Latch {
     /// Fails the latch for everyone who still waits.
     pub(crate) fn fail(&self, cause: &Arc<Error>) {
         if self.word.get() < Stage::Synced as u32 {
-            if mutated("handover_fail_before_the_cause") {
-                self.raise(FAILED, None);
-            }
             let _ = self.failure.set(Arc::clone(cause));
             self.raise(FAILED, None);
         }
     }
 
     fn raise(&self, word: u32, next: Option<&Latch>) {
-        let unseen =
-            mutated("handover_look_before_opening") && self.sleepers.load(Ordering::SeqCst) == 0;
         let before = self.word.raise(word);
         next.into_iter().for_each(Latch::call_leader);
         if before >= word {
             return;
         }
         // L2: after the word.
-        if self.sleepers.load(Ordering::SeqCst) > 0 && !unseen {
+        if self.sleepers.load(Ordering::SeqCst) > 0 {
             self.word.wake_all();
         }
         for stage in [Stage::Written, Stage::Synced] {

@@ -251,11 +251,6 @@ impl Pipeline {
     /// Moves the watermarks as far as they go and collects who is to be woken (P1, P2). Returns up
     /// to where everything is written, and up to where it is durable.
     pub(crate) fn advance(&mut self, acknowledged: &mut Vec<Acknowledgement>) -> (u64, u64) {
-        if mutated("acknowledge_out_of_order") {
-            // The later of two goes first.
-            let at = self.flights.iter().position(|flight| flight.synced).unwrap_or(0);
-            self.flights.rotate_left(at);
-        }
         while let Some(flight) = self.flights.front() {
             let synced =
                 flight.synced || mutated("acknowledge_on_write") && flight.written_at.is_some();
@@ -339,8 +334,7 @@ impl Pipeline {
 
     /// P3. Everything before the oldest flight is durable, so its segment may have its name.
     fn next_install(&mut self) -> Option<Action> {
-        let early = mutated("install_early");
-        let file = if early { self.flights.back() } else { self.flights.front() }?.file;
+        let file = self.flights.front()?.file;
         let segment = self.segments.iter_mut().find(|segment| segment.file == file)?;
         if segment.name != Name::Spare {
             return None;

@@ -99,11 +99,6 @@ impl SharedState {
         let (Next::Batch(batch), Some(batch_cache)) = (taken, self.batch_cache.get()) else {
             return;
         };
-        if mutated("let_go_before_the_cache") {
-            drop(queue);
-            thread::yield_now();
-            return batch_cache.write().keep(batch, self.watermarks.written());
-        }
         let mut batch_cache = batch_cache.write();
         drop(queue);
         batch_cache.keep(batch, self.watermarks.written());

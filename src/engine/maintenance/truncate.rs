@@ -353,9 +353,6 @@ impl Log {
         let mut state = file.current().clone();
         if !mutated("forget_cut") {
             state.cuts.add(seq.get());
-            if mutated("know_the_newest_cut_only") {
-                state.cuts.forget_before(u64::MAX);
-            }
             state.cutting = true;
         }
         let count = state.cuts.count();

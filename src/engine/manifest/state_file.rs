@@ -179,8 +179,8 @@ impl StateFile {
             return Err(Error::StatesUsedUp);
         };
         let state = State { generation, ..state };
-        let slot = if mutated("state_in_place") { self.slot } else { 1 - self.slot };
-        debug_assert!(slot != self.slot || mutated("state_in_place"), "invariant 1");
+        let slot = 1 - self.slot;
+        debug_assert!(slot != self.slot, "invariant 1");
         let at = (slot * SLOT_DISTANCE) as u64;
         if let Err(error) = self.file.write_at(state.encode().as_slice(), at) {
             return Err(self.refused(error, at));

@@ -83,9 +83,8 @@ impl PlaceKey {
 
     pub(super) fn new(log: u64, place: &Place) -> PlaceKey {
         let mut key = [0; blake3::KEY_LEN];
-        let segment = if mutated("forget_the_place") { 0 } else { place.segment };
         key[..8].copy_from_slice(&log.to_le_bytes());
-        key[8..16].copy_from_slice(&segment.to_le_bytes());
+        key[8..16].copy_from_slice(&place.segment.to_le_bytes());
         PlaceKey { log, key }
     }
 

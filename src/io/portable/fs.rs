@@ -55,9 +55,6 @@ pub(super) fn identity(found: &Metadata) -> FileIdentity {
 
 #[cfg(unix)]
 pub(super) fn write_all_at(file: &File, data: &[u8], offset: u64) -> io::Result<()> {
-    if mutated("ignore_short_write_std") {
-        return std::os::unix::fs::FileExt::write_at(file, data, offset).map(drop);
-    }
     std::os::unix::fs::FileExt::write_all_at(file, data, offset)
 }
 

@@ -20,7 +20,6 @@ use crate::io::{
     Access, AlignedBuf, CommitFile, Completion, FileId, IoQueue, Op, Storage, StorageFile,
     Strategy, Wake, timed,
 };
-use crate::mutation::mutated;
 
 /// An [`IoQueue`] over any [`Storage`].
 pub struct StdQueue {
@@ -141,10 +140,7 @@ impl StdQueue {
         let synced: HashMap<FileId, Result<Option<Duration>>> = to_sync
             .into_iter()
             .map(|(file, op)| {
-                let mut synced = timed(|| op.open.io.sync());
-                if mutated("retry_failed_sync_std") {
-                    synced = synced.or_else(|_| timed(|| op.open.io.sync()));
-                }
+                let synced = timed(|| op.open.io.sync());
                 (file, synced.map_err(|error| op.open.named(error)))
             })
             .collect();

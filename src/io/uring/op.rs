@@ -138,9 +138,6 @@ impl RingOp {
             return ([write, sync], 1);
         }
         let mut flags = Flags::IO_LINK;
-        if mutated("drop_link") {
-            flags = Flags::empty();
-        }
         if skips_success {
             flags |= Flags::SKIP_SUCCESS;
         }

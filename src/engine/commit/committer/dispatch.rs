@@ -8,7 +8,6 @@ use crate::engine::commit::policy::{RingState, Taker};
 use crate::engine::commit::queue::{Next, WriteQueue};
 use crate::engine::commit::shared_state::SharedState;
 use crate::io::{Completion, IoQueue, Op};
-use crate::mutation::mutated;
 use crate::sync::now;
 
 impl Committer {
@@ -29,10 +28,6 @@ impl Committer {
                 true => queue.take(now(), Taker::Ring),
                 false => Next::Nothing,
             };
-            if mutated("handover_fall_asleep_late") {
-                drop(queue);
-                queue = shared.queue();
-            }
             // With the lock under which the queue was found empty: whoever comes next sees it.
             queue.policy.ring = match &taken {
                 Next::NotBefore(_) => RingState::Timed,

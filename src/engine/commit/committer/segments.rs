@@ -43,12 +43,6 @@ impl Committer {
 
     /// One of those operations ended.
     pub(super) fn changed(&mut self, shared: &SharedState, task: InFlightOp, result: Result<()>) {
-        if let (true, Err(_), InFlightOp::Sync { file, since }) =
-            (mutated("retry_failed_sync"), &result, &task)
-        {
-            let (file, since) = (*file, *since);
-            return self.submit(InFlightOp::Sync { file, since }, Op::Sync { file });
-        }
         if let Err(error) = result
             && !mutated("ignore_failures")
         {

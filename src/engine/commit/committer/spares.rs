@@ -54,10 +54,7 @@ impl Committer {
         }
         // Salt 0 means a stand-alone batch.
         let salt = u64::from_le_bytes(salt).max(CutHistory::SALT_MIN);
-        let mut salt = CutHistory::mark(self.config.cuts, salt);
-        if mutated("reuse_salt") {
-            salt = 1;
-        }
+        let salt = CutHistory::mark(self.config.cuts, salt);
         self.files.insert(file, SegmentFile { name: name.clone(), salt, ..Default::default() });
         let bytes = asked.next_multiple_of(self.config.unit);
         let recycled = reuse.is_some();

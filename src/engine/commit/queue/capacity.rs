@@ -1,7 +1,6 @@
 //! Reserved capacity: the bytes of permits, and which writes may use emergency segments.
 
 use crate::io::FileId;
-use crate::mutation::mutated;
 
 /// One part in so many of a segment, and so many units, go to the headers and the padding of copies
 /// beyond what the originals had.
@@ -59,9 +58,7 @@ impl Reserve {
 
     pub(super) fn take(&mut self, need: u64, purpose: Purpose) -> Option<(FileId, u64)> {
         let kept = match purpose {
-            Purpose::Keep if mutated("kv_put_from_reserve") => 0,
             Purpose::Keep => return None,
-            Purpose::Delete if mutated("kv_delete_from_last_reserve") => 0,
             Purpose::Delete => 1,
             Purpose::Compact => 0,
         };
@@ -95,7 +92,7 @@ pub(super) struct OutstandingPermits {
 
 impl OutstandingPermits {
     pub(super) fn bytes(&self) -> usize {
-        if mutated("permits_hold_nothing") { 0 } else { self.bytes }
+        self.bytes
     }
 
     pub(super) fn give_back(&mut self, room: PermitBytes) {

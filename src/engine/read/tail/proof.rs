@@ -37,7 +37,6 @@ use crate::engine::recovery::{SegmentInfo, known, list, lost_state};
 use crate::error::{Error, Result};
 use crate::format::State;
 use crate::io::{Access, Storage};
-use crate::mutation::mutated;
 use crate::replication::ShardId;
 use crate::segment::name::{count_truncated, segment_filename, segments_among, state_name};
 use crate::segment::reader::{Origin, Scan, SegmentScanner};
@@ -188,8 +187,7 @@ impl Proof {
             let header = batch.header();
             // Anyone can make a batch without a salt.
             let stated = if header.salt == 0 { 0 } else { header.durable_seq };
-            let proven = if mutated("show_what_can_be_read") { header.last_seq() } else { stated };
-            self.durable = self.durable.max(proven);
+            self.durable = self.durable.max(stated);
         }
         Ok(())
     }
