@@ -4,4 +4,5 @@
 set -eu
 cd "$(dirname "$0")/.."
 export RINGWAL_DAMAGE_PLACES="${1:-all}"
+export RINGWAL_DAMAGE_SEED="${RINGWAL_DAMAGE_SEED:-$(date +%s)}"
 exec cargo test --release --quiet --features sim --test damage -- --nocapture

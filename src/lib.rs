@@ -41,6 +41,15 @@
 // Each item tells on docs.rs which feature it needs.
 #![cfg_attr(docsrs, feature(doc_cfg))]
 
+/// Reports a skipped test by name. It bypasses the harness, which hides what passing tests print.
+#[cfg(test)]
+macro_rules! skipped {
+    ($($reason:tt)*) => {{
+        let line = format!("SKIPPED {}\n", format_args!($($reason)*));
+        std::io::Write::write_all(&mut std::io::stderr(), line.as_bytes()).unwrap();
+    }};
+}
+
 #[cfg(feature = "datawal")]
 pub mod datawal;
 pub mod error;

@@ -395,7 +395,7 @@ mod tests {
         let file = std::fs::File::create(&path).unwrap();
         match write_durably(&file, b"here", 3) {
             Err(error) if error.kind() == std::io::ErrorKind::Unsupported => {
-                return println!("SKIPPED a_durable_write_is_there: {error}");
+                return skipped!("a_durable_write_is_there: {error}");
             }
             written => written.unwrap(),
         }

@@ -7,8 +7,9 @@ use std::process::Command;
 
 #[cfg(unix)]
 use crate::command::Writer;
-use crate::command::{BACKENDS, assert_exit, run, stderr};
+use crate::command::{BACKENDS, assert_exit, memory_dir, run, stderr};
 use serde_json::Value;
+use tempfile::TempDir;
 
 /// A run that is as short as one can be, and slows nothing else down.
 const TINY: [&str; 9] =
@@ -20,7 +21,14 @@ fn bench(more: &[&str]) -> (String, Value) {
 }
 
 fn bench_rounds(rounds: &str, more: &[&str]) -> (String, Value) {
-    let parent = tempfile::tempdir().unwrap();
+    let small: &[&str] = match more.contains(&"--segment-bytes") {
+        true => &[],
+        false => &["--segment-bytes", "4MiB"],
+    };
+    bench_in(&memory_dir(), rounds, &[more, small].concat())
+}
+
+fn bench_in(parent: &TempDir, rounds: &str, more: &[&str]) -> (String, Value) {
     let dir = parent.path().join("measured");
     fs::create_dir(&dir).unwrap();
     let json = parent.path().join("results.json");
@@ -69,7 +77,7 @@ const FIGURES: [&str; 13] = [
 
 #[test]
 fn a_run_prints_a_table_and_writes_all_of_it_as_json() {
-    let (table, results) = bench(&[]);
+    let (table, results) = bench_in(&tempfile::tempdir().unwrap(), "1", &[]);
     let cases = rows(&table, "mode ");
     assert_eq!(cases.len(), 2, "{table}");
     for (row, threads) in cases.iter().zip(["1", "2"]) {
@@ -207,7 +215,7 @@ fn a_log_is_shown_beside_itself_on_the_std_backend() {
 fn appenders_follow_the_turns_also_where_an_append_never_waits() {
     let options = ["--mode", "blocking,async,tasks", "--window", "8", "--threads", "9"];
     let turns = ["--workers", "1", "--durability", "queued", "--secs", "0.02"];
-    let parent = tempfile::tempdir().unwrap();
+    let parent = memory_dir();
     let args = [&["bench", "--size", "100", "--rounds", "1"], &options[..], &turns].concat();
     let output = run(&args, parent.path());
     assert_exit(&output, 0);
@@ -236,7 +244,7 @@ fn threads_that_think_append_in_bursts() {
 
 #[test]
 fn a_log_has_its_segments_before_its_time_starts() {
-    let parent = tempfile::tempdir().unwrap();
+    let parent = memory_dir();
     let json = parent.path().join("results.json");
     // A run that is much too short to prepare so many beside it.
     let args = ["bench", "--secs", "0.001", "--rounds", "1", "--threads", "2", "--size", "100"];
@@ -267,7 +275,7 @@ fn a_case_that_needs_more_room_than_was_prepared_is_named() {
         (["--prepare", "40MiB"], false),
         (["--segment-bytes", "32KiB"], true),
     ] {
-        let dir = tempfile::tempdir().unwrap();
+        let dir = memory_dir();
         let args = ["bench", "--secs", "0.001", "--rounds", "1", "--floors", "false", "--grow"];
         let load = ["--threads", "1", "--size", "1000", "--mode", "batch", "--window", "70"];
         let more = ["--think-us", "20000"];
@@ -283,7 +291,8 @@ fn a_case_that_needs_more_room_than_was_prepared_is_named() {
 
 #[test]
 fn each_floor_is_measured_once_a_round_or_left_out_by_name() {
-    let (table, results) = bench_rounds("2", &[]);
+    let (table, results) =
+        bench_in(&tempfile::tempdir().unwrap(), "2", &["--segment-bytes", "4MiB"]);
     let floors = results["floors"].as_array().unwrap();
     let count = |name| floors.iter().filter(|floor| floor["floor"] == name).count();
     assert_eq!((count("pwrite+fdatasync"), count("ideal-batch")), (1, 2), "{table}");
@@ -414,7 +423,7 @@ fn what_is_live_in_an_old_log_is_compared_and_bounded() {
 
 #[test]
 fn what_the_process_of_a_log_refuses_is_told_as_if_there_were_none() {
-    let parent = tempfile::tempdir().unwrap();
+    let parent = memory_dir();
     let tiny = [&TINY[..], &TINY_AGE].concat();
     let output = run(&[&tiny[..], &["--depth", "0"]].concat(), parent.path());
     assert_exit(&output, 2);
@@ -436,7 +445,7 @@ fn busy_loops_run_beside_it() {
 
 #[test]
 fn without_a_directory_it_measures_the_current_one() {
-    let parent = tempfile::tempdir().unwrap();
+    let parent = memory_dir();
     let mut command = Command::new(env!("CARGO_BIN_EXE_ringwal"));
     command.args(TINY).args(["--rounds", "1"]).current_dir(parent.path());
     assert_exit(&command.output().unwrap(), 0);
@@ -447,7 +456,7 @@ fn without_a_directory_it_measures_the_current_one() {
 #[cfg(unix)]
 #[track_caller]
 fn assert_interrupted(more: &[&str], file: &str) {
-    let parent = tempfile::tempdir().unwrap();
+    let parent = memory_dir();
     let args = [&["bench", "--secs", "600"], more].concat();
     let mut writer = Writer::start(&args, parent.path());
     let scratch = parent.path().join(format!("ringwal-bench-{}", writer.child.id()));
@@ -483,7 +492,7 @@ fn a_wrong_list_is_named() {
 
 #[test]
 fn what_does_not_go_together_and_a_missing_directory_are_refused() {
-    let parent = tempfile::tempdir().unwrap();
+    let parent = memory_dir();
     let args = ["bench", "--mode", "batch", "--size", "1MiB", "--threads", "512"];
     let output = run(&args, parent.path());
     assert_exit(&output, 2);
@@ -497,7 +506,7 @@ fn what_does_not_go_together_and_a_missing_directory_are_refused() {
 
 #[test]
 fn an_option_that_the_engine_refuses_leaves_nothing_behind() {
-    let parent = tempfile::tempdir().unwrap();
+    let parent = memory_dir();
     let output = run(&[&TINY[..], &["--depth", "0"]].concat(), parent.path());
     assert_exit(&output, 2);
     assert!(stderr(&output).contains("--depth"), "{}", stderr(&output));

@@ -1,13 +1,13 @@
 //! The command as a process, for the tests that run it.
 
-// Each test program uses only some of these helpers.
-#![allow(dead_code)]
+#![cfg_attr(not(target_os = "linux"), allow(dead_code, reason = "some serve Linux-only tests"))]
 
 use std::collections::BTreeMap;
 use std::fs;
 use std::io::{BufRead, BufReader, Read, Write};
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Output, Stdio};
+use std::sync::LazyLock;
 
 use tempfile::TempDir;
 
@@ -60,6 +60,21 @@ pub(crate) fn new_dir() -> (TempDir, PathBuf) {
     let parent = tempfile::tempdir().unwrap();
     let dir = parent.path().join("log");
     (parent, dir)
+}
+
+/// A temporary directory for tests of reports and exit codes, which do not depend on the disk.
+/// It is in memory if `/dev/shm` has 2 GiB free, because these tests write gigabytes.
+pub(crate) fn memory_dir() -> TempDir {
+    static HAS_SPACE: LazyLock<bool> = LazyLock::new(|| {
+        let Ok(output) = Command::new("df").args(["-Pk", "/dev/shm"]).output() else {
+            return false;
+        };
+        let table = String::from_utf8_lossy(&output.stdout);
+        let free_kib = table.lines().nth(1).and_then(|row| row.split_whitespace().nth(3));
+        free_kib.and_then(|kib| kib.parse::<u64>().ok()).is_some_and(|kib| kib >= 2 << 20)
+    });
+    let in_memory = HAS_SPACE.then(|| tempfile::tempdir_in("/dev/shm").ok()).flatten();
+    in_memory.unwrap_or_else(|| tempfile::tempdir().unwrap())
 }
 
 /// `SEQ DIGEST` lines as a map; a sequence number that comes twice is an error.

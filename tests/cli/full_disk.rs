@@ -23,11 +23,11 @@ fn on_a_small_disk(test: &str, script: &str, backend: &str) -> Option<Output> {
     match unshare("exit 0") {
         Ok(probe) if probe.status.success() => Some(unshare(script).unwrap()),
         Ok(probe) => {
-            println!("SKIPPED {test}: no mount namespace: {}", stderr(&probe));
+            support::skipped!("{test}: no mount namespace: {}", stderr(&probe));
             None
         }
         Err(error) => {
-            println!("SKIPPED {test}: no unshare: {error}");
+            support::skipped!("{test}: no unshare: {error}");
             None
         }
     }

@@ -98,7 +98,7 @@ fn a_disk_without_room_for_a_probe_is_refused() {
     let probe = probe.arg(parent.path()).arg(env!("CARGO_BIN_EXE_ringwal")).output();
     let told = probe.map_or_else(|error| error.to_string(), |output| stderr(&output));
     if !told.contains("ringwal:") {
-        println!("SKIPPED a_disk_without_room_for_a_probe_is_refused: {told}");
+        support::skipped!("a_disk_without_room_for_a_probe_is_refused: {told}");
         return;
     }
     assert!(told.contains("a probe takes up to 512 MiB: free some"), "{told}");

@@ -372,7 +372,7 @@ mod meddling {
         let soak = Soak::new();
         let (child, out) = begin(&soak, &["--kill", "--restart-every", "2000"]);
         if !Path::new(&format!("/proc/self/task/{}/children", std::process::id())).exists() {
-            println!("SKIPPED a_writer_that_ends_by_itself: no list of children in /proc");
+            support::skipped!("a_writer_that_ends_by_itself: no list of children in /proc");
             signal(child.id(), "-TERM");
             assert_exit(&end(child, out), 0);
             return;

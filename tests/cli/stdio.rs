@@ -9,11 +9,12 @@ mod terminal;
 
 use std::fs;
 use std::io::Write;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
-use crate::command::{assert_exit, damage_the_middle, new_dir, ringwal, run, run_with};
+use crate::command::{assert_exit, damage_the_middle, memory_dir, ringwal, run, run_with};
 use sink::{Done, Sink, run_beside, run_into};
+use tempfile::TempDir;
 
 /// More than a pipe holds.
 const RECORDS: usize = 3000;
@@ -67,6 +68,13 @@ impl Case {
             assert!(done.stderr.contains("standard output: No space left on device"), "{what}");
         }
     }
+}
+
+/// A path for a log that does not exist yet.
+fn new_dir() -> (TempDir, PathBuf) {
+    let parent = memory_dir();
+    let dir = parent.path().join("log");
+    (parent, dir)
 }
 
 /// Runs a case into every kind of stream, with the other one a file; `make` prepares a directory.
@@ -148,6 +156,8 @@ fn code_0_of_a_bench() {
         "false",
         "--backend",
         "std",
+        "--segment-bytes",
+        "1MiB",
     ];
     run_case(&Case::new(bench, 0, "blocking"), |dir| fs::create_dir(dir).unwrap());
 }

@@ -120,7 +120,7 @@ fn a_sysctl_that_turns_io_uring_off_is_named_with_its_value() {
         let said = output_under(command, &SETUP[0]);
         let why = stderr(&said);
         if said.status.code() == Some(98) || why.starts_with("unshare") {
-            println!("SKIPPED {test}: it needs root and kernel.io_uring_disabled: {why}");
+            support::skipped!("{test}: it needs root and kernel.io_uring_disabled: {why}");
             return;
         }
         assert_eq!(said.status.code(), Some(1), "{why}");

@@ -3,8 +3,8 @@
 //! A model that was kept while the log was written decides which outcomes are allowed, not
 //! recovery: no acknowledged record with evidence left on the disk disappears silently.
 //!
-//! A run takes some places of each kind, by a fresh seed that it prints, and prints a table of
-//! the outcomes. `RINGWAL_DAMAGE_SEED=n` repeats a run, `RINGWAL_DAMAGE_PLACES=all` takes every
+//! A run takes some places of each kind, chosen by a seed, and prints a table of
+//! the outcomes. `RINGWAL_DAMAGE_SEED=n` chooses others, `RINGWAL_DAMAGE_PLACES=all` takes every
 //! place, another number as many per kind and shape; `scripts/damage-table.sh` does the former.
 
 #![allow(clippy::unwrap_used, reason = "the helpers of a test file are tests")]
@@ -12,7 +12,6 @@
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::time::SystemTime;
 
 use check::{Checker, Outcome};
 use kinds::{KINDS, apply, edits, mix};
@@ -33,12 +32,11 @@ const PLACES: usize = 50;
 #[test]
 fn nothing_with_a_witness_is_lost_in_silence_whatever_is_damaged() {
     let number = |name: &str| std::env::var(name).ok().and_then(|text| text.parse::<u64>().ok());
-    let clock = || SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).unwrap().as_micros();
-    let seed = number("RINGWAL_DAMAGE_SEED").unwrap_or_else(|| clock() as u64);
+    let seed = number("RINGWAL_DAMAGE_SEED").unwrap_or(1);
     let all = std::env::var("RINGWAL_DAMAGE_PLACES").is_ok_and(|text| text == "all");
     let places = number("RINGWAL_DAMAGE_PLACES").map_or(PLACES, |places| places as usize);
     let places = if all { usize::MAX } else { places };
-    println!("seed {seed}: RINGWAL_DAMAGE_SEED={seed} cargo test --features sim --test damage");
+    println!("seed {seed}: RINGWAL_DAMAGE_SEED={seed} cargo test --all-features --test damage");
 
     let (shapes, sisters) = (shapes::all(b'a'), shapes::all(b'b'));
     let (table, broken) = (Mutex::new(Table::default()), Mutex::new(Vec::new()));
@@ -99,7 +97,7 @@ fn run(
 fn assert_little_memory() {
     const PEAK_KIB_MAX: u64 = 256 * 1024;
     let Ok(status) = std::fs::read_to_string("/proc/self/status") else {
-        println!("SKIPPED assert_little_memory: there is no /proc");
+        support::skipped!("assert_little_memory: there is no /proc");
         return;
     };
     let line = status.lines().find_map(|line| line.strip_prefix("VmHWM:")).unwrap();

@@ -151,7 +151,7 @@ fn the_reader_of_events_takes_any_directory() {
 fn the_targets_of_the_fuzzer_are_these() {
     let dir = Path::new(env!("CARGO_MANIFEST_DIR")).join("fuzz/fuzz_targets");
     let Ok(entries) = fs::read_dir(dir) else {
-        println!("SKIPPED the_targets_of_the_fuzzer_are_these: fuzz/ is not packaged");
+        support::skipped!("the_targets_of_the_fuzzer_are_these: fuzz/ is not packaged");
         return;
     };
     let mut found: Vec<_> =

@@ -74,7 +74,7 @@ impl Plan {
             End::Point { .. } => Some(operation),
         };
         let steps = rng.between(1, STEPS_MAX);
-        let (seed, number) = (rng.next(), cycle as u32);
+        let (seed, number) = (rng.next_u64(), cycle as u32);
         Plan {
             life: Life { dir: dir.to_path_buf(), seed, number, steps, favourite, strategies },
             end,

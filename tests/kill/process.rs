@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::io::{BufRead, BufReader, Write};
 use std::process::{Child, Command, Stdio};
+use std::sync::Once;
 use std::time::{Duration, Instant};
 
 use support::subprocess;
@@ -71,7 +72,10 @@ pub(crate) fn hear(
             killed = true;
         }
         if let Some(why) = text.strip_prefix("unwatched ") {
-            deaths.note("SKIPPED named points, no seccomp notifications", why);
+            static TOLD: Once = Once::new();
+            TOLD.call_once(|| {
+                support::skipped!("kills at named points: no seccomp notifications: {why}")
+            });
             continue;
         }
         outcome = outcome.and_then(|()| hear(&text));

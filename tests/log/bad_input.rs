@@ -151,7 +151,7 @@ fn a_directory_without_permission_is_a_clear_error() {
     std::fs::create_dir(&inner).unwrap();
     std::fs::set_permissions(&inner, std::fs::Permissions::from_mode(0o500)).unwrap();
     if std::fs::write(inner.join("probe"), "").is_ok() {
-        println!("SKIPPED a_directory_without_permission_is_a_clear_error: root may write it");
+        support::skipped!("a_directory_without_permission_is_a_clear_error: root may write it");
         return;
     }
     let error = Log::open(&inner).unwrap_err();

@@ -174,7 +174,7 @@ fn a_last_segment_that_was_grown_without_being_written_opens_at_once() {
     let grown = std::fs::OpenOptions::new().write(true).open(last).unwrap().set_len(20 << 30);
     if grown.is_err() {
         let name = "a_last_segment_that_was_grown_without_being_written";
-        return println!("SKIPPED {name}: no file here may be as long as that");
+        return support::skipped!("{name}: no file here may be as long as that");
     }
     let report = Log::builder(copy.path()).verify().unwrap();
     assert_eq!(report.corruption, None);

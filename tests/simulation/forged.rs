@@ -67,8 +67,8 @@ fn versions(len: usize, rng: &mut Rng) -> Vec<u8> {
 /// salt.
 fn frames(seq: u64, rng: &mut Rng, disk: Option<&SimDisk>) -> Vec<u8> {
     let segment = disk.and_then(last_segment).map_or(1, |(first_seq, _)| first_seq);
-    let place = Place { log: Some(rng.next()), segment };
-    let salt = rng.next() | 1;
+    let place = Place { log: Some(rng.next_u64()), segment };
+    let salt = rng.next_u64() | 1;
     let mut bytes = Vec::new();
     for next in 1..5 {
         let header = BatchHeader {

@@ -1,17 +1,15 @@
 //! Lives of a key-value log on a simulated disk, with power cuts at any moment, against a map.
-//!
-//! `RINGWAL_SIM_SEED=n` replays one seed, `RINGWAL_SIM_SECONDS=n` runs fresh seeds for longer.
 
 use std::collections::BTreeMap;
-use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::task::{Context, Poll, Waker};
-use std::time::{Duration, Instant, SystemTime};
 
 use ringwal::kv::{DataWal, Snapshot, WriteBatch};
 use ringwal::{Durability, Error, SimDisk, SimFault};
 
 use crate::forged::forge;
 use support::rng::Rng;
+
+use crate::seeds;
 
 mod full_disk;
 
@@ -375,10 +373,6 @@ impl World {
     }
 }
 
-fn number(name: &str) -> Option<u64> {
-    std::env::var(name).ok()?.parse().ok()
-}
-
 /// Everything that the store shows of its keys.
 fn answers(store: &DataWal) -> Vec<(&'static str, Option<Error>)> {
     let dir = tempfile::tempdir().unwrap();
@@ -436,27 +430,11 @@ fn a_synced_delete_that_finds_nothing_makes_the_delete_before_it_durable() {
 
 #[test]
 fn lives_with_power_cuts_keep_what_was_acknowledged_and_show_a_state_that_was() {
-    let seconds = number("RINGWAL_SIM_SECONDS").unwrap_or(20);
-    let since_epoch = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).unwrap();
-    let seeds = match number("RINGWAL_SIM_SEED") {
-        Some(seed) => seed..seed + 1,
-        None => since_epoch.as_nanos() as u64 >> 8..u64::MAX,
-    };
-    let start = Instant::now();
-    let (mut lives, mut crashes) = (0, 0);
-    for seed in seeds {
+    let mut crashes = 0;
+    seeds::assert_each_seed(seeds::DEFAULT, |seed| {
         let mut world = World::new(seed);
-        let outcome = catch_unwind(AssertUnwindSafe(|| world.run()));
-        assert!(
-            outcome.is_ok(),
-            "replay with: RINGWAL_SIM_SEED={seed} cargo test --features sim --test kv_simulation"
-        );
-        lives += 1;
+        world.run();
         crashes += world.crashes;
-        if start.elapsed() > Duration::from_secs(seconds) {
-            break;
-        }
-    }
-    println!("{lives} lives, {crashes} crashes");
-    assert!(lives > 0);
+    });
+    println!("{crashes} crashes");
 }

@@ -1,20 +1,21 @@
 //! Random runs of a log and of an event log on a simulated disk, with power cuts at any moment,
 //! against a model; and every fault at every call.
 //!
-//! `RINGWAL_SIM_SEED=n` replays one seed, with `RINGWAL_SIM_STEPS` only some of its steps.
-//! `RINGWAL_SIM_SECONDS=n` runs fresh seeds for longer.
+//! With `RINGWAL_SIM_SEED`, `RINGWAL_SIM_STEPS` replays only some steps of that seed.
 
 use std::cell::Cell;
 use std::collections::BTreeSet;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Once;
-use std::time::{Duration, Instant, SystemTime};
+use std::time::{Duration, Instant};
 
 use events::Events;
 use faults::{FAULTS, SCENARIOS};
 use model::Broken;
 use steps::{Steps, shrink};
 use world::{Figures, World};
+
+use crate::seeds::{self, number};
 
 mod acts;
 mod descriptors;
@@ -101,14 +102,13 @@ fn report(live: Live, seed: u64, failure: Failure) -> ! {
     for line in &story {
         eprintln!("  {line}");
     }
-    let test = std::thread::current().name().unwrap_or("random").to_owned();
+    let replay = seeds::replay_command(seed);
     panic!(
-        "seed {seed}, shrunk from {total} steps: {broken}\nreplay with: RINGWAL_SIM_SEED={seed} \
-         RINGWAL_SIM_STEPS={steps} cargo test --features sim --test simulation {test}"
+        "seed {seed}, shrunk from {total} steps: {broken}\n\
+         replay with: RINGWAL_SIM_STEPS={steps} {replay}"
     );
 }
 
-/// Runs the seed from the environment, or fresh ones for a while.
 fn assert_lives_break_no_promise(live: Live) {
     if let Some(seed) = number("RINGWAL_SIM_SEED") {
         let steps = std::env::var("RINGWAL_SIM_STEPS").map(|steps| steps.parse().unwrap());
@@ -117,32 +117,19 @@ fn assert_lives_break_no_promise(live: Live) {
         }
         return;
     }
-    let seconds = number("RINGWAL_SIM_SECONDS").unwrap_or(20);
-    let epoch = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).unwrap();
-    let first = number("RINGWAL_SIM_FROM").unwrap_or(epoch.as_nanos() as u64 >> 10);
     let started = Instant::now();
     let mut total = Figures::default();
-    let mut seeds = 0;
-    for seed in first.. {
-        if started.elapsed() >= Duration::from_secs(seconds) {
-            break;
-        }
-        if number("RINGWAL_SIM_VERBOSE").is_some() {
-            eprintln!("seed {seed}");
-        }
+    let mut runs = 0;
+    for seed in seeds::seeds(seeds::DEFAULT) {
         match live(seed, Steps::All, false) {
             Ok(figures) => total.add(figures),
             Err(failure) => report(live, seed, failure),
         }
-        seeds += 1;
+        runs += 1;
     }
     let rate = total.crashes as f64 / started.elapsed().as_secs_f64();
-    println!("{seeds} seeds, {total:?}, {rate:.0} crashes a second");
+    println!("{runs} seeds, {total:?}, {rate:.0} crashes a second");
     assert!(total.crashes > 0, "nothing crashed");
-}
-
-fn number(name: &str) -> Option<u64> {
-    std::env::var(name).ok().map(|value| value.parse().unwrap())
 }
 
 /// Makes every call of every scenario fail, once and for good.

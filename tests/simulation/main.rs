@@ -5,5 +5,6 @@
 mod forged;
 mod kv;
 mod log;
+mod seeds;
 mod streams;
 mod wakeups;

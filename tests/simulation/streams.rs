@@ -1,15 +1,14 @@
 //! Lives of a log of streams on a simulated disk, with power cuts at any moment, against a model.
-//!
-//! `RINGWAL_SIM_SEED=n` replays one seed, `RINGWAL_SIM_SECONDS=n` runs fresh seeds for longer.
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::task::{Context, Poll, Waker};
-use std::time::{Duration, Instant, SystemTime};
 
 use ringwal::streams::{Entries, StreamId, Streams};
 use ringwal::{Commit, Error, SimDisk, SimFault};
 
 use support::rng::Rng;
+
+use crate::seeds;
 use support::stream_model::{Act, Change, Model, apply, batch_of, change, contents};
 
 fn open(disk: &SimDisk) -> ringwal::Result<Streams> {
@@ -221,10 +220,6 @@ impl World {
     }
 }
 
-fn number(name: &str) -> Option<u64> {
-    std::env::var(name).ok()?.parse().ok()
-}
-
 /// A log with some history, all of it durable.
 fn prepared(seed: u64) -> (SimDisk, Streams, Model) {
     let (mut rng, disk, mut model) = (Rng::new(seed), SimDisk::new(seed), Model::new());
@@ -342,28 +337,11 @@ fn a_segment_that_is_sealed_late_is_not_freed_with_the_next_one() {
 
 #[test]
 fn lives_of_streams_keep_what_was_acknowledged_over_power_cuts_and_show_a_state_that_was() {
-    let seconds = number("RINGWAL_SIM_SECONDS").unwrap_or(20);
-    let since_epoch = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).unwrap();
-    let seeds = match number("RINGWAL_SIM_SEED") {
-        Some(seed) => seed..seed + 1,
-        None => since_epoch.as_nanos() as u64 >> 8..u64::MAX,
-    };
-    let start = Instant::now();
-    let (mut lives, mut crashes) = (0, 0);
-    for seed in seeds {
+    let mut crashes = 0;
+    seeds::assert_each_seed(seeds::DEFAULT, |seed| {
         let mut world = World::new(seed);
-        let outcome = catch_unwind(AssertUnwindSafe(|| world.run()));
-        assert!(
-            outcome.is_ok(),
-            "replay with: RINGWAL_SIM_SEED={seed} cargo test --features sim \
-             --test stream_simulation"
-        );
-        lives += 1;
+        world.run();
         crashes += world.crashes;
-        if start.elapsed() > Duration::from_secs(seconds) {
-            break;
-        }
-    }
-    println!("{lives} lives, {crashes} crashes");
-    assert!(lives > 0);
+    });
+    println!("{crashes} crashes");
 }

@@ -169,13 +169,5 @@ fn live(seed: u64) {
 
 #[test]
 fn nobody_who_waits_for_room_sleeps_for_ever() {
-    let number = |name| std::env::var(name).ok().and_then(|value| value.parse::<u64>().ok());
-    if let Some(seed) = number("RINGWAL_SIM_SEED") {
-        return live(seed);
-    }
-    for seed in 0..number("RINGWAL_SIM_LIVES").unwrap_or(2000) {
-        if std::panic::catch_unwind(|| live(seed)).is_err() {
-            panic!("replay with: RINGWAL_SIM_SEED={seed} cargo test --features sim --test wakeups");
-        }
-    }
+    crate::seeds::assert_each_seed(2000, live);
 }

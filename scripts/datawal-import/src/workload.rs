@@ -97,7 +97,7 @@ fn payload(rng: &mut Rng) -> Vec<u8> {
         _ => rng.below(200),
     };
     // Some have what a record begins with.
-    let mut bytes: Vec<u8> = (0..len).map(|_| rng.next() as u8).collect();
+    let mut bytes: Vec<u8> = (0..len).map(|_| rng.next_u64() as u8).collect();
     if rng.percent(5) && bytes.len() >= 4 {
         bytes[..4].copy_from_slice(b"DWAL");
     }

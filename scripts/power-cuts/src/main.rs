@@ -163,7 +163,7 @@ impl Run<'_> {
                 let in_life = |broken| format!("seed {}: {line:?}: {broken}", self.arguments.seed);
                 model.hear(line).map_err(in_life)?;
             }
-            let seed = self.rng.next();
+            let seed = self.rng.next_u64();
             let disk = world.cut(base, &recording.operations[..cut.at], seed);
             let records = &mut self.figures.records;
             let mut look = |dir: &Path| check(dir, &mut model, seed).map(|found| *records += found);
@@ -197,7 +197,7 @@ impl Run<'_> {
     ) -> Result<Recording<W::Operation>, Broken> {
         self.lives += 1;
         self.figures.recordings += 1;
-        let (life, seed) = (self.life(), self.rng.next());
+        let (life, seed) = (self.life(), self.rng.next_u64());
         let recording = world.record(base, before, seed, &|dir, witness: &dyn Witness| {
             live(&Life { dir: dir.to_path_buf(), ..life.clone() }, witness);
         })?;
@@ -216,7 +216,7 @@ impl Run<'_> {
             Some(Strategy::WriteThenSync),
         ];
         let strategies = vec![ways[self.lives as usize % ways.len()]];
-        let (seed, steps) = (self.rng.next(), self.rng.between(10, 40));
+        let (seed, steps) = (self.rng.next_u64(), self.rng.between(10, 40));
         let number = self.lives;
         Life { dir: PathBuf::new(), seed, number, steps, favourite: None, strategies }
     }

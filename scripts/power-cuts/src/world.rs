@@ -130,7 +130,7 @@ impl Fate {
                     let bytes = match outcome {
                         0 | 1 => return None,
                         2 | 3 => part.to_vec(),
-                        _ => part.iter().map(|_| rng.next() as u8).collect(),
+                        _ => part.iter().map(|_| rng.next_u64() as u8).collect(),
                     };
                     Some((index * self.sector, bytes))
                 });

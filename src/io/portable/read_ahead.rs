@@ -210,7 +210,7 @@ mod tests {
         std::fs::write(storage.dir().join("file"), content(len)).unwrap();
         let file = storage.open("file", Access::Read).unwrap();
         file.read_ahead().unwrap_or_else(|| {
-            println!("SKIPPED {test} ahead: no direct I/O in {}", storage.dir().display());
+            skipped!("{test} ahead: no direct I/O in {}", storage.dir().display());
             Arc::from(file)
         })
     }
@@ -272,10 +272,7 @@ mod tests {
         let storage = StdStorage::new(dir.path());
         let file = storage.open("file", Access::Write).unwrap();
         let Some(file) = file.read_ahead() else {
-            println!(
-                "SKIPPED a_file_that_is_read_ahead: no direct I/O in {}",
-                dir.path().display()
-            );
+            skipped!("a_file_that_is_read_ahead: no direct I/O in {}", dir.path().display());
             return;
         };
         for refused in

@@ -69,7 +69,7 @@ impl Case {
                 Some(Case { name, place: TestPlace::Dir(dir), queue, strategy, depth, token: 0 })
             }
             Err(Error::BackendRefused { reason }) => {
-                println!("SKIPPED {name}: {reason}");
+                skipped!("{name}: {reason}");
                 None
             }
             Err(other) => panic!("{name}: {other}"),

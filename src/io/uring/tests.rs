@@ -25,7 +25,7 @@ fn queue(depth: usize) -> Option<(tempfile::TempDir, UringQueue)> {
         }
         Err(why) => {
             let name = std::thread::current().name().unwrap_or("?").to_owned();
-            println!("SKIPPED {name}: {why}");
+            skipped!("{name}: {why}");
             None
         }
     }

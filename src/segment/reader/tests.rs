@@ -333,7 +333,7 @@ fn the_segments_of_the_corpus_are_classified_for_ever() {
     use StopKind::{Blank, Damaged, EndOfFile, OtherVersion, Stale};
     let corpus = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/corpus");
     if !std::path::Path::new(corpus).exists() {
-        println!("SKIPPED the corpus of segments: the published package does not have it");
+        skipped!("the corpus of segments: the published package does not have it");
         return;
     }
     for (name, next_seq, kind) in [

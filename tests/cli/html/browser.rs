@@ -49,7 +49,7 @@ fn is_root() -> bool {
 #[track_caller]
 pub(crate) fn assert_shown(test: &str, page: &Path) {
     let Some(chromium) = chromium() else {
-        return println!("SKIPPED {test} in a browser: no Chromium on the PATH");
+        return support::skipped!("{test} in a browser: no Chromium on the PATH");
     };
     let dir = tempfile::tempdir().unwrap();
     let copy = dir.path().join("page.html");

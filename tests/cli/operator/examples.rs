@@ -117,7 +117,7 @@ fn the_examples_in_the_help_work_when_they_are_pasted() {
             }
             let needed = ["jq", "zstd"].into_iter().find(|it| example.contains(it) && !has(it));
             if let Some(needed) = needed {
-                println!("SKIPPED {example}: {needed} is missing");
+                support::skipped!("{example}: {needed} is missing");
                 continue;
             }
             let done = paste(&example);

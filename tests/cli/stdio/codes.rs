@@ -15,7 +15,7 @@ pub(crate) fn run_script<T>(
 ) {
     for sink in Sink::ALL {
         for (stdout, stderr) in [(sink, Sink::File), (Sink::File, sink), (sink, sink)] {
-            let parent = tempfile::tempdir().unwrap();
+            let parent = memory_dir();
             let _made = make(parent.path());
             let mut command = Command::new("sh");
             command.args(["-c", script, "sh", env!("CARGO_BIN_EXE_ringwal")]).args(case.args);

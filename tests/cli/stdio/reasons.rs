@@ -105,7 +105,8 @@ fn code_1_of_a_broken_invariant_of_a_soak() {
 
 #[test]
 fn code_1_of_a_bench_that_a_signal_ends() {
-    let case = Case::new(&["bench", "--secs", "600"], 1, "").says("stopped by SIGINT");
+    let case = Case::new(&["bench", "--secs", "600", "--threads", "1", "--size", "100"], 1, "")
+        .says("stopped by SIGINT");
     run_script(&case, PLAIN, nothing, |pid, parent| {
         wait_for(&parent.join(format!("ringwal-bench-{pid}/raw-direct")));
         signal(pid, "-INT");

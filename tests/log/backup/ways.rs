@@ -51,7 +51,7 @@ fn every_tar_of_the_files_of_a_closed_log_opens_with_what_was_acknowledged() {
 fn every_rsync_of_the_files_of_a_closed_log_opens_with_what_was_acknowledged() {
     if std::process::Command::new("rsync").arg("--version").output().is_err() {
         let test = "every_rsync_of_the_files_of_a_closed_log_opens_with_what_was_acknowledged";
-        return println!("SKIPPED {test}: there is no rsync");
+        return support::skipped!("{test}: there is no rsync");
     }
     closed_log_is_copied(rsync_files);
 }

@@ -249,7 +249,7 @@ impl World {
         let seq = self.rng.between(from, log.durable_seq().get());
         // It begins with a mark, and is otherwise the same over several sectors: a write torn here
         // could be completed by a later one.
-        let mut payload = self.rng.next().to_le_bytes().to_vec();
+        let mut payload = self.rng.next_u64().to_le_bytes().to_vec();
         payload.resize(self.rng.pick(&[8, 600, 3000]), 7);
         let outcome = log.checkpoint(Seq::new(seq), &payload);
         self.tell(|| format!("checkpoint {seq}: {outcome:?}"));
@@ -268,7 +268,7 @@ impl World {
     /// Jumps to a number behind the last record.
     fn restart(&mut self, log: &Log) -> Result<(), Broken> {
         let seq = self.model.last() + self.rng.pick(&[1, 1, 2, 40]);
-        let payload = self.rng.next().to_le_bytes().to_vec();
+        let payload = self.rng.next_u64().to_le_bytes().to_vec();
         let outcome = log.restart_at(Seq::new(seq), &payload);
         self.tell(|| format!("restart at {seq}: {outcome:?}"));
         if let Err(error) = outcome {
@@ -292,7 +292,7 @@ impl World {
     fn checkpoint_and_truncate(&mut self, log: &Log) -> Result<(), Broken> {
         let from = self.model.checkpoint.as_ref().map_or(0, |mark| mark.0);
         let seq = self.rng.between(from, log.durable_seq().get());
-        let payload = self.rng.next().to_le_bytes().to_vec();
+        let payload = self.rng.next_u64().to_le_bytes().to_vec();
         let outcome = log.checkpoint_and_truncate(Seq::new(seq), &payload);
         self.tell(|| format!("checkpoint {seq} and truncate: {outcome:?}"));
         match outcome {

@@ -135,7 +135,7 @@ fn what_fails_shrinks_to_the_steps_that_it_takes() {
 fn a_step_has_the_same_chances_whatever_was_left_out() {
     let third = |steps: Steps| {
         let mut path = Path::new(7, steps);
-        (path.may(), path.may(), path.may()).2.map(|mut rng| rng.next())
+        (path.may(), path.may(), path.may()).2.map(|mut rng| rng.next_u64())
     };
     let only = |step| Steps::Only(BTreeSet::from([step]));
     assert_eq!(third(only(3)), third(Steps::All));

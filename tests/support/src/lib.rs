@@ -10,6 +10,15 @@ use std::path::Path;
 
 use ringwal::{BackendKind, Builder, Log, Seq, Strategy};
 
+/// Reports a skipped test by name. It bypasses the harness, which hides what passing tests print.
+#[macro_export]
+macro_rules! skipped {
+    ($($reason:tt)*) => {{
+        let line = format!("SKIPPED {}\n", format_args!($($reason)*));
+        std::io::Write::write_all(&mut std::io::stderr(), line.as_bytes()).unwrap();
+    }};
+}
+
 /// One way to run a log.
 #[derive(Clone, Copy, Debug)]
 pub struct Variant {
@@ -36,8 +45,10 @@ pub fn uring_runs(test: &str) -> bool {
     let dir = tempfile::tempdir().unwrap();
     match Log::builder(dir.path().join("log")).backend(BackendKind::Uring).open() {
         Ok(_) => true,
+        // A build without io_uring has no such variant to skip.
+        Err(error) if error.to_string().contains("this build does not include it") => false,
         Err(error) => {
-            println!("SKIPPED {test} on io_uring: {error}");
+            crate::skipped!("{test} on io_uring: {error}");
             false
         }
     }

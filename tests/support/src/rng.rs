@@ -11,10 +11,10 @@ impl Rng {
 
     /// The random numbers of one step, independent of the steps before it.
     pub fn of_step(seed: u64, step: u64) -> Rng {
-        Rng(Rng(seed).next().wrapping_add(step.wrapping_mul(0xd134_2543_de82_ef95)))
+        Rng(Rng(seed).next_u64().wrapping_add(step.wrapping_mul(0xd134_2543_de82_ef95)))
     }
 
-    pub fn next(&mut self) -> u64 {
+    pub fn next_u64(&mut self) -> u64 {
         self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
         let mut mixed = self.0;
         mixed = (mixed ^ (mixed >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
@@ -24,7 +24,7 @@ impl Rng {
 
     /// A number below `bound`.
     pub fn below(&mut self, bound: u64) -> u64 {
-        self.next() % bound.max(1)
+        self.next_u64() % bound.max(1)
     }
 
     /// A number in `from..=to`, or `from` if there is none.

@@ -47,13 +47,15 @@ pub fn run(test: &str, parent: &TempDir, make: Option<&str>, variables: &[(&str,
     let output = match command.args(args).envs(variables.iter().copied()).output() {
         Ok(output) => output,
         Err(error) if make.is_none() => panic!("{test} did not start: {error}"),
-        Err(error) => return println!("SKIPPED {test}: no unshare: {error}"),
+        Err(error) => return crate::skipped!("{test}: no unshare: {error}"),
     };
     let [err, out] = [&output.stderr, &output.stdout].map(|text| String::from_utf8_lossy(text));
     if make.is_some() && (output.status.code() == Some(98) || err.starts_with("unshare:")) {
-        return println!("SKIPPED {test}: no disk of its own: {err}");
+        return crate::skipped!("{test}: no disk of its own: {}", err.trim_end());
     }
     let is_done = output.status.success() && out.contains("test result: ok. 1 passed");
     assert!(is_done, "{test}, {variables:?}: {err}{out}");
-    out.lines().filter(|line| line.contains("SKIPPED")).for_each(|line| println!("{line}"));
+    for reason in err.lines().filter_map(|line| line.strip_prefix("SKIPPED ")) {
+        crate::skipped!("{reason}");
+    }
 }

@@ -42,7 +42,9 @@ mod tests {
         if std::fs::read_to_string("/proc/locks").is_ok_and(|locks| !locks.is_empty()) {
             assert_eq!(holder(file.path()), Some(std::process::id()));
         } else {
-            println!("SKIPPED the_holder_of_a_lock_is_found: /proc/locks shows none here");
+            crate::output::stdio::say_also(format_args!(
+                "SKIPPED the_holder_of_a_lock_is_found: /proc/locks shows none here"
+            ));
         }
         file.as_file().unlock().unwrap();
         assert_eq!(holder(file.path()), None);

@@ -143,7 +143,7 @@ fn names_go_at_once(dir: &Path) -> bool {
 fn a_tail_goes_on_after_a_cut_behind_it_and_ends_if_what_it_showed_is_gone() {
     let dir = tempfile::tempdir().unwrap();
     if cfg!(windows) && !names_go_at_once(dir.path()) {
-        return println!("SKIPPED a_tail_goes_on_after_a_cut: removed files keep their names here");
+        return skipped!("a_tail_goes_on_after_a_cut: removed files keep their names here");
     }
     let log = builder(dir.path()).open().unwrap();
     append(&log, 1..=9);

@@ -134,7 +134,7 @@ fn a_write_that_ends_short_is_an_error() {
         .unwrap();
     // The shell's word for a program that it cannot start: QEMU emulates the processor, no starts.
     if child.status.code() == Some(126) {
-        return println!("SKIPPED {NAME}: a test program cannot be started here: {child:?}");
+        return skipped!("{NAME}: a test program cannot be started here: {child:?}");
     }
     let said = String::from_utf8_lossy(&child.stdout);
     assert!(child.status.success() && said.contains("1 passed"), "{said}{child:?}");

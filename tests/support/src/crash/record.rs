@@ -41,7 +41,7 @@ impl Ident {
         let seed = fields.iter().fold(0, |seed: u64, &f| seed.rotate_left(9) ^ u64::from(f));
         let mut rng = Rng::new(seed);
         while content.len() < self.bytes as usize {
-            content.extend_from_slice(&rng.next().to_le_bytes());
+            content.extend_from_slice(&rng.next_u64().to_le_bytes());
         }
         content.truncate(self.bytes as usize);
         content

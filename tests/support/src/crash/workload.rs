@@ -150,7 +150,7 @@ impl Writer<'_> {
     fn burst(&mut self, log: &Log) -> Done {
         let threads = self.rng.pick(&[1, 1, 2, 4]);
         let burst = self.bursts.fetch_add(1, Ordering::Relaxed);
-        let seeds: Vec<u64> = (0..threads).map(|_| self.rng.next()).collect();
+        let seeds: Vec<u64> = (0..threads).map(|_| self.rng.next_u64()).collect();
         let beside = self.rng.percent(30).then(|| {
             self.rng.pick(&["flush", "rotate", "truncate-before", "checkpoint", "rotate"])
         });

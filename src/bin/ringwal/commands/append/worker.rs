@@ -209,7 +209,9 @@ mod tests {
     fn tallies_keep_waits_of_any_length_and_add_up() {
         let (mut one, mut two) = (Tally::new(), Tally::new());
         let Some(long_ago) = Instant::now().checked_sub(Duration::from_secs(5)) else {
-            return println!("SKIPPED tallies_keep_waits_of_any_length: the machine just started");
+            return crate::output::stdio::say_also(format_args!(
+                "SKIPPED tallies_keep_waits_of_any_length: the machine just started"
+            ));
         };
         one.note(Seq::new(2), 10, long_ago);
         two.note(Seq::new(1), 5, Instant::now());
