@@ -52,7 +52,7 @@ fn writes_of(micros: f64) -> Vec<DurableWrites> {
 }
 
 /// A physical disk that takes `micros` for a durable write, by every method.
-fn disk_of(micros: f64) -> Findings {
+pub(crate) fn disk_of(micros: f64) -> Findings {
     let unknown = || Err("not in this test".to_owned());
     let load = |(appenders, tasks): (usize, bool)| LogLoad {
         appenders,
@@ -240,4 +240,11 @@ fn settings_follow_from_the_measurements() {
     found.logs[3].mib_per_second = 100.0;
     assert_eq!(value(&found, "queue_depth"), "8, to try");
     assert_eq!(value(&found, "segment_bytes"), "128 MiB for such a load");
+}
+
+#[test]
+fn the_oltp_limit_is_called_a_rule_of_thumb() {
+    let oltp = &judge(&disk_of(400.0)).uses[1];
+    assert_eq!(oltp.what, "an OLTP log");
+    assert!(oltp.source.contains("ringwal's own rule of thumb"), "{}", oltp.source);
 }

@@ -70,8 +70,8 @@ const USES: [Use; 3] = [
         what: "an OLTP log",
         appenders: 16,
         limits: &[Limit { name: "mean", figure: |times| times.mean, good: 5.0, usable: 15.0 }],
-        source: "Those who run SQL Server want 1 to 5 ms for a write to the transaction log, and \
-                 look into more than 15 ms (sql-sasquatch.blogspot.com, February 2015)",
+        source: "These limits are ringwal's own rule of thumb: a mean commit latency of up to 5 ms \
+                 is good, and up to 15 ms is usable",
     },
     Use {
         what: "an event store",
