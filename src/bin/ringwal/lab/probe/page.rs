@@ -89,15 +89,13 @@ fn writes(findings: &Findings) -> Option<Section> {
         let tail = [Count(it.per_second).to_string(), percent(it.late_share)];
         [&head[..], &method, &times_cells(&it.times), &tail].concat()
     };
-    Some(Section {
-        finding,
-        note: note.to_owned(),
-        content: vec![
-            Content::Charts(pair(SIZES[0])),
-            Content::Charts(pair(SIZES[1])),
-            Content::Table(table(&heading, rows.iter().map(cells).collect())),
-        ],
-    })
+    let mut content = Vec::from(SIZES.map(|size| Content::Charts(pair(size))));
+    if !findings.left_out.is_empty() {
+        let entry = |(what, why): &(String, String)| ("left out".into(), format!("{what}: {why}"));
+        content.push(Content::List(findings.left_out.iter().map(entry).collect()));
+    }
+    content.push(Content::Table(table(&heading, rows.iter().map(cells).collect())));
+    Some(Section { finding, note: note.to_owned(), content })
 }
 
 fn write_row(row: &DurableWrites) -> Row {
@@ -212,4 +210,19 @@ fn times_cells(times: &Times) -> [String; 3] {
 
 fn table(heading: &[&str], rows: Vec<Vec<String>>) -> Table {
     Table { heading: heading.iter().map(|&name| name.to_owned()).collect(), rows }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::lab::probe::verdict::judge;
+    use crate::lab::probe::verdict::tests::disk_of;
+
+    #[test]
+    fn the_page_names_the_methods_that_were_left_out() {
+        let mut findings = disk_of(400.0);
+        findings.left_out.push(("rwf-dsync".to_owned(), "no io_uring".to_owned()));
+        let html = page(&findings, &judge(&findings)).html().unwrap();
+        assert!(html.contains("<dt>left out</dt><dd>rwf-dsync: no io_uring</dd>"));
+    }
 }
