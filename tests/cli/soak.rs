@@ -265,6 +265,16 @@ fn what_keeps_a_run_from_beginning_is_named_with_exit_code_2() {
     assert!(stderr(&output).contains("the store of an earlier run"), "{}", stderr(&output));
 }
 
+#[test]
+fn an_input_file_may_end_with_blank_lines() {
+    let soak = Soak::new();
+    let file = soak.records("records", 3, 10);
+    fs::write(&file, fs::read_to_string(&file).unwrap() + "\n \r\n").unwrap();
+    let files = ["--small", &file, "--medium", &file, "--large", &file];
+    soak.run_clean(&[&["--operations", "50", "--mode", "real"], &files[..]].concat());
+    assert!(soak.last("live_keys") <= 3.0);
+}
+
 #[cfg(target_os = "linux")]
 mod meddling {
     //! A run and its store, disturbed from outside.

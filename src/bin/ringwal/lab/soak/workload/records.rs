@@ -1,7 +1,7 @@
 //! A file of records, one JSON object on a line: `{"key": "<base64>", "payload": "<base64>"}`.
 //!
 //! Every line is checked when the file is opened. Records are then read from the file when drawn.
-//! Each line takes 12 bytes of memory, whatever its length.
+//! Each line takes 12 bytes of memory, whatever its length. Trailing blank lines are ignored.
 
 use std::fs::File;
 use std::io::{self, BufRead, BufReader, Read, Seek, SeekFrom};
@@ -34,8 +34,8 @@ impl RecordFile {
         let file = File::open(&path).map_err(|error| refused(&error))?;
         let mut input = BufReader::with_capacity(256 << 10, &file);
         let (mut lines, mut start, mut line) = (Vec::new(), 0, Vec::new());
-        loop {
-            let number = lines.len() + 1;
+        let mut first_blank = None;
+        for number in 1.. {
             line.clear();
             let limit = LINE_BYTES_MAX as u64 + 1;
             let read = (&mut input).take(limit).read_until(b'\n', &mut line);
@@ -46,6 +46,13 @@ impl RecordFile {
             if length > LINE_BYTES_MAX || number > LINES_MAX {
                 let what = if number > LINES_MAX { "too many lines" } else { "it is too long" };
                 return Err(refused(&format_args!("line {number}: {what}")));
+            }
+            if line.trim_ascii().is_empty() {
+                first_blank.get_or_insert(number);
+                continue;
+            }
+            if let Some(blank) = first_blank {
+                return Err(refused(&format_args!("line {blank}: a blank line before a record")));
             }
             parse(&line).map_err(|what| refused(&format_args!("line {number}: {what}")))?;
             lines.push((start, length as u32));
