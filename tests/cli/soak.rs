@@ -275,6 +275,16 @@ fn an_input_file_may_end_with_blank_lines() {
     assert!(soak.last("live_keys") <= 3.0);
 }
 
+#[test]
+fn the_example_in_the_help_runs() {
+    let soak = Soak::new();
+    let help = String::from_utf8(soak.run(&["--help"]).stdout).unwrap();
+    let example = help.lines().find_map(|line| line.strip_prefix("  ringwal soak ")).unwrap();
+    // Relative paths stay inside the temporary directory.
+    let example = example.replace(" /", " ") + " --operations 10";
+    soak.run_clean(&example.split_whitespace().collect::<Vec<_>>());
+}
+
 #[cfg(target_os = "linux")]
 mod meddling {
     //! A run and its store, disturbed from outside.

@@ -14,7 +14,7 @@ use crate::output::exit::Failure;
 #[derive(Clone, Debug, clap::Args)]
 #[command(after_help = "\
 Example:
-  ringwal soak /srv/soak --duration 1h --kill
+  ringwal soak --duration 1h --kill --work-dir /srv/soak --log-dir /srv/soak
 
 SIGINT, SIGTERM and SIGHUP end the run early, with the same final checks as a \
 full run. After a failure the store is kept. The log directory gets soak.csv and soak.svg, which \
