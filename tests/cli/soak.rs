@@ -266,6 +266,20 @@ fn what_keeps_a_run_from_beginning_is_named_with_exit_code_2() {
 }
 
 #[test]
+fn a_run_that_cannot_begin_keeps_the_earlier_series_and_leaves_no_store() {
+    let soak = Soak::new();
+    let csv = soak.path("log_dir").join("soak.csv");
+    fs::create_dir_all(&csv).unwrap();
+    assert!(!soak.run(&["--operations", "10"]).status.success());
+    assert!(!soak.store().exists());
+
+    fs::remove_dir(&csv).unwrap();
+    fs::write(&csv, "earlier").unwrap();
+    assert_exit(&soak.run(&["--operations", "10", "--segment-bytes", "1"]), 2);
+    assert_eq!(fs::read_to_string(&csv).unwrap(), "earlier");
+}
+
+#[test]
 fn an_input_file_may_end_with_blank_lines() {
     let soak = Soak::new();
     let file = soak.records("records", 3, 10);

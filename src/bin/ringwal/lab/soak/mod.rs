@@ -71,15 +71,17 @@ pub(crate) fn run(args: &SoakArgs) -> Result<ExitCode, Failure> {
         )),
         _ => Failure::Raw(dir.clone(), error),
     })?;
-    let csv = args.log_dir.join("soak.csv");
-    let series = TimeSeries::create(csv.clone()).map_err(|error| Failure::Raw(csv, error))?;
     let open = || {
         let html = args.html.as_deref().map(ResultFile::open).transpose()?;
-        Ok::<_, Failure>((html, open_store(&dir, &args.store)?))
+        let store = open_store(&dir, &args.store)?;
+        // Last, because it replaces the series of an earlier run.
+        let csv = args.log_dir.join("soak.csv");
+        let series = TimeSeries::create(csv.clone()).map_err(|error| Failure::Raw(csv, error))?;
+        Ok::<_, Failure>((html, store, series))
     };
-    let (html, store) = open().inspect_err(|_| {
-        // A run that did not begin leaves nothing in the way of the next one.
-        let _kept = fs::remove_dir(&dir);
+    let (html, store, series) = open().inspect_err(|_| {
+        // The directory was created above, and would block the next run.
+        let _kept = fs::remove_dir_all(&dir);
     })?;
     say(format_args!("soak of {} with --seed {seed}\n{}", dir.display(), store.backend()));
 
