@@ -19,12 +19,8 @@ const POINTS_MAX: usize = 400;
 
 /// The page of a run that ended as `outcome` says: with its number of keys, or with a failure.
 pub(crate) fn page(rows: &[Row], outcome: Result<usize, String>, facts: Facts) -> Page {
-    let operations = rows.last().map_or(0, |row| {
-        let counts = &row.counts;
-        counts.puts + counts.deletes + counts.gets
-    });
-    let seconds = rows.last().map_or(0.0, |row| row.elapsed.as_secs_f64());
-    let operations = Count(operations as f64);
+    let (seconds, operations) = rows.last().map_or((0.0, 0.0), progress);
+    let operations = Count(operations);
     let (title, lead) = match outcome {
         Ok(keys) => (
             format!("{operations} operations in {}, and every answer was right", span(seconds)),
@@ -63,10 +59,10 @@ fn span(seconds: f64) -> String {
 }
 
 fn speed(rows: &[Row]) -> Section {
-    let rates: Vec<(f64, f64)> = rates(rows);
-    let mean = rates.iter().map(|rate| rate.1).sum::<f64>() / rates.len().max(1) as f64;
-    let rate =
-        vec![Curve { name: "all".to_owned(), color: ChartColor::Log, points: rates, dots: false }];
+    let (seconds, operations) = rows.last().map_or((0.0, 0.0), progress);
+    let mean = operations / seconds.max(f64::MIN_POSITIVE);
+    let points = rates(rows);
+    let rate = vec![Curve { name: "all".to_owned(), color: ChartColor::Log, points, dots: false }];
     let waits = |half: &str, most: &str| {
         let curves = vec![
             curve(rows, half, "median", ChartColor::Log),
@@ -116,12 +112,16 @@ fn resources(rows: &[Row]) -> Section {
     Section { finding, note: "The peak since the row before.".to_owned(), content }
 }
 
+/// The elapsed seconds and the operations done at a row.
+fn progress(row: &Row) -> (f64, f64) {
+    (row.elapsed.as_secs_f64(), (row.counts.puts + row.counts.deletes + row.counts.gets) as f64)
+}
+
 /// The operations a second between each two rows.
 fn rates(rows: &[Row]) -> Vec<(f64, f64)> {
-    let done = |row: &Row| (row.counts.puts + row.counts.deletes + row.counts.gets) as f64;
     let mut before = (0.0, 0.0);
     let rates = thinned(rows).filter_map(|row| {
-        let now = (row.elapsed.as_secs_f64(), done(row));
+        let now = progress(row);
         let (seconds, operations) = (now.0 - before.0, now.1 - before.1);
         before = now;
         // At its end, a run compares, and does nothing else.
@@ -192,5 +192,12 @@ mod tests {
         );
         let nothing = page(&[], Ok(0), Vec::new()).html().unwrap();
         assert!(nothing.contains("not judged: the run was too short"));
+    }
+
+    #[test]
+    fn the_average_rate_is_the_operations_divided_by_the_time() {
+        let mut rows = [row(60, 1, 1, 0), row(61, 1, 1, 0)];
+        rows[1].counts.puts = 6100;
+        assert_eq!(speed(&rows).finding, "100 operations a second on average");
     }
 }
