@@ -300,6 +300,16 @@ fn the_example_in_the_help_runs() {
 }
 
 #[cfg(target_os = "linux")]
+#[test]
+fn a_page_is_written_to_a_path_that_is_not_utf8() {
+    let soak = Soak::new();
+    let name: &std::ffi::OsStr = std::os::unix::ffi::OsStrExt::from_bytes(b"page\xff.html");
+    assert_exit(&soak.command(&["--operations", "10", "--html"]).arg(name).output().unwrap(), 0);
+    let page = fs::read_to_string(soak.dir.path().join(name)).unwrap();
+    assert!(page.contains("page\u{fffd}.html"));
+}
+
+#[cfg(target_os = "linux")]
 mod meddling {
     //! A run and its store, disturbed from outside.
 

@@ -30,6 +30,11 @@ pub(crate) fn own_program() -> io::Result<PathBuf> {
     std::env::current_exe()
 }
 
+/// The arguments of this process. Unlike `std::env::args`, it does not panic on invalid UTF-8.
+pub(crate) fn command_line() -> Vec<String> {
+    std::env::args_os().map(|arg| arg.to_string_lossy().into_owned()).collect()
+}
+
 /// The resident memory of a process; `process` is a number or `self`.
 pub(crate) fn resident_kib(process: &str) -> Option<u64> {
     let status = fs::read_to_string(format!("/proc/{process}/status")).ok()?;

@@ -25,6 +25,7 @@ use crate::lab::html::bars::Bars;
 use crate::lab::html::colors::ChartColor;
 use crate::lab::html::escape::{Data, Escaped, Heading, Prose};
 use crate::lab::html::lines::Lines;
+use crate::lab::process::command_line;
 use crate::lab::report::quantity::Date;
 use crate::output::exit::Failure;
 
@@ -210,7 +211,7 @@ type Facts = Vec<(&'static str, String)>;
 
 /// The facts of a page: those of the place, then the command and its time.
 pub(crate) fn run_facts(facts: Facts, at: SystemTime) -> Vec<(String, String)> {
-    let command = std::env::args().collect::<Vec<_>>().join(" ");
+    let command = command_line().join(" ");
     let run = [("command", command), ("date", Date(at).to_string())];
     facts.into_iter().chain(run).map(|(name, fact)| (name.to_owned(), fact)).collect()
 }

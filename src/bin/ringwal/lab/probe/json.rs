@@ -7,6 +7,7 @@ use crate::lab::measure::machine::disk::Fact;
 use crate::lab::probe::findings::{DurableWrites, Findings, LogLoad, Times};
 use crate::lab::probe::logs::RECORD_BYTES;
 use crate::lab::probe::verdict::Verdict;
+use crate::lab::process::command_line;
 
 /// The whole result.
 pub(crate) fn to_json(findings: &Findings, verdict: &Verdict) -> Value {
@@ -21,7 +22,7 @@ pub(crate) fn to_json(findings: &Findings, verdict: &Verdict) -> Value {
     });
     json!({
         "version": env!("CARGO_PKG_VERSION"),
-        "command": std::env::args().collect::<Vec<_>>(),
+        "command": command_line(),
         "at": humantime::format_rfc3339_seconds(findings.at).to_string(),
         "dir": findings.dir,
         "machine": facts(&host.facts()),

@@ -12,6 +12,7 @@ use crate::lab::bench::report::results::{
 };
 use crate::lab::measure::case::Mode;
 use crate::lab::measure::sample::{Counts, Figure, Sample, Tick};
+use crate::lab::process::command_line;
 
 /// The whole report.
 pub(crate) fn to_json(args: &BenchArgs, place: &Place<'_>, results: &Results) -> Value {
@@ -19,7 +20,7 @@ pub(crate) fn to_json(args: &BenchArgs, place: &Place<'_>, results: &Results) ->
     let left_out = results.left_out.iter();
     json!({
         "version": env!("CARGO_PKG_VERSION"),
-        "command": std::env::args().collect::<Vec<_>>(),
+        "command": command_line(),
         "seconds": args.secs.as_secs_f64(),
         "turn_millis": args.turn().as_millis() as u64,
         "rounds": args.rounds,
