@@ -293,11 +293,13 @@ fn write_recoveries(f: &mut fmt::Formatter<'_>, results: &[RecoveryResult]) -> f
 
 /// `NO` if any round is unexplained, `-` if one was not judged.
 fn explained(rounds: impl Iterator<Item = Option<bool>>) -> String {
-    let judged: Option<Vec<bool>> = rounds.collect();
-    let word = match judged {
-        Some(unexplained) if unexplained.contains(&true) => "NO",
-        Some(_) => "yes",
-        None => "-",
+    let rounds: Vec<_> = rounds.collect();
+    let word = if rounds.contains(&Some(true)) {
+        "NO"
+    } else if rounds.contains(&None) {
+        "-"
+    } else {
+        "yes"
     };
     word.to_owned()
 }
@@ -311,5 +313,10 @@ mod tests {
         assert_eq!(explained([Some(false), Some(true)].into_iter()), "NO");
         assert_eq!(explained([Some(false)].into_iter()), "yes");
         assert_eq!(explained([Some(false), None].into_iter()), "-");
+    }
+
+    #[test]
+    fn an_unjudged_round_does_not_hide_an_unexplained_one() {
+        assert_eq!(explained([None, Some(true)].into_iter()), "NO");
     }
 }
