@@ -130,13 +130,6 @@ impl CaseResult {
         median(self.rounds.iter().map(of))
     }
 
-    /// The median rate as a multiple of that of the log by hand: what a chart of both shows. Where
-    /// rounds differ much, [`ratio`](Self::ratio) is another number.
-    pub(crate) fn times_by_hand(&self) -> Option<f64> {
-        let by_hand = self.hand_median(Figure::PerSecond).filter(|rate| *rate > 0.0)?;
-        Some(self.median(Figure::PerSecond)? / by_hand)
-    }
-
     pub(crate) fn compared(&self) -> u64 {
         self.rounds.iter().map(|round| round.compared).sum()
     }
@@ -199,9 +192,13 @@ impl RecoveryResult {
 }
 
 impl Results {
+    pub(crate) fn baseline(&self, baseline: Baseline) -> Option<&BaselineResult> {
+        self.baselines.iter().find(|it| it.baseline == baseline)
+    }
+
     /// Whether the baseline was measured in the round (from 0).
     pub(crate) fn has_baseline(&self, baseline: &Baseline, round: usize) -> bool {
-        self.baselines.iter().any(|it| it.baseline == *baseline && round < it.rounds.len())
+        self.baseline(*baseline).is_some_and(|it| round < it.rounds.len())
     }
 
     pub(crate) fn add_baseline(

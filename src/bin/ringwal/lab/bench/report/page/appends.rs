@@ -1,14 +1,13 @@
 //! The sections about appending: rates, waits, their distribution, stages, batches and padding.
 
 use crate::lab::bench::report::page::loads::{Load, who};
-use crate::lab::bench::report::results::{CaseResult, Results, batch_bound, pwrite};
+use crate::lab::bench::report::results::{CaseResult, Ratio, Results, batch_bound, pwrite};
 use crate::lab::html::bars::{Bars, Row, Span};
 use crate::lab::html::colors::ChartColor;
 use crate::lab::html::lines::{Axis, Curve, Lines};
 use crate::lab::html::scale::{Scale, nines_of};
 use crate::lab::html::{Chart, Content, Section, Table};
-use crate::lab::measure::baseline::raw::Baseline;
-use crate::lab::measure::sample::{Figure, Latencies, Sample};
+use crate::lab::measure::sample::{Figure, QUANTILES, Sample, median};
 use crate::lab::report::quantity::{Count, Micros};
 
 /// All sections, each with one chart for each load.
@@ -28,7 +27,7 @@ pub(crate) fn sections(results: &Results, loads: &[Load<'_>]) -> Vec<Section> {
     let mut rates = of(rate_finding(results), RATE_NOTE, &|load| Some(rates(results, load)));
     rates.content.push(Content::Table(table(results)));
     let waits = of(wait_finding(load), WAIT_NOTE, &|load| Some(waits(results, load)));
-    let tails = of(tail_finding(load), TAIL_NOTE, &|load| tails(results, load));
+    let tails = of(tail_finding(load), TAIL_NOTE, &|load| Some(tails(results, load)));
     let mut stages = of(stage_finding(load), STAGE_NOTE, &|load| Some(stages(results, load)));
     let keys = STAGES.map(|(_, name, color)| (color, name)).to_vec();
     stages.content.insert(0, Content::Keys(keys));
@@ -66,16 +65,12 @@ const PADDING_NOTE: &str = "An acknowledged block is never written again, so a b
 block. Fuller batches waste less.";
 
 /// A stage of a batch: its mean time, its name, its colour.
-type Stage = (fn(&CaseResult) -> Option<f64>, &'static str, ChartColor);
+type Stage = (Ratio, &'static str, ChartColor);
 
 const STAGES: [Stage; 3] = [
-    (
-        |it| Some(it.rounds.last()?.metrics.queue_micros.mean()),
-        "gathers records",
-        ChartColor::LogFaint,
-    ),
-    (|it| Some(it.rounds.last()?.metrics.commit_micros.mean()), "on the disk", ChartColor::Log),
-    (|it| Some(it.rounds.last()?.metrics.wake_micros.mean()), "wakes appenders", ChartColor::Other),
+    (|round| Some(round.metrics.queue_micros.mean()), "gathers records", ChartColor::LogFaint),
+    (|round| Some(round.metrics.commit_micros.mean()), "on the disk", ChartColor::Log),
+    (|round| Some(round.metrics.wake_micros.mean()), "wakes appenders", ChartColor::Other),
 ];
 
 fn rate_finding(results: &Results) -> String {
@@ -84,7 +79,7 @@ fn rate_finding(results: &Results) -> String {
         let (least, most) = (values().min_by(f64::total_cmp)?, values().max_by(f64::total_cmp)?);
         Some((least, most))
     };
-    let hand = range(CaseResult::times_by_hand);
+    let hand = range(|case| case.ratio(|round| round.to_hand));
     let floor = range(|case| case.ratio(|round| round.to_baseline));
     match (hand, floor) {
         (Some((least, most)), Some((_, times))) => format!(
@@ -122,13 +117,10 @@ fn chart(
     figure: Figure,
     (title, show): (&str, fn(f64) -> String),
 ) -> Chart {
-    let raw = |of: fn(&crate::lab::measure::case::Case) -> Baseline, case: &CaseResult| {
-        let baseline = of(&case.case);
-        results.baselines.iter().find(|it| it.baseline == baseline)?.median(figure)
-    };
+    let raw = |baseline| results.baseline(baseline)?.median(figure);
     let curves = [
-        curve("one for all", ChartColor::Limit, load, |case| raw(batch_bound, case)),
-        curve("one each", ChartColor::Limit, load, |case| raw(pwrite, case)),
+        curve("one for all", ChartColor::Limit, load, |case| raw(batch_bound(&case.case))),
+        curve("one each", ChartColor::Limit, load, |case| raw(pwrite(&case.case))),
         curve("by hand", ChartColor::Other, load, |case| case.hand_median(figure)),
         curve("log", ChartColor::Log, load, |case| case.median(figure)),
     ];
@@ -136,10 +128,7 @@ fn chart(
 }
 
 fn waits(results: &Results, load: &Load<'_>) -> Chart {
-    let disk = |case: &CaseResult| {
-        let baseline = pwrite(&case.case);
-        results.baselines.iter().find(|it| it.baseline == baseline)?.median(Figure::P50)
-    };
+    let disk = |case: &CaseResult| results.baseline(pwrite(&case.case))?.median(Figure::P50);
     let curves = vec![
         curve("disk", ChartColor::Limit, load, disk),
         curve("by hand p99", ChartColor::Other, load, |case| case.hand_median(Figure::P99)),
@@ -197,39 +186,31 @@ fn wait_finding(load: &Load<'_>) -> String {
     )
 }
 
-/// The waits of all rounds together.
-fn merged<'a>(samples: impl Iterator<Item = &'a Sample>) -> Latencies {
-    let mut all = Latencies::new();
-    samples.for_each(|sample| all.add(&sample.latencies));
-    all
-}
-
 fn tail_finding(load: &Load<'_>) -> String {
     let case = load.largest();
-    let own = merged(case.rounds.iter().map(|round| &round.sample));
-    let hand = merged(case.rounds.iter().filter_map(|it| Some(&it.by_hand.as_ref()?.sample)));
-    let at = |it: &Latencies| it.micros_at(0.999);
-    let beside = at(&hand).map_or_else(String::new, |it| format!(" (by hand: {})", Micros(it)));
-    let slowest = at(&own).map_or_else(|| "?".to_owned(), |it| Micros(it).to_string());
+    let hand = case.hand_median(Figure::P999);
+    let beside = hand.map_or_else(String::new, |it| format!(" (by hand: {})", Micros(it)));
+    let slowest = case.median(Figure::P999).map_or("?".to_owned(), micros);
     format!("With {}, one append in 1,000 waits longer than {slowest}{beside}", who(&case.case))
 }
 
-fn tails(results: &Results, load: &Load<'_>) -> Option<Chart> {
+/// The latency distributions. Each point is a median over rounds, as in the tables.
+fn tails(results: &Results, load: &Load<'_>) -> Chart {
     let case = load.largest();
-    let own = merged(case.rounds.iter().map(|round| &round.sample));
+    let own: Vec<&Sample> = case.rounds.iter().map(|round| &round.sample).collect();
     // Fewer appends say nothing about rarer waits.
-    let nines = (own.count() as f64).log10().floor().clamp(2.0, 4.0);
-    let curve = |name: &str, color, latencies: Latencies| {
-        let points: Vec<_> = latencies.distribution();
-        let points = points.into_iter().filter(|it| nines_of(it.0) <= nines).collect();
-        Curve { name: name.to_owned(), color, points, dots: false }
+    let appends = median(own.iter().map(|it| Some(it.latencies.count() as f64)));
+    let nines = appends.unwrap_or_default().log10().floor().clamp(2.0, 4.0);
+    let curve = |name: &str, color, rounds: Vec<&Sample>| {
+        let point = |at| Some((at, median(rounds.iter().map(|it| it.latencies.micros_at(at)))?));
+        let points = QUANTILES.into_iter().filter(|at| nines_of(*at) <= nines).filter_map(point);
+        Curve { name: name.to_owned(), color, points: points.collect(), dots: false }
     };
-    let raw = results.baselines.iter().find(|it| it.baseline == pwrite(&case.case));
-    let raw = merged(raw.into_iter().flat_map(|it| it.rounds.iter().map(|round| &round.0)));
-    let hand = merged(case.rounds.iter().filter_map(|it| Some(&it.by_hand.as_ref()?.sample)));
+    let raw = results.baseline(pwrite(&case.case)).into_iter().flat_map(|it| &it.rounds);
+    let hand = case.rounds.iter().filter_map(|it| Some(&it.by_hand.as_ref()?.sample));
     let curves = vec![
-        curve("disk", ChartColor::Limit, raw),
-        curve("by hand", ChartColor::Other, hand),
+        curve("disk", ChartColor::Limit, raw.map(|round| &round.0).collect()),
+        curve("by hand", ChartColor::Other, hand.collect()),
         curve("log", ChartColor::Log, own),
     ];
     let x = Axis {
@@ -240,12 +221,12 @@ fn tails(results: &Results, load: &Load<'_>) -> Option<Chart> {
     };
     let title = "wait at most".to_owned();
     let y = Axis { title, scale: scale_of(&curves), ticks: None, show: micros };
-    Some(Chart::Lines(Lines { x, y, curves, marks: None }))
+    Chart::Lines(Lines { x, y, curves, marks: None })
 }
 
 fn stage_finding(load: &Load<'_>) -> String {
     let case = load.largest();
-    let times = STAGES.map(|(of, ..)| of(case).unwrap_or_default());
+    let times = STAGES.map(|(of, ..)| case.ratio(of).unwrap_or_default());
     let all: f64 = times.iter().sum();
     let [gathers, disk, wakes] = times.map(|time| time / all.max(f64::MIN_POSITIVE) * 100.0);
     format!(
@@ -260,7 +241,7 @@ fn stages(results: &Results, load: &Load<'_>) -> Chart {
         let mut from = 0.0;
         let spans = STAGES.map(|(of, name, color)| {
             let start = from;
-            from += of(case).unwrap_or_default();
+            from += case.ratio(of).unwrap_or_default();
             let tip = format!("{name}: {}", Micros(from - start));
             Span { from: start, to: from, color, half: 7.0, tip }
         });
@@ -269,8 +250,7 @@ fn stages(results: &Results, load: &Load<'_>) -> Chart {
     };
     let rows: Vec<Row> = load.cases.iter().map(row).collect();
     let most = rows.iter().filter_map(|row| Some(row.spans.last()?.to)).fold(0.0, f64::max);
-    let baseline = pwrite(&load.cases[0].case);
-    let disk = results.baselines.iter().find(|it| it.baseline == baseline);
+    let disk = results.baseline(pwrite(&load.cases[0].case));
     let disk = disk.and_then(|it| it.median(Figure::P50)).filter(|it| *it <= most);
     let limits = disk.map(|it| (it, "one write".to_owned())).into_iter().collect();
     let scale = Scale::linear(most);

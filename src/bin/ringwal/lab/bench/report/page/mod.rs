@@ -41,7 +41,10 @@ fn title(results: &Results) -> String {
     };
     let (who, size) = (who(&best.case), Bytes(best.case.size as f64));
     let beside = best
-        .times_by_hand()
+        .ratio(|round| round.to_hand)
         .map_or_else(String::new, |ratio| format!(", {ratio:.2} times as many as a log by hand"));
     format!("{who} make {} records of {size} a second durable{beside}", Count(rate))
 }
+
+#[cfg(test)]
+mod tests;

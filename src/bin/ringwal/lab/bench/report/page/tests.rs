@@ -1,0 +1,73 @@
+use super::*;
+
+use std::time::Duration;
+
+use crate::lab::bench::args::tests::parse;
+use crate::lab::bench::report::results::{CaseRound, HandRound};
+use crate::lab::html::{Chart, Content};
+use crate::lab::measure::sample::tests::sample;
+
+/// One case with three uneven rounds. The median of its ratios to the baseline is 1, the ratio of
+/// its medians is 2/3. Only the last round has engine metrics above zero.
+fn uneven_rounds() -> Results {
+    let dir = tempfile::tempdir().unwrap();
+    let log = ringwal::Log::open(dir.path().join("log")).unwrap();
+    let round = |(records, baseline, millis): (u64, u64, u64)| {
+        let mut own = sample(records, None);
+        own.latencies.record(Duration::from_millis(millis));
+        if millis == 151 {
+            log.append("record").unwrap();
+            log.close().unwrap();
+        }
+        CaseRound {
+            sample: own,
+            compared: records,
+            backend: log.backend().clone(),
+            metrics: log.metrics(),
+            to_baseline: None,
+            to_batch_bound: None,
+            to_hand: Some(records as f64 / baseline as f64),
+            to_prepared: None,
+            to_std: None,
+            first_append_flushes: None,
+            unexplained: None,
+            is_outgrown: false,
+            by_hand: Some(HandRound {
+                sample: sample(baseline, None),
+                compared: baseline,
+                unexplained: None,
+            }),
+            on_std: None,
+        }
+    };
+    let rounds = [(1000, 1000, 10), (2000, 4000, 86), (9000, 3000, 151)].map(round).into();
+    let case = parse(&[]).cases().unwrap()[0];
+    Results { cases: vec![CaseResult { case, rounds }], ..Results::default() }
+}
+
+#[test]
+fn tail_latencies_are_medians_over_rounds_as_in_the_table() {
+    let results = uneven_rounds();
+    let tails = &appends::sections(&results, &loads(&results.cases))[2];
+    assert!(tails.finding.ends_with("longer than 86 ms"), "{}", tails.finding);
+    let Content::Charts(charts) = &tails.content[0] else { panic!("no charts") };
+    let Chart::Lines(lines) = &charts[0].1 else { panic!("no curves") };
+    let p50 = results.cases[0].median(Figure::P50).unwrap();
+    let points = &lines.curves.last().unwrap().points;
+    assert!(points.contains(&(0.5, p50)) && points.contains(&(0.9, p50)), "{points:?}");
+}
+
+#[test]
+fn throughput_ratios_are_medians_over_rounds_as_in_the_table() {
+    let results = uneven_rounds();
+    assert!(title(&results).contains(" 1.00 times"), "{}", title(&results));
+    let rates = &appends::sections(&results, &loads(&results.cases))[0];
+    assert!(rates.finding.contains(" 1.00 to 1.00 times"), "{}", rates.finding);
+}
+
+#[test]
+fn stage_times_are_medians_over_rounds() {
+    let results = uneven_rounds();
+    let stages = &appends::sections(&results, &loads(&results.cases))[3];
+    assert!(stages.finding.contains(" spends 0 % "), "{}", stages.finding);
+}
