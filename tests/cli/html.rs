@@ -224,3 +224,46 @@ fn two_runs_are_compared_and_noise_is_called_noise() {
     assert!(stderr(&output).contains("other.json is no result of `ringwal bench --json`"));
     assert!(!file("none.html").exists());
 }
+
+#[test]
+fn the_page_of_a_benchmark_and_a_comparison_show_the_warnings_of_the_terminal() {
+    let dir = tempfile::tempdir().unwrap();
+    let (json, html) = (dir.path().join("run.json"), dir.path().join("run.html"));
+    // A single batch is larger than the prepared space.
+    let args = "bench --secs 0.001 --rounds 1 --floors false --threads 1 --size 1000 --mode batch \
+                --window 70 --think-us 20000 --prepare 64KiB";
+    let mut args: Vec<&str> = args.split_whitespace().collect();
+    args.extend(["--json", json.to_str().unwrap(), "--html", html.to_str().unwrap()]);
+    let assert_warned = |output: std::process::Output| {
+        assert_exit(&output, 0);
+        let text = String::from_utf8(output.stdout).unwrap();
+        let warning = text.lines().find(|line| line.starts_with("OUTGROWN")).expect(&text);
+        let page = fs::read_to_string(&html).unwrap();
+        assert!(page.contains(warning), "{warning}");
+        page
+    };
+    let page = assert_warned(run(&args, dir.path()));
+    assert!(page.contains("<th>outgrown</th>") && page.contains("<td>YES</td>"));
+    assert_warned(compare(&json, &json, &html));
+}
+
+#[test]
+fn a_comparison_names_the_run_and_the_case_of_each_warning() {
+    let dir = tempfile::tempdir().unwrap();
+    let [first, second, html] = ["a.json", "b.json", "c.html"].map(|name| dir.path().join(name));
+    let (mut outgrown, mut unexplained) = (results(1.0), results(1.0));
+    outgrown["cases"][1]["rounds"][2]["outgrown"] = json!(true);
+    unexplained["cases"][2]["unexplained"] = json!(true);
+    fs::write(&first, outgrown.to_string()).unwrap();
+    fs::write(&second, unexplained.to_string()).unwrap();
+    let text = String::from_utf8(compare(&first, &second, &html).stdout).unwrap();
+    for report in [text, fs::read_to_string(&html).unwrap()] {
+        for (warning, subject) in [
+            ("OUTGROWN", " in the first run (blocking, 2 x 100 B, prepared): "),
+            ("UNEXPLAINED", " in the second run (blocking, 3 x 100 B, prepared): "),
+        ] {
+            assert_eq!(report.matches(warning).count(), 1, "{warning}");
+            assert!(report.contains(&format!("{warning}{subject}")), "{warning}");
+        }
+    }
+}

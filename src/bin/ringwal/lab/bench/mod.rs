@@ -92,7 +92,7 @@ pub(crate) fn run(args: &BenchArgs) -> Result<ExitCode, Failure> {
         let data = exact(json::to_json(args, &place, &results));
         json.map_or(Ok(()), |file| file.replace(&format!("{data:#}\n")))?;
         if let Some(file) = html {
-            file.replace(&page::page(&results, facts::of(scratch.path()), data).html()?)?;
+            file.replace(&page::page(&results, &place, facts::of(scratch.path()), data).html()?)?;
         }
     }
     printed?;

@@ -129,6 +129,16 @@ impl Page {
 }
 
 impl Section {
+    /// A section that lists warnings; `None` if there are none.
+    pub(crate) fn warnings(warnings: Vec<String>) -> Option<Section> {
+        let list: Vec<_> = warnings.into_iter().map(|it| ("Warning".to_owned(), it)).collect();
+        (!list.is_empty()).then(|| Section {
+            finding: "Warnings about these results".to_owned(),
+            note: String::new(),
+            content: vec![Content::List(list)],
+        })
+    }
+
     fn write(&self, html: &mut String) -> Result<(), Failure> {
         let _ = writeln!(html, "<section><h2>{}</h2>", Heading(&self.finding));
         if !self.note.is_empty() {

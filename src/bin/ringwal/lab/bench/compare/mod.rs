@@ -103,7 +103,7 @@ impl fmt::Display for Comparison {
             let rows = found.iter().map(|it| cells(it, *show)).collect();
             write_rows(f, &heading, rows)?;
         }
-        Ok(())
+        self.warnings().iter().try_for_each(|warning| writeln!(f, "\n{warning}"))
     }
 }
 
@@ -121,6 +121,10 @@ fn cells(difference: &Difference, show: fn(f64) -> String) -> Vec<String> {
 }
 
 impl Comparison {
+    fn warnings(&self) -> Vec<String> {
+        [self.runs[0].warnings("first"), self.runs[1].warnings("second")].concat()
+    }
+
     fn page(&self) -> Page {
         let sections = self.figures.iter().map(|((_, _, name, show, more), found)| Section {
             finding: finding(name, found),
@@ -152,7 +156,7 @@ impl Comparison {
             command: "ringwal bench --compare",
             title: finding(self.figures[0].0.2, &self.figures[0].1),
             lead: format!("{} beside {}", paths[1], paths[0]),
-            sections: sections.collect(),
+            sections: Section::warnings(self.warnings()).into_iter().chain(sections).collect(),
             facts,
             data: json!({ "first": first.json, "second": second.json }),
         }

@@ -5,6 +5,7 @@ use std::path::{Path, PathBuf};
 
 use serde_json::Value;
 
+use crate::lab::bench::report::results::{OUTGROWN, UNEXPLAINED};
 use crate::lab::measure::sample::median;
 use crate::output::exit::Failure;
 
@@ -49,10 +50,29 @@ impl Run {
         Ok(Run { path: path.to_path_buf(), json })
     }
 
+    /// The warnings of this run, with the cases that they apply to. `which` names the run.
+    pub(crate) fn warnings(&self, which: &str) -> Vec<String> {
+        let warning = |(flag, text): (&str, &str)| {
+            let is_flagged = |entry: &&Value| {
+                let mut rounds = entry["rounds"].as_array().into_iter().flatten();
+                entry[flag] == true || rounds.any(|round| round[flag] == true)
+            };
+            let flagged = |list| self.entries(list).filter(is_flagged);
+            let names = flagged("cases").map(case_name).chain(flagged("floors").map(floor_name));
+            let (label, names) = (flag.to_uppercase(), names.collect::<Vec<_>>().join("; "));
+            (!names.is_empty()).then(|| format!("{label} in the {which} run ({names}): {text}"))
+        };
+        let flags = [("outgrown", OUTGROWN), ("unexplained", UNEXPLAINED)];
+        flags.into_iter().filter_map(warning).collect()
+    }
+
+    fn entries(&self, list: &str) -> std::slice::Iter<'_, Value> {
+        self.json[list].as_array().map_or(&[][..], Vec::as_slice).iter()
+    }
+
     /// The values of a field in all rounds of each entry of a list, with the name of the entry.
     fn figures(&self, list: &str, field: &str) -> Vec<(String, Vec<f64>)> {
-        let entries = self.json[list].as_array().into_iter().flatten();
-        let figures = entries.map(|entry| {
+        let figures = self.entries(list).map(|entry| {
             let rounds = entry["rounds"].as_array().into_iter().flatten();
             // A round that acknowledged nothing has no ratio to another.
             let values = rounds.filter_map(|round| round[field].as_f64()).filter(|it| *it > 0.0);

@@ -13,6 +13,13 @@ use crate::lab::measure::machine::Device;
 use crate::lab::measure::machine::cache_drop::CacheDrop;
 use crate::lab::measure::sample::{Figure, Sample, median};
 
+/// The warning for a case that wrote more than was prepared.
+pub(crate) const OUTGROWN: &str = "more was written than had been prepared, so a log grew while it \
+    was measured. --prepare gives it more room.";
+/// The warning for a rate that the flushes of the device cannot explain.
+pub(crate) const UNEXPLAINED: &str = "more was acknowledged than the flushes of the device can \
+    have made durable. Do not believe those rates: something below does not flush.";
+
 /// Where a run has measured, and how.
 pub(crate) struct Place<'a> {
     pub(crate) device: &'a Device,
@@ -192,6 +199,31 @@ impl RecoveryResult {
 }
 
 impl Results {
+    /// The warnings about a run, one line each, for the terminal and the page.
+    pub(crate) fn warnings(&self, place: &Place<'_>) -> Vec<String> {
+        let mut lines = Vec::new();
+        let recoveries = self.recoveries.iter().flat_map(|result| &result.rounds);
+        if let Some(reason) = recoveries.flat_map(|it| &it.not_direct).last() {
+            lines.push(format!("the raw read went through the page cache: {reason}"));
+        }
+        if !self.baselines.is_empty() {
+            lines
+                .extend(self.left_out.iter().map(|(name, why)| format!("left out: {name}: {why}")));
+            lines.extend(place.not_direct.map(|reason| {
+                format!("no direct I/O for the raw floors, which use the page cache: {reason}")
+            }));
+        }
+        if self.cases.iter().any(CaseResult::is_outgrown) {
+            lines.push(format!("OUTGROWN: in those rows {OUTGROWN}"));
+        }
+        if self.cases.iter().any(CaseResult::is_unexplained)
+            || self.baselines.iter().any(BaselineResult::is_unexplained)
+        {
+            lines.push(format!("UNEXPLAINED: {UNEXPLAINED}"));
+        }
+        lines
+    }
+
     pub(crate) fn baseline(&self, baseline: Baseline) -> Option<&BaselineResult> {
         self.baselines.iter().find(|it| it.baseline == baseline)
     }

@@ -101,7 +101,7 @@ impl fmt::Display for Table<'_> {
         let BenchArgs { rounds, secs, background, .. } = self.args;
         let secs = secs.as_secs_f64();
         writeln!(f, "medians of {rounds} rounds of {secs} s, {background} busy loops beside them")?;
-        writeln!(f, "file system: {}; {}", self.place.filesystem, Beside(self.place.device))?;
+        writeln!(f, "file system: {}; {}", self.place.filesystem, Flushes(self.place.device))?;
         if !self.results.recoveries.is_empty() || !self.results.ages.is_empty() {
             writeln!(f, "before each opening: {}", self.place.cache_drop)?;
         }
@@ -123,51 +123,17 @@ impl fmt::Display for Table<'_> {
             write_ages(f, &self.results.ages)?;
         }
         if !self.results.baselines.is_empty() {
-            self.write_baselines(f)?;
+            let rows = self.results.baselines.iter().map(baseline_row);
+            write_rows(f, &BASELINE_HEADING, rows.collect())?;
         }
-        if self.results.cases.iter().any(CaseResult::is_outgrown) {
-            writeln!(
-                f,
-                "OUTGROWN: in those rows more was written than had been prepared, so a log grew \
-                 while it was measured. --prepare gives it more room."
-            )?;
-        }
-        if self.results.cases.iter().any(CaseResult::is_unexplained)
-            || self.results.baselines.iter().any(BaselineResult::is_unexplained)
-        {
-            writeln!(
-                f,
-                "UNEXPLAINED: more was acknowledged than the flushes of the device can have made \
-                 durable. Do not believe those rates: something below does not flush."
-            )?;
-        }
-        Ok(())
-    }
-}
-
-impl Table<'_> {
-    fn write_baselines(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write_rows(
-            f,
-            &BASELINE_HEADING,
-            self.results.baselines.iter().map(baseline_row).collect(),
-        )?;
-        for (name, reason) in &self.results.left_out {
-            writeln!(f, "left out: {name}: {reason}")?;
-        }
-        match self.place.not_direct {
-            Some(reason) => {
-                writeln!(f, "no direct I/O for the raw floors, which use the page cache: {reason}")
-            }
-            None => Ok(()),
-        }
+        self.results.warnings(self.place).iter().try_for_each(|line| writeln!(f, "{line}"))
     }
 }
 
 /// The flush counter of the device, and its meaning.
-struct Beside<'a>(&'a Device);
+pub(super) struct Flushes<'a>(pub(super) &'a Device);
 
-impl fmt::Display for Beside<'_> {
+impl fmt::Display for Flushes<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match &self.0.name {
             Ok(name) => {
@@ -196,7 +162,7 @@ fn case_row(result: &CaseResult) -> Vec<String> {
         case.think.as_micros().to_string(),
         case.burst.to_string(),
         case.segments().to_owned(),
-        if result.is_outgrown() { "YES" } else { "no" }.to_owned(),
+        outgrown(result),
         median(Figure::PerSecond, 0),
         median(Figure::P50, 0),
         median(Figure::P99, 0),
@@ -284,15 +250,15 @@ fn write_recoveries(f: &mut fmt::Formatter<'_>, results: &[RecoveryResult]) -> f
         row
     };
     write_rows(f, &heading, results.iter().map(row).collect())?;
-    let reasons = results.iter().flat_map(|result| &result.rounds).flat_map(|it| &it.not_direct);
-    if let Some(reason) = reasons.last() {
-        writeln!(f, "the raw read went through the page cache: {reason}")?;
-    }
     writeln!(f)
 }
 
+pub(super) fn outgrown(result: &CaseResult) -> String {
+    if result.is_outgrown() { "YES" } else { "no" }.to_owned()
+}
+
 /// `NO` if any round is unexplained, `-` if one was not judged.
-fn explained(rounds: impl Iterator<Item = Option<bool>>) -> String {
+pub(super) fn explained(rounds: impl Iterator<Item = Option<bool>>) -> String {
     let rounds: Vec<_> = rounds.collect();
     let word = if rounds.contains(&Some(true)) {
         "NO"

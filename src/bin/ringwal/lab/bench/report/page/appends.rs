@@ -2,6 +2,7 @@
 
 use crate::lab::bench::report::page::loads::{Load, who};
 use crate::lab::bench::report::results::{CaseResult, Ratio, Results, batch_bound, pwrite};
+use crate::lab::bench::report::table::{explained, outgrown};
 use crate::lab::html::bars::{Bars, Row, Span};
 use crate::lab::html::colors::ChartColor;
 use crate::lab::html::lines::{Axis, Curve, Lines};
@@ -322,27 +323,37 @@ fn table(results: &Results) -> Table {
         ("in a batch", Figure::BatchRecords, |value| format!("{value:.1}")),
         ("padding", Figure::Padding, percent),
     ];
-    let cell = |value: Option<f64>, show: fn(f64) -> String| value.map_or("-".to_owned(), show);
-    let mut rows = Vec::new();
-    let mut add = |name: String, size: usize, who: String, of: &dyn Fn(Figure) -> Option<f64>| {
-        let figures = FIGURES.iter().map(|&(_, figure, show)| cell(of(figure), show));
-        rows.push([name, who, size.to_string()].into_iter().chain(figures).collect());
+    let row = |head: [String; 3], of: &dyn Fn(Figure) -> Option<f64>, flags: [String; 2]| {
+        let figures = FIGURES.map(|(_, figure, show)| of(figure).map_or("-".to_owned(), show));
+        [&head[..], &figures, &flags].concat()
     };
-    for case in &results.cases {
-        let segments = case.case.segments();
-        let name = format!("log, {}, {segments}", case.case.mode);
-        add(name, case.case.size, who(&case.case), &|figure| case.median(figure));
-        if case.rounds.iter().any(|round| round.by_hand.is_some()) {
-            let name = format!("by hand, {}, {segments}", case.case.mode);
-            add(name, case.case.size, who(&case.case), &|figure| case.hand_median(figure));
+    let mut rows = Vec::new();
+    for result in &results.cases {
+        let case = &result.case;
+        let head = |name: &str| {
+            [
+                format!("{name}, {}, {}", case.mode, case.segments()),
+                who(case),
+                case.size.to_string(),
+            ]
+        };
+        let flags = [outgrown(result), explained(result.rounds.iter().map(|it| it.unexplained))];
+        rows.push(row(head("log"), &|figure| result.median(figure), flags));
+        let by_hand = || result.rounds.iter().filter_map(|round| round.by_hand.as_ref());
+        if by_hand().next().is_some() {
+            let flags = ["-".to_owned(), explained(by_hand().map(|it| it.unexplained))];
+            rows.push(row(head("by hand"), &|figure| result.hand_median(figure), flags));
         }
     }
     for raw in &results.baselines {
         let at_once = format!("{} at once", Count(raw.baseline.outstanding() as f64));
         let name = format!("limit: {}", raw.baseline.name());
-        add(name, raw.baseline.size(), at_once, &|figure| raw.median(figure));
+        let head = [name, at_once, raw.baseline.size().to_string()];
+        let flags = ["-".to_owned(), explained(raw.rounds.iter().map(|round| round.1))];
+        rows.push(row(head, &|figure| raw.median(figure), flags));
     }
     let heading = ["", "appenders", "bytes"].into_iter().chain(FIGURES.map(|(name, ..)| name));
+    let heading = heading.chain(["outgrown", "explained"]);
     Table { heading: heading.map(str::to_owned).collect(), rows }
 }
 

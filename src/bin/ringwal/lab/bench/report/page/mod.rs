@@ -8,8 +8,9 @@ mod others;
 use serde_json::Value;
 
 use crate::lab::bench::args::BenchArgs;
-use crate::lab::bench::report::results::{CaseResult, Results};
-use crate::lab::html::{Page, run_facts, with_options};
+use crate::lab::bench::report::results::{CaseResult, Place, Results};
+use crate::lab::bench::report::table::Flushes;
+use crate::lab::html::{Page, Section, run_facts, with_options};
 use crate::lab::measure::machine::facts::Facts;
 use crate::lab::measure::sample::Figure;
 use crate::lab::report::quantity::{Bytes, Count};
@@ -17,9 +18,9 @@ use crate::lab::report::quantity::{Bytes, Count};
 use loads::{loads, who};
 
 /// The page. `facts` are those of the place that was measured.
-pub(crate) fn page(results: &Results, facts: Facts, data: Value) -> Page {
+pub(crate) fn page(results: &Results, place: &Place<'_>, mut facts: Facts, data: Value) -> Page {
     let loads = loads(&results.cases);
-    let mut sections = Vec::new();
+    let mut sections = Vec::from_iter(Section::warnings(results.warnings(place)));
     if !loads.is_empty() {
         sections.extend(appends::sections(results, &loads));
     }
@@ -28,6 +29,7 @@ pub(crate) fn page(results: &Results, facts: Facts, data: Value) -> Page {
         "Medians of {} rounds of {} s. Every acknowledged record was read back and compared.",
         data["rounds"], data["seconds"]
     );
+    facts.push(("flushes", Flushes(place.device).to_string()));
     let facts = run_facts(with_options::<BenchArgs>(facts), std::time::SystemTime::now());
     Page { command: "ringwal bench", title: title(results), lead, sections, facts, data }
 }
