@@ -17,6 +17,16 @@ pub(crate) fn range(rounds: impl Iterator<Item = Option<f64>>) -> String {
     }
 }
 
+/// The cells of a row, each with the name of its column.
+pub(crate) type Named = Vec<(&'static str, String)>;
+
+/// Writes rows that all have the same columns, below the names of those.
+pub(crate) fn write_named(f: &mut fmt::Formatter<'_>, rows: Vec<Named>) -> fmt::Result {
+    let heading: Vec<_> = rows.first().into_iter().flatten().map(|cell| cell.0).collect();
+    let cells = |row: Named| row.into_iter().map(|cell| cell.1).collect();
+    write_rows(f, &heading, rows.into_iter().map(cells).collect())
+}
+
 /// Writes a heading and rows, with each column as wide as its widest cell.
 pub(crate) fn write_rows(
     f: &mut fmt::Formatter<'_>,

@@ -13,7 +13,7 @@ use crate::lab::bench::report::results::{
 };
 use crate::lab::measure::machine::Device;
 use crate::lab::measure::sample::Figure;
-use crate::lab::report::rows::{number, range, write_rows};
+use crate::lab::report::rows::{Named, number, range, write_named, write_rows};
 
 /// Displays all results.
 pub(crate) struct Table<'a> {
@@ -21,80 +21,6 @@ pub(crate) struct Table<'a> {
     pub(crate) place: &'a Place<'a>,
     pub(crate) results: &'a Results,
 }
-
-const CASE_HEADING: [&str; 36] = [
-    "mode",
-    "threads",
-    "size",
-    "window",
-    "think",
-    "burst",
-    "segments",
-    "outgrown",
-    "acked/s",
-    "p50",
-    "p99",
-    "p99.9",
-    "max",
-    "cpu-us",
-    "stolen",
-    "flushes",
-    "bytes",
-    "padding",
-    "batch",
-    "x-floor",
-    "floor-range",
-    "x-ideal",
-    "ideal-range",
-    "x-hand",
-    "hand-range",
-    "x-hand-p99",
-    "x-prepared",
-    "prepared-range",
-    "x-std",
-    "std-range",
-    "x-hand-std",
-    "x-first",
-    "strategy",
-    "compared",
-    "explained",
-    "rounds",
-];
-
-const HAND_HEADING: [&str; 18] = [
-    "by-hand",
-    "mode",
-    "threads",
-    "size",
-    "window",
-    "think",
-    "segments",
-    "acked/s",
-    "p50",
-    "p99",
-    "p99.9",
-    "max",
-    "cpu-us",
-    "stolen",
-    "flushes",
-    "batch",
-    "compared",
-    "explained",
-];
-
-const BASELINE_HEADING: [&str; 11] = [
-    "floor",
-    "at-once",
-    "size",
-    "per-s",
-    "MiB/s",
-    "p50",
-    "p99",
-    "p99.9",
-    "max",
-    "flushes",
-    "explained",
-];
 
 impl fmt::Display for Table<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -107,13 +33,13 @@ impl fmt::Display for Table<'_> {
         }
         writeln!(f)?;
         if !self.results.cases.is_empty() {
-            write_rows(f, &CASE_HEADING, self.results.cases.iter().map(case_row).collect())?;
+            write_named(f, self.results.cases.iter().map(case_row).collect())?;
             writeln!(f)?;
         }
         let by_hand = |case: &&CaseResult| case.rounds.iter().any(|it| it.by_hand.is_some());
         let by_hand: Vec<_> = self.results.cases.iter().filter(by_hand).map(hand_row).collect();
         if !by_hand.is_empty() {
-            write_rows(f, &HAND_HEADING, by_hand)?;
+            write_named(f, by_hand)?;
             writeln!(f)?;
         }
         if !self.results.recoveries.is_empty() {
@@ -124,7 +50,7 @@ impl fmt::Display for Table<'_> {
         }
         if !self.results.baselines.is_empty() {
             let rows = self.results.baselines.iter().map(baseline_row);
-            write_rows(f, &BASELINE_HEADING, rows.collect())?;
+            write_named(f, rows.collect())?;
         }
         self.results.warnings(self.place).iter().try_for_each(|line| writeln!(f, "{line}"))
     }
@@ -149,92 +75,92 @@ impl fmt::Display for Flushes<'_> {
     }
 }
 
-fn case_row(result: &CaseResult) -> Vec<String> {
+fn case_row(result: &CaseResult) -> Named {
     let case = &result.case;
     let median = |figure, digits| number(result.median(figure), digits);
     let ratio = |of: Ratio| number(result.ratio(of), 3);
     let ranged = |of: Ratio| range(result.rounds.iter().map(of));
     vec![
-        case.mode.to_string(),
-        case.threads.to_string(),
-        case.size.to_string(),
-        case.window.to_string(),
-        case.think.as_micros().to_string(),
-        case.burst.to_string(),
-        case.segments().to_owned(),
-        outgrown(result),
-        median(Figure::PerSecond, 0),
-        median(Figure::P50, 0),
-        median(Figure::P99, 0),
-        median(Figure::P999, 0),
-        median(Figure::Max, 0),
-        median(Figure::CpuMicros, 2),
-        median(Figure::Stolen, 2),
-        median(Figure::Flushes, 4),
-        median(Figure::Bytes, 0),
-        median(Figure::Padding, 2),
-        median(Figure::BatchRecords, 1),
-        ratio(|round| round.to_baseline),
-        ranged(|round| round.to_baseline),
-        ratio(|round| round.to_batch_bound),
-        ranged(|round| round.to_batch_bound),
-        ratio(|round| round.to_hand),
-        ranged(|round| round.to_hand),
-        ratio(CaseRound::to_hand_p99),
-        ratio(|round| round.to_prepared),
-        ranged(|round| round.to_prepared),
-        ratio(|round| round.to_std),
-        ranged(|round| round.to_std),
-        ratio(CaseRound::std_to_hand),
-        ratio(|round| round.first_append_flushes),
-        result.strategies(),
-        result.compared().to_string(),
-        explained(result.rounds.iter().map(|round| round.unexplained)),
-        result.rounds.len().to_string(),
+        ("mode", case.mode.to_string()),
+        ("threads", case.threads.to_string()),
+        ("size", case.size.to_string()),
+        ("window", case.window.to_string()),
+        ("think", case.think.as_micros().to_string()),
+        ("burst", case.burst.to_string()),
+        ("segments", case.segments().to_owned()),
+        ("outgrown", outgrown(result)),
+        ("acked/s", median(Figure::PerSecond, 0)),
+        ("p50", median(Figure::P50, 0)),
+        ("p99", median(Figure::P99, 0)),
+        ("p99.9", median(Figure::P999, 0)),
+        ("max", median(Figure::Max, 0)),
+        ("cpu-us", median(Figure::CpuMicros, 2)),
+        ("stolen", median(Figure::Stolen, 2)),
+        ("flushes", median(Figure::Flushes, 4)),
+        ("bytes", median(Figure::Bytes, 0)),
+        ("padding", median(Figure::Padding, 2)),
+        ("batch", median(Figure::BatchRecords, 1)),
+        ("x-floor", ratio(|round| round.to_baseline)),
+        ("floor-range", ranged(|round| round.to_baseline)),
+        ("x-ideal", ratio(|round| round.to_batch_bound)),
+        ("ideal-range", ranged(|round| round.to_batch_bound)),
+        ("x-hand", ratio(|round| round.to_hand)),
+        ("hand-range", ranged(|round| round.to_hand)),
+        ("x-hand-p99", ratio(CaseRound::to_hand_p99)),
+        ("x-prepared", ratio(|round| round.to_prepared)),
+        ("prepared-range", ranged(|round| round.to_prepared)),
+        ("x-std", ratio(|round| round.to_std)),
+        ("std-range", ranged(|round| round.to_std)),
+        ("x-hand-std", ratio(CaseRound::std_to_hand)),
+        ("x-first", ratio(|round| round.first_append_flushes)),
+        ("strategy", result.strategies()),
+        ("compared", result.compared().to_string()),
+        ("explained", explained(result.rounds.iter().map(|round| round.unexplained))),
+        ("rounds", result.rounds.len().to_string()),
     ]
 }
 
 /// The log by hand, under the load of a case.
-fn hand_row(result: &CaseResult) -> Vec<String> {
+fn hand_row(result: &CaseResult) -> Named {
     let case = &result.case;
     let median = |figure, digits| number(result.hand_median(figure), digits);
     let rounds = || result.rounds.iter().filter_map(|round| round.by_hand.as_ref());
     vec![
-        by_hand_way(case.mode).to_owned(),
-        case.mode.to_string(),
-        case.threads.to_string(),
-        case.size.to_string(),
-        case.window.to_string(),
-        case.think.as_micros().to_string(),
-        case.segments().to_owned(),
-        median(Figure::PerSecond, 0),
-        median(Figure::P50, 0),
-        median(Figure::P99, 0),
-        median(Figure::P999, 0),
-        median(Figure::Max, 0),
-        median(Figure::CpuMicros, 2),
-        median(Figure::Stolen, 2),
-        median(Figure::Flushes, 4),
-        median(Figure::BatchRecords, 1),
-        rounds().map(|round| round.compared).sum::<u64>().to_string(),
-        explained(rounds().map(|round| round.unexplained)),
+        ("by-hand", by_hand_way(case.mode).to_owned()),
+        ("mode", case.mode.to_string()),
+        ("threads", case.threads.to_string()),
+        ("size", case.size.to_string()),
+        ("window", case.window.to_string()),
+        ("think", case.think.as_micros().to_string()),
+        ("segments", case.segments().to_owned()),
+        ("acked/s", median(Figure::PerSecond, 0)),
+        ("p50", median(Figure::P50, 0)),
+        ("p99", median(Figure::P99, 0)),
+        ("p99.9", median(Figure::P999, 0)),
+        ("max", median(Figure::Max, 0)),
+        ("cpu-us", median(Figure::CpuMicros, 2)),
+        ("stolen", median(Figure::Stolen, 2)),
+        ("flushes", median(Figure::Flushes, 4)),
+        ("batch", median(Figure::BatchRecords, 1)),
+        ("compared", rounds().map(|round| round.compared).sum::<u64>().to_string()),
+        ("explained", explained(rounds().map(|round| round.unexplained))),
     ]
 }
 
-fn baseline_row(result: &BaselineResult) -> Vec<String> {
+fn baseline_row(result: &BaselineResult) -> Named {
     let median = |figure, digits| number(result.median(figure), digits);
     vec![
-        result.baseline.name().to_owned(),
-        result.baseline.outstanding().to_string(),
-        result.baseline.size().to_string(),
-        median(Figure::PerSecond, 0),
-        median(Figure::MibPerSecond, 1),
-        median(Figure::P50, 0),
-        median(Figure::P99, 0),
-        median(Figure::P999, 0),
-        median(Figure::Max, 0),
-        median(Figure::Flushes, 4),
-        explained(result.rounds.iter().map(|(_, unexplained)| *unexplained)),
+        ("floor", result.baseline.name().to_owned()),
+        ("at-once", result.baseline.outstanding().to_string()),
+        ("size", result.baseline.size().to_string()),
+        ("per-s", median(Figure::PerSecond, 0)),
+        ("MiB/s", median(Figure::MibPerSecond, 1)),
+        ("p50", median(Figure::P50, 0)),
+        ("p99", median(Figure::P99, 0)),
+        ("p99.9", median(Figure::P999, 0)),
+        ("max", median(Figure::Max, 0)),
+        ("flushes", median(Figure::Flushes, 4)),
+        ("explained", explained(result.rounds.iter().map(|(_, unexplained)| *unexplained))),
     ]
 }
 
