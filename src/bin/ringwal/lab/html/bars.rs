@@ -1,7 +1,7 @@
 //! Rows with a name each, beside each other on one scale: ranges with a dot in them, or lengths
 //! that add up.
 
-use crate::lab::html::canvas::{Canvas, LETTERS, Side, draw, width_of};
+use crate::lab::html::canvas::{Canvas, Drawn, LETTERS, Side, draw, width_of};
 use crate::lab::html::colors::ChartColor;
 use crate::lab::html::lines::Axis;
 use crate::output::exit::Failure;
@@ -66,7 +66,7 @@ impl Bars {
                 };
                 canvas.text(&row.name, name, Side::Left, ChartColor::Text)?;
                 row.draw(canvas, y, &at)?;
-                canvas.text(&row.note, (width, y), Side::Right, ChartColor::Muted)?;
+                canvas.label(&row.note, (width, y), Side::Right)?;
             }
             Ok(())
         })
@@ -77,7 +77,7 @@ impl Bars {
         canvas: &mut Canvas<'_>,
         (top, bottom): (f64, f64),
         at: &dyn Fn(f64) -> f64,
-    ) -> Result<(), Failure> {
+    ) -> Drawn {
         let ticks = self.x.ticks.clone().unwrap_or_else(|| self.x.scale.ticks(TICKS));
         let mut free_from = f64::NEG_INFINITY;
         for tick in ticks {
@@ -85,17 +85,12 @@ impl Bars {
             canvas.line(&[(x, top), (x, bottom)], ChartColor::Grid, 1.0)?;
             let half = width_of(&text) / 2.0;
             if x - half >= free_from {
-                canvas.text(&text, (x, bottom + 0.9 * LETTERS), Side::Middle, ChartColor::Muted)?;
+                canvas.label(&text, (x, bottom + 0.9 * LETTERS), Side::Middle)?;
                 free_from = x + half + MARGIN;
             }
         }
         let middle = f64::midpoint(at(0.0), at(f64::MAX));
-        canvas.text(
-            &self.x.title,
-            (middle, bottom + 2.3 * LETTERS),
-            Side::Middle,
-            ChartColor::Muted,
-        )?;
+        canvas.label(&self.x.title, (middle, bottom + 2.3 * LETTERS), Side::Middle)?;
         for (value, name) in &self.limits {
             let x = at(*value);
             canvas.line(&[(x, top), (x, bottom)], ChartColor::Limit, 1.5)?;
@@ -106,12 +101,7 @@ impl Bars {
 }
 
 impl Row {
-    fn draw(
-        &self,
-        canvas: &mut Canvas<'_>,
-        y: f64,
-        at: &dyn Fn(f64) -> f64,
-    ) -> Result<(), Failure> {
+    fn draw(&self, canvas: &mut Canvas<'_>, y: f64, at: &dyn Fn(f64) -> f64) -> Drawn {
         for Span { from, to, color, half, tip } in &self.spans {
             // A span that is too short to be seen is still there.
             let (from, to) = (at(*from), at(*to).max(at(*from) + 1.0));

@@ -33,7 +33,7 @@ pub(crate) struct Canvas<'a> {
     tips: String,
 }
 
-type Drawn = Result<(), Failure>;
+pub(crate) type Drawn = Result<(), Failure>;
 
 fn failed(error: impl std::fmt::Display) -> Failure {
     Failure::Invariant(format!("a chart cannot be drawn: {error}"))
@@ -108,6 +108,11 @@ impl Canvas<'_> {
         let font = ("sans-serif", size).into_font().color(&color.rgb());
         let style = font.pos(Pos::new(side, VPos::Center));
         self.area.draw(&Text::new(text.to_owned(), units(at), style)).map_err(failed)
+    }
+
+    /// A text in the colour of axis labels.
+    pub(crate) fn label(&mut self, text: &str, at: (f64, f64), side: Side) -> Drawn {
+        self.text(text, at, side, ChartColor::Muted)
     }
 
     /// A text that shows up when something points at a place.

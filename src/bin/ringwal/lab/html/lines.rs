@@ -1,8 +1,9 @@
 //! Curves over a common x-axis, each with its name at its end.
 
-use crate::lab::html::canvas::{Canvas, LETTERS, Side, draw, width_of};
+use crate::lab::html::canvas::{Canvas, Drawn, LETTERS, Side, draw, width_of};
 use crate::lab::html::colors::ChartColor;
 use crate::lab::html::scale::Scale;
+use crate::lab::report::quantity::count;
 use crate::output::exit::Failure;
 
 /// A chart of curves.
@@ -48,6 +49,12 @@ const MARGIN: f64 = 8.0;
 const NAMES_APART: f64 = 15.0;
 
 impl Lines {
+    /// A chart without marks, whose y-axis fits the curves.
+    pub(crate) fn new(x: Axis, curves: Vec<Curve>, title: &str, show: fn(f64) -> String) -> Lines {
+        let scale = Scale::of(curves.iter().flat_map(|curve| &curve.points).map(|point| point.1));
+        Lines { x, y: Axis::new(title, scale, show), curves, marks: None }
+    }
+
     /// Draws the chart with so many pixels. `label` is read out in its place.
     pub(crate) fn draw(&self, size: (f64, f64), label: &str) -> Result<String, Failure> {
         draw(size, label, |canvas| {
@@ -74,17 +81,12 @@ impl Lines {
         }
     }
 
-    fn draw_y_axis(&self, canvas: &mut Canvas<'_>, plot: &Plot) -> Result<(), Failure> {
-        canvas.text(&self.y.title, (0.0, LETTERS / 2.0 + 1.0), Side::Left, ChartColor::Muted)?;
+    fn draw_y_axis(&self, canvas: &mut Canvas<'_>, plot: &Plot) -> Drawn {
+        canvas.label(&self.y.title, (0.0, LETTERS / 2.0 + 1.0), Side::Left)?;
         for tick in self.y.scale.ticks(Y_TICKS) {
             let y = plot.y(&self.y, tick);
             canvas.line(&[(plot.left, y), (plot.right, y)], ChartColor::Grid, 1.0)?;
-            canvas.text(
-                &(self.y.show)(tick),
-                (plot.left - MARGIN, y),
-                Side::Right,
-                ChartColor::Muted,
-            )?;
+            canvas.label(&(self.y.show)(tick), (plot.left - MARGIN, y), Side::Right)?;
         }
         Ok(())
     }
@@ -94,7 +96,7 @@ impl Lines {
         canvas: &mut Canvas<'_>,
         plot: &Plot,
         (width, height): (f64, f64),
-    ) -> Result<(), Failure> {
+    ) -> Drawn {
         let ticks = self.x.ticks.clone().unwrap_or_else(|| self.x.scale.ticks(X_TICKS));
         let mut free_from = f64::NEG_INFINITY;
         for tick in ticks {
@@ -103,23 +105,13 @@ impl Lines {
             canvas.line(&[(x, plot.bottom), (x, plot.bottom + 4.0)], ChartColor::Neutral, 1.0)?;
             // Labels that would touch are left out.
             if x - half >= free_from {
-                canvas.text(
-                    &text,
-                    (x, plot.bottom + 1.2 * LETTERS),
-                    Side::Middle,
-                    ChartColor::Muted,
-                )?;
+                canvas.label(&text, (x, plot.bottom + 1.2 * LETTERS), Side::Middle)?;
                 free_from = x + half + MARGIN;
             }
         }
         let middle =
             f64::midpoint(plot.left, plot.right).min(width - width_of(&self.x.title) / 2.0);
-        canvas.text(
-            &self.x.title,
-            (middle, height - 0.6 * LETTERS),
-            Side::Middle,
-            ChartColor::Muted,
-        )?;
+        canvas.label(&self.x.title, (middle, height - 0.6 * LETTERS), Side::Middle)?;
         if let Some((name, marks)) = &self.marks {
             for mark in marks {
                 let x = plot.x(&self.x, *mark);
@@ -128,23 +120,13 @@ impl Lines {
             }
             if let Some(first) = marks.first() {
                 let x = plot.x(&self.x, *first).min(plot.right - width_of(name));
-                canvas.text(
-                    name,
-                    (x + 4.0, plot.top + LETTERS / 2.0),
-                    Side::Left,
-                    ChartColor::Muted,
-                )?;
+                canvas.label(name, (x + 4.0, plot.top + LETTERS / 2.0), Side::Left)?;
             }
         }
         Ok(())
     }
 
-    fn draw_curve(
-        &self,
-        canvas: &mut Canvas<'_>,
-        plot: &Plot,
-        curve: &Curve,
-    ) -> Result<(), Failure> {
+    fn draw_curve(&self, canvas: &mut Canvas<'_>, plot: &Plot, curve: &Curve) -> Drawn {
         let place = |&(x, y): &(f64, f64)| (plot.x(&self.x, x), plot.y(&self.y, y));
         let places: Vec<_> = curve.points.iter().map(place).collect();
         if places.len() > 1 {
@@ -158,13 +140,13 @@ impl Lines {
                 canvas.dot(at, 3.25, curve.color)?;
             }
             let (x, y) = ((self.x.show)(*x), (self.y.show)(*y));
-            canvas.tip(at, 9.0, &format!("{}, {}: {y}", curve.name, self.x.title_of(&x)));
+            canvas.tip(at, 9.0, &format!("{}, {x} {}: {y}", curve.name, self.x.title));
         }
         Ok(())
     }
 
     /// Writes the names at the ends of the curves, pushed apart where they would touch.
-    fn draw_names(&self, canvas: &mut Canvas<'_>, plot: &Plot) -> Result<(), Failure> {
+    fn draw_names(&self, canvas: &mut Canvas<'_>, plot: &Plot) -> Drawn {
         let end = |curve: &&Curve| Some(plot.y(&self.y, curve.points.last()?.1));
         let mut named: Vec<(f64, &Curve)> =
             self.curves.iter().filter_map(|curve| Some((end(&curve)?, curve))).collect();
@@ -178,13 +160,15 @@ impl Lines {
 }
 
 impl Axis {
-    /// A value with what it counts.
-    fn title_of(&self, value: &str) -> String {
-        match self.title.split_once(" (") {
-            _ if self.title.is_empty() => value.to_owned(),
-            Some((title, _)) => format!("{value} {title}"),
-            None => format!("{value} {}", self.title),
-        }
+    /// An axis whose scale chooses the labels.
+    pub(crate) fn new(title: &str, scale: Scale, show: fn(f64) -> String) -> Axis {
+        Axis { title: title.to_owned(), scale, ticks: None, show }
+    }
+
+    /// A logarithmic axis from `least`, with a label at each of the `counts`.
+    pub(crate) fn of_counts(title: &str, least: f64, counts: Vec<f64>) -> Axis {
+        let scale = Scale::log(least, counts.iter().copied().fold(1.0, f64::max));
+        Axis { ticks: Some(counts), ..Axis::new(title, scale, count) }
     }
 }
 

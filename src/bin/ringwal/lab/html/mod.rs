@@ -159,6 +159,13 @@ impl Section {
 }
 
 impl Table {
+    pub(crate) fn new<'a>(
+        heading: impl IntoIterator<Item = &'a str>,
+        rows: Vec<Vec<String>>,
+    ) -> Table {
+        Table { heading: heading.into_iter().map(str::to_owned).collect(), rows }
+    }
+
     fn write(&self, html: &mut String) {
         *html += "<details><summary>The figures</summary><div class=\"scroll\"><table><thead><tr>";
         for name in &self.heading {

@@ -9,7 +9,7 @@ use crate::lab::measure::machine::disk::{Disk, Fact};
 use crate::lab::measure::machine::host::Host;
 use crate::lab::measure::machine::mount::Mount;
 use crate::lab::measure::sample::{Figure, Latencies, Sample};
-use crate::lab::report::quantity::Count;
+use crate::lab::report::quantity::appenders;
 
 /// Everything that a probe found.
 #[derive(Clone, Debug)]
@@ -165,9 +165,7 @@ pub(crate) struct LogLoad {
 impl LogLoad {
     /// The appenders in words.
     pub(crate) fn who(&self) -> String {
-        let what = if self.tasks { "task" } else { "thread" };
-        let plural = if self.appenders == 1 { "" } else { "s" };
-        format!("{} {what}{plural}", Count(self.appenders as f64))
+        appenders(self.appenders, self.tasks)
     }
 }
 

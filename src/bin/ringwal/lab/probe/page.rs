@@ -6,13 +6,13 @@ use crate::lab::html::lines::{Axis, Curve, Lines};
 use crate::lab::html::scale::Scale;
 use crate::lab::html::{Card, Chart, Content, Page, Section, Table, run_facts, with_options};
 use crate::lab::probe::args::ProbeArgs;
-use crate::lab::probe::findings::{DurableWrites, Files, Findings, LATE, LogLoad, Times};
+use crate::lab::probe::findings::{DurableWrites, Files, Findings, LATE, LogLoad};
 use crate::lab::probe::json::to_json;
 use crate::lab::probe::logs::RECORD_BYTES;
-use crate::lab::probe::text::{facts, percent};
+use crate::lab::probe::text::{facts, log_cells, write_cells};
 use crate::lab::probe::verdict::{Grade, Verdict};
 use crate::lab::probe::writes::SIZES;
-use crate::lab::report::quantity::{Count, Date, Micros};
+use crate::lab::report::quantity::{Count, Date, Micros, count, micros};
 
 /// The page.
 pub(crate) fn page(findings: &Findings, verdict: &Verdict) -> Page {
@@ -77,24 +77,19 @@ fn writes(findings: &Findings) -> Option<Section> {
         let rows = rows.iter().filter(|it| it.size == size && it.files == files).map(write_row);
         let title = format!("{} KiB, {} file", size / 1024, files.name());
         let limits = vec![(LATE.as_secs_f64() * 1e6, Micros(LATE.as_secs_f64() * 1e6).to_string())];
-        (title, Chart::Bars(Bars { x: micros_axis(scale), rows: rows.collect(), limits }))
+        (title, Chart::Bars(Bars { x: Axis::new("", scale, micros), rows: rows.collect(), limits }))
     };
     let pair = |size| vec![chart(size, Files::Prepared), chart(size, Files::Growing)];
     let note = "The dot is the median, the bar reaches to the 99th percentile, and the thin line \
                 to the slowest write. Behind each: how many a second.";
     let heading = ["files", "bytes", "method", "at once", "p50", "p99", "max", "a second", "late"];
-    let cells = |it: &DurableWrites| {
-        let head = [it.files.name().to_owned(), Count(it.size as f64).to_string()];
-        let method = [it.method.name().to_owned(), it.depth.to_string()];
-        let tail = [Count(it.per_second).to_string(), percent(it.late_share)];
-        [&head[..], &method, &times_cells(&it.times), &tail].concat()
-    };
+    let cells = rows.iter().map(|it| write_cells(it, micros));
     let mut content = Vec::from(SIZES.map(|size| Content::Charts(pair(size))));
     if !findings.left_out.is_empty() {
         let entry = |(what, why): &(String, String)| ("left out".into(), format!("{what}: {why}"));
         content.push(Content::List(findings.left_out.iter().map(entry).collect()));
     }
-    content.push(Content::Table(table(&heading, rows.iter().map(cells).collect())));
+    content.push(Content::Table(Table::new(heading, cells.collect())));
     Some(Section { finding, note: note.to_owned(), content })
 }
 
@@ -134,12 +129,8 @@ fn log(findings: &Findings) -> Section {
             Micros(best.times.p50)
         )
     });
-    let x = |points: &[(f64, f64)]| Axis {
-        title: "appenders, the last ones tasks".to_owned(),
-        scale: Scale::log(1.0, points.iter().map(|it| it.0).fold(1.0, f64::max)),
-        ticks: Some(points.iter().map(|it| it.0).collect()),
-        show: |value| Count(value).to_string(),
-    };
+    let appenders = logs.iter().map(|it| it.appenders as f64).collect();
+    let x = Axis::of_counts("appenders, the last ones tasks", 1.0, appenders);
     let curve = |name: &str, color, of: fn(&LogLoad) -> f64| Curve {
         name: name.to_owned(),
         color,
@@ -152,28 +143,11 @@ fn log(findings: &Findings) -> Section {
         curve("p99", ChartColor::Third, |it| it.times.p99),
         curve("slowest", ChartColor::Other, |it| it.times.max),
     ];
-    let scale = |curves: &[Curve]| {
-        Scale::of(
-            curves.iter().flat_map(|it| &it.points).map(|it| it.1).collect::<Vec<_>>().into_iter(),
-        )
-    };
-    let y = Axis {
-        title: "appends a second".to_owned(),
-        scale: scale(std::slice::from_ref(&rate)),
-        ticks: None,
-        show: |value| Count(value).to_string(),
-    };
-    let rates = Lines { x: x(&rate.points), y, curves: vec![rate], marks: None };
-    let y = Axis { title: "wait for an append".to_owned(), ..micros_axis(scale(&waits)) };
-    let waits = Lines { x: x(&waits[0].points), y, curves: waits, marks: None };
+    let rates = Lines::new(x.clone(), vec![rate], "appends a second", count);
+    let waits = Lines::new(x, waits, "wait for an append", micros);
     let heading =
         ["appenders", "a second", "p50", "p99", "max", "late", "records a flush", "strategy"];
-    let cells = |it: &LogLoad| {
-        let head = [it.who(), Count(it.per_second).to_string()];
-        let batch = format!("{:.1}", it.records_per_batch);
-        let tail = [percent(it.late_share), batch, it.strategy.clone()];
-        [&head[..], &times_cells(&it.times), &tail].concat()
-    };
+    let cells = logs.iter().map(|it| log_cells(it, micros));
     Section {
         finding,
         note: format!(
@@ -185,7 +159,7 @@ fn log(findings: &Findings) -> Section {
                 ("How many".to_owned(), Chart::Lines(rates)),
                 ("How long each waits".to_owned(), Chart::Lines(waits)),
             ]),
-            Content::Table(table(&heading, logs.iter().map(cells).collect())),
+            Content::Table(Table::new(heading, cells.collect())),
         ],
     }
 }
@@ -198,18 +172,6 @@ fn settings(verdict: &Verdict) -> Section {
         note: "Options of the log's builder, and why.".to_owned(),
         content: vec![Content::List(list.collect())],
     }
-}
-
-fn micros_axis(scale: Scale) -> Axis {
-    Axis { title: String::new(), scale, ticks: None, show: |value| Micros(value).to_string() }
-}
-
-fn times_cells(times: &Times) -> [String; 3] {
-    [times.p50, times.p99, times.max].map(|micros| Micros(micros).to_string())
-}
-
-fn table(heading: &[&str], rows: Vec<Vec<String>>) -> Table {
-    Table { heading: heading.iter().map(|&name| name.to_owned()).collect(), rows }
 }
 
 #[cfg(test)]

@@ -7,7 +7,7 @@ use crate::lab::measure::machine::facts::{Facts, known};
 use crate::lab::probe::findings::{DurableWrites, Findings, LogLoad};
 use crate::lab::probe::logs::RECORD_BYTES;
 use crate::lab::probe::verdict::Verdict;
-use crate::lab::report::quantity::{Count, Date, Micros};
+use crate::lab::report::quantity::{Count, Date, Micros, count};
 use crate::lab::report::rows::write_rows;
 
 /// Displays all of it; the verdict comes last, where a terminal stops.
@@ -31,14 +31,14 @@ impl fmt::Display for Text<'_> {
             "\nA durable write, in microseconds (`late`: time spent waiting beyond 10 ms)"
         )?;
         let heading = ["files", "bytes", "method", "at-once", "p50", "p99", "max", "per-s", "late"];
-        write_rows(f, &heading, findings.writes.iter().map(write_row).collect())?;
+        write_rows(f, &heading, findings.writes.iter().map(|it| write_cells(it, count)).collect())?;
         for (what, why) in &findings.left_out {
             write_wrapped(f, "left out", &format!("{what}: {why}"))?;
         }
         writeln!(f, "\nThe log, with records of {RECORD_BYTES} bytes, all read back and compared")?;
         let heading =
             ["appenders", "appends/s", "p50", "p99", "max", "late", "per-flush", "strategy"];
-        write_rows(f, &heading, findings.logs.iter().map(log_row).collect())?;
+        write_rows(f, &heading, findings.logs.iter().map(|it| log_cells(it, count)).collect())?;
 
         writeln!(f, "\n{}\n", verdict.summary)?;
         for judged in &verdict.uses {
@@ -84,7 +84,7 @@ pub(crate) fn facts(findings: &Findings) -> Facts {
 }
 
 /// A share in percent; a small one is not rounded to nothing.
-pub(crate) fn percent(share: f64) -> String {
+fn percent(share: f64) -> String {
     match share * 100.0 {
         0.0 => "0 %".to_owned(),
         tiny if tiny < 0.1 => "<0.1 %".to_owned(),
@@ -92,29 +92,31 @@ pub(crate) fn percent(share: f64) -> String {
     }
 }
 
-fn write_row(row: &DurableWrites) -> Vec<String> {
+/// The cells of a write, with latencies as `time` formats them.
+pub(crate) fn write_cells(row: &DurableWrites, time: fn(f64) -> String) -> Vec<String> {
     let times = &row.times;
     vec![
         row.files.name().to_owned(),
         Count(row.size as f64).to_string(),
         row.method.name().to_owned(),
         row.depth.to_string(),
-        Count(times.p50).to_string(),
-        Count(times.p99).to_string(),
-        Count(times.max).to_string(),
+        time(times.p50),
+        time(times.p99),
+        time(times.max),
         Count(row.per_second).to_string(),
         percent(row.late_share),
     ]
 }
 
-fn log_row(row: &LogLoad) -> Vec<String> {
+/// The cells of a load, with latencies as `time` formats them.
+pub(crate) fn log_cells(row: &LogLoad, time: fn(f64) -> String) -> Vec<String> {
     let times = &row.times;
     vec![
         row.who(),
         Count(row.per_second).to_string(),
-        Count(times.p50).to_string(),
-        Count(times.p99).to_string(),
-        Count(times.max).to_string(),
+        time(times.p50),
+        time(times.p99),
+        time(times.max),
         percent(row.late_share),
         format!("{:.1}", row.records_per_batch),
         row.strategy.clone(),

@@ -55,6 +55,23 @@ impl fmt::Display for Bytes {
     }
 }
 
+/// [`Count`] as a formatting function, for axes and columns.
+pub(crate) fn count(value: f64) -> String {
+    Count(value).to_string()
+}
+
+/// [`Micros`] as a formatting function.
+pub(crate) fn micros(value: f64) -> String {
+    Micros(value).to_string()
+}
+
+/// A number of threads or tasks in words.
+pub(crate) fn appenders(number: usize, are_tasks: bool) -> String {
+    let what = if are_tasks { "task" } else { "thread" };
+    let plural = if number == 1 { "" } else { "s" };
+    format!("{} {what}{plural}", Count(number as f64))
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

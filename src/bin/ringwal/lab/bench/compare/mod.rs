@@ -16,7 +16,7 @@ use crate::lab::html::colors::ChartColor;
 use crate::lab::html::lines::Axis;
 use crate::lab::html::scale::Scale;
 use crate::lab::html::{Chart, Content, Page, Section, Table, run_facts};
-use crate::lab::report::quantity::{Count, Micros};
+use crate::lab::report::quantity::{count, micros};
 use crate::lab::report::result_file::ResultFile;
 use crate::lab::report::rows::write_rows;
 use crate::output::exit::Failure;
@@ -26,10 +26,10 @@ use runs::{Difference, Run, Verdict, differences};
 
 /// What is compared: the list, the field, its name, how it is written, and whether more is better.
 const FIGURES: [Compared; 4] = [
-    ("cases", "acked_per_second", "Appends a second", |it| Count(it).to_string(), true),
+    ("cases", "acked_per_second", "Appends a second", count, true),
     ("cases", "ratio_to_floor", "Appends for each raw flush", |it| format!("{it:.2}"), true),
-    ("cases", "p99_micros", "Waits, 99th percentile", |it| Micros(it).to_string(), false),
-    ("floors", "acked_per_second", "Raw limits, a second", |it| Count(it).to_string(), true),
+    ("cases", "p99_micros", "Waits, 99th percentile", micros, false),
+    ("floors", "acked_per_second", "Raw limits, a second", count, true),
 ];
 
 type Compared = (&'static str, &'static str, &'static str, fn(f64) -> String, bool);
@@ -135,12 +135,10 @@ impl Comparison {
             ),
             content: vec![
                 Content::Charts(vec![(String::new(), chart(found, *more))]),
-                Content::Table(Table {
-                    heading: ["", "first", "second", "ratio", "range", "verdict"]
-                        .map(str::to_owned)
-                        .into(),
-                    rows: found.iter().map(|it| cells(it, *show)).collect(),
-                }),
+                Content::Table(Table::new(
+                    ["", "first", "second", "ratio", "range", "verdict"],
+                    found.iter().map(|it| cells(it, *show)).collect(),
+                )),
             ],
         });
         let paths = self.runs.each_ref().map(|run| run.path.display().to_string());
@@ -183,12 +181,7 @@ fn chart(found: &[Difference], more_is_better: bool) -> Chart {
     let ends = found.iter().flat_map(|it| it.ratios());
     let least = ends.clone().fold(0.5, f64::min);
     let most = ends.fold(2.0, f64::max);
-    let x = Axis {
-        title: String::new(),
-        scale: Scale::log(least, most),
-        ticks: None,
-        show: |value| format!("{value}"),
-    };
+    let x = Axis::new("", Scale::log(least, most), |value| format!("{value}"));
     let limits = vec![(1.0, "the same".to_owned())];
     Chart::Bars(Bars { x, rows: found.iter().map(row).collect(), limits })
 }

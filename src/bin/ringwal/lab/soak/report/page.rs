@@ -9,7 +9,7 @@ use crate::lab::html::lines::{Axis, Curve, Lines};
 use crate::lab::html::scale::Scale;
 use crate::lab::html::{Chart, Content, Page, Section, Table, run_facts, with_options};
 use crate::lab::measure::machine::facts::Facts;
-use crate::lab::report::quantity::{Count, Micros};
+use crate::lab::report::quantity::{Count, count, micros};
 use crate::lab::soak::args::SoakArgs;
 use crate::lab::soak::report::bounds::bounds;
 use crate::lab::soak::report::time_series::{COLUMNS, Row};
@@ -68,14 +68,14 @@ fn speed(rows: &[Row]) -> Section {
             curve(rows, half, "median", ChartColor::Log),
             curve(rows, most, "p99", ChartColor::Other),
         ];
-        lines(curves, |micros| Micros(micros).to_string())
+        lines(curves, micros)
     };
     Section {
         finding: format!("{} operations a second on average", Count(mean)),
         note: "Puts, deletes and reads, by the time since the start.".to_owned(),
         content: vec![
             Content::Charts(vec![
-                ("operations a second".to_owned(), lines(rate, |rate| Count(rate).to_string())),
+                ("operations a second".to_owned(), lines(rate, count)),
                 ("wait for a put".to_owned(), waits("put_p50_us", "put_p99_us")),
                 ("wait for an fsync".to_owned(), waits("fsync_p50_us", "fsync_p99_us")),
             ]),
@@ -97,14 +97,13 @@ fn resources(rows: &[Row]) -> Section {
     let bound = |bound: &crate::lab::soak::report::bounds::Bound| {
         (if bound.holds() { "holds" } else { "broken" }.to_owned(), bound.to_string())
     };
-    let chart =
-        |column: &str, show| lines(vec![curve(rows, column, "peak", ChartColor::Log)], show);
+    let chart = |column: &str| lines(vec![curve(rows, column, "peak", ChartColor::Log)], count);
     let mut memory = curve(rows, "resident_kib", "peak", ChartColor::Log);
     memory.points.iter_mut().for_each(|point| point.1 /= 1024.0);
     let mut content = vec![Content::Charts(vec![
-        ("resident MiB".to_owned(), lines(vec![memory], |mib| Count(mib).to_string())),
-        ("open descriptors".to_owned(), chart("descriptors", |count| Count(count).to_string())),
-        ("segments".to_owned(), chart("segments", |count| Count(count).to_string())),
+        ("resident MiB".to_owned(), lines(vec![memory], count)),
+        ("open descriptors".to_owned(), chart("descriptors")),
+        ("segments".to_owned(), chart("segments")),
     ])];
     if !list.is_empty() {
         content.push(Content::List(list.iter().map(bound).collect()));
@@ -145,23 +144,14 @@ fn curve(rows: &[Row], column: &str, name: &str, color: ChartColor) -> Curve {
 }
 
 fn lines(curves: Vec<Curve>, show: fn(f64) -> String) -> Chart {
-    let most = |of: fn(&(f64, f64)) -> f64| {
-        curves.iter().flat_map(|curve| &curve.points).map(of).fold(0.0, f64::max)
-    };
-    let x = Axis {
-        title: "since the start".to_owned(),
-        scale: Scale::Linear { to: most(|point| point.0).max(1.0) },
-        ticks: None,
-        show: span,
-    };
-    let scale = Scale::of(curves.iter().flat_map(|curve| curve.points.iter().map(|point| point.1)));
-    let y = Axis { title: String::new(), scale, ticks: None, show };
-    Chart::Lines(Lines { x, y, curves, marks: None })
+    let end = curves.iter().flat_map(|curve| &curve.points).map(|it| it.0).fold(1.0, f64::max);
+    let x = Axis::new("since the start", Scale::Linear { to: end }, span);
+    Chart::Lines(Lines::new(x, curves, "", show))
 }
 
 /// The rows that the charts show.
 fn table(rows: &[Row]) -> Table {
-    let cell = |value: Option<f64>| value.map_or("-".to_owned(), |value| Count(value).to_string());
+    let cell = |value: Option<f64>| value.map_or("-".to_owned(), count);
     Table {
         heading: COLUMNS.map(|name| name.replace('_', " ")).into(),
         rows: thinned(rows).map(|row| row.values().map(cell).into()).collect(),

@@ -9,7 +9,7 @@ use crate::lab::html::lines::{Axis, Curve, Lines};
 use crate::lab::html::scale::{Scale, nines_of};
 use crate::lab::html::{Chart, Content, Section, Table};
 use crate::lab::measure::sample::{Figure, QUANTILES, Sample, median};
-use crate::lab::report::quantity::{Count, Micros};
+use crate::lab::report::quantity::{Count, Micros, count, micros};
 
 /// All sections, each with one chart for each load.
 pub(crate) fn sections(results: &Results, loads: &[Load<'_>]) -> Vec<Section> {
@@ -98,34 +98,25 @@ fn rate_finding(results: &Results) -> String {
 }
 
 fn rates(results: &Results, load: &Load<'_>) -> Chart {
-    chart(results, load, Figure::PerSecond, ("appends a second", count))
+    let curves = curves(results, load, Figure::PerSecond);
+    Chart::Lines(Lines::new(x_axis(load), curves, "appends a second", count))
 }
 
 fn padding(results: &Results, load: &Load<'_>) -> Chart {
-    match chart(results, load, Figure::Padding, ("part of the written bytes", percent)) {
-        Chart::Lines(mut lines) => {
-            lines.y.scale = Scale::linear(1.0);
-            Chart::Lines(lines)
-        }
-        other => other,
-    }
+    let curves = curves(results, load, Figure::Padding);
+    let y = Axis::new("part of the written bytes", Scale::linear(1.0), percent);
+    Chart::Lines(Lines { x: x_axis(load), y, curves, marks: None })
 }
 
 /// A figure of the log, of that by hand, and of the raw limits.
-fn chart(
-    results: &Results,
-    load: &Load<'_>,
-    figure: Figure,
-    (title, show): (&str, fn(f64) -> String),
-) -> Chart {
+fn curves(results: &Results, load: &Load<'_>, figure: Figure) -> Vec<Curve> {
     let raw = |baseline| results.baseline(baseline)?.median(figure);
-    let curves = [
+    vec![
         curve("one for all", ChartColor::Limit, load, |case| raw(batch_bound(&case.case))),
         curve("one each", ChartColor::Limit, load, |case| raw(pwrite(&case.case))),
         curve("by hand", ChartColor::Other, load, |case| case.hand_median(figure)),
         curve("log", ChartColor::Log, load, |case| case.median(figure)),
-    ];
-    lines(load, curves.into(), (title, show))
+    ]
 }
 
 fn waits(results: &Results, load: &Load<'_>) -> Chart {
@@ -137,7 +128,7 @@ fn waits(results: &Results, load: &Load<'_>) -> Chart {
         curve("p99", ChartColor::Log, load, |case| case.median(Figure::P99)),
         curve("p99.9", ChartColor::Third, load, |case| case.median(Figure::P999)),
     ];
-    lines(load, curves, ("wait for an append", micros))
+    Chart::Lines(Lines::new(x_axis(load), curves, "wait for an append", micros))
 }
 
 fn curve(
@@ -155,27 +146,15 @@ fn curve(
     }
 }
 
-/// Curves over the number of appenders.
-fn lines(load: &Load<'_>, curves: Vec<Curve>, (title, show): (&str, fn(f64) -> String)) -> Chart {
+/// The numbers of appenders of a load.
+fn x_axis(load: &Load<'_>) -> Axis {
     let appenders: Vec<f64> = load.cases.iter().map(|it| it.case.threads as f64).collect();
-    let most = appenders.iter().copied().fold(1.0, f64::max);
-    let x = Axis {
-        title: "appenders".to_owned(),
-        scale: Scale::log(appenders[0], most),
-        ticks: Some(appenders),
-        show: count,
-    };
-    let y = Axis { title: title.to_owned(), scale: scale_of(&curves), ticks: None, show };
-    Chart::Lines(Lines { x, y, curves, marks: None })
-}
-
-fn scale_of(curves: &[Curve]) -> Scale {
-    Scale::of(curves.iter().flat_map(|curve| curve.points.iter().map(|point| point.1)))
+    Axis::of_counts("appenders", appenders[0], appenders)
 }
 
 fn wait_finding(load: &Load<'_>) -> String {
     let (case, fewest) = (load.largest(), load.cases[0]);
-    let shown = |value: Option<f64>| value.map_or("?".to_owned(), |it| Micros(it).to_string());
+    let shown = |value: Option<f64>| value.map_or("?".to_owned(), micros);
     format!(
         "With {}, half of the appends wait up to {} and 99 in 100 up to {}; with {}, {} and {}",
         who(&fewest.case),
@@ -214,15 +193,10 @@ fn tails(results: &Results, load: &Load<'_>) -> Chart {
         curve("by hand", ChartColor::Other, hand.collect()),
         curve("log", ChartColor::Log, own),
     ];
-    let x = Axis {
-        title: format!("of the appends of {}", who(&case.case)),
-        scale: Scale::Tail { nines },
-        ticks: None,
-        show: |quantile| format!("{} %", (quantile * 1e6).round() / 1e4),
-    };
-    let title = "wait at most".to_owned();
-    let y = Axis { title, scale: scale_of(&curves), ticks: None, show: micros };
-    Chart::Lines(Lines { x, y, curves, marks: None })
+    let title = format!("of the appends of {}", who(&case.case));
+    let show = |quantile: f64| format!("{} %", (quantile * 1e6).round() / 1e4);
+    let x = Axis::new(&title, Scale::Tail { nines }, show);
+    Chart::Lines(Lines::new(x, curves, "wait at most", micros))
 }
 
 fn stage_finding(load: &Load<'_>) -> String {
@@ -254,9 +228,7 @@ fn stages(results: &Results, load: &Load<'_>) -> Chart {
     let disk = results.baseline(pwrite(&load.cases[0].case));
     let disk = disk.and_then(|it| it.median(Figure::P50)).filter(|it| *it <= most);
     let limits = disk.map(|it| (it, "one write".to_owned())).into_iter().collect();
-    let scale = Scale::linear(most);
-    let x = Axis { title: String::new(), scale, ticks: None, show: micros };
-    Chart::Bars(Bars { x, rows, limits })
+    Chart::Bars(Bars { x: Axis::new("", Scale::linear(most), micros), rows, limits })
 }
 
 fn batch_finding(load: &Load<'_>) -> String {
@@ -287,15 +259,10 @@ fn batches(load: &Load<'_>) -> Option<Chart> {
     let rotated = timeline.windows(2).filter(|it| it[1].counts.rotations > it[0].counts.rotations);
     let ends: Vec<f64> = rotated.map(|pair| pair[1].at.as_secs_f64()).collect();
     let seconds = timeline.last()?.at.as_secs_f64();
-    let x = Axis {
-        title: "seconds".to_owned(),
-        scale: Scale::Linear { to: seconds },
-        ticks: None,
-        show: |seconds| format!("{}", (seconds * 100.0).round() / 100.0),
-    };
-    let title = "records in a batch".to_owned();
+    let show = |seconds: f64| format!("{}", (seconds * 100.0).round() / 100.0);
+    let x = Axis::new("seconds", Scale::Linear { to: seconds }, show);
     let most = curves.iter().flat_map(|it| &it.points).map(|it| it.1).fold(0.0, f64::max);
-    let y = Axis { title, scale: Scale::linear(most), ticks: None, show: count };
+    let y = Axis::new("records in a batch", Scale::linear(most), count);
     let marks = (!ends.is_empty()).then_some(("next segment", ends));
     Some(Chart::Lines(Lines { x, y, curves, marks }))
 }
@@ -354,15 +321,7 @@ fn table(results: &Results) -> Table {
     }
     let heading = ["", "appenders", "bytes"].into_iter().chain(FIGURES.map(|(name, ..)| name));
     let heading = heading.chain(["outgrown", "explained"]);
-    Table { heading: heading.map(str::to_owned).collect(), rows }
-}
-
-fn count(value: f64) -> String {
-    Count(value).to_string()
-}
-
-fn micros(value: f64) -> String {
-    Micros(value).to_string()
+    Table::new(heading, rows)
 }
 
 fn percent(share: f64) -> String {

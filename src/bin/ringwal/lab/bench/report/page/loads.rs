@@ -2,7 +2,7 @@
 
 use crate::lab::bench::report::results::CaseResult;
 use crate::lab::measure::case::{Case, Mode};
-use crate::lab::report::quantity::{Bytes, Count};
+use crate::lab::report::quantity::{Bytes, appenders};
 
 /// Such cases, by their number of appenders.
 pub(crate) struct Load<'a> {
@@ -54,7 +54,5 @@ pub(crate) fn loads(cases: &[CaseResult]) -> Vec<Load<'_>> {
 
 /// The appenders of a case in words.
 pub(crate) fn who(case: &Case) -> String {
-    let what = if case.mode == Mode::Tasks { "task" } else { "thread" };
-    let plural = if case.threads == 1 { "" } else { "s" };
-    format!("{} {what}{plural}", Count(case.threads as f64))
+    appenders(case.threads, case.mode == Mode::Tasks)
 }
