@@ -42,7 +42,7 @@ use crate::lab::measure::setting::Setting;
 use crate::lab::report::result_file::ResultFile;
 use crate::output::exit::Failure;
 use crate::output::json::exact;
-use crate::output::stdio::{print, say_also};
+use crate::output::stdio::print;
 use crate::util::signal::{Stop, stop_on_signals};
 
 pub(crate) use args::BenchArgs;
@@ -75,10 +75,7 @@ pub(crate) fn run(args: &BenchArgs) -> Result<ExitCode, Failure> {
         .and_then(|()| bench.measure_recoveries(&recoveries, (args.rounds, recovered_bytes)))
         .and_then(|()| bench.measure_ages(plans, args.rounds));
     drop(background);
-    if measured.as_ref().is_err_and(Failure::is_evidence) {
-        scratch.keep();
-        say_also(format_args!("ringwal: the log stays in {}", scratch.path().display()));
-    }
+    scratch.keep_evidence(&measured);
     measured?;
     let Bench { results, files, filesystem, .. } = bench;
     let place = Place {

@@ -16,7 +16,7 @@ use crate::lab::measure::machine::cache_drop::CacheDrop;
 use crate::lab::measure::records::acked::Acked;
 use crate::lab::measure::records::check::check;
 use crate::lab::measure::records::content::Content;
-use crate::lab::measure::setting::{Setting, stopped};
+use crate::lab::measure::setting::{Setting, check_stop};
 use crate::output::exit::Failure;
 
 /// A log that is recovered repeatedly.
@@ -81,9 +81,7 @@ impl Recoverable {
         let mut acked = Acked::default();
         let mut last = None;
         for number in 0..bytes.div_ceil(size as u64) {
-            if setting.stop.is_stopped() {
-                return Err(stopped(setting));
-            }
+            check_stop(setting.stop)?;
             let commit = log.submit(content.record(number))?;
             acked.extend(commit.seq().get()..=commit.seq().get());
             last = Some(commit);

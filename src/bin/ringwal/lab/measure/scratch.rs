@@ -41,9 +41,12 @@ impl Scratch {
         &self.path
     }
 
-    /// Keeps the directory.
-    pub(crate) fn keep(&mut self) {
-        self.keep = true;
+    /// Keeps the directory, and says so, if `result` indicates a damaged log.
+    pub(crate) fn keep_evidence<T>(&mut self, result: &Result<T, Failure>) {
+        if result.as_ref().is_err_and(Failure::is_evidence) {
+            self.keep = true;
+            say_also(format_args!("ringwal: the log stays in {}", self.path.display()));
+        }
     }
 }
 

@@ -2,6 +2,8 @@
 
 use std::time::Duration;
 
+use crossbeam_channel::RecvTimeoutError;
+
 use crate::lab::measure::machine::Device;
 use crate::lab::measure::machine::cache_drop::CacheDrop;
 use crate::options::engine::EngineArgs;
@@ -62,11 +64,23 @@ impl<'a> Setting<'a> {
     pub(crate) fn warm_up(&self) -> Setting<'a> {
         Setting { duration: (self.duration / 4).min(WARM_UP_MAX), ..*self }
     }
+
+    /// Waits for `time`. Returns an error as soon as a signal stops the run.
+    pub(crate) fn pause(&self, time: Duration) -> Result<(), Failure> {
+        match self.stop.receiver().recv_timeout(time) {
+            Err(RecvTimeoutError::Timeout) => Ok(()),
+            _ => Err(stopped(self.stop)),
+        }
+    }
 }
 
 const WARM_UP_MAX: Duration = Duration::from_millis(500);
 
-/// The failure of a run that a signal stopped.
-pub(crate) fn stopped(setting: &Setting<'_>) -> Failure {
-    Failure::Stopped(setting.stop.reason().unwrap_or("a signal"))
+/// Returns an error if a signal has stopped the run.
+pub(crate) fn check_stop(stop: &Stop) -> Result<(), Failure> {
+    if stop.is_stopped() { Err(stopped(stop)) } else { Ok(()) }
+}
+
+fn stopped(stop: &Stop) -> Failure {
+    Failure::Stopped(stop.reason().unwrap_or("a signal"))
 }

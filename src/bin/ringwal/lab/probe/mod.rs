@@ -43,7 +43,7 @@ use crate::options::engine::EngineArgs;
 use crate::output::exit::Failure;
 use crate::output::json::exact;
 use crate::output::progress::Progress;
-use crate::output::stdio::{print, say_also};
+use crate::output::stdio::print;
 use crate::util::signal::{Stop, stop_on_signals};
 use crate::util::system::available_bytes;
 
@@ -62,10 +62,7 @@ pub(crate) fn run(args: &ProbeArgs) -> Result<ExitCode, Failure> {
     let mut scratch = Scratch::new(Some(&args.dir), "probe")?;
     let html = args.html.as_deref().map(ResultFile::open).transpose()?;
     let findings = find(args, &stop, scratch.path());
-    if findings.as_ref().is_err_and(Failure::is_evidence) {
-        scratch.keep();
-        say_also(format_args!("ringwal: the log stays in {}", scratch.path().display()));
-    }
+    scratch.keep_evidence(&findings);
     drop(scratch);
     let findings = findings?;
     let verdict = verdict::judge(&findings);

@@ -34,7 +34,7 @@ use std::path::Path;
 use crate::lab::bench::aged::child::Child;
 use crate::lab::bench::aged::results::{Aged, AgedRound, Part};
 use crate::lab::measure::scratch::remove_dir;
-use crate::lab::measure::setting::{Setting, stopped};
+use crate::lab::measure::setting::{Setting, check_stop};
 use crate::output::exit::Failure;
 
 pub(crate) use plan::Plan;
@@ -96,9 +96,7 @@ fn fill(setting: &Setting<'_>, child: &mut Child, plan: &Plan, age: u64) -> Resu
     let mut left = age * plan.live_records();
     while left > 0 {
         // A run can be stopped between two pieces.
-        if setting.stop.is_stopped() {
-            return Err(stopped(setting));
-        }
+        check_stop(setting.stop)?;
         let piece = left.min(plan.piece_records());
         child.append(piece)?;
         left -= piece;
@@ -116,9 +114,7 @@ fn interleaved<L, T>(
     let mut found = [Vec::new(), Vec::new()];
     for turn in 0..turns {
         for at in [turn % 2, (turn + 1) % 2] {
-            if setting.stop.is_stopped() {
-                return Err(stopped(setting));
-            }
+            check_stop(setting.stop)?;
             found[at].push(act(&mut pair[at])?);
         }
     }

@@ -9,6 +9,7 @@ use std::time::Instant;
 use ringwal::io::{AlignedBuf, BUF_ALIGN};
 
 use crate::lab::measure::sample::Latencies;
+use crate::lab::measure::setting::check_stop;
 use crate::output::exit::Failure;
 use crate::util::signal::Stop;
 
@@ -126,9 +127,7 @@ pub(crate) fn read_files(files: &[RawFile], stop: &Stop) -> Result<ReadTotals, F
         let mut buf = AlignedBuf::zeroed(PIECE_BYTES);
         let mut own = ReadTotals { bytes: 0, pieces: 0, latencies: Latencies::new() };
         while let Some(&(file, at)) = pieces.get(next.fetch_add(1, Ordering::Relaxed)) {
-            if stop.is_stopped() {
-                return Err(Failure::Stopped(stop.reason().unwrap_or("a signal")));
-            }
+            check_stop(stop)?;
             let since = Instant::now();
             let read = read_at(&file.file, &mut buf, at)
                 .map_err(|error| Failure::Raw(file.path.clone(), error))?;

@@ -20,7 +20,7 @@ use crate::lab::measure::baseline::files::{
 use crate::lab::measure::machine::Mark;
 use crate::lab::measure::records::content::fill;
 use crate::lab::measure::sample::{Latencies, Sample};
-use crate::lab::measure::setting::{Setting, stopped};
+use crate::lab::measure::setting::{Setting, check_stop};
 use crate::output::exit::Failure;
 
 /// A raw measurement.
@@ -179,9 +179,7 @@ impl RawFile {
         let mark = Mark::now(setting.device);
         let ops_max = if wraps { u64::MAX } else { self.bytes / writes.len as u64 };
         while ops == 0 || (ops < ops_max && mark.elapsed() < setting.duration) {
-            if setting.stop.is_stopped() {
-                return Err(stopped(setting));
-            }
+            check_stop(setting.stop)?;
             if at + writes.len as u64 > self.bytes {
                 at = 0;
             }

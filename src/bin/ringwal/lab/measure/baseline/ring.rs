@@ -16,7 +16,7 @@ use crate::lab::measure::baseline::raw::padded;
 use crate::lab::measure::machine::Mark;
 use crate::lab::measure::records::content::fill;
 use crate::lab::measure::sample::{Latencies, Sample};
-use crate::lab::measure::setting::{Setting, stopped};
+use crate::lab::measure::setting::{Setting, check_stop};
 use crate::output::exit::Failure;
 
 /// A queue with an open, filled file.
@@ -132,9 +132,7 @@ impl Ring {
             self.queue.wait(None, &mut done)?;
             done.drain(..).try_for_each(|completion| completion.result)?;
         }
-        if setting.stop.is_stopped() {
-            return Err(stopped(setting));
-        }
+        check_stop(setting.stop)?;
         Ok(Sample {
             records: ops,
             latencies,

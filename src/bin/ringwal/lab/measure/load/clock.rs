@@ -16,13 +16,12 @@
 
 use std::time::{Duration, Instant};
 
-use crossbeam_channel::RecvTimeoutError;
 use tokio::sync::RwLockWriteGuard;
 
 use crate::lab::measure::load::time_slices::{REST, TimeSlices};
 use crate::lab::measure::machine::Mark;
 use crate::lab::measure::sample::{Counts, Sample, Tick};
-use crate::lab::measure::setting::{Setting, stopped};
+use crate::lab::measure::setting::Setting;
 use crate::output::exit::Failure;
 use crate::util::random::splitmix64;
 
@@ -119,7 +118,8 @@ impl<'a> Clock<'a> {
             if !timeline.is_empty() && self.is_full(subject) {
                 break;
             }
-            self.pause(time.saturating_sub(mark.elapsed()).min(self.setting.duration / TICKS))?;
+            self.setting
+                .pause(time.saturating_sub(mark.elapsed()).min(self.setting.duration / TICKS))?;
             timeline.push(Tick { at: mark.elapsed(), counts: (self.counts)(subject) - before });
         }
         self.wait_for_batch(subject)?;
@@ -197,16 +197,9 @@ impl<'a> Clock<'a> {
     ) -> Result<(), Failure> {
         let since = Instant::now();
         while since.elapsed() < time && !is_done() && !self.turns.is_over() {
-            self.pause(step.min(time.saturating_sub(since.elapsed())))?;
+            self.setting.pause(step.min(time.saturating_sub(since.elapsed())))?;
         }
         Ok(())
-    }
-
-    fn pause(&self, time: Duration) -> Result<(), Failure> {
-        match self.setting.stop.receiver().recv_timeout(time) {
-            Err(RecvTimeoutError::Timeout) => Ok(()),
-            _ => Err(stopped(self.setting)),
-        }
     }
 }
 

@@ -18,10 +18,9 @@ use std::io;
 use std::path::Path;
 use std::time::{Duration, Instant};
 
-use crossbeam_channel::RecvTimeoutError;
 use ringwal::Log;
 
-use crate::lab::measure::setting::{Setting, stopped};
+use crate::lab::measure::setting::Setting;
 use crate::output::exit::Failure;
 
 /// The time limit for one segment: 64 GiB at half a GiB per second.
@@ -52,9 +51,7 @@ pub(crate) fn prepare(setting: &Setting<'_>, (log, dir): (&Log, &Path)) -> Resul
             let source = io::Error::new(io::ErrorKind::TimedOut, what);
             return Err(Failure::Setup("segments of the log", source));
         }
-        if setting.stop.receiver().recv_timeout(LOOK_EVERY) != Err(RecvTimeoutError::Timeout) {
-            return Err(stopped(setting));
-        }
+        setting.pause(LOOK_EVERY)?;
     }
 }
 

@@ -2,10 +2,10 @@
 
 use std::time::{Duration, Instant};
 
-use crossbeam_channel::{RecvTimeoutError, bounded};
+use crossbeam_channel::bounded;
 
 use crate::lab::measure::sample::Latencies;
-use crate::lab::measure::setting::{Setting, stopped};
+use crate::lab::measure::setting::Setting;
 use crate::output::exit::Failure;
 
 /// How long the thread sleeps before each wake-up: as long as a fast disk takes for a flush, so
@@ -27,11 +27,8 @@ pub(crate) fn measure(setting: &Setting<'_>) -> Result<Latencies, Failure> {
     let mut wakes = 0;
     while result.is_ok() && (wakes == 0 || started.elapsed() < setting.duration) {
         wakes += 1;
-        if setting.stop.receiver().recv_timeout(ASLEEP) != Err(RecvTimeoutError::Timeout) {
-            result = Err(stopped(setting));
-        } else if wake.send(Instant::now()).is_err() {
-            result = Err(Failure::Invariant("the thread to wake is gone".to_owned()));
-        }
+        let gone = |_| Failure::Invariant("the thread to wake is gone".to_owned());
+        result = setting.pause(ASLEEP).and_then(|()| wake.send(Instant::now()).map_err(gone));
     }
     drop(wake);
     let latencies = sleeper.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic));
