@@ -5,21 +5,43 @@
 use std::fs;
 use std::io::{self, BufReader};
 use std::path::PathBuf;
-use std::process::{Child, ChildStdin, ChildStdout, Command, Stdio};
+use std::process::{Child, ChildStdin, ChildStdout, Command, ExitStatus, Stdio};
 
-/// Starts a command with piped standard input and output, in its own process group: signals from
-/// the terminal reach this process only.
-pub(crate) fn start_piped(
-    mut command: Command,
-) -> io::Result<(Child, ChildStdin, BufReader<ChildStdout>)> {
-    command.stdin(Stdio::piped()).stdout(Stdio::piped());
-    #[cfg(unix)]
-    std::os::unix::process::CommandExt::process_group(&mut command, 0);
-    let mut child = command.spawn()?;
-    let missing = || io::Error::other("it has no pipe");
-    let input = child.stdin.take().ok_or_else(missing)?;
-    let output = BufReader::new(child.stdout.take().ok_or_else(missing)?);
-    Ok((child, input, output))
+/// A child process with piped standard input and output. Dropping this kills it.
+pub(crate) struct Piped {
+    pub(crate) child: Child,
+    /// `None` once it is closed.
+    pub(crate) input: Option<ChildStdin>,
+    pub(crate) output: BufReader<ChildStdout>,
+}
+
+impl Piped {
+    /// Starts a command in its own process group: signals from the terminal reach this process
+    /// only.
+    pub(crate) fn start(mut command: Command) -> io::Result<Piped> {
+        command.stdin(Stdio::piped()).stdout(Stdio::piped());
+        #[cfg(unix)]
+        std::os::unix::process::CommandExt::process_group(&mut command, 0);
+        let mut child = command.spawn()?;
+        let missing = || io::Error::other("it has no pipe");
+        let output = BufReader::new(child.stdout.take().ok_or_else(missing)?);
+        Ok(Piped { input: child.stdin.take(), output, child })
+    }
+
+    /// Closes the input and waits for the process to exit.
+    pub(crate) fn wait(&mut self) -> io::Result<ExitStatus> {
+        self.input = None;
+        self.child.wait()
+    }
+}
+
+impl Drop for Piped {
+    fn drop(&mut self) {
+        // After a failure, nothing waits for its remaining work. Killing an ended process does
+        // nothing.
+        let _ = self.child.kill();
+        let _ = self.child.wait();
+    }
 }
 
 /// The path of this program. It stays valid if the file is replaced during a long run.

@@ -1,21 +1,17 @@
 //! The parent's handle on the process that owns a log.
 
 use std::fmt;
-use std::io::{self, BufRead, BufReader, Write};
+use std::io::{self, BufRead, Write};
 use std::path::Path;
-use std::process::{self, ChildStdin, ChildStdout, Command};
+use std::process::Command;
 use std::str::FromStr;
 
 use crate::lab::bench::aged::protocol::{Appended, Opened, Request, Usage, answered};
-use crate::lab::process::{own_program, start_piped};
+use crate::lab::process::{Piped, own_program};
 use crate::output::exit::Failure;
 
 /// The process. Dropping this kills it.
-pub(crate) struct Child {
-    child: process::Child,
-    input: Option<ChildStdin>,
-    output: BufReader<ChildStdout>,
-}
+pub(crate) struct Child(Piped);
 
 impl Child {
     /// Starts the process with a new log in `dir`.
@@ -23,8 +19,7 @@ impl Child {
         let mut command = Command::new(own_program().map_err(failed)?);
         // Pass on all options of this process, so none can be forgotten.
         command.args(["bench", "--life"]).arg(dir).args(std::env::args_os().skip(2));
-        let (child, input, output) = start_piped(command).map_err(failed)?;
-        let mut child = Child { child, input: Some(input), output };
+        let mut child = Child(Piped::start(command).map_err(failed)?);
         child.ask(Request::Begin { run, size }).map(|_| child)
     }
 
@@ -50,8 +45,7 @@ impl Child {
 
     /// Makes the process close the log and end.
     pub(crate) fn finish(&mut self) -> Result<(), Failure> {
-        self.input = None;
-        let status = self.child.wait().map_err(failed)?;
+        let status = self.0.wait().map_err(failed)?;
         if status.success() { Ok(()) } else { Err(ended(status)) }
     }
 
@@ -61,24 +55,16 @@ impl Child {
 
     fn ask(&mut self, ask: Request) -> Result<String, Failure> {
         let mut line = String::new();
-        let answer_line = match &mut self.input {
-            Some(input) => writeln!(input, "{ask}").and_then(|()| self.output.read_line(&mut line)),
+        let Piped { input, output, .. } = &mut self.0;
+        let answer_line = match input {
+            Some(input) => writeln!(input, "{ask}").and_then(|()| output.read_line(&mut line)),
             None => Ok(0),
         };
         match answer_line {
             Ok(bytes) if bytes > 0 => answered(&line).map(str::to_owned),
             // The process reports a failure before it ends; this end came without a report.
-            _ => Err(self.child.wait().map_or_else(failed, ended)),
+            _ => Err(self.0.wait().map_or_else(failed, ended)),
         }
-    }
-}
-
-impl Drop for Child {
-    fn drop(&mut self) {
-        // After a failure, nothing waits for its remaining work. Killing an ended process does
-        // nothing.
-        let _ = self.child.kill();
-        let _ = self.child.wait();
     }
 }
 

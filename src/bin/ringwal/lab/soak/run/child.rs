@@ -19,11 +19,11 @@
 
 use std::io::{self, BufReader, Read, Write};
 use std::path::Path;
-use std::process::{Child, ChildStdin, ChildStdout, Command, ExitCode};
+use std::process::{Command, ExitCode};
 
 use ringwal::kv::{KEY_BYTES_MAX, VALUE_BYTES_MAX};
 
-use crate::lab::process::{own_program, start_piped};
+use crate::lab::process::{Piped, own_program};
 use crate::lab::soak::args::{StoreArgs, WriterArgs};
 use crate::lab::soak::run::writer::{Reply, Totals, Writer, open_store};
 use crate::lab::soak::workload::Op;
@@ -50,11 +50,7 @@ pub(crate) fn run(args: &WriterArgs) -> Result<ExitCode, Failure> {
 }
 
 /// The parent's handle on a writer process.
-pub(crate) struct ChildWriter {
-    child: Child,
-    input: Option<ChildStdin>,
-    output: BufReader<ChildStdout>,
-}
+pub(crate) struct ChildWriter(Piped);
 
 impl ChildWriter {
     pub(crate) fn start(dir: &Path, args: &StoreArgs) -> Result<ChildWriter, Failure> {
@@ -63,17 +59,16 @@ impl ChildWriter {
         command.arg("soak-writer").arg(dir);
         command.args(["--backend", args.backend.name()]);
         command.args(["--segment-bytes", &args.segment_bytes.to_string()]);
-        let (child, input, output) = start_piped(command).map_err(failed)?;
-        Ok(ChildWriter { child, input: Some(input), output })
+        Piped::start(command).map(ChildWriter).map_err(failed)
     }
 
     pub(crate) fn pid(&self) -> u32 {
-        self.child.id()
+        self.0.child.id()
     }
 
     /// Sends an operation; blocks while the pipe is full.
     pub(crate) fn send(&mut self, op: &Op) -> Result<(), Failure> {
-        let Some(input) = &mut self.input else { return Ok(()) };
+        let Some(input) = &mut self.0.input else { return Ok(()) };
         let sent = write_op(input, op);
         sent.map_err(|_| self.ended())
     }
@@ -81,7 +76,7 @@ impl ChildWriter {
     /// The next reply; `None` if there are no more.
     pub(crate) fn reply(&mut self) -> Result<Option<Reply>, Failure> {
         let mut bytes = [0; REPLY_BYTES];
-        match self.output.read_exact(&mut bytes) {
+        match self.0.output.read_exact(&mut bytes) {
             Ok(()) => Ok(Some(decode(&bytes))),
             Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => Ok(None),
             Err(error) => Err(Failure::Setup("replies of a writer", error)),
@@ -90,22 +85,21 @@ impl ChildWriter {
 
     /// Kills the writer, whatever it is doing. Replies already written can still be read.
     pub(crate) fn kill(&mut self) -> Result<(), Failure> {
-        let killed = self.child.kill();
+        let killed = self.0.child.kill();
         killed.map_err(|error| Failure::Setup("kill of a writer", error))
     }
 
     /// Signals the end of the operations.
     pub(crate) fn finish(&mut self) {
-        self.input = None;
+        self.0.input = None;
     }
 
     /// Waits for the process. An end that was not requested is an error.
     pub(crate) fn wait(mut self, killed: bool) -> Result<(), Failure> {
-        self.input = None;
-        let status = self.child.wait();
+        let status = self.0.wait();
         let status = status.map_err(|error| Failure::Setup("end of a writer", error))?;
         // On Unix, a killed process has no exit code.
-        let as_asked = if killed { status.code().is_none() || cfg!(not(unix)) } else { false };
+        let as_asked = killed && (status.code().is_none() || cfg!(not(unix)));
         if status.success() || as_asked {
             return Ok(());
         }
@@ -114,18 +108,8 @@ impl ChildWriter {
 
     /// The failure of a writer process that ended unexpectedly.
     pub(crate) fn ended(&mut self) -> Failure {
-        self.input = None;
-        let status = self.child.wait().map_or_else(|error| error.to_string(), |it| it.to_string());
+        let status = self.0.wait().map_or_else(|error| error.to_string(), |it| it.to_string());
         Failure::Invariant(format!("the writer process ended unexpectedly, {status}"))
-    }
-}
-
-impl Drop for ChildWriter {
-    fn drop(&mut self) {
-        // After a failure, nothing waits for its remaining work. Killing an ended process does
-        // nothing.
-        let _ = self.child.kill();
-        let _ = self.child.wait();
     }
 }
 
