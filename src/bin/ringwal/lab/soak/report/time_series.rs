@@ -4,15 +4,14 @@
 //! counters since the start, and the latency quantiles since the previous row. A missing value is
 //! empty.
 
-use std::fmt::Write as _;
 use std::fs::File;
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use hdrhistogram::Histogram;
 use ringwal::wal::segment::list_segments;
 
+use crate::lab::measure::sample::Latencies;
 use crate::lab::process::{descriptors, resident_kib};
 use crate::output::exit::Failure;
 
@@ -48,32 +47,10 @@ impl Gauges {
     }
 }
 
-/// The latencies of one kind of call.
-#[derive(Debug)]
-pub(crate) struct CallLatencies(Histogram<u64>);
-
-impl CallLatencies {
-    pub(crate) fn new() -> CallLatencies {
-        // The valid range is 0 to 5.
-        CallLatencies(Histogram::new(3).expect("three significant digits are valid"))
-    }
-
-    pub(crate) fn note(&mut self, nanos: u64) {
-        // The histogram resizes itself, so recording cannot fail.
-        let _ = self.0.record(nanos);
-    }
-
-    /// Returns the median and the 99th percentile in microseconds, `None` without calls, and
-    /// resets.
-    fn take(&mut self) -> [Option<f64>; 2] {
-        let at = |quantile| {
-            let nanos = || self.0.value_at_quantile(quantile) as f64;
-            (!self.0.is_empty()).then(|| nanos() / 1e3)
-        };
-        let taken = [at(0.5), at(0.99)];
-        self.0.reset();
-        taken
-    }
+/// Returns the median and the 99th percentile in microseconds, `None` without calls, and resets.
+fn take_quantiles(latencies: &mut Latencies) -> [Option<f64>; 2] {
+    let taken = std::mem::replace(latencies, Latencies::new());
+    [0.5, 0.99].map(|quantile| taken.micros_at(quantile))
 }
 
 /// The counters.
@@ -149,19 +126,11 @@ impl Row {
     }
 
     fn line(&self) -> String {
-        let mut line = String::new();
-        for (name, value) in COLUMNS.iter().zip(self.values()) {
+        let cell = |(name, value): (&&str, Option<f64>)| {
             let digits = usize::from(name.ends_with("_us") || name.ends_with("_s"));
-            if !line.is_empty() {
-                line.push(',');
-            }
-            if let Some(value) = value {
-                // Writing to a string cannot fail.
-                let _ = write!(line, "{value:.digits$}");
-            }
-        }
-        line.push('\n');
-        line
+            value.map_or_else(String::new, |value| format!("{value:.digits$}"))
+        };
+        COLUMNS.iter().zip(self.values()).map(cell).collect::<Vec<_>>().join(",") + "\n"
     }
 
     /// The row as a progress line.
@@ -198,8 +167,8 @@ pub(crate) struct TimeSeries {
     file: File,
     pub(crate) rows: Vec<Row>,
     peak: Gauges,
-    pub(crate) puts: CallLatencies,
-    pub(crate) fsyncs: CallLatencies,
+    pub(crate) puts: Latencies,
+    pub(crate) fsyncs: Latencies,
 }
 
 impl TimeSeries {
@@ -207,7 +176,7 @@ impl TimeSeries {
     pub(crate) fn create(path: PathBuf) -> io::Result<TimeSeries> {
         let mut file = File::create(&path)?;
         file.write_all(format!("{}\n", COLUMNS.join(",")).as_bytes())?;
-        let (puts, fsyncs) = (CallLatencies::new(), CallLatencies::new());
+        let (puts, fsyncs) = (Latencies::new(), Latencies::new());
         Ok(TimeSeries { path, file, rows: Vec::new(), peak: Gauges::default(), puts, fsyncs })
     }
 
@@ -227,8 +196,8 @@ impl TimeSeries {
             gauges: std::mem::take(&mut self.peak),
             keys,
             counts,
-            put_micros: self.puts.take(),
-            fsync_micros: self.fsyncs.take(),
+            put_micros: take_quantiles(&mut self.puts),
+            fsync_micros: take_quantiles(&mut self.fsyncs),
         };
         let written = self.file.write_all(row.line().as_bytes());
         written.map_err(|error| Failure::Raw(self.path.clone(), error))?;
@@ -264,7 +233,7 @@ pub(crate) mod tests {
         let gauges = |segments| Gauges { segments, ..Gauges::default() };
         series.note(gauges(5));
         series.note(gauges(3));
-        series.puts.note(2000);
+        series.puts.record(Duration::from_micros(2));
         let row = series.add_row(Duration::ZERO, 0, Counts::default()).unwrap();
         assert_eq!(row.gauges.segments, 5);
         assert!(row.put_micros[0].is_some_and(|micros| (micros - 2.0).abs() < 0.01));

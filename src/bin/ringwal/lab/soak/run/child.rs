@@ -114,16 +114,10 @@ impl ChildWriter {
 }
 
 fn write_op(out: &mut impl Write, op: &Op) -> io::Result<()> {
-    let (kind, value) = match op {
-        Op::Put { value, .. } => (0, &value[..]),
-        Op::Delete { .. } => (1, &[][..]),
-        Op::Get { .. } => (2, &[][..]),
-        Op::Fsync => (3, &[][..]),
-        Op::Compact => (4, &[][..]),
-    };
+    let value = op.value();
     let key = op.key().map_or(&[][..], |key| key);
     let mut frame = Vec::with_capacity(HEAD_BYTES + key.len() + value.len());
-    frame.push(kind);
+    frame.push(op.code());
     frame.extend_from_slice(&(key.len() as u32).to_le_bytes());
     frame.extend_from_slice(&(value.len() as u32).to_le_bytes());
     frame.extend_from_slice(key);

@@ -217,7 +217,7 @@ impl<'a> Run<'a> {
         self.totals = reply.totals;
         let number = step.number;
         match &step.op {
-            Op::Put { .. } => self.series.puts.note(reply.nanos),
+            Op::Put { .. } => self.series.puts.record(Duration::from_nanos(reply.nanos)),
             Op::Delete { key } if !reply.was_there => {
                 let gone = difference(key, None, Some(&step.before));
                 return Err(at_operation(Failure::Invariant(gone), number));
@@ -227,7 +227,7 @@ impl<'a> Run<'a> {
                 return Err(at_operation(Failure::Invariant(wrong), number));
             }
             Op::Fsync => {
-                self.series.fsyncs.note(reply.nanos);
+                self.series.fsyncs.record(Duration::from_nanos(reply.nanos));
                 self.sample_gauges(writer);
             }
             Op::Delete { .. } | Op::Get { .. } | Op::Compact => {}

@@ -6,6 +6,7 @@
 
 use std::path::PathBuf;
 
+use crate::lab::measure::records::content::fill;
 use crate::lab::soak::workload::records::RecordFile;
 use crate::output::exit::Failure;
 use crate::util::random::splitmix64;
@@ -72,7 +73,9 @@ impl Generator {
                 let key = format!("{}-{:06}", stream.name, rng.below(stream.keys)).into_bytes();
                 let (least, most) = stream.value_bytes;
                 let length = least + rng.below(most - least + 1);
-                Ok((key, noise(rng.next(), length as usize)))
+                let mut value = vec![0; length as usize];
+                fill(&mut value, rng.next());
+                Ok((key, value))
             }
             Generator::Real(files) => {
                 let drawn = rng.below(files[at].len());
@@ -92,15 +95,6 @@ fn draw_class(rng: &mut Rng) -> usize {
         }
     }
     SIZE_CLASSES.len() - 1
-}
-
-fn noise(mut state: u64, length: usize) -> Vec<u8> {
-    let mut bytes = Vec::with_capacity(length + 8);
-    while bytes.len() < length {
-        bytes.extend_from_slice(&splitmix64(&mut state).to_le_bytes());
-    }
-    bytes.truncate(length);
-    bytes
 }
 
 #[cfg(test)]

@@ -51,9 +51,24 @@ impl Op {
         }
     }
 
+    /// The value of a put; empty for other operations.
+    pub(crate) fn value(&self) -> &[u8] {
+        if let Op::Put { value, .. } = self { value } else { &[] }
+    }
+
     pub(crate) fn bytes(&self) -> usize {
-        let value = if let Op::Put { value, .. } = self { value.len() } else { 0 };
-        value + self.key().map_or(0, |key| key.len())
+        self.value().len() + self.key().map_or(0, |key| key.len())
+    }
+
+    /// Identifies the kind of operation in the digest and in the pipe to a writer.
+    pub(crate) fn code(&self) -> u8 {
+        match self {
+            Op::Put { .. } => 0,
+            Op::Delete { .. } => 1,
+            Op::Get { .. } => 2,
+            Op::Fsync => 3,
+            Op::Compact => 4,
+        }
     }
 }
 
@@ -99,9 +114,7 @@ impl Workload {
 
     /// A digest of all operations, to tell whether two runs did the same.
     pub(crate) fn digest(&self) -> ValueDigest {
-        let mut bytes = [0; 16];
-        bytes.copy_from_slice(&self.hash.finalize().as_bytes()[..16]);
-        ValueDigest(u128::from_le_bytes(bytes))
+        ValueDigest::from_hash(self.hash.finalize())
     }
 
     /// The next operation.
@@ -119,15 +132,8 @@ impl Workload {
             Op::Put { key, .. } | Op::Delete { key } => self.oracle.set(key, after),
             _ => after,
         };
-        let kind = match op {
-            Op::Put { .. } => 0,
-            Op::Delete { .. } => 1,
-            Op::Get { .. } => 2,
-            Op::Fsync => 3,
-            Op::Compact => 4,
-        };
         let key = op.key().map_or(&[][..], |key| key);
-        self.hash.update(&[kind]).update(&(key.len() as u64).to_le_bytes()).update(key);
+        self.hash.update(&[op.code()]).update(&(key.len() as u64).to_le_bytes()).update(key);
         self.hash.update(&after.unwrap_or_default().0.to_le_bytes());
         Ok(Step { number: self.number, op, before, after })
     }

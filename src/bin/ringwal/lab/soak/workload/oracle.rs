@@ -13,8 +13,12 @@ pub(crate) struct ValueDigest(pub(crate) u128);
 
 impl ValueDigest {
     pub(crate) fn of(value: &[u8]) -> ValueDigest {
+        ValueDigest::from_hash(blake3::hash(value))
+    }
+
+    pub(crate) fn from_hash(hash: blake3::Hash) -> ValueDigest {
         let mut bytes = [0; 16];
-        bytes.copy_from_slice(&blake3::hash(value).as_bytes()[..16]);
+        bytes.copy_from_slice(&hash.as_bytes()[..16]);
         ValueDigest(u128::from_le_bytes(bytes))
     }
 }
