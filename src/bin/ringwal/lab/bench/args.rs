@@ -43,7 +43,7 @@ pub(crate) struct BenchArgs {
     pub(crate) dir: Option<PathBuf>,
     /// Number of appending threads; in the mode tasks, of tasks.
     #[arg(long, value_name = "LIST", value_delimiter = ',', default_value = "1,16,64,256",
-          value_parser = parse_crowd)]
+          value_parser = parse_count::<TASKS_MAX>)]
     pub(crate) threads: Vec<NonZeroUsize>,
     /// Number of threads that run the tasks [default: the processors].
     #[arg(long, value_name = "N", value_parser = parse_threads)]
@@ -63,7 +63,7 @@ pub(crate) struct BenchArgs {
     pub(crate) mode: Vec<ModeArg>,
     /// Number of records that an async thread, or the thread that ages a log, keeps outstanding; or
     /// that make up an atomic batch.
-    #[arg(long, value_name = "N", default_value = "256", value_parser = parse_window)]
+    #[arg(long, value_name = "N", default_value = "256", value_parser = parse_count::<WINDOW_MAX>)]
     pub(crate) window: NonZeroUsize,
     /// Mean think time of a thread between bursts, in microseconds; pauses are random.
     #[arg(long, value_name = "LIST", value_delimiter = ',', default_value = "0",
@@ -317,19 +317,12 @@ fn parse_log(text: &str) -> Result<u64, String> {
     }
 }
 
-/// A number of threads or of tasks.
-fn parse_crowd(text: &str) -> Result<NonZeroUsize, String> {
+/// A number from 1 to `MAX`.
+fn parse_count<const MAX: usize>(text: &str) -> Result<NonZeroUsize, String> {
     text.parse()
         .ok()
-        .filter(|tasks: &NonZeroUsize| tasks.get() <= TASKS_MAX)
-        .ok_or_else(|| format!("expected a number from 1 to {TASKS_MAX}"))
-}
-
-fn parse_window(text: &str) -> Result<NonZeroUsize, String> {
-    text.parse()
-        .ok()
-        .filter(|window: &NonZeroUsize| window.get() <= WINDOW_MAX)
-        .ok_or_else(|| format!("expected a number from 1 to {WINDOW_MAX}"))
+        .filter(|count: &NonZeroUsize| count.get() <= MAX)
+        .ok_or_else(|| format!("expected a number from 1 to {MAX}"))
 }
 
 #[cfg(test)]

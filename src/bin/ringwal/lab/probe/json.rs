@@ -37,7 +37,7 @@ pub(crate) fn to_json(findings: &Findings, verdict: &Verdict) -> Value {
             "uring": io.uring.as_ref().ok(),
             "refused": io.refused,
         },
-        "wake_up": times(&findings.wake_up),
+        "wake_up": with_times(&findings.wake_up, json!({})),
         "stolen_share": strain.stolen_share,
         "throttled": strain.throttled,
         "writes": findings.writes.iter().map(write).collect::<Vec<_>>(),
@@ -64,10 +64,10 @@ pub(crate) fn to_json(findings: &Findings, verdict: &Verdict) -> Value {
     })
 }
 
-fn facts(facts: &[(&str, &str, &Fact)]) -> Value {
+fn facts(facts: &[(&str, &Fact)]) -> Value {
     let mut object = Map::new();
     let mut unknown = Map::new();
-    for (name, _, fact) in facts {
+    for (name, fact) in facts {
         object.insert((*name).to_owned(), json!(fact.as_ref().ok()));
         if let Err(why) = fact {
             unknown.insert((*name).to_owned(), json!(why));
@@ -77,37 +77,39 @@ fn facts(facts: &[(&str, &str, &Fact)]) -> Value {
     Value::Object(object)
 }
 
-fn times(times: &Times) -> Map<String, Value> {
-    let Times { count, mean, p50, p99, max } = times;
-    let fields = [("mean_micros", mean), ("p50_micros", p50), ("p99_micros", p99)];
-    let mut object: Map<String, Value> =
-        fields.map(|(name, micros)| (name.to_owned(), json!(micros))).into_iter().collect();
-    object.insert("max_micros".to_owned(), json!(max));
-    object.insert("count".to_owned(), json!(count));
+/// An object with the fields of `times` added.
+fn with_times(times: &Times, mut object: Value) -> Value {
+    object["mean_micros"] = json!(times.mean);
+    object["p50_micros"] = json!(times.p50);
+    object["p99_micros"] = json!(times.p99);
+    object["max_micros"] = json!(times.max);
+    object["count"] = json!(times.count);
     object
 }
 
 fn write(row: &DurableWrites) -> Value {
-    let mut object = times(&row.times);
-    object.insert("files".to_owned(), json!(row.files.name()));
-    object.insert("method".to_owned(), json!(row.method.name()));
-    object.insert("bytes".to_owned(), json!(row.size));
-    object.insert("at_once".to_owned(), json!(row.depth));
-    object.insert("per_second".to_owned(), json!(row.per_second));
-    object.insert("late_share".to_owned(), json!(row.late_share));
-    object.insert("unexplained".to_owned(), json!(row.unexplained));
-    Value::Object(object)
+    let object = json!({
+        "files": row.files.name(),
+        "method": row.method.name(),
+        "bytes": row.size,
+        "at_once": row.depth,
+        "per_second": row.per_second,
+        "late_share": row.late_share,
+        "unexplained": row.unexplained,
+    });
+    with_times(&row.times, object)
 }
 
 fn log(row: &LogLoad) -> Value {
-    let mut object = times(&row.times);
-    object.insert("appenders".to_owned(), json!(row.appenders));
-    object.insert("tasks".to_owned(), json!(row.tasks));
-    object.insert("acked_per_second".to_owned(), json!(row.per_second));
-    object.insert("mib_per_second".to_owned(), json!(row.mib_per_second));
-    object.insert("records_per_batch".to_owned(), json!(row.records_per_batch));
-    object.insert("late_share".to_owned(), json!(row.late_share));
-    object.insert("strategy".to_owned(), json!(row.strategy));
-    object.insert("records_compared".to_owned(), json!(row.compared));
-    Value::Object(object)
+    let object = json!({
+        "appenders": row.appenders,
+        "tasks": row.tasks,
+        "acked_per_second": row.per_second,
+        "mib_per_second": row.mib_per_second,
+        "records_per_batch": row.records_per_batch,
+        "late_share": row.late_share,
+        "strategy": row.strategy,
+        "records_compared": row.compared,
+    });
+    with_times(&row.times, object)
 }

@@ -11,6 +11,7 @@ use std::ops::RangeInclusive;
 
 use ringwal::{Error, Log, Seq};
 
+use crate::lab::measure::records::check::mismatch;
 use crate::lab::measure::records::content::Content;
 use crate::output::exit::Failure;
 
@@ -52,10 +53,6 @@ pub(crate) fn check_live(
         return mismatch(format!("{found} records were recovered of {records}"));
     }
     Ok(records)
-}
-
-pub(crate) fn mismatch<T>(what: String) -> Result<T, Failure> {
-    Err(Failure::Mismatch(what))
 }
 
 #[cfg(test)]

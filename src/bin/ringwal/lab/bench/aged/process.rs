@@ -14,12 +14,13 @@ use std::time::Instant;
 
 use ringwal::{Builder, Commit, Log, Seq};
 
-use crate::lab::bench::aged::check::{check_live, mismatch};
+use crate::lab::bench::aged::check::check_live;
 use crate::lab::bench::aged::plan::Plan;
 use crate::lab::bench::aged::protocol::{Appended, Opened, Request, Usage, answer};
 use crate::lab::bench::args::BenchArgs;
 use crate::lab::measure::machine::cache_drop::CacheDrop;
 use crate::lab::measure::machine::{Device, Mark};
+use crate::lab::measure::records::check::mismatch;
 use crate::lab::measure::records::content::Content;
 use crate::lab::process::{descriptors, resident_kib};
 use crate::output::exit::Failure;

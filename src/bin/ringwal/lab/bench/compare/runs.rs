@@ -148,13 +148,8 @@ impl Difference {
     /// How likely the rounds of two equal runs do not overlap either, by chance: of all orders of
     /// the rounds, two separate the runs.
     pub(crate) fn chance(&self) -> f64 {
-        let (first, second) = (self.first.len() as f64, self.second.len() as f64);
-        let mut orders = 1.0;
-        let mut placed = 0.0;
-        while placed < first {
-            placed += 1.0;
-            orders *= (second + placed) / placed;
-        }
+        let (first, second) = (self.first.len(), self.second.len());
+        let orders: f64 = (1..=first).map(|n| (second + n) as f64 / n as f64).product();
         (2.0 / orders).min(1.0)
     }
 }

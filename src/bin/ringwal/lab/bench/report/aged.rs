@@ -174,14 +174,6 @@ mod tests {
     use crate::lab::bench::aged::plan::Plan;
     use crate::lab::bench::aged::results::tests::row;
 
-    struct Shown<'a>(&'a [AgedResult]);
-
-    impl fmt::Display for Shown<'_> {
-        fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-            write_ages(f, self.0)
-        }
-    }
-
     /// The cells below `name` in the table whose heading begins with `first`.
     fn column(table: &str, first: &str, name: &str) -> Vec<String> {
         let mut lines = table.lines().skip_while(|line| !line.starts_with(first));
@@ -199,7 +191,8 @@ mod tests {
         let (mut unknown, known) = (row(), row());
         unknown.rounds[0].old.appends[0].cpu_seconds = None;
         unknown.rounds[0].parts.clear();
-        let table = Shown(&[AgedResult { plan, rows: vec![unknown, known] }]).to_string();
+        let results = [AgedResult { plan, rows: vec![unknown, known] }];
+        let table = fmt::from_fn(|f| write_ages(f, &results)).to_string();
         assert_eq!(column(&table, "age ", "x-cpu"), ["-", "2.000"], "{table}");
         assert_eq!(column(&table, "age ", "cpu-range"), ["-", "2.00..2.00"], "{table}");
         assert_eq!(column(&table, "age ", "young-files"), ["12", "12"], "{table}");

@@ -59,19 +59,19 @@ impl Disk {
         }
     }
 
-    /// All facts, with their names in JSON and for people.
-    pub(crate) fn facts(&self) -> [(&'static str, &'static str, &Fact); 10] {
+    /// All facts, with their names in JSON.
+    pub(crate) fn facts(&self) -> [(&'static str, &Fact); 10] {
         [
-            ("name", "disk", &self.name),
-            ("model", "model", &self.model),
-            ("bytes", "bytes", &self.bytes),
-            ("rotates", "rotates, says the kernel", &self.rotates),
-            ("scheduler", "scheduler", &self.scheduler),
-            ("logical_block_bytes", "logical block", &self.logical_block_bytes),
-            ("physical_block_bytes", "physical block", &self.physical_block_bytes),
-            ("write_cache", "write cache", &self.write_cache),
-            ("forced_writes", "forced writes (FUA)", &self.forced_writes),
-            ("zeros_by_command", "zeros without writing them", &self.zeros_by_command),
+            ("name", &self.name),
+            ("model", &self.model),
+            ("bytes", &self.bytes),
+            ("rotates", &self.rotates),
+            ("scheduler", &self.scheduler),
+            ("logical_block_bytes", &self.logical_block_bytes),
+            ("physical_block_bytes", &self.physical_block_bytes),
+            ("write_cache", &self.write_cache),
+            ("forced_writes", &self.forced_writes),
+            ("zeros_by_command", &self.zeros_by_command),
         ]
     }
 }
@@ -119,7 +119,7 @@ mod tests {
     #[test]
     fn a_place_without_a_disk_has_reasons_and_no_facts() {
         let disk = Disk::below(Path::new("/proc"));
-        for (name, _, fact) in disk.facts() {
+        for (name, fact) in disk.facts() {
             assert!(fact.as_ref().is_err_and(|why| !why.is_empty()), "{name}: {fact:?}");
         }
         assert!(disk.made_of.is_empty());

@@ -43,17 +43,17 @@ impl Host {
         }
     }
 
-    /// All facts, with their names in JSON and for people.
-    pub(crate) fn facts(&self) -> [(&'static str, &'static str, &Fact); 8] {
+    /// All facts, with their names in JSON.
+    pub(crate) fn facts(&self) -> [(&'static str, &Fact); 8] {
         [
-            ("kernel", "kernel", &self.kernel),
-            ("processors", "processors", &self.processors),
-            ("processor", "processor", &self.processor),
-            ("memory", "memory", &self.memory),
-            ("is_virtual", "virtual machine", &self.is_virtual),
-            ("container", "container", &self.container),
-            ("idle_driver", "idle driver", &self.idle_driver),
-            ("frequency_governor", "frequency governor", &self.frequency_governor),
+            ("kernel", &self.kernel),
+            ("processors", &self.processors),
+            ("processor", &self.processor),
+            ("memory", &self.memory),
+            ("is_virtual", &self.is_virtual),
+            ("container", &self.container),
+            ("idle_driver", &self.idle_driver),
+            ("frequency_governor", &self.frequency_governor),
         ]
     }
 }

@@ -82,7 +82,7 @@ fn owners(acked: &[Acked]) -> Result<Vec<(usize, u64)>, Failure> {
     Ok(owners.into_iter().flatten().collect())
 }
 
-fn mismatch<T>(what: String) -> Result<T, Failure> {
+pub(crate) fn mismatch<T>(what: String) -> Result<T, Failure> {
     Err(Failure::Mismatch(what))
 }
 

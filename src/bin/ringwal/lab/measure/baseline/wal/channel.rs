@@ -11,7 +11,6 @@
 
 use std::io::{self, ErrorKind};
 use std::path::PathBuf;
-use std::sync::{Mutex, PoisonError};
 use std::thread::{self, JoinHandle};
 
 use crossbeam_channel::{Receiver, Sender, unbounded};
@@ -23,7 +22,7 @@ use crate::output::exit::Failure;
 /// A log by hand with a writer thread, which ends when this is dropped.
 pub(crate) struct Channel {
     records: Option<Sender<Waiting>>,
-    writer: Mutex<Option<JoinHandle<()>>>,
+    writer: Option<JoinHandle<()>>,
     path: PathBuf,
 }
 
@@ -48,7 +47,7 @@ impl Channel {
         let writer = thread::Builder::new().name("by-hand".to_owned());
         let writer = writer.spawn(move || write(file, &waiting));
         let writer = writer.map_err(|error| Failure::Setup("writer thread", error))?;
-        Ok(Channel { records: Some(records), writer: Mutex::new(Some(writer)), path })
+        Ok(Channel { records: Some(records), writer: Some(writer), path })
     }
 
     /// Hands a record to the writer.
@@ -90,8 +89,7 @@ impl Channel {
 impl Drop for Channel {
     fn drop(&mut self) {
         self.records = None;
-        let writer = self.writer.lock().unwrap_or_else(PoisonError::into_inner).take();
-        if let Some(writer) = writer {
+        if let Some(writer) = self.writer.take() {
             // It has told everyone who waited already.
             let _ended = writer.join();
         }
