@@ -85,13 +85,13 @@ fn rate_finding(results: &Results) -> String {
     match (hand, floor) {
         (Some((least, most)), Some((_, times))) => format!(
             "The log reaches {least:.2} to {most:.2} times the rate of a log by hand, and up to \
-             {times:.0} times that of one flush for each record"
+             {times:.2} times that of one flush for each record"
         ),
         (Some((least, most)), None) => {
             format!("The log reaches {least:.2} to {most:.2} times the rate of a log by hand")
         }
         (None, Some((_, times))) => {
-            format!("The log reaches up to {times:.0} times the rate of one flush for each record")
+            format!("The log reaches up to {times:.2} times the rate of one flush for each record")
         }
         (None, None) => "Records that the log makes durable in a second".to_owned(),
     }

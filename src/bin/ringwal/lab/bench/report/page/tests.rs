@@ -71,3 +71,11 @@ fn stage_times_are_medians_over_rounds() {
     let stages = &appends::sections(&results, &loads(&results.cases))[3];
     assert!(stages.finding.contains(" spends 0 % "), "{}", stages.finding);
 }
+
+#[test]
+fn a_small_ratio_to_the_raw_baseline_is_not_rounded_to_zero() {
+    let mut results = uneven_rounds();
+    results.cases[0].rounds.iter_mut().for_each(|round| round.to_baseline = Some(0.4));
+    let rates = &appends::sections(&results, &loads(&results.cases))[0];
+    assert!(rates.finding.contains("up to 0.40 times"), "{}", rates.finding);
+}
