@@ -265,6 +265,50 @@ fn what_keeps_a_run_from_beginning_is_named_with_exit_code_2() {
     assert!(stderr(&output).contains("the store of an earlier run"), "{}", stderr(&output));
 }
 
+#[test]
+fn a_run_that_cannot_begin_keeps_the_earlier_series_and_leaves_no_store() {
+    let soak = Soak::new();
+    let csv = soak.path("log_dir").join("soak.csv");
+    fs::create_dir_all(&csv).unwrap();
+    assert!(!soak.run(&["--operations", "10"]).status.success());
+    assert!(!soak.store().exists());
+
+    fs::remove_dir(&csv).unwrap();
+    fs::write(&csv, "earlier").unwrap();
+    assert_exit(&soak.run(&["--operations", "10", "--segment-bytes", "1"]), 2);
+    assert_eq!(fs::read_to_string(&csv).unwrap(), "earlier");
+}
+
+#[test]
+fn an_input_file_may_end_with_blank_lines() {
+    let soak = Soak::new();
+    let file = soak.records("records", 3, 10);
+    fs::write(&file, fs::read_to_string(&file).unwrap() + "\n \r\n").unwrap();
+    let files = ["--small", &file, "--medium", &file, "--large", &file];
+    soak.run_clean(&[&["--operations", "50", "--mode", "real"], &files[..]].concat());
+    assert!(soak.last("live_keys") <= 3.0);
+}
+
+#[test]
+fn the_example_in_the_help_runs() {
+    let soak = Soak::new();
+    let help = String::from_utf8(soak.run(&["--help"]).stdout).unwrap();
+    let example = help.lines().find_map(|line| line.strip_prefix("  ringwal soak ")).unwrap();
+    // Relative paths stay inside the temporary directory.
+    let example = example.replace(" /", " ") + " --operations 10";
+    soak.run_clean(&example.split_whitespace().collect::<Vec<_>>());
+}
+
+#[cfg(target_os = "linux")]
+#[test]
+fn a_page_is_written_to_a_path_that_is_not_utf8() {
+    let soak = Soak::new();
+    let name: &std::ffi::OsStr = std::os::unix::ffi::OsStrExt::from_bytes(b"page\xff.html");
+    assert_exit(&soak.command(&["--operations", "10", "--html"]).arg(name).output().unwrap(), 0);
+    let page = fs::read_to_string(soak.dir.path().join(name)).unwrap();
+    assert!(page.contains("page\u{fffd}.html"));
+}
+
 #[cfg(target_os = "linux")]
 mod meddling {
     //! A run and its store, disturbed from outside.

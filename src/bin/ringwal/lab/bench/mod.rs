@@ -42,7 +42,7 @@ use crate::lab::measure::setting::Setting;
 use crate::lab::report::result_file::ResultFile;
 use crate::output::exit::Failure;
 use crate::output::json::exact;
-use crate::output::stdio::{print, say_also};
+use crate::output::stdio::print;
 use crate::util::signal::{Stop, stop_on_signals};
 
 pub(crate) use args::BenchArgs;
@@ -75,10 +75,7 @@ pub(crate) fn run(args: &BenchArgs) -> Result<ExitCode, Failure> {
         .and_then(|()| bench.measure_recoveries(&recoveries, (args.rounds, recovered_bytes)))
         .and_then(|()| bench.measure_ages(plans, args.rounds));
     drop(background);
-    if measured.as_ref().is_err_and(Failure::is_evidence) {
-        scratch.keep();
-        say_also(format_args!("ringwal: the log stays in {}", scratch.path().display()));
-    }
+    scratch.keep_evidence(&measured);
     measured?;
     let Bench { results, files, filesystem, .. } = bench;
     let place = Place {
@@ -92,7 +89,7 @@ pub(crate) fn run(args: &BenchArgs) -> Result<ExitCode, Failure> {
         let data = exact(json::to_json(args, &place, &results));
         json.map_or(Ok(()), |file| file.replace(&format!("{data:#}\n")))?;
         if let Some(file) = html {
-            file.replace(&page::page(&results, facts::of(scratch.path()), data).html()?)?;
+            file.replace(&page::page(&results, &place, facts::of(scratch.path()), data).html()?)?;
         }
     }
     printed?;

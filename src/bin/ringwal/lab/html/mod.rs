@@ -25,6 +25,7 @@ use crate::lab::html::bars::Bars;
 use crate::lab::html::colors::ChartColor;
 use crate::lab::html::escape::{Data, Escaped, Heading, Prose};
 use crate::lab::html::lines::Lines;
+use crate::lab::process::command_line;
 use crate::lab::report::quantity::Date;
 use crate::output::exit::Failure;
 
@@ -128,6 +129,16 @@ impl Page {
 }
 
 impl Section {
+    /// A section that lists warnings; `None` if there are none.
+    pub(crate) fn warnings(warnings: Vec<String>) -> Option<Section> {
+        let list: Vec<_> = warnings.into_iter().map(|it| ("Warning".to_owned(), it)).collect();
+        (!list.is_empty()).then(|| Section {
+            finding: "Warnings about these results".to_owned(),
+            note: String::new(),
+            content: vec![Content::List(list)],
+        })
+    }
+
     fn write(&self, html: &mut String) -> Result<(), Failure> {
         let _ = writeln!(html, "<section><h2>{}</h2>", Heading(&self.finding));
         if !self.note.is_empty() {
@@ -148,6 +159,13 @@ impl Section {
 }
 
 impl Table {
+    pub(crate) fn new<'a>(
+        heading: impl IntoIterator<Item = &'a str>,
+        rows: Vec<Vec<String>>,
+    ) -> Table {
+        Table { heading: heading.into_iter().map(str::to_owned).collect(), rows }
+    }
+
     fn write(&self, html: &mut String) {
         *html += "<details><summary>The figures</summary><div class=\"scroll\"><table><thead><tr>";
         for name in &self.heading {
@@ -210,7 +228,7 @@ type Facts = Vec<(&'static str, String)>;
 
 /// The facts of a page: those of the place, then the command and its time.
 pub(crate) fn run_facts(facts: Facts, at: SystemTime) -> Vec<(String, String)> {
-    let command = std::env::args().collect::<Vec<_>>().join(" ");
+    let command = command_line().join(" ");
     let run = [("command", command), ("date", Date(at).to_string())];
     facts.into_iter().chain(run).map(|(name, fact)| (name.to_owned(), fact)).collect()
 }

@@ -9,7 +9,7 @@ use crate::lab::html::lines::{Axis, Curve, Lines};
 use crate::lab::html::scale::Scale;
 use crate::lab::html::{Chart, Content, Page, Section, Table, run_facts, with_options};
 use crate::lab::measure::machine::facts::Facts;
-use crate::lab::report::quantity::{Count, Micros};
+use crate::lab::report::quantity::{Count, count, micros};
 use crate::lab::soak::args::SoakArgs;
 use crate::lab::soak::report::bounds::bounds;
 use crate::lab::soak::report::time_series::{COLUMNS, Row};
@@ -19,12 +19,8 @@ const POINTS_MAX: usize = 400;
 
 /// The page of a run that ended as `outcome` says: with its number of keys, or with a failure.
 pub(crate) fn page(rows: &[Row], outcome: Result<usize, String>, facts: Facts) -> Page {
-    let operations = rows.last().map_or(0, |row| {
-        let counts = &row.counts;
-        counts.puts + counts.deletes + counts.gets
-    });
-    let seconds = rows.last().map_or(0.0, |row| row.elapsed.as_secs_f64());
-    let operations = Count(operations as f64);
+    let (seconds, operations) = rows.last().map_or((0.0, 0.0), progress);
+    let operations = Count(operations);
     let (title, lead) = match outcome {
         Ok(keys) => (
             format!("{operations} operations in {}, and every answer was right", span(seconds)),
@@ -63,23 +59,23 @@ fn span(seconds: f64) -> String {
 }
 
 fn speed(rows: &[Row]) -> Section {
-    let rates: Vec<(f64, f64)> = rates(rows);
-    let mean = rates.iter().map(|rate| rate.1).sum::<f64>() / rates.len().max(1) as f64;
-    let rate =
-        vec![Curve { name: "all".to_owned(), color: ChartColor::Log, points: rates, dots: false }];
+    let (seconds, operations) = rows.last().map_or((0.0, 0.0), progress);
+    let mean = operations / seconds.max(f64::MIN_POSITIVE);
+    let points = rates(rows);
+    let rate = vec![Curve { name: "all".to_owned(), color: ChartColor::Log, points, dots: false }];
     let waits = |half: &str, most: &str| {
         let curves = vec![
             curve(rows, half, "median", ChartColor::Log),
             curve(rows, most, "p99", ChartColor::Other),
         ];
-        lines(curves, |micros| Micros(micros).to_string())
+        lines(curves, micros)
     };
     Section {
         finding: format!("{} operations a second on average", Count(mean)),
         note: "Puts, deletes and reads, by the time since the start.".to_owned(),
         content: vec![
             Content::Charts(vec![
-                ("operations a second".to_owned(), lines(rate, |rate| Count(rate).to_string())),
+                ("operations a second".to_owned(), lines(rate, count)),
                 ("wait for a put".to_owned(), waits("put_p50_us", "put_p99_us")),
                 ("wait for an fsync".to_owned(), waits("fsync_p50_us", "fsync_p99_us")),
             ]),
@@ -101,14 +97,13 @@ fn resources(rows: &[Row]) -> Section {
     let bound = |bound: &crate::lab::soak::report::bounds::Bound| {
         (if bound.holds() { "holds" } else { "broken" }.to_owned(), bound.to_string())
     };
-    let chart =
-        |column: &str, show| lines(vec![curve(rows, column, "peak", ChartColor::Log)], show);
+    let chart = |column: &str| lines(vec![curve(rows, column, "peak", ChartColor::Log)], count);
     let mut memory = curve(rows, "resident_kib", "peak", ChartColor::Log);
     memory.points.iter_mut().for_each(|point| point.1 /= 1024.0);
     let mut content = vec![Content::Charts(vec![
-        ("resident MiB".to_owned(), lines(vec![memory], |mib| Count(mib).to_string())),
-        ("open descriptors".to_owned(), chart("descriptors", |count| Count(count).to_string())),
-        ("segments".to_owned(), chart("segments", |count| Count(count).to_string())),
+        ("resident MiB".to_owned(), lines(vec![memory], count)),
+        ("open descriptors".to_owned(), chart("descriptors")),
+        ("segments".to_owned(), chart("segments")),
     ])];
     if !list.is_empty() {
         content.push(Content::List(list.iter().map(bound).collect()));
@@ -116,12 +111,16 @@ fn resources(rows: &[Row]) -> Section {
     Section { finding, note: "The peak since the row before.".to_owned(), content }
 }
 
+/// The elapsed seconds and the operations done at a row.
+fn progress(row: &Row) -> (f64, f64) {
+    (row.elapsed.as_secs_f64(), (row.counts.puts + row.counts.deletes + row.counts.gets) as f64)
+}
+
 /// The operations a second between each two rows.
 fn rates(rows: &[Row]) -> Vec<(f64, f64)> {
-    let done = |row: &Row| (row.counts.puts + row.counts.deletes + row.counts.gets) as f64;
     let mut before = (0.0, 0.0);
     let rates = thinned(rows).filter_map(|row| {
-        let now = (row.elapsed.as_secs_f64(), done(row));
+        let now = progress(row);
         let (seconds, operations) = (now.0 - before.0, now.1 - before.1);
         before = now;
         // At its end, a run compares, and does nothing else.
@@ -145,23 +144,14 @@ fn curve(rows: &[Row], column: &str, name: &str, color: ChartColor) -> Curve {
 }
 
 fn lines(curves: Vec<Curve>, show: fn(f64) -> String) -> Chart {
-    let most = |of: fn(&(f64, f64)) -> f64| {
-        curves.iter().flat_map(|curve| &curve.points).map(of).fold(0.0, f64::max)
-    };
-    let x = Axis {
-        title: "since the start".to_owned(),
-        scale: Scale::Linear { to: most(|point| point.0).max(1.0) },
-        ticks: None,
-        show: span,
-    };
-    let scale = Scale::of(curves.iter().flat_map(|curve| curve.points.iter().map(|point| point.1)));
-    let y = Axis { title: String::new(), scale, ticks: None, show };
-    Chart::Lines(Lines { x, y, curves, marks: None })
+    let end = curves.iter().flat_map(|curve| &curve.points).map(|it| it.0).fold(1.0, f64::max);
+    let x = Axis::new("since the start", Scale::Linear { to: end }, span);
+    Chart::Lines(Lines::new(x, curves, "", show))
 }
 
 /// The rows that the charts show.
 fn table(rows: &[Row]) -> Table {
-    let cell = |value: Option<f64>| value.map_or("-".to_owned(), |value| Count(value).to_string());
+    let cell = |value: Option<f64>| value.map_or("-".to_owned(), count);
     Table {
         heading: COLUMNS.map(|name| name.replace('_', " ")).into(),
         rows: thinned(rows).map(|row| row.values().map(cell).into()).collect(),
@@ -192,5 +182,12 @@ mod tests {
         );
         let nothing = page(&[], Ok(0), Vec::new()).html().unwrap();
         assert!(nothing.contains("not judged: the run was too short"));
+    }
+
+    #[test]
+    fn the_average_rate_is_the_operations_divided_by_the_time() {
+        let mut rows = [row(60, 1, 1, 0), row(61, 1, 1, 0)];
+        rows[1].counts.puts = 6100;
+        assert_eq!(speed(&rows).finding, "100 operations a second on average");
     }
 }

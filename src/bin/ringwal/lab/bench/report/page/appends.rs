@@ -1,15 +1,15 @@
 //! The sections about appending: rates, waits, their distribution, stages, batches and padding.
 
 use crate::lab::bench::report::page::loads::{Load, who};
-use crate::lab::bench::report::results::{CaseResult, Results, batch_bound, pwrite};
+use crate::lab::bench::report::results::{CaseResult, Ratio, Results, batch_bound, pwrite};
+use crate::lab::bench::report::table::{explained, outgrown};
 use crate::lab::html::bars::{Bars, Row, Span};
 use crate::lab::html::colors::ChartColor;
 use crate::lab::html::lines::{Axis, Curve, Lines};
 use crate::lab::html::scale::{Scale, nines_of};
 use crate::lab::html::{Chart, Content, Section, Table};
-use crate::lab::measure::baseline::raw::Baseline;
-use crate::lab::measure::sample::{Figure, Latencies, Sample};
-use crate::lab::report::quantity::{Count, Micros};
+use crate::lab::measure::sample::{Figure, QUANTILES, Sample, median};
+use crate::lab::report::quantity::{Count, Micros, count, micros};
 
 /// All sections, each with one chart for each load.
 pub(crate) fn sections(results: &Results, loads: &[Load<'_>]) -> Vec<Section> {
@@ -28,7 +28,7 @@ pub(crate) fn sections(results: &Results, loads: &[Load<'_>]) -> Vec<Section> {
     let mut rates = of(rate_finding(results), RATE_NOTE, &|load| Some(rates(results, load)));
     rates.content.push(Content::Table(table(results)));
     let waits = of(wait_finding(load), WAIT_NOTE, &|load| Some(waits(results, load)));
-    let tails = of(tail_finding(load), TAIL_NOTE, &|load| tails(results, load));
+    let tails = of(tail_finding(load), TAIL_NOTE, &|load| Some(tails(results, load)));
     let mut stages = of(stage_finding(load), STAGE_NOTE, &|load| Some(stages(results, load)));
     let keys = STAGES.map(|(_, name, color)| (color, name)).to_vec();
     stages.content.insert(0, Content::Keys(keys));
@@ -66,16 +66,12 @@ const PADDING_NOTE: &str = "An acknowledged block is never written again, so a b
 block. Fuller batches waste less.";
 
 /// A stage of a batch: its mean time, its name, its colour.
-type Stage = (fn(&CaseResult) -> Option<f64>, &'static str, ChartColor);
+type Stage = (Ratio, &'static str, ChartColor);
 
 const STAGES: [Stage; 3] = [
-    (
-        |it| Some(it.rounds.last()?.metrics.queue_micros.mean()),
-        "gathers records",
-        ChartColor::LogFaint,
-    ),
-    (|it| Some(it.rounds.last()?.metrics.commit_micros.mean()), "on the disk", ChartColor::Log),
-    (|it| Some(it.rounds.last()?.metrics.wake_micros.mean()), "wakes appenders", ChartColor::Other),
+    (|round| Some(round.metrics.queue_micros.mean()), "gathers records", ChartColor::LogFaint),
+    (|round| Some(round.metrics.commit_micros.mean()), "on the disk", ChartColor::Log),
+    (|round| Some(round.metrics.wake_micros.mean()), "wakes appenders", ChartColor::Other),
 ];
 
 fn rate_finding(results: &Results) -> String {
@@ -84,62 +80,47 @@ fn rate_finding(results: &Results) -> String {
         let (least, most) = (values().min_by(f64::total_cmp)?, values().max_by(f64::total_cmp)?);
         Some((least, most))
     };
-    let hand = range(CaseResult::times_by_hand);
+    let hand = range(|case| case.ratio(|round| round.to_hand));
     let floor = range(|case| case.ratio(|round| round.to_baseline));
     match (hand, floor) {
         (Some((least, most)), Some((_, times))) => format!(
             "The log reaches {least:.2} to {most:.2} times the rate of a log by hand, and up to \
-             {times:.0} times that of one flush for each record"
+             {times:.2} times that of one flush for each record"
         ),
         (Some((least, most)), None) => {
             format!("The log reaches {least:.2} to {most:.2} times the rate of a log by hand")
         }
         (None, Some((_, times))) => {
-            format!("The log reaches up to {times:.0} times the rate of one flush for each record")
+            format!("The log reaches up to {times:.2} times the rate of one flush for each record")
         }
         (None, None) => "Records that the log makes durable in a second".to_owned(),
     }
 }
 
 fn rates(results: &Results, load: &Load<'_>) -> Chart {
-    chart(results, load, Figure::PerSecond, ("appends a second", count))
+    let curves = curves(results, load, Figure::PerSecond);
+    Chart::Lines(Lines::new(x_axis(load), curves, "appends a second", count))
 }
 
 fn padding(results: &Results, load: &Load<'_>) -> Chart {
-    match chart(results, load, Figure::Padding, ("part of the written bytes", percent)) {
-        Chart::Lines(mut lines) => {
-            lines.y.scale = Scale::linear(1.0);
-            Chart::Lines(lines)
-        }
-        other => other,
-    }
+    let curves = curves(results, load, Figure::Padding);
+    let y = Axis::new("part of the written bytes", Scale::linear(1.0), percent);
+    Chart::Lines(Lines { x: x_axis(load), y, curves, marks: None })
 }
 
 /// A figure of the log, of that by hand, and of the raw limits.
-fn chart(
-    results: &Results,
-    load: &Load<'_>,
-    figure: Figure,
-    (title, show): (&str, fn(f64) -> String),
-) -> Chart {
-    let raw = |of: fn(&crate::lab::measure::case::Case) -> Baseline, case: &CaseResult| {
-        let baseline = of(&case.case);
-        results.baselines.iter().find(|it| it.baseline == baseline)?.median(figure)
-    };
-    let curves = [
-        curve("one for all", ChartColor::Limit, load, |case| raw(batch_bound, case)),
-        curve("one each", ChartColor::Limit, load, |case| raw(pwrite, case)),
+fn curves(results: &Results, load: &Load<'_>, figure: Figure) -> Vec<Curve> {
+    let raw = |baseline| results.baseline(baseline)?.median(figure);
+    vec![
+        curve("one for all", ChartColor::Limit, load, |case| raw(batch_bound(&case.case))),
+        curve("one each", ChartColor::Limit, load, |case| raw(pwrite(&case.case))),
         curve("by hand", ChartColor::Other, load, |case| case.hand_median(figure)),
         curve("log", ChartColor::Log, load, |case| case.median(figure)),
-    ];
-    lines(load, curves.into(), (title, show))
+    ]
 }
 
 fn waits(results: &Results, load: &Load<'_>) -> Chart {
-    let disk = |case: &CaseResult| {
-        let baseline = pwrite(&case.case);
-        results.baselines.iter().find(|it| it.baseline == baseline)?.median(Figure::P50)
-    };
+    let disk = |case: &CaseResult| results.baseline(pwrite(&case.case))?.median(Figure::P50);
     let curves = vec![
         curve("disk", ChartColor::Limit, load, disk),
         curve("by hand p99", ChartColor::Other, load, |case| case.hand_median(Figure::P99)),
@@ -147,7 +128,7 @@ fn waits(results: &Results, load: &Load<'_>) -> Chart {
         curve("p99", ChartColor::Log, load, |case| case.median(Figure::P99)),
         curve("p99.9", ChartColor::Third, load, |case| case.median(Figure::P999)),
     ];
-    lines(load, curves, ("wait for an append", micros))
+    Chart::Lines(Lines::new(x_axis(load), curves, "wait for an append", micros))
 }
 
 fn curve(
@@ -165,27 +146,15 @@ fn curve(
     }
 }
 
-/// Curves over the number of appenders.
-fn lines(load: &Load<'_>, curves: Vec<Curve>, (title, show): (&str, fn(f64) -> String)) -> Chart {
+/// The numbers of appenders of a load.
+fn x_axis(load: &Load<'_>) -> Axis {
     let appenders: Vec<f64> = load.cases.iter().map(|it| it.case.threads as f64).collect();
-    let most = appenders.iter().copied().fold(1.0, f64::max);
-    let x = Axis {
-        title: "appenders".to_owned(),
-        scale: Scale::log(appenders[0], most),
-        ticks: Some(appenders),
-        show: count,
-    };
-    let y = Axis { title: title.to_owned(), scale: scale_of(&curves), ticks: None, show };
-    Chart::Lines(Lines { x, y, curves, marks: None })
-}
-
-fn scale_of(curves: &[Curve]) -> Scale {
-    Scale::of(curves.iter().flat_map(|curve| curve.points.iter().map(|point| point.1)))
+    Axis::of_counts("appenders", appenders[0], appenders)
 }
 
 fn wait_finding(load: &Load<'_>) -> String {
     let (case, fewest) = (load.largest(), load.cases[0]);
-    let shown = |value: Option<f64>| value.map_or("?".to_owned(), |it| Micros(it).to_string());
+    let shown = |value: Option<f64>| value.map_or("?".to_owned(), micros);
     format!(
         "With {}, half of the appends wait up to {} and 99 in 100 up to {}; with {}, {} and {}",
         who(&fewest.case),
@@ -197,55 +166,42 @@ fn wait_finding(load: &Load<'_>) -> String {
     )
 }
 
-/// The waits of all rounds together.
-fn merged<'a>(samples: impl Iterator<Item = &'a Sample>) -> Latencies {
-    let mut all = Latencies::new();
-    samples.for_each(|sample| all.add(&sample.latencies));
-    all
-}
-
 fn tail_finding(load: &Load<'_>) -> String {
     let case = load.largest();
-    let own = merged(case.rounds.iter().map(|round| &round.sample));
-    let hand = merged(case.rounds.iter().filter_map(|it| Some(&it.by_hand.as_ref()?.sample)));
-    let at = |it: &Latencies| it.micros_at(0.999);
-    let beside = at(&hand).map_or_else(String::new, |it| format!(" (by hand: {})", Micros(it)));
-    let slowest = at(&own).map_or_else(|| "?".to_owned(), |it| Micros(it).to_string());
+    let hand = case.hand_median(Figure::P999);
+    let beside = hand.map_or_else(String::new, |it| format!(" (by hand: {})", Micros(it)));
+    let slowest = case.median(Figure::P999).map_or("?".to_owned(), micros);
     format!("With {}, one append in 1,000 waits longer than {slowest}{beside}", who(&case.case))
 }
 
-fn tails(results: &Results, load: &Load<'_>) -> Option<Chart> {
+/// The latency distributions. Each point is a median over rounds, as in the tables.
+fn tails(results: &Results, load: &Load<'_>) -> Chart {
     let case = load.largest();
-    let own = merged(case.rounds.iter().map(|round| &round.sample));
+    let own: Vec<&Sample> = case.rounds.iter().map(|round| &round.sample).collect();
     // Fewer appends say nothing about rarer waits.
-    let nines = (own.count() as f64).log10().floor().clamp(2.0, 4.0);
-    let curve = |name: &str, color, latencies: Latencies| {
-        let points: Vec<_> = latencies.distribution();
-        let points = points.into_iter().filter(|it| nines_of(it.0) <= nines).collect();
-        Curve { name: name.to_owned(), color, points, dots: false }
+    let appends = median(own.iter().map(|it| Some(it.latencies.count() as f64)));
+    let nines = appends.unwrap_or_default().log10().floor().clamp(2.0, 4.0);
+    let curve = |name: &str, color, rounds: Vec<&Sample>| {
+        let point = |at| Some((at, median(rounds.iter().map(|it| it.latencies.micros_at(at)))?));
+        let points = QUANTILES.into_iter().filter(|at| nines_of(*at) <= nines).filter_map(point);
+        Curve { name: name.to_owned(), color, points: points.collect(), dots: false }
     };
-    let raw = results.baselines.iter().find(|it| it.baseline == pwrite(&case.case));
-    let raw = merged(raw.into_iter().flat_map(|it| it.rounds.iter().map(|round| &round.0)));
-    let hand = merged(case.rounds.iter().filter_map(|it| Some(&it.by_hand.as_ref()?.sample)));
+    let raw = results.baseline(pwrite(&case.case)).into_iter().flat_map(|it| &it.rounds);
+    let hand = case.rounds.iter().filter_map(|it| Some(&it.by_hand.as_ref()?.sample));
     let curves = vec![
-        curve("disk", ChartColor::Limit, raw),
-        curve("by hand", ChartColor::Other, hand),
+        curve("disk", ChartColor::Limit, raw.map(|round| &round.0).collect()),
+        curve("by hand", ChartColor::Other, hand.collect()),
         curve("log", ChartColor::Log, own),
     ];
-    let x = Axis {
-        title: format!("of the appends of {}", who(&case.case)),
-        scale: Scale::Tail { nines },
-        ticks: None,
-        show: |quantile| format!("{} %", (quantile * 1e6).round() / 1e4),
-    };
-    let title = "wait at most".to_owned();
-    let y = Axis { title, scale: scale_of(&curves), ticks: None, show: micros };
-    Some(Chart::Lines(Lines { x, y, curves, marks: None }))
+    let title = format!("of the appends of {}", who(&case.case));
+    let show = |quantile: f64| format!("{} %", (quantile * 1e6).round() / 1e4);
+    let x = Axis::new(&title, Scale::Tail { nines }, show);
+    Chart::Lines(Lines::new(x, curves, "wait at most", micros))
 }
 
 fn stage_finding(load: &Load<'_>) -> String {
     let case = load.largest();
-    let times = STAGES.map(|(of, ..)| of(case).unwrap_or_default());
+    let times = STAGES.map(|(of, ..)| case.ratio(of).unwrap_or_default());
     let all: f64 = times.iter().sum();
     let [gathers, disk, wakes] = times.map(|time| time / all.max(f64::MIN_POSITIVE) * 100.0);
     format!(
@@ -260,7 +216,7 @@ fn stages(results: &Results, load: &Load<'_>) -> Chart {
         let mut from = 0.0;
         let spans = STAGES.map(|(of, name, color)| {
             let start = from;
-            from += of(case).unwrap_or_default();
+            from += case.ratio(of).unwrap_or_default();
             let tip = format!("{name}: {}", Micros(from - start));
             Span { from: start, to: from, color, half: 7.0, tip }
         });
@@ -269,13 +225,10 @@ fn stages(results: &Results, load: &Load<'_>) -> Chart {
     };
     let rows: Vec<Row> = load.cases.iter().map(row).collect();
     let most = rows.iter().filter_map(|row| Some(row.spans.last()?.to)).fold(0.0, f64::max);
-    let baseline = pwrite(&load.cases[0].case);
-    let disk = results.baselines.iter().find(|it| it.baseline == baseline);
+    let disk = results.baseline(pwrite(&load.cases[0].case));
     let disk = disk.and_then(|it| it.median(Figure::P50)).filter(|it| *it <= most);
     let limits = disk.map(|it| (it, "one write".to_owned())).into_iter().collect();
-    let scale = Scale::linear(most);
-    let x = Axis { title: String::new(), scale, ticks: None, show: micros };
-    Chart::Bars(Bars { x, rows, limits })
+    Chart::Bars(Bars { x: Axis::new("", Scale::linear(most), micros), rows, limits })
 }
 
 fn batch_finding(load: &Load<'_>) -> String {
@@ -306,15 +259,10 @@ fn batches(load: &Load<'_>) -> Option<Chart> {
     let rotated = timeline.windows(2).filter(|it| it[1].counts.rotations > it[0].counts.rotations);
     let ends: Vec<f64> = rotated.map(|pair| pair[1].at.as_secs_f64()).collect();
     let seconds = timeline.last()?.at.as_secs_f64();
-    let x = Axis {
-        title: "seconds".to_owned(),
-        scale: Scale::Linear { to: seconds },
-        ticks: None,
-        show: |seconds| format!("{}", (seconds * 100.0).round() / 100.0),
-    };
-    let title = "records in a batch".to_owned();
+    let show = |seconds: f64| format!("{}", (seconds * 100.0).round() / 100.0);
+    let x = Axis::new("seconds", Scale::Linear { to: seconds }, show);
     let most = curves.iter().flat_map(|it| &it.points).map(|it| it.1).fold(0.0, f64::max);
-    let y = Axis { title, scale: Scale::linear(most), ticks: None, show: count };
+    let y = Axis::new("records in a batch", Scale::linear(most), count);
     let marks = (!ends.is_empty()).then_some(("next segment", ends));
     Some(Chart::Lines(Lines { x, y, curves, marks }))
 }
@@ -342,36 +290,38 @@ fn table(results: &Results) -> Table {
         ("in a batch", Figure::BatchRecords, |value| format!("{value:.1}")),
         ("padding", Figure::Padding, percent),
     ];
-    let cell = |value: Option<f64>, show: fn(f64) -> String| value.map_or("-".to_owned(), show);
-    let mut rows = Vec::new();
-    let mut add = |name: String, size: usize, who: String, of: &dyn Fn(Figure) -> Option<f64>| {
-        let figures = FIGURES.iter().map(|&(_, figure, show)| cell(of(figure), show));
-        rows.push([name, who, size.to_string()].into_iter().chain(figures).collect());
+    let row = |head: [String; 3], of: &dyn Fn(Figure) -> Option<f64>, flags: [String; 2]| {
+        let figures = FIGURES.map(|(_, figure, show)| of(figure).map_or("-".to_owned(), show));
+        [&head[..], &figures, &flags].concat()
     };
-    for case in &results.cases {
-        let segments = case.case.segments();
-        let name = format!("log, {}, {segments}", case.case.mode);
-        add(name, case.case.size, who(&case.case), &|figure| case.median(figure));
-        if case.rounds.iter().any(|round| round.by_hand.is_some()) {
-            let name = format!("by hand, {}, {segments}", case.case.mode);
-            add(name, case.case.size, who(&case.case), &|figure| case.hand_median(figure));
+    let mut rows = Vec::new();
+    for result in &results.cases {
+        let case = &result.case;
+        let head = |name: &str| {
+            [
+                format!("{name}, {}, {}", case.mode, case.segments()),
+                who(case),
+                case.size.to_string(),
+            ]
+        };
+        let flags = [outgrown(result), explained(result.rounds.iter().map(|it| it.unexplained))];
+        rows.push(row(head("log"), &|figure| result.median(figure), flags));
+        let by_hand = || result.rounds.iter().filter_map(|round| round.by_hand.as_ref());
+        if by_hand().next().is_some() {
+            let flags = ["-".to_owned(), explained(by_hand().map(|it| it.unexplained))];
+            rows.push(row(head("by hand"), &|figure| result.hand_median(figure), flags));
         }
     }
     for raw in &results.baselines {
         let at_once = format!("{} at once", Count(raw.baseline.outstanding() as f64));
         let name = format!("limit: {}", raw.baseline.name());
-        add(name, raw.baseline.size(), at_once, &|figure| raw.median(figure));
+        let head = [name, at_once, raw.baseline.size().to_string()];
+        let flags = ["-".to_owned(), explained(raw.rounds.iter().map(|round| round.1))];
+        rows.push(row(head, &|figure| raw.median(figure), flags));
     }
     let heading = ["", "appenders", "bytes"].into_iter().chain(FIGURES.map(|(name, ..)| name));
-    Table { heading: heading.map(str::to_owned).collect(), rows }
-}
-
-fn count(value: f64) -> String {
-    Count(value).to_string()
-}
-
-fn micros(value: f64) -> String {
-    Micros(value).to_string()
+    let heading = heading.chain(["outgrown", "explained"]);
+    Table::new(heading, rows)
 }
 
 fn percent(share: f64) -> String {
