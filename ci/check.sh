@@ -1,18 +1,63 @@
 #!/usr/bin/env bash
-# Format, lints and documentation for every set of features that changes the build, lints for macOS,
-# and the lock files of the packages outside of this workspace.
+# Static checks: format, clippy and documentation for each set of features, linters for scripts,
+# and the files that only long runs use.
 set -euo pipefail
 cd "$(dirname "$0")/.."
+linters=$PWD/target/linters
+PATH=$PATH:$linters/python/bin:$linters/actionlint/bin
 
 say() { printf '\n== %s\n' "$*"; }
+
+install_linter() {
+    local dir
+    case $1 in
+        shellcheck) dir=$(ci/debian-packages.sh shellcheck shellcheck) && PATH=$PATH:$dir/usr/bin ;;
+        ruff | mypy) python3 -m venv "$linters/python" && "$linters/python/bin/pip" install -q "$1" ;;
+        actionlint) micromamba create -qy -p "$linters/actionlint" -c conda-forge actionlint ;;
+    esac
+}
+
+# lint 'LINTER [OPTION...]' PATHSPEC...: lints the matching files, and installs the linter if needed.
+lint() {
+    local command file files=()
+    read -ra command <<<"$1"
+    say "$1"
+    shift
+    while IFS= read -r -d '' file; do
+        [ ! -e "$file" ] || files+=("$file")
+    done < <(git ls-files -z --cached --others --exclude-standard -- "$@")
+    if [ ${#files[@]} -eq 0 ]; then
+        echo "no files to check"
+    elif command -v "${command[0]}" >/dev/null || install_linter "${command[0]}"; then
+        "${command[@]}" "${files[@]}"
+    else
+        echo "SKIPPED ${command[0]}: it is not on the PATH and could not be installed"
+    fi
+}
 
 say "format"
 cargo fmt --all --check
 
+# These files are older than the linters.
+exempt=(':!ci/cross-check.sh' ':!scripts/dashboard/check.py'
+    ':!scripts/'{datawal-suite,file-systems,old-kernels,other-targets,power-cuts,sanitize}.sh)
+lint shellcheck '*.sh' .ci/run "${exempt[@]}"
+lint 'ruff check --no-cache' '*.py' "${exempt[@]}"
+lint 'mypy --strict --cache-dir target/mypy' '*.py' ':!tests' ':!*/test_*.py' "${exempt[@]}"
+lint actionlint '.github/workflows/*.yml'
+
+say "the mutation patches apply"
+git apply --check scripts/mutations/*.patch
+
+# These packages are workspaces of their own, and their scripts build them with --locked.
+for package in fuzz scripts/datawal-import scripts/power-cuts; do
+    say "lock file of $package"
+    cargo metadata --locked --format-version 1 --manifest-path "$package/Cargo.toml" >/dev/null
+done
+
 for features in "" "--all-features" "--no-default-features"; do
     say "clippy ${features:-(default features)}"
-    # shellcheck disable=SC2086  # one word or none
-    cargo clippy --locked --all-targets $features -- -D warnings
+    cargo clippy --locked --all-targets ${features:+"$features"} -- -D warnings
 done
 
 # Nothing is linked or run, so the C code of dependencies need not be compiled.
@@ -28,9 +73,3 @@ fi
 say "documentation"
 RUSTDOCFLAGS="-D warnings" cargo doc --locked --no-deps --all-features
 RUSTDOCFLAGS="-D warnings" cargo doc --locked --no-deps
-
-# Workspaces of their own, which are built by hand only, with --locked.
-for apart in fuzz scripts/datawal-import scripts/power-cuts; do
-    say "lock file of $apart"
-    cargo metadata --locked --format-version 1 --manifest-path "$apart/Cargo.toml" >/dev/null
-done

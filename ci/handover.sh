@@ -8,11 +8,10 @@ cd "$(dirname "$0")/.."
 target="${CARGO_TARGET_DIR:-target}"
 export RUST_BACKTRACE="${RUST_BACKTRACE:-0}"
 
-# Slower to build than a debug build, and much faster to run.
 run_tests() {
     local said=$target/model-$1.txt
     mkdir -p "$target"
-    CARGO_PROFILE_DEV_OPT_LEVEL=1 CARGO_TARGET_DIR="$target/model" RINGWAL_MODEL=$1 \
+    CARGO_TARGET_DIR="$target/model" RINGWAL_MODEL=$1 \
         RUSTFLAGS="${RUSTFLAGS:-} --cfg ringwal_model" \
         cargo test --locked --lib handover 2>&1 | tee "$said" || return 1
     grep -qE '^test result: ok\. [1-9]' "$said" || { echo "no test ran" >&2; return 1; }

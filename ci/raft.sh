@@ -11,7 +11,8 @@ say "clippy and documentation"
 cargo clippy "${members[@]}" --all-targets -- -D warnings
 RUSTDOCFLAGS="-D warnings" cargo doc --locked --no-deps -p ringwal-openraft
 say "tests"
-cargo test "${members[@]}"
+# Optimizing openraft would take longer than these tests do.
+cargo test --profile dev "${members[@]}"
 say "three processes that are killed"
 # The tests have built it. `cargo run` would build it again, without their features.
 "${CARGO_TARGET_DIR:-target}/debug/ringwal-raft-kv" torture --seconds "${1:-60}"

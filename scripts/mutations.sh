@@ -1,99 +1,146 @@
 #!/usr/bin/env bash
-# Deliberate bugs, one at a time: some test has to catch each. One build has all bugs, and a name
-# switches one on. Prints a table: the first test file that catches each bug, and after how many
-# seconds; with ALL=1 it goes on and counts the tests of all files.
-# `scripts/mutations.sh NAME...` tries only these bugs. A name begins with the part whose tests have
-# to catch it (`tests_of` below); those of no part are the engine's and the key-value log's.
+# Mutation testing: switches on one deliberate bug at a time, and fails unless a test catches it.
+# Prints the first test that catches each bug; with ALL=1 it counts all of them.
+#
+#   scripts/mutations.sh [NAME...]     without NAME, all mutations
+#
+# A mutation is a hook, `mutated("name")`, in the source or in a patch in scripts/mutations/. The
+# script applies all patches to a copy of the source, so one build serves every mutation. The prefix
+# of a name (kv_, streams_, datawal_, handover_, openraft_) selects the tests to run.
 set -euo pipefail
 shopt -s inherit_errexit
 cd "$(dirname "$0")/.."
-export CARGO_TARGET_DIR="${CARGO_TARGET_DIR:-target}/mutations"
-export RUSTFLAGS="${RUSTFLAGS:-} --cfg ringwal_mutations"
-export RUST_BACKTRACE=0 RINGWAL_SIM_SECONDS="${RINGWAL_SIM_SECONDS:-10}"
+CARGO_TARGET_DIR=$(realpath -m "${CARGO_TARGET_DIR:-target}/mutations")
+export CARGO_TARGET_DIR CARGO_INCREMENTAL=0 RUSTFLAGS="${RUSTFLAGS:-} --cfg ringwal_mutations"
+export RUST_BACKTRACE=0 RUST_TEST_THREADS=${RUST_TEST_THREADS:-6}
+export PROPTEST_RNG_SEED=${PROPTEST_RNG_SEED:-1} RINGWAL_SIM_SEEDS=${RINGWAL_SIM_SEEDS:-3000}
 # Some bugs of the hand-over show in one of several thousand schedules.
-export RINGWAL_SHUTTLE_ITERATIONS="${RINGWAL_SHUTTLE_ITERATIONS:-50000}"
+export RINGWAL_SHUTTLE_ITERATIONS=${RINGWAL_SHUTTLE_ITERATIONS:-50000}
+# A mutation can make a test hang. A binary that runs this long counts as failed.
+seconds_max=300
 
-known=$(grep -rhoE 'mutated\("[a-z_]+"\)' src integrations/*/src | cut -d'"' -f2 | sort -u |
-    grep -vx name)
+scratch=$(mktemp -d)
+running=""
+trap '[ -z "$running" ] || kill "$running" 2>/dev/null; rm -rf "$scratch"' EXIT
+
+mkdir -p "$scratch/source" "$CARGO_TARGET_DIR"
+git ls-files -z --cached --others --exclude-standard |
+    tar -c --null --ignore-failed-read -T - | tar -xm -C "$scratch/source"
+(cd "$scratch/source" && git apply scripts/mutations/*.patch)
+# Keep an identical copy, so that cargo does not rebuild it.
+if ! diff -rq "$scratch/source" "$CARGO_TARGET_DIR/source" >/dev/null 2>&1; then
+    rm -rf "$CARGO_TARGET_DIR/source"
+    mv "$scratch/source" "$CARGO_TARGET_DIR/source"
+fi
+cd "$CARGO_TARGET_DIR/source"
+
+known=$(grep -rhoE 'mutated\("[a-z_]+"\)' src integrations/*/src | cut -d'"' -f2 | sort -u)
 mutations=("$@")
 [ ${#mutations[@]} -gt 0 ] || mapfile -t mutations <<<"$known"
 for mutation in "${mutations[@]}"; do
-    grep -qx "$mutation" <<<"$known" || { echo "there is no mutation $mutation" >&2; exit 2; }
+    grep -qxF -- "$mutation" <<<"$known" && continue
+    echo "there is no mutation '$mutation'; the mutations are: ${known//$'\n'/ }" >&2
+    exit 2
 done
 
-# The part that a mutation is in.
 part_of() {
     case $1 in
-        handover_* | datawal_* | streams_* | openraft_*) echo "${1%%_*}" ;;
+        kv_* | streams_* | datawal_* | handover_* | openraft_*) echo "${1%%_*}" ;;
         *) echo engine ;;
     esac
 }
 
-# Builds tests with these arguments, and prints their programs.
-build() {
-    # Slower to build than a debug build, and much faster to run.
-    CARGO_PROFILE_DEV_OPT_LEVEL=1 cargo test --no-run --message-format=json "$@" |
-        sed -n 's/.*"executable":"\([^"]*\)".*/\1/p'
+# binary CARGO_ARGUMENT...: builds one test binary and prints its path.
+binary() {
+    cargo test --locked --no-run --message-format=json-render-diagnostics "$@" |
+        sed -n 's/.*"test":true.*"executable":"\([^"]*\)".*/\1/p'
 }
 
-# Builds the tests of a part, and prints their programs.
-tests_of() {
-    local checker
+# suite TARGET [FILTER...]: prints a line with the binary of a test target and its filters.
+suite() {
+    local target=--test=$1 path
+    [ "$1" != lib ] || target=--lib
+    path=$(binary --features sim,datawal "$target")
+    (IFS=$'\t' && echo "$path${2:+$'\t'}${*:2}")
+}
+
+# Prints the suites of a part, quickest first.
+suites_of() {
+    local checker path
     case $1 in
         handover)
             for checker in loom shuttle; do
-                CARGO_TARGET_DIR="$CARGO_TARGET_DIR/$checker" RINGWAL_MODEL=$checker \
-                    RUSTFLAGS="$RUSTFLAGS --cfg ringwal_model" build --lib
+                path=$(CARGO_TARGET_DIR="$CARGO_TARGET_DIR/$checker" RINGWAL_MODEL=$checker \
+                    RUSTFLAGS="$RUSTFLAGS --cfg ringwal_model" binary --lib)
+                echo "$path"$'\t'handover
             done
             ;;
-        datawal) build --features sim,datawal --test datawal ;;
-        streams) build --features sim,datawal --lib --test stream_simulation --test stream_log ;;
-        openraft) build -p ringwal-openraft --test suite ;;
+        openraft) binary --profile dev -p ringwal-openraft --test suite ;;
+        datawal) suite facades datawal:: ;;
+        streams) for target in lib facades simulation; do suite "$target" streams::; done ;;
+        kv)
+            for target in lib facades simulation; do suite "$target" kv::; done
+            suites_of engine
+            ;;
         engine)
-            build --features sim,datawal --lib --test simulation --test kv_simulation --test kv \
-                --test edges --test fork --test limits --test pauses --test told --test wakeups
+            suite fork
+            suite log damage_reports:: edge_cases:: idle_watermark:: kind::
+            suite lib
+            suite simulation
+            suite limits
+            suite facades kv::
             ;;
     esac
 }
 
-log=$(mktemp)
-trap 'rm -f "$log"' EXIT
+# run_suite MUTATION BINARY [FILTER...]: appends the tests that fail to `caught`.
+run_suite() {
+    local log=$scratch/log status=0 failed
+    mkdir "$scratch/tmp"
+    : >"$log"
+    TMPDIR=$scratch/tmp RINGWAL_MUTATION=$1 timeout "$seconds_max" "${@:2}" >"$log" 2>&1 &
+    running=$!
+    while kill -0 "$running" 2>/dev/null; do
+        [ -n "${ALL:-}" ] || ! grep -qa '^test .* FAILED$' "$log" || kill "$running" 2>/dev/null || true
+        sleep 0.1
+    done
+    wait "$running" || status=$?
+    running=""
+    mapfile -t failed < <(sed -n 's/^test \(.*\) \.\.\. FAILED$/\1/p' "$log")
+    if [ ${#failed[@]} -gt 0 ]; then
+        caught+=("${failed[@]}")
+    elif [ "$status" -eq 124 ]; then
+        caught+=("a hang in $(sed -n 's/^test \(.*\) has been running for over .*/\1/p' "$log" | head -1)")
+    elif [ "$status" -ne 0 ]; then
+        caught+=("a crash of ${2##*/}")
+    fi
+    # The children of a killed test can take a moment to end.
+    until rm -rf "$scratch/tmp" 2>/dev/null; do sleep 0.1; done
+}
 
-# Runs the tests of a part with a mutation, or with none; `caught` lists those that fail. A mutation
-# may make a test wait for ever; that test is ended, and listed.
+# try MUTATION PART: sets `caught` to the tests that fail.
 try() {
+    local lines line words
     caught=()
-    local program status filter asked
-    mapfile -t asked <<<"${programs[$2]}"
-    for program in "${asked[@]}"; do
-        status=0 filter=""
-        # Of the library's own tests, those of the part.
-        [[ ${program##*/} != ringwal-* || $2 == engine ]] || filter=$2
-        RINGWAL_MUTATION=$1 timeout 450 "$program" $filter >"$log" 2>&1 || status=$?
-        mapfile -t -O ${#caught[@]} caught < <(
-            sed -n 's/^test \(.*\) \.\.\. FAILED$/\1/p' "$log" | sort -u
-        )
-        if [ "$status" -eq 124 ]; then
-            caught+=("a test that never ends: $(sed -n \
-                's/^test \(.*\) has been running for over .*/\1/p' "$log" | head -1)")
-        elif [ "$status" -ne 0 ] && [ ${#caught[@]} -eq 0 ]; then
-            caught+=("the tests of $(basename "$program"), which die of it")
-        fi
+    mapfile -t lines <<<"${suites[$2]}"
+    for line in "${lines[@]}"; do
+        IFS=$'\t' read -ra words <<<"$line"
+        run_suite "$1" "${words[@]}"
         [ -n "${ALL:-}" ] || [ ${#caught[@]} -eq 0 ] || return 0
     done
 }
 
-started=$SECONDS
-declare -A programs
+declare -A suites
 for part in $(for mutation in "${mutations[@]}"; do part_of "$mutation"; done | sort -u); do
-    programs[$part]=$(tests_of "$part")
+    suites[$part]=$(suites_of "$part")
     try none "$part"
     if [ ${#caught[@]} -gt 0 ]; then
         echo "these tests fail without any mutation: ${caught[*]}" >&2
         exit 2
     fi
 done
-echo "built, and tried without any, in $((SECONDS - started)) s"
+echo "built and passed without a mutation in $SECONDS s"
+
 survived=0
 printf '%-34s %7s  %s\n' mutation seconds "caught by"
 for mutation in "${mutations[@]}"; do
@@ -102,10 +149,6 @@ for mutation in "${mutations[@]}"; do
     by="${caught[0]:-SURVIVED}"
     [ ${#caught[@]} -gt 0 ] || survived=$((survived + 1))
     [ ${#caught[@]} -lt 2 ] || by="$by, and $((${#caught[@]} - 1)) more"
-    # Show whether the random lives catch it, too: they do not depend on the code's structure.
-    for test in "${caught[@]}"; do
-        case $test in random_lives* | a_fault_at* | lives_*) by="$by [simulation]" && break ;; esac
-    done
     printf '%-34s %7d  %s\n' "$mutation" $((SECONDS - started)) "$by"
 done
 echo "${#mutations[@]} mutations, $survived survived"

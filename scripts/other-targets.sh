@@ -100,7 +100,7 @@ run_tests() {
     env "CARGO_TARGET_${name}_LINKER=$linker" "CARGO_TARGET_${name}_RUSTFLAGS=$flags" \
         ${runner:+"CARGO_TARGET_${name}_RUNNER=$runner"} \
         cargo test --locked -Zbuild-std --target "$target" --no-fail-fast \
-        --config "profile.dev.opt-level=$level" --config profile.dev.build-override.opt-level=0 \
+        --config "profile.test.opt-level=$level" --config profile.test.build-override.opt-level=0 \
         --features "$features" "$@" >>"$said" 2>&1 || broken=1
 }
 broken=0

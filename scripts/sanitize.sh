@@ -18,7 +18,7 @@ run() { # sanitizer, then arguments of cargo
     fi
     if RUSTFLAGS="-Zsanitizer=$sanitizer" RUST_BACKTRACE=0 \
         CARGO_TARGET_DIR="${CARGO_TARGET_DIR:-target}/sanitize/$sanitizer" \
-        cargo "+$nightly" test --quiet --target "$host" "$@"; then
+        cargo "+$nightly" test --profile dev --quiet --target "$host" "$@"; then
         echo "== $sanitizer sanitizer: nothing found, $((SECONDS - started)) s"
     else
         echo "== $sanitizer sanitizer: FAILED after $((SECONDS - started)) s"

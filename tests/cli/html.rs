@@ -8,7 +8,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use crate::command::{assert_exit, run, stderr};
+use crate::command::{assert_exit, memory_dir, run, stderr};
 use serde_json::{Value, json};
 use tempfile::TempDir;
 
@@ -40,7 +40,7 @@ struct Page {
 impl Page {
     /// Runs a command that writes a page.
     fn of(args: &[&str]) -> Page {
-        let parent = tempfile::tempdir().unwrap();
+        let parent = memory_dir();
         let path = parent.path().join(format!("{NAME}.html"));
         let dir = parent.path().join("measured");
         fs::create_dir(&dir).unwrap();
@@ -197,7 +197,7 @@ fn compare(first: &Path, second: &Path, html: &Path) -> std::process::Output {
 
 #[test]
 fn two_runs_are_compared_and_noise_is_called_noise() {
-    let parent = tempfile::tempdir().unwrap();
+    let parent = memory_dir();
     let file = |name: &str| parent.path().join(name);
     let one = results(1.0);
     fs::write(file("one.json"), one.to_string()).unwrap();
@@ -213,7 +213,7 @@ fn two_runs_are_compared_and_noise_is_called_noise() {
         let text = String::from_utf8(output.stdout).unwrap();
         assert!(text.contains(words) && text.contains("would differ by chance"), "{text}");
         assert_eq!(text.contains("higher\n"), !same, "{text}");
-        let page = Page::read(tempfile::tempdir().unwrap(), html);
+        let page = Page::read(memory_dir(), html);
         page.assert_sound();
         assert_eq!(page.data["first"], one);
     }
@@ -227,7 +227,7 @@ fn two_runs_are_compared_and_noise_is_called_noise() {
 
 #[test]
 fn the_page_of_a_benchmark_and_a_comparison_show_the_warnings_of_the_terminal() {
-    let dir = tempfile::tempdir().unwrap();
+    let dir = memory_dir();
     let (json, html) = (dir.path().join("run.json"), dir.path().join("run.html"));
     // A single batch is larger than the prepared space.
     let args = "bench --secs 0.001 --rounds 1 --floors false --threads 1 --size 1000 --mode batch \
@@ -249,7 +249,7 @@ fn the_page_of_a_benchmark_and_a_comparison_show_the_warnings_of_the_terminal() 
 
 #[test]
 fn a_comparison_names_the_run_and_the_case_of_each_warning() {
-    let dir = tempfile::tempdir().unwrap();
+    let dir = memory_dir();
     let [first, second, html] = ["a.json", "b.json", "c.html"].map(|name| dir.path().join(name));
     let (mut outgrown, mut unexplained) = (results(1.0), results(1.0));
     outgrown["cases"][1]["rounds"][2]["outgrown"] = json!(true);

@@ -6,7 +6,7 @@ use std::fs;
 use std::path::PathBuf;
 use std::process::{Command, Output, Stdio};
 
-use crate::command::{BACKENDS, assert_exit, stderr};
+use crate::command::{BACKENDS, assert_exit, memory_dir, stderr};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use tempfile::TempDir;
@@ -22,7 +22,7 @@ struct Soak {
 
 impl Soak {
     fn new() -> Soak {
-        Soak { dir: tempfile::tempdir().unwrap() }
+        Soak { dir: memory_dir() }
     }
 
     fn path(&self, name: &str) -> PathBuf {
