@@ -8,33 +8,10 @@ cd "$(dirname "$0")/.."
 cores=$(getconf _NPROCESSORS_ONLN 2>/dev/null || echo 2)
 export RUST_TEST_THREADS=${RUST_TEST_THREADS:-$((cores + 4))}
 
-cargo_test=(cargo test --locked --all-features --no-fail-fast)
-output=$(mktemp) background_output=$(mktemp) status=0
-trap 'rm -f "$output" "$background_output"' EXIT
-
-if [ $# -gt 0 ]; then
-    "${cargo_test[@]}" "$@" 2>&1 | tee "$output" || status=$?
-else
-    "${cargo_test[@]}" --no-run
-    # Cargo runs one binary at a time. Those that need only the CPU run while the others wait.
-    cpu_bound=() disk_bound=(--lib --bins --examples)
-    for main in tests/*/main.rs; do
-        name=$(basename "${main%/*}")
-        case $name in
-            damage | format | simulation) cpu_bound+=(--test "$name") ;;
-            *) disk_bound+=(--test "$name") ;;
-        esac
-    done
-    set -m
-    nice "${cargo_test[@]}" "${cpu_bound[@]}" </dev/null >"$background_output" 2>&1 &
-    background=$!
-    set +m
-    trap 'kill -- "-$background" 2>/dev/null; exit 130' INT TERM
-    "${cargo_test[@]}" "${disk_bound[@]}" 2>&1 | tee "$output" || status=$?
-    "${cargo_test[@]}" --doc 2>&1 | tee -a "$output" || status=$?
-    wait "$background" || status=$?
-    tee -a "$output" <"$background_output"
-fi
+output=$(mktemp)
+trap 'rm -f "$output"' EXIT
+status=0
+cargo test --locked --all-features --no-fail-fast "$@" 2>&1 | tee "$output" || status=$?
 
 printf '\n== summary\n'
 grep -ao 'SKIPPED .*' "$output" | sort -u || true
