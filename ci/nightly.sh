@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
-# The long runs: fresh seeds, power cuts, mutations, sanitizers and fuzzing. All steps take about
-# three hours on two cores. `ci/nightly.sh STEP...` runs only some.
+# The long runs: fresh seeds, power cuts, mutations, sanitizers and fuzzing. Together they take
+# hours. `ci/nightly.sh STEP...` runs only some.
 # A step that this machine cannot run prints SKIPPED, and a failed step does not stop the others.
 set -euo pipefail
 cd "$(dirname "$0")/.."

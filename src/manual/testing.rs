@@ -21,8 +21,8 @@
 //!
 //! # How to repeat it
 //!
-//! `ci/test.sh` runs all tests, which must pass before a merge. Most random tests print the command
-//! that repeats a failure. For longer runs, by hand:
+//! `ci/test.sh` runs all tests with fixed seeds. `ci/nightly.sh` runs the long ones. Most random
+//! tests print the command that repeats a failure. To run one of the long ones:
 //!
 //! - `RINGWAL_SIM_SECONDS=3600 cargo test --release --features sim --test simulation`: random lives
 //!   of logs on a simulated disk, for an hour.
@@ -41,7 +41,7 @@
 //! - `scripts/datawal-import.sh`: imports of directories that the crate datawal wrote, torn and
 //!   damaged; every record, key and value is compared.
 //!
-//! `CONTRIBUTING.md` lists how long each takes.
+//! `CONTRIBUTING.md` describes the test binaries and the merge gate.
 //!
 //! # Long runs
 //!
