@@ -20,6 +20,7 @@ export RINGWAL_SHUTTLE_ITERATIONS=${RINGWAL_SHUTTLE_ITERATIONS:-50000}
 seconds_max=300
 
 scratch=$(mktemp -d)
+chmod 755 "$scratch" # some tests switch to another user
 running=""
 trap '[ -z "$running" ] || kill "$running" 2>/dev/null; rm -rf "$scratch"' EXIT
 
