@@ -65,7 +65,7 @@ suite() {
     (IFS=$'\t' && echo "$path${2:+$'\t'}${*:2}")
 }
 
-# Prints the suites of a part, quickest first.
+# Prints the suites of a part, in the order in which they run.
 suites_of() {
     local checker path
     case $1 in
@@ -84,9 +84,9 @@ suites_of() {
             suites_of engine
             ;;
         engine)
+            suite lib
             suite fork
             suite log damage_reports:: edge_cases:: idle_watermark:: kind::
-            suite lib
             suite simulation
             suite limits
             suite facades kv::
