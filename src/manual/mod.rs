@@ -1,18 +1,30 @@
-//! The manual, in chapters. The page of [`format`](mod@crate::format) describes the bytes on disk.
+//! The manual. The [`format`](mod@crate::format) module describes the bytes on disk.
 
-pub mod backends;
-pub mod backup;
-pub mod command;
-pub mod damage;
-pub mod durability;
-pub mod kv;
-pub mod monitoring;
-pub mod platforms;
-pub mod recovery;
-pub mod replication;
-pub mod salvage;
-pub mod soak;
-pub mod streams;
-pub mod tasks;
-pub mod testing;
-pub mod tuning;
+/// Declares one module for each Markdown page in `docs/`.
+macro_rules! pages {
+    ($($name:ident: $file:literal,)*) => {$(
+        pub mod $name {
+            #![doc = include_str!(concat!("../../docs/", $file))]
+        }
+    )*};
+}
+
+pages! {
+    backends: "backends.md",
+    backup: "backup.md",
+    command: "command.md",
+    damage: "damage.md",
+    durability: "durability.md",
+    kv: "kv.md",
+    monitoring: "monitoring.md",
+    platforms: "platforms.md",
+    promises: "promises.md",
+    recovery: "recovery.md",
+    replication: "replication.md",
+    salvage: "salvage.md",
+    soak: "soak.md",
+    streams: "streams.md",
+    tasks: "tasks.md",
+    testing: "testing.md",
+    tuning: "tuning.md",
+}
