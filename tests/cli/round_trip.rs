@@ -278,9 +278,7 @@ fn the_exit_codes_are_the_same_in_the_help_and_in_the_manual() {
     let help = String::from_utf8(help.stdout).unwrap();
     let table: Vec<_> = help.lines().skip_while(|line| !line.starts_with("Exit codes")).collect();
     assert!(table.len() > 7, "{help}");
-    let manual = include_str!("../../src/manual/command.rs");
-    let manual: String =
-        manual.lines().map(|line| line.trim_start_matches("//!").to_owned() + "\n").collect();
-    let table: String = table.iter().map(|line| format!(" {line}\n")).collect();
+    let manual = include_str!("../../docs/command.md");
+    let table = table.join("\n");
     assert!(manual.contains(&table), "{table}");
 }

@@ -269,14 +269,14 @@ mod tests {
 
     #[test]
     fn the_manual_lists_every_name_with_its_meaning() {
-        let chapter = include_str!("../../manual/monitoring.rs");
+        let chapter = include_str!("../../../docs/monitoring.md");
         let listed: Vec<_> = chapter.lines().filter(|line| line.contains("| `ringwal_")).collect();
         let counters = COUNTERS.iter().map(|it| (it.name, it.meaning));
         let gauges = GAUGES.iter().map(|it| (it.name, it.meaning));
         let histograms = HISTOGRAMS.iter().map(|(it, _)| (it.name, it.meaning));
         let all = counters.chain(gauges).chain(histograms);
         let expected: Vec<_> =
-            all.map(|(name, meaning)| format!("//! | `{name}` | {meaning} |")).collect();
+            all.map(|(name, meaning)| format!("| `{name}` | {meaning} |")).collect();
         assert_eq!(listed, expected);
         assert!(COUNTERS.iter().all(|it| it.name.ends_with("_total")));
     }

@@ -73,7 +73,7 @@ fn every_field_of_the_json_is_in_the_manual() {
     ] {
         found.push(json(&run(&[args, &["--json"]].concat(), &dir)));
     }
-    let manual = include_str!("../../../src/manual/command.rs");
+    let manual = include_str!("../../../docs/command.md");
     let is_name = |c: char| c.is_alphanumeric() || c == '_';
     let words: BTreeSet<&str> = manual.split(|c| !is_name(c)).collect();
     let mut fields = BTreeSet::new();
