@@ -2,6 +2,7 @@
 
 use std::fmt;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
 use crate::seq::Seq;
 
@@ -35,6 +36,8 @@ pub struct Corruption {
     pub kind: CorruptionKind,
     /// What proves that the records had been acknowledged.
     pub witness: Witness,
+    /// Replaces the general advice in the message. A thin pointer keeps `Error` small.
+    pub(crate) remedy: Option<Arc<String>>,
 }
 
 impl Corruption {
@@ -47,7 +50,7 @@ impl Corruption {
         witness: Witness,
     ) -> Corruption {
         let path = path.as_ref().to_path_buf();
-        Corruption { path, offset, first_seq, last_seq, kind, witness }
+        Corruption { path, offset, first_seq, last_seq, kind, witness, remedy: None }
     }
 }
 
@@ -125,6 +128,9 @@ impl fmt::Display for Corruption {
         match self.kind {
             CorruptionKind::SegmentMissing => write!(f, "{kind} {}", self.path.display())?,
             _ => write!(f, "{kind}: {} at byte {}", self.path.display(), self.offset)?,
+        }
+        if let Some(remedy) = &self.remedy {
+            return write!(f, "; {remedy}");
         }
         write!(
             f,
