@@ -10,7 +10,7 @@ use ringwal::io::Strategy;
 use ringwal::replication::ShardId;
 use ringwal::{BackendKind, Blocks, Builder, Durability, Log, RecoveryPolicy};
 
-use crate::options::parse::{parse_bytes, parse_size};
+use crate::options::parse::{MICROSECOND, parse_bytes, parse_size, parse_whole};
 
 /// The engine options, for the commands that open a log for writing.
 #[derive(Debug, Default, clap::Args)]
@@ -44,7 +44,8 @@ pub(crate) struct EngineArgs {
     #[arg(long, value_name = "N")]
     batch_records: Option<usize>,
     /// How long a batch may wait for more records, in microseconds; 0 never waits.
-    #[arg(long, value_name = "MICROS")]
+    #[arg(long, value_name = "MICROS",
+          value_parser = |text: &str| parse_whole(text, MICROSECOND, 0..=u64::MAX))]
     batch_delay_us: Option<u64>,
     /// Let a small batch wait for appenders that are expected back, no longer than a flush takes.
     #[arg(long, value_name = "BOOL", action = clap::ArgAction::Set)]

@@ -4,7 +4,7 @@ use std::ops::RangeInclusive;
 
 use ringwal::{Builder, Reader, Record, Result, Seq};
 
-use crate::util::time::parse_time;
+use crate::options::parse::parse_time;
 
 /// The options that choose records.
 #[derive(Debug, clap::Args)]

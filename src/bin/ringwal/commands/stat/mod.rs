@@ -13,6 +13,7 @@ use ringwal::streams::StreamsStats;
 use ringwal::{Error, Log};
 
 use crate::options::log_dir::{log_dir, require_log, writer_of};
+use crate::options::parse::{SECOND, parse_duration};
 use crate::output::exit::Failure;
 use crate::output::stdio::print;
 
@@ -59,8 +60,7 @@ pub(crate) struct StatArgs {
 
 /// An interval of at least a tenth of a second.
 fn parse_seconds(text: &str) -> Result<Duration, String> {
-    let seconds = text.parse().ok().filter(|seconds| (0.1..=86_400.0).contains(seconds));
-    seconds.map(Duration::from_secs_f64).ok_or_else(|| "expected 0.1 to 86400 seconds".to_owned())
+    parse_duration(text, SECOND, Duration::from_millis(100)..=Duration::from_hours(24))
 }
 
 /// Runs the command.
