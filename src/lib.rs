@@ -1,10 +1,8 @@
-//! ringwal is a write-ahead log engine. Many threads append records, and an append returns its
-//! sequence number once that record and every record before it survive a loss of power.
+//! An embedded write-ahead log. An append returns its sequence number once the record and all
+//! earlier records survive power loss.
 //!
-//! Threads that append at the same time share one write and one sync (group commit). Usually one of
-//! them, the leader, commits the batch with blocking calls. One ring thread per log commits all
-//! other batches through io_uring. Where io_uring is refused, the backend on `std::fs` gives the
-//! same guarantee.
+//! Concurrent appends from threads or async tasks share one write and one sync (group commit). The
+//! log uses io_uring where it is available and `std::fs` elsewhere, with the same guarantee.
 //!
 //! ```
 //! use ringwal::Log;
@@ -22,23 +20,25 @@
 //! # Ok::<(), Box<dyn std::error::Error>>(())
 //! ```
 //!
-//! Start at [`Log`], at [`wal`] for events that may arrive twice, at [`kv`] for keys and values, or
-//! at [`streams`] for many logs in one. The [`manual`] explains acknowledgements, recovery and
-//! tuning; [`format`](mod@format) describes the bytes on disk.
+//! [`Log`] stores byte records. Built on it are an event log with deduplication ([`wal`]), a
+//! key-value store ([`kv`]), and [`streams`], which keep many logs in one.
+//!
+//! [Getting started](manual::getting_started) builds a small service. The rest of the [`manual`]
+//! covers durability, recovery and tuning, and [`format`](mod@format) specifies the files.
 //!
 //! # Features
 //!
 //! - `uring` (default): the io_uring backend, on Linux.
-//! - `stream`: a [`Tail`] is a `futures_core::Stream`.
-//! - `tracing`: events for the crate `tracing`: opening, rotations, slow commits, failures.
-//! - `metrics`: counters, gauges and histograms for the crate `metrics`.
-//! - `sim`: a simulated disk, for tests of power cuts and failing I/O.
+//! - `stream`: implements `futures_core::Stream` for [`Tail`].
+//! - `tracing`: emits `tracing` events for opens, rotations, slow commits and failures.
+//! - `metrics`: exports counters, gauges and histograms through the `metrics` crate.
+//! - `sim`: a simulated disk, for testing power cuts and I/O errors.
 //! - `datawal`: `ringwal::datawal`, a drop-in replacement for the crate datawal 0.1.
-//! - `cli`: the command `ringwal`.
-//! - `internals`: for this crate's own tools, and unstable. It makes the module `io` and the
-//!   low-level parts of [`format`](mod@format) public.
+//! - `cli`: the `ringwal` command.
+//! - `internals`: unstable, for this crate's own tools. Exposes the `io` module and the low-level
+//!   parts of [`format`](mod@format).
 
-// Each item tells on docs.rs which feature it needs.
+// Labels each item on docs.rs with the feature that it needs.
 #![cfg_attr(docsrs, feature(doc_cfg))]
 
 /// Reports a skipped test by name. It bypasses the harness, which hides what passing tests print.

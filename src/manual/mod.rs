@@ -1,10 +1,21 @@
-//! The manual. The [`format`](mod@crate::format) module describes the bytes on disk.
+//! The manual. Begin with [`getting_started`].
+//!
+//! These pages are the Markdown files in the repository's `docs/` directory. The
+//! [`format`](mod@crate::format) module specifies the bytes on disk.
 
-/// Declares one module for each Markdown page in `docs/`.
+/// Declares one module for each page.
+///
+/// A page defines its link labels as relative paths, for code hosts. `links.md` defines the same
+/// labels as rustdoc paths. It comes first, because Markdown uses a label's first definition.
 macro_rules! pages {
-    ($($name:ident: $file:literal,)*) => {$(
+    ($($(#[$attribute:meta])* $name:ident: $file:literal,)*) => {$(
+        $(#[$attribute])*
         pub mod $name {
-            #![doc = include_str!(concat!("../../docs/", $file))]
+            #![doc = concat!(
+                include_str!("links.md"),
+                "\n",
+                include_str!(concat!("../../docs/", $file)),
+            )]
         }
     )*};
 }
@@ -12,10 +23,17 @@ macro_rules! pages {
 pages! {
     backends: "backends.md",
     backup: "backup.md",
+    benchmarking: "benchmarking.md",
     command: "command.md",
     damage: "damage.md",
+    // Its example needs the feature.
+    #[cfg(any(not(doctest), feature = "datawal"))]
+    datawal: "datawal.md",
     durability: "durability.md",
+    events: "events.md",
+    getting_started: "getting-started.md",
     kv: "kv.md",
+    measurements: "measurements.md",
     monitoring: "monitoring.md",
     platforms: "platforms.md",
     promises: "promises.md",
