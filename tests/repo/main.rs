@@ -1,7 +1,8 @@
-//! Checks of the repository: house rules, the manual and the published package.
+//! Checks of the repository: the house rules, the documents and the package.
 
 #![allow(clippy::unwrap_used, reason = "test helpers may panic")]
 
+mod links;
 mod manual;
 mod package;
 mod tidy;

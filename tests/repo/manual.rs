@@ -1,4 +1,4 @@
-//! The manual names tests and scripts: they have to be there.
+//! Checks that the tests and scripts in the table of promises exist.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -10,7 +10,7 @@ fn root() -> &'static Path {
     Path::new(env!("CARGO_MANIFEST_DIR"))
 }
 
-/// The rows of the table of promises, cell by cell, without its head.
+/// The cells of each row in the table of promises, without the header.
 fn rows() -> Vec<Vec<String>> {
     let text = fs::read_to_string(root().join(PROMISES)).unwrap();
     let cells = |line: &str| line.split('|').map(|cell| cell.trim().to_owned()).collect();
@@ -41,12 +41,12 @@ fn tests() -> BTreeSet<String> {
     names
 }
 
-/// The functions of a file that have a test's attribute, also inside of `proptest!`.
+/// The test functions in a file, including those inside `proptest!`.
 fn tests_in(path: &PathBuf) -> Vec<String> {
     let text = fs::read_to_string(path).unwrap();
-    let behind = text.split("#[test]").skip(1);
+    let after = text.split("#[test]").skip(1);
     let name = |code: &str| Some(code.split_once("fn ")?.1.split_once('(')?.0.trim().to_owned());
-    behind.filter_map(name).collect()
+    after.filter_map(name).collect()
 }
 
 #[test]
@@ -58,7 +58,7 @@ fn every_test_and_script_in_the_table_of_promises_exists() {
                 Some(_) => root().join(&name).is_file(),
                 None => tests.contains(&name),
             };
-            assert!(exists, "promise {} is said to be held by {name}, which is not there", row[1]);
+            assert!(exists, "promise {} cites {name}, which does not exist", row[1]);
         }
     }
     assert!(!tests.contains("no_such_test"));
