@@ -18,6 +18,8 @@ const CALLS: &[(libc::c_long, &str)] = &[
     (libc::SYS_rename, "rename"),
     #[cfg(target_arch = "x86_64")]
     (libc::SYS_unlink, "unlink"),
+    #[cfg(not(any(target_arch = "riscv64", target_arch = "loongarch64")))]
+    (libc::SYS_renameat, "renameat"),
     (libc::SYS_renameat2, "renameat2"),
     (libc::SYS_unlinkat, "unlinkat"),
     (libc::SYS_ftruncate, "ftruncate"),

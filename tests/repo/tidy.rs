@@ -58,7 +58,7 @@ const UNSAFE_ISLANDS: [&str; 11] = [
     "src/buf.rs",
     "src/crc.rs",
     "src/io/uring/",
-    "src/sys.rs",
+    "src/sys",
     "tests/allocations/main.rs",
     "tests/cli/stdio/terminal.rs",
     "tests/fork/main.rs",
