@@ -29,7 +29,7 @@ impl SnapshotSource {
         }
     }
 
-    fn dir(&self) -> &Path {
+    pub(crate) fn dir(&self) -> &Path {
         match self {
             SnapshotSource::Open(pin) => pin.log().dir(),
             SnapshotSource::ReadOnly(reader) => reader.dir(),

@@ -71,7 +71,7 @@ pub(crate) struct EngineArgs {
     preallocate: PreallocateArg,
     /// Which log in the directory.
     #[arg(long, value_name = "N", default_value_t = 0)]
-    shard: u16,
+    pub(crate) shard: u16,
     /// How to handle a damaged tail: strict refuses to open the log, tolerate-tail cuts the tail
     /// off and reports it.
     #[arg(long, value_enum, default_value_t = RecoveryArg::Strict)]
