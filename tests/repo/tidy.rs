@@ -1,7 +1,7 @@
 //! The house rules, as tests: layering, sizes, comments, and constructs banned from the source.
 //!
-//! Each rule is a function from source text to complaints. Each is also run on a sample that
-//! breaks it, so that a rule that cannot fail is noticed.
+//! Each rule maps source text to a list of violations. Each also runs on a sample that breaks it,
+//! to prove that it can fail.
 //!
 //! The source is read as text: comments, strings and characters are blanked out first, so that
 //! words in them do not count as code.
@@ -45,13 +45,13 @@ const FACADE_MAY_USE: [&str; 9] =
     ["buf", "clock", "compaction", "error", "format", "mutation", "replication", "sync", "wakers"];
 /// Exceptions: a facade, and another module that it may use.
 const FACADE_EXCEPTIONS: [(&str, &str); 2] = [
-    // It hands on the names of segments, which are not the engine's to export.
+    // It re-exports segment names, which the engine does not export.
     ("src/wal/segment.rs", "segment"),
-    // It stands on the key-value log: its limits, and how it gives a complete thing its name.
+    // It shares the key-value store's limits and its rename-on-completion helper.
     ("src/datawal/", "kv"),
 ];
 
-/// Where `unsafe` may be, and nowhere else.
+/// The only files that may contain `unsafe`.
 const UNSAFE_ISLANDS: [&str; 11] = [
     // The command sees only the public API, so it cannot use `src/sys.rs`.
     "src/bin/ringwal/util/system.rs",
@@ -79,7 +79,7 @@ fn assert_tidy(rule: impl Fn(&Source) -> Vec<String>) {
     assert!(complaints.is_empty(), "\n{}", complaints.join("\n"));
 }
 
-/// Runs a rule on a sample and gives how many complaints there are.
+/// Runs a rule on a sample and returns the number of violations.
 fn complaints(rule: impl Fn(&Source) -> Vec<String>, path: &str, text: &str) -> usize {
     rule(&Source::new(path, text)).len()
 }
@@ -157,7 +157,7 @@ fn root_exports(text: &str) -> BTreeMap<String, String> {
     let mut exports = BTreeMap::new();
     let code = blank(text);
     for statement in code.split(';') {
-        // What only the crate sees is there for the facades.
+        // The crate-private re-exports exist for the facades.
         let public = statement.split_once("pub use ");
         let found = public.or_else(|| statement.split_once("pub(crate) use "));
         let Some((_, path)) = found else { continue };
@@ -405,7 +405,7 @@ fn nothing_is_put_off() {
     assert_eq!(complaints(put_off, "src/a.rs", "// mastodon"), 0);
 }
 
-/// Put together here, so that this file does not contain them.
+/// Assembled from parts, so that this file passes its own check.
 fn put_off_markers() -> [String; 4] {
     [["TO", "DO"], ["FIX", "ME"], ["XX", "X"], ["for ", "now"]].map(|parts| parts.concat())
 }
@@ -468,7 +468,7 @@ fn can_fail(body: &str, asserting: &BTreeSet<String>) -> bool {
     })
 }
 
-/// The names of all functions that assert, by themselves or through others.
+/// The names of all functions that assert, directly or through a call.
 fn asserting_functions(sources: &[Source]) -> BTreeSet<String> {
     // Only calls in tests count: a library function with the name of a helper proves nothing.
     let bodies: Vec<_> = sources

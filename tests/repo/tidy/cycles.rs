@@ -1,15 +1,10 @@
-//! No circles of imports, counted over files.
+//! Checks that files have no import cycles. Files in a cycle cannot be read or moved separately.
 //!
-//! A file that imports another stands above it. So `a` may not import `b` while `b`, directly or
-//! through others, imports `a`: neither can then be read, tested or moved without the other.
-//!
-//! 1. An import is a path that starts at `crate`, `super`, `self` or a child module, in a `use`
-//!    or in the code. Test modules are left out, and so is `mod x;`, which imports nothing.
-//! 2. To hand a name on is no import, unless the file uses it itself. The import of a name that is
-//!    handed on counts as one of the file that defines it: `crate::Seq` is `src/seq.rs`, not
-//!    `src/lib.rs`.
-//! 3. A parent counts as every other file: a child that uses what its parent defines, and that
-//!    the parent uses, is a circle.
+//! 1. An import is a path that starts at `crate`, `super`, `self` or a child module, in a `use` or
+//!    in code. Test modules and `mod x;` do not count.
+//! 2. A re-export is not an import unless the file also uses the name. Importing a re-exported name
+//!    imports the file that defines it: `crate::Seq` is `src/seq.rs`, not `src/lib.rs`.
+//! 3. A parent module is an ordinary file, so a parent and a child that use each other are a cycle.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
@@ -23,7 +18,7 @@ pub(crate) type Imports = BTreeMap<String, BTreeMap<String, usize>>;
 const ROOTS: [(&str, &str); 2] =
     [("src/bin/ringwal/", "src/bin/ringwal/main.rs"), ("src/", "src/lib.rs")];
 
-/// A builder opens its handle, and the handle begins with its builder: natural pairs, which stay.
+/// The allowed cycles: a builder opens its handle, and the handle creates its builder.
 const PAIRS: [(&str, &str); 5] = [
     ("src/engine/options.rs", "src/engine/log.rs"),
     ("src/kv/builder.rs", "src/kv/handle.rs"),
@@ -42,7 +37,7 @@ fn no_file_imports_one_that_imports_it() {
     assert!(complaints.is_empty(), "\n{}", complaints.join("\n"));
 }
 
-/// The complaints: circles that are not allowed, and exceptions that are not needed.
+/// Reports forbidden cycles and unused exceptions.
 pub(crate) fn complaints(imports: &Imports, allowed: &[(&str, &str)]) -> Vec<String> {
     let mut without = imports.clone();
     for (from, to) in allowed {
@@ -69,7 +64,7 @@ pub(crate) fn complaints(imports: &Imports, allowed: &[(&str, &str)]) -> Vec<Str
     complaints
 }
 
-/// The shortest way from one file to another over at least one import, both ends included.
+/// The shortest non-empty chain of imports between two files, including both ends.
 fn way(imports: &Imports, from: &str, to: &str) -> Option<Vec<String>> {
     let mut before: BTreeMap<&str, &str> = BTreeMap::new();
     let mut next = VecDeque::from([from]);
@@ -103,7 +98,7 @@ fn shown(imports: &Imports, way: &[String]) -> String {
     steps.collect::<String>() + way.last().map_or("", String::as_str)
 }
 
-// Which file a path leads to.
+// Path resolution.
 
 /// A module that has a file of its own.
 struct Module<'a> {
@@ -166,7 +161,7 @@ fn module_path(file: &str, folder: &str, root: &str) -> Vec<String> {
 
 /// The file that defines the target of a path: through modules and re-exports.
 fn defining_file<'a>(modules: &Modules<'a>, path: &[String]) -> Option<&'a str> {
-    /// More names than that do not stand for each other.
+    /// The longest chain of re-exports that is followed.
     const HANDED_ON_MAX: usize = 8;
     let mut path = path.to_vec();
     for _ in 0..HANDED_ON_MAX {
@@ -183,7 +178,7 @@ fn defining_file<'a>(modules: &Modules<'a>, path: &[String]) -> Option<&'a str> 
     None
 }
 
-/// A path into the crate that a file has.
+/// A path in a file that refers to an item of the crate.
 struct Path {
     line: usize,
     /// The name that a `use` at the top of the file gives it.
@@ -194,7 +189,7 @@ struct Path {
     is_handed_on: bool,
 }
 
-/// All paths into the crate that a file has.
+/// All paths in a file that refer to items of the crate.
 fn paths(own: &[String], code: &str, modules: &Modules<'_>) -> Vec<Path> {
     let inline = inline_modules(code);
     let mut found = Vec::new();
@@ -222,7 +217,7 @@ fn paths(own: &[String], code: &str, modules: &Modules<'_>) -> Vec<Path> {
     found
 }
 
-/// Where the next path begins at or after `from`: that of a `use`, or another one of two names.
+/// The start of the next `use` path or qualified path, at or after `from`.
 fn next_path(code: &str, from: usize) -> Option<(usize, bool)> {
     let is_part = |c: char| c.is_alphanumeric() || c == '_' || c == ':';
     let mut at = from;
@@ -250,7 +245,7 @@ fn path_end(code: &str, at: usize, is_use: bool) -> usize {
     code[at..].find(is_end).map_or(code.len(), |length| at + length)
 }
 
-/// The single paths of a path with groups, each with the name that it has afterwards.
+/// Expands a path with braced groups into single paths and the names that they bind.
 fn expand(text: &str) -> Vec<(Vec<String>, Option<String>)> {
     let Some(open) = text.find('{') else {
         let (path, name) = match text.split_once(" as ") {
@@ -276,7 +271,7 @@ fn expand(text: &str) -> Vec<(Vec<String>, Option<String>)> {
     found
 }
 
-/// The parts of a group that begins after its brace.
+/// Splits a braced group; the input starts after the opening brace.
 fn parts(group: &str) -> Vec<&str> {
     let (mut parts, mut depth, mut start) = (Vec::new(), 0, 0);
     for (at, c) in group.char_indices() {
@@ -298,8 +293,8 @@ fn parts(group: &str) -> Vec<&str> {
     parts
 }
 
-/// A path from the crate's root, if it leads into the crate. `nested` is how many modules inside
-/// the file of module `own` it stands in.
+/// Makes a path absolute, if it refers to the crate. `nested` is the depth of inline modules at
+/// which it appears in the file of module `own`.
 fn from_root(
     own: &[String],
     nested: usize,

@@ -1,4 +1,4 @@
-//! The files of the crate, and which of them are there for tests alone.
+//! The files of the crate, and which of them are test-only.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -13,7 +13,7 @@ pub(crate) struct Source {
     pub(crate) text: String,
     /// The text with comments, strings and characters blanked, line for line.
     pub(crate) code: String,
-    /// Whether it is compiled for tests alone.
+    /// Whether it is compiled only for tests.
     pub(crate) is_test: bool,
 }
 
@@ -54,7 +54,7 @@ pub(crate) fn sources() -> Vec<Source> {
     sources
 }
 
-/// The files of the modules that a file declares for tests alone.
+/// The files of the modules that a file declares under `cfg(test)`.
 fn test_modules(source: &Source) -> Vec<String> {
     let file = source.path.trim_end_matches(".rs");
     let dir = ["/lib", "/mod", "/main"].iter().find_map(|name| file.strip_suffix(name));

@@ -1,7 +1,7 @@
 //! Source read as text: finds the code and the functions in it.
 //!
-//! It is no parser; where it is too coarse it errs towards silence, and the compiler and clippy
-//! hold what they can.
+//! This is not a parser. When in doubt it reports nothing, and leaves the case to the compiler and
+//! clippy.
 
 /// Blanks comments, strings and characters, keeping every line break and column.
 pub(crate) fn blank(text: &str) -> String {
@@ -86,7 +86,7 @@ fn block_comment_length(rest: &str) -> usize {
     rest.len()
 }
 
-/// Blanks the bodies of modules that are only there for tests.
+/// Blanks the bodies of modules that are compiled only for tests.
 pub(crate) fn without_tests(code: &str) -> String {
     let mut shipped = String::with_capacity(code.len());
     let mut rest = code;
@@ -145,7 +145,7 @@ pub(crate) fn functions(code: &str) -> Vec<Function<'_>> {
     found
 }
 
-/// Where the modules lie that have their body in the file.
+/// The byte ranges of inline modules.
 pub(crate) fn inline_modules(code: &str) -> Vec<std::ops::Range<usize>> {
     let found = code.match_indices("mod ").filter_map(|(at, _)| {
         let open = at + code[at..].find(['{', ';'])?;
@@ -155,7 +155,7 @@ pub(crate) fn inline_modules(code: &str) -> Vec<std::ops::Range<usize>> {
     found.collect()
 }
 
-/// Where the brace that opens `code` is closed.
+/// The offset of the brace that closes the first one in `code`.
 fn closing_brace(code: &str) -> Option<usize> {
     let mut depth = 0;
     for (at, c) in code.char_indices() {
