@@ -226,7 +226,15 @@ fn attempt(
         if probe.queue.has_failed() {
             return None;
         }
-        match probe.write(strategy) {
+        let cancelled = probe.queue.cancelled();
+        let written = probe.write(strategy).and_then(|took| match options.kind {
+            // The write was redone, but each cancellation takes milliseconds: std is faster.
+            BackendKind::Auto if probe.queue.cancelled() > cancelled => {
+                Err(Error::io("write", "", io::Error::from_raw_os_error(libc::ECANCELED)))
+            }
+            _ => Ok(took),
+        });
+        match written {
             Ok(took) => usable.push((strategy, vec![took])),
             Err(error) => {
                 let step = format!("an io_uring test write by the strategy {strategy}");

@@ -144,10 +144,8 @@ fn short_write(dir: &Path, backend: BackendKind) {
     Limit::FileBytes.set(None);
     assert_eq!(log.durable_seq(), Seq::new(5));
     assert_names(&error, dir, "wal-");
-    let message = error.to_string();
-    let causes = ["bytes were written", "too large"];
-    let cause = causes.into_iter().find(|cause| message.contains(cause)).expect(&message);
-    assert_failed_for_good(&log, cause);
+    // The short write is continued, which reveals the cause.
+    assert_failed_for_good(&log, "too large");
     assert_goes_on(dir, backend, Seq::new(5));
 }
 

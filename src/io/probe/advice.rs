@@ -29,9 +29,14 @@ pub(super) fn advice(source: &io::Error) -> String {
              answer this too): {ALLOW}"
         ),
         Some(libc::ENOMEM) => {
-            "raise the limit on locked memory (ulimit -l, LimitMEMLOCK=) or lower the depth"
+            "each ring counts as two or more pages of locked memory, per user; raise that \
+             limit (ulimit -l, LimitMEMLOCK=) or lower the queue depth"
                 .to_owned()
         }
+        Some(libc::ECANCELED) => format!(
+            "the kernel could not start a worker thread; raise the thread limit (ulimit -u, \
+             TasksMax=); {fallback}"
+        ),
         Some(libc::EMFILE | libc::ENFILE) => {
             "raise the limit on open files (ulimit -n, LimitNOFILE=)".to_owned()
         }

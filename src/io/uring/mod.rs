@@ -42,7 +42,7 @@ use crate::io::portable::queue::not_open;
 use crate::io::{CommitFile, Completion, FileId, IoQueue, Op, Storage, Wake, timed};
 use crate::sys;
 use op::{GENERATION_MASK, OpKind, RingFile, RingOp, Step, WAKE};
-use ring::{Entered, Ring};
+use ring::{Entered, Ring, Wait};
 pub(crate) use setup::SetupRefused;
 use signal::Signal;
 
@@ -71,6 +71,8 @@ pub struct UringQueue {
     /// The kernel has the standing read.
     wake_handed: bool,
     failure: Option<Arc<Error>>,
+    /// How many operations were redone because the kernel cancelled them.
+    cancelled: u64,
     /// Kept empty between reaps, for its allocation.
     reaped: Vec<(u64, i32)>,
 }
@@ -116,6 +118,7 @@ impl UringQueue {
             wake_buf: None,
             wake_handed: false,
             failure: None,
+            cancelled: 0,
             reaped: Vec::new(),
         })
     }
@@ -168,7 +171,8 @@ impl UringQueue {
 
     fn enter(&mut self, submit: bool, want: u32, timeout: Option<Duration>) -> Result<Entered> {
         let (ops, wake_handed) = (&mut self.ops, &mut self.wake_handed);
-        let entered = self.ring.enter(submit, want, timeout, |owner| match owner {
+        let wait = Wait { completions: want, timeout, is_io: self.started > 0 };
+        let entered = self.ring.enter(submit, wait, |owner| match owner {
             WAKE => *wake_handed = true,
             key => {
                 if let Some(op) = ops.get_mut(key as usize) {
@@ -211,8 +215,13 @@ impl UringQueue {
             if op.generation != generation {
                 continue;
             }
-            match op.complete(part, res, self.ring.skips_success) {
-                Step::More => {}
+            let mut step = op.complete(part, res, self.ring.skips_success);
+            if step == Step::Redo {
+                self.cancelled += u64::from(res == -libc::ECANCELED);
+                step = op.redo();
+            }
+            match step {
+                Step::More | Step::Redo => {}
                 Step::Written => self.written.push(key),
                 Step::Finished => self.finish(key, done),
             }
@@ -279,6 +288,11 @@ impl UringQueue {
         self.failure.is_some()
     }
 
+    /// How many operations the kernel has cancelled, usually because it could not start a worker.
+    pub(crate) fn cancelled(&self) -> u64 {
+        self.cancelled
+    }
+
     /// Makes `opened` the file with the number `file`.
     pub(crate) fn adopt(&mut self, file: FileId, name: &str, opened: File) {
         let path = self.storage.dir().join(name);
@@ -308,6 +322,14 @@ impl UringQueue {
             let left = deadline.map(|at| at.saturating_duration_since(Instant::now()));
             let timed_out = left.is_some_and(|left| left.is_zero());
             let mut block = done.len() == before && !timed_out;
+            // Invariant 3: this kernel would count an idle wait in the ring as I/O wait.
+            if block && self.ops.is_empty() && !self.ring.has_no_iowait {
+                if self.signal.park(left) {
+                    self.collect(done);
+                    return Ok(());
+                }
+                continue;
+            }
             // Announce the sleep before entering: a wake from here on writes the eventfd, and the
             // standing read that `push_backlog` renewed ends the enter.
             if block && !self.signal.fall_asleep() {

@@ -85,7 +85,10 @@ pub(super) struct RingOp {
     pub(super) generation: u32,
     /// The kernel took it, so completions are due.
     pub(super) handed: bool,
-    write_ok: bool,
+    /// The completion of the write has arrived.
+    write_seen: bool,
+    /// The write was short or did not run, and has to be redone.
+    write_incomplete: bool,
     error: Option<Error>,
 }
 
@@ -109,13 +112,24 @@ pub(super) enum Step {
     More,
     /// A sync of the file by the queue's thread.
     Written,
+    /// A call of [`RingOp::redo`].
+    Redo,
     /// Nothing; it succeeded or failed.
     Finished,
 }
 
 impl RingOp {
     pub(super) fn new(token: u64, file: Arc<RingFile>, kind: OpKind, generation: u32) -> RingOp {
-        RingOp { token, file, kind, generation, handed: false, write_ok: false, error: None }
+        RingOp {
+            token,
+            file,
+            kind,
+            generation,
+            handed: false,
+            write_seen: false,
+            write_incomplete: false,
+            error: None,
+        }
     }
 
     /// The entries of the operation in slot `key`: one, or a linked pair. They point into the
@@ -144,37 +158,65 @@ impl RingOp {
         ([write.flags(flags), sync], 2)
     }
 
-    /// Takes the completion of a part.
+    /// Records the completion of one entry.
     pub(super) fn complete(&mut self, part: ChainPart, res: i32, skips_success: bool) -> Step {
-        let chain = matches!(self.kind, OpKind::Write { sync: Some(Strategy::LinkedFsync), .. });
-        match part {
-            ChainPart::Write => {
-                let OpKind::Write { len, sync, .. } = &self.kind else { return Step::More };
-                let verdict = written(res, *len);
-                let then_sync = *sync == Some(Strategy::WriteThenSync);
-                self.write_ok = verdict.is_ok();
-                if let Err(source) = verdict {
-                    self.fail("write", source);
+        let strategy = self.strategy();
+        // With `skips_success`, a chain posts one completion: its first failure, or its sync.
+        let posts_both = strategy == Some(Strategy::LinkedFsync) && !skips_success;
+        match (part, &self.kind) {
+            (ChainPart::Write, OpKind::Sync) => return Step::More,
+            (ChainPart::Write, &OpKind::Write { len, .. }) => {
+                self.write_seen = true;
+                match res.saturating_neg() {
+                    libc::ECANCELED | libc::EINTR | libc::EAGAIN => self.write_incomplete = true,
+                    errno @ 1.. => self.fail("write", io::Error::from_raw_os_error(errno)),
+                    _ => {
+                        self.write_incomplete =
+                            res.unsigned_abs() != len && !mutated("ignore_short_write_ring");
+                    }
                 }
-                match (chain, self.write_ok) {
-                    // A chain that skips successes posts only this completion if it fails.
-                    (true, ok) if ok || !skips_success => Step::More,
-                    (false, true) if then_sync => Step::Written,
-                    _ => Step::Finished,
+                let is_written = self.error.is_none() && !self.write_incomplete;
+                match strategy {
+                    Some(Strategy::LinkedFsync) if is_written || posts_both => return Step::More,
+                    Some(Strategy::WriteThenSync) if is_written => return Step::Written,
+                    _ => {}
                 }
             }
-            ChainPart::Sync => {
-                if res < 0 && self.error.is_none() {
-                    self.fail("sync", sync_error(res));
-                } else if res > 0 {
-                    let odd = io::Error::other(format!("the kernel answered {res} to a sync"));
-                    self.fail("sync", odd);
-                } else if res == 0 && chain && !skips_success && !self.write_ok {
-                    // The sync succeeded without its write, so it proves nothing.
-                    self.fail("write", io::Error::other("the sync ran without its write"));
-                }
-                Step::Finished
+            // The result of the write is unknown, so that of the sync proves nothing.
+            (ChainPart::Sync, _) if posts_both && !self.write_seen => {
+                self.fail("write", io::Error::other("the sync completed before its write"));
             }
+            (ChainPart::Sync, _) => match res.saturating_neg() {
+                0 => {}
+                // The kernel cancels only a sync that has not started.
+                libc::ECANCELED if self.error.is_none() => return Step::Redo,
+                errno @ 1.. => self.fail("sync", io::Error::from_raw_os_error(errno)),
+                _ => self.fail("sync", io::Error::other(format!("a sync returned {res}"))),
+            },
+        }
+        if self.write_incomplete && self.error.is_none() { Step::Redo } else { Step::Finished }
+    }
+
+    /// Runs the whole operation again with blocking calls. No byte of it has been acknowledged, so
+    /// writing it twice is harmless.
+    pub(super) fn redo(&mut self) -> Step {
+        // The queue syncs these writes as a group, so that a failed sync fails all of them.
+        let syncs_later = self.strategy() == Some(Strategy::WriteThenSync);
+        let redone = match &self.kind {
+            OpKind::Write { buf, offset, len, sync } => {
+                let sync = sync.filter(|_| !syncs_later);
+                self.file.commit(&buf[..*len as usize], *offset, sync).map(drop)
+            }
+            OpKind::Sync => self.file.sync(),
+        };
+        self.error = redone.err();
+        if syncs_later && self.error.is_none() { Step::Written } else { Step::Finished }
+    }
+
+    fn strategy(&self) -> Option<Strategy> {
+        match self.kind {
+            OpKind::Write { sync, .. } => sync,
+            OpKind::Sync => None,
         }
     }
 
@@ -192,25 +234,6 @@ impl RingOp {
             OpKind::Sync => None,
         };
         (self.token, self.error.map_or(Ok(()), Err), buf)
-    }
-}
-
-fn written(res: i32, len: u32) -> io::Result<()> {
-    match u32::try_from(res) {
-        Ok(_) if mutated("ignore_short_write_ring") => Ok(()),
-        Ok(written) if written == len => Ok(()),
-        Ok(written) => {
-            let what = format!("only {written} of {len} bytes were written");
-            Err(io::Error::new(io::ErrorKind::WriteZero, what))
-        }
-        Err(_) => Err(io::Error::from_raw_os_error(res.saturating_neg())),
-    }
-}
-
-fn sync_error(res: i32) -> io::Error {
-    match res.saturating_neg() {
-        libc::ECANCELED => io::Error::other("the kernel cancelled the sync without a cause"),
-        errno => io::Error::from_raw_os_error(errno),
     }
 }
 
@@ -314,18 +337,26 @@ mod tests {
     }
 
     #[test]
-    fn short_writes_failed_syncs_and_bare_cancellations_are_errors() {
-        for sync in [None, Some(Strategy::Dsync), Some(Strategy::WriteThenSync)] {
-            let mut short = op(sync);
-            assert_eq!(short.complete(ChainPart::Write, 512, true), Step::Finished);
-            assert!(short.finish().1.unwrap_err().to_string().contains("512 of 4096"));
+    fn a_sync_that_ran_and_failed_is_never_redone() {
+        for failure in [libc::EIO, libc::ENOSPC, libc::EINTR, libc::EAGAIN] {
+            let mut chain = op(Some(Strategy::LinkedFsync));
+            assert_eq!(chain.complete(ChainPart::Sync, -failure, true), Step::Finished);
+            assert_eq!(errno(chain), Some(failure));
+            // Not even if the write before it has to be redone.
+            let mut chain = op(Some(Strategy::LinkedFsync));
+            assert_eq!(chain.complete(ChainPart::Write, 512, false), Step::More);
+            assert_eq!(chain.complete(ChainPart::Sync, -failure, false), Step::Finished);
+            assert_eq!(errno(chain), Some(failure));
         }
-        let mut unsynced = op(Some(Strategy::LinkedFsync));
-        unsynced.complete(ChainPart::Sync, -libc::EIO, true);
-        assert_eq!(errno(unsynced), Some(libc::EIO));
-        let mut cancelled = op(Some(Strategy::LinkedFsync));
-        cancelled.complete(ChainPart::Sync, -libc::ECANCELED, true);
-        assert_eq!(errno(cancelled), None);
+    }
+
+    #[test]
+    fn a_chain_with_two_completions_is_redone_after_both() {
+        for (write, sync) in [(4096, -libc::ECANCELED), (512, -libc::ECANCELED), (512, 0)] {
+            let mut chain = op(Some(Strategy::LinkedFsync));
+            assert_eq!(chain.complete(ChainPart::Write, write, false), Step::More);
+            assert_eq!(chain.complete(ChainPart::Sync, sync, false), Step::Redo);
+        }
     }
 
     #[test]

@@ -20,6 +20,8 @@ pub(super) struct Ring {
     ring: IoUring,
     pub(super) flags: &'static str,
     pub(super) skips_success: bool,
+    /// The kernel accepts `IORING_ENTER_NO_IOWAIT` (Linux 6.15).
+    pub(super) has_no_iowait: bool,
     /// Chains that the kernel has not taken yet: the owner, and the number of entries.
     pushed: VecDeque<(u64, u32)>,
     /// The kernel took a part of a chain; nothing is submitted any more.
@@ -36,6 +38,15 @@ pub(super) enum EnterFault {
     Submit(u32),
     /// Answer with this errno instead of entering, so many times.
     Errno(i32, u32),
+}
+
+/// What an enter waits for.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Wait {
+    pub(super) completions: u32,
+    pub(super) timeout: Option<Duration>,
+    /// Disk I/O is in flight, so the kernel may account the time as I/O wait.
+    pub(super) is_io: bool,
 }
 
 /// How an enter went.
@@ -56,7 +67,10 @@ impl Ring {
     /// A ring with room for `entries`, or what the kernel refused.
     pub(super) fn new(entries: u32) -> Result<Ring, SetupRefused> {
         let setup::SetUpRing { ring, flags, skips_success } = setup::set_up(entries)?;
+        // SAFETY: the call submits nothing and has no argument.
+        let tried = unsafe { ring.submitter().enter::<()>(0, 0, ENTER_NO_IOWAIT, None) };
         Ok(Ring {
+            has_no_iowait: tried.is_ok(),
             ring,
             flags,
             skips_success,
@@ -93,13 +107,12 @@ impl Ring {
     pub(super) fn enter(
         &mut self,
         submit: bool,
-        want: u32,
-        timeout: Option<Duration>,
+        wait: Wait,
         mut taken: impl FnMut(u64),
     ) -> io::Result<Entered> {
         let pushed: u32 = self.pushed.iter().map(|&(_, len)| len).sum();
         let to_submit = if submit && !self.cut { pushed } else { 0 };
-        let submitted = match self.enter_raw(to_submit, want, timeout) {
+        let submitted = match self.enter_raw(to_submit, wait) {
             Ok(submitted) => submitted,
             Err(error) => {
                 return match error.raw_os_error() {
@@ -123,12 +136,7 @@ impl Ring {
         Ok(Entered::Done)
     }
 
-    fn enter_raw(
-        &mut self,
-        to_submit: u32,
-        want: u32,
-        timeout: Option<Duration>,
-    ) -> io::Result<u32> {
+    fn enter_raw(&mut self, to_submit: u32, wait: Wait) -> io::Result<u32> {
         #[cfg(test)]
         let to_submit = match &mut self.fault {
             Some(EnterFault::Submit(most)) if to_submit > *most => {
@@ -142,14 +150,15 @@ impl Ring {
             }
             _ => to_submit,
         };
-        let timespec = timeout.map(|timeout| {
+        let timespec = wait.timeout.map(|timeout| {
             types::Timespec::new().sec(timeout.as_secs()).nsec(timeout.subsec_nanos())
         });
         let mut args = types::SubmitArgs::new();
         if let Some(timespec) = &timespec {
             args = args.timespec(timespec);
         }
-        let flags = ENTER_GETEVENTS | ENTER_EXT_ARG;
+        let no_iowait = if self.has_no_iowait && !wait.is_io { ENTER_NO_IOWAIT } else { 0 };
+        let (want, flags) = (wait.completions, ENTER_GETEVENTS | ENTER_EXT_ARG | no_iowait);
         // SAFETY: `args` has the type that ENTER_EXT_ARG announces, and lives through the call, as
         // does the time that it points to. The entries were pushed under the promise of `push`.
         let taken = unsafe { self.ring.submitter().enter(to_submit, want, flags, Some(&args)) }?;
@@ -165,3 +174,4 @@ impl Ring {
 // The kernel's values of the flags of io_uring_enter; the crate `io-uring` keeps its own private.
 const ENTER_GETEVENTS: u32 = 1 << 0;
 const ENTER_EXT_ARG: u32 = 1 << 3;
+const ENTER_NO_IOWAIT: u32 = 1 << 7;

@@ -7,6 +7,8 @@
 
 use std::fs::File;
 use std::io::Write;
+use std::thread::{self, Thread};
+use std::time::Duration;
 
 use crate::io::Wake;
 use crate::mutation::mutated;
@@ -15,14 +17,15 @@ use crate::sync::atomic::{AtomicU32, Ordering};
 const AWAKE: u32 = 0;
 const ASLEEP: u32 = 1;
 const WOKEN: u32 = 2;
+const PARKED: u32 = 3;
 
-/// Whether the queue's thread sleeps: `AWAKE`, `ASLEEP` or `WOKEN`.
+/// Whether the queue's thread sleeps: `AWAKE`, `ASLEEP` in the ring, `PARKED`, or `WOKEN`.
 #[derive(Debug, Default)]
 struct Sleep(AtomicU32);
 
 impl Sleep {
-    fn fall_asleep(&self) -> bool {
-        let asleep = self.0.compare_exchange(AWAKE, ASLEEP, Ordering::AcqRel, Ordering::Acquire);
+    fn fall_asleep(&self, how: u32) -> bool {
+        let asleep = self.0.compare_exchange(AWAKE, how, Ordering::AcqRel, Ordering::Acquire);
         if asleep.is_err() {
             // A wake came first: take it, and stay awake to look at the work it announced.
             self.0.swap(AWAKE, Ordering::AcqRel);
@@ -34,9 +37,9 @@ impl Sleep {
         self.0.swap(AWAKE, Ordering::AcqRel) == WOKEN
     }
 
-    /// Returns true if the thread was asleep, so the eventfd has to be written.
-    fn wake(&self) -> bool {
-        self.0.swap(WOKEN, Ordering::AcqRel) == ASLEEP
+    /// Returns the previous state.
+    fn wake(&self) -> u32 {
+        self.0.swap(WOKEN, Ordering::AcqRel)
     }
 }
 
@@ -44,11 +47,12 @@ impl Sleep {
 pub(super) struct Signal {
     sleep: Sleep,
     event: File,
+    thread: Thread,
 }
 
 impl Signal {
     pub(super) fn new(event: File) -> Signal {
-        Signal { sleep: Sleep::default(), event }
+        Signal { sleep: Sleep::default(), event, thread: thread::current() }
     }
 
     /// The eventfd; a read of it stands in the ring while the thread blocks.
@@ -59,7 +63,16 @@ impl Signal {
     /// Announces that the thread is about to block. Returns false, and announces nothing, if a wake
     /// came in the meantime.
     pub(super) fn fall_asleep(&self) -> bool {
-        self.sleep.fall_asleep()
+        self.sleep.fall_asleep(ASLEEP)
+    }
+
+    /// Sleeps outside the ring for at most `timeout`; returns true if it was woken.
+    pub(super) fn park(&self, timeout: Option<Duration>) -> bool {
+        if !self.sleep.fall_asleep(PARKED) {
+            return true;
+        }
+        timeout.map_or_else(thread::park, thread::park_timeout);
+        self.sleep.wake_up()
     }
 
     /// Ends the announcement; returns true if a wake came.
@@ -78,8 +91,10 @@ impl Signal {
 impl Wake for Signal {
     fn wake(&self) {
         // First the state, then the eventfd: a thread that is about to block sees the state.
-        if self.sleep.wake() {
-            self.ring();
+        match self.sleep.wake() {
+            ASLEEP => self.ring(),
+            PARKED => self.thread.unpark(),
+            _ => {}
         }
     }
 }
@@ -103,14 +118,14 @@ mod tests {
     impl ModelRing {
         fn give_work(&self) {
             *self.work.lock() += 1;
-            if self.sleep.wake() {
+            if self.sleep.wake() == ASLEEP {
                 *self.event.lock() = true;
                 self.written.notify_one();
             }
         }
 
         fn wait(&self) {
-            if !self.sleep.fall_asleep() {
+            if !self.sleep.fall_asleep(ASLEEP) {
                 return;
             }
             let mut event = self.event.lock();

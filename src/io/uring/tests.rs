@@ -143,6 +143,7 @@ fn an_enter_that_fails_for_good_ends_the_queue_with_the_errno() {
 #[test]
 fn a_kernel_that_stays_busy_ends_the_queue() {
     let Some((_dir, mut queue)) = queue(2) else { return };
+    write(&mut queue, 1, None);
     queue.ring.fault = Some(EnterFault::Errno(libc::EAGAIN, u32::MAX));
     match queue.wait(None, &mut Vec::new()) {
         Err(Error::Io { source, .. }) => {
@@ -227,6 +228,74 @@ fn a_ring_works_with_every_set_of_flags() {
         }
         queue.waker().wake();
         queue.wait(None, &mut Vec::new()).unwrap();
+    }
+}
+
+/// Completes the queued operation with `res`, without submitting it to the kernel.
+fn complete_with(queue: &mut UringQueue, part: op::ChainPart, res: i32) -> Completion {
+    let key = queue.backlog.pop_front().unwrap();
+    queue.started += 1;
+    queue.ring.skips_success = true;
+    queue.reaped.push((op::user_data(key, queue.generation, part), res));
+    let mut done = Vec::new();
+    queue.reap(&mut done);
+    assert_eq!((done.len(), queue.in_flight(), queue.started), (1, 0, 0));
+    done.remove(0)
+}
+
+#[test]
+fn a_request_that_did_not_reach_the_disk_is_redone() {
+    let Some((dir, mut queue)) = queue(2) else { return };
+    let mut token = 0;
+    for sync in [None].into_iter().chain(Strategy::ALL.map(Some)) {
+        for res in [-libc::ECANCELED, -libc::EINTR, -libc::EAGAIN, 0, 512] {
+            token += 1;
+            write(&mut queue, token, sync);
+            complete_with(&mut queue, op::ChainPart::Write, res).result.unwrap();
+            let bytes = std::fs::read(dir.path().join("a.seg")).unwrap();
+            assert_eq!(bytes[token as usize * 4096..], [token as u8; 4096], "{sync:?}, {res}");
+        }
+    }
+    queue.submit(0, Op::Sync { file: 1 });
+    complete_with(&mut queue, op::ChainPart::Sync, -libc::ECANCELED).result.unwrap();
+}
+
+#[test]
+fn a_redone_request_reports_the_failure_of_its_sync() {
+    let Some((_dir, mut queue)) = queue(2) else { return };
+    // It accepts writes and fails syncs.
+    queue.adopt(1, "null", File::create("/dev/null").unwrap());
+    for (sync, part) in [
+        (Some(Strategy::WriteThenSync), op::ChainPart::Write),
+        (Some(Strategy::LinkedFsync), op::ChainPart::Write),
+        (Some(Strategy::LinkedFsync), op::ChainPart::Sync),
+        (None, op::ChainPart::Sync),
+    ] {
+        match sync {
+            Some(_) => write(&mut queue, 1, sync),
+            None => queue.submit(1, Op::Sync { file: 1 }),
+        }
+        let result = complete_with(&mut queue, part, -libc::ECANCELED).result;
+        assert!(matches!(result, Err(Error::Io { op: "sync", .. })), "{sync:?}: {result:?}");
+    }
+}
+
+#[test]
+fn without_the_no_iowait_flag_an_idle_queue_sleeps_outside_the_ring() {
+    let Some((_dir, mut queue)) = queue(2) else { return };
+    queue.ring.has_no_iowait = false;
+    for token in 1..4 {
+        // Any wait inside the ring would fail the queue.
+        queue.ring.fault = Some(EnterFault::Errno(libc::EBADR, 1));
+        let waker = queue.waker();
+        std::thread::scope(|scope| {
+            scope.spawn(|| waker.wake());
+            queue.wait(None, &mut Vec::new()).unwrap();
+        });
+        queue.ring.fault = None;
+        queue.wait(Some(Duration::from_millis(1)), &mut Vec::new()).unwrap();
+        write(&mut queue, token, Some(Strategy::LinkedFsync));
+        wait_for(&mut queue, 1).remove(0).result.unwrap();
     }
 }
 
