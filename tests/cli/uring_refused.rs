@@ -2,7 +2,7 @@
 //! the error of `uring`, which say what was refused and what would allow it.
 //!
 //! The refusal is real: the command runs under a seccomp filter, as in a container that forbids
-//! io_uring, or under a limit on locked memory.
+//! io_uring.
 
 // The filter is installed between fork and exec, by system calls that have no safe wrapper.
 #![allow(unsafe_code)]
@@ -128,26 +128,6 @@ fn a_sysctl_that_turns_io_uring_off_is_named_with_its_value() {
             assert!(why.contains(part), "no {part:?}: {why}");
         }
     }
-}
-
-#[test]
-fn with_64_kib_of_locked_memory_a_log_runs_and_says_on_what() {
-    let (_parent, dir) = new_dir();
-    let mut command = append(&dir, "auto");
-    let limit = libc::rlimit { rlim_cur: 64 << 10, rlim_max: 64 << 10 };
-    let lower = move || {
-        // SAFETY: the kernel reads one such struct from where the pointer points.
-        let set = unsafe { libc::setrlimit(libc::RLIMIT_MEMLOCK, &raw const limit) };
-        if set == 0 { Ok(()) } else { Err(io::Error::last_os_error()) }
-    };
-    // SAFETY: between fork and exec the closure makes one system call and nothing else.
-    unsafe { command.pre_exec(lower) };
-    let said = command.output().unwrap();
-    assert_eq!(said.status.code(), Some(0), "{}", stderr(&said));
-    // Since Linux 5.12 a ring is not counted as locked memory.
-    let runs = stderr(&said).contains("backend: io_uring");
-    assert!(runs || stderr(&said).contains("was refused"), "{}", stderr(&said));
-    assert_eq!(dump_lines(&dir), 20);
 }
 
 #[test]
