@@ -1,156 +1,223 @@
-//! The file system that a directory is on, and its properties that matter to a log: copy on write,
-//! direct I/O, the size of its blocks.
+//! File system properties that affect a log: copy-on-write, direct I/O, block size, locking, and
+//! mount options that make syncs ineffective.
 //!
-//! A quirk of a file system belongs here, in `KNOWN`, by the magic number of `statfs`. The file
-//! systems that honour `RWF_DSYNC` are listed in `io/probe/strategies.rs`, beside the choice that
-//! depends on them.
+//! Add a quirk to `KNOWN`, by its `statfs` magic number. `io/probe/strategies.rs` lists the file
+//! systems that honour `RWF_DSYNC`.
 
-use std::path::Path;
+use std::fs::File;
 
 use crate::sys::page_bytes;
 
-/// The properties of a file system.
-#[derive(Clone, Debug, PartialEq, Eq)]
+/// The properties of a mounted file system.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Filesystem {
-    /// Its name, as messages show it; `unknown` if it cannot be told.
+    /// The name in messages; `unknown` if it cannot be determined.
     pub(crate) name: String,
-    /// An overwrite goes to new blocks, so writing blocks beforehand buys nothing.
+    /// Overwrites go to new blocks, so preallocation does not help.
     pub(crate) copy_on_write: bool,
-    /// A local journaling file system that implements direct I/O itself, rather than emulating it
-    /// or passing it on.
+    /// A local journaling file system with a native implementation of direct I/O.
     pub(crate) direct_known: bool,
-    /// The size of the blocks that it overwrites in place; 0 if it copies on write or sends the
-    /// bytes to a server.
+    /// A server stores the data, so other machines may write to the same files.
+    pub(crate) is_remote: bool,
+    /// The block size that `statfs` reports.
     pub(crate) block_bytes: u64,
+    /// Why a sync does not make data durable on this mount, if that is known.
+    pub(crate) warning: Option<String>,
 }
 
 impl Filesystem {
-    /// The file system that `path` is on.
-    pub(crate) fn of(path: &Path) -> Filesystem {
-        platform::filesystem(path).unwrap_or_else(|| Filesystem::new("unknown", false, false, 0))
+    /// The file system of an open directory.
+    pub(crate) fn of(dir: Option<&File>) -> Filesystem {
+        let unknown = || Filesystem { name: "unknown".to_owned(), ..Filesystem::default() };
+        dir.and_then(platform::filesystem).unwrap_or_else(unknown)
     }
 
-    fn new(
-        name: impl Into<String>,
-        copy_on_write: bool,
-        direct_known: bool,
-        block_bytes: u64,
-    ) -> Filesystem {
-        let found = Filesystem { name: name.into(), copy_on_write, direct_known, block_bytes };
-        let has_blocks = !copy_on_write && !found.is_remote();
-        Filesystem { block_bytes: if has_blocks { block_bytes } else { 0 }, ..found }
-    }
-
-    /// Whether it sends the bytes to a server, so that other machines may write to the same files.
-    pub(crate) fn is_remote(&self) -> bool {
-        const SENDERS: [&str; 5] = ["fuse", "nfs", "cifs", "smb2", "9p"];
-        SENDERS.contains(&self.name.as_str())
-    }
-
-    /// The unit of writes through the page cache, in bytes. The operating system writes back whole
-    /// pages and the file system whole blocks, so a batch that starts at a multiple of both shares
-    /// neither with acknowledged bytes.
+    /// The unit of buffered writes, in bytes. The kernel writes back whole pages and the file
+    /// system whole blocks, so a batch aligned to both shares neither with acknowledged data.
     pub(crate) fn cached_unit(&self) -> u64 {
-        cached_unit(page_bytes(), self.block_bytes)
+        let overwrites_in_place = !self.copy_on_write && !self.is_remote;
+        cached_unit(page_bytes(), if overwrites_in_place { self.block_bytes } else { 0 })
     }
 }
 
-/// The limits of that unit. A larger "block size" is a preferred size of transfers, not a block.
+/// Whether a `flock` on a file in `dir` fails I/O through other descriptors, as it does on SMB.
+pub(crate) fn has_mandatory_locks(dir: &File) -> bool {
+    platform::is_smb(dir)
+}
+
+/// The limits of the unit. A larger block size is a preferred transfer size, and is ignored.
 const CACHED_UNITS: std::ops::RangeInclusive<u64> = 4096..=64 << 10;
 
 fn cached_unit(page_bytes: u64, block_bytes: u64) -> u64 {
-    let unit = page_bytes.max(block_bytes).checked_next_power_of_two();
-    unit.unwrap_or(u64::MAX).clamp(*CACHED_UNITS.start(), *CACHED_UNITS.end())
+    let (least, most) = CACHED_UNITS.into_inner();
+    let block_bytes = if block_bytes > most { 0 } else { block_bytes };
+    page_bytes.max(block_bytes).clamp(least, most).next_power_of_two()
 }
 
 #[cfg(target_os = "linux")]
 mod platform {
-    use std::os::unix::fs::MetadataExt;
-    use std::path::Path;
+    use std::fs::File;
+    use std::os::fd::AsRawFd;
 
     use super::Filesystem;
     use crate::sys::statfs;
+
+    pub(super) fn filesystem(dir: &File) -> Option<Filesystem> {
+        let (magic, block_bytes) = magic_and_block_bytes(dir)?;
+        Some(describe(magic, block_bytes, &mount_line(dir).unwrap_or_default()))
+    }
+
+    pub(super) fn is_smb(dir: &File) -> bool {
+        magic_and_block_bytes(dir).is_some_and(|(magic, _)| [CIFS, SMB2].contains(&magic))
+    }
 
     #[allow(
         clippy::unnecessary_cast,
         clippy::useless_conversion,
         reason = "the types differ between C libraries"
     )]
-    pub(super) fn filesystem(path: &Path) -> Option<Filesystem> {
-        let answer = statfs(path)?;
-        let magic = if is_9p(path) { MAGIC_9P } else { answer.f_type as u64 & 0xffff_ffff };
-        let bytes = u64::try_from(answer.f_bsize).unwrap_or(0);
-        let known = KNOWN.iter().find(|known| known.0 == magic);
-        Some(match known {
-            Some(&(_, name, copy, direct)) => Filesystem::new(name, copy, direct, bytes),
-            None => Filesystem::new(format!("unknown ({magic:#x})"), false, false, bytes),
-        })
+    fn magic_and_block_bytes(dir: &File) -> Option<(u32, u64)> {
+        let found = statfs(dir)?;
+        Some((found.f_type as u32, u64::try_from(found.f_bsize).unwrap_or(0)))
     }
 
-    /// Whether the path is on 9p. That answers `statfs` with what the server's files are on, and
-    /// what holds there does not hold here.
-    fn is_9p(path: &Path) -> bool {
-        let Ok(device) = std::fs::metadata(path).map(|found| found.dev()) else { return false };
-        let device = format!("{}:{}", libc::major(device), libc::minor(device));
-        let mounts = std::fs::read("/proc/self/mountinfo").unwrap_or_default();
+    /// The line of `mountinfo` for the mount of `dir`. It is matched by mount id, because btrfs
+    /// gives each subvolume a device number of its own.
+    fn mount_line(dir: &File) -> Option<String> {
+        let info = format!("/proc/thread-self/fdinfo/{}", dir.as_raw_fd());
+        let info = std::fs::read_to_string(info).ok()?;
+        let id = info.lines().find_map(|line| line.strip_prefix("mnt_id:"))?.trim();
+        let mounts = std::fs::read("/proc/thread-self/mountinfo").ok()?;
         let mounts = String::from_utf8_lossy(&mounts);
-        mounts.lines().any(|mount| type_of(mount, &device) == Some("9p"))
+        mounts.lines().find(|line| line.split(' ').next() == Some(id)).map(str::to_owned)
     }
 
-    /// The type of the file system in a line of `mountinfo`, if it is the one of this device.
-    pub(super) fn type_of<'m>(mount: &'m str, device: &str) -> Option<&'m str> {
-        let (place, source) = mount.split_once(" - ")?;
-        (place.split(' ').nth(2) == Some(device)).then(|| source.split(' ').next())?
+    /// Combines the result of `statfs` with a line of `mountinfo`, which may be empty.
+    pub(super) fn describe(magic: u32, block_bytes: u64, mount: &str) -> Filesystem {
+        let mut fields = mount.split_once(" - ").unwrap_or_default().1.split(' ');
+        let (mount_type, options) = (fields.next(), fields.nth(1).unwrap_or_default());
+        // 9p reports the magic number of the server's file system.
+        let magic = if mount_type == Some("9p") { NINE_P } else { magic };
+        let (name, class) = match KNOWN.iter().find(|known| known.0 == magic) {
+            Some(&(_, name, class)) => (name.to_owned(), class),
+            None => (format!("unknown ({magic:#x})"), Class::Other),
+        };
+        let warning = match options.split(',').find(|option| UNSYNCED.contains(option)) {
+            Some(option) => Some(format!(
+                "{name} is mounted with `{option}`, so syncs do not flush the disk and a power \
+                 failure can lose acknowledged records; use a mount without that option"
+            )),
+            None if class == Class::Memory => Some(format!(
+                "{name} keeps files in memory, so a reboot loses all records; use a directory on \
+                 a disk"
+            )),
+            None => None,
+        };
+        Filesystem {
+            name,
+            copy_on_write: class == Class::CopyOnWrite,
+            direct_known: class == Class::Journaling,
+            is_remote: class == Class::Remote,
+            block_bytes,
+            warning,
+        }
     }
 
-    const MAGIC_9P: u64 = 0x0102_1997;
+    /// Mount options with which a sync succeeds although the data is not on stable storage.
+    const UNSYNCED: [&str; 8] = [
+        // overlayfs
+        "volatile",
+        "fsync=volatile",
+        // ext4, btrfs, f2fs, gfs2, nilfs2
+        "nobarrier",
+        "barrier=0",
+        // f2fs
+        "fsync_mode=nobarrier",
+        "checkpoint=disable",
+        // bcachefs
+        "journal_flush_disabled",
+        // SMB
+        "nostrictsync",
+    ];
 
-    // Magic number, name, copies on write, implements direct I/O.
-    const KNOWN: [(u64, &str, bool, bool); 15] = [
-        (0xef53, "ext4", false, true),
-        (0x5846_5342, "xfs", false, true),
-        (0xf2f5_2010, "f2fs", false, true),
-        (0x3153_464a, "jfs", false, true),
-        (0x9123_683e, "btrfs", true, false),
-        (0x2fc1_2fc1, "zfs", true, false),
-        (0xca45_1a4e, "bcachefs", true, false),
-        (0x0102_1994, "tmpfs", false, false),
-        (0x8584_58f6, "ramfs", false, false),
-        (0x794c_7630, "overlayfs", false, false),
-        (0x6573_5546, "fuse", false, false),
-        (0x6969, "nfs", false, false),
-        (MAGIC_9P, "9p", false, false),
-        (0xff53_4d42, "cifs", false, false),
-        (0xfe53_4d42, "smb2", false, false),
+    #[derive(Clone, Copy, PartialEq, Eq)]
+    enum Class {
+        Journaling,
+        CopyOnWrite,
+        Memory,
+        Remote,
+        Other,
+    }
+
+    const NINE_P: u32 = 0x0102_1997;
+    const CIFS: u32 = 0xff53_4d42;
+    const SMB2: u32 = 0xfe53_4d42;
+
+    const KNOWN: &[(u32, &str, Class)] = &[
+        (0xef53, "ext4", Class::Journaling),
+        (0x5846_5342, "xfs", Class::Journaling),
+        (0xf2f5_2010, "f2fs", Class::Journaling),
+        (0x3153_464a, "jfs", Class::Journaling),
+        (0x9123_683e, "btrfs", Class::CopyOnWrite),
+        (0x2fc1_2fc1, "zfs", Class::CopyOnWrite),
+        (0xca45_1a4e, "bcachefs", Class::CopyOnWrite),
+        (0x0102_1994, "tmpfs", Class::Memory),
+        (0x8584_58f6, "ramfs", Class::Memory),
+        (0x794c_7630, "overlayfs", Class::Other),
+        (0x6573_5546, "fuse", Class::Remote),
+        (0x6969, "nfs", Class::Remote),
+        (NINE_P, "9p", Class::Remote),
+        (CIFS, "cifs", Class::Remote),
+        (SMB2, "smb2", Class::Remote),
+        (0x00c3_6400, "ceph", Class::Remote),
+        (0x0bd0_0bd0, "lustre", Class::Remote),
+        (0x4750_4653, "gpfs", Class::Remote),
+        (0x1983_0326, "beegfs", Class::Remote),
+        (0x2003_0528, "orangefs", Class::Remote),
+        (0x5346_414f, "afs", Class::Remote),
+        (0x6b41_4653, "afs", Class::Remote),
+        (0x786f_4256, "vboxsf", Class::Remote),
     ];
 }
 
 #[cfg(target_os = "macos")]
 mod platform {
-    use std::path::Path;
+    use std::fs::File;
 
     use super::Filesystem;
     use crate::sys::statfs;
 
-    pub(super) fn filesystem(path: &Path) -> Option<Filesystem> {
-        let answer = statfs(path)?;
+    pub(super) fn filesystem(dir: &File) -> Option<Filesystem> {
+        let found = statfs(dir)?;
         let name: Vec<u8> =
-            answer.f_fstypename.iter().map(|&c| c as u8).take_while(|&c| c != 0).collect();
+            found.f_fstypename.iter().map(|&c| c as u8).take_while(|&c| c != 0).collect();
         let name = String::from_utf8_lossy(&name).into_owned();
-        let copy_on_write = name == "apfs";
-        let block_bytes = u64::from(answer.f_bsize);
-        Some(Filesystem::new(name, copy_on_write, false, block_bytes))
+        Some(Filesystem {
+            copy_on_write: name == "apfs",
+            is_remote: found.f_flags & libc::MNT_LOCAL as u32 == 0,
+            block_bytes: u64::from(found.f_bsize),
+            name,
+            ..Filesystem::default()
+        })
+    }
+
+    pub(super) fn is_smb(dir: &File) -> bool {
+        filesystem(dir).is_some_and(|found| found.name == "smbfs")
     }
 }
 
 #[cfg(not(any(target_os = "linux", target_os = "macos")))]
 mod platform {
-    use std::path::Path;
+    use std::fs::File;
 
     use super::Filesystem;
 
-    pub(super) fn filesystem(_path: &Path) -> Option<Filesystem> {
+    pub(super) fn filesystem(_dir: &File) -> Option<Filesystem> {
         None
+    }
+
+    pub(super) fn is_smb(_dir: &File) -> bool {
+        false
     }
 }
 
@@ -158,24 +225,51 @@ mod platform {
 mod tests {
     use super::*;
 
+    #[cfg(any(target_os = "linux", target_os = "macos"))]
     #[test]
     fn the_file_system_of_a_directory_has_a_name() {
         let dir = tempfile::tempdir().unwrap();
-        assert!(!Filesystem::of(dir.path()).name.is_empty());
+        assert_ne!(Filesystem::of(File::open(dir.path()).ok().as_ref()).name, "unknown");
+        assert_eq!(Filesystem::of(None).name, "unknown");
     }
 
     #[cfg(target_os = "linux")]
     #[test]
-    fn a_mount_tells_the_type_of_its_device_alone() {
-        let share =
-            "36 25 0:31 / /mnt/a\\040-\\040b rw,relatime shared:1 - 9p share rw,trans=virtio";
-        assert_eq!(platform::type_of(share, "0:31"), Some("9p"));
-        assert_eq!(platform::type_of(share, "0:3"), None);
-        assert_eq!(platform::type_of("36 25 0:31 / /mnt rw", "0:31"), None);
+    fn mountinfo_reveals_9p_and_options_that_disable_syncs() {
+        let ext4 = |mount: &str| platform::describe(0xef53, 4096, mount);
+        let share = ext4("36 25 0:31 / /mnt/a\\040-\\040b rw shared:1 - 9p share rw,trans=virtio");
+        assert_eq!((&*share.name, share.is_remote), ("9p", true));
+        assert_eq!(ext4("").name, "ext4");
+        for (options, warns) in [
+            ("rw,volatile", true),
+            ("rw,fsync=volatile", true),
+            ("nobarrier,data=ordered", true),
+            ("rw,nostrictsync", true),
+            ("rw,barrier,upperdir=/volatile", false),
+        ] {
+            let found = ext4(&format!("36 25 0:31 / /volatile rw - type volatile {options}"));
+            assert_eq!(found.warning.is_some(), warns, "{options}");
+        }
+    }
+
+    #[cfg(target_os = "linux")]
+    #[test]
+    fn only_the_blocks_of_a_local_file_system_that_overwrites_enlarge_the_unit() {
+        let page = cached_unit(page_bytes(), 0);
+        for (magic, block_bytes, unit) in [
+            (0x5846_5342, 64 << 10, 64 << 10), // xfs
+            (0x2fc1_2fc1, 64 << 10, page),     // zfs
+            (0x6969, 64 << 10, page),          // nfs
+            (0x00c3_6400, 4 << 20, page),      // ceph
+            (0x2003_0528, 64 << 10, page),     // orangefs
+            (0x1234, 1 << 20, page),
+        ] {
+            assert_eq!(platform::describe(magic, block_bytes, "").cached_unit(), unit, "{magic:x}");
+        }
     }
 
     #[test]
-    fn through_the_page_cache_the_unit_is_the_larger_of_page_and_block() {
+    fn the_unit_of_buffered_writes_is_the_larger_of_page_and_block() {
         for (page, block, unit) in [
             (0, 0, 4096),
             (4096, 1024, 4096),
@@ -183,21 +277,10 @@ mod tests {
             (4096, 64 << 10, 64 << 10),
             (64 << 10, 4096, 64 << 10),
             (4096, 5000, 8192),
-            (4096, 1 << 20, 64 << 10),
-            (4096, u64::MAX, 64 << 10),
+            (4096, 1 << 20, 4096),
+            (4096, u64::MAX, 4096),
         ] {
             assert_eq!(cached_unit(page, block), unit, "page {page}, block {block}");
         }
-        let of = |name: &str, cow| Filesystem::new(name, cow, false, 64 << 10);
-        assert_eq!(of("xfs", false).block_bytes, 64 << 10);
-        assert_eq!((of("zfs", true).block_bytes, of("nfs", false).block_bytes), (0, 0));
-        if cfg!(unix) {
-            assert!(page_bytes() >= 4096);
-        }
-    }
-
-    #[test]
-    fn a_path_that_does_not_exist_is_on_an_unknown_file_system() {
-        assert_eq!(Filesystem::of(Path::new("/does/not/exist")).name, "unknown");
     }
 }

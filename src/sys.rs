@@ -7,7 +7,10 @@
 
 #![allow(unsafe_code)]
 
-#[cfg(any(target_os = "linux", target_os = "macos"))]
+use std::fs::{File, OpenOptions};
+use std::io;
+#[cfg(unix)]
+use std::os::fd::AsRawFd;
 use std::path::Path;
 use std::sync::atomic::{AtomicU32, Ordering};
 
@@ -76,26 +79,63 @@ pub(crate) fn page_bytes() -> u64 {
     0
 }
 
-#[cfg(any(target_os = "linux", target_os = "macos"))]
-fn c_path(path: &Path) -> Option<std::ffi::CString> {
-    use std::os::unix::ffi::OsStrExt;
-    std::ffi::CString::new(path.as_os_str().as_bytes()).ok()
+/// Opens a file on a descriptor above 2; see [`fill_standard_streams`].
+pub(crate) fn open_file(options: &OpenOptions, path: &Path) -> io::Result<File> {
+    above_standard_streams(|| options.open(path))
 }
 
-/// Asks the kernel about the file system that `path` is on.
+/// Runs `open`, and makes sure that its descriptor is above 2.
+fn above_standard_streams(open: impl FnOnce() -> io::Result<File>) -> io::Result<File> {
+    fill_standard_streams();
+    let file = open()?;
+    // Another thread may have closed a stream meanwhile. A clone is always above 2.
+    #[cfg(unix)]
+    if file.as_raw_fd() <= libc::STDERR_FILENO {
+        return file.try_clone();
+    }
+    Ok(file)
+}
+
+/// Opens `/dev/null` on each of the descriptors 0 to 2 that is closed, and leaves it open.
+///
+/// Otherwise the next file would become a standard stream, and a message to that stream would
+/// overwrite it. Moving the descriptor after the open is not enough: another thread could print in
+/// between.
+pub(crate) fn fill_standard_streams() {
+    #[cfg(unix)]
+    for stream in 0..=libc::STDERR_FILENO {
+        // SAFETY: the call takes only numbers, and fails if the descriptor is closed.
+        if unsafe { libc::fcntl(stream, libc::F_GETFD) } >= 0 {
+            continue;
+        }
+        // SAFETY: the path is a constant C string.
+        let mut filler = unsafe { libc::open(c"/dev/null".as_ptr(), libc::O_RDWR) };
+        if filler < 0 {
+            // A chroot may have no `/dev`. A directory rejects writes as a closed stream does.
+            // SAFETY: the path is a constant C string.
+            filler = unsafe { libc::open(c"/".as_ptr(), libc::O_RDONLY | libc::O_CLOEXEC) };
+        }
+        if filler > libc::STDERR_FILENO {
+            // SAFETY: the descriptor was just opened; another thread filled the gap first.
+            unsafe { libc::close(filler) };
+        }
+    }
+}
+
+/// Describes the file system of `file`.
 #[cfg(any(target_os = "linux", target_os = "macos"))]
-pub(crate) fn statfs(path: &Path) -> Option<libc::statfs> {
-    let path = c_path(path)?;
+pub(crate) fn statfs(file: &File) -> Option<libc::statfs> {
     let mut answer = std::mem::MaybeUninit::<libc::statfs>::zeroed();
-    // SAFETY: `path` is a C string that lives through the call and `answer` has room for one
-    // `statfs`.
-    let code = unsafe { libc::statfs(path.as_ptr(), answer.as_mut_ptr()) };
-    if code != 0 {
+    // SAFETY: the descriptor is open, and `answer` is large enough for one `statfs`.
+    if unsafe { libc::fstatfs(file.as_raw_fd(), answer.as_mut_ptr()) } != 0 {
         return None;
     }
     // SAFETY: the kernel filled it, and zeros are a valid value of this plain C struct.
     Some(unsafe { answer.assume_init() })
 }
+
+#[cfg(target_os = "linux")]
+pub(crate) mod at;
 
 #[cfg(target_os = "linux")]
 pub(crate) use linux::{
@@ -111,10 +151,11 @@ pub(crate) use linux::{futex_wait, futex_wake};
 mod linux {
     use std::fs::File;
     use std::os::fd::AsRawFd;
-    use std::os::fd::{FromRawFd, OwnedFd};
     use std::path::Path;
     use std::sync::atomic::AtomicU32;
     use std::time::Duration;
+
+    use super::at::{c_path, new_descriptor};
 
     #[cfg(any(ringwal_uring, test))]
     /// The alignment that direct I/O on a file needs, in bytes.
@@ -213,52 +254,50 @@ mod linux {
         }
     }
 
-    /// Writes all of `data` at `offset` durably, in one call. A short write is an error.
+    /// Writes all of `data` at `offset` with `RWF_DSYNC`, continuing after a short write.
     #[cfg(any(ringwal_uring, test))]
-    pub(crate) fn write_durably(file: &File, data: &[u8], offset: u64) -> std::io::Result<()> {
-        let parts = libc::iovec { iov_base: data.as_ptr().cast_mut().cast(), iov_len: data.len() };
-        i64::try_from(offset).map_err(std::io::Error::other)?;
-        // The kernel takes the offset in two words. With 64 bits the first one has all of it, and
-        // the second one does not count.
-        let (low, high) = (offset as libc::c_long, (offset >> 32) as libc::c_long);
-        loop {
-            // Not by its function, which musl has only since 1.2.5.
-            // SAFETY: the descriptor is open. The one part is `data`, which is borrowed through
-            // the call, and which the kernel only reads.
+    pub(crate) fn write_durably(file: &File, mut data: &[u8], mut at: u64) -> std::io::Result<()> {
+        i64::try_from(at).map_err(std::io::Error::other)?;
+        while !data.is_empty() {
+            let part =
+                libc::iovec { iov_base: data.as_ptr().cast_mut().cast(), iov_len: data.len() };
+            // The kernel takes the offset in two words, and ignores the second on 64-bit systems.
+            let (low, high) = (at as libc::c_long, (at >> 32) as libc::c_long);
+            // A raw system call, because musl has the wrapper only since 1.2.5.
+            // SAFETY: the descriptor is open. `part` describes `data`, which is borrowed during
+            // the call and which the kernel only reads.
             let written = unsafe {
                 libc::syscall(
                     libc::SYS_pwritev2,
                     file.as_raw_fd(),
-                    &raw const parts,
+                    &raw const part,
                     1_usize,
                     low,
                     high,
                     libc::RWF_DSYNC,
                 )
             };
-            if written >= 0 {
-                let all = usize::try_from(written).is_ok_and(|written| written == data.len());
-                let short = || std::io::Error::from(std::io::ErrorKind::WriteZero);
-                return all.then_some(()).ok_or_else(short);
-            }
-            let error = std::io::Error::last_os_error();
-            if error.kind() != std::io::ErrorKind::Interrupted {
-                return Err(error);
+            match usize::try_from(written).map_err(|_| std::io::Error::last_os_error()) {
+                Ok(0) => return Err(std::io::ErrorKind::WriteZero.into()),
+                Ok(written) => {
+                    data = data.get(written..).unwrap_or_default();
+                    at += written as u64;
+                }
+                Err(error) if error.kind() == std::io::ErrorKind::Interrupted => {}
+                Err(error) => return Err(error),
             }
         }
+        Ok(())
     }
 
     /// A new eventfd with its counter at zero. It is blocking on purpose: a ring completes a read
     /// of a non-blocking one at once instead of waiting.
     #[cfg(any(ringwal_uring, test))]
     pub(crate) fn eventfd() -> std::io::Result<File> {
-        // SAFETY: the call takes numbers only.
-        let fd = unsafe { libc::eventfd(0, libc::EFD_CLOEXEC) };
-        if fd < 0 {
-            return Err(std::io::Error::last_os_error());
-        }
-        // SAFETY: the kernel just returned this descriptor, so nothing else owns it.
-        Ok(File::from(unsafe { OwnedFd::from_raw_fd(fd) }))
+        // SAFETY: the call takes only numbers.
+        let create = || unsafe { libc::eventfd(0, libc::EFD_CLOEXEC) };
+        // SAFETY: `eventfd` returns a new descriptor or fails.
+        unsafe { new_descriptor(create) }
     }
 
     /// What happened in a directory.
@@ -282,14 +321,11 @@ mod linux {
             | libc::IN_DELETE
             | libc::IN_MOVE_SELF
             | libc::IN_ONLYDIR;
-        let path = super::c_path(dir).ok_or(std::io::ErrorKind::InvalidFilename)?;
-        // SAFETY: the call takes numbers only.
-        let fd = unsafe { libc::inotify_init1(libc::IN_CLOEXEC) };
-        if fd < 0 {
-            return Err(std::io::Error::last_os_error());
-        }
-        // SAFETY: the kernel just returned this descriptor, so nothing else owns it.
-        let events = File::from(unsafe { OwnedFd::from_raw_fd(fd) });
+        let path = c_path(dir)?;
+        // SAFETY: the call takes only numbers.
+        let create = || unsafe { libc::inotify_init1(libc::IN_CLOEXEC) };
+        // SAFETY: `inotify_init1` returns a new descriptor or fails.
+        let events = unsafe { new_descriptor(create) }?;
         // SAFETY: the descriptor is open, and `path` is a C string that lives through the call.
         let watch = unsafe { libc::inotify_add_watch(events.as_raw_fd(), path.as_ptr(), EVENTS) };
         if watch < 0 { Err(std::io::Error::last_os_error()) } else { Ok((events, watch)) }
@@ -368,112 +404,4 @@ mod linux {
 }
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_process_may_open_more_descriptors_than_the_standard_streams() {
-        assert!(descriptors_max().is_none_or(|most| most > 3));
-    }
-
-    #[cfg(target_os = "linux")]
-    #[test]
-    fn direct_alignments_are_powers_of_two_or_unknown() {
-        let file = tempfile::tempfile().unwrap();
-        if let Some(known) = direct_alignment(&file) {
-            assert!(known.mem == 0 || known.mem.is_power_of_two());
-            assert!(known.offset == 0 || known.offset.is_power_of_two());
-        }
-        drop_cache(&file);
-    }
-
-    #[cfg(target_os = "linux")]
-    #[test]
-    fn a_durable_write_is_there_and_refused_where_the_file_is_read_only() {
-        let dir = tempfile::tempdir().unwrap();
-        let path = dir.path().join("file");
-        let file = std::fs::File::create(&path).unwrap();
-        match write_durably(&file, b"here", 3) {
-            Err(error) if error.kind() == std::io::ErrorKind::Unsupported => {
-                return skipped!("a_durable_write_is_there: {error}");
-            }
-            written => written.unwrap(),
-        }
-        assert_eq!(std::fs::read(&path).unwrap(), b"\0\0\0here");
-        let read_only = std::fs::File::open(&path).unwrap();
-        assert_eq!(write_durably(&read_only, b"x", 0).unwrap_err().raw_os_error(), Some(9));
-    }
-
-    #[cfg(target_os = "linux")]
-    #[test]
-    fn a_reservation_keeps_the_content_and_reads_as_zeros() {
-        let dir = tempfile::tempdir().unwrap();
-        let path = dir.path().join("file");
-        std::fs::write(&path, b"here").unwrap();
-        let file = std::fs::OpenOptions::new().write(true).open(&path).unwrap();
-        if reserve(&file, 10_000).unwrap() {
-            let bytes = std::fs::read(&path).unwrap();
-            assert_eq!((bytes.len(), &bytes[..4]), (10_000, &b"here"[..]));
-            assert!(bytes[4..].iter().all(|&byte| byte == 0));
-        }
-        let error = reserve(&std::fs::File::open(&path).unwrap(), 20_000).unwrap_err();
-        assert_eq!(error.raw_os_error(), Some(libc::EBADF));
-    }
-
-    #[cfg(target_os = "linux")]
-    #[test]
-    fn files_may_be_larger_than_memory_has_addresses_on_32_bits() {
-        let dir = tempfile::tempdir().unwrap();
-        let file = std::fs::File::create_new(dir.path().join("file")).unwrap();
-        let at = 5 << 30;
-        std::os::unix::fs::FileExt::write_all_at(&file, b"here", at).unwrap();
-        assert_eq!(next_data(&file, at).unwrap(), Some(at));
-        assert_eq!(next_data(&file, at + 4096).unwrap(), None);
-        // No disk has so much, and it is the kernel that says so.
-        assert!(reserve(&file, 1 << 60).unwrap_err().raw_os_error().is_some());
-    }
-
-    #[cfg(target_os = "linux")]
-    #[test]
-    fn a_watched_directory_tells_which_entry_changed_until_the_watch_ends() {
-        let dir = tempfile::tempdir().unwrap();
-        let (events, watch) = watch_dir(dir.path()).unwrap();
-        std::fs::write(dir.path().join("one"), "x").unwrap();
-        let found = dir_events(&events, 30_000).unwrap();
-        assert!(!found.is_empty() && found.iter().all(|it| *it == DirEvent::Entry("one".into())));
-        unwatch_dir(&events, watch);
-        assert_eq!(dir_events(&events, 30_000).unwrap(), [DirEvent::End]);
-        assert!(watch_dir(&dir.path().join("absent")).is_err());
-    }
-
-    #[cfg(target_os = "linux")]
-    #[test]
-    fn an_eventfd_counts() {
-        use std::io::{Read, Write};
-        let mut event = eventfd().unwrap();
-        event.write_all(&1u64.to_le_bytes()).unwrap();
-        event.write_all(&1u64.to_le_bytes()).unwrap();
-        let mut bytes = [0; 8];
-        event.read_exact(&mut bytes).unwrap();
-        assert_ne!(bytes, [0; 8]);
-    }
-
-    #[cfg(target_os = "linux")]
-    #[test]
-    fn a_futex_wait_ends_on_a_changed_word_a_timeout_and_a_wake() {
-        use std::sync::atomic::{AtomicU32, Ordering};
-        use std::time::Duration;
-        let word = AtomicU32::new(1);
-        futex_wait(&word, 0, None);
-        futex_wait(&word, 1, Some(Duration::from_millis(1)));
-        std::thread::scope(|scope| {
-            scope.spawn(|| {
-                while word.load(Ordering::Acquire) == 1 {
-                    futex_wait(&word, 1, None);
-                }
-            });
-            word.store(2, Ordering::Release);
-            futex_wake(&word, u32::MAX);
-        });
-    }
-}
+mod tests;

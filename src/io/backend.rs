@@ -4,6 +4,7 @@ use std::fmt;
 use std::io;
 use std::time::Duration;
 
+use crate::filesystem::Filesystem;
 use crate::io::{Blocks, Strategy};
 
 /// Which backend to run.
@@ -112,10 +113,34 @@ pub struct Backend {
     pub ring_flags: String,
     /// Everything that was tried and refused.
     pub refused: Vec<Refusal>,
+    /// Known reasons why syncs do not make records durable in this directory: a file system in
+    /// memory, or a mount option such as `volatile` or `nobarrier`. Detected on Linux only.
+    pub warnings: Vec<String>,
     /// The median time of one small durable write by each strategy that was measured.
     pub measured: Vec<(Strategy, Duration)>,
     /// Why this strategy was chosen.
     pub reason: String,
+}
+
+impl Backend {
+    /// A backend with buffered writes and write-then-sync, which work on every file system.
+    pub(crate) fn plain(kind: BackendKind, on: &Filesystem, blocks: Blocks, why: &str) -> Backend {
+        Backend {
+            kind,
+            strategy: Strategy::WriteThenSync,
+            direct_io: false,
+            unit_bytes: on.cached_unit(),
+            blocks,
+            fill: fills(blocks),
+            copy_on_write: on.copy_on_write,
+            filesystem: on.name.clone(),
+            ring_flags: String::new(),
+            refused: Vec::new(),
+            warnings: on.warning.iter().cloned().collect(),
+            measured: Vec::new(),
+            reason: why.to_owned(),
+        }
+    }
 }
 
 /// Something that the operating system refused.
@@ -178,6 +203,9 @@ impl fmt::Display for Backend {
         write!(f, "\nfile system: {}; {blocks}", self.filesystem)?;
         for refusal in &self.refused {
             write!(f, "\n{refusal}")?;
+        }
+        for warning in &self.warnings {
+            write!(f, "\nwarning: {warning}")?;
         }
         Ok(())
     }

@@ -39,6 +39,7 @@
 //! Threading: a queue belongs to the thread that made it; only its [`Wake`] crosses threads.
 
 use std::fmt;
+use std::fs::File;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -105,6 +106,11 @@ pub trait Storage: Send + Sync + fmt::Debug {
     /// directory was renamed. [`dir`](Self::dir) is for messages.
     fn real_path(&self, name: &str) -> PathBuf {
         self.dir().join(name)
+    }
+
+    /// The open directory, if the storage is on a Unix file system and could open it.
+    fn dir_file(&self) -> Option<&File> {
+        None
     }
 
     /// From now on [`check_place`](Self::check_place) also checks that `name` still leads to the
@@ -280,6 +286,11 @@ pub trait StorageFile: Send + Sync + fmt::Debug {
     /// ahead of the reads, and the page cache is left alone. `None` if unsupported or not worth it.
     fn read_ahead(&self) -> Option<Arc<dyn StorageFile>> {
         None
+    }
+
+    /// Tells the handle that its owner renamed the file to `name`.
+    fn set_name(&mut self, name: &str) {
+        let _unused = name;
     }
 
     /// Whether the file was renamed since it was opened, so it may have other content by now. A

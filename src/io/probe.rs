@@ -64,18 +64,12 @@ pub(super) fn uring(
     drop(file);
     let Some((queue, strategy, measured, reason)) = found else { return Ok(None) };
     let backend = Backend {
-        kind: BackendKind::Uring,
         strategy,
         direct_io: unit.is_some(),
         unit_bytes: unit.unwrap_or_else(|| filesystem.cached_unit()),
-        blocks,
-        fill,
-        copy_on_write: filesystem.copy_on_write,
-        filesystem: filesystem.name.clone(),
         ring_flags: queue.ring_flags(),
-        refused: Vec::new(),
         measured,
-        reason,
+        ..Backend::plain(BackendKind::Uring, filesystem, blocks, &reason)
     };
     Ok(Some((Box::new(queue), backend)))
 }
@@ -99,20 +93,9 @@ fn untried(
             return None;
         }
     };
-    let backend = Backend {
-        kind: BackendKind::Uring,
-        strategy: Strategy::WriteThenSync,
-        direct_io: false,
-        unit_bytes: filesystem.cached_unit(),
-        blocks,
-        fill: fills(blocks),
-        copy_on_write: filesystem.copy_on_write,
-        filesystem: filesystem.name.clone(),
-        ring_flags: queue.ring_flags(),
-        refused: Vec::new(),
-        measured: Vec::new(),
-        reason: "as there was no room to try another".to_owned(),
-    };
+    let reason = "as there was no room to try another";
+    let backend = Backend::plain(BackendKind::Uring, filesystem, blocks, reason);
+    let backend = Backend { ring_flags: queue.ring_flags(), ..backend };
     Some((Box::new(queue), backend))
 }
 

@@ -13,10 +13,7 @@ use crate::error::{Error, Result};
 use crate::filesystem::Filesystem;
 #[cfg(not(ringwal_uring))]
 use crate::io::Blocks;
-use crate::io::backend::fills;
-use crate::io::{
-    Backend, BackendKind, IoQueue, QueueOptions, Refusal, StdQueue, Storage, Strategy,
-};
+use crate::io::{Backend, BackendKind, IoQueue, QueueOptions, Refusal, StdQueue, Storage};
 
 /// Opens the queue that `options` ask for on `storage`.
 ///
@@ -32,7 +29,7 @@ pub fn open_queue(
     options: &QueueOptions,
     spare_name: &str,
 ) -> Result<(Box<dyn IoQueue>, Backend)> {
-    let filesystem = Filesystem::of(storage.dir());
+    let filesystem = Filesystem::of(storage.dir_file());
     let blocks = options.blocks_on(filesystem.copy_on_write);
     let mut refused = Vec::new();
     if options.kind != BackendKind::Std {
@@ -48,20 +45,9 @@ pub fn open_queue(
         }
     }
     let queue = StdQueue::new(storage)?;
-    let backend = Backend {
-        kind: BackendKind::Std,
-        strategy: Strategy::WriteThenSync,
-        direct_io: false,
-        unit_bytes: filesystem.cached_unit(),
-        blocks,
-        fill: fills(blocks),
-        copy_on_write: filesystem.copy_on_write,
-        filesystem: filesystem.name,
-        ring_flags: String::new(),
-        refused,
-        measured: Vec::new(),
-        reason: "the only one that the std backend has".to_owned(),
-    };
+    let reason = "the only one that the std backend has";
+    let backend =
+        Backend { refused, ..Backend::plain(BackendKind::Std, &filesystem, blocks, reason) };
     Ok((Box::new(queue), backend))
 }
 
@@ -119,7 +105,7 @@ fn left_out() -> Refusal {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::io::{Blocks, StdStorage};
+    use crate::io::{Blocks, StdStorage, Strategy};
 
     #[test]
     fn std_is_chosen_on_request_and_reported() {
@@ -129,7 +115,10 @@ mod tests {
             open_queue(Arc::new(StdStorage::new(dir.path())), &options, "spare-trial.tmp").unwrap();
         assert_eq!((backend.kind, backend.strategy), (BackendKind::Std, Strategy::WriteThenSync));
         assert!(backend.refused.is_empty());
-        assert_eq!(backend.unit_bytes, Filesystem::of(dir.path()).cached_unit());
+        assert_eq!(
+            backend.unit_bytes,
+            Filesystem::of(StdStorage::new(dir.path()).dir_file()).cached_unit()
+        );
         let text = backend.to_string();
         for part in ["backend: std", "strategy: write-then-sync", "file system: "] {
             assert!(text.contains(part), "{text}");

@@ -84,10 +84,7 @@ fn parent_without_reading(dir: &Path, backend: BackendKind) {
     set_mode(dir, 0o333);
     become_nobody();
     if fs::metadata(dir).is_err() {
-        return support::skipped!(
-            "parent_without_reading: another user finds no {}",
-            dir.display()
-        );
+        return skip(format!("another user finds no {}", dir.display()));
     }
     assert_eq!(fs::read_dir(dir).unwrap_err().kind(), std::io::ErrorKind::PermissionDenied);
     for log in [dir.join("log"), dir.join("deeper/still")] {

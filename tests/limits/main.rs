@@ -22,6 +22,8 @@ mod directory;
 mod full_store;
 mod large_blocks;
 mod many;
+mod mounts;
+mod process;
 mod resource;
 mod state_writes;
 
@@ -46,14 +48,17 @@ fn run_case(test: &str, case: Case, disk: Option<&str>) {
             "std" => BackendKind::Std,
             _ => BackendKind::Uring,
         };
-        case(&parent.join("log"), backend);
-        assert!(parent.exists());
-        return;
+        return case(&parent.join("log"), backend);
     }
     subprocess::run(test, &tempfile::tempdir().unwrap(), disk, &[(BACKEND, "std")]);
     if uring_runs(test) {
         subprocess::run(test, &tempfile::tempdir().unwrap(), disk, &[(BACKEND, "uring")]);
     }
+}
+
+/// Reports the running case as skipped. The first argument of its process is the test's name.
+fn skip(why: impl std::fmt::Display) {
+    support::skipped!("{}: {why}", std::env::args().nth(1).unwrap());
 }
 
 // Parts of the cases.

@@ -4,8 +4,9 @@
 
 use std::fs::File;
 use std::io;
-use std::os::fd::AsRawFd;
+use std::os::fd::{AsRawFd, BorrowedFd, OwnedFd};
 use std::path::Path;
+use std::thread::{self, JoinHandle};
 
 /// A limit of the process.
 #[derive(Clone, Copy, Debug)]
@@ -14,6 +15,10 @@ pub(crate) enum Limit {
     FileBytes,
     /// The number that descriptors stay below.
     Descriptors,
+    /// The number of threads of the user.
+    Threads,
+    /// The locked memory of the user.
+    LockedBytes,
 }
 
 impl Limit {
@@ -22,6 +27,8 @@ impl Limit {
         let resource = match self {
             Limit::FileBytes => libc::RLIMIT_FSIZE,
             Limit::Descriptors => libc::RLIMIT_NOFILE,
+            Limit::Threads => libc::RLIMIT_NPROC,
+            Limit::LockedBytes => libc::RLIMIT_MEMLOCK,
         };
         let mut limit = libc::rlimit { rlim_cur: 0, rlim_max: 0 };
         // SAFETY: the kernel writes one such struct to where the pointer points.
@@ -63,4 +70,45 @@ pub(crate) fn shut_down(dir: &Path) -> io::Result<()> {
     // SAFETY: the kernel reads one number from where the pointer points.
     let done = unsafe { libc::ioctl(dir.as_raw_fd(), SHUTDOWN as _, &raw const NO_LOG_FLUSH) };
     if done == 0 { Ok(()) } else { Err(io::Error::last_os_error()) }
+}
+
+/// Keeps descriptors 0 to 2 closed until it is dropped.
+pub(crate) struct ClosedStreams([OwnedFd; 3]);
+
+impl ClosedStreams {
+    pub(crate) fn new() -> ClosedStreams {
+        ClosedStreams([0, 1, 2].map(|fd| {
+            // SAFETY: a standard stream is open until the next call closes it.
+            let saved = unsafe { BorrowedFd::borrow_raw(fd) }.try_clone_to_owned().unwrap();
+            // SAFETY: no Rust object owns a standard stream.
+            unsafe { libc::close(fd) };
+            saved
+        }))
+    }
+}
+
+impl Drop for ClosedStreams {
+    fn drop(&mut self) {
+        for (saved, fd) in self.0.iter().zip(0..) {
+            // SAFETY: the call takes only numbers.
+            unsafe { libc::dup2(saved.as_raw_fd(), fd) };
+        }
+    }
+}
+
+/// Takes a read lease on a file. The thread releases it when the file is opened for writing.
+pub(crate) fn take_read_lease(path: &Path) -> io::Result<JoinHandle<()>> {
+    let file = File::open(path)?;
+    // SAFETY: no handler is installed; the signal that announces a broken lease is ignored.
+    unsafe { libc::signal(libc::SIGIO, libc::SIG_IGN) };
+    // SAFETY: the call takes only numbers, and the descriptor is open.
+    if unsafe { libc::fcntl(file.as_raw_fd(), libc::F_SETLEASE, libc::F_RDLCK) } != 0 {
+        return Err(io::Error::last_os_error());
+    }
+    Ok(thread::spawn(move || {
+        // SAFETY: the call takes only numbers, and the descriptor is open.
+        while unsafe { libc::fcntl(file.as_raw_fd(), libc::F_GETLEASE) } == libc::F_RDLCK {
+            thread::yield_now();
+        }
+    }))
 }

@@ -33,11 +33,8 @@ pub(crate) fn make_dir(options: &LogOptions) -> Result<()> {
     let names = storage.list()?;
     let (shard, state) = (options.shard, name::state_name(options.shard));
     let lock = name::lock_name(shard);
-    // A writer may have retired a segment since it was listed.
-    let is_no_file =
-        |n: &str| fs::symlink_metadata(storage.real_path(n)).is_ok_and(|n| !n.is_file());
     let is_own = |n: &str| n == state || n == lock || name::parse_segment(shard, n).is_some();
-    if let Some(foreign) = names.iter().find(|n| is_own(n.as_str()) && is_no_file(n.as_str())) {
+    if let Some(foreign) = names.iter().find(|n| is_own(n.as_str()) && storage.is_irregular(n)) {
         let reason = format!("{foreign:?} in it is not a regular file");
         return Err(Error::NotALog { path: dir.clone(), reason });
     }

@@ -130,7 +130,7 @@ impl StateFile {
         let adopted = origin.is_some_and(|origin| origin.stand_alone);
         let state = State { generation: 1, adopted, ..State::new(log_id, shard.get(), first_seq) };
         let current = identity.completed(&state);
-        let file = storage.open(&temp, Access::Create).map_err(|error| match error {
+        let mut file = storage.open(&temp, Access::Create).map_err(|error| match error {
             Error::Io { source, .. } if source.kind() == io::ErrorKind::AlreadyExists => {
                 Error::Locked { path: storage.dir().join(&temp), pid: None }
             }
@@ -148,8 +148,8 @@ impl StateFile {
         }
         storage.rename(&temp, &name)?;
         storage.sync_dir()?;
-        // Open it by its final name, for error messages.
-        let file = storage.open(&name, Access::Write)?;
+        // Keep this handle: if locks are mandatory, no other descriptor can write to the file.
+        file.set_name(&name);
         let (is_torn, is_unsettled) = (false, false);
         Ok(StateFile { file, current, slot: 0, is_torn, is_unsettled, lock: guard })
     }
@@ -409,6 +409,16 @@ mod tests {
         assert!(matches!(open().unwrap(), StateOnDisk::Valid(_)));
         storage.open("state", Access::Write).unwrap().set_bytes(0).unwrap();
         create().unwrap();
+    }
+
+    #[cfg(target_os = "linux")]
+    #[test]
+    fn a_new_file_is_written_through_the_descriptor_that_holds_its_lock() {
+        let dir = tempfile::tempdir().unwrap();
+        let storage = crate::io::StdStorage::new(dir.path());
+        let new = StateFile::create(&storage, ShardId::SINGLE, None, 1, &Identity::default());
+        // Only the descriptor that holds a lock can take it again.
+        assert!(new.unwrap().file.lock().unwrap().is_some());
     }
 
     #[test]

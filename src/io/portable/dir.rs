@@ -1,38 +1,70 @@
-//! A directory that is opened once, and stays the directory that was opened: [`Dir`].
+//! [`Dir`]: a directory that is opened once and then used through its descriptor.
 //!
-//! 1. Files are found in the opened directory even if the working directory changes or the path is
-//!    renamed or replaced. On Linux files are named below the directory's descriptor. Elsewhere the
-//!    path is made absolute, which holds until the directory is renamed.
-//! 2. Once it is open, naming files and syncing the directory take no further descriptor.
-//! 3. [`leads_here`](Dir::leads_here) tells whether the path still leads to this directory, so that
-//!    the next open of the log finds it.
+//! 1. On Linux, files are accessed relative to the descriptor. A `chdir`, a `chroot`, a rename, or
+//!    the loss of access to a parent directory does not affect them. Other platforms use the
+//!    absolute path, which is valid until the directory is renamed.
+//! 2. Renaming, removing and syncing need no additional descriptor.
+//! 3. [`is_in_place`](Dir::is_in_place) tells whether the next open of the log would find this
+//!    directory.
 //!
-//! Threading: everything may be shared between threads.
+//! Threading: any thread may call any method.
 
-use std::fs::File;
-use std::io;
+use std::fs::{self, File, OpenOptions};
+use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
 
-/// An open directory, or the path of one that does not exist yet.
+use crate::filesystem::has_mandatory_locks;
+use crate::io::portable::fs::{Entry, OpenMode};
+#[cfg(unix)]
+use crate::io::portable::fs::{FileIdentity, identity};
+use crate::sys;
+
+/// An open directory, or the path of one that could not be opened.
 #[derive(Debug)]
 pub(crate) struct Dir {
-    /// The path as it was given, for messages.
+    /// The path as the caller gave it.
     shown: PathBuf,
-    /// The same path from the root, which a change of the working directory does not affect.
-    absolute: PathBuf,
-    /// The path that leads to the open directory.
-    base: PathBuf,
-    /// `None` if the directory did not exist; then it is found by its path.
+    /// The absolute path, or `shown` if the process cannot use the absolute path.
+    path: PathBuf,
     open: Option<File>,
+    #[cfg(unix)]
+    location: Option<Location>,
+    /// A lock on a file blocks I/O through other descriptors.
+    #[cfg_attr(not(unix), allow(dead_code, reason = "only Unix locks `state` and segments"))]
+    pub(super) has_mandatory_locks: bool,
+}
+
+/// Where a directory was when it was opened.
+#[cfg(unix)]
+#[derive(Debug)]
+struct Location {
+    own: FileIdentity,
+    /// The root directory of the process, which changes with a `chroot`.
+    root: Option<FileIdentity>,
+    /// The parent, and the path from the directory through that parent to itself: `../name`.
+    parent: Option<(FileIdentity, PathBuf)>,
 }
 
 impl Dir {
-    /// Opens `path` if it exists.
-    pub(crate) fn new(path: PathBuf) -> Dir {
-        let absolute = std::path::absolute(&path).unwrap_or_else(|_| path.clone());
-        let open = open(&absolute);
-        let base = open.as_ref().and_then(below_descriptor).unwrap_or_else(|| absolute.clone());
-        Dir { shown: path, absolute, base, open }
+    /// Opens `shown` if it exists.
+    pub(crate) fn new(shown: PathBuf) -> Dir {
+        let is_usable = |path: &PathBuf| match fs::metadata(path) {
+            Ok(_) => true,
+            Err(error) => error.kind() == ErrorKind::NotFound,
+        };
+        let path = std::path::absolute(&shown).ok().filter(is_usable);
+        let open = cfg!(unix).then(|| open_dir(&shown).ok()).flatten();
+        let dir = Dir {
+            path: path.unwrap_or_else(|| shown.clone()),
+            shown,
+            has_mandatory_locks: open.as_ref().is_some_and(has_mandatory_locks),
+            open,
+            #[cfg(unix)]
+            location: None,
+        };
+        #[cfg(unix)]
+        let dir = Dir { location: dir.locate(), ..dir };
+        dir
     }
 
     /// The path for messages.
@@ -40,99 +72,183 @@ impl Dir {
         &self.shown
     }
 
-    /// The path that leads to the open directory.
-    pub(crate) fn base(&self) -> &Path {
-        &self.base
+    pub(crate) fn file(&self) -> Option<&File> {
+        self.open.as_ref()
     }
 
-    /// Makes the creations, renames and removals in it durable.
+    /// A path to the directory, for calls that take no descriptor. With `/proc` mounted, it is
+    /// valid even after a rename.
+    pub(crate) fn real_path(&self) -> PathBuf {
+        #[cfg(target_os = "linux")]
+        if let (Some(open), Some(location)) = (&self.open, &self.location) {
+            // `/proc/self` refers to the main thread, which may exit before the process does.
+            let fd = std::os::fd::AsRawFd::as_raw_fd(open);
+            let path = PathBuf::from(format!("/proc/thread-self/fd/{fd}"));
+            if identify(&path).is_ok_and(|found| found == location.own) {
+                return path;
+            }
+        }
+        self.path.clone()
+    }
+
+    /// Opens a regular file; returns it with its length.
+    pub(crate) fn open(&self, name: &str, mode: OpenMode) -> io::Result<(File, u64)> {
+        #[cfg(target_os = "linux")]
+        if let Some(open) = &self.open {
+            return mode.open_at(open, name);
+        }
+        mode.open(&self.path.join(name))
+    }
+
+    /// Describes the entry `name`, without following a symbolic link.
+    pub(crate) fn entry(&self, name: impl AsRef<Path>) -> io::Result<Entry> {
+        #[cfg(target_os = "linux")]
+        if let Some(open) = &self.open {
+            let found = sys::at::stat(open, name)?;
+            let is_file = found.st_mode & libc::S_IFMT == libc::S_IFREG;
+            return Ok(Entry { is_file, identity: (found.st_dev, found.st_ino) });
+        }
+        fs::symlink_metadata(self.path.join(name)).map(|found| Entry::of(&found))
+    }
+
+    /// All names. One that is not UTF-8 is converted lossily: it belongs to no log, but it shows
+    /// that the directory is not empty.
+    pub(crate) fn list(&self) -> io::Result<Vec<String>> {
+        #[cfg(target_os = "linux")]
+        if let Some(open) = &self.open {
+            return sys::at::list(open);
+        }
+        sys::fill_standard_streams();
+        let entries = fs::read_dir(&self.path)?;
+        entries.map(|entry| Ok(entry?.file_name().to_string_lossy().into_owned())).collect()
+    }
+
+    pub(crate) fn rename(&self, from: &str, to: &str) -> io::Result<()> {
+        #[cfg(target_os = "linux")]
+        if let Some(open) = &self.open {
+            return sys::at::rename(open, from, to);
+        }
+        fs::rename(self.path.join(from), self.path.join(to))
+    }
+
+    pub(crate) fn remove(&self, name: &str) -> io::Result<()> {
+        #[cfg(target_os = "linux")]
+        if let Some(open) = &self.open {
+            return sys::at::remove(open, name);
+        }
+        fs::remove_file(self.path.join(name))
+    }
+
+    /// Makes creations, renames and removals in the directory durable.
     pub(crate) fn sync(&self) -> io::Result<()> {
         match &self.open {
             Some(open) => open.sync_all(),
-            None => sync_dir(&self.base),
+            None => sync_dir(&self.path),
         }
     }
 
-    /// Makes its own name durable. A mount point has no name in its parent to sync. A parent that
-    /// this process may not open cannot be synced; then the whole file system is, where that is
-    /// possible.
+    /// Makes the directory's own name durable. If the process may not open the parent, Linux syncs
+    /// the whole file system instead.
     pub(crate) fn sync_parent(&self) -> io::Result<()> {
-        // On Windows a sync of the directory covers its own name, too.
-        if cfg!(windows) {
+        // On Windows, syncing a directory covers its name. A mount point has no name to sync.
+        if cfg!(windows) || self.is_mount_point() {
             return Ok(());
         }
-        let parent = self.base.join("..");
-        if is_other_device(&self.base, &parent) {
-            return Ok(());
+        let is_denied = |error: &io::Error| error.kind() == ErrorKind::PermissionDenied;
+        #[cfg(target_os = "linux")]
+        if let Some(open) = &self.open {
+            let parent = sys::at::open(open, "..", libc::O_RDONLY | libc::O_DIRECTORY);
+            return match parent.and_then(|parent| parent.sync_all()) {
+                Err(error) if is_denied(&error) => sys::sync_file_system(open),
+                synced => synced,
+            };
         }
-        match (sync_dir(&parent), &self.open) {
-            #[cfg(target_os = "linux")]
-            (Err(error), Some(open)) if error.kind() == io::ErrorKind::PermissionDenied => {
-                crate::sys::sync_file_system(open)
-            }
-            (Err(error), _) if error.kind() == io::ErrorKind::PermissionDenied => Ok(()),
-            (synced, _) => synced,
+        match sync_dir(&self.path.join("..")) {
+            Err(error) if is_denied(&error) => Ok(()),
+            synced => synced,
         }
-    }
-
-    /// Whether its path still leads to the open directory.
-    pub(crate) fn leads_here(&self) -> io::Result<bool> {
-        let Some(open) = &self.open else { return Ok(true) };
-        is_same(open, &self.absolute)
     }
 }
 
 #[cfg(unix)]
-fn open(path: &Path) -> Option<File> {
-    File::open(path).ok().filter(|file| file.metadata().is_ok_and(|found| found.is_dir()))
+impl Dir {
+    fn locate(&self) -> Option<Location> {
+        let own = identity(&self.open.as_ref()?.metadata().ok()?);
+        let through_parent = |path: &Path| {
+            let back = Path::new("..").join(path.file_name()?);
+            let parent = self.entry("..").ok()?.identity;
+            (self.entry(&back).ok()?.identity == own).then_some((parent, back))
+        };
+        // The path may end in a symbolic link or in `..`.
+        let resolved = || through_parent(&fs::canonicalize(&self.shown).ok()?);
+        let parent = through_parent(&self.path).or_else(resolved);
+        Some(Location { own, root: identify(Path::new("/")).ok(), parent })
+    }
+
+    fn is_mount_point(&self) -> bool {
+        let devices = [".", ".."].map(|name| self.entry(name).map(|entry| entry.identity.0));
+        matches!(devices, [Ok(own), Ok(parent)] if own != parent)
+    }
+
+    /// Whether the directory is still where it was opened. Returns false if another directory has
+    /// replaced it, and `NotFound` if it was moved or deleted.
+    pub(crate) fn is_in_place(&self) -> io::Result<bool> {
+        let (Some(open), Some(location)) = (&self.open, &self.location) else { return Ok(true) };
+        let is_at = |path: &Path| identify(path).map(|found| found == location.own);
+        let by_path = is_at(&self.path);
+        // A relative path stays valid when the working directory is renamed.
+        if matches!(by_path, Ok(true)) || matches!(is_at(&self.shown), Ok(true)) {
+            return Ok(true);
+        }
+        let is_denied = |error: &io::Error| error.kind() == ErrorKind::PermissionDenied;
+        let is_conclusive = self.path.is_absolute()
+            && !by_path.as_ref().is_err_and(is_denied)
+            && identify(Path::new("/")).ok() == location.root;
+        if is_conclusive {
+            return by_path;
+        }
+        // The process can no longer follow the path, so check the entry in the parent.
+        let not_found = || Err(io::Error::from_raw_os_error(libc::ENOENT));
+        if std::os::unix::fs::MetadataExt::nlink(&open.metadata()?) == 0 {
+            return not_found();
+        }
+        let Some((parent, back)) = &location.parent else { return Ok(true) };
+        let by_parent = self.entry("..").and_then(|now| match now.identity {
+            // The directory has become the root of the process, which hides its parent.
+            now if now == location.own => Ok(true),
+            now if now == *parent => Ok(self.entry(back)?.identity == location.own),
+            _ => not_found(),
+        });
+        by_parent.or_else(|error| if is_denied(&error) { Ok(true) } else { Err(error) })
+    }
 }
 
 #[cfg(not(unix))]
-fn open(_path: &Path) -> Option<File> {
-    None
-}
+impl Dir {
+    fn is_mount_point(&self) -> bool {
+        false
+    }
 
-/// A path by the descriptor, which leads to the open directory whatever its name becomes.
-#[cfg(target_os = "linux")]
-fn below_descriptor(open: &File) -> Option<PathBuf> {
-    use std::os::fd::AsRawFd;
-    // Not `self`, which is the main thread: that one may end before the process does.
-    let base = PathBuf::from(format!("/proc/thread-self/fd/{}", open.as_raw_fd()));
-    is_same(open, &base).ok()?.then_some(base)
-}
-
-#[cfg(not(target_os = "linux"))]
-fn below_descriptor(_open: &File) -> Option<PathBuf> {
-    None
+    pub(crate) fn is_in_place(&self) -> io::Result<bool> {
+        Ok(true)
+    }
 }
 
 #[cfg(unix)]
-fn is_same(open: &File, path: &Path) -> io::Result<bool> {
-    use std::os::unix::fs::MetadataExt;
-    let (mine, found) = (open.metadata()?, std::fs::metadata(path)?);
-    Ok((mine.dev(), mine.ino()) == (found.dev(), found.ino()))
+fn identify(path: &Path) -> io::Result<FileIdentity> {
+    fs::metadata(path).map(|found| identity(&found))
 }
 
-#[cfg(not(unix))]
-fn is_same(_open: &File, _path: &Path) -> io::Result<bool> {
-    Ok(true)
-}
-
-#[cfg(unix)]
-fn is_other_device(dir: &Path, parent: &Path) -> bool {
-    use std::os::unix::fs::MetadataExt;
-    let devices = [dir, parent].map(|path| std::fs::metadata(path).map(|found| found.dev()));
-    matches!(devices, [Ok(own), Ok(above)] if own != above)
-}
-
-#[cfg(not(unix))]
-fn is_other_device(_dir: &Path, _parent: &Path) -> bool {
-    false
+fn open_dir(path: &Path) -> io::Result<File> {
+    let mut options = OpenOptions::new();
+    #[cfg(unix)]
+    std::os::unix::fs::OpenOptionsExt::custom_flags(&mut options, libc::O_DIRECTORY);
+    sys::open_file(options.read(true), path)
 }
 
 #[cfg(unix)]
 fn sync_dir(dir: &Path) -> io::Result<()> {
-    File::open(dir)?.sync_all()
+    open_dir(dir)?.sync_all()
 }
 
 #[cfg(not(unix))]
@@ -148,10 +264,10 @@ fn sync_by_new_file(dir: &Path) -> io::Result<()> {
         let number = NEXT.fetch_sub(1, Ordering::Relaxed);
         let path = dir.join(format!("spare-{number:020}.tmp"));
         match File::create_new(&path) {
-            Err(error) if error.kind() == io::ErrorKind::AlreadyExists => {}
+            Err(error) if error.kind() == ErrorKind::AlreadyExists => {}
             created => {
                 let synced = created?.sync_all();
-                return std::fs::remove_file(&path).and(synced);
+                return fs::remove_file(&path).and(synced);
             }
         }
     }
@@ -166,16 +282,17 @@ mod tests {
     fn a_directory_that_is_renamed_or_replaced_is_still_the_one_that_was_opened() {
         let parent = tempfile::tempdir().unwrap();
         let (path, away) = (parent.path().join("dir"), parent.path().join("away"));
-        std::fs::create_dir(&path).unwrap();
-        std::fs::write(path.join("mine"), "1").unwrap();
+        fs::create_dir(&path).unwrap();
+        fs::write(path.join("mine"), "1").unwrap();
         let dir = Dir::new(path.clone());
-        assert!(dir.leads_here().unwrap());
-        std::fs::rename(&path, &away).unwrap();
-        assert_eq!(dir.leads_here().unwrap_err().kind(), io::ErrorKind::NotFound);
-        std::fs::create_dir(&path).unwrap();
-        assert!(!dir.leads_here().unwrap());
+        assert!(dir.is_in_place().unwrap());
+        fs::rename(&path, &away).unwrap();
+        assert_eq!(dir.is_in_place().unwrap_err().kind(), ErrorKind::NotFound);
+        fs::create_dir(&path).unwrap();
+        assert!(!dir.is_in_place().unwrap());
         if cfg!(target_os = "linux") {
-            assert_eq!(std::fs::read(dir.base().join("mine")).unwrap(), b"1");
+            assert_eq!(dir.list().unwrap(), ["mine"]);
+            assert_eq!(fs::read(dir.real_path().join("mine")).unwrap(), b"1");
         }
         dir.sync().unwrap();
         dir.sync_parent().unwrap();
@@ -185,10 +302,10 @@ mod tests {
     fn a_sync_by_a_new_file_takes_no_name_that_exists_and_leaves_nothing_behind() {
         let dir = tempfile::tempdir().unwrap();
         let taken = dir.path().join(format!("spare-{}.tmp", u64::MAX));
-        std::fs::write(&taken, "1").unwrap();
+        fs::write(&taken, "1").unwrap();
         sync_by_new_file(dir.path()).unwrap();
-        assert_eq!(std::fs::read(taken).unwrap(), b"1");
-        assert_eq!(std::fs::read_dir(dir.path()).unwrap().count(), 1);
+        assert_eq!(fs::read(taken).unwrap(), b"1");
+        assert_eq!(fs::read_dir(dir.path()).unwrap().count(), 1);
         assert!(sync_by_new_file(&dir.path().join("missing")).is_err());
     }
 
@@ -197,9 +314,9 @@ mod tests {
         let parent = tempfile::tempdir().unwrap();
         let dir = Dir::new(parent.path().join("dir"));
         assert!(dir.sync().is_err());
-        std::fs::create_dir(dir.base()).unwrap();
+        fs::create_dir(dir.real_path()).unwrap();
         dir.sync().unwrap();
         dir.sync_parent().unwrap();
-        assert!(dir.leads_here().unwrap());
+        assert!(dir.is_in_place().unwrap());
     }
 }

@@ -6,26 +6,24 @@
 //!    bytes before and after may share blocks with it and stay unharmed.
 
 use std::fs::File;
-#[cfg(target_os = "linux")]
-use std::fs::OpenOptions;
 #[cfg(unix)]
 use std::fs::TryLockError;
 use std::io;
 use std::path::PathBuf;
-#[cfg(target_os = "linux")]
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use crate::error::{Error, Result};
 #[cfg(unix)]
 use crate::io::LockGuard;
-#[cfg(target_os = "linux")]
-use crate::io::portable::fs::OPEN_FLAGS;
+use crate::io::portable::dir::Dir;
 #[cfg(unix)]
 use crate::io::portable::fs::{FileLock, identity};
 use crate::io::portable::fs::{read_at, write_all_at};
 #[cfg(target_os = "linux")]
 use crate::io::portable::read_ahead::ReadAhead;
+#[cfg(target_os = "linux")]
+use crate::io::{Access, portable::fs::OpenMode};
 use crate::io::{AlignedBuf, StorageFile};
 #[cfg(target_os = "linux")]
 use crate::sys;
@@ -33,11 +31,8 @@ use crate::sys;
 #[derive(Debug)]
 pub(super) struct StdFile {
     file: File,
-    /// For messages.
-    path: PathBuf,
-    /// Where the operating system finds it.
-    #[cfg_attr(not(unix), allow(dead_code, reason = "only Unix compares the named file again"))]
-    real: PathBuf,
+    dir: Arc<Dir>,
+    name: String,
     /// The length, as far as this handle knows.
     bytes: AtomicU64,
     /// The next sync has to write the length as well.
@@ -45,15 +40,18 @@ pub(super) struct StdFile {
 }
 
 impl StdFile {
-    /// Takes over an open file of `bytes` bytes. `paths`: for messages, and for the system.
-    pub(super) fn new(file: File, paths: (PathBuf, PathBuf), bytes: u64, is_new: bool) -> StdFile {
-        let (path, real) = paths;
+    /// Wraps `file`, which is called `name` in `dir` and is `bytes` long.
+    pub(super) fn new(file: File, dir: Arc<Dir>, name: &str, bytes: u64, is_new: bool) -> StdFile {
         let (bytes, resized) = (AtomicU64::new(bytes), AtomicBool::new(is_new));
-        StdFile { file, path, real, bytes, resized }
+        StdFile { file, dir, name: name.to_owned(), bytes, resized }
+    }
+
+    fn path(&self) -> PathBuf {
+        self.dir.shown().join(&self.name)
     }
 
     fn failed(&self, op: &'static str) -> impl Fn(io::Error) -> Error {
-        move |source| Error::io(op, &self.path, source)
+        move |source| Error::io(op, self.path(), source)
     }
 
     fn wrote_to(&self, end: u64) {
@@ -64,12 +62,11 @@ impl StdFile {
 
     /// The same file, opened for direct I/O; `None` if that is refused.
     #[cfg(target_os = "linux")]
-    fn direct(&self, options: &mut OpenOptions) -> Option<File> {
-        use std::os::unix::fs::{MetadataExt, OpenOptionsExt};
-        let direct = options.custom_flags(libc::O_DIRECT | OPEN_FLAGS).open(&self.real).ok()?;
+    fn direct(&self, access: Access) -> Option<File> {
+        let (direct, _) = self.dir.open(&self.name, OpenMode::Direct(access)).ok()?;
         let (mine, other) = (self.file.metadata().ok()?, direct.metadata().ok()?);
-        // The name may lead to another file by now.
-        ((mine.dev(), mine.ino()) == (other.dev(), other.ino())).then_some(direct)
+        // The name may refer to another file by now.
+        (identity(&mine) == identity(&other)).then_some(direct)
     }
 
     /// Writes zeros around the page cache from `from`; returns where it ended: at `to`, or where
@@ -77,7 +74,7 @@ impl StdFile {
     #[cfg(target_os = "linux")]
     fn write_zeros_direct(&self, zeros: &[u8], from: u64, to: u64) -> io::Result<u64> {
         use std::os::unix::fs::FileExt;
-        let Some(direct) = self.direct(OpenOptions::new().write(true)) else { return Ok(from) };
+        let Some(direct) = self.direct(Access::Write) else { return Ok(from) };
         let mut at = from;
         while at < to {
             match direct.write_at(chunk(zeros, to - at), at) {
@@ -162,12 +159,16 @@ impl StorageFile for StdFile {
         Ok(())
     }
 
+    fn set_name(&mut self, name: &str) {
+        name.clone_into(&mut self.name);
+    }
+
     #[cfg(unix)]
     fn is_renamed(&self) -> Result<bool> {
         use std::os::unix::fs::MetadataExt;
         let own = || self.file.metadata().map_err(self.failed("stat"));
         let before = identity(&own()?);
-        let is_named = std::fs::metadata(&self.real).is_ok_and(|named| identity(&named) == before);
+        let is_named = self.dir.entry(&self.name).is_ok_and(|named| named.identity == before);
         // A removed file has no links. Check them last: it may have been removed just now.
         Ok(!is_named && own()?.nlink() > 0)
     }
@@ -185,15 +186,19 @@ impl StorageFile for StdFile {
 
     #[cfg(target_os = "linux")]
     fn read_ahead(&self) -> Option<Arc<dyn StorageFile>> {
-        let direct = self.direct(OpenOptions::new().read(true))?;
+        let direct = self.direct(Access::Read)?;
         let (file, bytes) = (self.file.try_clone().ok()?, self.file.metadata().ok()?.len());
-        let again = StdFile::new(file, (self.path.clone(), self.real.clone()), bytes, false);
+        let again = StdFile::new(file, self.dir.clone(), &self.name, bytes, false);
         Some(Arc::new(ReadAhead::new(again, &direct, bytes)?))
     }
 
     #[cfg(unix)]
     fn lock(&self) -> Result<Option<Box<dyn LockGuard>>> {
-        let locked = || Error::Locked { pid: None, path: self.path.clone() };
+        // A mandatory lock would keep readers out.
+        if self.dir.has_mandatory_locks {
+            return Ok(None);
+        }
+        let locked = || Error::Locked { pid: None, path: self.path() };
         // Duplicated, because the guard may outlive this handle.
         let file = self.file.try_clone().map_err(self.failed("lock"))?;
         match file.try_lock() {
@@ -203,8 +208,8 @@ impl StorageFile for StdFile {
         }
         let lock = FileLock::held(file);
         let mine = identity(&lock.file().metadata().map_err(self.failed("stat"))?);
-        match std::fs::symlink_metadata(&self.real) {
-            Ok(found) if identity(&found) == mine => Ok(Some(Box::new(lock))),
+        match self.dir.entry(&self.name) {
+            Ok(found) if found.identity == mine => Ok(Some(Box::new(lock))),
             Err(source) if source.kind() != io::ErrorKind::NotFound => {
                 Err(self.failed("stat")(source))
             }
@@ -215,6 +220,10 @@ impl StorageFile for StdFile {
 
     #[cfg(unix)]
     fn pin(&self) -> Result<bool> {
+        // A mandatory lock would fail the writer's I/O. Files are not recycled there.
+        if self.dir.has_mandatory_locks {
+            return Ok(true);
+        }
         match self.file.try_lock_shared() {
             Ok(()) => Ok(!self.is_renamed()?),
             Err(TryLockError::WouldBlock) => Ok(false),

@@ -5,42 +5,111 @@
 //! that also seek on Windows. Only Unix identifies files by device and inode, and has open flags
 //! that refuse symbolic links.
 
-#[cfg(unix)]
-use std::fs::Metadata;
-use std::fs::{File, OpenOptions};
+use std::fs::{File, Metadata, OpenOptions};
 use std::io;
 use std::path::Path;
 
-use crate::io::LockGuard;
+use crate::io::{Access, LockGuard};
 use crate::mutation::mutated;
 use crate::sys;
 
-/// Options that neither follow a symbolic link nor wait for the other end of a FIFO.
-pub(super) fn regular() -> OpenOptions {
-    #[allow(unused_mut, reason = "only Unix has such flags")]
-    let mut options = OpenOptions::new();
-    #[cfg(unix)]
-    std::os::unix::fs::OpenOptionsExt::custom_flags(&mut options, OPEN_FLAGS);
-    options
+/// How to open a file. Only regular files open: symbolic links and FIFOs are rejected.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum OpenMode {
+    Buffered(Access),
+    /// With `O_DIRECT`.
+    #[cfg(target_os = "linux")]
+    Direct(Access),
+    /// A lock file, which is created if it is missing.
+    Lock,
 }
 
-#[cfg(unix)]
-pub(super) const OPEN_FLAGS: i32 = libc::O_NOFOLLOW | libc::O_NONBLOCK;
-
-/// Opens a regular file; returns it with its length.
-pub(super) fn open_regular(options: &OpenOptions, path: &Path) -> io::Result<(File, u64)> {
-    let refused = || {
-        let reason = "it is not a regular file, so it is not part of a log";
-        io::Error::new(io::ErrorKind::InvalidFilename, reason)
-    };
-    let opened = options.open(path);
-    #[cfg(unix)]
-    if opened.as_ref().is_err_and(|error| error.raw_os_error() == Some(libc::ELOOP)) {
-        return Err(refused());
+impl OpenMode {
+    /// Opens `path`; returns the file and its length.
+    pub(crate) fn open(self, path: &Path) -> io::Result<(File, u64)> {
+        let mut options = OpenOptions::new();
+        options.read(true).write(self.access() != Access::Read);
+        options.create(self == OpenMode::Lock).create_new(self.access() == Access::Create);
+        #[cfg(windows)]
+        if self == OpenMode::Lock {
+            /// Other processes may read and write the file, but not delete it.
+            const SHARE_READ_WRITE: u32 = 1 | 2;
+            std::os::windows::fs::OpenOptionsExt::share_mode(&mut options, SHARE_READ_WRITE);
+        }
+        #[cfg(unix)]
+        let opened = self.with_flags(|flags| {
+            let options = std::os::unix::fs::OpenOptionsExt::custom_flags(&mut options, flags);
+            sys::open_file(options, path)
+        });
+        #[cfg(not(unix))]
+        let opened = sys::open_file(&options, path);
+        require_regular(opened?)
     }
-    let file = opened?;
+
+    /// Opens `name` in `dir`; returns the file and its length.
+    #[cfg(target_os = "linux")]
+    pub(crate) fn open_at(self, dir: &File, name: &str) -> io::Result<(File, u64)> {
+        let access = match self.access() {
+            Access::Read => libc::O_RDONLY,
+            Access::Write if self == OpenMode::Lock => libc::O_RDWR | libc::O_CREAT,
+            Access::Write => libc::O_RDWR,
+            Access::Create => libc::O_RDWR | libc::O_CREAT | libc::O_EXCL,
+        };
+        require_regular(self.with_flags(|flags| sys::at::open(dir, name, access | flags))?)
+    }
+
+    fn access(self) -> Access {
+        match self {
+            OpenMode::Buffered(access) => access,
+            #[cfg(target_os = "linux")]
+            OpenMode::Direct(access) => access,
+            OpenMode::Lock => Access::Write,
+        }
+    }
+
+    #[cfg(unix)]
+    fn with_flags(self, mut open: impl FnMut(i32) -> io::Result<File>) -> io::Result<File> {
+        let flags = match self {
+            #[cfg(target_os = "linux")]
+            OpenMode::Direct(_) => libc::O_NOFOLLOW | libc::O_DIRECT,
+            _ => libc::O_NOFOLLOW,
+        };
+        // `O_NONBLOCK` keeps a FIFO from blocking the open.
+        match open(flags | libc::O_NONBLOCK) {
+            // A file server holds a lease on this regular file. Wait until the kernel breaks it.
+            Err(error) if error.kind() == io::ErrorKind::WouldBlock => open(flags),
+            Err(error) if error.raw_os_error() == Some(libc::ELOOP) => Err(not_regular()),
+            opened => opened,
+        }
+    }
+}
+
+fn require_regular(file: File) -> io::Result<(File, u64)> {
     let found = file.metadata()?;
-    if found.is_file() { Ok((file, found.len())) } else { Err(refused()) }
+    if found.is_file() { Ok((file, found.len())) } else { Err(not_regular()) }
+}
+
+fn not_regular() -> io::Error {
+    let reason = "it is not a regular file, so it is not part of a log";
+    io::Error::new(io::ErrorKind::InvalidFilename, reason)
+}
+
+/// A directory entry.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Entry {
+    pub(super) is_file: bool,
+    #[cfg(unix)]
+    pub(super) identity: FileIdentity,
+}
+
+impl Entry {
+    pub(super) fn of(found: &Metadata) -> Entry {
+        Entry {
+            is_file: found.is_file(),
+            #[cfg(unix)]
+            identity: identity(found),
+        }
+    }
 }
 
 /// Device and inode: they identify a file whatever its name.
@@ -114,15 +183,9 @@ pub(crate) struct FileLock {
 
 impl FileLock {
     /// Opens or creates a lock file, without locking it. Returns it with its length.
+    #[cfg(feature = "datawal")]
     pub(crate) fn open(path: &Path) -> io::Result<(File, u64)> {
-        /// Other processes may read and write the file, but not delete it.
-        #[cfg(windows)]
-        const SHARED_AND_KEPT: u32 = 1 | 2;
-        let mut options = regular();
-        options.read(true).write(true).create(true).truncate(false);
-        #[cfg(windows)]
-        std::os::windows::fs::OpenOptionsExt::share_mode(&mut options, SHARED_AND_KEPT);
-        open_regular(&options, path)
+        OpenMode::Lock.open(path)
     }
 
     /// Takes over `file`, on which the lock is held.

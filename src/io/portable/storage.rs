@@ -10,6 +10,7 @@
 use std::fs::{File, TryLockError};
 use std::io;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
 use crate::error::{Error, Result};
 #[cfg(target_os = "linux")]
@@ -19,8 +20,8 @@ use crate::io::DirWatch;
 use crate::io::portable::dir::Dir;
 use crate::io::portable::file::StdFile;
 #[cfg(unix)]
-use crate::io::portable::fs::{FileIdentity, identity};
-use crate::io::portable::fs::{FileLock, open_regular, read_at, regular, write_all_at};
+use crate::io::portable::fs::FileIdentity;
+use crate::io::portable::fs::{FileLock, OpenMode, read_at, write_all_at};
 #[cfg(target_os = "linux")]
 use crate::io::portable::inotify::Inotify;
 use crate::io::{Access, LockGuard, Storage, StorageFile};
@@ -31,7 +32,7 @@ use crate::sync::plain::Mutex;
 /// A directory of the file system.
 #[derive(Debug)]
 pub struct StdStorage {
-    dir: Dir,
+    dir: Arc<Dir>,
     /// The files that must keep their names; see [`Storage::must_keep`].
     #[cfg(unix)]
     kept: Mutex<Vec<(String, FileIdentity)>>,
@@ -43,7 +44,7 @@ impl StdStorage {
     /// or replaced. Elsewhere the directory is found by its absolute path.
     pub fn new(dir: impl Into<PathBuf>) -> StdStorage {
         StdStorage {
-            dir: Dir::new(dir.into()),
+            dir: Arc::new(Dir::new(dir.into())),
             #[cfg(unix)]
             kept: Mutex::default(),
         }
@@ -57,8 +58,8 @@ impl StdStorage {
 
     #[cfg(unix)]
     fn check_name(&self, name: &str, file: FileIdentity) -> Result<()> {
-        let found = std::fs::symlink_metadata(self.real_path(name));
-        if found.is_ok_and(|found| identity(&found) == file) || mutated("forget_the_kept_names") {
+        let found = self.dir.entry(name);
+        if found.is_ok_and(|found| found.identity == file) || mutated("forget_the_kept_names") {
             return Ok(());
         }
         let why = "the file was removed or replaced while the log was open; find the program that \
@@ -69,6 +70,11 @@ impl StdStorage {
     #[cfg(not(unix))]
     fn check_kept(&self) -> Result<()> {
         Ok(())
+    }
+
+    /// Whether `name` exists and is not a regular file.
+    pub(crate) fn is_irregular(&self, name: &str) -> bool {
+        self.dir.entry(name).is_ok_and(|entry| !entry.is_file)
     }
 
     fn path(&self, name: &str) -> PathBuf {
@@ -83,11 +89,15 @@ impl Storage for StdStorage {
     }
 
     fn real_path(&self, name: &str) -> PathBuf {
-        self.dir.base().join(name)
+        self.dir.real_path().join(name)
+    }
+
+    fn dir_file(&self) -> Option<&File> {
+        self.dir.file()
     }
 
     fn check_place(&self) -> Result<()> {
-        let answer = match self.dir.leads_here() {
+        let answer = match self.dir.is_in_place() {
             Ok(true) => return self.check_kept(),
             Ok(false) if mutated("write_where_nobody_looks") => return Ok(()),
             Ok(false) => io::Error::other(
@@ -101,10 +111,10 @@ impl Storage for StdStorage {
 
     #[cfg(unix)]
     fn must_keep(&self, name: &str) -> Result<()> {
-        let found = std::fs::symlink_metadata(self.real_path(name))
-            .map_err(|source| Error::io("look at", self.path(name), source))?;
+        let found =
+            self.dir.entry(name).map_err(|source| Error::io("look at", self.path(name), source))?;
         let mut kept = self.kept.lock();
-        kept.push((name.to_owned(), identity(&found)));
+        kept.push((name.to_owned(), found.identity));
         Ok(())
     }
 
@@ -117,44 +127,29 @@ impl Storage for StdStorage {
     }
 
     fn list(&self) -> Result<Vec<String>> {
-        let failed = |source| Error::io("list", self.dir.shown(), source);
-        let mut names = Vec::new();
-        for entry in std::fs::read_dir(self.dir.base()).map_err(failed)? {
-            // A name that is not UTF-8 is not ours, but the directory is not empty either.
-            names.push(entry.map_err(failed)?.file_name().to_string_lossy().into_owned());
-        }
-        Ok(names)
+        self.dir.list().map_err(|source| Error::io("list", self.dir.shown(), source))
     }
 
     fn open(&self, name: &str, access: Access) -> Result<Box<dyn StorageFile>> {
-        let (path, real) = (self.path(name), self.real_path(name));
-        let mut options = regular();
-        options.read(true);
-        let op = match access {
-            Access::Read => "open",
-            Access::Write => {
-                options.write(true);
-                "open"
-            }
-            Access::Create => {
-                options.write(true).create_new(true);
-                "create"
-            }
-        };
-        let (file, bytes) =
-            open_regular(&options, &real).map_err(|source| Error::io(op, &path, source))?;
-        Ok(Box::new(StdFile::new(file, (path, real), bytes, access == Access::Create)))
+        let is_new = access == Access::Create;
+        let op = if is_new { "create" } else { "open" };
+        let opened = self.dir.open(name, OpenMode::Buffered(access));
+        let (file, bytes) = opened.map_err(|source| Error::io(op, self.path(name), source))?;
+        Ok(Box::new(StdFile::new(file, self.dir.clone(), name, bytes, is_new)))
     }
 
     fn rename(&self, from: &str, to: &str) -> Result<()> {
-        std::fs::rename(self.real_path(from), self.real_path(to))
-            .map_err(|source| Error::io("rename", self.path(from), source))
+        self.dir.rename(from, to).map_err(|source| Error::io("rename", self.path(from), source))
     }
 
     #[cfg(unix)]
     fn recycle(&self, from: &str, to: &str) -> Result<bool> {
+        // Readers cannot pin files there, so any file may be in use.
+        if self.dir.has_mandatory_locks {
+            return Ok(false);
+        }
         // NFS grants an exclusive lock only on a file that is open for writing.
-        let opened = open_regular(regular().read(true).write(true), &self.real_path(from));
+        let opened = self.dir.open(from, OpenMode::Buffered(Access::Write));
         // Without a descriptor there is no telling, and a removal needs none.
         let Ok((file, _)) = opened else { return Ok(false) };
         let is_pinned = matches!(file.try_lock(), Err(TryLockError::WouldBlock));
@@ -167,8 +162,7 @@ impl Storage for StdStorage {
     }
 
     fn remove(&self, name: &str) -> Result<()> {
-        std::fs::remove_file(self.real_path(name))
-            .map_err(|source| Error::io("remove", self.path(name), source))
+        self.dir.remove(name).map_err(|source| Error::io("remove", self.path(name), source))
     }
 
     fn sync_dir(&self) -> Result<()> {
@@ -184,16 +178,23 @@ impl Storage for StdStorage {
     #[cfg(target_os = "linux")]
     fn watch(&self) -> Option<Box<dyn DirWatch>> {
         // What other machines write is not told here.
-        if Filesystem::of(self.dir.base()).is_remote() {
+        if Filesystem::of(self.dir.file()).is_remote {
             return None;
         }
-        let watch = Inotify::new(self.dir.base()).ok()?;
+        // Without `/proc`, the path may refer to another directory; the caller then polls.
+        let path = self.dir.real_path();
+        let own = self.dir.entry(".").ok()?.identity;
+        let is_same =
+            std::fs::metadata(&path).is_ok_and(|found| super::fs::identity(&found) == own);
+        let watch = is_same.then(|| Inotify::new(&path).ok())??;
         Some(Box::new(watch))
     }
 
     fn lock(&self, name: &str) -> Result<Box<dyn LockGuard>> {
         let path = self.path(name);
-        let (file, bytes) = FileLock::open(&self.real_path(name))
+        let (file, bytes) = self
+            .dir
+            .open(name, OpenMode::Lock)
             .map_err(|source| Error::io("open", &path, source))?;
         match file.try_lock() {
             Ok(()) => {}

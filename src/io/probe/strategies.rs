@@ -134,12 +134,7 @@ mod tests {
 
     #[test]
     fn dsync_is_offered_only_where_it_is_known_to_hold() {
-        let on = |name: &str| Filesystem {
-            name: name.to_owned(),
-            copy_on_write: false,
-            direct_known: true,
-            block_bytes: 4096,
-        };
+        let on = |name: &str| Filesystem { name: name.to_owned(), ..Filesystem::default() };
         let mut refused = Vec::new();
         let dsync = Some(Strategy::Dsync);
         assert_eq!(wanted(dsync, &on("ext4"), true, &mut refused), [Strategy::Dsync]);

@@ -101,6 +101,7 @@ impl SimQueue {
             filesystem: "simulated".to_owned(),
             ring_flags: String::new(),
             refused: Vec::new(),
+            warnings: Vec::new(),
             measured: Vec::new(),
             reason: "simulated".to_owned(),
         };

@@ -272,6 +272,10 @@ impl StorageFile for SimFile {
         self.change("cut", Change::Length(bytes as usize), 0)
     }
 
+    fn set_name(&mut self, name: &str) {
+        name.clone_into(&mut self.name);
+    }
+
     fn lock(&self) -> Result<Option<Box<dyn LockGuard>>> {
         let mut state = self.disk.call("lock", &self.name, Call::Open)?;
         if state.like_windows {

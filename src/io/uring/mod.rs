@@ -440,14 +440,16 @@ impl Drop for UringQueue {
 
 /// Opens a file for the writes of a ring.
 pub(crate) fn open_for_commits(storage: &dyn Storage, name: &str, direct: bool) -> Result<File> {
-    let mut options = OpenOptions::new();
-    options.write(true);
-    if direct {
-        options.custom_flags(libc::O_DIRECT);
-    }
-    options
-        .open(storage.real_path(name))
-        .map_err(|source| Error::io("open", storage.dir().join(name), source))
+    // No `O_NONBLOCK`: with it, a ring would fail writes that have to wait.
+    let flags = libc::O_NOFOLLOW | if direct { libc::O_DIRECT } else { 0 };
+    let opened = match storage.dir_file() {
+        Some(dir) => sys::at::open(dir, name, libc::O_WRONLY | flags),
+        None => {
+            let path = storage.real_path(name);
+            sys::open_file(OpenOptions::new().write(true).custom_flags(flags), &path)
+        }
+    };
+    opened.map_err(|source| Error::io("open", storage.dir().join(name), source))
 }
 
 /// The most writes in flight; it bounds the locked memory of the ring.

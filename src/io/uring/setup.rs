@@ -65,6 +65,7 @@ fn set_up_with_fallback(entries: u32) -> io::Result<(IoUring, &'static str)> {
     if let Some(source) = refused_by_test(RefuseAt::Setup) {
         return Err(source);
     }
+    crate::sys::fill_standard_streams();
     let mut answer = None;
     #[cfg(test)]
     let sets = FLAG_SETS.iter().skip(FIRST_FLAG_SET.get());

@@ -151,3 +151,18 @@ fn a_file_is_pinned_or_recycled_whichever_comes_first() {
     assert!(!late.pin().unwrap());
     assert!(!early.is_renamed().unwrap());
 }
+
+/// On SMB a lock fails I/O through other descriptors, so only the `lock` file may be locked.
+#[cfg(unix)]
+#[test]
+fn with_mandatory_locks_no_data_file_is_locked_or_recycled() {
+    let (dir, mut storage) = storage();
+    Arc::get_mut(&mut storage.dir).unwrap().has_mandatory_locks = true;
+    let file = storage.open("a", Access::Create).unwrap();
+    assert!(file.lock().unwrap().is_none());
+    assert!(file.pin().unwrap());
+    assert!(!storage.recycle("a", "spare").unwrap());
+    File::open(dir.path().join("a")).unwrap().try_lock().unwrap();
+    let _guard = storage.lock("lock").unwrap();
+    assert!(matches!(storage.lock("lock"), Err(Error::Locked { .. })));
+}

@@ -1,0 +1,102 @@
+//! File operations relative to an open directory, on Linux.
+
+use std::ffi::{CString, c_int};
+use std::fs::File;
+use std::io;
+use std::mem::{MaybeUninit, offset_of};
+use std::os::fd::{AsRawFd, FromRawFd};
+use std::os::unix::ffi::OsStrExt;
+use std::path::Path;
+
+/// Opens `path` relative to `dir` with these flags of `open(2)`, on a descriptor above 2.
+pub(crate) fn open(dir: &File, path: impl AsRef<Path>, flags: c_int) -> io::Result<File> {
+    let (dir, path) = (dir.as_raw_fd(), c_path(path.as_ref())?);
+    let flags = flags | libc::O_CLOEXEC | libc::O_LARGEFILE;
+    // SAFETY: `dir` is open, and `path` is a C string.
+    let create = || unsafe { libc::openat(dir, path.as_ptr(), flags, 0o666 as libc::c_uint) };
+    // SAFETY: `openat` returns a new descriptor or fails.
+    unsafe { new_descriptor(create) }
+}
+
+/// The status of `path` relative to `dir`. Does not follow a final symbolic link.
+pub(crate) fn stat(dir: &File, path: impl AsRef<Path>) -> io::Result<libc::stat64> {
+    let (dir, path) = (dir.as_raw_fd(), c_path(path.as_ref())?);
+    let mut found = MaybeUninit::<libc::stat64>::zeroed();
+    let flags = libc::AT_SYMLINK_NOFOLLOW;
+    // SAFETY: `dir` is open, `path` is a C string, and `found` is large enough for one `stat64`.
+    retry(|| unsafe { libc::fstatat64(dir, path.as_ptr(), found.as_mut_ptr(), flags) })?;
+    // SAFETY: the kernel filled it, and zeros are a valid value of this plain C struct.
+    Ok(unsafe { found.assume_init() })
+}
+
+pub(crate) fn rename(dir: &File, from: &str, to: &str) -> io::Result<()> {
+    let (dir, from, to) = (dir.as_raw_fd(), c_path(from.as_ref())?, c_path(to.as_ref())?);
+    // SAFETY: `dir` is open, and both names are C strings.
+    retry(|| unsafe { libc::renameat(dir, from.as_ptr(), dir, to.as_ptr()) }).map(drop)
+}
+
+pub(crate) fn remove(dir: &File, name: &str) -> io::Result<()> {
+    let name = c_path(name.as_ref())?;
+    // SAFETY: `dir` is open, and `name` is a C string.
+    retry(|| unsafe { libc::unlinkat(dir.as_raw_fd(), name.as_ptr(), 0) }).map(drop)
+}
+
+/// The names in `dir`, without `.` and `..`. Invalid UTF-8 is replaced.
+pub(crate) fn list(dir: &File) -> io::Result<Vec<String>> {
+    const LENGTH_AT: usize = offset_of!(libc::dirent64, d_reclen);
+    const NAME_AT: usize = offset_of!(libc::dirent64, d_name);
+    // A separate descriptor, because concurrent listings would share the position of `dir`.
+    let own = open(dir, ".", libc::O_RDONLY | libc::O_DIRECTORY)?;
+    let (mut names, mut buf) = (Vec::new(), vec![0_u8; 32 << 10]);
+    loop {
+        // SAFETY: the descriptor is open, and the kernel writes at most `buf.len()` bytes.
+        let read = retry(|| unsafe {
+            libc::syscall(libc::SYS_getdents64, own.as_raw_fd(), buf.as_mut_ptr(), buf.len())
+                as c_int
+        });
+        let mut rest = match read {
+            Ok(len @ 1..) => &buf[..len as usize],
+            // A deleted directory reports ENOENT; it is empty.
+            Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
+            _ => return Ok(names),
+        };
+        while rest.len() > NAME_AT {
+            #[allow(clippy::host_endian_bytes, reason = "the kernel writes in native byte order")]
+            let len = u16::from_ne_bytes([rest[LENGTH_AT], rest[LENGTH_AT + 1]]);
+            let (entry, next) = rest.split_at(usize::from(len).clamp(NAME_AT, rest.len()));
+            let name = entry[NAME_AT..].split(|&byte| byte == 0).next().unwrap_or_default();
+            if name != b"." && name != b".." {
+                names.push(String::from_utf8_lossy(name).into_owned());
+            }
+            rest = next;
+        }
+    }
+}
+
+/// Takes ownership of the descriptor that `create` returns, and keeps it above 2.
+///
+/// # Safety
+///
+/// `create` must return a descriptor that nothing else owns, or a negative number with `errno` set.
+pub(super) unsafe fn new_descriptor(create: impl FnMut() -> c_int) -> io::Result<File> {
+    // SAFETY: the caller guarantees that nothing else owns the descriptor.
+    super::above_standard_streams(|| retry(create).map(|fd| unsafe { File::from_raw_fd(fd) }))
+}
+
+pub(super) fn c_path(path: &Path) -> io::Result<CString> {
+    Ok(CString::new(path.as_os_str().as_bytes())?)
+}
+
+/// Repeats a system call while a signal interrupts it.
+fn retry(mut call: impl FnMut() -> c_int) -> io::Result<c_int> {
+    loop {
+        let result = call();
+        if result >= 0 {
+            return Ok(result);
+        }
+        let error = io::Error::last_os_error();
+        if error.kind() != io::ErrorKind::Interrupted {
+            return Err(error);
+        }
+    }
+}
