@@ -82,6 +82,9 @@ mod told {
         for refused in &backend.refused {
             warn!(%log, "refused: {refused}");
         }
+        for warning in &backend.warnings {
+            warn!(%log, "{warning}");
+        }
     }
 
     pub(crate) fn tell_failed(dir: &Path, cause: &Error) {

@@ -44,6 +44,8 @@ pub(crate) struct Io {
     pub(crate) uring: Fact,
     /// Everything that was refused, with advice.
     pub(crate) refused: Vec<String>,
+    /// Why syncs do not make data durable on this mount, according to the library.
+    pub(crate) warnings: Vec<String>,
 }
 
 impl Io {
@@ -60,6 +62,7 @@ impl Io {
             direct_unit_bytes,
             uring,
             refused,
+            warnings: backend.warnings.clone(),
         }
     }
 }

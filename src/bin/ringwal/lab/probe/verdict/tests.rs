@@ -99,6 +99,7 @@ pub(crate) fn disk_of(micros: f64) -> Findings {
             direct_unit_bytes: fact("512"),
             uring: fact("available"),
             refused: Vec::new(),
+            warnings: Vec::new(),
         },
         wake_up: times(20.0),
         writes: writes_of(micros),

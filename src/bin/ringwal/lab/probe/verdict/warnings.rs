@@ -59,6 +59,10 @@ pub(super) fn forgets(findings: &Findings) -> Option<Forgets> {
         );
         return Some(Forgets { brief: "its file system flushes no cache", full });
     }
+    if let Some(warning) = findings.io.warnings.first() {
+        let full = format!("This mount is not durable: {warning}.");
+        return Some(Forgets { brief: "its mount ignores syncs", full });
+    }
     let fastest = fastest(findings)?;
     let is_memory = findings.disk.name.as_ref().is_ok_and(|name| name.starts_with("pmem"));
     if fastest < FASTEST_MICROS && !is_memory {
