@@ -122,6 +122,7 @@ pub use io::{Backend, BackendKind, Blocks, Refusal, Strategy};
 pub use io::{SimDisk, SimFault};
 pub use kind::{Kind, LABEL_BYTES};
 pub use seq::Seq;
+pub(crate) use sys::open_file;
 
 /// The README's examples, run as doctests.
 #[cfg(doctest)]

@@ -50,7 +50,8 @@ fn refuse_foreign(dir: &Path) -> Result<()> {
         return Ok(());
     }
     let is_lock = |path: &Path| {
-        let file = fs::symlink_metadata(path)?.is_file().then(|| fs::File::open(path));
+        let open = || crate::open_file(fs::File::options().read(true), path);
+        let file = fs::symlink_metadata(path)?.is_file().then(open);
         file.map_or(Ok(false), |file| lock::is_lock(&file?))
     };
     let is_there = |path: &Path| fs::symlink_metadata(path).is_ok();

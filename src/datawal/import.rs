@@ -186,7 +186,7 @@ fn require_outside(from: &Path, to: &Path) -> Result<()> {
 /// Takes the lock of the crate datawal, without writing to its file.
 fn lock(from: &Path) -> Result<Option<FileLock>> {
     let path = from.join(THEIR_LOCK);
-    let mut file = match File::open(&path) {
+    let mut file = match crate::open_file(File::options().read(true), &path) {
         Ok(file) => file,
         Err(error) if error.kind() == ErrorKind::NotFound => return Ok(None),
         Err(error) => return Err(Error::io("open", path, error)),
@@ -291,7 +291,8 @@ struct SourceStop {
 
 impl SourceFile {
     fn open(path: PathBuf) -> Result<SourceFile> {
-        let opened = File::open(&path).and_then(|file| Ok((file.metadata()?.len(), file)));
+        let opened = crate::open_file(File::options().read(true), &path);
+        let opened = opened.and_then(|file| Ok((file.metadata()?.len(), file)));
         let (bytes, file) = opened.map_err(|error| Error::io("open", &path, error))?;
         let file = BufReader::with_capacity(BUFFER_BYTES, file);
         Ok(SourceFile { path, file, bytes, offset: 0, record: Vec::new() })

@@ -19,7 +19,7 @@ const WASTED_MAX: u64 = 8;
 /// Counts the whole records in the bytes `from..to` of a file, with anything between them.
 pub(crate) fn whole_records(path: &Path, from: u64, to: u64) -> Result<u64> {
     let count = || {
-        let file = File::open(path)?;
+        let file = crate::open_file(File::options().read(true), path)?;
         Search { file, to, begin: from, window: Vec::new() }.count(from)
     };
     count().map_err(|error| Error::io("read", path, error))

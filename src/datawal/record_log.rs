@@ -253,7 +253,7 @@ impl RecordLog {
             read => return read,
         }
         if self.fallback.is_none() {
-            self.fallback = Some(engine::builder(&self.dir, self.backend).read_only()?);
+            self.fallback = Some(engine::builder(&self.dir, self.backend).read_only_of(&self.log)?);
         }
         match &self.fallback {
             Some(reader) => reader.read(place),
@@ -262,7 +262,7 @@ impl RecordLog {
     }
 
     fn read_only(&self) -> Result<Reader> {
-        let reader = engine::builder(&self.dir, self.backend).read_only();
+        let reader = engine::builder(&self.dir, self.backend).read_only_of(&self.log);
         reader.map_err(to_anyhow).with_context(|| format!("datawal: read {}", self.dir.display()))
     }
 

@@ -193,6 +193,13 @@ impl Builder {
         self.read_only_on(storage, Mode::ReadOnly, &mut || (), &mut |_| Ok(()))
     }
 
+    /// [`read_only`](Self::read_only) on the directory that `log` has open.
+    #[cfg(feature = "datawal")]
+    pub(crate) fn read_only_of(self, log: &Log) -> Result<Reader> {
+        let storage = Arc::clone(&log.inner.storage);
+        self.read_only_on(storage, Mode::ReadOnly, &mut || (), &mut |_| Ok(()))
+    }
+
     /// [`read_only`](Self::read_only) for a caller that has read the whole log before, and found no
     /// damage. Of the zeros that a live writer has prepared behind its last batch, it reads only
     /// the first.

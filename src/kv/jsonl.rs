@@ -87,7 +87,8 @@ impl DataWal {
         if !found.is_file() {
             return Err(refused("an import reads its file twice, so it must be a regular file"));
         }
-        let mut file = File::open(path).map_err(|error| Error::io("open", path, error))?;
+        let file = crate::open_file(File::options().read(true), path);
+        let mut file = file.map_err(|error| Error::io("open", path, error))?;
         let expected = for_each_line(path, &file, |_, _| Ok(()))?;
         checked();
         file.rewind().map_err(|error| Error::io("rewind", path, error))?;

@@ -43,7 +43,8 @@ impl ExportTarget {
                 let reason = "it is no regular file, pipe or character device";
                 return Err(failed("write")(io::Error::new(ErrorKind::InvalidInput, reason)));
             }
-            let file = OpenOptions::new().write(true).open(path).map_err(failed("open"))?;
+            let file =
+                crate::open_file(OpenOptions::new().write(true), path).map_err(failed("open"))?;
             return Ok(ExportTarget::Stream(file));
         }
         let target = match found {
@@ -59,7 +60,7 @@ impl ExportTarget {
                 // Closed until it has the mode of the old file: no one else may read it before.
                 std::os::unix::fs::OpenOptionsExt::mode(&mut options, 0o600);
             }
-            options.open(partial)
+            crate::open_file(&options, partial)
         })
         .map_err(failed("create a file beside"))?;
         let made =
@@ -145,7 +146,8 @@ struct OpenParent<'p> {
 impl OpenParent<'_> {
     fn of(path: &Path) -> Result<OpenParent<'_>> {
         let path = parent_of(path);
-        let dir = cfg!(unix).then(|| File::open(path)).transpose();
+        let open = || crate::open_file(File::options().read(true), path);
+        let dir = cfg!(unix).then(open).transpose();
         let dir = dir.map_err(|error| Error::io("sync directory", path, error))?;
         Ok(OpenParent { path, dir })
     }

@@ -137,6 +137,26 @@ fn working_directory_renamed(dir: &Path, backend: BackendKind) {
     log.close().unwrap();
 }
 
+#[cfg(feature = "datawal")]
+#[test]
+fn a_datawal_log_scans_its_own_directory_after_a_chdir() {
+    run_case("a_datawal_log_scans_its_own_directory_after_a_chdir", datawal_after_chdir, None);
+}
+
+#[cfg(feature = "datawal")]
+fn datawal_after_chdir(dir: &Path, _backend: BackendKind) {
+    enter(dir);
+    let mut log = ringwal::datawal::RecordLog::open(Path::new("log")).unwrap();
+    log.append(b"one").unwrap();
+    log.fsync().unwrap();
+    enter(&dir.join("elsewhere"));
+    // A poisoned log scans its files instead of using its own reader.
+    ignore_file_size_signal();
+    Limit::FileBytes.set(Some(1));
+    assert!(log.append(b"two").is_err());
+    assert_eq!(log.scan_iter().unwrap().map(Result::unwrap).count(), 1);
+}
+
 #[test]
 fn at_the_thread_limit_commits_succeed() {
     run_case("at_the_thread_limit_commits_succeed", no_threads, None);

@@ -159,7 +159,8 @@ fn create_private(dir: &Path) -> io::Result<()> {
 fn marked(partial: &Path) -> io::Result<File> {
     let is_taken = || Err(ErrorKind::AlreadyExists.into());
     let path = partial.join(MARKER);
-    let mut marker = match OpenOptions::new().write(true).create_new(true).open(&path) {
+    let mut marker = match crate::open_file(OpenOptions::new().write(true).create_new(true), &path)
+    {
         Err(error) if error.kind() == ErrorKind::NotFound => return is_taken(),
         opened => opened?,
     };
@@ -193,7 +194,8 @@ fn remove_leftovers(target: &Path) {
 }
 
 fn remove_leftover(partial: &Path) -> io::Result<()> {
-    let marker = match OpenOptions::new().read(true).write(true).open(partial.join(MARKER)) {
+    let path = partial.join(MARKER);
+    let marker = match crate::open_file(OpenOptions::new().read(true).write(true), &path) {
         // This removes an empty directory only.
         Err(error) if error.kind() == ErrorKind::NotFound => return fs::remove_dir(partial),
         opened => opened?,
