@@ -82,7 +82,7 @@ takes() {
 measure() {
     local name=$1
     shift
-    keep "$name" "$ringwal" bench "$dir" --rounds "$rounds" --secs "$secs" "$@"
+    keep "$name" "$ringwal" bench "$dir" --wide --rounds "$rounds" --secs "$secs" "$@"
     if [[ " $* " == *" --prepare "* ]] && grep -q '^OUTGROWN' "$tables/$name"; then
         outgrown+=("$name")
     fi

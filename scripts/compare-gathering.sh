@@ -30,7 +30,7 @@ for _ in $(seq "$rounds"); do
         for at in "${!names[@]}"; do
             # shellcheck disable=SC2086  # the options are words
             "${CARGO_TARGET_DIR:-target}/release/ringwal" bench "$dir" --floors false --rounds 1 --secs "${SECS:-0.3}" \
-                --hogs "${HOGS:-0}" --size 100 --threads 1,4,16,64,256 \
+                --wide --hogs "${HOGS:-0}" --size 100 --threads 1,4,16,64,256 \
                 --strategy write-then-sync $load ${options[at]} |
                 awk -v name="${names[at]}" '
                     $1 == "mode" { for (i = 1; i <= NF; i++) at[$i] = i }
