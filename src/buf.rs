@@ -32,6 +32,9 @@ pub const BUF_ALIGN: usize = 4096;
 /// The size of a huge page on x86-64, and on ARM with pages of 4 KiB.
 const HUGE_BYTES: usize = 2 << 20;
 
+/// The smallest pooled buffer that gets a mapping of its own.
+const MAPPED_BYTES_MIN: usize = 128 << 10;
+
 const CACHE_LINE_BYTES: usize = 64;
 
 const _: () = assert!(BUF_ALIGN.is_power_of_two() && HUGE_BYTES.is_multiple_of(BUF_ALIGN));
@@ -44,6 +47,7 @@ struct Allocation {
     aligned: NonNull<u8>,
     size: usize,
     align: usize,
+    is_mapped: bool,
 }
 
 impl Allocation {
@@ -53,26 +57,27 @@ impl Allocation {
     /// Asked for an alignment, the standard library would write the zeros. Without one, new pages
     /// come as they are touched, so a log whose batches are small takes little memory: 0.2 MiB in
     /// place of 1.2, with 50 logs in a process (2026-12-21).
-    fn zeroed(bytes: usize, align: usize) -> Allocation {
+    fn zeroed(bytes: usize, align: usize, prefers_mapping: bool) -> Allocation {
         let size = bytes.max(1).next_multiple_of(align);
         let layout = Layout::from_size_align(size + align, 1).expect("a size below isize::MAX");
-        let start = match align {
+        let is_mapped = prefers_mapping && cfg!(target_os = "linux");
+        let start = match is_mapped {
             #[cfg(target_os = "linux")]
-            HUGE_BYTES => map_huge(layout.size()),
+            true => map(layout.size(), align == HUGE_BYTES),
             // SAFETY: `layout` has a size of more than `align`, so it is not zero.
             _ => NonNull::new(unsafe { alloc_zeroed(layout) }),
         };
         let Some(start) = start else { handle_alloc_error(layout) };
         // SAFETY: the next multiple of `align` is at most that far away, and `size` bytes follow.
         let aligned = unsafe { start.add(start.align_offset(align)) };
-        Allocation { start, layout, aligned, size, align }
+        Allocation { start, layout, aligned, size, align, is_mapped }
     }
 }
 
 /// Maps zeros that become huge pages where they are touched, if the system has some. The heap would
 /// not do: what it hands out again keeps the small pages that it had.
 #[cfg(target_os = "linux")]
-fn map_huge(bytes: usize) -> Option<NonNull<u8>> {
+fn map(bytes: usize, is_huge: bool) -> Option<NonNull<u8>> {
     let access = libc::PROT_READ | libc::PROT_WRITE;
     let kind = libc::MAP_PRIVATE | libc::MAP_ANONYMOUS;
     // SAFETY: a new mapping at an address of the system's choice touches no other memory.
@@ -80,10 +85,33 @@ fn map_huge(bytes: usize) -> Option<NonNull<u8>> {
     if start == libc::MAP_FAILED {
         return None;
     }
-    // SAFETY: this is that mapping, and the advice changes no content. If it is refused, usual
-    // pages do.
-    unsafe { libc::madvise(start, bytes, libc::MADV_HUGEPAGE) };
+    if is_huge {
+        // SAFETY: this is that mapping, and the advice changes no content. If it is refused, usual
+        // pages do.
+        unsafe { libc::madvise(start, bytes, libc::MADV_HUGEPAGE) };
+    }
     NonNull::new(start.cast())
+}
+
+/// Frees `bytes` and returns its whole pages to the system. The allocator alone would keep them
+/// resident if they lie between live allocations.
+pub(crate) fn free_pages(bytes: Vec<u8>) {
+    #[cfg(all(target_os = "linux", not(miri)))]
+    let bytes = {
+        let mut bytes = bytes;
+        // SAFETY: `sysconf` takes no pointer, and this name is always valid.
+        let page = unsafe { libc::sysconf(libc::_SC_PAGESIZE) } as usize;
+        let skipped = bytes.as_ptr().align_offset(page);
+        let len = bytes.capacity().saturating_sub(skipped) / page * page;
+        if len > 0 {
+            let start = bytes.as_mut_ptr().wrapping_add(skipped);
+            // SAFETY: these whole pages lie within the vector's allocation, which this function
+            // owns and never reads again.
+            unsafe { libc::madvise(start.cast(), len, libc::MADV_DONTNEED) };
+        }
+        bytes
+    };
+    drop(bytes);
 }
 
 // SAFETY: the allocation itself reads and writes no byte; its buffers do, each its own.
@@ -94,10 +122,10 @@ unsafe impl Sync for Allocation {}
 impl Drop for Allocation {
     fn drop(&mut self) {
         let (start, layout) = (self.start.as_ptr(), self.layout);
-        match self.align {
+        match self.is_mapped {
             #[cfg(target_os = "linux")]
             // SAFETY: invariant 1, and nothing can use the memory after the last buffer is gone.
-            HUGE_BYTES => _ = unsafe { libc::munmap(start.cast(), layout.size()) },
+            true => _ = unsafe { libc::munmap(start.cast(), layout.size()) },
             // SAFETY: as above.
             _ => unsafe { dealloc(start, layout) },
         }
@@ -134,7 +162,13 @@ impl AlignedBuf {
     ///
     /// If `bytes` exceeds `isize::MAX`. Aborts, as all allocations do, when memory is exhausted.
     pub fn zeroed(bytes: usize) -> AlignedBuf {
-        AlignedBuf::whole(Allocation::zeroed(bytes, BUF_ALIGN))
+        AlignedBuf::whole(Allocation::zeroed(bytes, BUF_ALIGN, false))
+    }
+
+    /// Like [`zeroed`](Self::zeroed), but on Linux a large buffer returns to the system when it is
+    /// dropped. The heap would keep it resident.
+    pub(crate) fn mapped(bytes: usize) -> AlignedBuf {
+        AlignedBuf::whole(Allocation::zeroed(bytes, BUF_ALIGN, bytes >= MAPPED_BYTES_MIN))
     }
 
     /// The same in huge pages where the system has some, as the buffers of large batches are.
@@ -144,7 +178,7 @@ impl AlignedBuf {
     ///
     /// As [`zeroed`](Self::zeroed).
     pub fn zeroed_huge(bytes: usize) -> AlignedBuf {
-        AlignedBuf::whole(Allocation::zeroed(bytes, HUGE_BYTES))
+        AlignedBuf::whole(Allocation::zeroed(bytes, HUGE_BYTES, true))
     }
 
     fn whole(allocation: Allocation) -> AlignedBuf {
@@ -234,6 +268,11 @@ pub(crate) struct BufPool {
     limit_bytes: usize,
     lent_bytes: usize,
     free: Vec<AlignedBuf>,
+    /// Unused buffers above `capacity`, oldest first; at most `limit_bytes` in total.
+    oversized: Vec<AlignedBuf>,
+    /// The bytes that were lent at the last [`take_unused`](Self::take_unused) and have not come
+    /// back. They are freed on return.
+    stale_bytes: usize,
 }
 
 impl BufPool {
@@ -243,8 +282,9 @@ impl BufPool {
     pub(crate) fn new(capacity: usize, limit_bytes: usize, unit: usize) -> BufPool {
         let unit = unit.max(BUF_ALIGN);
         let capacity = capacity.next_multiple_of(unit);
-        let free = vec![AlignedBuf::zeroed(capacity)];
-        BufPool { unit, capacity, limit_bytes, lent_bytes: 0, free }
+        let free = vec![AlignedBuf::mapped(capacity)];
+        let oversized = Vec::new();
+        BufPool { unit, capacity, limit_bytes, lent_bytes: 0, free, oversized, stale_bytes: 0 }
     }
 
     /// A buffer of at least `bytes`, beside `held` bytes that are for others: of the usual size, or
@@ -257,6 +297,9 @@ impl BufPool {
             false => return None,
         };
         self.lent_bytes += size;
+        if size > self.capacity {
+            return Some(self.take_oversized(size));
+        }
         let is_usual = size == self.capacity;
         // Only where huge pages hold nothing but buffers: more memory than the limit is not taken.
         let is_whole = HUGE_BYTES.is_multiple_of(size) || size.is_multiple_of(HUGE_BYTES);
@@ -267,7 +310,21 @@ impl BufPool {
             }
         }
         let free = if is_usual { self.free.pop() } else { None };
-        Some(free.unwrap_or_else(|| AlignedBuf::zeroed(size)))
+        Some(free.unwrap_or_else(|| AlignedBuf::mapped(size)))
+    }
+
+    /// Oversized allocations are rounded up to a power of two, so that records of similar size
+    /// reuse them and avoid the page faults of a new mapping.
+    fn take_oversized(&mut self, size: usize) -> AlignedBuf {
+        let rounded = size.next_power_of_two().min(self.limit_bytes.next_multiple_of(self.unit));
+        let class = rounded.max(size);
+        let mut buf = match self.oversized.iter().rposition(|buf| buf.allocation.size == class) {
+            Some(at) => self.oversized.remove(at),
+            None => AlignedBuf::mapped(class),
+        };
+        // Invariant 2: the buffer is alone in its allocation, which has at least `size` bytes.
+        buf.len = size;
+        buf
     }
 
     fn usual_size(&self, bytes: usize) -> usize {
@@ -294,9 +351,36 @@ impl BufPool {
     /// Takes a buffer back.
     pub(crate) fn give_back(&mut self, buf: AlignedBuf) {
         self.lent_bytes -= buf.len();
-        if buf.len() == self.capacity {
+        if self.stale_bytes > 0 {
+            self.stale_bytes = self.stale_bytes.saturating_sub(buf.len());
+        } else if buf.len() == self.capacity {
             self.free.push(buf);
+        } else if buf.len() > self.capacity {
+            self.oversized.push(buf);
+            let mut bytes: usize = self.oversized.iter().map(|buf| buf.allocation.size).sum();
+            while bytes > self.limit_bytes {
+                bytes -= self.oversized.remove(0).allocation.size;
+            }
         }
+    }
+
+    /// Takes back `buf` and counts the smaller `copy` as lent instead.
+    pub(crate) fn exchange(&mut self, buf: AlignedBuf, copy: &AlignedBuf) {
+        self.give_back(buf);
+        self.lent_bytes += copy.len();
+    }
+
+    /// Writes off lent buffers that will never come back, so that only `bytes` remain lent.
+    pub(crate) fn write_off_all_but(&mut self, bytes: usize) {
+        self.lent_bytes = bytes;
+    }
+
+    /// Empties the pool. Buffers that are lent now are freed when they come back.
+    pub(crate) fn take_unused(&mut self) -> Vec<AlignedBuf> {
+        self.stale_bytes = self.lent_bytes;
+        let mut unused = std::mem::take(&mut self.free);
+        unused.append(&mut self.oversized);
+        unused
     }
 
     /// The bytes in use.
@@ -361,6 +445,24 @@ mod tests {
         let told =
             unsafe { libc::mincore(buf.as_mut_ptr().cast(), buf.len(), resident.as_mut_ptr()) };
         assert_eq!((told, resident.iter().filter(|&page| page & 1 == 1).count()), (0, 0));
+    }
+
+    #[test]
+    fn oversized_buffers_are_reused_within_the_limit_until_the_pool_is_emptied() {
+        let mut pool = BufPool::new(4096, 1 << 20, 4096);
+        let first = pool.take(300_000, 0, false).unwrap();
+        let address = first.as_ptr();
+        pool.give_back(first);
+        let second = pool.take(500_000, 0, false).unwrap();
+        assert_eq!((second.as_ptr(), second.len()), (address, 503_808));
+        pool.give_back(second);
+        let above_the_limit = pool.take(2 << 20, 0, false).unwrap();
+        pool.give_back(above_the_limit);
+        assert!(pool.oversized.is_empty());
+        let lent = pool.take(300_000, 0, false).unwrap();
+        assert_eq!(pool.take_unused().len(), 1);
+        pool.give_back(lent);
+        assert!(pool.take_unused().is_empty());
     }
 
     #[test]

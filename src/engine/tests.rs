@@ -2,6 +2,7 @@
 
 mod backpressure;
 mod cuts;
+mod deleted_spares;
 #[cfg(any(ringwal_loom, ringwal_shuttle))]
 pub(crate) mod handover;
 mod page_cache;

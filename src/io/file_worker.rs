@@ -227,9 +227,17 @@ pub(crate) fn execute<F>(
         }
         FileOp::Discard { name, .. } => {
             drop(closed);
-            storage.remove(&name)?;
+            remove_spare(storage, &name)?;
             Ok(Done::Closed)
         }
+    }
+}
+
+/// Removes a spare, unless another program has already deleted it.
+fn remove_spare(storage: &dyn Storage, name: &str) -> Result<()> {
+    match storage.remove(name) {
+        Err(Error::Io { source, .. }) if source.kind() == std::io::ErrorKind::NotFound => Ok(()),
+        removed => removed,
     }
 }
 
@@ -447,8 +455,7 @@ mod tests {
             FileOp::Discard { file: 1, name: "missing".into() },
         ];
         let (outcomes, names) = run(false, jobs);
-        assert!(outcomes[..3].iter().all(|outcome| outcome.result.is_ok()));
-        assert!(outcomes[3].result.is_err());
+        assert!(outcomes.iter().all(|outcome| outcome.result.is_ok()));
         assert_eq!(names, ["c"]);
     }
 }

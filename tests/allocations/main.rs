@@ -180,3 +180,43 @@ fn a_task_that_joins_a_batch_allocates_nothing_and_its_future_is_small() {
         }
     }
 }
+
+/// The resident anonymous memory of this process, in KiB.
+#[cfg(target_os = "linux")]
+fn resident_kib() -> u64 {
+    let status = std::fs::read_to_string("/proc/self/status").unwrap();
+    let line = status.lines().find_map(|line| line.strip_prefix("RssAnon:")).unwrap();
+    line.trim().trim_end_matches(" kB").parse().unwrap()
+}
+
+#[cfg(target_os = "linux")]
+#[test]
+fn the_memory_of_a_burst_returns_to_the_system_when_the_burst_is_over() {
+    use std::time::{Duration, Instant};
+
+    let _alone = ALONE.lock().unwrap_or_else(PoisonError::into_inner);
+    let data = vec![7; 6 << 20];
+    let many_records = |log: &Log| {
+        (0..24).for_each(|_| drop(log.submit(&data[..900_000]).unwrap()));
+        log.flush().unwrap();
+    };
+    // The appender commits these itself, while the ring thread sleeps.
+    let oversized_records = |log: &Log| (0..4).for_each(|_| _ = log.append(&data).unwrap());
+    let bursts = [(&many_records as &dyn Fn(&Log), true), (&oversized_records, false)];
+    for (burst, has_heartbeat) in bursts {
+        let dir = tempfile::tempdir().unwrap();
+        let builder = Log::builder(dir.path()).note_after(None).first_segment_bytes(32 << 20);
+        let log = builder.open().unwrap();
+        log.append(RECORD).unwrap();
+        let before = resident_kib();
+        burst(&log);
+        let deadline = Instant::now() + Duration::from_secs(30);
+        while resident_kib() > before + 1024 {
+            assert!(Instant::now() < deadline, "{} KiB stay resident", resident_kib() - before);
+            std::thread::park_timeout(Duration::from_millis(50));
+            if has_heartbeat {
+                log.append(RECORD).unwrap();
+            }
+        }
+    }
+}

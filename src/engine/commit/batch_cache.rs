@@ -88,6 +88,15 @@ impl BatchCache {
         }
     }
 
+    /// Empties the cache if every batch is written. Returns the blocks, for the caller to free
+    /// outside the lock.
+    pub(crate) fn evict_all(&mut self, written: u64) -> VecDeque<Vec<u8>> {
+        if self.next_seq() > written + 1 {
+            return VecDeque::new();
+        }
+        std::mem::replace(self, BatchCache::new(self.next_seq(), self.bytes_max)).blocks
+    }
+
     /// The memory that it takes to keep one more batch of so many bytes.
     fn held_bytes_with(&self, bytes: usize) -> usize {
         let blocks = ((self.end - self.begin) as usize + bytes).next_multiple_of(BLOCK_BYTES);

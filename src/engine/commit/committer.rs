@@ -30,7 +30,9 @@
 mod dispatch;
 mod failure;
 mod in_flight;
+mod memory;
 mod outcome;
+mod replacement;
 mod segments;
 mod shutdown;
 mod slow;
@@ -50,7 +52,9 @@ use crate::clock::Clock;
 use crate::engine::commit::committer::in_flight::{
     BatchStats, BatchWrite, Cost, InFlightOp, SegmentFile, Write, WriteEnd,
 };
+use crate::engine::commit::committer::memory::MemoryTimers;
 use crate::engine::commit::committer::outcome::{Attempt, Round};
+use crate::engine::commit::committer::replacement::Replacement;
 use crate::engine::commit::committer::strategy::StrategySelector;
 use crate::engine::commit::latch::Stage;
 use crate::engine::commit::notifications::Notifications;
@@ -205,6 +209,9 @@ pub(crate) struct Committer {
     tasks: Slab<InFlightOp>,
     /// Batches that ended in this round, and go back to the queue with it.
     finished: Vec<Finished>,
+    /// Written batches whose segment is not installed yet; see [`replacement`].
+    retained: Vec<Write>,
+    replacement: Option<Replacement>,
     files: HashMap<FileId, SegmentFile>,
     next_file: FileId,
     /// Operations for the io, in order.
@@ -214,6 +221,7 @@ pub(crate) struct Committer {
     /// What batches go by: a time that never goes back within this life.
     clock: Clock,
     usual_time: UsualTime,
+    memory: MemoryTimers,
     /// The last spare was refused for lack of room.
     is_full: bool,
     /// How many segments were begun, and how many spares prepared.
@@ -235,6 +243,8 @@ impl Committer {
             pipeline,
             tasks: Slab::new(),
             finished: Vec::new(),
+            retained: Vec::new(),
+            replacement: None,
             files: HashMap::new(),
             next_file: 0,
             outbox: Vec::new(),
@@ -242,6 +252,7 @@ impl Committer {
             stopping: false,
             clock: Clock::start(),
             usual_time: UsualTime::default(),
+            memory: MemoryTimers::default(),
             is_full: false,
             files_made: (0, 0),
             is_noted: false,
@@ -356,7 +367,7 @@ impl Committer {
             len: write_bytes,
             sync: strategy.filter(|_| !mutated("skip_sync")),
         };
-        (BatchWrite { id, strategy, stats, heads: batch.heads }, write)
+        (BatchWrite { id, file: batch.file, offset, strategy, stats, heads: batch.heads }, write)
     }
 
     /// The time of a batch that is begun now, never before that of the batch before it.
@@ -366,11 +377,12 @@ impl Committer {
 
     /// Takes the end of a batch in.
     fn wrote(&mut self, shared: &SharedState, write: BatchWrite, end: WriteEnd) {
-        let BatchWrite { id, strategy, stats, heads } = write;
+        let BatchWrite { id, strategy, stats, .. } = write;
         let took = end.at.saturating_duration_since(stats.submitted);
         let buf = end.buf;
         let (appends, waiters) = (stats.appends, stats.waiters);
-        self.finished.push(Finished { appends, waiters, took, buf, heads });
+        let buf = buf.and_then(|buf| self.retain_until_installed(shared, &write, buf));
+        self.finished.push(Finished { appends, waiters, took, buf, heads: write.heads });
         if let Err(error) = end.result
             && !mutated("ignore_failures")
         {
@@ -383,6 +395,7 @@ impl Committer {
     /// Ends a round in which something completed: publishes how far the log is, gives the batches
     /// back to the queue and, if it `may_pass` the lead of the next one, does that.
     pub(crate) fn conclude(&mut self, shared: &SharedState, at: Instant, may_pass: bool) -> Round {
+        let released = self.take_released();
         let mut reached = None;
         if self.failure.is_none() {
             reached = Some(self.pipeline.advance(&mut self.notifications.acknowledged));
@@ -398,16 +411,19 @@ impl Committer {
                 && self.finished.last().is_some_and(|batch| batch.waiters == 0);
         let mut queue = shared.queue();
         queue.policy.idle_file = idle_file;
-        if !self.finished.is_empty() && !mutated("handover_keep_room_secret") {
+        let frees_capacity = !self.finished.is_empty() || !released.is_empty();
+        if frees_capacity && !mutated("handover_keep_room_secret") {
             self.notifications.room |= !queue.wait_list.is_empty();
         }
         for batch in self.finished.drain(..) {
             queue.finish(batch, at);
         }
+        released.into_iter().for_each(|write| queue.pool.give_back(write.buf));
         let next = may_pass.then(|| queue.pass_lead()).flatten();
         let is_left = next.is_none() && !queue.is_empty();
         let next_is_full = is_left && queue.front_is_full();
-        let is_left = is_left || !self.outbox.is_empty() || self.wants_spare(&queue);
+        let needs_timer = self.memory.observe(shared, queue.bursts);
+        let is_left = is_left || needs_timer || !self.outbox.is_empty() || self.wants_spare(&queue);
         drop(queue);
         let notifications = Notifications { next, ..self.take_notifications() };
         Round { notifications, is_left, next_is_full, wakes_tasks }

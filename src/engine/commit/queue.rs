@@ -57,6 +57,9 @@ use crate::mutation::mutated;
 /// After a batch of so many bytes, buffers lie in huge pages.
 const HUGE_FROM_BYTES: usize = 64 << 10;
 
+/// More queued batches than this count as a burst, however small they are.
+const BURST_BATCHES: usize = 4;
+
 /// Where records went.
 #[derive(Debug)]
 pub(crate) struct Placed {
@@ -92,9 +95,12 @@ pub(crate) enum Next {
 #[derive(Debug)]
 pub(crate) struct WriteQueue {
     limits: Limits,
-    pool: BufPool,
+    pub(crate) pool: BufPool,
     /// The last batch that was closed has [`HUGE_FROM_BYTES`] or more.
     is_large: bool,
+    /// Counts the batches that were large or part of a long queue. Their memory is released once
+    /// this stops growing.
+    pub(crate) bursts: u64,
     /// Memory for heads, to be used again.
     heads: Vec<Vec<u8>>,
     batches: VecDeque<QueuedBatch>,
@@ -138,6 +144,7 @@ impl WriteQueue {
             limits,
             pool,
             is_large: false,
+            bursts: 0,
             heads: Vec::new(),
             batches: VecDeque::new(),
             threads_in_flight: 0,
@@ -348,6 +355,7 @@ impl WriteQueue {
             let padded = (batch.end as u64).next_multiple_of(self.limits.unit);
             active.position = batch.offset + padded;
         }
+        self.bursts += u64::from(self.is_large || self.batches.len() > BURST_BATCHES);
     }
 
     /// Whether a batch of `need` bytes may go to the active segment.
@@ -394,8 +402,9 @@ impl WriteQueue {
         let (appends, took) = (batch.appends.into(), batch.took);
         self.policy.completed(Completed { appends, took, waiting, backlog, may_hold }, now);
         if let Some(buf) = batch.buf {
-            self.give_back(buf, batch.heads);
+            self.pool.give_back(buf);
         }
+        self.reuse_heads(batch.heads);
     }
 
     /// Passes the oldest batch to one of its appenders ([`CommitPolicy::pass_lead`]).
@@ -403,8 +412,13 @@ impl WriteQueue {
         self.policy.pass_lead(self.batches.front_mut()?)
     }
 
-    fn give_back(&mut self, buf: AlignedBuf, mut heads: Vec<u8>) {
-        self.pool.give_back(buf);
+    /// Takes the pooled buffers and head vectors, for the caller to free outside the lock.
+    pub(crate) fn take_unused_memory(&mut self) -> (Vec<AlignedBuf>, Vec<Vec<u8>>) {
+        self.is_large = false;
+        (self.pool.take_unused(), std::mem::take(&mut self.heads))
+    }
+
+    fn reuse_heads(&mut self, mut heads: Vec<u8>) {
         // As with buffers, what one batch of unusual size needed is not kept.
         if heads.len() <= self.limits.batch_records as usize * RECORD_HEAD_SIZE {
             if !mutated("reuse_heads") {

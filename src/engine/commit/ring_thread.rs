@@ -137,9 +137,13 @@ impl<Q: IoQueue> RingThread<Q> {
         }
         let not_before = committer.dispatch(&shared);
         let note_at = self.note_at(&mut committer);
+        // Under a model checker a timer could hide a lost wake-up.
+        let has_timers = self.has_thread && !cfg!(ringwal_model);
+        let release_at =
+            has_timers.then(|| committer.release_idle_memory(&shared, now())).flatten();
         let pause = match note_at {
             Some(at) if at <= now() => Pause::ToNote,
-            _ => Pause::Until(earlier(not_before, note_at)),
+            _ => Pause::Until(earlier(not_before, earlier(note_at, release_at))),
         };
         self.answer_quiesced(&mut committer);
         committer.hand_over(&mut self.io);

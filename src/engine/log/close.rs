@@ -1,5 +1,6 @@
 //! Closing a log; and quiescing it, for truncation and rotation.
 
+use std::io::ErrorKind;
 use std::sync::Arc;
 
 use crate::engine::commit::committer::Shared;
@@ -68,7 +69,11 @@ impl OpenLog {
         let recycled = std::mem::take(&mut *self.shared.recycled());
         let marked = quiesced.and_then(|()| {
             for name in recycled {
-                self.storage.remove(&name)?;
+                match self.storage.remove(&name) {
+                    // Another program has deleted it.
+                    Err(Error::Io { source, .. }) if source.kind() == ErrorKind::NotFound => {}
+                    removed => removed?,
+                }
             }
             let mut closed = state.current().clone();
             closed.last_seq = appended;

@@ -24,6 +24,8 @@ pub(crate) enum Event {
         bytes: u64,
         recycled: bool,
     },
+    /// Another program deleted a spare or a recycled segment.
+    SpareDeleted,
     /// The strategy that was chosen at open lost its advantage.
     StrategyChanged {
         to: Strategy,
@@ -51,6 +53,9 @@ mod told {
                 Event::Rotated { first_seq } => debug!(%log, first_seq, "began a segment"),
                 Event::SparePrepared { bytes, recycled } => {
                     debug!(%log, bytes, recycled, "prepared a spare segment");
+                }
+                Event::SpareDeleted => {
+                    warn!(%log, "a spare segment was deleted; preparing another")
                 }
                 Event::StrategyChanged { to } => {
                     info!(%log, strategy = %to, "the chosen way to commit does not suit the load");

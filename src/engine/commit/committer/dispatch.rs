@@ -3,7 +3,8 @@
 use std::time::Instant;
 
 use crate::engine::commit::committer::Committer;
-use crate::engine::commit::committer::in_flight::{InFlightOp, WriteEnd};
+use crate::engine::commit::committer::in_flight::{InFlightOp, Write, WriteEnd};
+use crate::engine::commit::committer::replacement::is_deleted;
 use crate::engine::commit::policy::{RingState, Taker};
 use crate::engine::commit::queue::{Next, WriteQueue};
 use crate::engine::commit::shared_state::SharedState;
@@ -63,7 +64,9 @@ impl Committer {
     /// Whether the oldest batch of the queue may be submitted, or one that is still to come.
     fn has_slot_for_next(&self, queue: &WriteQueue) -> bool {
         let to_sync = queue.front_file().filter(|_| queue.front_syncs());
-        self.pipeline.has_slot() && to_sync.is_none_or(|file| self.pipeline.may_sync(file))
+        self.replacement.is_none()
+            && self.pipeline.has_slot()
+            && to_sync.is_none_or(|file| self.pipeline.may_sync(file))
     }
 
     pub(super) fn submit(&mut self, task: InFlightOp, op: impl Into<Op>) {
@@ -100,6 +103,16 @@ impl Committer {
                     segment.never_written = never_written.filter(makes_blocks).unwrap_or_default();
                 }
                 self.prepared(shared, file, &name, (bytes, recycled, reserved), result);
+            }
+            InFlightOp::Install { file, first_seq, .. }
+                if result.as_ref().is_err_and(is_deleted) =>
+            {
+                self.begin_replacement(file, first_seq);
+            }
+            InFlightOp::Replace => self.replacement_step_done(result, io),
+            InFlightOp::Rewrite { file, offset, len } => {
+                self.retained.extend(buf.map(|buf| Write { file, offset, buf, len, sync: None }));
+                result.unwrap_or_else(|error| self.fail(error));
             }
             task => self.changed(shared, task, result),
         }

@@ -7,13 +7,16 @@ use std::time::{Duration, Instant};
 use crate::buf::AlignedBuf;
 use crate::engine::commit::policy::Taker;
 use crate::error::Result;
-use crate::io::{CommitFile, FileId, Op, Strategy};
+use crate::io::{Blocks, CommitFile, FileId, Op, Strategy};
 
 /// What the committer knows of a file that it writes.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub(super) struct SegmentFile {
     pub(super) name: String,
     pub(super) salt: u64,
+    /// How it was prepared, in case it has to be replaced.
+    pub(super) bytes: u64,
+    pub(super) blocks: Blocks,
     /// For blocking writes, where the io has that.
     pub(super) commits: Option<Arc<dyn CommitFile>>,
     /// What has room, but was never written.
@@ -31,6 +34,9 @@ pub(super) enum InFlightOp {
     Seal { first_seq: u64, last_seq: u64, bytes: u64, payload_bytes: u64 },
     Prepare { file: FileId, name: String, bytes: u64, recycled: bool },
     Discard,
+    // The steps that replace a deleted spare.
+    Replace,
+    Rewrite { file: FileId, offset: u64, len: usize },
 }
 
 /// A batch on its way to the disk.
@@ -38,6 +44,8 @@ pub(super) enum InFlightOp {
 pub(super) struct BatchWrite {
     /// In the pipeline.
     pub(super) id: u64,
+    pub(super) file: FileId,
+    pub(super) offset: u64,
     pub(super) strategy: Option<Strategy>,
     pub(super) stats: BatchStats,
     /// The heads of its records, whose memory goes back with the buffer.
@@ -64,6 +72,7 @@ pub(super) struct BatchStats {
 }
 
 /// What is written for a batch, and where.
+#[derive(Debug)]
 pub(super) struct Write {
     pub(super) file: FileId,
     pub(super) offset: u64,

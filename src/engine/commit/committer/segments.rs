@@ -7,7 +7,7 @@ use crate::engine::commit::shared_state::SharedState;
 use crate::engine::metrics::trace::Event;
 use crate::engine::recovery::SegmentInfo;
 use crate::error::Result;
-use crate::io::{FileOp, Op};
+use crate::io::{FileId, FileOp, Op};
 use crate::mutation::mutated;
 use crate::segment::name::segment_filename;
 use crate::seq::Seq;
@@ -15,6 +15,9 @@ use crate::seq::Seq;
 impl Committer {
     /// Starts what the pipeline wants beside writes.
     pub(crate) fn act(&mut self) {
+        if let Some(replacement) = self.replacement {
+            return self.continue_replacement(replacement);
+        }
         while let Some(action) = self.pipeline.next_action() {
             match action {
                 Action::Sync { file, since } => {
@@ -24,10 +27,7 @@ impl Committer {
                     let to = segment_filename(self.config.shard, first_seq);
                     let Some(segment) = self.files.get_mut(&file) else { return };
                     let from = std::mem::replace(&mut segment.name, to.clone());
-                    self.submit(
-                        InFlightOp::Install { file, first_seq, name: to.clone() },
-                        FileOp::Install { file, from, to },
-                    );
+                    self.install(file, first_seq, from, to);
                 }
                 Action::Seal { file, first_seq, last_seq, bytes } => {
                     let Some(segment) = self.files.remove(&file) else { return };
@@ -39,6 +39,11 @@ impl Committer {
                 }
             }
         }
+    }
+
+    pub(super) fn install(&mut self, file: FileId, first_seq: u64, from: String, to: String) {
+        let install = InFlightOp::Install { file, first_seq, name: to.clone() };
+        self.submit(install, FileOp::Install { file, from, to });
     }
 
     /// One of those operations ended.
@@ -73,7 +78,11 @@ impl Committer {
                     sealed.payload_bytes = Some(payload_bytes);
                 }
             }
-            InFlightOp::Write(_) | InFlightOp::Prepare { .. } | InFlightOp::Discard => {}
+            InFlightOp::Write(_)
+            | InFlightOp::Prepare { .. }
+            | InFlightOp::Discard
+            | InFlightOp::Replace
+            | InFlightOp::Rewrite { .. } => {}
         }
     }
 }

@@ -3,6 +3,7 @@
 
 use crate::engine::commit::committer::Committer;
 use crate::engine::commit::committer::in_flight::InFlightOp;
+use crate::engine::commit::committer::memory::release_buffers;
 use crate::engine::commit::shared_state::SharedState;
 use crate::format::CutHistory;
 use crate::mutation::mutated;
@@ -63,6 +64,8 @@ impl Committer {
     /// Nothing more will be asked: gives the spares back.
     pub(crate) fn stop(&mut self, shared: &SharedState) {
         self.stopping = true;
+        // Handles and tickets may outlive the close.
+        release_buffers(shared);
         let spares = shared.queue().take_spares();
         for file in spares {
             if mutated("leave_spares") {

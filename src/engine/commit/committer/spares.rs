@@ -11,6 +11,7 @@ use std::sync::Arc;
 
 use crate::engine::commit::committer::Committer;
 use crate::engine::commit::committer::in_flight::{InFlightOp, SegmentFile};
+use crate::engine::commit::committer::replacement::is_deleted;
 use crate::engine::commit::queue::WriteQueue;
 use crate::engine::commit::shared_state::SharedState;
 use crate::engine::metrics::trace::Event;
@@ -23,6 +24,10 @@ use crate::segment::name::spare_name;
 impl Committer {
     /// The spare to prepare now, if any.
     pub(super) fn spare_request(&self, queue: &mut WriteQueue) -> Option<u64> {
+        // The disk space of a deleted spare is for its replacement.
+        if self.replacement.is_some() {
+            return None;
+        }
         queue.spare_request(self.is_time_for_spares(queue))
     }
 
@@ -55,7 +60,6 @@ impl Committer {
         // Salt 0 means a stand-alone batch.
         let salt = u64::from_le_bytes(salt).max(CutHistory::SALT_MIN);
         let salt = CutHistory::mark(self.config.cuts, salt);
-        self.files.insert(file, SegmentFile { name: name.clone(), salt, ..Default::default() });
         let bytes = asked.next_multiple_of(self.config.unit);
         let recycled = reuse.is_some();
         // What is held back must have its room, whatever other segments have.
@@ -66,6 +70,16 @@ impl Committer {
             (Blocks::Written, 1) => Blocks::Written,
             _ => Blocks::Reserved,
         };
+        let segment = SegmentFile {
+            name: name.clone(),
+            salt,
+            bytes,
+            blocks,
+            commits: None,
+            never_written: 0..0,
+            payload_bytes: 0,
+        };
+        self.files.insert(file, segment);
         self.submit(
             InFlightOp::Prepare { file, name: name.clone(), bytes: asked, recycled },
             FileOp::Prepare { file, name, reuse, bytes, blocks },
@@ -100,6 +114,12 @@ impl Committer {
             }
             Err(error) => {
                 self.files.remove(&file);
+                if is_deleted(&error) {
+                    // Waiters retry, and so request another spare.
+                    self.notifications.room = true;
+                    self.notifications.note(|| Event::SpareDeleted);
+                    return shared.queue().spare_given_up();
+                }
                 if !error.is_shortage() {
                     return self.fail(error);
                 }

@@ -1,0 +1,145 @@
+//! Replaces a spare that another program, such as a temp cleaner, has deleted.
+//!
+//! The first batches of a segment are written while its spare is being renamed. If the spare was
+//! deleted, they go to an unlinked file and the rename fails. None of them is acknowledged yet
+//! (P2), so the committer keeps their bytes until the rename succeeds, and otherwise starts over:
+//!
+//! ```text
+//! drain I/O ─> close the old file ─> prepare a new one ─> rewrite ─> sync ─> install
+//! ```
+//!
+//! The new file has the same [`FileId`], and holds every completed batch durably before it is
+//! installed, so the state of the pipeline stays valid. Closing the old file first frees its disk
+//! space for the new one. If the new file is deleted too, the sequence repeats. Any other error
+//! poisons the log, because the records already have their sequence numbers.
+
+use std::io::ErrorKind;
+
+use crate::buf::{AlignedBuf, BUF_ALIGN};
+use crate::engine::commit::committer::Committer;
+use crate::engine::commit::committer::in_flight::{BatchWrite, InFlightOp, Write};
+use crate::engine::commit::shared_state::SharedState;
+use crate::engine::metrics::trace::Event;
+use crate::error::{Error, Result};
+use crate::io::{FileId, FileOp, IoQueue, Op};
+use crate::segment::name::{segment_filename, spare_name};
+
+/// A replacement in progress. Until it ends, the committer starts no other I/O.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Replacement {
+    file: FileId,
+    first_seq: u64,
+    next: Step,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Step {
+    Close,
+    Prepare,
+    Rewrite,
+    Sync,
+    Install,
+}
+
+/// Whether a prepare or an install failed because its file was deleted. The same errno from a
+/// create, or from the check of the log's path, means that the directory is gone.
+pub(super) fn is_deleted(error: &Error) -> bool {
+    let Error::Io { op: "rename" | "open", source, .. } = error else { return false };
+    source.kind() == ErrorKind::NotFound
+}
+
+impl Committer {
+    /// Retains a written batch if its segment is not installed yet; otherwise returns the buffer.
+    ///
+    /// Retained batches count against `queue_bytes`. A small one is copied to a buffer of its own
+    /// size, so that a slow rename does not exhaust the queue with nearly empty buffers.
+    pub(super) fn retain_until_installed(
+        &mut self,
+        shared: &SharedState,
+        write: &BatchWrite,
+        mut buf: AlignedBuf,
+    ) -> Option<AlignedBuf> {
+        let BatchWrite { file, offset, stats, .. } = *write;
+        if self.pipeline.is_installed(file) {
+            return Some(buf);
+        }
+        let len = stats.written_bytes as usize;
+        if len.next_multiple_of(BUF_ALIGN) <= buf.len() / 2 {
+            let mut copy = AlignedBuf::mapped(len);
+            copy[..len].copy_from_slice(&buf[..len]);
+            shared.queue().pool.exchange(buf, &copy);
+            buf = copy;
+        }
+        self.retained.push(Write { file, offset, buf, len, sync: None });
+        None
+    }
+
+    /// Takes the retained batches that will not be rewritten: their segment is installed, or the
+    /// log has failed.
+    pub(super) fn take_released(&mut self) -> Vec<Write> {
+        let is_released =
+            |write: &mut Write| self.failure.is_some() || self.pipeline.is_installed(write.file);
+        self.retained.extract_if(.., is_released).collect()
+    }
+
+    pub(super) fn begin_replacement(&mut self, file: FileId, first_seq: u64) {
+        self.replacement = Some(Replacement { file, first_seq, next: Step::Close });
+        self.notifications.note(|| Event::SpareDeleted);
+    }
+
+    /// Starts the next step once no segment I/O is in flight.
+    pub(super) fn continue_replacement(&mut self, replacement: Replacement) {
+        if self.moves() {
+            return;
+        }
+        let Replacement { file, first_seq, next } = replacement;
+        let Some(segment) = self.files.get_mut(&file) else { return };
+        let name = spare_name(self.config.shard, file);
+        let next = match next {
+            Step::Close => {
+                segment.commits = None;
+                self.submit(InFlightOp::Replace, FileOp::Discard { file, name });
+                Some(Step::Prepare)
+            }
+            Step::Prepare => {
+                let (bytes, blocks) = (segment.bytes, segment.blocks);
+                let prepare = FileOp::Prepare { file, name, reuse: None, bytes, blocks };
+                self.submit(InFlightOp::Replace, prepare);
+                Some(Step::Rewrite)
+            }
+            Step::Rewrite => {
+                let writes: Vec<_> = self.retained.extract_if(.., |it| it.file == file).collect();
+                for write in writes {
+                    let Write { offset, len, .. } = write;
+                    self.submit(InFlightOp::Rewrite { file, offset, len }, write);
+                }
+                Some(Step::Sync)
+            }
+            Step::Sync => {
+                self.submit(InFlightOp::Replace, Op::Sync { file });
+                Some(Step::Install)
+            }
+            Step::Install => {
+                self.install(file, first_seq, name, segment_filename(self.config.shard, first_seq));
+                None
+            }
+        };
+        self.replacement = next.map(|next| Replacement { next, ..replacement });
+    }
+
+    /// Handles the completion of the close, the prepare or the sync.
+    pub(super) fn replacement_step_done(&mut self, result: Result<()>, io: &impl IoQueue) {
+        let Some(replacement) = &mut self.replacement else { return };
+        let was_prepare = replacement.next == Step::Rewrite;
+        match (result, self.files.get_mut(&replacement.file)) {
+            (Ok(()), Some(segment)) if was_prepare => {
+                segment.commits = io.commit_file(replacement.file);
+            }
+            (Ok(()), _) => {}
+            (Err(error), _) if was_prepare && is_deleted(&error) => {
+                replacement.next = Step::Prepare;
+            }
+            (Err(error), _) => self.fail(error),
+        }
+    }
+}
