@@ -386,6 +386,7 @@ fn a_panic_in_an_inline_commit_ends_the_log_and_hangs_no_thread() {
         assert!(error.root_cause().to_string().contains("panicked"), "{error}");
     }
     assert!(log.append("later").is_err());
+    assert_eq!((log.metrics().in_flight, log.metrics().queued_bytes), (0, 0));
     assert!(log.close().is_err());
     assert_eq!(records(&path)[0], b"one");
 }

@@ -151,8 +151,14 @@ impl Shared {
     /// Ends the log because a thread that drove it panicked, which is a defect.
     pub(crate) fn panicked(&self, who: &str) {
         let source = std::io::Error::other(format!("{who} panicked; this is a defect"));
+        self.give_up(Error::io("commit to", &self.dir, source));
+    }
+
+    /// Poisons the log after an error from which no operation in flight will complete.
+    pub(crate) fn give_up(&self, error: Error) {
         let mut committer = self.committer();
-        committer.give_up(Error::io("commit to", &self.dir, source));
+        committer.give_up(error);
+        self.queue().write_off_in_flight();
         let notifications = committer.take_notifications();
         drop(committer);
         self.notify(notifications);

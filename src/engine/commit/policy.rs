@@ -244,6 +244,11 @@ impl CommitPolicy {
         self.delay.batches_in_flight as usize
     }
 
+    /// The batches in flight will never complete.
+    pub(crate) fn write_off_in_flight(&mut self) {
+        self.delay.batches_in_flight = 0;
+    }
+
     /// Whether an appender may commit this batch by itself.
     fn takes_leaders(&self, front: &QueuedBatch) -> bool {
         let is_alone = front.appends == 1 && !front.is_closed && self.delay.outstanding <= 1;

@@ -201,11 +201,7 @@ impl<Q: IoQueue> RingThread<Q> {
     /// The queue is gone: what was in flight will not complete.
     fn lose_queue(&mut self, error: Error) {
         self.queue_lost = true;
-        let mut committer = self.shared.committer();
-        committer.give_up(error);
-        let notifications = committer.take_notifications();
-        drop(committer);
-        self.shared.notify(notifications);
+        self.shared.give_up(error);
     }
 
     /// Whether the next round would do nothing but wait for a message.

@@ -7,7 +7,7 @@
 //! not lead to it.
 
 use std::path::PathBuf;
-use std::sync::atomic::{AtomicU32, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::task::Waker;
 
@@ -51,6 +51,8 @@ pub(crate) struct SharedState {
     wake: Arc<dyn Wake>,
     /// The ring thread spins on it while appenders write to the queue.
     wakes: CachePadded<AtomicU32>,
+    /// Set by the first failure, even if a concurrent close ended the queue before it.
+    has_failed: AtomicBool,
     #[cfg(feature = "metrics")]
     exporter: Exporter,
     /// How often this process was forked from another one when the log was opened.
@@ -85,6 +87,7 @@ impl SharedState {
             controls,
             wake,
             wakes: CachePadded::default(),
+            has_failed: AtomicBool::new(false),
             forks: sys::watch_forks(),
         }
     }
@@ -200,8 +203,8 @@ impl SharedState {
             let queue = self.queue();
             let (appended, queued_bytes) = (queue.appended_seq(), queue.queued_bytes() as u64);
             let in_flight = queue.policy.in_flight() as u64;
-            let (spares, failed) =
-                (queue.spares_ready() as u64, matches!(queue.ended(), Some(Ended::Poisoned(_))));
+            let spares = queue.spares_ready() as u64;
+            let failed = self.has_failed.load(Ordering::SeqCst);
             drop(queue);
             let (written, durable) = (self.watermarks.written(), self.watermarks.durable());
             let metrics = &*self.metrics();
@@ -226,8 +229,8 @@ impl SharedState {
 
     /// Ends the log at its first failure: whoever waits or comes later gets `cause`.
     pub(crate) fn poison(&self, cause: &Arc<Error>) {
+        let is_first = !self.has_failed.swap(true, Ordering::SeqCst);
         let mut queue = self.queue();
-        let is_first = queue.ended().is_none();
         let latches = queue.end(Ended::Poisoned(Arc::clone(cause)));
         self.announce_end(queue);
         for latch in latches {
@@ -236,6 +239,9 @@ impl SharedState {
         self.watermarks.fail(cause);
         if is_first {
             run_foreign(|| tell_failed(&self.dir, cause));
+            // An idle log has no further round that would report the failure.
+            #[cfg(feature = "metrics")]
+            self.report();
         }
     }
 

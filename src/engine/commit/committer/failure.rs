@@ -27,9 +27,11 @@ impl Committer {
     }
 
     /// Nothing that was in flight will complete.
-    pub(crate) fn give_up(&mut self, error: Error) {
+    pub(super) fn give_up(&mut self, error: Error) {
         self.fail(error);
         self.tasks.clear();
         self.outbox.clear();
+        self.finished.clear();
+        self.retained.clear();
     }
 }

@@ -96,6 +96,12 @@ impl WriteQueue {
         ended.collect()
     }
 
+    /// Stops counting the batches in flight and their buffers: they will never complete.
+    pub(crate) fn write_off_in_flight(&mut self) {
+        self.policy.write_off_in_flight();
+        self.pool.write_off_all_but(self.batches.iter().map(|batch| batch.buf.len()).sum());
+    }
+
     pub(crate) fn ended(&self) -> Option<Ended> {
         self.ended.clone()
     }
