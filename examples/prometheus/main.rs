@@ -6,8 +6,9 @@
 //!
 //! A service that has tokio lets the exporter serve itself (its feature `http-listener`).
 
+use std::convert::Infallible;
 use std::error::Error;
-use std::io::{BufRead, BufReader, Write};
+use std::io::{BufRead, BufReader, Read, Write};
 use std::net::{TcpListener, TcpStream};
 use std::time::Duration;
 
@@ -21,6 +22,16 @@ const SECONDS: [f64; 12] =
 /// Upper bounds of records in a batch.
 const RECORDS: [f64; 6] = [1.0, 4.0, 16.0, 64.0, 256.0, 1024.0];
 
+/// How often histogram samples are moved into their buckets.
+const UPKEEP_EVERY: Duration = Duration::from_secs(5);
+
+/// Limits on a request, so that one client cannot block the server or exhaust its memory.
+const REQUEST_BYTES_MAX: u64 = 16 << 10;
+const CLIENT_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// Records between two checkpoints.
+const CHECKPOINT_EVERY: u64 = 10_000;
+
 /// Installs the recorder. Do it before you open a log: a log reports to the one that it finds then.
 ///
 /// # Errors
@@ -30,7 +41,17 @@ fn install() -> Result<PrometheusHandle, Box<dyn Error>> {
     let builder = PrometheusBuilder::new()
         .set_buckets_for_metric(Matcher::Suffix("_seconds".to_owned()), &SECONDS)?
         .set_buckets_for_metric(Matcher::Suffix("_records".to_owned()), &RECORDS)?;
-    Ok(builder.install_recorder()?)
+    let recorder = builder.install_recorder()?;
+    // The recorder keeps every histogram sample until the next scrape or upkeep. Without this
+    // thread its memory would grow for as long as nothing scrapes it.
+    let handle = recorder.clone();
+    std::thread::spawn(move || {
+        loop {
+            std::thread::park_timeout(UPKEEP_EVERY);
+            handle.run_upkeep();
+        }
+    });
+    Ok(recorder)
 }
 
 /// Answers one request with the numbers of all logs.
@@ -39,7 +60,9 @@ fn install() -> Result<PrometheusHandle, Box<dyn Error>> {
 ///
 /// If the client has gone.
 fn answer(client: &TcpStream, recorder: &PrometheusHandle) -> std::io::Result<()> {
-    let request = BufReader::new(client).lines();
+    client.set_read_timeout(Some(CLIENT_TIMEOUT))?;
+    client.set_write_timeout(Some(CLIENT_TIMEOUT))?;
+    let request = BufReader::new(client.take(REQUEST_BYTES_MAX)).lines();
     // The head of a request ends with an empty line.
     for line in request {
         if line?.is_empty() {
@@ -53,14 +76,24 @@ fn answer(client: &TcpStream, recorder: &PrometheusHandle) -> std::io::Result<()
     write!(client, "{head}Content-Length: {}\r\n\r\n{text}", text.len())
 }
 
+/// Simulates the service. It truncates the log as it goes, so that disk use stays bounded.
+fn append_requests(log: &Log) -> ringwal::Result<Infallible> {
+    loop {
+        let seq = log.append("a request that was answered")?;
+        if seq.get().is_multiple_of(CHECKPOINT_EVERY) {
+            log.checkpoint_and_truncate(seq, "")?;
+        }
+        std::thread::park_timeout(Duration::from_millis(2)); // until the next request
+    }
+}
+
 fn main() -> Result<(), Box<dyn Error>> {
     let recorder = install()?;
     let dir = std::env::temp_dir().join(format!("ringwal-prometheus-{}", std::process::id()));
     let log = Log::open(&dir)?;
     std::thread::spawn(move || {
-        while log.append("a request that was answered").is_ok() {
-            std::thread::park_timeout(Duration::from_millis(2)); // until the next request
-        }
+        let Err(error) = append_requests(&log);
+        eprintln!("appends have stopped: {error}");
     });
     let listener = TcpListener::bind("127.0.0.1:9184")?;
     println!("http://{}/metrics, until you press Ctrl-C", listener.local_addr()?);

@@ -133,3 +133,46 @@ fn assert_dashboard_shows(scraped: &str) {
     }
     assert!(shown.len() > 15, "{shown:?}");
 }
+
+#[cfg(feature = "sim")]
+#[test]
+fn every_way_to_poison_a_log_counts_as_one_failure_and_leaves_nothing_in_flight() {
+    use metrics_exporter_prometheus::PrometheusBuilder;
+    use ringwal::{Error, SimDisk, SimFault};
+
+    type Call = fn(&Log) -> ringwal::Result<()>;
+    let calls: [(&str, Call); 7] = [
+        ("append", |log| log.append("three").map(drop)),
+        ("rotate", |log| log.rotate()),
+        ("checkpoint", |log| log.checkpoint(Seq::FIRST, "")),
+        ("checkpoint_and_truncate", |log| log.checkpoint_and_truncate(Seq::FIRST, "").map(drop)),
+        ("truncate_before", |log| log.truncate_before(Seq::new(2)).map(drop)),
+        ("truncate_after", |log| log.truncate_after(Seq::FIRST)),
+        ("restart_at", |log| log.restart_at(Seq::new(9), "")),
+    ];
+    for (name, call) in calls {
+        let mut poisoned = 0;
+        for nth in 0..16 {
+            let (recorder, disk) = (PrometheusBuilder::new().build_recorder(), SimDisk::new(1));
+            let open = || Log::builder("sim").segment_bytes(16_384).open_sim(&disk).unwrap();
+            let log = metrics::with_local_recorder(&recorder, open);
+            log.append("one").and_then(|_| log.rotate()).and_then(|()| log.append("two")).unwrap();
+            while log.step() {}
+            disk.fail_at(nth, SimFault::Errno(5));
+            let is_poisoned = matches!(call(&log), Err(Error::Poisoned(_)));
+            poisoned += u32::from(is_poisoned);
+            let value = |name: &str| values(&recorder.handle().render(), "sim")[name];
+            if is_poisoned {
+                assert_eq!(value("ringwal_failures_total"), 1.0, "{name}, call {nth}");
+            }
+            while log.step() {}
+            assert_eq!(value("ringwal_appended_seq"), log.appended_seq().get() as f64, "{name}");
+            assert_eq!(value("ringwal_durable_seq"), log.durable_seq().get() as f64, "{name}");
+            assert_eq!(value("ringwal_in_flight_batches") + value("ringwal_queued_bytes"), 0.0);
+            let _may_fail = log.close();
+            assert!(value("ringwal_failures_total") <= 1.0, "{name}, call {nth}");
+            assert_eq!(value("ringwal_spares"), 0.0, "{name}, call {nth}");
+        }
+        assert!(poisoned > 0, "{name}");
+    }
+}
