@@ -3,6 +3,8 @@
 //! gone, a pipe that is full and does not block, and a full device. It never panics.
 
 mod codes;
+mod escapes;
+mod limits;
 mod reasons;
 mod sink;
 mod terminal;

@@ -103,8 +103,16 @@ fn examples(command: &str) -> Vec<String> {
     lines
 }
 
-/// Examples that run for long or without an end, or in one shell alone; other tests run them.
-const LEFT_OUT: [&str; 6] = ["probe", "bench", "soak", "--follow", "--watch", "fpath"];
+/// Options that make the long-running commands quick. They are added to an example that lacks them.
+const SCALED_DOWN: [(&str, &str, &str); 7] = [
+    ("probe", "--secs", "0.1"),
+    ("bench", "--secs", "0.01"),
+    ("bench", "--rounds", "1"),
+    ("bench", "--segment-bytes", "1MiB"),
+    ("bench", "--drop-caches", "false"),
+    ("soak", "--operations", "300"),
+    ("soak", "--restart-every", "100"),
+];
 
 #[test]
 #[cfg(unix)]
@@ -112,23 +120,41 @@ fn the_examples_in_the_help_work_when_they_are_pasted() {
     let mut tried = 0;
     for command in commands() {
         for example in examples(&command) {
-            if LEFT_OUT.iter().any(|part| example.contains(part)) {
+            let needs = [("jq", "jq"), ("zstd", "zstd"), ("fpath", "bash")];
+            if let Some((_, tool)) = needs.iter().find(|it| example.contains(it.0) && !has(it.1)) {
+                support::skipped!("{example}: {tool} is missing");
                 continue;
             }
-            let needed = ["jq", "zstd"].into_iter().find(|it| example.contains(it) && !has(it));
-            if let Some(needed) = needed {
-                support::skipped!("{example}: {needed} is missing");
-                continue;
-            }
-            let done = paste(&example);
-            assert!(done.status.success(), "{example}: {}", stderr(&done));
-            for told in ["error", "ringwal:", "not found"] {
-                assert!(!stderr(&done).contains(told), "{example}: {}", stderr(&done));
+            let done = paste(&scaled_down(&example));
+            // `tail --follow` has no handler for the signal that ends it.
+            let is_ended = example.contains("--follow") && done.status.code().is_none();
+            assert!(done.status.success() || is_ended, "{example}: {}", stderr(&done));
+            for message in ["error", "ringwal:", "not found"] {
+                assert!(!stderr(&done).contains(message), "{example}: {}", stderr(&done));
             }
             tried += 1;
         }
     }
-    assert!(tried > 20, "only {tried} examples");
+    assert!(tried > 30, "only {tried} examples");
+}
+
+/// Reduces the work that an example does, and adapts it to logs of nine records.
+fn scaled_down(example: &str) -> String {
+    let mut line = example.replace("4711", "7").replace("100000", "1000");
+    for (command, option, value) in SCALED_DOWN {
+        let command = format!("ringwal {command} ");
+        if !line.contains(&command) {
+            continue;
+        }
+        line = match line.split_once(&format!(" {option} ")) {
+            Some((before, after)) => {
+                let rest = after.split_once(' ').map_or("", |(_, rest)| rest);
+                format!("{before} {option} {value} {rest}")
+            }
+            None => line.replace(&command, &format!("{command}{option} {value} ")),
+        };
+    }
+    line
 }
 
 fn has(program: &str) -> bool {
@@ -139,13 +165,14 @@ fn has(program: &str) -> bool {
 /// Runs an example in a shell, on a machine that has what the example names.
 #[cfg(unix)]
 fn paste(example: &str) -> Output {
-    let root = tempfile::tempdir().unwrap();
+    let root = crate::command::memory_dir();
     let at = |path: &str| root.path().join(path);
     for dir in [
         "bin",
         "srv/old",
         "backup",
         "var/lib/app",
+        "var/lib/myservice",
         "etc/bash_completion.d",
         "usr/local/share/man/man1",
         ".config/fish/completions",
@@ -159,15 +186,46 @@ fn paste(example: &str) -> Output {
         let mode = std::os::unix::fs::PermissionsExt::from_mode(0o755);
         fs::set_permissions(at("bin").join(stand_in), mode).unwrap();
     }
-    // The logs have nine records.
-    let mut line = example.replace("4711", "7");
+    let mut line = example.to_owned();
     for dir in ["/srv", "/backup", "/var/lib", "/etc", "/usr/local"] {
         line = line.replace(&format!(" {dir}"), &format!(" {}{dir}", root.path().display()));
     }
     let path = format!("{}:{}", at("bin").display(), std::env::var("PATH").unwrap());
-    let mut shell = Command::new("sh");
-    shell.args(["-c", &line]).current_dir(root.path()).stdin(Stdio::null());
-    shell.env("PATH", path).env("HOME", root.path()).output().unwrap()
+    let is_endless = example.contains("--follow") || example.contains("--watch");
+    // bash understands the zsh array of one example, and reports a failure anywhere in a pipeline.
+    let (shell, setup) = match has("bash") {
+        true => ("bash", "set -o pipefail; fpath=(. .);"),
+        false => ("sh", ""),
+    };
+    let script = format!("{setup} {} {line}", if is_endless { "exec" } else { "" });
+    let mut shell = Command::new(shell);
+    shell.args(["-c", &script]).current_dir(root.path()).stdin(Stdio::null());
+    shell.env("PATH", path).env("HOME", root.path());
+    if is_endless { end_after_output(shell, example, root.path()) } else { shell.output().unwrap() }
+}
+
+/// Waits until `command` prints a line of data, then ends it with SIGTERM.
+#[cfg(unix)]
+fn end_after_output(mut command: Command, example: &str, root: &Path) -> Output {
+    use std::io::{BufRead, BufReader};
+
+    let mut child = command.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();
+    let mut lines = BufReader::new(child.stdout.take().unwrap()).lines().map(Result::unwrap);
+    let line = std::thread::scope(|scope| {
+        if example.contains("--watch") {
+            // The first row of data follows the report and the headings.
+            return lines.by_ref().skip_while(|line| !line.contains("records/s")).nth(1);
+        }
+        let reader = scope.spawn(|| lines.next());
+        while !reader.is_finished() {
+            raw_log(&root.join("var/lib/app/log"), 1);
+        }
+        reader.join().unwrap()
+    });
+    crate::command::signal(child.id(), "-TERM");
+    let done = child.wait_with_output().unwrap();
+    assert!(line.is_some(), "{example}: {}", stderr(&done));
+    done
 }
 
 fn make_logs(root: &Path, example: &str) {

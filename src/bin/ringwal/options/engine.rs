@@ -157,6 +157,11 @@ impl EngineArgs {
         matches!(self.durability, DurabilityArg::Synced)
     }
 
+    /// The maximum size of a record.
+    pub(crate) fn record_bytes_max(&self) -> usize {
+        self.record_bytes_max.unwrap_or(RECORD_BYTES_MAX)
+    }
+
     /// The segment length, if given.
     pub(crate) fn segment_bytes(&self) -> Option<u64> {
         self.segment_bytes
@@ -235,6 +240,7 @@ fn given<T>(builder: Builder, value: Option<T>, set: fn(Builder, T) -> Builder) 
 /// The engine's defaults.
 const SPARE_SEGMENTS: usize = 1;
 const SEGMENT_BYTES: u64 = 32 << 20;
+const RECORD_BYTES_MAX: usize = 64 << 20;
 
 #[cfg(test)]
 pub(crate) mod tests {

@@ -27,6 +27,9 @@ pub(crate) enum Format {
     Kv,
     /// A JSON object per record of a log of streams: seq, stream, step, index and data.
     Streams,
+    /// The default for a raw log: [`Format::Raw`] in lines, but escaped on a terminal.
+    #[value(skip)]
+    Text,
 }
 
 impl Format {
@@ -41,7 +44,8 @@ impl Format {
             (None, None, Some(Kind::Events)) => Format::Events,
             (None, None, Some(Kind::Kv)) => Format::Kv,
             (None, None, Some(Kind::Streams)) => Format::Streams,
-            (None, ..) => Format::Raw,
+            (None, None, _) => Format::Text,
+            (None, Some(_), _) => Format::Raw,
         }
     }
 }

@@ -1,6 +1,7 @@
 //! Output, and how a command ends: streams, records, JSON, progress, failures.
 
 pub(crate) mod damage;
+pub(crate) mod escape;
 pub(crate) mod exit;
 pub(crate) mod json;
 pub(crate) mod losses;

@@ -10,9 +10,10 @@ use ringwal::wal::format::EventRecord;
 use ringwal::{Error, Record, Result};
 
 use crate::options::format::{Format, Framing};
+use crate::output::escape::Escaped;
 use crate::output::exit::Failure;
 use crate::output::json::{Integer, Weight};
-use crate::output::stdio::{say_also, stdout, unless_closed};
+use crate::output::stdio::{say_also, stdout, stdout_is_terminal, unless_closed};
 
 /// The first 16 hex digits of the BLAKE3 hash of a record, as acknowledgements and `--format
 /// digest` show it.
@@ -74,8 +75,28 @@ pub(crate) fn print_each(
     unless_closed(out.flush()).map_err(Failure::Output)
 }
 
-/// Writes a record in one of the formats.
+/// Writes a record to `out`, which leads to standard output. On a terminal, only [`Format::Raw`]
+/// leaves control characters unescaped.
 pub(crate) fn write_formatted(
+    out: &mut dyn Write,
+    record: &Record,
+    dir: &Path,
+    format: Format,
+    framing: Framing,
+) -> Result<io::Result<()>, Failure> {
+    if format == Format::Raw || !stdout_is_terminal() {
+        return write_unescaped(out, record, dir, format, framing);
+    }
+    if format == Format::Text {
+        return Ok(writeln!(out, "{}", Escaped::one_line(record.data())));
+    }
+    // JSON itself escapes only the C0 controls.
+    let mut line = Vec::new();
+    let written = write_unescaped(&mut line, record, dir, format, framing)?;
+    Ok(written.and_then(|()| write!(out, "{}", Escaped::lines(&line))))
+}
+
+fn write_unescaped(
     out: &mut dyn Write,
     record: &Record,
     dir: &Path,
@@ -110,7 +131,7 @@ fn write_record(
         (Format::Jsonl | Format::Events | Format::Kv | Format::Streams, _) => {
             write_json(out, record.seq().get(), data)
         }
-        (Format::Raw, Framing::Lines) => {
+        (Format::Text, _) | (Format::Raw, Framing::Lines) => {
             out.write_all(data)?;
             out.write_all(b"\n")
         }

@@ -5,12 +5,16 @@
 //!    must know, such as for acknowledgements, writes to [`stdout`] and gets the error.
 //! 3. Every other error is returned, never a panic, and ends in an exit code.
 //! 4. Nothing is buffered here: written bytes have reached the system.
+//! 5. [`say`] always escapes control characters, and [`print()`] does on a terminal, because
+//!    messages and reports quote file names and other untrusted text.
 //!
 //! Threading: a stream handle holds the lock of its stream until it is dropped.
 
 use std::fmt;
 use std::io::{self, Read, StderrLock, StdinLock, StdoutLock, Write};
+use std::sync::LazyLock;
 
+use crate::output::escape::Escaped;
 use crate::output::exit::Failure;
 #[cfg(unix)]
 use crate::util::system::{self, Ready};
@@ -41,7 +45,10 @@ pub(crate) fn stdin() -> Stdin {
 
 /// Whether standard output is a terminal.
 pub(crate) fn stdout_is_terminal() -> bool {
-    io::IsTerminal::is_terminal(&io::stdout())
+    // Cached, because it is checked for every record.
+    static IS_TERMINAL: LazyLock<bool> =
+        LazyLock::new(|| io::IsTerminal::is_terminal(&io::stdout()));
+    *IS_TERMINAL
 }
 
 /// Whether standard error is a terminal.
@@ -55,8 +62,16 @@ pub(crate) fn stderr_is_terminal() -> bool {
 ///
 /// [`Failure::Output`], except for a closed pipe.
 pub(crate) fn print(text: impl fmt::Display) -> Result<(), Failure> {
-    let written = stdout().write_all(text.to_string().as_bytes());
-    unless_closed(written).map(drop).map_err(Failure::Output)
+    print_to_reader(text).map(drop)
+}
+
+/// Like [`print()`], and returns whether standard output still has a reader.
+pub(crate) fn print_to_reader(text: impl fmt::Display) -> Result<bool, Failure> {
+    let mut text = text.to_string();
+    if stdout_is_terminal() {
+        text = Escaped::lines(text.as_bytes()).to_string();
+    }
+    unless_closed(stdout().write_all(text.as_bytes())).map_err(Failure::Output)
 }
 
 /// Prints a line to standard error, for people.
@@ -65,7 +80,8 @@ pub(crate) fn print(text: impl fmt::Display) -> Result<(), Failure> {
 ///
 /// [`Failure::Messages`], except for a closed pipe.
 pub(crate) fn say(line: impl fmt::Display) -> Result<(), Failure> {
-    let written = stderr().write_all(format!("{line}\n").as_bytes());
+    let line = format!("{}\n", Escaped::lines(line.to_string().as_bytes()));
+    let written = stderr().write_all(line.as_bytes());
     unless_closed(written).map(drop).map_err(Failure::Messages)
 }
 

@@ -3,14 +3,15 @@
 //! 1. A chunk is sent as soon as no more input is available, so a record never waits for a later
 //!    one.
 //! 2. Chunks are bounded in records and bytes, and the channel in chunks, so memory does not grow
-//!    with the input. A record is at most [`RECORD_BYTES_MAX`].
+//!    with the input. A record over the size limit is an error as soon as its length is known
+//!    to exceed the limit.
 //! 3. Every record arrives exactly once, in order and unchanged. A stream that ends inside a
 //!    length-prefixed record is an error, reported after the records before it.
 //!
 //! One thread reads. It may still be blocked in a read when the command ends, so no thread joins
 //! it.
 
-use std::io::{self, Read};
+use std::io::{self, BufRead, BufReader, Read};
 
 use crossbeam_channel::Sender;
 
@@ -45,111 +46,143 @@ impl Chunk {
     pub(crate) fn is_empty(&self) -> bool {
         self.ends.is_empty()
     }
+
+    /// The bytes after the last complete record.
+    fn partial(&self) -> &[u8] {
+        &self.bytes[self.ends.last().copied().unwrap_or(0)..]
+    }
 }
 
 /// What workers receive: chunks, and at most one error, as the last message.
 pub(crate) type Message = io::Result<Chunk>;
 
-/// Reads `stream` to its end and sends its records. Returns early when the receivers are gone.
-pub(crate) fn read_records(mut stream: impl Read, framing: Framing, chunks: &Sender<Message>) {
-    if let Err(error) = split(&mut stream, framing, chunks) {
-        // If the receivers are gone, the error is of no interest either.
+/// Reads `stream` to its end and sends its records, each of at most `limit` bytes. Returns early
+/// when the receivers are gone.
+pub(crate) fn read_records(
+    stream: impl Read,
+    framing: Framing,
+    limit: usize,
+    chunks: &Sender<Message>,
+) {
+    let input = BufReader::with_capacity(READ_BYTES, stream);
+    let mut splitter = Splitter { input, limit, chunks, chunk: Chunk::default(), number: 1 };
+    let result = match framing {
+        Framing::Lines => splitter.lines(),
+        Framing::Len32 => splitter.frames(),
+    };
+    if let Err(error) = splitter.send().and(result) {
+        // This fails only if the receivers are gone, and then the error does not matter.
         let _ = chunks.send(Err(error));
     }
 }
 
-fn split(stream: &mut impl Read, framing: Framing, chunks: &Sender<Message>) -> io::Result<()> {
-    let mut buf = vec![0; READ_BYTES];
-    let mut filled = 0;
-    // The prefix of `buf` known to contain no end of a record, so a long line is searched once.
-    let mut searched = 0;
-    loop {
-        if filled == buf.len() {
-            grow(&mut buf)?;
+struct Splitter<'a, R> {
+    input: BufReader<R>,
+    limit: usize,
+    chunks: &'a Sender<Message>,
+    /// Complete records that are not sent yet, followed by the start of the current record.
+    chunk: Chunk,
+    /// The position of the current record in the input, from 1.
+    number: u64,
+}
+
+impl<R: Read> Splitter<'_, R> {
+    fn lines(&mut self) -> io::Result<()> {
+        while self.fill()? {
+            let buffered = self.input.buffer();
+            let newline = buffered.iter().position(|&byte| byte == b'\n');
+            let bytes = newline.unwrap_or(buffered.len());
+            if self.chunk.partial().len() + bytes > self.limit {
+                return Err(self.too_large(format!("line {}", self.number)));
+            }
+            self.take(bytes)?;
+            if newline.is_some() {
+                self.input.consume(1);
+                self.end_record()?;
+            }
         }
-        let got = match stream.read(&mut buf[filled..]) {
-            Err(error) if error.kind() == io::ErrorKind::Interrupted => continue,
-            other => other?,
-        };
-        let at_end = got == 0;
-        filled += got;
-        let (used, connected) = match framing {
-            Framing::Lines => send_lines(&buf[..filled], searched, at_end, chunks),
-            Framing::Len32 => send_len32(&buf[..filled], at_end, chunks)?,
-        };
-        if at_end || !connected {
+        if self.chunk.partial().is_empty() { Ok(()) } else { self.end_record() }
+    }
+
+    fn frames(&mut self) -> io::Result<()> {
+        while self.fill()? {
+            let mut prefix = [0; 4];
+            for (index, byte) in prefix.iter_mut().enumerate() {
+                self.fill_inside_record(index)?;
+                *byte = self.input.buffer()[0];
+                self.input.consume(1);
+            }
+            let length = u32::from_le_bytes(prefix) as usize;
+            if length > self.limit {
+                let record = format!("record {}, with a length prefix of {length},", self.number);
+                return Err(self.too_large(record));
+            }
+            while let missing @ 1.. = length - self.chunk.partial().len() {
+                self.fill_inside_record(prefix.len() + length - missing)?;
+                self.take(missing.min(self.input.buffer().len()))?;
+            }
+            self.end_record()?;
+        }
+        Ok(())
+    }
+
+    /// Reads if the buffer is empty, and returns `false` at the end of the input. A read may block,
+    /// so complete records are sent first.
+    fn fill(&mut self) -> io::Result<bool> {
+        if self.input.buffer().is_empty() {
+            self.send()?;
+        }
+        loop {
+            match self.input.fill_buf() {
+                Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
+                other => return other.map(|bytes| !bytes.is_empty()),
+            }
+        }
+    }
+
+    /// Like [`fill`](Self::fill), `offset` bytes into a frame, where the input must not end.
+    fn fill_inside_record(&mut self, offset: usize) -> io::Result<()> {
+        if self.fill()? {
             return Ok(());
         }
-        buf.copy_within(used..filled, 0);
-        filled -= used;
-        searched = filled;
+        let message = format!("it ends inside a record, {offset} bytes after its start");
+        Err(io::Error::new(io::ErrorKind::UnexpectedEof, message))
     }
-}
 
-fn grow(buf: &mut Vec<u8>) -> io::Result<()> {
-    if buf.len() >= RECORD_BYTES_MAX {
-        let message = format!("a record is longer than {RECORD_BYTES_MAX} bytes");
-        return Err(io::Error::new(io::ErrorKind::InvalidData, message));
+    /// Moves `bytes` buffered bytes to the current record.
+    fn take(&mut self, bytes: usize) -> io::Result<()> {
+        self.chunk.bytes.try_reserve(bytes).map_err(|_| {
+            let message = format!("record {} does not fit in memory", self.number);
+            io::Error::new(io::ErrorKind::OutOfMemory, message)
+        })?;
+        self.chunk.bytes.extend_from_slice(&self.input.buffer()[..bytes]);
+        self.input.consume(bytes);
+        Ok(())
     }
-    buf.resize(buf.len() * 2, 0);
-    Ok(())
-}
 
-/// Sends the complete lines of `bytes`. Returns the number of bytes used and whether the receivers
-/// are still there.
-fn send_lines(
-    bytes: &[u8],
-    searched: usize,
-    at_end: bool,
-    chunks: &Sender<Message>,
-) -> (usize, bool) {
-    let mut chunk = Chunk::default();
-    let mut used = 0;
-    let mut from = searched;
-    while let Some(length) = bytes[from..].iter().position(|&byte| byte == b'\n') {
-        chunk.push(&bytes[used..from + length]);
-        used = from + length + 1;
-        from = used;
-        if chunk.is_full() && chunks.send(Ok(std::mem::take(&mut chunk))).is_err() {
-            return (used, false);
-        }
+    fn end_record(&mut self) -> io::Result<()> {
+        self.chunk.ends.push(self.chunk.bytes.len());
+        self.number += 1;
+        if self.chunk.is_full() { self.send() } else { Ok(()) }
     }
-    if at_end && used < bytes.len() {
-        chunk.push(&bytes[used..]);
-        used = bytes.len();
-    }
-    (used, chunk.is_empty() || chunks.send(Ok(chunk)).is_ok())
-}
 
-/// Sends the complete length-prefixed records of `bytes`, like [`send_lines`].
-fn send_len32(bytes: &[u8], at_end: bool, chunks: &Sender<Message>) -> io::Result<(usize, bool)> {
-    let mut chunk = Chunk::default();
-    let mut used = 0;
-    let mut failure = None;
-    while let Some((head, rest)) = bytes[used..].split_first_chunk::<4>() {
-        let Ok(length) = usize::try_from(u32::from_le_bytes(*head)) else { break };
-        if length > RECORD_BYTES_MAX - head.len() {
-            let message = format!("a length of {length} bytes is more than {RECORD_BYTES_MAX}");
-            failure = Some(io::Error::new(io::ErrorKind::InvalidData, message));
-            break;
+    /// Sends the complete records, if there are any. Fails if the receivers are gone.
+    fn send(&mut self) -> io::Result<()> {
+        if self.chunk.is_empty() {
+            return Ok(());
         }
-        let Some(record) = rest.get(..length) else { break };
-        chunk.push(record);
-        used += head.len() + length;
-        if chunk.is_full() && chunks.send(Ok(std::mem::take(&mut chunk))).is_err() {
-            return Ok((used, false));
-        }
+        let next = Chunk { bytes: self.chunk.partial().to_vec(), ends: Vec::new() };
+        let full = std::mem::replace(&mut self.chunk, next);
+        self.chunks.send(Ok(full)).map_err(|_| io::ErrorKind::BrokenPipe.into())
     }
-    let connected = chunk.is_empty() || chunks.send(Ok(chunk)).is_ok();
-    if let Some(failure) = failure {
-        return Err(failure);
+
+    fn too_large(&self, record: String) -> io::Error {
+        let message = format!(
+            "{record} is over the limit of {} bytes; check --framing, or raise --record-bytes-max",
+            self.limit
+        );
+        io::Error::new(io::ErrorKind::InvalidData, message)
     }
-    if at_end && used < bytes.len() {
-        let message =
-            format!("it ends inside a record, {} bytes after its start", bytes.len() - used);
-        return Err(io::Error::new(io::ErrorKind::UnexpectedEof, message));
-    }
-    Ok((used, connected))
 }
 
 /// Maximum number of chunks in the channel, per worker.
@@ -158,12 +191,12 @@ pub(crate) const CHUNKS_PER_WORKER: usize = 2;
 const CHUNK_RECORDS: usize = 128;
 const CHUNK_BYTES: usize = 1 << 20;
 const READ_BYTES: usize = 64 << 10;
-/// The longest accepted record, including its framing.
-const RECORD_BYTES_MAX: usize = 1 << 30;
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    const LIMIT: usize = 3 * READ_BYTES + 1;
 
     /// Returns its bytes in pieces of the given length.
     struct Pieces<'a>(&'a [u8], usize);
@@ -177,7 +210,7 @@ mod tests {
 
     fn records(bytes: &[u8], piece: usize, framing: Framing) -> (Vec<Vec<u8>>, Option<String>) {
         let (sender, receiver) = crossbeam_channel::unbounded();
-        read_records(Pieces(bytes, piece), framing, &sender);
+        read_records(Pieces(bytes, piece), framing, LIMIT, &sender);
         drop(sender);
         let mut records = Vec::new();
         let mut failure = None;
@@ -203,7 +236,7 @@ mod tests {
 
     #[test]
     fn lines_longer_than_a_read_are_whole() {
-        let long = vec![b'x'; 3 * READ_BYTES + 1];
+        let long = vec![b'x'; LIMIT];
         let mut input = long.clone();
         input.push(b'\n');
         input.extend_from_slice(&long);
@@ -239,6 +272,21 @@ mod tests {
         let (records, failure) = records(b"\x00\0\0\0\xff\xff\xff\xff", 8, Framing::Len32);
         assert_eq!(records, vec![Vec::<u8>::new()]);
         assert!(failure.is_some_and(|message| message.contains("4294967295")));
+    }
+
+    #[test]
+    fn a_record_at_the_limit_is_accepted_and_one_byte_more_is_not() {
+        let fits = vec![b'x'; LIMIT];
+        let prefix = |length: usize| u32::try_from(length).unwrap().to_le_bytes();
+        let lines = [&fits[..], b"\n", &fits, b"x\nlast"].concat();
+        let frames = [&prefix(LIMIT)[..], &fits, &prefix(LIMIT + 1)].concat();
+        for (input, framing, named) in
+            [(lines, Framing::Lines, "line 2 "), (frames, Framing::Len32, "record 2, ")]
+        {
+            let (records, failure) = records(&input, 5000, framing);
+            assert!(records == [fits.clone()], "{framing:?}");
+            assert!(failure.as_ref().is_some_and(|it| it.starts_with(named)), "{failure:?}");
+        }
     }
 
     fn to_vecs(records: &[&[u8]]) -> Vec<Vec<u8>> {

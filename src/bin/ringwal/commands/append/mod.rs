@@ -14,7 +14,7 @@ use std::thread;
 use std::time::Instant;
 
 use crossbeam_channel::{Receiver, bounded};
-use ringwal::Verdict;
+use ringwal::{Error, Verdict};
 
 use crate::commands::append::generate::generate_records;
 use crate::commands::append::input::{CHUNKS_PER_WORKER, Message, read_records};
@@ -78,14 +78,19 @@ pub(crate) fn run(args: &AppendArgs) -> Result<ExitCode, Failure> {
 fn start_input(args: &AppendArgs) -> Result<Receiver<Message>, Failure> {
     let (sender, receiver) = bounded(CHUNKS_PER_WORKER * args.threads.get());
     let input = thread::Builder::new().name("input".into());
+    let limit = args.engine.record_bytes_max();
     let started = match args.generate {
+        Some(1..) if args.size > limit => {
+            let (bytes, limit) = (args.size as u64, limit as u64);
+            return Err(Error::RecordTooLarge { bytes, limit }.into());
+        }
         Some(count) => {
             let size = args.size;
             input.spawn(move || generate_records(count, size, &sender))
         }
         None => {
             let framing = args.framing;
-            input.spawn(move || read_records(stdin(), framing, &sender))
+            input.spawn(move || read_records(stdin(), framing, limit, &sender))
         }
     };
     started.map_err(|error| Failure::Setup("thread for the input", error))?;

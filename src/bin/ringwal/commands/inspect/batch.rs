@@ -1,18 +1,19 @@
 //! One batch, as its bytes are found: the fields, the records, and why it counts or not.
 
-use std::fs::{self, File};
+use std::fs::File;
 use std::io::{self, Read, Seek, SeekFrom};
 use std::path::{Path, PathBuf};
 
 use ringwal::format::{
-    BatchHeader, HEADER_SIZE, Place, RECORD_HEAD_SIZE, RecordHead, State, decode, newest,
+    BatchHeader, HEADER_SIZE, Place, RECORD_HEAD_SIZE, RecordHead, STATE_BYTES, State, decode,
+    newest,
 };
 use ringwal::replication::ShardId;
 use ringwal::{Island, Log, LostRecords, Salvage};
 
 use crate::options::log_dir::{segment_number, state_path};
 use crate::output::exit::Failure;
-use crate::util::text::span;
+use crate::util::text::{shell_word, span};
 
 /// The longest frame that is read.
 const FRAME_BYTES_MAX: u64 = 1 << 30;
@@ -100,8 +101,7 @@ impl Batch {
             let left = (header.end_bytes() - HEADER_SIZE as u64).min(FRAME_BYTES_MAX);
             file.take(left).read_to_end(&mut bytes).map_err(failed)?;
         }
-        let state = fs::read(state_path(dir, shard)).ok();
-        let state = state.and_then(|state| newest(&state).ok()).map(|(state, _)| state);
+        let state = read_state(dir, shard);
         let name = path.file_name().map(|name| name.to_string_lossy().into_owned());
         let segment = name.and_then(|name| segment_number(shard, &name));
         Ok(Batch { path, offset, bytes, state, segment, is_behind_damage: false })
@@ -163,11 +163,19 @@ impl Batch {
     }
 }
 
+/// Returns the newest state of the log, or `None` if its file is unreadable or damaged.
+pub(super) fn read_state(dir: &Path, shard: ShardId) -> Option<State> {
+    let mut bytes = Vec::new();
+    let file = File::open(state_path(dir, shard)).ok()?;
+    file.take(STATE_BYTES as u64).read_to_end(&mut bytes).ok()?;
+    newest(&bytes).ok().map(|(state, _)| state)
+}
+
 /// Why no batch has a record: it is lost, or outside of the log.
 fn why_absent(found: &Salvage, dir: &Path, seq: u64) -> String {
     let is_it = |lost: &&LostRecords| (lost.first_seq..=lost.last_seq).contains(&seq.into());
     if let Some(lost) = found.lost.iter().find(is_it) {
-        let (span, dir) = (span(lost.first_seq.get(), lost.last_seq.get()), dir.display());
+        let (span, dir) = (span(lost.first_seq.get(), lost.last_seq.get()), shell_word(dir));
         return format!(
             "no batch has record {seq}: it is lost ({span}); ringwal inspect {dir} --damage shows \
              where"

@@ -3,26 +3,27 @@
 
 use std::collections::BTreeMap;
 use std::fmt;
-use std::fs::{self, File};
+use std::fs::File;
 use std::io::{self, Read, Seek, SeekFrom};
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
-use ringwal::format::{self, State, newest};
+use ringwal::format::{self, State};
 use ringwal::replication::ShardId;
 use ringwal::{Island, Log, Salvage};
 use serde_json::json;
 
+use super::batch::read_state;
 use super::cause::{Scene, WINDOW_BYTES};
 use super::hex::Hex;
-use crate::options::log_dir::{segment_files, segment_number, state_path};
+use crate::options::log_dir::{segment_files, segment_number};
 use crate::output::damage::{damage_to_json, lost_to_json};
 use crate::output::exit::{FAILED, Failure};
 use crate::output::json::exact;
 use crate::output::stdio::print;
-use crate::util::text::{count, span};
+use crate::util::text::{count, shell_word, span};
 use crate::util::time;
 
 /// So many bytes of each place are shown.
@@ -33,8 +34,7 @@ const PLACES_SHOWN: usize = 20;
 /// Prints the damage.
 pub(super) fn show(dir: &Path, shard: ShardId, is_json: bool) -> Result<ExitCode, Failure> {
     let found = Log::builder(dir).shard(shard).salvage()?;
-    let state = fs::read(state_path(dir, shard)).ok();
-    let state = state.and_then(|state| newest(&state).ok()).map(|(state, _)| state);
+    let state = read_state(dir, shard);
     let files = segment_files(dir, shard);
     let scenes = Scenes { found: &found, files: &files, shard, state: state.as_ref() };
     let all = scenes.places();
@@ -147,7 +147,7 @@ impl fmt::Display for Page<'_> {
             writeln!(f, "\nand {hidden} more places")?;
         }
         Islands(found).fmt(f)?;
-        let dir = dir.display();
+        let dir = shell_word(dir);
         writeln!(f, "next:  ringwal salvage {dir} --dry-run says what a new log would have")
     }
 }

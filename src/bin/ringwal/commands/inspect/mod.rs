@@ -14,6 +14,7 @@ use clap::ArgGroup;
 use ringwal::replication::ShardId;
 
 use crate::options::log_dir::{log_dir, require_log};
+use crate::options::parse::parse_bytes;
 use crate::output::exit::Failure;
 use crate::output::stdio::print;
 use batch::Batch;
@@ -42,7 +43,8 @@ pub(crate) struct InspectArgs {
     #[arg(long, value_name = "NAME")]
     pub(crate) segment: Option<String>,
     /// The byte at which the batch begins.
-    #[arg(long, value_name = "BYTE", requires = "segment", default_value_t = 0)]
+    #[arg(long, value_name = "BYTE", requires = "segment", default_value_t = 0,
+          value_parser = parse_bytes)]
     pub(crate) offset: u64,
     /// Show each damaged place, and the valid batches around it.
     #[arg(long)]

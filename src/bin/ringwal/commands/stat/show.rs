@@ -9,7 +9,7 @@ use serde_json::{Value, json};
 
 use crate::options::log_dir::knows_what_it_needs;
 use crate::output::json::{exact, kind_name};
-use crate::util::text::{count, span};
+use crate::util::text::{count, shell_word, span};
 use crate::util::time;
 
 /// Of more segments only the first and the last ones are listed.
@@ -48,7 +48,7 @@ impl Page<'_> {
         }
         for missing in missing {
             let span = span(missing.start().get(), missing.end().get());
-            let dir = self.dir.display();
+            let dir = shell_word(self.dir);
             writeln!(f, "missing:    {span}, which no header leads to: ringwal verify {dir}")?;
         }
         if stats.records() == 0 {
@@ -90,7 +90,7 @@ impl Page<'_> {
     }
 
     fn fmt_notes(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let (stats, dir) = (self.stats, self.dir.display());
+        let (stats, dir) = (self.stats, shell_word(self.dir));
         match &stats.checkpoint {
             Some(last) => {
                 let behind = stats.last_seq.get().saturating_sub(last.seq.get());

@@ -1,13 +1,12 @@
 //! What was appended since the last line, again and again.
 
-use std::io::Write;
 use std::time::{Duration, Instant};
 
 use crossbeam_channel::RecvTimeoutError;
 use ringwal::LogStats;
 
 use crate::output::exit::Failure;
-use crate::output::stdio::{stdout, unless_closed};
+use crate::output::stdio::print_to_reader;
 use crate::util::signal::{Stop, stop_on_signals};
 
 /// The columns of [`line`].
@@ -29,8 +28,7 @@ pub(super) fn each(
         stats.refresh()?;
         let line = line(stats, &since);
         since = Since::of(stats);
-        let written = stdout().write_all(line.as_bytes());
-        if !unless_closed(written).map_err(Failure::Output)? {
+        if !print_to_reader(line)? {
             break;
         }
     }
