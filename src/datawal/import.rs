@@ -196,7 +196,7 @@ fn lock(from: &Path) -> Result<Option<FileLock>> {
         Err(TryLockError::WouldBlock) => {
             let mut pid = String::new();
             // The number only helps the message.
-            let _ = file.read_to_string(&mut pid);
+            let _ = file.by_ref().take(4096).read_to_string(&mut pid);
             Err(Error::Locked { path, pid: pid.trim().parse().ok() })
         }
         Err(TryLockError::Error(error)) => Err(Error::io("lock", path, error)),

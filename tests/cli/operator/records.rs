@@ -124,8 +124,8 @@ fn records_are_chosen_by_number_and_by_time() {
     assert_eq!(seqs(&["--until", "1h"]), [0; 0]);
     // The time of the fifth record, exactly.
     let nanos: u64 = exported(&dir, 5)["time_nanos"].as_str().unwrap().parse().unwrap();
-    let time = std::time::UNIX_EPOCH + std::time::Duration::from_nanos(nanos);
-    let time = humantime::format_rfc3339_nanos(time).to_string();
+    let time = jiff::Timestamp::from_nanosecond(nanos.into()).unwrap();
+    let time = time.display_with_offset(jiff::tz::offset(1)).to_string();
     assert_eq!(seqs(&["--since", &time]), [5, 6, 7, 8, 9]);
     assert_eq!(seqs(&["--until", &time]), [1, 2, 3, 4]);
 }

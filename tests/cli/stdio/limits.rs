@@ -61,3 +61,16 @@ fn an_oversized_state_file_is_not_read_whole() {
     let done = with_little_memory(&["inspect", "--segment", segment.to_str().unwrap()], &dir);
     assert!(done.stdout.contains("the tag of this log"), "{done:?}");
 }
+
+#[test]
+fn an_oversized_checkpoint_payload_is_rejected_before_the_log_is_opened() {
+    let (_parent, dir) = new_dir();
+    assert_exit(&run_with(&["append"], &dir, b"one\n"), 0);
+    let before = support::snapshot(&dir);
+    let payload = "x".repeat(ringwal::Checkpoint::PAYLOAD_BYTES_MAX + 1);
+    let output = run(&["checkpoint", "--set", "1", "--payload", &payload], &dir);
+    assert_exit(&output, 2);
+    assert!(crate::command::stderr(&output).contains("shorten the payload"));
+    assert_eq!(support::snapshot(&dir), before);
+    assert_exit(&run(&["checkpoint", "--set", "1", "--payload", &payload[1..]], &dir), 0);
+}

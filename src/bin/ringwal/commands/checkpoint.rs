@@ -32,7 +32,7 @@ pub(crate) struct CheckpointArgs {
     #[arg(long, value_name = "SEQ", value_parser = clap::value_parser!(u64).range(1..))]
     pub(crate) set: Option<u64>,
     /// The service's own note in the new checkpoint, such as the name of a snapshot.
-    #[arg(long, value_name = "TEXT", requires = "set")]
+    #[arg(long, value_name = "TEXT", requires = "set", value_parser = parse_payload)]
     pub(crate) payload: Option<String>,
     /// Print one JSON object.
     #[arg(long)]
@@ -40,6 +40,14 @@ pub(crate) struct CheckpointArgs {
     /// Which log in the directory.
     #[arg(long, value_name = "N", default_value_t = 0)]
     pub(crate) shard: u16,
+}
+
+fn parse_payload(text: &str) -> Result<String, String> {
+    let (bytes, limit) = (text.len(), Checkpoint::PAYLOAD_BYTES_MAX);
+    if bytes > limit {
+        return Err(format!("{bytes} bytes are over the limit of {limit}; shorten the payload"));
+    }
+    Ok(text.to_owned())
 }
 
 /// Runs the command.
