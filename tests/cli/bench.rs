@@ -1,5 +1,5 @@
-//! `ringwal bench` as a process: it measures, checks the results, shows all of them and leaves
-//! nothing behind. How fast anything is, is not tested.
+//! `ringwal bench` as a process: it measures, verifies, reports and cleans up. No test asserts a
+//! speed.
 
 use std::fs;
 use std::path::Path;
@@ -11,11 +11,11 @@ use crate::command::{BACKENDS, assert_exit, memory_dir, run, stderr};
 use serde_json::Value;
 use tempfile::TempDir;
 
-/// A run that is as short as one can be, and slows nothing else down.
+/// A minimal run that does not drop the system's caches.
 const TINY: [&str; 9] =
     ["bench", "--secs", "0.05", "--threads", "1,2", "--size", "100", "--drop-caches", "false"];
 
-/// Runs one round with more options; gives the table and the JSON.
+/// Runs one round with more options. Returns the wide tables and the JSON.
 fn bench(more: &[&str]) -> (String, Value) {
     bench_rounds("1", more)
 }
@@ -40,7 +40,7 @@ fn bench_in(parent: &TempDir, rounds: &str, more: &[&str]) -> (String, Value) {
     (String::from_utf8(output.stdout).unwrap(), results)
 }
 
-/// The rows below a heading that begins with `first`, by the names in the heading.
+/// The rows of the table whose heading starts with `first`, as pairs of column name and cell.
 fn rows(table: &str, first: &str) -> Vec<Vec<(String, String)>> {
     let mut lines = table.lines().skip_while(|line| !line.starts_with(first));
     let heading: Vec<&str> = lines.next().unwrap().split_whitespace().collect();
@@ -246,7 +246,7 @@ fn threads_that_think_append_in_bursts() {
 fn a_log_has_its_segments_before_its_time_starts() {
     let parent = memory_dir();
     let json = parent.path().join("results.json");
-    // A run that is much too short to prepare so many beside it.
+    // The run is too short to prepare this many segments during the measurement.
     let args = ["bench", "--secs", "0.001", "--rounds", "1", "--threads", "2", "--size", "100"];
     let modes = ["--mode", "blocking,async,batch", "--window", "8"];
     let spares = ["--spare-segments", "16", "--segment-bytes", "1MiB"];
@@ -260,7 +260,7 @@ fn a_log_has_its_segments_before_its_time_starts() {
         let round = &case["rounds"][0];
         let prepared = round["engine_since_open"]["spares_prepared"].as_u64().unwrap();
         assert!(prepared >= 17, "{case}");
-        // The first record is compared, and not measured.
+        // The first record is verified but not measured.
         let (counted, compared) = (&round["records"], &case["records_compared"]);
         assert!(compared.as_u64().unwrap() > counted.as_u64().unwrap(), "{case}");
     }
@@ -268,8 +268,7 @@ fn a_log_has_its_segments_before_its_time_starts() {
 
 #[test]
 fn a_case_that_needs_more_room_than_was_prepared_is_named() {
-    // One batch is longer than the small rooms. The large one takes a thread that thinks so long
-    // about ten seconds to fill.
+    // One batch exceeds the small sizes. At this think time, the large size lasts about 10 s.
     for (room, is_outgrown) in [
         (["--prepare", "64KiB"], true),
         (["--prepare", "40MiB"], false),
@@ -350,7 +349,7 @@ fn what_made_an_opening_cold_is_told() {
     }
 }
 
-/// A run with logs that age, as short as one can be.
+/// A minimal run of `--mode age`.
 const TINY_AGE: [&str; 8] =
     ["--mode", "age", "--bytes", "64KiB", "--segment-bytes", "8KiB", "--window", "64"];
 
@@ -402,7 +401,7 @@ fn what_is_live_in_an_old_log_is_compared_and_bounded() {
     let (table, results) = bench(&[&TINY_AGE[..], &["--ages", "5"]].concat());
     let oldest = &results["ages"][0]["ages"][0];
     let round = &oldest["rounds"][0];
-    // The segments that the caller keeps, and at most a few more.
+    // Truncation keeps the requested records, plus part of a segment.
     let records = |opened: &Value| opened["records"].as_u64().unwrap();
     let mut compared = 0;
     for (log, keeps) in [("old", 655), ("young", 655)] {
@@ -452,7 +451,7 @@ fn without_a_directory_it_measures_the_current_one() {
     assert_eq!(fs::read_dir(parent.path()).unwrap().count(), 0);
 }
 
-/// Interrupts a run as soon as there is `file` in its directory.
+/// Interrupts a run as soon as `file` exists in its scratch directory.
 #[cfg(unix)]
 #[track_caller]
 fn assert_interrupted(more: &[&str], file: &str) {

@@ -1,6 +1,5 @@
-//! The pages that `probe`, `bench` and `soak` write: they say what their data says, ask the network
-//! for nothing, and show whatever comes from outside as text. A browser opens them where there is
-//! one.
+//! The HTML reports of `probe`, `bench` and `soak`: they match their data, make no network
+//! requests, and escape external text. Chromium renders them if it is installed.
 
 mod browser;
 
@@ -64,7 +63,7 @@ impl Page {
         Page { _parent: parent, path, html, data }
     }
 
-    /// Asserts what holds for every page.
+    /// Asserts the properties that every page must have.
     #[track_caller]
     fn assert_sound(&self) {
         let before_data = self.html.split("<script").next().unwrap();
@@ -85,7 +84,7 @@ impl Page {
         assert!(findings.iter().all(|it| !it.contains("NaN") && !it.contains("inf")));
     }
 
-    /// Whether a table has a number; it is shown without its fraction.
+    /// Whether a table cell shows `number`, allowing for rounding.
     fn has(&self, number: f64) -> bool {
         let cells = between(&self.html, "<td>", "</td>");
         let shown = cells.filter_map(|cell| cell.replace(',', "").parse::<f64>().ok());
@@ -175,7 +174,7 @@ fn the_page_of_a_soak_shows_its_rows() {
     browser::assert_shown("the_page_of_a_soak", &page.path);
 }
 
-/// The results of a run with four cases, whose rates are multiplied.
+/// The JSON of a run with four cases, with throughput scaled by `times`.
 fn results(times: f64) -> Value {
     // In the last round, nothing was acknowledged.
     let rounds = [100.0, 110.0, 90.0, 0.0].map(|rate| json!({ "acked_per_second": rate * times }));

@@ -1,5 +1,5 @@
-//! `ringwal probe` as a process: it ends in a verdict, tells what it found, and leaves nothing
-//! behind. How fast a disk is, is not tested; what a speed means is (`probe/verdict/tests.rs`).
+//! `ringwal probe` as a process: it reports its findings and a verdict, and cleans up. The grading
+//! is tested in `probe/verdict/tests.rs`.
 
 use std::fs;
 
@@ -8,7 +8,7 @@ use crate::command::Writer;
 use crate::command::{assert_exit, run, stderr};
 use serde_json::Value;
 
-/// As short as a probe can be.
+/// A minimal probe.
 const TINY: [&str; 3] = ["probe", "--secs", "0.5"];
 
 #[test]
@@ -91,7 +91,7 @@ fn a_missing_directory_is_named_and_not_made() {
 #[test]
 fn a_disk_without_room_for_a_probe_is_refused() {
     let parent = tempfile::tempdir().unwrap();
-    // A small disk of its own, which goes with the process.
+    // Mount a small tmpfs in a private namespace, which ends with the process.
     let script = r#"mount -t tmpfs -o size=10m none "$1" && exec "$2" probe "$1""#;
     let mut probe = std::process::Command::new("unshare");
     probe.args(["--user", "--map-root-user", "--mount", "sh", "-c", script, "sh"]);

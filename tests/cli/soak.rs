@@ -1,5 +1,5 @@
-//! `ringwal soak` as a process: it ends clean on a store that is right, finds what was damaged, and
-//! leaves its time series and their picture. Nothing here depends on how fast anything is.
+//! `ringwal soak` as a process: it passes on a correct store, detects damage, and writes its time
+//! series and plot. No test depends on speed.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -15,7 +15,7 @@ const COLUMNS: &str = "elapsed_s,resident_kib,descriptors,segments,live_keys,put
                        rotations,compactions,written_bytes,put_p50_us,put_p99_us,fsync_p50_us,\
                        fsync_p99_us,gets,restarts,kills";
 
-/// A soak in a directory of its own, and its files there.
+/// A soak run in a temporary directory.
 struct Soak {
     dir: TempDir,
 }
@@ -96,7 +96,7 @@ fn operations(said: &str) -> &str {
     said.lines().find(|line| line.starts_with("operations: ")).unwrap()
 }
 
-/// Panics unless every element is closed, in order, and gives the text of all of them.
+/// Asserts that every element is closed in order, and returns the text content.
 #[track_caller]
 fn texts_of_well_formed(svg: &str) -> Vec<&str> {
     let (mut open, mut texts, mut rest) = (Vec::new(), Vec::new(), svg);
@@ -321,7 +321,7 @@ mod meddling {
 
     use crate::command::{damage_most, signal, stop_with_segments};
 
-    /// A run that would take minutes, after its first row.
+    /// Starts a long run, and returns after its first row.
     fn begin(soak: &Soak, more: &[&str]) -> (Child, BufReader<std::process::ChildStdout>) {
         let args = ["--duration", "5m", "--progress-secs", "1", "--compact-every", "100000000"];
         let mut command = soak.command(&[&args[..], more].concat());
@@ -389,7 +389,7 @@ mod meddling {
         assert!(soak.store().exists(), "the evidence stays");
     }
 
-    /// The writer that a run has, if it is alive.
+    /// The live writer process of a run, if any.
     fn writer_of(pid: u32) -> Option<u32> {
         let children = fs::read_to_string(format!("/proc/{pid}/task/{pid}/children")).ok()?;
         let writer: u32 = children.split_whitespace().next()?.parse().ok()?;
@@ -398,7 +398,7 @@ mod meddling {
         (!state.starts_with(['Z', 'X'])).then_some(writer)
     }
 
-    /// Stops a process. One that was killed, and is not gone yet, never stops.
+    /// Stops a process. Returns false if it has been killed and therefore cannot stop.
     fn stops(pid: u32) -> bool {
         signal(pid, "-STOP");
         loop {
@@ -421,10 +421,10 @@ mod meddling {
             assert_exit(&end(child, out), 0);
             return;
         }
-        // The run is stopped while it has one, so that it cannot have killed it itself.
+        // Stop the run while it has a writer, so that the kill cannot be its own.
         while {
             assert!(stops(child.id()));
-            // Perhaps it had just killed it.
+            // The run may just have killed the writer.
             writer_of(child.id()).filter(|writer| stops(*writer)).is_none_or(|writer| {
                 signal(writer, "-KILL");
                 false

@@ -1,15 +1,13 @@
-//! Opens a page in Chromium, where one is installed, and looks at what is there after its script
-//! ran.
+//! Renders a page in Chromium, if it is installed, and inspects the DOM after the script has run.
 
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-/// Runs before everything else in the page, and counts what fails.
+/// Runs first, and counts script errors.
 const BEFORE: &str = "<script>let failed=0;addEventListener('error',()=>failed++)</script>";
 
-/// Runs last, and writes down what it sees: what was asked of the network, errors, whether the page
-/// is wider than the window, and letters in charts that lie upon each other.
+/// Runs last, and reports network requests, errors, horizontal overflow and overlapping labels.
 const AFTER: &str = r"<script>
 const shown = [...document.querySelectorAll('svg')].filter((svg) => svg.getClientRects().length);
 let touching = '';
@@ -37,7 +35,7 @@ fn chromium() -> Option<PathBuf> {
     NAMES.iter().flat_map(|name| dirs.iter().map(move |dir| dir.join(name))).find(|it| it.is_file())
 }
 
-/// Whether this process is root, as which Chromium runs only without its sandbox.
+/// As root, Chromium runs only without its sandbox.
 fn is_root() -> bool {
     #[cfg(unix)]
     return std::os::unix::fs::MetadataExt::uid(&fs::metadata("/proc/self").unwrap()) == 0;

@@ -1,4 +1,4 @@
-//! Processes of this program: starting another one, and its memory and descriptors.
+//! Child processes of this program, and their memory and descriptor counts.
 //!
 //! A figure that the system does not report is `None`, never 0.
 
@@ -37,8 +37,8 @@ impl Piped {
 
 impl Drop for Piped {
     fn drop(&mut self) {
-        // After a failure, nothing waits for its remaining work. Killing an ended process does
-        // nothing.
+        // After a failure, the child's remaining work is not needed. Killing a process that has
+        // exited has no effect.
         let _ = self.child.kill();
         let _ = self.child.wait();
     }

@@ -11,7 +11,6 @@ use crate::options::engine::EngineArgs;
 use crate::options::parse::{THREADS_MAX, parse_bytes, parse_secs, parse_size, parse_threads};
 use crate::output::exit::Failure;
 
-/// `ringwal bench`.
 #[derive(Debug, clap::Args)]
 #[command(after_help = "\
 Example:
@@ -139,7 +138,7 @@ pub(crate) struct BenchArgs {
     pub(crate) engine: EngineArgs,
 }
 
-/// The options that say what to measure.
+/// The options that conflict with `--compare`.
 const MEASURING: [&str; 22] = [
     "dir",
     "threads",
@@ -196,7 +195,7 @@ impl ModeArg {
 }
 
 impl BenchArgs {
-    /// The length of a turn.
+    /// The length of a time slice.
     pub(crate) fn turn(&self) -> Duration {
         if self.engine.is_written() { Duration::from_millis(self.turn_ms) } else { self.secs }
     }
@@ -226,7 +225,7 @@ impl BenchArgs {
         Ok(sizes)
     }
 
-    /// All combinations of the appending modes, in the order of the lists.
+    /// Every combination of the lists for the append modes, in list order.
     pub(crate) fn cases(&self) -> Result<Vec<Case>, Failure> {
         if self.burst > 1 && self.think_us.iter().all(|&micros| micros == 0) {
             return Err(Failure::Request(
@@ -286,9 +285,9 @@ impl BenchArgs {
     }
 }
 
-/// The batch bound writes this much at once, which must fit a buffer and a file of reasonable size.
+/// The ideal-batch baseline writes all outstanding bytes at once, from one buffer to one file.
 const OUTSTANDING_BYTES_MAX: usize = 256 << 20;
-/// The default limit of a log.
+/// The engine's default record size limit.
 const RECORD_BYTES_MAX: usize = 64 << 20;
 /// Acknowledged sequence numbers are kept in memory for the comparison.
 const RECOVERED_RECORDS_MAX: u64 = 1 << 25;
@@ -296,9 +295,9 @@ const RECOVERED_BYTES: u64 = 512 << 20;
 const RECOVERED_BYTES_MAX: u64 = 64 << 30;
 const AGE_MAX: u64 = 1 << 20;
 const WINDOW_MAX: usize = 1 << 20;
-/// Each task keeps a record and what was acknowledged to it.
+/// Each task holds a record and its acknowledged sequence numbers.
 const TASKS_MAX: usize = 1 << 17;
-/// A thread ends only after it has finished thinking.
+/// A thread cannot exit during a pause.
 const THINK_MICROS_MAX: u64 = 1_000_000;
 const TURN_MILLIS_MAX: u64 = 600_000;
 const BURST_MAX: u64 = 1 << 20;
@@ -317,7 +316,7 @@ fn parse_log(text: &str) -> Result<u64, String> {
     }
 }
 
-/// A number from 1 to `MAX`.
+/// Parses a number from 1 to `MAX`.
 fn parse_count<const MAX: usize>(text: &str) -> Result<NonZeroUsize, String> {
     text.parse()
         .ok()

@@ -1,25 +1,23 @@
-//! `ringwal bench`: measures a log against the raw limits of its file system, and against the log
-//! that one would write by hand, in one run.
+//! `ringwal bench`: compares a log with raw file I/O and with a simple baseline WAL.
 //!
 //! ```text
-//! round 1: case 1: log, by hand and raw limits, in turns │ case 2: ... │ ... │ bandwidths
-//! round 2: the same, and so on; then medians over rounds, ratios within rounds
+//! round 1: case 1: log, baseline WAL and raw I/O, interleaved │ case 2: ... │ ... │ bandwidth
+//! round 2: the same; ratios are computed within rounds, then medians over rounds
+//! recovery: read the log's files raw, then open and read the log
 //! age: an old log and a young one, interleaved
-//! recovery: a raw read of a log's files, the log opened and read, and so on
 //! ```
 //!
-//! 1. No figure of a log is shown unless every acknowledged record was compared after the log was
-//!    reopened. One record that differs is an error, and no table is printed.
-//! 2. Both sides of a ratio took short turns with each other. A baseline that several cases are
-//!    compared with is shown as it was beside the first of them.
-//! 3. The blocks of the baseline files are allocated before they are measured, and a log has
-//!    prepared its segments: as many as it is configured to hold.
-//! 4. Everything happens in a scratch directory that is removed at the end, except after a
-//!    mismatch: then the log is kept for inspection.
-//! 5. It uses the public API of the crate, as a service would, and no unsafe code.
+//! 1. Results are shown only after the log was reopened and every acknowledged record verified. A
+//!    single mismatch is an error, and no table is printed.
+//! 2. Both sides of a ratio run in short interleaved time slices. A raw baseline that several cases
+//!    share is reported as measured with the first of them.
+//! 3. Before a measurement, the baseline files have their blocks allocated, and the log has
+//!    prepared its configured number of segments.
+//! 4. All files are in a scratch directory. It is removed at the end, but kept after a mismatch.
+//! 5. The benchmark uses the crate's public API, as a service would, and no unsafe code.
 //!
-//! Threading: the baselines run on the main thread, appends on threads of their own, aged logs in
-//! processes of their own.
+//! Threading: raw baselines run on the main thread, appenders on their own threads, and aged logs
+//! in child processes.
 
 mod aged;
 mod args;

@@ -1,10 +1,10 @@
-//! Measures how long a log takes to open, beside a raw read of the same files.
+//! Measures the time to open a log, compared with a raw read of the same files.
 //!
 //! 1. Opening verifies every batch of every segment. A log that returns a different number of
 //!    records than were appended is an error.
 //! 2. Before each read and each opening the files are dropped from the page cache
 //!    ([`cache_drop`](crate::lab::measure::machine::cache_drop)).
-//! 3. All records are then read and compared; this is the time to the last record.
+//! 3. All records are then read and verified, which gives the time to the last record.
 
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
@@ -37,18 +37,17 @@ pub(crate) struct Recovered {
     pub(crate) raw_read: Duration,
     /// Until the log was open and verified.
     pub(crate) opened: Duration,
-    /// The recovery time that the log reports; opening also prepares a spare and measures the
-    /// strategies.
+    /// The recovery time that the log reports. `opened` also includes preparing a spare segment and
+    /// measuring the strategies.
     pub(crate) reported: Duration,
     /// Until its first record was read.
     pub(crate) first: Duration,
-    /// Until all records were read, verified again and compared.
+    /// Until all records were read and compared with what was appended.
     pub(crate) last: Duration,
     /// Why the raw read was not direct.
     pub(crate) not_direct: Option<String>,
 }
 
-/// A figure of a recovery.
 pub(crate) type RecoveryFigure = fn(&Recovered) -> f64;
 
 /// All figures, with their names in JSON and in the table.
@@ -62,7 +61,7 @@ pub(crate) const RECOVERY_FIGURES: [(RecoveryFigure, &str, &str); 6] = [
 ];
 
 impl Recovered {
-    /// The speed of opening as a multiple of the raw read.
+    /// The open speed as a multiple of the raw read speed.
     pub(crate) fn ratio(&self) -> f64 {
         self.raw_read.as_secs_f64() / self.opened.as_secs_f64().max(f64::MIN_POSITIVE)
     }
@@ -92,7 +91,7 @@ impl Recoverable {
         Ok(Recoverable { dir: dir.to_path_buf(), run, size, acked: [acked] })
     }
 
-    /// Recovers it once.
+    /// Measures one recovery.
     pub(crate) fn measure(&self, setting: &Setting<'_>) -> Result<Recovered, Failure> {
         let (files, not_direct) = self.uncached_files(setting.cache_drop)?;
         let since = Instant::now();
@@ -122,7 +121,7 @@ impl Recoverable {
         Err(Failure::Mismatch(format!("{found} records were recovered of {appended}")))
     }
 
-    /// The log's files, dropped from the cache as far as possible, and why reads are not direct.
+    /// Opens the log's files with a cold cache. Also returns why direct reads are unavailable.
     fn uncached_files(
         &self,
         cache_drop: CacheDrop,

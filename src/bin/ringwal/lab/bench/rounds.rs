@@ -1,4 +1,4 @@
-//! Measures everything that a run asks for, round by round.
+//! Runs the measurements of `bench`, round by round.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -21,12 +21,12 @@ use crate::lab::measure::setting::Setting;
 use crate::output::exit::Failure;
 use crate::output::progress::Progress;
 
-/// What is measured beside the logs.
+/// What the log is compared with.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Beside {
-    /// The raw limits of the file system.
+    /// Raw writes and reads.
     pub(crate) baselines: bool,
-    /// The log by hand.
+    /// The baseline WAL.
     pub(crate) hand: bool,
     /// The same log on the std backend.
     pub(crate) std: bool,
@@ -42,7 +42,7 @@ pub(crate) struct Bench<'a> {
     dsync: Option<Ring>,
     pub(crate) results: Results,
     pub(crate) filesystem: String,
-    /// Counts the measurements of logs, so that each appends different bytes.
+    /// Seeds the record content, so that each measurement appends different bytes.
     run: u64,
 }
 
@@ -81,7 +81,7 @@ impl<'a> Bench<'a> {
         let progress = Progress::of_measurements(u64::from(rounds) * cases.len() as u64);
         let measured = (0..rounds as usize).try_for_each(|round| {
             let mut found = Vec::with_capacity(cases.len());
-            // A log that grows follows the same log prepared.
+            // Each growing case directly follows its prepared counterpart.
             for load in cases.chunk_by(|_, next| next.grow) {
                 found.extend(self.measure_load(load, round)?);
                 for baseline in ring_baselines(&load[0]) {
@@ -148,7 +148,7 @@ impl<'a> Bench<'a> {
         measured
     }
 
-    /// Ages a log for each plan and age, once per round, beside a young one.
+    /// Measures an aged and a young log for each plan and age, once per round.
     pub(crate) fn measure_ages(&mut self, plans: Vec<Plan>, rounds: u32) -> Result<(), Failure> {
         let per_round: usize = plans.iter().map(|plan| plan.ages.len()).sum();
         let progress = Progress::of_measurements(u64::from(rounds) * per_round as u64);
@@ -186,7 +186,7 @@ impl<'a> Bench<'a> {
         ring.as_mut().map(|ring| ring.measure(setting, depth, size)).transpose()
     }
 
-    /// Measures the cases of one load in turns with all that they are compared with.
+    /// Measures the cases of one load, interleaved with their baselines.
     fn measure_load(&mut self, cases: &[Case], round: usize) -> Result<Vec<CaseRound>, Failure> {
         let (load, Beside { baselines, hand, std }) = (&cases[0], self.beside);
         let kinds = [(Kind::Log, true), (Kind::OnStd, std), (Kind::ByHand, hand)];
@@ -217,8 +217,8 @@ impl<'a> Bench<'a> {
         Ok(rounds)
     }
 
-    /// Takes the results of a case's variants, and compares them with each other and with the rates
-    /// of the raw limits and of the same log prepared.
+    /// Takes the results of a case's variants from `loaded` and computes the ratios. `prepared` is
+    /// the throughput of the same log with prepared segments.
     fn case_round(
         &self,
         case: &Case,
@@ -257,14 +257,14 @@ impl<'a> Bench<'a> {
         })
     }
 
-    /// Whether the flushes of the device cannot explain a rate, where that can be judged.
+    /// Whether the device flushed too rarely for the throughput. `None` if it cannot be judged.
     fn is_unexplained(&self, case: &Case, sample: &Sample) -> Option<bool> {
         let judged = self.setting.engine.is_synced() && self.setting.device.counts_every_flush();
         judged.then(|| sample.is_unexplained(case.outstanding())).flatten()
     }
 }
 
-/// The records a second, if there were any.
+/// Records per second, unless that is zero.
 fn rate(sample: &Sample) -> Option<f64> {
     sample.figure(Figure::PerSecond).filter(|rate| *rate > 0.0)
 }

@@ -1,32 +1,28 @@
-//! Rows with a name each, beside each other on one scale: ranges with a dot in them, or lengths
-//! that add up.
+//! Horizontal bar charts: named rows of ranges, dots or stacked bars on one axis.
 
 use crate::lab::html::canvas::{Canvas, Drawn, LETTERS, Side, draw, width_of};
 use crate::lab::html::colors::ChartColor;
 use crate::lab::html::lines::Axis;
 use crate::output::exit::Failure;
 
-/// A chart of rows.
 #[derive(Clone, Debug)]
 pub(crate) struct Bars {
     pub(crate) x: Axis,
     pub(crate) rows: Vec<Row>,
-    /// Places on the axis that matter, with their names.
+    /// Labelled reference lines.
     pub(crate) limits: Vec<(f64, String)>,
 }
 
-/// A row.
 #[derive(Clone, Debug)]
 pub(crate) struct Row {
     pub(crate) name: String,
-    /// Thick and thin lines from one value to another.
     pub(crate) spans: Vec<Span>,
     pub(crate) dots: Vec<(f64, ChartColor, String)>,
-    /// What is written at its right end.
+    /// The label at the right end.
     pub(crate) note: String,
 }
 
-/// A part of a row.
+/// One bar of a row.
 #[derive(Clone, Debug)]
 pub(crate) struct Span {
     pub(crate) from: f64,
@@ -38,12 +34,12 @@ pub(crate) struct Span {
 }
 
 const ROW_HEIGHT: f64 = 26.0;
-/// Names that take more of the width stand above their rows.
+/// If the names need more than this share of the width, they go above their rows.
 const NAMES_SHARE: f64 = 0.35;
 const MARGIN: f64 = 8.0;
 
 impl Bars {
-    /// Draws the chart with so many pixels in width; the height follows from the rows.
+    /// Draws the chart `width` pixels wide. The number of rows determines the height.
     pub(crate) fn draw(&self, width: f64, label: &str) -> Result<String, Failure> {
         let widest = |of: fn(&Row) -> &str| {
             self.rows.iter().map(|row| width_of(of(row))).fold(0.0, f64::max)
@@ -103,7 +99,7 @@ impl Bars {
 impl Row {
     fn draw(&self, canvas: &mut Canvas<'_>, y: f64, at: &dyn Fn(f64) -> f64) -> Drawn {
         for Span { from, to, color, half, tip } in &self.spans {
-            // A span that is too short to be seen is still there.
+            // Keep short spans visible.
             let (from, to) = (at(*from), at(*to).max(at(*from) + 1.0));
             canvas.bar((from, y - half), (to, y + half), *color)?;
             canvas.tip((f64::midpoint(from, to), y), (to - from).clamp(8.0, 14.0) / 2.0 + 2.0, tip);

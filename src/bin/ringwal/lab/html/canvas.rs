@@ -1,4 +1,4 @@
-//! A drawing area in CSS pixels, on the SVG backend of plotters, with tips for its marks.
+//! An SVG drawing area in CSS pixels, with tooltips, built on plotters.
 
 use std::fmt::Write as _;
 
@@ -10,16 +10,16 @@ use crate::lab::html::colors::ChartColor;
 use crate::lab::html::escape::Escaped;
 use crate::output::exit::Failure;
 
-/// plotters places marks at whole units, so there are several to a pixel.
+/// SVG units per pixel. plotters rounds coordinates to whole units.
 const UNITS: f64 = 4.0;
-/// plotters takes the height of a line for the size of its letters.
+/// plotters treats the font size as a line height, so sizes are scaled by this factor.
 const LINE_HEIGHT: f64 = 1.24;
-/// The size of all letters in charts.
+/// The font size in charts.
 pub(crate) const LETTERS: f64 = 12.0;
-/// The mean width of a letter.
+/// The mean width of a character.
 const LETTER_WIDTH: f64 = 6.4;
 
-/// The side of a text that is at its place.
+/// Horizontal text alignment.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Side {
     Left,
@@ -27,7 +27,6 @@ pub(crate) enum Side {
     Right,
 }
 
-/// An SVG that is being drawn.
 pub(crate) struct Canvas<'a> {
     area: DrawingArea<SVGBackend<'a>, Shift>,
     tips: String,
@@ -43,7 +42,7 @@ fn units((x, y): (f64, f64)) -> (i32, i32) {
     ((x * UNITS).round() as i32, (y * UNITS).round() as i32)
 }
 
-/// Draws an SVG of so many pixels, whose content `draw` makes. `label` is read out in its place.
+/// Renders an SVG of the given size in pixels. `label` is its text for screen readers.
 pub(crate) fn draw(
     (width, height): (f64, f64),
     label: &str,
@@ -61,7 +60,7 @@ pub(crate) fn draw(
     let (_, content) = svg.split_once('>').ok_or_else(|| failed("it has no beginning"))?;
     let content = content.trim_end().trim_end_matches("</svg>");
     let (width, height) = size;
-    // The size is that of the page, and inside of HTML it needs no namespace.
+    // The page's CSS sets the size, and inline SVG needs no namespace.
     Ok(format!(
         "<svg viewBox=\"0 0 {width} {height}\" role=\"img\" aria-label=\"{}\">{content}{tips}\
          </svg>",
@@ -69,7 +68,7 @@ pub(crate) fn draw(
     ))
 }
 
-/// The width of a text in pixels, about.
+/// Estimates the width of a text in pixels.
 pub(crate) fn width_of(text: &str) -> f64 {
     text.chars().count() as f64 * LETTER_WIDTH
 }
@@ -91,7 +90,7 @@ impl Canvas<'_> {
         self.area.draw(&bar).map_err(failed)
     }
 
-    /// A text whose `side` is at a place; its middle has the height of the place.
+    /// Draws text aligned to `at` by `side`, and centred vertically.
     pub(crate) fn text(
         &mut self,
         text: &str,
@@ -110,12 +109,12 @@ impl Canvas<'_> {
         self.area.draw(&Text::new(text.to_owned(), units(at), style)).map_err(failed)
     }
 
-    /// A text in the colour of axis labels.
+    /// Draws text in the colour of axis labels.
     pub(crate) fn label(&mut self, text: &str, at: (f64, f64), side: Side) -> Drawn {
         self.text(text, at, side, ChartColor::Muted)
     }
 
-    /// A text that shows up when something points at a place.
+    /// Adds a tooltip.
     pub(crate) fn tip(&mut self, at: (f64, f64), radius: f64, text: &str) {
         let (x, y) = units(at);
         let radius = radius * UNITS;

@@ -1,40 +1,37 @@
-//! The colours of charts: one for each role, the same in every chart of every page.
+//! Chart colours by role, shared by all pages.
 //!
-//! A chart is drawn with the light colour. The page's style replaces it, by its value, with the
-//! variable of its role, which has another value in the dark.
+//! Charts are drawn in the light theme's colours. The page's CSS selects each colour by value and
+//! replaces it with the role's variable, which the dark theme overrides.
 
 use std::fmt::Write as _;
 
 use plotters::style::RGBColor;
 
-/// What a colour stands for.
+/// The role of a colour.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum ChartColor {
-    /// The log.
     Log,
-    /// The same log, at another figure.
+    /// A secondary metric of the log.
     LogFaint,
-    /// The log by hand, or whatever it is compared with.
+    /// The baseline WAL, or another series for comparison.
     Other,
-    /// The limits of the disk; drawn dashed.
+    /// A raw baseline or reference line, drawn dashed.
     Limit,
-    /// A third thing.
+    /// A third series.
     Third,
     Good,
-    /// Neither good nor bad.
     Fair,
     Bad,
-    /// What has no meaning of its own.
     Neutral,
     Text,
     Muted,
     Grid,
-    /// The ground of the chart.
+    /// The chart's background.
     Ground,
 }
 
 impl ChartColor {
-    /// All of them: the variable, the colour in the light, and that in the dark.
+    /// Each role with its CSS variable, its light colour and its dark colour.
     const ALL: [(ChartColor, &'static str, u32, u32); 13] = [
         (ChartColor::Log, "log", 0x1f_6f_d6, 0x6e_aa_ff),
         (ChartColor::LogFaint, "log-faint", 0x8d_b9_ee, 0x3f_6d_ad),
@@ -52,23 +49,23 @@ impl ChartColor {
     ];
 
     fn entry(self) -> &'static (ChartColor, &'static str, u32, u32) {
-        // Every role has its entry; a test walks all of them.
+        // Every role has an entry, so the fallback is unreachable.
         ChartColor::ALL.iter().find(|entry| entry.0 == self).unwrap_or(&ChartColor::ALL[0])
     }
 
-    /// The colour to draw with.
+    /// The light theme's colour.
     pub(crate) fn rgb(self) -> RGBColor {
         let [blue, green, red, _] = self.entry().2.to_le_bytes();
         RGBColor(red, green, blue)
     }
 
-    /// The name of its variable in the page's style.
+    /// The name of the CSS variable.
     pub(crate) fn variable(self) -> &'static str {
         self.entry().1
     }
 }
 
-/// The part of the page's style that gives each role its colour in light and dark.
+/// The CSS that sets the colour of each role in both themes.
 pub(crate) fn style() -> String {
     let mut css = String::new();
     let variables = |of: fn(&(ChartColor, &str, u32, u32)) -> u32| -> String {

@@ -1,11 +1,10 @@
-//! Text inside of HTML. Everything that comes from outside goes through here: paths, options,
-//! names.
+//! HTML escaping. All external text, such as paths, options and names, goes through this module.
 
 use std::fmt::{self, Write as _};
 
 use serde_json::Value;
 
-/// A text that shows as it is, as content or as the value of an attribute.
+/// Text escaped for element content or an attribute value.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Escaped<'a>(pub(crate) &'a str);
 
@@ -17,7 +16,7 @@ impl fmt::Display for Escaped<'_> {
             '>' => f.write_str("&gt;"),
             '"' => f.write_str("&quot;"),
             '\'' => f.write_str("&#39;"),
-            // No browser shows them, and some of them turn text around.
+            // Control characters are invisible, and bidirectional controls reorder text.
             c if c.is_control() && c != '\n' => f.write_char('\u{fffd}'),
             '\u{202a}'..='\u{202e}' | '\u{2066}'..='\u{2069}' => f.write_char('\u{fffd}'),
             c => f.write_char(c),
@@ -64,13 +63,13 @@ impl fmt::Display for Prose<'_> {
     }
 }
 
-/// JSON inside of a `script` element, which nothing in it can end.
+/// JSON escaped so that it cannot close its `script` element.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Data<'a>(pub(crate) &'a Value);
 
 impl fmt::Display for Data<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        // These characters occur in strings only, where JSON may write them as numbers.
+        // These characters occur only in strings, where JSON allows `\u` escapes.
         let text = self.0.to_string();
         f.write_str(&text.replace('<', "\\u003c").replace('>', "\\u003e").replace('&', "\\u0026"))
     }

@@ -1,4 +1,4 @@
-//! Curves over a common x-axis, each with its name at its end.
+//! Line charts, with each curve labelled at its end.
 
 use crate::lab::html::canvas::{Canvas, Drawn, LETTERS, Side, draw, width_of};
 use crate::lab::html::colors::ChartColor;
@@ -6,27 +6,25 @@ use crate::lab::html::scale::Scale;
 use crate::lab::report::quantity::count;
 use crate::output::exit::Failure;
 
-/// A chart of curves.
 #[derive(Clone, Debug)]
 pub(crate) struct Lines {
     pub(crate) x: Axis,
     pub(crate) y: Axis,
     pub(crate) curves: Vec<Curve>,
-    /// Moments or places on the x-axis, with a name for all of them.
+    /// Vertical markers: their common label, and their x values.
     pub(crate) marks: Option<(&'static str, Vec<f64>)>,
 }
 
-/// An axis, and how its values are written.
+/// An axis, with the formatter for its values.
 #[derive(Clone, Debug)]
 pub(crate) struct Axis {
     pub(crate) title: String,
     pub(crate) scale: Scale,
-    /// The values to label, if the scale does not choose them.
+    /// Overrides the ticks of the scale.
     pub(crate) ticks: Option<Vec<f64>>,
     pub(crate) show: fn(f64) -> String,
 }
 
-/// A curve.
 #[derive(Clone, Debug)]
 pub(crate) struct Curve {
     pub(crate) name: String,
@@ -36,7 +34,7 @@ pub(crate) struct Curve {
     pub(crate) dots: bool,
 }
 
-/// Where the curves are, in pixels.
+/// The plot area, in pixels.
 struct Plot {
     left: f64,
     right: f64,
@@ -45,7 +43,7 @@ struct Plot {
 }
 
 const MARGIN: f64 = 8.0;
-/// The distance of names at the ends of curves, at least.
+/// The minimum vertical distance between curve labels.
 const NAMES_APART: f64 = 15.0;
 
 impl Lines {
@@ -55,7 +53,7 @@ impl Lines {
         Lines { x, y: Axis::new(title, scale, show), curves, marks: None }
     }
 
-    /// Draws the chart with so many pixels. `label` is read out in its place.
+    /// Draws the chart with `size` in pixels. `label` is its text for screen readers.
     pub(crate) fn draw(&self, size: (f64, f64), label: &str) -> Result<String, Failure> {
         draw(size, label, |canvas| {
             let plot = self.plot(size);
@@ -103,7 +101,7 @@ impl Lines {
             let (x, text) = (plot.x(&self.x, tick), (self.x.show)(tick));
             let half = width_of(&text) / 2.0;
             canvas.line(&[(x, plot.bottom), (x, plot.bottom + 4.0)], ChartColor::Neutral, 1.0)?;
-            // Labels that would touch are left out.
+            // Skip labels that would overlap.
             if x - half >= free_from {
                 canvas.label(&text, (x, plot.bottom + 1.2 * LETTERS), Side::Middle)?;
                 free_from = x + half + MARGIN;
@@ -133,7 +131,7 @@ impl Lines {
             let width = if curve.color == ChartColor::Limit { 1.5 } else { 2.25 };
             canvas.line(&places, curve.color, width)?;
         }
-        // A line of one point could not be seen.
+        // A single point is invisible without a dot.
         let dots = curve.dots || places.len() == 1;
         for (at, (x, y)) in places.into_iter().zip(&curve.points) {
             if dots {
@@ -145,7 +143,7 @@ impl Lines {
         Ok(())
     }
 
-    /// Writes the names at the ends of the curves, pushed apart where they would touch.
+    /// Labels the ends of the curves, avoiding overlaps.
     fn draw_names(&self, canvas: &mut Canvas<'_>, plot: &Plot) -> Drawn {
         let end = |curve: &&Curve| Some(plot.y(&self.y, curve.points.last()?.1));
         let mut named: Vec<(f64, &Curve)> =
@@ -160,7 +158,6 @@ impl Lines {
 }
 
 impl Axis {
-    /// An axis whose scale chooses the labels.
     pub(crate) fn new(title: &str, scale: Scale, show: fn(f64) -> String) -> Axis {
         Axis { title: title.to_owned(), scale, ticks: None, show }
     }
@@ -182,7 +179,7 @@ impl Plot {
     }
 }
 
-/// Pushes sorted heights apart, and back into the range if they leave it.
+/// Spreads sorted label positions apart, keeping them between `top` and `bottom`.
 fn apart(heights: &[f64], (top, bottom): (f64, f64)) -> Vec<f64> {
     let mut placed: Vec<f64> = heights.to_vec();
     for at in 1..placed.len() {

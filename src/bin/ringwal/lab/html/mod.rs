@@ -1,12 +1,12 @@
 //! A self-contained HTML report, which loads nothing from the network and needs no script.
 //!
 //! ```text
-//! title ─ lead ─ sections: a finding, its charts, the table behind them ─ facts ─ the data as JSON
+//! title ─ lead ─ sections (finding, charts, table) ─ machine facts ─ the data as JSON
 //! ```
 //!
-//! 1. Every chart says in a sentence, computed from the data, what it shows.
-//! 2. Whatever comes from outside is escaped ([`escape`]).
-//! 3. The script only adds: tips that look better, and curves that can be hidden.
+//! 1. Each section's heading states its finding, computed from the data.
+//! 2. All external text is escaped ([`escape`]).
+//! 3. The script is optional. It adds styled tooltips and lets the reader hide curves.
 
 pub(crate) mod bars;
 mod canvas;
@@ -29,9 +29,9 @@ use crate::lab::process::command_line;
 use crate::lab::report::quantity::Date;
 use crate::output::exit::Failure;
 
-/// A page. All texts are plain text.
+/// A page. All strings are plain text, not HTML.
 pub(crate) struct Page {
-    /// The command that made it.
+    /// The command that generated the page.
     pub(crate) command: &'static str,
     /// The most important finding.
     pub(crate) title: String,
@@ -42,24 +42,21 @@ pub(crate) struct Page {
     pub(crate) data: Value,
 }
 
-/// A part of a page.
 pub(crate) struct Section {
-    /// What it shows, in a sentence.
+    /// The heading.
     pub(crate) finding: String,
-    /// How to read it.
+    /// How to read the section.
     pub(crate) note: String,
     pub(crate) content: Vec<Content>,
 }
 
-/// What a section may have.
 pub(crate) enum Content {
-    /// Grades, or other things with a heading each.
     Cards(Vec<Card>),
-    /// Colours and what they stand for.
+    /// A colour legend.
     Keys(Vec<(ChartColor, &'static str)>),
-    /// Charts beside each other, with a title each.
+    /// A row of titled charts.
     Charts(Vec<(String, Chart)>),
-    /// The table behind the charts, folded.
+    /// A collapsed table with the data of the charts.
     Table(Table),
     List(Vec<(String, String)>),
 }
@@ -82,11 +79,10 @@ pub(crate) struct Table {
     pub(crate) rows: Vec<Vec<String>>,
 }
 
-/// The width of the text, and of a chart that is alone.
+/// The width of the content, in pixels.
 const WIDTH: f64 = 1080.0;
-/// The gap between charts.
 const GAP: f64 = 32.0;
-/// The width of a chart on a telephone.
+/// The width of a chart on a phone.
 const NARROW: f64 = 340.0;
 
 const STYLE: &str = include_str!("style.css");
@@ -226,18 +222,18 @@ fn write_keys(html: &mut String, keys: &[(ChartColor, &str)]) {
 /// Facts with their labels.
 type Facts = Vec<(&'static str, String)>;
 
-/// The facts of a page: those of the place, then the command and its time.
+/// Appends the command line and the date to `facts`.
 pub(crate) fn run_facts(facts: Facts, at: SystemTime) -> Vec<(String, String)> {
     let command = command_line().join(" ");
     let run = [("command", command), ("date", Date(at).to_string())];
     facts.into_iter().chain(run).map(|(name, fact)| (name.to_owned(), fact)).collect()
 }
 
-/// The facts, with all options of the command `A` as they apply: also those of the environment, and
-/// what was not given.
+/// Appends the effective options of the command `A` to `facts`, including defaults and values from
+/// the environment.
 pub(crate) fn with_options<A: clap::Args>(mut facts: Facts) -> Facts {
     let mut command = A::augment_args(clap::Command::new(""));
-    // The name of the command takes the place of the program's. It was parsed before.
+    // The subcommand acts as the program name. These arguments have already been parsed once.
     let Ok(given) = command.try_get_matches_from_mut(std::env::args_os().skip(1)) else {
         return facts;
     };
@@ -256,8 +252,8 @@ pub(crate) fn with_options<A: clap::Args>(mut facts: Facts) -> Facts {
     facts
 }
 
-/// Writes charts beside each other, once for wide windows and once for narrow ones: letters that
-/// are scaled with the window could not be read.
+/// Writes a row of charts. Each is rendered for wide and for narrow windows, because scaling one
+/// rendering would make its text unreadable.
 fn write_charts(html: &mut String, charts: &[(String, Chart)]) -> Result<(), Failure> {
     let columns = charts.len().clamp(1, 3);
     let wide = (WIDTH - GAP * (columns - 1) as f64) / columns as f64;
@@ -293,7 +289,7 @@ fn write_prose(html: &mut String, text: &str) {
     let _ = write!(html, "{}", Prose(text));
 }
 
-/// A fact may have options of a command: a line ends before one, and not between its dashes.
+/// Writes a fact so that lines break before a command-line option, never between its dashes.
 fn write_fact(html: &mut String, fact: &str) {
     let mut parts = fact.split(" --");
     let _ = write!(html, "{}", Escaped(parts.next().unwrap_or_default()));

@@ -1,4 +1,4 @@
-//! Scales: from a value to its place along an axis, and the values to label.
+//! Axis scales: map values to positions, and choose the ticks.
 
 /// How values are laid out along an axis.
 #[derive(Clone, Copy, Debug, PartialEq)]
@@ -7,15 +7,15 @@ pub(crate) enum Scale {
     Linear { to: f64 },
     /// Equal ratios have equal lengths.
     Log { from: f64, to: f64 },
-    /// Quantiles: each nine is as long as the one before.
+    /// For quantiles: each additional nine has the same length.
     Tail { nines: f64 },
 }
 
-/// Values that differ by more than this need a logarithmic scale to be seen together.
+/// A larger ratio of maximum to minimum needs a logarithmic scale.
 const SPREAD_MAX: f64 = 25.0;
 
 impl Scale {
-    /// The scale that suits positive values.
+    /// Chooses a linear or logarithmic scale for positive values.
     pub(crate) fn of(values: impl Iterator<Item = f64> + Clone) -> Scale {
         let least = values.clone().filter(|value| *value > 0.0).fold(f64::INFINITY, f64::min);
         let most = values.fold(0.0, f64::max);
@@ -35,7 +35,7 @@ impl Scale {
         let round = |value: f64, up: bool| {
             let power = 10_f64.powf(value.log10().floor());
             let steps = [1.0, 2.0, 5.0, 10.0].map(|step| step * power);
-            // A value on a step stays there, whatever the last digit of its logarithm.
+            // Tolerate rounding errors, so that a value on a step stays on it.
             let (low, high) = (value * (1.0 - 1e-9), value * (1.0 + 1e-9));
             match up {
                 true => steps.into_iter().find(|step| *step >= low).unwrap_or(value),
@@ -46,7 +46,7 @@ impl Scale {
         Scale::Log { from, to: if to > from { to } else { from * 10.0 } }
     }
 
-    /// A scale for the values of both.
+    /// A scale that covers both.
     pub(crate) fn union(self, other: Scale) -> Scale {
         let ends = |scale| match scale {
             Scale::Linear { to } => (0.0, to),
@@ -65,7 +65,7 @@ impl Scale {
         }
     }
 
-    /// The place of a value: 0 at the start of the axis, 1 at its end.
+    /// The position of a value, from 0 at the start of the axis to 1 at its end.
     pub(crate) fn at(&self, value: f64) -> f64 {
         let place = match *self {
             Scale::Linear { to } => value / to,
@@ -75,7 +75,7 @@ impl Scale {
         place.clamp(0.0, 1.0)
     }
 
-    /// The values to label, at most about `most` of them.
+    /// The values to label. A logarithmic scale returns about `most` or fewer.
     pub(crate) fn ticks(&self, most: usize) -> Vec<f64> {
         match *self {
             Scale::Linear { to } => {

@@ -1,5 +1,5 @@
 "use strict";
-// Tips: the titles of the marks, in a box that shows at once.
+// Tooltips: show the title of a mark without the browser's delay.
 const tip = document.createElement("div");
 tip.id = "tip";
 tip.hidden = true;
@@ -17,7 +17,7 @@ for (const mark of document.querySelectorAll(".tip")) {
   });
   mark.addEventListener("pointerleave", () => { tip.hidden = true; });
 }
-// Curves: a click on a name hides everything of its colour in the same chart.
+// Clicking a curve's label hides everything of its colour in that chart.
 for (const svg of document.querySelectorAll(".charts svg")) {
   for (const name of svg.querySelectorAll("text")) {
     const ink = name.getAttribute("fill");

@@ -1,4 +1,4 @@
-//! The load that a log is measured with.
+//! The workload of one measurement.
 
 use std::fmt;
 use std::time::Duration;
@@ -27,11 +27,11 @@ impl fmt::Display for Mode {
     }
 }
 
-/// One way to load a log.
+/// One combination of workload parameters.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Case {
     pub(crate) mode: Mode,
-    /// In the mode tasks, the number of tasks.
+    /// The number of appenders: threads, or tasks in [`Mode::Tasks`].
     pub(crate) threads: usize,
     /// The threads that run tasks.
     pub(crate) workers: usize,
@@ -42,7 +42,7 @@ pub(crate) struct Case {
     pub(crate) think: Duration,
     /// Appends in a row before each pause.
     pub(crate) burst: u64,
-    /// Whether nothing is prepared before the measurement.
+    /// Whether the log starts without prepared segments.
     pub(crate) grow: bool,
 }
 
@@ -52,12 +52,13 @@ impl Case {
         self.threads * self.window
     }
 
-    /// The raw writes in flight that compare with it. Thousands of tasks are no such number.
+    /// The queue depth of the matching io_uring baselines. Task counts are too large to serve as
+    /// one.
     pub(crate) fn ring_depth(&self) -> usize {
         if self.mode == Mode::Tasks { 1 } else { self.threads }
     }
 
-    /// The segments of the log, and the file by hand, at the start.
+    /// The initial state of the log's segments and of the baseline WAL's file.
     pub(crate) fn segments(&self) -> &'static str {
         if self.grow { "growing" } else { "prepared" }
     }

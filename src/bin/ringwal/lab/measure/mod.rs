@@ -1,14 +1,13 @@
-//! Measuring a log beside the raw limits of its file system and the log by hand. The commands
-//! `bench` and `probe` stand on it.
+//! The measurement code that `bench` and `probe` share.
 //!
 //! | module | content |
 //! |---|---|
-//! | `case`, `setting` | the load of a measurement, and what all measurements of a run share |
-//! | `load` | threads and tasks that append, to a log or to the log by hand |
-//! | `baseline` | raw writes and reads, and the log by hand |
-//! | `records` | what is appended, and the comparison with what is read back |
-//! | `machine` | processor time, the device's counters, background load |
-//! | `sample`, `scratch` | the result of a measurement; the directory that it happens in |
+//! | `case`, `setting` | the workload of one measurement, and the settings of a run |
+//! | `load` | threads and tasks that append to a log or to the baseline WAL |
+//! | `baseline` | raw writes and reads, and the baseline WAL |
+//! | `records` | record content and verification |
+//! | `machine` | CPU time, device counters, background load |
+//! | `sample`, `scratch` | the result of a measurement, and its temporary directory |
 
 pub(crate) mod baseline;
 pub(crate) mod case;

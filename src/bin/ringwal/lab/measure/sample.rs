@@ -7,7 +7,7 @@ use hdrhistogram::Histogram;
 
 use crate::lab::measure::machine::Spent;
 
-/// Times from a call until its record is known to be durable.
+/// A latency histogram.
 #[derive(Debug)]
 pub(crate) struct Latencies(Histogram<u64>);
 
@@ -28,7 +28,6 @@ impl Latencies {
         let _ = self.0.record(nanos);
     }
 
-    /// The number of times that were noted.
     pub(crate) fn count(&self) -> u64 {
         self.0.len()
     }
@@ -37,8 +36,7 @@ impl Latencies {
         (!self.0.is_empty()).then(|| self.0.mean() / 1e3)
     }
 
-    /// How long calls went on after `limit`, added up. With one call at a time, this is how long
-    /// someone waited for more than `limit`.
+    /// The total time by which calls exceeded `limit`.
     pub(crate) fn beyond(&self, limit: Duration) -> Duration {
         let limit = u64::try_from(limit.as_nanos()).unwrap_or(u64::MAX);
         let late = self.0.iter_recorded().map(|step| {
@@ -62,11 +60,11 @@ impl Latencies {
     }
 }
 
-/// The quantiles that show a distribution. Each step halves what is left above, about.
+/// The quantiles of a reported distribution. Most steps roughly halve the remaining tail.
 pub(crate) const QUANTILES: [f64; 14] =
     [0.0, 0.1, 0.25, 0.5, 0.75, 0.9, 0.95, 0.98, 0.99, 0.995, 0.998, 0.999, 0.9999, 1.0];
 
-/// What a log has written.
+/// The write counters of a log.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Counts {
     pub(crate) bytes: u64,
@@ -104,7 +102,7 @@ impl Sub for Counts {
     }
 }
 
-/// What a log had written in its measured time, up to a moment.
+/// A point of the timeline: the log's cumulative counters over the measured time.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Tick {
     /// The measured time so far.
@@ -115,7 +113,7 @@ pub(crate) struct Tick {
 /// One measurement of a log or a raw file.
 #[derive(Debug)]
 pub(crate) struct Sample {
-    /// Records that became durable; for bandwidths, pieces moved.
+    /// Acknowledged records; for a bandwidth test, the number of I/Os.
     pub(crate) records: u64,
     pub(crate) latencies: Latencies,
     pub(crate) spent: Spent,
@@ -125,13 +123,13 @@ pub(crate) struct Sample {
     pub(crate) padding_bytes: u64,
     /// The records in `moved_bytes`: those of the batches that completed during the measurement.
     pub(crate) moved_records: u64,
-    /// The batches or writes that moved them.
+    /// The number of batches or writes.
     pub(crate) writes: u64,
-    /// What the log had written from time to time, beginning with the start; empty for raw files.
+    /// The counters over time, starting at zero. Empty for raw baselines.
     pub(crate) timeline: Vec<Tick>,
 }
 
-/// A figure of a measurement.
+/// A metric derived from a sample.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Figure {
     PerSecond,
@@ -169,7 +167,6 @@ impl Figure {
 }
 
 impl Sample {
-    /// The sum of no turns.
     pub(crate) fn empty() -> Sample {
         Sample {
             records: 0,
@@ -183,7 +180,7 @@ impl Sample {
         }
     }
 
-    /// Adds the next turn.
+    /// Adds the next time slice.
     pub(crate) fn add(&mut self, turn: Sample) {
         if self.timeline.is_empty() && !turn.timeline.is_empty() {
             self.timeline.push(Tick { at: Duration::ZERO, counts: Counts::default() });
@@ -225,9 +222,9 @@ impl Sample {
 
     /// Whether more records became durable than the counted device flushes can explain.
     ///
-    /// With `outstanding` unacknowledged records, one flush can acknowledge at most that many,
-    /// because the next ones are written after it began. In each turn, one flush may have ended
-    /// before the count began, and one may have been counted late.
+    /// One flush covers at most `outstanding` records, because later ones are written after it
+    /// starts. Each slice gets two flushes of slack: one that ended before counting began, and one
+    /// that was counted late.
     pub(crate) fn is_unexplained(&self, outstanding: usize) -> Option<bool> {
         let possible =
             (self.spent.flushes? + 2 * self.spent.turns).saturating_mul(outstanding as u64);

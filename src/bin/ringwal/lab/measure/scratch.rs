@@ -1,4 +1,4 @@
-//! The scratch directory of a run, inside the directory to measure, and removal of directories.
+//! The temporary directory of a run, inside the directory to measure.
 
 use std::fs;
 use std::io::{self, ErrorKind};
@@ -24,7 +24,7 @@ impl Scratch {
         let own = format!("ringwal-{command}-{}", std::process::id());
         let mut number = 0;
         loop {
-            // A killed run leaves its directory behind, and process ids are reused.
+            // A killed run leaves its directory, and process ids are reused.
             let again = if number == 0 { String::new() } else { format!("-{number}") };
             let path = parent.join(format!("{own}{again}"));
             match fs::create_dir(&path) {
@@ -62,8 +62,8 @@ impl Drop for Scratch {
     }
 }
 
-/// Removes a directory with its contents and syncs its parent, so the cost does not fall into the
-/// next measurement.
+/// Removes a directory tree and syncs its parent, so that the cost does not affect the next
+/// measurement.
 pub(crate) fn remove_dir(dir: &Path) -> Result<(), Failure> {
     let removed = fs::remove_dir_all(dir).and_then(|()| sync_parent(dir));
     removed.map_err(|error| Failure::Raw(dir.to_path_buf(), error))

@@ -1,4 +1,4 @@
-//! What all measurements of a run share.
+//! The settings that all measurements of a run share.
 
 use std::time::Duration;
 
@@ -10,25 +10,23 @@ use crate::options::engine::EngineArgs;
 use crate::output::exit::Failure;
 use crate::util::signal::Stop;
 
-/// What all measurements of a run share.
 #[derive(Clone, Copy)]
 pub(crate) struct Setting<'a> {
     pub(crate) engine: &'a EngineArgs,
     pub(crate) device: &'a Device,
     pub(crate) stop: &'a Stop,
     pub(crate) duration: Duration,
-    /// What is measured beside each other takes turns of this length.
+    /// The length of a time slice in interleaved measurements.
     pub(crate) turn: Duration,
-    /// The measurement of a log ends early once so many bytes were written.
+    /// The measurement of a log ends early once the log has written this many bytes.
     pub(crate) bytes_max: u64,
     pub(crate) cache_drop: CacheDrop,
-    /// The bytes of the one segment of a prepared log, if not as the engine's options say.
+    /// The value of `--prepare`: one segment of this size replaces the configured segments.
     pub(crate) prepare: Option<u64>,
 }
 
 impl<'a> Setting<'a> {
-    /// A setting with one turn, without a limit of bytes, and with caches that are only advised to
-    /// drop files.
+    /// A setting with a single time slice, no byte limit, and advisory cache drops.
     pub(crate) fn new(
         engine: &'a EngineArgs,
         device: &'a Device,
@@ -48,19 +46,18 @@ impl<'a> Setting<'a> {
         }
     }
 
-    /// The segments that a prepared log begins with: the bytes of each, and how many are spares.
+    /// The segment size and the number of spares of a prepared log.
     pub(crate) fn prepared_segments(&self) -> (u64, usize) {
         self.prepare.map_or(self.engine.segments(), |bytes| (bytes, 0))
     }
 
-    /// The bytes of all of them.
+    /// The total size of the prepared segments.
     pub(crate) fn prepared_bytes(&self) -> u64 {
         let (bytes, spares) = self.prepared_segments();
         bytes.saturating_mul(1 + spares as u64)
     }
 
-    /// The same setting with a shorter duration, for the time before a measurement: effects of
-    /// earlier work, such as discards and throttling, should have ended.
+    /// The setting for the warm-up, which lets discards and throttling from previous work finish.
     pub(crate) fn warm_up(&self) -> Setting<'a> {
         Setting { duration: (self.duration / 4).min(WARM_UP_MAX), ..*self }
     }

@@ -5,7 +5,6 @@ use std::time::Duration;
 
 use crate::options::parse::parse_secs;
 
-/// `ringwal probe`.
 #[derive(Debug, clap::Args)]
 #[command(after_help = "Example:\n  ringwal probe /var/lib/myservice --html probe.html\n\n\
 It writes up to 512 MiB to a directory of its own in DIR, and removes it at the end, also after \

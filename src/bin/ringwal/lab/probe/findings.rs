@@ -1,4 +1,4 @@
-//! What a probe finds out: facts that the kernel tells, and measurements. No opinion.
+//! The raw results of a probe: facts from the kernel, and measurements.
 
 use std::time::{Duration, SystemTime};
 
@@ -11,7 +11,6 @@ use crate::lab::measure::machine::mount::Mount;
 use crate::lab::measure::sample::{Figure, Latencies, Sample};
 use crate::lab::report::quantity::appenders;
 
-/// Everything that a probe found.
 #[derive(Clone, Debug)]
 pub(crate) struct Findings {
     /// The directory, as the user named it.
@@ -21,7 +20,7 @@ pub(crate) struct Findings {
     pub(crate) disk: Disk,
     pub(crate) mount: Result<Mount, String>,
     pub(crate) io: Io,
-    /// From the call that wakes a thread until it runs.
+    /// Thread wake-up latency.
     pub(crate) wake_up: Times,
     pub(crate) writes: Vec<DurableWrites>,
     /// Methods that this machine refuses, and why.
@@ -30,15 +29,15 @@ pub(crate) struct Findings {
     pub(crate) strain: CpuSteal,
 }
 
-/// How the log would do its I/O here.
+/// The I/O configuration that a log gets in this directory.
 #[derive(Clone, Debug)]
 pub(crate) struct Io {
     /// The kind of backend that runs.
     pub(crate) backend: String,
-    /// The file system, as the log knows it.
+    /// The file system, as the backend names it.
     pub(crate) filesystem: String,
     pub(crate) direct_io: bool,
-    /// What the offset and length of a direct write must be a multiple of, found by trying.
+    /// The alignment of direct writes, found by trial.
     pub(crate) direct_unit_bytes: Fact,
     /// Whether io_uring can be used, or why not.
     pub(crate) uring: Fact,
@@ -67,7 +66,7 @@ impl Io {
     }
 }
 
-/// Times of one kind of call, in microseconds.
+/// A latency summary, in microseconds.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub(crate) struct Times {
     pub(crate) count: u64,
@@ -78,7 +77,7 @@ pub(crate) struct Times {
 }
 
 impl Times {
-    /// `None` without a single call.
+    /// Returns `None` for an empty histogram.
     pub(crate) fn of(latencies: &Latencies) -> Option<Times> {
         Some(Times {
             count: latencies.count(),
@@ -93,7 +92,7 @@ impl Times {
 /// The files that durable writes go to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Files {
-    /// All blocks were written before.
+    /// All blocks were written in advance.
     Prepared,
     /// Each write extends the file.
     Growing,
@@ -142,9 +141,9 @@ pub(crate) struct DurableWrites {
     pub(crate) depth: usize,
     pub(crate) times: Times,
     pub(crate) per_second: f64,
-    /// The share of the time in which a write had been waiting for more than [`LATE`].
+    /// See [`late_share`].
     pub(crate) late_share: f64,
-    /// Whether the device has counted too few flushes for that, if it counts them.
+    /// Whether the device flushed too rarely for this throughput. `None` if it cannot be judged.
     pub(crate) unexplained: Option<bool>,
 }
 
@@ -152,31 +151,30 @@ pub(crate) struct DurableWrites {
 #[derive(Clone, Debug)]
 pub(crate) struct LogLoad {
     pub(crate) appenders: usize,
-    /// Whether they are tasks; else threads.
+    /// Whether the appenders are tasks or threads.
     pub(crate) tasks: bool,
     pub(crate) times: Times,
     pub(crate) per_second: f64,
-    /// Bytes written to the log in a second, padding included.
+    /// Write bandwidth, including padding.
     pub(crate) mib_per_second: f64,
     pub(crate) records_per_batch: f64,
     pub(crate) late_share: f64,
     pub(crate) strategy: String,
-    /// Records that were read back and compared.
+    /// Records that were read back and verified.
     pub(crate) compared: u64,
 }
 
 impl LogLoad {
-    /// The appenders in words.
+    /// For example, `16 threads`.
     pub(crate) fn who(&self) -> String {
         appenders(self.appenders, self.tasks)
     }
 }
 
-/// A write that takes longer is late: what etcd asks of 99 in 100.
+/// A slower write counts as late. This is also the p99 limit for a Raft log.
 pub(crate) const LATE: Duration = Duration::from_millis(10);
 
-/// The share of a measurement in which a call had been waiting for more than [`LATE`], with so many
-/// callers at a time.
+/// The share of time that each of `callers` concurrent callers spent waiting beyond [`LATE`].
 pub(crate) fn late_share(sample: &Sample, callers: usize) -> f64 {
     let time = sample.spent.elapsed.as_secs_f64().max(f64::MIN_POSITIVE) * callers as f64;
     (sample.latencies.beyond(LATE).as_secs_f64() / time).min(1.0)

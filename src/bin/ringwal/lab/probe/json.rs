@@ -1,5 +1,5 @@
-//! The findings and their verdict as one JSON object. What is not known is `null`, with the reason
-//! in `unknown`.
+//! The JSON report of `probe`. Unknown values are `null`. The objects `machine` and `disk` give the
+//! reasons in `unknown`.
 
 use serde_json::{Map, Value, json};
 
@@ -9,7 +9,6 @@ use crate::lab::probe::logs::RECORD_BYTES;
 use crate::lab::probe::verdict::Verdict;
 use crate::lab::process::command_line;
 
-/// The whole result.
 pub(crate) fn to_json(findings: &Findings, verdict: &Verdict) -> Value {
     let Findings { host, disk, mount, io, strain, .. } = findings;
     let mount = mount.as_ref().map(|mount| {

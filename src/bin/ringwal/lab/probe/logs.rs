@@ -1,4 +1,4 @@
-//! The log itself under a few loads. Everything that it acknowledged is read back and compared.
+//! Measures a log under several loads, and verifies every acknowledged record.
 
 use std::num::NonZeroUsize;
 use std::path::Path;
@@ -40,7 +40,7 @@ fn measure_one(
 ) -> Result<LogLoad, Failure> {
     let variant = Variant { kind: Kind::Log, grow: false };
     let (mut loaded, _) = measure_load(setting, &case(appenders, tasks), log, (&[variant], &[]))?;
-    // However slow the disk is, a turn ends with an acknowledgement.
+    // A time slice always ends with an acknowledgement, even on a slow disk.
     let nothing = || Failure::Invariant("a measurement ended without an append".to_owned());
     let Some(LoadResult { ref sample, compared, engine: Some(engine), .. }) = loaded.pop() else {
         return Err(nothing());

@@ -1,14 +1,14 @@
-//! `ringwal probe`: says in about 20 seconds what a disk is good for, and which settings suit it.
+//! `ringwal probe`: grades a disk for typical workloads and suggests settings, in about 20 s.
 //!
 //! ```text
 //! the kernel's facts ─► findings ─► verdict (pure) ─► text, JSON, a page
 //! durable writes, the log itself ─►┘
 //! ```
 //!
-//! 1. What cannot be read is said to be unknown, with the reason. Nothing is guessed.
-//! 2. It takes at most [`ROOM_BYTES`] in a directory of its own, and removes it, after a signal
-//!    too.
-//! 3. Everything that the log acknowledges is compared, as `bench` does.
+//! 1. A fact that cannot be read is reported as unknown, never guessed.
+//! 2. A probe uses at most [`ROOM_BYTES`] in a temporary directory, which it removes even after a
+//!    signal.
+//! 3. Every acknowledged record is verified, as in `bench`.
 
 mod args;
 mod findings;
@@ -49,9 +49,9 @@ use crate::util::system::available_bytes;
 
 pub(crate) use args::ProbeArgs;
 
-/// The most that a probe takes on the disk.
+/// The maximum disk space that a probe uses.
 const ROOM_BYTES: u64 = 512 << 20;
-/// A measurement of the log ends once it has written so much.
+/// A measurement of the log ends early after this many bytes.
 const LOG_BYTES_MAX: u64 = 128 << 20;
 
 /// Runs the command.
@@ -77,7 +77,7 @@ pub(crate) fn run(args: &ProbeArgs) -> Result<ExitCode, Failure> {
     Ok(ExitCode::SUCCESS)
 }
 
-/// Returns an error unless the disk has room for a probe, where that is known.
+/// Fails if the disk is known to have too little free space.
 fn require_room(dir: &Path) -> Result<(), Failure> {
     match available_bytes(dir) {
         Some(available) if available < ROOM_BYTES => {
@@ -91,7 +91,7 @@ fn require_room(dir: &Path) -> Result<(), Failure> {
     }
 }
 
-/// Finds out everything, with files in `dir`.
+/// Collects the findings, with temporary files in `dir`.
 fn find(args: &ProbeArgs, stop: &Stop, dir: &Path) -> Result<Findings, Failure> {
     let (engine, device) = (EngineArgs::default(), Device::below(dir));
     let share = |of: f64| Setting {
@@ -126,7 +126,7 @@ fn find(args: &ProbeArgs, stop: &Stop, dir: &Path) -> Result<Findings, Failure> 
     })
 }
 
-/// What one measurement gets of the whole time. The rest goes into preparing and comparing.
+/// The share of `--secs` for each measurement. The rest is for preparation and verification.
 const WAKE_UP_SHARE: f64 = 0.015;
 const WRITE_SHARE: f64 = 0.0125;
 const LOG_SHARE: f64 = 0.075;

@@ -1,4 +1,4 @@
-//! The findings and their verdict as a page.
+//! The HTML report of `probe`.
 
 use crate::lab::html::bars::{Bars, Row, Span};
 use crate::lab::html::colors::ChartColor;
@@ -14,7 +14,6 @@ use crate::lab::probe::verdict::{Grade, Verdict};
 use crate::lab::probe::writes::SIZES;
 use crate::lab::report::quantity::{Count, Date, Micros, count, micros};
 
-/// The page.
 pub(crate) fn page(findings: &Findings, verdict: &Verdict) -> Page {
     let mut sections = vec![judged(verdict)];
     sections.extend(writes(findings));
@@ -55,7 +54,7 @@ fn judged(verdict: &Verdict) -> Section {
     Section { finding, note: String::new(), content }
 }
 
-/// The cost of durable writes: a chart for each size, with a row for each method.
+/// Synced write latency: a chart per size and file state, with a row per method.
 fn writes(findings: &Findings) -> Option<Section> {
     let rows = &findings.writes;
     let small = rows.iter().filter(|it| it.size == SIZES[0] && it.depth == 1);
@@ -117,7 +116,7 @@ fn write_row(row: &DurableWrites) -> Row {
     }
 }
 
-/// The log against the number of appenders.
+/// The log's throughput and latency by number of appenders.
 fn log(findings: &Findings) -> Section {
     let logs = &findings.logs;
     let best = logs.iter().max_by(|a, b| a.per_second.total_cmp(&b.per_second));

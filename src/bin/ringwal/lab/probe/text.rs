@@ -1,4 +1,4 @@
-//! The findings and their verdict as text for a terminal, at most 100 columns wide.
+//! The terminal report of `probe`, at most 100 columns wide.
 
 use std::fmt;
 
@@ -10,7 +10,7 @@ use crate::lab::probe::verdict::Verdict;
 use crate::lab::report::quantity::{Count, Date, Micros, count};
 use crate::lab::report::rows::write_rows;
 
-/// Displays all of it; the verdict comes last, where a terminal stops.
+/// The report. The verdict comes last, so that it stays on screen.
 pub(crate) struct Text<'a> {
     pub(crate) findings: &'a Findings,
     pub(crate) verdict: &'a Verdict,
@@ -59,7 +59,7 @@ impl fmt::Display for Text<'_> {
     }
 }
 
-/// The facts in a few lines.
+/// The facts about the machine, for the terminal and the page.
 pub(crate) fn facts(findings: &Findings) -> Facts {
     let Findings { host, disk, mount, io, wake_up, .. } = findings;
     let mut facts = facts::lines(host, disk, mount);
@@ -83,7 +83,7 @@ pub(crate) fn facts(findings: &Findings) -> Facts {
     facts
 }
 
-/// A share in percent; a small one is not rounded to nothing.
+/// Formats a percentage, without rounding a small one to zero.
 fn percent(share: f64) -> String {
     match share * 100.0 {
         0.0 => "0 %".to_owned(),
@@ -123,7 +123,7 @@ pub(crate) fn log_cells(row: &LogLoad, time: fn(f64) -> String) -> Vec<String> {
     ]
 }
 
-/// Writes a text beside its label, broken at spaces.
+/// Writes a label, followed by word-wrapped text.
 fn write_wrapped(f: &mut fmt::Formatter<'_>, label: &str, text: &str) -> fmt::Result {
     let indent = text.len() - text.trim_start().len();
     let mut line = format!("{label:<LABEL$} {}", " ".repeat(indent));

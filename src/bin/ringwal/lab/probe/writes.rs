@@ -1,5 +1,4 @@
-//! The cost of a durable write by each method: on files whose blocks exist and on files that grow,
-//! one at a time and several in flight.
+//! Measures durable writes by method, on prepared and growing files, at two queue depths.
 
 use std::fs;
 use std::path::Path;
@@ -15,24 +14,23 @@ use crate::lab::probe::findings::{DurableWrites, Files, Method, Times, figure, l
 use crate::output::exit::Failure;
 use crate::output::progress::Progress;
 
-/// A usual small batch, and one that many appenders fill.
+/// A typical small batch, and a batch from many appenders.
 pub(crate) const SIZES: [usize; 2] = [4 << 10, 64 << 10];
 /// Writes in flight.
 pub(crate) const DEPTHS: [usize; 2] = [1, 8];
-/// The most that a growing file grows.
+/// The size limit of a growing file.
 const GROWTH_BYTES: u64 = 64 << 20;
 
-/// The number of measurements: two methods that block, and two that take several at a time.
+/// The number of measurements: two blocking methods, and two io_uring methods at each depth.
 pub(crate) const COUNT: u32 = 2 * SIZES.len() as u32 * (2 + 2 * DEPTHS.len() as u32);
 
-/// What was measured, and what was refused.
 #[derive(Default)]
 pub(crate) struct Writes {
     pub(crate) measured: Vec<DurableWrites>,
     pub(crate) left_out: Vec<(String, String)>,
 }
 
-/// Measures all of them in `dir`, and leaves nothing there.
+/// Measures every combination in temporary directories under `dir`.
 pub(crate) fn measure(
     setting: &Setting<'_>,
     dir: &Path,

@@ -1,11 +1,11 @@
-//! Quantities as people read them: two or three digits that count, and a unit.
+//! Human-readable formats for durations, dates, counts and sizes.
 
 use std::fmt;
 use std::time::SystemTime;
 
 use indicatif::{BinaryBytes, HumanCount};
 
-/// A time in microseconds, in the unit that suits it.
+/// A duration in microseconds, shown in a suitable unit with two or three significant digits.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Micros(pub(crate) f64);
 
@@ -23,7 +23,7 @@ impl fmt::Display for Micros {
     }
 }
 
-/// A moment, to the minute.
+/// A UTC timestamp, to the minute.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Date(pub(crate) SystemTime);
 
@@ -35,7 +35,7 @@ impl fmt::Display for Date {
     }
 }
 
-/// A whole number with its thousands apart.
+/// A whole number with thousands separators.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Count(pub(crate) f64);
 
@@ -45,7 +45,7 @@ impl fmt::Display for Count {
     }
 }
 
-/// A number of bytes in the binary unit that suits it.
+/// A size in a suitable binary unit.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Bytes(pub(crate) f64);
 
@@ -65,7 +65,7 @@ pub(crate) fn micros(value: f64) -> String {
     Micros(value).to_string()
 }
 
-/// A number of threads or tasks in words.
+/// For example, `1 thread` or `1,000 tasks`.
 pub(crate) fn appenders(number: usize, are_tasks: bool) -> String {
     let what = if are_tasks { "task" } else { "thread" };
     let plural = if number == 1 { "" } else { "s" };

@@ -1,7 +1,7 @@
 //! A file for the results of a long run.
 //!
-//! It is opened before the run, so that nobody waits for minutes to learn that it cannot be
-//! written. Its old content stays until there are results to replace it.
+//! The file is opened before the run, so an unwritable path fails at once. Its old content is kept
+//! until the results are ready.
 
 use std::fs::File;
 use std::io::Write;
@@ -9,7 +9,6 @@ use std::path::{Path, PathBuf};
 
 use crate::output::exit::Failure;
 
-/// The open file.
 #[derive(Debug)]
 pub(crate) struct ResultFile {
     path: PathBuf,
@@ -27,7 +26,7 @@ impl ResultFile {
         }
     }
 
-    /// Replaces the content with `text`; a stream has no content to replace.
+    /// Replaces the content with `text`. A pipe or device is written without truncation.
     pub(crate) fn replace(mut self, text: &str) -> Result<(), Failure> {
         let replaced = self.file.metadata().and_then(|found| {
             if found.is_file() {

@@ -6,7 +6,7 @@ pub(crate) fn number(value: Option<f64>, digits: usize) -> String {
     value.map_or_else(|| "-".to_owned(), |value| format!("{value:.digits$}"))
 }
 
-/// The range over all rounds, which shows how far to trust a median.
+/// The minimum and maximum over all rounds, which show the spread around a median.
 pub(crate) fn range(rounds: impl Iterator<Item = Option<f64>>) -> String {
     let values: Option<Vec<f64>> = rounds.collect();
     let mut values = values.unwrap_or_default();
@@ -20,7 +20,7 @@ pub(crate) fn range(rounds: impl Iterator<Item = Option<f64>>) -> String {
 /// The cells of a row, each with the name of its column.
 pub(crate) type Named = Vec<(&'static str, String)>;
 
-/// Writes rows that all have the same columns, below the names of those.
+/// Writes rows that share the same columns, under a heading.
 pub(crate) fn write_named(f: &mut fmt::Formatter<'_>, rows: Vec<Named>) -> fmt::Result {
     let heading: Vec<_> = rows.first().into_iter().flatten().map(|cell| cell.0).collect();
     let cells = |row: Named| row.into_iter().map(|cell| cell.1).collect();

@@ -10,7 +10,6 @@ use crate::options::engine::BackendArg;
 use crate::options::parse::parse_bytes;
 use crate::output::exit::Failure;
 
-/// `ringwal soak`.
 #[derive(Clone, Debug, clap::Args)]
 #[command(after_help = "\
 Example:
@@ -140,7 +139,7 @@ impl SoakArgs {
     }
 }
 
-/// Maximum number of rows of a time series, which are kept for the plot.
+/// The maximum number of rows in the time series, which stays in memory for the plot.
 const ROWS_MAX: u64 = 100_000;
 const SECS_MAX: u64 = 366 * 24 * 3600;
 

@@ -1,4 +1,4 @@
-//! `ringwal soak`: uses a key-value log for hours and checks everything it should hold.
+//! `ringwal soak`: runs a key-value log for hours and verifies it against an in-memory oracle.
 //!
 //! ```text
 //! generator ─► workload ─► writer, here or in a process that is killed ─► store
@@ -9,19 +9,19 @@
 //!
 //! | folder | content |
 //! |---|---|
-//! | `workload` | the operations of a seed, their records, and the oracle with the right answers |
-//! | `run` | cycles of the store, its writer (local or a child process), and the checks |
-//! | `report` | the time series, its bounds, its plot, the printed lines |
+//! | `workload` | the seeded operations, their records, and the oracle |
+//! | `run` | open-close cycles, the writer (local or a child process), and the checks |
+//! | `report` | the time series, resource bounds, plot, page and progress lines |
 //!
 //! 1. *Answers*: a get returns the last value put, or nothing after a delete. A delete finds its
 //!    key. No operation fails.
 //! 2. *Restarts*: after a clean close, every key and value is there, and no other.
-//! 3. *Kills*: every acknowledged operation survives, flushed or not, because a put survives the
-//!    death of its process. Of the unanswered operations, a prefix has happened and nothing else.
-//! 4. *Bounds*: memory, descriptors and segments do not grow from the first half of the run to the
-//!    second.
+//! 3. *Kills*: every acknowledged operation survives, synced or not, because a put survives a
+//!    process crash. Of the unanswered operations, only a prefix takes effect.
+//! 4. *Bounds*: memory, descriptors and segments stay within a margin of their peak in the first
+//!    half of the run.
 //!
-//! It does not test power loss, which takes a simulated disk or a power switch.
+//! It does not test power loss, which needs a simulated disk or a power switch.
 
 mod args;
 mod report;

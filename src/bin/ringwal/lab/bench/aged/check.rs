@@ -4,8 +4,8 @@
 //!    the bytes appended under its number.
 //! 2. Truncated records are gone: the log refuses to read them and has no files for them.
 //!
-//! One thread appends, so a record's number determines its content and no copy is needed for the
-//! comparison: the memory of the process is that of the log.
+//! A single thread appends, so the sequence number determines a record's content. The check needs
+//! no copy of the records, which would distort the memory measurement.
 
 use std::ops::RangeInclusive;
 

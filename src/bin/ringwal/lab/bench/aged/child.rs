@@ -10,25 +10,23 @@ use crate::lab::bench::aged::protocol::{Appended, Opened, Request, Usage, answer
 use crate::lab::process::{Piped, own_program};
 use crate::output::exit::Failure;
 
-/// The process. Dropping this kills it.
+/// The child process, which is killed on drop.
 pub(crate) struct Child(Piped);
 
 impl Child {
     /// Starts the process with a new log in `dir`.
     pub(crate) fn start(dir: &Path, run: u64, size: usize) -> Result<Child, Failure> {
         let mut command = Command::new(own_program().map_err(failed)?);
-        // Pass on all options of this process, so none can be forgotten.
+        // Forward the whole command line, so that the child gets every option.
         command.args(["bench", "--life"]).arg(dir).args(std::env::args_os().skip(2));
         let mut child = Child(Piped::start(command).map_err(failed)?);
         child.ask(Request::Begin { run, size }).map(|_| child)
     }
 
-    /// Appends this many records.
     pub(crate) fn append(&mut self, records: u64) -> Result<Appended, Failure> {
         self.figures(Request::Append(records))
     }
 
-    /// Reads the resource usage of the process.
     pub(crate) fn usage(&mut self) -> Result<Usage, Failure> {
         self.figures(Request::Usage)
     }
@@ -38,12 +36,12 @@ impl Child {
         self.ask(Request::Keep(records)).map(drop)
     }
 
-    /// Closes the log, reopens it and compares its records.
+    /// Closes the log, reopens it and verifies its records.
     pub(crate) fn reopen(&mut self) -> Result<Opened, Failure> {
         self.figures(Request::Reopen)
     }
 
-    /// Makes the process close the log and end.
+    /// Asks the child to close the log and exit.
     pub(crate) fn finish(&mut self) -> Result<(), Failure> {
         let status = self.0.wait().map_err(failed)?;
         if status.success() { Ok(()) } else { Err(ended(status)) }
@@ -62,7 +60,7 @@ impl Child {
         };
         match answer_line {
             Ok(bytes) if bytes > 0 => answered(&line).map(str::to_owned),
-            // The process reports a failure before it ends; this end came without a report.
+            // The child reports a failure before it exits, so it must have crashed.
             _ => Err(self.0.wait().map_or_else(failed, ended)),
         }
     }

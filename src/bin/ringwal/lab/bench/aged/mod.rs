@@ -1,24 +1,22 @@
-//! Measures the cost of an aged log beside that of a young one; their turns are interleaved.
+//! Compares an aged log with a young one, in interleaved measurements.
 //!
 //! ```text
 //! old    fill to age N ─────────── │ append    append    │ usage │ open    open    │ half, quarter
 //! young  fill to age 1 ─           │   append    append  │ usage │   open    open  │
 //! ```
 //!
-//! The age of a log is the total appended to it, as a multiple of its live bytes: the caller keeps
-//! truncating from the front, as a service with checkpoints does.
+//! The age of a log is the total bytes appended, as a multiple of its live bytes. The workload
+//! keeps truncating the front, like a service with checkpoints.
 //!
-//! 1. Each log has a process of its own (`process`), so its memory, descriptors and CPU time are
-//!    separate. The process stays open until its usage is read: anything that grows with every
-//!    append has had the whole age to grow.
-//! 2. A young log was filled once and truncated a little, so it recycles segments like the old one;
-//!    a log that was never truncated writes more.
-//! 3. A ratio compares an old and a young log whose turns are seconds apart and alternate in order.
-//!    Both append, truncate and open the same amounts.
-//! 4. Each time a log is opened, every live record is compared, and truncated records must be gone
-//!    (`check`).
-//! 5. The oldest log is then truncated to a half and to a quarter and reopened, which shows how the
-//!    time to open depends on the live bytes.
+//! 1. Each log runs in its own process (`process`), which isolates its memory, descriptors and CPU
+//!    time. Usage is read before the log is first closed, so a leak accumulates over the whole age.
+//! 2. The young log is filled once and then truncated, so it recycles segments like the old one. A
+//!    log that was never truncated writes more.
+//! 3. Each ratio compares measurements taken seconds apart, in alternating order. Both logs append,
+//!    truncate and open the same amounts.
+//! 4. Each open verifies every live record, and that truncated records are gone (`check`).
+//! 5. The oldest log is then truncated to a half and to a quarter and reopened, to show how open
+//!    time depends on live bytes.
 //!
 //! Closing is not measured.
 
@@ -41,15 +39,14 @@ pub(crate) use plan::Plan;
 pub(crate) use process::run as run_process;
 pub(crate) use results::{AgedResult, AgedRow};
 
-/// Turns of appending; together they append as much as is live.
+/// The number of append measurements. Together they append the live bytes once.
 const TURNS: usize = 4;
-/// Turns of opening.
+/// The number of open measurements.
 const OPENINGS: usize = 3;
 /// The oldest log is truncated to its live records divided by these.
 const CUTS: [u64; 2] = [2, 4];
 
-/// Measures a log of the given age beside a young one, both in new directories in `dir` that are
-/// removed afterwards.
+/// Measures a log of the given age and a young one, in temporary directories under `dir`.
 pub(crate) fn measure(
     setting: &Setting<'_>,
     dir: &Path,
@@ -95,7 +92,7 @@ pub(crate) fn measure(
 fn fill(setting: &Setting<'_>, child: &mut Child, plan: &Plan, age: u64) -> Result<(), Failure> {
     let mut left = age * plan.live_records();
     while left > 0 {
-        // A run can be stopped between two pieces.
+        // Append in pieces, so that a signal can stop the run.
         check_stop(setting.stop)?;
         let piece = left.min(plan.piece_records());
         child.append(piece)?;
@@ -104,7 +101,7 @@ fn fill(setting: &Setting<'_>, child: &mut Child, plan: &Plan, age: u64) -> Resu
     Ok(())
 }
 
-/// Runs an action on both logs in turns; the order alternates.
+/// Runs `act` on both logs `slices` times, alternating which goes first.
 fn interleaved<L, T>(
     setting: &Setting<'_>,
     pair: &mut [L; 2],

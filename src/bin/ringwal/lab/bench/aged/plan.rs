@@ -1,4 +1,4 @@
-//! The plan of `--mode age`, derived from the options, or why they contradict each other.
+//! Derives the plan of `--mode age` from the options, and rejects conflicting ones.
 
 use crate::lab::bench::args::{BenchArgs, ModeArg};
 use crate::output::exit::Failure;
@@ -6,9 +6,9 @@ use crate::output::exit::Failure;
 /// A plan for logs with records of one size.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Plan {
-    /// The size of a record.
+    /// The record size.
     pub(crate) size: usize,
-    /// The bytes of records that the caller keeps.
+    /// The record bytes that truncation keeps.
     pub(crate) live_bytes: u64,
     pub(crate) segment_bytes: u64,
     /// Maximum number of unacknowledged records.
@@ -19,26 +19,25 @@ pub(crate) struct Plan {
 
 /// The default number of live bytes: thousands of records of each usual size, and several segments.
 const LIVE_BYTES: u64 = 32 << 20;
-/// The default number of segments for the live bytes: enough to make truncation a small step.
+/// By default the live bytes span this many segments, so each truncation is a small step.
 const SEGMENTS: u64 = 16;
-/// The minimum, so that live bytes can be told from truncated ones.
+/// With fewer segments, truncation is too coarse to control the live bytes.
 const SEGMENTS_MIN: u64 = 8;
-/// A window may be as large as a segment: it bounds a batch, and a segment holds at least one.
+/// The window bounds a batch, and a batch must fit in a segment.
 const WINDOW_PART: u64 = SEGMENTS_MIN;
-/// Fewer live records cannot be divided into turns and parts.
+/// Fewer live records cannot be split into slices and parts.
 const RECORDS_MIN: u64 = 64;
-/// No benchmark should have to write more than this to one log.
+/// The most that a run may write to one log.
 const APPENDED_BYTES_MAX: u64 = 1 << 40;
-/// The bytes appended between two checks of the stop switch.
+/// The bytes appended between checks for a signal.
 const PIECE_BYTES: u64 = 16 << 20;
 
 impl Plan {
-    /// The number of records that the caller keeps.
     pub(crate) fn live_records(&self) -> u64 {
         self.live_bytes / self.size as u64
     }
 
-    /// The approximate number of records in a segment, which is also the interval of truncations.
+    /// The approximate number of records per segment, which is also the truncation interval.
     pub(crate) fn segment_records(&self) -> u64 {
         (self.segment_bytes / self.size as u64).max(1)
     }
@@ -47,12 +46,10 @@ impl Plan {
         (PIECE_BYTES / self.size as u64).max(1)
     }
 
-    /// The greatest age.
     pub(crate) fn oldest(&self) -> u64 {
         self.ages.last().copied().unwrap_or(1)
     }
 
-    /// A plan for records of `size` bytes.
     pub(crate) fn new(args: &BenchArgs, size: usize) -> Result<Plan, Failure> {
         let live_bytes = args.bytes.unwrap_or(LIVE_BYTES);
         let segment_bytes = args.engine.segment_bytes().unwrap_or(live_bytes / SEGMENTS);

@@ -1,9 +1,9 @@
-//! The process that owns an aged log: it handles requests of its parent, one per line.
+//! The child process that owns an aged log. It serves its parent's requests, one per line.
 //!
-//! 1. One thread appends records with a window outstanding, and truncates the log after each
-//!    segment. Both are part of the append time.
-//! 2. It holds a window of tickets and a few numbers, however much it appends.
-//! 3. It closes the log and ends when its standard input ends.
+//! 1. One thread appends with a window of records outstanding, and truncates after each segment.
+//!    Truncation counts as append time.
+//! 2. The process's own memory use is constant: one window of tickets and a few counters.
+//! 3. At the end of standard input, it closes the log and exits.
 
 use std::collections::VecDeque;
 use std::io::{BufRead, BufReader, Write};
@@ -26,14 +26,14 @@ use crate::lab::process::{descriptors, resident_kib};
 use crate::output::exit::Failure;
 use crate::output::stdio::{stdin, stdout};
 
-/// After a truncation, fewer than this many times the kept records remain: the excess is part of
+/// A truncation must leave at most this multiple of the requested records. The excess is part of
 /// one segment, and a quarter of the live records spans at least two.
 const KEPT_MAX: u64 = 2;
 
 /// Runs `ringwal bench --life DIR`.
 pub(crate) fn run(args: &BenchArgs, dir: &Path) -> Result<ExitCode, Failure> {
     let mut aged_log = None;
-    // Unbuffered: a buffer would hold back answers.
+    // Unbuffered, because the parent waits for each answer.
     let mut output = stdout();
     for line in BufReader::new(stdin()).lines() {
         let answered = line.map_err(Failure::Input).and_then(|line| {
@@ -76,7 +76,7 @@ fn handle(
     }
 }
 
-/// A log and what its caller knows about it.
+/// A log and the state of its workload.
 struct AgedLog {
     builder: Builder,
     dir: PathBuf,
@@ -84,9 +84,9 @@ struct AgedLog {
     plan: Plan,
     log: Log,
     content: Content,
-    /// The number of appended records, which is the number of the last one.
+    /// The number of records appended, which is also the last sequence number.
     appended: u64,
-    /// The record number at which the log is truncated next.
+    /// The sequence number that triggers the next truncation.
     truncate_at: u64,
 }
 
@@ -142,7 +142,7 @@ impl AgedLog {
         Ok(())
     }
 
-    /// The live records: from the first not truncated to the last.
+    /// The sequence numbers of the live records.
     fn live(&self) -> RangeInclusive<u64> {
         self.log.first_seq().get()..=self.appended
     }
@@ -159,7 +159,7 @@ impl AgedLog {
         })
     }
 
-    /// Closes the log, reopens it with a cold cache, as far as the system allows, and compares it.
+    /// Closes the log, reopens it with as cold a cache as the system allows, and verifies it.
     fn reopen(&mut self, cache_drop: CacheDrop) -> Result<Opened, Failure> {
         let live = self.live();
         self.log.close()?;
@@ -262,7 +262,7 @@ mod tests {
 
     #[test]
     fn more_than_the_caller_keeps_is_noticed() {
-        // All of it is in the active segment, however small the batches are.
+        // Everything fits in the active segment, however small the batches are.
         let (_parent, mut aged_log) = with_segments(16 << 20);
         aged_log.append(512).unwrap();
         let failure = aged_log.keep(64).unwrap_err();

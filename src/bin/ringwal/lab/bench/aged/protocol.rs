@@ -1,4 +1,4 @@
-//! The protocol between a parent and the process that owns a log: lines of words.
+//! The line protocol between `bench` and the child process that owns an aged log.
 //!
 //! | request | answer, in this order |
 //! |---|---|
@@ -17,18 +17,17 @@ use std::str::FromStr;
 
 use crate::output::exit::Failure;
 
-/// A request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Request {
-    /// Create a log for records of this size, with the noise of this run.
+    /// Create a log for records of `size` bytes, with content seeded by `run`.
     Begin { run: u64, size: usize },
-    /// Append this many records, truncating on the way.
+    /// Append this many records, with periodic truncation.
     Append(u64),
     /// Report the resource usage of the process.
     Usage,
     /// Truncate to this many records.
     Keep(u64),
-    /// Close the log, reopen it and compare all records.
+    /// Close the log, reopen it and verify all records.
     Reopen,
 }
 
@@ -82,7 +81,7 @@ pub(crate) struct Usage {
 /// The cost of opening with a cold cache.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub(crate) struct Opened {
-    /// Live records, all of them compared.
+    /// Live records, all verified.
     pub(crate) records: u64,
     /// The size of all segments.
     pub(crate) file_bytes: u64,
@@ -171,12 +170,11 @@ impl<T: fmt::Display> fmt::Display for Known<T> {
     }
 }
 
-/// The answer as one line.
+/// Encodes an answer as one line.
 pub(crate) fn answer(result: Result<String, &Failure>) -> String {
     match result {
         Ok(answer) => format!("ok {answer}"),
         Err(failure) => {
-            // Keep the message on one line.
             let message = failure.to_string().replace('\n', " ");
             format!("failed {} {} {message}", failure.code(), failure.is_evidence())
         }

@@ -1,13 +1,13 @@
 //! The results of aged logs, round by round, and their ratios.
 //!
-//! A ratio is computed within a round, from interleaved measurements, before the median over rounds
-//! is taken: a drift during the run affects both sides.
+//! Ratios are computed within a round, from interleaved measurements, and the median is taken
+//! afterwards. Drift during the run then affects both sides equally.
 
 use crate::lab::bench::aged::plan::Plan;
 use crate::lab::bench::aged::protocol::{Appended, Opened, Usage};
 use crate::lab::measure::sample::median;
 
-/// A log in one round: the old one, or the young one beside it.
+/// The measurements of the old or the young log in one round.
 #[derive(Clone, Debug)]
 pub(crate) struct Aged {
     pub(crate) appends: Vec<Appended>,
@@ -48,7 +48,6 @@ pub(crate) struct AgedResult {
     pub(crate) rows: Vec<AgedRow>,
 }
 
-/// A figure of a log.
 pub(crate) type AgedFigure = fn(&Aged) -> Option<f64>;
 
 /// All figures, with their names in JSON.
@@ -74,7 +73,7 @@ pub(crate) const AGED_RATIOS: [(AgedRatio, &str, &str); 3] = [
     ),
 ];
 
-/// A time of opening.
+/// One of the timings of an open.
 pub(crate) type OpenFigure = fn(&Opened) -> f64;
 
 /// All times, with their names in JSON and in the table.
@@ -85,7 +84,7 @@ pub(crate) const OPEN_FIGURES: [(OpenFigure, &str, &str); 4] = [
     (|it| it.last, "last_record_seconds", "last-s"),
 ];
 
-/// A ratio of opening times where a given share of the records was live.
+/// A ratio of open times, for a given share of live records.
 pub(crate) type OpenRatio = fn(&AgedRound, u64, OpenFigure) -> Option<f64>;
 
 /// The times that are compared per live record, with their names in the table.
@@ -93,8 +92,7 @@ pub(crate) const OPEN_RATIOS: [(OpenFigure, &str); 2] =
     [(|it| it.opened, "open"), (|it| it.recovered, "recovery")];
 
 impl Aged {
-    /// The median over the turns, so that one turn with a busy disk or neighbour does not determine
-    /// the cost of appending.
+    /// The median over time slices, so that one disturbed slice does not skew the result.
     fn median(&self, figure: impl Fn(&Appended) -> Option<f64>) -> Option<f64> {
         median(self.appends.iter().map(|turn| figure(turn).filter(|_| turn.records > 0)))
     }
@@ -108,7 +106,7 @@ impl Aged {
     }
 }
 
-/// The median of a time over the turns of a round.
+/// The median of a timing over the opens of a round.
 pub(crate) fn open_time(openings: &[Opened], figure: OpenFigure) -> Option<f64> {
     median(openings.iter().map(|opened| Some(figure(opened))))
 }
@@ -129,7 +127,7 @@ impl AgedRound {
         ratio(figure(&self.old), figure(&self.young))
     }
 
-    /// The openings of the old log with this share of its records live.
+    /// The opens of the old log with `1/share` of its records live.
     pub(crate) fn openings(&self, share: u64) -> &[Opened] {
         if share == 1 {
             return &self.old.openings;
@@ -143,8 +141,8 @@ impl AgedRound {
         ratio(per_record(self.openings(share), figure), per_record(&self.young.openings, figure))
     }
 
-    /// The time per live record as a multiple of that with the fewest live records: more than 1
-    /// means that opening grows faster than the live records.
+    /// The time per live record, relative to the smallest part. A value above 1 means that open
+    /// time grows faster than the number of live records.
     pub(crate) fn part_ratio(&self, share: u64, figure: OpenFigure) -> Option<f64> {
         let least = self.parts.last().filter(|part| part.share != share)?;
         ratio(per_record(self.openings(share), figure), per_record(&least.openings, figure))
@@ -156,13 +154,13 @@ impl AgedRow {
         median(self.rounds.iter().map(figure))
     }
 
-    /// The shares of live records at the openings of the old log: all, and parts.
+    /// The divisors of the live records at which the old log was opened, starting with 1.
     pub(crate) fn shares(&self) -> Vec<u64> {
         let parts = self.rounds.first().map_or(&[][..], |round| &round.parts);
         std::iter::once(1).chain(parts.iter().map(|part| part.share)).collect()
     }
 
-    /// The number of compared records, over both logs, all openings and all rounds.
+    /// The number of verified records, over both logs, all opens and all rounds.
     pub(crate) fn compared(&self) -> u64 {
         let rounds = self.rounds.iter();
         let openings = rounds.flat_map(|AgedRound { old, young, parts }| {

@@ -1,7 +1,7 @@
-//! `ringwal bench --compare`: two runs side by side, and which of their differences are noise.
+//! `ringwal bench --compare`: compares two runs, and separates real differences from noise.
 //!
-//! A difference counts if no round of the one run lies among those of the other. With few rounds
-//! that happens to equal runs as well, so the report says how often to expect it.
+//! A difference is significant if the rounds of the two runs do not overlap. With few rounds that
+//! also happens by chance, so the report states the expected number of false positives.
 
 mod runs;
 
@@ -24,7 +24,7 @@ use crate::output::stdio::print;
 
 use runs::{Difference, Run, Verdict, differences};
 
-/// What is compared: the list, the field, its name, how it is written, and whether more is better.
+/// The compared metrics: JSON list, JSON field, title, formatter, and whether higher is better.
 const FIGURES: [Compared; 4] = [
     ("cases", "acked_per_second", "Appends a second", count, true),
     ("cases", "ratio_to_floor", "Appends for each raw flush", |it| format!("{it:.2}"), true),
@@ -34,7 +34,6 @@ const FIGURES: [Compared; 4] = [
 
 type Compared = (&'static str, &'static str, &'static str, fn(f64) -> String, bool);
 
-/// Two runs, figure by figure.
 struct Comparison {
     runs: [Run; 2],
     figures: Vec<(Compared, Vec<Difference>)>,
@@ -68,7 +67,7 @@ fn word(verdict: Verdict) -> &'static str {
     }
 }
 
-/// How many of the differences are real, in a sentence.
+/// Summarizes the significant differences in one sentence.
 fn finding(name: &str, found: &[Difference]) -> String {
     let count = |verdict| found.iter().filter(|it| it.verdict() == verdict).count();
     let all = found.len();
@@ -86,7 +85,7 @@ fn finding(name: &str, found: &[Difference]) -> String {
     format!("{name}: {differs}")
 }
 
-/// How many differences to expect between equal runs.
+/// States the expected number of false positives.
 fn by_chance(found: &[Difference]) -> String {
     let count: f64 = found.iter().map(Difference::chance).sum();
     format!("Between two equal runs, {count:.2} of {} cases would differ by chance.", found.len())

@@ -1,4 +1,4 @@
-//! Two runs, read from the files that `--json` wrote, and what differs between them.
+//! Reads the files of `bench --json`, and computes the differences between two of them.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -9,23 +9,21 @@ use crate::lab::bench::report::results::{OUTGROWN, UNEXPLAINED};
 use crate::lab::measure::sample::median;
 use crate::output::exit::Failure;
 
-/// A run.
 pub(crate) struct Run {
     pub(crate) path: PathBuf,
     pub(crate) json: Value,
 }
 
-/// A figure in both runs.
+/// One metric of one case, in both runs.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) struct Difference {
-    /// What was measured, in words.
+    /// The name of the case.
     pub(crate) what: String,
-    /// By round.
+    /// One value per round.
     pub(crate) first: Vec<f64>,
     pub(crate) second: Vec<f64>,
 }
 
-/// What a difference amounts to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Verdict {
     /// Every round of the second run is above every round of the first.
@@ -34,12 +32,11 @@ pub(crate) enum Verdict {
     Lower,
     /// The rounds of the runs overlap.
     Noise,
-    /// A single round says nothing about noise.
+    /// A run has a single round, so its noise is unknown.
     Unknown,
 }
 
 impl Run {
-    /// Reads a run.
     pub(crate) fn read(path: &Path) -> Result<Run, Failure> {
         let text = fs::read(path).map_err(|error| Failure::Raw(path.to_path_buf(), error))?;
         let json: Value = serde_json::from_slice(&text).unwrap_or_default();
@@ -74,7 +71,7 @@ impl Run {
     fn figures(&self, list: &str, field: &str) -> Vec<(String, Vec<f64>)> {
         let figures = self.entries(list).map(|entry| {
             let rounds = entry["rounds"].as_array().into_iter().flatten();
-            // A round that acknowledged nothing has no ratio to another.
+            // A round without acknowledgements would make the ratios infinite.
             let values = rounds.filter_map(|round| round[field].as_f64()).filter(|it| *it > 0.0);
             (if list == "cases" { case_name(entry) } else { floor_name(entry) }, values.collect())
         });
@@ -82,7 +79,7 @@ impl Run {
     }
 }
 
-/// A field of all entries of a list that both runs have.
+/// Pairs the values of `field` for the entries of `list` that both runs have.
 pub(crate) fn differences(
     (first, second): (&Run, &Run),
     list: &str,
@@ -123,8 +120,8 @@ impl Difference {
         (of(&self.first), of(&self.second))
     }
 
-    /// The second run as a multiple of the first: the least, that of the medians, and the greatest
-    /// that two rounds give.
+    /// The ratio of the second run to the first: the minimum over all pairs of rounds, the ratio of
+    /// the medians, and the maximum.
     pub(crate) fn ratios(&self) -> [f64; 3] {
         let least = |values: &[f64]| values.iter().copied().fold(f64::INFINITY, f64::min);
         let most = |values: &[f64]| values.iter().copied().fold(0.0, f64::max);
@@ -145,8 +142,8 @@ impl Difference {
         }
     }
 
-    /// How likely the rounds of two equal runs do not overlap either, by chance: of all orders of
-    /// the rounds, two separate the runs.
+    /// The probability that two equivalent runs show a difference. Of all orderings of their
+    /// rounds, exactly two have no overlap.
     pub(crate) fn chance(&self) -> f64 {
         let (first, second) = (self.first.len(), self.second.len());
         let orders: f64 = (1..=first).map(|n| (second + n) as f64 / n as f64).product();

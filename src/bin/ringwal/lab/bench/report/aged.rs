@@ -11,7 +11,7 @@ use crate::lab::bench::aged::results::{
 };
 use crate::lab::report::rows::{number, range, write_rows};
 
-/// Writes the tables: the cost and resources of appending, and the time to open the logs.
+/// Writes two tables: append cost and resource usage, then open times.
 pub(crate) fn write_ages(f: &mut fmt::Formatter<'_>, results: &[AgedResult]) -> fmt::Result {
     let rows = || results.iter().flat_map(|it| it.rows.iter().map(move |row| (it, row)));
     let of_ratio = |name: &str| [format!("x-{name}"), format!("{name}-range")];

@@ -14,7 +14,6 @@ use crate::lab::measure::case::Mode;
 use crate::lab::measure::sample::{Counts, Figure, Sample, Tick};
 use crate::lab::process::command_line;
 
-/// The whole report.
 pub(crate) fn to_json(args: &BenchArgs, place: &Place<'_>, results: &Results) -> Value {
     let device = place.device;
     let left_out = results.left_out.iter();
@@ -174,12 +173,12 @@ fn sample(sample: &Sample) -> Map<String, Value> {
     object
 }
 
-/// A measured value to six digits; the others would only fill files.
+/// Rounds to six significant digits, to keep the files small.
 fn rounded(value: f64) -> f64 {
     format!("{value:.5e}").parse().unwrap_or(value)
 }
 
-/// The measured milliseconds so far, and the records, batches and rotations in them.
+/// Cumulative measured milliseconds, records, batches and rotations.
 fn tick(tick: &Tick) -> Value {
     let Counts { records, batches, rotations, .. } = tick.counts;
     json!([tick.at.as_millis() as u64, records, batches, rotations])

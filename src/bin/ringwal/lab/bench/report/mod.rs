@@ -1,4 +1,4 @@
-//! Reports of the measurements: tables for people, JSON for programs.
+//! The reports of `bench`: terminal tables, JSON and the HTML page.
 
 pub(crate) mod aged;
 pub(crate) mod json;

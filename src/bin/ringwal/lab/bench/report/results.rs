@@ -1,7 +1,7 @@
 //! The results of a run: every case and baseline, round by round, and their ratios.
 //!
-//! A ratio is computed within a round, from measurements that took turns, before the median over
-//! rounds is taken: a drift during the run affects both sides.
+//! Ratios are computed within a round, from interleaved measurements, and the median is taken
+//! afterwards. Drift during the run then affects both sides equally.
 
 use ringwal::{Backend, Metrics};
 
@@ -16,15 +16,15 @@ use crate::lab::measure::sample::{Figure, Sample, median};
 /// The warning for a case that wrote more than was prepared.
 pub(crate) const OUTGROWN: &str = "more was written than had been prepared, so a log grew while it \
     was measured. --prepare gives it more room.";
-/// The warning for a rate that the flushes of the device cannot explain.
+/// The warning for a throughput that the device's flush count cannot explain.
 pub(crate) const UNEXPLAINED: &str = "more was acknowledged than the flushes of the device can \
     have made durable. Do not believe those rates: something below does not flush.";
 
-/// Where a run has measured, and how.
+/// The environment of a run.
 pub(crate) struct Place<'a> {
     pub(crate) device: &'a Device,
     pub(crate) filesystem: &'a str,
-    /// Why the raw limits do not use direct I/O.
+    /// Why the raw baselines do not use direct I/O.
     pub(crate) not_direct: Option<&'a str>,
     pub(crate) cache_drop: CacheDrop,
 }
@@ -38,38 +38,38 @@ pub(crate) struct CaseResult {
 /// One measurement of a case.
 pub(crate) struct CaseRound {
     pub(crate) sample: Sample,
-    /// Records compared after the log was reopened.
+    /// Records verified after the log was reopened.
     pub(crate) compared: u64,
     /// The backend, and why it was chosen.
     pub(crate) backend: Backend,
     /// The log's metrics, including the warm-up.
     pub(crate) metrics: Metrics,
-    /// The rate as a multiple of one write and sync at a time.
+    /// Throughput relative to one write and sync per record.
     pub(crate) to_baseline: Option<f64>,
-    /// The rate as a multiple of the batch bound.
+    /// Throughput relative to one write and sync for all outstanding records.
     pub(crate) to_batch_bound: Option<f64>,
-    /// The rate as a multiple of the log by hand.
+    /// Throughput relative to the baseline WAL.
     pub(crate) to_hand: Option<f64>,
-    /// The rate of a log that grows as a multiple of the same log prepared.
+    /// Throughput of a growing log relative to the same log with prepared segments.
     pub(crate) to_prepared: Option<f64>,
-    /// The rate as a multiple of the same log on the std backend.
+    /// Throughput relative to the same log on the std backend.
     pub(crate) to_std: Option<f64>,
-    /// The time of the first append to a log that grows, in writes and syncs.
+    /// Latency of the first append to a growing log, in units of one raw write and sync.
     pub(crate) first_append_flushes: Option<f64>,
-    /// Whether the device flushes cannot explain the rate, where that can be judged.
+    /// Whether the device flushed too rarely for this throughput. `None` if it cannot be judged.
     pub(crate) unexplained: Option<bool>,
     /// The log, or one that it is compared with, wrote more than was prepared.
     pub(crate) is_outgrown: bool,
-    /// The log by hand, under the same load.
+    /// The baseline WAL under the same load.
     pub(crate) by_hand: Option<HandRound>,
     /// The same log on the std backend.
     pub(crate) on_std: Option<Sample>,
 }
 
-/// One measurement of the log by hand.
+/// One measurement of the baseline WAL.
 pub(crate) struct HandRound {
     pub(crate) sample: Sample,
-    /// Records compared after the file was read back.
+    /// Records verified when the file was read back.
     pub(crate) compared: u64,
     pub(crate) unexplained: Option<bool>,
 }
@@ -89,7 +89,7 @@ pub(crate) const RATIOS: [(Ratio, &str); 8] = [
     (|round| round.first_append_flushes, "first_append_in_flushes"),
 ];
 
-/// How the log by hand is made that a mode is compared with.
+/// The design of the baseline WAL for a mode, as named in the table and in JSON.
 pub(crate) fn by_hand_way(mode: Mode) -> &'static str {
     match mode {
         Mode::Blocking | Mode::Batch => "group-commit",
@@ -105,12 +105,11 @@ pub(crate) struct BaselineResult {
 
 /// The recoveries of a log, round by round.
 pub(crate) struct RecoveryResult {
-    /// The size of a record.
+    /// The record size.
     pub(crate) size: usize,
     pub(crate) rounds: Vec<Recovered>,
 }
 
-/// All results.
 #[derive(Default)]
 pub(crate) struct Results {
     pub(crate) cases: Vec<CaseResult>,
@@ -126,12 +125,12 @@ impl CaseResult {
         median(self.rounds.iter().map(|round| round.sample.figure(figure)))
     }
 
-    /// The median over the rounds of one of their ratios.
+    /// The median of a per-round ratio.
     pub(crate) fn ratio(&self, ratio: Ratio) -> Option<f64> {
         median(self.rounds.iter().map(ratio))
     }
 
-    /// A figure of the log by hand.
+    /// The median of a metric of the baseline WAL.
     pub(crate) fn hand_median(&self, figure: Figure) -> Option<f64> {
         let of = |round: &CaseRound| round.by_hand.as_ref()?.sample.figure(figure);
         median(self.rounds.iter().map(of))
@@ -168,13 +167,13 @@ impl CaseResult {
 }
 
 impl CaseRound {
-    /// The 99th percentile of the waits as a multiple of that of the log by hand.
+    /// The p99 latency relative to the baseline WAL.
     pub(crate) fn to_hand_p99(&self) -> Option<f64> {
         let by_hand = self.by_hand.as_ref()?.sample.figure(Figure::P99)?;
         (by_hand > 0.0).then_some(self.sample.figure(Figure::P99)? / by_hand)
     }
 
-    /// The rate on the std backend as a multiple of the log by hand.
+    /// Throughput on the std backend relative to the baseline WAL.
     pub(crate) fn std_to_hand(&self) -> Option<f64> {
         let by_hand = self.by_hand.as_ref()?.sample.figure(Figure::PerSecond)?;
         let on_std = self.on_std.as_ref()?.figure(Figure::PerSecond)?;
@@ -228,7 +227,7 @@ impl Results {
         self.baselines.iter().find(|it| it.baseline == baseline)
     }
 
-    /// Whether the baseline was measured in the round (from 0).
+    /// Whether the baseline was already measured in `round`, counted from 0.
     pub(crate) fn has_baseline(&self, baseline: &Baseline, round: usize) -> bool {
         self.baseline(*baseline).is_some_and(|it| round < it.rounds.len())
     }

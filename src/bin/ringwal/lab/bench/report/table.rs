@@ -1,7 +1,7 @@
-//! The results as tables for people, with notes.
+//! The terminal tables of `bench`.
 //!
-//! Columns are separated by spaces, no cell contains one, and `-` is an unavailable figure:
-//! `scripts/bench-gate.sh` finds columns by the names in the heading.
+//! Columns are separated by spaces, no cell contains a space, and `-` marks an unavailable value.
+//! Scripts in `scripts/` read the `--wide` tables and find columns by heading.
 
 use std::fmt;
 
@@ -56,7 +56,7 @@ impl fmt::Display for Table<'_> {
     }
 }
 
-/// The flush counter of the device, and its meaning.
+/// Describes the device's flush counter.
 pub(super) struct Flushes<'a>(pub(super) &'a Device);
 
 impl fmt::Display for Flushes<'_> {
@@ -120,7 +120,7 @@ fn case_row(result: &CaseResult) -> Named {
     ]
 }
 
-/// The log by hand, under the load of a case.
+/// The row of the baseline WAL for a case.
 fn hand_row(result: &CaseResult) -> Named {
     let case = &result.case;
     let median = |figure, digits| number(result.hand_median(figure), digits);

@@ -13,21 +13,20 @@ use crate::lab::measure::setting::check_stop;
 use crate::output::exit::Failure;
 use crate::util::signal::Stop;
 
-/// The size of one piece where bandwidth is measured.
+/// The I/O size of the bandwidth measurements.
 pub(crate) const PIECE_BYTES: usize = 1 << 20;
 /// The number of concurrent reads.
 pub(crate) const READERS: usize = 8;
 
-/// An open file.
 #[derive(Debug)]
 pub(crate) struct RawFile {
     pub(crate) file: File,
     pub(crate) path: PathBuf,
-    /// Its length; that of a growing file at most.
+    /// The file's length, or the maximum length if it grows.
     pub(crate) bytes: u64,
     /// Whether each write extends it.
     pub(crate) grows: bool,
-    /// Where writes that wrap around go on.
+    /// The offset of the next write, for writes that wrap around.
     pub(crate) next: AtomicU64,
 }
 
@@ -75,8 +74,8 @@ impl RawFile {
         }
     }
 
-    /// What the offset and length of a direct write must be a multiple of, found by trying with a
-    /// new file that is removed again; or why there are no direct writes.
+    /// Finds the alignment of direct writes by trying them on a temporary file at `path`. The error
+    /// says why direct writes are unavailable.
     pub(crate) fn direct_unit(path: &Path) -> Result<usize, String> {
         const UNIT_MAX: usize = 64 << 10;
         let tried = || -> io::Result<Option<usize>> {
@@ -93,7 +92,7 @@ impl RawFile {
             Ok(None)
         };
         let unit = tried();
-        // The directory that it is in goes as well.
+        // If this fails, the file is removed with the scratch directory.
         let _removed = std::fs::remove_file(path);
         match unit {
             Ok(Some(unit)) => Ok(unit),

@@ -1,5 +1,4 @@
-//! Baselines: the raw limits of the file system, with which a log is compared, and the log that one
-//! would write by hand.
+//! The baselines that a log is compared with: raw file I/O, and a simple WAL.
 
 pub(crate) mod files;
 pub(crate) mod raw;

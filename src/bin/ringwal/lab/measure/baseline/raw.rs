@@ -1,11 +1,9 @@
-//! Baselines of plain files: what the file system does for a program that only writes or reads a
-//! file.
+//! Raw baselines: blocking writes and reads on plain files.
 //!
-//! 1. The files were filled with zeros and synced before, so every measured write overwrites a
-//!    written block and allocates nothing. Writes wrap around in the file, except for bandwidths: a
-//!    burst of gigabytes would slow down the next measurement. Growing files are the opposite: each
-//!    write extends them.
-//! 2. The data is noise. Direct writes start at a block boundary and are padded to blocks.
+//! 1. Prepared files are zero-filled and synced first, so measured writes allocate nothing. Writes
+//!    wrap around, except in the bandwidth test, where a burst of gigabytes would slow the next
+//!    measurement. In a growing file, every write extends the file.
+//! 2. The data is incompressible. Direct writes are aligned and padded to blocks.
 //! 3. An unavailable baseline is left out with a reason, never estimated.
 
 use std::path::Path;
@@ -34,10 +32,9 @@ pub(crate) enum Baseline {
     Dsync { depth: usize, size: usize },
     /// Direct writes of a record, each linked to an fdatasync, with this many in flight.
     Linked { depth: usize, size: usize },
-    /// Direct writes of large pieces, one at a time, over the file once, and an fdatasync at the
-    /// end.
+    /// One pass of large direct writes, one at a time, and a final fdatasync.
     SequentialWrite,
-    /// Direct reads of large pieces by several threads, over the file once.
+    /// One pass of large direct reads by several threads.
     SequentialRead,
 }
 
@@ -81,8 +78,8 @@ impl Baseline {
 const FILE_BYTES_MIN: u64 = 64 << 20;
 const BUFFERED_BYTES_MIN: u64 = 16 << 20;
 
-/// Longer writes come from huge pages, as the log's large batches do. Otherwise the log could be
-/// faster than its limit.
+/// Larger writes use huge pages, as the log's large batches do. Otherwise the log could beat the
+/// baseline that is meant as its upper bound.
 const SMALL_BYTES_MAX: usize = 64 << 10;
 
 /// The prepared files.
@@ -102,8 +99,8 @@ impl RawFiles {
         Ok(RawFiles::made(buffered, direct))
     }
 
-    /// Empty files in `dir`. Each measurement lets them grow from the start, up to `bytes`, and
-    /// ends there.
+    /// Creates empty files in `dir`. Each measurement starts at length 0, and ends at `bytes` at
+    /// the latest.
     pub(crate) fn growing(dir: &Path, bytes: u64) -> Result<RawFiles, Failure> {
         let buffered = RawFile::growing(dir.join("raw-buffered"), bytes)?;
         let direct = RawFile::growing(dir.join("raw-direct"), bytes)?;

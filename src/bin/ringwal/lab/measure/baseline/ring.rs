@@ -1,4 +1,5 @@
-//! Baselines with several durable writes in flight, through the ring of `ringwal::io`.
+//! Raw baselines that keep several durable writes in flight, using the io_uring queue of
+//! `ringwal::io`.
 //!
 //! There is one queue per strategy. Both live as long as the run, on the thread that created them.
 
@@ -145,7 +146,7 @@ impl Ring {
         })
     }
 
-    /// Whether a growing file has no room for another write.
+    /// Whether another write would exceed the size limit of a growing file.
     fn is_full(&self, len: usize) -> bool {
         self.grows && self.next + len as u64 > self.file_bytes
     }

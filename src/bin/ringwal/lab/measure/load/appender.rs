@@ -1,4 +1,4 @@
-//! The threads that append, and what each of them does in a turn.
+//! The appending threads, and their loop for each mode.
 
 use std::collections::VecDeque;
 use std::ops::RangeInclusive;
@@ -21,12 +21,12 @@ use crate::output::exit::Failure;
 /// such an append.
 const TIMED_EVERY: u64 = 16;
 
-/// A thread lists so many times before it moves them to its histogram. A histogram grows to more
-/// than 100 KiB, and the page faults of a thousand of them would be part of the measurement.
+/// A thread buffers this many latencies before it uses a histogram. A histogram grows beyond 100
+/// KiB, and the page faults of a thousand of them would distort the measurement.
 const TIMES_MAX: usize = 4096;
 
-/// Runs the threads of `case` while this one does `observe`, which ends the turns. Returns what
-/// they have noted of each subject, too.
+/// Runs the threads of `case` while this thread runs `observe`, which ends the measurement. Returns
+/// a tally for each subject, and the result of `observe`.
 pub(super) fn run_threads<T>(
     case: &Case,
     run: u64,
@@ -56,7 +56,7 @@ pub(super) fn run_threads<T>(
     })
 }
 
-/// The life of a thread. Returns its notes of each subject.
+/// The loop of one thread. Returns its statistics for each subject.
 fn follow_turns(
     case: &Case,
     (run, number): (u64, u32),
@@ -79,7 +79,7 @@ fn follow_turns(
     Ok(all)
 }
 
-/// A thread in the turn of a subject.
+/// A thread's state during one time slice.
 struct Appender<'a> {
     seat: &'a Seat<'a>,
     subject: usize,
@@ -89,7 +89,7 @@ struct Appender<'a> {
     notes: &'a mut Notes,
 }
 
-/// What a thread notes of a subject.
+/// One thread's statistics for one subject.
 struct Notes {
     acked: Acked,
     /// Records acknowledged during the measurement.
@@ -97,10 +97,10 @@ struct Notes {
     times: Times,
 }
 
-/// The times of a thread's appends.
+/// The append latencies of one thread.
 struct Times {
     histogram: Latencies,
-    /// What is not in the histogram yet.
+    /// Latencies that are not in the histogram yet.
     listed: Vec<Duration>,
 }
 
@@ -123,7 +123,7 @@ impl Times {
 }
 
 impl Appender<'_> {
-    /// Appends as the case says, until the turn is over.
+    /// Appends in the case's mode until the time slice ends.
     fn append_to(&mut self, target: &Target) -> Result<(), Failure> {
         match (target, self.case.mode) {
             (Target::Log(log, _), Mode::Async) => {
@@ -165,7 +165,7 @@ impl Appender<'_> {
         self.notes.acked.records()
     }
 
-    /// Appends a record and waits for it, again and again.
+    /// Appends one record at a time and waits for it.
     fn append_each(
         &mut self,
         append: impl Fn(&[u8]) -> Result<u64, Failure>,
@@ -218,7 +218,7 @@ impl Appender<'_> {
         }
     }
 
-    /// Appends a batch of a window of records and waits for it, again and again.
+    /// Appends one atomic batch of `window` records at a time and waits for it.
     fn append_batches<B>(
         &mut self,
         mut batch: B,
@@ -239,7 +239,7 @@ impl Appender<'_> {
         Ok(())
     }
 
-    /// Notes acknowledged records, the next ones of this thread.
+    /// Records the acknowledgement of this thread's next records.
     fn note(&mut self, seqs: RangeInclusive<u64>, since: Option<Instant>) {
         let before = self.appended();
         self.notes.acked.extend(seqs);

@@ -1,18 +1,18 @@
-//! Gives out the turns, and reads the counters around the measured part of each.
+//! Schedules the time slices, and reads the counters around the measured part of each.
 //!
 //! ```text
-//! subject   log                 │ by hand             │ raw limit      │ by hand ...
+//! subject   log                 │ baseline WAL        │ raw baseline   │ baseline WAL ...
 //!           follow settle ═════ │ follow settle ═════ │ rest ─── ═════ │
 //! ```
 //!
-//! The speed of a shared disk changes within a second. So what is compared takes short turns, in an
-//! order that is drawn anew for each lap, and a sample is the sum of its turns.
+//! The speed of a shared disk varies within a second. The subjects therefore run in short slices,
+//! in a new random order on each pass, and a sample is the sum of its slices.
 //!
-//! 1. Nothing is measured before all appenders have left the subject before, and this one has
-//!    written a few batches. The first time, that takes a whole warm-up. Threads that think
-//!    are not waited for.
-//! 2. The measured part begins and ends when a batch is acknowledged. So it has whole batches also
-//!    on a slow disk, and the end of a turn does not cut a stall short.
+//! 1. Measurement starts after all appenders have left the previous subject and the new one has
+//!    written a few batches. The first slice includes a full warm-up. The clock does not wait for
+//!    threads with think time.
+//! 2. Measurement starts and ends at the acknowledgement of a batch. It therefore covers whole
+//!    batches even on a slow disk, and the end of a slice never hides part of a stall.
 
 use std::time::{Duration, Instant};
 
@@ -25,24 +25,24 @@ use crate::lab::measure::setting::Setting;
 use crate::output::exit::Failure;
 use crate::util::random::splitmix64;
 
-/// Measures a raw limit for the duration of a setting, on this thread.
+/// Measures a raw baseline on this thread, for the duration in the setting.
 pub(crate) type Raw<'a> = Box<dyn Fn(&Setting<'_>) -> Result<Sample, Failure> + 'a>;
 
-/// A subject settles for one part in so many of a turn, and for so many batches.
+/// A subject settles for `1/SETTLE_PARTS` of a slice, and for `SETTLE_BATCHES` batches.
 const SETTLE_PARTS: u32 = 5;
 const SETTLE_BATCHES: u64 = 4;
 
-/// How often a measurement is looked at. A look takes microseconds.
+/// Timeline points per measurement. Taking one costs microseconds.
 const TICKS: u32 = 50;
 
-/// How often the clock looks whether what it waits for has happened.
+/// The polling interval of the clock.
 const POLL: Duration = Duration::from_micros(500);
 
-/// When it is dropped, all turns are over.
+/// Dropping the clock ends the measurement.
 pub(super) struct Clock<'a> {
     setting: &'a Setting<'a>,
     turns: &'a TimeSlices,
-    /// So many appenders are waited for at each turn.
+    /// The number of appenders to wait for at each switch.
     followers: usize,
     counts: &'a dyn Fn(usize) -> Counts,
     turn: usize,
@@ -50,7 +50,7 @@ pub(super) struct Clock<'a> {
 }
 
 impl<'a> Clock<'a> {
-    /// Begins with a rest, in which the appenders can be started.
+    /// Starts in the rest state, so that the caller can spawn the appenders.
     pub(super) fn new(
         setting: &'a Setting<'a>,
         turns: &'a TimeSlices,
@@ -60,9 +60,9 @@ impl<'a> Clock<'a> {
         Clock { setting, turns, followers, counts, turn: REST, held: Some(turns.hold()) }
     }
 
-    /// Measures so many `subjects` and then the `raw` limits, each for the duration of the setting.
-    /// What the appenders count is filled in later. If one of them fails, this ends early; the
-    /// appender itself returns the reason.
+    /// Measures the subjects and the `raw` baselines, each for the duration in the setting. The
+    /// caller adds the appenders' own counts to the samples. If an appender fails, this returns
+    /// early and the appender returns the error.
     pub(super) fn observe(
         mut self,
         subjects: usize,
@@ -150,8 +150,8 @@ impl<'a> Clock<'a> {
         raw(&Setting { duration: time, ..*self.setting })
     }
 
-    /// Begins a turn, and waits until the appenders have followed. Returns false if it is on
-    /// already.
+    /// Starts the slice of a subject and waits for the appenders to switch. Returns false if that
+    /// subject is already current.
     fn switch_to(&mut self, turn: usize) -> Result<bool, Failure> {
         if std::mem::replace(&mut self.turn, turn) == turn {
             return Ok(false);
@@ -171,7 +171,7 @@ impl<'a> Clock<'a> {
         self.poll(Duration::MAX, || self.turns.arrived() >= self.followers)
     }
 
-    /// Waits until a subject has written another batch, and an appender has heard from it.
+    /// Waits until the subject has written another batch and acknowledged an append.
     fn wait_for_batch(&self, subject: usize) -> Result<(), Failure> {
         let batches = (self.counts)(subject).batches;
         self.poll(Duration::MAX, || (self.counts)(subject).batches > batches)?;
@@ -179,12 +179,12 @@ impl<'a> Clock<'a> {
         self.poll(Duration::MAX, || self.turns.is_answered())
     }
 
-    /// Waits for `time`, and looks at each tick whether it `is_done` before.
+    /// Waits up to `time` for `is_done`, checking once per tick.
     fn wait(&self, time: Duration, is_done: impl Fn() -> bool) -> Result<(), Failure> {
         self.look_every(self.setting.duration / TICKS, time, is_done)
     }
 
-    /// The same, but it looks often.
+    /// Like `wait`, but checks every [`POLL`].
     fn poll(&self, time: Duration, is_done: impl Fn() -> bool) -> Result<(), Failure> {
         self.look_every(POLL, time, is_done)
     }
@@ -222,8 +222,8 @@ mod tests {
     use crate::options::engine::tests::parse;
     use crate::util::signal::Stop;
 
-    /// Runs the clock for two subjects and a raw limit, beside threads that `append` again and
-    /// again. It looks at the `batches` of both. Returns the samples.
+    /// Runs the clock for two subjects and a raw baseline, with threads that call `append` in a
+    /// loop. `batches` is the batch count of both subjects.
     fn observed(
         (duration, threads): (Duration, usize),
         batches: impl Fn() -> u64,
@@ -257,7 +257,7 @@ mod tests {
         })
     }
 
-    /// A count of batches that grows by one in so many looks.
+    /// A batch count that grows by one every `polls` calls.
     fn one_in(looks: u64) -> impl Fn() -> u64 {
         let so_far = AtomicU64::new(0);
         move || so_far.fetch_add(1, Ordering::Relaxed) / looks

@@ -1,20 +1,19 @@
-//! Measures logs beside each other: the same threads or tasks append to one after the other, in
-//! short turns. Then everything that each has acknowledged is compared with what it returns.
+//! Measures several logs under the same load. One set of threads or tasks appends to each log in
+//! short, interleaved time slices. Afterwards every acknowledged record is verified.
 //!
 //! | module | content |
 //! |---|---|
-//! | `subject` | a log or the log by hand: how it is opened, appended to and compared |
-//! | `prepare` | the wait for the segments of a prepared log |
-//! | `time_slices`, `clock` | whose turn it is; how long it lasts, and what is counted in it |
-//! | `appender`, `offered_load`, `tasks` | the threads, their pauses, and the tasks |
+//! | `subject` | opens and verifies a log or the baseline WAL |
+//! | `prepare` | waits for a log's segments |
+//! | `time_slices`, `clock` | the current subject; the length and counters of each slice |
+//! | `appender`, `offered_load`, `tasks` | the threads, their think times, and the tasks |
 //!
-//! 1. A record acknowledged in the measured part of a turn counts, whenever its append began. All
-//!    acknowledged records are compared.
-//! 2. Making a record costs a few bytes; its noise is made beforehand.
-//! 3. No thread ends before the counters were read for the last time.
-//! 4. Record 0 of thread 0 is appended alone. Then the log gets its segments before the threads
-//!    start, just as the baseline files have their blocks. If it grows, nothing is prepared:
-//!    neither for the log nor by hand.
+//! 1. A record counts if it is acknowledged in the measured part of a slice, whenever its append
+//!    began. Verification covers all acknowledged records.
+//! 2. Generating a record writes only a few bytes. Its noise is precomputed.
+//! 3. No thread exits before the last reading of the counters.
+//! 4. Record 0 of thread 0 is appended first, and the log prepares its segments before the threads
+//!    start. In a growing case, neither the log nor the baseline WAL is prepared.
 
 mod appender;
 mod clock;
@@ -41,9 +40,8 @@ use crate::output::exit::Failure;
 pub(crate) use clock::Raw;
 pub(crate) use subject::{Engine, Kind, LoadResult, Variant};
 
-/// Measures the `variants` under the load of `case`, and the `raw` limits in turns with them.
-/// Returns the results of both, in the same order. Their files are in `dir`, which is removed
-/// unless something fails.
+/// Measures the `variants` under the load of `case`, interleaved with the `raw` baselines. Returns
+/// the results of both in the given order. Creates `dir`, and removes it on success.
 pub(crate) fn measure(
     setting: &Setting<'_>,
     case: &Case,
@@ -54,12 +52,13 @@ pub(crate) fn measure(
     let open = |(number, &variant): (usize, _)| {
         Subject::open(setting, case, variant, (dir.join(number.to_string()), run))
     };
-    // Those that grow are last. Their first append is timed, so it comes before the others' zeros.
+    // Open the growing variants, which come last, first. Their first append is timed, and
+    // zero-filling the other variants would disturb it.
     let opened: Vec<_> = variants.iter().enumerate().rev().map(open).collect::<Result<_, _>>()?;
     let subjects: Arc<[Subject]> = opened.into_iter().rev().collect();
     let turns = Arc::new(TimeSlices::new());
     let counts = |subject: usize| subjects[subject].counts();
-    // A thread that thinks does not append, and may think for longer than a turn.
+    // A thread's pause can outlast a slice, so the clock does not wait for such threads.
     let followers = if case.think.is_zero() { case.threads } else { 0 };
     let clock = Clock::new(setting, &turns, followers, &counts);
     let observe = || clock.observe(subjects.len(), raw, run);

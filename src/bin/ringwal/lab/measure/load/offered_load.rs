@@ -5,8 +5,8 @@
 //! └──────── burst ───────┘ └─ random, exponential ─┘
 //! ```
 //!
-//! Think times are drawn independently, so many threads arrive at random, as independent clients
-//! do. A sleep takes longer than requested, by some 60 us on Linux.
+//! Think times are independent, so many threads arrive like independent clients. On Linux a sleep
+//! overshoots by about 60 us.
 
 use std::time::Duration;
 
@@ -34,12 +34,12 @@ impl OfferedLoad {
         self.appends += 1;
     }
 
-    /// Whether the thread must think before its next append.
+    /// Whether the thread must pause before its next append.
     pub(crate) fn is_due(&self) -> bool {
         self.appends >= self.burst && !self.think.is_zero()
     }
 
-    /// Sleeps for a think time if one is due. Everything appended should be acknowledged first.
+    /// Sleeps if a pause is due. The caller first waits for its outstanding appends.
     #[expect(clippy::disallowed_methods, reason = "the pause is the load; it waits for no event")]
     pub(crate) fn pause(&mut self) {
         if self.is_due() {
@@ -48,9 +48,9 @@ impl OfferedLoad {
         }
     }
 
-    /// A think time: exponentially distributed, capped at ten times the mean.
+    /// Draws a think time from an exponential distribution, capped at ten times the mean.
     fn draw(&mut self) -> Duration {
-        // A value from 1 to 2^53, of 2^53.
+        // Uniform in 1..=2^53.
         let parts = (splitmix64(&mut self.random) >> 11) + 1;
         let share = -(parts as f64 / (1_u64 << 53) as f64).ln();
         self.think.mul_f64(share.min(10.0))

@@ -1,18 +1,17 @@
-//! Prepares a new log before it is measured: its first record was appended, and now its segments
-//! are waited for. Then it is like a log in use, which recycles full segments.
+//! Waits for a new log to prepare its segments, so that it starts in the steady state of a log that
+//! recycles segments.
 //!
 //! ```text
 //! record 0 of thread 0 ─ active segment ─ spare ─ spare ─ ... │ threads start, warm up, ...
 //! ```
 //!
-//! The baselines write to files whose blocks were written before the measurement, so the log gets
-//! the same chance: as many segments as it is configured to hold. Further segments it must create
-//! while it is measured.
+//! The baselines overwrite preallocated blocks, so for fairness the log gets its configured number
+//! of segments. It must create any further ones during the measurement.
 //!
-//! 1. The first record is acknowledged and compared like all others, but not measured.
-//! 2. A refused spare is not waited for: the log itself reports a full disk.
+//! 1. The first record is verified like all others, but not measured.
+//! 2. The wait ends if a spare is refused. The log itself then reports the full disk.
 //!
-//! Threading: this runs on the main thread before any other starts.
+//! Threading: runs on the main thread, before the appenders start.
 
 use std::io;
 use std::path::Path;
@@ -28,9 +27,9 @@ const SEGMENT_WITHIN: Duration = Duration::from_secs(128);
 
 const LOOK_EVERY: Duration = Duration::from_millis(1);
 
-/// Waits until a new log in `dir`, which has its first record, has its segments.
+/// Waits until the log in `dir` has prepared its segments. It must have its first record.
 pub(crate) fn prepare(setting: &Setting<'_>, (log, dir): (&Log, &Path)) -> Result<(), Failure> {
-    // The first one and its spares.
+    // The active segment and the spares.
     let held = 1 + setting.prepared_segments().1 as u64;
     let (mut seen, mut since) = (0, Instant::now());
     loop {
@@ -41,7 +40,7 @@ pub(crate) fn prepare(setting: &Setting<'_>, (log, dir): (&Log, &Path)) -> Resul
         if metrics.spares_prepared > seen {
             (seen, since) = (metrics.spares_prepared, Instant::now());
         } else if since.elapsed() > SEGMENT_WITHIN {
-            // A failed log reports why.
+            // If the log has failed, `close` returns the cause.
             log.close()?;
             let what = format!(
                 "{}: the next one was not prepared within {} s; lower --segment-bytes",

@@ -1,4 +1,4 @@
-//! What is measured: a log or the log by hand. Opens it, and compares its records afterwards.
+//! The subject of a measurement, a log or the baseline WAL: opens it, and verifies it afterwards.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -19,7 +19,7 @@ use crate::lab::measure::sample::{Counts, Latencies, Sample};
 use crate::lab::measure::setting::Setting;
 use crate::output::exit::Failure;
 
-/// One of the logs that are measured beside each other.
+/// One of the logs in an interleaved measurement.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Variant {
     pub(crate) kind: Kind,
@@ -29,26 +29,26 @@ pub(crate) struct Variant {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Kind {
-    /// The log, as the engine's options say.
+    /// The log, with the given engine options.
     Log,
     /// The same on the std backend.
     OnStd,
-    /// The log by hand. Its file has as many bytes of zeros as the segments of the log.
+    /// The baseline WAL. Its file is zero-filled to the size of the log's prepared segments.
     ByHand,
 }
 
 /// One measurement of a variant.
 pub(crate) struct LoadResult {
     pub(crate) sample: Sample,
-    /// Records compared after the log was reopened: all that were acknowledged.
+    /// Records verified after reopening, which is every acknowledged record.
     pub(crate) compared: u64,
-    /// It wrote more than was prepared for it.
+    /// Whether the subject wrote more than was prepared.
     pub(crate) is_outgrown: bool,
-    /// The log by hand has none.
+    /// `None` for the baseline WAL.
     pub(crate) engine: Option<Engine>,
 }
 
-/// What a log says of itself.
+/// The log's own report.
 pub(crate) struct Engine {
     /// The backend, and why it was chosen.
     pub(crate) backend: Backend,
@@ -58,7 +58,7 @@ pub(crate) struct Engine {
     pub(crate) first_append: Duration,
 }
 
-/// A variant that is open.
+/// An open variant.
 pub(super) struct Subject {
     pub(super) target: Target,
     /// The sequence number of record 0 of thread 0, if that was appended before the threads start.
@@ -71,20 +71,20 @@ pub(super) struct Subject {
 
 /// What appenders call.
 pub(super) enum Target {
-    /// With the time of its first append.
+    /// The log, and the latency of its first append.
     Log(Log, Duration),
-    /// By hand, for threads that wait.
+    /// The baseline WAL for blocking threads.
     Group(Box<Group>, Arc<Written>),
-    /// By hand, for tickets and tasks.
+    /// The baseline WAL for tickets and tasks.
     Channel(Channel, Arc<Written>),
 }
 
-/// What the appenders have noted of a subject.
+/// The combined statistics of all appenders for one subject.
 pub(super) struct Tally {
-    /// Records acknowledged in the measured time, and their waits.
+    /// Records acknowledged during the measurement.
     pub(super) measured: u64,
     pub(super) latencies: Latencies,
-    /// All that was acknowledged to each appender.
+    /// The sequence numbers acknowledged to each appender.
     pub(super) acked: Vec<Acked>,
 }
 
@@ -119,7 +119,7 @@ impl Subject {
         Ok(Subject { target, first, variant, path, run, size: case.size })
     }
 
-    /// What it has written since it was opened.
+    /// The subject's write counters since it was opened.
     pub(super) fn counts(&self) -> Counts {
         match &self.target {
             Target::Log(log, _) => {
@@ -141,7 +141,7 @@ impl Subject {
         }
     }
 
-    /// Closes it, opens it again, and compares its records with what was acknowledged.
+    /// Closes and reopens the subject, and verifies its records against the acknowledgements.
     pub(super) fn finish(
         &self,
         setting: &Setting<'_>,

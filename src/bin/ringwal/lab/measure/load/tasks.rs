@@ -1,7 +1,7 @@
-//! The tokio tasks that append: each appends a record and awaits it, again and again.
+//! Appends from tokio tasks. Each task appends a record and awaits it, in a loop.
 //!
-//! What is noted of an append belongs to the worker that ran it. A histogram for each of thousands
-//! of tasks would take gigabytes, and a list for each would cost a cache miss for every record.
+//! Statistics are kept per worker thread. With thousands of tasks, per-task histograms would take
+//! gigabytes, and per-task lists would cost a cache miss per record.
 
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -18,11 +18,11 @@ use crate::lab::measure::records::content::Content;
 use crate::lab::measure::sample::Latencies;
 use crate::output::exit::Failure;
 
-/// What a worker notes of a subject, in cache lines of its own.
+/// One worker's statistics for one subject, aligned to avoid false sharing.
 #[repr(align(128))]
 struct Notes {
     latencies: Latencies,
-    /// The number of a task's record, the task, and the sequence number that was acknowledged.
+    /// The record's number within its task, the task, and the acknowledged sequence number.
     acked: Vec<(u64, usize, u64)>,
 }
 
@@ -34,16 +34,15 @@ thread_local! {
     };
 }
 
-/// What all tasks share.
 struct Shared {
     subjects: Arc<[Subject]>,
     turns: Arc<TimeSlices>,
-    /// For each subject, those of each worker.
+    /// Indexed by subject, then by worker.
     notes: Vec<Vec<Mutex<Notes>>>,
 }
 
-/// Runs the tasks of `case` while this thread does `observe`, which ends the turns. Returns what
-/// they have noted of each subject, too.
+/// Runs the tasks of `case` while this thread runs `observe`, which ends the measurement. Returns a
+/// tally for each subject, and the result of `observe`.
 pub(super) fn run_tasks<T>(
     case: &Case,
     run: u64,
@@ -105,7 +104,7 @@ fn start_runtime(workers: usize) -> Result<Runtime, Failure> {
     runtime.map_err(|error| Failure::Setup("thread for tasks", error))
 }
 
-/// Appends the records of a `task`, at least one in each turn.
+/// The loop of one task. It appends at least one record per time slice.
 async fn append_each(shared: &Shared, mut content: Content, task: usize) -> Result<(), Failure> {
     let seat = Seat(&shared.turns);
     let before = |subject: &Subject| u64::from(subject.first.is_some() && task == 0);
@@ -131,7 +130,7 @@ async fn append_each(shared: &Shared, mut content: Content, task: usize) -> Resu
                 appended[subject] = number + 1;
                 break;
             }
-            // An append that is acknowledged when it is queued need not let another task run.
+            // With queued durability an append may never be pending, so yield to other tasks.
             tokio::task::coop::consume_budget().await;
         }
     }

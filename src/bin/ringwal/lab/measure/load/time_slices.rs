@@ -1,37 +1,36 @@
-//! Time slices: which log all threads or tasks append to now. The [clock](super::clock) switches
-//! the log, and each appender follows once its last append is acknowledged.
+//! The shared state that selects the log to append to. The [clock](super::clock) switches the log,
+//! and each appender follows once its last append is acknowledged.
 
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use tokio::sync::{RwLock, RwLockWriteGuard};
 
-/// What the clock and the appenders share.
 #[derive(Debug)]
 pub(super) struct TimeSlices {
-    /// A subject or [`REST`], and the flags below.
+    /// The index of the current subject or [`REST`], combined with the flags below.
     state: AtomicUsize,
-    /// The appenders that have followed to this turn.
+    /// The number of appenders that have switched to the current slice.
     arrived: AtomicUsize,
-    /// The clock holds it during a rest. Threads and tasks can both wait for it.
+    /// The clock holds this lock during a rest. Both threads and tasks can wait on it.
     rest: RwLock<()>,
 }
 
-/// The turn in which nobody appends.
+/// The slice in which no appender runs.
 pub(super) const REST: usize = MEASURED - 1;
-/// What is acknowledged now counts.
+/// Acknowledgements count towards the measurement.
 const MEASURED: usize = 1 << 8;
-/// The clock waits for an acknowledgement, which clears this.
+/// The clock is waiting for an acknowledgement, which clears this flag.
 const ASKED: usize = 1 << 9;
 const OVER: usize = 1 << 10;
 
 /// The clock's side.
 impl TimeSlices {
-    /// Begins with a rest.
+    /// Starts in the rest state.
     pub(super) fn new() -> TimeSlices {
         TimeSlices { state: REST.into(), arrived: 0.into(), rest: RwLock::new(()) }
     }
 
-    /// Whoever comes to a rest waits until this is dropped.
+    /// Appenders that reach a rest block until the guard is dropped.
     pub(super) fn hold(&self) -> RwLockWriteGuard<'_, ()> {
         self.rest.blocking_write()
     }
@@ -53,7 +52,7 @@ impl TimeSlices {
         };
     }
 
-    /// Asks for an acknowledgement from now on.
+    /// Starts waiting for the next acknowledgement; see `is_answered`.
     pub(super) fn ask(&self) {
         self.state.fetch_or(ASKED, Ordering::Relaxed);
     }
@@ -71,12 +70,12 @@ impl TimeSlices {
     }
 }
 
-/// An appender's side. If one appender leaves, by a failure or a panic, all turns are over.
+/// An appender's handle. Dropping it, also on a failure or a panic, ends the measurement.
 #[derive(Debug)]
 pub(super) struct Seat<'a>(pub(super) &'a TimeSlices);
 
 impl Seat<'_> {
-    /// Follows to the next turn of a subject, after a rest if there is one. `None` at the end.
+    /// Switches to the current subject, blocking during a rest. Returns `None` at the end.
     pub(super) fn next(&self) -> Option<usize> {
         loop {
             match self.arrive()? {
@@ -86,7 +85,7 @@ impl Seat<'_> {
         }
     }
 
-    /// The same for a task.
+    /// The async version of `next`.
     pub(super) async fn next_async(&self) -> Option<usize> {
         loop {
             match self.arrive()? {
@@ -102,12 +101,12 @@ impl Seat<'_> {
         (state & OVER == 0).then_some(state & REST)
     }
 
-    /// Whether it is still the turn of `subject`.
+    /// Whether `subject` is still current.
     pub(super) fn is_on(&self, subject: usize) -> bool {
         self.0.state.load(Ordering::Relaxed) & (REST | OVER) == subject
     }
 
-    /// `subject` has acknowledged something. Returns whether that counts.
+    /// Reports an acknowledgement by `subject`. Returns whether it counts towards the measurement.
     pub(super) fn counts(&self, subject: usize) -> bool {
         let state = self.0.state.load(Ordering::Relaxed);
         if state & (REST | ASKED) == subject | ASKED {

@@ -1,10 +1,10 @@
 //! Drops files from the page cache, so that opening them is cold.
 //!
-//! 1. As root on Linux, the caches of the whole system are dropped, so every program reads from
-//!    disk again. `--drop-caches false` forbids this.
-//! 2. Otherwise the system is advised to drop the files (`posix_fadvise`). A file system that
-//!    ignores the advice makes all compared reads faster, unless they bypass the cache.
-//! 3. Neither drops data that is not on disk yet, so all files must be synced first.
+//! 1. As root on Linux, the caches of the whole system are dropped, which affects every program.
+//!    `--drop-caches false` prevents this.
+//! 2. Otherwise the files are dropped with `posix_fadvise`. If the file system ignores the advice,
+//!    all compared reads get faster, except direct ones.
+//! 3. Neither method drops dirty pages, so the files must be synced first.
 
 use std::fmt;
 use std::fs::File;
@@ -24,11 +24,11 @@ pub(crate) enum CacheDrop {
     Advised,
 }
 
-/// On `3`, the kernel drops pages, dentries and inodes.
+/// Writing `3` to this file drops pages, dentries and inodes.
 const DROP_CACHES: &str = "/proc/sys/vm/drop_caches";
 
 impl CacheDrop {
-    /// The best available and permitted way.
+    /// The most thorough method that is permitted.
     pub(crate) fn best(may_drop: bool) -> CacheDrop {
         match may_drop && open_drop_caches().is_ok() {
             true => CacheDrop::WholeSystem,

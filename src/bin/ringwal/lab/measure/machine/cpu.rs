@@ -1,4 +1,4 @@
-//! The CPU time of this process, and the busy loops that run beside a measurement.
+//! The CPU time of this process, and the busy loops of `--hogs`.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -8,23 +8,23 @@ use std::time::Duration;
 use crate::output::exit::Failure;
 use crate::util::system::CpuClock;
 
-/// The clocks of the busy loops that run.
+/// The CPU clocks of the running busy loops.
 static BUSY: Mutex<Vec<CpuClock>> = Mutex::new(Vec::new());
 
 fn busy() -> MutexGuard<'static, Vec<CpuClock>> {
     BUSY.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-/// The CPU time of the process, less that of the busy loops.
+/// The CPU time of the process, excluding the busy loops.
 ///
-/// It does not go through the threads in `/proc`. With a thousand of them that takes a good part of
-/// a measurement, and their time would count while their records do not.
+/// This reads clocks instead of summing the threads in `/proc`. With a thousand threads that scan
+/// takes much of a measurement, and would count CPU time for records that are not counted.
 pub(super) fn cpu_time() -> Option<Duration> {
     let busy: Duration = busy().iter().map(|clock| clock.read()).sum::<Option<_>>()?;
     Some(CpuClock::of_process()?.read()?.saturating_sub(busy))
 }
 
-/// Threads that keep processors busy until this is dropped. A process has one at a time.
+/// Threads that spin until this is dropped. A process has at most one such load at a time.
 #[derive(Debug)]
 pub(crate) struct BackgroundLoad {
     stop: Arc<AtomicBool>,

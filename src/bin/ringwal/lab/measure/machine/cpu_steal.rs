@@ -1,18 +1,17 @@
-//! The processor time that a run did not get: stolen time and throttling.
+//! CPU steal and cgroup throttling during a run.
 
 use std::fs;
 use std::path::{Path, PathBuf};
 
-/// How much of the processors a run did not get.
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
 pub(crate) struct CpuSteal {
-    /// The share of the time that other virtual machines took.
+    /// The share of CPU time that the hypervisor withheld.
     pub(crate) stolen_share: Option<f64>,
-    /// How often the quota of the container's processors was used up.
+    /// How often the cgroup exhausted its CPU quota.
     pub(crate) throttled: Option<u64>,
 }
 
-/// The counters of [`CpuSteal`] at a moment.
+/// A snapshot of the counters behind [`CpuSteal`].
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct StrainMark {
     ticks: Option<(u64, u64)>,
@@ -30,7 +29,6 @@ impl StrainMark {
         StrainMark { ticks, throttled }
     }
 
-    /// What has happened since.
     pub(crate) fn since(&self) -> CpuSteal {
         self.until(&StrainMark::now())
     }
@@ -49,12 +47,12 @@ impl StrainMark {
 /// The stolen ticks and all ticks in the first line of `/proc/stat`.
 fn stolen(stat: &str) -> Option<(u64, u64)> {
     let ticks = stat.lines().next()?.strip_prefix("cpu ")?.split_ascii_whitespace();
-    // The time of guests, from the ninth on, is part of the first two.
+    // Guest time, from the ninth field on, is already included in the first two.
     let ticks: Vec<u64> = ticks.take(8).map(str::parse).collect::<Result<_, _>>().ok()?;
     Some((*ticks.get(7)?, ticks.iter().sum()))
 }
 
-/// Where the processor time of the groups in `/proc/self/cgroup` may be told.
+/// The candidate `cpu.stat` files for the cgroups in `/proc/self/cgroup`.
 fn cpu_stats(groups: &str) -> Vec<PathBuf> {
     let mut paths = Vec::new();
     for line in groups.lines() {
@@ -65,7 +63,7 @@ fn cpu_stats(groups: &str) -> Vec<PathBuf> {
             paths.push(Path::new("/sys/fs/cgroup").join(group).join("cpu.stat"));
         } else if controllers.split(',').any(|name| name == "cpu") {
             let root = Path::new("/sys/fs/cgroup").join(controllers);
-            // In a container, its own group is mounted in the place of the root.
+            // A container has its own cgroup mounted as the root.
             paths.extend([root.join(group).join("cpu.stat"), root.join("cpu.stat")]);
         }
     }

@@ -1,4 +1,4 @@
-//! What the kernel tells about the disk below a directory.
+//! The kernel's description of the block device that holds a directory.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -9,24 +9,24 @@ use crate::lab::measure::machine::mount::Mount;
 /// A fact, or why it is not known.
 pub(crate) type Fact = Result<String, String>;
 
-/// A block device, as the kernel describes it. Nothing here was measured.
+/// A block device as reported by sysfs. None of these values is measured.
 #[derive(Clone, Debug)]
 pub(crate) struct Disk {
     pub(crate) name: Fact,
     pub(crate) model: Fact,
     pub(crate) bytes: Fact,
-    /// Whether the kernel takes it for a disk that rotates. Virtual disks say so of any.
+    /// Whether the kernel considers it rotational. Virtual disks often claim so regardless.
     pub(crate) rotates: Fact,
     pub(crate) scheduler: Fact,
     pub(crate) logical_block_bytes: Fact,
     pub(crate) physical_block_bytes: Fact,
     /// `write back` if the kernel has to flush a volatile cache, else `write through`.
     pub(crate) write_cache: Fact,
-    /// Whether it takes forced writes (FUA), which need no flush.
+    /// Whether it supports Force Unit Access (FUA) writes, which need no flush.
     pub(crate) forced_writes: Fact,
-    /// Whether it can make blocks read as zeros without writing them.
+    /// Whether it supports the write-zeroes command.
     pub(crate) zeros_by_command: Fact,
-    /// The devices that it is made of.
+    /// The underlying devices of a stacked device.
     pub(crate) made_of: Vec<String>,
 }
 
@@ -80,7 +80,7 @@ pub(crate) fn yes(is_so: bool) -> String {
     if is_so { "yes" } else { "no" }.to_owned()
 }
 
-/// The device that the table of mounts names: some file systems have a device number of their own.
+/// Finds the device by the mount's source, for file systems with an anonymous device number.
 fn by_source(dir: &Path) -> Option<(String, PathBuf)> {
     let source = Mount::of(dir).ok()?.source;
     let device = fs::canonicalize(source.starts_with("/dev/").then_some(source)?).ok()?;
@@ -92,13 +92,13 @@ fn by_source(dir: &Path) -> Option<(String, PathBuf)> {
     }
 }
 
-/// The kernel counts sectors of 512 bytes, whatever the disk has.
+/// The kernel counts 512-byte sectors, regardless of the device's block size.
 fn bytes_of(sectors: &str) -> Fact {
     let sectors: u64 = sectors.parse().map_err(|_| format!("{sectors:?} is no number"))?;
     Ok((sectors.saturating_mul(512)).to_string())
 }
 
-/// The one in brackets, as in `none [mq-deadline] kyber`.
+/// The active scheduler is in brackets, as in `none [mq-deadline] kyber`.
 fn chosen(all: &str) -> &str {
     let inside = all.split_once('[').and_then(|(_, rest)| rest.split_once(']'));
     inside.map_or(all, |(chosen, _)| chosen)

@@ -1,4 +1,4 @@
-//! The machine, the disk and the mount in a few lines. What is not known is said to be unknown.
+//! Describes the machine, the disk and the mount in one line each. Missing facts read `unknown`.
 
 use std::path::Path;
 
@@ -10,12 +10,11 @@ use crate::lab::report::quantity::Bytes;
 /// Facts with their labels.
 pub(crate) type Facts = Vec<(&'static str, String)>;
 
-/// What the kernel tells about the place of `dir`.
+/// Reads the facts for `dir`.
 pub(crate) fn of(dir: &Path) -> Facts {
     lines(&Host::read(), &Disk::below(dir), &Mount::of(dir))
 }
 
-/// The facts in a few lines.
 pub(crate) fn lines(host: &Host, disk: &Disk, mount: &Result<Mount, String>) -> Facts {
     let machine = format!(
         "{}, {} processors ({}), {} of memory, virtual: {}, container: {}",

@@ -1,21 +1,20 @@
-//! What the kernel tells about the machine.
+//! The kernel's description of the machine.
 
 use std::fs;
 use std::path::Path;
 
 use crate::lab::measure::machine::disk::{Fact, yes};
 
-/// A machine, as its kernel describes it. Nothing here was measured.
+/// A machine as reported by its kernel. None of these values is measured.
 #[derive(Clone, Debug)]
 pub(crate) struct Host {
     pub(crate) kernel: Fact,
     pub(crate) processors: Fact,
     pub(crate) processor: Fact,
     pub(crate) memory: Fact,
-    /// Whether it is a virtual machine.
     pub(crate) is_virtual: Fact,
     pub(crate) container: Fact,
-    /// What puts idle processors to sleep; waking them takes time.
+    /// The cpuidle driver, which affects wake-up latency.
     pub(crate) idle_driver: Fact,
     pub(crate) frequency_governor: Fact,
 }
@@ -79,7 +78,7 @@ fn memory(meminfo: &str) -> Fact {
     kib.map(|kib| format!("{:.1} GiB", kib / 1048576.0)).ok_or_else(|| "no MemTotal".to_owned())
 }
 
-/// The traces that containers leave. That there is none proves nothing.
+/// Detects a container by its marker files. Not every container has one.
 fn container() -> Fact {
     const TRACES: [(&str, &str); 3] = [
         ("/.dockerenv", "docker"),

@@ -1,8 +1,7 @@
-//! The machine and its disk, and what a measurement costs there: CPU time and the device's flushes.
+//! The machine and its disk, and the cost of a measurement in CPU time and device flushes.
 //!
 //! 1. A figure that is unavailable is `None`, never 0.
-//! 2. The device's figures cover the whole device, including other programs' writes, so they are an
-//!    upper bound on what a log did.
+//! 2. Device counters include the writes of other programs, so they are an upper bound for the log.
 //! 3. The CPU time excludes the background load.
 
 pub(crate) mod cache_drop;
@@ -22,7 +21,7 @@ use std::time::{Duration, Instant};
 use crate::lab::measure::machine::cpu::cpu_time;
 use crate::lab::measure::machine::cpu_steal::StrainMark;
 
-/// The block device below a directory, if it can be determined.
+/// The block device that holds a directory, if it can be determined.
 #[derive(Debug)]
 pub(crate) struct Device {
     /// Its name, or why it is unknown.
@@ -112,7 +111,7 @@ fn parse_stat(text: &str) -> Option<Figures> {
     Some(Figures { flushes, written_bytes: sectors * SECTOR_BYTES })
 }
 
-/// A moment and the counters at it.
+/// A snapshot of the time and the counters.
 #[derive(Debug)]
 pub(crate) struct Mark {
     at: Instant,
@@ -128,14 +127,14 @@ pub(crate) struct Spent {
     pub(crate) cpu: Option<Duration>,
     pub(crate) flushes: Option<u64>,
     pub(crate) device_bytes: Option<u64>,
-    /// The share of the processors' time that the host of a virtual machine kept.
+    /// CPU steal: the share of CPU time that the hypervisor withheld.
     pub(crate) stolen_share: Option<f64>,
-    /// How many such differences this is the sum of.
+    /// The number of time slices in this sum.
     pub(crate) turns: u64,
 }
 
 impl Spent {
-    /// The sum of none.
+    /// The empty sum.
     pub(crate) const NOTHING: Spent = Spent {
         elapsed: Duration::ZERO,
         cpu: Some(Duration::ZERO),
@@ -151,7 +150,7 @@ impl Spent {
         }
         let elapsed = self.elapsed + other.elapsed;
         let weight = other.elapsed.div_duration_f64(elapsed);
-        // A turn that is shorter than a tick of the kernel has no share.
+        // A slice shorter than a kernel tick has no steal value.
         let stolen_share = match (self.stolen_share, other.stolen_share) {
             (Some(one), Some(other)) => Some(one + (other - one) * weight),
             (one, other) => one.or(other),
@@ -177,8 +176,8 @@ impl Mark {
         self.at.elapsed()
     }
 
-    /// The counters since the mark, for a measurement that ended after `elapsed`. They are read one
-    /// after the other, so they may cover a little more, never less.
+    /// The counters since the mark, for a measurement that lasted `elapsed`. They are read
+    /// sequentially, so they may cover slightly more time, but never less.
     pub(crate) fn spent(&self, device: &Device, elapsed: Duration) -> Spent {
         let (cpu, device) = (cpu_time(), device.figures());
         let since = |figure: fn(&Figures) -> u64| {

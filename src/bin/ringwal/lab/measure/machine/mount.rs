@@ -1,4 +1,4 @@
-//! The mount that a directory is on, from the kernel's table of mounts.
+//! Finds the mount of a directory in the kernel's mount table.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -9,7 +9,7 @@ pub(crate) struct Mount {
     pub(crate) point: PathBuf,
     /// Its type, as `mount` shows it.
     pub(crate) filesystem: String,
-    /// The device, or what it has instead.
+    /// The device or other source.
     pub(crate) source: String,
     /// The options of the mount and of the file system.
     pub(crate) options: Vec<String>,
@@ -24,14 +24,12 @@ impl Mount {
         find(&table, &dir).ok_or_else(|| format!("{TABLE} does not list it"))
     }
 
-    /// Whether an option is set.
     pub(crate) fn has(&self, option: &str) -> bool {
         self.options.iter().any(|set| set == option)
     }
 }
 
-/// The mount with the longest path above `dir`; of two at the same place, the later one hides the
-/// other.
+/// The deepest mount that contains `dir`. Of two at the same mount point, the later one wins.
 fn find(table: &str, dir: &Path) -> Option<Mount> {
     let above = table.lines().filter_map(parse).filter(|mount| dir.starts_with(&mount.point));
     above.max_by_key(|mount| mount.point.components().count())
@@ -54,7 +52,7 @@ fn parse(line: &str) -> Option<Mount> {
     Some(Mount { point, filesystem: kind, source, options })
 }
 
-/// The kernel writes spaces, tabs, line ends and backslashes as `\` and three octal digits.
+/// The kernel writes spaces, tabs, newlines and backslashes as `\` and three octal digits.
 fn unescaped(text: &str) -> String {
     let mut parts = text.split('\\');
     let mut plain = parts.next().unwrap_or_default().to_owned();

@@ -1,4 +1,4 @@
-//! What it costs to wake a thread that sleeps: the part of an append that no disk explains.
+//! Measures thread wake-up latency, the part of append latency that is not due to the disk.
 
 use std::time::{Duration, Instant};
 
@@ -8,12 +8,12 @@ use crate::lab::measure::sample::Latencies;
 use crate::lab::measure::setting::Setting;
 use crate::output::exit::Failure;
 
-/// How long the thread sleeps before each wake-up: as long as a fast disk takes for a flush, so
-/// that an idle processor has time to fall asleep as well.
+/// The sleep before each wake-up. It matches the flush time of a fast disk, so the CPU enters the
+/// same idle state as during an append.
 const ASLEEP: Duration = Duration::from_micros(500);
 
-/// Wakes a sleeping thread again and again, for the duration of the setting. The times are those
-/// from the call that wakes it until it runs.
+/// Repeatedly wakes a sleeping thread, and records the time from the wake call until the thread
+/// runs.
 pub(crate) fn measure(setting: &Setting<'_>) -> Result<Latencies, Failure> {
     let (wake, woken) = bounded::<Instant>(1);
     let sleeper = std::thread::Builder::new().name("sleeper".into()).spawn(move || {

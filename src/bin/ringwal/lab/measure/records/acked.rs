@@ -1,7 +1,7 @@
 //! The acknowledged sequence numbers of a thread.
 //!
-//! A single thread gets consecutive numbers, by the million per second. Storing each would distort
-//! the measurement, so they are kept as runs.
+//! A single thread gets millions of consecutive numbers per second. Storing each would distort the
+//! measurement, so they are run-length encoded.
 
 use std::ops::RangeInclusive;
 
@@ -30,7 +30,6 @@ impl Acked {
         }
     }
 
-    /// The number of records.
     pub(crate) fn records(&self) -> u64 {
         self.records
     }

@@ -21,7 +21,7 @@ pub(crate) fn check(log: &Log, run: u64, size: usize, acked: &[Acked]) -> Result
     checker.finish()
 }
 
-/// Compares records, which are shown to it in their order, with the acknowledgements of threads.
+/// Verifies records, in sequence order, against the acknowledgements of all threads.
 pub(crate) struct Checker {
     owners: Vec<(usize, u64)>,
     contents: Vec<Content>,
@@ -78,7 +78,7 @@ fn owners(acked: &[Acked]) -> Result<Vec<(usize, u64)>, Failure> {
             }
         }
     }
-    // There are as many numbers as places and no duplicates, so every place is taken.
+    // There are as many numbers as slots and no duplicates, so every slot is filled.
     Ok(owners.into_iter().flatten().collect())
 }
 

@@ -1,12 +1,12 @@
-//! The content of measured records. It is derived from run, thread and number, so it can be
-//! recomputed when the log is read.
+//! Generates record content from the run, the thread and the record number, so that verification
+//! can recompute it.
 //!
 //! ```text
 //! number (u64, little endian) | thread (u32, little endian) | noise of this run and thread
 //! ```
 //!
-//! A shorter record is cut off. The noise differs between any two runs of a process, so stale bytes
-//! of an earlier log are never mistaken for acknowledged ones.
+//! Shorter records are truncated. The noise differs between the runs of a process, so stale bytes
+//! from another log never pass as acknowledged records.
 
 use crate::util::random::splitmix64;
 
@@ -29,7 +29,6 @@ impl Content {
         Content { record }
     }
 
-    /// The record `number`.
     pub(crate) fn record(&mut self, number: u64) -> &[u8] {
         let bytes = self.record.len().min(8);
         self.record[..bytes].copy_from_slice(&number.to_le_bytes()[..bytes]);

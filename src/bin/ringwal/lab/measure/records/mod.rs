@@ -1,4 +1,4 @@
-//! The appended records, and the comparison with what the log returns.
+//! Generates the records to append, and verifies what the log returns.
 
 pub(crate) mod acked;
 pub(crate) mod check;

@@ -1,8 +1,8 @@
-//! What the findings of a probe mean: for each use a grade, the settings to take, and doubts.
+//! Interprets the findings of a probe: a grade per workload, suggested settings, and warnings.
 //!
-//! 1. It is a pure function of the findings, so its tests make up disks.
-//! 2. Each limit is stated with its source, and each setting with the measurement behind it.
-//! 3. A disk that seems to forget what it acknowledged is good for nothing, however fast it is.
+//! 1. The verdict is a pure function of the findings, so tests can use synthetic disks.
+//! 2. Each limit names its source, and each setting names the measurement that supports it.
+//! 3. A disk that may lose acknowledged writes fails every workload, however fast it is.
 
 mod settings;
 mod uses;
@@ -13,18 +13,16 @@ use crate::lab::probe::findings::Findings;
 pub(crate) use settings::Setting;
 pub(crate) use uses::{Grade, Judged};
 
-/// What the findings mean.
 #[derive(Clone, Debug)]
 pub(crate) struct Verdict {
     /// One sentence.
     pub(crate) summary: String,
     pub(crate) uses: Vec<Judged>,
     pub(crate) settings: Vec<Setting>,
-    /// What the reader should look into, the worst first.
+    /// The most serious warning comes first.
     pub(crate) warnings: Vec<String>,
 }
 
-/// Judges the findings.
 pub(crate) fn judge(findings: &Findings) -> Verdict {
     let forgets = warnings::forgets(findings);
     let uses = uses::judge(findings, forgets.is_some());

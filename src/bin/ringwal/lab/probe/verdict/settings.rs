@@ -1,28 +1,27 @@
-//! The settings that the measurements speak for.
+//! Suggests log settings from the measurements. The thresholds are ringwal's own rules of thumb.
 
 use crate::lab::probe::findings::{DurableWrites, Files, Findings, Method};
 use crate::lab::probe::writes::{DEPTHS, SIZES};
 use crate::lab::report::quantity::{Count, Micros};
 
-/// A method has to be so much faster to be worth a change.
+/// The minimum speedup that justifies a change.
 const CLEARLY: f64 = 2.0;
-/// The engine's default, and the longest sensible segment.
+/// The engine's default segment size, and the largest size to suggest.
 const SEGMENT_MIB: f64 = 32.0;
 const SEGMENT_MIB_MAX: f64 = 1024.0;
-/// A segment should last so long, because each one costs a rename and two syncs.
+/// The minimum time to fill a segment. Each rotation costs a rename and two syncs.
 const SEGMENT_SECONDS: f64 = 1.0;
 
-/// A setting to take.
+/// A suggested setting.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Setting {
-    /// An option of the log's builder, or what to do besides.
+    /// A builder option, or `appenders`.
     pub(crate) option: &'static str,
     pub(crate) value: String,
-    /// The measurement behind it.
+    /// The measurement that supports it.
     pub(crate) reason: String,
 }
 
-/// The settings for what was found.
 pub(super) fn choose(findings: &Findings) -> Vec<Setting> {
     let all = [appenders(findings), strategy(findings), depth(findings), segment(findings)];
     all.into_iter().flatten().collect()
@@ -34,7 +33,7 @@ fn find(findings: &Findings, files: Files, method: Method, depth: usize) -> Opti
     })
 }
 
-/// More appenders at a time are what makes a log fast, so this comes first.
+/// Concurrency affects throughput more than any option, so this suggestion comes first.
 fn appenders(findings: &Findings) -> Option<Setting> {
     let one = findings.logs.first()?;
     let best = findings.logs.iter().max_by(|a, b| a.per_second.total_cmp(&b.per_second))?;
@@ -79,7 +78,7 @@ fn depth(findings: &Findings) -> Option<Setting> {
     let (alone, together) = (dsync(one)?, dsync(many)?);
     let write_then_sync = find(findings, Files::Prepared, Method::Direct, one)?;
     let gain = together.per_second / alone.per_second;
-    // Concurrent writes pay off only if one of them is not slower than the usual way.
+    // A deeper queue helps only if a single dsync write is no slower than a write and a sync.
     let pays = gain >= CLEARLY * 2.0 && alone.times.p50 <= write_then_sync.times.p50;
     let (value, reason) = match pays {
         true => (

@@ -15,7 +15,7 @@ fn fact(text: &str) -> Fact {
     Ok(text.to_owned())
 }
 
-/// Times around a median, in microseconds.
+/// Latencies with the given median, in microseconds.
 fn times(p50: f64) -> Times {
     Times { count: 1000, mean: p50 * 1.1, p50, p99: p50 * 3.0, max: p50 * 8.0 }
 }
@@ -164,7 +164,7 @@ fn a_platter_that_answers_before_it_has_turned_is_not_believed() {
     let mut platter = disk_of(300.0);
     platter.disk.rotates = fact("yes");
     assert_forgets(&platter, "needs milliseconds for a turn");
-    // Every virtual disk says that it rotates.
+    // Virtual disks often claim to be rotational.
     platter.host.is_virtual = fact("yes");
     assert_eq!(grades(&platter), [Grade::Good; 3]);
     platter.host.is_virtual = Err("unknown".to_owned());

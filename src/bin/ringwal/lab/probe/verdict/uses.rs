@@ -1,17 +1,16 @@
-//! The uses that a disk is judged for, and their limits.
+//! The workloads that a disk is graded for, and their latency limits.
 
 use std::fmt;
 
 use crate::lab::probe::findings::{Findings, LogLoad, Times};
 use crate::lab::report::quantity::{Count, Micros};
 
-/// How well a disk suits a use.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Grade {
     Good,
     Usable,
     TooSlow,
-    /// It may forget what it acknowledged, so its speed says nothing.
+    /// The disk may lose acknowledged writes, so its speed is irrelevant.
     NotDurable,
 }
 
@@ -26,28 +25,28 @@ impl fmt::Display for Grade {
     }
 }
 
-/// A disk judged for a use.
+/// The grade of a disk for one workload.
 #[derive(Clone, Debug)]
 pub(crate) struct Judged {
-    /// The use, with its article.
+    /// The workload's name, with its article.
     pub(crate) what: &'static str,
     pub(crate) grade: Grade,
-    /// The figures beside their limits.
+    /// The measured values and their limits.
     pub(crate) reason: String,
     /// Where the limits come from.
     pub(crate) source: &'static str,
 }
 
-/// A use, the load that stands for it, and what is asked of it.
+/// A workload and its latency limits.
 struct Use {
     what: &'static str,
-    /// The number of appenders whose waits count.
+    /// Selects the measured load to grade.
     appenders: usize,
     limits: &'static [Limit],
     source: &'static str,
 }
 
-/// The limits of a figure, in milliseconds.
+/// The limits of one latency metric, in milliseconds.
 struct Limit {
     name: &'static str,
     figure: fn(&Times) -> f64,
@@ -82,10 +81,10 @@ const USES: [Use; 3] = [
     },
 ];
 
-/// With fewer appends, the 99th percentile is the longest one.
+/// With fewer samples, p99 equals the maximum.
 const APPENDS_MIN: u64 = 100;
 
-/// Judges the findings for each use.
+/// Grades the disk for each workload.
 pub(super) fn judge(findings: &Findings, forgets: bool) -> Vec<Judged> {
     let load = |it: &Use| findings.logs.iter().find(|load| load.appenders == it.appenders);
     let judged = USES.iter().filter_map(|it| Some(it.judge(load(it)?, forgets)));

@@ -1,26 +1,26 @@
-//! Warnings about the disk or the measurement.
+//! Warnings about the disk or the measurement. All thresholds are ringwal's own rules of thumb.
 
 use crate::lab::probe::findings::{DurableWrites, Files, Findings, Io, Method};
 use crate::lab::report::quantity::{Count, Micros};
 
-/// Why a disk may forget what it acknowledged.
+/// Why a disk may lose acknowledged writes.
 pub(super) struct Forgets {
-    /// Within a sentence.
+    /// A clause for the summary.
     pub(super) brief: &'static str,
     pub(super) full: String,
 }
 
-/// No storage answers a durable write faster, except for memory that keeps its content.
+/// Only persistent memory completes a durable write faster than this.
 const FASTEST_MICROS: f64 = 8.0;
-/// A platter with 15,000 turns a minute needs 4 ms for each; half of one is the mean wait.
+/// Half a revolution at 15,000 rpm: the mean rotational latency of the fastest hard disks.
 const FASTEST_TURN_MICROS: f64 = 2_000.0;
-/// A drive with a volatile cache has to write it out, which takes longer.
+/// Flushing a volatile cache takes longer than this.
 const FASTEST_FLUSH_MICROS: f64 = 50.0;
-/// More stolen time than this distorts what is measured.
+/// More CPU steal than this distorts the measurements.
 const STOLEN_MAX: f64 = 0.05;
-/// A wake-up that takes longer shows in every append.
+/// A slower wake-up is noticeable in append latency.
 const WAKE_UP_MAX_MICROS: f64 = 200.0;
-/// No idle processor sleeps so deeply: the thread waited for others.
+/// No idle state explains a slower wake-up, so the thread must have waited for a CPU.
 const BUSY_MICROS: f64 = 1_000.0;
 
 const IN_MEMORY: [&str; 2] = ["tmpfs", "ramfs"];
@@ -38,10 +38,10 @@ const NETWORK: [&str; 12] = [
     "ocfs2",
     "gfs2",
 ];
-/// Options that turn off the flushes of a file system.
+/// Mount options that disable cache flushes.
 const NO_FLUSHES: [&str; 3] = ["nobarrier", "barrier=0", "unsafe_flush"];
 
-/// Why this disk may forget what it acknowledged, if something says so.
+/// The first sign, if any, that the disk may lose acknowledged writes.
 pub(super) fn forgets(findings: &Findings) -> Option<Forgets> {
     let filesystem = filesystem(findings);
     if IN_MEMORY.contains(&filesystem) {
@@ -93,7 +93,7 @@ pub(super) fn forgets(findings: &Findings) -> Option<Forgets> {
     })
 }
 
-/// Everything else that the reader should know.
+/// The warnings that do not affect the grades.
 pub(super) fn others(findings: &Findings) -> impl Iterator<Item = String> {
     [
         network(findings),
@@ -113,7 +113,7 @@ fn filesystem(findings: &Findings) -> &str {
     findings.mount.as_ref().map_or(&*findings.io.filesystem, |mount| &*mount.filesystem)
 }
 
-/// The median of the fastest durable write, one at a time.
+/// The lowest median latency of any method at queue depth 1.
 fn fastest(findings: &Findings) -> Option<f64> {
     let alone = findings.writes.iter().filter(|it| it.depth == 1);
     alone.map(|it| it.times.p50).min_by(f64::total_cmp)

@@ -1,7 +1,8 @@
 //! Checks that memory, descriptors and segments stay bounded.
 //!
-//! The peak of the second half of a run is compared with that of the first half, plus slack. A run
-//! with fewer than two compactions in its first half is too short: its store may still be growing.
+//! The peak in the second half of a run must not exceed the peak in the first half plus slack. The
+//! slack is ringwal's own rule of thumb. With fewer than two compactions in the first half, the
+//! store may still be growing, so the run is not judged.
 
 use std::fmt;
 
@@ -18,9 +19,9 @@ struct Slack {
 
 /// A quarter more, plus memory retained by the allocator and threads.
 const RESIDENT: Slack = Slack { what: "KiB resident", percent: 125, plus: 16 << 10 };
-/// Segments that are read stay open, too.
+/// Segments that are being read stay open.
 const DESCRIPTORS: Slack = Slack { what: "descriptors", percent: 150, plus: 16 };
-/// A compaction may start later beside other work.
+/// Other work can delay a compaction.
 const SEGMENTS: Slack = Slack { what: "segments", percent: 150, plus: 4 };
 
 /// One bound, and whether it held.

@@ -1,4 +1,4 @@
-//! The time series of a run as a page.
+//! The HTML report of `soak`.
 
 use std::time::SystemTime;
 
@@ -17,7 +17,7 @@ use crate::lab::soak::report::time_series::{COLUMNS, Row};
 /// More points than this are indistinguishable.
 const POINTS_MAX: usize = 400;
 
-/// The page of a run that ended as `outcome` says: with its number of keys, or with a failure.
+/// Builds the page. `outcome` is the final number of keys, or the failure message.
 pub(crate) fn page(rows: &[Row], outcome: Result<usize, String>, facts: Facts) -> Page {
     let (seconds, operations) = rows.last().map_or((0.0, 0.0), progress);
     let operations = Count(operations);
@@ -49,7 +49,7 @@ fn values(rows: &[Row]) -> Vec<Value> {
     rows.iter().map(|row| json!(row.values())).collect()
 }
 
-/// A time in the unit that suits it.
+/// Formats a duration in a suitable unit.
 fn span(seconds: f64) -> String {
     match seconds {
         short if short < 120.0 => format!("{short:.0} s"),
@@ -116,14 +116,14 @@ fn progress(row: &Row) -> (f64, f64) {
     (row.elapsed.as_secs_f64(), (row.counts.puts + row.counts.deletes + row.counts.gets) as f64)
 }
 
-/// The operations a second between each two rows.
+/// The throughput between consecutive rows.
 fn rates(rows: &[Row]) -> Vec<(f64, f64)> {
     let mut before = (0.0, 0.0);
     let rates = thinned(rows).filter_map(|row| {
         let now = progress(row);
         let (seconds, operations) = (now.0 - before.0, now.1 - before.1);
         before = now;
-        // At its end, a run compares, and does nothing else.
+        // The last interval may contain only the final verification.
         (seconds > 0.0 && operations > 0.0).then_some((now.0, operations / seconds))
     });
     rates.collect()

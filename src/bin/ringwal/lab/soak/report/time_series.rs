@@ -32,7 +32,7 @@ impl Gauges {
         Gauges {
             resident_kib: add(resident_kib("self"), of_writer.and_then(resident_kib)),
             descriptors: add(descriptors("self"), of_writer.and_then(descriptors)),
-            // A store that cannot be listed fails where it is used.
+            // Ignore listing errors: the next operation on the store reports them.
             segments: list_segments(store).map_or(0, |segments| segments.len() as u64),
         }
     }
@@ -53,7 +53,6 @@ fn take_quantiles(latencies: &mut Latencies) -> [Option<f64>; 2] {
     [0.5, 0.99].map(|quantile| taken.micros_at(quantile))
 }
 
-/// The counters.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Counts {
     pub(crate) puts: u64,

@@ -69,8 +69,8 @@ fn undone<'a>(steps: impl Iterator<Item = &'a Step>) -> HashMap<&'a [u8], Option
     base
 }
 
-/// Compares every key and value with the oracle, given that the unanswered steps have not happened.
-/// Returns the number of keys.
+/// Compares every key and value with the oracle, assuming that the unanswered steps did not take
+/// effect. Returns the number of keys.
 pub(crate) fn compare(
     store: &DataWal,
     oracle: &Oracle,

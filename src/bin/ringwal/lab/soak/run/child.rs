@@ -1,4 +1,4 @@
-//! A writer in a process of its own, so that it can be killed.
+//! A writer in a child process, so that it can be killed.
 //!
 //! ```text
 //! this process ── operations, framed ──► standard input of the writer ─► its store
@@ -38,7 +38,7 @@ const REPLY_BYTES: usize = 56;
 pub(crate) fn run(args: &WriterArgs) -> Result<ExitCode, Failure> {
     let mut writer = Writer::new(open_store(&args.dir, &args.store)?);
     let mut input = BufReader::with_capacity(64 << 10, stdin());
-    // Unbuffered: a buffer would hold back replies.
+    // Unbuffered, so that a kill cannot lose a reply.
     let mut output = stdout();
     while let Some(op) = read_op(&mut input).map_err(Failure::Input)? {
         let reply = writer.execute(&op)?;
@@ -83,7 +83,7 @@ impl ChildWriter {
         }
     }
 
-    /// Kills the writer, whatever it is doing. Replies already written can still be read.
+    /// Kills the writer. Replies that it has already written can still be read.
     pub(crate) fn kill(&mut self) -> Result<(), Failure> {
         let killed = self.0.child.kill();
         killed.map_err(|error| Failure::Setup("kill of a writer", error))
@@ -94,7 +94,7 @@ impl ChildWriter {
         self.0.input = None;
     }
 
-    /// Waits for the process. An end that was not requested is an error.
+    /// Waits for the process. An unexpected exit is an error.
     pub(crate) fn wait(mut self, killed: bool) -> Result<(), Failure> {
         let status = self.0.wait();
         let status = status.map_err(|error| Failure::Setup("end of a writer", error))?;

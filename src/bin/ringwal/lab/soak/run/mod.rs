@@ -31,10 +31,10 @@ use crate::util::signal::Stop;
 /// Limits on unanswered operations of a writer process.
 const UNANSWERED_MAX: usize = 64;
 const UNANSWERED_BYTES_MAX: usize = 8 << 20;
-/// Before every other kill, a compaction starts this many operations earlier.
+/// Before about half of the kills, a compaction starts this many operations earlier.
 const COMPACTION_BEFORE_KILL: u64 = 100;
 
-/// Executes the operations of a cycle: here, or in a child process.
+/// Executes the operations of a cycle, in this process or in a child.
 enum CycleWriter {
     Local(Writer),
     Child(ChildWriter),
@@ -77,7 +77,6 @@ impl CycleWriter {
     }
 }
 
-/// A run of soak.
 pub(crate) struct Run<'a> {
     args: &'a SoakArgs,
     dir: &'a Path,
@@ -90,7 +89,7 @@ pub(crate) struct Run<'a> {
     unanswered: VecDeque<Step>,
     /// Steps lost in a kill, to be executed again.
     redo: VecDeque<Step>,
-    /// The totals of the earlier cycles, and of this one.
+    /// The totals of the completed cycles, and of the current one.
     before: Totals,
     totals: Totals,
     pub(crate) counts: Counts,
@@ -180,7 +179,7 @@ impl<'a> Run<'a> {
         Ok(())
     }
 
-    /// Executes operations up to a number, or until the run is over.
+    /// Executes operations up to number `last`, or until the run ends.
     fn operate(&mut self, writer: &mut CycleWriter, last: u64) -> Result<(), Failure> {
         while !self.redo.is_empty() || (self.workload.number() < last && !self.is_over()) {
             let step = match self.redo.pop_front() {

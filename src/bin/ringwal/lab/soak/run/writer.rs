@@ -55,7 +55,7 @@ pub(crate) fn broken(what: impl fmt::Display) -> impl FnOnce(ringwal::Error) -> 
     move |error| Failure::Invariant(format!("{what}: {}", Failure::Log(error)))
 }
 
-/// An open store that executes operations in order, with a compaction beside them at times.
+/// An open store that executes operations in order. Compactions run on a background thread.
 pub(crate) struct Writer {
     store: Arc<DataWal>,
     compaction: Option<JoinHandle<ringwal::Result<Compacted>>>,
@@ -80,7 +80,6 @@ impl Writer {
         self.replies.pop_front()
     }
 
-    /// Executes an operation.
     pub(crate) fn execute(&mut self, op: &Op) -> Result<Reply, Failure> {
         let mut reply = Reply::default();
         let start = Instant::now();

@@ -64,7 +64,7 @@ impl Generator {
         ]))
     }
 
-    /// Draws a key and a value to put.
+    /// Draws a key and a value for a put.
     pub(crate) fn draw(&mut self, rng: &mut Rng) -> Result<(Vec<u8>, Vec<u8>), Failure> {
         let at = draw_class(rng);
         match self {

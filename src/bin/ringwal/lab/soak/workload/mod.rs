@@ -1,7 +1,7 @@
 //! The workload: the operations of a run in order, and the result that each should have.
 //!
-//! 1. The seed and the options alone determine them, not time, the answers of the store, or kills;
-//!    operations lost in a kill are repeated.
+//! 1. The operations depend only on the seed and the options, not on timing, replies or kills.
+//!    Operations lost in a kill are repeated.
 //! 2. Of 100 operations, about 5 delete an existing key, 10 read, and the rest put. A flush after
 //!    every 1,000 operations and the periodic compactions are not counted.
 
@@ -38,7 +38,7 @@ pub(crate) enum Op {
         key: Key,
     },
     Fsync,
-    /// Starts a compaction beside the following operations.
+    /// Starts a compaction that runs concurrently with the following operations.
     Compact,
 }
 
@@ -107,17 +107,15 @@ impl Workload {
         }
     }
 
-    /// The number of operations so far.
     pub(crate) fn number(&self) -> u64 {
         self.number
     }
 
-    /// A digest of all operations, to tell whether two runs did the same.
+    /// A digest of all operations, to check that two runs had the same workload.
     pub(crate) fn digest(&self) -> ValueDigest {
         ValueDigest::from_hash(self.hash.finalize())
     }
 
-    /// The next operation.
     pub(crate) fn next(&mut self) -> Result<Step, Failure> {
         let op = match self.due.pop_front() {
             Some(op) => op,

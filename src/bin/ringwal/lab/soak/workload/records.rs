@@ -1,7 +1,7 @@
-//! A file of records, one JSON object on a line: `{"key": "<base64>", "payload": "<base64>"}`.
+//! An input file of `--mode real`. Each line is `{"key": "<base64>", "payload": "<base64>"}`.
 //!
-//! Every line is checked when the file is opened. Records are then read from the file when drawn.
-//! Each line takes 12 bytes of memory, whatever its length. Trailing blank lines are ignored.
+//! Opening validates every line, and records are then read on demand. The index takes 16 bytes of
+//! memory per line. Trailing blank lines are ignored.
 
 use std::fs::File;
 use std::io::{self, BufRead, BufReader, Read, Seek, SeekFrom};
@@ -15,7 +15,7 @@ use crate::output::exit::Failure;
 
 /// Maximum number of lines in a file.
 const LINES_MAX: usize = 50_000_000;
-/// The length of a line with the longest key and value, with room for the rest.
+/// The longest key and value in base64, plus 4 KiB for the JSON around them.
 const LINE_BYTES_MAX: usize = (KEY_BYTES_MAX + VALUE_BYTES_MAX) / 3 * 4 + (4 << 10);
 
 /// A file in which every line is a valid record.

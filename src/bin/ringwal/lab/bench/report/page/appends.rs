@@ -1,4 +1,4 @@
-//! The sections about appending: rates, waits, their distribution, stages, batches and padding.
+//! The sections on appends: throughput, latency, tail latency, batch stages, batch size, padding.
 
 use crate::lab::bench::report::page::loads::{Load, who};
 use crate::lab::bench::report::results::{CaseResult, Ratio, Results, batch_bound, pwrite};
@@ -11,7 +11,7 @@ use crate::lab::html::{Chart, Content, Section, Table};
 use crate::lab::measure::sample::{Figure, QUANTILES, Sample, median};
 use crate::lab::report::quantity::{Count, Micros, count, micros};
 
-/// All sections, each with one chart for each load.
+/// Builds the sections, each with one chart per load.
 pub(crate) fn sections(results: &Results, loads: &[Load<'_>]) -> Vec<Section> {
     let of = |finding: String, note: &str, chart: &dyn Fn(&Load<'_>) -> Option<Chart>| {
         let charts = loads.iter().filter_map(|load| Some((load.name.clone(), chart(load)?)));
@@ -37,7 +37,7 @@ pub(crate) fn sections(results: &Results, loads: &[Load<'_>]) -> Vec<Section> {
     vec![rates, waits, tails, stages, batches, padding]
 }
 
-/// Gives curves that stand beside each other the same scale, the widest of theirs.
+/// Gives the line charts of a section a common y-axis.
 fn align(charts: &mut [(String, Chart)]) {
     let scale = |chart: &Chart| match chart {
         Chart::Lines(lines) => Some(lines.y.scale),
@@ -65,7 +65,7 @@ round. A vertical line is the end of a segment, if that fell into the measured t
 const PADDING_NOTE: &str = "An acknowledged block is never written again, so a batch ends at a \
 block. Fuller batches waste less.";
 
-/// A stage of a batch: its mean time, its name, its colour.
+/// A stage of a batch: mean duration, name and colour.
 type Stage = (Ratio, &'static str, ChartColor);
 
 const STAGES: [Stage; 3] = [
@@ -108,7 +108,7 @@ fn padding(results: &Results, load: &Load<'_>) -> Chart {
     Chart::Lines(Lines { x: x_axis(load), y, curves, marks: None })
 }
 
-/// A figure of the log, of that by hand, and of the raw limits.
+/// The curves of a metric for the log, the baseline WAL and the raw baselines.
 fn curves(results: &Results, load: &Load<'_>, figure: Figure) -> Vec<Curve> {
     let raw = |baseline| results.baseline(baseline)?.median(figure);
     vec![
@@ -146,7 +146,7 @@ fn curve(
     }
 }
 
-/// The numbers of appenders of a load.
+/// An axis over the appender counts of a load.
 fn x_axis(load: &Load<'_>) -> Axis {
     let appenders: Vec<f64> = load.cases.iter().map(|it| it.case.threads as f64).collect();
     Axis::of_counts("appenders", appenders[0], appenders)
@@ -178,7 +178,7 @@ fn tail_finding(load: &Load<'_>) -> String {
 fn tails(results: &Results, load: &Load<'_>) -> Chart {
     let case = load.largest();
     let own: Vec<&Sample> = case.rounds.iter().map(|round| &round.sample).collect();
-    // Fewer appends say nothing about rarer waits.
+    // N samples cannot resolve a quantile above 1 - 1/N.
     let appends = median(own.iter().map(|it| Some(it.latencies.count() as f64)));
     let nines = appends.unwrap_or_default().log10().floor().clamp(2.0, 4.0);
     let curve = |name: &str, color, rounds: Vec<&Sample>| {

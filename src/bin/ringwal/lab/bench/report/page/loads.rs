@@ -1,12 +1,12 @@
-//! Cases that differ only in the number of appenders, which is what the charts run over.
+//! Groups the cases that differ only in their number of appenders. Each group is one chart.
 
 use crate::lab::bench::report::results::CaseResult;
 use crate::lab::measure::case::{Case, Mode};
 use crate::lab::report::quantity::{Bytes, appenders};
 
-/// Such cases, by their number of appenders.
+/// One group of cases, sorted by the number of appenders.
 pub(crate) struct Load<'a> {
-    /// What tells it from the others.
+    /// The parameters that distinguish it from the other groups.
     pub(crate) name: String,
     pub(crate) cases: Vec<&'a CaseResult>,
 }
@@ -14,12 +14,12 @@ pub(crate) struct Load<'a> {
 impl Load<'_> {
     /// The case with the most appenders.
     pub(crate) fn largest(&self) -> &CaseResult {
-        // A load has at least the case that it was made for.
+        // A load is never empty.
         self.cases[self.cases.len() - 1]
     }
 }
 
-/// The loads of a run, in the order of the cases.
+/// Groups the cases, in order of first appearance.
 pub(crate) fn loads(cases: &[CaseResult]) -> Vec<Load<'_>> {
     let same = |one: &Case, other: &Case| Case { threads: one.threads, ..*other } == *one;
     let mut loads: Vec<Load<'_>> = Vec::new();
@@ -52,7 +52,7 @@ pub(crate) fn loads(cases: &[CaseResult]) -> Vec<Load<'_>> {
     loads
 }
 
-/// The appenders of a case in words.
+/// For example, `16 threads`.
 pub(crate) fn who(case: &Case) -> String {
     appenders(case.threads, case.mode == Mode::Tasks)
 }

@@ -1,5 +1,4 @@
-//! The results as a page: each figure of the log beside that of the log by hand and the raw limits
-//! of the same run.
+//! The HTML report of `bench`.
 
 mod appends;
 mod loads;
@@ -17,7 +16,7 @@ use crate::lab::report::quantity::{Bytes, Count};
 
 use loads::{loads, who};
 
-/// The page. `facts` are those of the place that was measured.
+/// Builds the page. `facts` describe the machine, the disk and the mount.
 pub(crate) fn page(results: &Results, place: &Place<'_>, mut facts: Facts, data: Value) -> Page {
     let loads = loads(&results.cases);
     let mut sections = Vec::from_iter(Section::warnings(results.warnings(place)));
@@ -34,7 +33,7 @@ pub(crate) fn page(results: &Results, place: &Place<'_>, mut facts: Facts, data:
     Page { command: "ringwal bench", title: title(results), lead, sections, facts, data }
 }
 
-/// The best rate of the log, beside the log by hand.
+/// The headline: the log's peak throughput, compared with the baseline WAL.
 fn title(results: &Results) -> String {
     let rate = |case: &CaseResult| case.median(Figure::PerSecond);
     let rated = results.cases.iter().filter_map(|case| Some((rate(case)?, case)));

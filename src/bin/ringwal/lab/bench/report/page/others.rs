@@ -1,4 +1,4 @@
-//! The sections about opening logs, and about old ones.
+//! The sections on recovery and on aged logs.
 
 use crate::lab::bench::aged::results::AGED_RATIOS;
 use crate::lab::bench::recovery::RECOVERY_FIGURES;

@@ -1,13 +1,13 @@
-//! A log by hand for tickets and tasks: a channel, a writer thread and a oneshot for each record.
+//! The baseline WAL for tickets and tasks: a channel, a writer thread and a oneshot per record.
 //!
 //! ```text
 //! submit: frame ─ send (record, oneshot) ┐
 //! writer: ... sync ─ answer all ─ take all that wait ─ write ─ sync ─ answer all ─ ...
 //! ```
 //!
-//! 1. The writer alone numbers the records, in the order in which it takes them.
-//! 2. The channel has no bound: whoever submits bounds what is outstanding.
-//! 3. After a failed write the writer answers every record with that failure, to its end.
+//! 1. The writer assigns sequence numbers, in the order in which it receives the records.
+//! 2. The channel is unbounded. Callers must limit their outstanding records.
+//! 3. After a failed write, the writer answers every further record with that error.
 
 use std::io::{self, ErrorKind};
 use std::path::PathBuf;
@@ -19,7 +19,7 @@ use tokio::sync::oneshot;
 use crate::lab::measure::baseline::wal::file::{FRAME_BYTES, HandFile, frame};
 use crate::output::exit::Failure;
 
-/// A log by hand with a writer thread, which ends when this is dropped.
+/// The writer thread exits when this is dropped.
 pub(crate) struct Channel {
     records: Option<Sender<Waiting>>,
     writer: Option<JoinHandle<()>>,
@@ -34,10 +34,10 @@ struct Waiting {
     answer: oneshot::Sender<Answer>,
 }
 
-/// A record on its way.
+/// A submitted record.
 pub(crate) struct Ticket(oneshot::Receiver<Answer>);
 
-/// The writer takes no more records at once, so that its buffer stays bounded.
+/// The maximum number of records per batch, which bounds the writer's buffer.
 const BATCH_RECORDS: usize = 1 << 16;
 
 impl Channel {
@@ -50,7 +50,7 @@ impl Channel {
         Ok(Channel { records: Some(records), writer: Some(writer), path })
     }
 
-    /// Hands a record to the writer.
+    /// Sends a record to the writer.
     pub(crate) fn submit(&self, record: &[u8]) -> Result<Ticket, Failure> {
         let failed = |error| Failure::Raw(self.path.clone(), error);
         let frame = frame(record).map_err(failed)?;
@@ -90,7 +90,7 @@ impl Drop for Channel {
     fn drop(&mut self) {
         self.records = None;
         if let Some(writer) = self.writer.take() {
-            // It has told everyone who waited already.
+            // If the writer panicked, its waiters have already received an error.
             let _ended = writer.join();
         }
     }

@@ -1,11 +1,11 @@
-//! The file of a log by hand: records framed with their length and CRC32C.
+//! The file of the baseline WAL: records framed with their length and CRC32C.
 //!
 //! ```text
 //! | length u32 | crc32c u32 | record | length | crc32c | record | ... | zeros
 //! ```
 //!
-//! The zeros are written beforehand, so that a record overwrites blocks that are there. Behind them
-//! the file grows with each write. A length of zero is the end: no record is empty.
+//! The file is zero-filled in advance, so records overwrite allocated blocks. Past the zeros, each
+//! write extends the file. Records are never empty, so a length of zero marks the end.
 
 use std::fs::{File, OpenOptions};
 use std::io::{self, BufReader, ErrorKind, Read};
@@ -29,16 +29,15 @@ pub(crate) fn frame(record: &[u8]) -> Result<[u8; FRAME_BYTES], io::Error> {
     Ok(frame)
 }
 
-/// What was written, readable while it is.
+/// Write counters that other threads can read.
 #[derive(Debug, Default)]
 pub(crate) struct Written {
     pub(crate) bytes: AtomicU64,
     pub(crate) records: AtomicU64,
-    /// Each a write, and a sync if the file is synced.
+    /// Each batch is one write, plus one sync if the file is synced.
     pub(crate) batches: AtomicU64,
 }
 
-/// An open file.
 #[derive(Debug)]
 pub(crate) struct HandFile {
     file: File,
@@ -63,7 +62,7 @@ impl HandFile {
         self.written.clone()
     }
 
-    /// Writes framed records behind those that are there, and makes them durable.
+    /// Appends framed records, and syncs them if the file is synced.
     pub(crate) fn append(&mut self, frames: &[u8], records: u64) -> io::Result<()> {
         write_all_at(&self.file, frames, self.at)?;
         if self.synced {
@@ -83,7 +82,7 @@ impl HandFile {
     }
 }
 
-/// Shows every whole record of a file, from the first on, until `show` fails.
+/// Calls `show` for each record in order, up to the first invalid record or error.
 pub(crate) fn read(
     path: &Path,
     mut show: impl FnMut(&[u8]) -> Result<(), Failure>,

@@ -1,4 +1,5 @@
-//! Group commit by hand, for threads that wait: a mutex, two condition variables, and a leader.
+//! The baseline WAL for blocking threads: leader-based group commit with a mutex and two condition
+//! variables.
 //!
 //! ```text
 //! append: frame ─ join the open batch ─ leader? ── no: wait for the batch, or for the lead
@@ -6,9 +7,9 @@
 //!                                                 and one of the next batch, which leads
 //! ```
 //!
-//! 1. Batches are numbered; one is written while the next is open. So two condition variables are
-//!    enough: those of a batch wait on the one of its number's parity.
-//! 2. The leader holds no lock while it writes.
+//! 1. Batches are numbered, and one is written while the next is open. Two condition variables
+//!    suffice: a waiter uses the one for the parity of its batch number.
+//! 2. The leader does not hold the state lock while it writes.
 
 use std::io::{self, ErrorKind};
 use std::sync::{Condvar, Mutex, MutexGuard, PoisonError};
@@ -16,7 +17,6 @@ use std::sync::{Condvar, Mutex, MutexGuard, PoisonError};
 use crate::lab::measure::baseline::wal::file::{HandFile, frame};
 use crate::output::exit::Failure;
 
-/// A log by hand that threads share.
 pub(crate) struct Group {
     state: Mutex<State>,
     /// Only the leader locks it.
@@ -24,7 +24,7 @@ pub(crate) struct Group {
     turns: [Condvar; 2],
 }
 
-/// Framed records, one after the other.
+/// Concatenated framed records.
 #[derive(Default)]
 pub(crate) struct Frames {
     bytes: Vec<u8>,
@@ -33,7 +33,7 @@ pub(crate) struct Frames {
 
 struct State {
     open: Frames,
-    /// The buffer of an earlier batch, for the next one.
+    /// A recycled buffer for the next batch.
     spare: Frames,
     /// The number of the open batch.
     number: u64,

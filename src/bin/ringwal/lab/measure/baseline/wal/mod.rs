@@ -1,17 +1,17 @@
-//! What an engineer writes in an afternoon instead of taking a library: one file of framed records,
-//! and one write and sync for all who wait.
+//! The baseline WAL: the simple group-commit log that an application might write for itself. It has
+//! one file of framed records, and one write and sync per batch.
 //!
 //! ```text
-//! threads that wait   group.rs     a mutex, two condition variables, a leader that writes for all
-//! tickets and tasks   channel.rs   a channel, a writer thread, a oneshot for each record
+//! blocking threads    group.rs     a mutex, two condition variables, a leader that writes
+//! tickets and tasks   channel.rs   a channel, a writer thread, a oneshot per record
 //! ```
 //!
-//! Left out is what the log beside it does besides: rotation, truncation, a torn tail, direct I/O,
-//! a choice of strategies. So where the two are equal, the library costs nothing.
+//! It has no rotation, truncation, torn-tail handling, direct I/O or choice of strategy. Equal
+//! throughput therefore means that those features of the log cost nothing.
 //!
 //! 1. A record is acknowledged only after the write and the sync that cover it.
-//! 2. After a failure nothing is acknowledged any more, and everyone who waits is told.
-//! 3. The file is read back after each measurement, and compared as the log is.
+//! 2. After a failure, every waiter gets the error and no further record is acknowledged.
+//! 3. After each measurement the file is read back and verified, like the log.
 
 pub(crate) mod channel;
 pub(crate) mod file;
