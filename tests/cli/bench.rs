@@ -342,8 +342,8 @@ fn what_made_an_opening_cold_is_told() {
         let table = String::from_utf8(output.stdout).unwrap();
         let results: Value = serde_json::from_slice(&fs::read(&json).unwrap()).unwrap();
         let (name, words) = match dropped {
-            true => ("drop_caches", "before each opening: the caches of the whole system were"),
-            false => ("posix_fadvise", "before each opening: the system was asked to forget"),
+            true => ("drop_caches", "before each open: the caches of the whole system were"),
+            false => ("posix_fadvise", "before each open: the system was advised to drop"),
         };
         assert!(results["cold_by"] == name && table.contains(words), "{table}");
     }

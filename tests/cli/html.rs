@@ -139,7 +139,7 @@ fn the_page_of_a_benchmark_shows_its_data() {
         let timeline = case["rounds"][0]["timeline"].as_array().unwrap();
         assert!(timeline.len() > 1, "{case}");
     }
-    for curve in ["log", "by hand", "one each", "one for all"] {
+    for curve in ["log", "baseline WAL", "sync each", "ideal batch"] {
         assert!(page.html.contains(&format!(">\n{curve}\n</text>")), "{curve}");
     }
     browser::assert_shown("the_page_of_a_benchmark", &page.path);
@@ -203,8 +203,8 @@ fn two_runs_are_compared_and_noise_is_called_noise() {
     fs::write(file("fast.json"), results(2.0).to_string()).unwrap();
 
     for (second, same, words) in [
-        ("one.json", true, "Appends a second: all differences are noise"),
-        ("fast.json", false, "Appends a second: the second run is higher in 4 of 4 cases"),
+        ("one.json", true, "Throughput (appends/s): all differences are noise"),
+        ("fast.json", false, "Throughput (appends/s): the second run is higher in 4 of 4 cases"),
     ] {
         let html = file(&format!("{NAME}.html"));
         let output = compare(&file("one.json"), &file(second), &html);

@@ -101,5 +101,5 @@ fn a_disk_without_room_for_a_probe_is_refused() {
         support::skipped!("a_disk_without_room_for_a_probe_is_refused: {told}");
         return;
     }
-    assert!(told.contains("a probe takes up to 512 MiB: free some"), "{told}");
+    assert!(told.contains("a probe needs up to 512 MiB: free some space"), "{told}");
 }

@@ -371,7 +371,7 @@ mod meddling {
         assert!(said.contains("an invariant failed: at operation "), "{said}");
         assert!(said.contains(": get \"") && said.contains(".seg"), "{said}");
         assert!(soak.store().exists(), "the evidence stays");
-        assert!(said.contains("the store stays in ") && said.contains("the seed was "), "{said}");
+        assert!(said.contains("the store is kept in ") && said.contains("the seed was "), "{said}");
     }
 
     #[test]

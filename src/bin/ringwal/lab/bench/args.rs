@@ -16,42 +16,45 @@ use crate::output::exit::Failure;
 Example:
   ringwal bench /srv --threads 1,16,64 --size 100
 
-Lists are separated by commas; every combination is a case. Each case gets a new log in a \
-temporary directory that is removed afterwards. All logs of a case are on the disk together: two, \
-three with --beside-std, and twice as many with --grow. Before the measurement starts, a log gets \
-one record and prepares its segments, a full one and --spare-segments; the files of the raw limits \
-are allocated in advance, too.
+Lists are comma-separated, and every combination is a case. Each case uses new logs in a \
+temporary directory, which is removed afterwards. A case has two logs on disk at once, three with \
+--beside-std, and twice as many with --grow. Segments and baseline files are allocated before the \
+measurement starts.
 
-Times are in microseconds. stolen is the share of the processors' time that the host of a virtual \
-machine kept; its pauses are in the percentiles. x-floor is the rate as a multiple of one pwrite + \
-fdatasync at a time; x-ideal as a multiple of one direct write of all outstanding records + \
-fdatasync; x-hand as a multiple of the log that one would write by hand, with as many threads or \
-tasks. All take turns in the same round.
+The log is compared with raw I/O and with a baseline WAL, in interleaved time slices. For blocking \
+threads the baseline WAL is leader-based group commit. For tickets and tasks it is a channel and a \
+writer thread. It always waits for its write, even with --durability queued.
 
-By hand, threads share a buffer with a mutex and condition variables, and one of them writes and \
-syncs for all; tickets and tasks have a channel, a writer thread and a oneshot for each record. \
-They wait for their write also with --durability queued.
+Columns (latencies are in microseconds):
+  acked/s     acknowledged appends per second
+  cpu-us      CPU time per append
+  batch       records per batch
+  x-floor     throughput relative to one pwrite + fdatasync per record
+  x-ideal     throughput relative to one direct write + fdatasync of all outstanding records
+  x-hand      throughput relative to the baseline WAL
+  x-std       throughput relative to the std backend (--beside-std)
+  x-prepared  throughput of a growing log relative to a prepared one (--grow)
+  x-first     latency of a growing log's first append, in units of one pwrite + fdatasync
+  stolen      share of CPU time withheld by the hypervisor; latencies include those pauses
+  explained   whether the device's flush count can account for the throughput
 
---grow measures each case again with nothing prepared, neither for the log nor by hand. x-first is \
-the time of its first append, in pwrites + fdatasyncs.
-
---mode age takes --bytes, --ages, --size and --window. It appends fixed amounts instead of running \
-for --secs, and interleaves each aged log with a young one.")]
+--mode age uses --bytes, --ages, --size and --window. It appends fixed amounts instead of running \
+for --secs.")]
 pub(crate) struct BenchArgs {
-    /// A directory on the file system to measure [default: the current one].
+    /// A directory on the file system to measure [default: the current directory].
     pub(crate) dir: Option<PathBuf>,
-    /// Number of appending threads; in the mode tasks, of tasks.
+    /// Number of appending threads, or of tasks in --mode tasks.
     #[arg(long, value_name = "LIST", value_delimiter = ',', default_value = "1,16,64,256",
           value_parser = parse_count::<TASKS_MAX>)]
     pub(crate) threads: Vec<NonZeroUsize>,
-    /// Number of threads that run the tasks [default: the processors].
+    /// Number of worker threads in --mode tasks [default: the number of CPUs].
     #[arg(long, value_name = "N", value_parser = parse_threads)]
     pub(crate) workers: Option<NonZeroUsize>,
-    /// Record size.
+    /// Record size, such as 100 or 16KiB.
     #[arg(long, value_name = "LIST", value_delimiter = ',', default_value = "100,1024,16384",
           value_parser = parse_record)]
     pub(crate) size: Vec<usize>,
-    /// How threads append.
+    /// What to measure.
     #[arg(
         long,
         value_enum,
@@ -60,78 +63,79 @@ pub(crate) struct BenchArgs {
         default_value = "blocking"
     )]
     pub(crate) mode: Vec<ModeArg>,
-    /// Number of records that an async thread, or the thread that ages a log, keeps outstanding; or
-    /// that make up an atomic batch.
+    /// Outstanding records per thread in --mode async and age; records per batch in --mode batch.
     #[arg(long, value_name = "N", default_value = "256", value_parser = parse_count::<WINDOW_MAX>)]
     pub(crate) window: NonZeroUsize,
-    /// Mean think time of a thread between bursts, in microseconds; pauses are random.
+    /// Mean pause of a thread between bursts, such as 2ms; a bare number is in microseconds. Pauses
+    /// are exponentially distributed.
     #[arg(long, value_name = "LIST", value_delimiter = ',', default_value = "0",
           value_parser = clap::value_parser!(u64).range(0..=THINK_MICROS_MAX))]
     pub(crate) think_us: Vec<u64>,
-    /// Number of appends in a burst, before a thread thinks.
+    /// Number of appends between pauses; requires --think-us.
     #[arg(long, value_name = "N", default_value = "1",
           value_parser = clap::value_parser!(u64).range(1..=BURST_MAX))]
     pub(crate) burst: u64,
-    /// Bytes of records in the log to recover [default: 512MiB], or live in an aged log [default:
-    /// 32MiB].
+    /// Size of the log in --mode recovery [default: 512MiB], or its live bytes in --mode age
+    /// [default: 32MiB].
     #[arg(long, value_name = "BYTES", value_parser = parse_log)]
     pub(crate) bytes: Option<u64>,
-    /// Ages of logs: the total bytes appended, as multiples of the live bytes.
+    /// Ages for --mode age: total bytes appended, as multiples of the live bytes.
     #[arg(long, value_name = "LIST", value_delimiter = ',', default_value = "1,4,16",
           value_parser = clap::value_parser!(u64).range(1..=AGE_MAX))]
     pub(crate) ages: Vec<u64>,
-    /// Duration of each measurement, in seconds. To compare each record afterwards takes up to 100
-    /// bytes of memory for it.
+    /// Duration of each measurement, such as 500ms or 20s; a bare number is in seconds.
+    /// Verification needs up to 100 bytes of memory per appended record.
     #[arg(long, value_name = "S", default_value = "1", value_parser = parse_secs)]
     pub(crate) secs: Duration,
-    /// The logs of a case and their raw limits take turns of so many milliseconds, until each has
-    /// had --secs. Short turns even out a disk whose speed varies. With --durability queued
-    /// each has one turn: its queue would drain in the turns of the others.
+    /// Length of a time slice; a bare number is in milliseconds. A log and its baselines alternate
+    /// in slices until each has run for --secs, which evens out changes in disk speed. With
+    /// --durability queued each gets a single slice, because its queue would drain during the
+    /// others' slices.
     #[arg(long, value_name = "MILLIS", default_value = "20",
           value_parser = clap::value_parser!(u64).range(1..=TURN_MILLIS_MAX))]
     turn_ms: u64,
-    /// Number of rounds; the table shows medians.
+    /// Number of rounds; the tables show medians.
     #[arg(long, value_name = "N", default_value = "3",
           value_parser = clap::value_parser!(u32).range(1..=1000))]
     pub(crate) rounds: u32,
-    /// Measure the raw limits as well; without them, compare runs with different options.
+    /// Measure the raw baselines: plain writes, syncs and reads on the same file system.
     #[arg(long = "floors", value_name = "BOOL", default_value = "true",
           action = clap::ArgAction::Set)]
     pub(crate) baselines: bool,
-    /// Measure the log that one would write by hand as well.
+    /// Measure the baseline WAL, a simple group-commit log.
     #[arg(long, value_name = "BOOL", default_value = "true", action = clap::ArgAction::Set)]
     pub(crate) by_hand: bool,
-    /// Prepare one segment of this length, and no spare; by hand, a file as long. If that holds a
-    /// whole measurement, neither side makes room meanwhile. Turns are measured only in part: allow
-    /// for twice --secs, and for four times with slow flushes or thousands of tasks. The column
-    /// outgrown says where it was too little. Logs that grow are not affected.
+    /// Prepare one segment of this size and no spares, and a file of this size for the baseline
+    /// WAL, so that neither allocates space during the measurement. Warm-up writes need space too:
+    /// allow for twice --secs, or four times with slow flushes or thousands of tasks. The column
+    /// outgrown marks cases that needed more. Growing logs are not affected [default:
+    /// --segment-bytes, plus --spare-segments].
     #[arg(long, value_name = "BYTES", value_parser = parse_bytes)]
     pub(crate) prepare: Option<u64>,
-    /// Measure each case also with a log that grows: no segment is prepared before its time starts.
+    /// Also measure each case with a growing log, which starts without prepared segments.
     #[arg(long)]
     pub(crate) grow: bool,
-    /// Measure each case also on the std backend.
+    /// Also measure each case on the std backend.
     #[arg(long)]
     pub(crate) beside_std: bool,
-    /// As root, drop the caches of the whole system before a log is opened cold; otherwise advise
-    /// the system to drop the files.
+    /// When running as root, drop the whole system's caches before each cold open. Otherwise only
+    /// the log's files are dropped, with posix_fadvise.
     #[arg(long, value_name = "BOOL", default_value = "true", action = clap::ArgAction::Set)]
     pub(crate) drop_caches: bool,
-    /// Number of busy loops to run beside everything, raw limits included: services share their
-    /// machine.
+    /// Number of CPU-bound threads to run during all measurements, to simulate a shared machine.
     #[arg(long = "hogs", value_name = "N", default_value = "0",
           value_parser = clap::value_parser!(u32).range(0..=256))]
     pub(crate) background: u32,
-    /// Write all measurements, round by round, to this file.
+    /// Write the results of every round to this file as JSON.
     #[arg(long, value_name = "FILE")]
     pub(crate) json: Option<PathBuf>,
-    /// Write the results to this file as well, as a page for a browser.
+    /// Write an HTML report to this file.
     #[arg(long, value_name = "FILE")]
     pub(crate) html: Option<PathBuf>,
-    /// Measure nothing, but compare the results that two runs wrote with --json.
+    /// Compare two files written by --json, of up to 64 MiB each, instead of measuring.
     #[arg(long, num_args = 2, value_names = ["FIRST", "SECOND"], conflicts_with_all = MEASURING)]
     pub(crate) compare: Option<Vec<PathBuf>>,
-    /// Own one log, in this directory, for the process that measures it.
+    /// Run as the child process of --mode age, with its log in this directory.
     #[arg(long = "life", value_name = "DIR", hide = true)]
     pub(crate) aged_log: Option<PathBuf>,
     #[command(flatten)]
@@ -167,18 +171,17 @@ const MEASURING: [&str; 22] = [
 /// What to measure.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub(crate) enum ModeArg {
-    /// Each thread appends a record and waits for it.
+    /// Each thread appends a record and waits for the acknowledgement.
     Blocking,
-    /// Each thread keeps a window of records outstanding and waits for the oldest.
+    /// Each thread keeps --window records outstanding and waits for the oldest.
     Async,
-    /// Each thread appends an atomic batch of a window of records and waits for it.
+    /// Each thread appends an atomic batch of --window records and waits for it.
     Batch,
-    /// Each task appends a record and awaits it. A few threads run all tasks.
+    /// Each tokio task appends a record and awaits it, on --workers threads.
     Tasks,
-    /// Open and read a log in one thread, beside a raw read of its files.
+    /// Open and read a log, compared with a raw read of its files.
     Recovery,
-    /// Compare a log that was appended to and truncated for a long time with a young one: the cost
-    /// of appending, memory, and the time to open it.
+    /// Compare a log after long use with a young one: append cost, memory and open time.
     Age,
 }
 
@@ -212,7 +215,7 @@ impl BenchArgs {
             for &size in &self.size {
                 if self.recovered_bytes().div_ceil(size as u64) > RECOVERED_RECORDS_MAX {
                     return Err(Failure::Request(format!(
-                        "{} bytes of records of {size} are more than {RECOVERED_RECORDS_MAX} \
+                        "{} bytes of {size}-byte records are more than {RECOVERED_RECORDS_MAX} \
                          records: lower --bytes or raise --size",
                         self.recovered_bytes()
                     )));
@@ -229,7 +232,7 @@ impl BenchArgs {
     pub(crate) fn cases(&self) -> Result<Vec<Case>, Failure> {
         if self.burst > 1 && self.think_us.iter().all(|&micros| micros == 0) {
             return Err(Failure::Request(
-                "--burst needs think time between bursts: give --think-us as well".to_owned(),
+                "--burst needs a pause between bursts: add --think-us".to_owned(),
             ));
         }
         let mut cases = Vec::new();
@@ -254,13 +257,13 @@ impl BenchArgs {
     fn case(&self, mode: Mode, size: usize, think: u64, threads: usize) -> Result<Case, Failure> {
         if mode != Mode::Tasks && threads > THREADS_MAX {
             return Err(Failure::Request(format!(
-                "{threads} threads in the mode {mode}, expected at most {THREADS_MAX}: only --mode \
-                 tasks takes more"
+                "--mode {mode} takes at most {THREADS_MAX} threads, not {threads}: lower \
+                 --threads or use --mode tasks"
             )));
         }
         if mode == Mode::Tasks && think > 0 {
             return Err(Failure::Request(
-                "tasks do not think: leave out --think-us or --mode tasks".to_owned(),
+                "--mode tasks does not support --think-us: remove one of them".to_owned(),
             ));
         }
         let window = match mode {
@@ -277,8 +280,9 @@ impl BenchArgs {
         let bytes = case.outstanding().saturating_mul(size);
         if bytes > OUTSTANDING_BYTES_MAX {
             return Err(Failure::Request(format!(
-                "{mode} with {threads} threads, a window of {window} and {size} bytes has {bytes} \
-                 bytes outstanding, expected at most {OUTSTANDING_BYTES_MAX}: lower one of them"
+                "--mode {mode} with {threads} threads, a window of {window} and {size}-byte \
+                 records has {bytes} bytes outstanding, and the limit is {OUTSTANDING_BYTES_MAX}: \
+                 lower --threads, --window or --size"
             )));
         }
         Ok(case)

@@ -45,7 +45,7 @@ impl Scratch {
     pub(crate) fn keep_evidence<T>(&mut self, result: &Result<T, Failure>) {
         if result.as_ref().is_err_and(Failure::is_evidence) {
             self.keep = true;
-            say_also(format_args!("ringwal: the log stays in {}", self.path.display()));
+            say_also(format_args!("ringwal: the log is kept in {}", self.path.display()));
         }
     }
 }

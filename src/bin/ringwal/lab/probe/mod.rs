@@ -83,9 +83,11 @@ fn require_room(dir: &Path) -> Result<(), Failure> {
         Some(available) if available < ROOM_BYTES => {
             let (dir, available, room) =
                 (dir.display(), Bytes(available as f64), Bytes(ROOM_BYTES as f64));
-            let what = format!("{dir} has {available}, and a probe takes up to {room}: free some");
+            let what = format!(
+                "{dir} has {available} free, and a probe needs up to {room}: free some space"
+            );
             let error = io::Error::new(io::ErrorKind::StorageFull, what);
-            Err(Failure::Setup("room on the disk", error))
+            Err(Failure::Setup("disk space", error))
         }
         _ => Ok(()),
     }
@@ -105,7 +107,8 @@ fn find(args: &ProbeArgs, stop: &Stop, dir: &Path) -> Result<Findings, Failure> 
     drop(queue);
     let unit = RawFile::direct_unit(&dir.join("raw-unit")).map(|unit| unit.to_string());
     let wake_up = wake_up::measure(&share(WAKE_UP_SHARE))?;
-    let missing = || Failure::Request("no thread was woken in time: raise --secs".to_owned());
+    let missing =
+        || Failure::Request("wake-up latency could not be measured: raise --secs".to_owned());
     let wake_up = Times::of(&wake_up).ok_or_else(missing)?;
     let measured = writes::measure(&share(WRITE_SHARE), dir, &progress)
         .and_then(|writes| Ok((writes, logs::measure(&share(LOG_SHARE), dir, &progress)?)));

@@ -47,9 +47,9 @@ fn judged(verdict: &Verdict) -> Section {
         content.push(Content::List(warnings.collect()));
     }
     let finding = match verdict.warnings.len() {
-        0 => "What it is good for".to_owned(),
-        1 => "What it is good for, and one thing to look into".to_owned(),
-        many => format!("What it is good for, and {many} things to look into"),
+        0 => "Grades by workload".to_owned(),
+        1 => "Grades by workload, with 1 warning".to_owned(),
+        many => format!("Grades by workload, with {many} warnings"),
     };
     Section { finding, note: String::new(), content }
 }
@@ -61,7 +61,8 @@ fn writes(findings: &Findings) -> Option<Section> {
     let best = small.clone().min_by(|a, b| a.times.p50.total_cmp(&b.times.p50))?;
     let worst = small.max_by(|a, b| a.times.p50.total_cmp(&b.times.p50))?;
     let finding = format!(
-        "A durable write of 4 KiB takes {} at best ({}, {} file), and {} at worst ({}, {} file)",
+        "The median latency of a synced 4 KiB write ranges from {} ({}, {} file) to {} ({}, {} \
+         file)",
         Micros(best.times.p50),
         best.method.name(),
         best.files.name(),
@@ -79,9 +80,10 @@ fn writes(findings: &Findings) -> Option<Section> {
         (title, Chart::Bars(Bars { x: Axis::new("", scale, micros), rows: rows.collect(), limits }))
     };
     let pair = |size| vec![chart(size, Files::Prepared), chart(size, Files::Growing)];
-    let note = "The dot is the median, the bar reaches to the 99th percentile, and the thin line \
-                to the slowest write. Behind each: how many a second.";
-    let heading = ["files", "bytes", "method", "at once", "p50", "p99", "max", "a second", "late"];
+    let note = "The dot is the median, the bar extends to p99, and the thin line to the maximum. \
+        Writes per second are on the right. `late` is the share of time spent waiting beyond 10 \
+        ms.";
+    let heading = ["files", "bytes", "method", "depth", "p50", "p99", "max", "writes/s", "late"];
     let cells = rows.iter().map(|it| write_cells(it, micros));
     let mut content = Vec::from(SIZES.map(|size| Content::Charts(pair(size))));
     if !findings.left_out.is_empty() {
@@ -96,7 +98,7 @@ fn write_row(row: &DurableWrites) -> Row {
     let times = &row.times;
     let name = match row.depth {
         1 => row.method.name().to_owned(),
-        depth => format!("{}, {depth} at once", row.method.name()),
+        depth => format!("{}, depth {depth}", row.method.name()),
     };
     let span = |from: f64, to: f64, half, what: &str| Span {
         from,
@@ -108,7 +110,7 @@ fn write_row(row: &DurableWrites) -> Row {
     Row {
         name,
         spans: vec![
-            span(times.p99, times.max, 0.75, "slowest"),
+            span(times.p99, times.max, 0.75, "max"),
             span(times.p50, times.p99, 3.5, "p99"),
         ],
         dots: vec![(times.p50, ChartColor::Log, format!("median {}", Micros(times.p50)))],
@@ -122,14 +124,14 @@ fn log(findings: &Findings) -> Section {
     let best = logs.iter().max_by(|a, b| a.per_second.total_cmp(&b.per_second));
     let finding = best.map_or_else(String::new, |best| {
         format!(
-            "{} append {} records a second, each durable after {} (median)",
+            "Throughput peaks with {} at {} appends/s, with a median latency of {}",
             best.who(),
             Count(best.per_second),
             Micros(best.times.p50)
         )
     });
     let appenders = logs.iter().map(|it| it.appenders as f64).collect();
-    let x = Axis::of_counts("appenders, the last ones tasks", 1.0, appenders);
+    let x = Axis::of_counts("appenders (1,000 are tasks)", 1.0, appenders);
     let curve = |name: &str, color, of: fn(&LogLoad) -> f64| Curve {
         name: name.to_owned(),
         color,
@@ -140,23 +142,22 @@ fn log(findings: &Findings) -> Section {
     let waits = vec![
         curve("median", ChartColor::Log, |it| it.times.p50),
         curve("p99", ChartColor::Third, |it| it.times.p99),
-        curve("slowest", ChartColor::Other, |it| it.times.max),
+        curve("max", ChartColor::Other, |it| it.times.max),
     ];
-    let rates = Lines::new(x.clone(), vec![rate], "appends a second", count);
-    let waits = Lines::new(x, waits, "wait for an append", micros);
-    let heading =
-        ["appenders", "a second", "p50", "p99", "max", "late", "records a flush", "strategy"];
+    let rates = Lines::new(x.clone(), vec![rate], "appends/s", count);
+    let waits = Lines::new(x, waits, "latency", micros);
+    let heading = ["appenders", "appends/s", "p50", "p99", "max", "late", "batch size", "strategy"];
     let cells = logs.iter().map(|it| log_cells(it, micros));
     Section {
         finding,
         note: format!(
-            "Records of {RECORD_BYTES} bytes. All that were acknowledged were read back and \
-             compared."
+            "Records have {RECORD_BYTES} bytes. Every acknowledged record was read back and \
+             verified."
         ),
         content: vec![
             Content::Charts(vec![
-                ("How many".to_owned(), Chart::Lines(rates)),
-                ("How long each waits".to_owned(), Chart::Lines(waits)),
+                ("Throughput".to_owned(), Chart::Lines(rates)),
+                ("Latency".to_owned(), Chart::Lines(waits)),
             ]),
             Content::Table(Table::new(heading, cells.collect())),
         ],
@@ -167,8 +168,8 @@ fn settings(verdict: &Verdict) -> Section {
     let list = verdict.settings.iter();
     let list = list.map(|it| (format!("{}: {}", it.option, it.value), format!("{}.", it.reason)));
     Section {
-        finding: "Settings that suit it".to_owned(),
-        note: "Options of the log's builder, and why.".to_owned(),
+        finding: "Suggested settings".to_owned(),
+        note: "Options of the log's builder, with the measurements that support them.".to_owned(),
         content: vec![Content::List(list.collect())],
     }
 }

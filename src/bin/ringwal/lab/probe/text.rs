@@ -28,16 +28,16 @@ impl fmt::Display for Text<'_> {
         }
         writeln!(
             f,
-            "\nA durable write, in microseconds (`late`: time spent waiting beyond 10 ms)"
+            "\nSynced writes (latency in microseconds; late: share of time waiting beyond 10 ms)"
         )?;
-        let heading = ["files", "bytes", "method", "at-once", "p50", "p99", "max", "per-s", "late"];
+        let heading =
+            ["files", "bytes", "method", "depth", "p50", "p99", "max", "writes/s", "late"];
         write_rows(f, &heading, findings.writes.iter().map(|it| write_cells(it, count)).collect())?;
         for (what, why) in &findings.left_out {
             write_wrapped(f, "left out", &format!("{what}: {why}"))?;
         }
-        writeln!(f, "\nThe log, with records of {RECORD_BYTES} bytes, all read back and compared")?;
-        let heading =
-            ["appenders", "appends/s", "p50", "p99", "max", "late", "per-flush", "strategy"];
+        writeln!(f, "\nAppends of {RECORD_BYTES}-byte records, all read back and verified")?;
+        let heading = ["appenders", "appends/s", "p50", "p99", "max", "late", "batch", "strategy"];
         write_rows(f, &heading, findings.logs.iter().map(|it| log_cells(it, count)).collect())?;
 
         writeln!(f, "\n{}\n", verdict.summary)?;
@@ -64,7 +64,7 @@ pub(crate) fn facts(findings: &Findings) -> Facts {
     let Findings { host, disk, mount, io, wake_up, .. } = findings;
     let mut facts = facts::lines(host, disk, mount);
     let wake_up = format!(
-        "a sleeping thread runs after {} (p99 {}); idle driver: {}, governor: {}",
+        "latency p50 {}, p99 {}; idle driver: {}, governor: {}",
         Micros(wake_up.p50),
         Micros(wake_up.p99),
         known(&host.idle_driver),

@@ -15,53 +15,56 @@ use crate::output::exit::Failure;
 Example:
   ringwal soak --duration 1h --kill --work-dir /srv/soak --log-dir /srv/soak
 
-SIGINT, SIGTERM and SIGHUP end the run early, with the same final checks as a \
-full run. After a failure the store is kept. The log directory gets soak.csv and soak.svg, which \
-replace those of an earlier run. If standard output fails, the run continues and exits 1 at its \
-end.")]
+SIGINT, SIGTERM and SIGHUP end the run early, with the usual final checks. After a failure the \
+store is kept. Each run overwrites soak.csv and soak.svg. If standard output fails, the run \
+continues and exits with code 1 at the end.
+
+An input file must be seekable and have at most 50,000,000 lines, with keys of up to 64 KiB and \
+payloads of up to 64 MiB.")]
 pub(crate) struct SoakArgs {
-    /// Duration of the run: seconds, or a number with s, m or h.
+    /// Duration of the run, such as 20m or 1h; a bare number is in seconds.
     #[arg(long, env = "RINGWAL_SOAK_DURATION", value_name = "TIME", default_value = "1h",
           value_parser = parse_duration)]
     pub(crate) duration: Duration,
-    /// End after this many puts, deletes and reads, even if time is left.
+    /// Stop after this many puts, deletes and reads [default: no limit].
     #[arg(long, env = "RINGWAL_SOAK_OPERATIONS", value_name = "N",
           value_parser = clap::value_parser!(u64).range(1..))]
     pub(crate) operations: Option<u64>,
     /// Source of the records.
     #[arg(long, env = "RINGWAL_SOAK_MODE", value_enum, default_value_t = RecordSource::Synthetic)]
     pub(crate) mode: RecordSource,
-    /// The small records of --mode real: lines of {"key": "<base64>", "payload": "<base64>"}.
+    /// File of small records for --mode real. Each line is {"key": "<base64>", "payload":
+    /// "<base64>"}.
     #[arg(long, env = "RINGWAL_SOAK_SMALL", value_name = "FILE")]
     pub(crate) small: Option<PathBuf>,
-    /// The medium records, in the same form.
+    /// File of medium records, in the same format.
     #[arg(long, env = "RINGWAL_SOAK_MEDIUM", value_name = "FILE")]
     pub(crate) medium: Option<PathBuf>,
-    /// The large records, in the same form.
+    /// File of large records, in the same format.
     #[arg(long, env = "RINGWAL_SOAK_LARGE", value_name = "FILE")]
     pub(crate) large: Option<PathBuf>,
-    /// Seed of the operations; the same seed gives the same operations [default: a new one,
+    /// Seed of the workload; the same seed gives the same operations [default: random, and
     /// printed].
     #[arg(long, env = "RINGWAL_SOAK_SEED", value_name = "N")]
     pub(crate) seed: Option<u64>,
-    /// Directory of the store, which is created as `store` in it and removed after a clean run.
+    /// Parent directory of the store. Its subdirectory `store` is removed after a clean run.
     #[arg(long, env = "RINGWAL_SOAK_WORK_DIR", value_name = "DIR", default_value = "ringwal-soak")]
     pub(crate) work_dir: PathBuf,
-    /// Directory of the time series and its plot.
+    /// Directory for the time series (soak.csv) and its plot (soak.svg).
     #[arg(long, env = "RINGWAL_SOAK_LOG_DIR", value_name = "DIR", default_value = "ringwal-soak")]
     pub(crate) log_dir: PathBuf,
-    /// Write the time series and the outcome to this file as well, as a page for a browser.
+    /// Also write an HTML report to this file.
     #[arg(long, env = "RINGWAL_SOAK_HTML", value_name = "FILE")]
     pub(crate) html: Option<PathBuf>,
-    /// Seconds between progress lines, each with a row of the time series.
+    /// Interval of progress lines and time series rows, such as 5m; a bare number is in seconds.
     #[arg(long, env = "RINGWAL_SOAK_PROGRESS_SECS", value_name = "N", default_value = "60",
           value_parser = clap::value_parser!(u64).range(1..=86400))]
     pub(crate) progress_secs: u64,
-    /// Number of operations between two compactions.
+    /// Number of operations between compactions.
     #[arg(long, env = "RINGWAL_SOAK_COMPACT_EVERY", value_name = "N", default_value = "20000",
           value_parser = clap::value_parser!(u64).range(1..))]
     pub(crate) compact_every: u64,
-    /// Maximum number of operations between two restarts of the store; the minimum is half of it.
+    /// Maximum number of operations between restarts of the store; the minimum is half of this.
     #[arg(long, env = "RINGWAL_SOAK_RESTART_EVERY", value_name = "N", default_value = "100000",
           value_parser = clap::value_parser!(u64).range(2..))]
     pub(crate) restart_every: u64,
@@ -78,7 +81,7 @@ pub(crate) struct StoreArgs {
     /// The I/O backend: auto uses io_uring where it is available.
     #[arg(long, env = "RINGWAL_SOAK_BACKEND", value_enum, default_value_t = BackendArg::Auto)]
     pub(crate) backend: BackendArg,
-    /// Segment size; takes KiB, MiB, GiB.
+    /// Segment size, such as 32MiB.
     #[arg(long, env = "RINGWAL_SOAK_SEGMENT_BYTES", value_name = "BYTES",
           default_value = "32MiB", value_parser = parse_bytes)]
     pub(crate) segment_bytes: u64,
@@ -116,7 +119,7 @@ impl SoakArgs {
                 let missing = given.iter().filter(|(_, file)| file.is_none());
                 let missing: Vec<_> = missing.map(|(name, _)| *name).collect();
                 Err(Failure::Request(format!(
-                    "--mode real needs three files of records: {} missing",
+                    "--mode real needs three input files: {} missing",
                     missing.join(" and ")
                 )))
             }

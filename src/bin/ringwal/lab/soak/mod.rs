@@ -58,7 +58,7 @@ pub(crate) fn run(args: &SoakArgs) -> Result<ExitCode, Failure> {
     let seed = match args.seed {
         Some(seed) => seed,
         None => getrandom::u64()
-            .map_err(|error| Failure::Setup("a seed", io::Error::other(error.to_string())))?,
+            .map_err(|error| Failure::Setup("random seed", io::Error::other(error.to_string())))?,
     };
     let dir = args.work_dir.join("store");
     for dir in [&args.log_dir, &args.work_dir] {
@@ -66,7 +66,7 @@ pub(crate) fn run(args: &SoakArgs) -> Result<ExitCode, Failure> {
     }
     fs::create_dir(&dir).map_err(|error| match error.kind() {
         io::ErrorKind::AlreadyExists => Failure::Request(format!(
-            "{}: the store of an earlier run is there: remove it, or give another --work-dir",
+            "{}: the store of an earlier run exists: remove it, or use another --work-dir",
             dir.display()
         )),
         _ => Failure::Raw(dir.clone(), error),
@@ -99,7 +99,7 @@ pub(crate) fn run(args: &SoakArgs) -> Result<ExitCode, Failure> {
     });
     match outcome {
         Ok(keys) => {
-            say(format_args!("clean: {keys} keys and their values are what they should be"));
+            say(format_args!("clean: verified {keys} keys and their values"));
             fs::remove_dir_all(&dir).map_err(|error| Failure::Raw(dir, error))?;
             match output_failure() {
                 Some(failure) => Err(failure),
@@ -108,7 +108,7 @@ pub(crate) fn run(args: &SoakArgs) -> Result<ExitCode, Failure> {
         }
         Err(failure) => {
             let dir = dir.display();
-            say_also(format_args!("ringwal: the store stays in {dir}; the seed was {seed}"));
+            say_also(format_args!("ringwal: the store is kept in {dir}; the seed was {seed}"));
             if let Some(unprinted) = output_failure() {
                 say_also(format_args!("ringwal: {unprinted}"));
             }

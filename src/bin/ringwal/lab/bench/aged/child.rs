@@ -67,9 +67,9 @@ impl Child {
 }
 
 fn failed(error: io::Error) -> Failure {
-    Failure::Setup("process of a log", error)
+    Failure::Setup("child process", error)
 }
 
 fn ended(status: impl fmt::Display) -> Failure {
-    Failure::Invariant(format!("the process of a log ended unexpectedly, {status}"))
+    Failure::Invariant(format!("the child process ended unexpectedly, {status}"))
 }

@@ -61,8 +61,8 @@ impl Plan {
         let refused = |what| Err(Failure::Request(format!("--mode age: {what}")));
         if plan.live_records() < RECORDS_MIN {
             return refused(format!(
-                "{live_bytes} live bytes of records of {size} are fewer than {RECORDS_MIN} \
-                 records: raise --bytes or lower --size"
+                "{live_bytes} live bytes hold fewer than {RECORDS_MIN} records of {size} bytes: \
+                 raise --bytes or lower --size"
             ));
         }
         if segment_bytes > live_bytes / SEGMENTS_MIN {
@@ -81,8 +81,8 @@ impl Plan {
         let appended = live_bytes.saturating_mul(plan.oldest() + 2);
         if appended > APPENDED_BYTES_MAX {
             return refused(format!(
-                "{live_bytes} live bytes to the age of {} are more than {APPENDED_BYTES_MAX} \
-                 bytes appended: lower --bytes or --ages",
+                "aging {live_bytes} live bytes to age {} appends more than {APPENDED_BYTES_MAX} \
+                 bytes: lower --bytes or --ages",
                 plan.oldest()
             ));
         }

@@ -111,7 +111,7 @@ impl AgedLog {
             self.appended += 1;
             if commit.seq().get() != self.appended {
                 let seq = commit.seq();
-                return mismatch(format!("record {} got the number {seq}", self.appended));
+                return mismatch(format!("record {} got sequence number {seq}", self.appended));
             }
             pending.push_back(commit);
             if self.appended == self.truncate_at {

@@ -212,9 +212,7 @@ fn known<T: FromStr>(line: &str, word: &str) -> Result<Option<T>, Failure> {
 }
 
 fn unexpected(line: &str) -> Failure {
-    Failure::Invariant(format!(
-        "unexpected line between the process of a log and its parent: {line:?}"
-    ))
+    Failure::Invariant(format!("unexpected line between bench and its child process: {line:?}"))
 }
 
 #[cfg(test)]

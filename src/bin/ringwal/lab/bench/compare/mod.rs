@@ -26,10 +26,16 @@ use runs::{Difference, Run, Verdict, differences};
 
 /// The compared metrics: JSON list, JSON field, title, formatter, and whether higher is better.
 const FIGURES: [Compared; 4] = [
-    ("cases", "acked_per_second", "Appends a second", count, true),
-    ("cases", "ratio_to_floor", "Appends for each raw flush", |it| format!("{it:.2}"), true),
-    ("cases", "p99_micros", "Waits, 99th percentile", micros, false),
-    ("floors", "acked_per_second", "Raw limits, a second", count, true),
+    ("cases", "acked_per_second", "Throughput (appends/s)", count, true),
+    (
+        "cases",
+        "ratio_to_floor",
+        "Throughput relative to a sync per record",
+        |it| format!("{it:.2}"),
+        true,
+    ),
+    ("cases", "p99_micros", "p99 latency", micros, false),
+    ("floors", "acked_per_second", "Raw baseline throughput (per second)", count, true),
 ];
 
 type Compared = (&'static str, &'static str, &'static str, fn(f64) -> String, bool);
@@ -73,7 +79,7 @@ fn finding(name: &str, found: &[Difference]) -> String {
     let all = found.len();
     let differs = match (count(Verdict::Higher), count(Verdict::Lower)) {
         _ if count(Verdict::Unknown) == all => {
-            "one round tells no difference from noise".to_owned()
+            "a single round cannot separate a difference from noise".to_owned()
         }
         (0, 0) => "all differences are noise".to_owned(),
         (higher, 0) => format!("the second run is higher in {higher} of {all} cases"),
@@ -88,7 +94,7 @@ fn finding(name: &str, found: &[Difference]) -> String {
 /// States the expected number of false positives.
 fn by_chance(found: &[Difference]) -> String {
     let count: f64 = found.iter().map(Difference::chance).sum();
-    format!("Between two equal runs, {count:.2} of {} cases would differ by chance.", found.len())
+    format!("With identical setups, {count:.2} of {} cases would differ by chance.", found.len())
 }
 
 impl fmt::Display for Comparison {
@@ -128,8 +134,8 @@ impl Comparison {
         let sections = self.figures.iter().map(|((_, _, name, show, more), found)| Section {
             finding: finding(name, found),
             note: format!(
-                "The second run as a multiple of the first. The dot compares the medians, the bar \
-                 covers what any two rounds give. {}",
+                "The second run relative to the first. The dot is the ratio of the medians, and \
+                 the bar spans the ratios of all pairs of rounds. {}",
                 by_chance(found)
             ),
             content: vec![
@@ -152,7 +158,7 @@ impl Comparison {
         Page {
             command: "ringwal bench --compare",
             title: finding(self.figures[0].0.2, &self.figures[0].1),
-            lead: format!("{} beside {}", paths[1], paths[0]),
+            lead: format!("{} compared with {}", paths[1], paths[0]),
             sections: Section::warnings(self.warnings()).into_iter().chain(sections).collect(),
             facts,
             data: json!({ "first": first.json, "second": second.json }),
@@ -181,6 +187,6 @@ fn chart(found: &[Difference], more_is_better: bool) -> Chart {
     let least = ends.clone().fold(0.5, f64::min);
     let most = ends.fold(2.0, f64::max);
     let x = Axis::new("", Scale::log(least, most), |value| format!("{value}"));
-    let limits = vec![(1.0, "the same".to_owned())];
+    let limits = vec![(1.0, "no change".to_owned())];
     Chart::Bars(Bars { x, rows: found.iter().map(row).collect(), limits })
 }

@@ -14,11 +14,11 @@ use crate::lab::measure::machine::cache_drop::CacheDrop;
 use crate::lab::measure::sample::{Figure, Sample, median};
 
 /// The warning for a case that wrote more than was prepared.
-pub(crate) const OUTGROWN: &str = "more was written than had been prepared, so a log grew while it \
-    was measured. --prepare gives it more room.";
+pub(crate) const OUTGROWN: &str = "a log wrote more than was prepared, and grew during the \
+    measurement. Raise --prepare.";
 /// The warning for a throughput that the device's flush count cannot explain.
-pub(crate) const UNEXPLAINED: &str = "more was acknowledged than the flushes of the device can \
-    have made durable. Do not believe those rates: something below does not flush.";
+pub(crate) const UNEXPLAINED: &str = "more was acknowledged than the device's flushes can cover. \
+    The storage may be ignoring syncs.";
 
 /// The environment of a run.
 pub(crate) struct Place<'a> {
@@ -209,11 +209,11 @@ impl Results {
             lines
                 .extend(self.left_out.iter().map(|(name, why)| format!("left out: {name}: {why}")));
             lines.extend(place.not_direct.map(|reason| {
-                format!("no direct I/O for the raw floors, which use the page cache: {reason}")
+                format!("the raw baselines use the page cache, without direct I/O: {reason}")
             }));
         }
         if self.cases.iter().any(CaseResult::is_outgrown) {
-            lines.push(format!("OUTGROWN: in those rows {OUTGROWN}"));
+            lines.push(format!("OUTGROWN: {OUTGROWN}"));
         }
         if self.cases.iter().any(CaseResult::is_unexplained)
             || self.baselines.iter().any(BaselineResult::is_unexplained)

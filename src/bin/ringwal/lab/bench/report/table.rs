@@ -26,10 +26,10 @@ impl fmt::Display for Table<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let BenchArgs { rounds, secs, background, .. } = self.args;
         let secs = secs.as_secs_f64();
-        writeln!(f, "medians of {rounds} rounds of {secs} s, {background} busy loops beside them")?;
+        writeln!(f, "medians of {rounds} rounds of {secs} s, with {background} busy loops")?;
         writeln!(f, "file system: {}; {}", self.place.filesystem, Flushes(self.place.device))?;
         if !self.results.recoveries.is_empty() || !self.results.ages.is_empty() {
-            writeln!(f, "before each opening: {}", self.place.cache_drop)?;
+            writeln!(f, "before each open: {}", self.place.cache_drop)?;
         }
         writeln!(f)?;
         if !self.results.cases.is_empty() {
@@ -64,9 +64,9 @@ impl fmt::Display for Flushes<'_> {
         match &self.0.name {
             Ok(name) => {
                 let cache = self.0.write_cache.as_deref().unwrap_or("unknown write cache");
-                write!(f, "flushes are those of all of {name} ({cache})")?;
+                write!(f, "flushes are counted for all of {name} ({cache})")?;
                 if !self.0.counts_every_flush() {
-                    write!(f, ", which need not flush: whether they explain a rate is not judged")?;
+                    write!(f, ", but not checked: it may not need them")?;
                 }
                 Ok(())
             }

@@ -157,7 +157,7 @@ fn open_direct(path: &Path, write: bool) -> io::Result<File> {
 
 #[cfg(not(target_os = "linux"))]
 fn open_direct(_path: &Path, _write: bool) -> io::Result<File> {
-    Err(io::Error::new(io::ErrorKind::Unsupported, "it is used on Linux only"))
+    Err(io::Error::new(io::ErrorKind::Unsupported, "only supported on Linux"))
 }
 
 #[cfg(unix)]

@@ -39,7 +39,7 @@ pub(super) fn run_threads<T>(
             let thread = thread::Builder::new().name(format!("append-{number}"));
             let follow = move || follow_turns(case, (run, number), subjects, Seat(turns));
             let thread = thread.spawn_scoped(scope, follow);
-            threads.push(thread.map_err(|error| Failure::Setup("thread to append", error))?);
+            threads.push(thread.map_err(|error| Failure::Setup("appender thread", error))?);
             Ok(())
         });
         let observed = started.and_then(|()| observe());

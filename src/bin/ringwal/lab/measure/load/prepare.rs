@@ -43,12 +43,12 @@ pub(crate) fn prepare(setting: &Setting<'_>, (log, dir): (&Log, &Path)) -> Resul
             // If the log has failed, `close` returns the cause.
             log.close()?;
             let what = format!(
-                "{}: the next one was not prepared within {} s; lower --segment-bytes",
+                "{}: no segment was prepared within {} s; lower --segment-bytes",
                 dir.display(),
                 SEGMENT_WITHIN.as_secs()
             );
             let source = io::Error::new(io::ErrorKind::TimedOut, what);
-            return Err(Failure::Setup("segments of the log", source));
+            return Err(Failure::Setup("preparing the log", source));
         }
         setting.pause(LOOK_EVERY)?;
     }

@@ -198,7 +198,7 @@ fn compare_by_hand(path: &Path, run: u64, size: usize, acked: &[Acked]) -> Resul
         checker.record(seq, record)
     });
     compared.and_then(|()| checker.finish()).map_err(|failure| match failure {
-        Failure::Mismatch(what) => Failure::Mismatch(format!("the log by hand: {what}")),
+        Failure::Mismatch(what) => Failure::Mismatch(format!("baseline WAL: {what}")),
         other => other,
     })
 }
@@ -223,10 +223,9 @@ mod tests {
         assert!(compared(8, &acked).is_err(), "other bytes");
         acked.push(4);
         match compared(7, &acked) {
-            Err(Failure::Mismatch(what)) => assert!(
-                what.starts_with("the log by hand: 1 acknowledged records after 3"),
-                "{what}"
-            ),
+            Err(Failure::Mismatch(what)) => {
+                assert!(what.starts_with("baseline WAL: 1 acknowledged records after 3"), "{what}")
+            }
             other => panic!("{other:?}"),
         }
     }

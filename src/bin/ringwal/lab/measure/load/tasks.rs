@@ -101,7 +101,7 @@ fn start_runtime(workers: usize) -> Result<Runtime, Failure> {
     // Tokio panics if the system refuses its first thread.
     let refused = |_| Err(std::io::Error::other("the system refused a thread"));
     let runtime = std::panic::catch_unwind(build).unwrap_or_else(refused);
-    runtime.map_err(|error| Failure::Setup("thread for tasks", error))
+    runtime.map_err(|error| Failure::Setup("worker thread", error))
 }
 
 /// The loop of one task. It appends at least one record per time slice.

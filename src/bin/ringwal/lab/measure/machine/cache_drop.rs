@@ -67,7 +67,9 @@ impl fmt::Display for CacheDrop {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
             CacheDrop::WholeSystem => "the caches of the whole system were dropped",
-            CacheDrop::Advised => "the system was asked to forget the files (posix_fadvise)",
+            CacheDrop::Advised => {
+                "the system was advised to drop the files from its cache (posix_fadvise)"
+            }
         })
     }
 }

@@ -17,7 +17,7 @@ pub(crate) fn of(dir: &Path) -> Facts {
 
 pub(crate) fn lines(host: &Host, disk: &Disk, mount: &Result<Mount, String>) -> Facts {
     let machine = format!(
-        "{}, {} processors ({}), {} of memory, virtual: {}, container: {}",
+        "{}, {} CPUs ({}), {} of memory, virtual: {}, container: {}",
         known(&host.kernel),
         known(&host.processors),
         known(&host.processor),
@@ -29,11 +29,11 @@ pub(crate) fn lines(host: &Host, disk: &Disk, mount: &Result<Mount, String>) -> 
     let bytes = bytes.map_or_else(|| "unknown size".to_owned(), |it| Bytes(it).to_string());
     let made_of = match disk.made_of.is_empty() {
         true => String::new(),
-        false => format!(" (made of {})", disk.made_of.join(", ")),
+        false => format!(" (on {})", disk.made_of.join(", ")),
     };
     let disk = format!(
-        "{}{made_of}, {bytes}, model: {}, scheduler: {}, blocks of {} bytes (physical {}), write \
-         cache: {}, forced writes (FUA): {}, zeros without writing them: {}",
+        "{}{made_of}, {bytes}, model: {}, scheduler: {}, block size: {} (physical {}), write \
+         cache: {}, FUA: {}, write zeroes: {}",
         known(&disk.name),
         known(&disk.model),
         known(&disk.scheduler),

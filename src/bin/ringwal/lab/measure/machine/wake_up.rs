@@ -21,13 +21,13 @@ pub(crate) fn measure(setting: &Setting<'_>) -> Result<Latencies, Failure> {
         woken.iter().for_each(|since| latencies.note(since));
         latencies
     });
-    let sleeper = sleeper.map_err(|error| Failure::Setup("thread to wake", error))?;
+    let sleeper = sleeper.map_err(|error| Failure::Setup("wake-up test thread", error))?;
     let (started, mut result) = (Instant::now(), Ok(()));
     // At least once, however busy the machine is.
     let mut wakes = 0;
     while result.is_ok() && (wakes == 0 || started.elapsed() < setting.duration) {
         wakes += 1;
-        let gone = |_| Failure::Invariant("the thread to wake is gone".to_owned());
+        let gone = |_| Failure::Invariant("the wake-up test thread has exited".to_owned());
         result = setting.pause(ASLEEP).and_then(|()| wake.send(Instant::now()).map_err(gone));
     }
     drop(wake);

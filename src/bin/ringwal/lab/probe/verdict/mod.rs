@@ -27,7 +27,9 @@ pub(crate) fn judge(findings: &Findings) -> Verdict {
     let forgets = warnings::forgets(findings);
     let uses = uses::judge(findings, forgets.is_some());
     let summary = match &forgets {
-        Some(why) => format!("Keep no log here that must survive a loss of power: {}.", why.brief),
+        Some(why) => {
+            format!("This disk may lose acknowledged writes in a power failure: {}.", why.brief)
+        }
         None => summary(&uses),
     };
     let warnings = forgets.into_iter().map(|why| why.full).chain(warnings::others(findings));

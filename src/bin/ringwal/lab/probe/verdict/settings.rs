@@ -42,7 +42,8 @@ fn appenders(findings: &Findings) -> Option<Setting> {
         option: "appenders",
         value: "many at a time".to_owned(),
         reason: format!(
-            "{} reach {} records a second, {gain:.0} times as many as one: they share a flush",
+            "{} reach {} appends/s, {gain:.0} times the throughput of one, because they share \
+             flushes",
             best.who(),
             Count(best.per_second)
         ),
@@ -56,7 +57,8 @@ fn strategy(findings: &Findings) -> Option<Setting> {
     let best = others.min_by(|a, b| a.1.total_cmp(&b.1));
     let reason = match best {
         Some((method, micros)) if micros * CLEARLY < base => format!(
-            "{} takes {} where a write and an fdatasync take {}, and the log notices that itself",
+            "{} takes {}, compared with {} for a write and an fdatasync; the log detects this \
+             itself",
             method.name(),
             Micros(micros),
             Micros(base)
@@ -67,7 +69,9 @@ fn strategy(findings: &Findings) -> Option<Setting> {
             Micros(micros),
             method.name()
         ),
-        None => format!("a write and an fdatasync take {}, and nothing else works", Micros(base)),
+        None => {
+            format!("a write and an fdatasync take {}; no other method is available", Micros(base))
+        }
     };
     Some(Setting { option: "strategy", value: "auto (default)".to_owned(), reason })
 }
@@ -84,15 +88,15 @@ fn depth(findings: &Findings) -> Option<Setting> {
         true => (
             format!("{many}, to try"),
             format!(
-                "{many} direct writes in flight reach {gain:.1} times the rate of one: compare \
-                 with `ringwal bench --strategy dsync --depth {many}`"
+                "{many} direct writes in flight have {gain:.1} times the throughput of one; \
+                 measure with `ringwal bench --strategy dsync --depth {many}`"
             ),
         ),
         false => (
             "2 (default)".to_owned(),
             format!(
-                "{many} small writes in flight reach {gain:.1} times the rate of one; a batch does \
-                     the same with one flush"
+                "{many} small writes in flight have {gain:.1} times the throughput of one; \
+                 batching does the same with one flush"
             ),
         ),
     };
@@ -111,7 +115,7 @@ fn segment(findings: &Findings) -> Option<Setting> {
         (format!("{mib} MiB for such a load"), "of 32 MiB lasts only")
     };
     let reason = format!(
-        "{} wrote {rate:.0} MiB a second; then a segment {lasts} {}",
+        "{} wrote {rate:.0} MiB/s; at that rate a segment {lasts} {}",
         fastest.who(),
         Micros(seconds * 1e6)
     );

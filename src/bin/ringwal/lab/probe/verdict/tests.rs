@@ -118,7 +118,7 @@ fn grades(findings: &Findings) -> Vec<Grade> {
 fn assert_forgets(findings: &Findings, why: &str) {
     let verdict = judge(findings);
     assert!(verdict.uses.iter().all(|it| it.grade == Grade::NotDurable), "{verdict:?}");
-    assert!(verdict.summary.starts_with("Keep no log here"), "{}", verdict.summary);
+    assert!(verdict.summary.starts_with("This disk may lose"), "{}", verdict.summary);
     assert!(verdict.warnings[0].contains(why), "{}", verdict.warnings[0]);
 }
 
@@ -137,7 +137,7 @@ fn a_good_drive_is_good_for_everything_and_raises_no_doubt() {
 
 #[test]
 fn a_liar_that_acknowledges_in_5_microseconds_is_good_for_nothing() {
-    assert_forgets(&disk_of(5.0), "5 us, which no disk can do");
+    assert_forgets(&disk_of(5.0), "5 us, which by ringwal's rule of thumb");
     let mut memory = disk_of(5.0);
     memory.disk.name = fact("pmem0");
     assert_eq!(grades(&memory), [Grade::Good; 3], "memory that keeps its content can");
@@ -163,7 +163,7 @@ fn a_slow_platter_is_too_slow_for_raft_and_still_holds_events() {
 fn a_platter_that_answers_before_it_has_turned_is_not_believed() {
     let mut platter = disk_of(300.0);
     platter.disk.rotates = fact("yes");
-    assert_forgets(&platter, "needs milliseconds for a turn");
+    assert_forgets(&platter, "needs milliseconds per revolution");
     // Virtual disks often claim to be rotational.
     platter.host.is_virtual = fact("yes");
     assert_eq!(grades(&platter), [Grade::Good; 3]);
@@ -175,10 +175,10 @@ fn a_platter_that_answers_before_it_has_turned_is_not_believed() {
 fn memory_and_file_systems_that_do_not_flush_are_good_for_nothing() {
     let mut found = disk_of(400.0);
     found.mount = mounted("tmpfs", &["rw"]);
-    assert_forgets(&found, "it is memory");
+    assert_forgets(&found, "which is in memory");
     found.mount = Err("no table of mounts here".to_owned());
     found.io.filesystem = "tmpfs".to_owned();
-    assert_forgets(&found, "it is memory");
+    assert_forgets(&found, "which is in memory");
     found.mount = mounted("ext4", &["rw", "nobarrier"]);
     assert_forgets(&found, "nobarrier");
     found.mount = mounted("ext4", &["rw"]);
@@ -206,14 +206,14 @@ fn what_distorts_the_measurement_or_is_refused_is_a_warning() {
     found.wake_up = times(700.0);
     found.mount = mounted("overlay", &[]);
     let warnings = judge(&found).warnings;
-    let words = ["volume", "EPERM. The log runs on std", "20 %", "7 times", "To wake a thread"];
+    let words = ["volume", "EPERM. The log runs on std", "20 %", "7 times", "Waking a thread"];
     assert_eq!(warnings.len(), words.len(), "{warnings:?}");
     for (warning, words) in warnings.iter().zip(words) {
         assert!(warning.contains(words), "{warning}");
     }
     let mut busy = disk_of(12_000.0);
     busy.wake_up = times(4_000.0);
-    assert!(judge(&busy).warnings[0].contains("the processors are busy, and"));
+    assert!(judge(&busy).warnings[0].contains("the CPUs are busy, and"));
     let own_power = judge(&disk_of(30.0)).warnings;
     assert!(own_power[0].contains("power loss protection"), "{own_power:?}");
 }

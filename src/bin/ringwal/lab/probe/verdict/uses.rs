@@ -60,7 +60,7 @@ const USES: [Use; 3] = [
         appenders: 1,
         limits: &[
             Limit { name: "p99", figure: |times| times.p99, good: 10.0, usable: 100.0 },
-            Limit { name: "longest", figure: |times| times.max, good: 100.0, usable: 1000.0 },
+            Limit { name: "max", figure: |times| times.max, good: 100.0, usable: 1000.0 },
         ],
         source: "etcd asks for a p99 below 10 ms; it sends a heartbeat every 100 ms, and holds an \
                  election after 1 s without one (etcd.io/docs: FAQ, Tuning)",
@@ -102,7 +102,7 @@ impl Use {
         let figures: Vec<String> = self.limits.iter().map(|it| it.shown(&load.times)).collect();
         let mut reason = format!("{} with {}", figures.join(", "), load.who());
         if self.appenders >= 16 {
-            reason += &format!(", {} appends a second", Count(load.per_second));
+            reason += &format!(", {} appends/s", Count(load.per_second));
         }
         if load.times.count < APPENDS_MIN {
             reason += &format!("; only {} appends were measured", load.times.count);

@@ -46,18 +46,18 @@ pub(super) fn forgets(findings: &Findings) -> Option<Forgets> {
     let filesystem = filesystem(findings);
     if IN_MEMORY.contains(&filesystem) {
         let full = format!(
-            "The file system is {filesystem}: it is memory, and everything in it is gone after a \
-             restart. Name a directory on a disk."
+            "The file system is {filesystem}, which is in memory and loses its contents on \
+             reboot. Use a directory on a disk."
         );
-        return Some(Forgets { brief: "it is memory", full });
+        return Some(Forgets { brief: "the file system is in memory", full });
     }
     let mount = findings.mount.as_ref().ok();
     if let Some(option) = NO_FLUSHES.iter().find(|it| mount.is_some_and(|mount| mount.has(it))) {
         let full = format!(
-            "The file system is mounted with {option}, so it flushes no cache of the disk. Mount \
-             it without, unless the disk keeps its cache through a loss of power."
+            "The file system is mounted with {option}, so it never flushes the disk's cache. \
+             Remove that option, unless the cache has power loss protection."
         );
-        return Some(Forgets { brief: "its file system flushes no cache", full });
+        return Some(Forgets { brief: "the file system does not flush its cache", full });
     }
     if let Some(warning) = findings.io.warnings.first() {
         let full = format!("This mount is not durable: {warning}.");
@@ -67,28 +67,29 @@ pub(super) fn forgets(findings: &Findings) -> Option<Forgets> {
     let is_memory = findings.disk.name.as_ref().is_ok_and(|name| name.starts_with("pmem"));
     if fastest < FASTEST_MICROS && !is_memory {
         let full = format!(
-            "A durable write takes {}, which no disk can do: something below acknowledges what it \
-             has only in memory. Look for a hypervisor or a drive that ignores flushes, and for a \
-             library that turns fsync off (eatmydata).",
+            "A synced write takes {}, which by ringwal's rule of thumb is too fast for a disk. \
+             Check for a hypervisor or drive that ignores flushes, or a library that disables \
+             fsync (eatmydata).",
             Micros(fastest)
         );
-        return Some(Forgets { brief: "it acknowledges faster than any disk can write", full });
+        return Some(Forgets { brief: "its syncs are implausibly fast", full });
     }
     let says = |fact: &Result<String, String>, word| fact.as_deref() == Ok(word);
     let is_platter = says(&findings.disk.rotates, "yes") && says(&findings.host.is_virtual, "no");
     if is_platter && fastest < FASTEST_TURN_MICROS {
         let full = format!(
-            "A durable write takes {}, but a disk that rotates needs milliseconds for a turn: its \
-             cache answers. Turn the cache off (hdparm -W0), unless it has its own power.",
+            "A synced write takes {}, but a hard disk needs milliseconds per revolution, so its \
+             cache is acknowledging writes. Disable the cache (hdparm -W0), unless it has power \
+             loss protection.",
             Micros(fastest)
         );
-        return Some(Forgets { brief: "it acknowledges before its platter has turned", full });
+        return Some(Forgets { brief: "its syncs are too fast for a hard disk", full });
     }
     let unexplained = findings.writes.iter().any(|it| it.unexplained == Some(true));
     unexplained.then(|| Forgets {
         brief: "it flushes less often than it acknowledges",
-        full: "More writes were acknowledged than the flushes of the disk can have made durable: \
-               something between the file system and the disk drops flushes."
+        full: "More writes were acknowledged than the disk's flushes can cover: a layer between \
+            the file system and the disk drops flushes."
             .to_owned(),
     })
 }
@@ -124,16 +125,16 @@ fn network(findings: &Findings) -> Option<String> {
     let is_remote = NETWORK.contains(&name) || name.starts_with("fuse");
     is_remote.then(|| {
         format!(
-            "The file system is {name}: a server decides what is durable, and a lock may not keep \
-             others out. Make sure that its fsync reaches a disk, and that one process writes."
+            "The file system is {name}: a server determines durability, and file locks may not be \
+             reliable. Make sure that its fsync reaches a disk, and that only one process writes."
         )
     })
 }
 
 fn layered(findings: &Findings) -> Option<String> {
     (filesystem(findings) == "overlay").then(|| {
-        "The directory is in the layer of a container, which goes with the container. Put a log \
-         on a volume."
+        "The directory is on an overlay. If that is a container's writable layer, it is deleted \
+         with the container; put the log on a volume."
             .to_owned()
     })
 }
@@ -143,8 +144,8 @@ fn own_power(findings: &Findings) -> Option<String> {
     let is_volatile = findings.disk.write_cache.as_deref() == Ok("write back");
     (is_volatile && (FASTEST_MICROS..FASTEST_FLUSH_MICROS).contains(&fastest)).then(|| {
         format!(
-            "The disk says that its cache is volatile, and flushes it within {}. That takes a \
-             cache with its own power: look for \"power loss protection\" in its data sheet.",
+            "The disk reports a volatile cache, yet completes a synced write in {}. That requires \
+             a protected cache: look for \"power loss protection\" in its data sheet.",
             Micros(fastest)
         )
     })
@@ -159,8 +160,7 @@ fn refused(findings: &Findings) -> Option<String> {
 fn stolen(findings: &Findings) -> Option<String> {
     let share = findings.strain.stolen_share.filter(|share| *share > STOLEN_MAX)?;
     Some(format!(
-        "Other virtual machines took {:.0} % of the processor time during the probe. The times \
-         above include waiting for them.",
+        "CPU steal was {:.0} % during the probe. The measured latencies include that time.",
         share * 100.0
     ))
 }
@@ -168,8 +168,8 @@ fn stolen(findings: &Findings) -> Option<String> {
 fn throttled(findings: &Findings) -> Option<String> {
     let times = findings.strain.throttled.filter(|times| *times > 0)?;
     Some(format!(
-        "The container used up its quota of processor time {} times during the probe, and stood \
-         still each time. Raise the quota (cpu.max, `docker run --cpus`), or expect such pauses.",
+        "The cgroup's CPU quota throttled the probe {} times. Raise the quota (cpu.max, `docker \
+         run --cpus`), or expect such pauses.",
         Count(times as f64)
     ))
 }
@@ -182,15 +182,15 @@ fn wake_up(findings: &Findings) -> Option<String> {
     let write = findings.writes.iter().find(is_compared)?.times.p50;
     if wake_up > BUSY_MICROS {
         return Some(format!(
-            "To wake a thread takes {}: the processors are busy, and all times above include \
-             waiting for them. To judge the disk alone, run this again on an idle machine.",
+            "Waking a thread takes {}: the CPUs are busy, and the measured latencies include \
+             scheduling delay. To grade the disk alone, run the probe on an idle machine.",
             Micros(wake_up)
         ));
     }
     (wake_up > WAKE_UP_MAX_MICROS && wake_up > write / 2.0).then(|| {
         format!(
-            "To wake a thread takes {}, beside {} for a durable write. Either the processors are \
-             busy, or they sleep deeply while idle; /dev/cpu_dma_latency limits how deeply.",
+            "Waking a thread takes {}, compared with {} for a synced write. The CPUs are either \
+             busy or in deep idle states, which /dev/cpu_dma_latency can limit.",
             Micros(wake_up),
             Micros(write)
         )

@@ -42,7 +42,7 @@ impl Bound {
 impl fmt::Display for Bound {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Bound { what, first, second, allowed } = self;
-        write!(f, "{what}: at most {first} in the first half of the run, {second} in the second")?;
+        write!(f, "{what}: peak of {first} in the first half of the run, {second} in the second")?;
         write!(f, " ({allowed} allowed)")
     }
 }
@@ -55,7 +55,7 @@ pub(crate) fn bounds(rows: &[Row]) -> Result<Vec<Bound>, String> {
     let compactions = first.last().map_or(0, |row| row.counts.compactions);
     if compactions < COMPACTIONS_MIN {
         return Err(format!(
-            "the run was too short for bounds: {compactions} compactions in its first half, \
+            "the run was too short: its first half has {compactions} compactions, and \
              {COMPACTIONS_MIN} are needed"
         ));
     }
@@ -95,7 +95,7 @@ mod tests {
         assert_eq!(broken.len(), 2, "{leaking:?}");
         assert_eq!(
             broken[1].to_string(),
-            "segments: at most 110 in the first half of the run, 210 in the second (169 allowed)"
+            "segments: peak of 110 in the first half of the run, 210 in the second (169 allowed)"
         );
     }
 

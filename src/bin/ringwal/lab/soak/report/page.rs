@@ -23,11 +23,8 @@ pub(crate) fn page(rows: &[Row], outcome: Result<usize, String>, facts: Facts) -
     let operations = Count(operations);
     let (title, lead) = match outcome {
         Ok(keys) => (
-            format!("{operations} operations in {}, and every answer was right", span(seconds)),
-            format!(
-                "At the end, {} keys had the values that they should have.",
-                Count(keys as f64)
-            ),
+            format!("{operations} operations in {}, all verified", span(seconds)),
+            format!("The final check verified {} keys and their values.", Count(keys as f64)),
         ),
         Err(failure) => (format!("A check failed after {operations} operations"), failure),
     };
@@ -71,13 +68,13 @@ fn speed(rows: &[Row]) -> Section {
         lines(curves, micros)
     };
     Section {
-        finding: format!("{} operations a second on average", Count(mean)),
-        note: "Puts, deletes and reads, by the time since the start.".to_owned(),
+        finding: format!("Mean throughput is {} operations/s", Count(mean)),
+        note: "Operations are puts, deletes and reads.".to_owned(),
         content: vec![
             Content::Charts(vec![
-                ("operations a second".to_owned(), lines(rate, count)),
-                ("wait for a put".to_owned(), waits("put_p50_us", "put_p99_us")),
-                ("wait for an fsync".to_owned(), waits("fsync_p50_us", "fsync_p99_us")),
+                ("operations/s".to_owned(), lines(rate, count)),
+                ("put latency".to_owned(), waits("put_p50_us", "put_p99_us")),
+                ("fsync latency".to_owned(), waits("fsync_p50_us", "fsync_p99_us")),
             ]),
             Content::Table(table(rows)),
         ],
@@ -145,7 +142,7 @@ fn curve(rows: &[Row], column: &str, name: &str, color: ChartColor) -> Curve {
 
 fn lines(curves: Vec<Curve>, show: fn(f64) -> String) -> Chart {
     let end = curves.iter().flat_map(|curve| &curve.points).map(|it| it.0).fold(1.0, f64::max);
-    let x = Axis::new("since the start", Scale::Linear { to: end }, span);
+    let x = Axis::new("elapsed time", Scale::Linear { to: end }, span);
     Chart::Lines(Lines::new(x, curves, "", show))
 }
 
@@ -171,9 +168,7 @@ mod tests {
         };
         let html = |growth, outcome| page(&rows(growth), outcome, Vec::new()).html().unwrap();
         let clean = html(0, Ok(7));
-        assert!(
-            clean.contains("<h1>12,000 operations in 20 minutes, and every answer was right</h1>")
-        );
+        assert!(clean.contains("<h1>12,000 operations in 20 minutes, all verified</h1>"));
         assert!(clean.contains("Nothing grew") && clean.contains("7 keys"));
         let leaking = html(9000, Err("an <invariant> failed".to_owned()));
         assert!(leaking.contains("<h1>A check failed after 12,000 operations</h1>"));
@@ -188,6 +183,6 @@ mod tests {
     fn the_average_rate_is_the_operations_divided_by_the_time() {
         let mut rows = [row(60, 1, 1, 0), row(61, 1, 1, 0)];
         rows[1].counts.puts = 6100;
-        assert_eq!(speed(&rows).finding, "100 operations a second on average");
+        assert_eq!(speed(&rows).finding, "Mean throughput is 100 operations/s");
     }
 }

@@ -103,13 +103,13 @@ pub(crate) fn compare(
     let len = store.len().map_err(broken("count"))?;
     if keys != len {
         wrong += 1;
-        sample.push(format!("{keys} keys are there, but the store says {len}"));
+        sample.push(format!("iteration found {keys} keys, but the store counts {len}"));
     }
     if wrong == 0 {
         return Ok(keys);
     }
     let sample = sample.join("; ");
-    Err(Failure::Invariant(format!("{wrong} keys are not what they should be: {sample}")))
+    Err(Failure::Invariant(format!("{wrong} keys differ from the expected state: {sample}")))
 }
 
 /// Describes a difference.
@@ -119,7 +119,10 @@ pub(crate) fn difference(
     want: Option<&Option<ValueDigest>>,
 ) -> String {
     let value = |digest: Option<ValueDigest>| {
-        digest.map_or_else(|| "nothing".to_owned(), |digest| format!("a value of BLAKE3 {digest}"))
+        digest.map_or_else(
+            || "nothing".to_owned(),
+            |digest| format!("a value with BLAKE3 hash {digest}"),
+        )
     };
     let want = value(want.copied().flatten());
     format!("key {} has {}, expected {want}", Shown(key), value(found))

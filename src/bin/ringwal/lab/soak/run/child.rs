@@ -54,7 +54,7 @@ pub(crate) struct ChildWriter(Piped);
 
 impl ChildWriter {
     pub(crate) fn start(dir: &Path, args: &StoreArgs) -> Result<ChildWriter, Failure> {
-        let failed = |error| Failure::Setup("process of a writer", error);
+        let failed = |error| Failure::Setup("starting the writer process", error);
         let mut command = Command::new(own_program().map_err(failed)?);
         command.arg("soak-writer").arg(dir);
         command.args(["--backend", args.backend.name()]);
@@ -79,14 +79,14 @@ impl ChildWriter {
         match self.0.output.read_exact(&mut bytes) {
             Ok(()) => Ok(Some(decode(&bytes))),
             Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => Ok(None),
-            Err(error) => Err(Failure::Setup("replies of a writer", error)),
+            Err(error) => Err(Failure::Setup("reading from the writer process", error)),
         }
     }
 
     /// Kills the writer. Replies that it has already written can still be read.
     pub(crate) fn kill(&mut self) -> Result<(), Failure> {
         let killed = self.0.child.kill();
-        killed.map_err(|error| Failure::Setup("kill of a writer", error))
+        killed.map_err(|error| Failure::Setup("killing the writer process", error))
     }
 
     /// Signals the end of the operations.
@@ -97,7 +97,8 @@ impl ChildWriter {
     /// Waits for the process. An unexpected exit is an error.
     pub(crate) fn wait(mut self, killed: bool) -> Result<(), Failure> {
         let status = self.0.wait();
-        let status = status.map_err(|error| Failure::Setup("end of a writer", error))?;
+        let status =
+            status.map_err(|error| Failure::Setup("waiting for the writer process", error))?;
         // On Unix, a killed process has no exit code.
         let as_asked = killed && (status.code().is_none() || cfg!(not(unix)));
         if status.success() || as_asked {
@@ -136,7 +137,7 @@ fn read_op(input: &mut impl Read) -> io::Result<Option<Op>> {
         input.read_exact(&mut bytes).map(|()| u32::from_le_bytes(bytes) as usize)
     };
     let (key_bytes, value_bytes) = (length()?, length()?);
-    let invalid = || io::Error::new(io::ErrorKind::InvalidData, "it is not an operation of a soak");
+    let invalid = || io::Error::new(io::ErrorKind::InvalidData, "not a soak operation");
     if key_bytes > KEY_BYTES_MAX || value_bytes > VALUE_BYTES_MAX {
         return Err(invalid());
     }

@@ -101,7 +101,7 @@ impl Writer {
                 self.finish_compaction()?;
                 let store = Arc::clone(&self.store);
                 let thread = Builder::new().name("compact".into()).spawn(move || store.compact());
-                let failed = |error| Failure::Setup("thread to compact", error);
+                let failed = |error| Failure::Setup("compaction thread", error);
                 self.compaction = Some(thread.map_err(failed)?);
             }
         }

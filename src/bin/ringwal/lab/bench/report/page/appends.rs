@@ -51,27 +51,27 @@ fn align(charts: &mut [(String, Chart)]) {
     }
 }
 
-const RATE_NOTE: &str = "`by hand` is a log as one would write it in an afternoon, under the same \
-load. `one each` writes and syncs one record at a time; `one for all` writes all outstanding \
-records at once and syncs: the raw limits of this disk.";
-const WAIT_NOTE: &str = "From the call until the record is durable. `disk` is the median of one \
-write and sync.";
-const TAIL_NOTE: &str = "Each label to the right has one more nine: of 1,000 appends, one waits \
-longer than shown at 99.9 %.";
-const STAGE_NOTE: &str = "The mean life of a batch: it gathers records, goes to the disk, and its \
-appenders are woken. The dashed line is the median of one raw write and sync.";
-const BATCH_NOTE: &str = "Records that shared a flush, with the most appenders, in the last \
-round. A vertical line is the end of a segment, if that fell into the measured time.";
-const PADDING_NOTE: &str = "An acknowledged block is never written again, so a batch ends at a \
-block. Fuller batches waste less.";
+const RATE_NOTE: &str = "`baseline WAL` is a simple group-commit log under the same load. The \
+    dashed curves are raw I/O: `sync each` writes and syncs one record at a time, and `ideal \
+    batch` writes all outstanding records with one sync.";
+const WAIT_NOTE: &str = "Latency from the call to the acknowledgement. `raw sync` is the median \
+    of one raw write and sync.";
+const TAIL_NOTE: &str = "Latency by percentile: 1 in 1,000 appends takes longer than the value at \
+    99.9 %.";
+const STAGE_NOTE: &str = "Mean time per batch in each stage. The dashed line is the median of one \
+    raw write and sync.";
+const BATCH_NOTE: &str = "Batch size over time, for the most appenders in the last round. A \
+    vertical line marks a segment rotation.";
+const PADDING_NOTE: &str = "Acknowledged blocks are never rewritten, so each batch is padded to a \
+    block boundary. Larger batches waste less.";
 
 /// A stage of a batch: mean duration, name and colour.
 type Stage = (Ratio, &'static str, ChartColor);
 
 const STAGES: [Stage; 3] = [
-    (|round| Some(round.metrics.queue_micros.mean()), "gathers records", ChartColor::LogFaint),
-    (|round| Some(round.metrics.commit_micros.mean()), "on the disk", ChartColor::Log),
-    (|round| Some(round.metrics.wake_micros.mean()), "wakes appenders", ChartColor::Other),
+    (|round| Some(round.metrics.queue_micros.mean()), "queueing", ChartColor::LogFaint),
+    (|round| Some(round.metrics.commit_micros.mean()), "I/O", ChartColor::Log),
+    (|round| Some(round.metrics.wake_micros.mean()), "waking appenders", ChartColor::Other),
 ];
 
 fn rate_finding(results: &Results) -> String {
@@ -84,27 +84,27 @@ fn rate_finding(results: &Results) -> String {
     let floor = range(|case| case.ratio(|round| round.to_baseline));
     match (hand, floor) {
         (Some((least, most)), Some((_, times))) => format!(
-            "The log reaches {least:.2} to {most:.2} times the rate of a log by hand, and up to \
-             {times:.2} times that of one flush for each record"
+            "Throughput is {least:.2} to {most:.2} times that of the baseline WAL, and up to \
+             {times:.2} times that of one sync per record"
         ),
         (Some((least, most)), None) => {
-            format!("The log reaches {least:.2} to {most:.2} times the rate of a log by hand")
+            format!("Throughput is {least:.2} to {most:.2} times that of the baseline WAL")
         }
         (None, Some((_, times))) => {
-            format!("The log reaches up to {times:.2} times the rate of one flush for each record")
+            format!("Throughput is up to {times:.2} times that of one sync per record")
         }
-        (None, None) => "Records that the log makes durable in a second".to_owned(),
+        (None, None) => "Throughput by number of appenders".to_owned(),
     }
 }
 
 fn rates(results: &Results, load: &Load<'_>) -> Chart {
     let curves = curves(results, load, Figure::PerSecond);
-    Chart::Lines(Lines::new(x_axis(load), curves, "appends a second", count))
+    Chart::Lines(Lines::new(x_axis(load), curves, "appends/s", count))
 }
 
 fn padding(results: &Results, load: &Load<'_>) -> Chart {
     let curves = curves(results, load, Figure::Padding);
-    let y = Axis::new("part of the written bytes", Scale::linear(1.0), percent);
+    let y = Axis::new("share of written bytes", Scale::linear(1.0), percent);
     Chart::Lines(Lines { x: x_axis(load), y, curves, marks: None })
 }
 
@@ -112,9 +112,9 @@ fn padding(results: &Results, load: &Load<'_>) -> Chart {
 fn curves(results: &Results, load: &Load<'_>, figure: Figure) -> Vec<Curve> {
     let raw = |baseline| results.baseline(baseline)?.median(figure);
     vec![
-        curve("one for all", ChartColor::Limit, load, |case| raw(batch_bound(&case.case))),
-        curve("one each", ChartColor::Limit, load, |case| raw(pwrite(&case.case))),
-        curve("by hand", ChartColor::Other, load, |case| case.hand_median(figure)),
+        curve("ideal batch", ChartColor::Limit, load, |case| raw(batch_bound(&case.case))),
+        curve("sync each", ChartColor::Limit, load, |case| raw(pwrite(&case.case))),
+        curve("baseline WAL", ChartColor::Other, load, |case| case.hand_median(figure)),
         curve("log", ChartColor::Log, load, |case| case.median(figure)),
     ]
 }
@@ -122,13 +122,13 @@ fn curves(results: &Results, load: &Load<'_>, figure: Figure) -> Vec<Curve> {
 fn waits(results: &Results, load: &Load<'_>) -> Chart {
     let disk = |case: &CaseResult| results.baseline(pwrite(&case.case))?.median(Figure::P50);
     let curves = vec![
-        curve("disk", ChartColor::Limit, load, disk),
-        curve("by hand p99", ChartColor::Other, load, |case| case.hand_median(Figure::P99)),
+        curve("raw sync", ChartColor::Limit, load, disk),
+        curve("baseline p99", ChartColor::Other, load, |case| case.hand_median(Figure::P99)),
         curve("p50", ChartColor::LogFaint, load, |case| case.median(Figure::P50)),
         curve("p99", ChartColor::Log, load, |case| case.median(Figure::P99)),
         curve("p99.9", ChartColor::Third, load, |case| case.median(Figure::P999)),
     ];
-    Chart::Lines(Lines::new(x_axis(load), curves, "wait for an append", micros))
+    Chart::Lines(Lines::new(x_axis(load), curves, "latency", micros))
 }
 
 fn curve(
@@ -156,7 +156,7 @@ fn wait_finding(load: &Load<'_>) -> String {
     let (case, fewest) = (load.largest(), load.cases[0]);
     let shown = |value: Option<f64>| value.map_or("?".to_owned(), micros);
     format!(
-        "With {}, half of the appends wait up to {} and 99 in 100 up to {}; with {}, {} and {}",
+        "With {}, latency is {} at p50 and {} at p99; with {}, it is {} and {}",
         who(&fewest.case),
         shown(fewest.median(Figure::P50)),
         shown(fewest.median(Figure::P99)),
@@ -169,9 +169,9 @@ fn wait_finding(load: &Load<'_>) -> String {
 fn tail_finding(load: &Load<'_>) -> String {
     let case = load.largest();
     let hand = case.hand_median(Figure::P999);
-    let beside = hand.map_or_else(String::new, |it| format!(" (by hand: {})", Micros(it)));
+    let beside = hand.map_or_else(String::new, |it| format!(" (baseline WAL: {})", Micros(it)));
     let slowest = case.median(Figure::P999).map_or("?".to_owned(), micros);
-    format!("With {}, one append in 1,000 waits longer than {slowest}{beside}", who(&case.case))
+    format!("With {}, p99.9 latency is {slowest}{beside}", who(&case.case))
 }
 
 /// The latency distributions. Each point is a median over rounds, as in the tables.
@@ -189,14 +189,14 @@ fn tails(results: &Results, load: &Load<'_>) -> Chart {
     let raw = results.baseline(pwrite(&case.case)).into_iter().flat_map(|it| &it.rounds);
     let hand = case.rounds.iter().filter_map(|it| Some(&it.by_hand.as_ref()?.sample));
     let curves = vec![
-        curve("disk", ChartColor::Limit, raw.map(|round| &round.0).collect()),
-        curve("by hand", ChartColor::Other, hand.collect()),
+        curve("raw sync", ChartColor::Limit, raw.map(|round| &round.0).collect()),
+        curve("baseline WAL", ChartColor::Other, hand.collect()),
         curve("log", ChartColor::Log, own),
     ];
-    let title = format!("of the appends of {}", who(&case.case));
+    let title = format!("percentile, {}", who(&case.case));
     let show = |quantile: f64| format!("{} %", (quantile * 1e6).round() / 1e4);
     let x = Axis::new(&title, Scale::Tail { nines }, show);
-    Chart::Lines(Lines::new(x, curves, "wait at most", micros))
+    Chart::Lines(Lines::new(x, curves, "latency", micros))
 }
 
 fn stage_finding(load: &Load<'_>) -> String {
@@ -205,8 +205,8 @@ fn stage_finding(load: &Load<'_>) -> String {
     let all: f64 = times.iter().sum();
     let [gathers, disk, wakes] = times.map(|time| time / all.max(f64::MIN_POSITIVE) * 100.0);
     format!(
-        "With {}, a batch spends {disk:.0} % of its life on the disk, {gathers:.0} % gathering \
-         records and {wakes:.0} % waking appenders",
+        "With {}, a batch spends {disk:.0} % of its time in I/O, {gathers:.0} % queueing and \
+         {wakes:.0} % waking appenders",
         who(&case.case)
     )
 }
@@ -227,7 +227,7 @@ fn stages(results: &Results, load: &Load<'_>) -> Chart {
     let most = rows.iter().filter_map(|row| Some(row.spans.last()?.to)).fold(0.0, f64::max);
     let disk = results.baseline(pwrite(&load.cases[0].case));
     let disk = disk.and_then(|it| it.median(Figure::P50)).filter(|it| *it <= most);
-    let limits = disk.map(|it| (it, "one write".to_owned())).into_iter().collect();
+    let limits = disk.map(|it| (it, "raw sync".to_owned())).into_iter().collect();
     Chart::Bars(Bars { x: Axis::new("", Scale::linear(most), micros), rows, limits })
 }
 
@@ -236,8 +236,8 @@ fn batch_finding(load: &Load<'_>) -> String {
     let shown = |value: Option<f64>| value.map_or("?".to_owned(), |it| format!("{it:.0}"));
     let own = shown(case.median(Figure::BatchRecords));
     let beside = case.hand_median(Figure::BatchRecords);
-    let beside = beside.map_or_else(String::new, |it| format!(" (by hand: {it:.0})"));
-    format!("With {}, {own} records share a flush{beside}", who(&case.case))
+    let beside = beside.map_or_else(String::new, |it| format!(" (baseline WAL: {it:.0})"));
+    format!("With {}, the mean batch size is {own}{beside}", who(&case.case))
 }
 
 fn batches(load: &Load<'_>) -> Option<Chart> {
@@ -252,7 +252,7 @@ fn batches(load: &Load<'_>) -> Option<Chart> {
     };
     let mut curves = Vec::new();
     if let Some(by_hand) = &round.by_hand {
-        curves.push(curve("by hand", ChartColor::Other, &by_hand.sample));
+        curves.push(curve("baseline WAL", ChartColor::Other, &by_hand.sample));
     }
     curves.push(curve("log", ChartColor::Log, &round.sample));
     let timeline = &round.sample.timeline;
@@ -262,8 +262,8 @@ fn batches(load: &Load<'_>) -> Option<Chart> {
     let show = |seconds: f64| format!("{}", (seconds * 100.0).round() / 100.0);
     let x = Axis::new("seconds", Scale::Linear { to: seconds }, show);
     let most = curves.iter().flat_map(|it| &it.points).map(|it| it.1).fold(0.0, f64::max);
-    let y = Axis::new("records in a batch", Scale::linear(most), count);
-    let marks = (!ends.is_empty()).then_some(("next segment", ends));
+    let y = Axis::new("records per batch", Scale::linear(most), count);
+    let marks = (!ends.is_empty()).then_some(("rotation", ends));
     Some(Chart::Lines(Lines { x, y, curves, marks }))
 }
 
@@ -282,12 +282,12 @@ fn padding_finding(load: &Load<'_>) -> String {
 fn table(results: &Results) -> Table {
     type Column = (&'static str, Figure, fn(f64) -> String);
     const FIGURES: [Column; 7] = [
-        ("a second", Figure::PerSecond, count),
+        ("per second", Figure::PerSecond, count),
         ("p50", Figure::P50, micros),
         ("p99", Figure::P99, micros),
         ("p99.9", Figure::P999, micros),
         ("max", Figure::Max, micros),
-        ("in a batch", Figure::BatchRecords, |value| format!("{value:.1}")),
+        ("batch size", Figure::BatchRecords, |value| format!("{value:.1}")),
         ("padding", Figure::Padding, percent),
     ];
     let row = |head: [String; 3], of: &dyn Fn(Figure) -> Option<f64>, flags: [String; 2]| {
@@ -309,17 +309,18 @@ fn table(results: &Results) -> Table {
         let by_hand = || result.rounds.iter().filter_map(|round| round.by_hand.as_ref());
         if by_hand().next().is_some() {
             let flags = ["-".to_owned(), explained(by_hand().map(|it| it.unexplained))];
-            rows.push(row(head("by hand"), &|figure| result.hand_median(figure), flags));
+            rows.push(row(head("baseline WAL"), &|figure| result.hand_median(figure), flags));
         }
     }
     for raw in &results.baselines {
-        let at_once = format!("{} at once", Count(raw.baseline.outstanding() as f64));
-        let name = format!("limit: {}", raw.baseline.name());
+        let at_once = format!("{} outstanding", Count(raw.baseline.outstanding() as f64));
+        let name = format!("raw: {}", raw.baseline.name());
         let head = [name, at_once, raw.baseline.size().to_string()];
         let flags = ["-".to_owned(), explained(raw.rounds.iter().map(|round| round.1))];
         rows.push(row(head, &|figure| raw.median(figure), flags));
     }
-    let heading = ["", "appenders", "bytes"].into_iter().chain(FIGURES.map(|(name, ..)| name));
+    let heading =
+        ["", "appenders", "record bytes"].into_iter().chain(FIGURES.map(|(name, ..)| name));
     let heading = heading.chain(["outgrown", "explained"]);
     Table::new(heading, rows)
 }

@@ -36,12 +36,12 @@ pub(crate) fn loads(cases: &[CaseResult]) -> Vec<Load<'_>> {
     let thinks = differs(|case| case.think.as_micros() as u64);
     for load in &mut loads {
         let case = &load.cases[0].case;
-        let mut name = format!("records of {}", Bytes(case.size as f64));
+        let mut name = format!("{} records", Bytes(case.size as f64));
         if modes {
             name += &format!(", {}", case.mode);
         }
         if thinks {
-            name += &format!(", {} us between them", case.think.as_micros());
+            name += &format!(", think time {} us", case.think.as_micros());
         }
         if grows {
             name += &format!(", {}", case.segments());

@@ -25,7 +25,7 @@ pub(crate) fn page(results: &Results, place: &Place<'_>, mut facts: Facts, data:
     }
     sections.extend(others::sections(results));
     let lead = format!(
-        "Medians of {} rounds of {} s. Every acknowledged record was read back and compared.",
+        "Medians of {} rounds of {} s. Every acknowledged record was read back and verified.",
         data["rounds"], data["seconds"]
     );
     facts.push(("flushes", Flushes(place.device).to_string()));
@@ -43,8 +43,8 @@ fn title(results: &Results) -> String {
     let (who, size) = (who(&best.case), Bytes(best.case.size as f64));
     let beside = best
         .ratio(|round| round.to_hand)
-        .map_or_else(String::new, |ratio| format!(", {ratio:.2} times as many as a log by hand"));
-    format!("{who} make {} records of {size} a second durable{beside}", Count(rate))
+        .map_or_else(String::new, |ratio| format!(", {ratio:.2} times the baseline WAL"));
+    format!("{} durable appends/s with {who} and {size} records{beside}", Count(rate))
 }
 
 #[cfg(test)]

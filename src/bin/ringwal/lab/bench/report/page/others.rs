@@ -16,13 +16,13 @@ fn recoveries(results: &Results) -> Option<Section> {
     let first = results.recoveries.first()?;
     let last = first.rounds.last()?;
     let finding = format!(
-        "A log of {} opens in {:.2} s, every record verified: {:.2} times as fast as its files \
-         are read",
+        "Opening and verifying a log of {} takes {:.2} s, which is {:.2} times the speed of a raw \
+         read",
         Bytes(last.bytes as f64),
         first.median(|round| round.opened.as_secs_f64()).unwrap_or_default(),
         first.median(|round| round.ratio()).unwrap_or_default(),
     );
-    let mut heading = vec!["bytes of a record".to_owned(), "records".to_owned()];
+    let mut heading = vec!["record bytes".to_owned(), "records".to_owned()];
     heading.extend(RECOVERY_FIGURES.map(|(_, name, _)| name.replace('_', " ")));
     let rows = results.recoveries.iter().map(|result| {
         let records = result.rounds.last().map(|round| round.records as f64);
@@ -40,11 +40,12 @@ fn ages(results: &Results) -> Option<Section> {
     let oldest = result.rows.iter().max_by_key(|row| row.age)?;
     let (ratio, ..) = AGED_RATIOS[0];
     let finding = format!(
-        "After {} times its live bytes, an append takes {} times the processor time of a young log",
+        "After appending {} times its live bytes, a log uses {} times the CPU time per append of \
+         a young log",
         oldest.age,
         number(oldest.median(ratio), 2)
     );
-    let mut heading = vec!["age".to_owned(), "bytes of a record".to_owned()];
+    let mut heading = vec!["age".to_owned(), "record bytes".to_owned()];
     for (_, name, _) in AGED_RATIOS {
         heading.extend([name.replace('_', " "), "range".to_owned()]);
     }
@@ -58,6 +59,6 @@ fn ages(results: &Results) -> Option<Section> {
         })
     });
     let table = Table { heading, rows: rows.collect() };
-    let note = "Everything is relative to a young log with as many live bytes.".to_owned();
+    let note = "All values are relative to a young log with the same live bytes.".to_owned();
     Some(Section { finding, note, content: vec![Content::Table(table)] })
 }

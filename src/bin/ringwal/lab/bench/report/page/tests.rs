@@ -49,7 +49,7 @@ fn uneven_rounds() -> Results {
 fn tail_latencies_are_medians_over_rounds_as_in_the_table() {
     let results = uneven_rounds();
     let tails = &appends::sections(&results, &loads(&results.cases))[2];
-    assert!(tails.finding.ends_with("longer than 86 ms"), "{}", tails.finding);
+    assert!(tails.finding.ends_with("p99.9 latency is 86 ms"), "{}", tails.finding);
     let Content::Charts(charts) = &tails.content[0] else { panic!("no charts") };
     let Chart::Lines(lines) = &charts[0].1 else { panic!("no curves") };
     let p50 = results.cases[0].median(Figure::P50).unwrap();

@@ -82,8 +82,8 @@ fn missing_made_up_and_wrong_values_are_each_found_with_a_sample() {
     let none = VecDeque::new();
     for (damage, sample) in [
         (("a", None), "key \"a\" has nothing, expected a value"),
-        (("x", Some("made up")), "key \"x\" has a value of"),
-        (("a", Some("wrong")), "key \"a\" has a value of"),
+        (("x", Some("made up")), "key \"x\" has a value with"),
+        (("a", Some("wrong")), "key \"a\" has a value with"),
     ] {
         let world = world(&WRITES, 0, 0);
         assert_eq!(compare(&world.store, &world.oracle, &none).unwrap(), 2);
