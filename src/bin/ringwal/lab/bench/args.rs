@@ -92,7 +92,7 @@ pub(crate) struct BenchArgs {
     /// --durability queued each gets a single slice, because its queue would drain during the
     /// others' slices.
     #[arg(long, value_name = "MILLIS", default_value = "20",
-          value_parser = clap::value_parser!(u64).range(1..=TURN_MILLIS_MAX))]
+          value_parser = clap::value_parser!(u64).range(1..=SLICE_MILLIS_MAX))]
     turn_ms: u64,
     /// Number of rounds; the tables show medians.
     #[arg(long, value_name = "N", default_value = "3",
@@ -199,7 +199,7 @@ impl ModeArg {
 
 impl BenchArgs {
     /// The length of a time slice.
-    pub(crate) fn turn(&self) -> Duration {
+    pub(crate) fn slice(&self) -> Duration {
         if self.engine.is_written() { Duration::from_millis(self.turn_ms) } else { self.secs }
     }
 
@@ -303,7 +303,7 @@ const WINDOW_MAX: usize = 1 << 20;
 const TASKS_MAX: usize = 1 << 17;
 /// A thread cannot exit during a pause.
 const THINK_MICROS_MAX: u64 = 1_000_000;
-const TURN_MILLIS_MAX: u64 = 600_000;
+const SLICE_MILLIS_MAX: u64 = 600_000;
 const BURST_MAX: u64 = 1 << 20;
 
 fn parse_record(text: &str) -> Result<usize, String> {
@@ -386,8 +386,9 @@ pub(crate) mod tests {
 
     #[test]
     fn logs_that_acknowledge_what_is_queued_take_one_turn() {
-        let turn = |level| parse(&["--durability", level, "--turn-ms", "5", "--secs", "2"]).turn();
-        assert_eq!(["written", "queued"].map(|level| turn(level).as_millis()), [5, 2000]);
+        let slice =
+            |level| parse(&["--durability", level, "--turn-ms", "5", "--secs", "2"]).slice();
+        assert_eq!(["written", "queued"].map(|level| slice(level).as_millis()), [5, 2000]);
     }
 
     #[test]

@@ -29,9 +29,9 @@ mod rounds;
 use std::path::PathBuf;
 use std::process::ExitCode;
 
-use crate::lab::bench::report::results::Place;
+use crate::lab::bench::report::results::Environment;
 use crate::lab::bench::report::{json, page, table};
-use crate::lab::bench::rounds::{Bench, Beside};
+use crate::lab::bench::rounds::{Bench, Comparisons};
 use crate::lab::measure::machine::cache_drop::CacheDrop;
 use crate::lab::measure::machine::cpu::BackgroundLoad;
 use crate::lab::measure::machine::{Device, facts};
@@ -63,9 +63,10 @@ pub(crate) fn run(args: &BenchArgs) -> Result<ExitCode, Failure> {
     let cache_drop = CacheDrop::best(args.drop_caches);
     let (engine, duration, prepare) = (&args.engine, args.secs, args.prepare);
     let setting = Setting::new(engine, &device, &stop, duration);
-    let setting = Setting { turn: args.turn(), cache_drop, prepare, ..setting };
-    let beside = Beside { baselines: args.baselines, hand: args.by_hand, std: args.beside_std };
-    let mut bench = Bench::new(&setting, scratch.path(), &cases, beside)?;
+    let setting = Setting { slice: args.slice(), cache_drop, prepare, ..setting };
+    let comparisons =
+        Comparisons { baselines: args.baselines, wal: args.by_hand, std: args.beside_std };
+    let mut bench = Bench::new(&setting, scratch.path(), &cases, comparisons)?;
     let recovered_bytes = args.recovered_bytes();
     let background = BackgroundLoad::start(args.background)?;
     let measured = bench
@@ -76,18 +77,20 @@ pub(crate) fn run(args: &BenchArgs) -> Result<ExitCode, Failure> {
     scratch.keep_evidence(&measured);
     measured?;
     let Bench { results, files, filesystem, .. } = bench;
-    let place = Place {
+    let environment = Environment {
         device: &device,
         filesystem: &filesystem,
         not_direct: files.not_direct.as_deref(),
         cache_drop,
     };
-    let printed = print(table::Table { args, place: &place, results: &results });
+    let printed = print(table::Table { args, environment: &environment, results: &results });
     if json.is_some() || html.is_some() {
-        let data = exact(json::to_json(args, &place, &results));
+        let data = exact(json::to_json(args, &environment, &results));
         json.map_or(Ok(()), |file| file.replace(&format!("{data:#}\n")))?;
         if let Some(file) = html {
-            file.replace(&page::page(&results, &place, facts::of(scratch.path()), data).html()?)?;
+            file.replace(
+                &page::page(&results, &environment, facts::of(scratch.path()), data).html()?,
+            )?;
         }
     }
     printed?;

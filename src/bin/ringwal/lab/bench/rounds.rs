@@ -9,7 +9,7 @@ use ringwal::io::{QueueOptions, StdStorage, Strategy, open_queue};
 use crate::lab::bench::aged::{AgedResult, AgedRow, Plan, measure as measure_aged};
 use crate::lab::bench::recovery::Recoverable;
 use crate::lab::bench::report::results::{
-    CaseResult, CaseRound, HandRound, RecoveryResult, Results, batch_bound, pwrite, ring_baselines,
+    CaseResult, CaseRound, RecoveryResult, Results, WalRound, batch_bound, pwrite, ring_baselines,
 };
 use crate::lab::measure::baseline::raw::{Baseline, RawFiles};
 use crate::lab::measure::baseline::ring::Ring;
@@ -23,11 +23,11 @@ use crate::output::progress::Progress;
 
 /// What the log is compared with.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Beside {
+pub(crate) struct Comparisons {
     /// Raw writes and reads.
     pub(crate) baselines: bool,
     /// The baseline WAL.
-    pub(crate) hand: bool,
+    pub(crate) wal: bool,
     /// The same log on the std backend.
     pub(crate) std: bool,
 }
@@ -36,7 +36,7 @@ pub(crate) struct Beside {
 pub(crate) struct Bench<'a> {
     setting: &'a Setting<'a>,
     dir: PathBuf,
-    beside: Beside,
+    comparisons: Comparisons,
     pub(crate) files: RawFiles,
     linked: Option<Ring>,
     dsync: Option<Ring>,
@@ -52,7 +52,7 @@ impl<'a> Bench<'a> {
         setting: &'a Setting<'a>,
         dir: &Path,
         cases: &[Case],
-        beside: Beside,
+        comparisons: Comparisons,
     ) -> Result<Bench<'a>, Failure> {
         let most = |of: fn(&Case) -> usize| cases.iter().map(of).max().unwrap_or(1);
         let files = RawFiles::new(dir, most(|case| case.outstanding() * case.size))?;
@@ -74,7 +74,7 @@ impl<'a> Bench<'a> {
         let storage = Arc::new(StdStorage::new(dir));
         let filesystem = open_queue(storage, &options, "raw-std")?.1.filesystem;
         let dir = dir.to_path_buf();
-        Ok(Bench { setting, dir, beside, files, linked, dsync, results, filesystem, run: 0 })
+        Ok(Bench { setting, dir, comparisons, files, linked, dsync, results, filesystem, run: 0 })
     }
 
     pub(crate) fn measure(&mut self, cases: &[Case], rounds: u32) -> Result<(), Failure> {
@@ -102,7 +102,7 @@ impl<'a> Bench<'a> {
     /// Measures a baseline, unless baselines are off, it was measured in this round, or it is
     /// unavailable.
     fn measure_baseline(&mut self, baseline: Baseline, round: usize) -> Result<(), Failure> {
-        if !self.beside.baselines || self.results.has_baseline(&baseline, round) {
+        if !self.comparisons.baselines || self.results.has_baseline(&baseline, round) {
             return Ok(());
         }
         let warm_up = self.setting.warm_up();
@@ -188,8 +188,8 @@ impl<'a> Bench<'a> {
 
     /// Measures the cases of one load, interleaved with their baselines.
     fn measure_load(&mut self, cases: &[Case], round: usize) -> Result<Vec<CaseRound>, Failure> {
-        let (load, Beside { baselines, hand, std }) = (&cases[0], self.beside);
-        let kinds = [(Kind::Log, true), (Kind::OnStd, std), (Kind::ByHand, hand)];
+        let (load, Comparisons { baselines, wal, std }) = (&cases[0], self.comparisons);
+        let kinds = [(Kind::Log, true), (Kind::OnStd, std), (Kind::BaselineWal, wal)];
         let kinds = kinds.into_iter().filter_map(|(kind, is_wanted)| is_wanted.then_some(kind));
         let of = |case: &Case| {
             let grow = case.grow;
@@ -228,11 +228,12 @@ impl<'a> Bench<'a> {
     ) -> Option<CaseRound> {
         let LoadResult { sample, compared, is_outgrown, engine } = loaded.next()?;
         let Engine { backend, metrics, first_append } = engine?;
-        let others = [self.beside.std, self.beside.hand].map(|it| it.then(|| loaded.next())?);
+        let others =
+            [self.comparisons.std, self.comparisons.wal].map(|it| it.then(|| loaded.next())?);
         let is_outgrown = is_outgrown || others.iter().flatten().any(|it| it.is_outgrown);
-        let [on_std, by_hand] = others;
+        let [on_std, wal] = others;
         let on_std = on_std.map(|it| it.sample);
-        let by_hand = by_hand.map(|it| HandRound {
+        let wal = wal.map(|it| WalRound {
             unexplained: self.is_unexplained(case, &it.sample),
             sample: it.sample,
             compared: it.compared,
@@ -242,7 +243,7 @@ impl<'a> Bench<'a> {
         Some(CaseRound {
             to_baseline: to(floor),
             to_batch_bound: to(batch_bound),
-            to_hand: to(by_hand.as_ref().and_then(|it| rate(&it.sample))),
+            to_wal: to(wal.as_ref().and_then(|it| rate(&it.sample))),
             to_prepared: to(prepared),
             to_std: to(on_std.as_ref().and_then(rate)),
             first_append_flushes: floor.filter(|_| case.grow).map(flushes),
@@ -252,7 +253,7 @@ impl<'a> Bench<'a> {
             compared,
             backend,
             metrics,
-            by_hand,
+            wal,
             on_std,
         })
     }

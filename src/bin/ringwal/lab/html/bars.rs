@@ -1,6 +1,6 @@
 //! Horizontal bar charts: named rows of ranges, dots or stacked bars on one axis.
 
-use crate::lab::html::canvas::{Canvas, Drawn, LETTERS, Side, draw, width_of};
+use crate::lab::html::canvas::{Canvas, Drawn, FONT_SIZE, Side, draw, width_of};
 use crate::lab::html::colors::ChartColor;
 use crate::lab::html::lines::Axis;
 use crate::output::exit::Failure;
@@ -46,17 +46,17 @@ impl Bars {
         };
         let stacked = widest(|row| &row.name) > width * NAMES_SHARE;
         let row_height = if stacked { ROW_HEIGHT * 1.6 } else { ROW_HEIGHT };
-        let top = if self.limits.is_empty() { 0.5 * LETTERS } else { 1.8 * LETTERS };
+        let top = if self.limits.is_empty() { 0.5 * FONT_SIZE } else { 1.8 * FONT_SIZE };
         let bottom = top + row_height * self.rows.len() as f64;
         let left = if stacked { MARGIN } else { widest(|row| &row.name) + 2.0 * MARGIN };
         let right = width - widest(|row| &row.note) - 2.0 * MARGIN;
         let at = |value: f64| left + self.x.scale.at(value) * (right - left);
-        draw((width, bottom + 3.2 * LETTERS), label, |canvas| {
+        draw((width, bottom + 3.2 * FONT_SIZE), label, |canvas| {
             self.draw_axis(canvas, (top, bottom), &at)?;
             for (place, row) in (0..).zip(&self.rows) {
                 let middle = top + row_height * (f64::from(place) + 0.5);
                 let (name, y) = if stacked {
-                    ((0.0, middle - 0.8 * LETTERS), middle + 0.5 * LETTERS)
+                    ((0.0, middle - 0.8 * FONT_SIZE), middle + 0.5 * FONT_SIZE)
                 } else {
                     ((0.0, middle), middle)
                 };
@@ -81,16 +81,16 @@ impl Bars {
             canvas.line(&[(x, top), (x, bottom)], ChartColor::Grid, 1.0)?;
             let half = width_of(&text) / 2.0;
             if x - half >= free_from {
-                canvas.label(&text, (x, bottom + 0.9 * LETTERS), Side::Middle)?;
+                canvas.label(&text, (x, bottom + 0.9 * FONT_SIZE), Side::Middle)?;
                 free_from = x + half + MARGIN;
             }
         }
         let middle = f64::midpoint(at(0.0), at(f64::MAX));
-        canvas.label(&self.x.title, (middle, bottom + 2.3 * LETTERS), Side::Middle)?;
+        canvas.label(&self.x.title, (middle, bottom + 2.3 * FONT_SIZE), Side::Middle)?;
         for (value, name) in &self.limits {
             let x = at(*value);
             canvas.line(&[(x, top), (x, bottom)], ChartColor::Limit, 1.5)?;
-            canvas.text(name, (x, 0.6 * LETTERS), Side::Middle, ChartColor::Limit)?;
+            canvas.text(name, (x, 0.6 * FONT_SIZE), Side::Middle, ChartColor::Limit)?;
         }
         Ok(())
     }

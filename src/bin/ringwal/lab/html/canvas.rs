@@ -15,9 +15,9 @@ const UNITS: f64 = 4.0;
 /// plotters treats the font size as a line height, so sizes are scaled by this factor.
 const LINE_HEIGHT: f64 = 1.24;
 /// The font size in charts.
-pub(crate) const LETTERS: f64 = 12.0;
+pub(crate) const FONT_SIZE: f64 = 12.0;
 /// The mean width of a character.
-const LETTER_WIDTH: f64 = 6.4;
+const CHAR_WIDTH: f64 = 6.4;
 
 /// Horizontal text alignment.
 #[derive(Clone, Copy, Debug)]
@@ -70,7 +70,7 @@ pub(crate) fn draw(
 
 /// Estimates the width of a text in pixels.
 pub(crate) fn width_of(text: &str) -> f64 {
-    text.chars().count() as f64 * LETTER_WIDTH
+    text.chars().count() as f64 * CHAR_WIDTH
 }
 
 impl Canvas<'_> {
@@ -103,7 +103,7 @@ impl Canvas<'_> {
             Side::Middle => HPos::Center,
             Side::Right => HPos::Right,
         };
-        let size = (LETTERS * UNITS * LINE_HEIGHT).round() as i32;
+        let size = (FONT_SIZE * UNITS * LINE_HEIGHT).round() as i32;
         let font = ("sans-serif", size).into_font().color(&color.rgb());
         let style = font.pos(Pos::new(side, VPos::Center));
         self.area.draw(&Text::new(text.to_owned(), units(at), style)).map_err(failed)

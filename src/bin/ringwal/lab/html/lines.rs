@@ -1,6 +1,6 @@
 //! Line charts, with each curve labelled at its end.
 
-use crate::lab::html::canvas::{Canvas, Drawn, LETTERS, Side, draw, width_of};
+use crate::lab::html::canvas::{Canvas, Drawn, FONT_SIZE, Side, draw, width_of};
 use crate::lab::html::colors::ChartColor;
 use crate::lab::html::scale::Scale;
 use crate::lab::report::quantity::count;
@@ -74,13 +74,13 @@ impl Lines {
         Plot {
             left: left + MARGIN,
             right: width - right - 2.0 * MARGIN,
-            top: 2.2 * LETTERS,
-            bottom: height - 3.4 * LETTERS,
+            top: 2.2 * FONT_SIZE,
+            bottom: height - 3.4 * FONT_SIZE,
         }
     }
 
     fn draw_y_axis(&self, canvas: &mut Canvas<'_>, plot: &Plot) -> Drawn {
-        canvas.label(&self.y.title, (0.0, LETTERS / 2.0 + 1.0), Side::Left)?;
+        canvas.label(&self.y.title, (0.0, FONT_SIZE / 2.0 + 1.0), Side::Left)?;
         for tick in self.y.scale.ticks(Y_TICKS) {
             let y = plot.y(&self.y, tick);
             canvas.line(&[(plot.left, y), (plot.right, y)], ChartColor::Grid, 1.0)?;
@@ -103,13 +103,13 @@ impl Lines {
             canvas.line(&[(x, plot.bottom), (x, plot.bottom + 4.0)], ChartColor::Neutral, 1.0)?;
             // Skip labels that would overlap.
             if x - half >= free_from {
-                canvas.label(&text, (x, plot.bottom + 1.2 * LETTERS), Side::Middle)?;
+                canvas.label(&text, (x, plot.bottom + 1.2 * FONT_SIZE), Side::Middle)?;
                 free_from = x + half + MARGIN;
             }
         }
         let middle =
             f64::midpoint(plot.left, plot.right).min(width - width_of(&self.x.title) / 2.0);
-        canvas.label(&self.x.title, (middle, height - 0.6 * LETTERS), Side::Middle)?;
+        canvas.label(&self.x.title, (middle, height - 0.6 * FONT_SIZE), Side::Middle)?;
         if let Some((name, marks)) = &self.marks {
             for mark in marks {
                 let x = plot.x(&self.x, *mark);
@@ -118,7 +118,7 @@ impl Lines {
             }
             if let Some(first) = marks.first() {
                 let x = plot.x(&self.x, *first).min(plot.right - width_of(name));
-                canvas.label(name, (x + 4.0, plot.top + LETTERS / 2.0), Side::Left)?;
+                canvas.label(name, (x + 4.0, plot.top + FONT_SIZE / 2.0), Side::Left)?;
             }
         }
         Ok(())

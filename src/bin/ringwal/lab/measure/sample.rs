@@ -181,21 +181,21 @@ impl Sample {
     }
 
     /// Adds the next time slice.
-    pub(crate) fn add(&mut self, turn: Sample) {
-        if self.timeline.is_empty() && !turn.timeline.is_empty() {
+    pub(crate) fn add(&mut self, slice: Sample) {
+        if self.timeline.is_empty() && !slice.timeline.is_empty() {
             self.timeline.push(Tick { at: Duration::ZERO, counts: Counts::default() });
         }
         if let Some(&Tick { at, counts }) = self.timeline.last() {
             let later = |tick: &Tick| Tick { at: at + tick.at, counts: counts + tick.counts };
-            self.timeline.extend(turn.timeline.iter().map(later));
+            self.timeline.extend(slice.timeline.iter().map(later));
         }
-        self.records += turn.records;
-        self.latencies.add(&turn.latencies);
-        self.spent.add(turn.spent);
-        self.moved_bytes += turn.moved_bytes;
-        self.padding_bytes += turn.padding_bytes;
-        self.moved_records += turn.moved_records;
-        self.writes += turn.writes;
+        self.records += slice.records;
+        self.latencies.add(&slice.latencies);
+        self.spent.add(slice.spent);
+        self.moved_bytes += slice.moved_bytes;
+        self.padding_bytes += slice.padding_bytes;
+        self.moved_records += slice.moved_records;
+        self.writes += slice.writes;
     }
 
     /// The figure, if available.
@@ -227,7 +227,7 @@ impl Sample {
     /// that was counted late.
     pub(crate) fn is_unexplained(&self, outstanding: usize) -> Option<bool> {
         let possible =
-            (self.spent.flushes? + 2 * self.spent.turns).saturating_mul(outstanding as u64);
+            (self.spent.flushes? + 2 * self.spent.slices).saturating_mul(outstanding as u64);
         Some(self.records > possible)
     }
 }
@@ -255,7 +255,7 @@ pub(crate) mod tests {
     pub(crate) fn sample(records: u64, flushes: Option<u64>) -> Sample {
         let cpu = Some(Duration::from_millis(500));
         let (elapsed, device_bytes) = (Duration::from_secs(2), Some(8192));
-        let spent = Spent { elapsed, cpu, flushes, device_bytes, stolen_share: None, turns: 1 };
+        let spent = Spent { elapsed, cpu, flushes, device_bytes, stolen_share: None, slices: 1 };
         Sample {
             records,
             latencies: Latencies::new(),
@@ -299,11 +299,11 @@ pub(crate) mod tests {
     fn a_sample_is_the_sum_of_its_turns() {
         let mut sum = Sample::empty();
         for (records, stolen_share) in [(1000, Some(0.5)), (2000, Some(0.25)), (3000, None)] {
-            let mut turn = sample(records, Some(198));
+            let mut slice = sample(records, Some(198));
             let counts = Counts { records, ..Counts::default() };
-            turn.timeline.push(Tick { at: turn.spent.elapsed, counts });
-            turn.spent.stolen_share = stolen_share;
-            sum.add(turn);
+            slice.timeline.push(Tick { at: slice.spent.elapsed, counts });
+            slice.spent.stolen_share = stolen_share;
+            sum.add(slice);
         }
         let figures = [Figure::PerSecond, Figure::CpuMicros, Figure::Padding, Figure::Stolen];
         assert_eq!(figures.map(|it| sum.figure(it).unwrap()), [1000.0, 250.0, 0.25, 0.375]);

@@ -17,7 +17,7 @@ pub(crate) struct Setting<'a> {
     pub(crate) stop: &'a Stop,
     pub(crate) duration: Duration,
     /// The length of a time slice in interleaved measurements.
-    pub(crate) turn: Duration,
+    pub(crate) slice: Duration,
     /// The measurement of a log ends early once the log has written this many bytes.
     pub(crate) bytes_max: u64,
     pub(crate) cache_drop: CacheDrop,
@@ -33,13 +33,13 @@ impl<'a> Setting<'a> {
         stop: &'a Stop,
         duration: Duration,
     ) -> Setting<'a> {
-        let (turn, cache_drop) = (Duration::MAX, CacheDrop::Advised);
+        let (slice, cache_drop) = (Duration::MAX, CacheDrop::Advised);
         Setting {
             engine,
             device,
             stop,
             duration,
-            turn,
+            slice,
             bytes_max: u64::MAX,
             cache_drop,
             prepare: None,

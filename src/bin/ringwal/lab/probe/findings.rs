@@ -26,7 +26,7 @@ pub(crate) struct Findings {
     /// Methods that this machine refuses, and why.
     pub(crate) left_out: Vec<(String, String)>,
     pub(crate) logs: Vec<LogLoad>,
-    pub(crate) strain: CpuSteal,
+    pub(crate) steal: CpuSteal,
 }
 
 /// The I/O configuration that a log gets in this directory.
@@ -166,7 +166,7 @@ pub(crate) struct LogLoad {
 
 impl LogLoad {
     /// For example, `16 threads`.
-    pub(crate) fn who(&self) -> String {
+    pub(crate) fn describe_appenders(&self) -> String {
         appenders(self.appenders, self.tasks)
     }
 }

@@ -10,7 +10,7 @@ use crate::lab::probe::verdict::Verdict;
 use crate::lab::process::command_line;
 
 pub(crate) fn to_json(findings: &Findings, verdict: &Verdict) -> Value {
-    let Findings { host, disk, mount, io, strain, .. } = findings;
+    let Findings { host, disk, mount, io, steal, .. } = findings;
     let mount = mount.as_ref().map(|mount| {
         json!({
             "filesystem": mount.filesystem,
@@ -37,8 +37,8 @@ pub(crate) fn to_json(findings: &Findings, verdict: &Verdict) -> Value {
             "refused": io.refused,
         },
         "wake_up": with_times(&findings.wake_up, json!({})),
-        "stolen_share": strain.stolen_share,
-        "throttled": strain.throttled,
+        "stolen_share": steal.stolen_share,
+        "throttled": steal.throttled,
         "writes": findings.writes.iter().map(write).collect::<Vec<_>>(),
         "left_out": findings.left_out.iter()
             .map(|(method, reason)| json!({ "method": method, "reason": reason }))

@@ -6,7 +6,7 @@
 //! ```
 //!
 //! 1. A fact that cannot be read is reported as unknown, never guessed.
-//! 2. A probe uses at most [`ROOM_BYTES`] in a temporary directory, which it removes even after a
+//! 2. A probe uses at most [`DISK_BYTES_MAX`] in a temporary directory, which it removes even after a
 //!    signal.
 //! 3. Every acknowledged record is verified, as in `bench`.
 
@@ -29,7 +29,7 @@ use ringwal::io::{QueueOptions, StdStorage, open_queue};
 
 use crate::lab::measure::baseline::files::RawFile;
 use crate::lab::measure::machine::Device;
-use crate::lab::measure::machine::cpu_steal::StrainMark;
+use crate::lab::measure::machine::cpu_steal::StealMark;
 use crate::lab::measure::machine::disk::Disk;
 use crate::lab::measure::machine::host::Host;
 use crate::lab::measure::machine::mount::Mount;
@@ -50,7 +50,7 @@ use crate::util::system::available_bytes;
 pub(crate) use args::ProbeArgs;
 
 /// The maximum disk space that a probe uses.
-const ROOM_BYTES: u64 = 512 << 20;
+const DISK_BYTES_MAX: u64 = 512 << 20;
 /// A measurement of the log ends early after this many bytes.
 const LOG_BYTES_MAX: u64 = 128 << 20;
 
@@ -58,7 +58,7 @@ const LOG_BYTES_MAX: u64 = 128 << 20;
 pub(crate) fn run(args: &ProbeArgs) -> Result<ExitCode, Failure> {
     let stop = Stop::new();
     stop_on_signals(&stop).map_err(|error| Failure::Setup("signal handlers", error))?;
-    require_room(&args.dir)?;
+    require_space(&args.dir)?;
     let mut scratch = Scratch::new(Some(&args.dir), "probe")?;
     let html = args.html.as_deref().map(ResultFile::open).transpose()?;
     let findings = find(args, &stop, scratch.path());
@@ -78,11 +78,11 @@ pub(crate) fn run(args: &ProbeArgs) -> Result<ExitCode, Failure> {
 }
 
 /// Fails if the disk is known to have too little free space.
-fn require_room(dir: &Path) -> Result<(), Failure> {
+fn require_space(dir: &Path) -> Result<(), Failure> {
     match available_bytes(dir) {
-        Some(available) if available < ROOM_BYTES => {
+        Some(available) if available < DISK_BYTES_MAX => {
             let (dir, available, room) =
-                (dir.display(), Bytes(available as f64), Bytes(ROOM_BYTES as f64));
+                (dir.display(), Bytes(available as f64), Bytes(DISK_BYTES_MAX as f64));
             let what = format!(
                 "{dir} has {available} free, and a probe needs up to {room}: free some space"
             );
@@ -101,7 +101,7 @@ fn find(args: &ProbeArgs, stop: &Stop, dir: &Path) -> Result<Findings, Failure> 
         ..Setting::new(&engine, &device, stop, args.secs.mul_f64(of).max(Duration::from_millis(1)))
     };
     let progress = Progress::of_measurements(u64::from(writes::COUNT) + logs::LOADS.len() as u64);
-    let strain = StrainMark::now();
+    let steal = StealMark::now();
     let (at, storage) = (SystemTime::now(), Arc::new(StdStorage::new(dir)));
     let (queue, backend) = open_queue(storage, &QueueOptions::default(), "raw-auto")?;
     drop(queue);
@@ -125,7 +125,7 @@ fn find(args: &ProbeArgs, stop: &Stop, dir: &Path) -> Result<Findings, Failure> 
         writes: writes.measured,
         left_out: writes.left_out,
         logs,
-        strain: strain.since(),
+        steal: steal.since(),
     })
 }
 

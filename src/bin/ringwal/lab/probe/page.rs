@@ -125,7 +125,7 @@ fn log(findings: &Findings) -> Section {
     let finding = best.map_or_else(String::new, |best| {
         format!(
             "Throughput peaks with {} at {} appends/s, with a median latency of {}",
-            best.who(),
+            best.describe_appenders(),
             Count(best.per_second),
             Micros(best.times.p50)
         )

@@ -112,7 +112,7 @@ pub(crate) fn write_cells(row: &DurableWrites, time: fn(f64) -> String) -> Vec<S
 pub(crate) fn log_cells(row: &LogLoad, time: fn(f64) -> String) -> Vec<String> {
     let times = &row.times;
     vec![
-        row.who(),
+        row.describe_appenders(),
         Count(row.per_second).to_string(),
         time(times.p50),
         time(times.p99),

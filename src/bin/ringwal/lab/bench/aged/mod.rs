@@ -40,7 +40,7 @@ pub(crate) use process::run as run_process;
 pub(crate) use results::{AgedResult, AgedRow};
 
 /// The number of append measurements. Together they append the live bytes once.
-const TURNS: usize = 4;
+const SLICES: usize = 4;
 /// The number of open measurements.
 const OPENINGS: usize = 3;
 /// The oldest log is truncated to its live records divided by these.
@@ -59,12 +59,12 @@ pub(crate) fn measure(
     for (child, age) in pair.iter_mut().zip([age, 1]) {
         fill(setting, child, plan, age)?;
     }
-    let piece = plan.live_records() / TURNS as u64;
+    let piece = plan.live_records() / SLICES as u64;
     // This is the first truncation of the young log; from then on both recycle segments.
     interleaved(setting, &mut pair, 1, |child| child.append(piece))?;
     let [old_appends, young_appends] =
-        interleaved(setting, &mut pair, TURNS, |child| child.append(piece))?;
-    let looks = [pair[0].usage()?, pair[1].usage()?];
+        interleaved(setting, &mut pair, SLICES, |child| child.append(piece))?;
+    let usage = [pair[0].usage()?, pair[1].usage()?];
     let [old_openings, young_openings] = interleaved(setting, &mut pair, OPENINGS, Child::reopen)?;
     let [mut old, mut young] = pair;
     let mut parts = Vec::new();
@@ -80,10 +80,10 @@ pub(crate) fn measure(
     for dir in &dirs {
         remove_dir(dir)?;
     }
-    let [old_look, young_look] = looks;
+    let [old_usage, young_usage] = usage;
     Ok(AgedRound {
-        old: Aged { appends: old_appends, usage: old_look, openings: old_openings },
-        young: Aged { appends: young_appends, usage: young_look, openings: young_openings },
+        old: Aged { appends: old_appends, usage: old_usage, openings: old_openings },
+        young: Aged { appends: young_appends, usage: young_usage, openings: young_openings },
         parts,
     })
 }
@@ -105,12 +105,12 @@ fn fill(setting: &Setting<'_>, child: &mut Child, plan: &Plan, age: u64) -> Resu
 fn interleaved<L, T>(
     setting: &Setting<'_>,
     pair: &mut [L; 2],
-    turns: usize,
+    slices: usize,
     mut act: impl FnMut(&mut L) -> Result<T, Failure>,
 ) -> Result<[Vec<T>; 2], Failure> {
     let mut found = [Vec::new(), Vec::new()];
-    for turn in 0..turns {
-        for at in [turn % 2, (turn + 1) % 2] {
+    for slice in 0..slices {
+        for at in [slice % 2, (slice + 1) % 2] {
             check_stop(setting.stop)?;
             found[at].push(act(&mut pair[at])?);
         }

@@ -94,15 +94,15 @@ pub(crate) const OPEN_RATIOS: [(OpenFigure, &str); 2] =
 impl Aged {
     /// The median over time slices, so that one disturbed slice does not skew the result.
     fn median(&self, figure: impl Fn(&Appended) -> Option<f64>) -> Option<f64> {
-        median(self.appends.iter().map(|turn| figure(turn).filter(|_| turn.records > 0)))
+        median(self.appends.iter().map(|slice| figure(slice).filter(|_| slice.records > 0)))
     }
 
     fn per_second(&self) -> Option<f64> {
-        self.median(|turn| Some(turn.records as f64 / turn.seconds.max(f64::MIN_POSITIVE)))
+        self.median(|slice| Some(slice.records as f64 / slice.seconds.max(f64::MIN_POSITIVE)))
     }
 
     fn cpu_micros(&self) -> Option<f64> {
-        self.median(|turn| Some(turn.cpu_seconds? * 1e6 / turn.records as f64))
+        self.median(|slice| Some(slice.cpu_seconds? * 1e6 / slice.records as f64))
     }
 }
 
@@ -188,14 +188,14 @@ pub(crate) mod tests {
     use crate::lab::bench::aged::protocol::tests::opened;
 
     fn aged(cpu_seconds: Option<f64>, resident_kib: u64, opening: Opened) -> Aged {
-        let turn = Appended { records: 500, seconds: 0.25, cpu_seconds };
+        let slice = Appended { records: 500, seconds: 0.25, cpu_seconds };
         let usage = Usage {
             resident_kib: Some(resident_kib),
             descriptors: Some(9),
             files: 12,
             strategy: "dsync".to_owned(),
         };
-        Aged { appends: vec![turn; 2], usage, openings: vec![opening; 3] }
+        Aged { appends: vec![slice; 2], usage, openings: vec![opening; 3] }
     }
 
     /// An old log that uses twice as much of everything, at the same rate.

@@ -145,13 +145,13 @@ fn aged(aged: &Aged) -> Value {
     let mut object: Map<String, Value> =
         figures.map(|(figure, name)| ((*name).to_owned(), json!(figure(aged)))).collect();
     object.insert("strategy".to_owned(), json!(aged.usage.strategy));
-    object.insert("turns".to_owned(), aged.appends.iter().map(turn).collect());
+    object.insert("turns".to_owned(), aged.appends.iter().map(slice).collect());
     object.insert("openings".to_owned(), openings(&aged.openings));
     Value::Object(object)
 }
 
-fn turn(turn: &Appended) -> Value {
-    let Appended { records, seconds, cpu_seconds } = turn;
+fn slice(slice: &Appended) -> Value {
+    let Appended { records, seconds, cpu_seconds } = slice;
     json!({ "records": records, "seconds": seconds, "cpu_seconds": cpu_seconds })
 }
 

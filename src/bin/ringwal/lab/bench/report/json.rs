@@ -7,36 +7,36 @@ use crate::lab::bench::args::BenchArgs;
 use crate::lab::bench::recovery::{RECOVERY_FIGURES, Recovered};
 use crate::lab::bench::report::aged;
 use crate::lab::bench::report::results::{
-    BaselineResult, CaseResult, CaseRound, HandRound, Place, RATIOS, RecoveryResult, Results,
-    by_hand_way,
+    BaselineResult, CaseResult, CaseRound, Environment, RATIOS, RecoveryResult, Results, WalRound,
+    wal_design,
 };
 use crate::lab::measure::case::Mode;
 use crate::lab::measure::sample::{Counts, Figure, Sample, Tick};
 use crate::lab::process::command_line;
 
-pub(crate) fn to_json(args: &BenchArgs, place: &Place<'_>, results: &Results) -> Value {
-    let device = place.device;
+pub(crate) fn to_json(args: &BenchArgs, environment: &Environment<'_>, results: &Results) -> Value {
+    let device = environment.device;
     let left_out = results.left_out.iter();
     json!({
         "version": env!("CARGO_PKG_VERSION"),
         "command": command_line(),
         "seconds": args.secs.as_secs_f64(),
-        "turn_millis": args.turn().as_millis() as u64,
+        "turn_millis": args.slice().as_millis() as u64,
         "rounds": args.rounds,
         "hogs": args.background,
         "with_floors": args.baselines,
         "with_by_hand": args.by_hand,
         "synced": args.engine.is_synced(),
         "processors": std::thread::available_parallelism().ok().map(usize::from),
-        "filesystem": place.filesystem,
+        "filesystem": environment.filesystem,
         "device": {
             "name": device.name.as_ref().ok(),
             "unknown_because": device.name.as_ref().err(),
             "write_cache": device.write_cache,
             "counts_every_flush": device.counts_every_flush(),
         },
-        "cold_by": place.cache_drop.name(),
-        "direct_io_of_floors": place.not_direct.is_none(),
+        "cold_by": environment.cache_drop.name(),
+        "direct_io_of_floors": environment.not_direct.is_none(),
         "cases": results.cases.iter().map(case).collect::<Vec<_>>(),
         "recoveries": results.recoveries.iter().map(recovery).collect::<Vec<_>>(),
         "ages": results.ages.iter().map(aged::to_json).collect::<Vec<_>>(),
@@ -63,11 +63,11 @@ fn case(result: &CaseResult) -> Value {
         "outstanding": case.outstanding(),
         "workers": (case.mode == Mode::Tasks).then_some(case.workers),
         "segments": case.segments(),
-        "by_hand_way": by_hand_way(case.mode),
+        "by_hand_way": wal_design(case.mode),
         "records_compared": result.compared(),
         "unexplained": result.is_unexplained(),
         "medians": medians,
-        "by_hand_medians": figures(|figure| result.hand_median(figure)),
+        "by_hand_medians": figures(|figure| result.wal_median(figure)),
         "rounds": result.rounds.iter().map(case_round).collect::<Vec<_>>(),
     })
 }
@@ -84,12 +84,12 @@ fn case_round(round: &CaseRound) -> Value {
     }
     object.insert("unexplained".to_owned(), json!(round.unexplained));
     object.insert("outgrown".to_owned(), json!(round.is_outgrown));
-    object.insert("by_hand".to_owned(), json!(round.by_hand.as_ref().map(hand_round)));
+    object.insert("by_hand".to_owned(), json!(round.wal.as_ref().map(wal_round)));
     object.insert("on_std".to_owned(), json!(round.on_std.as_ref().map(sample)));
     Value::Object(object)
 }
 
-fn hand_round(round: &HandRound) -> Map<String, Value> {
+fn wal_round(round: &WalRound) -> Map<String, Value> {
     let mut object = sample(&round.sample);
     object.insert("records_compared".to_owned(), json!(round.compared));
     object.insert("unexplained".to_owned(), json!(round.unexplained));

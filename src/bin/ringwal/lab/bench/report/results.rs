@@ -21,7 +21,7 @@ pub(crate) const UNEXPLAINED: &str = "more was acknowledged than the device's fl
     The storage may be ignoring syncs.";
 
 /// The environment of a run.
-pub(crate) struct Place<'a> {
+pub(crate) struct Environment<'a> {
     pub(crate) device: &'a Device,
     pub(crate) filesystem: &'a str,
     /// Why the raw baselines do not use direct I/O.
@@ -49,7 +49,7 @@ pub(crate) struct CaseRound {
     /// Throughput relative to one write and sync for all outstanding records.
     pub(crate) to_batch_bound: Option<f64>,
     /// Throughput relative to the baseline WAL.
-    pub(crate) to_hand: Option<f64>,
+    pub(crate) to_wal: Option<f64>,
     /// Throughput of a growing log relative to the same log with prepared segments.
     pub(crate) to_prepared: Option<f64>,
     /// Throughput relative to the same log on the std backend.
@@ -61,13 +61,13 @@ pub(crate) struct CaseRound {
     /// The log, or one that it is compared with, wrote more than was prepared.
     pub(crate) is_outgrown: bool,
     /// The baseline WAL under the same load.
-    pub(crate) by_hand: Option<HandRound>,
+    pub(crate) wal: Option<WalRound>,
     /// The same log on the std backend.
     pub(crate) on_std: Option<Sample>,
 }
 
 /// One measurement of the baseline WAL.
-pub(crate) struct HandRound {
+pub(crate) struct WalRound {
     pub(crate) sample: Sample,
     /// Records verified when the file was read back.
     pub(crate) compared: u64,
@@ -81,16 +81,16 @@ pub(crate) type Ratio = fn(&CaseRound) -> Option<f64>;
 pub(crate) const RATIOS: [(Ratio, &str); 8] = [
     (|round| round.to_baseline, "ratio_to_floor"),
     (|round| round.to_batch_bound, "ratio_to_ideal"),
-    (|round| round.to_hand, "ratio_to_by_hand"),
-    (CaseRound::to_hand_p99, "ratio_of_p99_to_by_hand"),
+    (|round| round.to_wal, "ratio_to_by_hand"),
+    (CaseRound::to_wal_p99, "ratio_of_p99_to_by_hand"),
     (|round| round.to_prepared, "ratio_to_prepared"),
     (|round| round.to_std, "ratio_to_std"),
-    (CaseRound::std_to_hand, "ratio_of_std_to_by_hand"),
+    (CaseRound::std_to_wal, "ratio_of_std_to_by_hand"),
     (|round| round.first_append_flushes, "first_append_in_flushes"),
 ];
 
 /// The design of the baseline WAL for a mode, as named in the table and in JSON.
-pub(crate) fn by_hand_way(mode: Mode) -> &'static str {
+pub(crate) fn wal_design(mode: Mode) -> &'static str {
     match mode {
         Mode::Blocking | Mode::Batch => "group-commit",
         Mode::Async | Mode::Tasks => "writer-thread",
@@ -131,8 +131,8 @@ impl CaseResult {
     }
 
     /// The median of a metric of the baseline WAL.
-    pub(crate) fn hand_median(&self, figure: Figure) -> Option<f64> {
-        let of = |round: &CaseRound| round.by_hand.as_ref()?.sample.figure(figure);
+    pub(crate) fn wal_median(&self, figure: Figure) -> Option<f64> {
+        let of = |round: &CaseRound| round.wal.as_ref()?.sample.figure(figure);
         median(self.rounds.iter().map(of))
     }
 
@@ -146,8 +146,8 @@ impl CaseResult {
 
     pub(crate) fn is_unexplained(&self) -> bool {
         self.rounds.iter().any(|round| {
-            let by_hand = round.by_hand.as_ref().and_then(|it| it.unexplained);
-            round.unexplained == Some(true) || by_hand == Some(true)
+            let wal = round.wal.as_ref().and_then(|it| it.unexplained);
+            round.unexplained == Some(true) || wal == Some(true)
         })
     }
 
@@ -168,16 +168,16 @@ impl CaseResult {
 
 impl CaseRound {
     /// The p99 latency relative to the baseline WAL.
-    pub(crate) fn to_hand_p99(&self) -> Option<f64> {
-        let by_hand = self.by_hand.as_ref()?.sample.figure(Figure::P99)?;
-        (by_hand > 0.0).then_some(self.sample.figure(Figure::P99)? / by_hand)
+    pub(crate) fn to_wal_p99(&self) -> Option<f64> {
+        let wal = self.wal.as_ref()?.sample.figure(Figure::P99)?;
+        (wal > 0.0).then_some(self.sample.figure(Figure::P99)? / wal)
     }
 
     /// Throughput on the std backend relative to the baseline WAL.
-    pub(crate) fn std_to_hand(&self) -> Option<f64> {
-        let by_hand = self.by_hand.as_ref()?.sample.figure(Figure::PerSecond)?;
+    pub(crate) fn std_to_wal(&self) -> Option<f64> {
+        let wal = self.wal.as_ref()?.sample.figure(Figure::PerSecond)?;
         let on_std = self.on_std.as_ref()?.figure(Figure::PerSecond)?;
-        (by_hand > 0.0).then_some(on_std / by_hand)
+        (wal > 0.0).then_some(on_std / wal)
     }
 }
 
@@ -199,7 +199,7 @@ impl RecoveryResult {
 
 impl Results {
     /// The warnings about a run, one line each, for the terminal and the page.
-    pub(crate) fn warnings(&self, place: &Place<'_>) -> Vec<String> {
+    pub(crate) fn warnings(&self, environment: &Environment<'_>) -> Vec<String> {
         let mut lines = Vec::new();
         let recoveries = self.recoveries.iter().flat_map(|result| &result.rounds);
         if let Some(reason) = recoveries.flat_map(|it| &it.not_direct).last() {
@@ -208,7 +208,7 @@ impl Results {
         if !self.baselines.is_empty() {
             lines
                 .extend(self.left_out.iter().map(|(name, why)| format!("left out: {name}: {why}")));
-            lines.extend(place.not_direct.map(|reason| {
+            lines.extend(environment.not_direct.map(|reason| {
                 format!("the raw baselines use the page cache, without direct I/O: {reason}")
             }));
         }

@@ -9,7 +9,7 @@ use crate::lab::bench::args::BenchArgs;
 use crate::lab::bench::recovery::{RECOVERY_FIGURES, Recovered};
 use crate::lab::bench::report::aged::write_ages;
 use crate::lab::bench::report::results::{
-    BaselineResult, CaseResult, CaseRound, Place, Ratio, RecoveryResult, Results, by_hand_way,
+    BaselineResult, CaseResult, CaseRound, Environment, Ratio, RecoveryResult, Results, wal_design,
 };
 use crate::lab::measure::machine::Device;
 use crate::lab::measure::sample::Figure;
@@ -18,7 +18,7 @@ use crate::lab::report::rows::{Named, number, range, write_named, write_rows};
 /// Displays all results.
 pub(crate) struct Table<'a> {
     pub(crate) args: &'a BenchArgs,
-    pub(crate) place: &'a Place<'a>,
+    pub(crate) environment: &'a Environment<'a>,
     pub(crate) results: &'a Results,
 }
 
@@ -27,19 +27,24 @@ impl fmt::Display for Table<'_> {
         let BenchArgs { rounds, secs, background, .. } = self.args;
         let secs = secs.as_secs_f64();
         writeln!(f, "medians of {rounds} rounds of {secs} s, with {background} busy loops")?;
-        writeln!(f, "file system: {}; {}", self.place.filesystem, Flushes(self.place.device))?;
+        writeln!(
+            f,
+            "file system: {}; {}",
+            self.environment.filesystem,
+            Flushes(self.environment.device)
+        )?;
         if !self.results.recoveries.is_empty() || !self.results.ages.is_empty() {
-            writeln!(f, "before each open: {}", self.place.cache_drop)?;
+            writeln!(f, "before each open: {}", self.environment.cache_drop)?;
         }
         writeln!(f)?;
         if !self.results.cases.is_empty() {
             write_named(f, self.results.cases.iter().map(case_row).collect())?;
             writeln!(f)?;
         }
-        let by_hand = |case: &&CaseResult| case.rounds.iter().any(|it| it.by_hand.is_some());
-        let by_hand: Vec<_> = self.results.cases.iter().filter(by_hand).map(hand_row).collect();
-        if !by_hand.is_empty() {
-            write_named(f, by_hand)?;
+        let wal = |case: &&CaseResult| case.rounds.iter().any(|it| it.wal.is_some());
+        let wal: Vec<_> = self.results.cases.iter().filter(wal).map(wal_row).collect();
+        if !wal.is_empty() {
+            write_named(f, wal)?;
             writeln!(f)?;
         }
         if !self.results.recoveries.is_empty() {
@@ -52,7 +57,7 @@ impl fmt::Display for Table<'_> {
             let rows = self.results.baselines.iter().map(baseline_row);
             write_named(f, rows.collect())?;
         }
-        self.results.warnings(self.place).iter().try_for_each(|line| writeln!(f, "{line}"))
+        self.results.warnings(self.environment).iter().try_for_each(|line| writeln!(f, "{line}"))
     }
 }
 
@@ -104,14 +109,14 @@ fn case_row(result: &CaseResult) -> Named {
         ("floor-range", ranged(|round| round.to_baseline)),
         ("x-ideal", ratio(|round| round.to_batch_bound)),
         ("ideal-range", ranged(|round| round.to_batch_bound)),
-        ("x-hand", ratio(|round| round.to_hand)),
-        ("hand-range", ranged(|round| round.to_hand)),
-        ("x-hand-p99", ratio(CaseRound::to_hand_p99)),
+        ("x-hand", ratio(|round| round.to_wal)),
+        ("hand-range", ranged(|round| round.to_wal)),
+        ("x-hand-p99", ratio(CaseRound::to_wal_p99)),
         ("x-prepared", ratio(|round| round.to_prepared)),
         ("prepared-range", ranged(|round| round.to_prepared)),
         ("x-std", ratio(|round| round.to_std)),
         ("std-range", ranged(|round| round.to_std)),
-        ("x-hand-std", ratio(CaseRound::std_to_hand)),
+        ("x-hand-std", ratio(CaseRound::std_to_wal)),
         ("x-first", ratio(|round| round.first_append_flushes)),
         ("strategy", result.strategies()),
         ("compared", result.compared().to_string()),
@@ -121,12 +126,12 @@ fn case_row(result: &CaseResult) -> Named {
 }
 
 /// The row of the baseline WAL for a case.
-fn hand_row(result: &CaseResult) -> Named {
+fn wal_row(result: &CaseResult) -> Named {
     let case = &result.case;
-    let median = |figure, digits| number(result.hand_median(figure), digits);
-    let rounds = || result.rounds.iter().filter_map(|round| round.by_hand.as_ref());
+    let median = |figure, digits| number(result.wal_median(figure), digits);
+    let rounds = || result.rounds.iter().filter_map(|round| round.wal.as_ref());
     vec![
-        ("by-hand", by_hand_way(case.mode).to_owned()),
+        ("by-hand", wal_design(case.mode).to_owned()),
         ("mode", case.mode.to_string()),
         ("threads", case.threads.to_string()),
         ("size", case.size.to_string()),

@@ -11,7 +11,7 @@ use crate::lab::measure::baseline::wal::group::Frames;
 use crate::lab::measure::case::{Case, Mode};
 use crate::lab::measure::load::offered_load::OfferedLoad;
 use crate::lab::measure::load::subject::{Subject, Tally, Target};
-use crate::lab::measure::load::time_slices::{Seat, TimeSlices};
+use crate::lab::measure::load::time_slices::{Follower, TimeSlices};
 use crate::lab::measure::records::acked::Acked;
 use crate::lab::measure::records::content::Content;
 use crate::lab::measure::sample::Latencies;
@@ -30,14 +30,14 @@ const TIMES_MAX: usize = 4096;
 pub(super) fn run_threads<T>(
     case: &Case,
     run: u64,
-    (subjects, turns): (&[Subject], &TimeSlices),
+    (subjects, slices): (&[Subject], &TimeSlices),
     observe: impl FnOnce() -> Result<T, Failure>,
 ) -> Result<(Vec<Tally>, T), Failure> {
     thread::scope(|scope| {
         let mut threads = Vec::with_capacity(case.threads);
         let started = (0..case.threads as u32).try_for_each(|number| {
             let thread = thread::Builder::new().name(format!("append-{number}"));
-            let follow = move || follow_turns(case, (run, number), subjects, Seat(turns));
+            let follow = move || follow_slices(case, (run, number), subjects, Follower(slices));
             let thread = thread.spawn_scoped(scope, follow);
             threads.push(thread.map_err(|error| Failure::Setup("appender thread", error))?);
             Ok(())
@@ -45,11 +45,11 @@ pub(super) fn run_threads<T>(
         let observed = started.and_then(|()| observe());
         let mut tallies: Vec<Tally> = subjects.iter().map(|_| Tally::new()).collect();
         for thread in threads {
-            let notes = thread.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic))?;
-            for (tally, notes) in tallies.iter_mut().zip(notes) {
-                notes.times.add_to(&mut tally.latencies);
-                tally.measured += notes.measured;
-                tally.acked.push(notes.acked);
+            let stats = thread.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic))?;
+            for (tally, stats) in tallies.iter_mut().zip(stats) {
+                stats.times.add_to(&mut tally.latencies);
+                tally.measured += stats.measured;
+                tally.acked.push(stats.acked);
             }
         }
         Ok((tallies, observed?))
@@ -57,23 +57,23 @@ pub(super) fn run_threads<T>(
 }
 
 /// The loop of one thread. Returns its statistics for each subject.
-fn follow_turns(
+fn follow_slices(
     case: &Case,
     (run, number): (u64, u32),
     subjects: &[Subject],
-    seat: Seat<'_>,
-) -> Result<Vec<Notes>, Failure> {
+    follower: Follower<'_>,
+) -> Result<Vec<Stats>, Failure> {
     let mut content = Content::new(run, number, case.size);
     let mut offered = OfferedLoad::new(case, run, number);
-    let notes = |subject: &Subject| Notes {
+    let stats = |subject: &Subject| Stats {
         acked: subject.first.filter(|_| number == 0).into_iter().collect(),
         measured: 0,
         times: Times::new(),
     };
-    let mut all: Vec<Notes> = subjects.iter().map(notes).collect();
-    while let Some(subject) = seat.next() {
-        let (content, offered, notes) = (&mut content, &mut offered, &mut all[subject]);
-        let mut appender = Appender { seat: &seat, subject, case, content, offered, notes };
+    let mut all: Vec<Stats> = subjects.iter().map(stats).collect();
+    while let Some(subject) = follower.next() {
+        let (content, offered, stats) = (&mut content, &mut offered, &mut all[subject]);
+        let mut appender = Appender { follower: &follower, subject, case, content, offered, stats };
         appender.append_to(&subjects[subject].target)?;
     }
     Ok(all)
@@ -81,16 +81,16 @@ fn follow_turns(
 
 /// A thread's state during one time slice.
 struct Appender<'a> {
-    seat: &'a Seat<'a>,
+    follower: &'a Follower<'a>,
     subject: usize,
     case: &'a Case,
     content: &'a mut Content,
     offered: &'a mut OfferedLoad,
-    notes: &'a mut Notes,
+    stats: &'a mut Stats,
 }
 
 /// One thread's statistics for one subject.
-struct Notes {
+struct Stats {
     acked: Acked,
     /// Records acknowledged during the measurement.
     measured: u64,
@@ -157,12 +157,12 @@ impl Appender<'_> {
     }
 
     fn is_on(&self) -> bool {
-        self.seat.is_on(self.subject)
+        self.follower.is_on(self.subject)
     }
 
     /// The number of this thread's records that the subject has acknowledged.
     fn appended(&self) -> u64 {
-        self.notes.acked.records()
+        self.stats.acked.records()
     }
 
     /// Appends one record at a time and waits for it.
@@ -171,7 +171,7 @@ impl Appender<'_> {
         append: impl Fn(&[u8]) -> Result<u64, Failure>,
     ) -> Result<(), Failure> {
         while self.is_on() {
-            let record = self.content.record(self.notes.acked.records());
+            let record = self.content.record(self.stats.acked.records());
             let since = Instant::now();
             let seq = append(record)?;
             self.note(seq..=seq, Some(since));
@@ -242,11 +242,11 @@ impl Appender<'_> {
     /// Records the acknowledgement of this thread's next records.
     fn note(&mut self, seqs: RangeInclusive<u64>, since: Option<Instant>) {
         let before = self.appended();
-        self.notes.acked.extend(seqs);
-        if self.seat.counts(self.subject) {
-            self.notes.measured += self.appended() - before;
+        self.stats.acked.extend(seqs);
+        if self.follower.counts(self.subject) {
+            self.stats.measured += self.appended() - before;
             if let Some(since) = since {
-                self.notes.times.note(since.elapsed());
+                self.stats.times.note(since.elapsed());
             }
         }
     }

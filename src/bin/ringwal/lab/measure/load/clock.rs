@@ -41,11 +41,11 @@ const POLL: Duration = Duration::from_micros(500);
 /// Dropping the clock ends the measurement.
 pub(super) struct Clock<'a> {
     setting: &'a Setting<'a>,
-    turns: &'a TimeSlices,
+    slices: &'a TimeSlices,
     /// The number of appenders to wait for at each switch.
     followers: usize,
     counts: &'a dyn Fn(usize) -> Counts,
-    turn: usize,
+    slice: usize,
     held: Option<RwLockWriteGuard<'a, ()>>,
 }
 
@@ -53,11 +53,11 @@ impl<'a> Clock<'a> {
     /// Starts in the rest state, so that the caller can spawn the appenders.
     pub(super) fn new(
         setting: &'a Setting<'a>,
-        turns: &'a TimeSlices,
+        slices: &'a TimeSlices,
         followers: usize,
         counts: &'a dyn Fn(usize) -> Counts,
     ) -> Clock<'a> {
-        Clock { setting, turns, followers, counts, turn: REST, held: Some(turns.hold()) }
+        Clock { setting, slices, followers, counts, slice: REST, held: Some(slices.hold()) }
     }
 
     /// Measures the subjects and the `raw` baselines, each for the duration in the setting. The
@@ -72,22 +72,22 @@ impl<'a> Clock<'a> {
         self.wait_for_followers()?;
         let mut order = Vec::from_iter(0..subjects + raw.len());
         let mut samples: Vec<Sample> = order.iter().map(|_| Sample::empty()).collect();
-        let (warm_up, turn) = (self.setting.warm_up().duration, self.setting.turn);
+        let (warm_up, slice) = (self.setting.warm_up().duration, self.setting.slice);
         let mut settle = warm_up;
-        while !order.is_empty() && !self.turns.is_over() {
+        while !order.is_empty() && !self.slices.is_over() {
             order.sort_by_cached_key(|_| splitmix64(&mut seed));
             for &at in &order {
-                if self.turns.is_over() {
+                if self.slices.is_over() {
                     break;
                 }
                 let sample = &mut samples[at];
-                let time = self.setting.duration.saturating_sub(sample.spent.elapsed).min(turn);
+                let time = self.setting.duration.saturating_sub(sample.spent.elapsed).min(slice);
                 sample.add(match at.checked_sub(subjects) {
-                    None => self.turn_of(at, settle, time)?,
-                    Some(limit) => self.turn_of_raw(&raw[limit], settle, time)?,
+                    None => self.run_slice(at, settle, time)?,
+                    Some(limit) => self.run_raw_slice(&raw[limit], settle, time)?,
                 });
             }
-            settle = warm_up.min(turn / SETTLE_PARTS);
+            settle = warm_up.min(slice / SETTLE_PARTS);
             order.retain(|&at| {
                 let is_full = at < subjects && self.is_full(at);
                 samples[at].spent.elapsed < self.setting.duration && !is_full
@@ -96,7 +96,7 @@ impl<'a> Clock<'a> {
         Ok(samples)
     }
 
-    fn turn_of(
+    fn run_slice(
         &mut self,
         subject: usize,
         settle: Duration,
@@ -112,9 +112,9 @@ impl<'a> Clock<'a> {
         }
         let before = (self.counts)(subject);
         let mark = Mark::now(self.setting.device);
-        self.turns.set_measured(true);
+        self.slices.set_measured(true);
         let mut timeline = Vec::new();
-        while mark.elapsed() < time && !self.turns.is_over() {
+        while mark.elapsed() < time && !self.slices.is_over() {
             if !timeline.is_empty() && self.is_full(subject) {
                 break;
             }
@@ -123,7 +123,7 @@ impl<'a> Clock<'a> {
             timeline.push(Tick { at: mark.elapsed(), counts: (self.counts)(subject) - before });
         }
         self.wait_for_batch(subject)?;
-        self.turns.set_measured(false);
+        self.slices.set_measured(false);
         let elapsed = mark.elapsed();
         let counts = (self.counts)(subject) - before;
         timeline.pop();
@@ -139,7 +139,7 @@ impl<'a> Clock<'a> {
         })
     }
 
-    fn turn_of_raw(
+    fn run_raw_slice(
         &mut self,
         raw: &Raw<'_>,
         settle: Duration,
@@ -152,12 +152,12 @@ impl<'a> Clock<'a> {
 
     /// Starts the slice of a subject and waits for the appenders to switch. Returns false if that
     /// subject is already current.
-    fn switch_to(&mut self, turn: usize) -> Result<bool, Failure> {
-        if std::mem::replace(&mut self.turn, turn) == turn {
+    fn switch_to(&mut self, slice: usize) -> Result<bool, Failure> {
+        if std::mem::replace(&mut self.slice, slice) == slice {
             return Ok(false);
         }
-        let held = (turn == REST).then(|| self.turns.hold());
-        self.turns.begin(turn);
+        let held = (slice == REST).then(|| self.slices.hold());
+        self.slices.begin(slice);
         self.held = held;
         self.wait_for_followers().map(|()| true)
     }
@@ -168,35 +168,35 @@ impl<'a> Clock<'a> {
     }
 
     fn wait_for_followers(&self) -> Result<(), Failure> {
-        self.poll(Duration::MAX, || self.turns.arrived() >= self.followers)
+        self.poll(Duration::MAX, || self.slices.arrived() >= self.followers)
     }
 
     /// Waits until the subject has written another batch and acknowledged an append.
     fn wait_for_batch(&self, subject: usize) -> Result<(), Failure> {
         let batches = (self.counts)(subject).batches;
         self.poll(Duration::MAX, || (self.counts)(subject).batches > batches)?;
-        self.turns.ask();
-        self.poll(Duration::MAX, || self.turns.is_answered())
+        self.slices.ask();
+        self.poll(Duration::MAX, || self.slices.is_answered())
     }
 
     /// Waits up to `time` for `is_done`, checking once per tick.
     fn wait(&self, time: Duration, is_done: impl Fn() -> bool) -> Result<(), Failure> {
-        self.look_every(self.setting.duration / TICKS, time, is_done)
+        self.poll_every(self.setting.duration / TICKS, time, is_done)
     }
 
     /// Like `wait`, but checks every [`POLL`].
     fn poll(&self, time: Duration, is_done: impl Fn() -> bool) -> Result<(), Failure> {
-        self.look_every(POLL, time, is_done)
+        self.poll_every(POLL, time, is_done)
     }
 
-    fn look_every(
+    fn poll_every(
         &self,
         step: Duration,
         time: Duration,
         is_done: impl Fn() -> bool,
     ) -> Result<(), Failure> {
         let since = Instant::now();
-        while since.elapsed() < time && !is_done() && !self.turns.is_over() {
+        while since.elapsed() < time && !is_done() && !self.slices.is_over() {
             self.setting.pause(step.min(time.saturating_sub(since.elapsed())))?;
         }
         Ok(())
@@ -205,7 +205,7 @@ impl<'a> Clock<'a> {
 
 impl Drop for Clock<'_> {
     fn drop(&mut self) {
-        self.turns.end();
+        self.slices.end();
     }
 }
 
@@ -216,7 +216,7 @@ mod tests {
 
     use super::*;
 
-    use crate::lab::measure::load::time_slices::Seat;
+    use crate::lab::measure::load::time_slices::Follower;
     use crate::lab::measure::machine::Device;
     use crate::lab::measure::sample::tests::sample;
     use crate::options::engine::tests::parse;
@@ -227,14 +227,14 @@ mod tests {
     fn observed(
         (duration, threads): (Duration, usize),
         batches: impl Fn() -> u64,
-        append: impl Fn(&Seat<'_>, usize) + Sync,
+        append: impl Fn(&Follower<'_>, usize) + Sync,
         raw: impl Fn(),
     ) -> Vec<Sample> {
         let dir = tempfile::tempdir().unwrap();
         let (engine, device, stop) = (parse(&[]), Device::below(dir.path()), Stop::new());
-        let turn = duration / 4;
-        let setting = Setting { turn, ..Setting::new(&engine, &device, &stop, duration) };
-        let turns = TimeSlices::new();
+        let slice = duration / 4;
+        let setting = Setting { slice, ..Setting::new(&engine, &device, &stop, duration) };
+        let slices = TimeSlices::new();
         let counts = |_| Counts { batches: batches(), ..Counts::default() };
         let raw: Raw<'_> = Box::new(|setting| {
             raw();
@@ -243,14 +243,14 @@ mod tests {
             Ok(sample)
         });
         let follow = || {
-            let seat = Seat(&turns);
-            while let Some(subject) = seat.next() {
-                while seat.is_on(subject) {
-                    append(&seat, subject);
+            let follower = Follower(&slices);
+            while let Some(subject) = follower.next() {
+                while follower.is_on(subject) {
+                    append(&follower, subject);
                 }
             }
         };
-        let clock = Clock::new(&setting, &turns, threads, &counts);
+        let clock = Clock::new(&setting, &slices, threads, &counts);
         std::thread::scope(|scope| {
             (0..threads).for_each(|_| drop(scope.spawn(follow)));
             clock.observe(2, &[raw], 7).unwrap()
@@ -258,19 +258,19 @@ mod tests {
     }
 
     /// A batch count that grows by one every `polls` calls.
-    fn one_in(looks: u64) -> impl Fn() -> u64 {
+    fn one_in(polls: u64) -> impl Fn() -> u64 {
         let so_far = AtomicU64::new(0);
-        move || so_far.fetch_add(1, Ordering::Relaxed) / looks
+        move || so_far.fetch_add(1, Ordering::Relaxed) / polls
     }
 
     #[test]
     fn each_gets_its_time_and_nobody_else_appends_meanwhile() {
         let (duration, appending) = (Duration::from_millis(20), Mutex::new([0; 2]));
-        let append = |seat: &Seat<'_>, subject: usize| {
+        let append = |follower: &Follower<'_>, subject: usize| {
             appending.lock().unwrap()[subject] += 1;
             std::thread::yield_now();
             let mut appending = appending.lock().unwrap();
-            assert!(!seat.counts(subject) || appending[1 - subject] == 0);
+            assert!(!follower.counts(subject) || appending[1 - subject] == 0);
             appending[subject] -= 1;
         };
         let raw = || assert_eq!(*appending.lock().unwrap(), [0, 0]);
@@ -282,10 +282,10 @@ mod tests {
     #[test]
     fn a_turn_lasts_until_something_was_acknowledged() {
         let counted = [AtomicU64::new(0), AtomicU64::new(0)];
-        let append = |seat: &Seat<'_>, subject: usize| {
+        let append = |follower: &Follower<'_>, subject: usize| {
             let since = Instant::now();
             while since.elapsed() < 10 * POLL {}
-            counted[subject].fetch_add(u64::from(seat.counts(subject)), Ordering::Relaxed);
+            counted[subject].fetch_add(u64::from(follower.counts(subject)), Ordering::Relaxed);
         };
         observed((Duration::ZERO, 1), one_in(1), append, || {});
         assert!(counted.iter().all(|counted| counted.load(Ordering::Relaxed) > 0));
@@ -293,8 +293,8 @@ mod tests {
 
     #[test]
     fn a_turn_lasts_until_a_batch_was_written_whatever_is_acknowledged_before() {
-        let append = |seat: &Seat<'_>, subject: usize| {
-            seat.counts(subject);
+        let append = |follower: &Follower<'_>, subject: usize| {
+            follower.counts(subject);
             std::thread::yield_now();
         };
         let samples = observed((Duration::ZERO, 1), one_in(20), append, || {});

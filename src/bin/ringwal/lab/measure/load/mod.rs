@@ -56,15 +56,15 @@ pub(crate) fn measure(
     // zero-filling the other variants would disturb it.
     let opened: Vec<_> = variants.iter().enumerate().rev().map(open).collect::<Result<_, _>>()?;
     let subjects: Arc<[Subject]> = opened.into_iter().rev().collect();
-    let turns = Arc::new(TimeSlices::new());
+    let slices = Arc::new(TimeSlices::new());
     let counts = |subject: usize| subjects[subject].counts();
     // A thread's pause can outlast a slice, so the clock does not wait for such threads.
     let followers = if case.think.is_zero() { case.threads } else { 0 };
-    let clock = Clock::new(setting, &turns, followers, &counts);
+    let clock = Clock::new(setting, &slices, followers, &counts);
     let observe = || clock.observe(subjects.len(), raw, run);
     let (tallies, mut samples) = match case.mode {
-        Mode::Tasks => run_tasks(case, run, (&subjects, &turns), observe),
-        _ => run_threads(case, run, (&subjects, &turns), observe),
+        Mode::Tasks => run_tasks(case, run, (&subjects, &slices), observe),
+        _ => run_threads(case, run, (&subjects, &slices), observe),
     }?;
     let limits = samples.split_off(subjects.len());
     let results = (subjects.iter().zip(tallies).zip(samples))

@@ -25,7 +25,7 @@ use crate::output::exit::Failure;
 /// The time limit for one segment: 64 GiB at half a GiB per second.
 const SEGMENT_WITHIN: Duration = Duration::from_secs(128);
 
-const LOOK_EVERY: Duration = Duration::from_millis(1);
+const POLL: Duration = Duration::from_millis(1);
 
 /// Waits until the log in `dir` has prepared its segments. It must have its first record.
 pub(crate) fn prepare(setting: &Setting<'_>, (log, dir): (&Log, &Path)) -> Result<(), Failure> {
@@ -50,7 +50,7 @@ pub(crate) fn prepare(setting: &Setting<'_>, (log, dir): (&Log, &Path)) -> Resul
             let source = io::Error::new(io::ErrorKind::TimedOut, what);
             return Err(Failure::Setup("preparing the log", source));
         }
-        setting.pause(LOOK_EVERY)?;
+        setting.pause(POLL)?;
     }
 }
 

@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 use ringwal::{Backend, BackendKind, Log, Metrics};
 
 use crate::lab::measure::baseline::wal::channel::Channel;
-use crate::lab::measure::baseline::wal::file::{HandFile, Written, read};
+use crate::lab::measure::baseline::wal::file::{WalFile, Written, read};
 use crate::lab::measure::baseline::wal::group::Group;
 use crate::lab::measure::case::{Case, Mode};
 use crate::lab::measure::load::prepare::prepare;
@@ -34,7 +34,7 @@ pub(crate) enum Kind {
     /// The same on the std backend.
     OnStd,
     /// The baseline WAL. Its file is zero-filled to the size of the log's prepared segments.
-    ByHand,
+    BaselineWal,
 }
 
 /// One measurement of a variant.
@@ -103,7 +103,9 @@ impl Subject {
         (path, run): (PathBuf, u64),
     ) -> Result<Subject, Failure> {
         let (target, first) = match variant.kind {
-            Kind::ByHand => (open_by_hand(setting, case.mode, variant.grow, &path)?, None),
+            Kind::BaselineWal => {
+                (open_baseline_wal(setting, case.mode, variant.grow, &path)?, None)
+            }
             Kind::Log | Kind::OnStd => {
                 let log = open_log(setting, variant, &path)?;
                 let mut content = Content::new(run, 0, case.size);
@@ -151,7 +153,7 @@ impl Subject {
         let sample = Sample { records: measured, latencies, ..sample };
         let is_outgrown = !self.variant.grow && self.counts().bytes > setting.prepared_bytes();
         let Target::Log(log, first_append) = &self.target else {
-            let compared = compare_by_hand(&self.path, self.run, self.size, &acked)?;
+            let compared = verify_baseline_wal(&self.path, self.run, self.size, &acked)?;
             return Ok(LoadResult { sample, compared, is_outgrown, engine: None });
         };
         log.close()?;
@@ -175,14 +177,14 @@ fn open_log(setting: &Setting<'_>, variant: Variant, dir: &Path) -> ringwal::Res
     }
 }
 
-fn open_by_hand(
+fn open_baseline_wal(
     setting: &Setting<'_>,
     mode: Mode,
     grow: bool,
     path: &Path,
 ) -> Result<Target, Failure> {
     let prepared = if grow { 0 } else { setting.prepared_bytes() };
-    let file = HandFile::create(path, prepared, setting.engine.is_synced())?;
+    let file = WalFile::create(path, prepared, setting.engine.is_synced())?;
     let written = file.written();
     Ok(match mode {
         Mode::Blocking | Mode::Batch => Target::Group(Box::new(Group::new(file)), written),
@@ -190,7 +192,12 @@ fn open_by_hand(
     })
 }
 
-fn compare_by_hand(path: &Path, run: u64, size: usize, acked: &[Acked]) -> Result<u64, Failure> {
+fn verify_baseline_wal(
+    path: &Path,
+    run: u64,
+    size: usize,
+    acked: &[Acked],
+) -> Result<u64, Failure> {
     let mut checker = Checker::new(run, size, acked)?;
     let mut seq = 0;
     let compared = read(path, |record| {
@@ -212,12 +219,12 @@ mod tests {
         const SIZE: usize = 40;
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("hand");
-        let group = Group::new(HandFile::create(&path, 200, true).unwrap());
+        let group = Group::new(WalFile::create(&path, 200, true).unwrap());
         let mut content = Content::new(7, 0, SIZE);
         let mut acked: Vec<u64> =
             (0..3).map(|number| group.append(content.record(number)).unwrap()).collect();
         let compared = |run, acked: &[u64]| {
-            compare_by_hand(&path, run, SIZE, &[acked.iter().copied().collect::<Acked>()])
+            verify_baseline_wal(&path, run, SIZE, &[acked.iter().copied().collect::<Acked>()])
         };
         assert_eq!(compared(7, &acked).unwrap(), 3);
         assert!(compared(8, &acked).is_err(), "other bytes");

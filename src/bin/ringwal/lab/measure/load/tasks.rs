@@ -12,7 +12,7 @@ use tokio::runtime::{Builder, Runtime};
 
 use crate::lab::measure::case::Case;
 use crate::lab::measure::load::subject::{Subject, Tally, Target};
-use crate::lab::measure::load::time_slices::{Seat, TimeSlices};
+use crate::lab::measure::load::time_slices::{Follower, TimeSlices};
 use crate::lab::measure::records::acked::Acked;
 use crate::lab::measure::records::content::Content;
 use crate::lab::measure::sample::Latencies;
@@ -20,7 +20,7 @@ use crate::output::exit::Failure;
 
 /// One worker's statistics for one subject, aligned to avoid false sharing.
 #[repr(align(128))]
-struct Notes {
+struct Stats {
     latencies: Latencies,
     /// The record's number within its task, the task, and the acknowledged sequence number.
     acked: Vec<(u64, usize, u64)>,
@@ -36,9 +36,9 @@ thread_local! {
 
 struct Shared {
     subjects: Arc<[Subject]>,
-    turns: Arc<TimeSlices>,
+    slices: Arc<TimeSlices>,
     /// Indexed by subject, then by worker.
-    notes: Vec<Vec<Mutex<Notes>>>,
+    stats: Vec<Vec<Mutex<Stats>>>,
 }
 
 /// Runs the tasks of `case` while this thread runs `observe`, which ends the measurement. Returns a
@@ -46,12 +46,12 @@ struct Shared {
 pub(super) fn run_tasks<T>(
     case: &Case,
     run: u64,
-    (subjects, turns): (&Arc<[Subject]>, &Arc<TimeSlices>),
+    (subjects, slices): (&Arc<[Subject]>, &Arc<TimeSlices>),
     observe: impl FnOnce() -> Result<T, Failure>,
 ) -> Result<(Vec<Tally>, T), Failure> {
-    let notes = |_| Mutex::new(Notes { latencies: Latencies::new(), acked: Vec::new() });
-    let notes = subjects.iter().map(|_| (0..case.workers).map(notes).collect()).collect();
-    let shared = Arc::new(Shared { subjects: subjects.clone(), turns: turns.clone(), notes });
+    let stats = |_| Mutex::new(Stats { latencies: Latencies::new(), acked: Vec::new() });
+    let stats = subjects.iter().map(|_| (0..case.workers).map(stats).collect()).collect();
+    let shared = Arc::new(Shared { subjects: subjects.clone(), slices: slices.clone(), stats });
     let (end, ended) = unbounded();
     let runtime = start_runtime(case.workers)?;
     for task in 0..case.threads {
@@ -72,17 +72,17 @@ pub(super) fn run_tasks<T>(
         return Err(Failure::Invariant(format!("{panicked} tasks panicked")));
     }
     let observed = observed?;
-    let tallies = subjects.iter().zip(&shared.notes);
-    Ok((tallies.map(|(subject, notes)| tally(subject, notes, case.threads)).collect(), observed))
+    let tallies = subjects.iter().zip(&shared.stats);
+    Ok((tallies.map(|(subject, stats)| tally(subject, stats, case.threads)).collect(), observed))
 }
 
-fn tally(subject: &Subject, workers: &[Mutex<Notes>], tasks: usize) -> Tally {
+fn tally(subject: &Subject, workers: &[Mutex<Stats>], tasks: usize) -> Tally {
     let mut latencies = Latencies::new();
     let mut noted = Vec::from_iter(subject.first.map(|seq| (0, 0, seq)));
-    for notes in workers {
-        let mut notes = lock(notes);
-        latencies.add(&notes.latencies);
-        noted.extend(std::mem::take(&mut notes.acked));
+    for stats in workers {
+        let mut stats = lock(stats);
+        latencies.add(&stats.latencies);
+        noted.extend(std::mem::take(&mut stats.acked));
     }
     noted.sort_unstable();
     let mut acked = vec![Acked::default(); tasks];
@@ -92,8 +92,8 @@ fn tally(subject: &Subject, workers: &[Mutex<Notes>], tasks: usize) -> Tally {
     Tally { measured: latencies.count(), latencies, acked }
 }
 
-fn lock(notes: &Mutex<Notes>) -> MutexGuard<'_, Notes> {
-    notes.lock().unwrap_or_else(PoisonError::into_inner)
+fn lock(stats: &Mutex<Stats>) -> MutexGuard<'_, Stats> {
+    stats.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 fn start_runtime(workers: usize) -> Result<Runtime, Failure> {
@@ -106,11 +106,11 @@ fn start_runtime(workers: usize) -> Result<Runtime, Failure> {
 
 /// The loop of one task. It appends at least one record per time slice.
 async fn append_each(shared: &Shared, mut content: Content, task: usize) -> Result<(), Failure> {
-    let seat = Seat(&shared.turns);
+    let follower = Follower(&shared.slices);
     let before = |subject: &Subject| u64::from(subject.first.is_some() && task == 0);
     let mut appended: Vec<u64> = shared.subjects.iter().map(before).collect();
-    while let Some(subject) = seat.next_async().await {
-        let (target, workers) = (&shared.subjects[subject].target, &shared.notes[subject]);
+    while let Some(subject) = follower.next_async().await {
+        let (target, workers) = (&shared.subjects[subject].target, &shared.stats[subject]);
         for number in appended[subject].. {
             let record = content.record(number);
             let since = Instant::now();
@@ -120,13 +120,13 @@ async fn append_each(shared: &Shared, mut content: Content, task: usize) -> Resu
                 Target::Group(group, _) => group.append(record)?,
             };
             {
-                let mut notes = lock(&workers[WORKER.with(|worker| worker % workers.len())]);
-                if seat.counts(subject) {
-                    notes.latencies.note(since);
+                let mut stats = lock(&workers[WORKER.with(|worker| worker % workers.len())]);
+                if follower.counts(subject) {
+                    stats.latencies.note(since);
                 }
-                notes.acked.push((number, task, seq));
+                stats.acked.push((number, task, seq));
             }
-            if !seat.is_on(subject) {
+            if !follower.is_on(subject) {
                 appended[subject] = number + 1;
                 break;
             }

@@ -35,9 +35,9 @@ impl TimeSlices {
         self.rest.blocking_write()
     }
 
-    pub(super) fn begin(&self, turn: usize) {
+    pub(super) fn begin(&self, slice: usize) {
         self.arrived.store(0, Ordering::Relaxed);
-        let next = |state| Some(state & OVER | turn);
+        let next = |state| Some(state & OVER | slice);
         let _always = self.state.fetch_update(Ordering::Release, Ordering::Relaxed, next);
     }
 
@@ -72,9 +72,9 @@ impl TimeSlices {
 
 /// An appender's handle. Dropping it, also on a failure or a panic, ends the measurement.
 #[derive(Debug)]
-pub(super) struct Seat<'a>(pub(super) &'a TimeSlices);
+pub(super) struct Follower<'a>(pub(super) &'a TimeSlices);
 
-impl Seat<'_> {
+impl Follower<'_> {
     /// Switches to the current subject, blocking during a rest. Returns `None` at the end.
     pub(super) fn next(&self) -> Option<usize> {
         loop {
@@ -117,7 +117,7 @@ impl Seat<'_> {
     }
 }
 
-impl Drop for Seat<'_> {
+impl Drop for Follower<'_> {
     fn drop(&mut self) {
         self.0.end();
     }
@@ -129,23 +129,23 @@ mod tests {
 
     #[test]
     fn a_late_acknowledgement_of_the_turn_before_neither_counts_nor_answers() {
-        let turns = TimeSlices::new();
-        let seat = Seat(&turns);
-        turns.begin(0);
-        assert_eq!((seat.next(), turns.arrived(), seat.counts(0)), (Some(0), 1, false));
-        turns.begin(1);
-        turns.set_measured(true);
-        turns.ask();
-        assert!(!seat.is_on(0) && !seat.counts(0) && !turns.is_answered());
-        assert!(seat.is_on(1) && seat.counts(1) && turns.is_answered());
+        let slices = TimeSlices::new();
+        let follower = Follower(&slices);
+        slices.begin(0);
+        assert_eq!((follower.next(), slices.arrived(), follower.counts(0)), (Some(0), 1, false));
+        slices.begin(1);
+        slices.set_measured(true);
+        slices.ask();
+        assert!(!follower.is_on(0) && !follower.counts(0) && !slices.is_answered());
+        assert!(follower.is_on(1) && follower.counts(1) && slices.is_answered());
     }
 
     #[test]
     fn one_who_leaves_ends_all_turns() {
-        let turns = TimeSlices::new();
-        let seat = Seat(&turns);
-        drop(Seat(&turns));
-        turns.begin(0);
-        assert!(turns.is_over() && !seat.is_on(0) && seat.next().is_none());
+        let slices = TimeSlices::new();
+        let follower = Follower(&slices);
+        drop(Follower(&slices));
+        slices.begin(0);
+        assert!(slices.is_over() && !follower.is_on(0) && follower.next().is_none());
     }
 }

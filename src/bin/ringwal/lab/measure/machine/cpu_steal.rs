@@ -13,27 +13,27 @@ pub(crate) struct CpuSteal {
 
 /// A snapshot of the counters behind [`CpuSteal`].
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct StrainMark {
+pub(crate) struct StealMark {
     ticks: Option<(u64, u64)>,
     throttled: Option<u64>,
 }
 
-impl StrainMark {
-    pub(crate) fn now() -> StrainMark {
+impl StealMark {
+    pub(crate) fn now() -> StealMark {
         let ticks = fs::read_to_string("/proc/stat").ok().and_then(|text| stolen(&text));
         let groups = fs::read_to_string("/proc/self/cgroup").unwrap_or_default();
         let throttled = cpu_stats(&groups).iter().find_map(|path| {
             let text = fs::read_to_string(path).ok()?;
             text.lines().find_map(|line| line.strip_prefix("nr_throttled ")?.parse().ok())
         });
-        StrainMark { ticks, throttled }
+        StealMark { ticks, throttled }
     }
 
     pub(crate) fn since(&self) -> CpuSteal {
-        self.until(&StrainMark::now())
+        self.until(&StealMark::now())
     }
 
-    fn until(&self, now: &StrainMark) -> CpuSteal {
+    fn until(&self, now: &StealMark) -> CpuSteal {
         let share = || {
             let ((stolen, all), (stolen_now, all_now)) = (self.ticks?, now.ticks?);
             let all = all_now.checked_sub(all).filter(|&all| all > 0)?;
@@ -97,10 +97,10 @@ mod tests {
 
     #[test]
     fn the_stolen_share_is_of_the_ticks_between_two_marks() {
-        let mark = |ticks, throttled| StrainMark { ticks: Some(ticks), throttled: Some(throttled) };
+        let mark = |ticks, throttled| StealMark { ticks: Some(ticks), throttled: Some(throttled) };
         let before = mark((10, 100), 1);
-        let strain = before.until(&mark((60, 300), 4));
-        assert_eq!(strain, CpuSteal { stolen_share: Some(0.25), throttled: Some(3) });
+        let steal = before.until(&mark((60, 300), 4));
+        assert_eq!(steal, CpuSteal { stolen_share: Some(0.25), throttled: Some(3) });
         assert_eq!(before.until(&before).stolen_share, None);
     }
 }

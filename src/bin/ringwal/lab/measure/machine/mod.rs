@@ -19,7 +19,7 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use crate::lab::measure::machine::cpu::cpu_time;
-use crate::lab::measure::machine::cpu_steal::StrainMark;
+use crate::lab::measure::machine::cpu_steal::StealMark;
 
 /// The block device that holds a directory, if it can be determined.
 #[derive(Debug)]
@@ -117,7 +117,7 @@ pub(crate) struct Mark {
     at: Instant,
     cpu: Option<Duration>,
     device: Option<Figures>,
-    strain: StrainMark,
+    steal: StealMark,
 }
 
 /// The difference between a mark and now.
@@ -130,7 +130,7 @@ pub(crate) struct Spent {
     /// CPU steal: the share of CPU time that the hypervisor withheld.
     pub(crate) stolen_share: Option<f64>,
     /// The number of time slices in this sum.
-    pub(crate) turns: u64,
+    pub(crate) slices: u64,
 }
 
 impl Spent {
@@ -141,7 +141,7 @@ impl Spent {
         flushes: Some(0),
         device_bytes: Some(0),
         stolen_share: None,
-        turns: 0,
+        slices: 0,
     };
 
     pub(crate) fn add(&mut self, other: Spent) {
@@ -161,15 +161,15 @@ impl Spent {
             flushes: sum(self.flushes, other.flushes),
             device_bytes: sum(self.device_bytes, other.device_bytes),
             stolen_share,
-            turns: self.turns + other.turns,
+            slices: self.slices + other.slices,
         };
     }
 }
 
 impl Mark {
     pub(crate) fn now(device: &Device) -> Mark {
-        let (strain, device, cpu) = (StrainMark::now(), device.figures(), cpu_time());
-        Mark { at: Instant::now(), cpu, device, strain }
+        let (steal, device, cpu) = (StealMark::now(), device.figures(), cpu_time());
+        Mark { at: Instant::now(), cpu, device, steal }
     }
 
     pub(crate) fn elapsed(&self) -> Duration {
@@ -189,8 +189,8 @@ impl Mark {
             cpu: self.cpu.and_then(|then| Some(cpu?.saturating_sub(then))),
             flushes: since(|figures| figures.flushes),
             device_bytes: since(|figures| figures.written_bytes),
-            stolen_share: self.strain.since().stolen_share,
-            turns: 1,
+            stolen_share: self.steal.since().stolen_share,
+            slices: 1,
         }
     }
 }

@@ -24,15 +24,15 @@ pub(crate) struct Verdict {
 }
 
 pub(crate) fn judge(findings: &Findings) -> Verdict {
-    let forgets = warnings::forgets(findings);
-    let uses = uses::judge(findings, forgets.is_some());
-    let summary = match &forgets {
+    let not_durable = warnings::not_durable(findings);
+    let uses = uses::judge(findings, not_durable.is_some());
+    let summary = match &not_durable {
         Some(why) => {
             format!("This disk may lose acknowledged writes in a power failure: {}.", why.brief)
         }
         None => summary(&uses),
     };
-    let warnings = forgets.into_iter().map(|why| why.full).chain(warnings::others(findings));
+    let warnings = not_durable.into_iter().map(|why| why.full).chain(warnings::others(findings));
     Verdict { summary, uses, settings: settings::choose(findings), warnings: warnings.collect() }
 }
 

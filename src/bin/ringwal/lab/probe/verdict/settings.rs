@@ -5,7 +5,7 @@ use crate::lab::probe::writes::{DEPTHS, SIZES};
 use crate::lab::report::quantity::{Count, Micros};
 
 /// The minimum speedup that justifies a change.
-const CLEARLY: f64 = 2.0;
+const SPEEDUP_MIN: f64 = 2.0;
 /// The engine's default segment size, and the largest size to suggest.
 const SEGMENT_MIB: f64 = 32.0;
 const SEGMENT_MIB_MAX: f64 = 1024.0;
@@ -38,13 +38,13 @@ fn appenders(findings: &Findings) -> Option<Setting> {
     let one = findings.logs.first()?;
     let best = findings.logs.iter().max_by(|a, b| a.per_second.total_cmp(&b.per_second))?;
     let gain = best.per_second / one.per_second;
-    (gain >= CLEARLY).then(|| Setting {
+    (gain >= SPEEDUP_MIN).then(|| Setting {
         option: "appenders",
         value: "many at a time".to_owned(),
         reason: format!(
             "{} reach {} appends/s, {gain:.0} times the throughput of one, because they share \
              flushes",
-            best.who(),
+            best.describe_appenders(),
             Count(best.per_second)
         ),
     })
@@ -56,7 +56,7 @@ fn strategy(findings: &Findings) -> Option<Setting> {
     let others = [Method::Dsync, Method::Linked].into_iter().filter_map(|it| Some((it, p50(it)?)));
     let best = others.min_by(|a, b| a.1.total_cmp(&b.1));
     let reason = match best {
-        Some((method, micros)) if micros * CLEARLY < base => format!(
+        Some((method, micros)) if micros * SPEEDUP_MIN < base => format!(
             "{} takes {}, compared with {} for a write and an fdatasync; the log detects this \
              itself",
             method.name(),
@@ -83,7 +83,7 @@ fn depth(findings: &Findings) -> Option<Setting> {
     let write_then_sync = find(findings, Files::Prepared, Method::Direct, one)?;
     let gain = together.per_second / alone.per_second;
     // A deeper queue helps only if a single dsync write is no slower than a write and a sync.
-    let pays = gain >= CLEARLY * 2.0 && alone.times.p50 <= write_then_sync.times.p50;
+    let pays = gain >= SPEEDUP_MIN * 2.0 && alone.times.p50 <= write_then_sync.times.p50;
     let (value, reason) = match pays {
         true => (
             format!("{many}, to try"),
@@ -116,7 +116,7 @@ fn segment(findings: &Findings) -> Option<Setting> {
     };
     let reason = format!(
         "{} wrote {rate:.0} MiB/s; at that rate a segment {lasts} {}",
-        fastest.who(),
+        fastest.describe_appenders(),
         Micros(seconds * 1e6)
     );
     Some(Setting { option: "segment_bytes", value, reason })

@@ -105,7 +105,7 @@ pub(crate) fn disk_of(micros: f64) -> Findings {
         writes: writes_of(micros),
         left_out: Vec::new(),
         logs: LOADS.into_iter().map(load).collect(),
-        strain: CpuSteal { stolen_share: Some(0.0), throttled: Some(0) },
+        steal: CpuSteal { stolen_share: Some(0.0), throttled: Some(0) },
     }
 }
 
@@ -115,7 +115,7 @@ fn grades(findings: &Findings) -> Vec<Grade> {
 
 /// Asserts that no use is recommended, and that a warning says why.
 #[track_caller]
-fn assert_forgets(findings: &Findings, why: &str) {
+fn assert_not_durable(findings: &Findings, why: &str) {
     let verdict = judge(findings);
     assert!(verdict.uses.iter().all(|it| it.grade == Grade::NotDurable), "{verdict:?}");
     assert!(verdict.summary.starts_with("This disk may lose"), "{}", verdict.summary);
@@ -137,7 +137,7 @@ fn a_good_drive_is_good_for_everything_and_raises_no_doubt() {
 
 #[test]
 fn a_liar_that_acknowledges_in_5_microseconds_is_good_for_nothing() {
-    assert_forgets(&disk_of(5.0), "5 us, which by ringwal's rule of thumb");
+    assert_not_durable(&disk_of(5.0), "5 us, which by ringwal's rule of thumb");
     let mut memory = disk_of(5.0);
     memory.disk.name = fact("pmem0");
     assert_eq!(grades(&memory), [Grade::Good; 3], "memory that keeps its content can");
@@ -163,7 +163,7 @@ fn a_slow_platter_is_too_slow_for_raft_and_still_holds_events() {
 fn a_platter_that_answers_before_it_has_turned_is_not_believed() {
     let mut platter = disk_of(300.0);
     platter.disk.rotates = fact("yes");
-    assert_forgets(&platter, "needs milliseconds per revolution");
+    assert_not_durable(&platter, "needs milliseconds per revolution");
     // Virtual disks often claim to be rotational.
     platter.host.is_virtual = fact("yes");
     assert_eq!(grades(&platter), [Grade::Good; 3]);
@@ -175,15 +175,15 @@ fn a_platter_that_answers_before_it_has_turned_is_not_believed() {
 fn memory_and_file_systems_that_do_not_flush_are_good_for_nothing() {
     let mut found = disk_of(400.0);
     found.mount = mounted("tmpfs", &["rw"]);
-    assert_forgets(&found, "which is in memory");
+    assert_not_durable(&found, "which is in memory");
     found.mount = Err("no table of mounts here".to_owned());
     found.io.filesystem = "tmpfs".to_owned();
-    assert_forgets(&found, "which is in memory");
+    assert_not_durable(&found, "which is in memory");
     found.mount = mounted("ext4", &["rw", "nobarrier"]);
-    assert_forgets(&found, "nobarrier");
+    assert_not_durable(&found, "nobarrier");
     found.mount = mounted("ext4", &["rw"]);
     found.writes[3].unexplained = Some(true);
-    assert_forgets(&found, "drops flushes");
+    assert_not_durable(&found, "drops flushes");
 }
 
 #[test]
@@ -202,7 +202,7 @@ fn what_distorts_the_measurement_or_is_refused_is_a_warning() {
     let mut found = disk_of(400.0);
     found.io.refused = vec!["io_uring was refused: EPERM".to_owned()];
     found.io.backend = "std".to_owned();
-    found.strain = CpuSteal { stolen_share: Some(0.2), throttled: Some(7) };
+    found.steal = CpuSteal { stolen_share: Some(0.2), throttled: Some(7) };
     found.wake_up = times(700.0);
     found.mount = mounted("overlay", &[]);
     let warnings = judge(&found).warnings;
@@ -214,8 +214,8 @@ fn what_distorts_the_measurement_or_is_refused_is_a_warning() {
     let mut busy = disk_of(12_000.0);
     busy.wake_up = times(4_000.0);
     assert!(judge(&busy).warnings[0].contains("the CPUs are busy, and"));
-    let own_power = judge(&disk_of(30.0)).warnings;
-    assert!(own_power[0].contains("power loss protection"), "{own_power:?}");
+    let protected_cache = judge(&disk_of(30.0)).warnings;
+    assert!(protected_cache[0].contains("power loss protection"), "{own_power:?}");
 }
 
 #[test]

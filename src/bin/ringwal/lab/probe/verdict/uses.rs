@@ -85,22 +85,22 @@ const USES: [Use; 3] = [
 const APPENDS_MIN: u64 = 100;
 
 /// Grades the disk for each workload.
-pub(super) fn judge(findings: &Findings, forgets: bool) -> Vec<Judged> {
+pub(super) fn judge(findings: &Findings, not_durable: bool) -> Vec<Judged> {
     let load = |it: &Use| findings.logs.iter().find(|load| load.appenders == it.appenders);
-    let judged = USES.iter().filter_map(|it| Some(it.judge(load(it)?, forgets)));
+    let judged = USES.iter().filter_map(|it| Some(it.judge(load(it)?, not_durable)));
     judged.collect()
 }
 
 impl Use {
-    fn judge(&self, load: &LogLoad, forgets: bool) -> Judged {
+    fn judge(&self, load: &LogLoad, not_durable: bool) -> Judged {
         let grade = self.limits.iter().map(|limit| limit.grade(&load.times)).max();
         let grade = match grade {
-            _ if forgets => Grade::NotDurable,
+            _ if not_durable => Grade::NotDurable,
             Some(grade) => grade,
             None => Grade::Good,
         };
         let figures: Vec<String> = self.limits.iter().map(|it| it.shown(&load.times)).collect();
-        let mut reason = format!("{} with {}", figures.join(", "), load.who());
+        let mut reason = format!("{} with {}", figures.join(", "), load.describe_appenders());
         if self.appenders >= 16 {
             reason += &format!(", {} appends/s", Count(load.per_second));
         }

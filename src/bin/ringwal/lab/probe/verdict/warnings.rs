@@ -4,7 +4,7 @@ use crate::lab::probe::findings::{DurableWrites, Files, Findings, Io, Method};
 use crate::lab::report::quantity::{Count, Micros};
 
 /// Why a disk may lose acknowledged writes.
-pub(super) struct Forgets {
+pub(super) struct NotDurable {
     /// A clause for the summary.
     pub(super) brief: &'static str,
     pub(super) full: String,
@@ -13,7 +13,7 @@ pub(super) struct Forgets {
 /// Only persistent memory completes a durable write faster than this.
 const FASTEST_MICROS: f64 = 8.0;
 /// Half a revolution at 15,000 rpm: the mean rotational latency of the fastest hard disks.
-const FASTEST_TURN_MICROS: f64 = 2_000.0;
+const ROTATION_MICROS_MIN: f64 = 2_000.0;
 /// Flushing a volatile cache takes longer than this.
 const FASTEST_FLUSH_MICROS: f64 = 50.0;
 /// More CPU steal than this distorts the measurements.
@@ -42,14 +42,14 @@ const NETWORK: [&str; 12] = [
 const NO_FLUSHES: [&str; 3] = ["nobarrier", "barrier=0", "unsafe_flush"];
 
 /// The first sign, if any, that the disk may lose acknowledged writes.
-pub(super) fn forgets(findings: &Findings) -> Option<Forgets> {
+pub(super) fn not_durable(findings: &Findings) -> Option<NotDurable> {
     let filesystem = filesystem(findings);
     if IN_MEMORY.contains(&filesystem) {
         let full = format!(
             "The file system is {filesystem}, which is in memory and loses its contents on \
              reboot. Use a directory on a disk."
         );
-        return Some(Forgets { brief: "the file system is in memory", full });
+        return Some(NotDurable { brief: "the file system is in memory", full });
     }
     let mount = findings.mount.as_ref().ok();
     if let Some(option) = NO_FLUSHES.iter().find(|it| mount.is_some_and(|mount| mount.has(it))) {
@@ -57,7 +57,7 @@ pub(super) fn forgets(findings: &Findings) -> Option<Forgets> {
             "The file system is mounted with {option}, so it never flushes the disk's cache. \
              Remove that option, unless the cache has power loss protection."
         );
-        return Some(Forgets { brief: "the file system does not flush its cache", full });
+        return Some(NotDurable { brief: "the file system does not flush its cache", full });
     }
     if let Some(warning) = findings.io.warnings.first() {
         let full = format!("This mount is not durable: {warning}.");
@@ -72,21 +72,21 @@ pub(super) fn forgets(findings: &Findings) -> Option<Forgets> {
              fsync (eatmydata).",
             Micros(fastest)
         );
-        return Some(Forgets { brief: "its syncs are implausibly fast", full });
+        return Some(NotDurable { brief: "its syncs are implausibly fast", full });
     }
     let says = |fact: &Result<String, String>, word| fact.as_deref() == Ok(word);
     let is_platter = says(&findings.disk.rotates, "yes") && says(&findings.host.is_virtual, "no");
-    if is_platter && fastest < FASTEST_TURN_MICROS {
+    if is_platter && fastest < ROTATION_MICROS_MIN {
         let full = format!(
             "A synced write takes {}, but a hard disk needs milliseconds per revolution, so its \
              cache is acknowledging writes. Disable the cache (hdparm -W0), unless it has power \
              loss protection.",
             Micros(fastest)
         );
-        return Some(Forgets { brief: "its syncs are too fast for a hard disk", full });
+        return Some(NotDurable { brief: "its syncs are too fast for a hard disk", full });
     }
     let unexplained = findings.writes.iter().any(|it| it.unexplained == Some(true));
-    unexplained.then(|| Forgets {
+    unexplained.then(|| NotDurable {
         brief: "it flushes less often than it acknowledges",
         full: "More writes were acknowledged than the disk's flushes can cover: a layer between \
             the file system and the disk drops flushes."
@@ -99,7 +99,7 @@ pub(super) fn others(findings: &Findings) -> impl Iterator<Item = String> {
     [
         network(findings),
         layered(findings),
-        own_power(findings),
+        protected_cache(findings),
         refused(findings),
         stolen(findings),
         throttled(findings),
@@ -139,7 +139,7 @@ fn layered(findings: &Findings) -> Option<String> {
     })
 }
 
-fn own_power(findings: &Findings) -> Option<String> {
+fn protected_cache(findings: &Findings) -> Option<String> {
     let fastest = fastest(findings)?;
     let is_volatile = findings.disk.write_cache.as_deref() == Ok("write back");
     (is_volatile && (FASTEST_MICROS..FASTEST_FLUSH_MICROS).contains(&fastest)).then(|| {
@@ -158,7 +158,7 @@ fn refused(findings: &Findings) -> Option<String> {
 }
 
 fn stolen(findings: &Findings) -> Option<String> {
-    let share = findings.strain.stolen_share.filter(|share| *share > STOLEN_MAX)?;
+    let share = findings.steal.stolen_share.filter(|share| *share > STOLEN_MAX)?;
     Some(format!(
         "CPU steal was {:.0} % during the probe. The measured latencies include that time.",
         share * 100.0
@@ -166,7 +166,7 @@ fn stolen(findings: &Findings) -> Option<String> {
 }
 
 fn throttled(findings: &Findings) -> Option<String> {
-    let times = findings.strain.throttled.filter(|times| *times > 0)?;
+    let times = findings.steal.throttled.filter(|times| *times > 0)?;
     Some(format!(
         "The cgroup's CPU quota throttled the probe {} times. Raise the quota (cpu.max, `docker \
          run --cpus`), or expect such pauses.",

@@ -1,6 +1,6 @@
 //! The sections on appends: throughput, latency, tail latency, batch stages, batch size, padding.
 
-use crate::lab::bench::report::page::loads::{Load, who};
+use crate::lab::bench::report::page::loads::{Load, describe_appenders};
 use crate::lab::bench::report::results::{CaseResult, Ratio, Results, batch_bound, pwrite};
 use crate::lab::bench::report::table::{explained, outgrown};
 use crate::lab::html::bars::{Bars, Row, Span};
@@ -80,9 +80,9 @@ fn rate_finding(results: &Results) -> String {
         let (least, most) = (values().min_by(f64::total_cmp)?, values().max_by(f64::total_cmp)?);
         Some((least, most))
     };
-    let hand = range(|case| case.ratio(|round| round.to_hand));
+    let wal = range(|case| case.ratio(|round| round.to_wal));
     let floor = range(|case| case.ratio(|round| round.to_baseline));
-    match (hand, floor) {
+    match (wal, floor) {
         (Some((least, most)), Some((_, times))) => format!(
             "Throughput is {least:.2} to {most:.2} times that of the baseline WAL, and up to \
              {times:.2} times that of one sync per record"
@@ -114,7 +114,7 @@ fn curves(results: &Results, load: &Load<'_>, figure: Figure) -> Vec<Curve> {
     vec![
         curve("ideal batch", ChartColor::Limit, load, |case| raw(batch_bound(&case.case))),
         curve("sync each", ChartColor::Limit, load, |case| raw(pwrite(&case.case))),
-        curve("baseline WAL", ChartColor::Other, load, |case| case.hand_median(figure)),
+        curve("baseline WAL", ChartColor::Other, load, |case| case.wal_median(figure)),
         curve("log", ChartColor::Log, load, |case| case.median(figure)),
     ]
 }
@@ -123,7 +123,7 @@ fn waits(results: &Results, load: &Load<'_>) -> Chart {
     let disk = |case: &CaseResult| results.baseline(pwrite(&case.case))?.median(Figure::P50);
     let curves = vec![
         curve("raw sync", ChartColor::Limit, load, disk),
-        curve("baseline p99", ChartColor::Other, load, |case| case.hand_median(Figure::P99)),
+        curve("baseline p99", ChartColor::Other, load, |case| case.wal_median(Figure::P99)),
         curve("p50", ChartColor::LogFaint, load, |case| case.median(Figure::P50)),
         curve("p99", ChartColor::Log, load, |case| case.median(Figure::P99)),
         curve("p99.9", ChartColor::Third, load, |case| case.median(Figure::P999)),
@@ -157,10 +157,10 @@ fn wait_finding(load: &Load<'_>) -> String {
     let shown = |value: Option<f64>| value.map_or("?".to_owned(), micros);
     format!(
         "With {}, latency is {} at p50 and {} at p99; with {}, it is {} and {}",
-        who(&fewest.case),
+        describe_appenders(&fewest.case),
         shown(fewest.median(Figure::P50)),
         shown(fewest.median(Figure::P99)),
-        who(&case.case),
+        describe_appenders(&case.case),
         shown(case.median(Figure::P50)),
         shown(case.median(Figure::P99)),
     )
@@ -168,10 +168,10 @@ fn wait_finding(load: &Load<'_>) -> String {
 
 fn tail_finding(load: &Load<'_>) -> String {
     let case = load.largest();
-    let hand = case.hand_median(Figure::P999);
-    let beside = hand.map_or_else(String::new, |it| format!(" (baseline WAL: {})", Micros(it)));
+    let wal = case.wal_median(Figure::P999);
+    let versus = wal.map_or_else(String::new, |it| format!(" (baseline WAL: {})", Micros(it)));
     let slowest = case.median(Figure::P999).map_or("?".to_owned(), micros);
-    format!("With {}, p99.9 latency is {slowest}{beside}", who(&case.case))
+    format!("With {}, p99.9 latency is {slowest}{versus}", describe_appenders(&case.case))
 }
 
 /// The latency distributions. Each point is a median over rounds, as in the tables.
@@ -187,13 +187,13 @@ fn tails(results: &Results, load: &Load<'_>) -> Chart {
         Curve { name: name.to_owned(), color, points: points.collect(), dots: false }
     };
     let raw = results.baseline(pwrite(&case.case)).into_iter().flat_map(|it| &it.rounds);
-    let hand = case.rounds.iter().filter_map(|it| Some(&it.by_hand.as_ref()?.sample));
+    let wal = case.rounds.iter().filter_map(|it| Some(&it.wal.as_ref()?.sample));
     let curves = vec![
         curve("raw sync", ChartColor::Limit, raw.map(|round| &round.0).collect()),
-        curve("baseline WAL", ChartColor::Other, hand.collect()),
+        curve("baseline WAL", ChartColor::Other, wal.collect()),
         curve("log", ChartColor::Log, own),
     ];
-    let title = format!("percentile, {}", who(&case.case));
+    let title = format!("percentile, {}", describe_appenders(&case.case));
     let show = |quantile: f64| format!("{} %", (quantile * 1e6).round() / 1e4);
     let x = Axis::new(&title, Scale::Tail { nines }, show);
     Chart::Lines(Lines::new(x, curves, "latency", micros))
@@ -207,7 +207,7 @@ fn stage_finding(load: &Load<'_>) -> String {
     format!(
         "With {}, a batch spends {disk:.0} % of its time in I/O, {gathers:.0} % queueing and \
          {wakes:.0} % waking appenders",
-        who(&case.case)
+        describe_appenders(&case.case)
     )
 }
 
@@ -221,7 +221,7 @@ fn stages(results: &Results, load: &Load<'_>) -> Chart {
             Span { from: start, to: from, color, half: 7.0, tip }
         });
         let note = Micros(from).to_string();
-        Row { name: who(&case.case), spans: spans.into(), dots: Vec::new(), note }
+        Row { name: describe_appenders(&case.case), spans: spans.into(), dots: Vec::new(), note }
     };
     let rows: Vec<Row> = load.cases.iter().map(row).collect();
     let most = rows.iter().filter_map(|row| Some(row.spans.last()?.to)).fold(0.0, f64::max);
@@ -235,9 +235,9 @@ fn batch_finding(load: &Load<'_>) -> String {
     let case = load.largest();
     let shown = |value: Option<f64>| value.map_or("?".to_owned(), |it| format!("{it:.0}"));
     let own = shown(case.median(Figure::BatchRecords));
-    let beside = case.hand_median(Figure::BatchRecords);
-    let beside = beside.map_or_else(String::new, |it| format!(" (baseline WAL: {it:.0})"));
-    format!("With {}, the mean batch size is {own}{beside}", who(&case.case))
+    let versus = case.wal_median(Figure::BatchRecords);
+    let versus = versus.map_or_else(String::new, |it| format!(" (baseline WAL: {it:.0})"));
+    format!("With {}, the mean batch size is {own}{versus}", describe_appenders(&case.case))
 }
 
 fn batches(load: &Load<'_>) -> Option<Chart> {
@@ -251,8 +251,8 @@ fn batches(load: &Load<'_>) -> Option<Chart> {
         Curve { name: name.to_owned(), color, points: steps.collect(), dots: false }
     };
     let mut curves = Vec::new();
-    if let Some(by_hand) = &round.by_hand {
-        curves.push(curve("baseline WAL", ChartColor::Other, &by_hand.sample));
+    if let Some(wal) = &round.wal {
+        curves.push(curve("baseline WAL", ChartColor::Other, &wal.sample));
     }
     curves.push(curve("log", ChartColor::Log, &round.sample));
     let timeline = &round.sample.timeline;
@@ -272,9 +272,9 @@ fn padding_finding(load: &Load<'_>) -> String {
     let (few, many) = (load.cases[0], load.largest());
     format!(
         "With {}, {} of the written bytes are padding; with {}, {}",
-        who(&few.case),
+        describe_appenders(&few.case),
         shown(few),
-        who(&many.case),
+        describe_appenders(&many.case),
         shown(many)
     )
 }
@@ -300,16 +300,16 @@ fn table(results: &Results) -> Table {
         let head = |name: &str| {
             [
                 format!("{name}, {}, {}", case.mode, case.segments()),
-                who(case),
+                describe_appenders(case),
                 case.size.to_string(),
             ]
         };
         let flags = [outgrown(result), explained(result.rounds.iter().map(|it| it.unexplained))];
         rows.push(row(head("log"), &|figure| result.median(figure), flags));
-        let by_hand = || result.rounds.iter().filter_map(|round| round.by_hand.as_ref());
-        if by_hand().next().is_some() {
-            let flags = ["-".to_owned(), explained(by_hand().map(|it| it.unexplained))];
-            rows.push(row(head("baseline WAL"), &|figure| result.hand_median(figure), flags));
+        let wal = || result.rounds.iter().filter_map(|round| round.wal.as_ref());
+        if wal().next().is_some() {
+            let flags = ["-".to_owned(), explained(wal().map(|it| it.unexplained))];
+            rows.push(row(head("baseline WAL"), &|figure| result.wal_median(figure), flags));
         }
     }
     for raw in &results.baselines {

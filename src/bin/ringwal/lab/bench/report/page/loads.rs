@@ -53,6 +53,6 @@ pub(crate) fn loads(cases: &[CaseResult]) -> Vec<Load<'_>> {
 }
 
 /// For example, `16 threads`.
-pub(crate) fn who(case: &Case) -> String {
+pub(crate) fn describe_appenders(case: &Case) -> String {
     appenders(case.threads, case.mode == Mode::Tasks)
 }

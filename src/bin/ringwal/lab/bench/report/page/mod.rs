@@ -7,19 +7,24 @@ mod others;
 use serde_json::Value;
 
 use crate::lab::bench::args::BenchArgs;
-use crate::lab::bench::report::results::{CaseResult, Place, Results};
+use crate::lab::bench::report::results::{CaseResult, Environment, Results};
 use crate::lab::bench::report::table::Flushes;
 use crate::lab::html::{Page, Section, run_facts, with_options};
 use crate::lab::measure::machine::facts::Facts;
 use crate::lab::measure::sample::Figure;
 use crate::lab::report::quantity::{Bytes, Count};
 
-use loads::{loads, who};
+use loads::{describe_appenders, loads};
 
 /// Builds the page. `facts` describe the machine, the disk and the mount.
-pub(crate) fn page(results: &Results, place: &Place<'_>, mut facts: Facts, data: Value) -> Page {
+pub(crate) fn page(
+    results: &Results,
+    environment: &Environment<'_>,
+    mut facts: Facts,
+    data: Value,
+) -> Page {
     let loads = loads(&results.cases);
-    let mut sections = Vec::from_iter(Section::warnings(results.warnings(place)));
+    let mut sections = Vec::from_iter(Section::warnings(results.warnings(environment)));
     if !loads.is_empty() {
         sections.extend(appends::sections(results, &loads));
     }
@@ -28,7 +33,7 @@ pub(crate) fn page(results: &Results, place: &Place<'_>, mut facts: Facts, data:
         "Medians of {} rounds of {} s. Every acknowledged record was read back and verified.",
         data["rounds"], data["seconds"]
     );
-    facts.push(("flushes", Flushes(place.device).to_string()));
+    facts.push(("flushes", Flushes(environment.device).to_string()));
     let facts = run_facts(with_options::<BenchArgs>(facts), std::time::SystemTime::now());
     Page { command: "ringwal bench", title: title(results), lead, sections, facts, data }
 }
@@ -40,11 +45,11 @@ fn title(results: &Results) -> String {
     let Some((rate, best)) = rated.max_by(|one, other| one.0.total_cmp(&other.0)) else {
         return "How long logs take to open".to_owned();
     };
-    let (who, size) = (who(&best.case), Bytes(best.case.size as f64));
-    let beside = best
-        .ratio(|round| round.to_hand)
+    let (appenders, size) = (describe_appenders(&best.case), Bytes(best.case.size as f64));
+    let versus = best
+        .ratio(|round| round.to_wal)
         .map_or_else(String::new, |ratio| format!(", {ratio:.2} times the baseline WAL"));
-    format!("{} durable appends/s with {who} and {size} records{beside}", Count(rate))
+    format!("{} durable appends/s with {appenders} and {size} records{versus}", Count(rate))
 }
 
 #[cfg(test)]

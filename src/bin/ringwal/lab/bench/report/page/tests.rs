@@ -3,7 +3,7 @@ use super::*;
 use std::time::Duration;
 
 use crate::lab::bench::args::tests::parse;
-use crate::lab::bench::report::results::{CaseRound, HandRound};
+use crate::lab::bench::report::results::{CaseRound, WalRound};
 use crate::lab::html::{Chart, Content};
 use crate::lab::measure::sample::tests::sample;
 
@@ -26,13 +26,13 @@ fn uneven_rounds() -> Results {
             metrics: log.metrics(),
             to_baseline: None,
             to_batch_bound: None,
-            to_hand: Some(records as f64 / baseline as f64),
+            to_wal: Some(records as f64 / baseline as f64),
             to_prepared: None,
             to_std: None,
             first_append_flushes: None,
             unexplained: None,
             is_outgrown: false,
-            by_hand: Some(HandRound {
+            wal: Some(WalRound {
                 sample: sample(baseline, None),
                 compared: baseline,
                 unexplained: None,

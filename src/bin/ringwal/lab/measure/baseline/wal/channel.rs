@@ -16,7 +16,7 @@ use std::thread::{self, JoinHandle};
 use crossbeam_channel::{Receiver, Sender, unbounded};
 use tokio::sync::oneshot;
 
-use crate::lab::measure::baseline::wal::file::{FRAME_BYTES, HandFile, frame};
+use crate::lab::measure::baseline::wal::file::{FRAME_BYTES, WalFile, frame};
 use crate::output::exit::Failure;
 
 /// The writer thread exits when this is dropped.
@@ -41,7 +41,7 @@ pub(crate) struct Ticket(oneshot::Receiver<Answer>);
 const BATCH_RECORDS: usize = 1 << 16;
 
 impl Channel {
-    pub(crate) fn start(file: HandFile) -> Result<Channel, Failure> {
+    pub(crate) fn start(file: WalFile) -> Result<Channel, Failure> {
         let path = file.path().to_path_buf();
         let (records, waiting) = unbounded();
         let writer = thread::Builder::new().name("by-hand".to_owned());
@@ -100,7 +100,7 @@ fn gone() -> io::Error {
     io::Error::new(ErrorKind::BrokenPipe, "the writer thread has ended")
 }
 
-fn write(mut file: HandFile, waiting: &Receiver<Waiting>) {
+fn write(mut file: WalFile, waiting: &Receiver<Waiting>) {
     let (mut buf, mut answers) = (Vec::new(), Vec::new());
     let (mut last, mut failed) = (0, None);
     while let Ok(first) = waiting.recv() {
@@ -132,7 +132,7 @@ mod tests {
     fn a_thread_with_a_window_finds_its_records_in_its_order() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("hand");
-        let channel = Channel::start(HandFile::create(&path, 100, true).unwrap()).unwrap();
+        let channel = Channel::start(WalFile::create(&path, 100, true).unwrap()).unwrap();
         let made: Vec<Vec<u8>> = (0..300).map(|at| format!("{at}").into_bytes()).collect();
         let tickets: Vec<Ticket> =
             made.iter().map(|record| channel.submit(record).unwrap()).collect();
@@ -147,7 +147,7 @@ mod tests {
     fn a_failing_write_is_told_and_nothing_is_acknowledged_after_it() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("hand");
-        let mut file = HandFile::create(&path, 100, true).unwrap();
+        let mut file = WalFile::create(&path, 100, true).unwrap();
         file.break_writes();
         let channel = Channel::start(file).unwrap();
         for _ in 0..2 {

@@ -39,7 +39,7 @@ pub(crate) struct Written {
 }
 
 #[derive(Debug)]
-pub(crate) struct HandFile {
+pub(crate) struct WalFile {
     file: File,
     path: PathBuf,
     at: u64,
@@ -47,11 +47,11 @@ pub(crate) struct HandFile {
     written: Arc<Written>,
 }
 
-impl HandFile {
+impl WalFile {
     /// Creates the file with `prepared` bytes of zeros. Unless `synced`, a batch is only written.
-    pub(crate) fn create(path: &Path, prepared: u64, synced: bool) -> Result<HandFile, Failure> {
+    pub(crate) fn create(path: &Path, prepared: u64, synced: bool) -> Result<WalFile, Failure> {
         let RawFile { file, path, .. } = RawFile::filled(path.to_path_buf(), prepared)?;
-        Ok(HandFile { file, path, at: 0, synced, written: Arc::new(Written::default()) })
+        Ok(WalFile { file, path, at: 0, synced, written: Arc::new(Written::default()) })
     }
 
     pub(crate) fn path(&self) -> &Path {
@@ -131,7 +131,7 @@ pub(crate) mod tests {
     fn records_are_recovered_up_to_a_torn_one() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("hand");
-        let mut file = HandFile::create(&path, 4096, true).unwrap();
+        let mut file = WalFile::create(&path, 4096, true).unwrap();
         file.append(&[framed(b"one"), framed(b"two")].concat(), 2).unwrap();
         let mut torn = framed(b"three");
         *torn.last_mut().unwrap() ^= 1;
@@ -146,7 +146,7 @@ pub(crate) mod tests {
         let dir = tempfile::tempdir().unwrap();
         for (name, prepared) in [("growing", 0), ("short", 20), ("whole", 33)] {
             let path = dir.path().join(name);
-            let mut file = HandFile::create(&path, prepared, true).unwrap();
+            let mut file = WalFile::create(&path, prepared, true).unwrap();
             for _ in 0..3 {
                 file.append(&framed(b"abc"), 1).unwrap();
             }

@@ -14,14 +14,14 @@
 use std::io::{self, ErrorKind};
 use std::sync::{Condvar, Mutex, MutexGuard, PoisonError};
 
-use crate::lab::measure::baseline::wal::file::{HandFile, frame};
+use crate::lab::measure::baseline::wal::file::{WalFile, frame};
 use crate::output::exit::Failure;
 
 pub(crate) struct Group {
     state: Mutex<State>,
     /// Only the leader locks it.
-    file: Mutex<HandFile>,
-    turns: [Condvar; 2],
+    file: Mutex<WalFile>,
+    condvars: [Condvar; 2],
 }
 
 /// Concatenated framed records.
@@ -60,7 +60,7 @@ impl Frames {
 }
 
 impl Group {
-    pub(crate) fn new(file: HandFile) -> Group {
+    pub(crate) fn new(file: WalFile) -> Group {
         let state = State {
             open: Frames::default(),
             spare: Frames::default(),
@@ -73,7 +73,7 @@ impl Group {
         Group {
             state: Mutex::new(state),
             file: Mutex::new(file),
-            turns: [Condvar::new(), Condvar::new()],
+            condvars: [Condvar::new(), Condvar::new()],
         }
     }
 
@@ -116,8 +116,8 @@ impl Group {
             if !state.is_led {
                 break;
             }
-            let turn = &self.turns[(own % 2) as usize];
-            state = turn.wait(state).unwrap_or_else(PoisonError::into_inner);
+            let condvar = &self.condvars[(own % 2) as usize];
+            state = condvar.wait(state).unwrap_or_else(PoisonError::into_inner);
         }
         self.lead(state).map(|()| last)
     }
@@ -141,7 +141,7 @@ impl Group {
             Err(error) => state.failed = Some((error.kind(), error.to_string())),
         }
         drop(state);
-        let [its, next] = [own % 2, (own + 1) % 2].map(|turn| &self.turns[turn as usize]);
+        let [its, next] = [own % 2, (own + 1) % 2].map(|condvar| &self.condvars[condvar as usize]);
         its.notify_all();
         match written {
             Ok(()) => {
@@ -178,7 +178,7 @@ mod tests {
         const EACH: u64 = 50;
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("hand");
-        let file = HandFile::create(&path, 1000, true).unwrap();
+        let file = WalFile::create(&path, 1000, true).unwrap();
         let written = file.written();
         let group = Group::new(file);
         let append = |thread: u64| {
@@ -204,7 +204,7 @@ mod tests {
     fn a_batch_gets_the_number_of_its_last_record() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("hand");
-        let group = Group::new(HandFile::create(&path, 0, true).unwrap());
+        let group = Group::new(WalFile::create(&path, 0, true).unwrap());
         let mut batch = Frames::default();
         for record in [b"one", b"two"] {
             batch.push(record).unwrap();
@@ -220,7 +220,7 @@ mod tests {
     fn a_failing_write_is_told_to_everyone_and_nothing_is_acknowledged_after_it() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("hand");
-        let mut file = HandFile::create(&path, 1000, true).unwrap();
+        let mut file = WalFile::create(&path, 1000, true).unwrap();
         file.append(&[frame(b"one").unwrap().as_slice(), b"one"].concat(), 1).unwrap();
         file.break_writes();
         let group = Group::new(file);
