@@ -32,7 +32,8 @@ fn bench_in(parent: &TempDir, rounds: &str, more: &[&str]) -> (String, Value) {
     let dir = parent.path().join("measured");
     fs::create_dir(&dir).unwrap();
     let json = parent.path().join("results.json");
-    let args = [&TINY, more, &["--rounds", rounds, "--json", json.to_str().unwrap()]].concat();
+    let args =
+        [&TINY, more, &["--wide", "--rounds", rounds, "--json", json.to_str().unwrap()]].concat();
     let output = run(&args, &dir);
     assert_exit(&output, 0);
     assert_eq!(fs::read_dir(&dir).unwrap().count(), 0, "something was left behind");
@@ -114,6 +115,22 @@ fn a_run_prints_a_table_and_writes_all_of_it_as_json() {
     for floor in results["floors"].as_array().unwrap() {
         assert_keys(floor, &["floor", "at_once", "size", "unexplained", "rounds"]);
         assert_keys(&floor["medians"], &FIGURES);
+    }
+}
+
+#[test]
+fn the_default_report_fits_in_120_columns_and_keeps_what_distinguishes_the_cases() {
+    let args = "bench --secs 0.001 --rounds 1 --threads 1 --size 100 --drop-caches false \
+                --mode async,recovery,age --think-us 0,10 --burst 2 --grow --beside-std --ages 1";
+    let args: Vec<&str> = args.split_whitespace().chain(TINY_AGE[2..].iter().copied()).collect();
+    let output = run(&args, memory_dir().path());
+    assert_exit(&output, 0);
+    let table = String::from_utf8(output.stdout).unwrap();
+    // Only a warning, which can quote the operating system, may be longer.
+    assert!(table.lines().all(|line| line.len() <= 120 || line.contains(": ")), "{table}");
+    let case = &rows(&table, "mode ")[0];
+    for name in ["window", "think", "burst", "segments", "acked/s", "p99", "x-hand", "x-std"] {
+        assert!(case.iter().any(|cell| cell.0 == name), "no {name}: {table}");
     }
 }
 
@@ -438,7 +455,7 @@ fn what_the_process_of_a_log_refuses_is_told_as_if_there_were_none() {
 #[test]
 fn busy_loops_run_beside_it() {
     let (table, results) = bench(&["--hogs", "1"]);
-    assert!(table.contains("1 busy loops"), "{table}");
+    assert!(table.contains("with 1 busy loop\n"), "{table}");
     assert_eq!(results["hogs"], 1);
 }
 

@@ -126,6 +126,9 @@ pub(crate) struct BenchArgs {
     #[arg(long = "hogs", value_name = "N", default_value = "0",
           value_parser = clap::value_parser!(u32).range(0..=256))]
     pub(crate) background: u32,
+    /// Print all columns, for scripts and wide terminals. By default the tables fit in 120 columns.
+    #[arg(long)]
+    pub(crate) wide: bool,
     /// Write the results of every round to this file as JSON.
     #[arg(long, value_name = "FILE")]
     pub(crate) json: Option<PathBuf>,
@@ -143,7 +146,7 @@ pub(crate) struct BenchArgs {
 }
 
 /// The options that conflict with `--compare`.
-const MEASURING: [&str; 22] = [
+const MEASURING: [&str; 23] = [
     "dir",
     "threads",
     "workers",
@@ -164,6 +167,7 @@ const MEASURING: [&str; 22] = [
     "beside_std",
     "drop_caches",
     "background",
+    "wide",
     "json",
     "EngineArgs",
 ];

@@ -2,6 +2,15 @@
 
 use std::fmt;
 
+/// Escapes the characters of external text that could control a terminal or reorder its output.
+pub(crate) fn printable(text: impl fmt::Display) -> String {
+    let escape = |c: char| match c {
+        '\\' | '"' | '\'' => c.to_string(),
+        _ => c.escape_debug().to_string(),
+    };
+    text.to_string().chars().map(escape).collect()
+}
+
 pub(crate) fn number(value: Option<f64>, digits: usize) -> String {
     value.map_or_else(|| "-".to_owned(), |value| format!("{value:.digits$}"))
 }
@@ -15,16 +24,6 @@ pub(crate) fn range(rounds: impl Iterator<Item = Option<f64>>) -> String {
         (Some(least), Some(greatest)) => format!("{least:.2}..{greatest:.2}"),
         _ => "-".to_owned(),
     }
-}
-
-/// The cells of a row, each with the name of its column.
-pub(crate) type Named = Vec<(&'static str, String)>;
-
-/// Writes rows that share the same columns, under a heading.
-pub(crate) fn write_named(f: &mut fmt::Formatter<'_>, rows: Vec<Named>) -> fmt::Result {
-    let heading: Vec<_> = rows.first().into_iter().flatten().map(|cell| cell.0).collect();
-    let cells = |row: Named| row.into_iter().map(|cell| cell.1).collect();
-    write_rows(f, &heading, rows.into_iter().map(cells).collect())
 }
 
 /// Writes a heading and rows, with each column as wide as its widest cell.

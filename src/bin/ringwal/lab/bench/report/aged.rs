@@ -9,10 +9,15 @@ use crate::lab::bench::aged::results::{
     AGED_FIGURES, AGED_RATIOS, Aged, AgedResult, AgedRound, AgedRow, OPEN_FIGURES, OPEN_RATIOS,
     OpenFigure, OpenRatio, Part, open_time,
 };
-use crate::lab::report::rows::{number, range, write_rows};
+use crate::lab::bench::report::columns::write_table;
+use crate::lab::report::rows::{number, range};
 
 /// Writes two tables: append cost and resource usage, then open times.
-pub(crate) fn write_ages(f: &mut fmt::Formatter<'_>, results: &[AgedResult]) -> fmt::Result {
+pub(crate) fn write_ages(
+    f: &mut fmt::Formatter<'_>,
+    results: &[AgedResult],
+    wide: bool,
+) -> fmt::Result {
     let rows = || results.iter().flat_map(|it| it.rows.iter().map(move |row| (it, row)));
     let of_ratio = |name: &str| [format!("x-{name}"), format!("{name}-range")];
     let mut heading: Vec<String> =
@@ -21,7 +26,7 @@ pub(crate) fn write_ages(f: &mut fmt::Formatter<'_>, results: &[AgedResult]) -> 
     let more = ["memory-MiB", "descriptors", "young-descriptors", "files", "young-files"];
     let more = more.into_iter().chain(["strategy", "compared", "rounds"]);
     heading.extend(more.map(str::to_owned));
-    write_rows(f, &heading, rows().map(|(result, row)| age_row(result, row)).collect())?;
+    write_table(f, &heading, rows().map(|(result, row)| age_row(result, row)).collect(), wide)?;
     writeln!(
         f,
         "age: total bytes appended, as a multiple of the live bytes; x: relative to a young log"
@@ -38,7 +43,7 @@ pub(crate) fn write_ages(f: &mut fmt::Formatter<'_>, results: &[AgedResult]) -> 
         let shares = row.shares().into_iter();
         shares.map(|share| open_row(result, row, share)).collect::<Vec<_>>()
     };
-    write_rows(f, &heading, rows().flat_map(openings).collect())?;
+    write_table(f, &heading, rows().flat_map(openings).collect(), wide)?;
     writeln!(
         f,
         "x: time per live record, relative to a young log; x-part: relative to the smallest part"
@@ -192,7 +197,7 @@ mod tests {
         unknown.rounds[0].old.appends[0].cpu_seconds = None;
         unknown.rounds[0].parts.clear();
         let results = [AgedResult { plan, rows: vec![unknown, known] }];
-        let table = fmt::from_fn(|f| write_ages(f, &results)).to_string();
+        let table = fmt::from_fn(|f| write_ages(f, &results, true)).to_string();
         assert_eq!(column(&table, "age ", "x-cpu"), ["-", "2.000"], "{table}");
         assert_eq!(column(&table, "age ", "cpu-range"), ["-", "2.00..2.00"], "{table}");
         assert_eq!(column(&table, "age ", "young-files"), ["12", "12"], "{table}");

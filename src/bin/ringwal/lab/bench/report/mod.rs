@@ -1,6 +1,7 @@
 //! The reports of `bench`: terminal tables, JSON and the HTML page.
 
 pub(crate) mod aged;
+mod columns;
 pub(crate) mod json;
 pub(crate) mod page;
 pub(crate) mod results;

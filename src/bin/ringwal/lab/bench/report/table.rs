@@ -8,12 +8,14 @@ use std::fmt;
 use crate::lab::bench::args::BenchArgs;
 use crate::lab::bench::recovery::{RECOVERY_FIGURES, Recovered};
 use crate::lab::bench::report::aged::write_ages;
+use crate::lab::bench::report::columns::{Named, write_named};
 use crate::lab::bench::report::results::{
     BaselineResult, CaseResult, CaseRound, Environment, Ratio, RecoveryResult, Results, wal_design,
 };
 use crate::lab::measure::machine::Device;
 use crate::lab::measure::sample::Figure;
-use crate::lab::report::rows::{Named, number, range, write_named, write_rows};
+use crate::lab::report::rows::{number, range};
+use crate::util::text::count;
 
 /// Displays all results.
 pub(crate) struct Table<'a> {
@@ -24,40 +26,37 @@ pub(crate) struct Table<'a> {
 
 impl fmt::Display for Table<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let BenchArgs { rounds, secs, background, .. } = self.args;
-        let secs = secs.as_secs_f64();
-        writeln!(f, "medians of {rounds} rounds of {secs} s, with {background} busy loops")?;
-        writeln!(
-            f,
-            "file system: {}; {}",
-            self.environment.filesystem,
-            Flushes(self.environment.device)
-        )?;
-        if !self.results.recoveries.is_empty() || !self.results.ages.is_empty() {
-            writeln!(f, "before each open: {}", self.environment.cache_drop)?;
+        let Table { args, environment, results } = self;
+        let BenchArgs { rounds, secs, background, wide, .. } = **args;
+        let (rounds, secs) = (count(rounds.into(), "round"), secs.as_secs_f64());
+        let background = count(background.into(), "busy loop");
+        writeln!(f, "medians of {rounds} of {secs} s, with {background}")?;
+        writeln!(f, "file system: {}; {}", environment.filesystem, Flushes(environment.device))?;
+        if !results.recoveries.is_empty() || !results.ages.is_empty() {
+            writeln!(f, "before each open: {}", environment.cache_drop)?;
+        }
+        if !wide {
+            writeln!(
+                f,
+                "latencies are in microseconds; --help explains the columns, --wide shows all"
+            )?;
         }
         writeln!(f)?;
-        if !self.results.cases.is_empty() {
-            write_named(f, self.results.cases.iter().map(case_row).collect())?;
+        let has_wal = |case: &&CaseResult| case.rounds.iter().any(|it| it.wal.is_some());
+        let logs: Vec<_> = results.cases.iter().map(case_row).collect();
+        let wals = results.cases.iter().filter(has_wal).map(wal_row).collect();
+        let recoveries = results.recoveries.iter().map(recovery_row).collect();
+        for rows in [logs, wals, recoveries].into_iter().filter(|rows| !rows.is_empty()) {
+            write_named(f, rows, wide)?;
             writeln!(f)?;
         }
-        let wal = |case: &&CaseResult| case.rounds.iter().any(|it| it.wal.is_some());
-        let wal: Vec<_> = self.results.cases.iter().filter(wal).map(wal_row).collect();
-        if !wal.is_empty() {
-            write_named(f, wal)?;
-            writeln!(f)?;
+        if !results.ages.is_empty() {
+            write_ages(f, &results.ages, wide)?;
         }
-        if !self.results.recoveries.is_empty() {
-            write_recoveries(f, &self.results.recoveries)?;
+        if !results.baselines.is_empty() {
+            write_named(f, results.baselines.iter().map(baseline_row).collect(), wide)?;
         }
-        if !self.results.ages.is_empty() {
-            write_ages(f, &self.results.ages)?;
-        }
-        if !self.results.baselines.is_empty() {
-            let rows = self.results.baselines.iter().map(baseline_row);
-            write_named(f, rows.collect())?;
-        }
-        self.results.warnings(self.environment).iter().try_for_each(|line| writeln!(f, "{line}"))
+        results.warnings(environment).iter().try_for_each(|line| writeln!(f, "{line}"))
     }
 }
 
@@ -169,19 +168,16 @@ fn baseline_row(result: &BaselineResult) -> Named {
     ]
 }
 
-fn write_recoveries(f: &mut fmt::Formatter<'_>, results: &[RecoveryResult]) -> fmt::Result {
-    let mut heading = vec!["recovery", "size", "records", "bytes"];
-    heading.extend(RECOVERY_FIGURES.map(|(_, _, name)| name));
-    let row = |result: &RecoveryResult| {
-        let last = result.rounds.last();
-        let count = |of: fn(&Recovered) -> u64| number(last.map(|it| of(it) as f64), 0);
-        let mut row = vec!["cold".to_owned(), result.size.to_string()];
-        row.extend([count(|it| it.records), count(|it| it.bytes)]);
-        row.extend(RECOVERY_FIGURES.map(|(figure, ..)| number(result.median(figure), 3)));
-        row
-    };
-    write_rows(f, &heading, results.iter().map(row).collect())?;
-    writeln!(f)
+fn recovery_row(result: &RecoveryResult) -> Named {
+    let last = |of: fn(&Recovered) -> u64| number(result.rounds.last().map(|it| of(it) as f64), 0);
+    let mut row = vec![
+        ("recovery", "cold".to_owned()),
+        ("size", result.size.to_string()),
+        ("records", last(|it| it.records)),
+        ("bytes", last(|it| it.bytes)),
+    ];
+    row.extend(RECOVERY_FIGURES.map(|(figure, _, name)| (name, number(result.median(figure), 3))));
+    row
 }
 
 pub(super) fn outgrown(result: &CaseResult) -> String {
