@@ -220,7 +220,7 @@ fn two_runs_are_compared_and_noise_is_called_noise() {
     fs::write(file("other.json"), "{}").unwrap();
     let output = compare(&file("one.json"), &file("other.json"), &file("none.html"));
     assert_exit(&output, 2);
-    assert!(stderr(&output).contains("other.json is no result of `ringwal bench --json`"));
+    assert!(stderr(&output).contains("other.json is not a result of `ringwal bench --json`"));
     assert!(!file("none.html").exists());
 }
 
@@ -264,5 +264,78 @@ fn a_comparison_names_the_run_and_the_case_of_each_warning() {
             assert_eq!(report.matches(warning).count(), 1, "{warning}");
             assert!(report.contains(&format!("{warning}{subject}")), "{warning}");
         }
+    }
+}
+
+#[test]
+fn the_page_of_a_soak_names_the_seed_and_the_backend_like_the_terminal() {
+    let page = Page::of(&["soak", "--operations", "10", "--backend", "std"]);
+    let seed = between(&page.html, "<dt>seed</dt><dd>", "</dd>").next().unwrap();
+    assert!(seed.parse::<u64>().is_ok(), "{seed}");
+    assert!(page.html.contains("<dt>backend</dt><dd>std"));
+}
+
+#[test]
+fn the_page_of_a_benchmark_does_not_call_unsynced_appends_durable() {
+    let args = "bench --secs 0.001 --rounds 1 --floors false --threads 1 --size 100 \
+                --segment-bytes 1MiB --durability written --beside-std";
+    let page = Page::of(&args.split_whitespace().collect::<Vec<_>>());
+    let title = between(&page.html, "<h1>", "</h1>").next().unwrap();
+    assert!(title.contains(" acknowledged appends/s"), "{title}");
+    let on_std = &page.data["cases"][0]["rounds"][0]["on_std"];
+    assert!(page.html.contains("<td>log on std"));
+    assert!(page.has(on_std["acked_per_second"].as_f64().unwrap()));
+}
+
+/// Compares `first` with `second`, and returns the terminal report.
+fn compared(first: &Value, second: &Value) -> String {
+    let dir = memory_dir();
+    let [one, other, html] = ["a.json", "b.json", "c.html"].map(|name| dir.path().join(name));
+    fs::write(&one, first.to_string()).unwrap();
+    fs::write(&other, second.to_string()).unwrap();
+    let output = compare(&one, &other, &html);
+    assert_exit(&output, 0);
+    String::from_utf8(output.stdout).unwrap()
+}
+
+#[test]
+fn a_comparison_escapes_and_shortens_the_text_of_its_files() {
+    for mode in ["\u{1b}[2J\n\u{202e}".to_owned(), "x".repeat(70_000)] {
+        let mut run = results(1.0);
+        run["cases"][0]["mode"] = json!(mode);
+        let text = compared(&run, &run);
+        assert!(!text.contains(['\u{1b}', '\u{202e}']) && text.len() < 2000, "{text:?}");
+    }
+}
+
+#[test]
+fn a_comparison_reports_the_cases_that_it_leaves_out() {
+    let mut other = results(1.0);
+    other["cases"][3]["threads"] = json!(5);
+    let text = compared(&results(1.0), &other);
+    assert!(text.contains("only in the first run: blocking, 4 x 100 B, prepared\n"), "{text}");
+    assert!(text.contains("only in the second run: blocking, 5 x 100 B, prepared\n"), "{text}");
+}
+
+#[test]
+fn a_comparison_of_single_rounds_predicts_no_false_difference() {
+    let mut run = results(1.0);
+    for case in run["cases"].as_array_mut().unwrap() {
+        case["rounds"].as_array_mut().unwrap().truncate(1);
+    }
+    let text = compared(&run, &run);
+    assert!(text.contains(" 0.00 of 4 cases would differ"), "{text}");
+}
+
+#[test]
+fn a_file_to_compare_that_is_too_large_or_cut_short_is_refused_with_the_cause() {
+    let dir = memory_dir();
+    let [large, cut, html] = ["a.json", "b.json", "c.html"].map(|name| dir.path().join(name));
+    fs::File::create(&large).unwrap().set_len((64 << 20) + 1).unwrap();
+    fs::write(&cut, "{\"cases\": [").unwrap();
+    for (file, cause) in [(&large, "larger than 64 MiB"), (&cut, "EOF while parsing")] {
+        let output = compare(file, file, &html);
+        assert_exit(&output, 2);
+        assert!(stderr(&output).contains(cause), "{}", stderr(&output));
     }
 }

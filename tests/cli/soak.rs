@@ -289,6 +289,18 @@ fn an_input_file_may_end_with_blank_lines() {
     assert!(soak.last("live_keys") <= 3.0);
 }
 
+#[cfg(target_os = "linux")]
+#[test]
+fn an_endless_line_and_a_pipe_are_refused_as_input_before_the_run() {
+    for (file, cause) in [("/dev/zero", "line 1 is longer than"), ("/dev/stdin", "not seekable")] {
+        let soak = Soak::new();
+        let args = ["--mode", "real", "--small", file, "--medium", file, "--large", file];
+        let output = soak.command(&args).stdin(Stdio::piped()).output().unwrap();
+        assert_exit(&output, 2);
+        assert!(stderr(&output).contains(cause), "{}", stderr(&output));
+    }
+}
+
 #[test]
 fn the_example_in_the_help_runs() {
     let soak = Soak::new();

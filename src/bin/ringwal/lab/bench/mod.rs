@@ -76,11 +76,13 @@ pub(crate) fn run(args: &BenchArgs) -> Result<ExitCode, Failure> {
     drop(background);
     scratch.keep_evidence(&measured);
     measured?;
-    let Bench { results, files, filesystem, .. } = bench;
+    let not_direct = bench.not_direct();
+    let Bench { results, filesystem, .. } = bench;
     let environment = Environment {
         device: &device,
         filesystem: &filesystem,
-        not_direct: files.not_direct.as_deref(),
+        not_direct: not_direct.as_deref(),
+        is_synced: args.engine.is_synced(),
         cache_drop,
     };
     let printed = print(table::Table { args, environment: &environment, results: &results });
@@ -88,9 +90,8 @@ pub(crate) fn run(args: &BenchArgs) -> Result<ExitCode, Failure> {
         let data = exact(json::to_json(args, &environment, &results));
         json.map_or(Ok(()), |file| file.replace(&format!("{data:#}\n")))?;
         if let Some(file) = html {
-            file.replace(
-                &page::page(&results, &environment, facts::of(scratch.path()), data).html()?,
-            )?;
+            let page = page::page(&results, &environment, facts::of(scratch.path()), data);
+            file.replace(&page.html()?)?;
         }
     }
     printed?;

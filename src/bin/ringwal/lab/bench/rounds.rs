@@ -11,6 +11,7 @@ use crate::lab::bench::recovery::Recoverable;
 use crate::lab::bench::report::results::{
     CaseResult, CaseRound, RecoveryResult, Results, WalRound, batch_bound, pwrite, ring_baselines,
 };
+use crate::lab::measure::baseline::files::RawFile;
 use crate::lab::measure::baseline::raw::{Baseline, RawFiles};
 use crate::lab::measure::baseline::ring::Ring;
 use crate::lab::measure::case::Case;
@@ -37,7 +38,8 @@ pub(crate) struct Bench<'a> {
     setting: &'a Setting<'a>,
     dir: PathBuf,
     comparisons: Comparisons,
-    pub(crate) files: RawFiles,
+    /// `None` if the raw baselines are off.
+    files: Option<RawFiles>,
     linked: Option<Ring>,
     dsync: Option<Ring>,
     pub(crate) results: Results,
@@ -47,7 +49,7 @@ pub(crate) struct Bench<'a> {
 }
 
 impl<'a> Bench<'a> {
-    /// Prepares the baseline files.
+    /// Prepares the files of the raw baselines, if those are measured.
     pub(crate) fn new(
         setting: &'a Setting<'a>,
         dir: &Path,
@@ -55,10 +57,14 @@ impl<'a> Bench<'a> {
         comparisons: Comparisons,
     ) -> Result<Bench<'a>, Failure> {
         let most = |of: fn(&Case) -> usize| cases.iter().map(of).max().unwrap_or(1);
-        let files = RawFiles::new(dir, most(|case| case.outstanding() * case.size))?;
+        let write_bytes = most(|case| case.outstanding() * case.size);
+        let files = comparisons.baselines.then(|| RawFiles::new(dir, write_bytes)).transpose()?;
         let (depth, size) = (most(Case::ring_depth), most(|case| case.size));
         let mut results = Results::default();
         let mut ring = |strategy, baseline: Baseline| {
+            if !comparisons.baselines {
+                return Ok(None);
+            }
             Ok::<_, Failure>(match Ring::new(dir, strategy, depth, size)? {
                 Ok(ring) => Some(ring),
                 Err(reason) => {
@@ -75,6 +81,14 @@ impl<'a> Bench<'a> {
         let filesystem = open_queue(storage, &options, "raw-std")?.1.filesystem;
         let dir = dir.to_path_buf();
         Ok(Bench { setting, dir, comparisons, files, linked, dsync, results, filesystem, run: 0 })
+    }
+
+    /// Why the raw baselines cannot use direct I/O. JSON reports this even if they are off.
+    pub(crate) fn not_direct(&self) -> Option<String> {
+        match &self.files {
+            Some(files) => files.not_direct.clone(),
+            None => RawFile::direct_unit(&self.dir.join("direct-io")).err(),
+        }
     }
 
     pub(crate) fn measure(&mut self, cases: &[Case], rounds: u32) -> Result<(), Failure> {
@@ -181,7 +195,7 @@ impl<'a> Bench<'a> {
         let (ring, depth, size) = match *baseline {
             Baseline::Dsync { depth, size } => (&mut self.dsync, depth, size),
             Baseline::Linked { depth, size } => (&mut self.linked, depth, size),
-            _ => return self.files.measure(setting, baseline).map(Some),
+            _ => return self.files.as_ref().map(|it| it.measure(setting, baseline)).transpose(),
         };
         ring.as_mut().map(|ring| ring.measure(setting, depth, size)).transpose()
     }
@@ -197,9 +211,11 @@ impl<'a> Bench<'a> {
         };
         let variants: Vec<Variant> = cases.iter().flat_map(of).collect();
         let limits = if baselines { vec![pwrite(load), batch_bound(load)] } else { Vec::new() };
-        let files = &self.files;
-        let raw = |&limit| -> Raw<'_> { Box::new(move |setting| files.measure(setting, &limit)) };
-        let raw: Vec<Raw<'_>> = limits.iter().map(raw).collect();
+        let raw = |&limit| -> Option<Raw<'_>> {
+            let files = self.files.as_ref()?;
+            Some(Box::new(move |setting| files.measure(setting, &limit)))
+        };
+        let raw: Vec<Raw<'_>> = limits.iter().filter_map(raw).collect();
         self.run += 1;
         let place = (&*self.dir.join("logs"), self.run);
         let (loaded, samples) = measure_load(self.setting, load, place, (&variants, &raw))?;
@@ -268,4 +284,23 @@ impl<'a> Bench<'a> {
 /// Records per second, unless that is zero.
 fn rate(sample: &Sample) -> Option<f64> {
     sample.figure(Figure::PerSecond).filter(|rate| *rate > 0.0)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    use crate::lab::bench::args::tests::parse;
+    use crate::lab::measure::machine::Device;
+    use crate::util::signal::Stop;
+
+    #[test]
+    fn no_baseline_file_is_created_without_raw_baselines() {
+        let (dir, args, stop) = (tempfile::tempdir().unwrap(), parse(&[]), Stop::new());
+        let device = Device::below(dir.path());
+        let setting = Setting::new(&args.engine, &device, &stop, args.secs);
+        let comparisons = Comparisons { baselines: false, wal: true, std: false };
+        let _bench = Bench::new(&setting, dir.path(), &args.cases().unwrap(), comparisons).unwrap();
+        assert_eq!(std::fs::read_dir(dir.path()).unwrap().count(), 0);
+    }
 }

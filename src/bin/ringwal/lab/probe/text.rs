@@ -8,7 +8,7 @@ use crate::lab::probe::findings::{DurableWrites, Findings, LogLoad};
 use crate::lab::probe::logs::RECORD_BYTES;
 use crate::lab::probe::verdict::Verdict;
 use crate::lab::report::quantity::{Count, Date, Micros, count};
-use crate::lab::report::rows::write_rows;
+use crate::lab::report::rows::{printable, write_rows};
 
 /// The report. The verdict comes last, so that it stays on screen.
 pub(crate) struct Text<'a> {
@@ -22,7 +22,7 @@ const LABEL: usize = 12;
 impl fmt::Display for Text<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Text { findings, verdict } = self;
-        writeln!(f, "{} on {}\n", findings.dir, Date(findings.at))?;
+        writeln!(f, "{} on {}\n", printable(&findings.dir), Date(findings.at))?;
         for (label, fact) in facts(findings) {
             write_wrapped(f, label, &fact)?;
         }
@@ -129,7 +129,7 @@ fn write_wrapped(f: &mut fmt::Formatter<'_>, label: &str, text: &str) -> fmt::Re
     let mut line = format!("{label:<LABEL$} {}", " ".repeat(indent));
     let start = line.chars().count();
     let mut length = start;
-    for word in text.split_whitespace() {
+    for word in text.split_whitespace().map(printable) {
         let more = word.chars().count();
         if length > start && length + 1 + more > COLUMNS {
             writeln!(f, "{line}")?;
@@ -139,7 +139,7 @@ fn write_wrapped(f: &mut fmt::Formatter<'_>, label: &str, text: &str) -> fmt::Re
             line.push(' ');
             length += 1;
         }
-        line.push_str(word);
+        line.push_str(&word);
         length += more;
     }
     writeln!(f, "{}", line.trim_end())
@@ -173,5 +173,15 @@ mod tests {
     #[test]
     fn a_small_share_is_not_nothing() {
         assert_eq!([0.0, 0.0001, 0.123].map(percent), ["0 %", "<0.1 %", "12.3 %"]);
+    }
+
+    #[test]
+    fn control_characters_in_paths_do_not_reach_the_terminal() {
+        let mut findings = crate::lab::probe::verdict::tests::disk_of(400.0);
+        findings.dir = "a\u{1b}[2J".to_owned();
+        findings.mount.as_mut().unwrap().point = "/b\u{1b}[2J".into();
+        let verdict = crate::lab::probe::verdict::judge(&findings);
+        let text = Text { findings: &findings, verdict: &verdict }.to_string();
+        assert!(!text.contains('\u{1b}') && text.matches("[2J").count() == 2, "{text}");
     }
 }

@@ -35,6 +35,7 @@ use std::process::ExitCode;
 
 use crate::lab::measure::machine::facts;
 use crate::lab::report::result_file::ResultFile;
+use crate::lab::report::rows::printable;
 use crate::lab::soak::report::lines::{output_failure, say};
 use crate::lab::soak::report::time_series::TimeSeries;
 use crate::lab::soak::report::{bounds, page, plot};
@@ -83,19 +84,26 @@ pub(crate) fn run(args: &SoakArgs) -> Result<ExitCode, Failure> {
         // The directory was created above, and would block the next run.
         let _kept = fs::remove_dir_all(&dir);
     })?;
-    say(format_args!("soak of {} with --seed {seed}\n{}", dir.display(), store.backend()));
+    let backend = store.backend().clone();
+    say(format_args!("soak of {} with --seed {seed}\n{backend}", printable(dir.display())));
 
     let workload = Workload::new(seed, generator, args.compact_every);
     let mut run = Run::new(args, &dir, &stop, (seed, workload, series));
     let cycles = run.run_cycles(store);
     let finished = finish(&mut run, &args.log_dir);
-    if let Some(reason) = stop.reason() {
-        say(format_args!("ended early by {reason}"));
+    let ended_early = stop.reason().map(|reason| format!("ended early by {reason}"));
+    if let Some(line) = &ended_early {
+        say(format_args!("{line}"));
     }
     let outcome = cycles.and_then(|keys| finished.map(|()| keys));
     let written = html.map_or(Ok(()), |file| {
         let shown = outcome.as_ref().map_err(ToString::to_string).copied();
-        file.replace(&page::page(&run.series.rows, shown, facts::of(&dir)).html()?)
+        let refused = backend.refused.iter().map(ToString::to_string);
+        let warnings = ended_early.into_iter().chain(refused).collect();
+        let mut facts = facts::of(&dir);
+        facts.push(("backend", format!("{}, {}", backend.kind, backend.strategy)));
+        facts.push(("seed", seed.to_string()));
+        file.replace(&page::page(&run.series.rows, shown, warnings, facts).html()?)
     });
     match outcome {
         Ok(keys) => {
@@ -119,7 +127,7 @@ pub(crate) fn run(args: &SoakArgs) -> Result<ExitCode, Failure> {
 
 /// Writes the last row and the plot, and checks the bounds.
 fn finish(run: &mut Run<'_>, log_dir: &Path) -> Result<(), Failure> {
-    run.add_row()?;
+    run.add_row(None)?;
     let (operations, digest) = run.operations();
     say(format_args!("operations: {operations}, digest {digest}"));
     let svg = log_dir.join("soak.svg");

@@ -18,7 +18,7 @@ use crate::lab::html::scale::Scale;
 use crate::lab::html::{Chart, Content, Page, Section, Table, run_facts};
 use crate::lab::report::quantity::{count, micros};
 use crate::lab::report::result_file::ResultFile;
-use crate::lab::report::rows::write_rows;
+use crate::lab::report::rows::{printable, write_rows};
 use crate::output::exit::Failure;
 use crate::output::stdio::print;
 
@@ -100,7 +100,7 @@ fn by_chance(found: &[Difference]) -> String {
 impl fmt::Display for Comparison {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         for (at, run) in ["first:  ", "second: "].iter().zip(&self.runs) {
-            writeln!(f, "{at}{}", run.path.display())?;
+            writeln!(f, "{at}{}", printable(run.path.display()))?;
         }
         for ((_, _, name, show, _), found) in &self.figures {
             writeln!(f, "\n{}\n{}", finding(name, found), by_chance(found))?;
@@ -127,7 +127,14 @@ fn cells(difference: &Difference, show: fn(f64) -> String) -> Vec<String> {
 
 impl Comparison {
     fn warnings(&self) -> Vec<String> {
-        [self.runs[0].warnings("first"), self.runs[1].warnings("second")].concat()
+        let [first, second] = &self.runs;
+        let mut warnings = [first.warnings("first"), second.warnings("second")].concat();
+        warnings.extend(first.unmatched(second, "first"));
+        warnings.extend(second.unmatched(first, "second"));
+        if [first, second].iter().any(|run| run.has("recoveries") || run.has("ages")) {
+            warnings.push("left out: the results of --mode recovery and --mode age".to_owned());
+        }
+        warnings
     }
 
     fn page(&self) -> Page {

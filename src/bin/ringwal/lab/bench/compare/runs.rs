@@ -1,13 +1,22 @@
 //! Reads the files of `bench --json`, and computes the differences between two of them.
 
-use std::fs;
+use std::collections::{HashMap, HashSet};
+use std::fmt;
+use std::fs::File;
+use std::io::Read;
 use std::path::{Path, PathBuf};
 
 use serde_json::Value;
 
 use crate::lab::bench::report::results::{OUTGROWN, UNEXPLAINED};
 use crate::lab::measure::sample::median;
+use crate::lab::report::rows::printable;
 use crate::output::exit::Failure;
+
+/// The size limit of a result file. One round of one case takes about 20 KiB.
+const FILE_MIB_MAX: u64 = 64;
+/// Longer values are cut off in the names of cases.
+const TEXT_CHARS_MAX: usize = 40;
 
 pub(crate) struct Run {
     pub(crate) path: PathBuf,
@@ -38,11 +47,23 @@ pub(crate) enum Verdict {
 
 impl Run {
     pub(crate) fn read(path: &Path) -> Result<Run, Failure> {
-        let text = fs::read(path).map_err(|error| Failure::Raw(path.to_path_buf(), error))?;
-        let json: Value = serde_json::from_slice(&text).unwrap_or_default();
+        let failed = |error| Failure::Raw(path.to_path_buf(), error);
+        let refused = |why: &dyn fmt::Display| {
+            let path = printable(path.display());
+            Failure::Request(format!("{path} is not a result of `ringwal bench --json`: {why}"))
+        };
+        let mut text = Vec::new();
+        let file = File::open(path).map_err(failed)?;
+        file.take((FILE_MIB_MAX << 20) + 1).read_to_end(&mut text).map_err(failed)?;
+        if text.len() as u64 > FILE_MIB_MAX << 20 {
+            return Err(Failure::Request(format!(
+                "{} is larger than {FILE_MIB_MAX} MiB: compare runs with fewer cases or rounds",
+                printable(path.display())
+            )));
+        }
+        let json: Value = serde_json::from_slice(&text).map_err(|error| refused(&error))?;
         if !json["cases"].is_array() || !json["floors"].is_array() {
-            let path = path.display();
-            return Err(Failure::Request(format!("{path} is no result of `ringwal bench --json`")));
+            return Err(refused(&"it lacks the list \"cases\" or \"floors\""));
         }
         Ok(Run { path: path.to_path_buf(), json })
     }
@@ -61,6 +82,19 @@ impl Run {
         };
         let flags = [("outgrown", OUTGROWN), ("unexplained", UNEXPLAINED)];
         flags.into_iter().filter_map(warning).collect()
+    }
+
+    /// A warning about the cases that `other` lacks, if there are any.
+    pub(crate) fn unmatched(&self, other: &Run, which: &str) -> Option<String> {
+        let known: HashSet<String> = other.entries("cases").map(case_name).collect();
+        let names = self.entries("cases").map(case_name).filter(|name| !known.contains(name));
+        let names = names.collect::<Vec<_>>().join("; ");
+        (!names.is_empty()).then(|| format!("left out, only in the {which} run: {names}"))
+    }
+
+    /// Whether a list of results has entries.
+    pub(crate) fn has(&self, list: &str) -> bool {
+        self.entries(list).len() > 0
     }
 
     fn entries(&self, list: &str) -> std::slice::Iter<'_, Value> {
@@ -85,16 +119,18 @@ pub(crate) fn differences(
     list: &str,
     field: &str,
 ) -> Vec<Difference> {
-    let seconds = second.figures(list, field);
+    let mut seconds: HashMap<_, _> = second.figures(list, field).into_iter().collect();
     let pairs = first.figures(list, field).into_iter().filter_map(|(what, first)| {
-        let second = seconds.iter().find(|(name, _)| *name == what)?.1.clone();
+        let second = seconds.remove(&what)?;
         Some(Difference { what, first, second })
     });
     pairs.collect()
 }
 
+/// A value from a result file, in a form that is safe to print.
 fn text(value: &Value) -> String {
-    value.as_str().map_or_else(|| value.to_string(), str::to_owned)
+    let text = value.as_str().map_or_else(|| value.to_string(), str::to_owned);
+    printable(text.chars().take(TEXT_CHARS_MAX).collect::<String>())
 }
 
 fn case_name(case: &Value) -> String {
@@ -110,7 +146,8 @@ fn case_name(case: &Value) -> String {
 }
 
 fn floor_name(floor: &Value) -> String {
-    format!("{}, {} x {} B", text(&floor["floor"]), floor["at_once"], floor["size"])
+    let [name, at_once, size] = ["floor", "at_once", "size"].map(|key| text(&floor[key]));
+    format!("{name}, {at_once} x {size} B")
 }
 
 impl Difference {
@@ -146,6 +183,9 @@ impl Difference {
     /// rounds, exactly two have no overlap.
     pub(crate) fn chance(&self) -> f64 {
         let (first, second) = (self.first.len(), self.second.len());
+        if self.verdict() == Verdict::Unknown {
+            return 0.0;
+        }
         let orders: f64 = (1..=first).map(|n| (second + n) as f64 / n as f64).product();
         (2.0 / orders).min(1.0)
     }
@@ -180,7 +220,7 @@ mod tests {
         let chance = |rounds: usize| difference(&vec![1.0; rounds], &vec![1.0; rounds]).chance();
         assert!((chance(3) - 0.1).abs() < 1e-9, "2 of 20 orders");
         assert!((chance(5) - 2.0 / 252.0).abs() < 1e-9);
-        assert!((chance(1) - 1.0).abs() < 1e-9);
+        assert!(chance(1) < 1e-9, "a single round never counts as a difference");
     }
 
     #[test]

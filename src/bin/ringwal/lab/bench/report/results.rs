@@ -27,6 +27,8 @@ pub(crate) struct Environment<'a> {
     /// Why the raw baselines do not use direct I/O.
     pub(crate) not_direct: Option<&'a str>,
     pub(crate) cache_drop: CacheDrop,
+    /// Whether an acknowledgement waits for a sync.
+    pub(crate) is_synced: bool,
 }
 
 /// A case, round by round.

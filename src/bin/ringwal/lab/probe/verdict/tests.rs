@@ -215,7 +215,7 @@ fn what_distorts_the_measurement_or_is_refused_is_a_warning() {
     busy.wake_up = times(4_000.0);
     assert!(judge(&busy).warnings[0].contains("the CPUs are busy, and"));
     let protected_cache = judge(&disk_of(30.0)).warnings;
-    assert!(protected_cache[0].contains("power loss protection"), "{own_power:?}");
+    assert!(protected_cache[0].contains("power loss protection"), "{protected_cache:?}");
 }
 
 #[test]
@@ -244,8 +244,8 @@ fn settings_follow_from_the_measurements() {
 }
 
 #[test]
-fn the_oltp_limit_is_called_a_rule_of_thumb() {
-    let oltp = &judge(&disk_of(400.0)).uses[1];
-    assert_eq!(oltp.what, "an OLTP log");
-    assert!(oltp.source.contains("ringwal's own rule of thumb"), "{}", oltp.source);
+fn every_limit_without_a_published_source_is_called_a_rule_of_thumb() {
+    for graded in judge(&disk_of(400.0)).uses {
+        assert!(graded.source.contains("ringwal's own rule of thumb"), "{}", graded.source);
+    }
 }

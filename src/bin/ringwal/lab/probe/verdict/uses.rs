@@ -62,8 +62,9 @@ const USES: [Use; 3] = [
             Limit { name: "p99", figure: |times| times.p99, good: 10.0, usable: 100.0 },
             Limit { name: "max", figure: |times| times.max, good: 100.0, usable: 1000.0 },
         ],
-        source: "etcd asks for a p99 below 10 ms; it sends a heartbeat every 100 ms, and holds an \
-                 election after 1 s without one (etcd.io/docs: FAQ, Tuning)",
+        source: "etcd's FAQ asks for an fsync p99 below 10 ms. The other limits are ringwal's own \
+                 rule of thumb, based on etcd's default heartbeat interval of 100 ms and election \
+                 timeout of 1 s (etcd.io/docs: FAQ, Tuning)",
     },
     Use {
         what: "an OLTP log",
@@ -76,8 +77,8 @@ const USES: [Use; 3] = [
         what: "an event store",
         appenders: 1000,
         limits: &[Limit { name: "p99", figure: |times| times.p99, good: 100.0, usable: 1000.0 }],
-        source: "An answer within 100 ms feels immediate, and after 1 s people notice that they \
-                 wait (Nielsen, Usability Engineering, 1993)",
+        source: "These limits are ringwal's own rule of thumb: a p99 latency of up to 100 ms is \
+                 good, and up to 1 s is usable",
     },
 ];
 

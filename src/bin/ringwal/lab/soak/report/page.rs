@@ -11,14 +11,19 @@ use crate::lab::html::{Chart, Content, Page, Section, Table, run_facts, with_opt
 use crate::lab::measure::machine::facts::Facts;
 use crate::lab::report::quantity::{Count, count, micros};
 use crate::lab::soak::args::SoakArgs;
-use crate::lab::soak::report::bounds::bounds;
-use crate::lab::soak::report::time_series::{COLUMNS, Row};
+use crate::lab::soak::report::bounds::{Bound, bounds};
+use crate::lab::soak::report::time_series::{COLUMNS, Row, merged};
 
 /// More points than this are indistinguishable.
 const POINTS_MAX: usize = 400;
 
 /// Builds the page. `outcome` is the final number of keys, or the failure message.
-pub(crate) fn page(rows: &[Row], outcome: Result<usize, String>, facts: Facts) -> Page {
+pub(crate) fn page(
+    rows: &[Row],
+    outcome: Result<usize, String>,
+    warnings: Vec<String>,
+    facts: Facts,
+) -> Page {
     let (seconds, operations) = rows.last().map_or((0.0, 0.0), progress);
     let operations = Count(operations);
     let (title, lead) = match outcome {
@@ -26,13 +31,16 @@ pub(crate) fn page(rows: &[Row], outcome: Result<usize, String>, facts: Facts) -
             format!("{operations} operations in {}, all verified", span(seconds)),
             format!("The final check verified {} keys and their values.", Count(keys as f64)),
         ),
-        Err(failure) => (format!("A check failed after {operations} operations"), failure),
+        Err(failure) => (format!("The run failed after {operations} operations"), failure),
     };
     Page {
         command: "ringwal soak",
         title,
         lead,
-        sections: vec![speed(rows), resources(rows)],
+        sections: Section::warnings(warnings)
+            .into_iter()
+            .chain([speed(rows), resources(rows)])
+            .collect(),
         facts: run_facts(with_options::<SoakArgs>(facts), SystemTime::now()),
         data: json!({
             "version": env!("CARGO_PKG_VERSION"),
@@ -69,7 +77,10 @@ fn speed(rows: &[Row]) -> Section {
     };
     Section {
         finding: format!("Mean throughput is {} operations/s", Count(mean)),
-        note: "Operations are puts, deletes and reads.".to_owned(),
+        note: format!(
+            "Operations are puts, deletes and reads. Charts and table have at most {POINTS_MAX} \
+             intervals; where rows are merged, they show the highest latency."
+        ),
         content: vec![
             Content::Charts(vec![
                 ("operations/s".to_owned(), lines(rate, count)),
@@ -83,15 +94,13 @@ fn speed(rows: &[Row]) -> Section {
 
 fn resources(rows: &[Row]) -> Section {
     let (finding, list) = match bounds(rows) {
-        Ok(bounds) if bounds.iter().all(|bound| bound.holds()) => {
-            ("Nothing grew from the first half of the run to the second".to_owned(), bounds)
+        Ok(bounds) if bounds.iter().all(Bound::holds) => {
+            ("Resource use stayed within its bounds".to_owned(), bounds)
         }
-        Ok(bounds) => {
-            ("Something grew from the first half of the run to the second".to_owned(), bounds)
-        }
-        Err(reason) => (format!("Whether anything grew is not judged: {reason}"), Vec::new()),
+        Ok(bounds) => ("Resource use exceeded its bounds".to_owned(), bounds),
+        Err(reason) => (format!("Resource use was not judged: {reason}"), Vec::new()),
     };
-    let bound = |bound: &crate::lab::soak::report::bounds::Bound| {
+    let bound = |bound: &Bound| {
         (if bound.holds() { "holds" } else { "broken" }.to_owned(), bound.to_string())
     };
     let chart = |column: &str| lines(vec![curve(rows, column, "peak", ChartColor::Log)], count);
@@ -105,7 +114,9 @@ fn resources(rows: &[Row]) -> Section {
     if !list.is_empty() {
         content.push(Content::List(list.iter().map(bound).collect()));
     }
-    Section { finding, note: "The peak since the row before.".to_owned(), content }
+    let note = "The charts show the peak of each interval. A bound is the peak of the first half \
+                of the run plus a margin, which is ringwal's own rule of thumb.";
+    Section { finding, note: note.to_owned(), content }
 }
 
 /// The elapsed seconds and the operations done at a row.
@@ -116,8 +127,8 @@ fn progress(row: &Row) -> (f64, f64) {
 /// The throughput between consecutive rows.
 fn rates(rows: &[Row]) -> Vec<(f64, f64)> {
     let mut before = (0.0, 0.0);
-    let rates = thinned(rows).filter_map(|row| {
-        let now = progress(row);
+    let rates = merged(rows, POINTS_MAX).into_iter().filter_map(|row| {
+        let now = progress(&row);
         let (seconds, operations) = (now.0 - before.0, now.1 - before.1);
         before = now;
         // The last interval may contain only the final verification.
@@ -126,17 +137,13 @@ fn rates(rows: &[Row]) -> Vec<(f64, f64)> {
     rates.collect()
 }
 
-fn thinned(rows: &[Row]) -> impl Iterator<Item = &Row> {
-    rows.iter().step_by(rows.len().div_ceil(POINTS_MAX).max(1))
-}
-
 fn curve(rows: &[Row], column: &str, name: &str, color: ChartColor) -> Curve {
     let at = COLUMNS.iter().position(|known| *known == column);
     let point = |row: &Row| {
         let values = row.values();
         Some((values[0]?, values[at?]?))
     };
-    let points = thinned(rows).filter_map(point).collect();
+    let points = merged(rows, POINTS_MAX).iter().filter_map(point).collect();
     Curve { name: name.to_owned(), color, points, dots: false }
 }
 
@@ -151,7 +158,7 @@ fn table(rows: &[Row]) -> Table {
     let cell = |value: Option<f64>| value.map_or("-".to_owned(), count);
     Table {
         heading: COLUMNS.map(|name| name.replace('_', " ")).into(),
-        rows: thinned(rows).map(|row| row.values().map(cell).into()).collect(),
+        rows: merged(rows, POINTS_MAX).iter().map(|row| row.values().map(cell).into()).collect(),
     }
 }
 
@@ -166,16 +173,17 @@ mod tests {
         let rows = |growth: u64| -> Vec<Row> {
             (1..=20).map(|at| row(at * 60, 40_000 + growth * at, 10, at)).collect()
         };
-        let html = |growth, outcome| page(&rows(growth), outcome, Vec::new()).html().unwrap();
+        let html =
+            |growth, outcome| page(&rows(growth), outcome, Vec::new(), Vec::new()).html().unwrap();
         let clean = html(0, Ok(7));
         assert!(clean.contains("<h1>12,000 operations in 20 minutes, all verified</h1>"));
-        assert!(clean.contains("Nothing grew") && clean.contains("7 keys"));
+        assert!(clean.contains("stayed within") && clean.contains("7 keys"));
         let leaking = html(9000, Err("an <invariant> failed".to_owned()));
-        assert!(leaking.contains("<h1>A check failed after 12,000 operations</h1>"));
+        assert!(leaking.contains("<h1>The run failed after 12,000 operations</h1>"));
         assert!(
-            leaking.contains("Something grew") && leaking.contains("an &lt;invariant&gt; failed")
+            leaking.contains("exceeded its") && leaking.contains("an &lt;invariant&gt; failed")
         );
-        let nothing = page(&[], Ok(0), Vec::new()).html().unwrap();
+        let nothing = page(&[], Ok(0), Vec::new(), Vec::new()).html().unwrap();
         assert!(nothing.contains("not judged: the run was too short"));
     }
 
@@ -184,5 +192,23 @@ mod tests {
         let mut rows = [row(60, 1, 1, 0), row(61, 1, 1, 0)];
         rows[1].counts.puts = 6100;
         assert_eq!(speed(&rows).finding, "Mean throughput is 100 operations/s");
+    }
+
+    #[test]
+    fn charts_of_a_long_run_keep_every_peak_and_the_last_row() {
+        let mut rows: Vec<Row> = (1..=1002).map(|at| row(at, 1024, 3, at)).collect();
+        rows[500].gauges.segments = 777;
+        let Content::Charts(charts) = &resources(&rows).content[0] else { panic!("no charts") };
+        let Chart::Lines(segments) = &charts[2].1 else { panic!("no curves") };
+        let points = &segments.curves[0].points;
+        assert!(points.len() <= POINTS_MAX && points.iter().any(|point| point.1 == 777.0));
+        assert_eq!(points.last(), Some(&(1002.0, 3.0)));
+        assert!(table(&rows).rows.iter().any(|row| row[3] == "777"));
+    }
+
+    #[test]
+    fn growth_within_the_bounds_is_not_denied() {
+        let rows: Vec<Row> = (1..=20).map(|at| row(at, 40_000 + 100 * at, 3, at)).collect();
+        assert_eq!(resources(&rows).finding, "Resource use stayed within its bounds");
     }
 }

@@ -4,7 +4,7 @@ use std::path::Path;
 
 use plotters::prelude::*;
 
-use crate::lab::soak::report::time_series::{COLUMNS, Row};
+use crate::lab::soak::report::time_series::{COLUMNS, Row, merged};
 
 const COLUMNS_OF_CHARTS: usize = 2;
 const CHART_PIXELS: (u32, u32) = (640, 180);
@@ -29,8 +29,7 @@ pub(crate) fn draw(path: &Path, rows: &[Row]) -> Result<(), Box<dyn std::error::
 
 /// The points of a column: elapsed seconds and the value.
 fn points(rows: &[Row], column: usize) -> Vec<(f64, f64)> {
-    let step = rows.len().div_ceil(POINTS_MAX).max(1);
-    let values = rows.iter().step_by(step).map(Row::values);
+    let values = merged(rows, POINTS_MAX).into_iter().map(|row| row.values());
     values.filter_map(|values| Some((values[0]?, values[column]?))).collect()
 }
 
@@ -81,5 +80,12 @@ mod tests {
         }
         let svg = std::fs::read_to_string(&path).unwrap();
         assert!(svg.len() < 2_000_000, "{}", svg.len());
+    }
+
+    #[test]
+    fn the_plot_of_a_long_run_keeps_every_peak() {
+        let mut rows: Vec<Row> = (0..5000).map(|at| row(at, 1024, 3, 0)).collect();
+        rows[1].gauges.resident_kib = Some(9999);
+        assert!(points(&rows, 1).iter().any(|point| point.1 == 9999.0));
     }
 }

@@ -160,6 +160,23 @@ impl Row {
     }
 }
 
+/// Merges neighbouring rows until at most `rows_max` remain. A merged row has the time and the
+/// counters of its last row, and the maximum of each gauge and latency, so no peak is lost.
+pub(crate) fn merged(rows: &[Row], rows_max: usize) -> Vec<Row> {
+    let max = |one: [Option<f64>; 2], other: [Option<f64>; 2]| {
+        [0, 1].map(|at| if one[at] > other[at] { one[at] } else { other[at] })
+    };
+    let merge = |before: Row, row: Row| Row {
+        gauges: before.gauges.max(row.gauges),
+        keys: before.keys.max(row.keys),
+        put_micros: max(before.put_micros, row.put_micros),
+        fsync_micros: max(before.fsync_micros, row.fsync_micros),
+        ..row
+    };
+    let groups = rows.chunks(rows.len().div_ceil(rows_max).max(1));
+    groups.filter_map(|group| group.iter().cloned().reduce(merge)).collect()
+}
+
 /// The time series of a run.
 pub(crate) struct TimeSeries {
     path: PathBuf,

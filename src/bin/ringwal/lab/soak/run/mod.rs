@@ -188,7 +188,7 @@ impl<'a> Run<'a> {
             };
             self.send(writer, step)?;
             if self.start.elapsed() >= self.row_due {
-                self.add_row()?;
+                self.add_row(writer.pid())?;
                 let every = Duration::from_secs(self.args.progress_secs);
                 while self.row_due <= self.start.elapsed() {
                     self.row_due += every;
@@ -278,8 +278,10 @@ impl<'a> Run<'a> {
         self.series.note(Gauges::read(self.dir, writer));
     }
 
-    /// Writes a row of the time series and prints it.
-    pub(crate) fn add_row(&mut self) -> Result<(), Failure> {
+    /// Writes a row of the time series and prints it. `writer` is the id of the writer process.
+    pub(crate) fn add_row(&mut self, writer: Option<u32>) -> Result<(), Failure> {
+        // Gauges are otherwise sampled at each fsync, and an interval may have none.
+        self.sample_gauges(writer);
         let Totals { rotations, compactions, written_bytes } = self.before.plus(self.totals);
         let counts = Counts { rotations, compactions, written_bytes, ..self.counts };
         let keys = self.workload.oracle.len() as u64;
@@ -317,5 +319,30 @@ fn at_operation(failure: Failure, number: u64) -> Failure {
     match failure {
         Failure::Invariant(what) => Failure::Invariant(format!("at operation {number}: {what}")),
         other => other,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    use clap::{Args, FromArgMatches};
+
+    use crate::lab::soak::workload::generator::Generator;
+
+    #[test]
+    fn an_interval_without_an_fsync_still_counts_the_segments() {
+        let (dir, stop) = (tempfile::tempdir().unwrap(), Stop::new());
+        let matches = SoakArgs::augment_args(clap::Command::new("soak")).get_matches_from(["soak"]);
+        let args = SoakArgs::from_arg_matches(&matches).unwrap();
+        let path = dir.path().join("store");
+        let store = open_store(&path, &args.store).unwrap();
+        store.put("key", "value").unwrap();
+        store.close().unwrap();
+        let series = TimeSeries::create(dir.path().join("soak.csv")).unwrap();
+        let workload = Workload::new(1, Generator::Synthetic, 1);
+        let mut run = Run::new(&args, &path, &stop, (1, workload, series));
+        run.add_row(None).unwrap();
+        assert!(run.series.rows[0].gauges.segments > 0);
     }
 }

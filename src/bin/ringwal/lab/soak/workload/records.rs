@@ -31,7 +31,8 @@ impl RecordFile {
     pub(crate) fn open(path: PathBuf) -> Result<RecordFile, Failure> {
         let refused =
             |what: &dyn std::fmt::Display| Failure::Request(format!("{}: {what}", path.display()));
-        let file = File::open(&path).map_err(|error| refused(&error))?;
+        let mut file = File::open(&path).map_err(|error| refused(&error))?;
+        file.rewind().map_err(|_| refused(&"not seekable: save the records to a regular file"))?;
         let mut input = BufReader::with_capacity(256 << 10, &file);
         let (mut lines, mut start, mut line) = (Vec::new(), 0, Vec::new());
         let mut first_blank = None;
@@ -43,9 +44,14 @@ impl RecordFile {
             if length == 0 {
                 break;
             }
-            if length > LINE_BYTES_MAX || number > LINES_MAX {
-                let what = if number > LINES_MAX { "too many lines" } else { "it is too long" };
-                return Err(refused(&format_args!("line {number}: {what}")));
+            if length > LINE_BYTES_MAX {
+                let what = format!("line {number} is longer than {LINE_BYTES_MAX} bytes");
+                return Err(refused(&format_args!("{what}: put one record on each line")));
+            }
+            if number > LINES_MAX {
+                return Err(refused(&format_args!(
+                    "more than {LINES_MAX} lines: shorten the file"
+                )));
             }
             if line.trim_ascii().is_empty() {
                 first_blank.get_or_insert(number);

@@ -24,16 +24,20 @@ pub(crate) fn sections(results: &Results, loads: &[Load<'_>]) -> Vec<Section> {
         }
         Section { finding, note: note.to_owned(), content }
     };
-    let load = &loads[0];
     let mut rates = of(rate_finding(results), RATE_NOTE, &|load| Some(rates(results, load)));
     rates.content.push(Content::Table(table(results)));
-    let waits = of(wait_finding(load), WAIT_NOTE, &|load| Some(waits(results, load)));
-    let tails = of(tail_finding(load), TAIL_NOTE, &|load| Some(tails(results, load)));
-    let mut stages = of(stage_finding(load), STAGE_NOTE, &|load| Some(stages(results, load)));
+    // These findings describe only the first load.
+    let about = |finding: fn(&Load<'_>) -> String| match loads.len() {
+        1 => finding(&loads[0]),
+        _ => format!("{}. {}", loads[0].name, finding(&loads[0])),
+    };
+    let waits = of(about(wait_finding), WAIT_NOTE, &|load| Some(waits(results, load)));
+    let tails = of(about(tail_finding), TAIL_NOTE, &|load| Some(tails(results, load)));
+    let mut stages = of(about(stage_finding), STAGE_NOTE, &|load| Some(stages(results, load)));
     let keys = STAGES.map(|(_, name, color)| (color, name)).to_vec();
     stages.content.insert(0, Content::Keys(keys));
-    let batches = of(batch_finding(load), BATCH_NOTE, &batches);
-    let padding = of(padding_finding(load), PADDING_NOTE, &|load| Some(padding(results, load)));
+    let batches = of(about(batch_finding), BATCH_NOTE, &batches);
+    let padding = of(about(padding_finding), PADDING_NOTE, &|load| Some(padding(results, load)));
     vec![rates, waits, tails, stages, batches, padding]
 }
 
@@ -297,15 +301,20 @@ fn table(results: &Results) -> Table {
     let mut rows = Vec::new();
     for result in &results.cases {
         let case = &result.case;
-        let head = |name: &str| {
-            [
-                format!("{name}, {}, {}", case.mode, case.segments()),
-                describe_appenders(case),
-                case.size.to_string(),
-            ]
-        };
+        let mut load = format!("{}, {}", case.mode, case.segments());
+        if !case.think.is_zero() {
+            load += &format!(", think time {} us", case.think.as_micros());
+        }
+        let head =
+            |name| [format!("{name}, {load}"), describe_appenders(case), case.size.to_string()];
         let flags = [outgrown(result), explained(result.rounds.iter().map(|it| it.unexplained))];
         rows.push(row(head("log"), &|figure| result.median(figure), flags));
+        if result.rounds.iter().any(|round| round.on_std.is_some()) {
+            let of = |figure| {
+                median(result.rounds.iter().map(|round| round.on_std.as_ref()?.figure(figure)))
+            };
+            rows.push(row(head("log on std"), &of, ["-".to_owned(), "-".to_owned()]));
+        }
         let wal = || result.rounds.iter().filter_map(|round| round.wal.as_ref());
         if wal().next().is_some() {
             let flags = ["-".to_owned(), explained(wal().map(|it| it.unexplained))];

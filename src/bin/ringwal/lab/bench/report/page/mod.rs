@@ -28,28 +28,30 @@ pub(crate) fn page(
     if !loads.is_empty() {
         sections.extend(appends::sections(results, &loads));
     }
-    sections.extend(others::sections(results));
+    sections.extend(others::sections(results, environment.cache_drop));
     let lead = format!(
         "Medians of {} rounds of {} s. Every acknowledged record was read back and verified.",
         data["rounds"], data["seconds"]
     );
     facts.push(("flushes", Flushes(environment.device).to_string()));
     let facts = run_facts(with_options::<BenchArgs>(facts), std::time::SystemTime::now());
-    Page { command: "ringwal bench", title: title(results), lead, sections, facts, data }
+    let title = title(results, environment.is_synced);
+    Page { command: "ringwal bench", title, lead, sections, facts, data }
 }
 
 /// The headline: the log's peak throughput, compared with the baseline WAL.
-fn title(results: &Results) -> String {
+fn title(results: &Results, is_durable: bool) -> String {
     let rate = |case: &CaseResult| case.median(Figure::PerSecond);
     let rated = results.cases.iter().filter_map(|case| Some((rate(case)?, case)));
     let Some((rate, best)) = rated.max_by(|one, other| one.0.total_cmp(&other.0)) else {
-        return "How long logs take to open".to_owned();
+        return "Recovery and aging".to_owned();
     };
     let (appenders, size) = (describe_appenders(&best.case), Bytes(best.case.size as f64));
     let versus = best
         .ratio(|round| round.to_wal)
         .map_or_else(String::new, |ratio| format!(", {ratio:.2} times the baseline WAL"));
-    format!("{} durable appends/s with {appenders} and {size} records{versus}", Count(rate))
+    let kind = if is_durable && !best.is_unexplained() { "durable" } else { "acknowledged" };
+    format!("{} {kind} appends/s with {appenders} and {size} records{versus}", Count(rate))
 }
 
 #[cfg(test)]

@@ -4,15 +4,16 @@ use crate::lab::bench::aged::results::AGED_RATIOS;
 use crate::lab::bench::recovery::RECOVERY_FIGURES;
 use crate::lab::bench::report::results::Results;
 use crate::lab::html::{Content, Section, Table};
+use crate::lab::measure::machine::cache_drop::CacheDrop;
 use crate::lab::report::quantity::Bytes;
 use crate::lab::report::rows::{number, range};
 
 /// The sections that the run has results for.
-pub(crate) fn sections(results: &Results) -> Vec<Section> {
-    [recoveries(results), ages(results)].into_iter().flatten().collect()
+pub(crate) fn sections(results: &Results, cache_drop: CacheDrop) -> Vec<Section> {
+    [recoveries(results, cache_drop), ages(results)].into_iter().flatten().collect()
 }
 
-fn recoveries(results: &Results) -> Option<Section> {
+fn recoveries(results: &Results, cache_drop: CacheDrop) -> Option<Section> {
     let first = results.recoveries.first()?;
     let last = first.rounds.last()?;
     let finding = format!(
@@ -31,7 +32,7 @@ fn recoveries(results: &Results) -> Option<Section> {
         row
     });
     let table = Table { heading, rows: rows.collect() };
-    let note = "Cold: the files were dropped from the page cache before.".to_owned();
+    let note = format!("Before each open, {cache_drop}.");
     Some(Section { finding, note, content: vec![Content::Table(table)] })
 }
 

@@ -60,7 +60,7 @@ fn tail_latencies_are_medians_over_rounds_as_in_the_table() {
 #[test]
 fn throughput_ratios_are_medians_over_rounds_as_in_the_table() {
     let results = uneven_rounds();
-    assert!(title(&results).contains(" 1.00 times"), "{}", title(&results));
+    assert!(title(&results, true).contains(" 1.00 times"), "{}", title(&results, true));
     let rates = &appends::sections(&results, &loads(&results.cases))[0];
     assert!(rates.finding.contains(" 1.00 to 1.00 times"), "{}", rates.finding);
 }
@@ -78,4 +78,26 @@ fn a_small_ratio_to_the_raw_baseline_is_not_rounded_to_zero() {
     results.cases[0].rounds.iter_mut().for_each(|round| round.to_baseline = Some(0.4));
     let rates = &appends::sections(&results, &loads(&results.cases))[0];
     assert!(rates.finding.contains("up to 0.40 times"), "{}", rates.finding);
+}
+
+#[test]
+fn the_table_distinguishes_cases_that_differ_in_think_time() {
+    let mut results = uneven_rounds();
+    let mut thinking = uneven_rounds().cases.remove(0);
+    thinking.case.think = Duration::from_micros(300);
+    results.cases.push(thinking);
+    let rates = &appends::sections(&results, &loads(&results.cases))[0];
+    let Some(Content::Table(table)) = rates.content.last() else { panic!("no table") };
+    assert_ne!(table.rows[0], table.rows[2]);
+}
+
+#[test]
+fn a_finding_about_one_of_several_loads_names_it() {
+    let mut results = uneven_rounds();
+    let mut larger = uneven_rounds().cases.remove(0);
+    larger.case.size = 1024;
+    results.cases.push(larger);
+    for section in &appends::sections(&results, &loads(&results.cases))[1..] {
+        assert!(section.finding.starts_with("100 B records. "), "{}", section.finding);
+    }
 }
