@@ -8,7 +8,9 @@ use clap::ValueEnum;
 
 use crate::lab::measure::case::{Case, Mode};
 use crate::options::engine::EngineArgs;
-use crate::options::parse::{THREADS_MAX, parse_bytes, parse_secs, parse_size, parse_threads};
+use crate::options::parse::{
+    MICROSECOND, THREADS_MAX, parse_bytes, parse_secs, parse_size, parse_threads, parse_whole,
+};
 use crate::output::exit::Failure;
 
 #[derive(Debug, clap::Args)]
@@ -69,7 +71,7 @@ pub(crate) struct BenchArgs {
     /// Mean pause of a thread between bursts, such as 2ms; a bare number is in microseconds. Pauses
     /// are exponentially distributed.
     #[arg(long, value_name = "LIST", value_delimiter = ',', default_value = "0",
-          value_parser = clap::value_parser!(u64).range(0..=THINK_MICROS_MAX))]
+          value_parser = |text: &str| parse_whole(text, MICROSECOND, 0..=THINK_MICROS_MAX))]
     pub(crate) think_us: Vec<u64>,
     /// Number of appends between pauses; requires --think-us.
     #[arg(long, value_name = "N", default_value = "1",
@@ -85,14 +87,14 @@ pub(crate) struct BenchArgs {
     pub(crate) ages: Vec<u64>,
     /// Duration of each measurement, such as 500ms or 20s; a bare number is in seconds.
     /// Verification needs up to 100 bytes of memory per appended record.
-    #[arg(long, value_name = "S", default_value = "1", value_parser = parse_secs)]
+    #[arg(long, value_name = "TIME", default_value = "1", value_parser = parse_secs)]
     pub(crate) secs: Duration,
     /// Length of a time slice; a bare number is in milliseconds. A log and its baselines alternate
     /// in slices until each has run for --secs, which evens out changes in disk speed. With
     /// --durability queued each gets a single slice, because its queue would drain during the
     /// others' slices.
-    #[arg(long, value_name = "MILLIS", default_value = "20",
-          value_parser = clap::value_parser!(u64).range(1..=SLICE_MILLIS_MAX))]
+    #[arg(long, value_name = "TIME", default_value = "20",
+          value_parser = |text: &str| parse_whole(text, MILLISECOND, 1..=SLICE_MILLIS_MAX))]
     turn_ms: u64,
     /// Number of rounds; the tables show medians.
     #[arg(long, value_name = "N", default_value = "3",
@@ -308,6 +310,7 @@ const TASKS_MAX: usize = 1 << 17;
 /// A thread cannot exit during a pause.
 const THINK_MICROS_MAX: u64 = 1_000_000;
 const SLICE_MILLIS_MAX: u64 = 600_000;
+const MILLISECOND: Duration = Duration::from_millis(1);
 const BURST_MAX: u64 = 1 << 20;
 
 fn parse_record(text: &str) -> Result<usize, String> {
@@ -440,6 +443,19 @@ pub(crate) mod tests {
             };
             let refused = parsed(&given).unwrap_err();
             assert_eq!(refused.kind(), clap::error::ErrorKind::ArgumentConflict, "{flag}");
+        }
+    }
+
+    #[test]
+    fn durations_and_sizes_take_units_and_bare_numbers_keep_theirs() {
+        for line in [
+            "--secs 20s --turn-ms 1s --think-us 2ms,5us --size 1.5KB --bytes 64MB",
+            "--secs 20 --turn-ms 1000 --think-us 2000,5 --size 1536 --bytes 67108864",
+        ] {
+            let args = parse(&line.split(' ').collect::<Vec<_>>());
+            assert_eq!((args.secs.as_secs(), args.slice().as_millis()), (20, 1000));
+            assert_eq!((args.think_us, args.size), (vec![2000, 5], vec![1536]));
+            assert_eq!(args.bytes, Some(64 << 20));
         }
     }
 

@@ -15,7 +15,7 @@ pub(crate) struct ProbeArgs {
     /// The log's directory, or any directory on the same file system.
     pub(crate) dir: PathBuf,
     /// Approximate duration, such as 20s or 2m; a bare number is in seconds.
-    #[arg(long, value_name = "S", default_value = "20", value_parser = parse_secs)]
+    #[arg(long, value_name = "TIME", default_value = "20", value_parser = parse_secs)]
     pub(crate) secs: Duration,
     /// Print the report as one JSON object.
     #[arg(long)]

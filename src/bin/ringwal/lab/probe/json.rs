@@ -8,6 +8,7 @@ use crate::lab::probe::findings::{DurableWrites, Findings, LogLoad, Times};
 use crate::lab::probe::logs::RECORD_BYTES;
 use crate::lab::probe::verdict::Verdict;
 use crate::lab::process::command_line;
+use crate::util::time::rfc3339;
 
 pub(crate) fn to_json(findings: &Findings, verdict: &Verdict) -> Value {
     let Findings { host, disk, mount, io, steal, .. } = findings;
@@ -22,7 +23,7 @@ pub(crate) fn to_json(findings: &Findings, verdict: &Verdict) -> Value {
     json!({
         "version": env!("CARGO_PKG_VERSION"),
         "command": command_line(),
-        "at": humantime::format_rfc3339_seconds(findings.at).to_string(),
+        "at": rfc3339(findings.at, 0),
         "dir": findings.dir,
         "machine": facts(&host.facts()),
         "disk": facts(&disk.facts()),

@@ -5,6 +5,8 @@ use std::time::SystemTime;
 
 use indicatif::{BinaryBytes, HumanCount};
 
+use crate::util::time::rfc3339;
+
 /// A duration in microseconds, shown in a suitable unit with two or three significant digits.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Micros(pub(crate) f64);
@@ -29,7 +31,7 @@ pub(crate) struct Date(pub(crate) SystemTime);
 
 impl fmt::Display for Date {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let text = humantime::format_rfc3339_seconds(self.0).to_string();
+        let text = rfc3339(self.0, 0);
         let (date, time) = text.split_once('T').unwrap_or((&text, ""));
         write!(f, "{date} {} UTC", time.get(..5).unwrap_or_default())
     }

@@ -7,7 +7,7 @@ use clap::ValueEnum;
 use clap::builder::BoolishValueParser;
 
 use crate::options::engine::BackendArg;
-use crate::options::parse::parse_bytes;
+use crate::options::parse::{SECOND, parse_bytes, parse_duration, parse_whole};
 use crate::output::exit::Failure;
 
 #[derive(Clone, Debug, clap::Args)]
@@ -24,7 +24,7 @@ payloads of up to 64 MiB.")]
 pub(crate) struct SoakArgs {
     /// Duration of the run, such as 20m or 1h; a bare number is in seconds.
     #[arg(long, env = "RINGWAL_SOAK_DURATION", value_name = "TIME", default_value = "1h",
-          value_parser = parse_duration)]
+          value_parser = |text: &str| parse_duration(text, SECOND, SECOND..=DURATION_MAX))]
     pub(crate) duration: Duration,
     /// Stop after this many puts, deletes and reads [default: no limit].
     #[arg(long, env = "RINGWAL_SOAK_OPERATIONS", value_name = "N",
@@ -57,8 +57,8 @@ pub(crate) struct SoakArgs {
     #[arg(long, env = "RINGWAL_SOAK_HTML", value_name = "FILE")]
     pub(crate) html: Option<PathBuf>,
     /// Interval of progress lines and time series rows, such as 5m; a bare number is in seconds.
-    #[arg(long, env = "RINGWAL_SOAK_PROGRESS_SECS", value_name = "N", default_value = "60",
-          value_parser = clap::value_parser!(u64).range(1..=86400))]
+    #[arg(long, env = "RINGWAL_SOAK_PROGRESS_SECS", value_name = "TIME", default_value = "60",
+          value_parser = |text: &str| parse_whole(text, SECOND, 1..=86_400))]
     pub(crate) progress_secs: u64,
     /// Number of operations between compactions.
     #[arg(long, env = "RINGWAL_SOAK_COMPACT_EVERY", value_name = "N", default_value = "20000",
@@ -144,32 +144,4 @@ impl SoakArgs {
 
 /// The maximum number of rows in the time series, which stays in memory for the plot.
 const ROWS_MAX: u64 = 100_000;
-const SECS_MAX: u64 = 366 * 24 * 3600;
-
-fn parse_duration(text: &str) -> Result<Duration, String> {
-    let (digits, factor) = match text.strip_suffix(['s', 'm', 'h']) {
-        Some(digits) if text.ends_with('h') => (digits, 3600),
-        Some(digits) if text.ends_with('m') => (digits, 60),
-        Some(digits) => (digits, 1),
-        None => (text, 1),
-    };
-    let secs = digits.parse::<u64>().ok().and_then(|number| number.checked_mul(factor));
-    secs.filter(|secs| (1..=SECS_MAX).contains(secs))
-        .map(Duration::from_secs)
-        .ok_or_else(|| "expected a time of 1 second to 366 days like 90, 20m or 1h".to_owned())
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn durations_have_a_unit_or_are_seconds() {
-        for (text, secs) in [("90", 90), ("90s", 90), ("20m", 1200), ("1h", 3600)] {
-            assert_eq!(parse_duration(text), Ok(Duration::from_secs(secs)), "{text}");
-        }
-        for text in ["", "s", "0", "1d", "-1", "1.5h", "9999999h", "99999999999999999999"] {
-            assert!(parse_duration(text).is_err(), "{text}");
-        }
-    }
-}
+const DURATION_MAX: Duration = Duration::from_hours(366 * 24);
