@@ -39,7 +39,10 @@ struct Page {
 impl Page {
     /// Runs a command that writes a page.
     fn of(args: &[&str]) -> Page {
-        let parent = memory_dir();
+        Page::in_dir(memory_dir(), args)
+    }
+
+    fn in_dir(parent: TempDir, args: &[&str]) -> Page {
         let path = parent.path().join(format!("{NAME}.html"));
         let dir = parent.path().join("measured");
         fs::create_dir(&dir).unwrap();
@@ -150,6 +153,9 @@ fn the_page_of_a_probe_shows_its_verdict() {
     let page = Page::of(&["probe", "--secs", "0.5"]);
     page.assert_sound();
     let verdict = &page.data["verdict"];
+    if page.data["io"]["filesystem"] == "tmpfs" {
+        assert!(verdict["warnings"][0].as_str().unwrap().starts_with("tmpfs keeps files"));
+    }
     let title = between(&page.html, "<h1>", "</h1>").next().unwrap();
     assert_eq!(title, verdict["summary"].as_str().unwrap());
     for judged in verdict["uses"].as_array().unwrap() {
@@ -279,7 +285,8 @@ fn the_page_of_a_soak_names_the_seed_and_the_backend_like_the_terminal() {
 fn the_page_of_a_benchmark_does_not_call_unsynced_appends_durable() {
     let args = "bench --secs 0.001 --rounds 1 --floors false --threads 1 --size 100 \
                 --segment-bytes 1MiB --durability written --beside-std";
-    let page = Page::of(&args.split_whitespace().collect::<Vec<_>>());
+    // On a disk, because appends to a file system in memory are never called durable.
+    let page = Page::in_dir(tempfile::tempdir().unwrap(), &Vec::from_iter(args.split_whitespace()));
     let title = between(&page.html, "<h1>", "</h1>").next().unwrap();
     assert!(title.contains(" acknowledged appends/s"), "{title}");
     let on_std = &page.data["cases"][0]["rounds"][0]["on_std"];
@@ -338,4 +345,28 @@ fn a_file_to_compare_that_is_too_large_or_cut_short_is_refused_with_the_cause() 
         assert_exit(&output, 2);
         assert!(stderr(&output).contains(cause), "{}", stderr(&output));
     }
+}
+
+#[cfg(target_os = "linux")]
+#[test]
+fn every_report_warns_of_a_mount_whose_syncs_are_not_durable() {
+    const WARNING: &str = "tmpfs keeps files in memory";
+    let dir = memory_dir();
+    if !dir.path().starts_with("/dev/shm") {
+        return support::skipped!("every_report_warns_of_a_mount: /dev/shm is not available");
+    }
+    let (json, html) = (dir.path().join("run.json"), dir.path().join("run.html"));
+    let args = "bench --secs 1ms --rounds 1 --floors false --threads 1 --size 100 --prepare 1MB";
+    let mut args = Vec::from_iter(args.split(' '));
+    args.extend(["--json", json.to_str().unwrap(), "--html", html.to_str().unwrap()]);
+    let assert_warned = |output: std::process::Output| {
+        assert!(String::from_utf8(output.stdout).unwrap().contains(WARNING));
+        let page = fs::read_to_string(&html).unwrap();
+        let visible = page.split("<script").next().unwrap();
+        assert!(visible.contains(WARNING) && !visible.contains("durable appends"));
+    };
+    assert_warned(run(&args, dir.path()));
+    assert_warned(compare(&json, &json, &html));
+    let soak = Page::of(&["soak", "--operations", "10"]);
+    assert!(soak.html.contains(WARNING));
 }

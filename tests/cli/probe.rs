@@ -96,10 +96,10 @@ fn a_disk_without_room_for_a_probe_is_refused() {
     let mut probe = std::process::Command::new("unshare");
     probe.args(["--user", "--map-root-user", "--mount", "sh", "-c", script, "sh"]);
     let probe = probe.arg(parent.path()).arg(env!("CARGO_BIN_EXE_ringwal")).output();
-    let told = probe.map_or_else(|error| error.to_string(), |output| stderr(&output));
-    if !told.contains("ringwal:") {
-        support::skipped!("a_disk_without_room_for_a_probe_is_refused: {told}");
+    let message = probe.map_or_else(|error| error.to_string(), |output| stderr(&output));
+    if !message.contains("ringwal:") {
+        support::skipped!("a_disk_without_room_for_a_probe_is_refused: {message}");
         return;
     }
-    assert!(told.contains("a probe needs up to 512 MiB: free some space"), "{told}");
+    assert!(message.contains("a probe takes up to 512 MiB: free some space"), "{message}");
 }

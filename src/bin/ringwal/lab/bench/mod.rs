@@ -77,10 +77,11 @@ pub(crate) fn run(args: &BenchArgs) -> Result<ExitCode, Failure> {
     scratch.keep_evidence(&measured);
     measured?;
     let not_direct = bench.not_direct();
-    let Bench { results, filesystem, .. } = bench;
+    let Bench { results, backend, .. } = bench;
     let environment = Environment {
         device: &device,
-        filesystem: &filesystem,
+        filesystem: &backend.filesystem,
+        mount_warnings: &backend.warnings,
         not_direct: not_direct.as_deref(),
         is_synced: args.engine.is_synced(),
         cache_drop,

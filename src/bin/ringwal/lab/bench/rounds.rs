@@ -3,8 +3,8 @@
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use ringwal::BackendKind;
 use ringwal::io::{QueueOptions, StdStorage, Strategy, open_queue};
+use ringwal::{Backend, BackendKind};
 
 use crate::lab::bench::aged::{AgedResult, AgedRow, Plan, measure as measure_aged};
 use crate::lab::bench::recovery::Recoverable;
@@ -43,7 +43,8 @@ pub(crate) struct Bench<'a> {
     linked: Option<Ring>,
     dsync: Option<Ring>,
     pub(crate) results: Results,
-    pub(crate) filesystem: String,
+    /// The std backend's report on the directory: its file system, and warnings about the mount.
+    pub(crate) backend: Backend,
     /// Seeds the record content, so that each measurement appends different bytes.
     run: u64,
 }
@@ -78,9 +79,9 @@ impl<'a> Bench<'a> {
         results.cases = cases.iter().map(|&case| CaseResult { case, rounds: Vec::new() }).collect();
         let options = QueueOptions { kind: BackendKind::Std, ..QueueOptions::default() };
         let storage = Arc::new(StdStorage::new(dir));
-        let filesystem = open_queue(storage, &options, "raw-std")?.1.filesystem;
+        let backend = open_queue(storage, &options, "raw-std")?.1;
         let dir = dir.to_path_buf();
-        Ok(Bench { setting, dir, comparisons, files, linked, dsync, results, filesystem, run: 0 })
+        Ok(Bench { setting, dir, comparisons, files, linked, dsync, results, backend, run: 0 })
     }
 
     /// Why the raw baselines cannot use direct I/O. JSON reports this even if they are off.

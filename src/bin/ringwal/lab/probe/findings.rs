@@ -43,7 +43,7 @@ pub(crate) struct Io {
     pub(crate) uring: Fact,
     /// Everything that was refused, with advice.
     pub(crate) refused: Vec<String>,
-    /// Why syncs do not make data durable on this mount, according to the library.
+    /// The backend's reasons why syncs on this mount are not durable.
     pub(crate) warnings: Vec<String>,
 }
 

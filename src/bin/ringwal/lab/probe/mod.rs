@@ -6,8 +6,8 @@
 //! ```
 //!
 //! 1. A fact that cannot be read is reported as unknown, never guessed.
-//! 2. A probe uses at most [`DISK_BYTES_MAX`] in a temporary directory, which it removes even after a
-//!    signal.
+//! 2. A probe uses at most [`DISK_BYTES_MAX`] in a temporary directory, which it removes even after
+//!    a signal.
 //! 3. Every acknowledged record is verified, as in `bench`.
 
 mod args;
@@ -81,10 +81,10 @@ pub(crate) fn run(args: &ProbeArgs) -> Result<ExitCode, Failure> {
 fn require_space(dir: &Path) -> Result<(), Failure> {
     match available_bytes(dir) {
         Some(available) if available < DISK_BYTES_MAX => {
-            let (dir, available, room) =
+            let (dir, available, needed) =
                 (dir.display(), Bytes(available as f64), Bytes(DISK_BYTES_MAX as f64));
             let what = format!(
-                "{dir} has {available} free, and a probe needs up to {room}: free some space"
+                "{dir} has {available} free, and a probe takes up to {needed}: free some space"
             );
             let error = io::Error::new(io::ErrorKind::StorageFull, what);
             Err(Failure::Setup("disk space", error))

@@ -99,7 +99,7 @@ pub(crate) fn run(args: &SoakArgs) -> Result<ExitCode, Failure> {
     let written = html.map_or(Ok(()), |file| {
         let shown = outcome.as_ref().map_err(ToString::to_string).copied();
         let refused = backend.refused.iter().map(ToString::to_string);
-        let warnings = ended_early.into_iter().chain(refused).collect();
+        let warnings = ended_early.into_iter().chain(backend.warnings).chain(refused).collect();
         let mut facts = facts::of(&dir);
         facts.push(("backend", format!("{}, {}", backend.kind, backend.strategy)));
         facts.push(("seed", seed.to_string()));

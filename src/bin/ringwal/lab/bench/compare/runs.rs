@@ -81,7 +81,12 @@ impl Run {
             (!names.is_empty()).then(|| format!("{label} in the {which} run ({names}): {text}"))
         };
         let flags = [("outgrown", OUTGROWN), ("unexplained", UNEXPLAINED)];
-        flags.into_iter().filter_map(warning).collect()
+        // The JSON has the warnings about the mount only in the text of the backend's report.
+        let report = self.json["cases"][0]["rounds"][0]["backend_report"].as_str();
+        let mount =
+            report.unwrap_or_default().lines().filter_map(|it| it.strip_prefix("warning: "));
+        let mount = mount.map(|why| format!("NOT DURABLE in the {which} run: {}", printable(why)));
+        mount.chain(flags.into_iter().filter_map(warning)).collect()
     }
 
     /// A warning about the cases that `other` lacks, if there are any.

@@ -24,6 +24,8 @@ pub(crate) const UNEXPLAINED: &str = "more was acknowledged than the device's fl
 pub(crate) struct Environment<'a> {
     pub(crate) device: &'a Device,
     pub(crate) filesystem: &'a str,
+    /// Why syncs on this mount are not durable.
+    pub(crate) mount_warnings: &'a [String],
     /// Why the raw baselines do not use direct I/O.
     pub(crate) not_direct: Option<&'a str>,
     pub(crate) cache_drop: CacheDrop,
@@ -202,7 +204,9 @@ impl RecoveryResult {
 impl Results {
     /// The warnings about a run, one line each, for the terminal and the page.
     pub(crate) fn warnings(&self, environment: &Environment<'_>) -> Vec<String> {
-        let mut lines = Vec::new();
+        let mut lines = Vec::from_iter(
+            environment.mount_warnings.iter().map(|why| format!("NOT DURABLE: {why}")),
+        );
         let recoveries = self.recoveries.iter().flat_map(|result| &result.rounds);
         if let Some(reason) = recoveries.flat_map(|it| &it.not_direct).last() {
             lines.push(format!("the raw read went through the page cache: {reason}"));

@@ -5,7 +5,7 @@
 //! └──────── burst ───────┘ └─ random, exponential ─┘
 //! ```
 //!
-//! Think times are independent, so many threads arrive like independent clients. On Linux a sleep
+//! Think times are independent, so the threads arrive like independent clients. On Linux a sleep
 //! overshoots by about 60 us.
 
 use std::time::Duration;

@@ -11,7 +11,7 @@ pub(crate) struct CpuSteal {
     pub(crate) throttled: Option<u64>,
 }
 
-/// A snapshot of the counters behind [`CpuSteal`].
+/// A snapshot of the counters for [`CpuSteal`].
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct StealMark {
     ticks: Option<(u64, u64)>,

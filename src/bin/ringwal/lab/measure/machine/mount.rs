@@ -23,10 +23,6 @@ impl Mount {
         let table = fs::read_to_string(TABLE).map_err(|error| format!("{TABLE}: {error}"))?;
         find(&table, &dir).ok_or_else(|| format!("{TABLE} does not list it"))
     }
-
-    pub(crate) fn has(&self, option: &str) -> bool {
-        self.options.iter().any(|set| set == option)
-    }
 }
 
 /// The deepest mount that contains `dir`. Of two at the same mount point, the later one wins.
@@ -89,7 +85,7 @@ not a line
         let at = |dir: &str| find(TABLE, Path::new(dir)).unwrap();
         let root = at("/database/log");
         assert_eq!((&*root.filesystem, &*root.source), ("ext4", "/dev/vda1"));
-        assert!(root.has("discard") && root.has("relatime") && !root.has("noatime"));
+        assert_eq!(root.options, ["rw", "relatime", "discard"]);
         assert_eq!(at("/data").filesystem, "nfs4");
         assert_eq!(at("/my disk/log").point, Path::new("/my disk"));
         assert_eq!(find("", Path::new("/")), None);

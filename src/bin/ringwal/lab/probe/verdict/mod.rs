@@ -28,7 +28,7 @@ pub(crate) fn judge(findings: &Findings) -> Verdict {
     let uses = uses::judge(findings, not_durable.is_some());
     let summary = match &not_durable {
         Some(why) => {
-            format!("This disk may lose acknowledged writes in a power failure: {}.", why.brief)
+            format!("This disk may lose writes: {}.", why.brief)
         }
         None => summary(&uses),
     };

@@ -174,14 +174,9 @@ fn a_platter_that_answers_before_it_has_turned_is_not_believed() {
 #[test]
 fn memory_and_file_systems_that_do_not_flush_are_good_for_nothing() {
     let mut found = disk_of(400.0);
-    found.mount = mounted("tmpfs", &["rw"]);
-    assert_not_durable(&found, "which is in memory");
-    found.mount = Err("no table of mounts here".to_owned());
-    found.io.filesystem = "tmpfs".to_owned();
-    assert_not_durable(&found, "which is in memory");
-    found.mount = mounted("ext4", &["rw", "nobarrier"]);
-    assert_not_durable(&found, "nobarrier");
-    found.mount = mounted("ext4", &["rw"]);
+    found.io.warnings = vec!["overlayfs is mounted with `volatile`".to_owned()];
+    assert_not_durable(&found, "volatile");
+    found.io.warnings.clear();
     found.writes[3].unexplained = Some(true);
     assert_not_durable(&found, "drops flushes");
 }

@@ -23,7 +23,6 @@ const WAKE_UP_MAX_MICROS: f64 = 200.0;
 /// No idle state explains a slower wake-up, so the thread must have waited for a CPU.
 const BUSY_MICROS: f64 = 1_000.0;
 
-const IN_MEMORY: [&str; 2] = ["tmpfs", "ramfs"];
 const NETWORK: [&str; 12] = [
     "nfs",
     "nfs4",
@@ -38,30 +37,12 @@ const NETWORK: [&str; 12] = [
     "ocfs2",
     "gfs2",
 ];
-/// Mount options that disable cache flushes.
-const NO_FLUSHES: [&str; 3] = ["nobarrier", "barrier=0", "unsafe_flush"];
 
 /// The first sign, if any, that the disk may lose acknowledged writes.
 pub(super) fn not_durable(findings: &Findings) -> Option<NotDurable> {
-    let filesystem = filesystem(findings);
-    if IN_MEMORY.contains(&filesystem) {
-        let full = format!(
-            "The file system is {filesystem}, which is in memory and loses its contents on \
-             reboot. Use a directory on a disk."
-        );
-        return Some(NotDurable { brief: "the file system is in memory", full });
-    }
-    let mount = findings.mount.as_ref().ok();
-    if let Some(option) = NO_FLUSHES.iter().find(|it| mount.is_some_and(|mount| mount.has(it))) {
-        let full = format!(
-            "The file system is mounted with {option}, so it never flushes the disk's cache. \
-             Remove that option, unless the cache has power loss protection."
-        );
-        return Some(NotDurable { brief: "the file system does not flush its cache", full });
-    }
-    if let Some(warning) = findings.io.warnings.first() {
-        let full = format!("This mount is not durable: {warning}.");
-        return Some(Forgets { brief: "its mount ignores syncs", full });
+    if !findings.io.warnings.is_empty() {
+        let full = format!("{}.", findings.io.warnings.join("; "));
+        return Some(NotDurable { brief: "syncs on this mount do not reach stable storage", full });
     }
     let fastest = fastest(findings)?;
     let is_memory = findings.disk.name.as_ref().is_ok_and(|name| name.starts_with("pmem"));

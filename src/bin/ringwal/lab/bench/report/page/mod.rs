@@ -35,7 +35,7 @@ pub(crate) fn page(
     );
     facts.push(("flushes", Flushes(environment.device).to_string()));
     let facts = run_facts(with_options::<BenchArgs>(facts), std::time::SystemTime::now());
-    let title = title(results, environment.is_synced);
+    let title = title(results, environment.is_synced && environment.mount_warnings.is_empty());
     Page { command: "ringwal bench", title, lead, sections, facts, data }
 }
 
