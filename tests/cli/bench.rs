@@ -151,7 +151,7 @@ fn every_record_that_counts_was_compared() {
 }
 
 #[test]
-fn every_mode_stands_beside_the_log_that_one_would_write_by_hand() {
+fn every_mode_is_compared_with_the_baseline_wal() {
     let modes = ["blocking", "async", "batch", "tasks"];
     let options = ["--mode", "blocking,async,batch,tasks", "--window", "8", "--workers", "2"];
     let (table, results) = bench_rounds("2", &[&options[..], &["--floors", "false"]].concat());
@@ -199,7 +199,7 @@ fn tasks_by_the_thousand_are_all_acknowledged_and_compared() {
 }
 
 #[test]
-fn a_log_that_grows_is_told_from_the_same_log_prepared() {
+fn a_growing_log_is_compared_with_a_prepared_one() {
     let (table, results) = bench(&["--mode", "blocking,tasks", "--grow"]);
     let cases = results["cases"].as_array().unwrap();
     assert_eq!(cases.len(), 8, "{table}");
@@ -218,7 +218,7 @@ fn a_log_that_grows_is_told_from_the_same_log_prepared() {
 }
 
 #[test]
-fn a_log_is_shown_beside_itself_on_the_std_backend() {
+fn a_log_is_compared_with_the_std_backend() {
     let (_, results) = bench(&["--beside-std"]);
     for case in results["cases"].as_array().unwrap() {
         for ratio in ["ratio_to_std", "ratio_of_std_to_by_hand"] {
@@ -229,7 +229,7 @@ fn a_log_is_shown_beside_itself_on_the_std_backend() {
 }
 
 #[test]
-fn appenders_follow_the_turns_also_where_an_append_never_waits() {
+fn appenders_follow_the_slices_even_if_an_append_never_waits() {
     let options = ["--mode", "blocking,async,tasks", "--window", "8", "--threads", "9"];
     let turns = ["--workers", "1", "--durability", "queued", "--secs", "0.02"];
     let parent = memory_dir();
@@ -284,7 +284,7 @@ fn a_log_has_its_segments_before_its_time_starts() {
 }
 
 #[test]
-fn a_case_that_needs_more_room_than_was_prepared_is_named() {
+fn a_case_that_outgrows_its_prepared_space_is_flagged() {
     // One batch exceeds the small sizes. At this think time, the large size lasts about 10 s.
     for (room, is_outgrown) in [
         (["--prepare", "64KiB"], true),
@@ -323,7 +323,7 @@ fn each_floor_is_measured_once_a_round_or_left_out_by_name() {
 }
 
 #[test]
-fn recovery_is_shown_beside_a_raw_read() {
+fn recovery_is_compared_with_a_raw_read() {
     let (table, results) =
         bench(&["--mode", "recovery", "--bytes", "64KiB", "--segment-bytes", "16KiB"]);
     let found = rows(&table, "recovery ");
@@ -346,7 +346,7 @@ fn recovery_is_shown_beside_a_raw_read() {
 }
 
 #[test]
-fn what_made_an_opening_cold_is_told() {
+fn the_method_of_dropping_caches_is_reported() {
     let parent = tempfile::tempdir().unwrap();
     let json = parent.path().join("results.json");
     let dropped = fs::File::options().write(true).open("/proc/sys/vm/drop_caches").is_ok();
@@ -371,7 +371,7 @@ const TINY_AGE: [&str; 8] =
     ["--mode", "age", "--bytes", "64KiB", "--segment-bytes", "8KiB", "--window", "64"];
 
 #[test]
-fn an_old_log_is_shown_beside_a_young_one() {
+fn an_old_log_is_compared_with_a_young_one() {
     for backend in BACKENDS {
         let (table, results) =
             bench(&[&TINY_AGE[..], &["--ages", "1,3", "--backend", backend]].concat());
@@ -438,7 +438,7 @@ fn what_is_live_in_an_old_log_is_compared_and_bounded() {
 }
 
 #[test]
-fn what_the_process_of_a_log_refuses_is_told_as_if_there_were_none() {
+fn an_error_of_the_child_process_is_reported_once() {
     let parent = memory_dir();
     let tiny = [&TINY[..], &TINY_AGE].concat();
     let output = run(&[&tiny[..], &["--depth", "0"]].concat(), parent.path());
@@ -453,7 +453,7 @@ fn what_the_process_of_a_log_refuses_is_told_as_if_there_were_none() {
 }
 
 #[test]
-fn busy_loops_run_beside_it() {
+fn busy_loops_are_reported() {
     let (table, results) = bench(&["--hogs", "1"]);
     assert!(table.contains("with 1 busy loop\n"), "{table}");
     assert_eq!(results["hogs"], 1);

@@ -89,7 +89,7 @@ fn a_missing_directory_is_named_and_not_made() {
 
 #[cfg(target_os = "linux")]
 #[test]
-fn a_disk_without_room_for_a_probe_is_refused() {
+fn a_disk_with_too_little_space_is_refused() {
     let parent = tempfile::tempdir().unwrap();
     // Mount a small tmpfs in a private namespace, which ends with the process.
     let script = r#"mount -t tmpfs -o size=10m none "$1" && exec "$2" probe "$1""#;
@@ -98,7 +98,7 @@ fn a_disk_without_room_for_a_probe_is_refused() {
     let probe = probe.arg(parent.path()).arg(env!("CARGO_BIN_EXE_ringwal")).output();
     let message = probe.map_or_else(|error| error.to_string(), |output| stderr(&output));
     if !message.contains("ringwal:") {
-        support::skipped!("a_disk_without_room_for_a_probe_is_refused: {message}");
+        support::skipped!("a_disk_with_too_little_space_is_refused: {message}");
         return;
     }
     assert!(message.contains("a probe takes up to 512 MiB: free some space"), "{message}");

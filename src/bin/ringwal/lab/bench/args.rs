@@ -392,14 +392,14 @@ pub(crate) mod tests {
     }
 
     #[test]
-    fn logs_that_acknowledge_what_is_queued_take_one_turn() {
+    fn queued_durability_uses_a_single_time_slice() {
         let slice =
             |level| parse(&["--durability", level, "--turn-ms", "5", "--secs", "2"]).slice();
         assert_eq!(["written", "queued"].map(|level| slice(level).as_millis()), [5, 2000]);
     }
 
     #[test]
-    fn what_no_machine_holds_is_refused() {
+    fn too_many_outstanding_bytes_are_refused() {
         let huge = cases(&["--mode", "batch", "--threads", "1024", "--size", "1MiB"]);
         assert!(matches!(huge, Err(Failure::Request(_))), "{huge:?}");
     }
@@ -412,7 +412,7 @@ pub(crate) mod tests {
     }
 
     #[test]
-    fn only_tasks_come_by_the_thousand_and_none_of_them_thinks() {
+    fn only_tasks_may_exceed_the_thread_limit_and_they_take_no_think_time() {
         let many = ["--threads", "16000", "--size", "100"];
         let tasks = cases(&[&many[..], &["--mode", "tasks", "--workers", "3"]].concat()).unwrap();
         assert_eq!((tasks[0].outstanding(), tasks[0].workers), (16_000, 3));
@@ -423,7 +423,7 @@ pub(crate) mod tests {
     }
 
     #[test]
-    fn to_compare_is_not_to_measure() {
+    fn compare_conflicts_with_every_measurement_option() {
         let compare = ["bench", "--compare", "a", "b"];
         let parsed = |more: &[&str]| BenchOnly::try_parse_from([&compare, more].concat());
         assert_eq!(parsed(&["--html", "c"]).unwrap().args.compare.unwrap().len(), 2);

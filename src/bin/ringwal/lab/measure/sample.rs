@@ -296,7 +296,7 @@ pub(crate) mod tests {
     }
 
     #[test]
-    fn a_sample_is_the_sum_of_its_turns() {
+    fn a_sample_is_the_sum_of_its_slices() {
         let mut sum = Sample::empty();
         for (records, stolen_share) in [(1000, Some(0.5)), (2000, Some(0.25)), (3000, None)] {
             let mut slice = sample(records, Some(198));

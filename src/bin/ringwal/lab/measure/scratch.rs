@@ -85,7 +85,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_directory_that_an_earlier_process_left_is_in_nobodys_way_and_stays() {
+    fn a_leftover_directory_is_neither_reused_nor_removed() {
         let parent = tempfile::tempdir().unwrap();
         let left = Scratch::new(Some(parent.path()), "bench").unwrap();
         fs::write(left.path().join("log"), "its").unwrap();

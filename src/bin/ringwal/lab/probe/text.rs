@@ -158,7 +158,7 @@ mod tests {
     }
 
     #[test]
-    fn long_texts_are_broken_at_spaces_beside_their_label() {
+    fn long_texts_wrap_at_spaces_after_their_label() {
         let text = "word ".repeat(40);
         let wrapped = Wrapped("disk", &text).to_string();
         let lines: Vec<&str> = wrapped.lines().collect();

@@ -57,7 +57,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_figure_that_could_not_be_had_is_a_dash() {
+    fn an_unavailable_value_is_a_dash() {
         assert_eq!(range([Some(0.5), None].into_iter()), "-");
         assert_eq!(range([Some(2.0), Some(0.5), Some(1.0)].into_iter()), "0.50..2.00");
         assert_eq!((number(None, 2), number(Some(1.005), 1)), ("-".to_owned(), "1.0".to_owned()));

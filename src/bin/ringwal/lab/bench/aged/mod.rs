@@ -130,7 +130,7 @@ mod tests {
     use crate::util::signal::Stop;
 
     #[test]
-    fn both_have_their_turn_in_changing_order_until_it_is_stopped() {
+    fn both_logs_alternate_in_order_until_a_signal() {
         let (args, stop) = (parse(&[]), Stop::new());
         let device = Device::below(Path::new("."));
         let (engine, duration) = (&args.engine, Duration::ZERO);

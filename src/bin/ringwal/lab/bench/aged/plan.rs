@@ -133,7 +133,7 @@ mod tests {
     }
 
     #[test]
-    fn what_could_not_be_told_apart_or_would_take_days_is_refused_by_name() {
+    fn conflicting_or_oversized_plans_name_the_option_to_change() {
         for (args, named) in [
             (&["--size", "1KiB", "--bytes", "63KiB", "--window", "1"][..], "--size"),
             (&["--size", "100", "--bytes", "1MiB", "--segment-bytes", "256KiB"], "--segment-bytes"),

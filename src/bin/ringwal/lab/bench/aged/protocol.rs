@@ -262,7 +262,7 @@ pub(crate) mod tests {
     }
 
     #[test]
-    fn what_nobody_says_is_refused() {
+    fn malformed_lines_are_refused() {
         for line in ["", "begin 1", "begin 1 x", "append", "append -1", "usage 1", "stop"] {
             assert!(line.parse::<Request>().is_err(), "{line}");
         }

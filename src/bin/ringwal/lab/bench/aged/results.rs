@@ -233,7 +233,7 @@ pub(crate) mod tests {
     }
 
     #[test]
-    fn one_bad_turn_of_many_changes_no_figure() {
+    fn one_disturbed_slice_changes_no_median() {
         let mut log = row().rounds[0].old.clone();
         let bad = Appended { records: 500, seconds: 60.0, cpu_seconds: Some(30.0) };
         let (rate, cpu) = (log.per_second(), log.cpu_micros());
@@ -245,7 +245,7 @@ pub(crate) mod tests {
     }
 
     #[test]
-    fn a_figure_that_could_not_be_had_has_no_ratio() {
+    fn an_unavailable_value_has_no_ratio() {
         let mut row = row();
         row.rounds[0].young.appends[1].cpu_seconds = None;
         row.rounds[0].young.usage.resident_kib = None;

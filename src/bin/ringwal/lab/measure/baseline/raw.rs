@@ -241,7 +241,7 @@ mod tests {
     use crate::util::signal::Stop;
 
     #[test]
-    fn each_turn_writes_on_where_the_last_one_ended_and_goes_round_the_file() {
+    fn each_slice_continues_at_the_previous_offset_and_wraps_around() {
         const LEN: usize = 100;
         let (dir, engine, stop) = (tempfile::tempdir().unwrap(), parse(&[]), Stop::new());
         let device = Device::below(dir.path());

@@ -264,7 +264,7 @@ mod tests {
     }
 
     #[test]
-    fn each_gets_its_time_and_nobody_else_appends_meanwhile() {
+    fn each_subject_runs_alone_for_the_full_duration() {
         let (duration, appending) = (Duration::from_millis(20), Mutex::new([0; 2]));
         let append = |follower: &Follower<'_>, subject: usize| {
             appending.lock().unwrap()[subject] += 1;
@@ -276,11 +276,11 @@ mod tests {
         let raw = || assert_eq!(*appending.lock().unwrap(), [0, 0]);
         let samples = observed((duration, 8), one_in(1), append, raw);
         assert!(samples.iter().all(|sample| sample.spent.elapsed >= duration), "{samples:?}");
-        assert_eq!(samples[2].records, 4, "one for each turn, and none for settling");
+        assert_eq!(samples[2].records, 4, "one for each slice, and none for settling");
     }
 
     #[test]
-    fn a_turn_lasts_until_something_was_acknowledged() {
+    fn a_slice_ends_only_after_an_acknowledgement() {
         let counted = [AtomicU64::new(0), AtomicU64::new(0)];
         let append = |follower: &Follower<'_>, subject: usize| {
             let since = Instant::now();
@@ -292,7 +292,7 @@ mod tests {
     }
 
     #[test]
-    fn a_turn_lasts_until_a_batch_was_written_whatever_is_acknowledged_before() {
+    fn a_slice_ends_only_after_a_batch_was_written() {
         let append = |follower: &Follower<'_>, subject: usize| {
             follower.counts(subject);
             std::thread::yield_now();

@@ -87,7 +87,7 @@ mod tests {
     }
 
     #[test]
-    fn room_for_a_whole_measurement_is_one_segment_whatever_the_engine_holds() {
+    fn prepare_replaces_the_configured_segments_with_one() {
         let (dir, stop) = (tempfile::tempdir().unwrap(), Stop::new());
         let engine = parse(&["--segment-bytes", "1MiB", "--spare-segments", "3"]);
         let device = Device::below(dir.path());

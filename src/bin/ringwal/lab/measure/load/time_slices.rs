@@ -128,7 +128,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_late_acknowledgement_of_the_turn_before_neither_counts_nor_answers() {
+    fn a_late_acknowledgement_from_the_previous_slice_is_ignored() {
         let slices = TimeSlices::new();
         let follower = Follower(&slices);
         slices.begin(0);
@@ -141,7 +141,7 @@ mod tests {
     }
 
     #[test]
-    fn one_who_leaves_ends_all_turns() {
+    fn a_dropped_follower_ends_the_measurement() {
         let slices = TimeSlices::new();
         let follower = Follower(&slices);
         drop(Follower(&slices));

@@ -210,7 +210,7 @@ mod tests {
     }
 
     #[test]
-    fn a_figure_that_cannot_be_had_is_not_zero() {
+    fn an_unavailable_counter_is_not_zero() {
         let device = Device::below(Path::new("/proc"));
         assert!(device.name.is_err(), "{device:?}");
         let spent = Mark::now(&device).spent(&device, Duration::ZERO);

@@ -136,7 +136,7 @@ fn a_good_drive_is_good_for_everything_and_raises_no_doubt() {
 }
 
 #[test]
-fn a_liar_that_acknowledges_in_5_microseconds_is_good_for_nothing() {
+fn a_disk_that_syncs_in_5_microseconds_is_not_durable() {
     assert_not_durable(&disk_of(5.0), "5 us, which by ringwal's rule of thumb");
     let mut memory = disk_of(5.0);
     memory.disk.name = fact("pmem0");
@@ -160,7 +160,7 @@ fn a_slow_platter_is_too_slow_for_raft_and_still_holds_events() {
 }
 
 #[test]
-fn a_platter_that_answers_before_it_has_turned_is_not_believed() {
+fn a_hard_disk_that_syncs_faster_than_it_rotates_is_not_durable() {
     let mut platter = disk_of(300.0);
     platter.disk.rotates = fact("yes");
     assert_not_durable(&platter, "needs milliseconds per revolution");
@@ -172,7 +172,7 @@ fn a_platter_that_answers_before_it_has_turned_is_not_believed() {
 }
 
 #[test]
-fn memory_and_file_systems_that_do_not_flush_are_good_for_nothing() {
+fn mounts_and_devices_that_do_not_flush_are_not_durable() {
     let mut found = disk_of(400.0);
     found.io.warnings = vec!["overlayfs is mounted with `volatile`".to_owned()];
     assert_not_durable(&found, "volatile");

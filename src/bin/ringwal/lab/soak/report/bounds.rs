@@ -81,7 +81,7 @@ mod tests {
     use crate::lab::soak::report::time_series::tests::row;
 
     #[test]
-    fn what_grows_on_breaks_its_bound_and_what_stays_does_not() {
+    fn a_leak_breaks_its_bound_and_a_steady_state_does_not() {
         let rows = |growth: u64| -> Vec<_> {
             (1..=20)
                 .map(|at| row(at * 60, 40_000 + growth * at, 10 + growth / 500 * at, at))
@@ -100,7 +100,7 @@ mod tests {
     }
 
     #[test]
-    fn a_short_run_says_that_it_cannot_tell() {
+    fn a_short_run_is_not_judged() {
         assert!(bounds(&[]).is_err());
         let reason = bounds(&[row(1, 1, 1, 1), row(2, 1, 1, 9)]).unwrap_err();
         assert!(reason.contains("1 compactions"), "{reason}");

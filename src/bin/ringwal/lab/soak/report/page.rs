@@ -169,7 +169,7 @@ mod tests {
     use crate::lab::soak::report::time_series::tests::row;
 
     #[test]
-    fn a_page_tells_the_outcome_and_whether_something_grew() {
+    fn a_page_reports_the_outcome_and_the_bounds() {
         let rows = |growth: u64| -> Vec<Row> {
             (1..=20).map(|at| row(at * 60, 40_000 + growth * at, 10, at)).collect()
         };

@@ -144,7 +144,7 @@ mod tests {
     }
 
     #[test]
-    fn a_failing_write_is_told_and_nothing_is_acknowledged_after_it() {
+    fn a_failed_write_is_reported_and_nothing_is_acknowledged_after_it() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("hand");
         let mut file = WalFile::create(&path, 100, true).unwrap();

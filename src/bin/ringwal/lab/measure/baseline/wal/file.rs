@@ -138,7 +138,7 @@ pub(crate) mod tests {
         assert_eq!(records(&path), [b"one", b"two"]);
         file.append(&torn, 1).unwrap();
         file.append(&framed(b"four"), 1).unwrap();
-        assert_eq!(records(&path), [b"one", b"two"], "nothing behind a torn record counts");
+        assert_eq!(records(&path), [b"one", b"two"], "nothing after a torn record counts");
     }
 
     #[test]

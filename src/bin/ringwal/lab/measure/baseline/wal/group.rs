@@ -217,7 +217,7 @@ mod tests {
     }
 
     #[test]
-    fn a_failing_write_is_told_to_everyone_and_nothing_is_acknowledged_after_it() {
+    fn a_failed_write_reaches_all_waiters_and_nothing_is_acknowledged_after_it() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("hand");
         let mut file = WalFile::create(&path, 1000, true).unwrap();
