@@ -1,4 +1,4 @@
-//! A miniature ingest service that is killed again and again, and whose totals stay exact.
+//! A small ingest service whose totals stay exact although it is killed repeatedly.
 //!
 //! ```text
 //! producers --append--> event log --in order--> totals --every 200 events--> snapshot file
@@ -7,9 +7,9 @@
 //! ```
 //!
 //! The supervisor starts this program as a child, reads its acknowledgements, and kills it with
-//! SIGKILL in the middle of its work. The next child loads the snapshot and replays the events
-//! after it, and each producer goes on after its last acknowledged event. A producer resends an
-//! event whose fate it does not know. The log detects duplicates, so each event counts once.
+//! SIGKILL. The next child loads the snapshot and replays the events after it. Each producer
+//! resumes after its last acknowledged event, so it may resend an event that was stored. The log
+//! detects duplicates, so each event counts once.
 //!
 //! Run it with `cargo run --release --example ingest`.
 
@@ -35,10 +35,10 @@ const SNAPSHOT_EVERY: u64 = 200;
 /// The log does not detect duplicates of truncated events after a restart. So it keeps the last
 /// events, which the producers may resend.
 const KEEP_EVENTS: u64 = 500;
-/// Each child is killed after so many acknowledgements; one more child finishes.
+/// Acknowledgements before each kill. One more child then runs to completion.
 const KILL_AFTER: [usize; 4] = [1, 300, 1200, 700];
 
-/// The environment variables that tell a child its directory, and where each producer goes on.
+/// The environment variables that give a child its directory and each producer's position.
 const DIR: &str = "RINGWAL_INGEST_DIR";
 const RESUME: &str = "RINGWAL_INGEST_RESUME";
 

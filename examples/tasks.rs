@@ -1,5 +1,5 @@
-//! A service of many tasks on one thread: each appends to a log, to an event log and to a store,
-//! and no call blocks the thread. At the end, everything that was acknowledged is there.
+//! Many tasks on one thread append to a log, an event log and a key-value log without blocking the
+//! thread. At the end, the example checks that every acknowledged write is present.
 //!
 //! Run it with `cargo run --release --example tasks`.
 
@@ -26,10 +26,10 @@ struct Service {
 
 /// What one task does. Returns the number of its order.
 async fn order(service: Arc<Service>, task: u64) -> Outcome<Seq> {
-    // One call for room, the append, and the disk.
+    // One call waits for queue capacity, appends, and waits for durability.
     service.log.append_async(format!("order {task} received")).await?;
 
-    // The two steps apart. The room comes first, and what is said in it is decided then.
+    // In two steps: reserve capacity first, then build the record.
     let permit = service.log.reserve(64).await?;
     let seq = permit.submit(format!("order {task} accepted"))?.await?;
 
@@ -46,7 +46,7 @@ async fn order(service: Arc<Service>, task: u64) -> Outcome<Seq> {
     Ok(seq)
 }
 
-/// Runs all tasks on this thread, and checks what they left behind.
+/// Runs all tasks on this thread, and checks what they wrote.
 fn run(dir: &Path) -> Outcome<()> {
     let config = WalConfig { dir: dir.join("events"), ..WalConfig::default() };
     let service = Arc::new(Service {

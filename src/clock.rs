@@ -1,19 +1,16 @@
-//! The time of an open log: a clock that reads the wall clock once, at the open, and then runs on
-//! its own.
+//! The clock of an open log: the wall clock at open, plus monotonic time since then.
 //!
-//! People and other machines set wall clocks, sometimes wrongly and back again. If the wall clock
-//! is a day ahead for a moment, events that are aged by it would live a day longer, and times that
-//! must not go back would all stay a day ahead. So each open log reads it only once. Only the times
-//! that an earlier life of the log left are compared with it.
+//! A wall clock can jump forward and back. One reading that is a day ahead would extend event
+//! lifetimes by a day, and would pin non-decreasing timestamps there. An open log therefore reads
+//! the wall clock once, and compares it only with timestamps from earlier runs.
 //!
-//! The price: an error of the wall clock at the open stays until the log is closed. And where
-//! [`Instant`] does not count sleep, the clock is behind after the machine slept.
+//! As a result, a wall-clock error at open lasts until the log is closed. On platforms where
+//! [`Instant`] excludes suspend, the clock lags after the machine sleeps.
 
 use std::time::{Duration, Instant, SystemTime};
 
 use crate::sync::now;
 
-/// A clock that starts with the wall clock and then only runs.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Clock {
     /// Nanoseconds since the Unix epoch at its start.
@@ -22,7 +19,6 @@ pub(crate) struct Clock {
 }
 
 impl Clock {
-    /// Starts with the time of the wall clock.
     pub(crate) fn start() -> Clock {
         Clock::start_at(wall_nanos())
     }
@@ -31,7 +27,7 @@ impl Clock {
         Clock { base_nanos, start: now() }
     }
 
-    /// The time in nanoseconds since the Unix epoch, by the wall clock at the start.
+    /// Nanoseconds since the Unix epoch.
     pub(crate) fn now_nanos(&self) -> u64 {
         self.nanos_at(now())
     }

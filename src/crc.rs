@@ -1,15 +1,15 @@
-//! CRC-32C, with a short way for short input. An unsafe island.
+//! CRC-32C, with a fast path for short input.
 //!
-//! The crate `crc32c` is made for long input, and its preparations take longer than the checksum of
-//! a small record. The result is the same either way.
+//! The `crc32c` crate is tuned for long input; its setup costs more than the checksum of a small
+//! record. Both paths give the same result.
 
 #![allow(unsafe_code)]
 
-/// From so many bytes on, the crate works on three pieces at once.
+/// From this length on, `crc32c` is faster because it processes three streams in parallel.
 #[cfg(target_arch = "x86_64")]
 const LONG_BYTES: usize = 768;
 
-/// Continues the checksum `crc`, which is 0 at the beginning, over `bytes`.
+/// Extends `crc` over `bytes`. The initial value is 0.
 #[inline]
 pub(crate) fn append(crc: u32, bytes: &[u8]) -> u32 {
     #[cfg(target_arch = "x86_64")]

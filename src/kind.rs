@@ -1,13 +1,13 @@
-//! The two notes about a log in its `state` file: its kind, and a label of the user's choice.
+//! The kind and the label of a log, both stored in its `state` file.
 
 use std::fmt;
 
-/// The kind of a log, which decides what may append to it.
+/// The kind of a log, which determines the format of its records.
 ///
-/// It is written when the log is created. Opening a log as another kind is refused with
-/// [`Error::OtherKind`](crate::Error::OtherKind) before anything is changed, because one record of
-/// another kind would make the log useless to its owner. A log of any kind may be opened read-only,
-/// as raw records.
+/// The kind is stored when the log is created. Opening the log as another kind fails with
+/// [`Error::OtherKind`](crate::Error::OtherKind) and changes nothing, because one record of the
+/// wrong kind would make the log unreadable to its owner. Any log can be opened read-only as raw
+/// records.
 ///
 /// ```
 /// use ringwal::kv::DataWal;
@@ -27,7 +27,7 @@ use std::fmt;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 #[non_exhaustive]
 pub enum Kind {
-    /// Records of the user's own: a [`Log`](crate::Log).
+    /// Application-defined records: a [`Log`](crate::Log).
     Raw,
     /// Events: a [`WalHandle`](crate::wal::WalHandle).
     Events,
@@ -35,9 +35,9 @@ pub enum Kind {
     Kv,
     /// Many streams in one log: [`streams::Streams`](crate::streams::Streams).
     Streams,
-    /// A kind that this version of the crate does not know, by its number.
+    /// A kind that this version of the crate does not know.
     Unknown(
-        /// The number.
+        /// The stored kind byte.
         u8,
     ),
 }
@@ -50,7 +50,7 @@ const KINDS: [(u8, Kind, &str); 4] = [
 ];
 
 impl Kind {
-    /// The byte in `state`. No kind has 0, which means that none is stated.
+    /// The byte stored in `state`. Zero means that no kind is recorded.
     pub(crate) fn to_byte(self) -> u8 {
         match self {
             Kind::Unknown(byte) => byte,
@@ -58,13 +58,12 @@ impl Kind {
         }
     }
 
-    /// The kind of a byte in `state`, if the byte states one.
     pub(crate) fn from_byte(byte: u8) -> Option<Kind> {
         let known = KINDS.iter().find(|(known, ..)| *known == byte).map(|found| found.1);
         known.or((byte != 0).then_some(Kind::Unknown(byte)))
     }
 
-    /// What opens a log of this kind, for messages.
+    /// The type that opens a log of this kind, for error messages.
     pub(crate) fn opener(self) -> &'static str {
         match self {
             Kind::Raw => "Log",
@@ -91,7 +90,7 @@ pub const LABEL_BYTES: usize = 8;
 /// The label of a log without one.
 pub(crate) const NO_LABEL: [u8; LABEL_BYTES] = [0; LABEL_BYTES];
 
-/// A label as messages show it: text, other bytes as `\x` and two digits, without trailing zeros.
+/// Displays a label without its trailing zeros, and with non-printable bytes escaped.
 pub(crate) struct ShowLabel<'a>(pub(crate) &'a [u8; LABEL_BYTES]);
 
 impl fmt::Display for ShowLabel<'_> {

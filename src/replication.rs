@@ -2,10 +2,9 @@
 
 use std::fmt;
 
-/// The number of a shard: one of several independent logs that live in one directory.
+/// Identifies one of several independent logs in a directory.
 ///
-/// Shards do not see each other's segments, state or locks. A log that is alone in its directory is
-/// [`ShardId::SINGLE`].
+/// Each shard has its own segments, state and locks. The default is [`ShardId::SINGLE`].
 ///
 /// ```
 /// use ringwal::replication::ShardId;
@@ -17,7 +16,7 @@ use std::fmt;
 pub struct ShardId(pub u16);
 
 impl ShardId {
-    /// The only log of its directory.
+    /// The shard of a log that is alone in its directory.
     pub const SINGLE: ShardId = ShardId(0);
 
     /// The shard with this number; 0 is [`ShardId::SINGLE`].

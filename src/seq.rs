@@ -4,9 +4,9 @@ use std::fmt;
 
 /// The sequence number of a record.
 ///
-/// The first record of a log has the number 1 and every further record one more, without gaps.
-/// Zero is [`Seq::NONE`], "before the first record"; the watermarks of an empty log hold it. A
-/// number is reused only after an explicit [`truncate_after`](crate::Log::truncate_after).
+/// Records are numbered consecutively from 1. Zero is [`Seq::NONE`], the value of the watermarks of
+/// an empty log. A number is reused only after an explicit
+/// [`truncate_after`](crate::Log::truncate_after).
 ///
 /// ```
 /// use ringwal::Seq;
@@ -25,22 +25,22 @@ impl Seq {
     /// The first record of a log.
     pub const FIRST: Seq = Seq(1);
 
-    /// The sequence number with this value.
+    /// Wraps a number.
     pub const fn new(number: u64) -> Seq {
         Seq(number)
     }
 
-    /// The value.
+    /// Returns the number.
     pub const fn get(self) -> u64 {
         self.0
     }
 
-    /// The sequence number after this one; `u64::MAX` stays as it is.
+    /// The next sequence number, saturating at `u64::MAX`.
     pub const fn next(self) -> Seq {
         Seq(self.0.saturating_add(1))
     }
 
-    /// The sequence number before this one; [`Seq::NONE`] stays as it is.
+    /// The previous sequence number, saturating at [`Seq::NONE`].
     pub const fn prev(self) -> Seq {
         Seq(self.0.saturating_sub(1))
     }

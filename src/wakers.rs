@@ -1,14 +1,13 @@
-//! The wakers of tasks that wait for a log, and the rules under which they run.
+//! The wakers of waiting tasks, and the rules for running them.
 //!
-//! A waker is foreign code on a thread of the log. It runs on the thread that acknowledges a batch:
-//! the ring thread, or an appender that committed its own batch. Invariants:
+//! A waker is user code. It runs on the thread that acknowledges a batch: the ring thread, or an
+//! appender that committed its own batch. Invariants:
 //!
 //! 1. No lock of the log is held while a waker is cloned, woken or dropped.
 //! 2. A panic of a waker has no effect on the log.
 //! 3. While a waker runs, calls that would block its thread are refused ([`may_block`]): they could
 //!    wait for something that only this thread can do.
-//! 4. Each future holds the key of its waker. So a future that is dropped removes its own waker and
-//!    no other.
+//! 4. Each future holds the key of its waker, so a dropped future removes only its own waker.
 
 use std::num::NonZeroU32;
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -19,19 +18,18 @@ use crate::error::{Error, Result};
 use crate::sync::plain::Mutex;
 use crate::sync::thread::Thread;
 
-/// Identifies the waker of a future: the number of its slot, counted from 1.
+/// The slot number of a future's waker, counted from 1.
 pub(crate) type Key = NonZeroU32;
 
-/// The wakers of all tasks that wait for one event, which happens once. Each has a slot of its own,
-/// so entering and leaving take the same time however many there are.
+/// The wakers of all tasks that wait for a one-shot event. Registration and removal are O(1).
 #[derive(Debug, Default)]
 pub(crate) struct Wakers {
     slots: Vec<Option<Waker>>,
 }
 
 impl Wakers {
-    /// Enters the waker of the future that holds `key`. The waker that it replaces is returned, to
-    /// be dropped without a lock.
+    /// Registers the waker of the future that holds `key`. Returns the replaced waker, which the
+    /// caller drops after unlocking.
     pub(crate) fn enter(&mut self, key: &mut Option<Key>, waker: Waker) -> Option<Waker> {
         if let Some(slot) = key.and_then(|key| self.slots.get_mut(slot_of(key))) {
             return slot.replace(waker);
@@ -41,26 +39,26 @@ impl Wakers {
         None
     }
 
-    /// Removes the waker of a future unless it was woken already; to be dropped without a lock.
+    /// Removes a waker that has not been woken. The caller drops it after unlocking.
     pub(crate) fn leave(&mut self, key: Key) -> Option<Waker> {
         let waker = self.slots.get_mut(slot_of(key))?.take();
-        // Only slots at the end can go: the others keep their numbers.
+        // Only trailing slots can be freed, because the others must keep their numbers.
         while self.slots.pop_if(|slot| slot.is_none()).is_some() {}
         waker
     }
 
-    /// How many tasks wait.
+    /// The number of waiting tasks.
     pub(crate) fn count(&self) -> usize {
         self.slots.iter().flatten().count()
     }
 
-    /// Takes all wakers out, to be woken without a lock. Their keys mean nothing any more; a future
-    /// that still holds one finds that its event has happened.
+    /// Takes all wakers, so that the caller can wake them after unlocking. This invalidates their
+    /// keys; a future that still holds one sees that its event has happened.
     pub(crate) fn take(&mut self) -> Wakers {
         std::mem::take(self)
     }
 
-    /// Wakes all tasks, in the order in which they came. No lock may be held.
+    /// Wakes all tasks in registration order. The caller must hold no lock.
     pub(crate) fn wake(&mut self) {
         for waker in self.slots.drain(..).flatten() {
             run_foreign(|| waker.wake());
@@ -68,15 +66,15 @@ impl Wakers {
     }
 }
 
-/// The memory of [`Wakers`] that were woken, for those of later events.
+/// Keeps the allocations of woken [`Wakers`] for reuse.
 #[derive(Debug, Default)]
 pub(crate) struct SlotPool(Mutex<Vec<Wakers>>);
 
 impl SlotPool {
-    /// One for the batch that is woken, two for those in flight, one for the open one.
+    /// One for the batch being acknowledged, two for batches in flight, one for the open batch.
     const KEPT_MAX: usize = 4;
 
-    /// Gives `wakers` memory if they have none yet.
+    /// Gives `wakers` a pooled allocation if it has none.
     pub(crate) fn supply(&self, wakers: &mut Wakers) {
         if wakers.slots.capacity() == 0 {
             *wakers = self.0.lock().pop().unwrap_or_default();
@@ -98,13 +96,13 @@ fn slot_of(key: Key) -> usize {
     key.get() as usize - 1
 }
 
-/// Runs a user's code on a thread of the log. No lock may be held.
+/// Runs user code on a thread of the log. The caller must hold no lock.
 pub(crate) fn run_foreign(code: impl FnOnce()) {
     let _runs = WakerMark::set();
     let _panicked = catch_unwind(AssertUnwindSafe(code));
 }
 
-/// A waker of a thread that parks.
+/// A waker that unparks `thread`.
 pub(crate) fn waker_of(thread: Thread) -> Waker {
     struct Unpark(Thread);
 
@@ -150,7 +148,7 @@ mod mark {
         static WAKES: Cell<bool> = const { Cell::new(false) };
     }
 
-    /// Returns the mark before. A thread that is ending has lost its mark; it counts as unmarked.
+    /// Returns the previous mark. A thread that is exiting counts as unmarked.
     pub(super) fn set(to: bool) -> bool {
         WAKES.try_with(|wakes| wakes.replace(to)).unwrap_or(false)
     }
@@ -160,7 +158,7 @@ mod mark {
     }
 }
 
-/// All threads of a model run on one thread of the system, so they would share the mark.
+/// A model checker runs all its threads on one OS thread, so they would share the mark.
 #[cfg(any(ringwal_loom, ringwal_shuttle))]
 mod mark {
     pub(super) fn set(_to: bool) -> bool {
@@ -186,7 +184,7 @@ pub(crate) fn block_on<T>(future: impl Future<Output = T>) -> T {
     }
 }
 
-/// Polls a future once. What wakes it is not told.
+/// Polls a future once, with a no-op waker.
 #[cfg(test)]
 pub(crate) fn poll_once<F: Future + Unpin>(future: &mut F) -> std::task::Poll<F::Output> {
     std::pin::Pin::new(future).poll(&mut std::task::Context::from_waker(Waker::noop()))

@@ -1,4 +1,4 @@
-//! The engine underneath: its options for these logs, and the rules for their directories.
+//! The engine options and directory rules of datawal-compatible logs.
 
 use std::fs;
 use std::io::ErrorKind;
@@ -15,36 +15,34 @@ use crate::kv::{KEY_BYTES_MAX, VALUE_BYTES_MAX};
 use crate::mutation::mutated;
 use crate::{BackendKind, Builder, Durability, Error, Kind, Log};
 
-/// A quarter of the segment size of a key-value log: a log preallocates its files, programs of the
-/// crate datawal may have many logs, and a reader beside the writer reads all of the last file.
-/// With a quarter of this, values of 1 MiB took several times as long: every second one began a
-/// file.
+/// A quarter of the key-value log's segment size: files are preallocated, datawal programs may open
+/// many logs, and a concurrent reader reads the whole last file. At 2 MiB, every second 1 MiB value
+/// would start a new file and take several times as long.
 const SEGMENT_BYTES: u64 = 8 << 20;
-/// The segment size of an import, which writes everything and closes the log: as in a key-value
-/// log.
+/// An import writes everything and closes the log, so it uses the key-value log's segment size.
 pub(crate) const BULK_SEGMENT_BYTES: u64 = 32 << 20;
 /// The kind, the length of the key, the key, and the payload.
 const RECORD_BYTES_MAX: usize = 1 + 2 + KEY_BYTES_MAX + VALUE_BYTES_MAX;
 
-/// The temporary directory in which a log begins before it moves among other files.
+/// The temporary directory used to create a log in a directory that holds other files.
 const BEGUN_NAME: &str = "ringwal-begun.partial";
 
 /// The engine's builder for `dir`.
 pub(crate) fn builder(dir: &Path, backend: BackendKind) -> Builder {
     Log::builder(dir)
         .backend(backend)
-        // The kind of a key-value log, which itself refuses records that it cannot represent.
+        // Use the key-value kind. `kv` rejects the records that it cannot represent.
         .kind(Some(Kind::Kv))
         .durability(Durability::Written)
         .segment_bytes(SEGMENT_BYTES)
         .record_bytes_max(RECORD_BYTES_MAX)
         .recycle_segments(0)
-        // Nothing appears in the directory between two calls: programs of the crate datawal remove
+        // Nothing appears in the directory between two calls: datawal programs remove
         // or replace the directory of an open store.
         .spare_segments(0)
 }
 
-/// An error if there is no log, but other files have the names that it needs.
+/// Fails if there is no log but other files use the names that a log needs.
 fn refuse_foreign(dir: &Path) -> Result<()> {
     if has_log(dir)? {
         return Ok(());
@@ -56,7 +54,7 @@ fn refuse_foreign(dir: &Path) -> Result<()> {
     };
     let is_there = |path: &Path| fs::symlink_metadata(path).is_ok();
     let (state, lock) = (dir.join(STATE_NAME), dir.join(LOCK_FILENAME));
-    // Another opener may have made `state` since the first look.
+    // Another process may have created `state` since the first check.
     let foreign = if is_there(&state) && !has_log(dir)? {
         STATE_NAME
     } else if is_there(&lock) && !is_lock(&lock).unwrap_or(true) {
@@ -71,7 +69,7 @@ fn refuse_foreign(dir: &Path) -> Result<()> {
     bail!(Error::NotALog { path: dir.to_path_buf(), reason })
 }
 
-/// If there is a file in place of the directory, the error of the operating system.
+/// Returns the OS error if `dir` is a file.
 pub(crate) fn refuse_file(dir: &Path) -> Result<()> {
     if fs::metadata(dir).is_ok_and(|found| !found.is_dir()) {
         let made = fs::create_dir(dir);
@@ -80,8 +78,7 @@ pub(crate) fn refuse_file(dir: &Path) -> Result<()> {
     Ok(())
 }
 
-/// An error if the directory has files of the crate datawal: an empty log beside them would hide
-/// their records.
+/// Fails if the directory holds datawal files, whose records a new empty log would hide.
 pub(crate) fn refuse_unimported(dir: &Path) -> Result<()> {
     let files = match segment::list(dir) {
         Ok(files) => files,
@@ -102,9 +99,9 @@ pub(crate) fn refuse_unimported(dir: &Path) -> Result<()> {
     Ok(())
 }
 
-/// Begins a log in a directory with other files. The engine begins one only in an empty directory,
-/// the crate datawal in any. So the log is made in a temporary directory inside, and its first file
-/// is moved out: at any moment there is a whole log or none.
+/// Creates a log in a directory that holds other files, which datawal allows and the engine does
+/// not. The log is created in a temporary subdirectory and its first file is moved up, so the
+/// directory always holds a whole log or none.
 pub(crate) fn begin_among_other_files(dir: &Path, backend: BackendKind) -> Result<()> {
     let is_other = |entry: std::io::Result<fs::DirEntry>| {
         entry.is_ok_and(|entry| entry.file_name() != LOCK_FILENAME)
@@ -118,8 +115,8 @@ pub(crate) fn begin_among_other_files(dir: &Path, backend: BackendKind) -> Resul
     begin_unless_begun(dir, backend)
 }
 
-/// Looks again with the lock: a new `state` must not replace that of a log which another opener has
-/// begun meanwhile.
+/// Checks again under the lock, so that a new `state` never replaces that of a log created
+/// concurrently.
 fn begin_unless_begun(dir: &Path, backend: BackendKind) -> Result<()> {
     let _lock = DirLock::acquire(dir)?;
     if has_log(dir)? {

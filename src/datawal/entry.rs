@@ -1,4 +1,4 @@
-//! The bytes of a record in the engine: encoded for the record log, parsed for its readers.
+//! The encoding of a datawal record as an engine record.
 //!
 //! ```text
 //!  at bytes
@@ -17,7 +17,8 @@
 //! 1. A put of a key, and a delete of a key without a payload, have the same bytes as in a
 //!    key-value log ([`kv`](crate::kv)). A [`DataWal`](super::DataWal) writes nothing else, so it
 //!    opens there.
-//! 2. The others have no meaning in a key-value log, which refuses to open: it would lose them.
+//! 2. The other records have no meaning in a key-value log, which refuses to open them because
+//!    compaction would lose them.
 
 use crate::datawal::format::RecordType;
 

@@ -1,12 +1,12 @@
-//! Converts errors to the `anyhow::Error` that programs of the crate datawal expect.
+//! Converts errors to the `anyhow::Error` that datawal programs expect.
 
 use std::error::Error as _;
 use std::io;
 
 use crate::Error;
 
-/// An error of the engine with the operating system's error below it: `downcast_ref` finds both the
-/// [`Error`] and the `io::Error`. The crate datawal has only the latter.
+/// Wraps an engine error around its OS error, so that `downcast_ref` finds both the [`Error`] and
+/// the `io::Error`. datawal has only the latter.
 pub(crate) fn to_anyhow(error: Error) -> anyhow::Error {
     match io_cause(&error) {
         Some(cause) => anyhow::Error::new(cause).context(error),

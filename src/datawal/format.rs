@@ -1,4 +1,4 @@
-//! Wire format version 1 of the crate datawal, which [`import`](crate::datawal::import) reads. This
+//! Wire format version 1 of datawal, which [`import`](crate::datawal::import) reads. This
 //! crate stores nothing in it; its own format is in [`format`](mod@crate::format).
 //!
 //! ```text
@@ -151,9 +151,9 @@ pub enum DecodeError {
         /// The bytes there.
         found: [u8; 4],
     },
-    /// The record states another version.
+    /// The record has another version.
     UnknownVersion {
-        /// The stated version.
+        /// The version found.
         found: u16,
     },
     /// The record type is unknown to this version.

@@ -1,4 +1,4 @@
-//! `RecordIter`: iterates over the records of a log, for the log's handle and its reader.
+//! The record iterator shared by the log handle and the reader.
 
 use std::marker::PhantomData;
 use std::path::PathBuf;
@@ -37,7 +37,7 @@ impl RecordIter<'_> {
         RecordIter { dir, reader, cursor, last_segment, report, found, _log: PhantomData }
     }
 
-    /// The report up to here; complete once the iterator is at its end.
+    /// The report so far. It is complete once the iterator has ended.
     pub fn recovery_report(&self) -> RecoveryReport {
         self.report.clone()
     }

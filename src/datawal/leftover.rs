@@ -1,8 +1,7 @@
-//! Counts the whole records in bytes that an import leaves behind. The count distinguishes a torn
-//! tail from damage in the middle, and from a tail to which the crate datawal has appended since.
+//! Counts the intact records in the bytes that an import skips. The count distinguishes a torn tail
+//! from damage in the middle, and from a torn tail after which datawal appended more records.
 //!
-//! Memory: a window and the largest record. Work: a few times the bytes searched, whatever they
-//! are.
+//! The search needs memory for one window and the largest record, and time linear in its input.
 
 use std::fs::File;
 use std::io::{Read, Seek, SeekFrom};

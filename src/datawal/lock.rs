@@ -10,11 +10,10 @@ use crate::datawal::errors::to_anyhow;
 use crate::datawal::presence::has_log;
 use crate::{Error, FileLock, create_all};
 
-/// The name of the lock file in a log's directory: the engine's. That of the crate datawal begins
-/// with a dot.
+/// The name of the engine's lock file. datawal's own lock file starts with a dot.
 pub const LOCK_FILENAME: &str = "lock";
 
-/// Holds a directory's lock until it is dropped. Meanwhile no log opens there.
+/// Holds a directory's lock until it is dropped, which prevents opening a log there.
 ///
 /// ```
 /// use ringwal::datawal::RecordLog;
@@ -58,8 +57,8 @@ impl DirLock {
         }
         let lock = FileLock::held(file);
         let mut file = lock.file();
-        // Best effort: the process number is only for error messages. A power cut may garble it, so
-        // it is written only beside a log, where the file cannot be taken for another program's.
+        // The pid only improves error messages. A power cut may garble it, so it is written only in
+        // a directory with a log, where the file cannot be mistaken for another program's.
         if has_log(dir)? {
             let _ = file.set_len(0).and_then(|()| writeln!(file, "{}", std::process::id()));
         } else {
@@ -84,7 +83,7 @@ pub(crate) fn is_lock(file: &File) -> std::io::Result<bool> {
         && bytes.iter().all(|byte| byte.is_ascii_digit() || *byte == b'\n'))
 }
 
-/// An error unless a log may have made this file.
+/// Fails unless a log may have created this file.
 fn require_lock(path: &Path, file: &File) -> Result<()> {
     let is_lock = is_lock(file);
     if !is_lock.with_context(|| format!("datawal: read the lock file {}", path.display()))? {

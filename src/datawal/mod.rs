@@ -1,5 +1,5 @@
-//! A drop-in replacement for the crate datawal 0.1, over the engine: its programs compile here with
-//! only the crate's name changed. Feature `datawal`.
+//! A drop-in replacement for the `datawal` 0.1 crate, built on the engine. Programs compile with
+//! only the crate name changed. Requires the `datawal` feature.
 //!
 //! ```toml
 //! ringwal = { version = "0.1", features = ["datawal"] }
@@ -16,91 +16,79 @@
 //! # Ok::<(), anyhow::Error>(())
 //! ```
 //!
-//! Names, signatures and semantics are those of datawal 0.1.5. So are errors: they are
-//! `anyhow::Error` and begin with the same words. An error of the disk contains a `std::io::Error`,
-//! as there, and a [`ringwal::Error`](crate::Error); `downcast_ref` finds both. The files on disk
-//! are the engine's.
+//! Names, signatures and semantics match datawal 0.1.5. Errors are `anyhow::Error` and start with
+//! the same words. An I/O error contains both a `std::io::Error` and a
+//! [`ringwal::Error`](crate::Error), which `downcast_ref` finds. The files on disk use ringwal's
+//! format.
 //!
-//! # Moving the data
+//! # Migrating data
 //!
-//! A directory with files of the crate datawal does not open. Import its records into a new
-//! directory once, before the new program starts: with `ringwal import --from datawal DIR NEWDIR`,
-//! or with [`import`]. The import takes every valid record, does not change the source, and reports
-//! what it leaves behind. It refuses a damaged source; [`import_up_to_damage`] does not.
+//! A directory of datawal files does not open. Import it into a new directory once, with `ringwal
+//! import --from datawal DIR NEWDIR` or with [`import`]. The import copies every valid record,
+//! leaves the source unchanged, and reports what it skipped. It rejects a damaged source;
+//! [`import_up_to_damage`] accepts one.
 //!
-//! # The files
+//! # Guarantees
 //!
-//! | file | purpose |
-//! |---|---|
-//! | `record_log`, `iter`, `reader` | the record log: its writer, its iterator, its reader |
-//! | `store` | keys and values over the record log |
-//! | `record`, `entry` | a record, for the caller and on disk |
-//! | `engine`, `lock` | the engine underneath: options, directories, locks |
-//! | `errors` | errors as `anyhow::Error` |
-//! | `import`, `leftover`, `format`, `segment` | directories of the crate datawal |
+//! 1. *`append`, `put` and `delete` survive a process crash; `fsync` survives a power loss.*
+//!    `rotate`, `scan`, `scan_iter`, `close` and dropping the handle also sync.
+//! 2. *A failed write poisons the handle*, even on a full disk, with datawal's error: `datawal:
+//!    writer poisoned: ...; drop handle and reopen`. The handle can still read.
+//! 3. *A torn tail is truncated at open*, and reported once. datawal keeps it, and loses the
+//!    records appended after it at the next open.
+//! 4. *Damage to synced records is never mistaken for a torn tail*; opening fails. datawal silently
+//!    drops such records from the last file.
+//! 5. *The same directory opens as a [`RecordLog`] or as a [`DataWal`]*, one at a time.
+//! 6. *The directory may be removed or replaced while it is open*, on systems that allow it.
+//!    `fsync` and `rotate` on the old handle then fail, because no program could find the records.
+//!    datawal fails only if no directory exists.
+//! 7. *A segment is a number* that [`RecordLog::rotate`] increments, and a [`RecordRef`] is a
+//!    position in datawal's format. Neither refers to a ringwal file.
+//! 8. *The directory may hold other files*, which stay unchanged. Only these names are reserved:
+//!    `state`, `lock`, `ringwal-begun.partial`, `wal-*.seg` and `spare-*`.
 //!
-//! # What is the same, and what is better
-//!
-//! 1. *`append`, `put` and `delete` survive the death of the process, `fsync` a loss of power.*
-//!    Only `rotate`, `scan`, `scan_iter`, `close` and dropping sync without being asked.
-//! 2. *A write that fails ends the handle*, also on a full disk, with the error of the crate
-//!    datawal: `datawal: writer poisoned: ...; drop handle and reopen`. The handle still reads.
-//! 3. *A torn tail is cut off when the log is opened*, and reported once. In the crate datawal it
-//!    stays, and records that are appended after it are lost at the next opening.
-//! 4. *Damage to synced records is never taken for a torn tail*, wherever it lies: opening fails.
-//!    The crate datawal silently drops such records from the last file.
-//! 5. *One directory opens as a [`RecordLog`] and as a [`DataWal`]*, one after the other.
-//! 6. *The directory may be removed, and another renamed into its place*, also while it is open, on
-//!    systems that allow it. But then `fsync` and `rotate` of the old handle fail, because no
-//!    program would find the records. The crate datawal fails only if there is no directory.
-//! 7. *A segment is a number* that [`RecordLog::rotate`] increments, and a [`RecordRef`] is a place
-//!    in the format of the crate datawal. Neither refers to a file here.
-//! 8. *Other files may lie in the directory*, and stay unchanged. Only the names that a log needs
-//!    must be free: `state`, `lock`, `ringwal-begun.partial`, `wal-*.seg` and `spare-*`.
-//!
-//! # What is different
+//! # Differences from datawal
 //!
 //! 1. *After a `fork`*, an open log belongs to the parent. A child that writes through an inherited
 //!    handle gets [`Error::Forked`](crate::Error::Forked). The child may open any directory that
-//!    its parent does not have open. In the crate datawal, both write to one file through the
+//!    its parent does not have open. In datawal, both write to one file through the
 //!    inherited handle, with the same numbers.
-//! 2. *A mount point cannot be the target* of [`DataWal::compact_to`] or of an import: the new
-//!    directory gets its name by a rename. A directory in it can, and a log opens in it.
-//! 3. *A reader reads more*: [opening](RecordLogReader::open) reads the whole log, with what a live
-//!    writer has preallocated at its end, and each scan verifies all records before the first one.
-//! 4. *The error of a poisoned handle* begins and ends as in the crate datawal, but the reason in
-//!    the middle is the call that failed, and not the system call. [`lock::LOCK_FILENAME`] is
-//!    another name.
+//! 2. *A mount point cannot be the target* of [`DataWal::compact_to`] or of an import, because the
+//!    new directory is renamed into place. A subdirectory can be the target, and a log can be
+//!    opened on a mount point.
+//! 3. *A reader does more I/O*: [opening](RecordLogReader::open) reads the whole log, including the
+//!    space that a live writer has preallocated, and each scan verifies all records before it
+//!    returns the first.
+//! 4. *The error of a poisoned handle* starts and ends as in datawal, but names the failed method
+//!    instead of the system call. [`lock::LOCK_FILENAME`] has a different value.
 //!
 #![doc = include_str!("suite.md")]
 //!
-//! # What it costs
+//! # Costs
 //!
-//! [`DataWal::keys`] cannot fail, so all keys are in memory: each live key takes its own bytes, 72
-//! more for its two places and the vector, and a share of the table's free slots. A key-value log
-//! of this crate ([`kv`](crate::kv)) takes 42 to 85 bytes for each key, whatever its length. Values
-//! are on disk in both.
+//! [`DataWal::keys`] cannot fail, so all keys stay in memory. Each live key costs its length, 72
+//! bytes for two positions and a vector, and its share of free table slots. [`kv`](crate::kv) needs
+//! 42 to 85 bytes per key, whatever its length. Both keep values on disk.
 //!
-//! An open log has preallocated the rest of its last file, however small the log is: the first file
-//! has 256 KiB, later ones up to 8 MiB. Closing the log trims it.
+//! An open log preallocates its last file: 256 KiB for the first, up to 8 MiB for later ones.
+//! Closing the log trims it.
 //!
-//! A write that shares its batch with no other fills a block of 4 KiB, and these signatures allow
-//! only one writer at a time: 20,000 puts of 100 bytes take 83 MB, and 2.7 MB in the crate datawal,
-//! until they are compacted. Nor is such a put a write to the page cache. In one run on ext4, it
-//! took 50 to 130 times as long with io_uring and 12 to 18 times with
-//! [`BackendKind::Std`](crate::BackendKind), while a put and an `fsync` took a twelfth to a
-//! thirtieth of the time with io_uring, and about the same with the other. If you put much between
-//! two `fsync`, use `kv`: a [`WriteBatch`](crate::kv::WriteBatch), or many threads, share blocks.
+//! This API allows one writer at a time, so each write is its own batch and fills a 4 KiB block.
+//! Until they are compacted, 20,000 puts of 100 bytes take 83 MB, compared with 2.7 MB in datawal.
+//! In one run on ext4, a put took 50 to 130 times as long as in datawal with io_uring, and 12 to 18
+//! times with [`BackendKind::Std`](crate::BackendKind). A put plus `fsync` took 1/12 to 1/30 of
+//! datawal's time with io_uring, and about the same with `Std`. For many puts per `fsync`, use
+//! `kv`, where a [`WriteBatch`](crate::kv::WriteBatch) or concurrent threads share blocks.
 //!
-//! # Moving on to `kv`
+//! # Migrating to `kv`
 //!
-//! [`kv`](crate::kv) is the better interface: `&self` from any number of threads that share each
-//! sync, batches, snapshots, compaction in place. It opens the directory of a [`DataWal`] as it is,
-//! unless there is a record that it cannot represent: a put or a delete of the empty key, and the
-//! records that only [`RecordLog`] writes (raw records, deletes with a payload, rotations). Then
-//! [`DataWal::compact_to`] makes a directory that opens, unless the empty key is live.
+//! [`kv`](crate::kv) offers concurrent writers with group commit, batches, snapshots and in-place
+//! compaction. It opens the directory of a [`DataWal`] unchanged, unless that holds a record that
+//! `kv` cannot represent: a put or delete of the empty key, or a record that only [`RecordLog`]
+//! writes (raw records, deletes with a payload, rotations). In that case [`DataWal::compact_to`]
+//! produces a directory that opens, unless the empty key is live.
 //!
-//! | here | there |
+//! | `datawal` | `kv` |
 //! |---|---|
 //! | `DataWal::open(&dir)?` | the same; `DataWal::builder(&dir)` has the options |
 //! | `put(k, v)?`, `fsync()?` | the same; [`Durability::Synced`](crate::Durability) does both |
@@ -108,7 +96,7 @@
 //! | `get(k)?`, `dir()` | the same |
 //! | `contains_key(k)`, `len()`, `is_empty()` | with `?`: an error once the store has failed |
 //! | `keys()`, `items()?` | `keys()?`, `items()?`, sorted; `iter()` returns one at a time |
-//! | `ref_of(k)` | none; a record's place is private to the store |
+//! | `ref_of(k)` | none; record positions are private to the store |
 //! | `compact_to(&dir)?` | the same, or `compact()?` in place |
 //! | `stats.live_keys`, `records_written`, `bytes_written` | `keys`, `records`, `bytes` |
 //! | `export_jsonl(&path)?` | the same, with a space after `:` and `,`; `import_jsonl` reads both |
@@ -139,7 +127,7 @@
 //! # Ok::<(), anyhow::Error>(())
 //! ```
 //!
-//! A log of raw records moves to the engine, one record after the other:
+//! To move a log of raw records to the engine, copy the records:
 //!
 //! ```
 //! # let scratch = tempfile::tempdir()?;
@@ -156,6 +144,15 @@
 //! assert_eq!(log.reader()?.count(), 1);
 //! # Ok::<(), anyhow::Error>(())
 //! ```
+
+// | file | purpose |
+// |---|---|
+// | `record_log`, `iter`, `reader` | the record log: its writer, its iterator, its reader |
+// | `store` | keys and values over the record log |
+// | `record`, `entry` | a record, for the caller and on disk |
+// | `engine`, `lock` | the engine underneath: options, directories, locks |
+// | `errors` | errors as `anyhow::Error` |
+// | `import`, `leftover`, `format`, `segment` | directories of datawal |
 
 pub mod format;
 pub mod lock;

@@ -1,4 +1,4 @@
-//! `RecordLogReader`: reads a log without its lock, also beside a live writer.
+//! Reads a log without locking it, even while it is being written.
 
 use std::cell::Cell;
 use std::fs;
@@ -13,8 +13,8 @@ use crate::datawal::presence::has_log;
 use crate::datawal::record::Cursor;
 use crate::{BackendKind, Builder, Reader};
 
-/// The segments of a log as of the opening of the reader. A reader takes no lock, changes nothing,
-/// and works beside a writer.
+/// A reader of the segments that existed when it was opened. It takes no lock, changes nothing, and
+/// works while the log is being written.
 ///
 /// Opening reads the whole log once, to find where its segments begin.
 ///
@@ -45,7 +45,7 @@ impl RecordLogReader {
     ///
     /// # Errors
     ///
-    /// If there is no such directory, if it has files of the crate datawal, or if it has records of
+    /// If there is no such directory, if it has datawal files, or if it has records of
     /// another kind of log.
     pub fn open(dir: &Path) -> Result<Self> {
         let found = fs::metadata(dir)
@@ -58,7 +58,7 @@ impl RecordLogReader {
         if has_log(dir)? {
             let cursor = Cell::new(Cursor::FIRST);
             let begin = &mut || cursor.set(Cursor::FIRST);
-            // Damage is no error here: a scan reports it when it gets there.
+            // Damage does not fail the open. A scan reports it when it reaches it.
             let looked = builder(dir).read_only_snapshot(begin, &mut |place, bytes| {
                 let mut next = cursor.get();
                 next.take(bytes, dir, place.seq())?;
@@ -85,9 +85,9 @@ impl RecordLogReader {
     /// Iterates over the records of these segments as they are now. A segment may have more of them
     /// than when the reader was opened.
     ///
-    /// A scan reads at most 2 MiB behind the last record. A larger loss in the middle of records
-    /// that were written since the reader was opened looks like the end; opening a reader or the
-    /// log reports it.
+    /// A scan reads at most 2 MiB past the last record. A larger gap among records written after
+    /// the reader was opened looks like the end of the log; opening a new reader or the log reports
+    /// it.
     ///
     /// # Errors
     ///

@@ -1,4 +1,4 @@
-//! Records, their places, and the report of a scan: the types that callers see.
+//! The public record, position and report types.
 
 use std::path::Path;
 
@@ -6,9 +6,8 @@ use crate::datawal::entry::Entry;
 use crate::datawal::format::{RecordType, record_wire_size};
 use crate::{Error, Recovery, Result};
 
-/// The place of a record in terms of the crate datawal, as if it lay in a file of its format.
-/// Places identify and order records, and stay the same after reopening. They are no offsets in
-/// files of this crate.
+/// The position that a record would have in a datawal file. Positions identify and order records,
+/// and survive a reopen. They are not offsets in ringwal's files.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub struct RecordRef {
     /// The segment, counted from 1; [`RecordLog::rotate`](crate::datawal::RecordLog::rotate)
@@ -25,7 +24,7 @@ pub struct RecordRef {
 pub struct Record {
     /// Its type.
     pub record_type: RecordType,
-    /// Its number: dense, from 1.
+    /// Its number; consecutive, from 1.
     pub txid: u64,
     /// Its key; usually empty in a raw record.
     pub key: Vec<u8>,
@@ -73,7 +72,7 @@ impl RecoveryReport {
     }
 }
 
-/// The place of the next record, in a pass over all records from the first one on.
+/// The position of the next record, in a pass over all records from the first one on.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Cursor {
     pub(crate) segment: u32,
@@ -82,7 +81,7 @@ pub(crate) struct Cursor {
     pub(crate) txid: u64,
 }
 
-/// A record in the log, with its place and number.
+/// A record in the log, with its position and number.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct LoggedRecord<'a> {
     pub(crate) record_type: RecordType,
@@ -95,7 +94,7 @@ pub(crate) struct LoggedRecord<'a> {
 impl Cursor {
     pub(crate) const FIRST: Cursor = Cursor { segment: 1, offset: 0, txid: 0 };
 
-    /// Advances by a record. Returns its place.
+    /// Advances by a record. Returns its position.
     pub(crate) fn advance(&mut self, key: &[u8], payload: &[u8]) -> RecordRef {
         // The limits of both lengths are far below the limits of these types.
         let size = record_wire_size(key.len() as u32, payload.len() as u32);

@@ -15,9 +15,9 @@ use crate::{BackendKind, Durability, Error, Log, Reader};
 
 /// A log of typed records with keys, open to one writer: see [the module](crate::datawal).
 ///
-/// A write that fails ends the handle: every later write fails with `datawal: writer poisoned: ...;
-/// drop handle and reopen`. The handle can still read. A record that is refused for its length does
-/// not end the handle.
+/// A failed write poisons the handle: every later write fails with `datawal: writer poisoned: ...;
+/// drop handle and reopen`. The handle can still read. Rejecting an oversized record does not
+/// poison it.
 ///
 /// ```
 /// use ringwal::datawal::{RecordLog, RecordType};
@@ -27,7 +27,7 @@ use crate::{BackendKind, Durability, Error, Log, Reader};
 /// let place = log.append(b"raw bytes")?;
 /// assert_eq!((place.segment, place.offset, place.len), (1, 0, 28 + 9));
 /// log.append_record(RecordType::Put, b"key", b"value")?; // survives the death of the process
-/// log.fsync()?; // and now a loss of power
+/// log.fsync()?; // and now a power loss
 /// let records = log.scan()?;
 /// assert_eq!((records[1].txid, &records[1].key[..]), (2, &b"key"[..]));
 /// # Ok::<(), anyhow::Error>(())
@@ -37,7 +37,7 @@ pub struct RecordLog {
     dir: PathBuf,
     log: Log,
     backend: BackendKind,
-    /// The place of the next record.
+    /// The position of the next record.
     cursor: Cursor,
     report: RecoveryReport,
     poisoned: Option<&'static str>,
@@ -50,14 +50,14 @@ impl RecordLog {
     ///
     /// # Errors
     ///
-    /// If the log is open already, if the directory has files of the crate datawal (then
+    /// If the log is open already, if the directory has datawal files (then
     /// [`import`](crate::datawal::import) them), if acknowledged records are damaged or missing, or
     /// if files cannot be made or read. The cause is a [`ringwal::Error`](crate::Error).
     pub fn open(dir: &Path) -> Result<Self> {
         RecordLog::open_with_backend(dir, BackendKind::Auto)
     }
 
-    /// [`open`](Self::open) with an I/O backend. The crate datawal has no such function.
+    /// [`open`](Self::open) with an I/O backend. datawal has no such function.
     ///
     /// # Errors
     ///
@@ -66,7 +66,7 @@ impl RecordLog {
         RecordLog::open_replaying(dir, backend, &mut |_, _| ())
     }
 
-    /// Opens the log and calls `on_record` with every record and its place in the engine.
+    /// Opens the log and calls `on_record` with every record and its position in the engine.
     pub(crate) fn open_replaying(
         dir: &Path,
         backend: BackendKind,
@@ -116,7 +116,7 @@ impl RecordLog {
         self.cursor.segment
     }
 
-    /// The report of the opening or the last [`scan`](Self::scan).
+    /// The report of the open or the last [`scan`](Self::scan).
     ///
     /// # Errors
     ///
@@ -125,8 +125,8 @@ impl RecordLog {
         Ok(self.report.clone())
     }
 
-    /// Appends a raw record without a key. When this returns, the record survives the death of the
-    /// process; after [`fsync`](Self::fsync), it survives a loss of power.
+    /// Appends a raw record without a key. The record survives a process crash once this returns,
+    /// and a power loss after [`fsync`](Self::fsync).
     ///
     /// # Errors
     ///
@@ -140,7 +140,7 @@ impl RecordLog {
     /// # Errors
     ///
     /// If the key or the payload is too long; that changes nothing. If the record cannot be
-    /// written, also on a full disk; that ends the handle.
+    /// written, also on a full disk; that poisons the handle.
     pub fn append_record(
         &mut self,
         record_type: RecordType,
@@ -150,7 +150,7 @@ impl RecordLog {
         self.append_placed(record_type, key, payload, Durability::Written).map(|(_, place)| place)
     }
 
-    /// Appends a record. Returns its place in the engine, and its place for the caller.
+    /// Appends a record. Returns its position in the engine, and its position for the caller.
     pub(crate) fn append_placed(
         &mut self,
         record_type: RecordType,
@@ -178,8 +178,8 @@ impl RecordLog {
         Ok(found)
     }
 
-    /// Iterates over all records, oldest first. Records that are only written become durable first:
-    /// the engine's reader shows durable records only.
+    /// Iterates over all records, oldest first. It syncs first, because the engine's reader returns
+    /// only durable records.
     ///
     /// # Errors
     ///
@@ -197,12 +197,11 @@ impl RecordLog {
         Ok(RecordIter::new(self.dir.clone(), Some(reader), u32::MAX, found))
     }
 
-    /// Makes all records durable and begins the next segment. This removes nothing and begins no
-    /// file: a segment is a number here.
+    /// Makes all records durable and increments the segment number. No file is created or removed.
     ///
     /// # Errors
     ///
-    /// If it cannot be written, and as [`fsync`](Self::fsync); that ends the handle.
+    /// If it cannot be written, and as [`fsync`](Self::fsync); that poisons the handle.
     pub fn rotate(&mut self) -> Result<()> {
         self.check_poisoned()?;
         let Some(id) = self.cursor.segment.checked_add(1) else {
@@ -215,12 +214,12 @@ impl RecordLog {
         Ok(())
     }
 
-    /// Blocks until all records so far survive a loss of power.
+    /// Blocks until all records so far survive a power loss.
     ///
     /// # Errors
     ///
     /// If they cannot be made durable, or if the directory was removed or replaced, so that no
-    /// program would find them; that ends the handle.
+    /// program would find them; that poisons the handle.
     pub fn fsync(&mut self) -> Result<()> {
         self.check_poisoned()?;
         let flushed = self.log.flush().and_then(|_| self.check_place());
@@ -246,7 +245,7 @@ impl RecordLog {
         self.backend
     }
 
-    /// Reads a record by its place in the engine.
+    /// Reads a record by its position in the engine.
     pub(crate) fn read(&mut self, place: crate::RecordRef) -> crate::Result<crate::Record> {
         match self.log.read(place) {
             Err(Error::Poisoned(_)) => {}
@@ -283,7 +282,7 @@ impl RecordLog {
         }
     }
 
-    /// Ends the handle if a write has failed.
+    /// Poisons the handle if a write has failed.
     fn or_poison<T>(&mut self, done: crate::Result<T>, reason: &'static str) -> Result<T> {
         done.map_err(|error| {
             // These two errors come before any write.

@@ -1,4 +1,4 @@
-//! The names of the files of the crate datawal: `00000001.dwal` and so on. A log of this crate has
+//! The names of the datawal files: `00000001.dwal` and so on. A log of this crate has
 //! no such files; the functions are for programs that look at a directory before its
 //! [import](crate::datawal::import).
 

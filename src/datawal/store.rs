@@ -39,7 +39,7 @@ pub struct CompactionStats {
 /// store.put(b"apple", b"green")?; // survives the death of the process
 /// store.put(b"pear", b"yellow")?;
 /// store.delete(b"apple")?;
-/// store.fsync()?; // now it survives a loss of power
+/// store.fsync()?; // now it survives a power loss
 /// assert_eq!(store.keys(), [b"pear"]);
 /// assert_eq!(store.get(b"pear")?.as_deref(), Some(&b"yellow"[..]));
 /// # Ok::<(), anyhow::Error>(())
@@ -51,7 +51,7 @@ pub struct DataWal {
     places: HashMap<Vec<u8>, KeyPlace>,
 }
 
-/// The place of a put, for the engine and for the caller.
+/// The position of a put, for the engine and for the caller.
 #[derive(Clone, Copy, Debug)]
 struct KeyPlace {
     record: crate::RecordRef,
@@ -68,7 +68,7 @@ impl DataWal {
         DataWal::open_with_backend(dir, BackendKind::Auto)
     }
 
-    /// [`open`](Self::open) with an I/O backend. The crate datawal has no such function.
+    /// [`open`](Self::open) with an I/O backend. datawal has no such function.
     ///
     /// # Errors
     ///
@@ -109,7 +109,7 @@ impl DataWal {
         self.places.contains_key(key)
     }
 
-    /// The place of the newest put of a key, if the key exists. Reads nothing from disk.
+    /// The position of the newest put of a key, if the key exists. Reads nothing from disk.
     pub fn ref_of(&self, key: &[u8]) -> Option<RecordRef> {
         self.places.get(key).map(|place| place.public)
     }
@@ -126,12 +126,12 @@ impl DataWal {
         }
     }
 
-    /// All keys, in no order.
+    /// All keys, unsorted.
     pub fn keys(&self) -> Vec<Vec<u8>> {
         self.places.keys().cloned().collect()
     }
 
-    /// All keys and values, in no order, all in memory.
+    /// All keys and values, unsorted, all in memory.
     ///
     /// # Errors
     ///
@@ -145,8 +145,8 @@ impl DataWal {
         Ok(items)
     }
 
-    /// Puts a value under a key and replaces the old value. When this returns, the put survives the
-    /// death of the process; after [`fsync`](Self::fsync), it survives a loss of power.
+    /// Sets the value of a key. The put survives a process crash once this returns, and a power
+    /// loss after [`fsync`](Self::fsync).
     ///
     /// # Errors
     ///
@@ -169,7 +169,7 @@ impl DataWal {
         Ok(())
     }
 
-    /// Blocks until everything so far survives a loss of power.
+    /// Blocks until everything so far survives a power loss.
     ///
     /// # Errors
     ///

@@ -1,4 +1,4 @@
-//! The options of a log, and the builder with which users set them.
+//! The options of a log, and their builder.
 
 pub(crate) mod setters;
 
@@ -15,7 +15,7 @@ use crate::io::{BackendKind, Blocks, Strategy};
 use crate::kind::{Kind, LABEL_BYTES, NO_LABEL};
 use crate::replication::ShardId;
 
-/// What an acknowledged record survives.
+/// The failures that an acknowledged record survives.
 ///
 /// ```
 /// use ringwal::Durability;
@@ -24,17 +24,17 @@ use crate::replication::ShardId;
 /// ```
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Durability {
-    /// Nothing: the record is in this process's memory, on its way to the disk.
+    /// None. The record is queued in the process's memory.
     Queued,
-    /// The death of the process: the operating system has the record and all before it.
+    /// A process crash. The operating system has the record and all earlier ones.
     Written,
-    /// Power loss: stable storage has the record and all before it.
+    /// A power loss. The record and all earlier ones are on stable storage.
     #[default]
     Synced,
 }
 
 impl Durability {
-    /// An error for `Queued`: a record that is only queued cannot be read from the log yet.
+    /// Rejects `Queued`, because a queued record cannot be read from the log yet.
     pub(crate) fn require_written(self) -> Result<()> {
         match self {
             Durability::Written | Durability::Synced => Ok(()),
@@ -55,7 +55,6 @@ const GIB: u64 = 1 << 30;
 /// than 2 GiB.
 pub(crate) const RECORD_BYTES_LIMIT: u64 = GIB;
 
-/// The most spares that a log holds ready.
 const SPARES_MAX: u64 = 16;
 
 const _: () = assert!(
@@ -91,7 +90,7 @@ pub(crate) struct LogOptions {
 }
 
 impl LogOptions {
-    /// The largest payload of a batch: a usual batch, or one record of the largest size.
+    /// The largest payload of a batch: `batch_bytes`, or one record of the maximum size.
     pub(crate) fn batch_payload_max(&self) -> usize {
         self.batch_bytes.max(self.record_bytes_max + RECORD_HEAD_SIZE)
     }
@@ -125,7 +124,7 @@ impl LogOptions {
     }
 }
 
-/// An error unless an option is in its range.
+/// Checks that an option is in its range.
 pub(crate) fn between(name: &'static str, value: u64, (min, max): (u64, u64)) -> Result<()> {
     if (min..=max).contains(&value) {
         return Ok(());
@@ -147,7 +146,7 @@ pub(crate) fn between(name: &'static str, value: u64, (min, max): (u64, u64)) ->
 ///     .segment_bytes(1 << 20)
 ///     .durability(Durability::Written)
 ///     .open()?;
-/// log.append("made for one process's death")?;
+/// log.append("survives a process crash")?;
 /// log.close()?;
 /// # Ok::<(), Box<dyn std::error::Error>>(())
 /// ```
@@ -189,129 +188,130 @@ impl Builder {
         }
     }
 
-    /// The bytes of a segment, 128 to 64 GiB; 32 MiB by default. A segment takes at least one
-    /// batch, so a larger record makes a larger segment. Small segments free space in small
-    /// steps; each costs a rename and two syncs.
+    /// The segment size, 128 bytes to 64 GiB; 32 MiB by default. A segment holds at least one
+    /// batch, so a larger record gets a larger segment. Smaller segments free disk space in finer
+    /// steps, but each rotation costs a rename and two syncs.
     pub fn segment_bytes(mut self, bytes: u64) -> Builder {
         self.options.segment_bytes = bytes;
         self
     }
 
-    /// The bytes of the first segment that a log begins after it was opened, 128 to 64 GiB; 256 KiB
-    /// by default, and never more than [`segment_bytes`](Self::segment_bytes). Opening the log
-    /// waits until this many zeros are written; in a key-value log and in streams, the first append
-    /// does. The next segment is four times as long, and so on: a log that takes little has little
-    /// room on the disk.
+    /// The size of the first segment after opening, 128 bytes to 64 GiB; 256 KiB by default, capped
+    /// at [`segment_bytes`](Self::segment_bytes). Each further segment is four times as large, up
+    /// to that cap, so a small log uses little disk space. Opening waits until the first segment is
+    /// prepared; in a key-value log and in streams, the first append waits instead.
     pub fn first_segment_bytes(mut self, bytes: u64) -> Builder {
         self.options.first_segment_bytes = bytes;
         self
     }
 
-    /// How many segments are reserved for records that free space.
+    /// The number of emergency segments, which only records that free disk space may use.
     pub(crate) fn reserve_segments(mut self, count: usize) -> Builder {
         self.options.reserve_segments = count;
         self
     }
 
-    /// How many spare segments are kept ready at least, 0 to 16; 1 by default. With 0, the first
-    /// append to every segment waits until the segment is prepared. A single one is as long as the
-    /// next segment may be ([`first_segment_bytes`](Self::first_segment_bytes)); several have
-    /// [`segment_bytes`](Self::segment_bytes) from the start. More than one helps where a segment
-    /// is full before the next one is prepared; and with [`Blocks::Written`], for a first burst.
+    /// The minimum number of preallocated segments, 0 to 16; 1 by default. With 0, the first append
+    /// to each segment waits while the segment is prepared. A single spare has the size of the next
+    /// segment (see [`first_segment_bytes`](Self::first_segment_bytes)); with more than one, each
+    /// has [`segment_bytes`](Self::segment_bytes). Raise it if segments fill faster than they are
+    /// prepared, or to absorb an initial burst with [`Blocks::Written`].
     pub fn spare_segments(mut self, count: usize) -> Builder {
         self.options.spare_segments = count;
         self
     }
 
-    /// How many segments freed by [`truncate_before`](Log::truncate_before) are kept to become
-    /// spares, 0 to 64; 2 by default. On Unix, a segment that a backup or a
-    /// [`read_only`](Self::read_only) reader holds open is removed instead.
+    /// The number of segments freed by [`truncate_before`](Log::truncate_before) that are kept for
+    /// reuse, 0 to 64; 2 by default. On Unix, a segment that a backup or a
+    /// [`read_only`](Self::read_only) reader holds open is deleted instead.
     pub fn recycle_segments(mut self, count: usize) -> Builder {
         self.options.recycle_segments = count;
         self
     }
 
-    /// The bytes of a batch, 4 KiB to 64 MiB; 1 MiB by default. The aligned buffers have this size;
+    /// The maximum batch size, 4 KiB to 64 MiB; 1 MiB by default. Write buffers have this size, and
     /// a larger record gets a buffer of its own.
     pub fn batch_bytes(mut self, bytes: usize) -> Builder {
         self.options.batch_bytes = bytes;
         self
     }
 
-    /// The records of a batch, 1 to 1,048,576; 65,536 by default.
+    /// The maximum number of records in a batch, 1 to 1,048,576; 65,536 by default.
     pub fn batch_records(mut self, count: usize) -> Builder {
         self.options.batch_records = count;
         self
     }
 
-    /// How long an open batch waits for more records although it could be written, 0 to 1 s. The
-    /// default is 0: while one batch is written, the next one fills, and that is delay enough.
+    /// A fixed commit delay: how long a batch that could be written waits for more records, 0 to 1
+    /// s; 0 by default. Most workloads need none, because a batch fills while the previous one is
+    /// in flight, and [`gather`](Self::gather) adds an adaptive delay.
     pub fn batch_delay(mut self, delay: Duration) -> Builder {
         self.options.batch_delay = delay;
         self
     }
 
-    /// After how long a pause the ring thread notes the durable watermark in the `state` file,
-    /// 10 ms to 1 h; 1 s by default, `None` for never. A note is evidence: if a noted record is
-    /// damaged later, opening reports it. Without a note, damage to the last batches of a killed
-    /// log looks like a torn write, because no batch follows them. Each note costs one write and
-    /// one sync of one block.
+    /// The idle time after which the durable watermark is written to the `state` file, 10 ms to 1
+    /// h; 1 s by default, `None` for never. The stored watermark lets recovery report damage to the
+    /// last batches of a killed log, which would otherwise look like a torn write. Each watermark
+    /// write costs a one-block write and a sync.
+    #[doc(alias = "watermark_interval")]
     pub fn note_after(mut self, pause: Option<Duration>) -> Builder {
         self.options.note_after = pause;
         self
     }
 
-    /// The memory of all batches that are filling or in flight, `batch_bytes` to 64 GiB; 16 MiB by
-    /// default. When it is used up, [`append`](Log::append) waits and
-    /// [`try_submit`](Log::try_submit) fails with [`Error::QueueFull`]. One record always fits. The
-    /// limit counts buffers; a batch also keeps 8 bytes for each of its records.
+    /// The queue capacity: the buffer memory of all open and in-flight batches, `batch_bytes` to 64
+    /// GiB; 16 MiB by default. A full queue applies backpressure: [`append`](Log::append) waits,
+    /// and [`try_submit`](Log::try_submit) fails with [`Error::QueueFull`]. One record always fits.
+    /// A batch uses 8 more bytes per record, which the limit does not count.
     pub fn queue_bytes(mut self, bytes: usize) -> Builder {
         self.options.queue_bytes = bytes;
         self
     }
 
-    /// How many batches may be in flight at once, 1 to 128; 2 by default. With
-    /// [`Strategy::WriteThenSync`] only one is.
+    /// The maximum number of batches in flight, 1 to 128; 2 by default. [`Strategy::WriteThenSync`]
+    /// always has one.
     pub fn queue_depth(mut self, depth: usize) -> Builder {
         self.options.queue_depth = depth;
         self
     }
 
-    /// Whether a small batch may wait for appenders that were just acknowledged and are expected
-    /// back, for about one usual flush and 20 ms at most; true by default. Without it, a batch is
-    /// written as soon as possible, which costs more flushes.
+    /// Enables the adaptive commit delay; true by default. A small batch then waits for appenders
+    /// that were just acknowledged and are likely to append again, for about one flush latency and
+    /// at most 20 ms. Without the delay, each batch is written as soon as possible, which costs
+    /// more flushes.
     ///
-    /// It also lets the ring thread spin for up to 80 us for tasks that it has just woken, and hold
-    /// their next batch for up to 1 ms while their executor is behind.
+    /// The option also lets the ring thread spin for up to 80 µs after it wakes tasks, and delay
+    /// their next batch by up to 1 ms while their executor has a backlog.
+    #[doc(alias("adaptive_delay", "commit_delay"))]
     pub fn gather(mut self, gather: bool) -> Builder {
         self.options.gather = gather;
         self
     }
 
-    /// For how long a batch may wait for them at most.
+    /// The upper limit of the adaptive commit delay.
     pub(crate) fn hold_max(mut self, max: Duration) -> Builder {
         self.options.hold_max = max;
         self
     }
 
-    /// Whether a waiting appender may write and sync a batch itself while nothing is in
-    /// flight, which saves two hand-overs between threads; true by default. It has no effect with
-    /// [`Strategy::LinkedFsync`], which needs the ring. Turn it off if appending threads have
-    /// different priorities, because one of them then works for the others, or if they must not do
-    /// I/O.
+    /// Lets a blocking appender write and sync a batch itself while nothing is in flight, which
+    /// saves two thread hand-offs; true by default. It has no effect with
+    /// [`Strategy::LinkedFsync`], which needs the ring. Disable it if appending threads must not do
+    /// I/O, or if they have different priorities, because the leader commits for the others.
     pub fn inline(mut self, inline: bool) -> Builder {
         self.options.inline = inline;
         self
     }
 
-    /// The largest record, 1 byte to 1 GiB; 64 MiB by default.
+    /// The maximum record size, 1 byte to 1 GiB; 64 MiB by default.
     pub fn record_bytes_max(mut self, bytes: usize) -> Builder {
         self.options.record_bytes_max = bytes;
         self
     }
 
-    /// What an acknowledged record survives; [`Durability::Synced`] by default.
-    /// [`Log::at`](crate::Log::at) chooses it for single records.
+    /// The durability at which records are acknowledged; [`Durability::Synced`] by default.
+    /// [`Log::at`](crate::Log::at) overrides it for individual records.
     pub fn durability(mut self, durability: Durability) -> Builder {
         self.options.durability = durability;
         self
@@ -324,7 +324,8 @@ impl Builder {
         self
     }
 
-    /// How a batch becomes durable; with `None`, the default, opening measures and chooses.
+    /// How a batch is made durable. With `None`, the default, the log measures the strategies at
+    /// open and chooses one.
     pub fn strategy(mut self, strategy: Option<Strategy>) -> Builder {
         self.options.strategy = strategy;
         self
@@ -336,42 +337,41 @@ impl Builder {
         self
     }
 
-    /// Which blocks a segment has before its first batch is written. `None`, the default, chooses
-    /// [`Blocks::Reserved`], or [`Blocks::AsTheyCome`] on copy-on-write file systems, where the
-    /// other two do not help. With `AsTheyCome`, a full disk shows only as a failed write, which
-    /// ends the open log.
+    /// How segments are preallocated. `None`, the default, chooses [`Blocks::Reserved`], or
+    /// [`Blocks::AsTheyCome`] (no preallocation) on copy-on-write file systems, where preallocation
+    /// does not help. Without preallocation, a full disk shows up as a failed write, which poisons
+    /// the log.
     pub fn preallocate(mut self, preallocate: Option<Blocks>) -> Builder {
         self.options.preallocate = preallocate;
         self
     }
 
-    /// Which of several logs in the directory; [`ShardId::SINGLE`] by default.
+    /// Selects one of several logs in the directory; [`ShardId::SINGLE`] by default.
     pub fn shard(mut self, shard: ShardId) -> Builder {
         self.options.shard = shard;
         self
     }
 
-    /// What recovery does about damage to acknowledged records; [`RecoveryPolicy::Strict`] by
-    /// default.
+    /// How recovery handles damage to acknowledged records; [`RecoveryPolicy::Strict`] by default.
     pub fn recovery(mut self, policy: RecoveryPolicy) -> Builder {
         self.options.policy = policy;
         self
     }
 
-    /// The kind of the log; [`Kind::Raw`] by default. The event log and the key-value log set their
-    /// own. A new log notes its kind, and opening it as another kind fails, except that any log may
-    /// be [read](Builder::read_only) as a raw one.
+    /// The kind of the log; [`Kind::Raw`] by default. The event log, the key-value log and streams
+    /// set their own. A new log stores its kind, and opening it as another kind fails, except that
+    /// any log can be [read](Builder::read_only) as a raw log.
     ///
-    /// `None` accepts every kind. It is for tools that repair a log and append nothing. A log that
-    /// begins without a kind, or one of stand-alone batches, takes the kind of the next opening.
+    /// `None` accepts every kind, for repair tools that append nothing. A log created without a
+    /// kind, or made of stand-alone batches, takes the kind of the next open.
     pub fn kind(mut self, kind: Option<Kind>) -> Builder {
         self.options.identity.kind = kind;
         self
     }
 
-    /// A label of 8 bytes, such as the name of the owner or the version of the records; none by
-    /// default. The log notes the first label that it is opened with. From then on, opening it with
-    /// another label fails, also to read only; opening it without one does not. All zeros means no
+    /// An 8-byte label, such as the name of the application or its schema version; none by default.
+    /// The log stores the first label that it is opened with. After that, opening it with another
+    /// label fails, even read-only, while opening it without a label succeeds. All zeros means no
     /// label.
     ///
     /// ```

@@ -8,16 +8,16 @@ use crate::seq::Seq;
 
 /// The position of a record, for [`Log::read`](crate::Log::read).
 ///
-/// It stays valid until the record is truncated. From then on, reading it fails with
-/// [`Error::Truncated`], even if another record has the same position after a
-/// [`truncate_after`](crate::Log::truncate_after). Reading a position that the log never gave out
-/// fails as well ([`Error::OutOfRange`], [`Error::Truncated`] or [`Error::NotThere`]), unless a
-/// whole record of exactly that length happens to be there.
+/// A position is valid until its record is truncated. After that, reading it fails with
+/// [`Error::Truncated`], even if another record took the same position after a
+/// [`truncate_after`](crate::Log::truncate_after). Reading a position that the log never returned
+/// also fails ([`Error::OutOfRange`], [`Error::Truncated`] or [`Error::NotThere`]), unless a whole
+/// record of exactly that length happens to be there.
 ///
-/// A ref made from parts ([`new`](RecordRef::new)) is checked less. A read does not look at the
-/// batch around the record, which has its sequence number, so all parts must come from the same
-/// ref. And such a ref does not know how often the log had been cut, so callers that keep parts
-/// must forget those behind a cut when they make it.
+/// A position rebuilt with [`new`](RecordRef::new) gets fewer checks. A read does not check the
+/// enclosing batch, which holds the sequence number, so all parts must come from the same position.
+/// A rebuilt position also cannot detect `truncate_after`, so the caller must discard stored
+/// positions after the truncation point.
 ///
 /// ```
 /// let dir = tempfile::tempdir()?;
@@ -37,8 +37,8 @@ pub struct RecordRef {
     pub(crate) epoch: CutEpoch,
 }
 
-/// How often the log's end had been cut off when a segment began, if known. Two refs to one record
-/// may differ in it, so all epochs are equal in comparisons.
+/// The number of tail truncations before a segment was created, if known. Two positions of one
+/// record may differ in it, so comparisons ignore it.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct CutEpoch(pub(crate) Option<u16>);
 
@@ -69,12 +69,12 @@ impl std::hash::Hash for CutEpoch {
 const _: () = assert!(size_of::<RecordRef>() == 32);
 
 impl RecordRef {
-    /// A ref from parts that an index has kept.
+    /// Rebuilds a position from its stored parts.
     pub fn new(seq: Seq, segment: Seq, offset: u64, bytes: u32) -> RecordRef {
         RecordRef { seq, segment, offset, bytes, epoch: CutEpoch::default() }
     }
 
-    /// The record right after this one in the same atomic batch; it has `bytes` bytes.
+    /// The position of the next record in the same atomic batch, given its length.
     pub fn next(&self, bytes: u32) -> RecordRef {
         let bytes_before = RECORD_HEAD_SIZE as u64 + u64::from(self.bytes);
         let offset = self.offset.saturating_add(bytes_before);
@@ -91,7 +91,7 @@ impl RecordRef {
         self.segment
     }
 
-    /// The offset of the record's 8-byte head in the segment, in bytes.
+    /// The byte offset of the record's 8-byte header in the segment.
     pub fn offset(&self) -> u64 {
         self.offset
     }
@@ -104,11 +104,10 @@ impl RecordRef {
 
 /// A record that was read and verified.
 ///
-/// It shares the memory that its part of the log was read into, and so does a clone: neither
-/// copies its bytes. As long as one of them exists, so does that memory: a piece of 1 MiB, less at
-/// the end of a segment, with the batch that spans its beginning, and up to twice that behind
-/// longer batches. This is free if you drop records or keep all. To keep a few of many, call
-/// [`into_data`](Self::into_data). A record read by its position has memory of its own.
+/// A record and its clones share the buffer that the record was read into, and keep it alive. The
+/// buffer is 1 MiB (less at the end of a segment) plus the batch that spans its start, and up to
+/// twice that after large batches. To keep a few records out of many, call
+/// [`into_data`](Self::into_data). A record read by its position has its own buffer.
 ///
 /// ```
 /// let dir = tempfile::tempdir()?;
@@ -126,36 +125,35 @@ pub struct Record {
 }
 
 impl Record {
-    /// Its sequence number.
+    /// The sequence number.
     pub fn seq(&self) -> Seq {
         self.record_ref.seq
     }
 
-    /// Its bytes.
+    /// The payload.
     pub fn data(&self) -> &[u8] {
         &self.data
     }
 
-    /// Its bytes, in memory of their own. They are copied, unless they are most of the record's
-    /// memory and nothing else shares it, as with a record read by its position.
+    /// Returns the payload as a `Vec`. It is copied unless the record is the only owner of its
+    /// buffer and fills most of it, as a record read by its position does.
     pub fn into_data(self) -> Vec<u8> {
         self.into_data_after(0)
     }
 
-    /// [`into_data`](Self::into_data) of what follows the first bytes.
+    /// Like [`into_data`](Self::into_data), but skips the first `bytes`.
     pub(crate) fn into_data_after(self, bytes: usize) -> Vec<u8> {
         self.data.into_vec_after(bytes)
     }
 
-    /// Its position, for [`Log::read`](crate::Log::read).
+    /// The position, for [`Log::read`](crate::Log::read).
     pub fn record_ref(&self) -> RecordRef {
         self.record_ref
     }
 
-    /// When its batch was written, in nanoseconds since the Unix epoch. The writer's clock takes
-    /// the wall clock when the log is opened, and is monotonic from then on: setting the wall clock
-    /// meanwhile does not show. So times never go back while a log stays open; from one opening to
-    /// the next they may.
+    /// The time at which the record's batch was written, in nanoseconds since the Unix epoch. The
+    /// writer reads the wall clock at open and uses a monotonic clock from then on. Times therefore
+    /// never decrease while a log is open, but can decrease across a restart.
     pub fn time_nanos(&self) -> u64 {
         self.time_nanos
     }

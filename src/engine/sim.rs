@@ -1,9 +1,8 @@
-//! Logs for simulation tests, on a simulated disk without a thread; and logs on a real disk whose
-//! I/O queue a test wraps.
+//! Logs for tests: on a simulated disk without a ring thread, or on a real disk with a wrapped I/O
+//! queue.
 //!
-//! On a simulated disk, calls that wait run the steps of the ring thread themselves, until the wait
-//! is over. Where a real log would hang, because the ring thread sleeps for ever or never comes to
-//! rest, these calls panic.
+//! On a simulated disk, a blocking call runs the ring thread's steps itself until its wait is over.
+//! It panics where a real log would deadlock or spin for ever.
 //!
 //! Threading: one thread uses the log.
 
@@ -92,8 +91,8 @@ impl Builder {
         })
     }
 
-    /// [`tail`](Builder::tail) on a simulated disk. It is never woken, so only look:
-    /// [`Tail::next_timeout`] with a timeout of zero.
+    /// [`tail`](Builder::tail) on a simulated disk. Nothing wakes this tail, so poll it with
+    /// [`Tail::next_timeout`] and a zero timeout.
     ///
     /// # Errors
     ///
@@ -133,8 +132,8 @@ impl Salvage {
 }
 
 impl Log {
-    /// Runs a log on a simulated disk until `done`, or until the log has ended, as calls that wait
-    /// do. On a real disk it does nothing.
+    /// Steps a simulated log until `done` returns true or the log has closed or failed. Does
+    /// nothing on a real disk.
     ///
     /// ```
     /// use ringwal::{Log, SimDisk};
@@ -153,8 +152,8 @@ impl Log {
         self.inner.run_until(done);
     }
 
-    /// Runs the next step of a log on a simulated disk, which a ring thread would run. Returns
-    /// whether there may be more to do; on a real disk there never is.
+    /// Runs one step of the ring thread of a simulated log. Returns whether more work may remain,
+    /// which is never the case on a real disk.
     pub fn step(&self) -> bool {
         self.inner.stepped.as_ref().is_some_and(Stepped::step)
     }

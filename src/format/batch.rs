@@ -1,9 +1,9 @@
 //! Encodes and decodes batches: a header with its digest, and the records after it.
 //!
-//! Writing takes two steps, because records arrive one by one and the header is known last.
-//! [`push_record`] copies a record into the frame; [`seal`] writes the header before the first one.
-//! The caller also collects the record heads for the digest: to collect them from the frame would
-//! mean to walk all of it. Reading is [`decode`], all or nothing.
+//! Writing takes two steps, because the header is known only after the last record: [`push_record`]
+//! copies a record into the frame, and [`seal`] writes the header. The caller collects the record
+//! headers for the digest as it goes, which saves a pass over the frame. [`decode`] accepts a whole
+//! batch or none of it.
 
 mod error;
 mod header;
@@ -34,8 +34,8 @@ pub fn push_record(frame: &mut [u8], at: usize, head: RecordHead, bytes: &[u8]) 
 }
 
 /// Completes a frame whose records begin at byte 64: writes the header with its digest, and zeroes
-/// the padding. `heads` are the heads of all records, in order. A batch with a salt needs its
-/// place; a stand-alone batch has none.
+/// the padding. `heads` holds all record headers, in order. A salted batch needs a [`Place`]; a
+/// stand-alone batch has none.
 ///
 /// ```
 /// # #[cfg(feature = "internals")] {
@@ -66,9 +66,8 @@ pub fn push_record(frame: &mut [u8], at: usize, head: RecordHead, bytes: &[u8]) 
 ///
 /// # Panics
 ///
-/// If the header does not describe records with these heads; if it has a salt and there is no place
-/// with a log, or the other way round. Only debug builds check that `heads` are the heads in the
-/// frame: with other heads, the batch is not valid.
+/// If the header does not match `heads`, or unless the header has a salt exactly when `place` names
+/// a log. Only debug builds compare `heads` with the frame; a mismatch produces an invalid batch.
 pub fn seal(frame: &mut [u8], place: Option<&Place>, header: &BatchHeader, heads: &[u8]) {
     header.check().expect("a header that can be read again");
     assert_eq!(header.salt != 0, place.is_some(), "a place if and only if there is a salt");
@@ -86,9 +85,9 @@ pub fn seal(frame: &mut [u8], place: Option<&Place>, header: &BatchHeader, heads
     frame[end..padded].fill(0);
 }
 
-/// Verifies all of the batch at the start of `bytes`, which lie at `place`: the digest and every
-/// CRC. Bytes after the payload are ignored, so the padding may be missing. Without a place, only a
-/// stand-alone batch can be valid.
+/// Verifies the digest and every CRC of the batch at the start of `bytes`, which were read at
+/// `place`. Bytes after the payload are ignored, so the padding may be missing. Without a place,
+/// only a stand-alone batch can be valid.
 ///
 /// # Errors
 ///
@@ -136,7 +135,7 @@ fn check_records(header: &BatchHeader, payload: &[u8]) -> Result<(), BatchError>
     Ok(())
 }
 
-/// A batch of which every byte was verified.
+/// A fully verified batch.
 ///
 /// ```
 /// use ringwal::format::{decode, encode_stand_alone};
@@ -154,7 +153,7 @@ pub struct VerifiedBatch<'a> {
 }
 
 impl<'a> VerifiedBatch<'a> {
-    /// The batch in these bytes, which [`decode`] has verified already; no second pass.
+    /// Wraps bytes that [`decode`] has already verified.
     pub(crate) fn verified_before(header: BatchHeader, bytes: &'a [u8]) -> VerifiedBatch<'a> {
         VerifiedBatch { header, payload: &bytes[HEADER_SIZE..to_index(header.end_bytes())] }
     }
@@ -173,11 +172,11 @@ impl<'a> VerifiedBatch<'a> {
 /// A record in a verified batch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct RecordView<'a> {
-    /// Its sequence number.
+    /// The sequence number.
     pub seq: u64,
-    /// The offset of its head from the start of the frame, in bytes.
+    /// The byte offset of the record header in the frame.
     pub offset: u32,
-    /// Its bytes.
+    /// The payload.
     pub bytes: &'a [u8],
 }
 
@@ -196,8 +195,7 @@ impl<'a> Iterator for Records<'a> {
     }
 }
 
-/// A position among the records of a verified batch, for a reader that cannot keep the batch
-/// borrowed between two records.
+/// A cursor over the records of a verified batch, for a reader that cannot keep the batch borrowed.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Walk {
     seq: u64,
@@ -226,8 +224,8 @@ impl Walk {
     }
 }
 
-/// Encodes a whole batch at once: not padded, without a salt and without a watermark. Such batches,
-/// end to end, are a valid segment.
+/// Encodes a stand-alone batch, which has no padding, salt or watermark. A concatenation of such
+/// batches is a valid segment.
 ///
 /// # Errors
 ///

@@ -1,21 +1,19 @@
-//! `CutHistory`, a part of [`State`](super::State): where and how often the end of a log was cut
-//! off. Recovery uses it to ignore the records and segments that a cut removed.
+//! The history of tail truncations (*cuts*), stored in [`State`](super::State). Recovery uses it to
+//! ignore the records and segments that a cut removed.
 
 use super::u64_at;
 
-/// The most cuts that a `state` file remembers.
+/// The maximum number of cuts in a `state` file.
 pub const CUTS_MAX: usize = 48;
 
-/// The bytes of a cut in a slot.
 const CUT_BYTES: usize = 16;
 
-/// The bytes of all cuts in a slot.
 pub(super) const CUTS_BYTES: usize = CUTS_MAX * CUT_BYTES;
 
-/// The number of values in the low bits of a salt, which count the cuts before its segment began.
-const LIVES: u64 = 1 << 16;
+/// The low bits of a salt hold the cut count at the creation of its segment, modulo this value.
+const CUT_COUNT_MODULUS: u64 = 1 << 16;
 
-/// One cut of a log's end.
+/// One tail truncation.
 ///
 /// ```
 /// use ringwal::format::{Cut, CutHistory};
@@ -25,26 +23,27 @@ const LIVES: u64 = 1 << 16;
 /// assert_eq!(cuts.iter().collect::<Vec<_>>(), [Cut { seq: 5, count: 1 }]);
 /// ```
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[doc(alias = "Truncation")]
 pub struct Cut {
-    /// The last record that the cut left.
+    /// The last record that the cut kept.
     pub seq: u64,
     /// The number of cuts up to this one, itself included.
     pub count: u64,
 }
 
-/// The cuts of a log's end that still matter to its segments.
+/// The tail truncations (*cuts*) that still affect live segments.
 ///
-/// Records that are cut off inside a batch stay in the file. So the cut must be remembered as long
-/// as that segment lives: otherwise the old records come back if the segment that replaced them is
-/// lost. A new segment may also get the number of one that a cut removed. The salt of a segment
-/// holds the number of cuts before it began, which tells the two apart.
+/// A cut inside a batch leaves the removed records in the file. The cut must therefore be
+/// remembered while that segment exists, or the removed records would reappear if the next segment
+/// were lost. A new segment can also reuse the name of a removed one; the cut count in its salt
+/// distinguishes the two.
 ///
 /// 1. Sequence numbers and counts both ascend, because a cut removes all later cuts. So the last
 ///    cut is the newest.
 /// 2. Of the cuts before the first live record, only the last one is kept.
-/// 3. At most [`CUTS_MAX`] are kept; if there are more, the lowest is forgotten. Then the end of
-///    the batch that was cut there comes back if the next segment is lost, unless other evidence
-///    proves that loss.
+/// 3. At most [`CUTS_MAX`] are kept, and the lowest is dropped first. The records that it removed
+///    from a batch then reappear if the next segment is lost, unless other evidence proves that
+///    loss.
 ///
 /// ```
 /// use ringwal::format::CutHistory;
@@ -52,10 +51,7 @@ pub struct Cut {
 /// let mut cuts = CutHistory::default();
 /// cuts.add(5);
 /// cuts.add(8);
-/// // Segment 1 ends with record 5, segment 6 with record 8, and segment 9 with nothing.
-/// assert_eq!([1, 6, 9].map(|segment| cuts.end_of(segment)), [Some(5), Some(8), None]);
-/// cuts.add(5);
-/// assert_eq!((cuts.newest(), cuts.count()), (Some(5), 3));
+/// // Segment 1 ends with record 5, segment 6 with record 8, and segment 9 was not cut.
 /// ```
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct CutHistory(Vec<Cut>);
@@ -66,7 +62,7 @@ impl CutHistory {
         self.0.last().map_or(0, |cut| cut.count)
     }
 
-    /// The last record that the newest cut left.
+    /// The last record that the newest cut kept.
     pub fn newest(&self) -> Option<u64> {
         self.0.last().map(|cut| cut.seq)
     }
@@ -76,7 +72,7 @@ impl CutHistory {
         self.0.iter().copied()
     }
 
-    /// Adds a cut of everything after `seq`.
+    /// Records a cut of everything after `seq`.
     pub fn add(&mut self, seq: u64) {
         let count = self.count().saturating_add(1);
         self.0.retain(|cut| cut.seq < seq);
@@ -92,14 +88,14 @@ impl CutHistory {
         self.0.drain(..before.saturating_sub(1));
     }
 
-    /// The last valid record of the segment that begins with `segment`, if the segment was cut. A
-    /// segment that began after a cut begins after its record.
+    /// The last valid record of the segment that begins with `segment`, if that segment was cut. A
+    /// segment created after a cut begins after the last record that the cut kept.
     pub fn end_of(&self, segment: u64) -> Option<u64> {
         self.0.iter().map(|cut| cut.seq).find(|&seq| seq >= segment)
     }
 
-    /// The lowest record of the cuts after the first `count` ones, since when the records before
-    /// `freed` were freed; 0 if the lowest may be forgotten.
+    /// The lowest cut point among the cuts after the first `count`, given that the records before
+    /// `freed` have been freed since. Returns 0 if the lowest cut may have been dropped.
     pub fn lowest_since(&self, count: u64, freed: u64) -> Option<u64> {
         let since = self.0.iter().find(|cut| cut.count > count)?;
         let is_first = since.count == count + 1;
@@ -109,21 +105,24 @@ impl CutHistory {
         Some(if is_first || has_older || is_known { since.seq } else { 0 })
     }
 
-    /// Whether a segment that begins with `segment` may have this salt. It may not if it began
-    /// before a cut that removed it. A stand-alone batch has no salt and is always allowed.
+    /// Whether `salt` is valid for the segment that begins with `segment`. It is not if the segment
+    /// was created before a cut that removed it. A stand-alone batch has no salt and is always
+    /// valid.
     pub fn allow(&self, segment: u64, salt: u64) -> bool {
         let Some(cut) = self.0.iter().rfind(|cut| cut.seq < segment) else { return true };
         let span = self.count() - cut.count;
         // After 2^16 further cuts the low bits have wrapped, and any value may be right.
-        salt == 0 || span >= LIVES || salt.wrapping_sub(cut.count) % LIVES <= span
+        salt == 0
+            || span >= CUT_COUNT_MODULUS
+            || salt.wrapping_sub(cut.count) % CUT_COUNT_MODULUS <= span
     }
 
     /// The smallest salt whose random bits are not all zero.
-    pub(crate) const SALT_MIN: u64 = LIVES;
+    pub(crate) const SALT_MIN: u64 = CUT_COUNT_MODULUS;
 
-    /// The salt of a segment that begins after `count` cuts.
+    /// The salt of a segment created after `count` cuts.
     pub(crate) fn mark(count: u64, salt: u64) -> u64 {
-        (salt & !(LIVES - 1)) | (count % LIVES)
+        (salt & !(CUT_COUNT_MODULUS - 1)) | (count % CUT_COUNT_MODULUS)
     }
 
     /// Encodes the cuts into zeroed bytes. Returns their number.

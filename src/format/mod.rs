@@ -1,13 +1,12 @@
-//! The file format: pure functions between bytes and values, for every part that reads or writes a
-//! file. No I/O and no clock.
+//! The on-disk format: pure encoding and decoding functions, with no I/O and no clock.
 //!
-//! A segment file is a sequence of batch *frames* from its first byte on:
+//! A segment file is a sequence of *frames*, one for each batch:
 //!
 //! ```text
 //! | frame | frame | frame | blank or stale blocks of a preallocated file ...
 //!
 //! frame:   | header, 64 | payload | zeros up to a multiple of the unit |
-//! payload: | record head, 8 | bytes | record head, 8 | bytes | ...
+//! payload: | record header, 8 | bytes | record header, 8 | bytes | ...
 //!
 //! header, little-endian
 //!  at bytes
@@ -18,19 +17,19 @@
 //!   8    8  first sequence number
 //!  16    8  time of the batch, nanoseconds since the Unix epoch: the wall clock when the log was
 //!           opened, plus the monotonic time since
-//!  24    8  salt, one per life of a file: the low 16 bits count the cuts of the log's end when the
-//!           segment began, the others are random; 0 in a stand-alone batch
+//!  24    8  salt, new for each use of a file: the low 16 bits are the number of tail truncations
+//!           before the segment was created, the others are random; 0 in a stand-alone batch
 //!  32    8  durable watermark known when the batch was sealed
 //!  40    4  records
 //!  44    4  payload bytes
 //!  48    8  the log's tag, the first 8 bytes of its id
-//!  56    8  digest: BLAKE3, cut to 8 bytes, over bytes 0..48 and all record heads, keyed by the
-//!           place: the tag, the segment's first sequence number, zeros
+//!  56    8  digest: first 8 bytes of BLAKE3 over bytes 0..48 and all record headers, keyed by
+//!           the place: the tag, the segment's first sequence number, zeros
 //!
 //! in a stand-alone batch, which is bound to no place:
-//!  48   16  digest: plain BLAKE3, cut to 16 bytes, over the same
+//!  48   16  digest: first 16 bytes of unkeyed BLAKE3 over the same input
 //!
-//! record head, little-endian
+//! record header, little-endian
 //!   0    4  length of the bytes
 //!   4    4  CRC-32C over the length and the bytes
 //! ```
@@ -44,18 +43,16 @@
 //! 5. the digest matches: it covers every length, every CRC, and the place of the batch;
 //! 6. every CRC matches: together they cover every byte of the payload.
 //!
-//! No checksum covers the padding after the payload, and no reader looks at it. Whether a valid
-//! frame *counts* at its place depends on its sequence number and its salt; the segment scanner
-//! decides that.
+//! No checksum covers the padding, and readers ignore it. The segment scanner accepts a valid frame
+//! only if its sequence number and salt also match its position.
 //!
-//! Types carry trust: bytes become a parsed but untrusted [`BatchHeader`], then a
-//! [`VerifiedBatch`]. Only the latter gives access to records.
+//! Parsing yields an unverified [`BatchHeader`]. Only a [`VerifiedBatch`] gives access to records.
 //!
-//! The other file is `state`, with two slots that are written in turn; see [`State`].
+//! The `state` file has two slots that are written alternately; see [`State`].
 //!
-//! What reads these files is stable: [`decode`] with its types, [`State`] and [`newest`], and
-//! [`encode_stand_alone`] for a batch outside of a log. The parts that lay out bytes one by one are
-//! public with the feature `internals` alone.
+//! The decoding API is stable: [`decode`] with its types, [`State`] and [`newest`]. So is
+//! [`encode_stand_alone`], for a batch outside a log. The low-level encoders are public only with
+//! the `internals` feature.
 
 #![cfg_attr(
     not(feature = "internals"),
@@ -93,14 +90,13 @@ pub(crate) use batch::{HeadDigest, PlaceKey, Walk, decode_digested, log_of};
 /// The first bytes of every batch.
 pub const MAGIC: [u8; 4] = *b"RWAL";
 
-/// The batch format version that this crate writes, and the only one that it reads: version 1 was
-/// never published.
+/// The format version that this crate writes and reads.
 pub const VERSION: u8 = 2;
 
 /// The size of a batch header in bytes.
 pub const HEADER_SIZE: usize = 64;
 
-/// The size of a record's head in bytes.
+/// The size of a record header in bytes.
 pub const RECORD_HEAD_SIZE: usize = 8;
 
 /// The size of a batch's digest in bytes.

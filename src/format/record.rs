@@ -1,4 +1,4 @@
-//! Record heads: the length and the checksum before each record.
+//! Record headers: the length and the checksum before each record.
 //!
 //! The CRC also covers the length, so a record can be read and verified alone.
 
@@ -6,7 +6,7 @@ use super::{RECORD_HEAD_SIZE, u32_at};
 use crate::crc;
 use crate::mutation::mutated;
 
-/// The 8 bytes before a record's own bytes.
+/// The 8-byte record header.
 ///
 /// ```
 /// use ringwal::format::RecordHead;
@@ -26,7 +26,7 @@ pub struct RecordHead {
 }
 
 impl RecordHead {
-    /// The head of a record of these bytes.
+    /// Computes the header for a payload.
     ///
     /// # Panics
     ///
@@ -39,7 +39,7 @@ impl RecordHead {
         RecordHead { len, crc: crc.finish() }
     }
 
-    /// Encodes the head as it lies on disk.
+    /// Encodes the header.
     #[inline]
     pub fn to_bytes(self) -> [u8; RECORD_HEAD_SIZE] {
         let mut bytes = [0; RECORD_HEAD_SIZE];
@@ -48,7 +48,7 @@ impl RecordHead {
         bytes
     }
 
-    /// Decodes a head.
+    /// Decodes a header.
     pub fn from_bytes(bytes: [u8; RECORD_HEAD_SIZE]) -> RecordHead {
         RecordHead { len: u32_at(&bytes, 0), crc: u32_at(&bytes, 4) }
     }
@@ -64,7 +64,7 @@ impl RecordHead {
     }
 }
 
-/// The CRC of a record, computed piece by piece.
+/// The incrementally computed CRC of a record.
 ///
 /// ```
 /// # #[cfg(feature = "internals")] {

@@ -1,5 +1,5 @@
-//! The `state` file, the manifest of a log: two slots, written in turn. The newest valid one
-//! counts.
+//! The `state` file, the manifest of a log. Its two slots are written alternately, and the newest
+//! valid one is current.
 //!
 //! ```text
 //! | slot 0, 4096 | zeros, 61440 | slot 1, 4096 |
@@ -18,20 +18,19 @@
 //!  56    8  checkpoint: sequence number
 //!  64    8  checkpoint: time, nanoseconds since the Unix epoch
 //!  72    4  checkpoint: payload bytes
-//!  76    1  kind of log: 0 unknown, 1 raw, 2 events, 3 keys and values
+//!  76    1  kind of log: 0 unknown, 1 raw, 2 events, 3 key-value, 4 streams
 //!  77    1  number of remembered cuts
 //!  78    1  vote: bytes
 //!  79    1  zero
 //!  80    8  label: the user's bytes; zeros mean none
-//!  88   16  digest: BLAKE3, cut to 16 bytes, over all of the slot but these bytes
+//!  88   16  digest: first 16 bytes of BLAKE3 over the rest of the slot
 //! 104    n  checkpoint: payload; zeros up to 3200
-//! 3200  16n  cuts, ascending: the last record that the cut left, the count of cuts; zeros to 3968
+//! 3200  16n  cuts, ascending: the last record that the cut kept, the cut count; zeros to 3968
 //! 3968    n  vote: the user's bytes; zeros
 //! ```
 //!
-//! A slot is never overwritten while it counts, so a torn write loses nothing. The slots are so far
-//! apart that no memory page and no file system block has parts of both: a write of one slot never
-//! rewrites the other.
+//! The current slot is never overwritten, so a torn write loses nothing. The slots are 64 KiB
+//! apart, so that they share no memory page or file system block.
 
 use std::fmt;
 
@@ -54,7 +53,7 @@ pub const PAYLOAD_MAX: usize = 3072;
 /// The largest vote, in bytes.
 pub const VOTE_MAX: usize = 128;
 
-/// The state of a log beside its segments.
+/// The manifest of a log: the contents of one slot of the `state` file.
 ///
 /// ```
 /// use ringwal::format::State;
@@ -65,7 +64,7 @@ pub const VOTE_MAX: usize = 128;
 /// ```
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct State {
-    /// Grows by one with every write; the slot with the larger generation counts.
+    /// Incremented by every write. The slot with the larger generation is current.
     pub generation: u64,
     /// The log's random id, which never changes.
     pub log_id: [u8; 16],
@@ -77,13 +76,13 @@ pub struct State {
     pub last_seq: u64,
     /// Whether the log was closed cleanly at `last_seq`.
     pub clean: bool,
-    /// Where and how often the end was cut off. In a segment that begins at or before a cut, only
-    /// records up to the cut count.
+    /// The tail truncations. In a segment that begins at or before a cut, only the records up to
+    /// the cut are valid.
     pub cuts: CutHistory,
     /// Whether files after the newest cut may still exist.
     pub cutting: bool,
-    /// Whether the log began as files of stand-alone batches. Any other log rejects such a batch,
-    /// because anyone can make one.
+    /// Whether the log was created from files of stand-alone batches. Other logs reject such
+    /// batches, because their digests are unkeyed and can be forged.
     pub adopted: bool,
     /// The newest checkpoint.
     pub checkpoint: Option<Checkpoint>,
@@ -91,11 +90,11 @@ pub struct State {
     pub kind: Option<Kind>,
     /// The user's label; zeros mean none.
     pub label: [u8; LABEL_BYTES],
-    /// What the user must remember beside the log, at most [`VOTE_MAX`] bytes; empty if nothing.
+    /// Application metadata such as a Raft vote, at most [`VOTE_MAX`] bytes; empty if unset.
     pub vote: Vec<u8>,
 }
 
-/// The record up to which the user has applied the log.
+/// The position up to which the application has applied the log.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Checkpoint {
     /// The last record that the checkpoint covers.
@@ -126,13 +125,13 @@ impl State {
         }
     }
 
-    /// The log's tag: the first 8 bytes of its id, little-endian. Its batches state it
+    /// The log's tag: the first 8 bytes of its id, little-endian. Every batch carries it
     /// ([`Place::log`](crate::format::Place::log)).
     pub fn log_tag(&self) -> u64 {
         u64_at(&self.log_id, 0)
     }
 
-    /// Encodes a slot as it lies on disk.
+    /// Encodes a slot.
     ///
     /// # Panics
     ///
@@ -285,7 +284,7 @@ pub fn state_file(first: &State, second: Option<&State>) -> Vec<u8> {
     file
 }
 
-/// The state that counts in a `state` file, and the index of its slot.
+/// The current state in a `state` file, and the index of its slot.
 ///
 /// # Errors
 ///
@@ -306,7 +305,7 @@ pub fn newest(file: &[u8]) -> Result<(State, usize), StateError> {
     }
 }
 
-/// The reason why bytes are not a valid slot of a `state` file.
+/// Why bytes are not a valid slot of a `state` file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum StateError {
@@ -314,9 +313,9 @@ pub enum StateError {
     Short,
     /// The bytes do not begin with the magic number of a slot.
     Magic,
-    /// The slot states another version of the format.
+    /// The slot has another format version.
     OtherVersion(
-        /// The stated version.
+        /// The version found.
         u8,
     ),
     /// The digest does not match.

@@ -1,4 +1,4 @@
-//! [`Futex`]: a number on which threads sleep until it grows.
+//! A counter on which threads sleep until it increases.
 
 #[cfg(any(not(target_os = "linux"), ringwal_loom, ringwal_shuttle))]
 pub(crate) use portable::Futex;
@@ -12,7 +12,7 @@ mod system {
 
     use crate::sys::{futex_wait, futex_wake};
 
-    /// A number that only grows, and on which threads sleep until it does.
+    /// A monotonic counter on which threads can sleep.
     #[derive(Debug, Default)]
     pub(crate) struct Futex(AtomicU32);
 
@@ -21,17 +21,17 @@ mod system {
             self.0.load(Ordering::SeqCst)
         }
 
-        /// Raises the number; returns what it was.
+        /// Increases the counter and returns its previous value.
         pub(crate) fn raise(&self, to: u32) -> u32 {
             self.0.fetch_max(to, Ordering::SeqCst)
         }
 
-        /// Sleeps unless the number differs from `seen`. May return for no reason.
+        /// Sleeps while the counter equals `seen`. May wake spuriously.
         pub(crate) fn sleep(&self, seen: u32, timeout: Option<Duration>) {
             futex_wait(&self.0, seen, timeout);
         }
 
-        /// Wakes one of the threads that sleep.
+        /// Wakes one sleeping thread.
         pub(crate) fn wake_one(&self) {
             futex_wake(&self.0, 1);
         }
@@ -49,8 +49,7 @@ mod portable {
     use crate::sync::atomic::{AtomicU32, Ordering};
     use crate::sync::{Condvar, Mutex};
 
-    /// A number that only grows, and on which threads sleep until it does: a futex made of a lock
-    /// and a condition variable.
+    /// A portable futex, built from a mutex and a condition variable.
     #[derive(Debug, Default)]
     pub(crate) struct Futex {
         number: AtomicU32,
@@ -64,17 +63,17 @@ mod portable {
             self.number.load(Ordering::SeqCst)
         }
 
-        /// Raises the number; returns what it was.
+        /// Increases the counter and returns its previous value.
         pub(crate) fn raise(&self, to: u32) -> u32 {
             let before = self.number.fetch_max(to, Ordering::SeqCst);
             fence();
             before
         }
 
-        /// Sleeps unless the number differs from `seen`. May return for no reason.
+        /// Sleeps while the counter equals `seen`. May wake spuriously.
         pub(crate) fn sleep(&self, seen: u32, timeout: Option<Duration>) {
-            // Compare with the lock in hand: a waker raises the number first and takes the lock
-            // then, so its wake cannot come between the comparison and the wait.
+            // Compare under the lock. The waking thread increases the counter before it takes the
+            // lock, so its notification cannot fall between the comparison and the wait.
             let lock = self.lock.lock();
             if self.get() != seen {
                 return;
@@ -91,9 +90,9 @@ mod portable {
             }
         }
 
-        /// Wakes one of the threads that sleep.
+        /// Wakes one sleeping thread.
         pub(crate) fn wake_one(&self) {
-            // A thread that compared before the number grew has to be waiting by now.
+            // A thread that saw the old value is waiting once this lock is acquired.
             drop(self.lock.lock());
             self.cond.notify_one();
         }

@@ -1,12 +1,12 @@
 //! Locks, atomics, channels, threads and time: those of the standard library, or models of them.
 //!
-//! The engine takes all of them from here. With the cfg `ringwal_loom` or `ringwal_shuttle`
-//! they belong to a model checker, which decides which thread runs next: loom tries all schedules
-//! of a few threads, shuttle many schedules of a whole log (`ci/handover.sh`). `Arc` is always the
-//! standard library's.
+//! The engine imports all of them from here. With the cfg `ringwal_loom` or `ringwal_shuttle` they
+//! come from a model checker, which schedules the threads: loom tries all schedules of a few
+//! threads, and shuttle samples schedules of a whole log (`ci/handover.sh`). `Arc` always comes
+//! from the standard library.
 //!
-//! In a model, time is a number. It advances a little at each look, and a wait with a timeout may
-//! end at any moment. So a model can do everything that real time does, and more.
+//! In a model, time is a counter that advances on each read, and a wait with a timeout may end at
+//! any moment. The model thus covers every behaviour of real time.
 
 #[cfg(not(any(ringwal_loom, ringwal_shuttle)))]
 mod real {

@@ -1,4 +1,4 @@
-//! The models: locks and threads of a checker, a channel made of them, and the model's time.
+//! The model checkers' locks and threads, with a channel and a clock built on them.
 
 #[cfg(ringwal_loom)]
 use loom::sync;
@@ -17,7 +17,7 @@ use std::cell::Cell;
 use std::sync::{OnceLock, PoisonError};
 use std::time::{Duration, Instant};
 
-/// Loom's threads with larger stacks. Its own 32 KiB are too few for a whole log.
+/// Loom's threads with larger stacks, because 32 KiB is too small for a whole log.
 #[cfg(ringwal_loom)]
 pub(crate) mod thread {
     pub(crate) use loom::thread::*;
@@ -47,7 +47,7 @@ std::thread_local! {
     static NANOS: Cell<u64> = const { Cell::new(0) };
 }
 
-/// The time that passes between two looks.
+/// The time that passes between two reads of the clock.
 const TICK: Duration = Duration::from_micros(1);
 
 pub(crate) fn now() -> Instant {
@@ -125,7 +125,7 @@ pub(crate) fn chance() -> bool {
     shuttle::rand::Rng::gen_bool(&mut shuttle::rand::thread_rng(), 0.5)
 }
 
-/// Whether a possible event happens. Loom has no chance, and a wait that may end must end.
+/// Loom has no randomness, so every wait that can end does end.
 #[cfg(ringwal_loom)]
 pub(crate) fn chance() -> bool {
     true

@@ -2,8 +2,8 @@
 
 use std::ops::Deref;
 
-/// A value in cache lines of its own, so that writing it does not slow down those who read its
-/// neighbours. Processors fetch lines of 64 bytes in pairs.
+/// Aligns a value to its own cache lines, so that writing it does not slow down readers of adjacent
+/// values. CPUs fetch 64-byte lines in pairs.
 #[derive(Debug, Default)]
 #[repr(align(128))]
 pub(crate) struct CachePadded<T>(pub(crate) T);

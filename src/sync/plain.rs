@@ -1,8 +1,7 @@
 //! The locks of the standard library, without poisoning.
 //!
-//! A panic with a lock in hand is a defect. The guarded values are consistent between any two
-//! statements that can panic, or the panic itself ends the log (`Shared::panicked`). So the next
-//! thread takes the guard and goes on.
+//! A panic under a lock is a bug. Either the guarded value is consistent at every statement that
+//! can panic, or the panic poisons the whole log, so the next thread can safely take the guard.
 
 use std::sync::{self, PoisonError};
 use std::time::Duration;
@@ -80,7 +79,7 @@ impl<T> RwLock<T> {
         self.0.read().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// `None` if a thread holds the lock alone, or waits to.
+    /// `None` if a writer holds the lock or waits for it.
     pub(crate) fn try_read(&self) -> Option<RwLockReadGuard<'_, T>> {
         match self.0.try_read() {
             Ok(guard) => Some(guard),

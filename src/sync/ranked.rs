@@ -1,7 +1,6 @@
 //! Locks with a rank: a thread takes them in ascending order, and debug builds assert it.
 //!
-//! Two threads that take two locks in different orders can wait for each other for ever. With one
-//! order for all threads that cannot happen. The check costs a release build nothing.
+//! One global lock order prevents deadlocks. Release builds omit the check.
 
 use std::ops::{Deref, DerefMut};
 
@@ -13,7 +12,7 @@ use crate::sync::{Mutex, MutexGuard};
 pub(crate) enum Rank {
     Committer,
     Queue,
-    /// Nothing is locked while one of these is held.
+    /// Leaf locks: no other lock is taken while one of these is held.
     Leaf,
 }
 
@@ -34,8 +33,7 @@ impl<T> Ranked<T> {
         RankedGuard { guard: self.mutex.lock(), _held: held::Held::new(self.rank) }
     }
 
-    /// `None` if another thread holds the lock. An attempt waits for nobody, so it may come out of
-    /// order.
+    /// `None` if another thread holds the lock. The call never waits, so it may ignore the order.
     #[inline]
     pub(crate) fn try_lock(&self) -> Option<RankedGuard<'_, T>> {
         let guard = self.mutex.try_lock()?;

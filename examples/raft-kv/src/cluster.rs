@@ -17,8 +17,8 @@ pub struct Cluster {
 }
 
 impl Cluster {
-    /// Starts all nodes: on ports that are free, or on those of the last time, which the nodes know
-    /// each other by.
+    /// Starts all nodes. A restarted cluster reuses its ports, because the nodes identify each
+    /// other by address.
     pub fn start(dir: &Path) -> Result<Cluster, Failure> {
         let known = dir.join("peers");
         let addrs = match std::fs::read_to_string(&known) {
@@ -36,7 +36,7 @@ impl Cluster {
         Ok(cluster)
     }
 
-    /// Starts a node that does not run.
+    /// Starts a stopped node.
     pub fn restart(&mut self, node: usize) -> Result<(), Failure> {
         let mut command = Command::new(std::env::current_exe()?);
         command.arg("node").arg("--id").arg((node + 1).to_string());
@@ -47,7 +47,7 @@ impl Cluster {
         Ok(())
     }
 
-    /// Ends a node at once, wherever it is (SIGKILL).
+    /// Kills a node with SIGKILL.
     pub async fn kill(&mut self, node: usize) -> Result<(), Failure> {
         match self.nodes[node].take() {
             Some(mut child) => Ok(child.kill().await?),
@@ -55,7 +55,7 @@ impl Cluster {
         }
     }
 
-    /// An error if a node has ended by itself.
+    /// Fails if a node has exited on its own.
     pub fn check(&mut self) -> Result<(), Failure> {
         for (node, child) in self.nodes.iter_mut().enumerate() {
             if let Some(status) = child.as_mut().and_then(|child| child.try_wait().transpose()) {

@@ -1,4 +1,4 @@
-//! What clients and other nodes call.
+//! The HTTP API for clients and peers.
 //!
 //! | request | answer |
 //! |---|---|
@@ -7,7 +7,7 @@
 //! | `GET /kv` | all keys and values, as JSON |
 //! | `POST /raft/NAME` | for other nodes |
 //!
-//! A node that is not the leader sends clients on to it (307), or says 503 if there is none.
+//! A follower redirects clients to the leader (307), or returns 503 if there is none.
 
 use axum::Router;
 use axum::body::Bytes;

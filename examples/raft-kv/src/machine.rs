@@ -46,14 +46,14 @@ pub type SnapshotBytes = Arc<[u8]>;
 pub struct Machine {
     state: Arc<Mutex<State>>,
     streams: Streams,
-    /// How far the snapshot on disk goes. Locked while one is written: openraft may build one while
-    /// it installs another.
+    /// The last entry in the stored snapshot. The lock is held while a snapshot is written, because
+    /// openraft may build one while it installs another.
     kept: Arc<tokio::sync::Mutex<Option<LogIdOf<TypeConfig>>>>,
 }
 
 const SNAPSHOT: &str = "snapshot";
 
-/// The longest snapshot, which is one record: as long as a log takes.
+/// A snapshot is one record, so it has the size limit of a record.
 pub const SNAPSHOT_BYTES_MAX: usize = 1 << 30;
 
 impl Machine {
@@ -73,8 +73,8 @@ impl Machine {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Replaces the snapshot, durably, unless it goes as far as this one: the log may be purged up to
-    /// it.
+    /// Durably replaces the stored snapshot, unless that one is at least as new: the log may
+    /// already be purged up to it.
     async fn keep(&self, snapshot: &[u8], applied: Option<LogIdOf<TypeConfig>>) -> io::Result<()> {
         let mut kept = self.kept.lock().await;
         if kept.is_some() && *kept >= applied {
@@ -139,7 +139,7 @@ impl RaftStateMachine<TypeConfig> for Machine {
     }
 
     async fn get_snapshot_builder(&mut self) -> Machine {
-        // The state of this moment: what is applied from now on is not in the snapshot.
+        // Copy the state, so that later entries stay out of the snapshot.
         let state = Arc::new(Mutex::new(self.state().clone()));
         Machine { state, ..self.clone() }
     }

@@ -1,5 +1,5 @@
-//! A replicated key-value store: three processes, openraft between them, and ringwal for everything
-//! on disk. The README beside this file shows it.
+//! A key-value store replicated across three processes with openraft. ringwal stores votes, entries
+//! and snapshots. See the README for a walk-through.
 //!
 //! | file | what it does |
 //! |---|---|
@@ -8,7 +8,7 @@
 //! | `network` | how nodes call each other |
 //! | `http` | what clients and other nodes call |
 //! | `cluster` | three nodes as processes, to be started, killed and started again |
-//! | `torture` | clients that write while nodes are killed, and the check of what they were told |
+//! | `torture` | clients that write while nodes are killed, and a check of their results |
 
 mod cluster;
 mod http;

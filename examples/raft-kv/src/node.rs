@@ -21,7 +21,7 @@ const GROUP: u64 = 0;
 
 #[derive(Args)]
 pub struct NodeArgs {
-    /// The number of this node: the place of its address among the peers, from 1 on
+    /// The id of this node: the position of its address in --peers, from 1
     #[arg(long)]
     pub id: u64,
     /// The directory for its log
@@ -32,8 +32,7 @@ pub struct NodeArgs {
     pub peers: Vec<String>,
 }
 
-/// Runs until Ctrl-C, or until the log fails: then the node says why and stops. It does not go on
-/// from memory, where it could vote a second time.
+/// Runs until Ctrl-C, or until the log fails. A node that continued from memory could vote twice.
 pub async fn run(args: NodeArgs) -> Result<(), Failure> {
     let place = args.id.checked_sub(1).and_then(|at| args.peers.get(usize::try_from(at).ok()?));
     let addr = place.ok_or_else(|| format!("there is no address for node {}", args.id))?;
@@ -50,8 +49,8 @@ pub async fn run(args: NodeArgs) -> Result<(), Failure> {
         election_timeout_max: 1200,
         snapshot_policy: SnapshotPolicy::LogsSinceLast(2000),
         max_in_snapshot_log_to_keep: 500,
-        // A leader that goes on after a restart does not know what was committed last, and would
-        // answer reads from before it.
+        // A leader that resumes after a restart does not know the last committed entry, and could
+        // serve stale reads.
         enable_leader_restore: Some(false),
         ..Config::default()
     };

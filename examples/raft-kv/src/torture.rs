@@ -1,8 +1,8 @@
-//! Clients that write while nodes are killed, and the check of what they were told.
+//! Clients that write while nodes are killed, and a check of their results.
 //!
 //! 1. No acknowledged write is lost: at the end, each has its key.
 //! 2. Nothing is made up: each key was written by a client, with this value.
-//! 3. Reads never go back: a client that was told of a number reads it or a later one.
+//! 3. Reads are monotonic: after a number is acknowledged or read, no read returns a lower one.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -132,7 +132,7 @@ impl Clients {
             }
             writer.tried.store(number, Ordering::SeqCst);
             for path in [format!("kv/{id}-{number}"), format!("kv/newest-{id}")] {
-                // Whoever gets no answer cannot know, so it writes the same again.
+                // Without a response the outcome is unknown, so retry the same write.
                 loop {
                     let put = self.http.put(self.url(&path)).body(number.to_string());
                     if put.send().await.is_ok_and(|answer| answer.status().is_success()) {
@@ -175,7 +175,7 @@ impl Clients {
         Ok(())
     }
 
-    /// Compares what the cluster has with what its clients were told.
+    /// Compares the cluster's contents with the acknowledged writes.
     fn compare(&self, found: &BTreeMap<String, String>) -> Result<(), Failure> {
         for (id, writer) in self.writers.iter().enumerate() {
             for number in 1..=writer.acknowledged.load(Ordering::SeqCst) {

@@ -1,7 +1,7 @@
-//! The options of the engine in the builders of the other logs, under the same names.
+//! Forwards the engine's options from the builders of the other kinds of log.
 
-/// Defines the setters that all builders have, and those that are listed. The builder needs a
-/// method `engine`, which changes its [`Builder`](crate::Builder).
+/// Defines the common setters and those listed in the call. The builder needs a method `engine`
+/// that modifies its [`Builder`](crate::Builder).
 macro_rules! engine_setters {
     (@each $($(#[$doc:meta])* $name:ident($value:ident: $type:ty);)*) => {$(
         $(#[$doc])*
@@ -17,29 +17,29 @@ macro_rules! engine_setters {
             $($own)*
             /// The I/O backend.
             backend(kind: $crate::BackendKind);
-            /// How a batch becomes durable.
+            /// How a batch is made durable.
             strategy(strategy: Option<$crate::Strategy>);
             /// Whether io_uring writes bypass the page cache.
             direct_io(direct: bool);
-            /// Whether a batch is held for appenders that are expected back.
+            /// Enables the adaptive commit delay.
             gather(gather: bool);
-            /// Whether a thread may write its batch itself.
+            /// Lets a blocking appender commit a batch itself.
             inline(inline: bool);
-            /// The most bytes of a batch.
+            /// The maximum batch size.
             batch_bytes(bytes: usize);
-            /// The memory for records that are not written yet.
+            /// The queue capacity.
             queue_bytes(bytes: usize);
-            /// The number of batches that may be in flight at once.
+            /// The maximum number of batches in flight.
             queue_depth(depth: usize);
             /// How segments are preallocated.
             preallocate(blocks: Option<$crate::Blocks>);
-            /// The bytes of the first segment after opening.
+            /// The size of the first segment after opening.
             first_segment_bytes(bytes: u64);
-            /// The number of segments that are prepared ahead of the active one.
+            /// The minimum number of preallocated segments.
             spare_segments(count: usize);
-            /// After what pause the log notes how far it is durable.
+            /// The idle time after which the durable watermark is stored.
             note_after(pause: Option<std::time::Duration>);
-            /// A label of your own.
+            /// An application-defined label.
             label(label: [u8; $crate::LABEL_BYTES]);
         }
     };

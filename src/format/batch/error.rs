@@ -1,4 +1,4 @@
-//! `BatchError`: the reason why bytes are not a valid batch.
+//! Errors of batch decoding.
 
 use std::fmt;
 
@@ -10,16 +10,16 @@ use crate::format::VERSION;
 pub enum BatchError {
     /// The bytes end before the batch does.
     Short {
-        /// The bytes that the batch needs, as far as is known.
+        /// The minimum length that the batch is known to need.
         needed: u64,
     },
     /// The 64 bytes of the header are all zero: no batch was ever written here.
     Blank,
     /// The bytes do not begin with the magic number of a batch.
     Magic,
-    /// The batch states another version of the format.
+    /// The batch has another format version.
     OtherVersion(
-        /// The stated version.
+        /// The version found.
         u8,
     ),
     /// The batch has flags that this version does not know.

@@ -1,5 +1,4 @@
-//! `BatchHeader`: parses and encodes the header of a batch. A parsed header is plausible but not
-//! verified.
+//! Parses and encodes batch headers. A parsed header is plausible but not verified.
 
 use crate::format::{
     BatchError, DIGEST_AT, DIGEST_SIZE, HEADER_SIZE, MAGIC, RECORD_HEAD_SIZE, UNIT_LOG2_MAX,
@@ -28,24 +27,25 @@ pub struct BatchHeader {
     pub first_seq: u64,
     /// The time at which the batch was sealed, in nanoseconds since the Unix epoch.
     pub time_nanos: u64,
-    /// Distinguishes this life of the file from earlier ones; 0 in a stand-alone batch.
+    /// Distinguishes this use of a recycled file from earlier ones; 0 in a stand-alone batch.
     pub salt: u64,
     /// The durable watermark when the batch was sealed.
     pub durable_seq: u64,
     /// The number of records.
     pub records: u32,
-    /// The bytes of all records, heads included.
+    /// The size of all records, including their headers.
     pub payload_bytes: u32,
 }
 
 impl BatchHeader {
-    /// The number of cuts of the log's end when the segment began, modulo 2^16; `None` for a
+    /// The number of tail truncations before the segment was created, modulo 2^16; `None` for a
     /// stand-alone batch.
     pub(crate) fn cuts(&self) -> Option<u16> {
         (self.salt != 0).then_some(self.salt as u16)
     }
 
-    /// Parses a header and the digest that it states. Checks plausibility, but not the digest.
+    /// Parses a header and its stored digest. Checks the fields for plausibility, but does not
+    /// verify the digest.
     ///
     /// # Errors
     ///
@@ -81,7 +81,7 @@ impl BatchHeader {
         Ok((header, array_at(bytes, DIGEST_AT)))
     }
 
-    /// Encodes the header as it lies on disk.
+    /// Encodes the header.
     pub fn encode(&self, digest: [u8; DIGEST_SIZE]) -> [u8; HEADER_SIZE] {
         let mut bytes = [0; HEADER_SIZE];
         bytes[..4].copy_from_slice(&MAGIC);
@@ -103,17 +103,17 @@ impl BatchHeader {
         self.first_seq.saturating_add(u64::from(self.records).saturating_sub(1))
     }
 
-    /// The unit that the frame starts at a multiple of and is padded to; 1 if it is not padded.
+    /// The alignment and padding unit of the frame; 1 if it is not padded.
     pub fn unit(&self) -> u64 {
         1 << self.unit_log2
     }
 
-    /// The bytes from the frame's start to the end of the payload.
+    /// The size of the header and the payload.
     pub fn end_bytes(&self) -> u64 {
         HEADER_SIZE as u64 + u64::from(self.payload_bytes)
     }
 
-    /// The bytes of the whole frame, padding included.
+    /// The size of the frame, including padding.
     pub fn frame_bytes(&self) -> u64 {
         self.end_bytes().next_multiple_of(self.unit())
     }

@@ -1,11 +1,11 @@
-//! Record heads: walks the heads in a payload, and computes the digest of a batch over them.
+//! Iterates over the record headers of a payload, and computes the batch digest from them.
 
 use crate::format::batch::place::PlaceKey;
 use crate::format::{BatchHeader, DIGEST_SIZE, Place, RECORD_HEAD_SIZE, RecordHead};
 
-/// The digest of a batch: over the header before the digest, then over all record heads. With a
-/// place, the place keys the hash, and the digest is the log's tag and 8 bytes of the hash. Without
-/// one, it is 16 bytes of the plain hash.
+/// Computes the digest of a batch over the first 48 header bytes and all record headers. With a
+/// place, the hash is keyed, and the digest is the log's tag followed by 8 bytes of the hash.
+/// Without one, it is 16 bytes of the unkeyed hash.
 ///
 /// # Panics
 ///
@@ -28,7 +28,7 @@ pub(super) fn is_filled(header: &BatchHeader, heads: &[u8]) -> bool {
         && bytes == u64::from(header.payload_bytes)
 }
 
-/// Walks the record heads of an untrusted payload; stops at the first that does not fit.
+/// Iterates over the record headers of an untrusted payload, up to the first that does not fit.
 #[derive(Clone, Debug)]
 pub(super) struct Heads<'a> {
     pub(super) payload: &'a [u8],
@@ -64,8 +64,8 @@ impl<'a> Iterator for Heads<'a> {
     }
 }
 
-/// A digest whose record heads arrive one by one. It hashes them in runs: one call for each would
-/// cost more than the hash itself.
+/// An incremental digest. It buffers record headers, because one hasher call for each would cost
+/// more than the hash itself.
 #[derive(Debug)]
 pub(crate) struct HeadDigest {
     key: Option<PlaceKey>,

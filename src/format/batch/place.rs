@@ -1,17 +1,16 @@
-//! `Place`: the log and the segment of a batch. They key its digest, so the batch is valid there
-//! and nowhere else.
+//! The digest key of a batch, which binds the batch to its log and segment.
 
 use crate::format::{BatchError, BatchHeader, DIGEST_SIZE, array_at};
 use crate::mutation::mutated;
 
-/// The place of a batch: its log and its segment.
+/// The digest key of a batch: its log and its segment.
 ///
-/// The place keys the digest of the batch. So a copy of the batch does not count in another log, in
-/// another segment, or in the next life of a recycled file. The log's tag is random and unknown to
-/// the author of a record, so no record's bytes count as a batch.
+/// A copy of the batch is therefore invalid in another log, in another segment, or after its file
+/// is recycled. The log's tag is random and unknown to the author of a record, so a payload is
+/// never parsed as a batch.
 ///
-/// The offset in the segment is not part of the place: dense sequence numbers determine it. So a
-/// batch that was written to a wrong offset of its segment is still evidence that it was written.
+/// The offset is not part of the key, because consecutive sequence numbers determine it. A batch
+/// written to the wrong offset of its segment thus still proves that it was written.
 ///
 /// A *stand-alone* batch (salt 0) has no place: its digest is not keyed.
 ///
@@ -42,9 +41,10 @@ use crate::mutation::mutated;
 /// # }
 /// ```
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[doc(alias = "DigestKey")]
 pub struct Place {
-    /// The log's tag ([`State::log_tag`](crate::format::State::log_tag)). `None`, if its `state`
-    /// file is lost, accepts the tag that the batch states.
+    /// The log's tag ([`State::log_tag`](crate::format::State::log_tag)). `None`, for a log whose
+    /// `state` file is lost, accepts the tag stored in the batch.
     pub log: Option<u64>,
     /// The first sequence number of the segment, from its name.
     pub segment: u64,
@@ -88,7 +88,6 @@ impl PlaceKey {
         PlaceKey { log, key }
     }
 
-    /// A new hasher.
     pub(super) fn hasher(place: Option<&PlaceKey>) -> blake3::Hasher {
         match place {
             Some(place) => blake3::Hasher::new_keyed(&place.key),
@@ -96,7 +95,7 @@ impl PlaceKey {
         }
     }
 
-    /// The digest for a hash, as it lies on disk.
+    /// Converts a hash to the stored digest.
     pub(super) fn digest(place: Option<&PlaceKey>, hash: &blake3::Hash) -> [u8; DIGEST_SIZE] {
         let mut digest: [u8; DIGEST_SIZE] = array_at(hash.as_bytes(), 0);
         if let Some(place) = place {
@@ -107,7 +106,7 @@ impl PlaceKey {
     }
 }
 
-/// The log tag in the digest of a placed batch.
+/// The log tag in a keyed digest.
 pub(crate) fn log_of(stated: &[u8; DIGEST_SIZE]) -> u64 {
     u64::from_le_bytes(array_at(stated, 0))
 }
