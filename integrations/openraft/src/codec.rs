@@ -1,4 +1,4 @@
-//! The bytes of entries and of a group's metadata, and errors as openraft takes them.
+//! Encodes entries and group metadata, and converts errors for openraft.
 
 use std::io;
 
@@ -7,7 +7,7 @@ use openraft::alias::{LogIdOf, VoteOf};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
-/// What a group has beside its entries: the metadata of its stream.
+/// The state of a group other than its entries, stored as the metadata of its stream.
 #[derive(Debug, Deserialize, Serialize)]
 #[serde(bound = "")]
 pub(crate) struct HardState<C: RaftTypeConfig> {
@@ -18,7 +18,7 @@ pub(crate) struct HardState<C: RaftTypeConfig> {
 }
 
 impl<C: RaftTypeConfig> HardState<C> {
-    /// The state in the metadata of a stream; nothing, if that is empty.
+    /// Empty metadata is the state of a new group.
     pub(crate) fn parse(meta: &[u8]) -> io::Result<HardState<C>> {
         match meta {
             [] => Ok(HardState { vote: None, purged: None, committed: None }),
@@ -28,13 +28,13 @@ impl<C: RaftTypeConfig> HardState<C> {
 }
 
 pub(crate) fn encode(value: &impl Serialize) -> io::Result<Vec<u8>> {
-    // With names, so that a later version of the application finds its fields.
+    // Named fields let a later version of the application add fields.
     rmp_serde::to_vec_named(value)
         .map_err(|error| io::Error::new(io::ErrorKind::InvalidInput, error))
 }
 
-/// The value of bytes that were read and verified. They are of another type if the application's
-/// types changed, or if the log is not one of groups.
+/// Decodes verified bytes. This fails if the application's types changed, or if the stream is not a
+/// Raft group.
 pub(crate) fn decode<T: DeserializeOwned>(bytes: &[u8], what: &str) -> io::Result<T> {
     rmp_serde::from_slice(bytes).map_err(|error| {
         let reason = format!("{what} is not of this application's types: {error}");
@@ -42,12 +42,12 @@ pub(crate) fn decode<T: DeserializeOwned>(bytes: &[u8], what: &str) -> io::Resul
     })
 }
 
-/// An error of the log, whose cause stays within reach of `source`.
+/// Wraps an error of the log, which stays reachable as the source.
 pub(crate) fn io_error(error: ringwal::Error) -> io::Error {
     io::Error::other(error)
 }
 
-/// An error of the caller, before anything was changed.
+/// Rejects a call before anything was changed.
 pub(crate) fn refused(reason: String) -> io::Error {
     io::Error::new(io::ErrorKind::InvalidInput, reason)
 }

@@ -1,4 +1,4 @@
-//! `GroupLog`: the votes and entries of one group, as openraft writes them.
+//! openraft's log storage for one group.
 
 use std::fmt;
 use std::io;
@@ -18,12 +18,12 @@ use crate::codec::{HardState, encode, io_error, refused};
 use crate::logs::Lease;
 use crate::mutation::mutated;
 
-/// Entries go to the log in batches of about so many bytes. The log copies a batch as a whole.
+/// The approximate size limit of a batch of entries. The log copies a batch in one piece.
 const BATCH_BYTES: usize = 256 << 10;
 
-/// The log store of one group: what [`Raft::new`](openraft::Raft::new) takes.
-/// [`RaftLogs::group`](crate::RaftLogs::group) makes it, and the page of the crate says what it
-/// promises.
+/// The log store of one group, for [`Raft::new`](openraft::Raft::new).
+/// [`RaftLogs::group`](crate::RaftLogs::group) creates it; the [crate documentation](crate) lists
+/// its guarantees.
 ///
 /// ```
 /// use openraft::storage::RaftLogStorage;
@@ -59,8 +59,8 @@ impl<C: RaftTypeConfig> GroupLog<C> {
         HardState::parse(&self.stream.meta().map_err(io_error)?)
     }
 
-    /// Entries in batches of about [`BATCH_BYTES`]. An error if one of them leaves a hole: then none
-    /// is appended.
+    /// Splits entries into batches of about [`BATCH_BYTES`]. Fails, before any entry is appended,
+    /// if one would leave a hole.
     fn batches(&self, entries: impl IntoIterator<Item = C::Entry>) -> io::Result<Vec<StreamBatch>> {
         let range = self.stream.range().map_err(io_error)?;
         let (mut next, mut batches, mut bytes) = (range.end, Vec::new(), BATCH_BYTES);
@@ -92,12 +92,20 @@ impl<C: RaftTypeConfig> GroupLog<C> {
     async fn submit(&self, batch: &StreamBatch) -> io::Result<Commit> {
         self.streams.submit_async(batch).await.map_err(io_error)
     }
+
+    /// Submits a batch and waits until it is durable.
+    async fn commit(&self, batch: &StreamBatch) -> io::Result<()> {
+        self.submit(batch).await?.await.map(drop).map_err(io_error)
+    }
 }
 
 impl<C: RaftTypeConfig> RaftLogStorage<C> for GroupLog<C> {
     type LogReader = GroupReader<C>;
 
     async fn get_log_state(&mut self) -> io::Result<LogState<C>> {
+        // openraft treats this state as durable. An earlier store of the group in this process may
+        // have left writes in the queue.
+        self.streams.flush_async().await.map_err(io_error)?;
         let last_purged_log_id = self.hard_state()?.purged;
         let last = self.get_log_reader().await.last_log_id().await?;
         let last_log_id = last.or_else(|| last_purged_log_id.clone());
@@ -122,18 +130,17 @@ impl<C: RaftTypeConfig> RaftLogStorage<C> for GroupLog<C> {
         state.vote = Some(vote.clone());
         let mut batch = StreamBatch::new();
         batch.set_meta(self.id(), encode(&state)?).map_err(io_error)?;
-        let commit = self.submit(&batch).await?;
         if mutated("openraft_vote_unsynced") {
-            return Ok(());
+            return self.submit(&batch).await.map(drop);
         }
-        commit.await.map(drop).map_err(io_error)
+        self.commit(&batch).await
     }
 
     async fn save_committed(&mut self, committed: Option<LogIdOf<C>>) -> io::Result<()> {
         let state = HardState { committed, ..self.hard_state()? };
         let mut batch = StreamBatch::new();
         batch.set_meta(self.id(), encode(&state)?).map_err(io_error)?;
-        // It need not survive a loss of power, so it asks for no sync.
+        // openraft tolerates an older committed position, so this neither syncs nor waits.
         let streams = self.streams.at(Durability::Written);
         streams.submit_async(&batch).await.map(drop).map_err(io_error)
     }
@@ -151,7 +158,7 @@ impl<C: RaftTypeConfig> RaftLogStorage<C> for GroupLog<C> {
         for batch in self.batches(entries)? {
             newest = Some(self.submit(&batch).await?);
         }
-        // The newest is durable only with all before it.
+        // Batches become durable in order, so the last one covers all.
         match newest {
             Some(commit) => {
                 commit.on_done(|done| callback.io_completed(done.map(drop).map_err(io_error)))
@@ -167,8 +174,9 @@ impl<C: RaftTypeConfig> RaftLogStorage<C> for GroupLog<C> {
         }
         let mut batch = StreamBatch::new();
         batch.truncate_after(self.id(), last_log_id.map(|last| last.index)).map_err(io_error)?;
-        // Nothing that comes later can be durable without it, so nobody waits for it.
-        self.submit(&batch).await.map(drop)
+        // openraft may next install a snapshot in a state machine with its own storage. If a crash
+        // kept the snapshot and lost the truncation, the node could never start again.
+        self.commit(&batch).await
     }
 
     async fn purge(&mut self, log_id: LogIdOf<C>) -> io::Result<()> {
@@ -177,7 +185,7 @@ impl<C: RaftTypeConfig> RaftLogStorage<C> for GroupLog<C> {
         let mut batch = StreamBatch::new();
         batch.set_meta(self.id(), encode(&state)?).map_err(io_error)?;
         batch.truncate_before(self.id(), first).map_err(io_error)?;
-        self.submit(&batch).await.map(drop)
+        self.commit(&batch).await
     }
 }
 

@@ -26,27 +26,26 @@
 //! # }
 //! ```
 //!
-//! # What holds
+//! # Guarantees
 //!
-//! 1. A vote is durable when `save_vote` returns. It never goes back: an older one is an error.
-//! 2. Entries can be read when `append` returns. They are durable, with everything before them,
-//!    when the callback says `Ok`; it is called once, also with the error.
+//! 1. A vote, a truncation or a purge is durable when its call returns, so the state machine may
+//!    keep its data outside the log. Saving an older vote is an error.
+//! 2. Entries are readable when `append` returns. They and all earlier writes are durable when the
+//!    callback reports `Ok`. The callback runs exactly once, even on failure.
 //! 3. There are no holes: an entry whose index does not follow the last one is an error.
-//! 4. Votes, entries, truncations and purges are one sequence on disk. After a crash, a group is as
-//!    it was after one of them, at least the last one that was acknowledged. So a truncation waits
-//!    for no sync: no later entry can be durable without it.
+//! 4. Votes, entries, truncations and purges form one sequence on disk. A crash keeps a prefix of
+//!    it that includes every acknowledged write.
 //! 5. After the first failed write or sync, every call fails with that cause, and openraft stops
-//!    the node. Opening the log again says what is there.
+//!    the node. Reopening the log recovers what is on disk.
 //!
-//! The committed position is written without a sync of its own: it becomes durable with the next
-//! vote or entry. So set [`enable_leader_restore`](openraft::Config::enable_leader_restore) to
-//! `Some(false)`: a leader that went on as one after a restart could answer reads from before the
-//! last writes.
+//! `save_committed` returns before its write, which becomes durable with the next sync. Set
+//! [`enable_leader_restore`](openraft::Config::enable_leader_restore) to `Some(false)`, because a
+//! leader that resumes with an older committed position could serve stale reads.
 //!
-//! # What it needs
+//! # Requirements
 //!
-//! Exactly this version of openraft, which is a pre-release; its feature `serde`. Entries are kept
-//! as MessagePack with named fields, so the application's data may gain fields with
+//! openraft 0.10, from 0.10.0-alpha.37 on, with its `serde` feature. Entries are stored as
+//! MessagePack with named fields, so the application's data may gain fields with
 //! `#[serde(default)]`.
 
 mod codec;

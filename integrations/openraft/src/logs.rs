@@ -44,9 +44,9 @@ impl RaftLogs {
         Ok(RaftLogs::new(Streams::open(dir).map_err(io_error)?))
     }
 
-    /// The groups in a log of streams that was opened with options of your own. Each group is the
-    /// stream of its number; named streams are yours. Votes and entries are synced whatever durability
-    /// the streams have.
+    /// Uses streams that were opened with custom options. Each group is the stream with its number;
+    /// the application may use named streams. Votes and entries are synced regardless of the
+    /// durability of `streams`.
     pub fn new(streams: Streams) -> RaftLogs {
         RaftLogs { streams: streams.at(Durability::Synced), open: Arc::default() }
     }
@@ -97,7 +97,7 @@ impl RaftLogs {
         group.delete().and_then(|()| self.streams.flush()).map_err(io_error)
     }
 
-    /// The log of streams that has the groups: its metrics, its backend, its recovery.
+    /// The underlying streams, for their metrics, backend and recovery report.
     pub fn streams(&self) -> &Streams {
         &self.streams
     }
@@ -123,7 +123,7 @@ impl RaftLogs {
     }
 }
 
-/// The right to write to a group.
+/// Exclusive write access to a group.
 #[derive(Debug)]
 pub(crate) struct Lease {
     id: u64,

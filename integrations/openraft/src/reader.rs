@@ -1,4 +1,4 @@
-//! `GroupReader`: the entries and the vote of a group, for the tasks that replicate and apply them.
+//! Reads the entries and the vote of a group, for replication and apply tasks.
 
 use std::fmt::{self, Debug};
 use std::io;
@@ -14,11 +14,11 @@ use ringwal::streams::{Entries, Stream};
 
 use crate::codec::{HardState, decode, io_error};
 
-/// openraft asks for long ranges when a follower is far behind. One answer has at most about so
-/// many bytes, and it comes back for the rest.
+/// The approximate size limit of one read. openraft requests long ranges for a lagging follower,
+/// and asks again for the rest.
 const ANSWER_BYTES: usize = 4 << 20;
 
-/// Reads the log of a group, also entries that are not durable yet. A clone is cheap.
+/// Reads the log of a group, including entries that are not durable yet. Cloning is cheap.
 ///
 /// ```
 /// use openraft::storage::{RaftLogReader, RaftLogStorage};

@@ -2,21 +2,15 @@
 
 use std::io::ErrorKind;
 
-use openraft::alias::{EntryOf, LogIdOf, VoteOf};
+use openraft::alias::{EntryOf, VoteOf};
 use openraft::entry::RaftEntry;
 use openraft::storage::{IOFlushed, RaftLogReader, RaftLogStorage};
 use openraft::type_config::TypeConfigExt;
-use openraft::vote::RaftLeaderId;
-use openraft::vote::leader_id_adv::LeaderId;
 use ringwal::streams::{StreamId, Streams};
 use ringwal_openraft::RaftLogs;
 
 use super::Group;
-use super::support::TypeConfig;
-
-fn log_id(term: u64, index: u64) -> LogIdOf<TypeConfig> {
-    LogIdOf::<TypeConfig>::new(LeaderId::new(term, 1).to_committed(), index)
-}
+use super::support::{TypeConfig, log_id};
 
 fn entries(indexes: std::ops::Range<u64>) -> impl Iterator<Item = EntryOf<TypeConfig>> + Send {
     indexes.map(|index| EntryOf::<TypeConfig>::new_normal(log_id(1, index), format!("e{index}")))
@@ -53,7 +47,7 @@ async fn an_entry_that_leaves_a_hole_is_refused_and_changes_nothing() {
         assert_eq!(refused.kind(), ErrorKind::InvalidInput, "{refused}");
         assert!(refused.to_string().contains("leaves a hole"), "{refused}");
     }
-    // Also if it comes behind more than goes into one batch.
+    // The hole may be in a later batch than the first.
     let large = |index| EntryOf::<TypeConfig>::new_normal(log_id(1, index), "x".repeat(200_000));
     let holed = [3, 4, 5, 7].map(large);
     assert!(group.append(holed, IOFlushed::noop()).await.is_err());
@@ -104,7 +98,7 @@ async fn groups_share_syncs_and_a_log_with_streams_of_the_users_own() {
 }
 
 #[tokio::test]
-async fn a_large_append_is_split_and_told_once() {
+async fn a_large_append_is_split_and_completes_once() {
     let dir = tempfile::tempdir().unwrap();
     let mut group: Group = RaftLogs::open(dir.path()).unwrap().group(1).unwrap();
     let large = |index| {

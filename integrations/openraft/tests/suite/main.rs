@@ -12,6 +12,7 @@ use tempfile::TempDir;
 mod groups;
 mod power_cuts;
 mod reopened;
+mod restart;
 mod support;
 
 type Group = GroupLog<TypeConfig>;

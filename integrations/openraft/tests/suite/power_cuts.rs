@@ -1,7 +1,7 @@
-//! A group on a simulated disk: the power goes out at each I/O of its life, and what is found
-//! afterwards is compared with a model.
+//! Cuts the power at each I/O of a history of writes, and compares the recovered group with a
+//! model.
 //!
-//! Its lives are what each case of openraft's suite writes, and one of a follower.
+//! The histories are the writes of each case in openraft's suite, and those of a follower.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -12,17 +12,15 @@ use openraft::alias::{EntryOf, LogIdOf, VoteOf};
 use openraft::entry::RaftEntry;
 use openraft::storage::{IOFlushed, RaftLogReader, RaftLogStorage};
 use openraft::type_config::TypeConfigExt;
-use openraft::vote::RaftLeaderId;
-use openraft::vote::leader_id_adv::LeaderId;
 use ringwal::{SimDisk, SimFault};
 
 use super::reopened::{Write, open, run, run_the_suite};
-use super::support::TypeConfig;
+use super::support::{TypeConfig, log_id};
 
-/// What is left of unsynced writes differs by the seed of the disk.
+/// The seed decides which unsynced writes survive.
 const SEEDS: u64 = 8;
 
-/// What a group has.
+/// The state of a group.
 #[derive(Clone, Debug, Default, PartialEq)]
 struct Model {
     vote: Option<VoteOf<TypeConfig>>,
@@ -51,10 +49,6 @@ impl Model {
     }
 }
 
-fn log_id(term: u64, index: u64) -> LogIdOf<TypeConfig> {
-    LogIdOf::<TypeConfig>::new(LeaderId::new(term, 1).to_committed(), index)
-}
-
 /// Entries that a new leader replaces, a snapshot, and more entries.
 fn a_follower() -> Vec<Write> {
     let vote = |term| Write::Vote(VoteOf::<TypeConfig>::new(term, 1));
@@ -78,20 +72,14 @@ fn a_follower() -> Vec<Write> {
     ]
 }
 
-/// Lives until the power goes out. Returns how many writes were acknowledged, or the error of one
-/// that failed with the power on.
-async fn live(disk: &SimDisk, life: &[Write]) -> io::Result<usize> {
+/// Runs a history until the power fails. Returns the number of acknowledged writes, or the error of
+/// a write that failed with the power on.
+async fn run_history(disk: &SimDisk, history: &[Write]) -> io::Result<usize> {
     let Ok((logs, mut group)) = open(disk) else { return Ok(0) };
     let (mut acknowledged, mut flushed) = (0, Vec::new());
-    for (at, write) in life.iter().enumerate() {
+    for (at, write) in history.iter().enumerate() {
         let outcome = match write {
-            Write::Vote(vote) => {
-                let saved = run(disk, &logs, group.save_vote(vote)).await;
-                if let Some(Ok(())) = saved {
-                    acknowledged = at + 1;
-                }
-                saved
-            }
+            Write::Vote(vote) => run(disk, &logs, group.save_vote(vote)).await,
             Write::Committed(last) => run(disk, &logs, group.save_committed(*last)).await,
             Write::Append(entries) => {
                 let (sender, receiver) = TypeConfig::oneshot();
@@ -102,7 +90,11 @@ async fn live(disk: &SimDisk, life: &[Write]) -> io::Result<usize> {
             Write::TruncateAfter(last) => run(disk, &logs, group.truncate_after(*last)).await,
             Write::Purge(last) => run(disk, &logs, group.purge(*last)).await,
         };
-        // Every second time, the disk works before the next call comes.
+        let durable_on_return = !matches!(write, Write::Committed(_) | Write::Append(_));
+        if durable_on_return && matches!(outcome, Some(Ok(()))) {
+            acknowledged = at + 1;
+        }
+        // After every second call, let the disk make progress.
         for _ in 0..at % 2 * 3 {
             logs.streams().step();
         }
@@ -126,10 +118,10 @@ async fn live(disk: &SimDisk, life: &[Write]) -> io::Result<usize> {
     Ok(acknowledged)
 }
 
-/// What a group has after the power came back.
+/// Recovers the state of the group.
 async fn found(disk: &SimDisk) -> Model {
     let (logs, mut group) = open(disk).unwrap();
-    let look = async {
+    let read = async {
         let state = group.get_log_state().await.unwrap();
         let committed = group.read_committed().await.unwrap();
         let mut reader = group.get_log_reader().await;
@@ -140,13 +132,13 @@ async fn found(disk: &SimDisk) -> Model {
         let entries = entries.into_iter().map(|entry| (entry.log_id.index, entry)).collect();
         Model { vote, committed, purged: state.last_purged_log_id, entries }
     };
-    run(disk, &logs, look).await.unwrap()
+    run(disk, &logs, read).await.unwrap()
 }
 
-/// Cuts the power at each I/O of a life. Returns how often it did.
-async fn cut_everywhere(seed: u64, life: &[Write]) -> u64 {
+/// Cuts the power at each I/O of a history, and returns the number of cuts.
+async fn cut_everywhere(seed: u64, history: &[Write]) -> u64 {
     let mut states = vec![Model::default()];
-    for write in life {
+    for write in history {
         let mut next = states[states.len() - 1].clone();
         next.take(write);
         states.push(next);
@@ -154,20 +146,20 @@ async fn cut_everywhere(seed: u64, life: &[Write]) -> u64 {
     for cut in 0.. {
         let disk = SimDisk::new(seed);
         disk.fail_at(cut, SimFault::PowerCut);
-        let told = format!("seed {seed}, power cut at I/O {cut} of {life:?}");
+        let context = format!("seed {seed}, power cut at I/O {cut} of {history:?}");
         let acknowledged =
-            live(&disk, life).await.unwrap_or_else(|error| panic!("{told}: {error}"));
-        let lived_on = !disk.is_off();
+            run_history(&disk, history).await.unwrap_or_else(|error| panic!("{context}: {error}"));
+        let survived = !disk.is_off();
         let found = found(&disk.crash()).await;
         assert!(
             states[acknowledged..].contains(&found),
-            "{told}: {acknowledged} writes were acknowledged, and this is left: {found:?}"
+            "{context}: {acknowledged} writes were acknowledged, and this is left: {found:?}"
         );
-        if lived_on {
+        if survived {
             return cut;
         }
     }
-    unreachable!("a life has an end")
+    unreachable!("a history has an end")
 }
 
 #[tokio::test]
@@ -180,6 +172,6 @@ async fn a_power_cut_at_any_io_takes_back_nothing_that_was_acknowledged() {
     for (seed, case) in (0..).zip(&cases) {
         cuts += cut_everywhere(seed, case).await;
     }
-    println!("{} lives, {cuts} power cuts", cases.len());
+    println!("{} histories, {cuts} power cuts", cases.len());
     assert!(cuts > 1000, "{cuts}");
 }

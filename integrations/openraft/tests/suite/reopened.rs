@@ -1,5 +1,4 @@
-//! A group on a simulated disk, whose log is closed and opened anew after each call. It notes what it
-//! is told to write.
+//! A group on a simulated disk that reopens its log for each call and records every write.
 
 use std::fmt::Debug;
 use std::future::poll_fn;
@@ -29,7 +28,7 @@ pub fn open(disk: &SimDisk) -> io::Result<(RaftLogs, Group)> {
     Ok((logs, group))
 }
 
-/// Runs a future and the log that it waits for by turns, unless the power is off.
+/// Polls a future and steps the log alternately. Returns `None` if the power fails.
 pub async fn run<T>(disk: &SimDisk, logs: &RaftLogs, future: impl Future<Output = T>) -> Option<T> {
     let mut future = pin!(future);
     let turn = poll_fn(|context| match future.as_mut().poll(context) {
@@ -134,7 +133,7 @@ impl RaftLogReader<TypeConfig> for Reopened {
     }
 }
 
-/// What each store was told to write.
+/// The writes that each store received.
 #[derive(Default)]
 struct Builder(Mutex<Vec<Arc<Mutex<Vec<Write>>>>>);
 

@@ -1,4 +1,4 @@
-//! What the tests give openraft beside a log store: types, and a state machine in memory.
+//! The type configuration and an in-memory state machine for the tests.
 
 #![allow(dead_code, reason = "not every test needs the state machine")]
 
@@ -8,16 +8,22 @@ use std::sync::{Arc, Mutex};
 use openraft::alias::{LogIdOf, SnapshotMetaOf, SnapshotOf, StoredMembershipOf};
 use openraft::entry::RaftEntry;
 use openraft::storage::{EntryResponder, RaftSnapshotBuilder, RaftStateMachine};
+use openraft::vote::RaftLeaderId;
+use openraft::vote::leader_id_adv::LeaderId;
 use openraft::{EntryPayload, OptionalSend};
 
 openraft::declare_raft_types!(pub TypeConfig: D = String, R = String);
 
-/// What was applied: all data in order, and how far.
+pub fn log_id(term: u64, index: u64) -> LogIdOf<TypeConfig> {
+    LogIdOf::<TypeConfig>::new(LeaderId::new(term, 1).to_committed(), index)
+}
+
+/// The applied data, in order, and the last applied entry.
 #[derive(Clone, Debug, Default)]
 pub struct Applied {
-    data: Vec<String>,
-    last: Option<LogIdOf<TypeConfig>>,
-    membership: StoredMembershipOf<TypeConfig>,
+    pub data: Vec<String>,
+    pub last: Option<LogIdOf<TypeConfig>>,
+    pub membership: StoredMembershipOf<TypeConfig>,
 }
 
 #[derive(Clone, Debug, Default)]
