@@ -16,8 +16,9 @@ export RUST_BACKTRACE=0 RUST_TEST_THREADS=${RUST_TEST_THREADS:-6}
 export PROPTEST_RNG_SEED=${PROPTEST_RNG_SEED:-1} RINGWAL_SIM_SEEDS=${RINGWAL_SIM_SEEDS:-3000}
 # Some bugs of the hand-over show in one of several thousand schedules.
 export RINGWAL_SHUTTLE_ITERATIONS=${RINGWAL_SHUTTLE_ITERATIONS:-50000}
-# A mutation can make a test hang. A binary that runs this long counts as failed.
-seconds_max=300
+# A mutation can make a test hang. A suite counts as hung after a minute plus three times its
+# duration without a mutation, so that a slow machine does not count as a catch.
+declare -A seconds_max
 
 scratch=$(mktemp -d)
 chmod 755 "$scratch" # some tests switch to another user
@@ -96,10 +97,11 @@ suites_of() {
 
 # run_suite MUTATION BINARY [FILTER...]: appends the tests that fail to `caught`.
 run_suite() {
-    local log=$scratch/log status=0 failed
+    local log=$scratch/log status=0 started=$SECONDS failed
     mkdir "$scratch/tmp"
     : >"$log"
-    TMPDIR=$scratch/tmp RINGWAL_MUTATION=$1 timeout "$seconds_max" "${@:2}" >"$log" 2>&1 &
+    TMPDIR=$scratch/tmp RINGWAL_MUTATION=$1 timeout "${seconds_max[${*:2}]:-3600}" "${@:2}" \
+        >"$log" 2>&1 &
     running=$!
     while kill -0 "$running" 2>/dev/null; do
         [ -n "${ALL:-}" ] || ! grep -qa '^test .* FAILED$' "$log" || kill "$running" 2>/dev/null || true
@@ -107,6 +109,7 @@ run_suite() {
     done
     wait "$running" || status=$?
     running=""
+    [ "$1" != none ] || seconds_max[${*:2}]=$((60 + 3 * (SECONDS - started)))
     mapfile -t failed < <(sed -n 's/^test \(.*\) \.\.\. FAILED$/\1/p' "$log")
     if [ ${#failed[@]} -gt 0 ]; then
         caught+=("${failed[@]}")
