@@ -1,9 +1,7 @@
-//! Safe wrappers of the few system calls that the standard library lacks. An unsafe island.
+//! Safe wrappers for system calls that the standard library lacks.
 //!
-//! Each function is safe to call with any arguments; each unsafe block holds one call and states
-//! why it is sound. A call that a platform lacks is absent or answers "unknown".
-//!
-//! Threading: any thread may call any of them.
+//! Each `unsafe` block contains one call and states why it is sound. Where a platform lacks a call,
+//! its wrapper is absent or returns "unknown". Any thread may call any function.
 
 #![allow(unsafe_code)]
 
@@ -14,14 +12,13 @@ use std::os::fd::AsRawFd;
 use std::path::Path;
 use std::sync::atomic::{AtomicU32, Ordering};
 
-/// How many forks lie between this process and the ancestor that first called [`watch_forks`]. A
-/// log belongs to the process that opened it: it remembers the count and compares.
+/// The number of forks since an ancestor first called [`watch_forks`]. A log records this value
+/// when it opens, to detect use in a child process.
 pub(crate) fn forks() -> u32 {
     FORKS.load(Ordering::Relaxed)
 }
 
-/// Counts forks from now on, and returns [`forks`]. A fork by a bare system call, around the C
-/// library, goes unnoticed.
+/// Starts counting forks, and returns [`forks`]. A fork that bypasses the C library is not counted.
 pub(crate) fn watch_forks() -> u32 {
     #[cfg(unix)]
     {
@@ -40,11 +37,11 @@ pub(crate) fn watch_forks() -> u32 {
 
 static FORKS: AtomicU32 = AtomicU32::new(0);
 
-/// The system's error for a process that may not open another file.
+/// The error code for too many open files.
 #[cfg(any(test, feature = "sim"))]
 pub(crate) const NO_DESCRIPTOR: i32 = SHORTAGES[0];
 
-/// Errors of a system without descriptors or memory that the standard library has no kind for.
+/// Error codes for a lack of descriptors or memory that have no `io::ErrorKind`.
 #[cfg(unix)]
 pub(crate) const SHORTAGES: [i32; 3] = [libc::EMFILE, libc::ENFILE, libc::ENOMEM];
 /// `ERROR_TOO_MANY_OPEN_FILES` of Windows.
@@ -55,7 +52,7 @@ pub(crate) const SHORTAGES: [i32; 1] = [4];
 #[cfg(unix)]
 pub(crate) fn descriptors_max() -> Option<u64> {
     let mut limit = libc::rlimit { rlim_cur: 0, rlim_max: 0 };
-    // SAFETY: the kernel writes one such struct to where the pointer points.
+    // SAFETY: the kernel writes one such struct through the pointer.
     let code = unsafe { libc::getrlimit(libc::RLIMIT_NOFILE, &raw mut limit) };
     #[allow(clippy::unnecessary_cast, reason = "the type differs between systems")]
     let found = limit.rlim_cur as u64;
@@ -67,10 +64,10 @@ pub(crate) fn descriptors_max() -> Option<u64> {
     None
 }
 
-/// The size of a page of memory in bytes; 0 where the standard library does not tell.
+/// The page size in bytes; 0 if unknown.
 #[cfg(unix)]
 pub(crate) fn page_bytes() -> u64 {
-    // SAFETY: the call takes a number only.
+    // SAFETY: the call takes only a number.
     u64::try_from(unsafe { libc::sysconf(libc::_SC_PAGESIZE) }).unwrap_or(0)
 }
 
@@ -125,13 +122,13 @@ pub(crate) fn fill_standard_streams() {
 /// Describes the file system of `file`.
 #[cfg(any(target_os = "linux", target_os = "macos"))]
 pub(crate) fn statfs(file: &File) -> Option<libc::statfs> {
-    let mut answer = std::mem::MaybeUninit::<libc::statfs>::zeroed();
-    // SAFETY: the descriptor is open, and `answer` is large enough for one `statfs`.
-    if unsafe { libc::fstatfs(file.as_raw_fd(), answer.as_mut_ptr()) } != 0 {
+    let mut found = std::mem::MaybeUninit::<libc::statfs>::zeroed();
+    // SAFETY: the descriptor is open, and `found` is large enough for one `statfs`.
+    if unsafe { libc::fstatfs(file.as_raw_fd(), found.as_mut_ptr()) } != 0 {
         return None;
     }
     // SAFETY: the kernel filled it, and zeros are a valid value of this plain C struct.
-    Some(unsafe { answer.assume_init() })
+    Some(unsafe { found.assume_init() })
 }
 
 #[cfg(target_os = "linux")]
@@ -168,13 +165,12 @@ mod linux {
     }
 
     #[cfg(any(ringwal_uring, test))]
-    /// The alignment that direct I/O on `file` needs; `None` if the kernel or the file system does
-    /// not tell. No kernel before 6.1 does.
+    /// The direct I/O alignment of `file`; `None` if it is not reported, as before Linux 6.1.
     pub(crate) fn direct_alignment(file: &File) -> Option<DirectAlignment> {
-        let mut answer = std::mem::MaybeUninit::<libc::statx>::zeroed();
-        // Not by its function, which musl has only since 1.2.5.
-        // SAFETY: the path is a constant empty C string, the descriptor is open, and `answer` has
-        // room for one `statx`.
+        let mut found = std::mem::MaybeUninit::<libc::statx>::zeroed();
+        // A raw system call, because musl has the wrapper only since 1.2.5.
+        // SAFETY: the path is a constant C string, the descriptor is open, and `found` is large
+        // enough for one `statx`.
         let code = unsafe {
             libc::syscall(
                 libc::SYS_statx,
@@ -182,51 +178,50 @@ mod linux {
                 c"".as_ptr(),
                 libc::AT_EMPTY_PATH,
                 libc::STATX_DIOALIGN,
-                answer.as_mut_ptr(),
+                found.as_mut_ptr(),
             )
         };
         if code != 0 {
             return None;
         }
         // SAFETY: the kernel filled it, and zeros are a valid value of this plain C struct.
-        let answer = unsafe { answer.assume_init() };
-        if answer.stx_mask & libc::STATX_DIOALIGN == 0 {
+        let found = unsafe { found.assume_init() };
+        if found.stx_mask & libc::STATX_DIOALIGN == 0 {
             return None;
         }
-        Some(DirectAlignment { mem: answer.stx_dio_mem_align, offset: answer.stx_dio_offset_align })
+        Some(DirectAlignment { mem: found.stx_dio_mem_align, offset: found.stx_dio_offset_align })
     }
 
     /// Asks the kernel to drop the clean pages that it caches of `file`.
     pub(crate) fn drop_cache(file: &File) {
-        // SAFETY: the call takes numbers only, and the descriptor is open.
+        // SAFETY: the call takes only numbers, and the descriptor is open.
         let _hint =
             unsafe { libc::posix_fadvise(file.as_raw_fd(), 0, 0, libc::POSIX_FADV_DONTNEED) };
     }
 
-    /// Makes everything durable that is on the file system of `file`.
+    /// Syncs the whole file system of `file`.
     pub(crate) fn sync_file_system(file: &File) -> std::io::Result<()> {
-        // SAFETY: the call takes a number only, and the descriptor is open.
+        // SAFETY: the call takes only a number, and the descriptor is open.
         match unsafe { libc::syncfs(file.as_raw_fd()) } {
             0 => Ok(()),
             _ => Err(std::io::Error::last_os_error()),
         }
     }
 
-    /// Extends `file` to `bytes` and reserves the blocks that it lacks. Returns false if the file
-    /// system cannot reserve, if the process may not ask it to, or if signals keep interrupting it:
-    /// then tmpfs begins anew each time.
+    /// Extends `file` to `bytes` with `fallocate`. Returns false if that is unsupported, forbidden,
+    /// or interrupted repeatedly; tmpfs starts over after each signal.
     pub(crate) fn reserve(file: &File, bytes: u64) -> std::io::Result<bool> {
         const TRIES: u32 = 8;
         let end = libc::off64_t::try_from(bytes).map_err(std::io::Error::other)?;
         for _ in 0..TRIES {
-            // SAFETY: the call takes numbers only, and the descriptor is open.
+            // SAFETY: the call takes only numbers, and the descriptor is open.
             if unsafe { libc::fallocate64(file.as_raw_fd(), 0, 0, end) } == 0 {
                 return Ok(true);
             }
             let error = std::io::Error::last_os_error();
             match error.raw_os_error() {
                 Some(libc::EINTR) => {}
-                // EPERM from a seccomp filter, EINVAL from file systems of others.
+                // EPERM comes from seccomp filters, EINVAL from out-of-tree file systems.
                 Some(libc::EOPNOTSUPP | libc::ENOSYS | libc::EPERM | libc::EINVAL) => {
                     return Ok(false);
                 }
@@ -236,12 +231,12 @@ mod linux {
         Ok(false)
     }
 
-    /// The offset of the next data in `file` at or after `from`; `None` if a hole reaches to the
-    /// end. If the file system cannot tell holes from data, all of it counts as data. The call
-    /// moves the file's position, which nothing here uses.
+    /// The offset of the next data in `file` at or after `from`; `None` if the rest is a hole. If
+    /// the file system does not report holes, everything is data. Moves the file position, which
+    /// nothing uses.
     pub(crate) fn next_data(file: &File, from: u64) -> std::io::Result<Option<u64>> {
         let Ok(at) = libc::off64_t::try_from(from) else { return Ok(Some(from)) };
-        // SAFETY: the call takes numbers only, and the descriptor is open.
+        // SAFETY: the call takes only numbers, and the descriptor is open.
         let found = unsafe { libc::lseek64(file.as_raw_fd(), at, libc::SEEK_DATA) };
         if let Ok(found) = u64::try_from(found) {
             return Ok(Some(found));
@@ -290,8 +285,7 @@ mod linux {
         Ok(())
     }
 
-    /// A new eventfd with its counter at zero. It is blocking on purpose: a ring completes a read
-    /// of a non-blocking one at once instead of waiting.
+    /// A new eventfd. It must be blocking: a ring completes the read of a non-blocking one at once.
     #[cfg(any(ringwal_uring, test))]
     pub(crate) fn eventfd() -> std::io::Result<File> {
         // SAFETY: the call takes only numbers.
@@ -300,20 +294,20 @@ mod linux {
         unsafe { new_descriptor(create) }
     }
 
-    /// What happened in a directory.
+    /// A change in a watched directory.
     #[derive(Clone, Debug, PartialEq, Eq)]
     pub(crate) enum DirEvent {
-        /// The entry of this name was written to, created, renamed to, or removed. Without a name:
-        /// the directory itself was renamed.
+        /// This entry was written, created, renamed or removed. An empty name means that the
+        /// directory itself was renamed.
         Entry(String),
-        /// More happened than the kernel remembers.
-        Much,
-        /// The directory is gone or no longer watched: nothing follows.
+        /// Anything may have changed: the event queue overflowed, or the wait timed out.
+        Unknown,
+        /// The directory was deleted or the watch removed. This is the last event.
         End,
     }
 
-    /// Watches the entries of `dir`. Returns what [`dir_events`] reads from, and the number that
-    /// [`unwatch_dir`] takes.
+    /// Watches the entries of `dir`. Returns the descriptor for [`dir_events`] and the id for
+    /// [`unwatch_dir`].
     pub(crate) fn watch_dir(dir: &Path) -> std::io::Result<(File, i32)> {
         const EVENTS: u32 = libc::IN_MODIFY
             | libc::IN_CREATE
@@ -326,25 +320,24 @@ mod linux {
         let create = || unsafe { libc::inotify_init1(libc::IN_CLOEXEC) };
         // SAFETY: `inotify_init1` returns a new descriptor or fails.
         let events = unsafe { new_descriptor(create) }?;
-        // SAFETY: the descriptor is open, and `path` is a C string that lives through the call.
+        // SAFETY: the descriptor is open, and `path` is a C string that outlives the call.
         let watch = unsafe { libc::inotify_add_watch(events.as_raw_fd(), path.as_ptr(), EVENTS) };
         if watch < 0 { Err(std::io::Error::last_os_error()) } else { Ok((events, watch)) }
     }
 
     /// Ends a watch: a thread in [`dir_events`] gets [`DirEvent::End`].
     pub(crate) fn unwatch_dir(events: &File, watch: i32) {
-        // SAFETY: the call takes numbers only, and the descriptor is open.
+        // SAFETY: the call takes only numbers, and the descriptor is open.
         let _was_gone = unsafe { libc::inotify_rm_watch(events.as_raw_fd(), watch) };
     }
 
-    /// Blocks until something happens in a watched directory, and at most for so many milliseconds:
-    /// then much may have happened.
+    /// Waits for events for at most `millis` milliseconds. A timeout yields [`DirEvent::Unknown`].
     pub(crate) fn dir_events(mut events: &File, millis: i32) -> std::io::Result<Vec<DirEvent>> {
         const HEAD: usize = size_of::<libc::inotify_event>();
         let mut ready = libc::pollfd { fd: events.as_raw_fd(), events: libc::POLLIN, revents: 0 };
-        // SAFETY: the descriptor is open, and the one entry is a local that lives through the call.
+        // SAFETY: the descriptor is open, and the one entry is a local that outlives the call.
         match unsafe { libc::poll(&raw mut ready, 1, millis) } {
-            0 => return Ok(vec![DirEvent::Much]),
+            0 => return Ok(vec![DirEvent::Unknown]),
             1 => {}
             _ => return Err(std::io::Error::last_os_error()),
         }
@@ -352,14 +345,14 @@ mod linux {
         let len = std::io::Read::read(&mut events, &mut bytes)?;
         let (mut found, mut rest) = (Vec::new(), &bytes[..len]);
         while let Some(head) = rest.get(..HEAD) {
-            // SAFETY: `head` has as many bytes as the struct, which has numbers only, so any bytes
-            // are a valid value; and the read needs no alignment.
+            // SAFETY: `head` is as long as the struct, whose fields are all integers, and the read
+            // needs no alignment.
             let event = unsafe { head.as_ptr().cast::<libc::inotify_event>().read_unaligned() };
             let end = (HEAD + event.len as usize).min(rest.len());
             let name = rest[HEAD..end].split(|&byte| byte == 0).next().unwrap_or(&[]);
             found.push(match event.mask {
                 mask if mask & libc::IN_IGNORED != 0 => DirEvent::End,
-                mask if mask & libc::IN_Q_OVERFLOW != 0 => DirEvent::Much,
+                mask if mask & libc::IN_Q_OVERFLOW != 0 => DirEvent::Unknown,
                 _ => DirEvent::Entry(String::from_utf8_lossy(name).into_owned()),
             });
             rest = &rest[end..];
@@ -367,8 +360,7 @@ mod linux {
         Ok(found)
     }
 
-    /// Sleeps while `word` is `expected`, until a wake or `timeout` (`None`: for ever). It may
-    /// return at any time, so the caller checks again.
+    /// Sleeps while `word` is `expected`, until a wake-up or `timeout`. May return spuriously.
     pub(crate) fn futex_wait(word: &AtomicU32, expected: u32, timeout: Option<Duration>) {
         let timeout = timeout.map(|timeout| libc::timespec {
             // Clamped to the narrowest type that a platform gives this field.
@@ -377,7 +369,7 @@ mod linux {
         });
         let timeout_ptr = timeout.as_ref().map_or(std::ptr::null(), std::ptr::from_ref);
         // SAFETY: `word` is borrowed through the call and the kernel only reads it. The timeout is
-        // null or points to a local that lives through the call.
+        // null or points to a local that outlives the call.
         let _code = unsafe {
             libc::syscall(
                 libc::SYS_futex,

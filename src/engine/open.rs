@@ -1,8 +1,8 @@
-//! Opening a log: to append, to read only, or to verify it.
+//! Opens a log for appending, reading or verification.
 //!
-//! To append, the builder checks the options, creates or recognises the directory, locks it,
-//! recovers the log, and starts the ring thread. That thread creates its own I/O queue, because a
-//! ring belongs to the thread that created it.
+//! For appending, the builder validates the options, creates or checks the directory, locks it,
+//! runs recovery and starts the ring thread. That thread creates the I/O queue, because a ring
+//! belongs to the thread that created it.
 
 use std::cell::RefCell;
 use std::sync::Arc;
@@ -42,7 +42,7 @@ use crate::sync::Mutex;
 use crate::sync::channel::{Receiver, bounded, unbounded};
 use crate::sync::thread::{self, JoinHandle};
 
-/// The number of the spare that probes the backend; the ring thread counts from 1.
+/// The spare number of the backend probe's test file. The ring thread counts from 1.
 const PROBE_SPARE: u64 = 0;
 
 impl Builder {
@@ -55,9 +55,10 @@ impl Builder {
     /// - [`Error::OtherKind`], [`Error::OtherLabel`], [`Error::UnsupportedVersion`], and
     ///   [`Error::Corrupt`] for damage that the [`RecoveryPolicy`](crate::RecoveryPolicy) does not
     ///   tolerate, change only the lock file.
-    /// - [`Error::BackendRefused`] changes nothing if the kernel refuses to set up a ring. If it
-    ///   refuses the test write later, a recovered or an empty log remains.
-    /// - [`Error::NoSpace`] if there is no room for a new log; an old one opens on a full disk.
+    /// - [`Error::BackendRefused`] changes nothing if the ring cannot be set up. If only the test
+    ///   write fails, the log has already been recovered or created.
+    /// - [`Error::NoSpace`] if the disk is too full for a new log. An existing log opens on a full
+    ///   disk.
     /// - [`Error::Io`].
     pub fn open(self) -> Result<Log> {
         self.open_std(&mut |_| Ok(()))
@@ -77,13 +78,12 @@ impl Builder {
         let storage: Arc<dyn Storage> = Arc::new(StdStorage::new(&self.options.dir));
         require_set_up(&storage, self.options.backend)?;
         make_dir(&self.options)?;
-        // The storage keeps the directory open, so it is opened again now that it exists.
+        // Create the storage again, so that it opens the directory that now exists.
         let storage = Arc::new(StdStorage::new(&self.options.dir));
         self.open_on(storage, replay, make_queue)
     }
 
-    /// Opens the log on any implementation of the two I/O planes. `make_queue` runs on the ring
-    /// thread.
+    /// Opens the log on any [`Storage`] and [`IoQueue`]. `make_queue` runs on the ring thread.
     pub(crate) fn open_on(
         self,
         storage: Arc<dyn Storage>,
@@ -105,7 +105,7 @@ impl Builder {
                 return Err(error);
             }
             Err(_) => {
-                let source = std::io::Error::other("the ring thread ended at once");
+                let source = std::io::Error::other("the ring thread exited during startup");
                 return Err(Error::io("start the ring thread", &options.dir, source));
             }
         };
@@ -138,11 +138,11 @@ impl Builder {
         Ok(Log { inner: Arc::new(inner) })
     }
 
-    /// Reads the whole log and reports what opening would find. Changes nothing and takes no lock.
-    /// Damage is in the report; it is not an error.
+    /// Verifies the whole log and reports what opening it would find. Changes nothing and takes no
+    /// lock. Corruption is returned in the report, not as an error.
     ///
-    /// Beside a live writer the end of the log may look torn, because batches are being written.
-    /// Damage is reported only if a second look finds it again.
+    /// While the log is being written, its tail may appear torn. Corruption is reported only if a
+    /// second scan confirms it.
     ///
     /// # Errors
     ///
@@ -151,12 +151,13 @@ impl Builder {
         self.verify_telling(|_| ())
     }
 
-    /// [`verify`](Self::verify), and calls `on_bytes` after each batch with its bytes, for a
-    /// progress bar. If a second look is needed, the batches come again.
+    /// Like [`verify`](Self::verify), with a progress callback. `on_bytes` receives the size of
+    /// each batch. A second scan reports the batches again.
     ///
     /// # Errors
     ///
     /// As [`verify`](Self::verify).
+    #[doc(alias = "verify_with_progress")]
     pub fn verify_telling(self, mut on_bytes: impl FnMut(u64)) -> Result<Recovery> {
         let storage = StdStorage::new(&self.options.dir);
         self.verify_on(&storage, &mut on_bytes)
@@ -182,8 +183,8 @@ impl Builder {
         })
     }
 
-    /// Opens the log to read the records that are valid on disk now, with or without a live writer.
-    /// Takes no lock and changes nothing.
+    /// Opens a read-only view of the records that are valid on disk now, with or without a live
+    /// writer. Takes no lock and changes nothing.
     ///
     /// # Errors
     ///
@@ -200,9 +201,8 @@ impl Builder {
         self.read_only_on(storage, Mode::ReadOnly, &mut || (), &mut |_| Ok(()))
     }
 
-    /// [`read_only`](Self::read_only) for a caller that has read the whole log before, and found no
-    /// damage. Of the zeros that a live writer has prepared behind its last batch, it reads only
-    /// the first.
+    /// [`read_only`](Self::read_only) for a caller that has already verified the whole log. Skips
+    /// most of the preallocated zeros after a live writer's last batch.
     #[cfg(feature = "datawal")]
     pub(crate) fn read_only_again(self) -> Result<Reader> {
         let storage = Arc::new(StdStorage::new(&self.options.dir));
@@ -219,9 +219,9 @@ type Started = Result<(Arc<Shared>, Backend)>;
 struct Resume {
     state: Arc<Mutex<StateFile>>,
     log_tag: u64,
-    /// How often the end was cut off.
+    /// The number of tail truncations so far.
     cuts: u64,
-    /// The last durable record by `state`.
+    /// The durable watermark stored in `state`.
     noted_seq: u64,
     segments: Vec<recovery::SegmentInfo>,
     sparse_index: SparseIndex,
@@ -291,7 +291,7 @@ fn assemble<Q: IoQueue>(
         batch_delay: options.batch_delay,
         segment_bytes: options.segment_bytes,
         first_segment_bytes: match backend.blocks {
-            // They take no room.
+            // Without preallocation, a large first segment costs no disk space.
             Blocks::AsTheyCome => options.segment_bytes,
             _ => options.first_segment_bytes,
         },
@@ -360,20 +360,20 @@ fn lock_and_recover(
     let sparse_index = SparseIndex::new(options.segment_bytes);
     let mut step = PlaceStep::default();
     let on_batch = &mut |batch: RecoveredBatch<'_>| {
-        note(&sparse_index, &mut step, &batch);
+        index_batch(&sparse_index, &mut step, &batch);
         replay::emit(&mut **replay.borrow_mut(), &batch)
     };
     let mut recovered =
         recovery::recover_showing(storage, shard, policy, identity, mode, on_state, on_batch)?;
     let of_state = recovered.state.as_mut().and_then(StateFile::take_lock);
-    // The lock is of no use against a process that finds another file under that name.
+    // The lock protects nothing if `state` is replaced, so watch for that.
     storage.must_keep(&name::state_name(shard))?;
     lock.sign()?;
     Ok((Box::new(Locks { _of_state: of_state, _of_name: lock }), recovered, sparse_index))
 }
 
-/// Notes the place of a batch, if it counts from its beginning on.
-fn note(sparse_index: &SparseIndex, step: &mut PlaceStep, batch: &RecoveredBatch<'_>) {
+/// Adds a batch to the sparse index, unless its first record is not part of the log.
+fn index_batch(sparse_index: &SparseIndex, step: &mut PlaceStep, batch: &RecoveredBatch<'_>) {
     let header = batch.batch.header();
     let (first_seq, segment) = (header.first_seq, batch.segment.get());
     if batch.counts.contains(&first_seq) {
@@ -382,9 +382,9 @@ fn note(sparse_index: &SparseIndex, step: &mut PlaceStep, batch: &RecoveredBatch
     }
 }
 
-/// Two locks. The one of `state` is safe, because without that file there is no log. The one of the
-/// file `lock` names the process that holds it. It is released last, so that the next process that
-/// gets it finds `state` unlocked.
+/// The writer's two locks. The lock on `state` provides exclusion, because no log exists without
+/// that file. The `lock` file names the holder; it is released last, so that the next holder finds
+/// `state` unlocked.
 #[derive(Debug)]
 struct Locks {
     _of_state: Option<Box<dyn LockGuard>>,

@@ -1,4 +1,4 @@
-//! The options that choose a backend, and the report of the backend that runs.
+//! Backend options, and the report on the chosen backend.
 
 use std::fmt;
 use std::io;
@@ -7,7 +7,7 @@ use std::time::Duration;
 use crate::filesystem::Filesystem;
 use crate::io::{Blocks, Strategy};
 
-/// Which backend to run.
+/// The I/O backend of a log.
 ///
 /// ```
 /// use ringwal::{BackendKind, Log};
@@ -20,10 +20,10 @@ use crate::io::{Blocks, Strategy};
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 #[non_exhaustive]
 pub enum BackendKind {
-    /// io_uring if it works here, else std.
+    /// io_uring if it works in the log's directory, otherwise std.
     #[default]
     Auto,
-    /// io_uring; opening the log fails if it is refused.
+    /// io_uring. Opening the log fails if it is unavailable.
     Uring,
     /// Blocking calls of the standard library.
     Std,
@@ -42,13 +42,13 @@ impl fmt::Display for BackendKind {
 /// The options of `open_queue`.
 #[derive(Clone, Debug)]
 pub struct QueueOptions {
-    /// Which backend.
+    /// The backend to use.
     pub kind: BackendKind,
     /// How batches become durable; `None` chooses by measurement.
     pub strategy: Option<Strategy>,
-    /// Whether to write around the page cache where that works.
+    /// Whether to use direct I/O where it works.
     pub direct_io: bool,
-    /// The most writes in flight at once.
+    /// The maximum number of writes in flight.
     pub depth: usize,
     /// How the blocks of spares are allocated. `None` is [`Blocks::Reserved`], or
     /// [`Blocks::AsTheyCome`] if the file system copies on write.
@@ -68,19 +68,19 @@ impl Default for QueueOptions {
 }
 
 impl QueueOptions {
-    /// How blocks are allocated on a file system that does or does not copy on write.
+    /// The preallocation mode to use, given whether the file system is copy-on-write.
     pub(crate) fn blocks_on(&self, copy_on_write: bool) -> Blocks {
         let best = if copy_on_write { Blocks::AsTheyCome } else { Blocks::Reserved };
         self.blocks.unwrap_or(best)
     }
 }
 
-/// Whether segments have their room before they are written to.
+/// Whether segments are preallocated.
 pub(crate) fn fills(blocks: Blocks) -> bool {
     blocks != Blocks::AsTheyCome
 }
 
-/// The backend that runs, and why it was chosen.
+/// The backend that a log uses, and why it was chosen.
 ///
 /// ```
 /// let dir = tempfile::tempdir()?;
@@ -93,30 +93,31 @@ pub(crate) fn fills(blocks: Blocks) -> bool {
 #[derive(Clone, Debug)]
 #[non_exhaustive]
 pub struct Backend {
-    /// The kind that runs; never [`BackendKind::Auto`].
+    /// The backend in use; never [`BackendKind::Auto`].
     pub kind: BackendKind,
     /// How batches become durable.
     pub strategy: Strategy,
-    /// Whether writes go around the page cache.
+    /// Whether writes bypass the page cache.
     pub direct_io: bool,
     /// The offset and the length of every write are multiples of this, in bytes.
     pub unit_bytes: u64,
-    /// How the blocks of a segment are allocated before the first batch is written to it.
+    /// How segments are preallocated.
     pub blocks: Blocks,
-    /// Whether they are allocated beforehand at all: false only for [`Blocks::AsTheyCome`].
+    /// Whether segments are preallocated at all: false only for [`Blocks::AsTheyCome`].
+    #[doc(alias = "preallocate")]
     pub fill: bool,
-    /// Whether the file system copies on write: then each write to a block needs a new one.
+    /// Whether the file system is copy-on-write, so that even an overwrite needs free space.
     pub copy_on_write: bool,
     /// The file system's name.
     pub filesystem: String,
-    /// The flags of the ring, in words; empty without a ring.
+    /// A description of the io_uring setup flags; empty for the std backend.
     pub ring_flags: String,
-    /// Everything that was tried and refused.
+    /// The features that were tried and are unavailable.
     pub refused: Vec<Refusal>,
     /// Known reasons why syncs do not make records durable in this directory: a file system in
     /// memory, or a mount option such as `volatile` or `nobarrier`. Detected on Linux only.
     pub warnings: Vec<String>,
-    /// The median time of one small durable write by each strategy that was measured.
+    /// The median latency of a small durable write, for each strategy that was measured.
     pub measured: Vec<(Strategy, Duration)>,
     /// Why this strategy was chosen.
     pub reason: String,
@@ -143,7 +144,7 @@ impl Backend {
     }
 }
 
-/// Something that the operating system refused.
+/// A feature that is unavailable, such as io_uring or direct I/O, and the reason.
 ///
 /// ```
 /// let dir = tempfile::tempdir()?;
@@ -158,18 +159,18 @@ impl Backend {
 pub struct Refusal {
     /// The step that was tried.
     pub step: String,
-    /// The errno of the answer, if it had one.
+    /// The errno, if there was one.
     pub errno: Option<i32>,
-    /// The answer in words.
+    /// The error message.
     pub message: String,
     /// What the user can do about it; may be empty.
     pub advice: String,
 }
 
 impl Refusal {
-    pub(crate) fn new(step: impl Into<String>, answer: &io::Error, advice: String) -> Refusal {
-        let (step, message) = (step.into(), answer.to_string());
-        Refusal { step, errno: answer.raw_os_error(), message, advice }
+    pub(crate) fn new(step: impl Into<String>, error: &io::Error, advice: String) -> Refusal {
+        let (step, message) = (step.into(), error.to_string());
+        Refusal { step, errno: error.raw_os_error(), message, advice }
     }
 }
 
@@ -193,12 +194,12 @@ impl fmt::Display for Backend {
         for (strategy, median) in &self.measured {
             write!(f, "\n  measured {strategy}: {:.0} us", median.as_secs_f64() * 1e6)?;
         }
-        let direct = if self.direct_io { "yes" } else { "no, through the page cache" };
+        let direct = if self.direct_io { "yes" } else { "no, buffered" };
         write!(f, "\ndirect I/O: {direct}; unit {} bytes", self.unit_bytes)?;
         let blocks = match self.blocks {
-            Blocks::Written => "the blocks of segments are written beforehand",
-            Blocks::Reserved => "the blocks of segments are reserved beforehand",
-            Blocks::AsTheyCome => "segments get their blocks as they are written",
+            Blocks::Written => "segments are prefilled with zeros",
+            Blocks::Reserved => "segments are preallocated",
+            Blocks::AsTheyCome => "segments are not preallocated",
         };
         write!(f, "\nfile system: {}; {blocks}", self.filesystem)?;
         for refusal in &self.refused {

@@ -1,42 +1,38 @@
-//! The two planes of I/O that the engine runs on, as contracts. Unstable: public only with the
-//! feature `internals`, for this crate's own tools.
+//! The two I/O interfaces of the engine. Unstable: public only with the feature `internals`, for
+//! this crate's own tools.
 //!
-//! - [`Storage`] is the blocking plane of one directory: names, positional reads and writes, locks.
-//!   Recovery, readers and tools need only this.
-//! - [`IoQueue`] is the completion plane, used by one thread: "write these blocks, then make them
-//!   durable", "prepare a spare segment", "give it its name". Operations are submitted, complete in
-//!   any order, and return their buffers. The commit path needs only this.
+//! - [`Storage`] provides blocking access to one directory: names, positional reads and writes, and
+//!   locks. Recovery, readers and tools use only this.
+//! - [`IoQueue`] is an asynchronous queue of writes, syncs and segment operations, owned by one
+//!   thread. Operations complete in any order and return their buffers. The commit path uses only
+//!   this.
 //!
-//! The engine knows only the two traits. The modules behind them:
+//! Every [`IoQueue`] guarantees:
 //!
-//! | module | has |
-//! |---|---|
-//! | `op` | the operations and completions of a queue; [`Strategy`], [`Blocks`] |
-//! | `portable/` | [`StdStorage`] and [`StdQueue`], on every platform |
-//! | `uring/` | `UringQueue`, on Linux: the unsafe island |
-//! | `file_worker` | the preallocation thread and the metadata thread of both queues |
-//! | `select`, `probe/` | [`open_queue`]: which backend and strategy run, by trying them |
-//! | `backend` | the options of that choice, and its report |
-//! | `sim/` | a simulated disk, for tests of power cuts and failing I/O |
-//! | `mem`, `refuse` | for unit tests: a directory in memory, refusals of the kernel |
-//!
-//! Every implementation of [`IoQueue`] guarantees to the engine:
-//!
-//! 1. Every submitted operation completes exactly once, with its token and with the buffer that was
-//!    moved in. A buffer that cannot be known to be free is leaked instead, and never freed.
+//! 1. Each submitted operation completes exactly once, with its token and its buffer. A buffer that
+//!    the kernel may still use is leaked, never freed.
 //! 2. `Ok` for an [`Op::Write`] with a [`Strategy`] means that all `len` bytes are on stable
-//!    storage; without one, that the operating system has all of them. A short write is an error.
-//!    Through the page cache this holds only while no other operation that syncs the file is in
-//!    flight, because the system reports the failed writeback of a page to one of them only. The
-//!    engine keeps to that.
-//! 3. `Ok` for an [`Op::Sync`] means that every write to that file that had *completed* before the
-//!    sync was submitted is on stable storage. A strategy that syncs the whole file
-//!    ([`Strategy::syncs_file`]) gives the same for other writes.
+//!    storage. Without a strategy, it means that the operating system has them all. For buffered
+//!    writes this holds only while no other sync of the file is in flight, because the kernel
+//!    reports a writeback error to only one sync. The engine obeys that limit.
+//! 3. `Ok` for an [`Op::Sync`] means that every write to the file that *completed* before the sync
+//!    was submitted is on stable storage. A strategy that syncs the whole file
+//!    ([`Strategy::syncs_file`]) guarantees the same.
 //! 4. `Ok` for a [`FileOp::Install`] means that the new name is on stable storage.
-//! 5. Nothing is retried after a failed write or sync.
+//! 5. A write or sync that ran and failed is never retried. A queue may redo a short or interrupted
+//!    write, and a request that never started.
 //! 6. Dropping a queue waits for the operations in flight.
 //!
-//! Threading: a queue belongs to the thread that made it; only its [`Wake`] crosses threads.
+//! Threading: a queue belongs to the thread that created it. Only its [`Wake`] is shared.
+
+// op            operations, completions, `Strategy`, `Blocks`
+// portable/     `StdStorage` and `StdQueue`, for every platform
+// uring/        `UringQueue`, for Linux; uses `unsafe`
+// file_worker   the preallocation and metadata threads of both queues
+// select, probe `open_queue`: chooses the backend and strategy by trying them
+// backend       the options and the report of that choice
+// sim/          a simulated disk, for tests of power failures and I/O errors
+// mem, refuse   for unit tests: an in-memory directory, injected kernel errors
 
 use std::fmt;
 use std::fs::File;
@@ -79,10 +75,10 @@ mod tests;
 #[cfg(ringwal_uring)]
 mod uring;
 
-/// The blocking plane: one directory and the files in it, by name.
+/// Blocking access to one directory and its files.
 ///
-/// Names have no separators. Any thread may call any method. The methods that change the directory
-/// are optional; by default they return [`Error::ReadOnly`].
+/// Names contain no path separators. Any thread may call any method. Methods that modify the
+/// directory are optional, and return [`Error::ReadOnly`] by default.
 ///
 /// ```
 /// # #[cfg(feature = "internals")] {
@@ -93,7 +89,7 @@ mod uring;
 /// let file = storage.open("notes", Access::Create)?;
 /// file.write_at(b"hello", 0)?;
 /// file.sync()?;
-/// storage.sync_dir()?; // only now does the name survive as well
+/// storage.sync_dir()?; // makes the name durable too
 /// assert_eq!(storage.list()?, ["notes"]);
 /// # }
 /// # Ok::<(), Box<dyn std::error::Error>>(())
@@ -102,8 +98,8 @@ pub trait Storage: Send + Sync + fmt::Debug {
     /// The directory, for messages.
     fn dir(&self) -> &Path;
 
-    /// The path by which the operating system finds `name` in this very directory, even after the
-    /// directory was renamed. [`dir`](Self::dir) is for messages.
+    /// A path to `name` for system calls. Where possible, it stays valid after the directory is
+    /// renamed.
     fn real_path(&self, name: &str) -> PathBuf {
         self.dir().join(name)
     }
@@ -113,30 +109,30 @@ pub trait Storage: Send + Sync + fmt::Debug {
         None
     }
 
-    /// From now on [`check_place`](Self::check_place) also checks that `name` still leads to the
-    /// file that has it now. A storage that cannot tell checks nothing.
+    /// Makes [`check_place`](Self::check_place) also verify that `name` still refers to its current
+    /// file. Does nothing if the storage cannot identify files.
     fn must_keep(&self, name: &str) -> Result<()> {
         let _not_asked = name;
         Ok(())
     }
 
-    /// Ends [`must_keep`](Self::must_keep) for `name`; fails if it leads to another file by now.
+    /// Undoes [`must_keep`](Self::must_keep). Fails if `name` was removed or replaced meanwhile.
     fn may_lose(&self, name: &str) -> Result<()> {
         let _not_asked = name;
         Ok(())
     }
 
-    /// Checks that the path of the directory still leads to it, so that the next open of the log
-    /// finds what is written here now.
+    /// Checks that the directory is still at its path, so that the next open of the log will find
+    /// it.
     ///
     /// # Errors
     ///
-    /// [`Error::Io`] if the directory is gone or another one has its path.
+    /// [`Error::Io`] if the directory was deleted, moved or replaced.
     fn check_place(&self) -> Result<()> {
         Ok(())
     }
 
-    /// The names of all entries in the directory, in no order.
+    /// The names of all entries, in unspecified order.
     fn list(&self) -> Result<Vec<String>>;
 
     /// Opens a file.
@@ -166,14 +162,13 @@ pub trait Storage: Send + Sync + fmt::Debug {
         Err(Error::ReadOnly)
     }
 
-    /// Makes the directory's own name durable, so that its content is found after a loss of power.
+    /// Makes the directory's entry in its parent durable.
     fn sync_parent(&self) -> Result<()> {
         Ok(())
     }
 
-    /// A watch on the files of the directory, for a reader that waits for a writer in another
-    /// process. `None` where the system does not tell what others write; then a reader has to look
-    /// from time to time.
+    /// Watches the directory, for a reader that follows a writer in another process. `None` if the
+    /// system has no change notifications; the reader must then poll.
     fn watch(&self) -> Option<Box<dyn DirWatch>> {
         None
     }
@@ -186,10 +181,10 @@ pub trait Storage: Send + Sync + fmt::Debug {
     }
 }
 
-/// Tells what others change in a directory. Nothing is missed from the moment it was made.
+/// Change notifications for a directory. No change after the watch was created is missed.
 pub trait DirWatch: Send + Sync + fmt::Debug {
-    /// Blocks until a file for whose name `matters` is true was written to, created, renamed or
-    /// removed. Returns false when the watch has ended: nothing follows.
+    /// Blocks until a file whose name satisfies `matters` is written, created, renamed or removed.
+    /// Returns false once the watch has ended.
     fn wait(&self, matters: &dyn Fn(&str) -> bool) -> bool;
 
     /// Ends the watch, from any thread.
@@ -198,12 +193,12 @@ pub trait DirWatch: Send + Sync + fmt::Debug {
 
 /// Holds a lock until it is dropped.
 pub trait LockGuard: Send + Sync + fmt::Debug {
-    /// Writes the number of this process into a new lock file, for [`Error::Locked`]. A power cut
-    /// may leave any bytes in its place, so the directory must be known as a log's by then.
+    /// Writes the process id into a new lock file, for [`Error::Locked`]. A power failure may leave
+    /// garbage in that file, so call this only once the directory is recognizable as a log.
     ///
     /// # Errors
     ///
-    /// [`Error::Io`], but not for lack of room: the number only improves a message.
+    /// [`Error::Io`]. A full disk is ignored, because the id only improves a message.
     fn sign(&self) -> Result<()> {
         Ok(())
     }
@@ -216,23 +211,23 @@ pub enum Access {
     Read,
     /// An existing file, to read and write.
     Write,
-    /// A new file, to read and write; it is an error if the name is taken.
+    /// A new file, to read and write. Fails if the name exists.
     Create,
 }
 
-/// An open file of a [`Storage`]: positional, shared between threads.
+/// An open file of a [`Storage`]. I/O is positional, so threads can share it.
 ///
-/// The methods that change the file are optional; by default they return [`Error::ReadOnly`].
+/// Methods that modify the file are optional, and return [`Error::ReadOnly`] by default.
 pub trait StorageFile: Send + Sync + fmt::Debug {
     /// The file's length in bytes.
     fn bytes(&self) -> Result<u64>;
 
-    /// Reads into `buf` from `offset`; returns how many bytes were read. That is fewer than asked
-    /// for only at the end of the file.
+    /// Reads into `buf` at `offset` and returns the byte count, which is short only at the end of
+    /// the file.
     fn read_at(&self, buf: &mut [u8], offset: u64) -> Result<usize>;
 
-    /// The offset of the next bytes at or after `from` that may differ from zero; `None` if there
-    /// are none up to the end of the file. A file that does not know returns `from`.
+    /// The offset of the next data at or after `from`, or `None` if the rest of the file is a hole.
+    /// Returns `from` if holes cannot be detected.
     fn next_data(&self, from: u64) -> Result<Option<u64>> {
         Ok(Some(from))
     }
@@ -243,15 +238,15 @@ pub trait StorageFile: Send + Sync + fmt::Debug {
         Err(Error::ReadOnly)
     }
 
-    /// Writes zeros from `from` to `to` with large plain writes, which allocates those blocks: no
-    /// later write to them allocates or extends.
+    /// Writes zeros from `from` to `to`, so that later writes there neither allocate blocks nor
+    /// extend the file.
     fn write_zeros(&self, from: u64, to: u64) -> Result<()> {
         let _refused = (from, to);
         Err(Error::ReadOnly)
     }
 
-    /// Extends the file to `bytes` and reserves the blocks that it lacks without writing them; they
-    /// read as zeros. Returns false, and changes nothing, if the file system cannot reserve.
+    /// Extends the file to `bytes` and allocates its blocks without writing them; they read as
+    /// zeros. Returns false, and changes nothing, if the file system does not support that.
     fn reserve(&self, bytes: u64) -> Result<bool> {
         let _none = bytes;
         Ok(false)
@@ -263,16 +258,15 @@ pub trait StorageFile: Send + Sync + fmt::Debug {
         Err(Error::ReadOnly)
     }
 
-    /// Takes the exclusive lock of the file until the returned guard is dropped. Never waits, and
-    /// never keeps readers out. [`Error::Locked`] if another writer has the lock, or if the file's
-    /// name leads to another file by now, which means the same. `None` if such a lock does not
-    /// exist here.
+    /// Locks the file exclusively until the guard is dropped. Never waits, and never blocks
+    /// readers. Returns [`Error::Locked`] if another writer holds the lock or has replaced the
+    /// file, and `None` if the file system has no advisory locks.
     fn lock(&self) -> Result<Option<Box<dyn LockGuard>>> {
         Ok(None)
     }
 
-    /// Keeps every process from [recycling](Storage::recycle) the file while it is open, where
-    /// there are advisory locks. Never waits. Returns false if it is too late for that.
+    /// Prevents all processes from [recycling](Storage::recycle) the file while it is open, if the
+    /// file system has advisory locks. Never waits. Returns false if recycling has already begun.
     fn pin(&self) -> Result<bool> {
         Ok(true)
     }
@@ -282,29 +276,28 @@ pub trait StorageFile: Send + Sync + fmt::Debug {
         Err(Error::ReadOnly)
     }
 
-    /// The same file, for reading it from beginning to end while it does not change: the disk works
-    /// ahead of the reads, and the page cache is left alone. `None` if unsupported or not worth it.
+    /// A handle for reading the file sequentially while it does not change. It reads ahead and
+    /// bypasses the page cache. `None` if that is unsupported or the file is small.
     fn read_ahead(&self) -> Option<Arc<dyn StorageFile>> {
         None
     }
 
-    /// Tells the handle that its owner renamed the file to `name`.
+    /// Updates the handle after its owner has renamed the file to `name`.
     fn set_name(&mut self, name: &str) {
         let _unused = name;
     }
 
-    /// Whether the file was renamed since it was opened, so it may have other content by now. A
-    /// removed file was not renamed. True if that cannot be told.
+    /// Whether the file was renamed, and so possibly recycled, since it was opened. False for a
+    /// removed file; true if unknown.
     fn is_renamed(&self) -> Result<bool> {
         Ok(true)
     }
 
-    /// Asks the operating system to drop what it caches of the file, so that the next reads come
-    /// from the device. Only a hint.
+    /// Asks the operating system to evict the file from the page cache. Only a hint.
     fn drop_cache(&self) {}
 }
 
-/// The completion plane. The module numbers what an implementation guarantees.
+/// An asynchronous I/O queue. The module documentation lists its guarantees.
 ///
 /// ```
 /// # #[cfg(feature = "internals")] {
@@ -346,19 +339,18 @@ pub trait IoQueue {
         Ok(())
     }
 
-    /// Whether [`start`](Self::start) sends writes on their way. If not, they begin with the next
-    /// wait.
+    /// Whether [`start`](Self::start) issues writes. If not, the next wait does.
     fn starts_writes(&self) -> bool {
         false
     }
 
-    /// Starts the submitted operations and blocks until one completed, another thread called
-    /// [`Wake::wake`], or `timeout` passed (`None`: for ever). Appends the completions to `done`.
-    /// May return early without any.
+    /// Starts the submitted operations and blocks until one completes, another thread calls
+    /// [`Wake::wake`], or `timeout` expires. Appends completions to `done`. May return early with
+    /// none.
     ///
     /// # Errors
     ///
-    /// If the queue itself failed. Then it accepts nothing more, and operations in flight may never
+    /// If the queue itself failed. It then accepts nothing more, and operations in flight may never
     /// complete.
     fn wait(&mut self, timeout: Option<Duration>, done: &mut Vec<Completion>) -> Result<()>;
 
@@ -368,7 +360,7 @@ pub trait IoQueue {
     /// Makes [`wait`](Self::wait) return, from any thread.
     fn waker(&self) -> Arc<dyn Wake>;
 
-    /// An open file for blocking writes beside the queue, if the backend supports that.
+    /// A handle for blocking writes that bypass the queue, if the backend supports it.
     fn commit_file(&self, file: FileId) -> Option<Arc<dyn CommitFile>> {
         let _none = file;
         None
@@ -405,21 +397,20 @@ impl IoQueue for Box<dyn IoQueue> {
     }
 }
 
-/// A file of an [`IoQueue`] that any thread may write to, blocking, while the queue has no
-/// operation in flight on it. It writes as the queue does: around the page cache or through it.
+/// A file of an [`IoQueue`] for blocking writes. Any thread may use it while the queue has no
+/// operation in flight on the file. It uses direct I/O if the queue does.
 pub trait CommitFile: Send + Sync + fmt::Debug {
     /// Writes all of `data` at `offset`, and makes it durable if a strategy is given: `Dsync` in
-    /// one call, the others by a write and a sync. The offset and the length of `data` are
-    /// multiples of the backend's unit. Returns how long the sync took, if it was a call of its
-    /// own.
+    /// one call, the others with a write and a sync. Offset and length are multiples of the
+    /// backend's unit. Returns the duration of the sync, if it was a separate call.
     ///
     /// # Errors
     ///
-    /// As the completion of an [`Op::Write`]; nothing is retried.
+    /// The same as for an [`Op::Write`].
     fn commit(&self, data: &[u8], offset: u64, sync: Option<Strategy>) -> Result<Option<Duration>>;
 }
 
-/// Runs a sync. Returns how long it took.
+/// Runs a sync and returns its duration.
 fn timed(sync: impl FnOnce() -> Result<()>) -> Result<Option<Duration>> {
     let since = Instant::now();
     sync()?;
@@ -428,6 +419,6 @@ fn timed(sync: impl FnOnce() -> Result<()>) -> Result<Option<Duration>> {
 
 /// Makes an [`IoQueue::wait`] return, now or the next time it is called.
 pub trait Wake: Send + Sync {
-    /// Wakes the queue's thread. A call before the thread waits is not lost; several may be merged.
+    /// Wakes the queue's thread. An early wake-up is not lost, but several may be merged.
     fn wake(&self);
 }

@@ -8,12 +8,12 @@ use crate::buf::AlignedBuf;
 use crate::error::Result;
 use crate::mutation::mutated;
 
-/// The number that the engine gave to an open file of an `IoQueue`.
+/// The engine's id for an open file of an `IoQueue`.
 pub type FileId = u64;
 
-/// How the blocks of a spare segment are allocated before the first batch is written to it.
+/// The preallocation mode: how a segment's blocks are allocated before its first write.
 ///
-/// Either way the spare reads as zeros, and a reused file keeps the blocks that it has.
+/// In every mode new blocks read as zeros, and a recycled file keeps its blocks.
 ///
 /// ```
 /// use ringwal::{Blocks, Log};
@@ -24,18 +24,21 @@ pub type FileId = u64;
 /// # Ok::<(), Box<dyn std::error::Error>>(())
 /// ```
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+#[doc(alias = "preallocation")]
 pub enum Blocks {
-    /// All bytes are written as zeros and synced, so that batches only overwrite, and their syncs
-    /// write only data. This is for a log that has time before its first burst: the zeros are
-    /// written beside its first segment, for as many spares as it holds. They would slow down the
-    /// batches beside them, so later segments are [`Reserved`](Self::Reserved).
+    /// Prefill: write zeros and sync them, so that commits only overwrite and need no metadata
+    /// sync. This suits a log that is idle before its first burst. It applies to the first segment
+    /// and the initial spares; later segments are [`Reserved`](Self::Reserved), because writing
+    /// zeros would slow down concurrent commits.
+    #[doc(alias = "prefill")]
     Written,
-    /// Room for all bytes is reserved durably, which takes no time. The sync after the first write
-    /// to a block also writes metadata, so a small batch that comes to such blocks writes zeros
-    /// behind itself, for the next ones. Where the file system cannot reserve, this is
-    /// [`Written`](Self::Written).
+    /// Preallocate with `fallocate`, which is fast. The first write to such a block also needs a
+    /// metadata sync, so a small batch appends zeros to initialize blocks for the next batches.
+    /// Falls back to [`Written`](Self::Written) if the file system has no `fallocate`.
+    #[doc(alias = "fallocate")]
     Reserved,
-    /// Nothing is allocated; the file grows as it is written.
+    /// No preallocation: the file grows with each write.
+    #[doc(alias = "no_preallocation")]
     AsTheyCome,
 }
 
@@ -61,24 +64,23 @@ pub enum Op {
         /// An open file.
         file: FileId,
     },
-    /// Creates, names, seals or removes a file, beside the writes.
+    /// Creates, renames, seals or removes a file, concurrently with writes.
     File(FileOp),
 }
 
 /// An operation on a file off the commit path.
 #[derive(Clone, Debug)]
 pub enum FileOp {
-    /// Prepares a spare segment: a file called `name`, made from the retired file `reuse` if given,
-    /// with its blocks allocated as `blocks` says. From then on it is open as `file`. A failure
-    /// leaves nothing of it.
+    /// Prepares a spare segment called `name`, recycling the file `reuse` if given, and opens it as
+    /// `file`. A failure leaves no file.
     Prepare {
-        /// The number of the file in later operations.
+        /// The id of the file in later operations.
         file: FileId,
         /// The name of the spare.
         name: String,
         /// A retired file to rename instead of creating a new one.
         reuse: Option<String>,
-        /// The length to give it.
+        /// Its length.
         bytes: u64,
         /// How its blocks are allocated.
         blocks: Blocks,
@@ -98,7 +100,7 @@ pub enum FileOp {
         file: FileId,
         /// Its name.
         name: String,
-        /// The length it keeps.
+        /// Its final length.
         bytes: u64,
     },
     /// Closes and removes a spare that is no longer needed.
@@ -131,27 +133,27 @@ impl From<FileOp> for Op {
 pub struct Completion {
     /// The token that the operation was submitted with.
     pub token: u64,
-    /// Success, or the root cause of the failure: never the cancellation that follows from it.
+    /// Success, or the root cause of the failure rather than a resulting cancellation.
     pub result: Result<()>,
     /// The buffer of a write.
     pub buf: Option<AlignedBuf>,
-    /// How long the sync took, if it was a call of its own behind the write.
+    /// The duration of the sync, if it was a separate call after the write.
     pub synced_in: Option<Duration>,
-    /// The bytes of a prepared spare that have room, but were never written.
+    /// The range of a prepared spare that is allocated but unwritten.
     pub never_written: Option<Range<u64>>,
 }
 
 impl Completion {
-    /// One that tells nothing else.
+    /// A completion without the optional details.
     pub(crate) fn new(token: u64, result: Result<()>, buf: Option<AlignedBuf>) -> Completion {
         Completion { token, result, buf, synced_in: None, never_written: None }
     }
 }
 
-/// How a batch becomes durable.
+/// The sync method: how a batch becomes durable.
 ///
-/// None is the fastest everywhere. The speed depends on the drive, the file system, the number of
-/// appenders and the other load of the machine.
+/// The fastest one depends on the drive, the file system, the number of appenders and the load on
+/// the machine.
 ///
 /// ```
 /// use ringwal::{BackendKind, Log, Strategy};
@@ -166,8 +168,9 @@ impl Completion {
 /// ```
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 #[non_exhaustive]
+#[doc(alias = "sync_method")]
 pub enum Strategy {
-    /// A ring write linked to a ring fdatasync: one submission, and no thread waits in between.
+    /// An io_uring write linked to an fdatasync, in one submission.
     LinkedFsync,
     /// One write with `RWF_DSYNC`. Cheap if the drive has no volatile cache or supports FUA.
     Dsync,
@@ -177,7 +180,7 @@ pub enum Strategy {
 }
 
 impl Strategy {
-    /// All of them.
+    /// All strategies.
     pub const ALL: [Strategy; 3] =
         [Strategy::LinkedFsync, Strategy::Dsync, Strategy::WriteThenSync];
 
@@ -186,12 +189,11 @@ impl Strategy {
         !matches!(self, Strategy::Dsync) || mutated("dsync_covers_file")
     }
 
-    /// To be chosen, the strategy must take less than this share of the time of write-then-sync.
+    /// The strategy is chosen only if its latency is below this fraction of write-then-sync's.
     ///
-    /// A linked sync runs on a kernel worker, which competes for a processor, and an appender
-    /// cannot do it inline. A durable write through a ring completes on a kernel queue that is
-    /// bound to one processor, and its speed collapses when that processor is busy. So either has
-    /// to win by a factor of two.
+    /// A linked sync runs on a kernel worker, which competes for a CPU, and cannot run inline on an
+    /// appender. A `Dsync` write through a ring completes on a per-CPU kernel queue, and becomes
+    /// very slow when that CPU is busy. So either must win by a factor of two.
     pub(crate) fn required_speedup(self) -> f64 {
         match self {
             Strategy::LinkedFsync | Strategy::Dsync => 0.5,
@@ -199,7 +201,7 @@ impl Strategy {
         }
     }
 
-    /// The name in options of the command and in messages.
+    /// The name in command-line options and messages.
     pub fn name(self) -> &'static str {
         match self {
             Strategy::LinkedFsync => "linked",

@@ -1,8 +1,8 @@
-//! The backend probe: sets a ring up, writes a small file in the log's directory through it, and
-//! measures the strategies against each other.
+//! The backend probe: sets up a ring, writes a test file in the log's directory, and times each
+//! strategy.
 //!
-//! The file is filled with zeros first, as segments are, so the measurement is that of overwriting
-//! written blocks. The file is removed whatever the outcome.
+//! The file is prefilled with zeros, so that the probe measures overwrites, as commits are. The
+//! file is always removed.
 
 use std::io;
 use std::sync::Arc;
@@ -26,11 +26,11 @@ use crate::sys;
 mod advice;
 mod strategies;
 
-/// A queue on a ring and its report, or `None` with the reasons in `refused`.
+/// An io_uring queue and its report, or `None` with the reasons in `refused`.
 ///
 /// # Errors
 ///
-/// The storage's error if the probe file cannot be made.
+/// The storage's error if the test file cannot be created.
 pub(super) fn uring(
     storage: &Arc<dyn Storage>,
     options: &QueueOptions,
@@ -42,11 +42,11 @@ pub(super) fn uring(
     let wanted = wanted(options.strategy, filesystem, fill, refused);
     let file = match ProbeFile::new(storage, name) {
         Ok(file) => file,
-        // The probe only helps to choose, so a shortage during it does not fail the open.
+        // The probe is optional, so a lack of space or descriptors does not fail the open.
         Err(error) if error.is_shortage() && !mutated("fail_open_for_the_trial") => {
-            let advice = "open the log again once there is room, to have it tried".to_owned();
-            refused.push(Refusal::new("the test file for io_uring", &answer_of(error), advice));
-            return Ok(untried(storage, options, (filesystem, blocks), refused));
+            let advice = "free disk space or descriptors, then reopen the log".to_owned();
+            refused.push(Refusal::new("the test file for io_uring", &io_error(error), advice));
+            return Ok(without_probe(storage, options, (filesystem, blocks), refused));
         }
         Err(error) => return Err(error),
     };
@@ -54,7 +54,7 @@ pub(super) fn uring(
     if options.direct_io {
         match direct_unit(storage, filesystem, name) {
             Ok(found) => unit = Some(found),
-            Err((answer, advice)) => refused.push(Refusal::new("direct I/O", &answer, advice)),
+            Err((error, advice)) => refused.push(Refusal::new("direct I/O", &error, advice)),
         }
     }
     let mut found = attempt(storage, options, (&wanted, name, unit), refused);
@@ -74,10 +74,9 @@ pub(super) fn uring(
     Ok(Some((Box::new(queue), backend)))
 }
 
-/// The choice without a probe. If it is free, the answer is `None`, because std always works. If
-/// io_uring was asked for, it is a ring that uses only what every file system has: plain writes and
-/// syncs.
-fn untried(
+/// Chooses without a test file. Returns `None`, meaning std, unless io_uring is required; then the
+/// ring uses only buffered writes and syncs, which work everywhere.
+fn without_probe(
     storage: &Arc<dyn Storage>,
     options: &QueueOptions,
     (filesystem, blocks): (&Filesystem, Blocks),
@@ -93,13 +92,13 @@ fn untried(
             return None;
         }
     };
-    let reason = "as there was no room to try another";
+    let reason = "because the test file could not be created";
     let backend = Backend::plain(BackendKind::Uring, filesystem, blocks, reason);
     let backend = Backend { ring_flags: queue.ring_flags(), ..backend };
     Some((Box::new(queue), backend))
 }
 
-/// Why no ring can be set up, if none can. Touches no file.
+/// The reason why a ring cannot be set up, if any. Touches no file.
 pub(super) fn set_up_refusal(storage: &Arc<dyn Storage>) -> Option<Refusal> {
     let SetupRefused { step, source } = UringQueue::new(storage.clone(), 1, false).err()?;
     Some(Refusal::new(step, &source, advice(&source)))
@@ -113,8 +112,7 @@ struct ProbeFile<'a> {
 
 impl<'a> ProbeFile<'a> {
     fn new(storage: &'a Arc<dyn Storage>, name: &'a str) -> Result<ProbeFile<'a>> {
-        // A file of this name is the leftover of a crash. If it cannot be removed, the creation
-        // fails and says so.
+        // A crash may have left this file. If it cannot be removed, creating it reports the error.
         let _absent = storage.remove(name);
         let file = storage.open(name, Access::Create)?;
         let probe = ProbeFile { storage, name };
@@ -131,13 +129,13 @@ impl Drop for ProbeFile<'_> {
     }
 }
 
-/// The unit of direct writes in this directory, or the refusal with advice.
+/// The alignment of direct writes in this directory, or an error with advice.
 fn direct_unit(
     storage: &Arc<dyn Storage>,
     filesystem: &Filesystem,
     name: &str,
 ) -> std::result::Result<u64, (Arc<io::Error>, String)> {
-    let buffered = "writes go through the page cache, with the same promise".to_owned();
+    let buffered = "writes use the page cache and are equally durable".to_owned();
     let unsupported =
         |why: String| (io::Error::new(io::ErrorKind::Unsupported, why).into(), buffered.clone());
     if let Some(source) = refused_by_test(RefuseAt::DirectWrite) {
@@ -151,7 +149,7 @@ fn direct_unit(
     let mut unit = BUF_ALIGN as u64;
     match sys::direct_alignment(&file) {
         _ if filesystem.copy_on_write => {
-            return Err(unsupported(format!("{} copies on write", filesystem.name)));
+            return Err(unsupported(format!("{} is copy-on-write", filesystem.name)));
         }
         Some(known) if known.offset == 0 || known.mem == 0 => {
             return Err(unsupported(format!("{} does not support it here", filesystem.name)));
@@ -163,7 +161,10 @@ fn direct_unit(
         Some(known) => unit = unit.max(u64::from(known.offset)),
         None if filesystem.direct_known => {}
         None => {
-            return Err(unsupported(format!("{} does not tell its alignment", filesystem.name)));
+            return Err(unsupported(format!(
+                "{} does not report the required alignment",
+                filesystem.name
+            )));
         }
     }
     if unit > PROBE_BYTES / 2 {
@@ -175,10 +176,10 @@ fn direct_unit(
     Ok(unit)
 }
 
-/// A ring that passed: the queue, its strategy, the measurements and the reason.
+/// A working queue, its strategy, the measurements, and the reason for the choice.
 type Passed = (UringQueue, Strategy, Vec<(Strategy, Duration)>, String);
 
-/// Sets a ring up, writes through it by each strategy, and measures those that work.
+/// Sets up a ring, tries each strategy, and times those that work.
 fn attempt(
     storage: &Arc<dyn Storage>,
     options: &QueueOptions,
@@ -197,7 +198,7 @@ fn attempt(
     match open_for_commits(&**storage, name, unit.is_some()) {
         Ok(file) => queue.adopt(PROBE_FILE, name, file),
         Err(error) => {
-            refuse("opening the test file".to_owned(), &answer_of(error));
+            refuse("opening the test file".to_owned(), &io_error(error));
             return None;
         }
     }
@@ -220,21 +221,22 @@ fn attempt(
         match written {
             Ok(took) => usable.push((strategy, vec![took])),
             Err(error) => {
-                let step = format!("an io_uring test write by the strategy {strategy}");
-                refuse(step, &answer_of(error));
+                let step = format!("an io_uring test write with the strategy {strategy}");
+                refuse(step, &io_error(error));
             }
         }
     }
     let &(only, _) = usable.first()?;
     if let &[single] = wanted {
         queue.release(PROBE_FILE);
-        let reason = if options.strategy == Some(single) { "as asked for" } else { "instead" };
+        let reason =
+            if options.strategy == Some(single) { "as requested" } else { "as a fallback" };
         return Some((queue, single, Vec::new(), reason.to_owned()));
     }
     while started.elapsed() < MEASURE_FOR && usable[0].1.len() <= ROUNDS {
         for (strategy, times) in &mut usable {
-            // This strategy worked a moment ago, so a failure now is a fault and not a refusal. The
-            // first write of the log will meet it too.
+            // The strategy just worked, so this is an I/O error. The log's first write will report
+            // it.
             if let Ok(took) = probe.write(*strategy) {
                 times.push(took);
             }
@@ -242,7 +244,7 @@ fn attempt(
     }
     queue.release(PROBE_FILE);
     if queue.has_failed() {
-        refuse("measuring".to_owned(), &io::Error::other("the ring failed during it"));
+        refuse("measuring".to_owned(), &io::Error::other("the ring failed"));
         return None;
     }
     let measured: Vec<(Strategy, Duration)> =
@@ -251,7 +253,7 @@ fn attempt(
     Some((queue, strategy, measured, reason))
 }
 
-/// The probe's writes, each to the next unit of the file.
+/// Writes consecutive units of the test file.
 struct ProbeWriter<'a> {
     queue: &'a mut UringQueue,
     unit: u64,
@@ -259,7 +261,7 @@ struct ProbeWriter<'a> {
 }
 
 impl ProbeWriter<'_> {
-    /// ProbeWriter one unit durably; returns how long it took.
+    /// Writes one unit durably and returns the latency.
     fn write(&mut self, strategy: Strategy) -> Result<Duration> {
         if let Some(source) = refused_by_test(RefuseAt::TestWrite) {
             return Err(Error::io("write", "", source));
@@ -281,25 +283,24 @@ impl ProbeWriter<'_> {
     }
 }
 
-/// The operating system's answer in an error, or the error in its place.
-fn answer_of(error: Error) -> Arc<io::Error> {
+/// Extracts the I/O error, or wraps another error as one.
+fn io_error(error: Error) -> Arc<io::Error> {
     match error {
         Error::Io { source, .. } => source,
         other => io::Error::other(other.to_string()).into(),
     }
 }
 
-/// Whether the test write failed as a direct write of the wrong unit does.
+/// Whether the test write failed with `EINVAL`, as a misaligned direct write does.
 fn only_direct_was_refused(refused: &[Refusal]) -> bool {
     let last = refused.last();
     last.is_some_and(|last| last.step.contains("test") && last.errno == Some(libc::EINVAL))
 }
 
-/// The number of the probe file in the queue. Engines count up from the other end.
+/// The id of the test file in the queue. The engine's ids count up from the bottom.
 const PROBE_FILE: FileId = FileId::MAX;
-/// The length of the probe file.
 const PROBE_BYTES: u64 = 1 << 17;
-/// At most so many measured writes for each strategy.
+/// The maximum number of timed writes per strategy.
 const ROUNDS: usize = 8;
 /// No new round of measurements starts after this; it bounds the probe on slow disks.
 const MEASURE_FOR: Duration = Duration::from_millis(50);

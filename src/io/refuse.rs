@@ -1,8 +1,8 @@
-//! Refusals of the kernel that a test simulates.
+//! Kernel errors that tests inject.
 
 use std::io;
 
-/// The step that a test lets the kernel refuse.
+/// The step at which to inject an error.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum RefuseAt {
     Setup,
@@ -14,12 +14,12 @@ pub(crate) enum RefuseAt {
 
 #[cfg(test)]
 thread_local! {
-    /// The step that is refused on this thread, and the errno.
+    /// The step that fails on this thread, and its errno.
     pub(crate) static REFUSE: std::cell::Cell<Option<(RefuseAt, i32)>> =
         const { std::cell::Cell::new(None) };
 }
 
-/// The error that a test asked for at this step.
+/// The error injected at this step, if any.
 pub(crate) fn refused_by_test(at: RefuseAt) -> Option<io::Error> {
     #[cfg(test)]
     if let Some((asked, errno)) = REFUSE.get()

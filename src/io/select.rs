@@ -1,9 +1,9 @@
-//! Chooses the backend by trying it in the log's directory, and reports what was found.
+//! Chooses the backend by trying it in the log's directory.
 //!
-//! A kernel with io_uring may refuse it to this process, and a file system may refuse direct I/O
-//! only at the first write. So versions decide nothing: the ring is set up, asked for its
-//! operations, and writes to a small file in the log's directory. Every refusal is reported with
-//! advice. A refusal never weakens the guarantee: the std backend gives the same.
+//! Version numbers are not enough: a kernel may deny io_uring to this process, and a file system
+//! may reject direct I/O only at the first write. So the probe sets up a ring, checks its opcodes
+//! and writes a test file. Each failure is reported with advice. Falling back to std does not
+//! weaken durability.
 
 #[cfg(not(ringwal_uring))]
 use std::io;
@@ -15,15 +15,14 @@ use crate::filesystem::Filesystem;
 use crate::io::Blocks;
 use crate::io::{Backend, BackendKind, IoQueue, QueueOptions, Refusal, StdQueue, Storage};
 
-/// Opens the queue that `options` ask for on `storage`.
+/// Opens a queue on `storage`.
 ///
-/// The probe of io_uring makes a small file called `spare_name` and removes it. A file of that name
-/// that exists already counts as the leftover of a crash.
+/// The io_uring probe creates and removes a small file called `spare_name`. An existing file of
+/// that name is treated as the leftover of a crash.
 ///
 /// # Errors
 ///
-/// [`Error::BackendRefused`] if io_uring was asked for and is refused; otherwise the storage's
-/// error.
+/// [`Error::BackendRefused`] if io_uring is required and unavailable, or an error of the storage.
 pub fn open_queue(
     storage: Arc<dyn Storage>,
     options: &QueueOptions,
@@ -45,13 +44,13 @@ pub fn open_queue(
         }
     }
     let queue = StdQueue::new(storage)?;
-    let reason = "the only one that the std backend has";
+    let reason = "the only strategy of the std backend";
     let backend =
         Backend { refused, ..Backend::plain(BackendKind::Std, &filesystem, blocks, reason) };
     Ok((Box::new(queue), backend))
 }
 
-/// Fails if io_uring is asked for and no ring can be set up, before anything is created on disk.
+/// Fails if io_uring is required and no ring can be set up. Creates nothing on disk.
 ///
 /// # Errors
 ///
@@ -80,26 +79,26 @@ fn uring(
     _name: &str,
     refused: &mut Vec<Refusal>,
 ) -> Result<Option<(Box<dyn IoQueue>, Backend)>> {
-    refused.push(left_out());
+    refused.push(not_compiled());
     Ok(None)
 }
 
 #[cfg(not(ringwal_uring))]
 fn set_up_refusal(_storage: &Arc<dyn Storage>) -> Option<Refusal> {
-    Some(left_out())
+    Some(not_compiled())
 }
 
 #[cfg(not(ringwal_uring))]
-fn left_out() -> Refusal {
+fn not_compiled() -> Refusal {
     let (why, advice) = if cfg!(not(target_os = "linux")) {
         ("it exists on Linux only", "")
     } else if cfg!(feature = "uring") {
-        ("the crate io-uring does not know this kind of processor", "")
+        ("the io-uring crate does not support this CPU architecture", "")
     } else {
         ("this build does not include it", "build with the feature `uring`")
     };
-    let answer = io::Error::new(io::ErrorKind::Unsupported, why);
-    Refusal::new("io_uring", &answer, advice.to_owned())
+    let error = io::Error::new(io::ErrorKind::Unsupported, why);
+    Refusal::new("io_uring", &error, advice.to_owned())
 }
 
 #[cfg(test)]
@@ -141,9 +140,9 @@ mod tests {
         };
         for kind in [BackendKind::Auto, BackendKind::Std] {
             for (asked, fill, words) in [
-                (Blocks::Written, true, "; the blocks of segments are written beforehand"),
-                (Blocks::Reserved, true, "segments are reserved beforehand"),
-                (Blocks::AsTheyCome, false, "; segments get their blocks as they are written"),
+                (Blocks::Written, true, "; segments are prefilled with zeros"),
+                (Blocks::Reserved, true, "; segments are preallocated"),
+                (Blocks::AsTheyCome, false, "; segments are not preallocated"),
             ] {
                 let backend = open(kind, Some(asked));
                 assert_eq!((backend.blocks, backend.fill), (asked, fill));
@@ -175,7 +174,7 @@ mod tests {
         match open_queue(storage, &options, "spare-trial.tmp") {
             Err(Error::BackendRefused { reason }) => {
                 assert!(reason.contains("io_uring"), "{reason}");
-                // Advice that this build already follows would lead nowhere.
+                // Do not advise a feature that is already enabled.
                 let advised = reason.contains("the feature `uring`");
                 assert!(!(advised && cfg!(feature = "uring")), "{reason}");
             }

@@ -58,7 +58,7 @@ fn files_may_be_larger_than_memory_has_addresses_on_32_bits() {
     std::os::unix::fs::FileExt::write_all_at(&file, b"here", at).unwrap();
     assert_eq!(next_data(&file, at).unwrap(), Some(at));
     assert_eq!(next_data(&file, at + 4096).unwrap(), None);
-    // No disk has so much, and it is the kernel that says so.
+    // No disk is this large; the error must come from the kernel.
     assert!(reserve(&file, 1 << 60).unwrap_err().raw_os_error().is_some());
 }
 

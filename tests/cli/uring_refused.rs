@@ -1,8 +1,7 @@
-//! A kernel that refuses io_uring, at each of its three system calls: the behaviour of `auto` and
-//! the error of `uring`, which say what was refused and what would allow it.
+//! The backends `auto` and `uring` when each io_uring system call is denied. Both must report the
+//! failure and its remedy.
 //!
-//! The refusal is real: the command runs under a seccomp filter, as in a container that forbids
-//! io_uring.
+//! The command runs under a real seccomp filter, as in a container that forbids io_uring.
 
 // The filter is installed between fork and exec, by system calls that have no safe wrapper.
 #![allow(unsafe_code)]
@@ -15,7 +14,7 @@ use std::process::{Command, Output};
 
 use crate::command::{new_dir, parse_digests, ringwal, run, stderr};
 
-/// A system call, the kernel's answer, and what the advice must name.
+/// A system call, its errno, and text that the advice must contain.
 struct Refusal {
     call: libc::c_long,
     errno: i32,
@@ -108,8 +107,8 @@ fn a_sysctl_that_turns_io_uring_off_is_named_with_its_value() {
         let (parent, dir) = new_dir();
         let shown = parent.path().join("sysctl");
         fs::write(&shown, value).unwrap();
-        // The sysctl is one for the whole machine. So the filter refuses as it would, and only this
-        // process finds the value in /proc.
+        // The sysctl is machine-wide. So the filter returns its error, and a private bind mount
+        // shows the value to this process only.
         let mut command = Command::new("unshare");
         let script =
             "mount --bind \"$0\" /proc/sys/kernel/io_uring_disabled || exit 98; exec \"$@\"";
@@ -144,7 +143,7 @@ fn append(dir: &Path, backend: &str) -> Command {
     ringwal(&["append", "--generate", "20", "--acks", "--backend", backend], dir)
 }
 
-/// Appends 20 records in a process for which the refusal holds.
+/// Appends 20 records in a process in which the call is denied.
 fn append_under(refusal: &Refusal, backend: &str, dir: &Path) -> Output {
     output_under(append(dir, backend), refusal)
 }

@@ -1,6 +1,6 @@
-//! A process that forks: its child has the log, but not its threads, and must not use it.
+//! A forked child inherits a log but not its threads, and must not use it.
 //!
-//! One test in a program of its own, so that the fork copies as little as possible.
+//! This binary has a single test, so that the fork copies as little as possible.
 
 #![cfg(unix)]
 #![allow(clippy::unwrap_used, reason = "the helpers of a test file are tests")]
@@ -17,7 +17,7 @@ use ringwal::kv::{DataWal, WriteBatch};
 use ringwal::wal::{SignalEvent, WalConfig, WalHandle};
 use ringwal::{BackendKind, Durability, Error, Log};
 
-/// Far more than any case takes: only a child that hangs reaches it.
+/// Only a child that hangs reaches this timeout.
 const PATIENCE: Duration = Duration::from_secs(60);
 
 /// Runs `child` in a child process, where it returns whether all checks passed. It must return.
@@ -118,7 +118,7 @@ fn a_child_leaves_events_and_keys_alone(dir: &Path) {
     store.put("apple", "green").unwrap();
     let mut wal = Some(wal);
     let mut snapshot = Some(store.snapshot().unwrap());
-    // A future that is under way.
+    // A pending future.
     let shared = Arc::new(store);
     let mut store = Some(Arc::clone(&shared));
     let mut under_way = Some(begun_put(shared));
@@ -128,7 +128,7 @@ fn a_child_leaves_events_and_keys_alone(dir: &Path) {
         drop(snapshot.take());
         let other = SignalEvent { entity_id: 2, ..event };
         let refused = is_forked(wal.append(other))
-            // A duplicate is no answer either: nobody here may ask for it.
+            // Even a duplicate event must fail.
             && is_forked(wal.append(event))
             && is_forked(wal.submit(event))
             && is_forked(wal.append(&[event]))
@@ -190,7 +190,7 @@ fn a_child_is_told_of_a_ticket_that_is_under_way(dir: &Path, backend: BackendKin
         let polled = Pin::new(&mut commit).poll(&mut context);
         let (tell, called_back) = std::sync::mpsc::channel();
         commit.on_done(move |outcome| tell.send(is_forked(outcome)).unwrap());
-        // Only a machine that needed a second to get here is too late for the rest.
+        // If the child took a second to get here, the commit is already done.
         let told = commit.is_done()
             || is_forked(commit.wait())
                 && is_forked(commit.wait_timeout(Duration::from_millis(1)))
@@ -209,8 +209,8 @@ fn a_child_is_told_of_a_ticket_that_is_under_way(dir: &Path, backend: BackendKin
     log.close().unwrap();
 }
 
-/// With the crate datawal, a child may use an inherited log beside its parent, and both write to
-/// one file. Here an inherited log refuses to work in the child; one that it opens itself works.
+/// The datawal crate lets a child and its parent write to the same inherited log. Here the
+/// inherited log fails in the child, but a log that the child opens itself works.
 #[cfg(feature = "datawal")]
 fn a_child_opens_records_of_its_own(dir: &Path) {
     use ringwal::datawal::{DataWal, RecordLog};

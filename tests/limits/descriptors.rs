@@ -105,7 +105,7 @@ fn no_descriptors_to_cut_the_end(dir: &Path, backend: BackendKind) {
             Err(error) => assert_names(&error, dir, "Too many open files"),
         }
         refused += 1;
-        // No record was cut off, and appends go on.
+        // Nothing was truncated, and appends still work.
         append(&log, 1);
         assert_eq!(log.durable_seq().get(), 12 + refused);
     }

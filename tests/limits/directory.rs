@@ -1,4 +1,4 @@
-//! A log whose path leads elsewhere, because the directory or the process has changed.
+//! A log whose directory is replaced, or whose process changes its working directory.
 
 use std::os::unix::fs::PermissionsExt;
 

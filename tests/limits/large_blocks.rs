@@ -31,7 +31,7 @@ fn on_large_blocks(dir: &Path, backend: BackendKind) {
         let open = || builder(&dir, backend).direct_io(direct).segment_bytes(1 << 20).open();
         let log = open().unwrap();
         let unit = log.backend().unit_bytes;
-        // Around the page cache, xfs writes the sectors of a batch and no others.
+        // With direct I/O, xfs writes only the sectors of the batch.
         assert!(log.backend().direct_io || unit == block_bytes, "{}", log.backend());
         append(&log, 10);
         log.rotate().unwrap();

@@ -1,6 +1,6 @@
-//! Limits of the operating system: space, descriptors, names, a lost disk. Each time the
-//! error names the path, the operation and the cause, no acknowledged record is lost, and the log
-//! continues as soon as possible: at once, or when it is opened again.
+//! Operating system limits: disk space, descriptors, names, and a lost disk. In each case the error
+//! names the path, the operation and the cause, no acknowledged record is lost, and the log resumes
+//! at once or after reopening.
 //!
 //! Each case runs in a process of its own ([`support::subprocess`]). Disks need root.
 
@@ -34,14 +34,14 @@ type Case = fn(&Path, BackendKind);
 
 // Starting a case.
 
-/// Makes a small disk of `$IMAGE`.
+/// Creates a small file system in `$IMAGE`.
 const EXT4: &str = "mkfs.ext4 -q \"$IMAGE\" 20M";
 
 /// The backend, for the process of a case.
 const BACKEND: &str = "RINGWAL_LIMITED_BACKEND";
 
-/// Runs the case of a test on all backends, each in a process of its own; `disk` makes a file
-/// system for it.
+/// Runs `case` on each backend in a separate process. `disk` is a command that creates its file
+/// system.
 fn run_case(test: &str, case: Case, disk: Option<&str>) {
     if let Some(parent) = subprocess::own_dir() {
         let backend = match std::env::var(BACKEND).unwrap().as_str() {
@@ -102,7 +102,7 @@ fn assert_names(error: &Error, path: &Path, cause: &str) {
     assert!(message.contains(cause), "no {cause:?}: {message}");
 }
 
-/// Asserts that the log has the records up to `acked` at least, and takes new ones.
+/// Asserts that the log has at least the records up to `acked`, and accepts new ones.
 #[track_caller]
 fn assert_goes_on(dir: &Path, backend: BackendKind, acked: Seq) {
     let log = builder(dir, backend).open().unwrap();
@@ -323,7 +323,7 @@ fn on_a_full_btrfs_what_is_reserved_can_be_written() {
     run_case(test, full_btrfs, Some("truncate -s 300M \"$IMAGE\" && mkfs.btrfs -q \"$IMAGE\""));
 }
 
-/// Each write to a block takes a new one there, so none may be written twice.
+/// On btrfs an overwrite needs a new block, so no block may be written twice.
 fn full_btrfs(dir: &Path, backend: BackendKind) {
     let log = builder(dir, backend).preallocate(Some(Blocks::Reserved)).open().unwrap();
     append(&log, 1);
@@ -385,7 +385,7 @@ fn open_on_a_full_disk(dir: &Path, backend: BackendKind) {
     append(&log, 1);
 }
 
-/// Fills the disk with a file beside the log.
+/// Fills the disk with a file next to the log.
 fn fill(dir: &Path) -> PathBuf {
     let filler = dir.with_extension("filler");
     let mut file = fs::File::create(&filler).unwrap();
@@ -394,7 +394,7 @@ fn fill(dir: &Path) -> PathBuf {
     filler
 }
 
-/// Removes the filler. ext4 gives its blocks back when the removal is committed.
+/// Removes the filler. ext4 frees its blocks when the removal is committed.
 fn make_room(filler: &Path) {
     fs::remove_file(filler).unwrap();
     fs::File::open(filler.parent().unwrap()).unwrap().sync_all().unwrap();

@@ -1,4 +1,4 @@
-//! Limits of this process and the end of a file system, by system calls that have no safe wrapper.
+//! System calls without a safe wrapper: resource limits, users, leases and file system shutdown.
 
 #![allow(unsafe_code)]
 
@@ -11,9 +11,9 @@ use std::thread::{self, JoinHandle};
 /// A limit of the process.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Limit {
-    /// The length that files may have; a longer write is cut short, the next one fails.
+    /// The maximum file size. A write across it is short, and the next one fails.
     FileBytes,
-    /// The number that descriptors stay below.
+    /// The maximum number of descriptors.
     Descriptors,
     /// The number of threads of the user.
     Threads,
@@ -41,7 +41,7 @@ impl Limit {
     }
 }
 
-/// Makes this process one of `nobody`, if it belongs to root: root may open everything.
+/// Switches from root, which may open everything, to `nobody`.
 pub(crate) fn become_nobody() {
     const NOBODY: u32 = 65534;
     // SAFETY: the call takes nothing and cannot fail.
@@ -61,7 +61,7 @@ pub(crate) fn ignore_file_size_signal() {
     unsafe { libc::signal(libc::SIGXFSZ, libc::SIG_IGN) };
 }
 
-/// Ends all I/O of the file system that has `dir`, at once and without a flush: ext4, xfs.
+/// Shuts down the ext4 or xfs file system of `dir` immediately, without a flush.
 pub(crate) fn shut_down(dir: &Path) -> io::Result<()> {
     /// `_IOR('X', 125, __u32)`, and its argument for "do not flush the journal".
     const SHUTDOWN: libc::c_ulong = 0x8004_587d;

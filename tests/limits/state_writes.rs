@@ -1,4 +1,4 @@
-//! Changes of `state` for which there is no room.
+//! Writes to `state` that fail for lack of space.
 
 use super::*;
 
@@ -45,7 +45,7 @@ fn a_change_of_state_without_room_changes_nothing_and_the_log_goes_on() {
     run_case(test, no_room_for_state, None);
 }
 
-/// As on a full file system that copies on write, where even an overwrite needs room.
+/// Simulates a full copy-on-write file system, where even an overwrite needs space.
 fn no_room_for_state(dir: &Path, backend: BackendKind) {
     ignore_file_size_signal();
     let log = builder(dir, backend).segment_bytes(32 << 10).note_after(None).open().unwrap();
@@ -60,7 +60,7 @@ fn no_room_for_state(dir: &Path, backend: BackendKind) {
     // The second slot of `state` is beyond the first limit, and the other one lies inside of it.
     for limit in [48 << 10, SECOND_SLOT + 100] {
         Limit::FileBytes.set(Some(limit));
-        // The slots take turns.
+        // Writes alternate between the slots.
         while log.checkpoint(Seq::FIRST, b"first").is_ok() {}
         let mut reader = log.reader().unwrap();
         for change in changes {
@@ -74,7 +74,7 @@ fn no_room_for_state(dir: &Path, backend: BackendKind) {
         }
         assert_eq!(reader.by_ref().map(Result::unwrap).count() as u64, reader.end_seq().get());
     }
-    // What was written of a state that was refused cannot be completed by a later torn write.
+    // A later torn write must not be able to complete the failed one.
     let second = SECOND_SLOT as usize;
     assert_eq!(fs::read(dir.join("state")).unwrap()[second..][..100], [0; 100]);
     Limit::FileBytes.set(None);

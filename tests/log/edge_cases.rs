@@ -1,4 +1,4 @@
-//! A log at its edges: foreign code inside it, the end of the sequence numbers, other processes.
+//! Edge cases: user code called by a log, the last sequence numbers, and other processes.
 
 use std::future::Future;
 use std::path::Path;
@@ -14,7 +14,7 @@ use ringwal::{BackendKind, Batch, Durability, Error, Log, Seq};
 
 mod directory;
 
-/// Far more than any case takes: only a thread that waits for ever reaches it.
+/// Only a thread that hangs reaches this timeout.
 const PATIENCE: Duration = Duration::from_secs(60);
 
 const BACKENDS: [BackendKind; 2] = [BackendKind::Std, BackendKind::Auto];
@@ -256,7 +256,7 @@ fn a_healthy_log_is_never_called_damaged_beside_its_writer() {
     });
 }
 
-/// A waker that calls everything of a log that may wait.
+/// A waker that calls every blocking method of a log.
 struct Asks {
     log: Log,
     answers: std::sync::mpsc::Sender<Vec<Result<(), Error>>>,
@@ -287,7 +287,7 @@ fn a_waker_that_would_wait_for_its_log_is_told_so() {
             let log = Log::builder(dir.path()).backend(backend).open().unwrap();
             let (answers, told) = channel();
             let waker = std::sync::Arc::new(Asks { log: log.clone(), answers }).into();
-            // It is entered only while the record is on its way.
+            // The waker is registered only while the record is in flight.
             let mut context = std::task::Context::from_waker(&waker);
             let is_entered = |_: &u32| {
                 let mut commit = log.submit("one").unwrap();
@@ -358,7 +358,7 @@ fn two_logs_may_drop_the_last_handles_of_each_other_in_their_wakers() {
                 let drops = std::sync::Arc::new(DropsLast { other: None.into(), all });
                 let waker = std::sync::Arc::clone(&drops).into();
                 let mut context = std::task::Context::from_waker(&waker);
-                // It is entered only while the record is on its way.
+                // The waker is registered only while the record is in flight.
                 let is_entered = |_: &u32| {
                     let mut commit = log.submit("kept").unwrap();
                     let polled = std::pin::Pin::new(&mut commit).poll(&mut context);

@@ -1,13 +1,13 @@
-//! The file cache: keeps segments open for readers, and reads single records from them.
+//! Keeps segment files open for readers, and reads single records from them.
 //!
-//! 1. A file is looked up by the first record of its segment, never by its name alone, so it is the
-//!    file of that segment, not of an earlier one that was recycled.
-//! 2. Bytes are trusted only once their checksum matches.
-//! 3. A read counts only if the segment is still live *after* it: a recycled file may hold another
-//!    record of the same length at the same offset.
-//! 4. The file of a truncated segment is closed, so that its space is freed.
+//! 1. Files are keyed by their segment's first sequence number, never by name alone, so a recycled
+//!    file is not mistaken for its earlier segment.
+//! 2. Bytes are trusted only after their checksum matches.
+//! 3. A read is valid only if the segment is still live *afterwards*: a recycled file may hold
+//!    another record of the same length at the same offset.
+//! 4. The file of a truncated segment is closed, to free its disk space.
 //!
-//! Threading: any thread may read; a hit takes a shared lock.
+//! Threading: any thread may read; a cache hit takes a shared lock.
 
 use std::fmt;
 use std::sync::Arc;
@@ -30,7 +30,7 @@ use crate::sync::plain::RwLock;
 /// How many segments an open log keeps open for readers.
 const FILES_MAX: usize = 64;
 
-/// Before a longer read, the file is asked for its length.
+/// A longer read first checks the length of the file.
 const LONG_BYTES: u64 = 1 << 20;
 
 /// The open segments, by their first record.
@@ -39,7 +39,7 @@ pub(crate) struct FileCache {
     pub(crate) origin: Origin,
     shard: ShardId,
     open: RwLock<Vec<(Seq, Arc<dyn StorageFile>)>>,
-    /// How often files of truncated segments were closed.
+    /// The number of calls to `retain`, to detect a truncation during an open.
     releases: AtomicU64,
 }
 
@@ -49,8 +49,8 @@ impl FileCache {
         FileCache { storage, origin, shard, open: RwLock::default(), releases: AtomicU64::new(0) }
     }
 
-    /// The file of a segment. The cache keeps it only if the segment is still live once it is open:
-    /// a segment that was truncated meanwhile would never be closed.
+    /// The file of a segment. It stays cached only if the segment is still live after the open;
+    /// otherwise nothing would ever close it.
     pub(crate) fn get(
         &self,
         segment: &SegmentInfo,
@@ -69,7 +69,7 @@ impl FileCache {
         {
             let mut open = self.open.write();
             if self.releases.load(Ordering::Acquire) != releases {
-                // Perhaps this segment was truncated, and another file has its name by now.
+                // The segment may have been truncated, and its name reused.
                 return Ok(file);
             }
             if open.len() >= FILES_MAX {
@@ -130,11 +130,12 @@ impl FileCache {
         let mark = segments.mark();
         let find = || {
             let (segment, last) = segments.find(seq)?;
-            let lives = seq <= last && seq <= segments.left_since(mark);
-            // After a cut another segment may begin with the same number.
+            let is_still_live = seq <= last && seq <= segments.left_since(mark);
+            // After a tail truncation, another segment may start at the same sequence number.
             let epochs = segment.cuts.zip(record_ref.epoch.0);
             let is_other = epochs.is_some_and(|(is, was)| is != was) && !mutated("trust_any_life");
-            (segment.first_seq == record_ref.segment && lives && !is_other).then_some(segment)
+            (segment.first_seq == record_ref.segment && is_still_live && !is_other)
+                .then_some(segment)
         };
         let Some(segment) = find() else { return Err(gone()) };
         let need = RECORD_HEAD_SIZE as u64 + u64::from(record_ref.bytes);
@@ -157,8 +158,8 @@ impl FileCache {
             }
         }
         // Invariant 3. A file is recycled only after its segment is gone from the list.
-        let lives = find().is_some() || mutated("read_without_a_second_look");
-        if !lives {
+        let is_still_live = find().is_some() || mutated("read_without_a_second_look");
+        if !is_still_live {
             return Err(gone());
         }
         let data = read?;
@@ -168,7 +169,7 @@ impl FileCache {
         }
         let path = self.storage.dir().join(&segment.name);
         if let Some(file) = file
-            && self.lies_elsewhere(file, &segment, record_ref)?
+            && self.is_at_other_position(file, &segment, record_ref)?
         {
             return Err(Error::NotThere { seq, path, offset: record_ref.offset });
         }
@@ -177,8 +178,8 @@ impl FileCache {
         Err(Error::Corrupt(damage))
     }
 
-    /// Whether the record is whole in its segment, but not where `record_ref` says.
-    fn lies_elsewhere(
+    /// Whether the record is intact in its segment, but not at the position in `record_ref`.
+    fn is_at_other_position(
         &self,
         file: Arc<dyn StorageFile>,
         segment: &SegmentInfo,
@@ -201,7 +202,7 @@ impl FileCache {
 
 /// Reads `len` bytes at `offset`, or as many as there are.
 fn read_bytes(file: &dyn StorageFile, offset: u64, len: u64) -> Result<Vec<u8>> {
-    // Whoever makes up a long one gets no more memory than the file has bytes.
+    // A forged length must not allocate more memory than the file's size.
     let len = if len > LONG_BYTES { len.min(file.bytes()?) } else { len };
     let mut data = vec![0; usize::try_from(len).unwrap_or(usize::MAX)];
     let read = file.read_at(&mut data, offset)?;
@@ -209,7 +210,7 @@ fn read_bytes(file: &dyn StorageFile, offset: u64, len: u64) -> Result<Vec<u8>> 
     Ok(data)
 }
 
-/// Whether these bytes are the head and the whole data of a record of that length.
+/// Whether `bytes` is a valid header and payload of a record of length `len`.
 fn is_record(bytes: &[u8], len: u32) -> bool {
     bytes.split_first_chunk().is_some_and(|(head, record)| {
         let head = RecordHead::from_bytes(*head);

@@ -1,4 +1,4 @@
-//! The segments of a reader: which ones exist, and what was truncated since it began.
+//! A reader's view of the segments, and of truncations since it started.
 
 use std::sync::Arc;
 
@@ -15,14 +15,14 @@ use crate::seq::Seq;
 /// The source of a reader's segments.
 #[derive(Clone)]
 pub(crate) enum Segments {
-    /// The segments as recovery found them, and the watch on later truncations.
+    /// The segments that recovery found, and a watch for later truncations.
     Fixed(Arc<[SegmentInfo]>, Option<Arc<StateWatch>>),
-    /// The segments of a log that is open here.
+    /// The segments of a log that is open in this process.
     Live(Arc<Shared>),
 }
 
 impl Segments {
-    /// The segment that has `seq`, and the last sequence number that it may have.
+    /// The segment that contains `seq`, and an upper bound on its last sequence number.
     pub(crate) fn find(&self, seq: Seq) -> Option<(SegmentInfo, Seq)> {
         let find = |segments: &[SegmentInfo]| {
             let at = segments.partition_point(|s| s.first_seq <= seq).checked_sub(1)?;
@@ -38,7 +38,7 @@ impl Segments {
         }
     }
 
-    /// The cuts so far; a reader takes the mark when it begins.
+    /// The current position in the history of tail truncations. A reader records it when it starts.
     pub(crate) fn mark(&self) -> CutMark {
         match self {
             Segments::Fixed(..) => CutMark::default(),
@@ -46,7 +46,7 @@ impl Segments {
         }
     }
 
-    /// The last record that remains of those at `mark`.
+    /// The last record that survives all tail truncations since `mark`.
     pub(crate) fn left_since(&self, mark: CutMark) -> Seq {
         let left = match self {
             Segments::Fixed(..) => None,
@@ -55,7 +55,7 @@ impl Segments {
         Seq::new(left.unwrap_or(u64::MAX))
     }
 
-    /// The truncation by a writer in another process, if it took `seq`.
+    /// The truncation by another process that removed `seq`, if any.
     pub(crate) fn truncated_elsewhere(&self, seq: Seq) -> Result<Option<Truncation>> {
         match self {
             Segments::Fixed(_, Some(watch)) if !mutated("never_look_at_state_again") => {
@@ -65,7 +65,7 @@ impl Segments {
         }
     }
 
-    /// The last record that remains after the cuts by a writer in another process.
+    /// The last record that survives the tail truncations by another process.
     pub(crate) fn left_elsewhere(&self) -> Result<Seq> {
         let left = match self {
             Segments::Fixed(_, Some(watch)) if !mutated("ask_at_segments_only") => watch.left()?,
@@ -82,7 +82,7 @@ impl Segments {
         }
     }
 
-    /// Where in `segment` to begin for the record `seq`, if that is known.
+    /// The batch in `segment` from which to scan for `seq`, if it is indexed.
     pub(crate) fn place(&self, segment: Seq, seq: Seq) -> Option<BatchPlace> {
         match self {
             Segments::Fixed(..) => None,
@@ -90,7 +90,6 @@ impl Segments {
         }
     }
 
-    /// Whether there is no segment at all.
     pub(crate) fn is_empty(&self) -> bool {
         match self {
             Segments::Fixed(segments, _) => segments.is_empty(),

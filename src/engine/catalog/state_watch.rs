@@ -1,12 +1,12 @@
-//! A watch on `state`, for readers of a log that another process may be changing.
+//! Watches `state` for readers of a log that another process may be writing.
 //!
-//! Such a reader has the segments as they were when it opened the log. A writer names a truncation
-//! in `state` before it touches a file. So a reader that looks at `state` after a read, failed or
-//! not, learns whether the records were still there.
+//! Such a reader has the segment list from when it opened the log. A writer records a truncation in
+//! `state` before it touches any file. So by checking `state` after a read, successful or not, the
+//! reader learns whether the records still existed.
 //!
-//! A look is one read of a small file, which is decoded only if it has changed.
+//! A check reads both slots, and decodes them only if they changed.
 //!
-//! Threading: any. The lock is a leaf.
+//! Threading: any thread may call. The lock is a leaf.
 
 use std::sync::Arc;
 
@@ -25,16 +25,17 @@ pub(crate) struct StateWatch {
     last: Mutex<Seen>,
 }
 
-/// What the last look saw.
+/// The result of the last check.
 struct Seen {
     slots: Vec<u8>,
     state: State,
-    /// The last record that remains after the cuts since the first look.
+    /// The last record that survives all tail truncations since the watch began.
     left: Option<u64>,
 }
 
 impl StateWatch {
-    /// Begins to watch; call it before reading any other file. `None` without a valid `state`.
+    /// Starts watching; call this before reading any other file. `None` if there is no valid
+    /// `state`.
     pub(crate) fn open(storage: &dyn Storage, shard: ShardId) -> Result<Option<Arc<StateWatch>>> {
         let name = state_name(shard);
         if !list(storage)?.contains(&name) {
@@ -47,7 +48,7 @@ impl StateWatch {
         Ok(Some(Arc::new(StateWatch { file, last })))
     }
 
-    /// The truncation that took `seq`, if there was one since.
+    /// The truncation that removed `seq`, if any.
     pub(crate) fn truncated(&self, seq: Seq) -> Result<Option<Truncation>> {
         let (state, left) = self.state()?;
         let is_cut = left.is_some_and(|left| seq.get() > left);
@@ -55,31 +56,31 @@ impl StateWatch {
         Ok((is_cut || seq < first_seq).then_some(Truncation { first_seq, is_cut }))
     }
 
-    /// The state that counts now, and what remains after the cuts since.
+    /// The current state, and the result of [`left`](Self::left).
     pub(crate) fn state(&self) -> Result<(State, Option<u64>)> {
         let mut last = self.last.lock();
-        let left = self.look(&mut last)?;
+        let left = self.refresh(&mut last)?;
         Ok((last.state.clone(), left))
     }
 
-    /// The last record that remains after the cuts since; `None` if there were none.
+    /// The last record that survives the tail truncations since the watch began, if there were any.
     pub(crate) fn left(&self) -> Result<Option<u64>> {
-        self.look(&mut self.last.lock())
+        self.refresh(&mut self.last.lock())
     }
 
-    fn look(&self, seen: &mut Seen) -> Result<Option<u64>> {
-        // A slot that cannot be decoded is being written: the other one counts, or the last state.
+    fn refresh(&self, seen: &mut Seen) -> Result<Option<u64>> {
+        // An invalid slot is being written; use the other one, or keep the last state.
         if read_changes(&*self.file, &mut seen.slots)?
             && let Ok((newest, _)) = newest(&seen.slots)
         {
             let before = std::mem::replace(&mut seen.state, newest);
-            // Where records were freed, cuts before them may be forgotten.
+            // `state` may have dropped tail truncations below the new first record.
             let freed = Some(seen.state.first_seq).filter(|first| *first > before.first_seq);
             let since = seen.state.cuts.lowest_since(before.cuts.count(), freed.unwrap_or(0));
             seen.left = seen.left.into_iter().chain(since).min();
         }
-        let under_way = seen.state.cuts.newest().filter(|_| seen.state.cutting);
-        Ok(seen.left.or(under_way))
+        let in_progress = seen.state.cuts.newest().filter(|_| seen.state.cutting);
+        Ok(seen.left.or(in_progress))
     }
 }
 
@@ -88,7 +89,7 @@ impl StateWatch {
 pub(crate) struct Truncation {
     /// The first remaining record.
     pub(crate) first_seq: Seq,
-    /// Whether the record was cut off at the end.
+    /// Whether a tail truncation removed the record.
     pub(crate) is_cut: bool,
 }
 

@@ -1,7 +1,7 @@
-//! The directory of a log: creates it for opening, or checks that it may hold one.
+//! Creates a log's directory, or checks that an existing one may hold a log.
 //!
-//! A log begins only in a directory that is new, empty, or its own. No file is created or changed
-//! before that is known.
+//! A log is created only in a directory without foreign files. No file is created or changed before
+//! that check.
 
 use std::fs;
 use std::io::ErrorKind;
@@ -41,21 +41,20 @@ pub(crate) fn make_dir(options: &LogOptions) -> Result<()> {
     if names.iter().any(|n| *n == state || name::parse_segment(shard, n).is_some()) {
         return Ok(());
     }
-    // A log would begin here, so there must be no foreign files.
+    // A new log would be created here, so there must be no foreign files.
     let mut foreign = names.iter().find(|n| !name::is_expected(n));
     if foreign.is_none() && names.contains(&lock) && !is_lock(&storage, &lock)? {
         foreign = Some(&lock);
     }
     if let Some(foreign) = foreign {
-        let reason = format!("it has other files, such as {foreign:?}, and no segment");
+        let reason = format!("it contains other files, such as {foreign:?}, and no segment");
         return Err(Error::NotALog { path: dir.clone(), reason });
     }
     Ok(())
 }
 
-/// Creates a directory and those above it that are missing. Each name is durable before there is
-/// anything below it, so a directory that exists need not be synced again. If one cannot be made,
-/// none is left.
+/// Creates a directory and its missing ancestors. Each is durable before anything is created in it,
+/// so an existing directory needs no sync. On failure, removes those that it created.
 pub(crate) fn create_all(dir: &Path) -> Result<()> {
     let is_missing = |at: &&Path| *at != Path::new("") && !at.is_dir();
     let missing: Vec<&Path> = dir.ancestors().take_while(is_missing).collect();
@@ -79,8 +78,7 @@ pub(crate) fn create_all(dir: &Path) -> Result<()> {
     created
 }
 
-/// Whether this may be a log's lock file: it is empty or has the number of a process, or zeros, if
-/// the power failed before its content was written.
+/// Whether this may be a log's lock file: empty, a process id, or zeros after a power failure.
 fn is_lock(storage: &StdStorage, name: &str) -> Result<bool> {
     const BYTES_MAX: u64 = 16;
     let file = match storage.open(name, Access::Read) {
@@ -92,7 +90,7 @@ fn is_lock(storage: &StdStorage, name: &str) -> Result<bool> {
         (Ok(len), Ok(read)) if len <= BYTES_MAX => {
             bytes[..read].iter().all(|byte| byte.is_ascii_digit() || matches!(byte, b'\n' | 0))
         }
-        // Windows lets nobody read a locked file. If it is a log's, locking it will say so.
+        // On Windows a locked file cannot be read. Locking it later will report the other writer.
         (Ok(len), Err(_)) if cfg!(windows) => len <= BYTES_MAX,
         _ => false,
     })

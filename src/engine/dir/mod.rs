@@ -1,4 +1,4 @@
-//! Directories: of a log, and of its copies.
+//! The directories of logs and their copies.
 //!
 //! | file | job |
 //! |---|---|

@@ -1,4 +1,4 @@
-//! Checkpoints: the user's durable note that all records up to a sequence number are safe
+//! Checkpoints: a durable marker that the application has saved all records up to a sequence number
 //! elsewhere, for example in a snapshot.
 
 use crate::format::{PAYLOAD_MAX, State};
@@ -20,11 +20,11 @@ use crate::seq::Seq;
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Checkpoint {
-    /// Every record up to this one is safe elsewhere.
+    /// The application has saved every record up to and including this one.
     pub seq: Seq,
-    /// When it was made, in nanoseconds since the Unix epoch.
+    /// The creation time, in nanoseconds since the Unix epoch.
     pub time_nanos: u64,
-    /// The caller's own bytes.
+    /// Application data stored with the checkpoint.
     pub payload: Vec<u8>,
 }
 

@@ -1,9 +1,9 @@
-//! The identity of a log, its kind and label: checks what the caller expects against `state`.
+//! Checks a log's kind and label against what the caller expects.
 //!
-//! 1. A log of another kind or label is refused before any record is shown or any file changed.
-//! 2. A log without a kind or a label takes those of the first caller who opens it to write: a new
-//!    log, a directory of stand-alone batches, or a `state` that names none.
-//! 3. Any kind may be opened to read only as raw records, as tools do.
+//! 1. A log of another kind or label is rejected before any record is replayed or any file changed.
+//! 2. A log without a kind or label adopts those of its first writer. That applies to a new log, a
+//!    directory of stand-alone batches, and a `state` that has none.
+//! 3. A log of any kind may be opened read-only as raw records, as tools do.
 
 use std::path::Path;
 
@@ -19,8 +19,8 @@ pub(crate) enum Mode {
     Repair,
     /// Change and sync nothing; damage is in the report.
     ReadOnly,
-    /// [`ReadOnly`](Self::ReadOnly) for a caller that has read the whole log before. It does not
-    /// read all of the zeros that a live writer has prepared behind the last batch.
+    /// [`ReadOnly`](Self::ReadOnly) for a caller that has already read the whole log. Skips most of
+    /// the preallocated zeros after the last batch.
     ReadAgain,
 }
 
@@ -34,7 +34,7 @@ pub(crate) struct Identity {
 }
 
 impl Identity {
-    /// An error if the log in `dir` has another kind or label.
+    /// Fails if the log in `dir` has another kind or label.
     pub(crate) fn check(&self, dir: &Path, state: &State, mode: Mode) -> Result<()> {
         let reads_raw = mode != Mode::Repair && self.kind == Some(Kind::Raw);
         if let (Some(wanted), Some(found), false) = (self.kind, state.kind, reads_raw)
@@ -52,7 +52,7 @@ impl Identity {
         }
     }
 
-    /// The state, with this kind and label where it has none. It passed the check before.
+    /// Fills in the kind and label that `state` lacks. `state` must have passed the check.
     pub(crate) fn completed(&self, state: &State) -> State {
         let mut state = state.clone();
         state.kind = state.kind.or(self.kind);

@@ -1,16 +1,15 @@
-//! The `state` file: reads the state that counts, and replaces it, for recovery and an open log.
+//! Reads and atomically updates the `state` file, which has two slots.
 //!
-//! 1. The slot that counts is never written. A new state goes into the other slot, and counts once
-//!    it is synced. So a torn or failed write costs nothing. The remains of a torn write are
-//!    overwritten before any record is shown ([`StateFile::settle`]): otherwise a later torn write
-//!    could complete them, and a state that never counted would count. The same holds for a slot
-//!    from before the newest cut was finished: if it counted again, because the newer slot went
-//!    bad, one of its cuts would remove records that came afterwards.
-//! 2. The file appears whole: it is created under another name, synced and renamed, and the
-//!    directory is synced. The directory's own name is durable before that.
-//! 3. A writer has the file locked, from before it trusts the content until the log is closed. The
-//!    file `lock` can be deleted under an open log, but without `state` there is no log. A new file
-//!    is locked under its temporary name already, and so is the file that it replaces.
+//! 1. The current slot is never written. A new state goes into the other slot and becomes current
+//!    once it is synced, so a torn or failed write loses nothing. [`StateFile::settle`] overwrites
+//!    the other slot before any record is replayed, in two cases. If it holds a torn write, a later
+//!    torn write could complete it and revive a state that never took effect. If it predates the
+//!    end of the latest tail truncation, falling back to it would remove records appended since.
+//! 2. The file is created atomically: written under a temporary name, synced and renamed, followed
+//!    by a directory sync. The directory's own name is made durable first.
+//! 3. A writer locks the file before reading it, and holds the lock until the log closes. The
+//!    `lock` file can be deleted under an open log, but there is no log without `state`. A new file
+//!    is locked under its temporary name, and so is any file that it replaces.
 
 use std::io;
 
@@ -25,10 +24,10 @@ use crate::replication::ShardId;
 use crate::segment::name::{state_name, state_temp_name};
 use crate::segment::reader::Origin;
 
-/// Generations kept back: more than any change, its recovery and the close after it use.
+/// Generations held in reserve: more than any change, its recovery and the following close need.
 const GENERATIONS_KEPT: u64 = 64;
 
-/// The least that a disk writes at once, in bytes. The magic of a slot is in its first one.
+/// The smallest atomic disk write. A slot's magic number is in its first sector.
 const SECTOR_BYTES: usize = 512;
 
 /// A log's `state` file.
@@ -37,15 +36,15 @@ pub(crate) struct StateFile {
     file: Box<dyn StorageFile>,
     current: State,
     slot: usize,
-    /// The other slot held no state when the file was opened.
+    /// The other slot was invalid when the file was opened.
     is_torn: bool,
-    /// The other slot must never count: it has a torn write, or a cut that is finished.
+    /// The other slot must never become current; see invariant 1.
     is_unsettled: bool,
     /// The lock of a file opened to write, if the platform has such locks.
     lock: Option<Box<dyn LockGuard>>,
 }
 
-/// The `state` file of a directory, as opened.
+/// The result of opening `state`.
 #[derive(Debug)]
 pub(crate) enum StateOnDisk {
     Valid(StateFile),
@@ -54,8 +53,8 @@ pub(crate) enum StateOnDisk {
 }
 
 impl StateFile {
-    /// Opens the shard's `state` file. A file opened to write is synced before it is trusted: if
-    /// the process that wrote it was killed, it may not be durable.
+    /// Opens the shard's `state` file. A writer syncs it before reading, because a killed process
+    /// may have left it unsynced.
     pub(crate) fn open(
         storage: &dyn Storage,
         shard: ShardId,
@@ -80,7 +79,7 @@ impl StateFile {
             Ok((current, slot)) => {
                 let other = slot_of(&bytes[..len], 1 - slot);
                 let (is_torn, is_unsettled) = match State::decode(other) {
-                    Ok(other) => (false, is_undone_by(&current, &other)),
+                    Ok(other) => (false, is_unsafe_fallback(&current, &other)),
                     Err(_) => {
                         let is_blank = other.len() == SLOT_BYTES && other.iter().all(|&b| b == 0);
                         let is_torn = !is_blank || current.generation > 1;
@@ -105,8 +104,8 @@ impl StateFile {
         }
     }
 
-    /// Creates the shard's `state` file, durably: for a new log, or for the log of batches with
-    /// this origin. A file with its temporary name is replaced.
+    /// Durably creates the shard's `state` file, for a new log or for existing batches of `origin`.
+    /// Replaces a leftover temporary file.
     pub(crate) fn create(
         storage: &dyn Storage,
         shard: ShardId,
@@ -117,7 +116,7 @@ impl StateFile {
         let (name, temp) = (state_name(shard), state_temp_name(shard));
         let names = storage.list()?;
         if names.contains(&temp) {
-            let _nobody_creates_it = lock(&*storage.open(&temp, Access::Write)?)?;
+            let _no_other_creator = lock(&*storage.open(&temp, Access::Write)?)?;
             storage.remove(&temp)?;
         }
         let mut log_id = [0; 16];
@@ -137,12 +136,11 @@ impl StateFile {
             error => error,
         })?;
         let guard = lock(&*file)?;
-        // From here on no other process creates one; but one may have been faster.
+        // No other process can create `state` now, but one may already have done so.
         let _replaced = lock_unreadable(storage, shard)?;
         file.write_at(&state_file(&current, None), 0)?;
         file.sync()?;
-        // The directory's own name is durable before `state` exists, so later openings need not
-        // sync it.
+        // Make the directory's name durable before `state` exists, so that later opens need not.
         if !mutated("skip_parent_sync") {
             storage.sync_parent()?;
         }
@@ -154,26 +152,25 @@ impl StateFile {
         Ok(StateFile { file, current, slot: 0, is_torn, is_unsettled, lock: guard })
     }
 
-    /// The lock on the file, for the owner of the open log.
+    /// Hands the file's lock to the open log.
     pub(crate) fn take_lock(&mut self) -> Option<Box<dyn LockGuard>> {
         self.lock.take()
     }
 
-    /// The state that counts.
     pub(crate) fn current(&self) -> &State {
         &self.current
     }
 
-    /// An error if there are not enough generations left to make a change, to finish it and to
-    /// close the log. Call this before a change begins.
+    /// Fails if too few generations remain to make a change, finish it and close the log. Call this
+    /// before starting a change.
     pub(crate) fn require_generations(&self) -> Result<()> {
         let is_near_end = self.current.generation > u64::MAX - GENERATIONS_KEPT;
         if is_near_end { Err(Error::StatesUsedUp) } else { Ok(()) }
     }
 
-    /// Makes `state` the one that counts, durably, with the next generation. After
-    /// [`Error::NoSpace`] nothing has changed. After any other error, either state may count at the
-    /// next open, and the file must not be written any more.
+    /// Durably makes `state` current, with the next generation. After [`Error::NoSpace`] nothing
+    /// has changed. After any other error the next open may find either state, and the file must
+    /// not be written again.
     pub(crate) fn write(&mut self, state: State) -> Result<()> {
         let Some(generation) = self.current.generation.checked_add(1) else {
             return Err(Error::StatesUsedUp);
@@ -183,20 +180,20 @@ impl StateFile {
         debug_assert!(slot != self.slot, "invariant 1");
         let at = (slot * SLOT_DISTANCE) as u64;
         if let Err(error) = self.file.write_at(state.encode().as_slice(), at) {
-            return Err(self.refused(error, at));
+            return Err(self.write_failed(error, at));
         }
         if !mutated("skip_state_sync") {
             self.file.sync()?;
         }
-        self.is_unsettled = is_undone_by(&state, &self.current);
+        self.is_unsettled = is_unsafe_fallback(&state, &self.current);
         self.current = state;
         self.slot = slot;
         Ok(())
     }
 
-    /// The answer to a write at `at` that failed. Where there was no room for it, a part of it may
-    /// be there, and a later torn write must not complete that part.
-    fn refused(&self, error: Error, at: u64) -> Error {
+    /// Handles a failed write at `at`. On a full disk, part of the slot may have been written;
+    /// clear its first sector so that a later torn write cannot complete it.
+    fn write_failed(&self, error: Error, at: u64) -> Error {
         let Error::Io { path, .. } = &error else { return error };
         let path = path.clone();
         let refused = error.or_no_space(path, SLOT_BYTES as u64);
@@ -205,19 +202,18 @@ impl StateFile {
         }
         match self.file.write_at(&[0; SECTOR_BYTES], at) {
             Ok(()) => self.file.sync().err().unwrap_or(refused),
-            // What cannot be cleared for lack of room was not written either.
+            // If there is no space to clear the sector, there was none to write it either.
             Err(error) if error.is_shortage() => refused,
             Err(error) => error,
         }
     }
 
-    /// Whether the other slot held no state when the file was opened: a write was torn, or the slot
-    /// went bad.
+    /// Whether the other slot was torn or corrupt when the file was opened.
     pub(crate) fn was_torn(&self) -> bool {
         self.is_torn
     }
 
-    /// Overwrites the other slot, durably, if its content must never count.
+    /// Durably overwrites the other slot if it must never become current.
     pub(crate) fn settle(&mut self) -> Result<()> {
         if self.is_unsettled && !mutated("leave_torn_state") {
             self.write(self.current.clone())
@@ -227,9 +223,9 @@ impl StateFile {
     }
 }
 
-/// Whether `other` must not count again now that `current` does: it has a cut under way that is
-/// finished, or lacks the newest one.
-fn is_undone_by(current: &State, other: &State) -> bool {
+/// Whether falling back from `current` to `other` is unsafe: `other` shows a finished tail
+/// truncation as in progress, or lacks the latest one.
+fn is_unsafe_fallback(current: &State, other: &State) -> bool {
     let lacks_a_cut =
         other.cuts.count() != current.cuts.count() && !mutated("keep_state_before_a_cut");
     !current.cutting && (other.cutting || lacks_a_cut)
@@ -240,8 +236,8 @@ fn lock(file: &dyn StorageFile) -> Result<Option<Box<dyn LockGuard>>> {
     if mutated("leave_state_unlocked") { Ok(None) } else { file.lock() }
 }
 
-/// Locks the file that a new one is to replace, if there is one. It must hold no state; otherwise
-/// another writer was faster.
+/// Locks the unreadable `state` that a new one will replace, if any. A valid one means that another
+/// writer won the race.
 fn lock_unreadable(storage: &dyn Storage, shard: ShardId) -> Result<Option<Box<dyn LockGuard>>> {
     let name = state_name(shard);
     if !storage.list()?.contains(&name) {
@@ -387,7 +383,7 @@ mod tests {
         assert_eq!(reopen(&memory).current(), file.current());
     }
 
-    /// Two processes begin a log at the same time, and the file `lock` is deleted between them.
+    /// Two processes create a log concurrently, and the `lock` file is deleted in between.
     #[cfg(unix)]
     #[test]
     fn only_one_process_creates_the_file_and_the_slower_one_fails_with_locked() {

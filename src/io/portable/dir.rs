@@ -4,7 +4,7 @@
 //!    the loss of access to a parent directory does not affect them. Other platforms use the
 //!    absolute path, which is valid until the directory is renamed.
 //! 2. Renaming, removing and syncing need no additional descriptor.
-//! 3. [`is_in_place`](Dir::is_in_place) tells whether the next open of the log would find this
+//! 3. [`is_in_place`](Dir::is_in_place) checks whether the next open of the log would find this
 //!    directory.
 //!
 //! Threading: any thread may call any method.
@@ -254,8 +254,8 @@ fn sync_dir(dir: &Path) -> io::Result<()> {
 #[cfg(not(unix))]
 use sync_by_new_file as sync_dir;
 
-/// Windows cannot sync a directory. Its file system journals changes of names in order, so a new
-/// file that is synced makes all changes before it durable. If it is left behind, it is a spare.
+/// Windows cannot sync a directory. NTFS journals name changes in order, so syncing a new file
+/// makes all earlier changes durable. After a crash, the leftover file counts as a spare.
 #[cfg(any(not(unix), test))]
 fn sync_by_new_file(dir: &Path) -> io::Result<()> {
     use std::sync::atomic::{AtomicU64, Ordering};

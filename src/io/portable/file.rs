@@ -1,9 +1,9 @@
 //! An open file of [`StdStorage`](super::StdStorage).
 //!
-//! 1. [`sync`](StorageFile::sync) is the cheaper fdatasync only while this handle has not changed
-//!    the length of the file.
-//! 2. [`write_zeros`](StorageFile::write_zeros) touches exactly the bytes that it is asked to:
-//!    bytes before and after may share blocks with it and stay unharmed.
+//! 1. [`sync`](StorageFile::sync) uses the cheaper fdatasync unless this handle has changed the
+//!    file's length.
+//! 2. [`write_zeros`](StorageFile::write_zeros) changes only the requested range, even if its ends
+//!    share blocks with other data.
 
 use std::fs::File;
 #[cfg(unix)]
@@ -33,7 +33,7 @@ pub(super) struct StdFile {
     file: File,
     dir: Arc<Dir>,
     name: String,
-    /// The length, as far as this handle knows.
+    /// The last length known to this handle.
     bytes: AtomicU64,
     /// The next sync has to write the length as well.
     resized: AtomicBool,
@@ -69,8 +69,8 @@ impl StdFile {
         (identity(&mine) == identity(&other)).then_some(direct)
     }
 
-    /// Writes zeros around the page cache from `from`; returns where it ended: at `to`, or where
-    /// direct I/O was refused.
+    /// Writes zeros with direct I/O. Returns the offset reached, which is below `to` if direct I/O
+    /// was rejected.
     #[cfg(target_os = "linux")]
     fn write_zeros_direct(&self, zeros: &[u8], from: u64, to: u64) -> io::Result<u64> {
         use std::os::unix::fs::FileExt;
@@ -132,8 +132,8 @@ impl StorageFile for StdFile {
         }
         self.wrote_to(to);
         let zeros = AlignedBuf::zeroed((to - from).min(ZERO_CHUNK as u64) as usize);
-        // The unaligned ends share blocks with bytes that stay, so they go through the page cache.
-        // The whole blocks between them go around it.
+        // The unaligned ends share blocks with other data, so they are buffered. The whole blocks
+        // in between use direct I/O.
         let head = from.next_multiple_of(ZERO_UNIT).min(to);
         let tail = (to - to % ZERO_UNIT).max(head);
         self.write_zeros_buffered(&zeros, from, head)
@@ -174,8 +174,8 @@ impl StorageFile for StdFile {
     }
 
     fn sync(&self) -> Result<()> {
-        // Cleared before the sync: a resize during it must reach the next one. A failed sync is
-        // never retried, so the flag need not survive it.
+        // Cleared first, so that a concurrent resize reaches the next sync. A failed sync is never
+        // retried, so the flag need not be restored.
         let synced = if self.resized.swap(false, Ordering::AcqRel) {
             self.file.sync_all()
         } else {
@@ -227,7 +227,7 @@ impl StorageFile for StdFile {
         match self.file.try_lock_shared() {
             Ok(()) => Ok(!self.is_renamed()?),
             Err(TryLockError::WouldBlock) => Ok(false),
-            // This file system has no locks. Readers verify what they get in any case.
+            // The file system has no locks. Readers verify checksums regardless.
             Err(TryLockError::Error(_)) => Ok(true),
         }
     }
@@ -244,7 +244,7 @@ fn chunk(zeros: &[u8], bytes: u64) -> &[u8] {
     zeros.get(..len).unwrap_or(zeros)
 }
 
-/// The most zeros that one write has, in bytes.
+/// The maximum size of one write of zeros.
 const ZERO_CHUNK: usize = 1 << 20;
 /// Direct writes of zeros start and end at multiples of this.
 const ZERO_UNIT: u64 = crate::io::BUF_ALIGN as u64;

@@ -1,9 +1,8 @@
-//! Helpers over `std::fs` for [`StdStorage`](super::StdStorage) and its files: opening regular
-//! files only, positional reads and writes, locks, and the identity of a file.
+//! Platform-specific helpers for [`StdStorage`](super::StdStorage): opening regular files,
+//! positional I/O, locks and file identity.
 //!
-//! The platforms differ here and nowhere else in the storage: `pread` and `pwrite` on Unix, calls
-//! that also seek on Windows. Only Unix identifies files by device and inode, and has open flags
-//! that refuse symbolic links.
+//! Unix uses `pread` and `pwrite`; the Windows equivalents also move the file position. Only Unix
+//! identifies files by inode and can refuse to follow symbolic links.
 
 use std::fs::{File, Metadata, OpenOptions};
 use std::io;
@@ -112,7 +111,7 @@ impl Entry {
     }
 }
 
-/// Device and inode: they identify a file whatever its name.
+/// Device and inode, which identify a file regardless of its name.
 #[cfg(unix)]
 pub(super) type FileIdentity = (u64, u64);
 
@@ -155,7 +154,7 @@ fn read_once(file: &File, buf: &mut [u8], offset: u64) -> io::Result<usize> {
 
 /// Reads until `buf` is full or the file ends; returns how many bytes.
 pub(super) fn read_at(file: &File, buf: &mut [u8], offset: u64) -> io::Result<usize> {
-    // No file reaches as far; the system would call the offset invalid.
+    // No file is this large, and the system would reject the offset.
     if offset.saturating_add(buf.len() as u64) > i64::MAX as u64 {
         return Ok(0);
     }
@@ -173,8 +172,8 @@ pub(super) fn read_at(file: &File, buf: &mut [u8], offset: u64) -> io::Result<us
 
 /// Holds the lock of an open file.
 ///
-/// The lock belongs to the open file description, which a child process shares from its fork to its
-/// exec. So closing the file does not always release the lock: the drop unlocks it explicitly.
+/// The lock belongs to the open file description, which a child process shares between fork and
+/// exec. Closing the file may therefore not release it, so `drop` unlocks explicitly.
 #[derive(Debug)]
 pub(crate) struct FileLock {
     file: File,
@@ -188,7 +187,7 @@ impl FileLock {
         OpenMode::Lock.open(path)
     }
 
-    /// Takes over `file`, on which the lock is held.
+    /// Wraps a file that is already locked.
     pub(crate) fn held(file: File) -> FileLock {
         FileLock { file, forks: sys::watch_forks() }
     }

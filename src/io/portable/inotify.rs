@@ -1,4 +1,4 @@
-//! A watch on a directory by inotify, on Linux.
+//! A directory watch based on inotify.
 //!
 //! Threading: one thread waits; any may end the watch.
 
@@ -10,11 +10,10 @@ use std::time::{Duration, Instant};
 use crate::io::DirWatch;
 use crate::sys::{DirEvent, dir_events, unwatch_dir, watch_dir};
 
-/// How long one wait takes at most. Linux before 6.0 does not tell what io_uring writes, and some
-/// file systems do not tell what other machines write.
+/// The maximum length of a wait. Linux before 6.0 does not report io_uring writes, and some file
+/// systems do not report writes by other machines.
 const WAIT: Duration = Duration::from_secs(1);
 
-/// A watch on one directory.
 #[derive(Debug)]
 pub(super) struct Inotify {
     events: File,
@@ -43,7 +42,7 @@ impl DirWatch for Inotify {
             }
             let counts = |event: &DirEvent| match event {
                 DirEvent::Entry(name) => matters(name),
-                DirEvent::Much | DirEvent::End => true,
+                DirEvent::Unknown | DirEvent::End => true,
             };
             if events.iter().any(counts) {
                 return true;

@@ -1,12 +1,11 @@
-//! The completion plane on blocking calls: [`StdQueue`], on every platform.
+//! [`StdQueue`]: an [`IoQueue`] built on blocking calls, for every platform.
 //!
-//! 1. Writes run in [`wait`](IoQueue::wait), on the caller's thread, in the order of submission.
-//!    Then each file that a write with a strategy or an [`Op::Sync`] names is synced once, and then
-//!    all of them complete. So batches that queued up share one sync.
-//! 2. A wait never blocks while there is something to write, to sync or to return.
-//! 3. Every [`Strategy`] is write-then-sync here.
+//! 1. Writes run inside [`wait`](IoQueue::wait), on the caller's thread, in submission order. Each
+//!    file that needs a sync is then synced once, so queued batches share a sync.
+//! 2. A wait never sleeps while there is something to write, sync or return.
+//! 3. Every [`Strategy`] behaves as write-then-sync.
 //!
-//! Dropping the queue drops the writes that no wait has started, and joins the background threads.
+//! Dropping the queue discards writes that have not started, and joins the background threads.
 
 use crate::sync::plain::{Condvar, Mutex};
 use std::collections::HashMap;
@@ -71,7 +70,7 @@ impl CommitFile for OpenFile {
 struct PendingOp {
     token: u64,
     file: FileId,
-    /// Taken at the submission: a later seal may close the file's number before the write runs.
+    /// Resolved at submission, because a later seal may release the id before the write runs.
     open: Arc<OpenFile>,
     write: Option<Write>,
     sync: bool,
@@ -88,7 +87,7 @@ impl StdQueue {
     ///
     /// # Errors
     ///
-    /// When no thread can be started.
+    /// If a thread cannot be started.
     pub fn new(storage: Arc<dyn Storage>) -> Result<StdQueue> {
         let wake = Arc::new(StdWake::default());
         let opener = {
@@ -197,7 +196,7 @@ impl IoQueue for StdQueue {
 
     fn wait(&mut self, timeout: Option<Duration>, done: &mut Vec<Completion>) -> Result<()> {
         let before = done.len();
-        // Take the wake before looking for work: one that comes later ends the wait below.
+        // Consume the wake-up before checking for work; a later one ends the wait below.
         let woken = self.wake.take();
         self.run(done);
         self.collect(done);
@@ -223,13 +222,13 @@ impl IoQueue for StdQueue {
     }
 }
 
-/// The error of an operation on a number that names no open file.
+/// The error for an id that belongs to no open file.
 pub(crate) fn not_open(storage: &dyn Storage, file: FileId) -> Error {
     let what = std::io::Error::other(format!("file number {file} is not open"));
     Error::io("write", storage.dir(), what)
 }
 
-/// A flag that stays up until a wait takes it.
+/// A flag that stays set until a wait consumes it.
 #[derive(Default)]
 struct StdWake {
     woken: Mutex<bool>,

@@ -1,16 +1,15 @@
-//! Reads a file from beginning to end while the disk works ahead: [`ReadAhead`]. Linux only.
+//! [`ReadAhead`] prefetches a file that is read sequentially. Linux only.
 //!
-//! Threads read pieces of the file around the page cache into memory that is reused. A read through
-//! the page cache touches fresh memory for every page and copies out of it, on the thread that also
-//! has to verify the bytes; on a fast disk that takes longer than the disk does.
+//! Threads read chunks with direct I/O into reused buffers. A buffered read would fault in and copy
+//! every page on the thread that also verifies checksums, which is slower than a fast disk.
 //!
-//! 1. Pieces answer only reads that follow one another from the beginning. Every other read goes to
-//!    the file itself, and so does every read after a piece that could not be read. So an error is
-//!    always the error of a read that the caller asked for.
-//! 2. At most [`LANES`] times [`PIECES`] pieces are in memory.
-//! 3. A piece may be older than the read that it answers, so the file must not change.
+//! 1. Chunks serve only sequential reads from the start of the file. All other reads, and all reads
+//!    after a chunk has failed, go to the file itself. So every error belongs to a read that the
+//!    caller requested.
+//! 2. At most [`LANES`] times [`CHUNKS`] chunks are in memory.
+//! 3. A chunk may be older than the read that it serves, so the file must not change.
 //!
-//! Threading: any thread may read. The threads end with the last piece, or on drop.
+//! Threading: any thread may read. The threads exit after the last chunk, or on drop.
 
 use crate::sync::plain::Mutex;
 use std::fs::File;
@@ -23,14 +22,13 @@ use crossbeam_channel::{Receiver, Sender, bounded};
 use crate::error::Result;
 use crate::io::{AlignedBuf, StorageFile};
 
-/// The size of a piece in bytes.
-const PIECE_BYTES: usize = 512 << 10;
+const CHUNK_BYTES: usize = 512 << 10;
 
-/// The number of threads. Thread `n` of them reads the pieces `n`, `n + LANES` and so on.
+/// The number of threads. Thread `n` reads chunks `n`, `n + LANES` and so on.
 const LANES: usize = 2;
 
-/// The pieces of each thread: it reads one while the caller verifies the other.
-const PIECES: usize = 2;
+/// Chunks per thread: it reads one while the caller verifies the other.
+const CHUNKS: usize = 2;
 
 /// A smaller file is not worth the threads.
 const FILE_BYTES_MIN: u64 = 4 << 20;
@@ -42,32 +40,32 @@ pub(super) struct ReadAhead<F> {
     stream: Mutex<Stream>,
 }
 
-/// The pieces in order.
+/// The chunks in order.
 #[derive(Debug)]
 struct Stream {
     lanes: Vec<Lane>,
-    /// The offset at which the next read of the sequence begins.
+    /// The offset of the next sequential read.
     at: u64,
-    /// The piece with the bytes at that offset, if it was received.
-    current: Option<Piece>,
+    /// The chunk with the bytes at that offset, if it was received.
+    current: Option<Chunk>,
 }
 
 #[derive(Debug)]
 struct Lane {
-    pieces: Receiver<Piece>,
+    chunks: Receiver<Chunk>,
     used: Sender<AlignedBuf>,
     thread: Option<JoinHandle<()>>,
 }
 
 #[derive(Debug)]
-struct Piece {
+struct Chunk {
     buf: AlignedBuf,
     len: usize,
 }
 
 impl<F: StorageFile> ReadAhead<F> {
-    /// Starts reading the first `bytes` of `file`, which is also open as `direct`, for direct I/O.
-    /// `None` if it is not worth it or no thread can be started.
+    /// Starts prefetching the first `bytes` of `file` through `direct`, its direct I/O handle.
+    /// `None` if the file is small or no thread can be started.
     pub(super) fn new(file: F, direct: &File, bytes: u64) -> Option<ReadAhead<F>> {
         if bytes < FILE_BYTES_MIN {
             return None;
@@ -80,29 +78,29 @@ impl<F: StorageFile> ReadAhead<F> {
 
 impl Lane {
     fn new(lane: usize, direct: File, bytes: u64) -> io::Result<Lane> {
-        let (filled, pieces) = bounded(PIECES);
-        let (used, empty) = bounded(PIECES);
-        let read = move || read_pieces(&direct, lane, bytes, &empty, &filled);
+        let (filled, chunks) = bounded(CHUNKS);
+        let (used, empty) = bounded(CHUNKS);
+        let read = move || read_chunks(&direct, lane, bytes, &empty, &filled);
         let thread = thread::Builder::new().name("ringwal-reader".to_owned()).spawn(read)?;
-        for _ in 0..PIECES {
-            let _room_for_all = used.send(AlignedBuf::zeroed(PIECE_BYTES));
+        for _ in 0..CHUNKS {
+            let _never_full = used.send(AlignedBuf::zeroed(CHUNK_BYTES));
         }
-        Ok(Lane { pieces, used, thread: Some(thread) })
+        Ok(Lane { chunks, used, thread: Some(thread) })
     }
 }
 
-/// Reads the pieces of a lane, until one cannot be read whole or the receiver is gone.
-fn read_pieces(
+/// Reads the chunks of a lane, until one cannot be read whole or the receiver is gone.
+fn read_chunks(
     direct: &File,
     lane: usize,
     bytes: u64,
     empty: &Receiver<AlignedBuf>,
-    filled: &Sender<Piece>,
+    filled: &Sender<Chunk>,
 ) {
-    for offset in (0..bytes).step_by(PIECE_BYTES).skip(lane).step_by(LANES) {
+    for offset in (0..bytes).step_by(CHUNK_BYTES).skip(lane).step_by(LANES) {
         let Ok(mut buf) = empty.recv() else { return };
-        let wanted = usize::try_from(bytes - offset).unwrap_or(PIECE_BYTES).min(PIECE_BYTES);
-        // One whole read or none: the rest of a short read need not be aligned.
+        let wanted = usize::try_from(bytes - offset).unwrap_or(CHUNK_BYTES).min(CHUNK_BYTES);
+        // Do not continue a short read: its remainder may be misaligned.
         let len = loop {
             match direct.read_at(&mut buf, offset) {
                 Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
@@ -112,40 +110,40 @@ fn read_pieces(
         if !matches!(len, Ok(len) if len >= wanted) {
             return;
         }
-        if filled.send(Piece { buf, len: wanted }).is_err() {
+        if filled.send(Chunk { buf, len: wanted }).is_err() {
             return;
         }
     }
 }
 
 impl Stream {
-    /// Fills `buf` from the pieces, for a read at `offset`; returns how many bytes they had.
+    /// Serves a read at `offset` from the chunks; returns the number of bytes copied.
     fn read(&mut self, buf: &mut [u8], offset: u64) -> usize {
         if offset != self.at {
             return 0;
         }
         let mut filled = 0;
         while filled < buf.len() {
-            let index = usize::try_from(self.at / PIECE_BYTES as u64).unwrap_or(usize::MAX);
+            let index = usize::try_from(self.at / CHUNK_BYTES as u64).unwrap_or(usize::MAX);
             let lane = &self.lanes[index % LANES];
-            let piece = match self.current.take() {
-                Some(piece) => piece,
-                None => match lane.pieces.recv() {
-                    Ok(piece) => piece,
+            let chunk = match self.current.take() {
+                Some(chunk) => chunk,
+                None => match lane.chunks.recv() {
+                    Ok(chunk) => chunk,
                     Err(_) => break,
                 },
             };
-            let from = (self.at % PIECE_BYTES as u64) as usize;
-            let rest = piece.buf[..piece.len].get(from..).unwrap_or(&[]);
+            let from = (self.at % CHUNK_BYTES as u64) as usize;
+            let rest = chunk.buf[..chunk.len].get(from..).unwrap_or(&[]);
             let len = rest.len().min(buf.len() - filled);
             buf[filled..filled + len].copy_from_slice(&rest[..len]);
             filled += len;
             self.at += len as u64;
-            if from + len < piece.len {
-                self.current = Some(piece);
+            if from + len < chunk.len {
+                self.current = Some(chunk);
             } else {
-                // Fails once the thread has read its last piece and ended.
-                let _ended = lane.used.send(piece.buf);
+                // Fails once the thread has read its last chunk and ended.
+                let _ended = lane.used.send(chunk.buf);
             }
         }
         filled
@@ -158,7 +156,7 @@ impl<F> Drop for ReadAhead<F> {
         let threads: Vec<_> =
             stream.lanes.drain(..).filter_map(|mut lane| lane.thread.take()).collect();
         for thread in threads {
-            // The panic hook has reported a panic; it cost speed and nothing else.
+            // The panic hook has reported any panic, which only cost speed.
             let _panicked = thread.join();
         }
     }
@@ -197,15 +195,14 @@ mod tests {
     use crate::error::Error;
     use crate::io::{Access, StdStorage, Storage};
 
-    const LEN: usize = FILE_BYTES_MIN as usize + 7 * PIECE_BYTES + 1234;
-    const KEPT: usize = LEN - 3 * PIECE_BYTES;
+    const LEN: usize = FILE_BYTES_MIN as usize + 7 * CHUNK_BYTES + 1234;
+    const KEPT: usize = LEN - 3 * CHUNK_BYTES;
 
     fn content(len: usize) -> Vec<u8> {
         (0..len).map(|at| (at % 251) as u8).collect()
     }
 
-    /// A file that is read ahead, or the file itself if direct I/O is refused. It is opened again
-    /// by its name, for which the storage has to be there.
+    /// A prefetched file, or the plain file if direct I/O is unavailable.
     fn ahead(test: &str, storage: &StdStorage, len: usize) -> Arc<dyn StorageFile> {
         std::fs::write(storage.dir().join("file"), content(len)).unwrap();
         let file = storage.open("file", Access::Read).unwrap();
@@ -218,7 +215,7 @@ mod tests {
     #[test]
     fn reads_that_follow_one_another_give_the_whole_file() {
         let expected = content(LEN);
-        for step in [64, 4096, PIECE_BYTES, 3 * PIECE_BYTES + 7] {
+        for step in [64, 4096, CHUNK_BYTES, 3 * CHUNK_BYTES + 7] {
             let dir = tempfile::tempdir().unwrap();
             let storage = StdStorage::new(dir.path());
             let file = ahead("reads_that_follow_one_another", &storage, LEN);
@@ -240,8 +237,8 @@ mod tests {
         let (dir, expected) = (tempfile::tempdir().unwrap(), content(LEN));
         let storage = StdStorage::new(dir.path());
         let file = ahead("other_reads_go_to_the_file", &storage, LEN);
-        let mut buf = vec![0; 2 * PIECE_BYTES];
-        for at in [0, 5, 3 * PIECE_BYTES, 2 * PIECE_BYTES, 4 * PIECE_BYTES, LEN - 10, 0] {
+        let mut buf = vec![0; 2 * CHUNK_BYTES];
+        for at in [0, 5, 3 * CHUNK_BYTES, 2 * CHUNK_BYTES, 4 * CHUNK_BYTES, LEN - 10, 0] {
             let read = file.read_at(&mut buf, at as u64).unwrap();
             assert_eq!(read, buf.len().min(LEN - at));
             assert!(buf[..read] == expected[at..at + read], "at {at}");
@@ -253,7 +250,7 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let storage = StdStorage::new(dir.path());
         let file = ahead("what_cannot_be_read_ahead", &storage, LEN);
-        let mut buf = vec![0; PIECE_BYTES];
+        let mut buf = vec![0; CHUNK_BYTES];
         file.read_at(&mut buf, 0).unwrap();
         let shorter = std::fs::OpenOptions::new().write(true).open(dir.path().join("file"));
         shorter.unwrap().set_len(KEPT as u64).unwrap();

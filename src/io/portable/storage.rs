@@ -1,11 +1,10 @@
-//! The blocking plane on `std::fs`: [`StdStorage`], on every platform.
+//! [`StdStorage`]: a [`Storage`] on the real file system, for every platform.
 //!
-//! Beyond the contract of [`Storage`], a refused [`lock`](Storage::lock) changes nothing: the lock
-//! file is written only once the lock is held. Locks are those of `flock`, which belong to a file
-//! rather than to a name and do not keep readers out. (Windows does keep readers out of a locked
-//! file.)
+//! A failed [`lock`](Storage::lock) changes nothing, because the lock file is written only under
+//! the lock. Locks use `flock`: they belong to a file rather than a name, and do not block readers,
+//! except on Windows and SMB.
 //!
-//! Threading: everything may be shared between threads.
+//! Threading: any thread may call any method.
 
 use std::fs::{File, TryLockError};
 use std::io;
@@ -39,9 +38,9 @@ pub struct StdStorage {
 }
 
 impl StdStorage {
-    /// The storage of `dir`, which must exist by the time it is used. A directory that exists now
-    /// is opened, and on Linux it stays the directory of this storage even if its path is renamed
-    /// or replaced. Elsewhere the directory is found by its absolute path.
+    /// A storage for `dir`, which must exist before the first use. If it exists now, Linux uses its
+    /// descriptor from then on, even if the path is renamed or replaced. Otherwise files are
+    /// accessed by absolute path.
     pub fn new(dir: impl Into<PathBuf>) -> StdStorage {
         StdStorage {
             dir: Arc::new(Dir::new(dir.into())),
@@ -50,7 +49,7 @@ impl StdStorage {
         }
     }
 
-    /// Fails if a file that must keep its name has lost it: another log may be there by now.
+    /// Fails if a tracked file was removed or replaced: the directory may hold another log by now.
     #[cfg(unix)]
     fn check_kept(&self) -> Result<()> {
         self.kept.lock().iter().try_for_each(|(name, file)| self.check_name(name, *file))
@@ -150,13 +149,14 @@ impl Storage for StdStorage {
         }
         // NFS grants an exclusive lock only on a file that is open for writing.
         let opened = self.dir.open(from, OpenMode::Buffered(Access::Write));
-        // Without a descriptor there is no telling, and a removal needs none.
+        // If the pin cannot be checked, let the caller remove the file, which needs no descriptor.
         let Ok((file, _)) = opened else { return Ok(false) };
         let is_pinned = matches!(file.try_lock(), Err(TryLockError::WouldBlock));
         if is_pinned && !mutated("recycle_what_is_pinned") {
             return Ok(false);
         }
-        // Held over the renaming, so that a reader who gets its lock later sees that.
+        // Hold the lock during the rename, so that a reader that pins the file later sees the new
+        // name.
         let _lock = FileLock::held(file);
         self.rename(from, to).map(|()| true)
     }
@@ -177,7 +177,7 @@ impl Storage for StdStorage {
 
     #[cfg(target_os = "linux")]
     fn watch(&self) -> Option<Box<dyn DirWatch>> {
-        // What other machines write is not told here.
+        // inotify does not report writes by other machines.
         if Filesystem::of(self.dir.file()).is_remote {
             return None;
         }
@@ -205,14 +205,14 @@ impl Storage for StdStorage {
         }
         let lock = LockFile { lock: FileLock::held(file), path, is_new: bytes == 0 };
         if !lock.is_new {
-            // At once, or it would name the wrong process during the recovery.
+            // Write it now, or the file would name the previous process during recovery.
             lock.write_pid()?;
         }
         Ok(Box::new(lock))
     }
 }
 
-/// A locked file that names its process.
+/// A locked file that contains the holder's process id.
 #[derive(Debug)]
 struct LockFile {
     lock: FileLock,
@@ -223,7 +223,7 @@ struct LockFile {
 impl LockFile {
     fn write_pid(&self) -> Result<()> {
         let (file, pid) = (self.lock.file(), format!("{}\n", std::process::id()));
-        // Over the old number, whose block exists, so that it works on a full disk too.
+        // Overwrite in place, which works even on a full disk.
         let written = write_all_at(file, pid.as_bytes(), 0)
             .and_then(|()| file.set_len(pid.len() as u64))
             .map_err(|source| Error::io("write", &self.path, source));
@@ -237,7 +237,6 @@ impl LockGuard for LockFile {
     }
 }
 
-/// The process that a lock file names.
 fn read_pid(file: &File) -> Option<u32> {
     let mut bytes = [0; 16];
     let len = read_at(file, &mut bytes, 0).ok()?;

@@ -1,8 +1,7 @@
-//! What a user can do about an answer of the kernel.
+//! Advice for users about errors from the kernel.
 
 use std::io;
 
-/// The advice for an answer of the kernel.
 pub(super) fn advice(source: &io::Error) -> String {
     let fallback = "appends work through the std backend with the same guarantee";
     match source.raw_os_error() {
@@ -18,15 +17,15 @@ pub(super) fn advice(source: &io::Error) -> String {
                         .to_owned()
                 }
                 other => format!(
-                    "sysctl kernel.io_uring_disabled is {}, so a seccomp filter refuses it, as \
-                     those of containers do: {ALLOW}",
+                    "sysctl kernel.io_uring_disabled is {}, so a seccomp filter probably blocks \
+                     it, as is usual in containers: {ALLOW}",
                     other.unwrap_or("absent")
                 ),
             }
         }
         Some(libc::ENOSYS) => format!(
             "the kernel or the sandbox has no io_uring (a container's seccomp filter and gVisor \
-             answer this too): {ALLOW}"
+             also return this error): {ALLOW}"
         ),
         Some(libc::ENOMEM) => {
             "each ring counts as two or more pages of locked memory, per user; raise that \
@@ -41,20 +40,20 @@ pub(super) fn advice(source: &io::Error) -> String {
             "raise the limit on open files (ulimit -n, LimitNOFILE=)".to_owned()
         }
         Some(libc::EOPNOTSUPP) => format!(
-            "the platform or the file system does not support it, or a seccomp filter answers \
-             this: then {ALLOW}; {fallback}"
+            "the platform or the file system does not support it, or a seccomp filter blocks \
+             it; in that case {ALLOW}; {fallback}"
         ),
         Some(libc::EINVAL) => {
-            format!("the kernel may be too old (io_uring needs 5.11 here); {fallback}")
+            format!("the kernel may be too old (this backend needs Linux 5.11); {fallback}")
         }
         None if source.kind() == io::ErrorKind::Unsupported => {
-            format!("kernels from Linux 5.11 on have it; {fallback}")
+            format!("this needs Linux 5.11 or later; {fallback}")
         }
         _ => fallback.to_owned(),
     }
 }
 
-/// The remedy where a filter of system calls refuses.
+/// The remedy for a seccomp filter.
 const ALLOW: &str =
     "allow io_uring_setup, io_uring_enter and io_uring_register in the seccomp filter";
 

@@ -7,43 +7,41 @@ use crate::filesystem::Filesystem;
 use crate::io::{Refusal, Strategy};
 use crate::mutation::mutated;
 
-/// The strategies to try: the one asked for, or all of them. `Dsync` is left out where it may not
-/// keep its promise.
+/// The strategies to try: the requested one, or all. Excludes `Dsync` where it may not be durable.
 pub(super) fn wanted(
-    asked: Option<Strategy>,
+    requested: Option<Strategy>,
     filesystem: &Filesystem,
     fill: bool,
     refused: &mut Vec<Refusal>,
 ) -> Vec<Strategy> {
-    let doubt = doubt_of_dsync(filesystem, fill);
-    match (asked, doubt) {
+    let risk = dsync_risk(filesystem, fill);
+    match (requested, risk) {
         (Some(Strategy::Dsync), Some((why, advice))) => {
-            let answer = io::Error::new(io::ErrorKind::Unsupported, why);
-            refused.push(Refusal::new("the strategy dsync", &answer, advice.to_owned()));
+            let error = io::Error::new(io::ErrorKind::Unsupported, why);
+            refused.push(Refusal::new("the strategy dsync", &error, advice.to_owned()));
             vec![Strategy::LinkedFsync]
         }
-        (Some(asked), _) => vec![asked],
+        (Some(requested), _) => vec![requested],
         (None, Some(_)) => vec![Strategy::LinkedFsync, Strategy::WriteThenSync],
         (None, None) => Strategy::ALL.to_vec(),
     }
 }
 
-/// Why a write with `RWF_DSYNC` may complete before it is durable on this file system, and what to
-/// do about it; `None` if it is safe.
+/// Why an `RWF_DSYNC` write may complete before it is durable on this file system, with advice;
+/// `None` if it is safe.
 ///
-/// The flag is trusted on file systems that are known to sync after such a write, both around the
-/// page cache and through it, and on those in memory, where nothing is durable anyway. Others
-/// ignore it: 9p and cifs do for direct writes. FUSE passes it to the server without a sync after
-/// it, and many servers ignore it. Before Linux 6.7, ext4 lost the new length of a file that such a
-/// direct write extended; a filled segment is never extended.
-fn doubt_of_dsync(filesystem: &Filesystem, fill: bool) -> Option<(&'static str, &'static str)> {
+/// The flag is trusted on file systems known to honour it for both direct and buffered writes, and
+/// on those in memory, where nothing is durable anyway. 9p and cifs ignore it for direct writes.
+/// FUSE only forwards it, and many servers ignore it. Before Linux 6.7, ext4 could lose the new
+/// length of a file extended by such a direct write; a preallocated segment is never extended.
+fn dsync_risk(filesystem: &Filesystem, fill: bool) -> Option<(&'static str, &'static str)> {
     match filesystem.name.as_str() {
         "ext4" if !fill => Some((
-            "up to Linux 6.6, ext4 lost the length of files that such writes extend; later ones \
-             are refused as well",
-            "let segments be filled beforehand to use it",
+            "before Linux 6.7, ext4 could lose the length of a file extended by such a write, \
+             so this combination is disabled on all kernels",
+            "enable preallocation to use it",
         )),
-        known if DSYNC_HOLDS.contains(&known) || mutated("dsync_everywhere") => None,
+        known if DSYNC_IS_DURABLE.contains(&known) || mutated("dsync_everywhere") => None,
         _ => Some((
             "this file system is not known to make such a write durable before it completes",
             "a linked sync is used instead",
@@ -52,10 +50,10 @@ fn doubt_of_dsync(filesystem: &Filesystem, fill: bool) -> Option<(&'static str, 
 }
 
 /// The file systems on which a write with `RWF_DSYNC` is known to be durable when it completes.
-const DSYNC_HOLDS: [&str; 6] = ["ext4", "xfs", "btrfs", "f2fs", "tmpfs", "ramfs"];
+const DSYNC_IS_DURABLE: [&str; 6] = ["ext4", "xfs", "btrfs", "f2fs", "tmpfs", "ramfs"];
 
-/// The median without the first write, which also starts threads and warms caches. It counts only
-/// if there is no other.
+/// The median, ignoring the first write unless it is the only one. That write also starts threads
+/// and warms caches.
 pub(super) fn median(mut times: Vec<Duration>) -> Duration {
     if times.len() > 1 {
         times.remove(0);
@@ -66,9 +64,9 @@ pub(super) fn median(mut times: Vec<Duration>) -> Duration {
 
 /// The strategy for these medians, and why.
 ///
-/// Another strategy must beat write-then-sync by [`Strategy::required_speedup`]: write-then-sync
-/// hands nothing to a worker thread and keeps its speed when all processors are busy. The engine
-/// compares again while it runs.
+/// Another strategy must beat write-then-sync by [`Strategy::required_speedup`], because
+/// write-then-sync needs no worker thread and stays fast when all CPUs are busy. The engine keeps
+/// comparing at run time.
 pub(super) fn choose(measured: &[(Strategy, Duration)]) -> Option<(Strategy, String)> {
     let of = |wanted| measured.iter().find(|&&(strategy, _)| strategy == wanted).map(|m| m.1);
     let Some(base) = of(Strategy::WriteThenSync) else {
@@ -86,7 +84,7 @@ pub(super) fn choose(measured: &[(Strategy, Duration)]) -> Option<(Strategy, Str
     Some(match winner {
         Some((strategy, _)) => (strategy, "clearly the fastest when measured at open".to_owned()),
         None => {
-            let reason = "as no other was clearly faster when measured at open";
+            let reason = "because no other was clearly faster when measured at open";
             (Strategy::WriteThenSync, reason.to_owned())
         }
     })

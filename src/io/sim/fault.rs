@@ -1,15 +1,16 @@
-//! The faults of a simulated disk, and when they strike: [`SimFault`].
+//! [`SimFault`]: the faults of a simulated disk, and their scheduling.
 
 use std::fmt;
 use std::io;
 
 use crate::sys::NO_DESCRIPTOR;
 
-/// A fault of a call. [`SimDisk::fail_at`](super::SimDisk::fail_at) and
-/// [`SimDisk::fail_from`](super::SimDisk::fail_from) say when it strikes.
+/// An injected fault. Schedule it with [`SimDisk::fail_at`](super::SimDisk::fail_at) or
+/// [`SimDisk::fail_from`](super::SimDisk::fail_from).
 ///
-/// A log survives all faults but the last three, wrong reads, which it detects wherever anything
-/// can detect them; see the [module](super).
+/// No fault loses an acknowledged record. The last three corrupt reads, which a log detects where
+/// that is possible; see the [module](super). Short and cancelled requests poison a simulated log,
+/// whereas the io_uring backend first redoes them.
 ///
 /// ```
 /// use ringwal::{Error, Log, SimDisk, SimFault};
@@ -25,29 +26,30 @@ use crate::sys::NO_DESCRIPTOR;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 #[non_exhaustive]
 pub enum SimFault {
-    /// Any call fails with this errno. The bytes of a write or a sync that failed are then as after
-    /// a crash, while later syncs succeed. A blocking write without room has written nothing.
+    /// Any call fails with this errno. After a failed write or sync, the affected bytes are as
+    /// after a power cut, although later syncs succeed. A blocking write that fails for lack of
+    /// space writes nothing.
     Errno(i32),
-    /// A call that needs a descriptor gets none, because all are in use. Once a log is open,
-    /// nothing that leads to an acknowledgement may need one.
+    /// A call that needs a descriptor fails with "too many open files". Once a log is open, no step
+    /// towards an acknowledgement may need one.
     NoDescriptor,
     /// The power goes out in the middle of any call.
     PowerCut,
-    /// A write ends short: only its beginning was written.
+    /// A short write: only a prefix is written.
     ShortWrite,
     /// A write or a sync of the commit path is cancelled before it begins.
     Cancelled,
     /// A write completes, and the sync that is linked to it is cancelled.
     CutChain,
-    /// The kernel answers with this errno when the queue waits for it. `EAGAIN`, `EBUSY` and
-    /// `EINTR` are harmless unless they persist; any other ends the queue.
+    /// `io_uring_enter` returns this errno. `EAGAIN`, `EBUSY` and `EINTR` are harmless unless they
+    /// persist; any other error fails the queue.
     Enter(i32),
-    /// A read gets one sector with wrong bytes: in one bit, in a part, or in all of it. A permanent
-    /// fault of this kind, or of the next two, gives these bytes until the sector is written again.
+    /// Bit rot: a read returns one sector with a bit, a part or all of it corrupted. If this fault
+    /// or one of the next two is permanent, it lasts until the sector is rewritten.
     RottenRead,
-    /// A read gets one sector as it was before it was last written.
+    /// A read returns one sector as it was before its last write.
     StaleRead,
-    /// A read gets one sector of another place, or of another file.
+    /// A read returns one sector from another offset or file.
     MisdirectedRead,
 }
 
@@ -57,7 +59,7 @@ impl SimFault {
         matches!(self, SimFault::RottenRead | SimFault::StaleRead | SimFault::MisdirectedRead)
     }
 
-    /// Whether the fault can strike such a call.
+    /// Whether the fault applies to such a call.
     fn hits(self, call: Call) -> bool {
         match self {
             SimFault::Errno(_) | SimFault::PowerCut => call != Call::Enter,
@@ -112,7 +114,7 @@ pub(super) enum Call {
     Open,
     /// A read that returns bytes.
     Read,
-    /// A write of the blocking plane.
+    /// A blocking write.
     Write,
     QueueWrite,
     QueueSync,
@@ -122,23 +124,23 @@ pub(super) enum Call {
     Other,
 }
 
-/// A fault that is due.
+/// A scheduled fault.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct PlannedFault {
     fault: SimFault,
-    /// How many calls that it could strike it still spares.
+    /// The number of applicable calls still to skip.
     left: u64,
     for_good: bool,
 }
 
-/// A fault that struck.
+/// A fault that triggered.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Struck {
     pub(super) fault: SimFault,
     pub(super) for_good: bool,
 }
 
-/// The faults that are due, and a line for each fault that struck.
+/// The scheduled faults, and one line for each that triggered.
 #[derive(Clone, Debug, Default)]
 pub(super) struct PlannedFaults {
     plans: Vec<PlannedFault>,
@@ -154,7 +156,7 @@ impl PlannedFaults {
         self.plans.clear();
     }
 
-    /// The fault that strikes this call, if one does; of several, the one that was added first.
+    /// The fault that triggers on this call. If several do, the oldest wins.
     pub(super) fn strike(&mut self, call: Call, what: impl Fn() -> String) -> Option<Struck> {
         let mut struck = None;
         self.plans.retain_mut(|plan| {
@@ -166,11 +168,11 @@ impl PlannedFaults {
                 return true;
             }
             if struck.is_some() {
-                // This one strikes the next call.
+                // Defer this fault to the next call.
                 return true;
             }
             struck = Some(Struck { fault: plan.fault, for_good: plan.for_good });
-            // A permanent wrong read is kept in the file, for its sector alone.
+            // A permanent read fault is stored in the file, for that sector only.
             plan.for_good && !plan.fault.is_of_read()
         });
         let struck = struck?;

@@ -1,5 +1,5 @@
-//! A file of a simulated disk: its content as readers see it, its content on stable storage, and
-//! the changes between the two.
+//! A file of a simulated disk: its visible content, its durable content, and the changes in
+//! between.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -9,8 +9,7 @@ use super::rng::Rng;
 /// The unit of a torn write: after a crash each sector is old, new or garbage as a whole.
 pub(super) const SECTOR_BYTES: usize = 512;
 
-/// `bytes.resize(len, 0)`. Without optimization that writes byte by byte, which took half of the
-/// time of the slowest tests.
+/// A faster `bytes.resize(len, 0)`, which writes byte by byte in unoptimized builds.
 fn resize(bytes: &mut Vec<u8>, len: usize) {
     bytes.truncate(len);
     bytes.append(&mut vec![0; len - bytes.len()]);
@@ -29,7 +28,7 @@ pub(super) struct PendingChange {
 
 #[derive(Clone, Debug)]
 pub(super) enum Change {
-    /// `live` tells for each sector that no later durable write has overwritten it.
+    /// `live` marks the sectors that no later durable write has overwritten.
     Write {
         offset: usize,
         data: Vec<u8>,
@@ -52,7 +51,7 @@ impl Change {
         }
     }
 
-    /// Makes the change, but for what a newer one decides.
+    /// Applies the change, except to sectors that a newer durable write has replaced.
     fn apply(&self, bytes: &mut Vec<u8>) {
         match self {
             Change::Write { offset, data, live } => {
@@ -70,8 +69,8 @@ impl Change {
         }
     }
 
-    /// Marks the sectors that `newer` overwrote durably: this change no longer decides them.
-    fn outlived_by(&mut self, newer: &Change) {
+    /// Marks the sectors that `newer` has durably overwritten.
+    fn superseded_by(&mut self, newer: &Change) {
         let (Change::Write { offset, live, .. }, Change::Write { offset: at, data, .. }) =
             (self, newer)
         else {
@@ -85,25 +84,25 @@ impl Change {
     }
 }
 
-/// The chances by which a crash decides about changes that were not durable.
+/// The probabilities that unsynced changes survive a crash.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Mood {
-    /// The percentage of sectors or writes that are done.
+pub(super) struct CrashOdds {
+    /// The percentage of sectors or writes that persist.
     done: u32,
     /// The percentage of the others that are garbage.
     garbage: u32,
     /// All sectors of a write share one outcome.
     whole: bool,
-    /// The percentage of changes of names and lengths that are done.
+    /// The percentage of name and length changes that persist.
     pub(super) names: u32,
 }
 
-impl Mood {
-    pub(super) fn roll(rng: &mut Rng) -> Mood {
+impl CrashOdds {
+    pub(super) fn roll(rng: &mut Rng) -> CrashOdds {
         let done = [0, 100, 50, 90, 10][rng.below(5)];
         let garbage = [0, 0, 50, 100][rng.below(4)];
         let names = [0, 100, 50, 50][rng.below(4)];
-        Mood { done, garbage, whole: rng.percent(30), names }
+        CrashOdds { done, garbage, whole: rng.percent(30), names }
     }
 }
 
@@ -115,10 +114,10 @@ enum SectorFate {
     Garbage,
 }
 
-fn fate(mood: Mood, rng: &mut Rng) -> SectorFate {
-    if rng.percent(mood.done) {
+fn fate(odds: CrashOdds, rng: &mut Rng) -> SectorFate {
+    if rng.percent(odds.done) {
         SectorFate::Done
-    } else if rng.percent(mood.garbage) {
+    } else if rng.percent(odds.garbage) {
         SectorFate::Garbage
     } else {
         SectorFate::Dropped
@@ -134,9 +133,9 @@ pub(super) struct Inode {
     pub(super) pending: Vec<PendingChange>,
     /// The content of each sector before it was last written.
     before: Vec<u8>,
-    /// The bytes that reads get in place of these sectors.
+    /// The corrupt content that reads return for these sectors.
     pub(super) wrong: BTreeMap<usize, Vec<u8>>,
-    /// How often it is open.
+    /// The number of open handles.
     pub(super) handles: usize,
 }
 
@@ -163,7 +162,7 @@ impl Inode {
         }
     }
 
-    /// Applies a change to the content that is seen. Sectors that it writes are read right again.
+    /// Applies a change to the visible content, which clears read faults in the written sectors.
     fn see(&mut self, change: &Change) {
         let range = change.range();
         let sectors = range.start / SECTOR_BYTES..range.end.div_ceil(SECTOR_BYTES);
@@ -223,8 +222,7 @@ impl Inode {
         rotten
     }
 
-    /// Reads the content from `offset` on, with the wrong bytes of sectors that are read wrong:
-    /// permanently, or `once`.
+    /// Reads from `offset`, applying permanent read faults and the transient fault `once`.
     pub(super) fn read(&self, offset: usize, buf: &mut [u8], once: Option<(usize, Vec<u8>)>) {
         // The caller never reads past the end.
         let Some(seen) = self.seen.get(offset..offset.saturating_add(buf.len())) else { return };
@@ -253,7 +251,7 @@ impl Inode {
         let Some(last) = last else { return };
         let mut kept: Vec<PendingChange> = Vec::new();
         for (index, pending) in std::mem::take(&mut self.pending).into_iter().enumerate() {
-            // A sync writes the length that the system has, so earlier changes of it go along.
+            // A sync writes the current length, which includes all earlier resizes.
             let is_length = matches!(pending.change, Change::Length(_)) && index < last;
             if is_length && pending.lost {
                 continue;
@@ -261,7 +259,7 @@ impl Inode {
             if is_length && pending.completed.is_some() || goes(&pending) {
                 pending.change.apply(&mut self.durable);
                 for older in kept.iter_mut().filter(|older| older.completed.is_some()) {
-                    older.change.outlived_by(&pending.change);
+                    older.change.superseded_by(&pending.change);
                 }
             } else {
                 kept.push(pending);
@@ -270,41 +268,41 @@ impl Inode {
         self.pending = kept;
     }
 
-    /// Fails a sync: the system marks what it covered as clean, and it is not on stable storage.
+    /// Fails a sync: the kernel marks the covered pages clean although they are not durable.
     pub(super) fn fail_sync(&mut self, covered: impl Fn(&PendingChange) -> bool) {
         for pending in &mut self.pending {
             pending.lost |= pending.completed.is_some() && covered(pending);
         }
     }
 
-    /// Decides by chance what stable storage has of the changes that `which` selects.
-    fn settle(&mut self, mood: Mood, rng: &mut Rng, which: impl Fn(&PendingChange) -> bool) {
+    /// Randomly decides which of the changes that `which` selects persist.
+    fn settle(&mut self, odds: CrashOdds, rng: &mut Rng, which: impl Fn(&PendingChange) -> bool) {
         let (settled, left) = std::mem::take(&mut self.pending).into_iter().partition(which);
         self.pending = left;
         let settled: Vec<PendingChange> = settled;
         for pending in settled {
             match &pending.change {
                 Change::Length(len) => {
-                    if rng.percent(mood.names) {
+                    if rng.percent(odds.names) {
                         resize(&mut self.durable, *len);
                     }
                 }
                 Change::Write { offset, data, live } => {
                     let end = offset + data.len();
-                    if end > self.durable.len() && rng.percent(mood.names) {
+                    if end > self.durable.len() && rng.percent(odds.names) {
                         resize(&mut self.durable, end);
                     }
-                    settle_write(&mut self.durable, (*offset, data, live), mood, rng);
+                    settle_write(&mut self.durable, (*offset, data, live), odds, rng);
                 }
             }
         }
     }
 
-    /// Lets further reads come from stable storage, except for changes that still wait for a sync.
+    /// Makes later reads return durable content, except for changes that still await a sync.
     pub(super) fn drop_cache(&mut self, rng: &mut Rng) {
         if self.pending.iter().any(|pending| pending.lost) {
-            let mood = Mood::roll(rng);
-            self.settle(mood, rng, |pending| pending.lost);
+            let odds = CrashOdds::roll(rng);
+            self.settle(odds, rng, |pending| pending.lost);
             self.see_again();
         }
     }
@@ -317,12 +315,12 @@ impl Inode {
     }
 
     /// The file after a power cut.
-    pub(super) fn crash(&mut self, mood: Mood, rng: &mut Rng) {
-        self.settle(mood, rng, |_| true);
+    pub(super) fn crash(&mut self, odds: CrashOdds, rng: &mut Rng) {
+        self.settle(odds, rng, |_| true);
         self.seen.clone_from(&self.durable);
     }
 
-    /// The file after the process died: each change in flight is done or not.
+    /// Applies a process crash: each change in flight either happens or not.
     pub(super) fn kill(&mut self, now: u64, rng: &mut Rng) {
         for pending in &mut self.pending {
             if pending.completed.is_none() && !pending.lost {
@@ -355,13 +353,13 @@ fn sector_of(image: &[u8], sector: usize) -> Vec<u8> {
 fn settle_write(
     image: &mut [u8],
     (offset, data, live): (usize, &[u8], &[bool]),
-    mood: Mood,
+    odds: CrashOdds,
     rng: &mut Rng,
 ) {
-    let all = fate(mood, rng);
+    let all = fate(odds, rng);
     let first = offset / SECTOR_BYTES;
     for (sector, live) in (first..).zip(live) {
-        let fate = if mood.whole { all } else { fate(mood, rng) };
+        let fate = if odds.whole { all } else { fate(odds, rng) };
         let (start, end) = (sector * SECTOR_BYTES, (sector + 1) * SECTOR_BYTES);
         let end = end.min(image.len());
         if !live || start >= end {

@@ -1,53 +1,48 @@
-//! A simulated disk, whose power can be cut at any moment: [`SimDisk`].
+//! [`SimDisk`]: a simulated disk whose power can be cut at any moment.
 //!
-//! The disk is one new directory in memory with both planes of I/O, without threads, files or a
-//! clock. All chance follows from one seed. The disk keeps the content of each file twice: as
-//! readers see it, and as it is on stable storage. A [`crash`](SimDisk::crash) decides what happens
-//! to the difference. [`SimFault`] lists the faults.
+//! The disk is one in-memory directory that implements both I/O interfaces, without threads, files
+//! or a clock. One seed determines all randomness. Each file has a visible and a durable version,
+//! and a [`crash`](SimDisk::crash) decides the fate of the difference. [`SimFault`] lists the
+//! faults.
 //!
-//! A log on it must **survive** the following without losing an acknowledged record:
+//! A log must **survive** these without losing an acknowledged record:
 //!
-//! - A power cut at any moment, even in the middle of a call and during recovery. Each 512-byte
-//!   sector that was written and not synced is then old, new or garbage. Each unsynced change of a
-//!   length, creation, rename and removal has happened or not, on its own. Unless the parent
-//!   directory was synced, everything may be gone.
-//! - The death of the process at any moment. Bytes that the operating system had stay, but do not
-//!   become durable by that.
-//! - Completions that come late and in any order. A sync covers no more than the contract says.
-//! - Operations that fail once or permanently, with any errno; writes that end short; writes and
-//!   linked syncs that are cancelled. The bytes of a failed write or sync are as after a crash,
-//!   while a later sync succeeds.
-//! - A kernel that is busy (`EAGAIN`, `EBUSY`, `EINTR` from enter).
-//! - A full disk, and a process without descriptors for a while.
-//! - A file `lock` that vanishes, followed by another writer.
+//! - A power cut at any moment, even during a call or during recovery. Each unsynced 512-byte
+//!   sector is then old, new or garbage. Each unsynced resize, creation, rename and removal
+//!   independently persists or not. If the parent directory was not synced, everything may be lost.
+//! - A process crash at any moment. Bytes in the page cache remain, but do not become durable.
+//! - Late and reordered completions. A sync covers only what the contract guarantees.
+//! - Operations that fail once or permanently with any errno, short writes, and cancelled writes
+//!   and linked syncs. After a failed write or sync, the affected bytes are as after a power cut,
+//!   although a later sync succeeds.
+//! - A busy kernel: `EAGAIN`, `EBUSY` or `EINTR` from `io_uring_enter`.
+//! - A full disk, and a temporary lack of descriptors.
+//! - Deletion of the `lock` file, followed by a second writer.
 //!
-//! A log must **detect** the following: it returns either the right bytes or an error that names
-//! the place:
+//! A log must **detect** these, and return either the correct bytes or an error with the position:
 //!
-//! - Durable bytes that changed ([`damage`](SimDisk::damage)), and reads that are rotten, stale or
-//!   misdirected, once or permanently, wherever a later witness proves that the missing records had
-//!   been acknowledged: a later batch or segment, a checkpoint, a clean close.
+//! - Changed durable bytes ([`damage`](SimDisk::damage)), and corrupt, stale or misdirected reads,
+//!   transient or permanent. This needs later evidence that the records were acknowledged: a later
+//!   batch or segment, a checkpoint, or a clean close.
 //!
 //! **Out of scope**:
 //!
-//! - A drive that acknowledges a flush without doing it.
-//! - A sector that changes although nothing in it was written; a sector that is torn inside of an
-//!   aligned 8-byte word; a rename of which only one half survives; a write of a dead process that
-//!   lands after the next process opened the log.
-//! - Damage without a later witness. Damage to the last batch looks like a torn tail, and damage to
-//!   the newest slot of `state` like a slot that was never finished.
-//! - A stale or misdirected sector under [`Log::read`](crate::Log::read) that has a whole record of
-//!   the same length at the same place. A record states its length and its bytes, and only the
-//!   batch around it tells which record it is. Readers and recovery read whole batches.
+//! - A drive that acknowledges a flush without performing it.
+//! - A sector that changes without being written, a tear inside an aligned 8-byte word, a
+//!   half-applied rename, and a dead process's write that lands after the next open.
+//! - Corruption without later evidence. Corruption of the last batch looks like a torn tail, and
+//!   that of the newest `state` slot like an unfinished write.
+//! - A stale or misdirected sector under [`Log::read`](crate::Log::read) that holds a valid record
+//!   of the same length at the same offset. Only the enclosing batch identifies a record; readers
+//!   and recovery read whole batches.
 //!
-//! Numbered properties:
+//! Invariants:
 //!
-//! 1. The same seed and the same calls give the same results, except for the random salts that a
-//!    log writes.
-//! 2. After a power cut every call fails, and nothing changes.
-//! 3. A queue behaves as the numbered guarantees of [`crate::io`] allow, and no better.
+//! 1. The same seed and calls give the same results, except for the log's random salts.
+//! 2. After a power cut, every call fails and nothing changes.
+//! 3. A queue gives only the numbered guarantees of [`crate::io`].
 //!
-//! Threading: any thread may call anything; only the calls of a single thread are repeatable.
+//! Threading: any thread may call any method, but only single-threaded runs are repeatable.
 
 use crate::sync::plain::{Mutex, MutexGuard};
 use std::path::Path;
@@ -71,16 +66,16 @@ mod storage;
 #[cfg(test)]
 mod tests;
 
-/// A simulated disk. A clone is the same disk.
+/// A simulated disk for fault injection. Clones share the same disk.
 ///
-/// A service tests its own use of a log by running it again and again. Each time it cuts the power
-/// at the next call or lets that call fail, until no call is left:
+/// To test how a service uses a log, run it repeatedly, each time injecting a fault one call later,
+/// until no fault triggers:
 ///
 /// ```
 /// use ringwal::{Error, Log, SimDisk, SimFault};
 ///
 /// const EIO: i32 = 5;
-/// // All of a disk is in memory: small segments are fast.
+/// // The disk is in memory, so small segments are faster.
 /// let open = |disk: &SimDisk| Log::builder("sim").segment_bytes(65_536).open_sim(disk);
 /// for (at, fault) in (0..).flat_map(|n| [(n, SimFault::PowerCut), (n, SimFault::Errno(EIO))]) {
 ///     let disk = SimDisk::new(at);
@@ -116,7 +111,7 @@ pub struct SimDisk {
 }
 
 impl SimDisk {
-    /// An empty disk whose chance follows from `seed`.
+    /// An empty disk whose random choices are determined by `seed`.
     pub fn new(seed: u64) -> SimDisk {
         SimDisk::of(DiskState::new(Rng::new(seed)))
     }
@@ -128,34 +123,32 @@ impl SimDisk {
 
     /// An empty disk whose files behave as on Windows:
     ///
-    /// - No file is renamed over one that is open, and none is removed that is locked.
-    /// - The file `lock` is the only lock.
-    /// - The directory's own name is synced with the names in it, and not before.
+    /// - A rename cannot replace an open file, and a locked file cannot be removed.
+    /// - Only the `lock` file can be locked.
+    /// - The directory's own name becomes durable only when the directory is synced.
     pub fn like_windows(seed: u64) -> SimDisk {
         let disk = SimDisk::new(seed);
         disk.state().like_windows = true;
         disk
     }
 
-    /// Cuts the power, unless it is off already, and returns the disk as it is when the power comes
-    /// back. This one stays off.
+    /// Cuts the power, and returns the disk as it is after the reboot. `self` stays off.
     pub fn crash(&self) -> SimDisk {
         let mut after = self.leave();
         after.crash();
         SimDisk::of(after)
     }
 
-    /// Kills the process and returns the disk as the next process finds it: the operating system
-    /// still has everything, including what is not durable. This one, the dead process's, stays
-    /// off.
+    /// Simulates a process crash. Returns the disk as the next process finds it, including unsynced
+    /// data. `self` stays off.
     pub fn kill(&self) -> SimDisk {
         let mut after = self.leave();
         after.kill();
         SimDisk::of(after)
     }
 
-    /// A separate disk with the content that [`kill`](Self::kill) would leave, to look at what
-    /// would happen. This one goes on.
+    /// An independent copy of the disk as [`kill`](Self::kill) would leave it. `self` keeps
+    /// running.
     pub fn fork(&self) -> SimDisk {
         let mut copy = self.state().clone();
         copy.kill();
@@ -173,23 +166,24 @@ impl SimDisk {
         after
     }
 
-    /// Lets `fault` strike once: it spares `index` of the calls that it can strike, and strikes the
-    /// next one. Several faults may be due at once.
+    /// Injects `fault` once, after skipping `index` calls to which it applies. Several faults may
+    /// be pending at once.
     pub fn fail_at(&self, index: u64, fault: SimFault) {
         self.state().plans.add(index, fault, false);
     }
 
-    /// Like [`fail_at`](Self::fail_at), and every such call from then on.
+    /// Like [`fail_at`](Self::fail_at), but also fails every later call to which the fault applies.
     pub fn fail_from(&self, index: u64, fault: SimFault) {
         self.state().plans.add(index, fault, true);
     }
 
-    /// The calls that faults have struck, one line each.
+    /// The injected faults that have triggered, one line each.
+    #[doc(alias = "triggered")]
     pub fn struck(&self) -> Vec<String> {
         self.state().plans.struck.clone()
     }
 
-    /// Removes all faults, and makes all reads right again.
+    /// Removes all faults, including permanent read faults.
     pub fn heal(&self) {
         let mut state = self.state();
         state.plans.clear();
@@ -201,13 +195,13 @@ impl SimDisk {
         self.state().off
     }
 
-    /// How many calls both planes have had.
+    /// The total number of I/O calls so far.
     pub fn calls(&self) -> u64 {
         self.state().calls
     }
 
-    /// How many users the disk has besides this value. An open log, file or lock counts as at least
-    /// one; a clone counts as one.
+    /// The number of other references to the disk. A clone counts as one, and an open log, file or
+    /// lock as at least one.
     pub fn users(&self) -> usize {
         Arc::strong_count(&self.state) - 1
     }
@@ -217,7 +211,7 @@ impl SimDisk {
         self.state().capacity_bytes = bytes;
     }
 
-    /// Sets the unit of writes, a power of two from 512 to 65,536; it begins as 512.
+    /// Sets the write unit, a power of two from 512 (the default) to 65,536 bytes.
     pub fn set_unit(&self, bytes: u64) {
         self.state().unit_bytes = bytes;
     }
@@ -227,19 +221,19 @@ impl SimDisk {
         self.state().names.keys().cloned().collect()
     }
 
-    /// The content of a file as readers see it.
+    /// The visible content of a file, including unsynced data.
     pub fn content(&self, name: &str) -> Option<Vec<u8>> {
         let state = self.state();
         state.names.get(name).map(|&inode| state.inodes[inode].seen.clone())
     }
 
-    /// How many bytes this process has read from the file called `name`. Bytes that are read twice
-    /// count twice.
+    /// The total number of bytes that this process has read from the file `name`, including
+    /// repeats.
     pub fn bytes_read(&self, name: &str) -> u64 {
         self.state().bytes_read.get(name).copied().unwrap_or(0)
     }
 
-    /// Changes bytes of a file within its length, durably, as a failing drive does.
+    /// Corrupts a file: durably overwrites bytes within its length, as a failing drive does.
     pub fn damage(&self, name: &str, offset: u64, bytes: &[u8]) {
         let mut state = self.state();
         if let Some(&inode) = state.names.get(name) {
@@ -261,7 +255,7 @@ impl SimDisk {
         self.state.lock()
     }
 
-    /// Counts a call. If it fails, the error comes with the fault that struck it.
+    /// Counts a call, and fails it if a fault triggers or the power is off.
     fn call(
         &self,
         op: &'static str,
@@ -300,7 +294,7 @@ impl SimDisk {
         Error::io(op, self.dir.join(name), std::io::ErrorKind::NotFound.into())
     }
 
-    /// Fails if the disk has no room for the file to grow to `end`.
+    /// Fails if growing the file to `end` would exceed the disk's capacity.
     fn check_room(&self, state: &DiskState, inode: usize, end: usize, name: &str) -> Result<()> {
         let grown = end.saturating_sub(state.inodes[inode].seen.len()) as u64;
         match state.capacity_bytes {
@@ -317,7 +311,7 @@ impl SimDisk {
 struct Failed<'a> {
     error: Error,
     state: MutexGuard<'a, DiskState>,
-    /// The fault that struck it; `None` if the power was off.
+    /// The fault that triggered; `None` if the power was off.
     struck: Option<Struck>,
 }
 

@@ -1,7 +1,7 @@
-//! The completion plane of a simulated disk: [`SimQueue`].
+//! [`SimQueue`]: the [`IoQueue`] of a simulated disk.
 //!
-//! Each wait advances a few of the operations in flight by one step, chosen by chance. File
-//! operations run in one step, through the code that the real backends use.
+//! Each wait advances a few randomly chosen operations by one step. File operations take one step,
+//! and run the same code as the real backends.
 
 use std::collections::HashMap;
 use std::io::ErrorKind;
@@ -32,7 +32,7 @@ pub(crate) struct SimQueue {
     disk: SimDisk,
     files: HashMap<FileId, SimFile>,
     in_flight: Vec<InFlight>,
-    /// Writes go around the page cache.
+    /// Writes bypass the page cache.
     direct_io: bool,
     wake: Arc<SimWake>,
     /// How many times in a row the kernel was busy.
@@ -45,8 +45,8 @@ struct InFlight {
     token: u64,
     submitted: u64,
     work: Work,
-    /// The failure of another sync of its file, which this operation has to report.
-    owed: Option<Error>,
+    /// The error of another sync of the file, which this operation must report.
+    deferred_error: Option<Error>,
 }
 
 impl InFlight {
@@ -108,7 +108,7 @@ impl SimQueue {
         (queue, backend)
     }
 
-    /// Tells whether the owner of the queue sleeps.
+    /// A handle that shows whether the queue's owner is asleep.
     pub(crate) fn sleep(&self) -> Arc<SimWake> {
         Arc::clone(&self.wake)
     }
@@ -119,7 +119,7 @@ impl SimQueue {
 
     /// Advances one operation; returns its completion if it is done.
     fn advance(&mut self, at: usize) -> Option<Completion> {
-        let InFlight { token, submitted, work, owed } = self.in_flight.swap_remove(at);
+        let InFlight { token, submitted, work, deferred_error } = self.in_flight.swap_remove(at);
         let (result, buf) = match work {
             Work::Write { open, id, end, buf, sync } => {
                 let written = self.disk.finish_write(&open, id, end, sync);
@@ -127,7 +127,7 @@ impl SimQueue {
                     Some(strategy) if written.is_ok() && !is_own_sync(strategy) => {
                         let linked = strategy == Strategy::LinkedFsync;
                         let work = Work::SyncOf { open, id, buf, linked };
-                        self.in_flight.push(InFlight { token, submitted, work, owed });
+                        self.in_flight.push(InFlight { token, submitted, work, deferred_error });
                         return None;
                     }
                     _ => (written, Some(buf)),
@@ -137,12 +137,12 @@ impl SimQueue {
                 let covered = |p: &PendingChange| p.id == id || p.completed < Some(submitted);
                 let call = if linked { Call::LinkedSync } else { Call::QueueSync };
                 let synced = self.disk.finish_sync(&open, call, covered);
-                (self.share(open.inode, owed.map_or(synced, Err)), Some(buf))
+                (self.share(open.inode, deferred_error.map_or(synced, Err)), Some(buf))
             }
             Work::Sync { open } => {
                 let covered = |p: &PendingChange| p.completed < Some(submitted);
                 let synced = self.disk.finish_sync(&open, Call::QueueSync, covered);
-                (self.share(open.inode, owed.map_or(synced, Err)), None)
+                (self.share(open.inode, deferred_error.map_or(synced, Err)), None)
             }
             Work::File(op, closed) => {
                 let (result, never_written) = match self.execute(op, closed) {
@@ -156,22 +156,22 @@ impl SimQueue {
         Some(Completion::new(token, result, buf))
     }
 
-    /// Through the page cache the system may report the failure of one sync to another sync of the
-    /// same file instead. Here it always does, if there is another.
+    /// With buffered I/O, the kernel may report a writeback error to a concurrent sync of the same
+    /// file instead. The simulation always does so if there is one.
     fn share(&mut self, inode: usize, synced: Result<()>) -> Result<()> {
         let Err(error) = synced else { return Ok(()) };
         let mut others = self.in_flight.iter_mut();
         match others.find(|other| !self.direct_io && other.syncs() == Some(inode)) {
             Some(other) => {
-                other.owed = Some(error);
+                other.deferred_error = Some(error);
                 Ok(())
             }
             None => Err(error),
         }
     }
 
-    /// Enters the kernel; returns true if it is busy. A kernel that stays busy is a failure, which
-    /// is final.
+    /// Simulates `io_uring_enter`; returns true if the kernel is busy. Staying busy fails the
+    /// queue.
     fn is_busy(&mut self) -> Result<bool> {
         let entered = self.disk.enter();
         let errno = self.failure.or(entered);
@@ -193,7 +193,7 @@ impl SimQueue {
         Err(Error::io("enter the queue of", self.disk.dir(), source))
     }
 
-    /// Returns what was never written of a spare.
+    /// Returns the unwritten range of a prepared spare.
     fn execute(
         &mut self,
         op: FileOp,
@@ -335,8 +335,8 @@ impl CommitFile for SimCommitFile {
     }
 }
 
-/// Whether a write is durable in one step. Stated here independently of
-/// [`Strategy::syncs_file`], so that the simulation finds an engine that has it wrong.
+/// Whether a write is durable in one step. Independent of [`Strategy::syncs_file`], so that the
+/// simulation catches a mistake there.
 fn is_own_sync(strategy: Strategy) -> bool {
     strategy == Strategy::Dsync
 }
@@ -345,7 +345,7 @@ impl IoQueue for SimQueue {
     fn submit(&mut self, token: u64, op: Op) {
         let work = self.work(op);
         let submitted = self.disk.state().tick();
-        self.in_flight.push(InFlight { token, submitted, work, owed: None });
+        self.in_flight.push(InFlight { token, submitted, work, deferred_error: None });
     }
 
     fn starts_writes(&self) -> bool {

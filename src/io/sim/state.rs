@@ -1,12 +1,11 @@
-//! The state of a simulated disk: files and their names, the faults that are due, and the changes
-//! that are not durable.
+//! The state of a simulated disk: files, names, scheduled faults and unsynced changes.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use std::path::PathBuf;
 
 use super::fault::{PlannedFaults, SimFault, Struck};
-use super::inode::{Inode, Mood, SECTOR_BYTES};
+use super::inode::{CrashOdds, Inode, SECTOR_BYTES};
 use super::rng::Rng;
 
 /// A directory and everything in it.
@@ -16,7 +15,7 @@ pub(super) struct DiskState {
     pub(super) rng: Rng,
     pub(super) inodes: Vec<Inode>,
     pub(super) names: BTreeMap<String, usize>,
-    /// The directory's own name is durable. Until then a power cut may take all of it.
+    /// The directory's own name is durable. Until then, a power cut may lose all of it.
     pub(super) is_kept: bool,
     durable_names: BTreeMap<String, usize>,
     /// Files behave as on Windows: see [`SimDisk::like_windows`](super::SimDisk::like_windows).
@@ -70,7 +69,7 @@ impl DiskState {
         self.name_changes.push(changes);
     }
 
-    /// Changes names that only a crash may make visible: the power went out during the call.
+    /// Changes names during a power cut: the change may or may not persist.
     pub(super) fn rename_perhaps(&mut self, changes: Vec<(String, Option<usize>)>) {
         self.name_changes.push(changes);
     }
@@ -80,8 +79,8 @@ impl DiskState {
         self.name_changes.clear();
     }
 
-    /// Chooses a sector of a read of `bytes`, and wrong bytes for it. A permanent fault is kept in
-    /// the file; else the number of the sector and its bytes are returned.
+    /// Picks a sector within a read of `bytes` and corrupts it. A permanent fault is stored in the
+    /// file; a transient one is returned as a sector number and its content.
     pub(super) fn misread(
         &mut self,
         inode: usize,
@@ -117,26 +116,26 @@ impl DiskState {
         self.names.values().map(|&inode| self.inodes[inode].seen.len() as u64).sum()
     }
 
-    /// Turns the directory into what a power cut leaves.
+    /// Applies a power cut.
     pub(super) fn crash(&mut self) {
-        let mood = Mood::roll(&mut self.rng);
+        let odds = CrashOdds::roll(&mut self.rng);
         for changes in std::mem::take(&mut self.name_changes) {
-            if self.rng.percent(mood.names) {
+            if self.rng.percent(odds.names) {
                 apply_names(&mut self.durable_names, &changes);
             }
         }
-        self.is_kept = self.is_kept || self.rng.percent(mood.names);
+        self.is_kept = self.is_kept || self.rng.percent(odds.names);
         if !self.is_kept {
             self.durable_names.clear();
         }
         self.names.clone_from(&self.durable_names);
         for inode in &mut self.inodes {
-            inode.crash(mood, &mut self.rng);
+            inode.crash(odds, &mut self.rng);
         }
         self.forget_process();
     }
 
-    /// Turns the directory into what the death of the process leaves.
+    /// Applies a process crash.
     pub(super) fn kill(&mut self) {
         let now = self.tick();
         for inode in &mut self.inodes {
@@ -150,7 +149,7 @@ impl DiskState {
         self.off = false;
         self.plans = PlannedFaults::default();
         self.bytes_read.clear();
-        // The system frees files without a name, unless a crash may give one back.
+        // Free unlinked files, unless a power cut could restore their name.
         let mut kept = Vec::new();
         let mut moved = BTreeMap::new();
         for (index, inode) in std::mem::take(&mut self.inodes).into_iter().enumerate() {

@@ -1,4 +1,4 @@
-//! The blocking plane of a simulated disk.
+//! The [`Storage`] of a simulated disk.
 
 use std::path::Path;
 
@@ -173,7 +173,7 @@ impl SimFile {
 
 impl Clone for SimFile {
     fn clone(&self) -> SimFile {
-        // After a power cut there is no file to count for.
+        // After a power cut the inode no longer exists.
         if let Some(inode) = self.disk.state().inodes.get_mut(self.inode) {
             inode.handles += 1;
         }
@@ -205,7 +205,7 @@ impl SimFile {
                 state.inodes[self.inode].change(now, now, change);
                 Ok(())
             }
-            // Where there is no room for a write, nothing is written.
+            // A write that fails for lack of space writes nothing.
             Err(failed) if is_write && failed.error.is_shortage() => Err(failed.error),
             Err(mut failed) => {
                 let is_short = failed.is(SimFault::ShortWrite);

@@ -1,20 +1,21 @@
-//! The completion plane on io_uring: [`UringQueue`]. Linux only. An unsafe island.
+//! [`UringQueue`]: the io_uring implementation of [`IoQueue`]. Linux only; uses `unsafe`.
 //!
 //! ```text
 //! submit ──▶ backlog ──▶ pushed ──enter──▶ kernel ──reap──▶ done
 //!               slab: every operation from submit to done, with its buffer and its file
 //! ```
 //!
-//! 1. The slab owns every buffer whose address the kernel may have, and nothing touches the buffer
-//!    until its completion is reaped. If that can no longer be known, the buffer is leaked.
-//! 2. One `io_uring_enter` per turn of a wait both submits and waits.
-//! 3. The thread blocks only inside of enter, while a read of an eventfd stands in the ring, so
-//!    that [`Wake`] reaches it there. The eventfd is written only while the thread is asleep.
-//! 4. The first failure of the ring itself is final: a chain that was cut, a lost completion, an
-//!    error of enter that persists.
-//! 5. No entry is drained or hard-linked: either would run a sync whose write failed.
+//! 1. The slab owns every buffer that the kernel may use, and nothing touches a buffer until its
+//!    completion is reaped. If the completion may never arrive, the buffer is leaked.
+//! 2. Each iteration of a wait submits and waits in one `io_uring_enter`.
+//! 3. While the thread blocks in the ring, an eventfd read is pending there, so that [`Wake`] can
+//!    interrupt it. The eventfd is written only then. An idle thread must not count as I/O wait, so
+//!    it waits with `IORING_ENTER_NO_IOWAIT`, or parks if the kernel lacks that flag.
+//! 4. A failure of the ring itself is final: a partly submitted chain, a lost completion, or a
+//!    persistent error from `io_uring_enter`.
+//! 5. No entry uses `IO_DRAIN` or `IO_HARDLINK`: either would run a sync after its write failed.
 //!
-//! Threading: the ring accepts only the thread that made it; the type is not `Send`.
+//! Threading: only the creating thread may use the ring; the type is not `Send`.
 
 #![allow(unsafe_code)]
 
@@ -46,7 +47,7 @@ use ring::{Entered, Ring, Wait};
 pub(crate) use setup::SetupRefused;
 use signal::Signal;
 
-/// An [`IoQueue`] over a ring of the Linux kernel; [`open_queue`](crate::io::open_queue) makes it.
+/// An [`IoQueue`] on io_uring, created by [`open_queue`](crate::io::open_queue).
 pub struct UringQueue {
     storage: Arc<dyn Storage>,
     ring: Ring,
@@ -54,10 +55,10 @@ pub struct UringQueue {
     generation: u32,
     /// Operations that are not pushed yet, by slot.
     backlog: VecDeque<usize>,
-    /// How many operations are pushed and not finished, and the most of them.
+    /// The number of pushed, unfinished operations, and its limit.
     started: usize,
     started_max: usize,
-    /// Writes that this thread has to sync, by slot.
+    /// Completed writes that this thread still has to sync, by slot.
     written: Vec<usize>,
     files: HashMap<FileId, Arc<RingFile>>,
     /// Completions of operations that failed before they reached the ring.
@@ -66,27 +67,26 @@ pub struct UringQueue {
     /// How many operations the file worker has.
     file_ops: usize,
     signal: Arc<Signal>,
-    /// The target of the standing read; `None` while no read stands.
+    /// The buffer of the eventfd read; `None` while no read is pending.
     wake_buf: Option<Box<[u8; 8]>>,
-    /// The kernel has the standing read.
-    wake_handed: bool,
+    /// The eventfd read was submitted to the kernel.
+    wake_submitted: bool,
     failure: Option<Arc<Error>>,
     /// How many operations were redone because the kernel cancelled them.
     cancelled: u64,
-    /// Kept empty between reaps, for its allocation.
+    /// Empty between reaps; kept to reuse its allocation.
     reaped: Vec<(u64, i32)>,
 }
 
 impl UringQueue {
-    /// A queue for about `depth` writes in flight, whose files are opened for direct I/O if
-    /// `direct`.
+    /// A queue for about `depth` writes in flight. With `direct`, its files use direct I/O.
     pub(crate) fn new(
         storage: Arc<dyn Storage>,
         depth: usize,
         direct: bool,
     ) -> std::result::Result<UringQueue, SetupRefused> {
         let depth = depth.clamp(1, DEPTH_MAX);
-        // Two entries for each write, and one for the standing read.
+        // Two entries per write, and one for the eventfd read.
         let entries = (2 * depth + 1).next_power_of_two().max(8) as u32;
         let ring = Ring::new(entries)?;
         let event =
@@ -116,14 +116,14 @@ impl UringQueue {
             file_ops: 0,
             signal,
             wake_buf: None,
-            wake_handed: false,
+            wake_submitted: false,
             failure: None,
             cancelled: 0,
             reaped: Vec::new(),
         })
     }
 
-    /// The flags that the ring was set up with, in words.
+    /// Describes the ring's setup flags.
     pub(crate) fn ring_flags(&self) -> String {
         let skips = if self.ring.skips_success { "one completion" } else { "two completions" };
         format!("{}; {skips} per linked batch", self.ring.flags)
@@ -170,23 +170,23 @@ impl UringQueue {
     }
 
     fn enter(&mut self, submit: bool, want: u32, timeout: Option<Duration>) -> Result<Entered> {
-        let (ops, wake_handed) = (&mut self.ops, &mut self.wake_handed);
+        let (ops, wake_submitted) = (&mut self.ops, &mut self.wake_submitted);
         let wait = Wait { completions: want, timeout, is_io: self.started > 0 };
         let entered = self.ring.enter(submit, wait, |owner| match owner {
-            WAKE => *wake_handed = true,
+            WAKE => *wake_submitted = true,
             key => {
                 if let Some(op) = ops.get_mut(key as usize) {
-                    op.handed = true;
+                    op.submitted = true;
                 }
             }
         });
         match entered {
             Ok(Entered::Cut(key)) => {
-                // The write runs, and its completion may never come: leak the buffer.
+                // The write is running and may never post a completion, so leak its buffer.
                 if let Some(op) = self.ops.try_remove(key as usize) {
                     std::mem::forget(op);
                 }
-                let what = "the kernel took only a part of a linked write and sync";
+                let what = "the kernel accepted only a part of a linked write and sync";
                 Err(self.ring_error(io::Error::other(what)))
             }
             Ok(entered) => Ok(entered),
@@ -198,7 +198,7 @@ impl UringQueue {
         Error::io("io_uring_enter", self.storage.dir(), source)
     }
 
-    /// Takes all completions; returns whether there were any.
+    /// Processes all completions; returns whether there were any.
     fn reap(&mut self, done: &mut Vec<Completion>) -> bool {
         let mut reaped = std::mem::take(&mut self.reaped);
         self.ring.reap(&mut reaped);
@@ -206,12 +206,12 @@ impl UringQueue {
         for (user_data, res) in reaped.drain(..) {
             if user_data == WAKE {
                 self.wake_buf = None;
-                self.wake_handed = false;
+                self.wake_submitted = false;
                 continue;
             }
             let (key, generation, part) = op::parse_user_data(user_data);
             let Some(op) = self.ops.get_mut(key) else { continue };
-            // Late or doubled, from an earlier operation in this slot.
+            // A late or duplicate completion of an earlier operation in this slot.
             if op.generation != generation {
                 continue;
             }
@@ -237,7 +237,7 @@ impl UringQueue {
         done.push(Completion::new(token, result, buf));
     }
 
-    /// Syncs each file with new writes of the strategy write-then-sync once, and ends those writes.
+    /// Syncs each file that has completed write-then-sync writes once, and finishes those writes.
     fn sync_written(&mut self, done: &mut Vec<Completion>) {
         let mut written = std::mem::take(&mut self.written);
         while let Some(&first) = written.first() {
@@ -293,7 +293,7 @@ impl UringQueue {
         self.cancelled
     }
 
-    /// Makes `opened` the file with the number `file`.
+    /// Registers `opened` under the id `file`.
     pub(crate) fn adopt(&mut self, file: FileId, name: &str, opened: File) {
         let path = self.storage.dir().join(name);
         self.files.insert(file, Arc::new(RingFile::new(opened, path)));
@@ -311,8 +311,9 @@ impl UringQueue {
         work(self).inspect_err(|error| self.failure = Some(Arc::new(error.clone())))
     }
 
-    /// Submits, waits and reaps until something completed, a wake came or the time is up.
-    fn turn(&mut self, timeout: Option<Duration>, done: &mut Vec<Completion>) -> Result<()> {
+    /// Submits, waits and reaps until an operation completes, a wake-up arrives or `timeout`
+    /// expires.
+    fn run(&mut self, timeout: Option<Duration>, done: &mut Vec<Completion>) -> Result<()> {
         let deadline = timeout.and_then(|timeout| Instant::now().checked_add(timeout));
         let before = done.len();
         let (mut woken, mut busy) = (false, 0);
@@ -330,8 +331,8 @@ impl UringQueue {
                 }
                 continue;
             }
-            // Announce the sleep before entering: a wake from here on writes the eventfd, and the
-            // standing read that `push_backlog` renewed ends the enter.
+            // Announce the sleep first. A later wake-up then writes the eventfd, which completes
+            // the read that `push_backlog` renewed.
             if block && !self.signal.fall_asleep() {
                 (woken, block) = (true, false);
             }
@@ -341,8 +342,8 @@ impl UringQueue {
             let progress = self.reap(done);
             self.collect(done);
             match entered {
-                // The kernel has no room and nothing was reaped: something in flight has to end
-                // first. Wait for it without submitting, and give up if that persists.
+                // The kernel is out of resources and nothing was reaped. Wait for a completion
+                // without submitting, and give up if that persists.
                 Entered::Busy(source) if !progress => {
                     busy += 1;
                     if busy > BUSY_MAX {
@@ -395,7 +396,7 @@ impl IoQueue for UringQueue {
     }
 
     fn wait(&mut self, timeout: Option<Duration>, done: &mut Vec<Completion>) -> Result<()> {
-        self.unless_failed(|queue| queue.turn(timeout, done))
+        self.unless_failed(|queue| queue.run(timeout, done))
     }
 
     fn in_flight(&self) -> usize {
@@ -414,24 +415,24 @@ impl IoQueue for UringQueue {
 
 impl Drop for UringQueue {
     fn drop(&mut self) {
-        // Wait for the operations that the kernel has; the others are dropped with their buffers.
-        // After a failure of the ring completions may be lost, so then the wait is bounded.
-        let patience = self.failure.as_ref().map(|_| DRAIN_PATIENCE);
+        // Wait for submitted operations; the others are simply dropped. A failed ring may lose
+        // completions, so then the wait has a timeout.
+        let timeout = self.failure.as_ref().map(|_| DRAIN_TIMEOUT);
         let mut done = Vec::new();
-        // End the standing read, so that it completes as well.
-        self.signal.ring();
-        while self.wake_handed || self.ops.iter().any(|(_, op)| op.handed) {
-            match self.enter(false, 1, patience) {
+        // Complete the eventfd read too.
+        self.signal.write_event();
+        while self.wake_submitted || self.ops.iter().any(|(_, op)| op.submitted) {
+            match self.enter(false, 1, timeout) {
                 Ok(Entered::TimedOut) | Err(_) => break,
                 Ok(_) => self.reap(&mut done),
             };
         }
-        // The kernel may still write to the buffers of what did not complete: leak them.
-        if self.wake_handed {
+        // The kernel may still use the buffers of incomplete operations, so leak them.
+        if self.wake_submitted {
             std::mem::forget(self.wake_buf.take());
         }
         for op in std::mem::take(&mut self.ops).into_iter().map(|(_, op)| op) {
-            if op.handed {
+            if op.submitted {
                 std::mem::forget(op);
             }
         }
@@ -452,13 +453,13 @@ pub(crate) fn open_for_commits(storage: &dyn Storage, name: &str, direct: bool) 
     opened.map_err(|source| Error::io("open", storage.dir().join(name), source))
 }
 
-/// The most writes in flight; it bounds the locked memory of the ring.
+/// The maximum number of writes in flight, which bounds the ring's locked memory.
 const DEPTH_MAX: usize = 1024;
 
-/// How often in a row the kernel may have no room before the ring counts as failed, and the pause
-/// between two attempts: one second in all.
+/// Consecutive busy results before the ring counts as failed, and the pause between attempts: one
+/// second in total.
 const BUSY_MAX: u32 = 200;
 const BUSY_PAUSE: Duration = Duration::from_millis(5);
 
-/// How long a drop waits for a failed ring at each step.
-const DRAIN_PATIENCE: Duration = Duration::from_secs(1);
+/// The timeout of each wait while a failed ring is dropped.
+const DRAIN_TIMEOUT: Duration = Duration::from_secs(1);

@@ -1,11 +1,11 @@
-//! The operations that the kernel executes: their buffers, their entries and their results.
+//! Ring operations: their buffers, submission entries and results.
 //!
-//! 1. An operation owns its buffer and keeps its file open from the push of its entries until its
-//!    last completion is reaped.
-//! 2. A completion finds its operation by slot *and* generation. So a completion that comes late
-//!    or twice is never taken for one of a later operation in the same slot.
-//! 3. The result of a chain is its first failure. `ECANCELED` follows from that failure and is
-//!    never reported in its place.
+//! 1. An operation owns its buffer and keeps its file open until its last completion is reaped.
+//! 2. A completion identifies its operation by slot *and* generation, so a late or duplicate
+//!    completion cannot be mistaken for that of a later operation.
+//! 3. The result of a chain is its first failure, never the `ECANCELED` that follows from it.
+//! 4. An operation is redone only if no part of it failed: its write was short, interrupted,
+//!    cancelled or answered with `EAGAIN`, or its sync was cancelled before it started.
 
 use crate::sync::plain::Mutex;
 use std::fs::File;
@@ -83,8 +83,8 @@ pub(super) struct RingOp {
     pub(super) kind: OpKind,
     /// Distinguishes this use of the slot from earlier ones.
     pub(super) generation: u32,
-    /// The kernel took it, so completions are due.
-    pub(super) handed: bool,
+    /// The kernel has accepted it, so completions will follow.
+    pub(super) submitted: bool,
     /// The completion of the write has arrived.
     write_seen: bool,
     /// The write was short or did not run, and has to be redone.
@@ -125,7 +125,7 @@ impl RingOp {
             file,
             kind,
             generation,
-            handed: false,
+            submitted: false,
             write_seen: false,
             write_incomplete: false,
             error: None,
@@ -227,7 +227,7 @@ impl RingOp {
         }
     }
 
-    /// Ends the operation: its token, its result and its buffer.
+    /// Returns the token, the result and the buffer.
     pub(super) fn finish(self) -> (u64, Result<()>, Option<AlignedBuf>) {
         let buf = match self.kind {
             OpKind::Write { buf, .. } => Some(buf),
@@ -237,13 +237,13 @@ impl RingOp {
     }
 }
 
-/// Slot, generation and part in one word of 32, 31 and 1 bit.
+/// Packs slot (32 bits), generation (31 bits) and part (1 bit) into one word.
 pub(super) fn user_data(key: usize, generation: u32, part: ChainPart) -> u64 {
     let key = u32::try_from(key).expect("fewer slots than a ring has entries");
     u64::from(key) << 32 | u64::from(generation & GENERATION_MASK) << 1 | u64::from(part as u8)
 }
 
-/// Takes [`user_data`] apart.
+/// Unpacks [`user_data`].
 pub(super) fn parse_user_data(user_data: u64) -> (usize, u32, ChainPart) {
     let part = if user_data & 1 == 0 { ChainPart::Write } else { ChainPart::Sync };
     ((user_data >> 32) as usize, (user_data >> 1) as u32 & GENERATION_MASK, part)
@@ -251,7 +251,7 @@ pub(super) fn parse_user_data(user_data: u64) -> (usize, u32, ChainPart) {
 
 pub(super) const GENERATION_MASK: u32 = u32::MAX >> 1;
 
-/// The user data of the standing read that wakes the thread; no operation has it.
+/// The user data of the eventfd read. No operation has this value.
 pub(super) const WAKE: u64 = u64::MAX;
 
 #[cfg(test)]

@@ -1,11 +1,10 @@
-//! The ring: pushing whole chains, entering the kernel, reaping completions.
+//! The ring: pushes chains of entries, enters the kernel, and reaps completions.
 //!
-//! 1. A chain is pushed whole or not at all, and every enter checks that the kernel took it whole.
-//!    If the kernel took only a part, nothing is ever submitted again: the rest would run without
-//!    its head.
-//! 2. With deferred task work nothing proceeds outside of an enter, so every enter asks for events.
-//! 3. No kernel thread polls the submission queue, so the kernel reads pushed entries only when an
-//!    enter submits them.
+//! 1. A chain is pushed whole or not at all, and every enter checks that the kernel accepted it
+//!    whole. After a partial submission nothing more is submitted, because the sync would run
+//!    without its write.
+//! 2. Deferred task work runs only inside an enter, so every enter sets `GETEVENTS`.
+//! 3. `SQPOLL` is off, so the kernel reads entries only when an enter submits them.
 
 use std::collections::VecDeque;
 use std::io;
@@ -22,9 +21,9 @@ pub(super) struct Ring {
     pub(super) skips_success: bool,
     /// The kernel accepts `IORING_ENTER_NO_IOWAIT` (Linux 6.15).
     pub(super) has_no_iowait: bool,
-    /// Chains that the kernel has not taken yet: the owner, and the number of entries.
+    /// Chains that are not yet submitted: the owner and the number of entries.
     pushed: VecDeque<(u64, u32)>,
-    /// The kernel took a part of a chain; nothing is submitted any more.
+    /// The kernel accepted only part of a chain, so nothing more is submitted.
     cut: bool,
     #[cfg(test)]
     pub(super) fault: Option<EnterFault>,
@@ -36,7 +35,7 @@ pub(super) struct Ring {
 pub(super) enum EnterFault {
     /// Submit only this many entries.
     Submit(u32),
-    /// Answer with this errno instead of entering, so many times.
+    /// Return this errno instead of entering, the given number of times.
     Errno(i32, u32),
 }
 
@@ -49,7 +48,7 @@ pub(super) struct Wait {
     pub(super) is_io: bool,
 }
 
-/// How an enter went.
+/// The result of an enter.
 #[derive(Debug)]
 pub(super) enum Entered {
     /// Submitted, and waited for the completions that were asked for.
@@ -57,14 +56,14 @@ pub(super) enum Entered {
     TimedOut,
     /// A signal interrupted it; try again.
     Interrupted,
-    /// The kernel has no room now: reap completions and try again.
+    /// The kernel is out of resources: reap completions and try again.
     Busy(io::Error),
-    /// The kernel took only a part of this chain.
+    /// The kernel accepted only part of this owner's chain.
     Cut(u64),
 }
 
 impl Ring {
-    /// A ring with room for `entries`, or what the kernel refused.
+    /// A ring with a capacity of at least `entries`.
     pub(super) fn new(entries: u32) -> Result<Ring, SetupRefused> {
         let setup::SetUpRing { ring, flags, skips_success } = setup::set_up(entries)?;
         // SAFETY: the call submits nothing and has no argument.
@@ -94,7 +93,7 @@ impl Ring {
     /// untouched, until the kernel is done with the whole chain, or until this ring is dropped
     /// without having submitted it.
     pub(super) unsafe fn push(&mut self, owner: u64, chain: &[Entry]) -> bool {
-        // SAFETY: the caller promises what this call requires.
+        // SAFETY: the caller upholds the same contract.
         let pushed = unsafe { self.ring.submission().push_multiple(chain) };
         if pushed.is_ok() {
             self.pushed.push_back((owner, chain.len() as u32));
@@ -102,8 +101,8 @@ impl Ring {
         pushed.is_ok()
     }
 
-    /// Submits the pushed chains if `submit`, then waits for at most `timeout` until `want`
-    /// completions are there. Calls `taken` with the owner of each chain that the kernel took.
+    /// Submits the pushed chains if `submit` is set, then waits. Calls `taken` with the owner of
+    /// each chain that the kernel accepted.
     pub(super) fn enter(
         &mut self,
         submit: bool,
@@ -159,8 +158,8 @@ impl Ring {
         }
         let no_iowait = if self.has_no_iowait && !wait.is_io { ENTER_NO_IOWAIT } else { 0 };
         let (want, flags) = (wait.completions, ENTER_GETEVENTS | ENTER_EXT_ARG | no_iowait);
-        // SAFETY: `args` has the type that ENTER_EXT_ARG announces, and lives through the call, as
-        // does the time that it points to. The entries were pushed under the promise of `push`.
+        // SAFETY: `args` has the type that ENTER_EXT_ARG requires, and it and its timespec outlive
+        // the call. The contract of `push` covers the entries.
         let taken = unsafe { self.ring.submitter().enter(to_submit, want, flags, Some(&args)) }?;
         Ok(taken as u32)
     }
@@ -171,7 +170,7 @@ impl Ring {
     }
 }
 
-// The kernel's values of the flags of io_uring_enter; the crate `io-uring` keeps its own private.
+// Flags of `io_uring_enter`, which older versions of the `io-uring` crate keep private.
 const ENTER_GETEVENTS: u32 = 1 << 0;
 const ENTER_EXT_ARG: u32 = 1 << 3;
 const ENTER_NO_IOWAIT: u32 = 1 << 7;

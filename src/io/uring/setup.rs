@@ -1,8 +1,8 @@
-//! Sets up a ring with the best set of flags that the kernel accepts, or tells what it refused.
+//! Sets up a ring with the best flags that the kernel accepts.
 //!
-//! The sets are tried from the best to the plainest. EINVAL means that the kernel does not know a
-//! flag, so the next set is tried; any other answer is final. The kernel's version decides nothing,
-//! because distributions backport features.
+//! Flag sets are tried from best to most basic. `EINVAL` means an unknown flag, so the next set is
+//! tried; any other error is final. The kernel version is ignored, because distributions backport
+//! features.
 
 use std::io;
 
@@ -10,21 +10,19 @@ use io_uring::{Builder, IoUring, Probe, cqueue, opcode, squeue};
 
 use crate::io::refuse::{RefuseAt, refused_by_test};
 
-/// A ring that has all that the queue needs.
+/// A ring with every feature that the queue needs.
 pub(super) struct SetUpRing {
     pub(super) ring: IoUring,
-    /// The set of flags, in words.
+    /// A description of the flags.
     pub(super) flags: &'static str,
-    /// A linked write that succeeds can leave its completion out.
+    /// A successful linked write can skip its completion.
     pub(super) skips_success: bool,
 }
 
-/// What the kernel refused.
+/// A failed setup step.
 #[derive(Debug)]
 pub(crate) struct SetupRefused {
-    /// Which step, in words.
     pub(crate) step: String,
-    /// The kernel's answer.
     pub(crate) source: io::Error,
 }
 
@@ -32,13 +30,13 @@ fn refused(step: &str, source: io::Error) -> SetupRefused {
     SetupRefused { step: step.to_owned(), source }
 }
 
-/// A ring for at least `entries` submissions, or what was refused.
+/// A ring for at least `entries` submissions.
 pub(super) fn set_up(entries: u32) -> Result<SetUpRing, SetupRefused> {
     let (ring, flags) =
         set_up_with_fallback(entries).map_err(|source| refused("io_uring set-up", source))?;
     let missing = |what: &str| {
-        let answer = io::Error::new(io::ErrorKind::Unsupported, format!("the kernel lacks {what}"));
-        refused("io_uring features", answer)
+        let error = io::Error::new(io::ErrorKind::Unsupported, format!("the kernel lacks {what}"));
+        refused("io_uring features", error)
     };
     if !ring.params().is_feature_nodrop() {
         return Err(missing("NODROP (5.5): completions could be lost"));
@@ -66,7 +64,7 @@ fn set_up_with_fallback(entries: u32) -> io::Result<(IoUring, &'static str)> {
         return Err(source);
     }
     crate::sys::fill_standard_streams();
-    let mut answer = None;
+    let mut error = None;
     #[cfg(test)]
     let sets = FLAG_SETS.iter().skip(FIRST_FLAG_SET.get());
     #[cfg(not(test))]
@@ -76,11 +74,11 @@ fn set_up_with_fallback(entries: u32) -> io::Result<(IoUring, &'static str)> {
         set(&mut builder);
         match builder.build(entries) {
             Ok(ring) => return Ok((ring, flags)),
-            Err(source) if source.raw_os_error() == Some(libc::EINVAL) => answer = Some(source),
+            Err(source) if source.raw_os_error() == Some(libc::EINVAL) => error = Some(source),
             Err(source) => return Err(source),
         }
     }
-    Err(answer.unwrap_or_else(|| io::ErrorKind::Unsupported.into()))
+    Err(error.unwrap_or_else(|| io::ErrorKind::Unsupported.into()))
 }
 
 /// The operations that the queue uses.
@@ -89,7 +87,7 @@ pub(super) const OPCODES: [(&str, u8); 3] =
 
 type SetFlags = fn(&mut Builder<squeue::Entry, cqueue::Entry>);
 
-/// From the best to the plainest, each with its name in words.
+/// From best to most basic, each with its description.
 const FLAG_SETS: &[(&str, SetFlags)] = &[
     ("single issuer, deferred task run, submit all, no SQ array", |builder| {
         builder

@@ -1,9 +1,9 @@
-//! Wakes the thread of a ring while it blocks in the kernel: [`Signal`].
+//! [`Signal`] wakes the thread of a ring.
 //!
-//! The thread announces that it is about to block, and only then does a waking thread write the
-//! eventfd. A wake-up that finds the thread awake is kept until the thread is about to block.
+//! The thread announces that it is about to block, and only then does a waker make a system call. A
+//! wake-up that arrives earlier is remembered, and cancels the next sleep.
 //!
-//! Threading: one thread sleeps, any thread wakes.
+//! Threading: one thread sleeps; any thread wakes.
 
 use std::fs::File;
 use std::io::Write;
@@ -27,7 +27,7 @@ impl Sleep {
     fn fall_asleep(&self, how: u32) -> bool {
         let asleep = self.0.compare_exchange(AWAKE, how, Ordering::AcqRel, Ordering::Acquire);
         if asleep.is_err() {
-            // A wake came first: take it, and stay awake to look at the work it announced.
+            // A wake-up arrived first: consume it, and stay awake to do the work.
             self.0.swap(AWAKE, Ordering::AcqRel);
         }
         asleep.is_ok() || mutated("handover_sleep_through_signal")
@@ -55,13 +55,13 @@ impl Signal {
         Signal { sleep: Sleep::default(), event, thread: thread::current() }
     }
 
-    /// The eventfd; a read of it stands in the ring while the thread blocks.
+    /// The eventfd, on which a read is pending while the thread blocks in the ring.
     pub(super) fn event(&self) -> &File {
         &self.event
     }
 
-    /// Announces that the thread is about to block. Returns false, and announces nothing, if a wake
-    /// came in the meantime.
+    /// Announces that the thread will block in the ring. Returns false instead if a wake-up is
+    /// pending.
     pub(super) fn fall_asleep(&self) -> bool {
         self.sleep.fall_asleep(ASLEEP)
     }
@@ -75,24 +75,24 @@ impl Signal {
         self.sleep.wake_up()
     }
 
-    /// Ends the announcement; returns true if a wake came.
+    /// Marks the thread as awake; returns true if a wake-up arrived.
     pub(super) fn wake_up(&self) -> bool {
         self.sleep.wake_up()
     }
 
-    /// Writes the eventfd, which completes the standing read.
-    pub(super) fn ring(&self) {
-        // Any number but zero wakes, so the byte order does not matter. The counter cannot fill up
-        // and block: it is written once per sleep, and the standing read empties it.
+    /// Completes the pending eventfd read.
+    pub(super) fn write_event(&self) {
+        // Any nonzero value works, so byte order does not matter. The counter cannot overflow: it
+        // is written once per sleep, and the read resets it.
         let _written = (&self.event).write(&1u64.to_le_bytes());
     }
 }
 
 impl Wake for Signal {
     fn wake(&self) {
-        // First the state, then the eventfd: a thread that is about to block sees the state.
+        // Set the state first, so that a thread that is about to block sees it.
         match self.sleep.wake() {
-            ASLEEP => self.ring(),
+            ASLEEP => self.write_event(),
             PARKED => self.thread.unpark(),
             _ => {}
         }
@@ -106,7 +106,7 @@ mod tests {
     use crate::sync::{Condvar, Mutex, thread};
     use std::sync::Arc;
 
-    /// A ring with nothing in flight but the standing read of the eventfd.
+    /// A ring whose only request is the eventfd read.
     #[derive(Default)]
     struct ModelRing {
         sleep: Sleep,

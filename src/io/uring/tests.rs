@@ -1,4 +1,4 @@
-//! Failures that only a ring has, and refusals of a ring.
+//! Failures specific to io_uring, and fallbacks when it is unavailable.
 
 use std::sync::Arc;
 
@@ -8,7 +8,7 @@ use crate::buf::AlignedBuf;
 use crate::io::refuse::{REFUSE, RefuseAt};
 use crate::io::{Backend, BackendKind, QueueOptions, StdStorage, Strategy, open_queue};
 
-/// A queue with one open file; `None`, with a note, if this machine has no io_uring.
+/// A queue with one open file. Skips the test and returns `None` if io_uring is unavailable.
 fn queue(depth: usize) -> Option<(tempfile::TempDir, UringQueue)> {
     let dir = tempfile::tempdir().unwrap();
     let storage = Arc::new(StdStorage::new(dir.path()));
@@ -50,8 +50,7 @@ fn a_cut_chain_ends_the_queue_and_is_never_acknowledged() {
     let Some((_dir, mut queue)) = queue(4) else { return };
     write(&mut queue, 1, Some(Strategy::LinkedFsync));
     wait_for(&mut queue, 1);
-    // The same enter may renew the standing read. So submit a chain and a half, or the read, a
-    // chain and a half.
+    // Submit a chain and a half, plus the eventfd read if this enter renews it.
     for token in 2..5 {
         write(&mut queue, token, Some(Strategy::LinkedFsync));
     }
@@ -160,7 +159,7 @@ fn dropping_a_failed_queue_leaks_what_may_never_complete_instead_of_waiting_for_
     write(&mut queue, 1, Some(Strategy::LinkedFsync));
     // As if the completion had been lost.
     for (_, op) in &mut queue.ops {
-        op.handed = true;
+        op.submitted = true;
     }
     queue.failure = Some(Arc::new(Error::Closed));
     drop(queue);

@@ -1,4 +1,4 @@
-//! The directory of a log: foreign ones, paths that cannot be made, and files that are replaced.
+//! Directories with foreign files, paths that cannot be created, and replaced files.
 
 use super::*;
 
@@ -21,7 +21,7 @@ fn a_log_whose_state_was_removed_or_replaced_goes_no_further_than_its_segment() 
         }
         // At most, spares have been renamed to segments.
         let appends = (20..120_u8).map(|n| log.append([n; 1000]));
-        let error = appends.filter_map(Result::err).next().expect("it went on");
+        let error = appends.filter_map(Result::err).next().expect("no error");
         let message = error.root_cause().to_string();
         let shown = format!("{error}: {message}");
         assert!(shown.contains("state") && shown.contains("open the log again"), "{shown}");
@@ -53,7 +53,7 @@ fn a_log_whose_active_segment_was_replaced_goes_no_further_and_leaves_the_new_fi
             true => log.close(),
             false => (0..200).try_for_each(|_| log.append([7; 5000]).map(drop)),
         };
-        let error = told.expect_err("it went on");
+        let error = told.expect_err("no error");
         let shown = format!("{error}: {}", error.root_cause());
         assert!(shown.contains("replaced while the log was open"), "{shown}");
         assert!(shown.contains(path.to_str().unwrap()), "{shown}");
@@ -86,11 +86,11 @@ fn a_directory_of_somebody_else_is_refused_and_nothing_in_it_changes() {
     type Make = fn(&Path);
     let makers: [(&str, Make); 5] = [
         ("a file called lock", |dir| std::fs::write(dir.join("lock"), "somebody's").unwrap()),
-        ("files beside lost+found", |dir| {
+        ("files next to lost+found", |dir| {
             std::fs::create_dir(dir.join("lost+found")).unwrap();
             std::fs::write(dir.join("notes"), "mine").unwrap();
         }),
-        ("files beside one that is called as a spare", |dir| {
+        ("files next to one named like a spare", |dir| {
             std::fs::write(dir.join("spare-00000000000000000003.tmp"), "mine").unwrap();
             std::fs::write(dir.join("notes"), "mine").unwrap();
         }),

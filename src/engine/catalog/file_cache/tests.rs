@@ -57,7 +57,7 @@ impl StorageFile for HookedFile {
         if let Some(act) = self.act.lock().take() {
             act();
         }
-        // The simulated disk cannot read behind the end of a file; a real one returns no bytes.
+        // The simulated disk cannot read past the end of a file; a real one returns no bytes.
         let is_inside = offset < self.file.bytes()?;
         let len = if is_inside { self.file.read_at(buf, offset)? } else { 0 };
         *self.seen.lock() = buf[..len].to_vec();
@@ -86,8 +86,8 @@ fn append(log: &Log, n: u64) -> RecordRef {
     commit.record_ref()
 }
 
-/// Reads the record while `act` runs between the look at the list of segments and the read. Returns
-/// the outcome, and the bytes that were at its offset.
+/// Reads the record, running `act` between the segment lookup and the read. Returns the result and
+/// the bytes that were at its offset.
 fn read_while(
     disk: &SimDisk,
     log: &Log,

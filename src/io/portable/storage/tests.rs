@@ -80,8 +80,8 @@ fn an_open_file_is_locked_by_one_and_only_while_its_name_leads_to_it() {
     let again = || storage.open("a", Access::Write).unwrap();
     let guard = file.lock().unwrap().unwrap();
     assert!(matches!(again().lock(), Err(Error::Locked { .. })));
-    assert!(again().write_at(b"x", 0).is_ok(), "it is a matter of asking");
-    // The file is closed, and its lock stays.
+    assert!(again().write_at(b"x", 0).is_ok(), "the lock is advisory");
+    // The lock outlives the handle.
     drop(file);
     assert!(matches!(again().lock(), Err(Error::Locked { .. })));
     drop(guard);
@@ -110,8 +110,8 @@ fn create_refuses_a_taken_name_and_read_a_missing_one() {
     assert!(storage.list().unwrap().is_empty());
 }
 
-/// A limit on the size of files cuts a write short, and refuses the rest. It holds for a whole
-/// process, so a child runs this test once more under it.
+/// A file size limit shortens one write and fails the next. The limit applies to a whole process,
+/// so the test runs itself in a child.
 #[cfg(unix)]
 #[test]
 fn a_write_that_ends_short_is_an_error() {
@@ -132,7 +132,7 @@ fn a_write_that_ends_short_is_an_error() {
         .env(CHILD, "1")
         .output()
         .unwrap();
-    // The shell's word for a program that it cannot start: QEMU emulates the processor, no starts.
+    // 126 means that the shell cannot execute the program, as under QEMU user emulation.
     if child.status.code() == Some(126) {
         return skipped!("{NAME}: a test program cannot be started here: {child:?}");
     }
