@@ -5,6 +5,8 @@ mod file;
 mod fs;
 #[cfg(target_os = "linux")]
 mod inotify;
+#[cfg(unix)]
+mod owner;
 pub(crate) mod queue;
 #[cfg(target_os = "linux")]
 mod read_ahead;

@@ -134,6 +134,10 @@ impl Storage for StdStorage {
         let op = if is_new { "create" } else { "open" };
         let opened = self.dir.open(name, OpenMode::Buffered(access));
         let (file, bytes) = opened.map_err(|source| Error::io(op, self.path(name), source))?;
+        #[cfg(unix)]
+        if access == Access::Create {
+            super::owner::inherit_owner(&file, name, |name| self.real_path(name));
+        }
         Ok(Box::new(StdFile::new(file, self.dir.clone(), name, bytes, is_new)))
     }
 
@@ -196,6 +200,8 @@ impl Storage for StdStorage {
             .dir
             .open(name, OpenMode::Lock)
             .map_err(|source| Error::io("open", &path, source))?;
+        #[cfg(unix)]
+        super::owner::inherit_owner(&file, name, |name| self.real_path(name));
         match file.try_lock() {
             Ok(()) => {}
             Err(TryLockError::WouldBlock) => {
