@@ -6,6 +6,7 @@
 //! and have to be one run in the end.
 
 use std::collections::{BTreeMap, VecDeque};
+use std::ops::Range;
 use std::path::Path;
 
 use crate::mutation::mutated;
@@ -38,6 +39,8 @@ pub(crate) struct Gap {
     pub(crate) kept: Bounds,
     /// How many records it has behind those.
     pub(crate) behind: u64,
+    /// The indexes of all its records, as ascending ranges.
+    pub(crate) runs: Vec<Range<u64>>,
 }
 
 impl Replay {
@@ -137,6 +140,7 @@ impl Replayed {
     fn finish(self) -> std::result::Result<StreamState, Gap> {
         let Replayed { runs, mut bounds, beginning } = self;
         let mut behind: u64 = runs.values().map(|run| run.len() as u64).sum();
+        let ranges = runs.iter().map(|(first, run)| *first..first + run.len() as u64).collect();
         let mut slots = VecDeque::new();
         let first = bounds.first;
         // A stream cannot begin at every index that a record can have.
@@ -155,7 +159,7 @@ impl Replayed {
             }
         }
         if behind > 0 || bounds.first > first {
-            return Err(Gap { first, kept: bounds, behind });
+            return Err(Gap { first, kept: bounds, behind, runs: ranges });
         }
         Ok(StreamState::new(bounds, slots, beginning))
     }
