@@ -30,7 +30,7 @@ mod workload;
 
 use std::fs;
 use std::io;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
 use crate::lab::measure::machine::facts;
@@ -61,17 +61,7 @@ pub(crate) fn run(args: &SoakArgs) -> Result<ExitCode, Failure> {
         None => getrandom::u64()
             .map_err(|error| Failure::Setup("random seed", io::Error::other(error.to_string())))?,
     };
-    let dir = args.work_dir.join("store");
-    for dir in [&args.log_dir, &args.work_dir] {
-        fs::create_dir_all(dir).map_err(|error| Failure::Raw(dir.clone(), error))?;
-    }
-    fs::create_dir(&dir).map_err(|error| match error.kind() {
-        io::ErrorKind::AlreadyExists => Failure::Request(format!(
-            "{}: the store of an earlier run exists: remove it, or use another --work-dir",
-            dir.display()
-        )),
-        _ => Failure::Raw(dir.clone(), error),
-    })?;
+    let dir = create_dirs(args)?;
     let open = || {
         let html = args.html.as_deref().map(ResultFile::open).transpose()?;
         let store = open_store(&dir, &args.store)?;
@@ -123,6 +113,22 @@ pub(crate) fn run(args: &SoakArgs) -> Result<ExitCode, Failure> {
             Err(failure)
         }
     }
+}
+
+/// Creates the directories of a run, and returns the new, empty directory of the store.
+fn create_dirs(args: &SoakArgs) -> Result<PathBuf, Failure> {
+    let dir = args.work_dir.join("store");
+    for dir in [&args.log_dir, &args.work_dir] {
+        fs::create_dir_all(dir).map_err(|error| Failure::Raw(dir.clone(), error))?;
+    }
+    fs::create_dir(&dir).map_err(|error| match error.kind() {
+        io::ErrorKind::AlreadyExists => Failure::Request(format!(
+            "{}: the store of an earlier run exists: remove it, or use another --work-dir",
+            dir.display()
+        )),
+        _ => Failure::Raw(dir.clone(), error),
+    })?;
+    Ok(dir)
 }
 
 /// Writes the last row and the plot, and checks the bounds.
