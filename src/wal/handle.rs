@@ -5,6 +5,7 @@ use std::path::Path;
 use crate::clock::Clock;
 use crate::wal::dedup::DedupWindow;
 use crate::wal::replay::EventReplay;
+use crate::wal::ticket::DUPLICATE;
 use crate::wal::{LOG_DIR, SignalEvent, WalBuilder, WalConfig, WalReport};
 use crate::{Backend, BackupReport, Error, Log, Loss, Metrics, Result, Seq, Truncated};
 
@@ -101,14 +102,20 @@ impl WalHandle {
         self.log.flush_async().await.map(u64::from)
     }
 
-    /// Blocks until the event `seq` is durable. If it is not appended yet, another thread has to
-    /// append up to it.
+    /// Blocks until event `seq` is durable. If it has not been appended yet, the call waits for
+    /// another thread to append it.
+    ///
+    /// A duplicate's sequence number, 0, does not identify the original event, so for 0 this call
+    /// waits for every event appended so far, like [`flush`](Self::flush).
     ///
     /// # Errors
     ///
     /// As [`Log::wait_durable`].
     pub fn wait_durable(&self, seq: u64) -> Result<()> {
-        self.log.wait_durable(Seq::new(seq))
+        match seq {
+            DUPLICATE => self.flush().map(drop),
+            seq => self.log.wait_durable(Seq::new(seq)),
+        }
     }
 
     /// [`wait_durable`](Self::wait_durable) without blocking a thread, in any runtime.
@@ -117,7 +124,10 @@ impl WalHandle {
     ///
     /// As [`Log::wait_durable`].
     pub async fn wait_durable_async(&self, seq: u64) -> Result<()> {
-        self.log.wait_durable_async(Seq::new(seq)).await
+        match seq {
+            DUPLICATE => self.flush_async().await.map(drop),
+            seq => self.log.wait_durable_async(Seq::new(seq)).await,
+        }
     }
 
     /// Runs one step of a log on a simulated disk; see [`Log::step`].

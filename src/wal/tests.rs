@@ -185,6 +185,25 @@ fn the_watermark_is_waited_for_by_threads_and_by_tasks() {
 }
 
 #[test]
+fn waiting_for_the_number_of_a_duplicate_waits_for_the_original() {
+    let waits: [fn(&WalHandle, u64); 2] = [
+        |wal, seq| wal.wait_durable(seq).unwrap(),
+        |wal, seq| block_on(wal.wait_durable_async(seq)).unwrap(),
+    ];
+    for wait in waits {
+        for durability in [Durability::Queued, Durability::Written, Durability::Synced] {
+            let wal = simulated(&SimDisk::new(1), 10);
+            let at = wal.at(durability);
+            let _original = at.submit(event(1)).unwrap();
+            wait(&wal, at.submit(event(1)).unwrap().seq());
+            assert_eq!(wal.durable_seq(), 1, "{durability:?}");
+            wait(&wal, at.submit(&[event(2), event(3), event(2)]).unwrap()[2].seq());
+            assert_eq!(wal.durable_seq(), 3, "{durability:?}");
+        }
+    }
+}
+
+#[test]
 fn one_call_makes_a_checkpoint_and_frees_what_it_covers() {
     let dir = tempfile::tempdir().unwrap();
     let config = WalConfig { dir: dir.path().into(), segment_size: 128, ..WalConfig::default() };
