@@ -4,10 +4,12 @@
 use std::cell::RefCell;
 use std::path::Path;
 
+#[cfg(doc)]
+use crate::Error;
 use crate::replication::ShardId;
+use crate::wal::SignalEvent;
 use crate::wal::format::{EventRecord, event_bytes};
-use crate::wal::{CheckpointManager, SignalEvent};
-use crate::{Error, Kind, Log, Recovery, RecoveryPolicy, Result};
+use crate::{Kind, Log, Recovery, RecoveryPolicy, Result};
 
 /// The result of [`recover`].
 #[derive(Clone, Debug)]
@@ -67,11 +69,6 @@ pub fn recover(dir: &Path) -> Result<RecoveredEvents> {
 ///
 /// As [`recover`].
 pub fn recover_shard(dir: &Path, shard: ShardId) -> Result<RecoveredEvents> {
-    let checkpoint = match CheckpointManager::read_shard(dir, shard) {
-        // The report tells of this damage, and the events do not depend on the checkpoint.
-        Err(Error::Corrupt(_)) => None,
-        read => read?,
-    };
     let builder = Log::builder(dir)
         .kind(Some(Kind::Events))
         .shard(shard)
@@ -85,6 +82,7 @@ pub fn recover_shard(dir: &Path, shard: ShardId) -> Result<RecoveredEvents> {
     })?;
     let events = events.into_inner();
     let recovery = reader.recovery().cloned().unwrap_or_default();
+    let checkpoint = recovery.checkpoint.as_ref().map(|last| (last.seq.get(), last.time_nanos));
     let first_seq = reader.next_seq().get();
     Ok(RecoveredEvents { events, first_seq, checkpoint, recovery })
 }

@@ -28,7 +28,7 @@ use crate::engine::commit::truncations::CutMark;
 use crate::engine::options::Durability;
 use crate::engine::record::{CutEpoch, Record, RecordRef};
 use crate::engine::recovery::{Recovered, Recovery, Verdict};
-use crate::error::{Error, Result};
+use crate::error::{Corruption, Error, Result};
 use crate::format::{RECORD_HEAD_SIZE, Walk};
 use crate::mutation::mutated;
 use crate::replication::ShardId;
@@ -278,15 +278,16 @@ impl Reader {
     }
 
     /// Whether opening to read only found damage.
+    #[cfg(feature = "datawal")]
     pub(crate) fn has_damage(&self) -> bool {
         self.recovery.as_deref().is_some_and(|found| found.corruption.is_some())
     }
 
-    /// Takes what looked like damage for a write under way.
-    pub(crate) fn clear_damage(&mut self) {
+    /// Corrects the report after a second scan found no damage other than `tolerated`.
+    pub(super) fn retract_damage(&mut self, tolerated: Option<Corruption>) {
         if let Some(found) = &mut self.recovery {
-            found.verdict = Verdict::TornTail;
-            found.corruption = None;
+            found.verdict = if tolerated.is_some() { Verdict::Corrupt } else { Verdict::TornTail };
+            (found.corruption, found.tolerated) = (None, tolerated);
         }
     }
 

@@ -16,8 +16,9 @@ use crate::engine::manifest::identity::Mode;
 use crate::engine::options::Builder;
 use crate::engine::read::reader::Reader;
 use crate::engine::record::{CutEpoch, RecordRef};
-use crate::engine::recovery::snapshot::{DirSnapshot, look_again};
-use crate::engine::recovery::{self, OnBatch, RecoveredBatch};
+use crate::engine::recovery::live::retry_until_stable;
+use crate::engine::recovery::snapshot::DirSnapshot;
+use crate::engine::recovery::{self, OnBatch, RecoveredBatch, Recovery};
 use crate::error::{Error, Result};
 use crate::format::State;
 use crate::io::{StdStorage, Storage};
@@ -247,17 +248,18 @@ impl Builder {
         mut replay: impl FnMut(RecordRef, &[u8]) -> Result<()>,
     ) -> Result<Reader> {
         let mut reader = self.clone().read_snapshot(&mut replay)?;
-        if !reader.has_damage() || mutated("replay_up_to_damage") {
+        let is_healthy = reader.recovery().and_then(Recovery::damage).is_none();
+        if is_healthy || mutated("replay_up_to_damage") {
             return Ok(reader);
         }
-        // Beside a writer, it may come from a look that took too long.
-        match self.verify()?.corruption {
-            Some(damage) => Err(Error::Corrupt(damage)),
-            None => {
-                reader.clear_damage();
-                Ok(reader)
-            }
+        // A live writer can cause a false finding. `replay` must not see records twice, so a
+        // separate scan confirms it.
+        let confirmed = self.verify()?;
+        if let Some(damage) = confirmed.corruption {
+            return Err(Error::Corrupt(damage));
         }
+        reader.retract_damage(confirmed.tolerated);
+        Ok(reader)
     }
 
     fn read_snapshot(
@@ -287,11 +289,11 @@ impl Builder {
         begin: &mut dyn FnMut(),
         replay: &mut dyn FnMut(RecordRef, &[u8]) -> Result<()>,
     ) -> Result<Reader> {
-        look_again(&self.options.dir, || {
+        retry_until_stable(&StdStorage::new(&self.options.dir), self.options.shard, || {
             begin();
-            let look = self.clone().read_snapshot(&mut *replay)?;
-            let damage = look.recovery().and_then(|found| found.corruption.clone());
-            Ok((look, damage))
+            let reader = self.clone().read_snapshot(&mut *replay)?;
+            let damage = reader.recovery().and_then(Recovery::damage);
+            Ok((reader, damage))
         })
     }
 
@@ -318,12 +320,12 @@ impl Builder {
         on_batch: &mut OnBatch<'_>,
     ) -> Result<Reader> {
         let (shard, policy) = (self.options.shard, self.options.policy);
-        let (recovered, watch) = look_again(storage.dir(), || {
+        let (recovered, watch) = retry_until_stable(&*storage, shard, || {
             begin();
             let watch = StateWatch::open(&*storage, shard)?;
             let identity = &self.options.identity;
             let recovered = recovery::recover(&*storage, shard, policy, identity, mode, on_batch)?;
-            let damage = recovered.report.corruption.clone();
+            let damage = recovered.report.damage();
             Ok(((recovered, watch), damage))
         })?;
         let files = FileCache::new(storage, shard, recovered.origin);

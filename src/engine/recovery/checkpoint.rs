@@ -3,7 +3,8 @@
 use std::path::Path;
 
 use crate::engine::manifest::checkpoint::Checkpoint;
-use crate::engine::manifest::state_file::{StateFile, StateOnDisk};
+use crate::engine::manifest::state_file::StateOnDisk;
+use crate::engine::recovery::live::read_state;
 use crate::engine::recovery::lost_state::lost_state;
 use crate::engine::recovery::recovered::list;
 use crate::engine::recovery::scan::known;
@@ -31,7 +32,7 @@ impl Checkpoint {
     pub fn read_shard(dir: impl AsRef<Path>, shard: ShardId) -> Result<Option<Checkpoint>> {
         let storage = StdStorage::new(dir.as_ref());
         let names = list(&storage)?;
-        match StateFile::open(&storage, shard, &names, false)? {
+        match read_state(&storage, shard, &names)? {
             StateOnDisk::Valid(file) => Ok(Checkpoint::of(&known(file.current()))),
             StateOnDisk::Missing | StateOnDisk::Unreadable => {
                 match lost_state(&storage, shard, &names)? {

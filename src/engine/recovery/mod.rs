@@ -26,6 +26,7 @@
 //! ([`crate::engine::copy::salvage`]).
 
 mod checkpoint;
+pub(crate) mod live;
 pub(crate) mod lost;
 mod lost_state;
 mod recover;

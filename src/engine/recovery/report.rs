@@ -124,6 +124,11 @@ pub struct Recovery {
 }
 
 impl Recovery {
+    /// The damage to acknowledged records, whether or not the policy tolerates it.
+    pub(crate) fn damage(&self) -> Option<Corruption> {
+        self.corruption.clone().or_else(|| self.tolerated.clone())
+    }
+
     /// Takes over what `state` says of the log.
     pub(crate) fn set_identity(&mut self, state: &State) {
         self.kind = state.kind;

@@ -18,6 +18,7 @@ use crate::segment::name::{
 use crate::segment::reader::{Origin, Scan, SegmentScanner, Stop, StopKind};
 use crate::seq::Seq;
 
+use super::live::read_state;
 use super::lost::{Keep, losses_among};
 use super::lost_state::{segments_seen, state_damage};
 use super::recovered::{OnBatch, Recovered, RecoveredBatch, SegmentInfo, list};
@@ -59,7 +60,10 @@ impl<'a> DirScan<'a> {
         mode: Mode,
         names: Vec<String>,
     ) -> Result<DirScan<'a>> {
-        let found = StateFile::open(storage, shard, &names, mode == Mode::Repair)?;
+        let found = match mode {
+            Mode::Repair => StateFile::open(storage, shard, &names, true)?,
+            _ => read_state(storage, shard, &names)?,
+        };
         let mut names = names;
         if let StateOnDisk::Valid(file) = &found {
             identity.check(storage.dir(), file.current(), mode)?;
@@ -280,20 +284,14 @@ impl<'a> DirScan<'a> {
             let batch = match scanner.next_batch()? {
                 Scan::Batch(batch) => batch,
                 Scan::End(stop) => {
-                    tail.end = self.end_of(&stop, name)?;
-                    // Without an engine, an empty file is a log without events.
-                    if tail.file_bytes == 0 && self.file.is_some() && !mutated("trust_emptied") {
-                        tail.end = End::Emptied;
+                    self.examine_stop(&mut tail, &mut scanner, &stop, next.is_none())?;
+                    if self.mode == Mode::Repair || tail.later.is_none() {
+                        return Ok(tail);
                     }
-                    tail.offset = stop.offset.min(tail.file_bytes);
-                    if let StopKind::OtherLog(last_seq) = stop.kind {
-                        tail.other_log_seq = last_seq;
-                    }
-                    let looks = !mutated("skip_later_witness");
-                    if matches!(tail.end, End::Damaged | End::Stale) && next.is_none() && looks {
-                        tail.later = scanner.later_witness(&stop)?;
-                    }
-                    return Ok(tail);
+                    // A live writer may have completed this batch before it wrote the later one.
+                    let Scan::Batch(batch) = scanner.next_batch()? else { return Ok(tail) };
+                    tail.later = None;
+                    batch
                 }
             };
             let header = batch.header();
@@ -329,6 +327,30 @@ impl<'a> DirScan<'a> {
             tail.overlap = Some(batch.header().last_seq());
         }
         Ok(tail)
+    }
+
+    /// Records in `tail` why the scan stopped, and in the last segment, any later batch.
+    fn examine_stop(
+        &self,
+        tail: &mut SegmentEnd,
+        scanner: &mut SegmentScanner,
+        stop: &Stop,
+        is_last: bool,
+    ) -> Result<()> {
+        tail.end = self.end_of(stop, tail.name.as_deref().unwrap_or_default())?;
+        // Without `state`, an empty file is a stand-alone log without events.
+        if tail.file_bytes == 0 && self.file.is_some() && !mutated("trust_emptied") {
+            tail.end = End::Emptied;
+        }
+        tail.offset = stop.offset.min(tail.file_bytes);
+        if let StopKind::OtherLog(last_seq) = stop.kind {
+            tail.other_log_seq = last_seq;
+        }
+        let is_suspect = is_last && matches!(tail.end, End::Damaged | End::Stale);
+        if is_suspect && !mutated("skip_later_witness") {
+            tail.later = scanner.later_witness(stop)?;
+        }
+        Ok(())
     }
 
     /// The last record that can count in a segment: a later segment or a cut ends it.

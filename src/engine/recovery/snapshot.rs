@@ -16,16 +16,15 @@ use std::io::ErrorKind;
 use std::path::Path;
 use std::sync::Arc;
 
+use crate::engine::recovery::live::TRIES_MAX;
+pub(crate) use crate::engine::recovery::live::changes_all_the_time;
 use crate::error::{Corruption, Error, Result};
-use crate::format::{State, newest};
+use crate::format::{State, newest, slot_of};
 use crate::io::{Access, Storage, StorageFile};
 use crate::mutation::mutated;
 use crate::replication::ShardId;
 use crate::segment::name::{count_truncated, segments_among, state_name};
 use crate::sys;
-
-/// How many attempts a reader makes beside a writer that truncates all the time.
-const TRIES_MAX: u32 = 100;
 
 /// One in this many of the process's descriptors may hold a segment open: a quarter of them.
 const HELD_PART: u64 = 4;
@@ -72,12 +71,6 @@ pub(crate) fn look_again<T>(
         before = Some(seen);
     }
     Err(changes_all_the_time(dir))
-}
-
-/// The error if no two looks at the log agreed.
-pub(crate) fn changes_all_the_time(dir: &Path) -> Error {
-    let source = std::io::Error::other("a writer changes it all the time; try again");
-    Error::io("look at", dir, source)
 }
 
 fn removed_meanwhile(dir: &Path, name: &str) -> Error {
@@ -171,6 +164,11 @@ impl DirSnapshot {
 /// Whether segments from `begins_at` on are all that the first `state` names, although by now the
 /// file has changed.
 fn is_whole(begins_at: Option<u64>, state: Option<&[u8]>, since: Option<&[u8]>) -> bool {
+    // A slot that was read while it was being written would be reported as torn.
+    let is_torn = |slot: &[u8]| State::decode(slot).is_err() && slot.iter().any(|&byte| byte != 0);
+    if state.is_some_and(|bytes| (0..2).any(|index| is_torn(slot_of(bytes, index)))) {
+        return false;
+    }
     let (Some(state), Some(since)) = (decode(state), decode(since)) else { return false };
     state.log_id == since.log_id
         && state.cuts.count() == since.cuts.count()

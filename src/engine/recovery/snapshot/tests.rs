@@ -1,45 +1,9 @@
 //! Snapshots beside writers that change the directory at the worst moments.
 
 use super::*;
-use crate::error::{CorruptionKind, Witness};
 use crate::format::{STATE_BYTES, state_file};
 use crate::io::mem::Memory;
 use crate::segment::name::segment_filename;
-use crate::seq::Seq;
-
-fn damage(offset: u64) -> Corruption {
-    let (kind, witness) = (CorruptionKind::Damaged, Witness::LaterBatch);
-    Corruption::new("wal", offset, (Seq::FIRST, Seq::FIRST), kind, witness)
-}
-
-fn missing(name: &str) -> Error {
-    Error::io("open", name, ErrorKind::NotFound.into())
-}
-
-#[test]
-fn damage_and_missing_files_are_reported_if_two_looks_in_a_row_agree() {
-    let dir = Path::new("log");
-    let run = |looks: Vec<Result<(u8, Option<Corruption>)>>| {
-        let mut looks = looks.into_iter();
-        let told = look_again(dir, || looks.next().unwrap());
-        (told.map_err(|error| error.to_string()), looks.len())
-    };
-    assert_eq!(run(vec![Ok((1, None))]), (Ok(1), 0));
-    let other_places = vec![Ok((1, Some(damage(1)))), Ok((2, Some(damage(2)))), Ok((3, None))];
-    assert_eq!(run(other_places), (Ok(3), 0));
-    let same = vec![Ok((1, Some(damage(1)))), Ok((2, Some(damage(1)))), Ok((3, None))];
-    assert_eq!(run(same), (Ok(2), 1));
-    let gone = |names: [&str; 2]| names.map(|name| Err(missing(name))).into_iter();
-    let truncated = gone(["a", "b"]).chain([Ok((3, None))]).collect();
-    assert_eq!(run(truncated), (Ok(3), 0));
-    assert!(run(gone(["a", "a"]).collect()).0.unwrap_err().contains("open failed on a"));
-    let mut offset = 0;
-    let never = look_again(dir, || {
-        offset += 1;
-        Ok(((), Some(damage(offset))))
-    });
-    assert!(never.unwrap_err().to_string().contains("all the time"));
-}
 
 #[test]
 fn the_oldest_segments_stay_readable_and_another_missing_one_is_named() {
