@@ -19,6 +19,7 @@
 //!
 //! Threading: one owner; any thread may stop it.
 
+mod anchor;
 mod proof;
 mod source;
 mod wakeup;
@@ -38,6 +39,7 @@ use crate::io::{StdStorage, Storage};
 use crate::kind::Kind;
 use crate::mutation::mutated;
 use crate::replication::ShardId;
+use crate::segment::name::state_name;
 use crate::seq::Seq;
 use crate::sync::{now, park_timeout, thread};
 use crate::wakers::{may_block, waker_of};
@@ -124,6 +126,8 @@ pub struct Tail {
     sleeper: Arc<Sleeper>,
     /// The sleeper's, the same one every time.
     waker: Waker,
+    /// The segment of the last record that was returned.
+    segment: Seq,
     is_over: bool,
 }
 
@@ -132,7 +136,7 @@ impl Tail {
         let sleeper = Arc::new(Sleeper::default());
         let waker = Waker::from(Arc::clone(&sleeper));
         let reader = source.reader(next);
-        Ok(Tail { reader, source, kind, sleeper, waker, is_over: false })
+        Ok(Tail { reader, source, kind, sleeper, waker, segment: Seq::NONE, is_over: false })
     }
 
     /// Follows a log on any storage, without its lock.
@@ -141,7 +145,12 @@ impl Tail {
         shard: ShardId,
         from: TailFrom,
     ) -> Result<Tail> {
+        // Registered before `state` is opened, so that no replacement goes unnoticed. If the file
+        // is missing, `Proof::new` has the better error, unless the log was created in between.
+        let name = state_name(shard);
+        let registered = storage.must_keep(&name);
         let proof = Box::new(Proof::new(Arc::clone(&storage), shard)?);
+        registered.or_else(|_| storage.must_keep(&name))?;
         let state = proof.state();
         let first = Seq::new(state.first_seq);
         let checkpoint = state.checkpoint.as_ref().map(|last| Seq::new(last.seq));
@@ -152,6 +161,16 @@ impl Tail {
     /// The sequence number of the next record.
     pub fn next_seq(&self) -> Seq {
         self.reader.next_seq()
+    }
+
+    /// The last record known to be written, durable or not.
+    ///
+    /// If the tail has no record to return and this is at least [`next_seq`](Self::next_seq), the
+    /// tail is waiting for those records to become durable. A writer at
+    /// [`Durability::Written`](crate::Durability::Written) syncs only when it flushes, rotates or
+    /// closes the log. For a log in another process, the value is from the tail's last poll.
+    pub fn written_seq(&self) -> Seq {
+        self.source.written()
     }
 
     /// The kind of the log, if it is known.
@@ -209,7 +228,8 @@ impl Tail {
         if self.is_over() {
             return Ok(None);
         }
-        let found = self.try_read();
+        // A replaced log can cause any kind of error, so report the replacement instead.
+        let found = self.try_read().or_else(|error| self.source.check().and(Err(error)));
         self.is_over |= found.is_err();
         found
     }
@@ -221,7 +241,7 @@ impl Tail {
             let next = self.next_seq();
             if next <= self.reader.end_seq() {
                 match self.reader.next() {
-                    Some(Ok(record)) => return Ok(Some(record)),
+                    Some(Ok(record)) => return self.accept(record).map(Some),
                     // Perhaps the end was cut off, but behind what was shown.
                     Some(Err(Error::Truncated { .. })) if failed_at != Some(next) => {
                         failed_at = Some(next);
@@ -255,6 +275,16 @@ impl Tail {
                 }
             }
         }
+    }
+
+    /// Checks that a record belongs to the log that the tail has followed so far. All batches of a
+    /// segment have the same salt, so one check per segment is enough.
+    fn accept(&mut self, record: Record) -> Result<Record> {
+        let segment = record.record_ref().segment();
+        if std::mem::replace(&mut self.segment, segment) != segment {
+            self.source.check().inspect_err(|_| self.reader.seek(record.seq()))?;
+        }
+        Ok(record)
     }
 
     /// Goes on after a cut, if what was shown is still there: invariant 2.

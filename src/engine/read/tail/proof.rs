@@ -32,6 +32,8 @@ use crate::engine::catalog::segments::Segments;
 use crate::engine::catalog::state_watch::StateWatch;
 use crate::engine::commit::truncations::CutMark;
 use crate::engine::read::reader::Reader;
+use crate::engine::read::tail::anchor::{Anchor, BatchMark};
+use crate::engine::recovery::live::{check_same_log, replaced};
 use crate::engine::recovery::snapshot::is_missing;
 use crate::engine::recovery::{SegmentInfo, known, list, lost_state};
 use crate::error::{Error, Result};
@@ -39,7 +41,7 @@ use crate::format::State;
 use crate::io::{Access, Storage};
 use crate::replication::ShardId;
 use crate::segment::name::{count_truncated, segment_filename, segments_among, state_name};
-use crate::segment::reader::{Origin, Scan, SegmentScanner};
+use crate::segment::reader::{Origin, Scan, SegmentScanner, StopKind};
 use crate::seq::Seq;
 
 /// The log of another process, as far as its files prove it.
@@ -53,7 +55,23 @@ pub(super) struct Proof {
     segments: Arc<[SegmentInfo]>,
     /// Reads the last segment ahead of the records that are shown: each batch is a witness.
     scanner: Option<SegmentScanner>,
+    /// The last batch that `scanner` read.
+    last_batch: Option<BatchMark>,
     durable: u64,
+    anchor: Option<Anchor>,
+    /// The first record of a new segment that conflicts with the anchor.
+    conflict: Option<u64>,
+    /// The newest state that [`check`](Self::check) has accepted.
+    checked: State,
+}
+
+/// How far a scan of the last segment reads.
+#[derive(Clone, Copy, PartialEq)]
+enum Depth {
+    /// Up to the first invalid batch.
+    ValidBatches,
+    /// To the end of the file, so that damage cannot hide the later batches that prove it.
+    PastDamage,
 }
 
 impl Proof {
@@ -66,19 +84,29 @@ impl Proof {
             shard,
             files: Arc::new(files),
             watch,
+            checked: state.clone(),
             state,
             segments: Arc::default(),
             scanner: None,
+            last_batch: None,
             durable: 0,
+            anchor: None,
+            conflict: None,
         };
         proof.list()?;
-        proof.scan()?;
+        proof.scan(Depth::PastDamage)?;
+        proof.anchor = proof.next_anchor()?;
         Ok(proof)
     }
 
     /// The last record that is proven to be durable.
     pub(super) fn durable(&self) -> Seq {
         Seq::new(self.durable)
+    }
+
+    /// The last record found in the files, durable or not.
+    pub(super) fn written(&self) -> Seq {
+        Seq::new(self.last_batch.map_or(0, |batch| batch.header.last_seq()).max(self.durable))
     }
 
     /// The state of the log, as of the last look.
@@ -101,21 +129,87 @@ impl Proof {
         self.watch.left()
     }
 
-    /// Looks for further witnesses. When nothing has changed, it costs a few reads of cached bytes.
+    /// Polls for further witnesses. If nothing has changed, this costs a few small cached reads.
     pub(super) fn look(&mut self) -> Result<()> {
         let before = self.durable;
-        self.scan()?;
-        if self.durable > before {
-            return Ok(());
+        self.scan(Depth::ValidBatches)?;
+        if self.durable == before {
+            if self.has_lost_unproven_batch()? {
+                self.scanner = None;
+            }
+            let (state, _) = self.watch.state()?;
+            if state != self.state || self.may_have_more_segments() {
+                self.state = state;
+                self.list()?;
+                self.scan(Depth::ValidBatches)?;
+            }
         }
-        let (state, _) = self.watch.state()?;
-        if state.generation == self.state.generation && !self.may_have_more_segments() {
-            // Open files can be read after they were removed, and then nothing comes any more.
-            return self.storage.check_place();
+        // The old anchor is checked last, so that it vouches for the new one.
+        let anchor = if self.durable > before { self.next_anchor()? } else { self.anchor };
+        self.check()?;
+        self.anchor = anchor;
+        Ok(())
+    }
+
+    /// Fails if the log was deleted, replaced or rolled back. Success covers everything that was
+    /// read before this call.
+    pub(super) fn check(&mut self) -> Result<()> {
+        let (storage, shard) = (&*self.storage, self.shard);
+        let missing = match self.anchor {
+            Some(anchor) if !anchor.batch.exists(storage, shard)? => Some(anchor.seq),
+            _ => None,
+        };
+        // Read after the anchor: a writer records a truncation before it changes a segment.
+        let (state, left) = self.watch.state()?;
+        check_same_log(storage, shard, &self.checked, &state)?;
+        let live = state.first_seq..=left.unwrap_or(u64::MAX);
+        if let Some(seq) = missing.into_iter().chain(self.conflict).find(|seq| live.contains(seq)) {
+            let evidence = format!("durable record {seq} has changed or disappeared");
+            return Err(replaced(storage.dir(), &evidence));
         }
-        self.state = state;
-        self.list()?;
-        self.scan()
+        if state.generation > self.checked.generation {
+            self.checked = state;
+        }
+        Ok(())
+    }
+
+    /// Builds a new proof, and checks that it is of the same log.
+    pub(super) fn successor(&mut self) -> Result<Proof> {
+        let new = Proof::new(Arc::clone(&self.storage), self.shard)?;
+        self.find_conflict(&new.segments)?;
+        self.check()?;
+        Ok(new)
+    }
+
+    /// Compares the segments that are new in `listed` with the anchor.
+    fn find_conflict(&mut self, listed: &[SegmentInfo]) -> Result<()> {
+        let Some(anchor) = self.anchor else { return Ok(()) };
+        for segment in listed {
+            let known = self.segments.binary_search_by_key(&segment.first_seq, |it| it.first_seq);
+            let first_seq = segment.first_seq.get();
+            if known.is_err() && anchor.conflicts_with(&*self.storage, self.shard, first_seq)? {
+                self.conflict.get_or_insert(first_seq);
+            }
+        }
+        Ok(())
+    }
+
+    /// The anchor for the current durable watermark.
+    fn next_anchor(&self) -> Result<Option<Anchor>> {
+        let Some((segment, last_seq)) = self.segments().find(self.durable()) else {
+            return Ok(self.anchor);
+        };
+        let (segment, seq) = (segment.first_seq.get(), self.durable.min(last_seq.get()));
+        Anchor::advance(self.anchor, &*self.storage, &self.state, segment, seq)
+    }
+
+    /// Whether the scanner is past the end of the log. A batch that never became durable can
+    /// disappear, for example after a failed sync.
+    fn has_lost_unproven_batch(&self) -> Result<bool> {
+        match self.last_batch.filter(|batch| batch.header.last_seq() > self.durable) {
+            Some(batch) => Ok(!batch.exists(&*self.storage, self.shard)?),
+            None => Ok(false),
+        }
     }
 
     /// Whether the list of segments may be old. A segment in which no batch was read yet may be
@@ -129,10 +223,8 @@ impl Proof {
     /// Lists the segments, after `state` was read: F2.
     fn list(&mut self) -> Result<()> {
         let names = list(&*self.storage)?;
-        self.storage.check_place()?;
         if !names.contains(&state_name(self.shard)) {
-            let reason = "its `state` file was removed".to_owned();
-            return Err(Error::NotALog { path: self.storage.dir().to_path_buf(), reason });
+            return Err(replaced(self.storage.dir(), "its `state` file is gone"));
         }
         let state = known(&self.state);
         let mut named = segments_among(self.shard, names);
@@ -150,7 +242,9 @@ impl Proof {
             name: name.clone(),
             cuts: None,
         };
-        self.segments = named.iter().enumerate().map(segment).collect();
+        let segments: Arc<[SegmentInfo]> = named.iter().enumerate().map(segment).collect();
+        self.find_conflict(&segments)?;
+        self.segments = segments;
         let checkpoint = state.checkpoint.as_ref().map_or(0, |checkpoint| checkpoint.seq);
         let before_last = named.last().map_or(0, |(first_seq, _)| first_seq - 1);
         let truncated = state.first_seq - 1;
@@ -166,6 +260,7 @@ impl Proof {
         let first_seq = active.map_or(0, |active| active.first_seq.get());
         let current = self.scanner.take().filter(|scanner| scanner.has_begun());
         self.scanner = current.filter(|scanner| scanner.segment() == first_seq);
+        self.last_batch = self.last_batch.filter(|_| self.scanner.is_some());
         let (Some(active), None) = (active, &self.scanner) else { return Ok(()) };
         self.files.retain(|kept| kept != active.first_seq);
         let file = match self.files.get(active, || true) {
@@ -180,11 +275,23 @@ impl Proof {
     }
 
     /// Reads on in the last segment, and takes the watermark out of each batch.
-    fn scan(&mut self) -> Result<()> {
+    fn scan(&mut self, depth: Depth) -> Result<()> {
         let Some(scanner) = &mut self.scanner else { return Ok(()) };
-        while scanner.may_have_next()? {
-            let Scan::Batch(batch) = scanner.next_batch()? else { break };
-            let header = batch.header();
+        let segment = scanner.segment();
+        while depth == Depth::PastDamage || scanner.may_have_next()? {
+            let (offset, header) = match scanner.next_batch()? {
+                Scan::Batch(batch) => (batch.offset(), *batch.header()),
+                Scan::End(stop) => {
+                    if depth == Depth::PastDamage
+                        && matches!(stop.kind, StopKind::Damaged | StopKind::Stale)
+                        && let Some(later) = scanner.later_witness(&stop)?
+                    {
+                        self.durable = self.durable.max(later.durable_seq);
+                    }
+                    break;
+                }
+            };
+            self.last_batch = Some(BatchMark { segment, offset, header });
             // Anyone can make a batch without a salt.
             let stated = if header.salt == 0 { 0 } else { header.durable_seq };
             self.durable = self.durable.max(stated);

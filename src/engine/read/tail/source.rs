@@ -60,14 +60,30 @@ impl Source {
     pub(super) fn begin_again(&mut self, reader: &Reader, next: Seq) -> Result<(Reader, Seq)> {
         let again = match self {
             Source::Here { .. } => (self.reader(next), self.left(reader)?),
-            Source::Elsewhere { proof, storage, shard, .. } => {
-                let new = Proof::new(Arc::clone(storage), *shard)?;
+            Source::Elsewhere { proof, .. } => {
+                let new = proof.successor()?;
                 let left = proof.left()?.unwrap_or(u64::MAX);
                 **proof = new;
                 (proof.reader(next), Seq::new(left))
             }
         };
         Ok(again)
+    }
+
+    /// Fails if the log of another process was deleted, replaced or rolled back.
+    pub(super) fn check(&mut self) -> Result<()> {
+        match self {
+            Source::Here { .. } => Ok(()),
+            Source::Elsewhere { proof, .. } => proof.check(),
+        }
+    }
+
+    /// The last record known to be written, durable or not.
+    pub(super) fn written(&self) -> Seq {
+        match self {
+            Source::Here { shared, .. } => Seq::new(shared.watermarks.written()),
+            Source::Elsewhere { proof, .. } => proof.written(),
+        }
     }
 
     /// The first record that is not truncated.

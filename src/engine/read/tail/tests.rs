@@ -10,6 +10,9 @@ use crate::io::BackendKind;
 use crate::segment::name::segment_filename;
 use crate::wakers::run_foreign;
 
+#[cfg(unix)]
+mod replaced;
+
 /// Longer than any test takes: a wait that lasts so long is an error.
 const LONG: Duration = Duration::from_secs(60);
 
@@ -355,5 +358,19 @@ fn damage_to_a_proven_record_is_told_although_it_hides_the_proof() {
     bytes[at] ^= 1;
     std::fs::write(&path, bytes).unwrap();
     let read = tail.next_timeout(Duration::ZERO);
+    assert!(matches!(read, Err(Error::Corrupt(_))), "{read:?}");
+}
+
+#[test]
+fn a_new_tail_reports_damage_that_only_a_later_batch_reveals() {
+    let dir = tempfile::tempdir().unwrap();
+    let log = builder(dir.path()).segment_bytes(1 << 20).open().unwrap();
+    log.append("to be damaged").unwrap();
+    append(&log, 2..=3);
+    let path = dir.path().join(segment_filename(log.options().shard, 1));
+    let mut bytes = std::fs::read(&path).unwrap();
+    bytes[0] ^= 1;
+    std::fs::write(&path, bytes).unwrap();
+    let read = builder(dir.path()).tail(TailFrom::First).unwrap().next_timeout(Duration::ZERO);
     assert!(matches!(read, Err(Error::Corrupt(_))), "{read:?}");
 }
