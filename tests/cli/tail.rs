@@ -1,6 +1,6 @@
 //! `ringwal tail` as a process beside a writer in another one.
 
-use std::io::BufRead;
+use std::io::{BufRead, BufReader};
 
 use crate::command::{
     BACKENDS, Writer, assert_exit, damage_the_middle, new_dir, run, run_with, segments, stderr,
@@ -103,4 +103,63 @@ fn damage_hides_neither_the_last_records_behind_it_nor_those_before_it() {
     let (_parent, dir) = log(&[1..=30]);
     assert_eq!(damage_the_middle(&dir), 14);
     assert_eq!(last(&dir, "records 15 to 30"), lines(&(5..=14).collect::<Vec<_>>()));
+}
+
+#[test]
+fn tail_explains_why_it_withholds_records_that_are_written_but_not_durable() {
+    let (_parent, dir) = new_dir();
+    let mut writer = Writer::start(&["append", "--acks", "--durability", "written"], &dir);
+    writer.send(b"1\n2\n");
+    writer.read_acks(2);
+    let assert_explains = |message: &str| {
+        let parts = ["records 1 to 2", "not known to be durable", "`written`", "ringwal dump"];
+        assert!(parts.iter().all(|part| message.contains(part)), "{message}");
+    };
+    let output = run(&["tail"], &dir);
+    assert_exit(&output, 0);
+    assert!(output.stdout.is_empty());
+    assert_explains(&stderr(&output));
+
+    let mut follower = Writer::start(&["tail", "--follow"], &dir);
+    let mut messages = BufReader::new(follower.child.stderr.take().unwrap()).lines();
+    assert_explains(&messages.next().unwrap().unwrap());
+    assert!(writer.end().success());
+    assert_eq!(read_until(&mut follower, "2"), ["1", "2"]);
+    follower.child.kill().unwrap();
+    follower.child.wait().unwrap();
+}
+
+#[test]
+fn tail_says_why_it_prints_nothing() {
+    let (_parent, dir) = new_dir();
+    let message = |args: &[&str]| {
+        let output = run(args, &dir);
+        assert_exit(&output, 0);
+        stderr(&output)
+    };
+    assert_exit(&run_with(&["append"], &dir, b""), 0);
+    assert!(message(&["tail"]).contains("the log has no records"));
+    assert_exit(&run_with(&["append"], &dir, b"1\n2\n"), 0);
+    assert_eq!(message(&["tail"]), "");
+    assert!(message(&["tail", "--from", "700"]).contains("700: the log ends at record 2"));
+}
+
+#[test]
+#[cfg(unix)]
+fn a_follower_fails_when_a_backup_is_restored_in_place() {
+    let (parent, dir) = new_dir();
+    let backup = parent.path().join("backup");
+    assert_exit(&run_with(&["append"], &dir, b"1\n"), 0);
+    assert_exit(&run(&["backup", backup.to_str().unwrap()], &dir), 0);
+    assert_exit(&run_with(&["append"], &dir, b"2\n"), 0);
+    let mut follower = Writer::start(&["tail", "--follow"], &dir);
+    read_until(&mut follower, "2");
+    let files = |dir| std::fs::read_dir(dir).unwrap().map(Result::unwrap);
+    files(&dir).for_each(|file| std::fs::remove_file(file.path()).unwrap());
+    for file in files(&backup) {
+        std::fs::copy(file.path(), dir.join(file.file_name())).unwrap();
+    }
+    let output = follower.child.wait_with_output().unwrap();
+    assert_exit(&output, 1);
+    assert!(stderr(&output).contains("replaced or rolled back"), "{}", stderr(&output));
 }

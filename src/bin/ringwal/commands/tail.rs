@@ -16,10 +16,14 @@ use crate::options::format::{Format, Framing};
 use crate::options::log_dir::{log_dir, require_log};
 use crate::output::exit::{FAILED, Failure};
 use crate::output::records::print_records;
-use crate::output::stdio::say;
+use crate::output::stdio::{say, say_also};
 
 /// How many records are printed if none is named.
 const LAST: u64 = 10;
+
+/// How long `--follow` waits before it explains why. An idle writer confirms its last sync within
+/// a second.
+const EXPLAIN_AFTER: Duration = Duration::from_secs(2);
 
 const EXAMPLES: &str = "\
 Examples:
@@ -27,8 +31,12 @@ Examples:
   ringwal tail /var/lib/app/log --from end --follow    # what comes from now on
   ringwal tail /var/lib/app/log --from 4711 --format jsonl | jq .text
 
-A record is printed once nothing can take it back: when the writer's next batch is there, when the
-writer has paused for a second, or when the log is closed.";
+Only durable records are printed. A record appears once the writer has synced it and has then
+written another batch, been idle for a second, or closed the log. A writer at `written` or `queued`
+durability syncs only to flush, rotate or close. Standard error names the records that are withheld;
+`ringwal dump` prints them.
+
+With --follow, the command exits with code 1 if the log is deleted, moved, replaced or rolled back.";
 
 /// `ringwal tail`.
 #[derive(Debug, clap::Args)]
@@ -111,21 +119,68 @@ fn last_records(
     }
 }
 
-/// Prints what there is, and with `--follow` what comes.
+/// Prints the available records, and with `--follow` all later ones. Explains on standard error why
+/// records are withheld, or why there are none.
 fn print_tail(args: &TailArgs, dir: &Path, tail: &mut Tail) -> Result<(), Failure> {
     let format = Format::chosen(args.format, args.framing, tail.kind());
     let framing = args.framing.unwrap_or(Framing::Lines);
-    let mut first = None;
+    let start = tail.next_seq();
+    let (mut first, mut has_explained) = (None, None);
     loop {
-        // What is there is printed at once; then the next one is waited for.
-        let there = first.take().into_iter().chain(from_fn(|| next_there(tail)));
-        let has_reader = print_records(there, dir, format, framing)?;
-        if !args.follow || !has_reader {
+        let available = first.take().into_iter().chain(from_fn(|| next_there(tail)));
+        if !print_records(available, dir, format, framing)? {
             return Ok(());
         }
-        first = tail.next();
-        if first.is_none() {
+        if args.follow {
+            first = tail.next_timeout(EXPLAIN_AFTER).transpose();
+        }
+        // Each reason is given once, so a long run does not fill standard error.
+        let reason = Silence::of(tail, start).filter(|_| first.is_none());
+        if let Some(reason) = reason.filter(|_| reason > has_explained) {
+            say_also(format_args!("ringwal: {}", reason.explain(args, tail)));
+            has_explained = Some(reason);
+        }
+        if !args.follow || first.is_none() && tail.is_over() {
             return Ok(());
+        }
+    }
+}
+
+/// Why nothing is printed, in the order in which the reasons can arise.
+#[derive(Clone, Copy, PartialEq, PartialOrd)]
+enum Silence {
+    /// The log ends before the first requested record.
+    NoRecords,
+    /// The next record is written, but not known to be durable.
+    NotDurable,
+}
+
+impl Silence {
+    fn of(tail: &Tail, start: Seq) -> Option<Silence> {
+        match tail.next_seq() {
+            next if next <= tail.written_seq() => Some(Silence::NotDurable),
+            next => (next == start).then_some(Silence::NoRecords),
+        }
+    }
+
+    fn explain(self, args: &TailArgs, tail: &Tail) -> String {
+        let (next, last) = (tail.next_seq(), tail.written_seq());
+        if self == Silence::NotDurable {
+            let records = match next == last {
+                true => format!("record {next} is"),
+                false => format!("records {next} to {last} are"),
+            };
+            return format!(
+                "{records} written but not known to be durable yet; `ringwal dump` prints such \
+                 records, tail waits until the writer confirms a sync. A writer at `written` or \
+                 `queued` durability syncs only to flush, rotate or close; after a crash, open the \
+                 log again"
+            );
+        }
+        let action = if args.follow { "waiting for" } else { "nothing to print from" };
+        match last == Seq::NONE || args.from.is_none() {
+            true => format!("{action} record {next}: the log has no records"),
+            false => format!("{action} record {next}: the log ends at record {last}"),
         }
     }
 }
