@@ -1,298 +1,347 @@
-//! The compactor: a background thread that compacts a log when enough of it is dead.
+//! The background compaction thread, and the wrapper that every write of a compacted log runs in.
 //!
-//! Whoever writes checks that and wakes the thread when a compaction is due. The thread delays
-//! other writers only by its own appends.
+//! A write waits for the compactor in two cases: before it starts, if the log exceeds its space
+//! limit, and after it was refused for lack of disk space. In both it holds no lock and no place in
+//! the engine's queue, so the compactor never waits for it.
 
-use crate::sync::plain::Mutex;
+use std::pin::pin;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::task::{Context, Poll};
 use std::thread::JoinHandle;
-use std::time::{Duration, Instant};
 
 use crossbeam_channel::{Receiver, RecvTimeoutError, Sender, TrySendError, bounded};
 
+use crate::compaction::scheduler::{Compact, Failure, LogVersion, Scheduler};
+use crate::compaction::throttle::Throttle;
 use crate::mutation::mutated;
+use crate::sync::plain::Mutex;
+use crate::sync::thread;
+use crate::wakers::{may_block, waker_of};
 use crate::{Error, Log, Result};
 
-/// The pause after an attempt that freed nothing, in milliseconds.
-const PAUSE_MILLIS: u64 = 1000;
-/// How often the pause doubles: up to about four minutes.
-const PAUSE_DOUBLINGS_MAX: u32 = 8;
+/// The most compactor rounds that one refused write waits for. Other writers can keep compaction
+/// busy indefinitely while this write is too large for the disk.
+const DISK_FULL_ROUNDS_MAX: u32 = 16;
 
-/// A log that is compacted in the background.
-pub(crate) trait Compact: Send + Sync + 'static {
-    fn log(&self) -> &Log;
-
-    /// Whether it is about to close.
-    fn is_closing(&self) -> bool;
-
-    /// Whether enough is dead for a compaction to pay. Any write may ask this.
-    fn is_due(&self) -> bool;
-
-    /// Compacts. Returns whether that did anything.
-    fn compact_in_background(&self) -> Result<bool>;
+/// Where automatic compaction runs.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Mode {
+    Off,
+    Thread,
+    /// On the writer's thread, because a log on a simulated disk is single-threaded.
+    #[cfg(feature = "sim")]
+    Inline,
 }
 
-/// The handle's side of the thread.
+#[derive(Debug)]
+enum Runner {
+    Off,
+    Thread {
+        wake: Sender<()>,
+        thread: Mutex<Option<JoinHandle<()>>>,
+    },
+    #[cfg(feature = "sim")]
+    Inline(Mutex<Scheduler>),
+}
+
+/// The handle of a log's compactor.
 #[derive(Debug)]
 pub(crate) struct Compactor {
-    wake: Sender<()>,
-    thread: Mutex<Option<JoinHandle<()>>>,
-    backoff: Arc<Backoff>,
+    runner: Runner,
+    failure: Failure,
 }
 
-/// The outcome of the last attempt, and when the next one may start.
-#[derive(Debug)]
-struct Backoff {
-    start: Instant,
-    /// No attempt starts before this many milliseconds after `start`; 0 is no pause.
-    not_before: AtomicU64,
-    /// The same on a full disk, where the pause does not grow.
-    not_before_if_full: AtomicU64,
-    /// A write found the disk full since the last attempt ended.
-    was_full: AtomicBool,
-    /// Something was written during the pause, so the thread looks again when it ends.
-    is_asked: AtomicBool,
-    failure: Mutex<Option<Arc<Error>>>,
+/// The progress of a write that found the disk full.
+#[derive(Default)]
+struct Retry {
+    rounds: u32,
+    /// The last round that the write requested, and the state of the log at that time.
+    requested: Option<(u64, LogVersion)>,
 }
 
-impl Backoff {
-    fn new() -> Backoff {
-        Backoff {
-            start: Instant::now(),
-            not_before: AtomicU64::new(0),
-            not_before_if_full: AtomicU64::new(0),
-            was_full: AtomicBool::new(false),
-            is_asked: AtomicBool::new(false),
-            failure: Mutex::default(),
-        }
-    }
-
-    /// The disk is full. Returns whether the pause ends sooner for that.
-    fn shorten(&self) -> bool {
-        self.was_full.store(true, Ordering::Relaxed);
-        let sooner = self.not_before_if_full.load(Ordering::Relaxed);
-        self.not_before.fetch_min(sooner, Ordering::Relaxed) > sooner
-    }
-
-    /// When the pause ends, if the last attempt was followed by one.
-    fn end(&self) -> Option<Instant> {
-        let millis = self.not_before.load(Ordering::Relaxed);
-        (millis > 0).then(|| self.start + Duration::from_millis(millis))
-    }
-
-    fn is_over(&self) -> bool {
-        self.end().is_none_or(|end| end <= Instant::now()) || mutated("kv_compact_without_pause")
-    }
-
-    /// Whether an attempt may start now. If not, the request is kept for the end of the pause.
-    fn ask(&self) -> bool {
-        let is_over = self.is_over();
-        if !is_over {
-            self.is_asked.store(true, Ordering::Relaxed);
-        }
-        is_over
-    }
-
-    /// Records an outcome. `futile` counts the attempts in a row that did nothing.
-    fn record(&self, outcome: Result<bool>, futile: &mut u32) {
-        let is_futile = !matches!(outcome, Ok(true));
-        let before = if self.was_full.swap(false, Ordering::Relaxed) { 0 } else { *futile };
-        *futile = if is_futile { before.saturating_add(1) } else { 0 };
-        let now = self.start.elapsed().as_millis() as u64;
-        self.not_before_if_full.store(now + PAUSE_MILLIS, Ordering::Relaxed);
-        let pause = match *futile {
-            0 => 0,
-            // Even a futile attempt may visit all that is live, so it must not run after each
-            // write.
-            futile => now + (PAUSE_MILLIS << (futile - 1).min(PAUSE_DOUBLINGS_MAX)),
-        };
-        self.not_before.store(pause, Ordering::Relaxed);
-        let failed = outcome.err().filter(|error| !matches!(error, Error::Closed));
-        *self.failure.lock() = failed.map(Arc::new);
-    }
+pub(crate) fn is_disk_full<T>(written: &Result<T>) -> bool {
+    matches!(written, Err(Error::NoSpace { .. }))
 }
 
 impl Compactor {
-    pub(crate) fn start(store: &Arc<impl Compact>) -> Result<Compactor> {
-        let (wake, woken) = bounded(1);
-        let backoff = Arc::new(Backoff::new());
-        let run = {
-            let (store, backoff) = (Arc::clone(store), Arc::clone(&backoff));
-            move || run(&*store, &woken, &backoff)
+    pub(crate) fn start(store: &Arc<impl Compact>, mode: Mode) -> Result<Compactor> {
+        let mut scheduler = Scheduler::default();
+        let failure = Arc::clone(&scheduler.failure);
+        let runner = match mode {
+            Mode::Off => Runner::Off,
+            Mode::Thread => {
+                let ((wake, woken), store) = (bounded(1), Arc::clone(store));
+                let thread = std::thread::Builder::new()
+                    .name("ringwal-compact".to_owned())
+                    .spawn(move || run(&*store, &woken, &mut scheduler))
+                    .map_err(|error| Error::io("start the compactor", ".", error))?;
+                Runner::Thread { wake, thread: Mutex::new(Some(thread)) }
+            }
+            #[cfg(feature = "sim")]
+            Mode::Inline => {
+                scheduler.is_simulated = true;
+                Runner::Inline(Mutex::new(scheduler))
+            }
         };
-        let thread = std::thread::Builder::new().name("ringwal-compact".to_owned()).spawn(run);
-        let thread = thread.map_err(|error| Error::io("start the compactor", ".", error))?;
-        Ok(Compactor { wake, thread: Mutex::new(Some(thread)), backoff })
+        Ok(Compactor { runner, failure })
     }
 
-    /// After a write, or its `refusal`: wakes the thread if a compaction is due.
-    pub(crate) fn wake_if_due(&self, store: &impl Compact, refusal: Option<&Error>) {
-        if matches!(refusal, Some(Error::NoSpace { .. })) && self.backoff.shorten() {
-            return self.wake();
+    /// Runs a blocking write of about `bytes`. `attempt` is repeated while compaction can free disk
+    /// space for it. If `may_wait` fails, a throttled write returns that error, and a refused write
+    /// starts a compaction without waiting for it.
+    #[inline(always)]
+    pub(crate) fn write<T>(
+        &self,
+        store: &impl Compact,
+        bytes: impl FnOnce() -> u64,
+        may_wait: impl Fn() -> Result<()>,
+        mut attempt: impl FnMut() -> Result<T>,
+    ) -> Result<T> {
+        if self.is_throttled(store) {
+            block_on(self.wait_for_credit(store, bytes(), may_wait()))?;
         }
-        // A compaction is due for as long as it runs, and finding that out may take locks. So
-        // writers do not ask while a wake-up is pending, nor in a forked child.
-        let may_ask = self.wake.is_empty() && store.log().require_own_process().is_ok();
-        if may_ask && self.backoff.ask() && store.is_due() {
-            self.wake();
+        let mut retry = Retry::default();
+        loop {
+            let written = attempt();
+            if !(is_disk_full(&written)
+                && block_on(self.wait_for_space(store, &mut retry, may_wait().is_ok())))
+            {
+                self.check(store);
+                return written;
+            }
         }
     }
 
-    /// Wakes the thread.
-    pub(crate) fn wake(&self) {
-        // A full channel means that the thread will look anyway.
-        let _: Result<(), TrySendError<()>> = self.wake.try_send(());
+    /// The async form of [`write`](Self::write).
+    pub(crate) async fn write_async<T, F: Future<Output = Result<T>>>(
+        &self,
+        store: &impl Compact,
+        bytes: impl FnOnce() -> u64,
+        mut attempt: impl FnMut() -> F,
+    ) -> Result<T> {
+        // The rare waits are boxed to keep this future small.
+        if self.is_throttled(store) {
+            Box::pin(self.wait_for_credit(store, bytes(), Ok(()))).await?;
+        }
+        let mut retry = Retry::default();
+        loop {
+            let written = attempt().await;
+            if !(is_disk_full(&written)
+                && Box::pin(self.wait_for_space(store, &mut retry, true)).await)
+            {
+                self.check(store);
+                return written;
+            }
+        }
     }
 
-    /// Waits for the thread to end. The store must be marked as closing before.
+    #[inline(always)]
+    pub(crate) fn is_throttled(&self, store: &impl Compact) -> bool {
+        self.check(store);
+        store.space().throttle.is_engaged() && !mutated("kv_write_above_the_space_limit")
+    }
+
+    /// Checks the space limit and wakes the compactor, if usage has changed enough since the last
+    /// check. Writers do this because the compactor may be busy or descheduled.
+    #[inline(always)]
+    pub(crate) fn check(&self, store: &impl Compact) {
+        if store.space().take_check_request() {
+            self.check_now(store);
+        }
+    }
+
+    #[cold]
+    fn check_now(&self, store: &impl Compact) {
+        if self.is_running(store) {
+            store.space().check_limit(store.live_bytes());
+            self.wake(store);
+        }
+    }
+
+    /// False in a forked child, where a lock may be held forever.
+    fn is_running(&self, store: &impl Compact) -> bool {
+        !matches!(self.runner, Runner::Off) && store.space().log.require_own_process().is_ok()
+    }
+
+    async fn wait_for_credit(
+        &self,
+        store: &impl Compact,
+        bytes: u64,
+        may_wait: Result<()>,
+    ) -> Result<()> {
+        let space = store.space();
+        loop {
+            space.log.require_own_process()?;
+            let event = space.throttle.next_event(&space.log);
+            self.check(store);
+            if space.throttle.try_admit(space.padded(bytes)) {
+                return Ok(());
+            }
+            self.wake(store);
+            may_wait.clone()?;
+            event.await;
+        }
+    }
+
+    /// Handles a write that found the disk full. Returns whether to try it again. The write fails
+    /// once it has been refused before and after a round that changed nothing.
+    async fn wait_for_space(&self, store: &impl Compact, retry: &mut Retry, waits: bool) -> bool {
+        if !self.is_running(store) {
+            return false;
+        }
+        let space = store.space();
+        let event = space.throttle.next_event(&space.log);
+        if retry.requested.is_none_or(|(round, _)| space.throttle.has_ended(round)) {
+            let version = LogVersion::of(space);
+            let is_unchanged = retry.requested.is_some_and(|(_, before)| before == version);
+            if is_unchanged || retry.rounds == DISK_FULL_ROUNDS_MAX {
+                return false;
+            }
+            let round = space.throttle.report_disk_full();
+            *retry = Retry { rounds: retry.rounds + 1, requested: Some((round, version)) };
+            self.wake(store);
+            if !waits || space.throttle.has_ended(round) {
+                return waits;
+            }
+        }
+        event.await;
+        true
+    }
+
+    /// Starts a compaction as if a write had found the disk full.
+    pub(crate) fn report_disk_full(&self, store: &impl Compact) {
+        if self.is_running(store) {
+            store.space().throttle.report_disk_full();
+            self.wake(store);
+        }
+    }
+
+    #[cfg_attr(not(feature = "sim"), allow(unused_variables, reason = "only for inline rounds"))]
+    fn wake(&self, store: &impl Compact) {
+        #[cfg(feature = "sim")]
+        if let (Runner::Inline(scheduler), Ok(())) = (&self.runner, may_block()) {
+            scheduler.lock().round(store);
+        }
+        self.wake_thread();
+    }
+
+    fn wake_thread(&self) {
+        if let Runner::Thread { wake, .. } = &self.runner {
+            // If the channel is full, a wakeup is already pending.
+            let _: Result<(), TrySendError<()>> = wake.try_send(());
+        }
+    }
+
+    /// Waits for the thread to exit. The store must already be marked as closing.
     pub(crate) fn stop(&self) {
-        self.wake();
-        let thread = self.thread.lock().take();
+        self.wake_thread();
+        let Runner::Thread { thread, .. } = &self.runner else { return };
+        let thread = thread.lock().take();
         if let Some(thread) = thread {
             let _ = thread.join();
         }
     }
 
-    /// Ends the thread for a handle that is dropped. Its log must be marked as closing before.
-    pub(crate) fn end(compactor: &mut Option<Compactor>, log: &Log) {
+    /// [`stop`](Self::stop) for a handle that is being dropped, where blocking may be impossible.
+    pub(crate) fn stop_on_drop(&mut self, log: &Log) {
         if log.require_own_process().is_err() {
-            // In a forked child there is no thread to join: it runs in the parent.
-            return std::mem::forget(compactor.take());
-        }
-        let Some(compactor) = compactor else { return };
-        match log.may_close() {
-            Ok(()) => compactor.stop(),
-            // A waker must not block. The thread sees the mark, ends by itself, and drops its
-            // reference to the log.
-            Err(_) => compactor.wake(),
+            // A forked child has no thread to join.
+            std::mem::forget(std::mem::replace(&mut self.runner, Runner::Off));
+        } else if may_block().is_ok() {
+            self.stop();
+        } else {
+            // In a waker. The thread exits on its own and drops its reference to the log.
+            self.wake_thread();
         }
     }
 
     pub(crate) fn failure(&self) -> Option<Arc<Error>> {
-        self.backoff.failure.lock().clone()
+        self.failure.lock().clone()
     }
 }
 
-fn run(store: &impl Compact, woken: &Receiver<()>, backoff: &Backoff) {
-    let (mut futile, mut pause_end) = (0, None);
+/// Releases waiting writers when the thread exits, even by a panic.
+struct StopGuard<'a>(&'a Throttle);
+
+impl Drop for StopGuard<'_> {
+    fn drop(&mut self) {
+        self.0.stop();
+    }
+}
+
+fn run(store: &impl Compact, woken: &Receiver<()>, scheduler: &mut Scheduler) {
+    let _guard = StopGuard(&store.space().throttle);
+    let mut deferred_until = None;
     loop {
-        let waited = match pause_end {
+        let waited = match deferred_until {
             Some(end) => woken.recv_deadline(end),
             None => woken.recv().map_err(RecvTimeoutError::from),
         };
         if waited == Err(RecvTimeoutError::Disconnected) || store.is_closing() {
             return;
         }
-        if !backoff.ask() {
-            pause_end = backoff.end();
-            continue;
+        deferred_until = scheduler.round(store);
+    }
+}
+
+#[cold]
+fn block_on<T>(future: impl Future<Output = T>) -> T {
+    let (waker, mut future) = (waker_of(thread::current()), pin!(future));
+    loop {
+        if let Poll::Ready(done) = future.as_mut().poll(&mut Context::from_waker(&waker)) {
+            return done;
         }
-        pause_end = None;
-        let is_asked = backoff.is_asked.swap(false, Ordering::Relaxed) || waited.is_ok();
-        if is_asked && store.is_due() {
-            backoff.record(store.compact_in_background(), &mut futile);
-            pause_end = backoff.end();
-        }
+        thread::park();
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use super::*;
-
     use std::sync::mpsc::channel;
     use std::task::{Wake, Waker};
+    use std::time::Duration;
 
+    use super::*;
     use crate::BackendKind;
-    use crate::kv::DataWal;
-    use crate::wakers::Wakers;
+    use crate::kv::{DataWal, WriteBatch};
+    use crate::wakers::{Wakers, poll_once};
 
-    /// Far more than the test takes: only a hang reaches it.
-    const PATIENCE: Duration = Duration::from_secs(30);
+    /// Only a hang reaches this timeout.
+    const TIMEOUT: Duration = Duration::from_secs(30);
 
-    /// A log that is always due. Each compaction tells that it has begun, and is told its outcome.
-    struct Due {
-        log: Log,
-        asked: AtomicU64,
-        begun: Sender<()>,
-        outcome: Receiver<bool>,
+    fn open(dir: &std::path::Path) -> DataWal {
+        let builder = DataWal::builder(dir).backend(BackendKind::Std).segment_bytes(4096);
+        builder.compact_above_percent(Some(10)).open().unwrap()
     }
 
-    impl Compact for Due {
-        fn log(&self) -> &Log {
-            &self.log
+    /// Writes until the throttle engages. The caller keeps the compactor from running.
+    fn exceed_the_limit(wal: &DataWal) -> WriteBatch {
+        let mut batch = WriteBatch::new();
+        batch.put("k", [0; 1000]).unwrap();
+        for _ in 0..8 {
+            wal.write(&batch).unwrap();
+            if wal.store().space.throttle.is_engaged() {
+                return batch;
+            }
         }
-
-        fn is_closing(&self) -> bool {
-            self.log.check().is_err()
-        }
-
-        fn is_due(&self) -> bool {
-            self.asked.fetch_add(1, Ordering::SeqCst);
-            true
-        }
-
-        fn compact_in_background(&self) -> Result<bool> {
-            self.begun.send(()).unwrap();
-            Ok(self.outcome.recv().unwrap())
-        }
+        panic!("the log has no limit");
     }
 
     #[test]
-    fn writers_ask_once_during_a_compaction_and_that_counts_after_the_pause() {
+    fn writes_above_the_limit_wait_until_the_compactor_runs() {
         let dir = tempfile::tempdir().unwrap();
-        let log = Log::open(dir.path()).unwrap();
-        let ((begun, has_begun), (end, outcome)) = (bounded(1), bounded(1));
-        let store = Arc::new(Due { log, asked: AtomicU64::new(0), begun, outcome });
-        let compactor = Compactor::start(&store).unwrap();
-        compactor.wake();
-        has_begun.recv_timeout(PATIENCE).unwrap();
-        store.asked.store(0, Ordering::SeqCst);
-        (0..100).for_each(|_| compactor.wake_if_due(&*store, None));
-        assert_eq!(store.asked.load(Ordering::SeqCst), 1);
-        end.send(false).unwrap();
-        has_begun.recv_timeout(PATIENCE).unwrap();
-        store.log.close().unwrap();
-        end.send(true).unwrap();
-        compactor.stop();
-    }
-
-    #[test]
-    fn a_full_disk_cuts_the_longest_pause_short() {
-        let dir = tempfile::tempdir().unwrap();
-        let log = Log::open(dir.path()).unwrap();
-        let ((begun, has_begun), (end, outcome)) = (bounded(1), bounded(1));
-        let store = Arc::new(Due { log, asked: AtomicU64::new(0), begun, outcome });
-        let (compactor, mut futile) = (Compactor::start(&store).unwrap(), PAUSE_DOUBLINGS_MAX);
-        compactor.backoff.record(Ok(false), &mut futile);
-        let source = Arc::new(std::io::ErrorKind::StorageFull.into());
-        compactor.wake_if_due(&*store, Some(&Error::NoSpace { path: "".into(), bytes: 1, source }));
-        has_begun.recv_timeout(PATIENCE).unwrap();
-        assert!(compactor.backoff.start.elapsed() >= Duration::from_millis(PAUSE_MILLIS));
-        store.log.close().unwrap();
-        end.send(true).unwrap();
-        compactor.stop();
-    }
-
-    #[test]
-    fn a_futile_attempt_is_followed_by_a_pause_that_doubles_until_one_frees_something() {
-        let (backoff, mut futile) = (Backoff::new(), 0);
-        assert!(backoff.is_over());
-        let mut least = PAUSE_MILLIS;
-        for n in 0..20 {
-            let failed = n % 2 == 0;
-            backoff.record(if failed { Err(Error::ReadOnly) } else { Ok(false) }, &mut futile);
-            assert!(!backoff.is_over(), "after {n}");
-            assert_eq!(backoff.failure.lock().is_some(), failed);
-            assert!(backoff.not_before.load(Ordering::Relaxed) >= least);
-            least = (least * 2).min(PAUSE_MILLIS << PAUSE_DOUBLINGS_MAX);
-        }
-        assert!(backoff.shorten());
-        backoff.record(Ok(false), &mut futile);
-        assert_eq!(futile, 1, "the pause does not grow on a full disk");
-        backoff.record(Ok(true), &mut futile);
-        assert!(backoff.is_over() && futile == 0);
+        let wal = open(dir.path());
+        let compacting = wal.store().compacting.lock();
+        let batch = exceed_the_limit(&wal);
+        let last = wal.store().log.appended_seq();
+        assert!(matches!(wal.try_submit(&batch), Err(Error::QueueFull)));
+        assert!(poll_once(&mut Box::pin(wal.delete_async("k"))).is_pending());
+        let mut task = Box::pin(wal.submit_async(&batch));
+        assert!(poll_once(&mut task).is_pending());
+        assert_eq!(wal.store().log.appended_seq(), last);
+        drop(compacting);
+        wal.write(&batch).unwrap();
+        block_on(task).unwrap().wait().unwrap();
     }
 
     struct Drops(Mutex<Option<DataWal>>);
@@ -306,14 +355,11 @@ mod tests {
     #[test]
     fn a_store_that_is_dropped_in_a_waker_does_not_wait_for_its_compactor() {
         let dir = tempfile::tempdir().unwrap();
-        let builder = || DataWal::builder(dir.path()).backend(BackendKind::Std);
-        let wal = builder().segment_bytes(4096).compact_above_percent(Some(10)).open().unwrap();
+        let wal = open(dir.path());
         let store = Arc::clone(wal.shared());
-        // The compactor cannot end before this is released.
+        // The compactor cannot exit while this lock is held.
         let compacting = store.compacting.lock();
-        for _ in 0..10 {
-            wal.put("k", [0; 1000]).unwrap();
-        }
+        exceed_the_limit(&wal);
         let (done, is_done) = channel();
         let dropper = std::thread::spawn(move || {
             let waker = Waker::from(Arc::new(Drops(Mutex::new(Some(wal)))));
@@ -323,7 +369,7 @@ mod tests {
             wakers.wake();
             done.send(()).unwrap();
         });
-        let outcome = is_done.recv_timeout(PATIENCE);
+        let outcome = is_done.recv_timeout(TIMEOUT);
         drop(compacting);
         drop(store);
         dropper.join().unwrap();

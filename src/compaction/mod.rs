@@ -1,16 +1,24 @@
-//! What the key-value log and the log of streams share to free space: both append what is live in
-//! their oldest segments again, and then remove these, oldest first.
+//! Compaction machinery shared by the key-value log and streams. Both copy the live records of
+//! their oldest segments to the end of the log, and then remove those segments, oldest first.
 //!
 //! | file | purpose |
 //! |---|---|
-//! | `group` | how many records are copied as one batch |
-//! | `retired` | the segments that nothing live is in, and who may still read them |
-//! | `compactor` | the thread that compacts in the background |
+//! | `compactor` | the background thread, and the write path that waits for it |
+//! | `scheduler` | when the thread compacts, and its backoff after a failure |
+//! | `space` | disk usage, the space limit, and the thresholds for compaction |
+//! | `throttle` | the writers that wait for compaction |
+//! | `group` | how many records are copied in one batch |
+//! | `retired` | compacted segments, and the readers that pin them |
 
 mod compactor;
 mod group;
 mod retired;
+mod scheduler;
+mod space;
+mod throttle;
 
-pub(crate) use compactor::{Compact, Compactor};
+pub(crate) use compactor::{Compactor, Mode, is_disk_full};
 pub(crate) use group::{GROUP_BYTES, GroupRoom};
 pub(crate) use retired::{Pin, Retired};
+pub(crate) use scheduler::Compact;
+pub(crate) use space::{Pressure, Space};

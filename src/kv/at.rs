@@ -6,7 +6,8 @@ use crate::kv::DataWalBuilder;
 use crate::kv::index::{KeyHash, Newest};
 use crate::kv::write::{Write, WriteOp};
 use crate::kv::{DataWal, WriteBatch, record};
-use crate::{Admission, Commit, Durability, Error, Result};
+use crate::wakers::may_block;
+use crate::{Commit, Durability, Error, Records, Result};
 
 /// A store whose writes have one [`Durability`], `Written` or `Synced`: [`DataWal::at`].
 ///
@@ -189,7 +190,7 @@ impl DataWal {
     }
 }
 
-impl<'a> At<'a> {
+impl At<'_> {
     /// As [`DataWal::put`].
     ///
     /// # Errors
@@ -197,8 +198,7 @@ impl<'a> At<'a> {
     /// As [`DataWal::put`]; [`Error::Option`] for [`Durability::Queued`].
     pub fn put(&self, key: impl AsRef<[u8]>, value: impl AsRef<[u8]>) -> Result<()> {
         let (record, op) = self.record(key.as_ref(), Some(value.as_ref()))?;
-        let done = self.wal.store.write(&self.change(&record, &op, false));
-        self.wal.wake_compactor(done).map(drop)
+        self.apply(&self.change(&record, &op, false)).map(drop)
     }
 
     /// As [`DataWal::put_async`].
@@ -208,8 +208,7 @@ impl<'a> At<'a> {
     /// As [`put`](Self::put).
     pub async fn put_async(self, key: impl AsRef<[u8]>, value: impl AsRef<[u8]>) -> Result<()> {
         let (record, op) = self.record(key.as_ref(), Some(value.as_ref()))?;
-        let done = self.wal.store.write_async(&self.change(&record, &op, false)).await;
-        self.wal.wake_compactor(done).map(drop)
+        self.apply_async(&self.change(&record, &op, false)).await.map(drop)
     }
 
     /// As [`DataWal::delete`].
@@ -220,8 +219,7 @@ impl<'a> At<'a> {
     pub fn delete(&self, key: impl AsRef<[u8]>) -> Result<bool> {
         let (record, op) = self.record(key.as_ref(), None)?;
         let always = self.wal.store.options.delete_missing;
-        let newest = self.wal.store.write(&self.change(&record, &op, !always));
-        self.wal.wake_compactor(newest).map(existed)
+        self.apply(&self.change(&record, &op, !always)).map(existed)
     }
 
     /// As [`DataWal::delete_async`].
@@ -232,8 +230,7 @@ impl<'a> At<'a> {
     pub async fn delete_async(self, key: impl AsRef<[u8]>) -> Result<bool> {
         let (record, op) = self.record(key.as_ref(), None)?;
         let always = self.wal.store.options.delete_missing;
-        let newest = self.wal.store.write_async(&self.change(&record, &op, !always)).await;
-        self.wal.wake_compactor(newest).map(existed)
+        self.apply_async(&self.change(&record, &op, !always)).await.map(existed)
     }
 
     /// As [`DataWal::write`].
@@ -243,14 +240,10 @@ impl<'a> At<'a> {
     /// As [`DataWal::write`]; [`Error::Option`] for [`Durability::Queued`].
     pub fn write(&self, batch: &WriteBatch) -> Result<()> {
         self.durability.require_written()?;
-        let done = match batch.is_empty() {
-            true => self.wal.store.check_usable(),
-            false => {
-                let ops = self.ops(batch);
-                self.wal.store.write(&self.changes(&&batch.records, &ops)).map(drop)
-            }
-        };
-        self.wal.wake_compactor(done)
+        if batch.is_empty() {
+            return self.wal.store.check_usable();
+        }
+        self.apply(&self.changes(&&batch.records, &self.ops(batch))).map(drop)
     }
 
     /// As [`DataWal::write_async`].
@@ -260,14 +253,10 @@ impl<'a> At<'a> {
     /// As [`write`](Self::write).
     pub async fn write_async(self, batch: &WriteBatch) -> Result<()> {
         self.durability.require_written()?;
-        let done = match batch.is_empty() {
-            true => self.wal.store.check_usable(),
-            false => {
-                let ops = self.ops(batch);
-                self.wal.store.write_async(&self.changes(&&batch.records, &ops)).await.map(drop)
-            }
-        };
-        self.wal.wake_compactor(done)
+        if batch.is_empty() {
+            return self.wal.store.check_usable();
+        }
+        self.apply_async(&self.changes(&&batch.records, &self.ops(batch))).await.map(drop)
     }
 
     /// As [`DataWal::submit`].
@@ -276,7 +265,7 @@ impl<'a> At<'a> {
     ///
     /// As [`DataWal::submit`]; [`Error::Option`] for [`Durability::Queued`].
     pub fn submit(&self, batch: &WriteBatch) -> Result<Commit> {
-        self.submit_in(self.log()?.admission(), batch)
+        self.submit_batch(batch, true)
     }
 
     /// As [`DataWal::try_submit`].
@@ -285,7 +274,7 @@ impl<'a> At<'a> {
     ///
     /// As [`DataWal::try_submit`]; [`Error::Option`] for [`Durability::Queued`].
     pub fn try_submit(&self, batch: &WriteBatch) -> Result<Commit> {
-        self.submit_in(self.log()?.at_once(), batch)
+        self.submit_batch(batch, false)
     }
 
     /// As [`DataWal::submit_async`].
@@ -295,20 +284,39 @@ impl<'a> At<'a> {
     /// As [`submit`](Self::submit).
     pub async fn submit_async(self, batch: &WriteBatch) -> Result<Commit> {
         self.durability.require_written()?;
-        let ops = self.ops(batch);
-        let taken = self.wal.store.submit_async(&self.changes(&&batch.records, &ops)).await;
-        self.wal.wake_compactor(taken)?.map(|(commit, _)| commit).ok_or(Error::BatchEmpty)
+        let (store, ops, records) = (&*self.wal.store, self.ops(batch), &batch.records);
+        let write = self.changes(&records, &ops);
+        let attempt = || store.submit_async(&write);
+        let taken = self.wal.compactor.write_async(store, || write.bytes(), attempt).await;
+        self.wal.check_live_bytes();
+        taken?.map(|(commit, _)| commit).ok_or(Error::BatchEmpty)
     }
 
-    fn log(&self) -> Result<crate::At<'a>> {
+    fn submit_batch(&self, batch: &WriteBatch, waits: bool) -> Result<Commit> {
         self.durability.require_written()?;
-        Ok(self.wal.store.log.at(self.durability))
+        let (store, ops, records) = (&*self.wal.store, self.ops(batch), &batch.records);
+        let (write, log) = (self.changes(&records, &ops), store.log.at(self.durability));
+        let may_wait = || if waits { may_block() } else { Err(Error::QueueFull) };
+        let attempt = || store.submit(&write, if waits { log.admission() } else { log.at_once() });
+        let commit = self.wal.compactor.write(store, || write.bytes(), may_wait, attempt);
+        self.wal.check_live_bytes();
+        commit
     }
 
-    fn submit_in(&self, admission: Admission<'a>, batch: &WriteBatch) -> Result<Commit> {
-        let ops = self.ops(batch);
-        self.wal
-            .wake_compactor(self.wal.store.submit(&self.changes(&&batch.records, &ops), admission))
+    fn apply<R: Records>(&self, write: &Write<'_, R>) -> Result<Newest> {
+        let store = &*self.wal.store;
+        let newest =
+            self.wal.compactor.write(store, || write.bytes(), may_block, || store.write(write));
+        self.wal.check_live_bytes();
+        newest
+    }
+
+    async fn apply_async<R: Records>(self, write: &Write<'_, R>) -> Result<Newest> {
+        let store = &*self.wal.store;
+        let attempt = || store.write_async(write);
+        let newest = self.wal.compactor.write_async(store, || write.bytes(), attempt).await;
+        self.wal.check_live_bytes();
+        newest
     }
 
     /// The record of a put, or of a delete if there is no value.

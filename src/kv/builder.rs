@@ -4,6 +4,7 @@ use std::path::{Path, PathBuf};
 
 #[cfg(doc)]
 use crate::Error;
+use crate::compaction::Mode;
 use crate::kv::record::RECORD_BYTES_MAX;
 use crate::kv::{DataReader, DataWal};
 use crate::{
@@ -121,9 +122,14 @@ impl DataWalBuilder {
         self
     }
 
-    /// Compacts in the background when more than this percentage of all record bytes is dead, 10 to
-    /// 90, and the dead bytes would fill a segment. `None`, the default, never does. See
-    /// [`Stats::dead_percent`](crate::kv::Stats::dead_percent).
+    /// Enables background compaction once this percentage of the log is garbage, 10 to 90, and the
+    /// garbage would fill a segment. `None`, the default, disables it. Garbage is everything on
+    /// disk but the live records: overwritten values, deletes, batch headers and padding.
+    ///
+    /// This also bounds disk use. Up to 50 percent, the log stays below about twice its live bytes
+    /// plus four segments; above, the factor is `100 / (100 - percent)`. Writes wait for compaction
+    /// when the log approaches that size, and when the disk is full and compaction can free space.
+    /// See [disk space](crate::kv#disk-space).
     pub fn compact_above_percent(mut self, percent: Option<u8>) -> DataWalBuilder {
         self.options.compact_percent = percent;
         self
@@ -153,7 +159,7 @@ impl DataWalBuilder {
     /// [`Error::Option`], and as [`DataWal::open`].
     pub fn open(self) -> Result<DataWal> {
         self.options.validate()?;
-        DataWal::open_on(self.options, |engine, replay| engine.open_replaying(replay))
+        DataWal::open_on(self.options, Mode::Thread, |engine, replay| engine.open_replaying(replay))
     }
 
     /// Opens the store on a simulated disk, or creates it there; see [`Builder::open_sim`]. Such a
@@ -163,10 +169,26 @@ impl DataWalBuilder {
     ///
     /// As [`open`](Self::open).
     #[cfg(feature = "sim")]
-    pub fn open_sim(mut self, disk: &crate::SimDisk) -> Result<DataWal> {
+    pub fn open_sim(self, disk: &crate::SimDisk) -> Result<DataWal> {
+        self.open_sim_in(Mode::Off, disk)
+    }
+
+    /// Like [`open_sim`](Self::open_sim), but honours
+    /// [`compact_above_percent`](Self::compact_above_percent). There is no thread: a write compacts
+    /// the store itself if the log exceeds its space limit or disk space is short.
+    ///
+    /// # Errors
+    ///
+    /// As [`open`](Self::open).
+    #[cfg(feature = "sim")]
+    pub fn open_sim_compacting(self, disk: &crate::SimDisk) -> Result<DataWal> {
+        self.open_sim_in(Mode::Inline, disk)
+    }
+
+    #[cfg(feature = "sim")]
+    fn open_sim_in(self, mode: Mode, disk: &crate::SimDisk) -> Result<DataWal> {
         self.options.validate()?;
-        self.options.compact_percent = None;
-        DataWal::open_on(self.options, |engine, replay| engine.open_sim_replaying(disk, replay))
+        DataWal::open_on(self.options, mode, |log, replay| log.open_sim_replaying(disk, replay))
     }
 
     /// Opens the store on a log that `open` opens.
@@ -175,7 +197,7 @@ impl DataWalBuilder {
         self,
         open: impl FnOnce(Builder, OnRecord<'_>) -> Result<Log>,
     ) -> Result<DataWal> {
-        DataWal::open_on(self.options, open)
+        DataWal::open_on(self.options, Mode::Thread, open)
     }
 
     /// Opens the store to read only; see [`DataReader::open`].

@@ -32,19 +32,18 @@ mod damage;
 use std::ops::AddAssign;
 use std::sync::atomic::Ordering;
 
-use crate::compaction::{Compact, GROUP_BYTES, GroupRoom};
+use crate::compaction::{Compact, GroupRoom, Pressure, Space};
 use crate::kv::compact::damage::Damaged;
 use crate::kv::copy::CopyStats;
 use crate::kv::index::{KeyHash, Newest};
-use crate::kv::plan::CompactionPlan;
+use crate::kv::plan::{CompactionPlan, Goal};
 use crate::kv::record::KvRecord;
 use crate::kv::stats::Stats;
 use crate::kv::store::Store;
 use crate::mutation::mutated;
 use crate::wakers::may_block;
 use crate::{
-    Attempted, Batch, Commit, Durability, Error, Log, Payload, Result, Segment, Seq, Slot,
-    Truncated,
+    Attempted, Batch, Commit, Durability, Error, Payload, Result, Segment, Seq, Slot, Truncated,
 };
 
 /// The bytes of copies in flight before compaction waits for them.
@@ -123,20 +122,20 @@ struct Copies {
 
 impl Store {
     /// Compacts as far as the [`CompactionPlan`] says.
-    pub(crate) fn compact(&self, above_percent: Option<u8>) -> Result<Compacted> {
+    pub(crate) fn compact(&self, goal: Goal) -> Result<Compacted> {
         self.check_usable()?;
         may_block()?;
         let _only_one = self.compacting.lock();
-        self.retired.restoring_reserve(|| self.compact_as_planned(above_percent))
+        self.space.compaction(|| self.compact_as_planned(goal))
     }
 
-    fn compact_as_planned(&self, above_percent: Option<u8>) -> Result<Compacted> {
+    fn compact_as_planned(&self, goal: Goal) -> Result<Compacted> {
         self.check_open()?;
         self.write_gate.catch_up(&self.log)?;
         let mut done = Compacted::from(self.retired.free()?);
-        let Some(plan) = CompactionPlan::of(self, above_percent, GROUP_BYTES) else {
-            if above_percent.is_none() {
-                // The caller may rely on the sync, also where there is nothing to compact.
+        let Some(plan) = CompactionPlan::of(self, goal) else {
+            if goal.is_thorough {
+                // `DataWal::compact` promises a sync even if there is nothing to compact.
                 self.log.flush()?;
             }
             return Ok(done);
@@ -144,51 +143,55 @@ impl Store {
         let stuck_at = self.stuck.lock().at;
         if let Some(stuck_at) = stuck_at.filter(|_| !mutated("kv_rotate_in_vain")) {
             // Get past the damage first: until then, sealing another segment frees nothing.
-            done += self.compact_up_to(stuck_at)?;
+            self.compact_up_to(stuck_at, &plan, &mut done)?;
         }
         if plan.rotates {
             self.log.rotate()?;
         }
-        done += self.compact_up_to(plan.last_seq)?;
+        self.compact_up_to(plan.last_seq, &plan, &mut done)?;
         Ok(done)
     }
 
-    /// Compacts the sealed segments that begin at or before a record.
-    fn compact_up_to(&self, seq: Seq) -> Result<Compacted> {
-        let before = self.retired.before();
-        let mut done = Compacted::default();
-        let segments = self.log.segments();
-        // After the list: then no pending record lies in one of these segments.
+    /// Compacts the sealed segments that begin at or before `seq`.
+    fn compact_up_to(&self, seq: Seq, plan: &CompactionPlan, done: &mut Compacted) -> Result<()> {
+        let segments = self.space.sealed_segments();
+        // After listing the segments, so that no pending record is in one of them.
         self.wait_for_writers();
-        for segment in segments {
-            match segment.last_seq {
-                _ if segment.first_seq > seq => break,
-                Some(_) if segment.first_seq < before => {}
-                Some(last_seq) => {
-                    let compacted = self.compact_segment(&segment, last_seq);
-                    self.stuck.lock().at = compacted.is_err().then_some(segment.first_seq);
-                    done += compacted?;
-                }
-                None => break,
-            }
+        let mut rest = &segments[..segments.partition_point(|segment| segment.first_seq <= seq)];
+        while let Some(first) = rest.first() {
+            let len = self.space.run_len(rest, |segment| plan.live_bytes(segment));
+            let compacted = self.compact_run(&rest[..len], done);
+            self.stuck.lock().at = compacted.is_err().then_some(first.first_seq);
+            rest = &rest[compacted?..];
         }
-        Ok(done)
+        Ok(())
     }
 
-    fn compact_segment(&self, segment: &Segment, last_seq: Seq) -> Result<Compacted> {
-        let mut scan = SegmentScan::default();
+    /// Compacts some segments with one sync, and returns how many. A segment with damage is
+    /// compacted alone, so that it cannot keep the segments before it.
+    fn compact_run(&self, run: &[Segment], done: &mut Compacted) -> Result<usize> {
         let (mut group, mut copies) = (Group::default(), Copies::default());
+        let (mut total, mut count) = (SegmentScan::default(), 0);
         let mut damaged = Damaged::new();
-        match self.copy_in_order(segment, last_seq, &mut scan, &mut group, &mut copies) {
-            Err(Error::Corrupt(_)) if !mutated("kv_stop_at_dead_damage") => {
-                self.copy(&mut group, &mut copies)?;
-                self.relocate(&mut copies)?;
-                damaged = self.copy_by_slot(segment, &mut group, &mut copies)?;
-                let first_seq = segment.first_seq.max(self.log.first_seq());
-                scan.records = last_seq.next().get().saturating_sub(first_seq.get());
-                scan.is_partial = true;
+        for segment in run {
+            let last_seq = segment.last_seq.unwrap_or_default();
+            let mut scan = SegmentScan::default();
+            match self.copy_in_order(segment, last_seq, &mut scan, &mut group, &mut copies) {
+                Err(Error::Corrupt(_)) if count > 0 => break,
+                Err(Error::Corrupt(_)) if !mutated("kv_stop_at_dead_damage") => {
+                    self.copy(&mut group, &mut copies)?;
+                    self.relocate(&mut copies)?;
+                    damaged = self.copy_by_slot(segment, &mut group, &mut copies)?;
+                    let first_seq = segment.first_seq.max(self.log.first_seq());
+                    let records = last_seq.next().get().saturating_sub(first_seq.get());
+                    (total, count) = (SegmentScan { records, is_partial: true, ..scan }, 1);
+                    break;
+                }
+                copied => copied?,
             }
-            copied => copied?,
+            total.records += scan.records;
+            total.bytes += scan.bytes;
+            count += 1;
         }
         self.copy(&mut group, &mut copies)?;
         self.relocate(&mut copies)?;
@@ -196,17 +199,18 @@ impl Store {
             self.log.flush()?;
         }
         self.wait_for_writers();
-        // After the intact records were copied: another attempt then has nothing to write.
+        // The intact records are copied by now, so another attempt has nothing to write.
         self.require_none(self.still_live(damaged))?;
-        if scan.is_partial {
-            // The unread records are dead. Their bytes are unknown: at most all dead bytes, and at
-            // most the bytes of the segment.
+        if total.is_partial {
+            // The unread records are dead. Their size is unknown, but exceeds neither the store's
+            // dead bytes nor the segment.
             let dead_bytes = Stats::of_sums(&self.index).dead_bytes;
-            scan.bytes = segment.bytes.min(dead_bytes).max(scan.bytes);
+            total.bytes = run[0].bytes.min(dead_bytes).max(total.bytes);
         }
-        self.index.sums.remove(scan.records, scan.bytes);
-        let freed = self.retired.retire_before(last_seq.next())?;
-        Ok(Compacted { copied: copies.done, ..Compacted::from(freed) })
+        self.index.sums.remove(total.records, total.bytes);
+        let freed = self.space.retire(&run[..count])?;
+        *done += Compacted { copied: copies.done, ..Compacted::from(freed) };
+        Ok(count)
     }
 
     /// Copies the live records of an intact segment, in log order.
@@ -343,7 +347,7 @@ impl Store {
             }
         };
         drop(admission);
-        let mut place = commit.record_ref();
+        let (mut place, bytes_before) = (commit.record_ref(), copies.bytes);
         for (at, (hash, from, data)) in records.iter().enumerate() {
             place = if at == 0 { place } else { place.next(data.len() as u32) };
             let to = self.log.slot_of(place)?;
@@ -352,6 +356,7 @@ impl Store {
             copies.bytes += to.record_bytes();
             copies.done.add(to.record_bytes());
         }
+        self.space.record_copies(&self.log.slot_of(place)?, copies.bytes - bytes_before);
         copies.last = Some(commit);
         if copies.bytes >= COPIES_BYTES { self.relocate(copies) } else { Ok(()) }
     }
@@ -369,23 +374,32 @@ impl Store {
 }
 
 impl Compact for Store {
-    fn log(&self) -> &Log {
-        &self.log
+    fn space(&self) -> &Space {
+        &self.space
     }
 
     fn is_closing(&self) -> bool {
         self.closing.load(Ordering::Relaxed)
     }
 
-    fn is_due(&self) -> bool {
-        let stats = Stats::of_sums(&self.index);
-        let is_enough = |percent| stats.dead_percent() > percent;
-        stats.dead_bytes >= self.options.segment_bytes()
-            && self.options.compact_percent.is_some_and(is_enough)
+    #[inline]
+    fn live_bytes(&self) -> u64 {
+        self.index.sums.live_bytes.load(Ordering::Relaxed)
     }
 
-    fn compact_in_background(&self) -> Result<bool> {
-        self.compact(self.options.compact_percent).map(|done| done != Compacted::default())
+    fn is_due(&self, pressure: Pressure) -> bool {
+        let (bytes, live) = (self.space.log_bytes(), self.live_bytes());
+        // On a full disk, gaining one segment is worth any amount of copying. Otherwise deletes
+        // could use up their reserved segment, and a large store could never be emptied.
+        let gain = bytes.saturating_sub(self.space.compacted_bytes(live, live));
+        pressure == Pressure::DiskFull && gain >= self.options.segment_bytes()
+            || self.space.pays(pressure, bytes, live, live)
+    }
+
+    fn compact_under(&self, pressure: Pressure) -> Result<()> {
+        let garbage_percent = Some(self.space.garbage_percent(pressure));
+        self.compact(Goal { garbage_percent, is_thorough: pressure == Pressure::DiskFull })
+            .map(drop)
     }
 }
 

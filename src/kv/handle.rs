@@ -5,11 +5,11 @@ mod maintenance;
 use crate::sync::plain::Mutex;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 #[cfg(doc)]
 use crate::Error;
-use crate::compaction::{Compactor, Retired};
+use crate::compaction::{Compact, Compactor, Mode, Retired, Space};
 use crate::kv::builder::StoreOptions;
 use crate::kv::index::Index;
 use crate::kv::snapshot::{SnapshotSource, get};
@@ -44,7 +44,7 @@ type OnRecord<'a> = &'a mut dyn FnMut(RecordRef, &[u8]) -> Result<()>;
 #[derive(Debug)]
 pub struct DataWal {
     pub(super) store: Arc<Store>,
-    compactor: Option<Compactor>,
+    pub(super) compactor: Compactor,
 }
 
 impl DataWal {
@@ -75,6 +75,7 @@ impl DataWal {
     /// Opens the store. `open_log` opens the engine's log and replays every record.
     pub(crate) fn open_on(
         options: StoreOptions,
+        mode: Mode,
         open_log: impl FnOnce(Builder, OnRecord<'_>) -> Result<Log>,
     ) -> Result<DataWal> {
         let mut index = Index::new(new_secret()?);
@@ -82,8 +83,11 @@ impl DataWal {
         let log =
             open_log(options.engine(), &mut |place, bytes| replay(&mut index, dir, place, bytes))?;
         index.finish_replay();
+        let retired = Retired::new(log.clone());
         let store = Arc::new(Store {
-            retired: Retired::new(log.clone()),
+            space: Space::new(&log, &retired, options.compact_percent.unwrap_or_default()),
+            checked_live_bytes: AtomicU64::new(0),
+            retired,
             log,
             index: Arc::new(index),
             options,
@@ -92,8 +96,8 @@ impl DataWal {
             stuck: Mutex::default(),
             closing: AtomicBool::new(false),
         });
-        let compacts = store.options.compact_percent.is_some();
-        let compactor = compacts.then(|| Compactor::start(&store)).transpose()?;
+        let mode = store.options.compact_percent.map_or(Mode::Off, |_| mode);
+        let compactor = Compactor::start(&store, mode)?;
         Ok(DataWal { store, compactor })
     }
 
@@ -233,25 +237,28 @@ impl DataWal {
     pub fn close(&self) -> Result<()> {
         self.store.log.may_close()?;
         self.store.closing.store(true, Ordering::Relaxed);
-        if let Some(compactor) = &self.compactor {
-            compactor.stop();
-        }
+        self.compactor.stop();
         self.store.log.close()
     }
 
-    /// After a write: wakes the compactor if a compaction is due.
-    pub(crate) fn wake_compactor<T>(&self, written: Result<T>) -> Result<T> {
-        if let Some(compactor) = &self.compactor {
-            compactor.wake_if_due(&*self.store, written.as_ref().err());
+    /// Checks the space limit after a write that freed large values: that write lowers the limit
+    /// without adding much to the log.
+    pub(crate) fn check_live_bytes(&self) {
+        let store = &*self.store;
+        let (live, checked) =
+            (store.live_bytes(), store.checked_live_bytes.load(Ordering::Relaxed));
+        if live.abs_diff(checked) >= store.space.step_bytes() {
+            store.checked_live_bytes.store(live, Ordering::Relaxed);
+            store.space.request_check();
+            self.compactor.check(store);
         }
-        written
     }
 }
 
 impl Drop for DataWal {
     fn drop(&mut self) {
         self.store.closing.store(true, Ordering::Relaxed);
-        Compactor::end(&mut self.compactor, &self.store.log);
+        self.compactor.stop_on_drop(&self.store.log);
     }
 }
 

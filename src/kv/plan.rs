@@ -1,72 +1,86 @@
 //! Decides how far a compaction goes.
 //!
-//! A log frees space only at its old end, so a plan is a position: up to the last segment that is
-//! worth compacting. Segments before it are compacted too; segments after it stay as they are.
+//! A log frees space only from its oldest segment on, so a plan is a position: the last segment
+//! that is worth compacting. All earlier segments are compacted with it.
 
 use std::collections::HashMap;
 
+use crate::compaction::GROUP_BYTES;
 use crate::kv::store::Store;
 use crate::{Segment, Seq};
 
-/// The overhead of a batch in bytes, about: its header and its padding.
+/// The approximate overhead of a batch: its header and padding.
 const BATCH_EXTRA_BYTES: u64 = 4 << 10;
-/// A segment without dead records is compacted only if it is this many times as large as its copy:
-/// then it is mostly the padding of small batches.
+/// A segment is mostly padding if it is more than this many times the size of its copy.
 const PADDING_FACTOR: u64 = 2;
 
-/// How far a compaction goes.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+/// Which segments are worth compacting.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Goal {
+    /// Those with at least this percentage of garbage on disk.
+    pub(crate) garbage_percent: Option<u8>,
+    /// Those that have any dead record or are mostly padding.
+    pub(crate) is_thorough: bool,
+}
+
+impl Goal {
+    pub(crate) const ALL_GARBAGE: Goal = Goal { garbage_percent: None, is_thorough: true };
+}
+
+#[derive(Debug)]
 pub(crate) struct CompactionPlan {
     /// The last record of the last segment that is worth compacting.
     pub(crate) last_seq: Seq,
-    /// Whether that is the active segment, which has to be sealed first.
+    /// Whether that is the active segment, which must be sealed first.
     pub(crate) rotates: bool,
+    live: HashMap<Seq, Live>,
 }
 
 /// The live records of a segment.
-#[derive(Clone, Copy, Default)]
+#[derive(Clone, Copy, Debug, Default)]
 struct Live {
     records: u64,
     bytes: u64,
 }
 
 impl CompactionPlan {
-    /// Plans for the segments of which compaction would free more than `above_percent`; without it,
-    /// for all that have dead records or much padding. `None` if there are no such segments.
-    pub(crate) fn of(
-        store: &Store,
-        above_percent: Option<u8>,
-        group_bytes: u64,
-    ) -> Option<CompactionPlan> {
-        let (segments, appended) = (store.log.segments(), store.log.appended_seq());
+    /// Returns `None` if no segment is worth compacting.
+    pub(crate) fn of(store: &Store, goal: Goal) -> Option<CompactionPlan> {
+        let (segments, appended) = (store.space.segments(), store.log.appended_seq());
         let mut live: HashMap<Seq, Live> = HashMap::with_capacity(segments.len());
         store.index.for_each_slot(|slot| {
             let live = live.entry(slot.place().segment()).or_default();
             live.records += 1;
             live.bytes += slot.record_bytes();
         });
-        let first_seq = store.log.first_seq().max(store.retired.before());
-        let is_worth = |segment: &&Segment| {
+        let first_seq = store.log.first_seq();
+        let is_worth = |&(at, segment): &(usize, &Segment)| {
             let live = live.get(&segment.first_seq).copied().unwrap_or_default();
             let last_seq = segment.last_seq.unwrap_or(appended);
             let first_seq = segment.first_seq.max(first_seq);
             let records = last_seq.next().get().saturating_sub(first_seq.get());
-            if records == 0 {
-                return false;
-            }
-            // The size of the copies: the batches that they fill, and those that are not full.
-            let batches = live.bytes / group_bytes + 2;
-            let copies = live.bytes + batches * BATCH_EXTRA_BYTES;
-            match above_percent {
-                Some(percent) => {
-                    let gain = u128::from(segment.bytes.saturating_sub(live.bytes));
-                    gain * 100 > u128::from(segment.bytes) * u128::from(percent)
-                }
-                None => live.records < records || segment.bytes > copies * PADDING_FACTOR,
-            }
+            let bytes = store.space.padded(segment.bytes);
+            let garbage = bytes.saturating_sub(live.bytes);
+            let is_above = |percent| garbage > 0 && garbage * 100 >= bytes * u64::from(percent);
+            // The copies fill whole batches, plus a partial one at each end.
+            let copies = live.bytes + (live.bytes / GROUP_BYTES + 2) * BATCH_EXTRA_BYTES;
+            // Each open starts a segment, so short runs leave files that could share a block.
+            let shares_a_block = segment.last_seq.is_some()
+                && at > 0
+                && segments[at - 1].last_seq.is_some()
+                && store.space.padded(segments[at - 1].bytes + segment.bytes)
+                    == store.space.padded(1);
+            let has_garbage =
+                live.records < records || segment.bytes > copies * PADDING_FACTOR || shares_a_block;
+            records > 0
+                && (goal.garbage_percent.is_some_and(is_above) || goal.is_thorough && has_garbage)
         };
-        let last = segments.iter().rfind(is_worth)?;
+        let (_, last) = segments.iter().enumerate().rfind(is_worth)?;
         let rotates = last.last_seq.is_none();
-        Some(CompactionPlan { last_seq: last.last_seq.unwrap_or(appended), rotates })
+        Some(CompactionPlan { last_seq: last.last_seq.unwrap_or(appended), rotates, live })
+    }
+
+    pub(crate) fn live_bytes(&self, segment: &Segment) -> u64 {
+        self.live.get(&segment.first_seq).map_or(0, |live| live.bytes)
     }
 }

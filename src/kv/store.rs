@@ -4,9 +4,9 @@
 use crate::sync::plain::Mutex;
 use std::path::Path;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
-use crate::compaction::Retired;
+use crate::compaction::{Retired, Space};
 use crate::kv::builder::StoreOptions;
 use crate::kv::damaged::Stuck;
 use crate::kv::index::{Index, IndexEntry};
@@ -25,6 +25,9 @@ pub(crate) struct Store {
     /// Held by the thread that compacts.
     pub(crate) compacting: Mutex<()>,
     pub(crate) retired: Arc<Retired>,
+    pub(crate) space: Space,
+    /// The live bytes at the last check of the space limit.
+    pub(crate) checked_live_bytes: AtomicU64,
     pub(crate) stuck: Mutex<Stuck>,
     pub(crate) closing: AtomicBool,
 }

@@ -38,6 +38,10 @@ pub(crate) struct WriteOp {
 }
 
 impl<R> Write<'_, R> {
+    pub(crate) fn bytes(&self) -> u64 {
+        self.ops.iter().map(|op| u64::from(op.bytes)).sum()
+    }
+
     fn purpose(&self) -> Purpose {
         match self.ops.iter().any(|op| op.is_put) {
             true => Purpose::Keep,
@@ -241,7 +245,11 @@ impl Store {
                     let (hash, is_put) = (op.hash, op.is_put);
                     Ok(IndexEntry { hash, slot: self.log.slot_of(place)?, is_put })
                 });
-                let pending = shards.begin(index, entries.collect::<Result<_>>()?);
+                let entries = entries.collect::<Result<Vec<_>>>()?;
+                if let Some(last) = entries.last() {
+                    self.space.record_append(&last.slot);
+                }
+                let pending = shards.begin(index, entries);
                 Ok(Step::Taken(admitted, pending, newest))
             }
         }

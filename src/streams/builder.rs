@@ -5,6 +5,7 @@ use std::time::Duration;
 
 #[cfg(doc)]
 use crate::Error;
+use crate::compaction::Mode;
 use crate::replication::ShardId;
 use crate::streams::Streams;
 use crate::streams::shared::{Shared, StreamsOptions};
@@ -17,9 +18,6 @@ const RESERVE_SEGMENTS: usize = 2;
 /// A stream may fill one part in so many of the queue.
 const QUEUE_SHARES_DEFAULT: u64 = 4;
 const QUEUE_SHARES: (u64, u64) = (1, 1024);
-
-/// Whether a compaction pays is looked at after this part of a segment has died.
-const LOOKS_PER_SEGMENT: u64 = 4;
 
 /// Sets the options of a log of streams and opens it.
 ///
@@ -101,7 +99,7 @@ impl StreamsBuilder {
     pub fn open(self) -> Result<Streams> {
         let (engine, options) = self.checked()?;
         let shared = Shared::open(engine, options, |log, replay| log.open_replaying(replay))?;
-        Streams::new(shared, true)
+        Streams::new(shared, Mode::Thread)
     }
 
     /// Opens the streams on a simulated disk, or creates the log there; see
@@ -112,10 +110,26 @@ impl StreamsBuilder {
     /// As [`open`](Self::open).
     #[cfg(feature = "sim")]
     pub fn open_sim(self, disk: &crate::SimDisk) -> Result<Streams> {
+        self.open_sim_in(Mode::Off, disk)
+    }
+
+    /// Like [`open_sim`](Self::open_sim), but with automatic compaction. There is no thread: a
+    /// write compacts the log itself if the log exceeds its space limit or disk space is short.
+    ///
+    /// # Errors
+    ///
+    /// As [`open`](Self::open).
+    #[cfg(feature = "sim")]
+    pub fn open_sim_compacting(self, disk: &crate::SimDisk) -> Result<Streams> {
+        self.open_sim_in(Mode::Inline, disk)
+    }
+
+    #[cfg(feature = "sim")]
+    fn open_sim_in(self, mode: Mode, disk: &crate::SimDisk) -> Result<Streams> {
         let (engine, options) = self.checked()?;
         let shared =
             Shared::open(engine, options, |log, replay| log.open_sim_replaying(disk, replay))?;
-        Streams::new(shared, false)
+        Streams::new(shared, mode)
     }
 
     /// The options, once all are in their ranges.
@@ -129,7 +143,6 @@ impl StreamsBuilder {
             cache_bytes: self.cache_bytes,
             share_bytes: options.queue_bytes as u64 / self.queue_shares,
             segment_bytes: options.segment_bytes,
-            look_bytes: options.segment_bytes / LOOKS_PER_SEGMENT,
         };
         Ok((engine, options))
     }

@@ -1,17 +1,6 @@
 //! Compaction: appends what is live in the oldest segments again, and frees them. Reads and writes
 //! continue.
 //!
-//! ```text
-//! oldest                                            newest
-//! [ 10 % live ][ 90 % live ][ 20 % live ][ active ]
-//! |--- together 40 % live: these go ---|
-//! ```
-//!
-//! A log frees space at its old end alone. So the question is not whether a segment is worth it but
-//! whether the segments up to it are, all together: at most half of their bytes are live. Then each
-//! byte that is copied frees at least one other. A stream that nobody truncates is copied along and
-//! holds nobody up.
-//!
 //! The steps, for one segment after the other:
 //!
 //! 1. *Copy.* The records are read and appended again, as they are. Their streams are locked while
@@ -30,18 +19,19 @@
 //!
 //! [`Entries`]: crate::streams::Entries
 
+use std::ops::RangeInclusive;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use crate::compaction::{Compact, GroupRoom};
+use crate::compaction::{Compact, GroupRoom, Pressure, Space};
 use crate::mutation::mutated;
-use crate::streams::live::BySegment;
+use crate::streams::damaged::DamagedEntry;
 use crate::streams::shared::{Shared, StreamCell};
 use crate::streams::state::LiveStep;
-use crate::streams::write::{LockedStreams, Write};
+use crate::streams::write::LockedStreams;
 use crate::wakers::may_block;
 use crate::{
-    Attempted, Batch, Commit, Corruption, Durability, Error, Log, Payload, Record, Result, Segment,
+    Attempted, Batch, Commit, Corruption, Durability, Error, Payload, Record, Result, Segment, Seq,
     Slot, Truncated,
 };
 
@@ -49,6 +39,8 @@ use crate::{
 const COPIES_BYTES: u64 = 4 << 20;
 /// How many live records one look at all streams may collect, unless a segment has more.
 const LOOK_RECORDS: u64 = 1 << 18;
+/// The most records that a scan visits before it releases the lock of their stream.
+const LOCKED_RECORDS: u64 = 4096;
 
 /// The result of [`Streams::compact`](crate::streams::Streams::compact).
 ///
@@ -81,21 +73,6 @@ impl Compacted {
     }
 }
 
-/// How much has to be dead for a compaction.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Aim {
-    /// Half, so that each copied byte frees another one; and as much as a segment.
-    Balance,
-    /// A tenth.
-    Room,
-}
-
-impl Aim {
-    fn of(needs_room: bool) -> Aim {
-        if needs_room || mutated("streams_compact_at_any_price") { Aim::Room } else { Aim::Balance }
-    }
-}
-
 /// A live record, as it was found.
 struct Found {
     stream: Arc<StreamCell>,
@@ -113,71 +90,18 @@ struct Copies {
 }
 
 impl Shared {
-    /// The sealed segments that are worth a compaction, oldest first.
-    pub(crate) fn worth_compacting(&self, aim: Aim) -> Vec<Segment> {
-        self.worth_compacting_without(&BySegment::default(), aim)
-    }
-
-    /// Whether compaction needs these changes to make room: nothing is worth it without them, or
-    /// they remove a record that it is stuck at. That one is damaged, or too large to be copied
-    /// into the reserve.
-    pub(crate) fn lets_compaction_go_further(&self, writes: &[Write<'_>]) -> bool {
-        let mut writes = writes.to_vec();
-        writes.sort_by_key(|write| Arc::as_ptr(write.stream));
-        let damaged = self.accounts.lock().damaged.clone();
-        let (mut dead, mut removes_damage) = (BySegment::default(), false);
-        for writes in writes.chunk_by(|one, next| Arc::ptr_eq(one.stream, next.stream)) {
-            let changes = writes.iter().map(|write| write.change);
-            for slot in writes[0].stream.state().removed_by(changes) {
-                dead.add(slot);
-                removes_damage |= damaged.binary_search(&slot.seq()).is_ok();
-            }
-        }
-        let Some(oldest) = self.worth_compacting(Aim::Room).first().map(|it| it.first_seq) else {
-            return !self.worth_compacting_without(&dead, Aim::Room).is_empty();
-        };
-        removes_damage || dead.in_segment(oldest).bytes > self.options.segment_bytes
-    }
-
-    fn worth_compacting_without(&self, dead: &BySegment, aim: Aim) -> Vec<Segment> {
-        let mut segments = self.log.segments();
-        let before = self.retired.before();
-        segments.retain(|segment| segment.first_seq >= before);
-        // Up to the first one that is not sealed: a later one may be sealed already, and whoever
-        // frees that frees all before it.
-        let sealed = segments.iter().take_while(|segment| segment.last_seq.is_some()).count();
-        segments.truncate(sealed);
-        let accounts = self.accounts.lock();
-        let (mut live, mut all, mut worth) = (0, 0, 0);
-        let (percent, gain_min) = match aim {
-            Aim::Balance => (50, self.options.segment_bytes),
-            Aim::Room => (90, 0),
-        };
-        for (at, segment) in segments.iter().enumerate() {
-            let bytes = accounts.live_in(&self.log, segment.first_seq).bytes;
-            live += bytes.saturating_sub(dead.in_segment(segment.first_seq).bytes);
-            all += segment.bytes;
-            let is_enough = u128::from(live) * 100 <= u128::from(all) * percent;
-            if is_enough && all.saturating_sub(live) >= gain_min {
-                worth = at + 1;
-            }
-        }
-        segments.truncate(worth);
-        segments
-    }
-
     /// Compacts what is worth it, one thread at a time.
-    pub(crate) fn compact(&self, aim: Aim) -> Result<Compacted> {
+    pub(crate) fn compact(&self, pressure: Pressure) -> Result<Compacted> {
         self.check_usable()?;
         may_block()?;
         let _only_one = self.compacting.lock();
-        self.retired.restoring_reserve(|| self.compact_for(aim))
+        self.space.compaction(|| self.compact_for(pressure))
     }
 
-    fn compact_for(&self, aim: Aim) -> Result<Compacted> {
+    fn compact_for(&self, pressure: Pressure) -> Result<Compacted> {
         let mut done = Compacted::default();
         done.add_freed(self.retired.free()?);
-        let mut segments = self.worth_compacting(aim);
+        let mut segments = self.worth_compacting(pressure);
         while !segments.is_empty() {
             let count = self.in_one_look(&segments);
             let rest = segments.split_off(count);
@@ -197,79 +121,101 @@ impl Shared {
         segments.iter().take_while(fits).count().max(1)
     }
 
-    fn compact_segments(&self, segments: &[Segment], done: &mut Compacted) -> Result<()> {
-        let mut found = self.live_in(segments).into_iter().peekable();
-        for (at, segment) in segments.iter().enumerate() {
-            let (mut copies, mut damaged) = (Copies::default(), Vec::new());
-            let before = done.copied_records;
-            let mut group = Vec::new();
-            let mut room = GroupRoom::default();
-            while let Some(next) = found.next_if(|next| next.slot.segment() == segment.first_seq) {
-                if self.is_closing() {
-                    return Err(Error::Closed);
-                }
-                match self.log.read(next.slot.place()) {
-                    Err(Error::Corrupt(damage)) => damaged.push((next, damage)),
-                    read => {
-                        if !room.take(&next.slot) {
-                            self.copy(std::mem::take(&mut group), &mut copies, done)?;
-                            room = GroupRoom::after(&next.slot, &self.log);
-                        }
-                        group.push((next, read?));
-                    }
-                }
-            }
-            self.copy(group, &mut copies, done)?;
-            self.relocate(&mut copies)?;
-            self.require_dead(damaged)?;
-            // Dead segments in a row go with one sync, and before the next copy: that may need
-            // their room, or fail.
-            let is_dead = |next: &Segment| {
-                found.peek().is_none_or(|live| live.slot.segment() > next.first_seq)
-            };
-            if done.copied_records > before || !segments.get(at + 1).is_some_and(is_dead) {
-                self.retire(segment, done)?;
-            }
+    fn compact_segments(&self, mut segments: &[Segment], done: &mut Compacted) -> Result<()> {
+        let (Some(first), Some(last)) = (segments.first(), segments.last()) else { return Ok(()) };
+        // Sealed segments get no new records, so this list cannot miss one.
+        let mut found = self.live_in(&(first.first_seq..=last.first_seq)).into_iter().peekable();
+        let live = |it: &Segment| self.accounts.lock().live_in(&self.log, it.first_seq).bytes;
+        while !segments.is_empty() {
+            let (run, rest) = segments.split_at(self.space.run_len(segments, live));
+            let last = run[run.len() - 1].first_seq;
+            let in_run = std::iter::from_fn(|| found.next_if(|next| next.slot.segment() <= last));
+            let damaged = self.copy_all(in_run, done)?;
+            let stuck_at = damaged.first().map(|(found, _)| found.slot.segment());
+            let intact = run.partition_point(|it| stuck_at.is_none_or(|at| it.first_seq < at));
+            self.retire(&run[..intact], done)?;
+            self.require_none(damaged)?;
+            segments = rest;
         }
         Ok(())
     }
 
-    /// An error if some of these damaged records are still live. They are noted.
-    fn require_dead(&self, mut damaged: Vec<(Found, Corruption)>) -> Result<()> {
+    /// Steps 1 and 2. Returns the records that are damaged and still live.
+    fn copy_all(
+        &self,
+        records: impl Iterator<Item = Found>,
+        done: &mut Compacted,
+    ) -> Result<Vec<(Found, Corruption)>> {
+        let (mut copies, mut damaged) = (Copies::default(), Vec::new());
+        let (mut group, mut room) = (Vec::new(), GroupRoom::default());
+        for next in records {
+            if self.is_closing() {
+                return Err(Error::Closed);
+            }
+            match self.log.read(next.slot.place()) {
+                Err(Error::Corrupt(damage)) => damaged.push((next, damage)),
+                read => {
+                    if !room.take(&next.slot) {
+                        self.copy(std::mem::take(&mut group), &mut copies, done)?;
+                        room = GroupRoom::after(&next.slot, &self.log);
+                    }
+                    group.push((next, read?));
+                }
+            }
+        }
+        self.copy(group, &mut copies, done)?;
+        self.relocate(&mut copies)?;
         damaged.retain(|(found, _)| found.stream.state().is_at(found.step, found.slot));
-        self.accounts.lock().damaged = damaged.iter().map(|(found, _)| found.slot.seq()).collect();
-        damaged.into_iter().next().map_or(Ok(()), |(_, damage)| Err(Error::Corrupt(damage)))
+        Ok(damaged)
     }
 
-    /// Step 3. Nothing live is in this segment and in those before it.
-    fn retire(&self, segment: &Segment, done: &mut Compacted) -> Result<()> {
-        let Some(last_seq) = segment.last_seq else { return Ok(()) };
+    /// Stores the damaged records for `Streams::damaged`. Returns an error if there are any.
+    fn require_none(&self, damaged: Vec<(Found, Corruption)>) -> Result<()> {
+        let entry = |(found, _): &(Found, Corruption)| {
+            let index = match found.step {
+                LiveStep::Record(index) => Some(index),
+                LiveStep::Beginning => None,
+            };
+            (found.slot.seq(), DamagedEntry { stream: found.stream.id.clone(), index })
+        };
+        let entries: Vec<_> = damaged.iter().map(entry).collect();
+        let remedy = entries.first().map(|(_, first)| Arc::new(first.remedy(entries.len())));
+        self.accounts.lock().damaged = entries;
+        match damaged.into_iter().next() {
+            Some((_, first)) => Err(Error::Corrupt(Corruption { remedy, ..first })),
+            None => Ok(()),
+        }
+    }
+
+    /// Step 3. No live record is in these segments or in earlier ones.
+    fn retire(&self, run: &[Segment], done: &mut Compacted) -> Result<()> {
+        let Some(last_seq) = run.last().and_then(|last| last.last_seq) else { return Ok(()) };
         if !mutated("streams_free_unsynced") {
             self.log.flush()?;
         }
         self.accounts.lock().forget_before(last_seq.next());
-        let freed = self.retired.retire_before(last_seq.next())?;
-        done.add_freed(freed);
+        done.add_freed(self.space.retire(run)?);
         Ok(())
     }
 
-    /// All that is live in some sealed segments, in the order of the log.
-    fn live_in(&self, segments: &[Segment]) -> Vec<Found> {
-        let (Some(first), Some(last)) = (segments.first(), segments.last()) else {
-            return Vec::new();
-        };
-        let range = first.first_seq..=last.first_seq;
+    /// The live records of a range of segments, in log order. The cost depends on their number and
+    /// on the number of streams, not on the records in other segments.
+    fn live_in(&self, segments: &RangeInclusive<Seq>) -> Vec<Found> {
         let mut found = Vec::new();
-        // No record gets a number in a sealed segment, so what is there by now is all there is.
         for stream in self.all() {
-            let state = stream.state();
-            let is_there = |(_, slot): &(LiveStep, Slot)| range.contains(&slot.segment());
-            let live = state.live().filter(is_there);
-            found.extend(live.map(|(step, slot)| Found {
-                stream: Arc::clone(&stream),
-                step,
-                slot,
-            }));
+            let mut add =
+                |step, slot| found.push(Found { stream: Arc::clone(&stream), step, slot });
+            let mut resume_at = Some(0);
+            while let Some(from) = resume_at {
+                let visit = |index, slot| add(LiveStep::Record(index), slot);
+                resume_at = stream.state().records_in(segments, from, LOCKED_RECORDS, visit);
+            }
+            let beginning = stream.state().beginning();
+            if let Some(slot) = beginning.filter(|slot| segments.contains(&slot.segment()))
+                && !mutated("streams_free_the_beginning")
+            {
+                add(LiveStep::Beginning, slot);
+            }
         }
         found.sort_unstable_by_key(|found| found.slot.seq());
         found
@@ -308,7 +254,8 @@ impl Shared {
             }
         };
         drop(admission);
-        let (mut place, mut accounts) = (commit.record_ref(), self.accounts.lock());
+        let (mut place, bytes_before) = (commit.record_ref(), copies.bytes);
+        let mut accounts = self.accounts.lock();
         for (at, (found, record)) in group.into_iter().enumerate() {
             place = if at == 0 { place } else { place.next(record.data().len() as u32) };
             let copy = self.log.slot_of(place)?;
@@ -319,6 +266,7 @@ impl Shared {
             copies.moves.push((found, copy));
         }
         drop(accounts);
+        self.space.record_copies(&self.log.slot_of(place)?, copies.bytes - bytes_before);
         copies.last = Some(commit);
         if copies.bytes >= COPIES_BYTES { self.relocate(copies) } else { Ok(()) }
     }
@@ -342,33 +290,37 @@ impl Shared {
 }
 
 impl Compact for Shared {
-    fn log(&self) -> &Log {
-        &self.log
+    fn space(&self) -> &Space {
+        &self.space
     }
 
     fn is_closing(&self) -> bool {
         self.closing.load(Ordering::Relaxed)
     }
 
-    /// A full disk alone is no reason: futile attempts would make the compactor pause, and it would
-    /// miss the truncation that helps.
-    fn is_due(&self) -> bool {
-        // Cleared before the look, so that a truncation during it leads to another one.
-        let may_pay = self.may_have_space.load(Ordering::Relaxed)
-            && self.may_have_space.swap(false, Ordering::Acquire);
-        let aim = || Aim::of(self.needs_room.load(Ordering::Relaxed));
-        let pays = may_pay && (self.retired.can_free() || !self.worth_compacting(aim()).is_empty());
-        if pays {
-            self.may_have_space.store(true, Ordering::Release);
-        }
-        pays
+    /// Counts sealed segments only: appends do not update the accounts.
+    fn live_bytes(&self) -> u64 {
+        self.sealed_usage().iter().map(|(_, live)| live).sum()
     }
 
-    fn compact_in_background(&self) -> Result<bool> {
-        let aim = Aim::of(self.needs_room.swap(false, Ordering::Relaxed));
-        let outcome = self.compact(aim);
-        self.needs_room.fetch_or(aim == Aim::Room && outcome.is_err(), Ordering::Relaxed);
-        outcome.map(|done| done != Compacted::default())
+    fn is_due(&self, pressure: Pressure) -> bool {
+        let pressure =
+            if mutated("streams_compact_at_any_price") { Pressure::DiskFull } else { pressure };
+        !self.worth_compacting(pressure).is_empty()
+            || pressure == Pressure::DiskFull && self.is_worth_sealing(|_| 0)
+    }
+
+    fn compact_under(&self, pressure: Pressure) -> Result<()> {
+        let live_in = |segment| {
+            self.live_in(&(segment..=segment)).iter().map(|found| found.slot.record_bytes()).sum()
+        };
+        if pressure == Pressure::DiskFull
+            && self.worth_compacting(pressure).is_empty()
+            && self.is_worth_sealing(live_in)
+        {
+            self.log.rotate()?;
+        }
+        self.compact(pressure).map(drop)
     }
 }
 

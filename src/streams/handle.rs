@@ -5,7 +5,9 @@ use std::sync::Arc;
 
 #[cfg(doc)]
 use crate::Log;
-use crate::streams::compact::{Aim, Compacted};
+use crate::compaction::{Mode, Pressure};
+use crate::streams::compact::Compacted;
+use crate::streams::damaged::DamagedEntry;
 use crate::streams::open::OpenStreams;
 use crate::streams::shared::{Shared, StreamCell};
 use crate::streams::write::Write;
@@ -55,9 +57,9 @@ impl Streams {
         StreamsBuilder::new(PathBuf::from(dir.as_ref()))
     }
 
-    pub(crate) fn new(shared: Shared, compacts: bool) -> Result<Streams> {
+    pub(crate) fn new(shared: Shared, mode: Mode) -> Result<Streams> {
         let durability = shared.log.durability();
-        Ok(Streams { open: Arc::new(OpenStreams::new(shared, compacts)?), durability })
+        Ok(Streams { open: Arc::new(OpenStreams::new(shared, mode)?), durability })
     }
 
     /// The stream of this number or name. It need not exist: it begins with its first record or
@@ -195,7 +197,13 @@ impl Streams {
     /// [`Error::Corrupt`] when a live record is damaged: its segment and all later ones stay until
     /// the record is truncated. [`Error::NoSpace`], [`Error::Closed`], [`Error::Poisoned`].
     pub fn compact(&self) -> Result<Compacted> {
-        self.open.compact(Aim::Room)
+        self.open.compact(Pressure::DiskFull)
+    }
+
+    /// The damaged live records that stopped the last compaction, in log order. No later segment is
+    /// freed until each of them is truncated or replaced.
+    pub fn damaged(&self) -> Vec<DamagedEntry> {
+        self.open.accounts.lock().damaged.iter().map(|(_, entry)| entry.clone()).collect()
     }
 
     /// The error of the last background compaction, if it failed. The next attempt waits for a

@@ -5,6 +5,7 @@
 
 use std::collections::VecDeque;
 
+use crate::streams::damaged::DamagedEntry;
 use crate::{Log, Seq, Slot};
 
 /// A number of records.
@@ -77,7 +78,7 @@ pub(crate) struct Accounts {
     /// What has died since somebody looked for space.
     pub(crate) unseen_bytes: u64,
     /// The live records at which the last compaction stopped, by ascending sequence number.
-    pub(crate) damaged: Vec<u64>,
+    pub(crate) damaged: Vec<(u64, DamagedEntry)>,
 }
 
 impl Accounts {

@@ -4,23 +4,24 @@ use std::ops::Deref;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use crate::compaction::Compactor;
+use crate::compaction::{Compactor, Mode, is_disk_full};
 use crate::mutation::mutated;
 use crate::streams::shared::{Shared, StreamCell};
 use crate::streams::write::{Request, Write};
+use crate::wakers::may_block;
 use crate::{Commit, Durability, Error, Purpose, Result};
 
 /// Dropped, it stops the compactor.
 #[derive(Debug)]
 pub(crate) struct OpenStreams {
     shared: Arc<Shared>,
-    compactor: Option<Compactor>,
+    compactor: Compactor,
 }
 
 impl OpenStreams {
-    pub(crate) fn new(shared: Shared, compacts: bool) -> Result<OpenStreams> {
+    pub(crate) fn new(shared: Shared, mode: Mode) -> Result<OpenStreams> {
         let shared = Arc::new(shared);
-        let compactor = compacts.then(|| Compactor::start(&shared)).transpose()?;
+        let compactor = Compactor::start(&shared, mode)?;
         Ok(OpenStreams { shared, compactor })
     }
 
@@ -42,14 +43,19 @@ impl OpenStreams {
         self.with_last_resort(Request::new(writes, durability), Shared::submit)
     }
 
-    /// As [`Shared::append_if_room`].
+    /// As [`Shared::append_if_room`]. Also returns `None` if the append must wait for compaction.
     pub(crate) fn append_if_room(
         &self,
         stream: &Arc<StreamCell>,
         data: &[u8],
         durability: Durability,
     ) -> Result<Option<(u64, Commit)>> {
-        self.then_compact(self.shared.append_if_room(stream, data, durability))
+        if self.compactor.is_throttled(&*self.shared) {
+            return Ok(None);
+        }
+        let written = self.shared.append_if_room(stream, data, durability);
+        self.compactor.check(&*self.shared);
+        if is_disk_full(&written) { Ok(None) } else { written }
     }
 
     /// As [`Shared::submit_async`].
@@ -59,11 +65,12 @@ impl OpenStreams {
         durability: Durability,
     ) -> Result<(u64, Commit)> {
         let request = Request::new(writes, durability);
-        let written = self.then_compact(self.shared.submit_async(request).await);
-        match self.last_resort(request, &written) {
-            Some(again) => self.then_make_room(self.shared.submit_async(again).await),
-            None => written,
-        }
+        let attempt = || self.shared.submit_async(request);
+        let written = self.compactor.write_async(&*self.shared, || request.bytes(), attempt).await;
+        let Some(again) = self.last_resort(request, &written) else { return written };
+        let written = self.shared.submit_async(again).await;
+        self.compactor.report_disk_full(&*self.shared);
+        written
     }
 
     fn with_last_resort<T>(
@@ -71,59 +78,34 @@ impl OpenStreams {
         request: Request<'_>,
         write: impl Fn(&Shared, Request<'_>) -> Result<T>,
     ) -> Result<T> {
-        let written = self.then_compact(write(&self.shared, request));
-        match self.last_resort(request, &written) {
-            Some(again) => self.then_make_room(write(&self.shared, again)),
-            None => written,
-        }
+        let attempt = || write(&self.shared, request);
+        let written = self.compactor.write(&*self.shared, || request.bytes(), may_block, attempt);
+        let Some(again) = self.last_resort(request, &written) else { return written };
+        let written = write(&self.shared, again);
+        self.compactor.report_disk_full(&*self.shared);
+        written
     }
 
     /// A small truncation takes more room than it frees, so these can use up their part of the
     /// reserve. The log would then be full for ever. So one that was refused may use the room of
     /// compaction, if that cannot go on without it.
     fn last_resort<'w, T>(&self, request: Request<'w>, written: &Result<T>) -> Option<Request<'w>> {
-        let helps = matches!(written, Err(Error::NoSpace { .. }))
+        let helps = is_disk_full(written)
             && request.purpose == Purpose::Delete
             && self.lets_compaction_go_further(request.writes)
             && !mutated("streams_without_last_resort");
         helps.then_some(Request { purpose: Purpose::Compact, ..request })
     }
 
-    fn then_make_room<T>(&self, written: Result<T>) -> Result<T> {
-        self.note_shortage();
-        self.then_compact(written)
-    }
-
-    fn note_shortage(&self) {
-        self.needs_room.store(true, Ordering::Relaxed);
-        self.may_have_space.store(true, Ordering::Release);
-    }
-
-    /// After a write: wakes the compactor if a compaction is due.
-    #[inline(always)]
-    fn then_compact<T>(&self, written: Result<T>) -> Result<T> {
-        let is_full = matches!(written, Err(Error::NoSpace { .. }));
-        if is_full {
-            self.note_shortage();
-        }
-        let may_be_due = is_full || self.may_have_space.load(Ordering::Relaxed);
-        if let Some(compactor) = self.compactor.as_ref().filter(|_| may_be_due) {
-            compactor.wake_if_due(&*self.shared, written.as_ref().err());
-        }
-        written
-    }
-
     /// The error of the last background compaction, if it failed.
     pub(crate) fn compaction_failure(&self) -> Option<Arc<Error>> {
-        self.compactor.as_ref().and_then(Compactor::failure)
+        self.compactor.failure()
     }
 
     pub(crate) fn close(&self) -> Result<()> {
         self.log.may_close()?;
         self.closing.store(true, Ordering::Relaxed);
-        if let Some(compactor) = &self.compactor {
-            compactor.stop();
-        }
+        self.compactor.stop();
         self.log.close()
     }
 }
@@ -139,6 +121,6 @@ impl Deref for OpenStreams {
 impl Drop for OpenStreams {
     fn drop(&mut self) {
         self.closing.store(true, Ordering::Relaxed);
-        Compactor::end(&mut self.compactor, &self.shared.log);
+        self.compactor.stop_on_drop(&self.shared.log);
     }
 }

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 
 use crate::buf::prefetch;
-use crate::compaction::Retired;
+use crate::compaction::{Retired, Space};
 use crate::streams::id::{ById, StreamId};
 use crate::streams::live::Accounts;
 use crate::streams::replay::Replay;
@@ -18,6 +18,8 @@ use crate::{Builder, Error, Log, RecordRef, Result};
 
 /// Streams that do not exist stay in memory while there are fewer than this.
 const SWEEP_AT_MIN: usize = 1024;
+/// The percentage of garbage at which compaction starts: each copied byte then frees another.
+const GARBAGE_PERCENT: u8 = 50;
 
 /// What replay calls with the place and the bytes of each record.
 pub(crate) type OnRecord<'a> = &'a mut dyn FnMut(RecordRef, &[u8]) -> Result<()>;
@@ -29,8 +31,6 @@ pub(crate) struct StreamsOptions {
     /// The most that one stream may have in the queue.
     pub(crate) share_bytes: u64,
     pub(crate) segment_bytes: u64,
-    /// After so many bytes have died, somebody looks whether a compaction pays.
-    pub(crate) look_bytes: u64,
 }
 
 /// An open log of streams.
@@ -45,10 +45,7 @@ pub(crate) struct Shared {
     /// Held by the thread that compacts.
     pub(crate) compacting: Mutex<()>,
     pub(crate) retired: Arc<Retired>,
-    /// A compaction may pay.
-    pub(crate) may_have_space: AtomicBool,
-    /// There was no room for a segment.
-    pub(crate) needs_room: AtomicBool,
+    pub(crate) space: Space,
     pub(crate) closing: AtomicBool,
 }
 
@@ -95,16 +92,16 @@ impl Shared {
             streams.get_or_insert(cell.id.as_ref(), || Arc::clone(&cell));
         }
         log.keep_recent(options.cache_bytes);
+        let retired = Retired::new(log.clone());
         Ok(Shared {
-            retired: Retired::new(log.clone()),
+            space: Space::new(&log, &retired, GARBAGE_PERCENT),
+            retired,
             log,
             options,
             streams: RwLock::new(streams),
             sweep_at: AtomicUsize::new(0),
             accounts: CachePadded(Mutex::new(accounts)),
             compacting: Mutex::default(),
-            may_have_space: AtomicBool::new(true),
-            needs_room: AtomicBool::new(false),
             closing: AtomicBool::new(false),
         })
     }

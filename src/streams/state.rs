@@ -5,14 +5,14 @@
 
 use std::borrow::Cow;
 use std::collections::VecDeque;
+use std::ops::RangeInclusive;
 use std::sync::Arc;
 
-use crate::Slot;
 use crate::buf::prefetch;
-use crate::mutation::mutated;
 use crate::streams::live::BySegment;
 use crate::streams::record::Step;
 use crate::streams::share::OnItsWay;
+use crate::{Seq, Slot};
 
 /// A stream keeps memory for so many records when it has fewer.
 const CAPACITY_KEPT: usize = 64;
@@ -111,6 +111,10 @@ pub(crate) struct StreamState {
     bounds: Bounds,
     /// The records from `first` to `next`.
     slots: VecDeque<Slot>,
+    /// The sorted indexes of the records that precede their predecessor in the log. Between two of
+    /// them the slots ascend, so a binary search finds those in a segment. Compaction copies in log
+    /// order, which adds about one such index per pass over the log.
+    descents: Vec<u64>,
     /// The newest `Beginning`, unless it says nothing.
     beginning: Option<Slot>,
     pub(crate) on_its_way: OnItsWay,
@@ -125,7 +129,9 @@ impl StreamState {
         debug_assert_eq!(slots.len() as u64, bounds.next - bounds.first);
         let beginning = beginning.filter(|_| !bounds.are_implied());
         let on_its_way = OnItsWay::default();
-        let mut state = StreamState { bounds, slots, beginning, on_its_way };
+        let pairs = (bounds.first + 1..).zip(slots.iter().zip(slots.iter().skip(1)));
+        let descents = pairs.filter(|(_, (a, b))| a.seq() > b.seq()).map(|(at, _)| at).collect();
+        let mut state = StreamState { bounds, slots, descents, beginning, on_its_way };
         state.give_memory_back();
         state
     }
@@ -211,6 +217,9 @@ impl StreamState {
             }
             Step::Deletion => self.slots.drain(..).chain(self.beginning.take()).for_each(bury),
         }
+        let Bounds { first, next, .. } = self.bounds;
+        self.descents.truncate(self.descents.partition_point(|&index| index < next));
+        self.descents.drain(..self.descents.partition_point(|&index| index <= first));
         self.on_its_way.add(slot.seq(), slot.record_bytes());
         self.give_memory_back();
         dead
@@ -225,8 +234,45 @@ impl StreamState {
     pub(crate) fn live(&self) -> impl Iterator<Item = (LiveStep, Slot)> {
         let records = (self.bounds.first..).zip(&self.slots);
         let records = records.map(|(index, slot)| (LiveStep::Record(index), *slot));
-        let beginning = self.beginning.filter(|_| !mutated("streams_free_the_beginning"));
-        records.chain(beginning.map(|slot| (LiveStep::Beginning, slot)))
+        records.chain(self.beginning.map(|slot| (LiveStep::Beginning, slot)))
+    }
+
+    /// Visits the records in `segments`, starting at index `from`, until about `budget` records or
+    /// searches are used up. Returns the index to resume at, or `None` after the last record.
+    pub(crate) fn records_in(
+        &self,
+        segments: &RangeInclusive<Seq>,
+        from: u64,
+        mut budget: u64,
+        mut visit: impl FnMut(u64, Slot),
+    ) -> Option<u64> {
+        let mut from = from.max(self.bounds.first);
+        while from < self.bounds.next {
+            if budget == 0 {
+                return Some(from);
+            }
+            let descent = self.descents.get(self.descents.partition_point(|&at| at <= from));
+            let end = descent.copied().unwrap_or(self.bounds.next);
+            let start = self.search(from, end, |slot| slot.segment() < *segments.start());
+            let stop = self.search(start, end, |slot| slot.segment() <= *segments.end());
+            let taken = (stop - start).min(budget);
+            (start..).zip(self.slots(start, start + taken)).for_each(|(at, slot)| visit(at, *slot));
+            from = if start + taken < stop { start + taken } else { end };
+            budget -= taken.max(1);
+        }
+        None
+    }
+
+    /// The first index in `from..to` whose slot fails `is_before`, by binary search.
+    fn search(&self, mut from: u64, mut to: u64, is_before: impl Fn(&Slot) -> bool) -> u64 {
+        while from < to {
+            let middle = from + (to - from) / 2;
+            match is_before(&self.slots[(middle - self.bounds.first) as usize]) {
+                true => from = middle + 1,
+                false => to = middle,
+            }
+        }
+        from
     }
 
     /// Whether this step is live, and lies there.
@@ -242,8 +288,20 @@ impl StreamState {
         match step {
             LiveStep::Record(index) => {
                 self.slots[(index - self.bounds.first) as usize] = copy;
+                self.update_descent(index);
+                self.update_descent(index + 1);
             }
             LiveStep::Beginning => self.beginning = Some(copy),
+        }
+    }
+
+    fn update_descent(&mut self, index: u64) {
+        let before = index.checked_sub(1).and_then(|before| self.slot(before));
+        let descends = before.zip(self.slot(index)).is_some_and(|(a, b)| a.seq() > b.seq());
+        match self.descents.binary_search(&index) {
+            Ok(at) if !descends => drop(self.descents.remove(at)),
+            Err(at) if descends => self.descents.insert(at, index),
+            _ => {}
         }
     }
 }

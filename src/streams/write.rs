@@ -8,7 +8,6 @@
 use std::future::poll_fn;
 use std::io::IoSlice;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 use std::task::Poll;
 
 use crate::mutation::mutated;
@@ -19,6 +18,9 @@ use crate::sync::plain::MutexGuard;
 use crate::wakers::may_block;
 use crate::{Admission, Admitted, Attempted, Batch, Commit, Pieces, Purpose, Queued};
 use crate::{Durability, RecordRef, Result, Seq, Slot};
+
+/// The typical size of a record without its data.
+const STEP_BYTES: u64 = 16;
 
 /// A change of one stream.
 #[derive(Clone, Copy, Debug)]
@@ -47,6 +49,16 @@ impl<'w> Request<'w> {
             false => Purpose::Keep,
         };
         Request { writes, durability, purpose }
+    }
+
+    /// The approximate size of the records.
+    pub(crate) fn bytes(&self) -> u64 {
+        let bytes = |write: &Write<'_>| match write.change {
+            Change::Append(data) => data.len() as u64,
+            Change::Meta(meta) => meta.len() as u64,
+            _ => 0,
+        };
+        self.writes.iter().map(|write| STEP_BYTES + bytes(write)).sum()
     }
 }
 
@@ -182,7 +194,6 @@ impl Shared {
                 let index = state.bounds().next;
                 let place = admitted.commit().record_ref();
                 self.apply(&step, &mut state, place)?;
-                self.see_segment(place, purpose);
                 Ok(Outcome::Taken(admitted, index))
             }
         }
@@ -222,7 +233,6 @@ impl Shared {
             Attempted::NotYet(queued) => Ok(Outcome::NotYet(queued)),
             Attempted::Taken(admitted) => {
                 let mut place = admitted.commit().record_ref();
-                self.see_segment(place, purpose);
                 let mut index = 0;
                 for (at, write) in writes.iter().enumerate() {
                     place = if at == 0 { place } else { place.next(lens[at]) };
@@ -247,20 +257,11 @@ impl Shared {
         seq.filter(|_| purpose == Purpose::Keep)
     }
 
-    /// If a request begins a segment, the one before may be compacted.
-    #[inline(always)]
-    fn see_segment(&self, first: RecordRef, purpose: Purpose) {
-        if first.seq() == first.segment() {
-            // What is kept gets no segment of the reserve, so then a shortage is over.
-            self.needs_room.fetch_and(purpose != Purpose::Keep, Ordering::Relaxed);
-            self.may_have_space.store(true, Ordering::Relaxed);
-        }
-    }
-
     /// A step whose record has a place happens.
     #[inline(always)]
     fn apply(&self, step: &Step<'_>, state: &mut StreamState, place: RecordRef) -> Result<()> {
         let slot = self.log.slot_of(place)?;
+        self.space.record_append(&slot);
         match step {
             Step::Record { .. } => state.push(slot),
             _ => self.apply_bounds(step, state, slot),
@@ -277,9 +278,9 @@ impl Shared {
         }
         accounts.bury_all(&dead);
         accounts.unseen_bytes += dead.bytes();
-        if accounts.unseen_bytes >= self.options.look_bytes {
+        if accounts.unseen_bytes >= self.space.step_bytes() {
             accounts.unseen_bytes = 0;
-            self.may_have_space.store(true, Ordering::Relaxed);
+            self.space.request_check();
         }
     }
 }

@@ -12,6 +12,7 @@ use ringwal::{BackendKind, Durability, Error, Kind, Log, Seq};
 mod compaction;
 mod jsonl;
 mod model;
+mod space;
 mod tasks;
 mod threads;
 

@@ -4,6 +4,8 @@ use ringwal::kv::DataWal;
 use ringwal::streams::{META_BYTES_MAX, NAME_BYTES_MAX, StreamBatch, Streams, StreamsStats};
 use ringwal::{BackendKind, Error, Log};
 
+mod space;
+
 fn open(dir: &std::path::Path) -> Streams {
     let builder = Streams::builder(dir);
     builder.segment_bytes(64 << 10).backend(BackendKind::Std).open().unwrap()

@@ -3,7 +3,8 @@
 use std::path::Path;
 
 use ringwal::kv::{DataWal, WriteBatch};
-use ringwal::{BackendKind, Error};
+use ringwal::streams::Streams;
+use ringwal::{BackendKind, Durability, Error};
 
 use crate::{EXT4, run_case};
 
@@ -51,5 +52,33 @@ fn full_store(dir: &Path, backend: BackendKind) {
         let is_there = n < keys / 4 || n >= keys / 2;
         let found = store.get(format!("key {n}")).unwrap();
         assert_eq!(found, is_there.then(|| value(n)), "key {n}");
+    }
+}
+
+#[test]
+fn on_a_small_ext4_compaction_keeps_writes_from_being_refused() {
+    run_case("on_a_small_ext4_compaction_keeps_writes_from_being_refused", churn, Some(EXT4));
+}
+
+/// More than half of the disk is live, so it fills before half of the log is dead.
+fn churn(dir: &Path, backend: BackendKind) {
+    const RECORD: &[u8] = &[7; 50_000];
+    let builder = DataWal::builder(dir).backend(backend).segment_bytes(SEGMENT_BYTES);
+    let store = builder.compact_above_percent(Some(50)).open().unwrap();
+    for n in 0..400 {
+        store.put(format!("key {}", n.min(200)), RECORD).unwrap();
+    }
+    drop(store);
+    std::fs::remove_dir_all(dir).unwrap();
+    std::fs::File::open(dir.parent().unwrap()).unwrap().sync_all().unwrap();
+
+    let builder = Streams::builder(dir).backend(backend).segment_bytes(SEGMENT_BYTES);
+    let streams = builder.durability(Durability::Written).open().unwrap();
+    let (idle, queue) = (streams.stream("idle").unwrap(), streams.stream("queue").unwrap());
+    for _ in 0..200 {
+        idle.append(RECORD).unwrap();
+    }
+    for _ in 0..200 {
+        queue.truncate_before(queue.append(RECORD).unwrap()).unwrap();
     }
 }

@@ -6,5 +6,6 @@ mod forged;
 mod kv;
 mod log;
 mod seeds;
+mod space;
 mod streams;
 mod wakeups;

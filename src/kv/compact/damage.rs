@@ -1,11 +1,16 @@
 //! Records that a compaction cannot copy because their bytes are damaged: which of them matter, and
 //! what the user is told.
 
+use std::sync::Arc;
+
 use crate::kv::damaged::DamagedRecord;
 use crate::kv::record::KvRecord;
 use crate::kv::store::Store;
 use crate::mutation::mutated;
 use crate::{Corruption, Error, Result, Seq, Slot};
+
+/// An error message shows at most this many bytes of a key.
+const KEY_BYTES_SHOWN: usize = 128;
 
 /// The damaged records of a segment, with the evidence.
 pub(super) type Damaged = Vec<(Slot, Corruption)>;
@@ -37,9 +42,13 @@ impl Store {
             offset: slot.place().offset(),
             key: self.key_of(slot),
         });
-        self.stuck.lock().damaged = reported.collect();
+        let reported: Vec<DamagedRecord> = reported.collect();
+        let remedy = reported.first().map(|first| Arc::new(remedy(first, reported.len())));
+        self.stuck.lock().damaged = reported;
         match damaged.into_iter().next() {
-            Some((_, first)) if !mutated("kv_free_behind_damage") => Err(Error::Corrupt(first)),
+            Some((_, first)) if !mutated("kv_free_behind_damage") => {
+                Err(Error::Corrupt(Corruption { remedy, ..first }))
+            }
             _ => Ok(()),
         }
     }
@@ -49,5 +58,25 @@ impl Store {
         let bytes = self.log.read_unverified(slot.place()).ok()?;
         let key = KvRecord::parse(&bytes)?.key;
         (self.index.get(self.index.hash(key)) == Some(*slot)).then(|| key.to_vec())
+    }
+}
+
+/// Tells the user how to get compaction past `first`, one of `count` damaged records.
+fn remedy(first: &DamagedRecord, count: usize) -> String {
+    let what = match &first.key {
+        Some(key) => {
+            let shown = key[..key.len().min(KEY_BYTES_SHOWN)].escape_ascii();
+            let cut = if key.len() > KEY_BYTES_SHOWN { "..." } else { "" };
+            format!("the value of key \"{shown}\"{cut}: put that key again or delete it")
+        }
+        None => format!(
+            "record {}, whose key is unreadable: put or delete the key for which get fails, or \
+             salvage the store",
+            first.seq
+        ),
+    };
+    match count {
+        1 => format!("compaction cannot copy {what}"),
+        _ => format!("compaction cannot copy {what} (DataWal::damaged lists all {count} records)"),
     }
 }

@@ -3,11 +3,11 @@
 use std::path::Path;
 use std::sync::Arc;
 
-use crate::compaction::Compactor;
 use crate::kv::compact::Compacted;
 use crate::kv::copy::CopyStats;
 use crate::kv::damaged::DamagedRecord;
 use crate::kv::handle::DataWal;
+use crate::kv::plan::Goal;
 use crate::kv::stats::Stats;
 use crate::{Backend, BackupReport, Error, Metrics, Recovery, Result, Segment};
 #[cfg(doc)]
@@ -74,7 +74,7 @@ impl DataWal {
     /// ones stay ([`Stats::stuck_at`]) until the keys of [`damaged`](Self::damaged) are put again
     /// or deleted. Damage to dead records is no error. [`Error::Closed`] or [`Error::Poisoned`].
     pub fn compact(&self) -> Result<Compacted> {
-        self.store.compact(None)
+        self.store.compact(Goal::ALL_GARBAGE)
     }
 
     /// The damaged live records that stopped the last compaction, in log order, each with its file,
@@ -88,7 +88,7 @@ impl DataWal {
     /// second, and twice as long after each further failure, up to about four minutes. A write that
     /// finds the disk full cuts that back to a second.
     pub fn compaction_failure(&self) -> Option<Arc<Error>> {
-        self.compactor.as_ref().and_then(Compactor::failure)
+        self.compactor.failure()
     }
 
     /// Statistics of the store as it is now. They are exact if no thread writes meanwhile. After a

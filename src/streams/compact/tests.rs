@@ -27,26 +27,23 @@ fn on_a_full_disk_compaction_is_due_as_soon_as_it_frees_something_and_no_sooner(
     let streams = open(&disk);
     let append = |nth: u64| streams.stream(nth % 4).unwrap().append([7; 8000]);
     assert!((0..).take_while(|&nth| append(nth).is_ok()).count() > 50);
-    assert!(!streams.open.is_due());
-    // A quarter is enough only where room is needed.
+    assert!(!streams.open.is_due(Pressure::LowSpace));
+    assert!(streams.open.worth_compacting(Pressure::DiskFull).is_empty());
+    // A quarter of garbage is enough only if disk space is short.
     streams.stream(0).unwrap().delete().unwrap();
-    assert!(streams.open.is_due());
+    assert!(streams.open.is_due(Pressure::LowSpace) && !streams.open.is_due(Pressure::Normal));
     let reader = streams.stream(1).unwrap().entries(..).unwrap();
-    assert!(streams.open.compact_in_background().is_err());
+    assert!(streams.open.compact_under(Pressure::DiskFull).is_err());
     drop(reader);
-    assert!(streams.open.is_due());
-    assert!(streams.open.compact_in_background().unwrap());
+    assert!(streams.open.is_due(Pressure::DiskFull));
+    streams.open.compact_under(Pressure::DiskFull).unwrap();
     append(0).unwrap();
 }
 
 #[test]
 fn with_room_on_the_disk_each_copied_byte_frees_another_one() {
     let disk = SimDisk::new(7);
-    disk.set_capacity(Some(1 << 20));
     let streams = open(&disk);
-    // A shortage that is over does not count.
-    (0..).find(|nth| streams.stream(nth % 4).unwrap().append([7; 8000]).is_err());
-    disk.set_capacity(None);
     for nth in 0..200 {
         // As Raft writes, so that no segment begins with a record of a stream.
         let mut batch = StreamBatch::new();
@@ -54,10 +51,10 @@ fn with_room_on_the_disk_each_copied_byte_frees_another_one() {
         streams.write(&batch).unwrap();
     }
     streams.stream(0).unwrap().delete().unwrap();
-    assert!(!streams.open.is_due());
+    assert!(!streams.open.is_due(Pressure::Normal));
     (1..3).for_each(|id| streams.stream(id).unwrap().delete().unwrap());
-    assert!(streams.open.is_due());
-    let done = streams.open.compact(Aim::Balance).unwrap();
+    assert!(streams.open.is_due(Pressure::Normal));
+    let done = streams.open.compact(Pressure::Normal).unwrap();
     assert!((1..=done.freed_bytes / 2).contains(&done.copied_bytes), "{done:?}");
 }
 
@@ -109,6 +106,17 @@ fn compare_accounts(streams: &Streams) -> usize {
     let compare = |(segment, found): &(Segment, SegmentUse)| {
         let live = streams.open.accounts.lock().live_in(log, segment.first_seq);
         assert_eq!((live.records, live.bytes), (found.live_records, found.live_bytes));
+        // A budget of three makes the scan resume in the middle of a run of records.
+        let (segments, mut scanned) = (segment.first_seq..=segment.first_seq, Vec::new());
+        for stream in streams.open.all() {
+            let (state, mut resume_at) = (stream.state(), Some(0));
+            while let Some(from) = resume_at {
+                resume_at = state.records_in(&segments, from, 3, |_, slot| scanned.push(slot));
+            }
+            scanned.extend(state.beginning().filter(|slot| slot.segment() == segment.first_seq));
+        }
+        assert!(scanned.iter().all(|slot| slot.segment() == segment.first_seq));
+        assert_eq!(scanned.len() as u64, found.live_records);
     };
     sealed.inspect(compare).count()
 }

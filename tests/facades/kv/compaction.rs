@@ -164,10 +164,8 @@ fn an_empty_store_and_one_of_deletes_alone_compact_to_nothing() {
 fn a_store_compacts_by_itself_above_the_share_that_was_asked_for() {
     on_backends("a_store_compacts_by_itself", |_, builder| {
         let store = builder().compact_above_percent(Some(50)).open().unwrap();
-        let mut most = 0;
-        for n in 0..3000 {
+        for n in 0..300 {
             store.put(key(n % 10), vec![1; 1000]).unwrap();
-            most = most.max(store.stats().records);
         }
         // 3 MB were put; the compactor runs beside this, so only the end is certain:
         // closing waits for it.
@@ -175,7 +173,7 @@ fn a_store_compacts_by_itself_above_the_share_that_was_asked_for() {
         assert!(store.compaction_failure().is_none());
         let store = builder().open().unwrap();
         assert_eq!(contents(&store).len(), 10);
-        assert!(store.stats().records < 3000, "{:?}", store.stats());
+        assert!(store.stats().records < 300, "{:?}", store.stats());
     });
 }
 

@@ -1,0 +1,222 @@
+//! Decides whether the compactor compacts when it is woken, and backs off after a futile attempt.
+
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use crate::compaction::space::{Pressure, Space};
+use crate::mutation::mutated;
+use crate::sync::plain::Mutex;
+use crate::{Error, Result, Seq};
+
+/// The backoff after the first attempt that fails or compacts nothing.
+const BACKOFF: Duration = Duration::from_secs(1);
+/// The backoff doubles this many times, to about four minutes.
+const BACKOFF_DOUBLINGS_MAX: u32 = 8;
+
+/// A log that is compacted automatically.
+pub(crate) trait Compact: Send + Sync + 'static {
+    fn space(&self) -> &Space;
+
+    fn is_closing(&self) -> bool;
+
+    /// The bytes of live records, or a lower bound. Writers call this, so it visits no record.
+    fn live_bytes(&self) -> u64;
+
+    /// Whether there is enough garbage to compact.
+    fn is_due(&self, pressure: Pressure) -> bool;
+
+    fn compact_under(&self, pressure: Pressure) -> Result<()>;
+}
+
+/// The error of the last attempt, if it failed.
+pub(super) type Failure = Arc<Mutex<Option<Arc<Error>>>>;
+
+/// Changes whenever something happens that could help a compaction on a full disk.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct LogVersion {
+    first_seq: Seq,
+    appended_seq: Seq,
+    can_free: bool,
+}
+
+impl LogVersion {
+    pub(super) fn of(space: &Space) -> LogVersion {
+        let (first_seq, appended_seq) = (space.log.first_seq(), space.log.appended_seq());
+        LogVersion { first_seq, appended_seq, can_free: space.retired.can_free() }
+    }
+}
+
+/// The last attempt, if it failed or compacted nothing. Even such an attempt may visit every live
+/// record, so it must not be repeated after each write.
+#[derive(Clone, Copy, Debug)]
+struct Futile {
+    ended: Instant,
+    version: LogVersion,
+    doublings: u32,
+}
+
+#[derive(Debug, Default)]
+pub(super) struct Scheduler {
+    pub(super) failure: Failure,
+    /// Compacts only if writers are throttled or space is short, and ignores the clock.
+    pub(super) is_simulated: bool,
+    futile: Option<Futile>,
+    /// A write was refused since the last attempt.
+    is_disk_full: bool,
+    /// The last attempt to preallocate a segment failed.
+    is_space_low: bool,
+    /// The counts of prepared and of refused spare segments at the last round.
+    spares: (u64, u64),
+}
+
+impl Scheduler {
+    /// Handles one wakeup. If the backoff defers the attempt, returns when to call again.
+    pub(super) fn round(&mut self, store: &impl Compact) -> Option<Instant> {
+        let space = store.space();
+        self.is_disk_full |= space.throttle.begin_round();
+        let is_over_limit = space.check_limit(store.live_bytes());
+        let deferred_until = self.backoff_end(space, is_over_limit);
+        if deferred_until.is_none() {
+            let pressure = self.take_pressure(space);
+            let is_lazy = self.is_simulated && pressure == Pressure::Normal;
+            if is_over_limit || space.retired.can_free() || !is_lazy && store.is_due(pressure) {
+                self.attempt(store, pressure);
+            }
+        }
+        space.throttle.end_round();
+        deferred_until
+    }
+
+    /// The end of the backoff, if it applies to this round.
+    fn backoff_end(&mut self, space: &Space, is_over_limit: bool) -> Option<Instant> {
+        let futile = self.futile.as_mut()?;
+        if is_over_limit || self.is_disk_full {
+            futile.doublings = 0;
+        }
+        // Throttled writers wait for this round, and a delete may have unblocked a full disk.
+        let is_urgent = space.throttle.is_engaged()
+            || self.is_disk_full && futile.version != LogVersion::of(space);
+        let is_exempt = is_urgent || self.is_simulated || mutated("kv_compact_without_pause");
+        let end = futile.ended + BACKOFF * (1 << futile.doublings);
+        (!is_exempt && Instant::now() < end).then_some(end)
+    }
+
+    fn take_pressure(&mut self, space: &Space) -> Pressure {
+        let metrics = space.log.metrics();
+        let spares = (metrics.spares_prepared, metrics.spares_refused);
+        if spares != self.spares {
+            self.is_space_low = spares.1 > self.spares.1;
+            self.spares = spares;
+        }
+        match (std::mem::take(&mut self.is_disk_full), self.is_space_low) {
+            (true, _) => Pressure::DiskFull,
+            (false, true) => Pressure::LowSpace,
+            (false, false) => Pressure::Normal,
+        }
+    }
+
+    fn attempt(&mut self, store: &impl Compact, pressure: Pressure) {
+        let space = store.space();
+        let position = || (space.retired.before(), space.log.first_seq());
+        let start = position();
+        let mut outcome = store.compact_under(pressure);
+        if outcome.is_ok() && position() == start && space.check_limit(store.live_bytes()) {
+            // The excess is in segments that are still queued or unsealed.
+            outcome = space.log.rotate().and_then(|()| store.compact_under(pressure));
+        }
+        let is_futile = outcome.is_err() || position() == start;
+        let doublings =
+            self.futile.map_or(0, |last| (last.doublings + 1).min(BACKOFF_DOUBLINGS_MAX));
+        self.futile = is_futile.then(|| Futile {
+            ended: Instant::now(),
+            version: LogVersion::of(space),
+            doublings,
+        });
+        let failure = outcome.err().filter(|error| !matches!(error, Error::Closed));
+        *self.failure.lock() = failure.map(Arc::new);
+        if space.check_limit(store.live_bytes()) && is_futile {
+            space.throttle.stall();
+        }
+    }
+}
+
+#[cfg(test)]
+#[cfg(feature = "sim")]
+mod tests {
+    use std::sync::atomic::{AtomicU64, Ordering};
+
+    use super::*;
+    use crate::compaction::retired::Retired;
+    use crate::{Log, SimDisk};
+
+    /// A log that is always due, and whose compactions fail.
+    struct Failing {
+        space: Space,
+        attempts: AtomicU64,
+    }
+
+    impl Compact for Failing {
+        fn space(&self) -> &Space {
+            &self.space
+        }
+
+        fn is_closing(&self) -> bool {
+            false
+        }
+
+        fn live_bytes(&self) -> u64 {
+            0
+        }
+
+        fn is_due(&self, _: Pressure) -> bool {
+            true
+        }
+
+        fn compact_under(&self, _: Pressure) -> Result<()> {
+            self.attempts.fetch_add(1, Ordering::Relaxed);
+            Err(Error::ReadOnly)
+        }
+    }
+
+    fn failing() -> Failing {
+        let log = Log::builder("sim").segment_bytes(4096).open_sim(&SimDisk::new(7)).unwrap();
+        Failing { space: Space::new(&log, &Retired::new(log.clone()), 50), attempts: 0.into() }
+    }
+
+    /// Runs a round during the backoff, however slow the test is. Returns the backoff's length.
+    fn round_during_backoff(scheduler: &mut Scheduler, store: &Failing) -> Option<Duration> {
+        let ended = Instant::now() + Duration::from_secs(3600);
+        scheduler.futile.as_mut().unwrap().ended = ended;
+        scheduler.round(store).map(|end| end - ended)
+    }
+
+    #[test]
+    fn the_backoff_doubles_until_the_disk_is_full_and_ends_when_the_log_changes() {
+        let (store, mut scheduler) = (failing(), Scheduler::default());
+        for n in 0..12 {
+            scheduler.attempt(&store, Pressure::Normal);
+            let expected = BACKOFF * (1 << n.min(BACKOFF_DOUBLINGS_MAX));
+            assert_eq!(round_during_backoff(&mut scheduler, &store), Some(expected));
+        }
+        assert!(scheduler.failure.lock().is_some());
+        store.space.throttle.report_disk_full();
+        assert_eq!(round_during_backoff(&mut scheduler, &store), Some(BACKOFF));
+        assert_eq!(store.attempts.load(Ordering::Relaxed), 12);
+        store.space.log.append("a delete").unwrap();
+        assert_eq!(round_during_backoff(&mut scheduler, &store), None);
+        assert_eq!(store.attempts.load(Ordering::Relaxed), 13);
+    }
+
+    #[test]
+    fn throttled_writers_end_the_backoff_and_are_released_if_compaction_fails() {
+        let (store, mut scheduler) = (failing(), Scheduler::default());
+        scheduler.round(&store);
+        for _ in 0..4 {
+            store.space.log.append([7; 4000]).unwrap();
+        }
+        assert!(store.space.check_limit(0) && !store.space.throttle.try_admit(1));
+        assert_eq!(round_during_backoff(&mut scheduler, &store), None);
+        assert!(store.space.throttle.try_admit(1));
+        assert_eq!(round_during_backoff(&mut scheduler, &store), Some(BACKOFF));
+    }
+}

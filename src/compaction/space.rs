@@ -1,0 +1,257 @@
+//! Disk usage compared with live data: when compaction is worthwhile, and the space limit.
+//!
+//! With a threshold of 50 % garbage, `L` live bytes and segments of `S` bytes:
+//!
+//! ```text
+//! log size   2 L + S            2 L + 2.5 S             2 L + 4 S
+//!            compaction starts  writers are throttled   the documented bound
+//! ```
+//!
+//! The gap below the bound covers the copies of one segment, which exist next to their originals
+//! for a moment, and the writes between two checks. Throttled writers add up to `L / 16` while
+//! compaction moves through segments that are entirely live.
+//!
+//! Sizes are bytes on disk: records, batch headers and padding. Retired segments that a reader pins
+//! are not counted, because no compaction could free them.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+
+use crate::compaction::group::GROUP_BYTES;
+use crate::compaction::retired::Retired;
+use crate::compaction::throttle::Throttle;
+use crate::format::HEADER_SIZE;
+use crate::sync::plain::Mutex;
+use crate::{Log, Result, Segment, Seq, Slot, Truncated};
+
+/// The minimum number of times that usage is checked while one segment fills.
+const CHECKS_PER_SEGMENT: u64 = 8;
+/// Throttled writers may write one byte for this many bytes of segments that are compacted.
+const COMPACTED_PER_CREDIT: u64 = 16;
+/// The maximum size of a run in segments. Throttled writers get credit only between runs.
+const RUN_SEGMENTS: u64 = 8;
+/// The percentage of garbage that justifies a compaction when disk space is short.
+const SHORTAGE_PERCENT: u8 = 10;
+
+/// How urgently disk space is needed.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Pressure {
+    Normal,
+    /// The next segment could not be preallocated, but no write has been refused yet.
+    LowSpace,
+    /// A write was refused.
+    DiskFull,
+}
+
+/// The size of the copies that one compaction wrote.
+#[derive(Clone, Copy, Debug, Default)]
+struct Copied {
+    record_bytes: u64,
+    /// Batch headers and padding.
+    overhead_bytes: u64,
+}
+
+/// The space accounting of a compacted log.
+#[derive(Debug)]
+pub(crate) struct Space {
+    pub(super) log: Log,
+    pub(super) retired: Arc<Retired>,
+    pub(super) throttle: Throttle,
+    segment_bytes: u64,
+    /// The percentage of garbage above which compaction starts under normal pressure.
+    garbage_percent: u8,
+    /// The base-2 logarithm of the bytes appended between two checks.
+    step_log2: u32,
+    /// Identifies the segment, and the step within it, of the last append.
+    step: AtomicU64,
+    needs_check: AtomicBool,
+    /// The size of each segment, accurate to one step. The engine does not list a segment that is
+    /// still in its queue, and reports no size for one that is being sealed.
+    appended: Mutex<BTreeMap<Seq, u64>>,
+    copying: Mutex<Copied>,
+    last_copied: Mutex<Copied>,
+}
+
+impl Space {
+    pub(crate) fn new(log: &Log, retired: &Arc<Retired>, garbage_percent: u8) -> Space {
+        let segment_bytes = log.options().segment_bytes;
+        Space {
+            log: log.clone(),
+            retired: Arc::clone(retired),
+            throttle: Throttle::default(),
+            segment_bytes,
+            garbage_percent,
+            step_log2: (segment_bytes / CHECKS_PER_SEGMENT).max(1).ilog2(),
+            step: AtomicU64::new(0),
+            needs_check: AtomicBool::new(true),
+            appended: Mutex::default(),
+            copying: Mutex::default(),
+            last_copied: Mutex::default(),
+        }
+    }
+
+    /// Records an append, given its last record. Usually this is a single atomic load.
+    #[inline(always)]
+    pub(crate) fn record_append(&self, last: &Slot) {
+        let end = last.place().offset() + last.record_bytes();
+        let step = last.segment().get().rotate_left(32) ^ (end >> self.step_log2);
+        if self.step.load(Ordering::Relaxed) != step {
+            self.record_step(step, last.segment(), end);
+        }
+    }
+
+    #[cold]
+    fn record_step(&self, step: u64, segment: Seq, end: u64) {
+        self.step.store(step, Ordering::Relaxed);
+        let mut appended = self.appended.lock();
+        let bytes = appended.entry(segment).or_default();
+        *bytes = end.max(*bytes);
+        drop(appended);
+        self.request_check();
+    }
+
+    /// Records a batch of copies with `bytes` of records, given its last record.
+    pub(crate) fn record_copies(&self, last: &Slot, bytes: u64) {
+        self.record_append(last);
+        let mut copying = self.copying.lock();
+        copying.record_bytes += bytes;
+        copying.overhead_bytes += self.padded(HEADER_SIZE as u64 + bytes) - bytes;
+    }
+
+    /// How far live bytes may fall before the caller should [request a check](Self::request_check).
+    pub(crate) fn step_bytes(&self) -> u64 {
+        1 << self.step_log2
+    }
+
+    /// Makes the next writer compare usage with the limit and wake the compactor.
+    pub(crate) fn request_check(&self) {
+        self.needs_check.store(true, Ordering::Release);
+    }
+
+    #[inline(always)]
+    pub(super) fn take_check_request(&self) -> bool {
+        self.needs_check.load(Ordering::Relaxed) && self.needs_check.swap(false, Ordering::Acquire)
+    }
+
+    /// Rounds up to whole blocks, which is what a batch or a segment file occupies.
+    pub(crate) fn padded(&self, bytes: u64) -> u64 {
+        bytes.next_multiple_of(self.log.backend().unit_bytes)
+    }
+
+    /// The segments that are not retired, oldest first.
+    pub(crate) fn segments(&self) -> Vec<Segment> {
+        let (mut segments, before) = (self.log.segments(), self.retired.before());
+        segments.retain(|segment| segment.first_seq >= before);
+        segments
+    }
+
+    /// The sealed segments that are not retired, up to the first unsealed one. Segments can be
+    /// sealed out of order, and retiring one retires all before it.
+    pub(crate) fn sealed_segments(&self) -> Vec<Segment> {
+        let mut segments = self.segments();
+        segments.truncate(segments.iter().take_while(|it| it.last_seq.is_some()).count());
+        segments
+    }
+
+    /// The bytes on disk of all segments that are not retired, including queued writes.
+    pub(crate) fn log_bytes(&self) -> u64 {
+        let segments = self.segments();
+        let unlisted = segments.last().map_or(self.retired.before(), |it| it.first_seq.next());
+        let appended = self.appended.lock();
+        let listed = segments.iter().map(|segment| match segment.last_seq {
+            Some(_) => segment.bytes,
+            None => appended.get(&segment.first_seq).map_or(0, |end| *end).max(segment.bytes),
+        });
+        let all = listed.chain(appended.range(unlisted..).map(|(_, end)| *end));
+        all.map(|bytes| self.padded(bytes)).sum()
+    }
+
+    /// Estimates the size of `live` bytes of records after compaction, in a log with `all_live`.
+    ///
+    /// Copies have padding too, a lot of it in small segments. If that counted as garbage, each
+    /// compaction would trigger the next. The overhead is measured, and is never extrapolated
+    /// beyond the amount that the last compaction wrote.
+    pub(crate) fn compacted_bytes(&self, live: u64, all_live: u64) -> u64 {
+        let last = *self.last_copied.lock();
+        let total = all_live.max(live).max(last.record_bytes).max(1);
+        live + (u128::from(last.overhead_bytes) * u128::from(live) / u128::from(total)) as u64
+    }
+
+    /// The percentage of garbage that justifies a compaction.
+    pub(crate) fn garbage_percent(&self, pressure: Pressure) -> u8 {
+        if pressure == Pressure::Normal { self.garbage_percent } else { SHORTAGE_PERCENT }
+    }
+
+    /// Whether to compact segments of `bytes` that hold `live` of the log's `all_live` bytes.
+    pub(crate) fn pays(&self, pressure: Pressure, bytes: u64, live: u64, all_live: u64) -> bool {
+        let percent = u128::from(self.garbage_percent(pressure));
+        let is_enough = |garbage: u64| u128::from(garbage) * 100 >= u128::from(bytes) * percent;
+        let compacted = self.compacted_bytes(live, all_live);
+        let gain = bytes.saturating_sub(compacted);
+        match pressure {
+            Pressure::DiskFull => gain > 0 && is_enough(gain),
+            _ => {
+                is_enough(bytes.saturating_sub(live))
+                    && gain >= self.segment_bytes.max(compacted / 16)
+            }
+        }
+    }
+
+    /// Compares the log with its limit, engages or releases the throttle, and returns whether the
+    /// limit is exceeded. Compaction [pays](Self::pays) well below the limit.
+    pub(super) fn check_limit(&self, live: u64) -> bool {
+        let live_percent = u64::from(100 - self.garbage_percent).min(50);
+        let target =
+            (live.saturating_mul(100) / live_percent).max(self.compacted_bytes(live, live) / 8 * 9);
+        let is_over = self.log_bytes() > target + self.segment_bytes * 5 / 2;
+        self.throttle.set_over_limit(is_over);
+        is_over
+    }
+
+    /// The length of the *run* that `segments` start with: the segments to compact with one sync.
+    ///
+    /// Sparse segments share a batch of copies, which would otherwise be mostly padding. The copies
+    /// of a run must fit in space that is already allocated. Dead segments at the start form a run
+    /// of their own, because the next copy may need their space.
+    pub(crate) fn run_len(&self, segments: &[Segment], live: impl Fn(&Segment) -> u64) -> usize {
+        let allocated = self.log.segment_room().max(self.log.reserved().1 / 2);
+        let live_max = match segments.first().map_or(0, &live) {
+            0 => 0,
+            first => GROUP_BYTES.min(self.segment_bytes).min(allocated).max(first),
+        };
+        let (mut live_sum, mut bytes) = (0, 0);
+        let fits = |segment: &&Segment| {
+            let is_short = bytes < RUN_SEGMENTS * self.segment_bytes;
+            live_sum += live(segment);
+            bytes += self.padded(segment.bytes);
+            is_short && live_sum <= live_max
+        };
+        segments.iter().take_while(fits).count().max(1)
+    }
+
+    /// Runs one compaction. The caller holds the lock that excludes other compactions.
+    pub(crate) fn compaction<T>(&self, work: impl FnOnce() -> Result<T>) -> Result<T> {
+        let outcome = self.retired.restoring_reserve(work);
+        let copied = std::mem::take(&mut *self.copying.lock());
+        if copied.record_bytes > 0 {
+            *self.last_copied.lock() = copied;
+        }
+        outcome
+    }
+
+    /// Retires a run of sealed segments whose copies are durable, and grants writers credit.
+    pub(crate) fn retire(&self, run: &[Segment]) -> Result<Truncated> {
+        let Some(last_seq) = run.last().and_then(|last| last.last_seq) else {
+            return self.retired.free();
+        };
+        let freed = self.retired.retire_before(last_seq.next())?;
+        let mut appended = self.appended.lock();
+        *appended = appended.split_off(&last_seq.next());
+        drop(appended);
+        self.request_check();
+        let bytes: u64 = run.iter().map(|segment| self.padded(segment.bytes)).sum();
+        self.throttle.grant(bytes / COMPACTED_PER_CREDIT);
+        Ok(freed)
+    }
+}

@@ -1,0 +1,87 @@
+//! Decides how far a compaction goes.
+//!
+//! ```text
+//! oldest                                            newest
+//! [ 10 % live ][ 90 % live ][ 20 % live ][ active ]
+//! |-- 40 % live in total: compacted ---|
+//! ```
+//!
+//! A log frees space only from its oldest segment on, so the plan is the longest prefix of segments
+//! that has enough garbage in total. A stream that is never truncated is copied along, and does not
+//! keep later segments from being freed.
+
+use std::sync::Arc;
+
+use crate::compaction::Pressure;
+use crate::streams::live::BySegment;
+use crate::streams::shared::Shared;
+use crate::streams::write::Write;
+use crate::{Segment, Seq};
+
+/// Segments, oldest first, each with its live bytes.
+type Usage = Vec<(Segment, u64)>;
+
+impl Shared {
+    /// The sealed segments that are worth compacting, oldest first.
+    pub(crate) fn worth_compacting(&self, pressure: Pressure) -> Vec<Segment> {
+        let usage = self.sealed_usage();
+        usage[..self.prefix_len(&usage, pressure)].iter().map(|(segment, _)| *segment).collect()
+    }
+
+    pub(crate) fn sealed_usage(&self) -> Usage {
+        let segments = self.space.sealed_segments();
+        let accounts = self.accounts.lock();
+        let live = |segment: Segment| accounts.live_in(&self.log, segment.first_seq).bytes;
+        segments.into_iter().map(|segment| (segment, live(segment))).collect()
+    }
+
+    /// The length of the longest prefix that is worth compacting.
+    fn prefix_len(&self, usage: &Usage, pressure: Pressure) -> usize {
+        let all_live = usage.iter().map(|(_, live)| live).sum();
+        let (mut bytes, mut live, mut len) = (0, 0, 0);
+        for (at, (segment, live_in_segment)) in usage.iter().enumerate() {
+            bytes += self.space.padded(segment.bytes);
+            live += live_in_segment;
+            if self.space.pays(pressure, bytes, live, all_live) {
+                len = at + 1;
+            }
+        }
+        len
+    }
+
+    /// Whether a full disk could be relieved by sealing the unsealed segments, given their live
+    /// bytes. On a disk of few segments, most garbage can be in the active one.
+    pub(crate) fn is_worth_sealing(&self, live_in: impl Fn(Seq) -> u64) -> bool {
+        let mut usage = self.sealed_usage();
+        let (sealed, last) = (usage.len(), usage.last().map(|(segment, _)| segment.first_seq));
+        let unsealed = self.space.segments().into_iter().filter(|it| Some(it.first_seq) > last);
+        usage.extend(unsealed.map(|segment| (segment, live_in(segment.first_seq))));
+        self.prefix_len(&usage, Pressure::DiskFull) > sealed
+    }
+
+    /// Whether compaction needs these changes in order to free space: either nothing is worth
+    /// compacting without them, or they remove a record that stops it. Such a record is damaged, or
+    /// too large to be copied into a reserved segment.
+    pub(crate) fn lets_compaction_go_further(&self, writes: &[Write<'_>]) -> bool {
+        let mut writes = writes.to_vec();
+        writes.sort_by_key(|write| Arc::as_ptr(write.stream));
+        let damaged: Vec<u64> = self.accounts.lock().damaged.iter().map(|(seq, _)| *seq).collect();
+        let (mut dead, mut removes_damage) = (BySegment::default(), false);
+        for writes in writes.chunk_by(|one, next| Arc::ptr_eq(one.stream, next.stream)) {
+            let changes = writes.iter().map(|write| write.change);
+            for slot in writes[0].stream.state().removed_by(changes) {
+                dead.add(slot);
+                removes_damage |= damaged.binary_search(&slot.seq()).is_ok();
+            }
+        }
+        let mut usage = self.sealed_usage();
+        if self.prefix_len(&usage, Pressure::DiskFull) > 0 {
+            let oldest = dead.in_segment(usage[0].0.first_seq);
+            return removes_damage || oldest.bytes > self.options.segment_bytes;
+        }
+        for (segment, live) in &mut usage {
+            *live = live.saturating_sub(dead.in_segment(segment.first_seq).bytes);
+        }
+        self.prefix_len(&usage, Pressure::DiskFull) > 0
+    }
+}

@@ -1,0 +1,88 @@
+//! Disk use follows live data while the background compactor runs.
+
+use std::path::Path;
+
+use ringwal::kv::{DataWal, WriteBatch};
+use ringwal::{BackendKind, Error};
+use support::executor::block_on;
+
+use super::{damage, key};
+
+const SEGMENT_BYTES: u64 = 64 << 10;
+
+fn open(dir: &Path) -> DataWal {
+    let builder = DataWal::builder(dir).backend(BackendKind::Std).segment_bytes(SEGMENT_BYTES);
+    builder.compact_above_percent(Some(50)).open().unwrap()
+}
+
+fn assert_bounded(store: &DataWal) {
+    let stats = store.stats();
+    let bound = stats.live_bytes * 17 / 8 + 4 * SEGMENT_BYTES;
+    assert!(stats.log_bytes - stats.held_bytes <= bound, "{stats:?}");
+}
+
+#[test]
+fn the_padding_of_small_puts_and_deletes_counts_as_garbage() {
+    let dir = tempfile::tempdir().unwrap();
+    let store = open(dir.path());
+    for _ in 0..100 {
+        store.put("k", "v").unwrap();
+        store.delete("k").unwrap();
+        assert_bounded(&store);
+    }
+}
+
+#[test]
+fn every_form_of_write_is_held_to_the_space_bound() {
+    let dir = tempfile::tempdir().unwrap();
+    let store = open(dir.path());
+    let mut batch = WriteBatch::new();
+    for n in 0..2000 {
+        batch.put(key(n), [7; 100]).unwrap();
+        if batch.len() == 100 {
+            store.write(&std::mem::take(&mut batch)).unwrap();
+        }
+    }
+    batch.put("hot", [7; 8000]).unwrap();
+    for n in 0..400 {
+        match n / 100 {
+            0 => store.write(&batch).unwrap(),
+            1 => block_on(store.write_async(&batch)).unwrap(),
+            2 => drop(store.submit(&batch).unwrap()),
+            _ => {
+                while let Err(error) = store.try_submit(&batch) {
+                    assert!(matches!(error, Error::QueueFull), "{error}");
+                    std::thread::yield_now();
+                }
+            }
+        }
+        assert_bounded(&store);
+    }
+}
+
+#[test]
+fn a_snapshot_does_not_block_writers() {
+    let dir = tempfile::tempdir().unwrap();
+    let store = open(dir.path());
+    store.put("k", "old").unwrap();
+    let snapshot = store.snapshot().unwrap();
+    for _ in 0..150 {
+        store.put("k", "new").unwrap();
+    }
+    assert!(store.stats().held_bytes > 4 * SEGMENT_BYTES);
+    assert_eq!(snapshot.items().unwrap(), [(b"k".to_vec(), b"old".to_vec())]);
+}
+
+#[test]
+fn damage_that_stops_compaction_names_the_key_and_does_not_block_writers() {
+    let dir = tempfile::tempdir().unwrap();
+    let store = open(dir.path());
+    store.put("bad\x1b", "needle in the file").unwrap();
+    store.fsync().unwrap();
+    damage(dir.path(), b"needle", b"nEEdle");
+    for _ in 0..100 {
+        store.put("good", [7; 8000]).unwrap();
+    }
+    let message = store.compaction_failure().unwrap().to_string();
+    assert!(message.contains(r#"key "bad\x1b""#), "{message}");
+}

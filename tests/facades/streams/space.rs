@@ -1,0 +1,91 @@
+//! Disk use follows live data while the background compactor runs.
+
+use ringwal::Durability;
+use ringwal::streams::{StreamBatch, Streams};
+use support::executor::{block_on, run_all};
+
+use super::open;
+use crate::kv::damage;
+
+const SEGMENT_BYTES: u64 = 64 << 10;
+
+#[test]
+fn a_fast_queue_cannot_outrun_the_compaction_of_many_small_records() {
+    let dir = tempfile::tempdir().unwrap();
+    let streams = open(dir.path()).at(Durability::Written);
+    let mut batch = StreamBatch::new();
+    for _ in 0..1000 {
+        batch.append("idle", [7; 20]).unwrap();
+    }
+    (0..20).for_each(|_| streams.write(&batch).unwrap());
+    let bound = streams.stats().unwrap().live_bytes * 17 / 8 + 5 * SEGMENT_BYTES;
+    let queue = streams.stream("queue").unwrap();
+    for n in 0..300 {
+        let index = match n / 100 {
+            0 => queue.append([7; 16 << 10]).unwrap(),
+            1 => block_on(queue.append_async([7; 16 << 10])).unwrap(),
+            _ => queue.submit([7; 16 << 10]).unwrap().0,
+        };
+        queue.truncate_before(index).unwrap();
+        let bytes = segment_file_bytes(dir.path());
+        assert!(bytes <= bound, "{bytes} bytes after {n} appends, bound {bound}");
+    }
+}
+
+fn segment_file_bytes(dir: &std::path::Path) -> u64 {
+    let names = support::files(dir).into_iter().filter(|name| name.starts_with("wal-"));
+    names.filter_map(|name| dir.join(name).metadata().ok()).map(|file| file.len()).sum()
+}
+
+#[test]
+fn throttled_threads_and_tasks_all_finish() {
+    let dir = tempfile::tempdir().unwrap();
+    let streams = open(dir.path());
+    let consume = async |id: u64| {
+        let queue = streams.stream(id).unwrap();
+        for _ in 0..10 {
+            let index = queue.append_async([7; 16 << 10]).await.unwrap();
+            let mut purge = StreamBatch::new();
+            drop(streams.submit_async(purge.truncate_before(id, index).unwrap()).await.unwrap());
+        }
+        queue.range().unwrap()
+    };
+    std::thread::scope(|scope| {
+        for first in [0, 10] {
+            scope.spawn(move || {
+                assert_eq!(run_all((first..first + 8).map(consume)), vec![9..10; 8])
+            });
+        }
+        let position = streams.stream("position").unwrap();
+        (0..100).for_each(|_| drop(position.set_meta([7; 4000]).unwrap()));
+    });
+    assert!(streams.compaction_failure().is_none());
+}
+
+#[test]
+fn damage_that_stops_compaction_names_the_stream_and_index_and_does_not_block_writers() {
+    let dir = tempfile::tempdir().unwrap();
+    let streams = Streams::builder(dir.path()).segment_bytes(SEGMENT_BYTES).cache_bytes(0);
+    let streams = streams.open().unwrap();
+    let (orders, busy) = (streams.stream("orders").unwrap(), streams.stream(7).unwrap());
+    for record in ["intact", "a needle", "intact"] {
+        orders.append(record).unwrap();
+    }
+    busy.set_meta("a position").unwrap().wait().unwrap();
+    let idle = streams.stream(8).unwrap();
+    idle.set_meta("a vote").unwrap().wait().unwrap();
+    damage(dir.path(), b"needle", b"nEEdle");
+    damage(dir.path(), b"a vote", b"a vOte");
+    for _ in 0..100 {
+        busy.truncate_before(busy.append([7; 8000]).unwrap()).unwrap();
+    }
+    let message = streams.compaction_failure().unwrap().to_string();
+    assert!(message.contains(r#"index 1 of stream "orders""#), "{message}");
+    assert!(message.contains("truncate_before(2)"), "{message}");
+    orders.truncate_before(2).unwrap();
+    let message = streams.compact().unwrap_err().to_string();
+    assert!(message.contains("metadata of stream 8"), "{message}");
+    drop(idle.set_meta("a vote").unwrap());
+    streams.compact().unwrap();
+    assert!(streams.stats().unwrap().log_bytes < 3 * SEGMENT_BYTES);
+}
