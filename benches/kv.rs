@@ -1,10 +1,10 @@
-//! The cost of the key-value log, as ratios to its parts: a durable put beside the engine's append,
-//! from 1, 8 and 64 threads; a get beside a bare positional read of the same bytes; opening a
-//! million keys beside verifying the same log.
+//! The overhead of the key-value log, compared with baselines: a durable put with the engine's
+//! append, from 1, 8 and 64 threads; a get with a bare positional read of the same bytes; and
+//! opening a million keys with verifying the same log.
 //!
-//! Both sides of a ratio are measured in turns in the same run, on the same file system, with the
-//! same bytes. The ratios are printed at the end: the time of the key-value log, divided by the
-//! other time. The written values are read back and checked.
+//! Both sides of a ratio are interleaved in one run, on the same file system and with the same
+//! bytes. The ratios are printed at the end, as the time of the key-value log divided by that of
+//! the baseline. The written values are read back and checked.
 //!
 //! `RINGWAL_BENCH_KEYS` sets the number of keys that are opened.
 
@@ -26,7 +26,7 @@ use ringwal::{Durability, Log};
 mod measure;
 
 const VALUE_BYTES: usize = 100;
-/// How many times both sides take turns in one measurement.
+/// The number of time slices per side in one measurement.
 const TURNS: u64 = 8;
 
 fn key(n: u64) -> [u8; 16] {
@@ -49,8 +49,8 @@ fn new_dir() -> tempfile::TempDir {
     tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).expect("the build directory takes files")
 }
 
-/// Measures the sides of a group in turns, so that the disk's varying speed affects all of them.
-/// Each side runs the given number of rounds.
+/// Interleaves the sides of a group, so that variations in disk speed affect all of them. Each side
+/// runs the given number of rounds.
 fn by_turns(
     criterion: &mut Criterion,
     group: &str,
@@ -220,7 +220,7 @@ fn open(criterion: &mut Criterion) {
     by_turns(criterion, "a million keys", 1, &sides);
 }
 
-/// The resident memory of this process, if the system tells.
+/// The resident memory of this process, if the system reports it.
 fn resident_kib() -> u64 {
     let status = std::fs::read_to_string("/proc/self/status").unwrap_or_default();
     let line = status.lines().find_map(|line| line.strip_prefix("VmRSS:"));

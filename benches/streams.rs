@@ -1,15 +1,14 @@
-//! Many streams in one log, as ratios: durable appends to 1, 100 and 10,000 streams beside the same
-//! load on one plain log, and beside one log for each of 100 streams; then the cost of age, of
-//! opening, and of memory.
+//! The throughput of durable appends to 1, 100 and 10,000 streams, compared with one plain log and
+//! with 100 separate logs. Also measures long-running compaction, opening time and memory.
 //!
-//! All sides of a ratio are measured in turns in the same run. `RINGWAL_BENCH_DIR` is the directory
-//! (the build directory by default: `/tmp` may be memory), `RINGWAL_BENCH_ROUNDS` the number of
-//! turns (5), `RINGWAL_BENCH_SECS` the seconds of each measurement (0.5). With arguments, only the
-//! parts that they name are run: `rates`, `age`, `open` (on Linux).
+//! All sides of a ratio are interleaved in one run. `RINGWAL_BENCH_DIR` sets the directory (by
+//! default the build directory, because `/tmp` may be in memory), `RINGWAL_BENCH_ROUNDS` the number
+//! of rounds (5), and `RINGWAL_BENCH_SECS` the seconds per measurement (0.5). Arguments select
+//! parts: `rates`, `age`, `open` (on Linux).
 //!
-//! In the first table, `x-plain` is a rate as a multiple of one plain log's, and `x-each` as one of
-//! 100 logs, one for each stream. The row `lists` shows what an index of 10,000 streams costs by
-//! itself: the appenders of a plain log note each record in one of so many lists.
+//! In the first table, `x-plain` is throughput relative to one plain log, and `x-each` relative to
+//! 100 separate logs. The row `lists` isolates the cost of indexing 10,000 streams: the appenders
+//! of a plain log add each record to one of 10,000 lists.
 
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
@@ -194,8 +193,8 @@ fn rates() -> Outcome {
         let kind = if by_tasks { "tasks" } else { "threads" };
         let mut found = vec![[0.0; WAYS.len()]; rounds];
         for (round, found) in found.iter_mut().enumerate() {
-            // Each has other neighbours in each round: what one leaves to the disk slows the next.
-            // These are the rows of a balanced Latin square (Williams, 1949).
+            // Vary the order in each round, because one side's writeback slows the next. These are
+            // the rows of a balanced Latin square (Williams, 1949).
             for nth in 0..WAYS.len() {
                 let step = if nth % 2 == 1 { nth.div_ceil(2) } else { WAYS.len() - nth / 2 };
                 let at = (round + step) % WAYS.len();

@@ -1,13 +1,12 @@
-//! How many live records are copied as one batch.
+//! Limits on the records that are copied in one batch.
 
 use crate::{Log, Slot};
 
-/// The most that one group has, in bytes and records. Writers of the same keys or streams wait
-/// while it is copied.
+/// The maximum size of a group. Writers of the same keys or streams wait while it is queued.
 pub(crate) const GROUP_BYTES: u64 = 256 << 10;
 const GROUP_RECORDS: usize = 4096;
 
-/// What the group that is being gathered still takes.
+/// The remaining capacity of the group that is being collected.
 #[derive(Debug, Default)]
 pub(crate) struct GroupRoom {
     bytes: u64,
@@ -15,15 +14,16 @@ pub(crate) struct GroupRoom {
 }
 
 impl GroupRoom {
-    /// Begins a group with a record of any size. The group ends with the active segment: a batch
-    /// that does not fit leaves the rest unused, and on a full disk that would eat up the reserve.
+    /// Starts a group with a first record of any size. The group must fit in the active segment: a
+    /// batch that does not fit wastes the rest of it, and on a full disk that would exhaust the
+    /// reserved segments.
     pub(crate) fn after(first: &Slot, log: &Log) -> GroupRoom {
         let in_segment = log.segment_room().checked_sub(first.record_bytes()).unwrap_or(u64::MAX);
         let bytes = GROUP_BYTES.saturating_sub(first.record_bytes()).min(in_segment);
         GroupRoom { bytes, records: GROUP_RECORDS - 1 }
     }
 
-    /// Counts one more record, if there is room for it.
+    /// Adds a record if it fits.
     pub(crate) fn take(&mut self, slot: &Slot) -> bool {
         let fits = self.records > 0 && slot.record_bytes() <= self.bytes;
         if fits {

@@ -1,4 +1,4 @@
-//! How far compaction has come, and which segments are still read.
+//! Tracks which segments are compacted, and which of those readers still need.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -9,7 +9,7 @@ use crate::mutation::mutated;
 use crate::sync::plain::Mutex;
 use crate::{Log, Result, Seq, Truncated};
 
-/// The segments that compaction is done with, and those who may still read them.
+/// A segment is *retired* once it has no live record. It is removed when no [`Pin`] needs it.
 #[derive(Debug)]
 pub(crate) struct Retired {
     log: Log,
@@ -18,9 +18,9 @@ pub(crate) struct Retired {
 
 #[derive(Debug, Default)]
 struct Segments {
-    /// Nothing live is before this record.
+    /// No live record precedes this one.
     before: Seq,
-    /// How many pins were made at each value of `before`.
+    /// The number of pins, by the value of `before` when they were created.
     pins: BTreeMap<Seq, usize>,
 }
 
@@ -33,7 +33,7 @@ impl Retired {
         self.segments.lock().before
     }
 
-    /// Retires all records before `seq`, and removes the segments that nobody reads.
+    /// Retires all records before `seq`, and removes the segments that are not pinned.
     pub(crate) fn retire_before(&self, seq: Seq) -> Result<Truncated> {
         let mut segments = self.segments.lock();
         debug_assert!(segments.before <= seq, "segments are retired oldest first");
@@ -42,16 +42,15 @@ impl Retired {
         self.free()
     }
 
-    /// Removes the retired segments that nobody reads, also those that could not be removed before.
+    /// Removes the retired segments that are not pinned, including any left by earlier calls.
     pub(crate) fn free(&self) -> Result<Truncated> {
-        // Without the lock: the removal may wait for a backup, and appends ask for `before`. What
-        // is pinned meanwhile is not before this record.
+        // Unlock first: the removal may wait for a backup, and appends read `before`. A pin created
+        // meanwhile cannot need a record before `needed_from`.
         let needed_from = self.segments.lock().needed_from();
         self.log.truncate_before(needed_from)
     }
 
-    /// Does `work`, and restores the log's reserve if that has freed segments, also if it failed
-    /// afterwards.
+    /// Runs `work`, then restores the reserved segments if it freed any space, even if it failed.
     pub(crate) fn restoring_reserve<T>(&self, work: impl FnOnce() -> Result<T>) -> Result<T> {
         let first_seq = self.log.first_seq();
         let outcome = work();
@@ -68,7 +67,7 @@ impl Retired {
         self.log.segments().get(1).is_some_and(|second| second.first_seq <= needed_from)
     }
 
-    /// Keeps the segments that are not retired yet.
+    /// Pins the segments that are not retired yet.
     pub(crate) fn pin(self: &Arc<Retired>) -> Pin {
         let mut segments = self.segments.lock();
         let before = segments.before;
@@ -86,12 +85,12 @@ impl Segments {
     }
 }
 
-/// Keeps the segments that were not retired when it was made, until it is dropped. Compaction goes
-/// on beside it.
+/// Prevents the removal of the segments that were not retired when it was created. Compaction still
+/// copies and retires them.
 pub(crate) struct Pin {
     retired: Arc<Retired>,
     before: Seq,
-    /// What it keeps is left to the next compaction.
+    /// Dropping the pin leaves the removal to the next compaction.
     must_not_wait: AtomicBool,
 }
 
@@ -100,13 +99,12 @@ impl Pin {
         &self.retired.log
     }
 
-    /// Whether it keeps segments that are retired by now, so that its drop may remove them, which
-    /// waits for the disk.
+    /// Whether it pins a retired segment. Dropping it may then block on disk I/O.
     pub(crate) fn keeps_any(&self) -> bool {
         self.retired.before() > self.before
     }
 
-    /// Whether its drop must not wait, whatever is retired until then.
+    /// Sets whether dropping the pin must avoid disk I/O, whatever is retired until then.
     pub(crate) fn must_not_wait(&self, must_not: bool) {
         self.must_not_wait.store(must_not, Ordering::Relaxed);
     }
@@ -129,7 +127,7 @@ impl Drop for Pin {
         let frees = segments.needed_from() > needed_from;
         drop(segments);
         if frees && !self.must_not_wait.load(Ordering::Relaxed) {
-            // What cannot be removed now goes with the next compaction.
+            // The next compaction retries a failed removal.
             let _: Result<_> = self.retired.restoring_reserve(|| self.retired.free());
         }
     }
@@ -149,7 +147,7 @@ mod tests {
 
     use super::*;
 
-    /// Far more than the test takes: only a hang reaches it.
+    /// Only a hang reaches this timeout.
     const PATIENCE: Duration = Duration::from_secs(30);
 
     #[test]
@@ -177,9 +175,9 @@ mod tests {
         let retired = Retired::new(log.clone());
         let pin = retired.pin();
         assert!(!pin.keeps_any());
-        // As a backup holds it while it copies.
+        // A backup may hold this lock while it copies.
         let state = log.inner.state();
-        // Nothing goes with it, so it waits for nothing.
+        // This pin frees nothing, so dropping it does not block.
         drop(retired.pin());
         retired.segments.lock().before = Seq::FIRST;
         assert!(pin.keeps_any());

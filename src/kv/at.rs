@@ -1,5 +1,4 @@
-//! What writes: the forms of put, delete and write, on a store and on a view with another
-//! durability.
+//! The write methods of a store, and of a view with another durability.
 
 #[cfg(doc)]
 use crate::kv::DataWalBuilder;
@@ -9,9 +8,10 @@ use crate::kv::{DataWal, WriteBatch, record};
 use crate::wakers::may_block;
 use crate::{Commit, Durability, Error, Records, Result};
 
-/// A store whose writes have one [`Durability`], `Written` or `Synced`: [`DataWal::at`].
+/// A view of a store that writes with a given [`Durability`], `Written` or `Synced`; see
+/// [`DataWal::at`].
 ///
-/// It has the same calls as the store, which are these at the store's own durability.
+/// It has the same write methods as the store.
 ///
 /// ```
 /// use ringwal::Durability;
@@ -32,29 +32,31 @@ pub struct At<'a> {
 }
 
 impl DataWal {
-    /// The same calls, with another durability.
+    /// Returns a view whose writes have another durability.
     pub fn at(&self, durability: Durability) -> At<'_> {
         At { wal: self, durability }
     }
 
-    /// Puts a value under a key and replaces the old value. When this returns, the put has the
-    /// durability of the store ([`DataWalBuilder::durability`]).
+    /// Sets the value of a key. When this returns, the put has the store's
+    /// [durability](DataWalBuilder::durability). It may wait for
+    /// [compaction](crate::kv#disk-space).
     ///
     /// # Errors
     ///
     /// [`Error::KeyLength`], [`Error::ValueTooLarge`] and [`Error::NoSpace`] change nothing; a disk
-    /// that is too full for puts still takes deletes ([`DataWalBuilder::reserve_segments`]).
-    /// [`Error::Closed`], or [`Error::Poisoned`] with the first failure of the log: then it is
-    /// unknown whether the put survives. [`Error::InWaker`] in a waker or a callback.
+    /// that is too full for puts still accepts deletes ([`DataWalBuilder::reserve_segments`]).
+    /// [`Error::Closed`]. After [`Error::Poisoned`] it is unknown whether the put survives.
+    /// [`Error::InWaker`] in a waker or a callback.
     pub fn put(&self, key: impl AsRef<[u8]>, value: impl AsRef<[u8]>) -> Result<()> {
-        self.at_its_own().put(key, value)
+        self.at_default().put(key, value)
     }
 
-    /// [`put`](Self::put) for a task: it waits without blocking a thread, neither for room nor for
-    /// the disk, in any runtime, also one with a single thread.
+    /// The async form of [`put`](Self::put). It never blocks a thread, and works in any runtime,
+    /// including a single-threaded one.
     ///
-    /// A future that is dropped before its first poll, or while it waits for room, puts nothing.
-    /// Later the record is on its way: it becomes durable, and readers see it, all the same.
+    /// Cancellation: a future that is dropped before its first poll, or while it waits under
+    /// backpressure, writes nothing. After that the record is queued, and the put completes without
+    /// the future.
     ///
     /// ```
     /// # fn block_on<T>(future: impl Future<Output = T>) -> T {
@@ -84,7 +86,7 @@ impl DataWal {
     ///
     /// As [`put`](Self::put).
     pub async fn put_async(&self, key: impl AsRef<[u8]>, value: impl AsRef<[u8]>) -> Result<()> {
-        self.at_its_own().put_async(key, value).await
+        self.at_default().put_async(key, value).await
     }
 
     /// Deletes a key. Returns whether it existed; if not, nothing is written unless
@@ -94,41 +96,41 @@ impl DataWal {
     ///
     /// As [`put`](Self::put).
     pub fn delete(&self, key: impl AsRef<[u8]>) -> Result<bool> {
-        self.at_its_own().delete(key)
+        self.at_default().delete(key)
     }
 
-    /// [`delete`](Self::delete) for a task, as [`put_async`](Self::put_async) is `put`.
+    /// The async form of [`delete`](Self::delete); see [`put_async`](Self::put_async).
     ///
     /// # Errors
     ///
     /// As [`put`](Self::put).
     pub async fn delete_async(&self, key: impl AsRef<[u8]>) -> Result<bool> {
-        self.at_its_own().delete_async(key).await
+        self.at_default().delete_async(key).await
     }
 
-    /// Applies all of `batch` or none of it; a crash, a reader or a snapshot never sees a part. An
-    /// empty batch does nothing.
+    /// Applies `batch` atomically: no reader, snapshot or recovery sees a part of it. An empty
+    /// batch does nothing.
     ///
     /// # Errors
     ///
     /// [`Error::BatchTooLarge`] changes nothing; otherwise as [`put`](Self::put).
     pub fn write(&self, batch: &WriteBatch) -> Result<()> {
-        self.at_its_own().write(batch)
+        self.at_default().write(batch)
     }
 
-    /// [`write`](Self::write) for a task, as [`put_async`](Self::put_async) is `put`.
+    /// The async form of [`write`](Self::write); see [`put_async`](Self::put_async).
     ///
     /// # Errors
     ///
     /// As [`write`](Self::write).
     pub async fn write_async(&self, batch: &WriteBatch) -> Result<()> {
-        self.at_its_own().write_async(batch).await
+        self.at_default().write_async(batch).await
     }
 
-    /// [`write`](Self::write) that returns at once with a ticket. It blocks only for room, and
-    /// while a snapshot or a compaction waits for the writes in flight. Readers see the batch from
-    /// the moment when it is acknowledged, whether or not anybody waits for the ticket. A
-    /// background compaction that it makes due begins with a later write.
+    /// Queues a batch and returns a [`Commit`] without waiting for the disk. It blocks only under
+    /// backpressure, and while a snapshot or a compaction drains the writes in flight. Readers see
+    /// the batch once it is acknowledged, whether or not the `Commit` is awaited. If the batch
+    /// makes a background compaction due, that may start only with a later write.
     ///
     /// ```
     /// use ringwal::kv::{DataWal, WriteBatch};
@@ -144,25 +146,26 @@ impl DataWal {
     ///
     /// # Errors
     ///
-    /// [`Error::BatchEmpty`], and as `write`; a later failure comes out of the ticket.
+    /// [`Error::BatchEmpty`], and as `write`. The `Commit` reports later failures.
     pub fn submit(&self, batch: &WriteBatch) -> Result<Commit> {
-        self.at_its_own().submit(batch)
+        self.at_default().submit(batch)
     }
 
-    /// [`submit`](Self::submit) that never blocks.
+    /// Like [`submit`](Self::submit), but never blocks.
     ///
     /// # Errors
     ///
-    /// [`Error::QueueFull`] where `submit` would wait. Else as `submit`.
+    /// [`Error::QueueFull`] where `submit` would wait under backpressure. On a full disk,
+    /// [`Error::NoSpace`] without waiting for the compaction that it starts. Otherwise as `submit`.
     pub fn try_submit(&self, batch: &WriteBatch) -> Result<Commit> {
-        self.at_its_own().try_submit(batch)
+        self.at_default().try_submit(batch)
     }
 
-    /// [`submit`](Self::submit) for a task: it waits for room in the order of arrival, and blocks
-    /// no thread. A future that is dropped before it is ready writes nothing.
+    /// The async form of [`submit`](Self::submit). Callers get queue capacity in FIFO order. A
+    /// future that is dropped before it is ready writes nothing.
     ///
-    /// This is the store's form of [`Log::reserve`](crate::Log::reserve). It gives no permits:
-    /// compaction needs room too, so a permit that is kept could stop it, and all writers with it.
+    /// Use it in place of [`Log::reserve`](crate::Log::reserve). The store has no permits:
+    /// compaction needs queue capacity too, so an unused permit could stall it and every writer.
     ///
     /// ```
     /// use ringwal::kv::{DataWal, WriteBatch};
@@ -182,10 +185,10 @@ impl DataWal {
     ///
     /// As [`submit`](Self::submit).
     pub async fn submit_async(&self, batch: &WriteBatch) -> Result<Commit> {
-        self.at_its_own().submit_async(batch).await
+        self.at_default().submit_async(batch).await
     }
 
-    fn at_its_own(&self) -> At<'_> {
+    fn at_default(&self) -> At<'_> {
         self.at(self.store.options.durability())
     }
 }
@@ -319,7 +322,7 @@ impl At<'_> {
         newest
     }
 
-    /// The record of a put, or of a delete if there is no value.
+    /// Encodes a put, or a delete if there is no value.
     fn record(&self, key: &[u8], value: Option<&[u8]>) -> Result<(Vec<u8>, [WriteOp; 1])> {
         self.durability.require_written()?;
         let record = record::encode(key, value)?;
@@ -353,7 +356,7 @@ impl At<'_> {
     }
 }
 
-/// Whether a key existed whose newest record this was.
+/// Whether a key with this newest record exists.
 fn existed(newest: Newest) -> bool {
     matches!(newest, Newest::Published(_) | Newest::Pending { is_put: true })
 }

@@ -1,12 +1,13 @@
-//! Write batches: several puts and deletes that happen all or none.
+//! Atomic batches of puts and deletes.
 
 use crate::kv::record;
 use crate::{Batch, Result};
 
-/// Puts and deletes that [`DataWal::write`](crate::kv::DataWal::write) does all or none: a crash, a
-/// reader or a snapshot never sees a part. Of two with the same key, the later one wins.
+/// Puts and deletes that [`DataWal::write`](crate::kv::DataWal::write) applies atomically: no
+/// reader, snapshot or recovery sees a part of them. If a key occurs twice, the later operation
+/// wins.
 ///
-/// A batch has room for 64 MiB of keys and values, or one put of any legal size.
+/// A batch holds up to 64 MiB of keys and values, or one put of any legal size.
 ///
 /// ```
 /// use ringwal::kv::{DataWal, WriteBatch};
@@ -25,7 +26,6 @@ pub struct WriteBatch {
     pub(crate) ops: Vec<BatchOp>,
 }
 
-/// A put or a delete in a batch.
 #[derive(Clone, Debug)]
 pub(crate) struct BatchOp {
     pub(crate) key: Box<[u8]>,

@@ -1,4 +1,4 @@
-//! The builder of a key-value log: the engine's builder, with the store's own options and bounds.
+//! The options of a key-value log and their limits.
 
 use std::path::{Path, PathBuf};
 
@@ -32,12 +32,10 @@ impl StoreOptions {
         &self.engine.options.dir
     }
 
-    /// The engine with these options.
     pub(crate) fn engine(&self) -> Builder {
         self.engine.clone()
     }
 
-    /// The engine with these options, in another directory.
     pub(crate) fn engine_in(&self, dir: &Path) -> Builder {
         let mut builder = self.engine();
         builder.options.dir = dir.to_path_buf();
@@ -97,18 +95,17 @@ impl DataWalBuilder {
         DataWalBuilder { options }
     }
 
-    /// Sets an option of the engine.
     fn engine(mut self, set: impl FnOnce(Builder) -> Builder) -> DataWalBuilder {
         self.options.engine = set(self.options.engine);
         self
     }
 
     engine_setters! {
-        /// The durability of a put or a delete when it returns. [`Durability::Written`], the
-        /// default, survives the death of the process; [`Durability::Synced`] survives a loss of
-        /// power. [`DataWal::at`] chooses for one call.
+        /// The durability of a put or delete when it returns. [`Durability::Written`], the default,
+        /// survives a process crash; [`Durability::Synced`] survives a power loss. [`DataWal::at`]
+        /// overrides it per call.
         durability(durability: Durability);
-        /// The bytes of a segment, 4 KiB to 2 GiB; 32 MiB by default.
+        /// The size of a segment, 4 KiB to 2 GiB; 32 MiB by default.
         segment_bytes(bytes: u64);
         /// How long a batch waits for more records.
         batch_delay(delay: std::time::Duration);
@@ -135,17 +132,16 @@ impl DataWalBuilder {
         self
     }
 
-    /// The number of segments that are reserved for deletes and compaction, 0 to 8; 2 by default.
-    /// On a full disk, a put fails with [`Error::NoSpace`], but a delete, a batch of deletes alone,
-    /// and [`compact`](DataWal::compact) still work. Deletes may use all reserved segments but the
-    /// last one, which is for compaction alone. With 1, there is only that one. With 0, a store
-    /// that is full of live data refuses deletes, too.
+    /// The number of segments reserved for deletes and compaction, 0 to 8; 2 by default. On a full
+    /// disk, puts fail with [`Error::NoSpace`], but deletes, batches of only deletes, and
+    /// [`compact`](DataWal::compact) still work. The last reserved segment is for compaction only,
+    /// so with fewer than 2, a full store refuses deletes too.
     ///
-    /// The space is reserved at the first write and released when the store closes: about nine
-    /// eighths of [`segment_bytes`](Self::segment_bytes) for each. While a used one is not
-    /// replaced, puts get no new segment. [`Stats::reserve_segments`] says how many are ready now.
-    /// A value that is larger than a segment needs space of its own to be copied, and so does what
-    /// is live in a segment from before `segment_bytes` was made smaller.
+    /// Each takes about nine eighths of [`segment_bytes`](Self::segment_bytes), from the first
+    /// write until the store closes. Puts get no new segment until every used one is replaced;
+    /// [`Stats::reserve_segments`] reports how many are ready. Compaction needs additional disk
+    /// space to copy a value that is larger than a segment, or a segment that was written with a
+    /// larger `segment_bytes`.
     ///
     /// [`Stats::reserve_segments`]: crate::kv::Stats::reserve_segments
     pub fn reserve_segments(self, count: usize) -> DataWalBuilder {
@@ -200,7 +196,7 @@ impl DataWalBuilder {
         DataWal::open_on(self.options, Mode::Thread, open)
     }
 
-    /// Opens the store to read only; see [`DataReader::open`].
+    /// Opens the store read-only; see [`DataReader::open`].
     ///
     /// # Errors
     ///

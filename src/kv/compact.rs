@@ -1,31 +1,30 @@
 //! Compaction: copies live records forward and frees old segments. Reads and writes continue.
 //!
-//! The [`plan`](super::plan) says how far it goes. If it ends with the active segment, that one is
-//! sealed first. Compaction then waits for every write that has a number by now, and compacts the
-//! sealed segments in order, oldest first:
+//! The [`plan`](super::plan) sets how far it goes. If that includes the active segment, the segment
+//! is sealed first. Compaction then waits for the writes in flight, and processes the sealed
+//! segments oldest first, a few at a time:
 //!
-//! 1. *Copy.* It reads a group of records and locks the shards of their keys. Records that are
-//!    still the newest of their keys are appended again as one batch. The lock keeps writers from
-//!    getting a number between this check and the copy. A record whose key has a pending write is
-//!    not copied: that write will supersede it.
-//! 2. *Relocate.* Once the copies are written, the index points to them, unless a writer has put
-//!    the key again.
-//! 3. *Sync.* Everything that was appended so far becomes durable: the copies, and the writes that
-//!    superseded the other records. Compaction waits until those writes are in the index.
-//! 4. *Retire.* No key points to the segment now. It is removed when no snapshot needs it.
+//! 1. *Copy.* Read a group of records and lock the shards of their keys. Append those that are
+//!    still the newest of their keys as one batch. The lock keeps writers from getting a sequence
+//!    number between the check and the copy. A key with a pending write is skipped, because that
+//!    write supersedes the record.
+//! 2. *Relocate.* Once the copies are written, point the index to them, unless the key was written
+//!    again.
+//! 3. *Sync.* Make everything appended so far durable: the copies, and the writes that superseded
+//!    the other records. Wait until those writes are in the index.
+//! 4. *Retire.* No key points into the segments. They are removed once no snapshot pins them.
 //!
-//! A crash after any step leaves a log that replays to the same store. Before step 4, the copies
-//! repeat what is there: a put or delete between original and copy would have prevented the copy.
-//! After step 4, the copies stand alone. Deletes are freed with their segment, but so is every
-//! record that they delete, because segments are freed in order.
+//! A crash after any step leaves a log that replays to the same store. Before step 4, a copy
+//! repeats the current value: a write between original and copy would have prevented the copy. Step
+//! 4 removes deletes too, which is safe because segments are freed in order, so every record that
+//! they delete is gone as well.
 //!
-//! Damage to dead records does not stop compaction: it reads the live ones by their places. A
-//! segment with a damaged live record stays, and so do all later ones, because a log frees space in
-//! order. The other live records of that segment are copied once; the next attempt finds nothing to
-//! write, and seals no segment before it gets past the damage. Later segments are not copied: that
-//! would free nothing now, and would have to be done again.
+//! Damage to dead records does not stop compaction, which then reads the live records by position.
+//! A damaged live record keeps its segment and all later ones. The other live records of that
+//! segment are copied once, so a retry writes nothing, and it seals no segment until it gets past
+//! the damage. Later segments are not copied, since that would free nothing.
 //!
-//! Threading: one compaction at a time, on the calling thread or on the compactor's.
+//! One compaction runs at a time, on the caller's thread or the compactor's.
 
 mod damage;
 
@@ -46,7 +45,7 @@ use crate::{
     Attempted, Batch, Commit, Durability, Error, Payload, Result, Segment, Seq, Slot, Truncated,
 };
 
-/// The bytes of copies in flight before compaction waits for them.
+/// The most bytes of copies in flight.
 const COPIES_BYTES: u64 = 4 << 20;
 
 /// The result of [`DataWal::compact`](crate::kv::DataWal::compact).
@@ -67,12 +66,12 @@ const COPIES_BYTES: u64 = 4 << 20;
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Compacted {
-    /// The live records that were appended again.
+    /// The live records that were copied.
     pub copied: CopyStats,
     /// The segments that were removed.
     pub freed_segments: usize,
-    /// Their bytes. Segments that a snapshot still needs are removed when it is dropped, and are
-    /// not counted.
+    /// The size of those segments. Segments that a snapshot pins are removed when it is dropped,
+    /// and are not counted.
     pub freed_bytes: u64,
 }
 
@@ -94,14 +93,14 @@ impl AddAssign for Compacted {
     }
 }
 
-/// Records that may have to be copied, one group at a time.
+/// Candidates for the next batch of copies.
 #[derive(Default)]
 struct Group {
     records: Vec<(KeyHash, Slot, Vec<u8>)>,
     room: GroupRoom,
 }
 
-/// The records that were read of a segment.
+/// Totals of the records that were read.
 #[derive(Default)]
 struct SegmentScan {
     records: u64,
@@ -113,7 +112,7 @@ struct SegmentScan {
 /// Copies in flight.
 #[derive(Default)]
 struct Copies {
-    /// The key, the number of the original, and the slot of the copy.
+    /// The key, the original's sequence number, and the copy's slot.
     moves: Vec<(KeyHash, u64, Slot)>,
     bytes: u64,
     last: Option<Commit>,
@@ -235,7 +234,7 @@ impl Store {
             };
             let hash = self.index.hash(key);
             if self.index.get(hash) != Some(slot) {
-                // Superseded for good, so there is no need to lock the shard.
+                // A superseded record never becomes live again, so no shard lock is needed.
                 continue;
             }
             self.gather(hash, slot, record.into_data(), group, copies)?;
@@ -243,8 +242,8 @@ impl Store {
         Ok(())
     }
 
-    /// Copies the live records of a segment that has damage, each by its slot: damage between them
-    /// is dead. Returns the live records that are damaged themselves.
+    /// Copies the live records of a damaged segment by position, which skips any damage between
+    /// them. Returns the live records that are damaged themselves.
     fn copy_by_slot(
         &self,
         segment: &Segment,
@@ -275,7 +274,7 @@ impl Store {
                 Some(found) if found == slot => {
                     self.gather(hash, slot, record.into_data(), group, copies)?;
                 }
-                // Superseded since, or the bytes of another record: checked after the loop.
+                // Either superseded since the scan, or the wrong record. Checked after the loop.
                 _ => unsure.push(slot),
             }
         }
@@ -283,7 +282,7 @@ impl Store {
         Ok(damaged)
     }
 
-    /// An error if the index still points to one of these slots.
+    /// Fails if the index still points to one of these slots.
     fn require_superseded(&self, mut slots: Vec<Slot>) -> Result<()> {
         if slots.is_empty() {
             return Ok(());
@@ -316,7 +315,7 @@ impl Store {
         Ok(())
     }
 
-    /// Waits until every write that has a number by now is in the index, or has failed.
+    /// Waits until every write that has a sequence number is in the index or has failed.
     fn wait_for_writers(&self) {
         drop(self.write_gate.stop(&self.log));
     }
@@ -338,8 +337,8 @@ impl Store {
                 return Ok(());
             }
             let attempted = admission.attempt(&Payload::copies(&batch)?, false)?;
-            // The copies have their numbers: writers of these keys may go on, with higher ones. Or
-            // they wait for room, and what is live by then is looked at again.
+            // If the copies were admitted, later writes of these keys get higher numbers. If not,
+            // liveness is checked again after the wait for capacity.
             drop(shards);
             match attempted {
                 Attempted::Taken(admitted) => break admission.submit(admitted),

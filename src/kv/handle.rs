@@ -1,4 +1,4 @@
-//! `DataWal`, the handle of an open store: what a program calls.
+//! `DataWal`, the handle of an open store.
 
 mod maintenance;
 
@@ -19,12 +19,12 @@ use crate::kv::{DataReader, DataWalBuilder, Items, Snapshot};
 use crate::wakers::may_block;
 use crate::{Builder, Log, RecordRef, Result};
 
-/// What replay calls with the place and the bytes of each record.
+/// The callback that replay invokes with the position and bytes of each record.
 type OnRecord<'a> = &'a mut dyn FnMut(RecordRef, &[u8]) -> Result<()>;
 
 /// An open key-value log; see [the module](crate::kv).
 ///
-/// [`close`](Self::close) closes it. So does dropping it together with its last snapshot.
+/// The store closes on [`close`](Self::close), or when the handle and all snapshots are dropped.
 ///
 /// ```
 /// use ringwal::kv::DataWal;
@@ -62,8 +62,8 @@ impl DataWal {
         DataWalBuilder::new(PathBuf::from(dir.as_ref()))
     }
 
-    /// Opens the store in `dir` to read only, as it is now. This takes no lock, changes nothing,
-    /// and works beside a live writer.
+    /// Opens a read-only view of the store in `dir` as it is now. This takes no lock, changes
+    /// nothing, and works while a writer has the store open.
     ///
     /// # Errors
     ///
@@ -101,7 +101,7 @@ impl DataWal {
         Ok(DataWal { store, compactor })
     }
 
-    /// The value under a key; `None` if the key does not exist.
+    /// Returns the value of a key, or `None` if the key does not exist.
     ///
     /// # Errors
     ///
@@ -122,7 +122,8 @@ impl DataWal {
     ///
     /// # Errors
     ///
-    /// [`Error::Closed`] or [`Error::Poisoned`]: after a failure, only reopening tells.
+    /// [`Error::Closed`] or [`Error::Poisoned`]: after a failure, the answer is unknown until the
+    /// store is reopened.
     pub fn contains_key(&self, key: impl AsRef<[u8]>) -> Result<bool> {
         let store = &self.store;
         store.write_gate.catch_up(&store.log)?;
@@ -171,7 +172,7 @@ impl DataWal {
         self.snapshot()?.items()
     }
 
-    /// Iterates over all keys and values as they are now, in log order. Later writes do not show.
+    /// Iterates over a snapshot of all keys and values, in log order.
     ///
     /// # Errors
     ///
@@ -180,17 +181,17 @@ impl DataWal {
         Ok(self.snapshot()?.into_iter())
     }
 
-    /// A snapshot of the store as it is now, to be read while writers go on. It has everything up
-    /// to a sequence number and nothing after it. Taking it waits for the writes in flight; writes
-    /// that begin meanwhile wait for it.
+    /// Takes a consistent snapshot that can be read while writes continue. It contains every write
+    /// up to one sequence number, and none after it. Taking it waits for the writes in flight, and
+    /// briefly blocks new ones.
     ///
-    /// A snapshot takes 20 bytes of memory for each key. Until it is dropped, compaction frees
-    /// nothing that it may read.
+    /// A snapshot takes 20 bytes of memory per key. Until it is dropped, compaction frees no
+    /// segment that it may read.
     ///
     /// # Errors
     ///
-    /// [`Error::Closed`] or [`Error::Poisoned`]; [`Error::InWaker`] in a waker or a callback, since
-    /// the writes that it waits for may be waiting for that.
+    /// [`Error::Closed`] or [`Error::Poisoned`]; [`Error::InWaker`] in a waker or a callback, where
+    /// waiting for writes could deadlock.
     pub fn snapshot(&self) -> Result<Snapshot> {
         self.store.check_usable()?;
         may_block()?;
@@ -203,7 +204,7 @@ impl DataWal {
         Ok(snapshot)
     }
 
-    /// Blocks until everything that any thread has written so far survives a loss of power.
+    /// Blocks until all writes so far, from any thread, are durable.
     ///
     /// # Errors
     ///
@@ -213,7 +214,7 @@ impl DataWal {
         self.store.log.flush().map(drop)
     }
 
-    /// [`fsync`](Self::fsync) for a task: it blocks no thread.
+    /// The async form of [`fsync`](Self::fsync).
     ///
     /// # Errors
     ///
@@ -228,12 +229,12 @@ impl DataWal {
         self.store.log.dir()
     }
 
-    /// Makes everything durable, stops a running compaction, and releases the store. Its snapshots
-    /// cannot be read any more. Closing again does nothing.
+    /// Stops any running compaction, makes all writes durable, and releases the store. Its
+    /// snapshots become unreadable. Closing again does nothing.
     ///
     /// # Errors
     ///
-    /// [`Error::Poisoned`] when the log had failed before; the store is released all the same.
+    /// [`Error::Poisoned`] if the log had already failed. The store is still released.
     pub fn close(&self) -> Result<()> {
         self.store.log.may_close()?;
         self.store.closing.store(true, Ordering::Relaxed);

@@ -1,4 +1,4 @@
-//! The index: where the newest record of each key lies, and the order in which writers change it.
+//! The hash index: the position of each key's newest record, and the ordering of its writers.
 //!
 //! ```text
 //! shard 0..64, by the key's hash
@@ -6,19 +6,19 @@
 //!   table     hash -> slot of the last acknowledged put              shared lock
 //! ```
 //!
-//! 1. A writer holds a [`ShardGuard`] over its shards while its records get their numbers, so the
-//!    numbers of one key follow the order of its writers. `begin` notes each record as pending and
-//!    releases the shards.
-//! 2. When a record is *published*, every pending record of the same key with a lower number is
-//!    superseded: publishing it later has no effect. So a lower number never replaces a higher
-//!    one, and a delete needs no trace in the table.
+//! 1. A writer holds a [`ShardGuard`] on its shards while its records get their sequence numbers,
+//!    so the numbers of one key follow the order of its writers. `begin` marks the records as
+//!    pending and unlocks the shards.
+//! 2. *Publishing* a record supersedes every pending record of that key with a lower number;
+//!    publishing those later has no effect. So a lower number never replaces a higher one, and the
+//!    table needs no tombstones.
 //! 3. The records of one call are published under the locks of all their shards at once.
-//! 4. A [`PendingWrite`] that is dropped unpublished is forgotten: its append failed, and the log
-//!    has ended.
+//! 4. A [`PendingWrite`] that is dropped unpublished is discarded: its append failed, and the log
+//!    is poisoned or closed.
 //!
-//! Lock order: pending keys by ascending shard, then tables by ascending shard. No thread locks a
-//! table while it waits for the disk, nor anything of the index while it waits for room: the thread
-//! that acknowledges the writes of tasks publishes them, and it must not wait for who waits for it.
+//! Lock order: pending keys by ascending shard, then tables by ascending shard. No table is locked
+//! during disk I/O, and no index lock is held during a wait for queue capacity. The thread that
+//! frees capacity also publishes async writes, so that would deadlock.
 
 use crate::sync::plain::{Mutex, MutexGuard, RwLock, RwLockReadGuard, RwLockWriteGuard};
 use std::collections::HashMap;
@@ -49,7 +49,7 @@ impl Hash for KeyHash {
     }
 }
 
-/// Passes a [`KeyHash`] on as it is: it needs no second hash.
+/// Uses a [`KeyHash`] directly, without hashing it again.
 #[derive(Debug, Default)]
 struct IdentityHasher(u64);
 
@@ -69,7 +69,7 @@ impl Hasher for IdentityHasher {
     }
 }
 
-/// A hash, a slot, and one control byte of the table: what a key costs in memory.
+/// The memory per bucket: a hash, a slot and one control byte.
 const ENTRY_BYTES: usize = size_of::<(KeyHash, Slot)>() + 1;
 const _: () = assert!(ENTRY_BYTES == 37);
 
@@ -84,26 +84,26 @@ struct Shard {
     replayed: Vec<IndexEntry>,
 }
 
-/// How many records from recovery a shard enters at once: enough that its table stays in the
-/// processor's cache for most of them.
+/// Replayed records are inserted in runs of this length per shard, so that the shard's table stays
+/// in the CPU cache.
 const REPLAY_RUN: usize = 512;
 
-/// A shard keeps memory for so many pending keys when it has none.
+/// The capacity that an empty map of pending keys retains.
 const PENDING_KEPT: usize = 256;
 
-/// A key with records that have numbers and are not acknowledged. Tickets can make them thousands,
-/// so they are counted, not listed.
+/// A key with unacknowledged records. Submitted writes can create thousands of those, so they are
+/// counted and not listed.
 #[derive(Debug, Default)]
 struct PendingKey {
     records: usize,
-    /// The number of the newest one, and its kind.
+    /// The sequence number of the newest one; `is_put` is its kind.
     newest: u64,
     is_put: bool,
-    /// The highest number that was published meanwhile. It supersedes all lower ones.
+    /// The highest sequence number published so far. It supersedes all lower ones.
     published: u64,
 }
 
-/// A put or a delete with its place in the log.
+/// A put or a delete, and its position in the log.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct IndexEntry {
     pub(crate) hash: KeyHash,
@@ -133,7 +133,7 @@ pub(crate) struct Sums {
     pub(crate) bytes: AtomicU64,
 }
 
-/// Changes of [`Sums`]. They may be negative, so they wrap.
+/// Deltas for [`Sums`]. They may be negative, so they wrap.
 #[derive(Debug, Default)]
 struct Changes {
     keys: u64,
@@ -167,16 +167,16 @@ impl Index {
         self.table(hash.shard()).get(&hash).copied()
     }
 
-    /// Locks the shards of some keys, for a thread that is about to append records of them.
+    /// Locks the shards of some keys before their records are appended.
     pub(crate) fn lock_shards(&self, hashes: impl IntoIterator<Item = KeyHash>) -> ShardGuard<'_> {
         let shards = hashes.into_iter().fold(0_u64, |mask, hash| mask | 1 << hash.shard());
         let lock = |at: usize| (at, self.shards[at].pending.lock());
-        // Ascending, as every thread does: two writers of the same keys cannot deadlock.
+        // Locking in ascending order prevents deadlock between writers.
         let held = (0..SHARDS).filter(|at| shards & 1 << at != 0).map(lock).collect();
         ShardGuard { index: self, held }
     }
 
-    /// Takes a record from recovery. They arrive in the order of their numbers.
+    /// Adds a record from recovery. Records must arrive in sequence order.
     pub(crate) fn replay(&mut self, entry: IndexEntry) {
         let shard = &mut self.shards[entry.hash.shard()];
         shard.replayed.push(entry);
@@ -185,7 +185,7 @@ impl Index {
         }
     }
 
-    /// Enters the last records from recovery.
+    /// Inserts the replayed records that are still buffered.
     pub(crate) fn finish_replay(&mut self) {
         for shard in &mut self.shards {
             shard.enter_replayed(&self.sums);
@@ -193,7 +193,7 @@ impl Index {
         }
     }
 
-    /// Points a key to a copy of record `from`, unless the key has another record by now.
+    /// Points a key to a copy of record `from`, unless the key has been written since.
     pub(crate) fn relocate(&self, hash: KeyHash, from: u64, to: Slot) {
         debug_assert!(to.seq() > from, "a copy has a higher number than its original");
         let mut table = self.table_mut(hash.shard());
@@ -202,8 +202,8 @@ impl Index {
         }
     }
 
-    /// The slots of all keys, in the order of their records. They are one state of the store only
-    /// if no write is published meanwhile.
+    /// The slots of all keys, in log order. They are consistent only if no write is published
+    /// during the call.
     pub(crate) fn slots(&self) -> Vec<Slot> {
         let mut slots = Vec::with_capacity(self.sums.keys.load(Ordering::Relaxed) as usize);
         for at in 0..SHARDS {
@@ -213,14 +213,14 @@ impl Index {
         slots
     }
 
-    /// Calls `visit` with the slot of each key, in no order.
+    /// Calls `visit` with the slot of each key, in arbitrary order.
     pub(crate) fn for_each_slot(&self, mut visit: impl FnMut(&Slot)) {
         for at in 0..SHARDS {
             self.table(at).values().for_each(&mut visit);
         }
     }
 
-    /// The memory of the tables.
+    /// The memory used by the tables.
     pub(crate) fn bytes(&self) -> u64 {
         let bytes = |at| match self.table(at).capacity() {
             0 => 0,
@@ -257,7 +257,6 @@ impl Changes {
         self.bytes += bytes;
     }
 
-    /// Enters a record into a table.
     fn apply(&mut self, table: &mut ShardTable, entry: IndexEntry) {
         let old = match entry.is_put {
             true => table.insert(entry.hash, entry.slot),
@@ -295,14 +294,14 @@ impl Sums {
     }
 }
 
-/// The right to append records of some keys: the pending keys of their shards, locked.
+/// The locks on the pending keys of some shards. Appending a record requires the lock for its key.
 pub(crate) struct ShardGuard<'i> {
     index: &'i Index,
     held: Vec<(usize, MutexGuard<'i, ByHash<PendingKey>>)>,
 }
 
 impl<'i> ShardGuard<'i> {
-    /// The newest record of a key of this guard.
+    /// The newest record of a key whose shard this guard holds.
     pub(crate) fn newest(&mut self, hash: KeyHash) -> Newest {
         match self.pending(hash).get(&hash).filter(|key| key.newest > key.published) {
             Some(key) => Newest::Pending { is_put: key.is_put },
@@ -310,8 +309,8 @@ impl<'i> ShardGuard<'i> {
         }
     }
 
-    /// Notes records that were appended under this guard as pending, and releases the shards.
-    /// `index` is the same index, as what holds the pending write has it.
+    /// Marks records appended under this guard as pending, and unlocks the shards. `index` is the
+    /// guard's index, as the borrow or `Arc` that the pending write should hold.
     pub(crate) fn begin<I>(mut self, index: I, entries: Vec<IndexEntry>) -> PendingWrite<I>
     where
         I: Deref<Target = Index>,
@@ -330,7 +329,7 @@ impl<'i> ShardGuard<'i> {
         &mut self.held[at.expect("a guard is asked for its own keys")].1
     }
 
-    /// A record is pending no longer: it is published, or has failed. Returns whether a later one
+    /// Removes a published or failed record from the pending keys. Returns whether a later record
     /// has superseded it.
     fn end(&mut self, entry: &IndexEntry, is_published: bool) -> bool {
         let pending = self.pending(entry.hash);
@@ -350,7 +349,7 @@ impl<'i> ShardGuard<'i> {
     }
 }
 
-/// Records that have numbers and are not acknowledged. Dropped unpublished, they are forgotten.
+/// Records that have sequence numbers but are not acknowledged. Dropping this discards them.
 #[must_use = "a pending write must be published once it is acknowledged"]
 #[derive(Debug)]
 pub(crate) struct PendingWrite<I: Deref<Target = Index>> {
@@ -359,12 +358,12 @@ pub(crate) struct PendingWrite<I: Deref<Target = Index>> {
 }
 
 impl<I: Deref<Target = Index>> PendingWrite<I> {
-    /// Shows the acknowledged records to readers, all at once.
+    /// Makes the acknowledged records visible to readers atomically.
     pub(crate) fn publish(mut self) {
         let entries = std::mem::take(&mut self.entries);
         let index: &Index = &self.index;
         let mut guard = index.lock_shards(entries.iter().map(|entry| entry.hash));
-        // All tables before the first change: a reader sees all records of the call or none.
+        // Lock all tables before the first change, so that readers see all records or none.
         let mut tables: Vec<_> =
             guard.held.iter().map(|(at, _)| (*at, index.table_mut(*at))).collect();
         let mut changes = Changes::default();

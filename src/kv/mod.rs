@@ -1,7 +1,7 @@
-//! The key-value log: a durable store of keys and values whose only file format is the log.
+//! A durable key-value store whose only file format is the log.
 //!
-//! Every put and every delete is one record. The newest record of a key decides whether the key
-//! exists and what its value is. Memory holds a hash and the place of that record for each key.
+//! Every put and delete is one record, and the newest record of a key determines its value. An
+//! in-memory hash index maps each key to the position of that record.
 //!
 //! ```
 //! use ringwal::kv::{DataWal, WriteBatch};
@@ -21,60 +21,82 @@
 //! # Ok::<(), Box<dyn std::error::Error>>(())
 //! ```
 //!
-//! | file | purpose |
-//! |---|---|
-//! | `builder` | options and their bounds |
-//! | `handle`, `store` | the open store: get, snapshots, its life |
-//! | `at`, `write` | put, delete, batches, for threads, tickets and tasks |
-//! | `write_gate`, `pending_writes` | writes in progress; writes that no thread waits for |
-//! | `record`, `batch` | the bytes of a put and of a delete; write batches |
-//! | `index` | the place of the newest record of each key, and the order of its writers |
-//! | `snapshot`, `sort` | all keys as of one number; sorting by key |
-//! | `compact`, `plan` | compaction in place: the steps, and how far |
-//! | `damaged` | the damaged records that stop a compaction |
-//! | `copy` | the live records in a new store |
-//! | `partial` | files that are renamed when they are complete |
-//! | `jsonl`, `json_line` | export and import as JSON lines |
-//! | `reader` | a store read without opening it |
+//! # Invariants
 //!
-//! Invariants:
+//! 1. *Order.* Sequence numbers define the order of writes. A writer gets its number while it holds
+//!    the key's shard lock. The record enters the index once it has the requested durability. A
+//!    lower number never replaces a higher one, even that of a delete.
+//! 2. *Readers see only written records.* An index entry points to a record that has reached the
+//!    operating system (`Written`) or stable storage (`Synced`), as its writer requested. Every
+//!    value read is therefore explained by a prefix of the log, and a power loss removes only a
+//!    suffix.
+//! 3. *No wrong bytes.* A get is one positional read, which verifies the record's checksum and
+//!    compares its key. Damage is reported as an error with file and offset, never as other bytes
+//!    or as `None`.
+//! 4. *A hash identifies its key.* It is 128 bits of BLAKE3, keyed randomly at each open. Among 2³²
+//!    keys the chance of a collision is 2⁻⁶⁵, and a get compares the key.
+//! 5. *Compaction copies only the newest record of a key*, while it holds the key's shard lock and
+//!    no newer record has a number. A log with both the copy and the original therefore replays to
+//!    the same store by rule 1 alone.
+//! 6. *Segments are removed oldest first*, and only once everything appended so far is durable.
+//!    That includes whatever supersedes a record in the segment: its copy, or a write that
+//!    compaction saw. A delete can be removed with its segment, because the records that it deletes
+//!    are in that segment or an earlier one.
+//! 7. *A snapshot pins its segments.* Compaction continues, but a segment that the snapshot may
+//!    read is removed only when the snapshot is dropped.
 //!
-//! 1. *Order.* A record's sequence number is its place in time. A writer gets it while it holds the
-//!    key's shard, so the numbers of one key follow the order of its writers. Once the record has
-//!    the durability that was asked for, it enters the index. A lower number never replaces a
-//!    higher one, not even that of a delete.
-//! 2. *Readers see only written records.* An index entry points to a record that the operating
-//!    system (`Written`) or stable storage (`Synced`) has, as its writer asked. So every value that
-//!    a reader saw is explained by a prefix of the log: a loss of power removes a number and all
-//!    numbers after it.
-//! 3. *No wrong bytes.* A value takes one positional read; the record's checksum is verified and
-//!    its key is compared. Damage is an error with file and offset, never other bytes and never
-//!    `None`.
-//! 4. *A hash stands for its key*: 128 bits of BLAKE3 under a random key of this open store. Among
-//!    2³² keys, the chance that two collide is 2⁻⁶⁵, and a get compares the key.
-//! 5. *Compaction copies only the newest record of a key*, while it holds the key's shard and no
-//!    newer record has a number. So a log with both the copy and the original, and any record
-//!    between and after them, replays to the same store by rule 1 alone.
-//! 6. *Segments are removed oldest first*, once everything appended so far is on stable storage.
-//!    The record that supersedes one in the segment is newer: it is the copy, or a write that
-//!    compaction saw, and so it is durable. A delete may go with its segment, because the records
-//!    that it deletes are older: they lie in this segment or in one that is already gone.
-//! 7. *A snapshot keeps its segments.* Compaction goes on beside it, but a segment that the
-//!    snapshot may read is removed only when the snapshot is dropped.
+//! A crash during compaction leaves copies with or without their originals. Both replay to the same
+//! store.
 //!
-//! A crash during compaction leaves copies and originals, or copies alone. Both are the same store.
+//! # Concurrency
 //!
-//! Threading: every method takes `&self` and may be called from any thread. Readers wait for their
-//! own read, and while acknowledged writes enter the index; never for a sync. Writers of different
-//! keys share the engine's batches; writers of one key wait for each other only until they have
-//! their numbers. The `_async` forms block no thread, in any runtime.
+//! Every method takes `&self` and may be called from any thread. A reader waits for its own read
+//! and for index updates, never for a sync. Concurrent writes share a group commit; writers of one
+//! key are serialized only until they have their sequence numbers. The `_async` methods block no
+//! thread and work in any runtime.
 //!
-//! Memory: `index_bytes` of [`Stats`] is the size of the index: 37 bytes for each bucket of its
-//! tables, which are at least seven sixteenths full. That is 42 to 85 bytes for each key, whatever
-//! the lengths of keys and values. A snapshot takes 20 bytes for each key.
+//! # Disk space
 //!
-//! The store has no range queries; only exports and `keys` are sorted. It does not follow the log
-//! of another process: a [`DataReader`] shows the store as of its opening.
+//! Garbage stays on disk until [`DataWal::compact`] frees it. With
+//! [`compact_above_percent(Some(50))`](DataWalBuilder::compact_above_percent), a background thread
+//! does that, and the log is bounded by **about twice its live bytes plus four segments**.
+//!
+//! - Near the bound, writes get backpressure: they proceed only as compaction makes progress.
+//!   [`try_submit`](DataWal::try_submit) returns [`QueueFull`](crate::Error::QueueFull) instead of
+//!   waiting. Throttled writes add at most a sixteenth of the live bytes, and writes that are
+//!   already in progress can add their own size.
+//! - A write that finds the disk full waits for a compaction and retries. It fails with
+//!   [`NoSpace`](crate::Error::NoSpace) only if compaction cannot free enough. A disk of 1.2 times
+//!   the live bytes, plus five segments and 100 KiB, is enough if no value exceeds a segment.
+//! - Preallocated files come on top of the bound: the unused end of the active segment, one spare,
+//!   and the [reserved segments](DataWalBuilder::reserve_segments).
+//! - The bound excludes segments that a [`Snapshot`] pins, and is not enforced while [compaction
+//!   fails](DataWal::compaction_failure). Neither blocks writers.
+//!
+//! # Memory and limits
+//!
+//! The index takes 42 to 85 bytes per key, whatever the size of keys and values: 37 bytes per
+//! bucket, in tables that are at least seven sixteenths full. [`Stats::index_bytes`] reports the
+//! total. A snapshot takes 20 bytes per key.
+//!
+//! There are no range queries; only exports, `keys` and `items` are sorted. A [`DataReader`] shows
+//! the store as of the moment it was opened, and does not follow a writer.
+
+// | file | purpose |
+// |---|---|
+// | `builder` | options and their bounds |
+// | `handle`, `store` | the open store: get, snapshots, open and close |
+// | `at`, `write` | the write path: blocking, submitted and async |
+// | `write_gate`, `pending_writes` | writes in progress; writes that no thread waits for |
+// | `record`, `batch` | the bytes of a put and of a delete; write batches |
+// | `index` | the position of each key's newest record; write ordering |
+// | `snapshot`, `sort` | all keys as of one number; sorting by key |
+// | `compact`, `plan` | compaction in place: the steps, and how far |
+// | `damaged` | the damaged records that stop a compaction |
+// | `copy` | the live records in a new store |
+// | `partial` | files that are renamed when they are complete |
+// | `jsonl`, `json_line` | export and import as JSON lines |
+// | `reader` | read-only access without the lock |
 
 mod at;
 mod batch;

@@ -1,11 +1,11 @@
-//! Writes that no thread waits for: those of tickets and of tasks, until they are in the index.
+//! Submitted and async writes that are not in the index yet. No thread waits for them.
 //!
-//! A ticket may be dropped, so the thread that acknowledges a write publishes it, in a callback.
-//! But the writer may learn of the acknowledgement first: by its ticket, by a later one, by a sync.
-//! So a reader [catches up](Submitted::catch_up) with the log's watermark before it looks. That
-//! costs it a few loads as a rule.
+//! A `Commit` may be dropped, so the thread that acknowledges a write publishes it from a callback.
+//! The writer can learn of the acknowledgement before that callback runs, from its `Commit`, a
+//! later one, or a sync. So readers first [catch up](PendingWrites::catch_up) with the log's
+//! watermark, which usually costs a few atomic loads.
 //!
-//! Lock order: this one, then the shards of the index.
+//! Lock order: `writes`, then the shards of the index.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -15,7 +15,7 @@ use crate::kv::index::{Index, PendingWrite};
 use crate::sync::plain::{Condvar, Mutex, MutexGuard};
 use crate::{Durability, Log, Seq};
 
-/// Each with its last sequence number, ascending.
+/// Writes with their last sequence numbers, in ascending order.
 type Writes = VecDeque<(Seq, PendingWrite<Arc<Index>>)>;
 
 /// The submitted writes of one durability.
@@ -23,7 +23,7 @@ type Writes = VecDeque<(Seq, PendingWrite<Arc<Index>>)>;
 pub(crate) struct PendingWrites {
     durability: Durability,
     writes: Mutex<Writes>,
-    /// The number of the oldest one; `u64::MAX` if there is none.
+    /// The sequence number of the oldest write, or `u64::MAX` if there is none.
     oldest: AtomicU64,
     emptied: Condvar,
 }
@@ -47,7 +47,7 @@ impl PendingWrites {
         self.publish_through(log.watermark(self.durability));
     }
 
-    /// Publishes the writes up to one that is acknowledged.
+    /// Publishes the writes up to `last`, which is acknowledged.
     pub(crate) fn publish_through(&self, last: Seq) {
         if last.get() < self.oldest.load(Ordering::Acquire) {
             return;
@@ -59,7 +59,7 @@ impl PendingWrites {
         self.release(writes);
     }
 
-    /// Forgets a write that has failed.
+    /// Discards a failed write.
     pub(crate) fn forget(&self, failed: Seq) {
         let mut writes = self.writes.lock();
         if let Ok(at) = writes.binary_search_by_key(&failed, |(seq, _)| *seq) {
@@ -68,7 +68,8 @@ impl PendingWrites {
         self.release(writes);
     }
 
-    /// Blocks until all are in the index or have failed. They need no thread but the log's.
+    /// Blocks until all writes are in the index or have failed. That depends only on the log's own
+    /// thread.
     pub(crate) fn wait_for_all(&self, log: &Log) {
         #[cfg(any(test, feature = "sim"))]
         log.run_until(|| self.writes.lock().is_empty());

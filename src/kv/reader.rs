@@ -1,4 +1,4 @@
-//! `DataReader`: reads a store without its lock, also beside a live writer.
+//! `DataReader`: read-only access to a store, even while a writer has it open.
 
 use std::cell::RefCell;
 use std::path::{Path, PathBuf};
@@ -14,10 +14,10 @@ use crate::{Error, Reader, Recovery, Result, Verdict};
 
 /// A read-only view of a key-value log, as it was when the reader was opened.
 ///
-/// A reader takes no lock and changes nothing. A writer may work and compact meanwhile: the reader
-/// keeps all segments open. Beside a live writer it shows every write that had reached the
-/// operating system, durable or not. On Windows a segment that was given up counts as gone, and
-/// reading it fails with [`Error::Truncated`].
+/// A reader takes no lock and changes nothing. It keeps its segments open, so a writer may write
+/// and compact concurrently. It shows every write that had reached the operating system, durable or
+/// not. On Windows, reading from a segment that the writer has freed fails with
+/// [`Error::Truncated`].
 ///
 /// ```
 /// use ringwal::kv::{DataReader, DataWal};
@@ -40,14 +40,13 @@ pub struct DataReader {
 }
 
 impl DataReader {
-    /// Opens the store in `dir` as it is now. If a writer removes segments meanwhile, this starts
-    /// again.
+    /// Opens the store in `dir` as it is now. Retries if a writer removes segments during the scan.
     ///
     /// # Errors
     ///
-    /// [`Error::NotALog`], [`Error::Corrupt`] where acknowledged records are damaged or missing,
-    /// [`Error::OtherKind`], [`Error::UnsupportedVersion`], [`Error::Io`], also after a hundred
-    /// attempts during each of which a writer removed segments.
+    /// [`Error::NotALog`], [`Error::OtherKind`], [`Error::UnsupportedVersion`]; [`Error::Corrupt`]
+    /// if acknowledged records are damaged or missing. [`Error::Io`] on an I/O error, or if a
+    /// writer removed segments during each of 100 attempts.
     pub fn open(dir: impl AsRef<Path>) -> Result<DataReader> {
         DataWalBuilder::new(PathBuf::from(dir.as_ref())).read_only()
     }
@@ -75,7 +74,7 @@ impl DataReader {
         Ok(DataReader { index, reader, snapshot, options })
     }
 
-    /// The value under a key; `None` if the key does not exist.
+    /// Returns the value of a key, or `None` if the key does not exist.
     ///
     /// # Errors
     ///
@@ -139,7 +138,8 @@ impl DataReader {
         Stats { log_bytes: found.bytes, segments: found.segments, ..Stats::of(&self.index) }
     }
 
-    /// The report of the recovery at open. Beside a live writer, the end of the log may look torn.
+    /// The report of the recovery at open. If a writer is active, the end of the log may appear
+    /// torn.
     pub fn recovery(&self) -> &Recovery {
         const NOTHING: &str = "a reader that was opened has the report of its opening";
         self.reader.recovery().expect(NOTHING)

@@ -22,12 +22,12 @@ const PUT: u8 = b'P';
 const DELETE: u8 = b'D';
 const HEAD_SIZE: usize = 1 + 2;
 
-/// The longest record; the engine is opened with this limit.
+/// The maximum record size, which is passed to the engine as its limit.
 pub(crate) const RECORD_BYTES_MAX: usize = HEAD_SIZE + KEY_BYTES_MAX + VALUE_BYTES_MAX;
 
 const _: () = assert!(KEY_BYTES_MAX - 1 == u16::MAX as usize);
 
-/// A put or a delete as a record of the log, parsed in place; for tools that read the log itself.
+/// A zero-copy view of a put or delete record, for tools that read the log directly.
 ///
 /// ```
 /// use ringwal::Log;
@@ -81,7 +81,7 @@ pub(crate) fn encode(key: &[u8], value: Option<&[u8]>) -> Result<Vec<u8>> {
     Ok(bytes)
 }
 
-/// Checks the lengths of a key and a value. Returns the key's length as it is stored.
+/// Checks the lengths of a key and a value, and returns the key's length in its stored form.
 pub(crate) fn check(key: &[u8], value: &[u8]) -> Result<[u8; 2]> {
     if value.len() > VALUE_BYTES_MAX {
         let (bytes, limit) = (value.len() as u64, VALUE_BYTES_MAX as u64);
@@ -90,7 +90,7 @@ pub(crate) fn check(key: &[u8], value: &[u8]) -> Result<[u8; 2]> {
     check_key(key)
 }
 
-/// Checks the length of a key. Returns it as it is stored.
+/// Checks the length of a key, and returns the length in its stored form.
 pub(crate) fn check_key(key: &[u8]) -> Result<[u8; 2]> {
     match key.len().checked_sub(1).map(u16::try_from) {
         Some(Ok(len)) => Ok(len.to_le_bytes()),

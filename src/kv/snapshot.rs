@@ -17,7 +17,7 @@ use crate::{Error, Reader, Record, RecordRef, Result, Seq, Slot};
 pub(crate) enum SnapshotSource {
     /// An open store, with its segments pinned.
     Open(Pin),
-    /// A store that was opened to read only.
+    /// A store that was opened read-only.
     ReadOnly(Arc<Reader>),
 }
 
@@ -37,7 +37,7 @@ impl SnapshotSource {
     }
 }
 
-/// The store as of one sequence number: everything up to it, nothing after it.
+/// A consistent view of the store: every write up to one sequence number, and none after it.
 ///
 /// ```
 /// use ringwal::kv::DataWal;
@@ -61,7 +61,7 @@ pub struct Snapshot {
 /// The state that the clones and the iterators of a snapshot share.
 pub(crate) struct SnapshotInner {
     pub(crate) source: SnapshotSource,
-    /// In the order of the records.
+    /// In log order.
     pub(crate) slots: Vec<Slot>,
     seq: Seq,
 }
@@ -89,14 +89,14 @@ impl SnapshotInner {
 }
 
 impl Snapshot {
-    /// Takes a snapshot. `list` runs after `source` is there, so the segments of the slots that it
-    /// returns are pinned already.
+    /// Takes a snapshot. `source` exists before `list` runs, so the segments of the listed slots
+    /// are already pinned.
     pub(crate) fn new(source: SnapshotSource, list: impl FnOnce() -> (Vec<Slot>, Seq)) -> Snapshot {
         let (slots, seq) = list();
         Snapshot { inner: Arc::new(SnapshotInner { source, slots, seq }) }
     }
 
-    /// The sequence number of the snapshot: it has every put and delete up to this number.
+    /// The sequence number of the last write that the snapshot includes.
     pub fn seq(&self) -> Seq {
         self.inner.seq
     }
@@ -234,7 +234,7 @@ pub(crate) fn get(
                 return Ok(Some(record.into_data_after(at)));
             }
             // Compaction removed the segment between the lookup and the read. The index already
-            // points to the copy, so look again; an unchanged slot is a real error.
+            // points to the copy, so retry. If the slot has not changed, the error is real.
             Err(Error::Truncated { .. }) if last != Some(slot) => last = Some(slot),
             Err(error) => return Err(error),
         }

@@ -1,9 +1,9 @@
 //! Sorts the slots of a snapshot by key, for exports and copies, without all keys in memory.
 //!
-//! A pass reads as much of each key as the budget allows and compares that. Only among keys with
-//! equal parts, the next pass reads the next part. So memory is bounded by a fixed budget (or, for
-//! very many keys, by the least part of each), however long the keys are. Keys that fit are read
-//! once.
+//! Each pass reads and compares as much of every key as the budget allows. The next pass reads the
+//! next part, only for keys that are equal so far. Memory is therefore bounded by a fixed budget,
+//! or by the minimum part size times the number of keys, however long the keys are. Keys that fit
+//! are read once.
 
 use std::ops::Range;
 
@@ -13,7 +13,7 @@ use crate::{Result, Slot};
 
 /// The memory for parts of keys, in bytes.
 const PARTS_BYTES: usize = 64 << 20;
-/// The least part of a key that a pass compares, in bytes.
+/// The minimum number of key bytes that a pass compares.
 const PART_MIN: usize = 32;
 
 /// A part of a key.
@@ -21,7 +21,7 @@ struct KeyPart {
     slot: Slot,
     start: usize,
     len: usize,
-    /// Whether the key is longer.
+    /// Whether the key continues after this part.
     continues: bool,
 }
 
@@ -58,7 +58,7 @@ fn sort(
             let continues = read(&slot, from, max, &mut bytes)?;
             parts.push(KeyPart { slot, start, len: bytes.len() - start, continues });
         }
-        // Of equal parts, the key that ends here comes first.
+        // If the parts are equal, the key that ends here sorts first.
         let order = |part: &KeyPart| (&bytes[part.start..][..part.len], part.continues);
         parts.sort_unstable_by(|a, b| order(a).cmp(&order(b)));
         for (slot, part) in slots.iter_mut().zip(&parts) {
@@ -81,7 +81,7 @@ mod tests {
 
     use crate::{RecordRef, Seq};
 
-    /// Sorts keys by way of slots, whose numbers are the keys' indices from 1.
+    /// Sorts keys through slots whose sequence numbers are the keys' indexes plus one.
     fn sorted(keys: &[Vec<u8>], budget: usize) -> Vec<Vec<u8>> {
         let slot = |n: usize| {
             let place = RecordRef::new(Seq::new(n as u64 + 1), Seq::FIRST, 0, 0);

@@ -24,19 +24,19 @@ use crate::kv::index::Index;
 pub struct Stats {
     /// The number of keys.
     pub keys: u64,
-    /// The records of the log: every put and delete that was not compacted away.
+    /// The number of puts and deletes in the log that compaction has not removed.
     pub records: u64,
-    /// The bytes of the records that hold the current values, heads included.
+    /// The size of the records that hold current values, including record headers.
     pub live_bytes: u64,
-    /// The bytes of all other records, heads included: overwritten puts, and deletes.
+    /// The size of overwritten puts and of deletes, including record headers but not padding.
     pub dead_bytes: u64,
-    /// The bytes of all segments up to the end of their last batches: records, batch headers and
+    /// The size of all segments up to the end of their last batches: records, batch headers and
     /// padding. Compaction frees everything but the live records.
     pub log_bytes: u64,
     /// The number of segments.
     pub segments: u64,
-    /// The bytes of segments that are compacted but still needed by a snapshot. They are removed
-    /// when the snapshot is dropped.
+    /// The size of the segments that are compacted but pinned by a snapshot. They are removed when
+    /// it is dropped.
     pub held_bytes: u64,
     /// The number of those segments.
     pub held_segments: u64,
@@ -48,18 +48,19 @@ pub struct Stats {
     ///
     /// [`DataWal::damaged`]: crate::kv::DataWal::damaged
     pub damaged_records: u64,
-    /// The segments that are reserved for deletes and compaction now; see
-    /// [`DataWalBuilder::reserve_segments`](crate::kv::DataWalBuilder::reserve_segments). There are
-    /// none before the first write, and on a full disk there may be fewer than the option asks for.
+    /// The number of segments currently reserved for deletes and compaction; see
+    /// [`DataWalBuilder::reserve_segments`](crate::kv::DataWalBuilder::reserve_segments). It is 0
+    /// before the first write, and may be below the configured number on a full disk.
     pub reserve_segments: u64,
-    /// The bytes of the reserved segments, which `log_bytes` does not count.
+    /// The size of the reserved segments, which `log_bytes` excludes.
     pub reserve_bytes: u64,
-    /// The memory of the index in bytes.
+    /// The memory used by the index.
     pub index_bytes: u64,
 }
 
 impl Stats {
-    /// The dead share of the bytes of all records, in percent, rounded down.
+    /// `dead_bytes` as a percentage of all record bytes, rounded down. This ignores padding;
+    /// compare `live_bytes` with `log_bytes` to include it.
     pub fn dead_percent(&self) -> u8 {
         let all = u128::from(self.live_bytes) + u128::from(self.dead_bytes);
         (u128::from(self.dead_bytes) * 100).checked_div(all).unwrap_or(0) as u8
@@ -67,12 +68,12 @@ impl Stats {
 }
 
 impl Stats {
-    /// The fields that the index knows.
+    /// The fields that come from the index.
     pub(crate) fn of(index: &Index) -> Stats {
         Stats { index_bytes: index.bytes(), ..Stats::of_sums(index) }
     }
 
-    /// The fields that the index knows without taking a lock.
+    /// The fields that come from the index and need no lock.
     pub(crate) fn of_sums(index: &Index) -> Stats {
         let sums = &index.sums;
         let live_bytes = sums.live_bytes.load(Ordering::Relaxed);

@@ -1,5 +1,4 @@
-//! The state that the handle, the snapshots and the compactor of an open store share: the log, the
-//! index, and the way of a record from one to the other.
+//! The state of an open store, shared by its handle and its compactor.
 
 use crate::sync::plain::Mutex;
 use std::path::Path;
@@ -18,7 +17,7 @@ use crate::{Error, Log, RecordRef, Result, Slot};
 #[derive(Debug)]
 pub(crate) struct Store {
     pub(crate) log: Log,
-    /// Shared with the submitted writes: they may outlive the handle.
+    /// Shared with submitted writes, which may outlive the handle.
     pub(crate) index: Arc<Index>,
     pub(crate) options: StoreOptions,
     pub(crate) write_gate: WriteGate,
@@ -42,7 +41,7 @@ pub(crate) fn new_secret() -> Result<[u8; 32]> {
     Ok(secret)
 }
 
-/// Enters a record from recovery into an index.
+/// Adds a record from recovery to an index.
 pub(crate) fn replay(index: &mut Index, dir: &Path, place: RecordRef, bytes: &[u8]) -> Result<()> {
     let record = KvRecord::parse(bytes);
     let (Some(record), Some(slot)) = (record, Slot::of(place)) else {
@@ -62,9 +61,9 @@ impl Store {
         }
     }
 
-    /// An error unless the log is open and has not failed. After a failure it is unknown which of
-    /// the last records exist, so every answer from the index is checked with this, afterwards: a
-    /// record that fails leaves the index only when the log has ended.
+    /// Fails if the log is closed or poisoned. After a failure it is unknown which of the last
+    /// records exist, so call this after reading from the index. That order suffices because a
+    /// failed record leaves the index only after the log is poisoned.
     pub(crate) fn check_usable(&self) -> Result<()> {
         self.log.require_own_process()?;
         self.check_open()?;

@@ -1,8 +1,8 @@
-//! The way of a write into the log and the index, for a thread, a ticket and a task.
+//! The write path into the log and the index.
 //!
-//! All take the same steps, in [`Store::attempt`]. A thread waits for its record and publishes it.
-//! A ticket or a task may be dropped at any moment, so its write is left to the log
-//! ([`submitted`](super::pending_writes)).
+//! Every write goes through [`Store::attempt`]. A blocking write waits for its record and publishes
+//! it. A `Commit` or a future may be dropped at any time, so the log publishes those writes
+//! ([`pending_writes`](super::pending_writes)).
 
 use crate::sync::plain::RwLockReadGuard;
 use std::future::poll_fn;
@@ -12,23 +12,22 @@ use std::task::{Context, Poll};
 
 use crate::kv::index::{Index, IndexEntry, KeyHash, Newest, PendingWrite};
 use crate::kv::store::Store;
-use crate::kv::write_gate::Waits;
+use crate::kv::write_gate::GateWaiter;
 use crate::mutation::mutated;
 use crate::wakers::may_block;
 use crate::{Admission, Admitted, Attempted, Commit, Durability, Payload, Purpose, Queued};
 use crate::{Error, Records, Result};
 
-/// A put, a delete, or a batch of them, on its way to the log.
+/// A put, a delete, or a batch of them.
 pub(crate) struct Write<'r, R> {
     pub(crate) records: &'r R,
     /// One for each record.
     pub(crate) ops: &'r [WriteOp],
     pub(crate) durability: Durability,
-    /// Whether a delete of a key that does not exist is not written.
+    /// Skips the write if it deletes a key that does not exist.
     pub(crate) only_existing: bool,
 }
 
-/// A record of a write.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct WriteOp {
     pub(crate) hash: KeyHash,
@@ -50,7 +49,7 @@ impl<R> Write<'_, R> {
     }
 }
 
-/// What an attempt comes to.
+/// The outcome of an attempt.
 enum Step<'s, I: Deref<Target = Index>> {
     /// The key does not exist, so there is nothing to delete.
     Nothing,
@@ -58,10 +57,10 @@ enum Step<'s, I: Deref<Target = Index>> {
     NotYet(Queued<'s>),
 }
 
-/// A task that may wait until nobody holds the gate of the writers alone.
+/// Unregisters a task from the write gate when its future is dropped.
 struct Entry<'s> {
     store: &'s Store,
-    waits: Option<Waits>,
+    waits: Option<GateWaiter>,
 }
 
 impl Drop for Entry<'_> {
@@ -73,10 +72,10 @@ impl Drop for Entry<'_> {
 }
 
 impl Store {
-    /// Writes, waits for the acknowledgement, and shows the records to readers, all at once.
-    /// Returns the newest record of the first key before.
+    /// Writes, waits for the acknowledgement, and publishes the records atomically. For a single
+    /// delete, returns the key's previous newest record.
     pub(crate) fn write<R: Records>(&self, write: &Write<'_, R>) -> Result<Newest> {
-        // Before any lock of the store: in a forked child, a lock may be held for ever.
+        // Check before taking any lock: in a forked child, a lock may be held forever.
         self.log.require_own_process()?;
         may_block()?;
         let payload = self.log.payload(write.records, write.purpose())?;
@@ -87,13 +86,13 @@ impl Store {
                 Step::Nothing => {
                     drop(entered);
                     self.check_usable()?;
-                    if write.relies_on_the_log() {
+                    if write.must_sync_if_skipped() {
                         self.log.flush()?;
                     }
                     return Ok(Newest::Absent);
                 }
                 Step::Taken(admitted, pending, newest) => {
-                    // Publish only what is acknowledged. On an error, dropping `pending` forgets
+                    // Publish only what is acknowledged. On an error, dropping `pending` discards
                     // the records.
                     drop(admission.wait(admitted)?);
                     pending.publish();
@@ -107,7 +106,7 @@ impl Store {
         }
     }
 
-    /// Writes, and returns a ticket as soon as the records have their numbers.
+    /// Queues a write, and returns once its records have sequence numbers.
     pub(crate) fn submit<'s, R: Records>(
         &'s self,
         write: &Write<'_, R>,
@@ -121,7 +120,7 @@ impl Store {
                 Step::Nothing => return Err(Error::BatchEmpty),
                 Step::Taken(admitted, pending, _) => {
                     let commit = admission.submit(admitted);
-                    return Ok(self.leave_to_the_log(commit, write.durability, pending, entered));
+                    return Ok(self.publish_when_done(commit, write.durability, pending, entered));
                 }
                 Step::NotYet(queued) => {
                     drop(entered);
@@ -131,22 +130,22 @@ impl Store {
         }
     }
 
-    /// [`write`](Self::write) that blocks no thread.
+    /// The async form of [`write`](Self::write).
     pub(crate) async fn write_async<R: Records>(&self, write: &Write<'_, R>) -> Result<Newest> {
         let Some((commit, newest)) = self.submit_async(write).await? else {
             self.check_usable()?;
-            if write.relies_on_the_log() {
+            if write.must_sync_if_skipped() {
                 self.log.flush_async().await?;
             }
             return Ok(Newest::Absent);
         };
         commit.await?;
-        // So that the caller sees whether a compaction is due.
+        // Update the live bytes, which the caller compares with the space limit.
         self.write_gate.catch_up(&self.log)?;
         Ok(newest)
     }
 
-    /// [`submit`](Self::submit) that blocks no thread. `None` if there is nothing to write.
+    /// The async form of [`submit`](Self::submit). Returns `None` if there is nothing to write.
     pub(crate) async fn submit_async<R: Records>(
         &self,
         write: &Write<'_, R>,
@@ -168,7 +167,7 @@ impl Store {
         context: &Context<'_>,
     ) -> Poll<Result<Option<(Commit, Newest)>>> {
         self.log.require_own_process()?;
-        // Foreign code, so before the locks.
+        // Cloning a waker runs user code, so do it before taking locks.
         let waker = context.waker().clone();
         let Poll::Ready(entered) = self.write_gate.poll_enter(&waker, &mut entry.waits) else {
             return Poll::Pending;
@@ -183,14 +182,14 @@ impl Store {
             }
             Step::Taken(admitted, pending, newest) => {
                 let commit = admission.submit(admitted);
-                let commit = self.leave_to_the_log(commit, write.durability, pending, entered);
+                let commit = self.publish_when_done(commit, write.durability, pending, entered);
                 Poll::Ready(Ok(Some((commit, newest))))
             }
         }
     }
 
-    /// From here on the write is on its way, whatever becomes of its ticket.
-    fn leave_to_the_log(
+    /// Arranges for the write to be published even if its `Commit` is dropped.
+    fn publish_when_done(
         &self,
         commit: Commit,
         durability: Durability,
@@ -199,7 +198,7 @@ impl Store {
     ) -> Commit {
         let (submitted, seq) = (Arc::clone(self.write_gate.submitted(durability)), commit.seq());
         submitted.add(seq, pending);
-        // A snapshot waits for it there.
+        // From here on, a snapshot waits for the write in `submitted`.
         drop(entered);
         if !mutated("kv_publish_by_readers_alone") {
             commit.on_done(move |outcome| match outcome {
@@ -210,9 +209,9 @@ impl Store {
         commit
     }
 
-    /// Gets the records their numbers, if there is room for them and reason to write them. The
-    /// shards are locked for that alone: so the numbers of a key follow the order of its writers,
-    /// and nobody waits for the disk or for room with a shard in hand.
+    /// Assigns sequence numbers to the records, if the queue has capacity and the write is needed.
+    /// The shards are locked only for this call: that orders the writers of a key, and no shard
+    /// lock is held while waiting for capacity or the disk.
     fn attempt<'s, R: Records, I: Deref<Target = Index>>(
         &'s self,
         write: &Write<'_, R>,
@@ -222,17 +221,17 @@ impl Store {
         index: I,
     ) -> Result<Step<'s, I>> {
         if write.only_existing {
-            // A delete that is acknowledged needs no second one.
+            // An acknowledged delete of the same key makes this one unnecessary.
             self.write_gate.catch_up(&self.log)?;
         }
         let mut shards = self.index.lock_shards(write.ops.iter().map(|op| op.hash));
         let newest = match write.ops {
             [op] if !op.is_put => shards.newest(op.hash),
-            // Nobody asks.
+            // Only a single delete uses the result.
             _ => Newest::Absent,
         };
-        // A pending delete of somebody else is no reason to return early: its record is not
-        // published, so a reader could still see the key after this call.
+        // Another writer's pending delete does not allow an early return: it is not published, so a
+        // reader could still see the key after this call.
         if write.only_existing && newest == Newest::Absent {
             return Ok(Step::Nothing);
         }
@@ -257,9 +256,9 @@ impl Store {
 }
 
 impl<R> Write<'_, R> {
-    /// Whether a caller that writes nothing relies on the delete that removed the key, which may
-    /// not be durable.
-    fn relies_on_the_log(&self) -> bool {
+    /// Whether a skipped delete must sync, because the earlier delete of the key may not be durable
+    /// yet.
+    fn must_sync_if_skipped(&self) -> bool {
         self.durability == Durability::Synced && !mutated("kv_nothing_unsynced")
     }
 }

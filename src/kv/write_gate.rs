@@ -1,11 +1,10 @@
-//! The write gate: a snapshot waits here for the writes in progress, so that it is complete up to a
-//! sequence number.
+//! The write gate, which lets a snapshot or a compaction drain the writes in progress.
 //!
-//! 1. Each write is noted here from before its record gets a number until readers see it, or until
-//!    it failed. A thread that waits holds the gate shared for that long. Others hold it for an
-//!    attempt, and their write is in [`PendingWrites`] from then on.
-//! 2. Nobody holds the gate while waiting for room, or while a task is not polled.
-//! 3. Who holds the gate alone waits for the submitted writes.
+//! 1. A write is tracked from before it gets a sequence number until it is published or has failed.
+//!    A blocking write holds the gate shared for that time. Other writes hold it for one attempt,
+//!    and are then tracked in [`PendingWrites`].
+//! 2. The gate is never held during a wait for queue capacity, or between polls of a task.
+//! 3. The exclusive holder waits for all submitted writes.
 //! 4. No lock is held while a waker is called or dropped.
 
 use crate::sync::plain::{Mutex, MutexGuard, RwLock, RwLockReadGuard, RwLockWriteGuard};
@@ -21,29 +20,29 @@ use crate::{Admission, Durability, Log, Result};
 pub(crate) struct WriteGate {
     gate: RwLock<()>,
     tasks: Mutex<Tasks>,
-    /// Those to be written, and those to be synced.
+    /// The `Written` writes, and the `Synced` ones.
     submitted: [Arc<PendingWrites>; 2],
 }
 
 #[derive(Debug, Default)]
 struct Tasks {
-    /// Tasks that want to write while somebody holds the gate alone.
+    /// Tasks that wait while the gate is held exclusively.
     wakers: Wakers,
-    /// How often they were woken.
+    /// The number of times that the gate has reopened.
     openings: u64,
 }
 
-/// A task's place among those that wait for the gate. It counts for one opening: behind it, the
-/// same key belongs to another task.
+/// A task's registration at the gate. It is valid until the gate reopens; after that, the same key
+/// may belong to another task.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Waits {
+pub(crate) struct GateWaiter {
     opening: u64,
     key: Key,
 }
 
 impl Tasks {
     /// The key of a task, unless it was woken since.
-    fn key_of(&self, waits: Waits) -> Option<Key> {
+    fn key_of(&self, waits: GateWaiter) -> Option<Key> {
         let is_current = waits.opening == self.openings || mutated("kv_wait_with_an_old_key");
         Some(waits.key).filter(|_| is_current)
     }
@@ -55,7 +54,7 @@ impl WriteGate {
         WriteGate { gate: RwLock::default(), tasks: Mutex::default(), submitted }
     }
 
-    /// For a thread that is about to write.
+    /// Takes the gate shared, blocking if the admission allows it.
     pub(crate) fn enter(&self, admission: &Admission<'_>) -> Result<RwLockReadGuard<'_, ()>> {
         match self.gate.try_read() {
             Some(entered) => Ok(entered),
@@ -63,11 +62,11 @@ impl WriteGate {
         }
     }
 
-    /// For a task that is about to write.
+    /// Takes the gate shared, or registers the task's waker.
     pub(crate) fn poll_enter(
         &self,
         waker: &Waker,
-        waits: &mut Option<Waits>,
+        waits: &mut Option<GateWaiter>,
     ) -> Poll<RwLockReadGuard<'_, ()>> {
         if let Some(entered) = self.gate.try_read() {
             return Poll::Ready(entered);
@@ -76,15 +75,15 @@ impl WriteGate {
         let mut tasks = self.tasks();
         let mut key = waits.and_then(|waits| tasks.key_of(waits));
         let before = tasks.wakers.enter(&mut key, waker);
-        *waits = key.map(|key| Waits { opening: tasks.openings, key });
+        *waits = key.map(|key| GateWaiter { opening: tasks.openings, key });
         drop(tasks);
         drop(before);
-        // Whoever gives the gate back wakes all after that, so look again after the registration.
+        // The exclusive holder unlocks before it wakes tasks, so retry after registering.
         self.gate.try_read().map_or(Poll::Pending, Poll::Ready)
     }
 
-    /// A task that polled is gone.
-    pub(crate) fn leave(&self, waits: Waits) {
+    /// Unregisters a task whose future was dropped.
+    pub(crate) fn leave(&self, waits: GateWaiter) {
         let mut tasks = self.tasks();
         let waker = tasks.key_of(waits).and_then(|key| tasks.wakers.leave(key));
         drop(tasks);
@@ -95,7 +94,7 @@ impl WriteGate {
         &self.submitted[usize::from(durability == Durability::Synced)]
     }
 
-    /// Before a look at the index: shows readers every write that is acknowledged.
+    /// Publishes every acknowledged write. Call this before reading the index.
     pub(crate) fn catch_up(&self, log: &Log) -> Result<()> {
         log.require_own_process()?;
         if !mutated("kv_read_without_catching_up") {
@@ -104,8 +103,8 @@ impl WriteGate {
         Ok(())
     }
 
-    /// Waits until every write that has a number is in the index or has failed, and keeps others
-    /// from getting one.
+    /// Blocks new writes, and waits until those with a sequence number are in the index or have
+    /// failed.
     pub(crate) fn stop(&self, log: &Log) -> Stopped<'_> {
         let gate = self.gate.write();
         self.submitted.iter().for_each(|submitted| submitted.wait_for_all(log));
@@ -117,7 +116,7 @@ impl WriteGate {
     }
 }
 
-/// Nobody writes until this is dropped.
+/// Blocks writes until it is dropped.
 pub(crate) struct Stopped<'a> {
     write_gate: &'a WriteGate,
     gate: Option<RwLockWriteGuard<'a, ()>>,

@@ -1,4 +1,4 @@
-//! Batches: changes of several streams that happen all or none.
+//! Atomic batches of changes to several streams.
 
 use std::sync::Arc;
 
@@ -7,14 +7,14 @@ use crate::streams::record::INDEX_MAX;
 use crate::streams::state::Change;
 use crate::{Error, Result, between};
 
-/// The longest metadata of a stream in bytes.
+/// The maximum size of a stream's metadata in bytes.
 pub const META_BYTES_MAX: usize = 4096;
 
-/// Changes of any streams that happen all or none, in this order: a crash never leaves a part.
-/// [`Streams::write`](crate::streams::Streams::write) and
-/// [`Streams::submit`](crate::streams::Streams::submit) take it.
+/// Changes to any streams that are applied in order and atomically: a crash never leaves a part of
+/// them. Pass it to [`Streams::write`](crate::streams::Streams::write) or
+/// [`Streams::submit`](crate::streams::Streams::submit).
 ///
-/// A stream that does not exist begins with its first record or metadata.
+/// A stream that does not exist is created by its first record or metadata.
 ///
 /// ```
 /// use ringwal::streams::{StreamBatch, Streams};
@@ -132,7 +132,6 @@ impl StreamBatch {
     }
 }
 
-/// The metadata of a stream, if it is not too long.
 pub(crate) fn checked_meta(meta: &[u8]) -> Result<Arc<[u8]>> {
     match meta.len() <= META_BYTES_MAX {
         true => Ok(meta.into()),

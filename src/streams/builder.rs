@@ -1,4 +1,4 @@
-//! The builder of a log of streams: the options of the engine, and two of its own.
+//! The options of a log of streams and their limits.
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -15,7 +15,7 @@ use crate::{
 
 const CACHE_BYTES_DEFAULT: usize = 64 << 20;
 const RESERVE_SEGMENTS: usize = 2;
-/// A stream may fill one part in so many of the queue.
+/// By default, one stream may fill a quarter of the queue.
 const QUEUE_SHARES_DEFAULT: u64 = 4;
 const QUEUE_SHARES: (u64, u64) = (1, 1024);
 
@@ -50,23 +50,24 @@ impl StreamsBuilder {
     }
 
     engine_setters! {
-        /// The durability of an acknowledged change. [`Durability::Written`] survives the death of
-        /// the process and not a loss of power; `Queued` is refused.
+        /// The durability of an acknowledged change. [`Durability::Written`] survives a process
+        /// crash but not a power loss. `Queued` is refused.
         durability(durability: Durability);
-        /// The bytes of a segment, 4 KiB to 2 GiB; 32 MiB by default.
+        /// The size of a segment, 4 KiB to 2 GiB; 32 MiB by default.
         segment_bytes(bytes: u64);
-        /// How many freed segments are kept to become spares.
+        /// How many freed segment files are kept for reuse.
         recycle_segments(count: usize);
-        /// The most bytes of a record, with its index and the name of its stream. Metadata is a
-        /// record too, which a truncation repeats: leave 8 bytes for its index to grow.
+        /// The maximum size of a record, including its index and its stream's name. Metadata is
+        /// stored as a record too, and `truncate_before` rewrites it, so leave 8 bytes for its
+        /// index to grow.
         record_bytes_max(bytes: usize);
-        /// The most records of a batch.
+        /// The maximum number of records in a batch.
         batch_records(count: usize);
         /// How long a batch waits for more records.
         batch_delay(delay: Duration);
         /// How recovery treats damage to acknowledged data; [`RecoveryPolicy::Strict`] by default.
         recovery(policy: RecoveryPolicy);
-        /// The log among several in the directory.
+        /// Selects one of several logs in the directory.
         shard(shard: ShardId);
     }
 
@@ -74,18 +75,19 @@ impl StreamsBuilder {
         StreamsBuilder { engine: set(self.engine), ..self }
     }
 
-    /// The memory for the newest records of all streams; 64 MiB by default. They are read without
-    /// a look at the disk. The copies that compaction makes count as new. Records that are on their
-    /// way to the disk are kept in any case, so this may be exceeded by `queue_bytes`.
+    /// The size of the cache for the newest records of all streams; 64 MiB by default. Cached
+    /// records are read without disk I/O. Copies made by compaction count as new. Records that are
+    /// not written yet are always kept, so the cache may exceed this by `queue_bytes`.
     pub fn cache_bytes(mut self, bytes: usize) -> StreamsBuilder {
         self.cache_bytes = bytes;
         self
     }
 
-    /// Into how many shares `queue_bytes` are divided, 1 to 1024; 4 by default. A stream's appends
-    /// and metadata wait while its changes that are not durable yet fill a share, and never while
-    /// they fill less than half of one. Other streams go on. The change that fills the share may
-    /// exceed it. Truncations count but never wait for it, nor does metadata in a batch of them.
+    /// Limits each stream to `queue_bytes / shares` of changes that are not durable yet; 1 to 1024,
+    /// 4 by default. A stream's appends and metadata wait when its share is full, and never when it
+    /// is less than half full. Other streams are not affected. The change that fills a share may
+    /// exceed it. Truncations count towards the share but never wait for it, and neither does
+    /// metadata in a batch of truncations.
     pub fn queue_shares(mut self, shares: u64) -> StreamsBuilder {
         self.queue_shares = shares;
         self
@@ -132,7 +134,7 @@ impl StreamsBuilder {
         Streams::new(shared, mode)
     }
 
-    /// The options, once all are in their ranges.
+    /// Validates the options.
     pub(crate) fn checked(self) -> Result<(Builder, StreamsOptions)> {
         let engine = self.engine.kind(Some(Kind::Streams));
         let options = &engine.options;

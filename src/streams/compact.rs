@@ -1,21 +1,22 @@
-//! Compaction: appends what is live in the oldest segments again, and frees them. Reads and writes
-//! continue.
+//! Compaction: copies the live records of the oldest segments forward, and frees those segments.
+//! Reads and writes continue.
 //!
-//! The steps, for one segment after the other:
+//! The [`plan`](super::plan) chooses the segments. They are processed oldest first, a few at a
+//! time:
 //!
-//! 1. *Copy.* The records are read and appended again, as they are. Their streams are locked while
-//!    the copies get their numbers, and what is dead by then is left out. So a copy never lies
-//!    behind the truncation of its record, and replay need not know that it is one.
-//! 2. *Relocate.* Once the copies are written, their streams point to them, unless the record was
+//! 1. *Copy.* Read the live records and append them again unchanged. Their streams are locked while
+//!    the copies get sequence numbers, and records that have died are left out. A copy therefore
+//!    never follows the truncation of its record, and replay need not recognize copies.
+//! 2. *Relocate.* Once the copies are written, point the streams to them, unless the record was
 //!    truncated meanwhile.
-//! 3. *Sync*, and only then *retire*: the segment is removed when no [`Entries`] read it.
+//! 3. *Sync*, and only then *retire*. The segments are removed once no [`Entries`] pin them.
 //!
-//! A truncation or a deletion may go with its segment: what it removed is older, so it lies in the
-//! same segment or in one that is gone. What a stream is besides its records, where it begins and
-//! its metadata, is one more live record of it.
+//! A truncation or deletion can be removed with its segment, because the records that it removed
+//! are in that segment or an earlier one. A stream's first index and metadata are kept in one more
+//! live record.
 //!
-//! A damaged live record keeps its segment and all later ones. The others of that segment are
-//! copied once. Truncate it away, and the next compaction goes on.
+//! A damaged live record keeps its segment and all later ones until it is truncated. The other
+//! records of that segment are copied once.
 //!
 //! [`Entries`]: crate::streams::Entries
 
@@ -35,10 +36,10 @@ use crate::{
     Slot, Truncated,
 };
 
-/// The bytes of copies in flight before compaction waits for them.
+/// The most bytes of copies in flight.
 const COPIES_BYTES: u64 = 4 << 20;
-/// How many live records one look at all streams may collect, unless a segment has more.
-const LOOK_RECORDS: u64 = 1 << 18;
+/// The most live records that one scan of the streams collects, unless a single segment has more.
+const SCAN_RECORDS: u64 = 1 << 18;
 /// The most records that a scan visits before it releases the lock of their stream.
 const LOCKED_RECORDS: u64 = 4096;
 
@@ -55,14 +56,14 @@ const LOCKED_RECORDS: u64 = 4096;
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Compacted {
-    /// The live records that were appended again.
+    /// The number of live records that were copied.
     pub copied_records: u64,
-    /// Their bytes, with their heads.
+    /// The size of those records, including their headers.
     pub copied_bytes: u64,
-    /// The segments that were removed. Those that [`Entries`](crate::streams::Entries) still read
-    /// go later, and are not counted.
+    /// The number of segments removed. Segments that [`Entries`](crate::streams::Entries) pin are
+    /// removed later, and are not counted.
     pub freed_segments: u64,
-    /// Their bytes.
+    /// The size of those segments.
     pub freed_bytes: u64,
 }
 
@@ -73,7 +74,7 @@ impl Compacted {
     }
 }
 
-/// A live record, as it was found.
+/// A live record, and its position at the time of the scan.
 struct Found {
     stream: Arc<StreamCell>,
     step: LiveStep,
@@ -83,14 +84,14 @@ struct Found {
 /// Copies in flight.
 #[derive(Default)]
 struct Copies {
-    /// Each with the slot of its copy.
+    /// Each original, and the slot of its copy.
     moves: Vec<(Found, Slot)>,
     bytes: u64,
     last: Option<Commit>,
 }
 
 impl Shared {
-    /// Compacts what is worth it, one thread at a time.
+    /// Compacts the segments that are worth it. Only one thread compacts at a time.
     pub(crate) fn compact(&self, pressure: Pressure) -> Result<Compacted> {
         self.check_usable()?;
         may_block()?;
@@ -103,7 +104,7 @@ impl Shared {
         done.add_freed(self.retired.free()?);
         let mut segments = self.worth_compacting(pressure);
         while !segments.is_empty() {
-            let count = self.in_one_look(&segments);
+            let count = self.scan_len(&segments);
             let rest = segments.split_off(count);
             self.compact_segments(&segments, &mut done)?;
             segments = rest;
@@ -111,12 +112,12 @@ impl Shared {
         Ok(done)
     }
 
-    /// How many of the segments one look at all streams is enough for.
-    fn in_one_look(&self, segments: &[Segment]) -> usize {
+    /// How many of the segments one scan can cover.
+    fn scan_len(&self, segments: &[Segment]) -> usize {
         let (accounts, mut sum) = (self.accounts.lock(), 0);
         let fits = |segment: &&Segment| {
             sum += accounts.live_in(&self.log, segment.first_seq).records;
-            sum <= LOOK_RECORDS
+            sum <= SCAN_RECORDS
         };
         segments.iter().take_while(fits).count().max(1)
     }
@@ -245,8 +246,8 @@ impl Shared {
                 return Ok(());
             }
             let attempted = admission.attempt(&Payload::copies(&batch)?, false)?;
-            // The copies have their numbers: whatever changes these streams now comes later. Or
-            // they wait for room, and what is live by then is looked at again.
+            // If the copies were admitted, later changes to these streams follow them. If not,
+            // liveness is checked again after the wait for capacity.
             drop(locked);
             match attempted {
                 Attempted::Taken(admitted) => break admission.submit(admitted),
@@ -259,7 +260,7 @@ impl Shared {
         for (at, (found, record)) in group.into_iter().enumerate() {
             place = if at == 0 { place } else { place.next(record.data().len() as u32) };
             let copy = self.log.slot_of(place)?;
-            accounts.bury(&copy);
+            accounts.mark_dead(&copy);
             copies.bytes += copy.record_bytes();
             done.copied_records += 1;
             done.copied_bytes += copy.record_bytes();
@@ -281,7 +282,7 @@ impl Shared {
                 state.relocate(found.step, copy);
                 let mut accounts = self.accounts.lock();
                 accounts.adopted.add(&copy);
-                accounts.bury(&found.slot);
+                accounts.mark_dead(&found.slot);
             }
         }
         copies.bytes = 0;

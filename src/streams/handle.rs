@@ -16,9 +16,9 @@ use crate::{Backend, BackupReport, Commit, Durability, Error, Metrics, Recovery,
 
 /// An open log of streams; see [the module](crate::streams).
 ///
-/// A handle is cheap to clone, and any number of threads may use it. The log closes on
-/// [`close`](Self::close), or when the last handle of it, of its streams and of their
-/// [`Entries`](crate::streams::Entries) is dropped.
+/// A handle is cheap to clone and may be shared between threads. The log closes on
+/// [`close`](Self::close), or when all its handles, streams and
+/// [`Entries`](crate::streams::Entries) are dropped.
 ///
 /// ```
 /// use ringwal::streams::Streams;
@@ -41,13 +41,13 @@ pub struct Streams {
 }
 
 impl Streams {
-    /// Opens the log of streams in `dir` with default options, or creates it there. One pass over
-    /// the log finds the place of every record.
+    /// Opens the log of streams in `dir` with default options, or creates it there. Opening reads
+    /// the whole log once to index its records.
     ///
     /// # Errors
     ///
-    /// As [`Log::open`]; [`Error::OtherKind`] or [`Error::NotALog`] when the directory has a log of
-    /// another kind. These change nothing there.
+    /// As [`Log::open`]; [`Error::OtherKind`] or [`Error::NotALog`] if the directory holds another
+    /// kind of log, which is left unchanged.
     pub fn open(dir: impl AsRef<Path>) -> Result<Streams> {
         Streams::builder(dir).open()
     }
@@ -62,8 +62,8 @@ impl Streams {
         Ok(Streams { open: Arc::new(OpenStreams::new(shared, mode)?), durability })
     }
 
-    /// The stream of this number or name. It need not exist: it begins with its first record or
-    /// metadata.
+    /// Returns the stream with this number or name. It need not exist: its first record or metadata
+    /// creates it.
     ///
     /// # Errors
     ///
@@ -76,10 +76,9 @@ impl Streams {
         Ok(Stream::new(&self.open, self.open.stream(id), self.durability))
     }
 
-    /// The same log, whose changes are acknowledged at another durability; also those of the
-    /// streams that this handle gives. With [`Durability::Written`], a change asks for no sync: it
-    /// survives this process, and becomes durable with the next one that does. `Queued` counts as
-    /// `Written`.
+    /// Returns a handle whose changes, and those of its streams, are acknowledged at another
+    /// durability. With [`Durability::Written`], a change requests no sync: it survives a process
+    /// crash, and becomes durable with the next sync. `Queued` is treated as `Written`.
     ///
     /// ```
     /// use ringwal::Durability;
@@ -95,7 +94,7 @@ impl Streams {
         Streams { open: Arc::clone(&self.open), durability: durability.max(Durability::Written) }
     }
 
-    /// The stream of this number or name, if it exists.
+    /// Returns the stream with this number or name, if it exists.
     ///
     /// # Errors
     ///
@@ -123,7 +122,7 @@ impl Streams {
         Ok(ids)
     }
 
-    /// Makes the changes of a batch, all or none, and blocks until they are durable.
+    /// Applies a batch atomically, and blocks until it is durable.
     ///
     /// # Errors
     ///
@@ -132,19 +131,19 @@ impl Streams {
         self.open.write(&writes(&self.streams_of(batch)?, batch), self.durability).map(drop)
     }
 
-    /// Makes the changes of a batch, all or none, and returns at once with a ticket: readers see
-    /// them from now on. Blocks only for room.
+    /// Applies a batch atomically, and returns a [`Commit`] without waiting for the disk. Readers
+    /// see the changes immediately. Blocks only under backpressure.
     ///
     /// # Errors
     ///
-    /// As [`write`](Self::write); a later failure comes out of the ticket.
+    /// As [`write`](Self::write). The `Commit` reports later failures.
     pub fn submit(&self, batch: &StreamBatch) -> Result<Commit> {
         Ok(self.open.submit(&writes(&self.streams_of(batch)?, batch), self.durability)?.1)
     }
 
-    /// [`submit`](Self::submit) for a task: it waits for room without blocking a thread, and
-    /// returns the ticket before the changes are durable. Await that too, or give it a callback
-    /// with [`Commit::on_done`]. A future that is dropped before it is done changes nothing.
+    /// The async form of [`submit`](Self::submit). It resolves before the changes are durable:
+    /// await the `Commit` too, or use [`Commit::on_done`]. A future that is dropped before it
+    /// resolves changes nothing.
     ///
     /// # Errors
     ///
@@ -176,7 +175,7 @@ impl Streams {
         self.open.log.flush().map(drop)
     }
 
-    /// [`flush`](Self::flush) for a task: it blocks no thread.
+    /// The async form of [`flush`](Self::flush).
     ///
     /// # Errors
     ///
@@ -185,17 +184,19 @@ impl Streams {
         self.open.log.flush_async().await.map(drop)
     }
 
-    /// Frees the space of what was truncated, while readers and writers go on. This happens in the
-    /// background as soon as half of the oldest segments is dead, or when an append found no room;
-    /// this call does it as soon as a tenth is dead. What is live there is appended again, for
-    /// which room is reserved. The segment that takes new records stays.
+    /// Frees the disk space of truncated records while reads and writes continue. This call
+    /// compacts the oldest segments if a tenth of them is garbage; [background
+    /// compaction](crate::streams#disk-space) waits for half, unless disk space is short. Live
+    /// records are copied forward, into reserved segments if the disk is full. The active segment
+    /// is not compacted.
     ///
     /// A crash at any moment leaves the same streams.
     ///
     /// # Errors
     ///
-    /// [`Error::Corrupt`] when a live record is damaged: its segment and all later ones stay until
-    /// the record is truncated. [`Error::NoSpace`], [`Error::Closed`], [`Error::Poisoned`].
+    /// [`Error::Corrupt`], naming the stream and index, if a live record is damaged: its segment
+    /// and all later ones stay until it is truncated; see [`damaged`](Self::damaged).
+    /// [`Error::NoSpace`], [`Error::Closed`], [`Error::Poisoned`].
     pub fn compact(&self) -> Result<Compacted> {
         self.open.compact(Pressure::DiskFull)
     }
@@ -206,15 +207,14 @@ impl Streams {
         self.open.accounts.lock().damaged.iter().map(|(_, entry)| entry.clone()).collect()
     }
 
-    /// The error of the last background compaction, if it failed. The next attempt waits for a
-    /// second, and twice as long after each further failure, up to about four minutes. A write that
-    /// finds the disk full cuts that back to a second.
+    /// The error of the last background compaction, if it failed. Compaction retries after one
+    /// second, doubling up to about four minutes. The delay stays at one second while the disk is
+    /// full or the log exceeds its [space bound](crate::streams#disk-space).
     pub fn compaction_failure(&self) -> Option<Arc<Error>> {
         self.open.compaction_failure()
     }
 
-    /// Which stream holds how much, and which segments it keeps. This looks at the place of every
-    /// record.
+    /// Disk use by stream and by segment. This visits the index entry of every live record.
     ///
     /// # Errors
     ///
@@ -226,8 +226,8 @@ impl Streams {
         Ok(stats)
     }
 
-    /// Copies the log as it is now into the new directory `target`, which opens as a log of
-    /// streams; see [`Log::backup_to`].
+    /// Backs up the log into the new directory `target`, which opens as a log of streams; see
+    /// [`Log::backup_to`].
     ///
     /// # Errors
     ///
@@ -269,7 +269,7 @@ impl Streams {
     ///
     /// # Errors
     ///
-    /// [`Error::Poisoned`] when the log had failed before; it is released all the same.
+    /// [`Error::Poisoned`] if the log had already failed. It is still released.
     pub fn close(&self) -> Result<()> {
         self.open.close()
     }
@@ -281,7 +281,7 @@ impl Streams {
     }
 }
 
-/// The changes of a batch, each with its stream.
+/// Pairs each change of a batch with its stream.
 fn writes<'w>(streams: &'w [Arc<StreamCell>], batch: &'w StreamBatch) -> Vec<Write<'w>> {
     let changes = batch.changes.iter().map(|(_, change)| change);
     streams.iter().zip(changes).map(|(stream, change)| Write { stream, change }).collect()

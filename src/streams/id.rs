@@ -1,4 +1,4 @@
-//! What a stream is called, and a map by it.
+//! Stream identifiers, and a map keyed by them.
 
 use std::collections::HashMap;
 use std::fmt;
@@ -6,12 +6,14 @@ use std::sync::Arc;
 
 use crate::{Error, Result};
 
-/// The longest name of a stream in bytes. A name has at least one.
+/// The maximum length of a stream's name in bytes. A name must not be empty.
 pub const NAME_BYTES_MAX: usize = 255;
 
-/// What a stream is called: a number or a name. The number 7 and the name `"7"` are two streams.
+/// The identifier of a stream: a number or a name. The number 7 and the name `"7"` are different
+/// streams.
 ///
-/// It is in every record of the stream, so a short one saves space: a small number takes one byte.
+/// Every record stores its stream's identifier, so a short one saves space. A small number takes
+/// one byte.
 ///
 /// ```
 /// use ringwal::streams::StreamId;
@@ -61,7 +63,7 @@ impl fmt::Display for StreamId {
 }
 
 impl StreamId {
-    /// An error if it is a name that no stream can have.
+    /// Fails if the name is empty or too long.
     pub(crate) fn check(&self) -> Result<()> {
         match self {
             StreamId::Name(name) if !(1..=NAME_BYTES_MAX).contains(&name.len()) => {
@@ -80,14 +82,14 @@ impl StreamId {
     }
 }
 
-/// A [`StreamId`] in the bytes of a record.
+/// A borrowed [`StreamId`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum IdRef<'a> {
     Number(u64),
     Name(&'a str),
 }
 
-/// A map by stream. To look one up copies no name.
+/// A map keyed by stream, whose lookups do not copy the name.
 #[derive(Debug)]
 pub(crate) struct ById<T> {
     numbers: HashMap<u64, T>,
@@ -108,7 +110,6 @@ impl<T> ById<T> {
         }
     }
 
-    /// The value of a stream; `new` makes it if there is none.
     pub(crate) fn get_or_insert(&mut self, id: IdRef<'_>, new: impl FnOnce() -> T) -> &mut T {
         match id {
             IdRef::Number(number) => self.numbers.entry(number).or_insert_with(new),

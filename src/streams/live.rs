@@ -1,7 +1,8 @@
-//! How much of each segment is live: the records that a stream has, and its newest beginning.
+//! Counts the live bytes of each segment: the records that streams retain, and each stream's newest
+//! `Beginning`.
 //!
-//! An append is not counted here: the engine knows how much went into a segment. What dies is
-//! counted, and subtracted from that.
+//! Appends are not counted here, because the engine already knows how much went into a segment.
+//! Dead records are counted and subtracted from that.
 
 use std::collections::VecDeque;
 
@@ -12,7 +13,7 @@ use crate::{Log, Seq, Slot};
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Count {
     pub(crate) records: u64,
-    /// With their heads.
+    /// Including record headers.
     pub(crate) bytes: u64,
 }
 
@@ -27,10 +28,10 @@ impl Count {
     }
 }
 
-/// Records, counted by the segment that they are in.
+/// Record counts by segment.
 #[derive(Debug, Default)]
 pub(crate) struct BySegment {
-    /// By the first sequence number of the segment, ascending.
+    /// Sorted by the segment's first sequence number.
     segments: VecDeque<(Seq, Count)>,
 }
 
@@ -41,7 +42,7 @@ impl BySegment {
 
     fn of_segment(&mut self, segment: Seq) -> &mut Count {
         let at = match self.segments.back() {
-            // As a rule: the newest segment.
+            // Fast path: the newest segment.
             Some((last, _)) if *last == segment => self.segments.len() - 1,
             _ => self.position(segment).unwrap_or_else(|at| {
                 self.segments.insert(at, (segment, Count::default()));
@@ -51,7 +52,7 @@ impl BySegment {
         &mut self.segments[at].1
     }
 
-    /// Those in the segment that begins with this record.
+    /// The count for the segment with this first sequence number.
     pub(crate) fn in_segment(&self, segment: Seq) -> Count {
         self.position(segment).map_or(Count::default(), |at| self.segments[at].1)
     }
@@ -65,35 +66,34 @@ impl BySegment {
     }
 }
 
-/// What compaction goes by. These are hints: it looks at the streams themselves before it frees a
-/// segment.
+/// The counts that compaction plans with. They are only hints: it scans the streams before it frees
+/// a segment.
 #[derive(Debug, Default)]
 pub(crate) struct Accounts {
-    /// What became live without an append: it was found at opening, or is a copy that took the
-    /// place of its original. Until then a copy counts as dead.
+    /// Records that became live without an append: those found at open, and copies that have
+    /// replaced their originals. Until it does, a copy counts as dead.
     pub(crate) adopted: BySegment,
     dead: BySegment,
-    /// Nothing is live in the segments before this record.
+    /// No live record precedes this one.
     retired_before: Seq,
-    /// What has died since somebody looked for space.
-    pub(crate) unseen_bytes: u64,
-    /// The live records at which the last compaction stopped, by ascending sequence number.
+    /// The bytes that have died since this last triggered a check of disk usage.
+    pub(crate) unchecked_bytes: u64,
+    /// The damaged live records that stopped the last compaction, sorted by sequence number.
     pub(crate) damaged: Vec<(u64, DamagedEntry)>,
 }
 
 impl Accounts {
-    /// This record is dead from now on, or was never live.
-    pub(crate) fn bury(&mut self, slot: &Slot) {
+    pub(crate) fn mark_dead(&mut self, slot: &Slot) {
         self.dead.add(slot);
     }
 
-    pub(crate) fn bury_all(&mut self, dead: &BySegment) {
+    pub(crate) fn mark_all_dead(&mut self, dead: &BySegment) {
         for &(segment, count) in &dead.segments {
             self.dead.of_segment(segment).add(count);
         }
     }
 
-    /// What is live in a sealed segment of this log.
+    /// The live records of a sealed segment.
     pub(crate) fn live_in(&self, log: &Log, segment: Seq) -> Count {
         if segment < self.retired_before {
             return Count::default();
@@ -105,7 +105,7 @@ impl Accounts {
         Count { records, bytes: all.bytes.saturating_sub(dead.bytes) }
     }
 
-    /// The segments before this record are retired.
+    /// Drops the counts of the retired segments before `seq`.
     pub(crate) fn forget_before(&mut self, seq: Seq) {
         self.retired_before = seq;
         for counts in [&mut self.adopted, &mut self.dead] {

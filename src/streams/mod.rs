@@ -1,9 +1,9 @@
-//! Many streams in one log, with one sync for all of them: a Raft log for each group, a queue for
-//! each partition, a journal for each tenant.
+//! Many independent streams in one log, with shared group commit: a Raft log per group, a queue per
+//! partition, a journal per tenant.
 //!
-//! A separate log for each would cost three threads, its own descriptors and its own flushes.
-//! Here, all streams share one [`Log`](crate::Log), and appends at the same time share a flush,
-//! whichever streams they go to. A stream begins with its first record.
+//! A separate log for each would cost three threads, file descriptors and its own syncs. Here all
+//! streams share one [`Log`](crate::Log), so concurrent appends share a sync even if they go to
+//! different streams. A stream is created by its first write.
 //!
 //! ```
 //! use ringwal::streams::{StreamBatch, Streams};
@@ -13,11 +13,11 @@
 //!
 //! let orders = streams.stream("orders")?; // or a number: streams.stream(7)?
 //! assert_eq!(orders.append("order 17 paid")?, 0); // durable when this returns
-//! let (index, commit) = orders.submit("order 18 paid")?; // on its way
+//! let (index, commit) = orders.submit("order 18 paid")?; // queued
 //! assert_eq!(orders.read(index)?.data(), b"order 18 paid"); // and readable
 //! commit.wait()?;
 //!
-//! let mut batch = StreamBatch::new(); // all or none, across streams
+//! let mut batch = StreamBatch::new(); // atomic across streams
 //! batch.append("debits", "10 from A")?.append("credits", "10 to B")?;
 //! streams.write(&batch)?;
 //!
@@ -28,44 +28,42 @@
 //!
 //! # A stream
 //!
-//! A [`Stream`] has records with dense indexes from 0 on, and up to 4 KiB of metadata of your own.
-//! Five changes make its history:
+//! A [`Stream`] has records with consecutive indexes starting at 0, and up to 4 KiB of user
+//! metadata. There are five kinds of change:
 //!
 //! | change | afterwards |
 //! |---|---|
 //! | [`append`](Stream::append) | one more record, at `range().end` |
 //! | [`truncate_after(i)`](Stream::truncate_after) | `i` is the last record, and `i + 1` the next |
 //! | [`truncate_before(i)`](Stream::truncate_before) | `i` is the first record, or the next one |
-//! | [`set_meta`](Stream::set_meta) | other metadata |
-//! | [`delete`](Stream::delete) | as if nobody had ever written to it |
+//! | [`set_meta`](Stream::set_meta) | the metadata is replaced |
+//! | [`delete`](Stream::delete) | the stream does not exist |
 //!
-//! Each takes effect at once: whoever reads after the call has returned sees it, durable or not. A
-//! [`StreamBatch`] makes several changes, of any streams, all or none.
+//! A change is visible to readers as soon as the call returns, whether or not it is durable. A
+//! [`StreamBatch`] applies several changes, to any streams, atomically.
 //!
-//! # What is durable when
+//! # Durability
 //!
-//! All changes of all streams are one sequence, in the order in which they took effect, and the log
-//! makes it durable from the front. So:
+//! The changes of all streams form one sequence, and the durable ones are always a prefix of it.
+//! Therefore:
 //!
-//! 1. When a change is acknowledged, every change before it is durable, also of other streams.
-//! 2. After a crash, the streams are as they were after one of the changes: the last acknowledged
-//!    one or a later one.
-//! 3. *A truncation needs no sync of its own.* A crash that undoes it also undoes every change
-//!    after it. So a record that it removed never comes back beside one that was appended after it.
-//!    The same holds for metadata and deletions. A truncation is safe from a crash once a later
-//!    change is durable. To be sure sooner, for example because a snapshot elsewhere is deleted
-//!    next, call [`Streams::flush`].
+//! 1. When a change is acknowledged, every earlier change of any stream is durable.
+//! 2. Recovery restores the state after the last acknowledged change, or after a later one.
+//! 3. *A truncation needs no sync of its own.* A crash that undoes it also undoes every later
+//!    change, so a truncated record never reappears together with one that was appended afterwards.
+//!    The same holds for metadata and deletions. A truncation is durable once any later change is.
+//!    If it must be durable sooner, for example before you delete a snapshot elsewhere, call
+//!    [`Streams::flush`].
 //!
 //! | to wait for it | call |
 //! |---|---|
 //! | on this thread | `append`; [`Streams::write`] for a batch |
 //! | later | `submit`, and [`Commit::wait`](crate::Commit::wait) |
-//! | in a task | `append_async`; [`Streams::submit_async`] for a batch, and `.await` the ticket |
+//! | in a task | `append_async`; [`Streams::submit_async`] for a batch, and `.await` the `Commit` |
 //! | in a callback | `submit` or `submit_async`, and [`Commit::on_done`](crate::Commit::on_done) |
 //!
-//! After the first failed write or sync, every call fails with
-//! [`Error::Poisoned`](crate::Error::Poisoned), also those that only read: which of the last
-//! changes exist is known when the log was opened again.
+//! After a failed write or sync, every call fails with [`Error::Poisoned`](crate::Error::Poisoned),
+//! including reads: which of the last changes survived is unknown until the log is reopened.
 //!
 //! # A Raft log
 //!
@@ -73,15 +71,15 @@
 //!
 //! | Raft | here |
 //! |---|---|
-//! | save the vote | [`StreamBatch::set_meta`], `submit_async`, and await the ticket |
-//! | append entries | [`StreamBatch::append`] each, `submit_async`, and `on_done` of the ticket |
+//! | save the vote | [`StreamBatch::set_meta`], `submit_async`, and await the `Commit` |
+//! | append entries | [`StreamBatch::append`] each, `submit_async`, and `Commit::on_done` |
 //! | remove entries that conflict | [`StreamBatch::truncate_after`]; no need to wait |
 //! | purge | [`StreamBatch::truncate_before`], with the purged position in the metadata |
 //! | read entries | [`Stream::entries`] |
 //!
-//! Entries can be read when `submit_async` returns, and are durable when `on_done` calls. A purge
-//! may lie beyond the last entry, as after a snapshot was installed. `entries` shows one state of
-//! the stream, whatever happens while it is read.
+//! Entries are readable when `submit_async` returns, and durable when the `on_done` callback runs.
+//! A purge may go beyond the last entry, as it does after a snapshot is installed. `entries` reads
+//! a consistent snapshot of the stream.
 //!
 //! ```
 //! use ringwal::streams::{StreamBatch, Streams};
@@ -109,27 +107,46 @@
 //! # Ok::<(), Box<dyn std::error::Error>>(())
 //! ```
 //!
-//! # How it works
+//! # Disk space
 //!
-//! | file | purpose |
-//! |---|---|
-//! | `builder` | options and their bounds |
-//! | `handle`, `stream`, `batch` | what a program calls |
-//! | `id`, `record` | what a stream is called; the bytes of a change |
-//! | `open`, `shared` | the open log: with its compactor, and what all handles share |
-//! | `state` | the bounds of a stream, and the place of each record |
-//! | `write`, `share` | the way of a change into the log; how much of the queue a stream fills |
-//! | `read` | entries, by their places |
-//! | `replay`, `mend` | from the records of a log to its streams; also if some are lost |
-//! | `compact`, `live` | freeing space; how much of each segment is live |
-//! | `stats` | which stream holds what |
+//! A background thread frees truncated records. It copies the live records of the oldest segments
+//! forward once half of those segments is garbage, or a tenth if disk space is short. The log is
+//! bounded by **about twice its live bytes plus four segments**.
 //!
-//! Threading: every method takes `&self` and may be called from any thread. Appends to different
-//! streams share the engine's batches; those to one stream wait for each other only until they have
-//! their indexes. The `_async` forms block no thread, in any runtime.
+//! - Near the bound, all changes get backpressure, including truncations: they proceed only as
+//!   compaction makes progress. Throttled writes add at most a sixteenth of the live bytes, and
+//!   writes that are already in progress can add their own size.
+//! - A change that finds the disk full waits for a compaction and retries. It fails with
+//!   [`NoSpace`](crate::Error::NoSpace) only if compaction cannot free enough. A disk of 1.2 times
+//!   the live bytes, plus five segments and 100 KiB, is enough if no record exceeds a segment.
+//! - Preallocated files come on top of the bound: the unused end of the active segment, one spare,
+//!   two segments reserved for a full disk, and [recycled
+//!   segments](StreamsBuilder::recycle_segments).
+//! - The bound excludes segments that unfinished [`Entries`] pin, and is not enforced while
+//!   [compaction fails](Streams::compaction_failure). Neither blocks writers.
 //!
-//! Memory: about 30 bytes for each record that the streams have, 520 for each stream, and
-//! `cache_bytes` for the newest records.
+//! # Concurrency and memory
+//!
+//! Every method takes `&self` and may be called from any thread. Appends to one stream are
+//! serialized only until they have their indexes. The `_async` methods block no thread and work in
+//! any runtime.
+//!
+//! An open log takes about 30 bytes per live record, 550 bytes per stream, and `cache_bytes` for
+//! the newest records.
+
+// | file | purpose |
+// |---|---|
+// | `builder` | options and their bounds |
+// | `handle`, `stream`, `batch` | the public API |
+// | `id`, `record` | stream identifiers; the record format |
+// | `open`, `shared` | the open log with its compactor; the state that handles share |
+// | `state` | the bounds of a stream, and the position of each record |
+// | `write`, `share` | the write path; each stream's share of the queue |
+// | `read` | the read path |
+// | `replay`, `mend` | rebuilding the streams from the log; repair after lost records |
+// | `compact`, `plan`, `damaged` | compaction: its steps, its extent, and damage that stops it |
+// | `live` | the live bytes of each segment |
+// | `stats` | disk use by stream and by segment |
 
 mod batch;
 mod builder;

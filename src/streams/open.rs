@@ -1,4 +1,4 @@
-//! An open log of streams with its compactor, as the handles hold it.
+//! An open log of streams and its compactor, shared by the handles.
 
 use std::ops::Deref;
 use std::sync::Arc;
@@ -11,7 +11,7 @@ use crate::streams::write::{Request, Write};
 use crate::wakers::may_block;
 use crate::{Commit, Durability, Error, Purpose, Result};
 
-/// Dropped, it stops the compactor.
+/// Dropping this stops the compactor.
 #[derive(Debug)]
 pub(crate) struct OpenStreams {
     shared: Arc<Shared>,
@@ -43,8 +43,8 @@ impl OpenStreams {
         self.with_last_resort(Request::new(writes, durability), Shared::submit)
     }
 
-    /// As [`Shared::append_if_room`]. Also returns `None` if the append must wait for compaction.
-    pub(crate) fn append_if_room(
+    /// As [`Shared::try_append`]. Also returns `None` if the append must wait for compaction.
+    pub(crate) fn try_append(
         &self,
         stream: &Arc<StreamCell>,
         data: &[u8],
@@ -53,7 +53,7 @@ impl OpenStreams {
         if self.compactor.is_throttled(&*self.shared) {
             return Ok(None);
         }
-        let written = self.shared.append_if_room(stream, data, durability);
+        let written = self.shared.try_append(stream, data, durability);
         self.compactor.check(&*self.shared);
         if is_disk_full(&written) { Ok(None) } else { written }
     }
@@ -86,9 +86,9 @@ impl OpenStreams {
         written
     }
 
-    /// A small truncation takes more room than it frees, so these can use up their part of the
-    /// reserve. The log would then be full for ever. So one that was refused may use the room of
-    /// compaction, if that cannot go on without it.
+    /// A small truncation uses more disk space than it frees, so truncations can exhaust their
+    /// reserved segment and leave the disk full forever. A refused truncation may therefore use the
+    /// segment reserved for compaction, if compaction cannot proceed without it.
     fn last_resort<'w, T>(&self, request: Request<'w>, written: &Result<T>) -> Option<Request<'w>> {
         let helps = is_disk_full(written)
             && request.purpose == Purpose::Delete

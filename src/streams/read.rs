@@ -1,4 +1,4 @@
-//! Reading the records of a stream: from memory if they are new, else by their places.
+//! The read path: recent records come from the cache, others from a positional read.
 
 use std::fmt;
 use std::ops::{Bound, RangeBounds};
@@ -9,7 +9,7 @@ use crate::streams::record::Step;
 use crate::streams::shared::{Shared, StreamCell};
 use crate::{Error, Record, Result, Slot};
 
-/// A record of a stream, as it was read.
+/// A record that was read from a stream.
 ///
 /// ```
 /// use ringwal::streams::Streams;
@@ -24,7 +24,7 @@ use crate::{Error, Record, Result, Slot};
 #[derive(Clone)]
 pub struct Entry {
     index: u64,
-    /// A record of the log, and where in it the data begin.
+    /// The log record; the entry's data starts at offset `at`.
     record: Record,
     at: usize,
 }
@@ -40,7 +40,7 @@ impl Entry {
         &self.record.data()[self.at..]
     }
 
-    /// Its bytes, in memory of their own.
+    /// Converts it into an owned buffer.
     pub fn into_data(self) -> Vec<u8> {
         self.record.into_data_after(self.at)
     }
@@ -74,12 +74,13 @@ impl Shared {
         let mut last = None;
         loop {
             let found = find(stream, index);
-            // Checked afterwards, also for what is not there.
+            // Check after the lookup, even if that found nothing.
             self.check_usable()?;
             let slot = found?;
             match self.read_at(stream, index, slot) {
-                // Its segment was removed between the look and the read, so the stream knows of a
-                // copy by now. An unchanged place is a real error.
+                // Compaction removed the segment between the lookup and the read. The stream
+                // already points to the copy, so retry. If the slot has not changed, the error is
+                // real.
                 Err(Error::Truncated { .. }) if last != Some(slot) => last = Some(slot),
                 read => return read,
             }
@@ -116,15 +117,16 @@ fn find(stream: &StreamCell, index: u64) -> Result<Slot> {
     }
 }
 
-/// Some records of a stream in order, as they were when this was made; see
-/// [`Stream::entries`](crate::streams::Stream::entries). It ends after an error.
+/// An iterator over a snapshot of a stream's records; see
+/// [`Stream::entries`](crate::streams::Stream::entries). It ends after an error. Compaction frees
+/// no segment that it may need until it is exhausted or dropped.
 pub struct Entries {
     shared: Arc<Shared>,
     stream: Arc<StreamCell>,
-    /// The index of the next one.
+    /// The index of the next entry.
     next: u64,
     slots: std::vec::IntoIter<Slot>,
-    /// Keeps all segments, until the last record is read.
+    /// Released when the last record is read.
     pin: Option<Pin>,
 }
 
@@ -135,7 +137,7 @@ impl Entries {
         range: impl RangeBounds<u64>,
     ) -> Result<Entries> {
         shared.log.require_own_process()?;
-        // First: what is live from now on stays.
+        // Pin first, so that the segments of the slots listed next cannot be removed.
         let pin = shared.retired.pin();
         let (next, slots) = {
             let state = stream.state();
@@ -149,8 +151,8 @@ impl Entries {
         Ok(Entries { shared, stream, next, slots: slots.into_iter(), pin })
     }
 
-    /// Whether all that are left are in memory now, so that no call waits for the disk, nor does
-    /// dropping this. Then a task may iterate by itself, instead of on a thread that may block.
+    /// Whether all remaining records are cached, so that neither iterating nor dropping this waits
+    /// for the disk. If so, an async task can iterate directly instead of using a blocking thread.
     pub fn are_recent(&self) -> bool {
         let Some(pin) = &self.pin else { return true };
         let oldest = self.slots.as_slice().iter().map(|slot| slot.place().seq()).min();
@@ -161,7 +163,7 @@ impl Entries {
     }
 }
 
-/// The part of a range that a stream from `first` to `next` has.
+/// Intersects a range with `first..next`.
 fn clip(range: &impl RangeBounds<u64>, first: u64, next: u64) -> (u64, u64) {
     let start = match range.start_bound() {
         Bound::Included(&start) => start,
@@ -183,7 +185,7 @@ impl Iterator for Entries {
     fn next(&mut self) -> Option<Result<Entry>> {
         let slot = self.slots.next()?;
         let entry = self.shared.read_at(&self.stream, self.next, slot);
-        // Afterwards: of a log that has failed, what is in memory may not exist.
+        // Check after the read: if the log has failed, a cached record may not exist on disk.
         let entry = self.shared.check_usable().and(entry);
         self.next += 1;
         if entry.is_err() {

@@ -23,18 +23,18 @@ const BEGINNING: u8 = b'B';
 const END: u8 = b'E';
 const DELETION: u8 = b'D';
 
-/// The greatest index that a stream may begin at: there is always a next one.
+/// The maximum first index of a stream. It leaves enough indexes for appends never to overflow.
 pub(crate) const INDEX_MAX: u64 = i64::MAX as u64;
 
-/// In place of the length of a number.
+/// Stored in place of a number's length to mark a name.
 const IS_NAME: u8 = 15;
-/// The longest head of a record.
+/// The maximum size of a record's header.
 const HEAD_BYTES_MAX: usize = 2 + 1 + NAME_BYTES_MAX + 8;
 
 const _: () = assert!(NAME_BYTES_MAX == u8::MAX as usize);
 
-/// One step in the life of a stream: what a record of the log says, for programs that read the log
-/// as it is. In a log that was compacted, the copies of old records lie behind newer ones.
+/// A decoded record of a log of streams, for programs that read the log directly. In a compacted
+/// log, copies of old records follow newer records.
 ///
 /// ```
 /// use ringwal::Log;
@@ -54,21 +54,21 @@ const _: () = assert!(NAME_BYTES_MAX == u8::MAX as usize);
 /// ```
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Step<'a> {
-    /// The stream has this record.
+    /// A record was appended to the stream.
     Record {
         /// Its index.
         index: u64,
         /// Its bytes.
         data: &'a [u8],
     },
-    /// The stream begins here, with this metadata.
+    /// Sets the stream's first index and metadata.
     Beginning {
         /// The index of its first record, or of the next one.
         first: u64,
         /// The metadata.
         meta: &'a [u8],
     },
-    /// The stream ends here.
+    /// Truncates the end of the stream.
     End {
         /// The index of the next record, unless the stream begins later.
         next: u64,
@@ -77,7 +77,7 @@ pub enum Step<'a> {
     Deletion,
 }
 
-/// Room for the bytes of a step before its data.
+/// A buffer for a record's header.
 #[repr(align(8))]
 pub(crate) struct Head([u8; HEAD_BYTES_MAX]);
 
@@ -88,14 +88,14 @@ impl Head {
 
     /// Writes a number at `at`, and returns its length.
     fn put(&mut self, at: usize, number: u64) -> usize {
-        // All of its bytes: that is one store, and what follows overwrites the zeros.
+        // Write all eight bytes in one store. The next field overwrites the zeros.
         self.0[at..at + 8].copy_from_slice(&number.to_le_bytes());
         (u64::BITS - number.leading_zeros()).div_ceil(8) as usize
     }
 }
 
 impl<'a> Step<'a> {
-    /// What a record of the log says, and of which stream; `None` if it does not belong to a log of
+    /// Decodes a record into its stream and step. Returns `None` if it does not belong to a log of
     /// streams.
     pub fn of(record: &'a [u8]) -> Option<(StreamId, Step<'a>)> {
         let (id, step) = Step::parse(record)?;
@@ -106,8 +106,8 @@ impl<'a> Step<'a> {
         Some((id, step))
     }
 
-    /// Encodes the step of a stream, in two pieces. Data that fit into `head` are copied there and
-    /// leave the second piece empty: that is faster than a checksum over both.
+    /// Encodes a step in two pieces. Data that fits in `head` is copied there, leaving the second
+    /// piece empty, which is faster than a checksum over two pieces.
     #[inline(always)]
     pub(crate) fn encode(self, id: IdRef<'_>, head: &'a mut Head) -> [&'a [u8]; 2] {
         let (kind, index, data) = match self {
@@ -122,7 +122,7 @@ impl<'a> Step<'a> {
                 (len as u8, 2 + len)
             }
             IdRef::Name(name) => {
-                // A name was checked when its stream was asked for.
+                // The name's length was checked when the stream handle was created.
                 head.0[2] = name.len() as u8;
                 head.0[3..3 + name.len()].copy_from_slice(name.as_bytes());
                 (IS_NAME, 3 + name.len())
@@ -169,7 +169,7 @@ impl<'a> Step<'a> {
     }
 }
 
-/// A number of so many bytes, and what follows it.
+/// Splits a little-endian number of `len` bytes off the front.
 fn number(bytes: &[u8], len: u8) -> Option<(u64, &[u8])> {
     let (number, rest) = bytes.split_at_checked(usize::from(len))?;
     let mut le_bytes = [0; 8];

@@ -1,9 +1,8 @@
-//! From the records of a log to the state of each stream, in one pass.
+//! Rebuilds the state of each stream from the log, in one pass.
 //!
-//! A log whose oldest segments were compacted has the records of a stream in another order: the
-//! copies of old ones lie behind newer ones. What counts is the newest record of each index that
-//! the stream still has; so the records of a stream are collected as *runs* of consecutive indexes,
-//! and have to be one run in the end.
+//! After compaction, a stream's records are out of order: copies of old records follow newer ones.
+//! The newest record of each index wins. Replay collects *runs* of consecutive indexes, which must
+//! join into a single run at the end.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::ops::Range;
@@ -21,30 +20,30 @@ pub(crate) struct Replay {
     streams: ById<Replayed>,
 }
 
-/// A stream as far as it was replayed.
+/// A partly replayed stream.
 #[derive(Default)]
 struct Replayed {
-    /// By their first index. No two have the same index.
+    /// Keyed by first index. Runs do not overlap.
     runs: BTreeMap<u64, VecDeque<Slot>>,
     bounds: Bounds,
     beginning: Option<Slot>,
 }
 
-/// What is left of a stream that lacks records.
+/// The remains of a stream with missing records.
 #[derive(Debug)]
 pub(crate) struct Gap {
     /// Where the stream should begin.
     pub(crate) first: u64,
-    /// The first of its records that follow each other, with its metadata.
+    /// Its first run of consecutive records, and its metadata.
     pub(crate) kept: Bounds,
-    /// How many records it has behind those.
+    /// The number of records after that run.
     pub(crate) behind: u64,
     /// The indexes of all its records, as ascending ranges.
     pub(crate) runs: Vec<Range<u64>>,
 }
 
 impl Replay {
-    /// Takes the next record of the log in `dir`.
+    /// Applies the next record of the log in `dir`.
     pub(crate) fn take(&mut self, dir: &Path, place: RecordRef, bytes: &[u8]) -> Result<()> {
         let (Some((id, step)), Some(slot)) = (Step::parse(bytes), Slot::of(place)) else {
             let reason = format!("record {} is not a record of a log of streams", place.seq());
@@ -65,7 +64,7 @@ impl Replay {
             let state = stream.finish().map_err(|gap| {
                 let index = if gap.first < gap.kept.first { gap.first } else { gap.kept.next };
                 let reason = format!(
-                    "stream {id} lacks its record {index}; `ringwal salvage` makes a mended copy"
+                    "record {index} of stream {id} is missing; `ringwal salvage` repairs a copy"
                 );
                 Error::NotALog { path: dir.to_path_buf(), reason }
             })?;
@@ -76,7 +75,7 @@ impl Replay {
         Ok(streams)
     }
 
-    /// The streams that lack a record, in order, and what is left of each.
+    /// The streams with missing records, sorted by id.
     pub(crate) fn gaps(self) -> Vec<(StreamId, Gap)> {
         let streams = self.streams.into_pairs();
         let gaps = streams.filter_map(|(id, stream)| Some((id, stream.finish().err()?)));
@@ -129,21 +128,21 @@ impl Replayed {
         for (begins_at, mut run) in before {
             let gone = distance(begins_at, first);
             if gone < run.len() {
-                // In place: a queue is truncated as often as it has records.
+                // Drain in place, because a queue may be truncated once per record.
                 run.drain(..gone);
                 self.runs.insert(first, run);
             }
         }
     }
 
-    /// The state of the stream, if it lacks no record.
+    /// The state of the stream, unless records are missing.
     fn finish(self) -> std::result::Result<StreamState, Gap> {
         let Replayed { runs, mut bounds, beginning } = self;
         let mut behind: u64 = runs.values().map(|run| run.len() as u64).sum();
         let ranges = runs.iter().map(|(first, run)| *first..first + run.len() as u64).collect();
         let mut slots = VecDeque::new();
         let first = bounds.first;
-        // A stream cannot begin at every index that a record can have.
+        // A record's index may exceed the maximum first index.
         let oldest = runs.keys().next().filter(|oldest| (first..=INDEX_MAX).contains(oldest));
         bounds.first = oldest.copied().unwrap_or(first);
         bounds.next = bounds.first;
@@ -165,7 +164,7 @@ impl Replayed {
     }
 }
 
-/// How many records lie between two indexes. What memory cannot count is behind every run.
+/// The distance between two indexes. It saturates, which puts it beyond the end of any run.
 fn distance(from: u64, to: u64) -> usize {
     usize::try_from(to - from).unwrap_or(usize::MAX)
 }

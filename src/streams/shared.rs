@@ -1,7 +1,7 @@
-//! What the handles of all streams share: the log, the streams by their ids, the accounts.
+//! The state that all handles share: the log, the streams by id, and the space accounts.
 //!
-//! Lock order: `streams`, then streams by their address, then `accounts`, then the engine's locks.
-//! Nobody waits for room or for the disk with a lock in hand.
+//! Lock order: `streams`, then individual streams by address, then `accounts`, then the engine's
+//! locks. None of them is held during a wait for queue capacity or the disk.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
@@ -16,19 +16,19 @@ use crate::sync::CachePadded;
 use crate::sync::plain::{Mutex, MutexGuard, RwLock};
 use crate::{Builder, Error, Log, RecordRef, Result};
 
-/// Streams that do not exist stay in memory while there are fewer than this.
+/// Nonexistent streams are not swept from memory while the map has fewer entries than this.
 const SWEEP_AT_MIN: usize = 1024;
 /// The percentage of garbage at which compaction starts: each copied byte then frees another.
 const GARBAGE_PERCENT: u8 = 50;
 
-/// What replay calls with the place and the bytes of each record.
+/// The callback that replay invokes with the position and bytes of each record.
 pub(crate) type OnRecord<'a> = &'a mut dyn FnMut(RecordRef, &[u8]) -> Result<()>;
 
-/// The options that are not the engine's.
+/// The options that streams add to the engine's.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct StreamsOptions {
     pub(crate) cache_bytes: usize,
-    /// The most that one stream may have in the queue.
+    /// The most bytes that one stream may have in the queue.
     pub(crate) share_bytes: u64,
     pub(crate) segment_bytes: u64,
 }
@@ -39,7 +39,7 @@ pub(crate) struct Shared {
     pub(crate) log: Log,
     pub(crate) options: StreamsOptions,
     streams: RwLock<ById<Arc<StreamCell>>>,
-    /// The number of streams at which those that do not exist are removed from memory.
+    /// The map size that triggers the next sweep of nonexistent streams.
     sweep_at: AtomicUsize,
     pub(crate) accounts: CachePadded<Mutex<Accounts>>,
     /// Held by the thread that compacts.
@@ -63,7 +63,7 @@ impl StreamCell {
 
     #[inline]
     pub(crate) fn state(&self) -> MutexGuard<'_, StreamState> {
-        // The state is longer than the cache line of its lock.
+        // The state extends beyond the cache line of its lock.
         prefetch(std::ptr::from_ref(self).wrapping_byte_add(size_of::<Self>() / 2));
         prefetch(std::ptr::from_ref(self).wrapping_byte_add(size_of::<Self>() - 1));
         self.state.lock()
@@ -106,14 +106,14 @@ impl Shared {
         })
     }
 
-    /// The stream of this id, whether or not it exists yet.
+    /// Returns the stream with this id, whether or not it exists yet.
     pub(crate) fn stream(&self, id: StreamId) -> Arc<StreamCell> {
         if let Some(found) = self.find(&id) {
             return found;
         }
         let mut streams = self.streams.write();
         if streams.len() >= self.sweep_at.load(Ordering::Relaxed) {
-            // Nobody has a handle of these, and nothing was written to them, or they were deleted.
+            // Drop the streams that have no handle and were never written to, or were deleted.
             streams.retain(|cell| Arc::strong_count(cell) > 1 || cell.state().bounds().exists());
             self.sweep_at.store((streams.len() * 2).max(SWEEP_AT_MIN), Ordering::Relaxed);
         }
@@ -131,8 +131,8 @@ impl Shared {
         streams.values().filter(|cell| cell.state().bounds().exists()).cloned().collect()
     }
 
-    /// An error unless the log is open and has not failed. After a failure it is unknown which of
-    /// the last records exist, so every answer from memory is checked with this, afterwards.
+    /// Fails if the log is closed or poisoned. After a failure it is unknown which of the last
+    /// records exist, so call this after reading from memory.
     pub(crate) fn check_usable(&self) -> Result<()> {
         self.log.check()
     }

@@ -1,7 +1,7 @@
-//! What is known of a stream: its bounds, its metadata, and the place of each record.
+//! The in-memory state of a stream: its bounds, its metadata, and the position of each record.
 //!
-//! Pure: no lock and no file. A step changes the state in the same way whether it was just appended
-//! or comes from recovery ([`replay`](super::replay)).
+//! This module has no locks and no I/O. A step has the same effect whether it was just appended or
+//! comes from [`replay`](super::replay).
 
 use std::borrow::Cow;
 use std::collections::VecDeque;
@@ -11,10 +11,10 @@ use std::sync::Arc;
 use crate::buf::prefetch;
 use crate::streams::live::BySegment;
 use crate::streams::record::Step;
-use crate::streams::share::OnItsWay;
+use crate::streams::share::QueuedBytes;
 use crate::{Seq, Slot};
 
-/// A stream keeps memory for so many records when it has fewer.
+/// A stream's buffer of slots is not shrunk while its capacity is at most this.
 const CAPACITY_KEPT: usize = 64;
 
 /// Where a stream begins and ends, and its metadata.
@@ -27,7 +27,7 @@ pub(crate) struct Bounds {
     pub(crate) meta: Arc<[u8]>,
 }
 
-/// A change that a user asks for, before it is known where the stream ends.
+/// A requested change, before it is resolved against the stream's bounds.
 #[derive(Clone, Debug)]
 pub(crate) enum Change<'d> {
     Append(Cow<'d, [u8]>),
@@ -40,8 +40,7 @@ pub(crate) enum Change<'d> {
 }
 
 impl Change<'_> {
-    /// The step that makes this change in a stream of these bounds. `meta` is the stream's metadata
-    /// if it begins elsewhere from now on ([`Bounds::meta_for`]).
+    /// Resolves the change against `bounds`. `meta` comes from [`Bounds::meta_for`].
     #[inline(always)]
     pub(crate) fn step<'a>(&'a self, bounds: &Bounds, meta: &'a Option<Arc<[u8]>>) -> Step<'a> {
         match self {
@@ -56,7 +55,7 @@ impl Change<'_> {
         }
     }
 
-    /// Whether it lets the log give space back.
+    /// Whether the change can free disk space.
     pub(crate) fn frees(&self) -> bool {
         !matches!(self, Change::Append(_) | Change::Meta(_))
     }
@@ -78,7 +77,7 @@ impl Bounds {
         }
     }
 
-    /// The metadata that the step of a change repeats.
+    /// The metadata that a change must rewrite: truncating the front writes a new `Beginning`.
     #[inline(always)]
     pub(crate) fn meta_for(&self, change: &Change<'_>) -> Option<Arc<[u8]>> {
         match change {
@@ -87,18 +86,18 @@ impl Bounds {
         }
     }
 
-    /// Whether the stream differs from one that nobody has written to.
+    /// Whether the stream differs from one that was never written to.
     pub(crate) fn exists(&self) -> bool {
         self.next > 0 || !self.meta.is_empty()
     }
 
-    /// Whether they are told by the records alone.
+    /// Whether the records alone determine the bounds, so that no `Beginning` is needed.
     fn are_implied(&self) -> bool {
         self.first == 0 && self.meta.is_empty()
     }
 }
 
-/// What is live of a stream.
+/// Identifies a live record within its stream.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum LiveStep {
     Record(u64),
@@ -115,9 +114,9 @@ pub(crate) struct StreamState {
     /// them the slots ascend, so a binary search finds those in a segment. Compaction copies in log
     /// order, which adds about one such index per pass over the log.
     descents: Vec<u64>,
-    /// The newest `Beginning`, unless it says nothing.
+    /// The newest `Beginning`, unless the records imply the bounds.
     beginning: Option<Slot>,
-    pub(crate) on_its_way: OnItsWay,
+    pub(crate) queued: QueuedBytes,
 }
 
 impl StreamState {
@@ -128,15 +127,15 @@ impl StreamState {
     ) -> StreamState {
         debug_assert_eq!(slots.len() as u64, bounds.next - bounds.first);
         let beginning = beginning.filter(|_| !bounds.are_implied());
-        let on_its_way = OnItsWay::default();
+        let queued = QueuedBytes::default();
         let pairs = (bounds.first + 1..).zip(slots.iter().zip(slots.iter().skip(1)));
         let descents = pairs.filter(|(_, (a, b))| a.seq() > b.seq()).map(|(at, _)| at).collect();
-        let mut state = StreamState { bounds, slots, descents, beginning, on_its_way };
-        state.give_memory_back();
+        let mut state = StreamState { bounds, slots, descents, beginning, queued };
+        state.shrink_slots();
         state
     }
 
-    fn give_memory_back(&mut self) {
+    fn shrink_slots(&mut self) {
         let capacity = self.slots.capacity();
         if capacity > CAPACITY_KEPT && self.slots.len() < capacity / 4 {
             self.slots.shrink_to(self.slots.len() * 2);
@@ -147,24 +146,24 @@ impl StreamState {
         &self.bounds
     }
 
-    /// Fetches the memory for the next record's place into the cache.
+    /// Prefetches the memory for the next record's slot.
     #[inline]
     pub(crate) fn prefetch(&self) {
         if let Some(last) = self.slots.back() {
             let next = std::ptr::from_ref(last).wrapping_add(1);
-            // It may lie in two cache lines.
+            // The slot may span two cache lines.
             prefetch(next);
             prefetch(next.wrapping_add(1));
         }
     }
 
-    /// The places of some records, which the stream has.
+    /// The slots of `first..next`, which must be within the stream's bounds.
     pub(crate) fn slots(&self, first: u64, next: u64) -> impl Iterator<Item = &Slot> {
         let at = |index: u64| (index - self.bounds.first) as usize;
         self.slots.range(at(first)..at(next))
     }
 
-    /// What is live now, and would not be after these changes.
+    /// The live records that these changes would remove.
     pub(crate) fn removed_by<'c>(
         &self,
         changes: impl Iterator<Item = &'c Change<'c>>,
@@ -184,53 +183,51 @@ impl StreamState {
         self.slots(first, kept.start).chain(self.slots(kept.end, next)).chain(beginning)
     }
 
-    /// The place of a record, if the stream has it.
     pub(crate) fn slot(&self, index: u64) -> Option<Slot> {
         let at = usize::try_from(index.checked_sub(self.bounds.first)?).ok()?;
         self.slots.get(at).copied()
     }
 
-    /// Takes the next record, which was appended at `slot`.
+    /// Adds the next record, which was appended at `slot`.
     #[inline(always)]
     pub(crate) fn push(&mut self, slot: Slot) {
         self.bounds.next += 1;
         self.slots.push_back(slot);
-        self.on_its_way.add(slot.seq(), slot.record_bytes());
+        self.queued.add(slot.seq(), slot.record_bytes());
     }
 
-    /// Takes any other step. Returns what is dead from now on. The step itself is live if it is
-    /// the [`beginning`](Self::beginning).
+    /// Applies a step that is not a record, and returns the records that it makes dead. The step
+    /// itself is live only if it becomes the [`beginning`](Self::beginning).
     pub(crate) fn apply(&mut self, step: &Step<'_>, slot: Slot) -> BySegment {
         let first = self.bounds.first;
         let mut dead = BySegment::default();
-        let bury = |slot: Slot| dead.add(&slot);
+        let mark_dead = |slot: Slot| dead.add(&slot);
         self.bounds.apply(step);
         match step {
             Step::Record { .. } => debug_assert!(false, "a record is pushed"),
             Step::Beginning { .. } => {
                 let gone = (self.bounds.first - first).min(self.slots.len() as u64);
-                self.slots.drain(..gone as usize).chain(self.beginning).for_each(bury);
+                self.slots.drain(..gone as usize).chain(self.beginning).for_each(mark_dead);
                 self.beginning = Some(slot).filter(|_| !self.bounds.are_implied());
             }
             Step::End { .. } => {
-                self.slots.drain((self.bounds.next - first) as usize..).for_each(bury);
+                self.slots.drain((self.bounds.next - first) as usize..).for_each(mark_dead);
             }
-            Step::Deletion => self.slots.drain(..).chain(self.beginning.take()).for_each(bury),
+            Step::Deletion => self.slots.drain(..).chain(self.beginning.take()).for_each(mark_dead),
         }
         let Bounds { first, next, .. } = self.bounds;
         self.descents.truncate(self.descents.partition_point(|&index| index < next));
         self.descents.drain(..self.descents.partition_point(|&index| index <= first));
-        self.on_its_way.add(slot.seq(), slot.record_bytes());
-        self.give_memory_back();
+        self.queued.add(slot.seq(), slot.record_bytes());
+        self.shrink_slots();
         dead
     }
 
-    /// The newest `Beginning`, if it says anything that the records do not.
     pub(crate) fn beginning(&self) -> Option<Slot> {
         self.beginning
     }
 
-    /// All that is live, each with its name.
+    /// All live records.
     pub(crate) fn live(&self) -> impl Iterator<Item = (LiveStep, Slot)> {
         let records = (self.bounds.first..).zip(&self.slots);
         let records = records.map(|(index, slot)| (LiveStep::Record(index), *slot));
@@ -275,7 +272,7 @@ impl StreamState {
         from
     }
 
-    /// Whether this step is live, and lies there.
+    /// Whether `step` is live and still at `slot`.
     pub(crate) fn is_at(&self, step: LiveStep, slot: Slot) -> bool {
         match step {
             LiveStep::Record(index) => self.slot(index) == Some(slot),
@@ -283,7 +280,7 @@ impl StreamState {
         }
     }
 
-    /// Points to a copy of a live step.
+    /// Points a live step to its copy.
     pub(crate) fn relocate(&mut self, step: LiveStep, copy: Slot) {
         match step {
             LiveStep::Record(index) => {

@@ -1,4 +1,4 @@
-//! Statistics: which stream holds how much of the disk, and which segments it keeps.
+//! Statistics of disk use, by stream and by segment.
 
 use std::cell::RefCell;
 use std::sync::Arc;
@@ -10,7 +10,7 @@ use crate::streams::shared::{Shared, StreamCell};
 use crate::streams::state::StreamState;
 use crate::{Builder, Error, Kind, Recovery, Replayed, Result, Segment, Seq, Verdict};
 
-/// Which stream holds what; see [`Streams::stats`](crate::streams::Streams::stats).
+/// Disk use by stream and by segment; see [`Streams::stats`](crate::streams::Streams::stats).
 ///
 /// ```
 /// use ringwal::streams::Streams;
@@ -32,17 +32,17 @@ pub struct StreamsStats {
     pub streams: Vec<StreamStats>,
     /// The segments, oldest first.
     pub segments: Vec<SegmentUse>,
-    /// The bytes of all records of the streams, with their heads, and of what else is live.
+    /// The size of all live records and metadata, including record headers.
     pub live_bytes: u64,
-    /// The bytes of all segments up to the end of their last batches: what is live, what is not,
-    /// batch headers and padding.
+    /// The size of all segments up to the end of their last batches: live and dead records, batch
+    /// headers and padding.
     pub log_bytes: u64,
-    /// The bytes that are reserved for truncations and compaction, and not in `log_bytes`; 0 for a
-    /// log that is not open here.
+    /// The disk space reserved for truncations and compaction, which `log_bytes` excludes. It is 0
+    /// in the result of [`StreamsStats::of`].
     pub reserve_bytes: u64,
 }
 
-/// What one stream holds.
+/// The disk use of one stream.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct StreamStats {
@@ -52,10 +52,10 @@ pub struct StreamStats {
     pub first_index: u64,
     /// The index of its next record.
     pub next_index: u64,
-    /// The bytes of its records in the log, with their heads, and of its metadata.
+    /// The size of its records and metadata in the log, including record headers.
     pub live_bytes: u64,
-    /// The oldest segment that it needs, by its first sequence number. Compaction copies the
-    /// stream's records out of it when that pays.
+    /// The first sequence number of the oldest segment that holds one of its records. Compaction
+    /// moves the records once that is worthwhile.
     pub oldest_segment: Option<Seq>,
 }
 
@@ -65,7 +65,7 @@ pub struct StreamStats {
 pub struct SegmentUse {
     /// Its first sequence number.
     pub first_seq: Seq,
-    /// Its bytes up to the end of its last batch.
+    /// Its size up to the end of its last batch.
     pub bytes: u64,
     /// The live bytes in it.
     pub live_bytes: u64,
@@ -74,8 +74,8 @@ pub struct SegmentUse {
 }
 
 impl StreamsStats {
-    /// The statistics of a log that is not open here, or open in another process. It is read as a
-    /// whole; this takes no lock and changes nothing.
+    /// Computes the statistics of a log that is closed, or open in another process. This reads the
+    /// whole log, takes no lock and changes nothing.
     ///
     /// ```
     /// use ringwal::Log;
@@ -91,11 +91,11 @@ impl StreamsStats {
     /// # Errors
     ///
     /// As [`Builder::read_only`]; [`Error::OtherKind`] and
-    /// [`Error::NotALog`] if it is no log of streams, [`Error::Corrupt`] if it is damaged.
+    /// [`Error::NotALog`] if it is not a log of streams; [`Error::Corrupt`] if it is damaged.
     pub fn of(log: Builder) -> Result<StreamsStats> {
         let dir = &log.options.dir.clone();
         let replay = RefCell::new(Replay::default());
-        // The engine may read the directory several times; each attempt begins with nothing.
+        // The engine may scan the directory several times; each attempt starts from scratch.
         let begin = &mut || *replay.borrow_mut() = Replay::default();
         let take = &mut |record: Replayed<'_>| {
             replay.borrow_mut().take(dir, record.record_ref(), record.data())
@@ -143,7 +143,7 @@ impl Shared {
 }
 
 impl StreamStats {
-    /// What is live of the stream is added to `all`.
+    /// Also adds the stream's live records to `all`.
     fn of(id: &StreamId, state: &StreamState, all: &mut BySegment) -> StreamStats {
         let (mut live, mut oldest_segment) = (Count::default(), None);
         for (_, slot) in state.live() {

@@ -14,9 +14,9 @@ use crate::streams::write::Write;
 use crate::streams::{Entries, Entry, StreamId};
 use crate::{Commit, Durability, Error, Result};
 
-/// One stream of a log: records with dense indexes from 0 on, and a piece of metadata.
+/// One stream of a log: records with consecutive indexes starting at 0, and user metadata.
 ///
-/// A handle is cheap to clone, and any number of threads may use it.
+/// A handle is cheap to clone and may be shared between threads.
 ///
 /// ```
 /// use ringwal::streams::Streams;
@@ -55,8 +55,8 @@ impl Stream {
         &self.cell.id
     }
 
-    /// Appends a record and blocks until it is durable, with every change before it. Returns its
-    /// index.
+    /// Appends a record, blocks until it and all earlier changes are durable, and returns its
+    /// index. It may wait for [compaction](crate::streams#disk-space).
     ///
     /// # Errors
     ///
@@ -66,8 +66,8 @@ impl Stream {
         self.open.write(&[Write { stream: &self.cell, change }], self.durability)
     }
 
-    /// Appends a record and returns at once with its index and a ticket: it may be read from now
-    /// on. Blocks only for room.
+    /// Appends a record, and returns its index and a [`Commit`] without waiting for the disk. The
+    /// record is readable immediately. Blocks only under backpressure.
     ///
     /// ```
     /// use ringwal::streams::Streams;
@@ -82,14 +82,14 @@ impl Stream {
     ///
     /// # Errors
     ///
-    /// As [`append`](Self::append); a later failure comes out of the ticket.
+    /// As [`append`](Self::append). The `Commit` reports later failures.
     pub fn submit(&self, data: impl AsRef<[u8]>) -> Result<(u64, Commit)> {
         self.submit_change(&Change::Append(data.as_ref().into()))
     }
 
-    /// [`append`](Self::append) for a task: it blocks no thread, neither for room nor for the disk.
-    /// A future that is dropped while it waits for room appends nothing; later, the record becomes
-    /// durable all the same.
+    /// The async form of [`append`](Self::append). It never blocks a thread. A future that is
+    /// dropped while it waits under backpressure appends nothing. After that the record is queued,
+    /// and becomes durable without the future.
     ///
     /// # Errors
     ///
@@ -97,12 +97,12 @@ impl Stream {
     pub async fn append_async(&self, data: impl AsRef<[u8]>) -> Result<u64> {
         let (index, commit) = 'admitted: {
             let data = data.as_ref();
-            if let Some(admitted) = self.open.append_if_room(&self.cell, data, self.durability)? {
+            if let Some(admitted) = self.open.try_append(&self.cell, data, self.durability)? {
                 break 'admitted admitted;
             }
             let change = &Change::Append(data.into());
             let writes = &[Write { stream: &self.cell, change }];
-            // The rare wait for room is boxed, which keeps this future small.
+            // The rare wait under backpressure is boxed to keep this future small.
             Box::pin(self.open.submit_async(writes, self.durability)).await?
         };
         commit.await?;
@@ -119,8 +119,8 @@ impl Stream {
         self.open.read(&self.cell, index)
     }
 
-    /// Iterates over the records that the stream has of a range of indexes, as they are now: later
-    /// appends and truncations do not show. This takes 20 bytes of memory for each record.
+    /// Iterates over a snapshot of the stream's records within `range`. Later appends and
+    /// truncations are not visible. The snapshot takes 20 bytes of memory per record.
     ///
     /// # Errors
     ///
@@ -129,32 +129,32 @@ impl Stream {
         Entries::new(self.open.shared(), &self.cell, range)
     }
 
-    /// The index of the first record, and that of the next one to be appended. They are equal if
-    /// there are no records, as in a stream that does not exist: `0..0`.
+    /// The range from the first index to the next one to be appended. It is empty if there are no
+    /// records, and `0..0` if the stream does not exist.
     ///
     /// # Errors
     ///
     /// [`Error::Closed`] or [`Error::Poisoned`].
     pub fn range(&self) -> Result<Range<u64>> {
-        self.look(|bounds| bounds.first..bounds.next)
+        self.with_bounds(|bounds| bounds.first..bounds.next)
     }
 
-    /// The metadata, as it was set last; empty if it never was.
+    /// The current metadata; empty if it was never set.
     ///
     /// # Errors
     ///
     /// [`Error::Closed`] or [`Error::Poisoned`].
     pub fn meta(&self) -> Result<Arc<[u8]>> {
-        self.look(|bounds| Arc::clone(&bounds.meta))
+        self.with_bounds(|bounds| Arc::clone(&bounds.meta))
     }
 
     pub(crate) fn exists(&self) -> Result<bool> {
-        self.look(Bounds::exists)
+        self.with_bounds(Bounds::exists)
     }
 
-    fn look<T>(&self, look: impl FnOnce(&Bounds) -> T) -> Result<T> {
+    fn with_bounds<T>(&self, read: impl FnOnce(&Bounds) -> T) -> Result<T> {
         self.open.log.require_own_process()?;
-        let seen = look(self.cell.state().bounds());
+        let seen = read(self.cell.state().bounds());
         self.open.check_usable()?;
         Ok(seen)
     }
@@ -163,9 +163,10 @@ impl Stream {
         self.cell.no_stream()
     }
 
-    /// Replaces the metadata: up to [`META_BYTES_MAX`](crate::streams::META_BYTES_MAX) bytes of
-    /// yours, such as a vote or the position of a consumer. It is read at once, and durable with
-    /// the next record of any stream. Wait for the ticket if it has to be durable before you go on.
+    /// Replaces the metadata: up to [`META_BYTES_MAX`](crate::streams::META_BYTES_MAX) bytes, such
+    /// as a vote or a consumer's position. It is visible immediately, and durable no later than the
+    /// next record of any stream. Wait for the [`Commit`] if it must be durable before you
+    /// continue.
     ///
     /// # Errors
     ///
@@ -174,13 +175,13 @@ impl Stream {
         Ok(self.submit_change(&Change::Meta(checked_meta(meta.as_ref())?))?.1)
     }
 
-    /// Removes all records after `index`, or all records for `None`; the next append gets the index
-    /// after it. Does nothing if there are none. An index before the first record removes all, too,
-    /// and the stream goes on where it began.
+    /// Removes all records after `index`, so that the next append gets `index + 1`. Does nothing if
+    /// there are none. `None`, or an index before the first record, removes all records, and the
+    /// next append gets the stream's first index.
     ///
-    /// This returns when the truncation has its place in the log, and waits for no sync: nothing
-    /// that is appended later can be durable without it.
-    /// [`flush`](crate::streams::Streams::flush) makes it durable alone.
+    /// This returns once the truncation is queued, without waiting for a sync: no later append can
+    /// become durable without it. Call [`flush`](crate::streams::Streams::flush) to make it durable
+    /// immediately.
     ///
     /// # Errors
     ///
@@ -189,22 +190,22 @@ impl Stream {
         self.truncate(&truncation_after(index.into()))
     }
 
-    /// Removes all records before `index`. It may lie beyond the last record, as after a snapshot
-    /// was installed: then the stream is empty, and the next append gets `index`. Does nothing if
-    /// the stream begins there or later.
+    /// Removes all records before `index`. If `index` is beyond the last record, as after a
+    /// snapshot is installed, the stream becomes empty and the next append gets `index`. Does
+    /// nothing if the stream already starts at or after `index`.
     ///
-    /// Like [`truncate_after`](Self::truncate_after), this waits for no sync. The disk space comes
-    /// back later.
+    /// Like [`truncate_after`](Self::truncate_after), this does not wait for a sync. Compaction
+    /// frees the disk space later.
     ///
     /// # Errors
     ///
-    /// [`Error::Option`] for an index above 2⁶³-1. Else as [`submit`](Self::submit).
+    /// [`Error::Option`] for an index above 2⁶³-1; otherwise as [`submit`](Self::submit).
     pub fn truncate_before(&self, index: u64) -> Result<()> {
         self.truncate(&truncation_before(index)?)
     }
 
-    /// Deletes the stream with its records and its metadata. An append to it begins a new one, with
-    /// index 0. Like a truncation, this waits for no sync.
+    /// Deletes the stream with its records and metadata. A later append creates a new stream at
+    /// index 0. Like a truncation, this does not wait for a sync.
     ///
     /// # Errors
     ///

@@ -1,9 +1,9 @@
-//! The way of changes into the log, for a thread and for a task.
+//! The write path of streams.
 //!
-//! The streams of a call are locked while its records get their numbers, and their states change
-//! under the same lock. So the order of a stream's records in the log is the order in which its
-//! state changed, and replay comes to the same state. A reader sees a record at once; until it is
-//! written, it is read from memory.
+//! A write locks its streams while its records get sequence numbers, and updates their state under
+//! the same locks. The log therefore has a stream's records in the order of its state changes, and
+//! replay reaches the same state. Readers see a record immediately, from memory until it is
+//! written.
 
 use std::future::poll_fn;
 use std::io::IoSlice;
@@ -29,7 +29,7 @@ pub(crate) struct Write<'w> {
     pub(crate) change: &'w Change<'w>,
 }
 
-/// Changes that happen all or none.
+/// Changes that are applied atomically.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Request<'w> {
     pub(crate) writes: &'w [Write<'w>],
@@ -38,8 +38,8 @@ pub(crate) struct Request<'w> {
 }
 
 impl<'w> Request<'w> {
-    /// On a full disk, changes that free space may use what is reserved for them, also with
-    /// metadata beside them: whoever truncates notes how far.
+    /// On a full disk, changes that free space may use a reserved segment. So may metadata in the
+    /// same batch, because callers typically store how far they have truncated.
     #[inline(always)]
     pub(crate) fn new(writes: &'w [Write<'w>], durability: Durability) -> Request<'w> {
         let appends = writes.iter().any(|write| matches!(write.change, Change::Append(_)));
@@ -62,18 +62,18 @@ impl<'w> Request<'w> {
     }
 }
 
-/// What an attempt comes to.
+/// The outcome of an attempt.
 enum Outcome<'s> {
-    /// The records have their numbers; with the index of the last one that was appended.
+    /// The records have sequence numbers. The `u64` is the index of the last appended record.
     Taken(Admitted<'s>, u64),
     NotYet(Queued<'s>),
-    /// A stream has its share of the queue until this record is durable.
+    /// A stream's share of the queue is full until this record is durable.
     ShareIsFull(Seq),
 }
 
 impl Shared {
-    /// Makes changes, all or none, and waits until they are durable. Returns the index of the last
-    /// record that was appended.
+    /// Applies changes atomically and waits until they are durable. Returns the index of the last
+    /// appended record.
     pub(crate) fn write(&self, request: Request<'_>) -> Result<u64> {
         may_block()?;
         let (admission, admitted, index) = self.admit(request, true)?;
@@ -81,7 +81,7 @@ impl Shared {
         Ok(index)
     }
 
-    /// Makes changes, all or none, and returns when they have their place in the log.
+    /// Applies changes atomically, and returns once they are queued.
     pub(crate) fn submit(&self, request: Request<'_>) -> Result<(u64, Commit)> {
         let (admission, admitted, index) = self.admit(request, false)?;
         Ok((index, admission.submit(admitted)))
@@ -92,7 +92,7 @@ impl Shared {
         request: Request<'_>,
         waits: bool,
     ) -> Result<(Admission<'_>, Admitted<'_>, u64)> {
-        // Before any lock: in a forked child, a lock may be held for ever.
+        // Check before taking any lock: in a forked child, a lock may be held forever.
         self.log.require_own_process()?;
         let mut admission = self.log.at(request.durability).admission();
         loop {
@@ -100,7 +100,8 @@ impl Shared {
                 Outcome::Taken(admitted, index) => return Ok((admission, admitted, index)),
                 Outcome::NotYet(queued) => admission.block(queued)?,
                 Outcome::ShareIsFull(seq) => {
-                    // Who waits for room of its own must not stand in the line for everybody's.
+                    // Leave the shared wait list, so that a full share does not hold up other
+                    // streams.
                     admission = self.log.at(request.durability).admission();
                     self.log.wait_durable(seq)?;
                 }
@@ -108,10 +109,10 @@ impl Shared {
         }
     }
 
-    /// [`submit`](Self::submit) of one record, if that takes no wait. All of the way is inlined
-    /// here, so the compiler leaves out what only other changes need.
+    /// Submits one record if that needs no wait. The whole path is inlined here, so the compiler
+    /// drops the code that only other changes need.
     #[inline(always)]
-    pub(crate) fn append_if_room(
+    pub(crate) fn try_append(
         &self,
         stream: &Arc<StreamCell>,
         data: &[u8],
@@ -121,7 +122,8 @@ impl Shared {
         let writes = &[Write { stream, change: &Change::Append(data.into()) }];
         let request = Request { writes, durability, purpose: Purpose::Keep };
         let mut admission = self.log.at(request.durability).admission();
-        // Dropped before the turn: it may hold the lock that the turn needs to leave the line.
+        // `outcome` must drop before `admission`: it may hold the queue lock, which `admission`
+        // needs in order to leave the wait list.
         let outcome = self.attempt(request, &mut admission, false)?;
         Ok(match outcome {
             Outcome::Taken(admitted, index) => Some((index, admission.submit(admitted))),
@@ -129,7 +131,7 @@ impl Shared {
         })
     }
 
-    /// [`submit`](Self::submit) that blocks no thread.
+    /// The async form of [`submit`](Self::submit).
     pub(crate) async fn submit_async(&self, request: Request<'_>) -> Result<(u64, Commit)> {
         loop {
             self.log.require_own_process()?;
@@ -138,7 +140,7 @@ impl Shared {
                 if let Err(forked) = self.log.require_own_process() {
                     return Poll::Ready(Err(forked));
                 }
-                // Foreign code, so before the locks.
+                // Cloning a waker runs user code, so do it before taking locks.
                 let waker = context.waker().clone();
                 match self.attempt(request, &mut admission, false) {
                     Ok(Outcome::NotYet(queued)) => {
@@ -163,8 +165,8 @@ impl Shared {
         }
     }
 
-    /// Gets the records their numbers, if there is room for them. The streams are locked for that
-    /// alone.
+    /// Assigns sequence numbers to the records if the queue has capacity. The streams are locked
+    /// only for this call.
     #[inline(always)]
     fn attempt<'s>(
         &'s self,
@@ -211,8 +213,8 @@ impl Shared {
         if let Some(seq) = streams.states.iter_mut().find_map(|it| self.waits_for(it, purpose)) {
             return Ok(Outcome::ShareIsFull(seq));
         }
-        // What becomes of the streams while the records are encoded; they count only once they have
-        // their numbers.
+        // Encode against a copy of the bounds. The streams change only once the records have
+        // sequence numbers.
         let mut bounds: Vec<Bounds> =
             streams.states.iter().map(|state| state.bounds().clone()).collect();
         let (mut batch, mut lens) = (Batch::new(), Vec::with_capacity(writes.len()));
@@ -249,15 +251,16 @@ impl Shared {
         }
     }
 
-    /// What has to be durable before a stream's share has room. A truncation waits for no sync.
+    /// The record that must be durable before the stream may queue more. Truncations are exempt,
+    /// because they never wait for a sync.
     #[inline(always)]
     fn waits_for(&self, state: &mut StreamState, purpose: Purpose) -> Option<Seq> {
         let (share, durable) = (self.options.share_bytes, self.log.durable_seq());
-        let seq = state.on_its_way.waits_for(share, durable);
+        let seq = state.queued.waits_for(share, durable);
         seq.filter(|_| purpose == Purpose::Keep)
     }
 
-    /// A step whose record has a place happens.
+    /// Applies a step whose record is queued at `place`.
     #[inline(always)]
     fn apply(&self, step: &Step<'_>, state: &mut StreamState, place: RecordRef) -> Result<()> {
         let slot = self.log.slot_of(place)?;
@@ -269,17 +272,17 @@ impl Shared {
         Ok(())
     }
 
-    /// A step that is no record happens. Records may die of it.
+    /// Applies a step that is not a record, and accounts for the records that it makes dead.
     fn apply_bounds(&self, step: &Step<'_>, state: &mut StreamState, slot: Slot) {
         let dead = state.apply(step, slot);
         let mut accounts = self.accounts.lock();
         if state.beginning() != Some(slot) {
-            accounts.bury(&slot);
+            accounts.mark_dead(&slot);
         }
-        accounts.bury_all(&dead);
-        accounts.unseen_bytes += dead.bytes();
-        if accounts.unseen_bytes >= self.space.step_bytes() {
-            accounts.unseen_bytes = 0;
+        accounts.mark_all_dead(&dead);
+        accounts.unchecked_bytes += dead.bytes();
+        if accounts.unchecked_bytes >= self.space.step_bytes() {
+            accounts.unchecked_bytes = 0;
             self.space.request_check();
         }
     }
@@ -287,8 +290,7 @@ impl Shared {
 
 /// Several streams, each locked once.
 pub(crate) struct LockedStreams<'s> {
-    /// In the order of their addresses, in which every thread locks them: so two cannot wait for
-    /// each other.
+    /// Sorted by address. Every thread locks in this order, which prevents deadlock.
     streams: &'s [Arc<StreamCell>],
     states: Vec<MutexGuard<'s, StreamState>>,
 }

@@ -1,4 +1,4 @@
-//! The promises of the key-value log to its users, on both backends.
+//! The guarantees of the key-value log, on both backends.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -32,7 +32,7 @@ pub(crate) fn on_backends(test: &str, run: impl Fn(&Path, &dyn Fn() -> DataWalBu
     }
 }
 
-/// What a store says of its records. Segments are prepared for its reserve at any time.
+/// The statistics without the reserved segments, which are prepared asynchronously.
 fn stats_of(store: &DataWal) -> Stats {
     let mut stats = store.stats();
     (stats.reserve_segments, stats.reserve_bytes) = (0, 0);

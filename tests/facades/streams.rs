@@ -1,4 +1,4 @@
-//! What a log of streams promises besides surviving crashes: errors, space, and who holds it.
+//! The guarantees of streams other than crash safety: errors, disk space and statistics.
 
 use ringwal::kv::DataWal;
 use ringwal::streams::{META_BYTES_MAX, NAME_BYTES_MAX, StreamBatch, Streams, StreamsStats};

@@ -1,9 +1,8 @@
-//! Writers of many streams that are killed, one after the other, in one log that lives through all
-//! of them. Compaction runs beside them.
+//! Kills a series of writer processes on one log of streams, while compaction runs.
 //!
-//! A writer has several threads, each with streams of its own. What a thread does follows from its
-//! seed and from what its streams were when the log was opened, so the parent knows every state
-//! that they can have. The writer says which one it found, and what was acknowledged:
+//! A writer has several threads, each with its own streams. A thread's changes follow from its seed
+//! and from the state of its streams at open, so the parent knows every possible state. The writer
+//! reports the state that it found and each acknowledgement:
 //!
 //! | line | says |
 //! |---|---|

@@ -1,4 +1,4 @@
-//! Lives of a key-value log on a simulated disk, with power cuts at any moment, against a map.
+//! Randomized runs of a key-value log on a simulated disk with power cuts, checked against a map.
 
 use std::collections::BTreeMap;
 use std::task::{Context, Poll, Waker};
@@ -14,7 +14,7 @@ use crate::seeds;
 mod full_disk;
 
 type Map = BTreeMap<Vec<u8>, Vec<u8>>;
-/// The changes of one call to some keys, all or none.
+/// The changes of one atomic write.
 type Change = Vec<(Vec<u8>, Option<Vec<u8>>)>;
 
 fn open(disk: &SimDisk) -> ringwal::Result<DataWal> {
@@ -49,7 +49,7 @@ fn a_write_whose_future_is_dropped_is_whole_or_absent_after_a_power_cut_at_any_m
             &mut after,
             &["key 1", "key 2"].map(|key| (key.into(), Some("of a task".into()))).to_vec(),
         );
-        // A snapshot runs the log until nothing is on its way.
+        // Taking a snapshot runs the log until no write is in flight.
         let found = contents(&store);
         assert!(found == after || found == before && !done);
         let disk = disk.crash();
@@ -84,7 +84,7 @@ fn change(rng: &mut Rng) -> Change {
     (0..count).map(|_| one(rng)).collect()
 }
 
-/// Runs a future and the log that it waits for by turns.
+/// Polls a future and steps the log, alternately.
 fn run<T>(store: &DataWal, future: impl Future<Output = T>) -> T {
     let mut future = std::pin::pin!(future);
     loop {
@@ -95,7 +95,7 @@ fn run<T>(store: &DataWal, future: impl Future<Output = T>) -> T {
     }
 }
 
-/// As a thread, or as a task; the change says which.
+/// Applies a change with a blocking or an async call, depending on the change.
 fn carry_out(store: &DataWal, change: &Change, level: Durability) -> ringwal::Result<()> {
     let by_a_task = change[0].1.as_ref().is_some_and(|value| value.len() % 2 == 0);
     match change.as_slice() {
@@ -151,7 +151,7 @@ fn compaction_that_is_cut_off_at_any_call_leaves_the_same_store() {
         let done = store.compact().unwrap();
         assert!(done.freed_segments > 2 && done.copied.records > 0, "{done:?}");
         for at in 0..disk.calls() - before {
-            // An operation that fails for good has no effect, so dying then is a kill at that call.
+            // A permanently failing operation has no effect, so this equals a kill at that call.
             cut_off(seed, at, blow, false);
             cuts += 1;
             if blow.1 {
@@ -186,28 +186,28 @@ fn segments_that_could_not_be_removed_go_with_the_next_compaction() {
 }
 
 fn cut_off(seed: u64, at: u64, (fault, for_good): (SimFault, bool), is_killed: bool) {
-    let told = format!("seed {seed}, call {at}, {fault:?}, for good {for_good}, {is_killed}");
+    let case = format!("seed {seed}, call {at}, {fault:?}, for good {for_good}, {is_killed}");
     let (disk, store, expected) = prepared(seed);
     match for_good {
         true => disk.fail_from(at, fault),
         false => disk.fail_at(at, fault),
     }
     let compacted = store.compact();
-    assert!(compacted.is_err() || !disk.is_off(), "{told}: the power was off and it went on");
+    assert!(compacted.is_err() || !disk.is_off(), "{case}: the power was off but it continued");
     if matches!(compacted, Err(Error::NoSpace { .. })) {
-        // The log goes on. The fault strikes reads as well, which a full disk does not.
+        // The log is still usable. The fault also hits reads, which a full disk does not.
         disk.heal();
-        assert_eq!(contents(&store), expected, "{told}: a full disk");
+        assert_eq!(contents(&store), expected, "{case}: a full disk");
     }
     let disk = if is_killed { disk.kill() } else { disk.crash() };
     drop(store);
-    let store = open(&disk).unwrap_or_else(|error| panic!("{told}: {error}"));
-    assert_eq!(contents(&store), expected, "{told}");
-    store.compact().unwrap_or_else(|error| panic!("{told}: {error}"));
-    assert_eq!(store.stats().dead_bytes, 0, "{told}");
+    let store = open(&disk).unwrap_or_else(|error| panic!("{case}: {error}"));
+    assert_eq!(contents(&store), expected, "{case}");
+    store.compact().unwrap_or_else(|error| panic!("{case}: {error}"));
+    assert_eq!(store.stats().dead_bytes, 0, "{case}");
     let disk = disk.crash();
     drop(store);
-    assert_eq!(contents(&open(&disk).unwrap()), expected, "{told}: after compacting again");
+    assert_eq!(contents(&open(&disk).unwrap()), expected, "{case}: after compacting again");
 }
 
 /// A store and its possible contents.

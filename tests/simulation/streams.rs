@@ -1,4 +1,4 @@
-//! Lives of a log of streams on a simulated disk, with power cuts at any moment, against a model.
+//! Randomized runs of streams on a simulated disk with power cuts, checked against a model.
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::task::{Context, Poll, Waker};
@@ -12,18 +12,18 @@ use crate::seeds;
 use support::stream_model::{Act, Change, Model, apply, batch_of, change, contents};
 
 fn open(disk: &SimDisk) -> ringwal::Result<Streams> {
-    // So small a cache has only what is on its way, so the disk is read.
+    // Without a cache, reads go to the disk.
     let builder = Streams::builder("sim").segment_bytes(4096).cache_bytes(0);
     builder.open_sim(disk)
 }
 
-/// The streams that a life writes to.
+/// The streams that a run writes to.
 fn ids() -> Vec<StreamId> {
     let named = (6..8).map(|n| StreamId::from(format!("stream {n}")));
     (0..6).map(StreamId::from).chain(named).collect()
 }
 
-/// Runs a future and the log that it waits for by turns.
+/// Polls a future and steps the log, alternately.
 fn run<T>(streams: &Streams, future: impl Future<Output = T>) -> T {
     let mut future = std::pin::pin!(future);
     loop {
@@ -34,7 +34,7 @@ fn run<T>(streams: &Streams, future: impl Future<Output = T>) -> T {
     }
 }
 
-/// As a thread, as a task, or without a wait for the disk.
+/// Applies a change with a blocking, an async or a submitting call.
 fn carry_out(streams: &Streams, change: &Change, way: u64) -> ringwal::Result<Option<Commit>> {
     match (change.as_slice(), way) {
         ([(id, Act::Append(data))], 0) => streams.stream(id)?.append(data).map(|_| None),
@@ -185,7 +185,7 @@ impl World {
         }
     }
 
-    /// Compacts, while somebody reads a stream as it was before an earlier compaction.
+    /// Compacts while an iterator from before the previous compaction is still open.
     fn compact(&mut self, streams: &Streams, kept: &mut Option<Kept>) -> ringwal::Result<()> {
         if let Some((entries, records)) = kept.take() {
             let found = entries.map(|entry| entry.map(|entry| entry.into_data()));
@@ -302,7 +302,7 @@ fn a_compaction_that_is_cut_off_at_any_call_leaves_the_same_streams() {
         let done = streams.compact().unwrap();
         assert!(done.freed_segments > 2 && done.copied_records > 0, "{done:?}");
         for at in 0..disk.calls() - before {
-            // An operation that fails for good has no effect, so dying then is a kill at that call.
+            // A permanently failing operation has no effect, so this equals a kill at that call.
             cut_off(seed, at, blow, blow.1);
             cuts += 1;
         }
@@ -312,24 +312,24 @@ fn a_compaction_that_is_cut_off_at_any_call_leaves_the_same_streams() {
 }
 
 fn cut_off(seed: u64, at: u64, (fault, for_good): (SimFault, bool), is_killed: bool) {
-    let told = format!("seed {seed}, call {at}, {fault:?}, for good {for_good}, {is_killed}");
+    let case = format!("seed {seed}, call {at}, {fault:?}, for good {for_good}, {is_killed}");
     let (disk, streams, expected) = prepared(seed);
     match for_good {
         true => disk.fail_from(at, fault),
         false => disk.fail_at(at, fault),
     }
     let compacted = streams.compact();
-    assert!(compacted.is_err() || !disk.is_off(), "{told}: the power was off and it went on");
+    assert!(compacted.is_err() || !disk.is_off(), "{case}: the power was off but it continued");
     let disk = if is_killed { disk.kill() } else { disk.crash() };
-    let streams = open(&disk).unwrap_or_else(|error| panic!("{told}: {error}"));
-    assert_eq!(contents(&streams), expected, "{told}");
-    streams.compact().unwrap_or_else(|error| panic!("{told}: {error}"));
+    let streams = open(&disk).unwrap_or_else(|error| panic!("{case}: {error}"));
+    assert_eq!(contents(&streams), expected, "{case}");
+    streams.compact().unwrap_or_else(|error| panic!("{case}: {error}"));
     let disk = disk.crash();
-    assert_eq!(contents(&open(&disk).unwrap()), expected, "{told}: after compacting again");
+    assert_eq!(contents(&open(&disk).unwrap()), expected, "{case}: after compacting again");
 }
 
-/// The simulated disk seals a segment after the next one here. Compaction took the later one alone,
-/// and freed both.
+/// With this seed, the simulated disk seals a segment after its successor. Compacting only the
+/// successor would free both.
 #[test]
 fn a_segment_that_is_sealed_late_is_not_freed_with_the_next_one() {
     World::new(7021761755555315).run();

@@ -1,5 +1,4 @@
-//! Records that a compaction cannot copy because their bytes are damaged: which of them matter, and
-//! what the user is told.
+//! Reports the live records that compaction cannot copy because they are damaged.
 
 use std::sync::Arc;
 
@@ -33,7 +32,7 @@ impl Store {
         damaged
     }
 
-    /// Keeps the damaged records for [`DataWal::damaged`](crate::kv::DataWal::damaged). Returns an
+    /// Stores the damaged records for [`DataWal::damaged`](crate::kv::DataWal::damaged). Returns an
     /// error if there are any.
     pub(super) fn require_none(&self, damaged: Damaged) -> Result<()> {
         let reported = damaged.iter().map(|(slot, corruption)| DamagedRecord {
@@ -53,7 +52,7 @@ impl Store {
         }
     }
 
-    /// The key of a damaged record, if it is intact: its hash then leads to this very slot.
+    /// The key of a damaged record, if the key is intact. It is if its hash maps to this slot.
     fn key_of(&self, slot: &Slot) -> Option<Vec<u8>> {
         let bytes = self.log.read_unverified(slot.place()).ok()?;
         let key = KvRecord::parse(&bytes)?.key;

@@ -9,7 +9,7 @@ use crate::kv::index::IndexEntry;
 use crate::kv::record;
 use crate::{Durability, RecordRef};
 
-/// The record of a key, as a compaction reads it at first.
+/// The record of a key, as compaction reads it before it locks the shard.
 fn group_of(store: &Store, key: &str) -> Group {
     let hash = store.index.hash(key.as_bytes());
     let slot = store.index.get(hash).unwrap();

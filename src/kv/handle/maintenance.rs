@@ -1,4 +1,4 @@
-//! The part of `DataWal` for operators: copies, compaction, statistics and reports.
+//! Maintenance methods of `DataWal`: backups, compaction and statistics.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -14,12 +14,12 @@ use crate::{Backend, BackupReport, Error, Metrics, Recovery, Result, Segment};
 use crate::{Log, kv::DataWalBuilder};
 
 impl DataWal {
-    /// Copies the store as it is now into the new directory `target`, which opens as a store. The
-    /// copy has every put and delete that returned before this call, whatever its durability, and
-    /// also the dead records that compaction has not freed. Writers and compaction go on; see
-    /// [`Log::backup_to`]. ([`compact_to`](Self::compact_to) writes a new store with the live
-    /// records alone.) [`Builder::backup_to`](crate::Builder::backup_to) copies a store that
-    /// another process has open.
+    /// Backs up the store into the new directory `target`, which opens as a store. The backup has
+    /// every put and delete that returned before this call, whatever its durability, and any
+    /// garbage that is not yet compacted. Writes and compaction continue; see [`Log::backup_to`].
+    ///
+    /// To copy only live records, use [`compact_to`](Self::compact_to). To back up a store that
+    /// another process has open, use [`Builder::backup_to`](crate::Builder::backup_to).
     ///
     /// ```
     /// use ringwal::kv::DataWal;
@@ -44,10 +44,10 @@ impl DataWal {
     /// `dir` must not exist, or be an empty directory. This store does not change and stays usable
     /// meanwhile.
     ///
-    /// The new store is made in a temporary directory beside `dir`, whose name begins with that of
-    /// `dir` and ends in `.partial`, and is renamed when it is complete. Temporary directories of
-    /// crashed attempts are removed if they have the marker file. An empty directory that is
-    /// replaced keeps its mode.
+    /// The new store is built in a temporary directory next to `dir`, whose name starts with that
+    /// of `dir` and ends in `.partial`, and is renamed when it is complete. Temporary directories
+    /// left by crashed attempts are removed if they have the marker file. An empty directory that
+    /// is replaced keeps its mode.
     ///
     /// # Errors
     ///
@@ -58,43 +58,45 @@ impl DataWal {
         self.snapshot()?.compact_to(dir.as_ref(), &self.store.options)
     }
 
-    /// Frees the space of dead records while readers and writers go on. Segment by segment, oldest
-    /// first, it appends the live records again, makes them durable, and removes the segment. It
-    /// stops after the last segment that has dead records or is mostly the padding of small
-    /// batches; if there is none, it does nothing. It needs space for the live records of one
-    /// segment, which is reserved for it ([`DataWalBuilder::reserve_segments`]).
+    /// Frees the disk space of dead records while reads and writes continue. Starting with the
+    /// oldest segment, it copies the live records to the end of the log, syncs, and removes the
+    /// segment. It stops after the last segment that has dead records, is mostly padding, or would
+    /// fit in one block with its predecessor. If there is none, it does nothing. It needs disk
+    /// space for the live records of one segment, which is
+    /// [reserved](DataWalBuilder::reserve_segments).
     ///
     /// A crash at any moment leaves the same keys and values. When this returns, everything written
     /// so far is durable.
     ///
     /// # Errors
     ///
-    /// [`Error::NoSpace`] when there is no space for the copies; segments that are compacted by
-    /// then stay so. [`Error::Corrupt`] when a live record is damaged: its segment and all later
-    /// ones stay ([`Stats::stuck_at`]) until the keys of [`damaged`](Self::damaged) are put again
-    /// or deleted. Damage to dead records is no error. [`Error::Closed`] or [`Error::Poisoned`].
+    /// [`Error::NoSpace`] if the copies do not fit; segments already compacted stay freed.
+    /// [`Error::Corrupt`], naming the key, if a live record is damaged: its segment and all later
+    /// ones stay ([`Stats::stuck_at`]) until the keys in [`damaged`](Self::damaged) are put again
+    /// or deleted. Damage to dead records is not an error. [`Error::Closed`] or
+    /// [`Error::Poisoned`].
     pub fn compact(&self) -> Result<Compacted> {
         self.store.compact(Goal::ALL_GARBAGE)
     }
 
-    /// The damaged live records that stopped the last compaction, in log order, each with its file,
-    /// its offset, and its key if that is known. The other live records of their segment are
-    /// copied. No space is freed until each of the keys is put again or deleted.
+    /// The damaged live records that stopped the last compaction, in log order. The other live
+    /// records of their segment have been copied. No space is freed until each key is put again or
+    /// deleted.
     pub fn damaged(&self) -> Vec<DamagedRecord> {
         self.store.stuck.lock().damaged.clone()
     }
 
-    /// The error of the last background compaction, if it failed. The next attempt waits for a
-    /// second, and twice as long after each further failure, up to about four minutes. A write that
-    /// finds the disk full cuts that back to a second.
+    /// The error of the last background compaction, if it failed. Compaction retries after one
+    /// second, doubling up to about four minutes. The delay stays at one second while the disk is
+    /// full or the log exceeds its [space bound](crate::kv#disk-space).
     pub fn compaction_failure(&self) -> Option<Arc<Error>> {
         self.compactor.failure()
     }
 
-    /// Statistics of the store as it is now. They are exact if no thread writes meanwhile. After a
-    /// failure or `close`, they are the last known ones.
+    /// Current statistics. They are exact unless another thread is writing. After a failure or
+    /// `close`, they are the last known values.
     pub fn stats(&self) -> Stats {
-        // A forked child gets the figures as they were.
+        // A forked child gets the values from before the fork.
         let _: Result<()> = self.store.write_gate.catch_up(&self.store.log);
         let segments = self.store.log.segments();
         let before = self.store.retired.before();

@@ -1,4 +1,5 @@
-//! Writes of tasks, beside threads, with next to no room, and dropped at every stage.
+//! Async writes: concurrent with threads, with minimal queue capacity, and cancelled at every
+//! stage.
 
 use std::io;
 use std::path::Path;
@@ -13,10 +14,10 @@ use crate::sync::plain::Mutex;
 use crate::wakers::{block_on, poll_once};
 use crate::{BackendKind, Error};
 
-/// What one permit takes of a narrow store, which has no more.
+/// A permit of this size takes the whole queue of a narrow store.
 const ALL_ROOM: usize = 3500;
 
-/// A store with room for one block in its queue.
+/// A store whose queue holds one block.
 fn narrow(dir: &Path, backend: BackendKind) -> DataWal {
     let builder = DataWal::builder(dir).backend(backend).segment_bytes(64 << 10);
     builder.batch_bytes(4096).queue_bytes(4096).open().unwrap()
@@ -37,7 +38,7 @@ fn number(store: &DataWal, key: &str) -> Option<u32> {
 /// A task, and its result.
 type Task<F> = (Pin<Box<F>>, Option<<F as Future>::Output>);
 
-/// All of these on one thread; each is polled whenever one of them is woken.
+/// Runs all futures on one thread, and polls each whenever any is woken.
 async fn all<F: Future>(tasks: impl IntoIterator<Item = F>) -> Vec<F::Output> {
     let mut tasks: Vec<Task<F>> = tasks.into_iter().map(|task| (Box::pin(task), None)).collect();
     poll_fn(|context| {
@@ -134,7 +135,7 @@ fn nobody_waits_for_a_task_that_waits_for_room() {
 fn a_record_whose_future_is_dropped_is_shown_to_readers_all_the_same() {
     for backend in [BackendKind::Std, BackendKind::Auto] {
         let dir = tempfile::tempdir().unwrap();
-        // With room, so that a record is on its way after one poll.
+        // With free capacity, so that one poll queues a record.
         let open = || DataWal::builder(dir.path()).backend(backend).open().unwrap();
         let store = open();
         // From here on there is a segment.
@@ -239,7 +240,7 @@ fn a_log_that_fails_fails_its_tasks_and_forgets_their_records() {
                 assert!(matches!(failed, Err(Error::Poisoned(_))), "{failed:?}");
             }
         }
-        // Nobody is waited for who is gone.
+        // A dropped future does not hold up other writers.
         drop(store.store().write_gate.stop(&store.store().log));
         assert!(store.store().log.flush().is_err());
         assert!(matches!(store.snapshot(), Err(Error::Poisoned(_))));

@@ -80,7 +80,8 @@ fn the_accounts_agree_with_the_streams_after_any_change_also_on_a_full_disk() {
             _ => stream.append(vec![7; roll(6000) as usize]).map(drop),
         };
         if step % 50 == 0 {
-            // Some end half-way, with copies that have not taken the place of their originals.
+            // Some compactions fail half-way, leaving copies that have not replaced their
+            // originals.
             disk.set_capacity((step % 200 == 0).then_some(0));
             match streams.compact() {
                 Ok(done) => copied += done.copied_records,
@@ -127,7 +128,7 @@ fn small_truncations_that_use_up_their_reserve_do_not_keep_a_disk_full() {
     for _ in 0..142 {
         batch.append(1, [7; 100]).unwrap();
     }
-    // The blocks that are left over beside whole segments.
+    // The blocks that remain after the whole segments.
     for left_over in [0, 1, 6, 15] {
         let disk = SimDisk::new(left_over);
         disk.set_unit(4096);

@@ -167,8 +167,7 @@ fn a_store_compacts_by_itself_above_the_share_that_was_asked_for() {
         for n in 0..300 {
             store.put(key(n % 10), vec![1; 1000]).unwrap();
         }
-        // 3 MB were put; the compactor runs beside this, so only the end is certain:
-        // closing waits for it.
+        // The compactor runs concurrently, so check only after closing, which waits for it.
         store.close().unwrap();
         assert!(store.compaction_failure().is_none());
         let store = builder().open().unwrap();
@@ -313,7 +312,7 @@ fn a_compaction_that_cannot_go_on_is_told_where_and_seals_no_more_segments() {
         let segments = store.stats().segments;
         for n in 0..10 {
             store.put("good", [n]).unwrap();
-            let Err(Error::Corrupt(corruption)) = store.compact() else { panic!("it went on") };
+            let Err(Error::Corrupt(corruption)) = store.compact() else { panic!("it succeeded") };
             assert_eq!(corruption.first_seq, Seq::new(1));
         }
         let stats = store.stats();

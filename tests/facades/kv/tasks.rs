@@ -1,4 +1,4 @@
-//! Tasks on one thread that write to a store: the same promises, and futures that are dropped.
+//! Async writes from tasks on one thread, including cancelled ones.
 
 use ringwal::Durability;
 use ringwal::kv::WriteBatch;
@@ -58,7 +58,7 @@ fn a_future_that_is_dropped_at_any_stage_leaves_all_of_its_write_or_nothing() {
                 assert_ne!(found.get(&b"a"[..]), Some(&n.to_string().into_bytes()));
             }
         }
-        // A write that comes later is later, whatever is still on its way.
+        // A later write wins, whatever is still in flight.
         store.put("c", "last").unwrap();
         store.put("a", "last").unwrap();
         let expected = contents(&store);

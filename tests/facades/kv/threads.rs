@@ -1,6 +1,5 @@
-//! Many threads on one key-value log: the results for each key could come from calls that happened
-//! one step after the other, and acknowledged writes are there after reopening, also beside
-//! compaction.
+//! Many threads on one key-value log: each key's history is linearizable, and acknowledged writes
+//! survive reopening, even with concurrent compaction.
 
 use std::collections::{BTreeMap, HashSet};
 use std::sync::Mutex;
@@ -27,8 +26,7 @@ enum What {
     Get(Option<u64>),
 }
 
-/// Whether there is an order of the calls of one key, each between its begin and its end, in which
-/// each returns what it returned. Tries orders depth first and remembers dead ends.
+/// Whether the calls on one key are linearizable. Searches depth first and memoizes dead ends.
 fn is_linearizable(events: &[Event]) -> bool {
     assert!(events.len() <= 64, "a set of events is a word");
     let mut seen = HashSet::new();
@@ -117,7 +115,7 @@ fn race(store: &DataWal, round: u64, keys: u64, values: &AtomicU64) -> Vec<Vec<E
     histories.into_iter().map(|history| history.into_inner().unwrap()).collect()
 }
 
-/// Stops the threads that check it, also if the test fails.
+/// Stops the threads that check it, even if the test fails.
 struct Stop<'a>(&'a AtomicBool);
 
 impl Drop for Stop<'_> {

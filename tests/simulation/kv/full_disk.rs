@@ -18,7 +18,7 @@ fn key(n: usize) -> Vec<u8> {
     format!("key {n:06}").into_bytes()
 }
 
-/// Puts new keys until there is no room; returns the content of the store.
+/// Puts new keys until the disk is full, and returns the contents of the store.
 fn fill(store: &DataWal, value_bytes: usize) -> Map {
     let mut map = BTreeMap::new();
     // Space that is too small for a large value takes small ones.
@@ -35,7 +35,7 @@ fn fill(store: &DataWal, value_bytes: usize) -> Map {
     map
 }
 
-/// Deletes a key; where that has no room, compaction makes some.
+/// Deletes a key, compacting first if the disk is too full for that.
 fn delete(store: &DataWal, key: &[u8], map: &mut Map) {
     let deleted = match store.delete(key) {
         Err(Error::NoSpace { .. }) => {
@@ -54,29 +54,32 @@ fn a_store_full_of_live_data_takes_deletes_and_compacts_and_then_takes_puts() {
         disk.set_capacity(Some(CAPACITY_BYTES));
         let store = open(&disk, segment_bytes, 2);
         let mut map = fill(&store, value_bytes);
-        let told = format!("{segment_bytes}, {} keys, {:?}", map.len(), store.stats());
-        assert_eq!(store.stats().reserve_segments, 2, "{told}");
-        assert!(matches!(store.put("new", "value"), Err(Error::NoSpace { .. })), "{told}");
-        assert!(store.delete(key(0)).unwrap(), "{told}");
+        let case = format!("{segment_bytes}, {} keys, {:?}", map.len(), store.stats());
+        assert_eq!(store.stats().reserve_segments, 2, "{case}");
+        assert!(matches!(store.put("new", "value"), Err(Error::NoSpace { .. })), "{case}");
+        assert!(store.delete(key(0)).unwrap(), "{case}");
         map.remove(&key(0));
-        assert!(matches!(store.put("new", "v"), Err(Error::NoSpace { .. })), "behind it: {told}");
+        assert!(
+            matches!(store.put("new", "v"), Err(Error::NoSpace { .. })),
+            "after a delete: {case}"
+        );
         // Every other key, so that there is something to copy in all segments.
         for n in (0..map.len()).step_by(2).skip(1) {
             delete(&store, &key(n), &mut map);
         }
         let done = store.compact().unwrap();
-        assert!(done.freed_segments > 0 || store.stats().dead_bytes == 0, "{told}");
-        assert_eq!(store.stats().dead_bytes, 0, "{told}");
+        assert!(done.freed_segments > 0 || store.stats().dead_bytes == 0, "{case}");
+        assert_eq!(store.stats().dead_bytes, 0, "{case}");
         for n in 0..5 {
             let (key, value) = (format!("new {n}").into_bytes(), vec![n; value_bytes]);
             store.at(Durability::Synced).put(&key, &value).unwrap();
             map.insert(key, value);
         }
-        assert_eq!(store.stats().reserve_segments, 2, "it is whole again: {told}");
-        assert_eq!(contents(&store), map, "{told}");
+        assert_eq!(store.stats().reserve_segments, 2, "it is whole again: {case}");
+        assert_eq!(contents(&store), map, "{case}");
         let disk = disk.crash();
         drop(store);
-        assert_eq!(contents(&open(&disk, segment_bytes, 2)), map, "{told}");
+        assert_eq!(contents(&open(&disk, segment_bytes, 2)), map, "{case}");
     }
 }
 

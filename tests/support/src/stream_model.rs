@@ -1,4 +1,4 @@
-//! What the streams of a log are, as maps, and the changes that a life makes.
+//! A model of streams as maps, and a generator of random changes.
 
 use std::collections::BTreeMap;
 
@@ -62,7 +62,7 @@ pub fn apply(model: &mut Model, change: &Change) {
     }
 }
 
-/// What the streams of an open log are.
+/// Reads the contents of all streams.
 pub fn contents(streams: &Streams) -> Model {
     let ids = streams.ids().unwrap();
     let model = contents_of(streams, &ids);
@@ -70,7 +70,7 @@ pub fn contents(streams: &Streams) -> Model {
     model
 }
 
-/// What some streams of an open log are, if they exist, read in two ways.
+/// Reads the contents of those streams that exist, in two ways.
 pub fn contents_of(streams: &Streams, ids: &[StreamId]) -> Model {
     let of = |id: &StreamId| {
         let stream = match streams.find(id) {
@@ -91,7 +91,7 @@ pub fn contents_of(streams: &Streams, ids: &[StreamId]) -> Model {
     ids.iter().filter_map(of).collect()
 }
 
-/// A change of some of these streams that fits them as they are.
+/// A random change that is valid for the current state of these streams.
 pub fn change(rng: &mut Rng, model: &Model, ids: &[StreamId]) -> Change {
     let mut now = model.clone();
     let count = if rng.percent(25) { rng.between(2, 6) } else { 1 };
