@@ -160,7 +160,7 @@ fn run(from: &Path, to: &Path, on_damage: OnDamage) -> Result<Imported> {
     let ids = segment::list(from)?;
     let partial = PartialDir::create(to)?;
     let imported = copy(from, &ids, &partial.content(), on_damage)?;
-    partial.finish(None)?;
+    partial.finish(Some(from))?;
     Ok(imported)
 }
 

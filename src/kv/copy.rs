@@ -46,7 +46,7 @@ impl Snapshot {
         let partial = PartialDir::create(dir)?;
         let log = options.engine_in(&partial.content()).reserve_segments(0).open()?;
         let copied = self.write_log(log)?;
-        partial.finish(None)?;
+        partial.finish(Some(options.dir()))?;
         Ok(copied)
     }
 

@@ -6,9 +6,10 @@
 //!
 //! 1. An export writes one line for each key, sorted by the bytes of the keys, in standard base64
 //!    with padding. It shows the store as of the call.
-//! 2. The file gets its name only when it is complete and durable. A stream is written directly.
-//! 3. An import reads the file twice: it checks every line, then it puts the pairs. So a bad line
-//!    means that nothing was put. A crash in the second pass may leave a part; import again then.
+//! 2. The file gets its name only when it is complete and durable. A pipe or a device is written
+//!    directly.
+//! 3. An import reads the file twice: first it checks every line, then it puts the pairs. So a bad
+//!    line changes nothing. A crash in the second pass may leave some pairs; repeat the import.
 //!
 //! Memory: the largest line, and the buffers for sorting.
 
@@ -23,7 +24,7 @@ use crate::kv::{DataReader, DataWal, Snapshot, WriteBatch, sort};
 use crate::mutation::mutated;
 use crate::{Error, Result};
 
-/// The longest line of an import in bytes: the largest key and value, and some space characters.
+/// The longest line of an import, in bytes: the largest key and value in base64, plus whitespace.
 const LINE_BYTES_MAX: usize = (KEY_BYTES_MAX + VALUE_BYTES_MAX) / 3 * 4 + 4096;
 /// Some editors write this at the beginning of a file.
 const BYTE_ORDER_MARK: &[u8] = b"\xef\xbb\xbf";
@@ -31,12 +32,15 @@ const BYTE_ORDER_MARK: &[u8] = b"\xef\xbb\xbf";
 const BATCH_BYTES: usize = 1 << 20;
 
 impl DataWal {
-    /// Writes all keys and values to a file, one JSON object a line, sorted by key:
-    /// `{"key_b64": "...", "value_b64": "..."}`, in standard base64. Returns the number of keys.
+    /// Writes all keys and values to a file, one JSON object per line, sorted by key: `{"key_b64":
+    /// "...", "value_b64": "..."}`, in standard base64. Returns the number of keys.
     ///
-    /// The file appears, or is replaced, when it is complete and durable. A crash may leave an
-    /// unfinished file beside it, whose name ends in `.partial`. A replaced file keeps its mode. A
-    /// pipe or a character device is written directly.
+    /// The format has no end mark, so an import cannot detect a file that was cut at a line
+    /// boundary. Compare the counts that both calls return, or use `ringwal export`.
+    ///
+    /// The file appears, or is replaced, once it is complete and durable. A crash may leave an
+    /// unfinished `*.partial` file next to it. A replaced file keeps its mode, except that users
+    /// who cannot read the store get no access. A pipe or a character device is written directly.
     ///
     /// ```
     /// use ringwal::kv::DataWal;
@@ -64,15 +68,18 @@ impl DataWal {
         self.snapshot()?.export_jsonl(path)
     }
 
-    /// Puts all keys and values of a file in the format of [`export_jsonl`](Self::export_jsonl),
-    /// and makes them durable. Returns the number of lines. Keys that are not in the file stay. Of
-    /// two lines with the same key, the later one wins.
+    /// Durably puts all keys and values of a file in the format of
+    /// [`export_jsonl`](Self::export_jsonl), and returns the number of pairs. Keys that are not in
+    /// the file stay. If a key occurs twice, the later line wins.
+    ///
+    /// The file must be UTF-8. Byte-order marks, CRLF and blank lines are accepted. A line may have
+    /// up to 85 MiB, which is enough for the largest key and value.
     ///
     /// # Errors
     ///
-    /// [`Error::Line`] for a malformed line; then nothing was put. [`Error::Io`] if the path is not
-    /// a regular file, or if the file changed between the passes; in the second case a part may
-    /// have been put. That also holds for the errors of [`put`](Self::put).
+    /// [`Error::Line`] for a malformed line, and [`Error::Io`] if the path is not a regular file;
+    /// these change nothing. After [`Error::Io`] for a file that changed during the import, or an
+    /// error of [`put`](Self::put), some pairs may have been put.
     pub fn import_jsonl(&self, path: impl AsRef<Path>) -> Result<u64> {
         self.import(path.as_ref(), || ())
     }
@@ -82,7 +89,7 @@ impl DataWal {
         let refused = |why: &str| {
             Error::io("import", path, std::io::Error::new(ErrorKind::InvalidInput, why))
         };
-        // Before opening: to open a pipe that has no writer would block.
+        // Check this first, because opening a pipe without a writer blocks.
         let found = fs::metadata(path).map_err(|error| Error::io("open", path, error))?;
         if !found.is_file() {
             return Err(refused("an import reads its file twice, so it must be a regular file"));
@@ -137,7 +144,7 @@ impl Snapshot {
     /// As [`DataWal::export_jsonl`].
     pub fn export_jsonl(&self, path: impl AsRef<Path>) -> Result<u64> {
         let path = path.as_ref();
-        match ExportTarget::open(path)? {
+        match ExportTarget::open_for(path, self.inner.source.dir())? {
             ExportTarget::Stream(stream) => self.write_lines(stream, path)?,
             ExportTarget::File(target) => {
                 self.write_lines(&target.file, path)?;
@@ -168,45 +175,40 @@ struct Lines {
     hash: blake3::Hash,
 }
 
-/// Calls `put` with the key and value of each line. Skips a byte-order mark before the first line
-/// and blank lines after the last one, which editors add.
+/// Calls `put` with the key and value of each line. Skips byte-order marks and blank lines.
 fn for_each_line(
     path: &Path,
     file: &File,
     mut put: impl FnMut(&[u8], &[u8]) -> Result<()>,
 ) -> Result<Lines> {
     let (mut lines, mut hasher) = (BufReader::new(file), blake3::Hasher::new());
-    let (mut line, mut blank_from) = (Vec::new(), None);
+    let (mut line, mut pairs) = (Vec::new(), 0);
     for number in 1.. {
         line.clear();
         let limit = LINE_BYTES_MAX as u64 + 1;
         let read = lines.by_ref().take(limit).read_until(b'\n', &mut line);
         if read.map_err(|error| Error::io("read", path, error))? == 0 {
-            let lines = blank_from.unwrap_or(number) - 1;
-            return Ok(Lines { lines, hash: hasher.finalize() });
+            break;
         }
-        let text = match number {
-            1 => line.strip_prefix(BYTE_ORDER_MARK).unwrap_or(&line),
-            _ => &line[..],
+        let text = line.strip_prefix(BYTE_ORDER_MARK).unwrap_or(&line);
+        let parsed = match text {
+            _ if line.len() > LINE_BYTES_MAX => {
+                Err(format!("it is longer than {LINE_BYTES_MAX} bytes"))
+            }
+            _ if text.trim_ascii().is_empty() => continue,
+            [0xff, 0xfe, ..] | [0xfe, 0xff, ..] => {
+                Err("the text is UTF-16; convert it to UTF-8".to_owned())
+            }
+            _ => parse_line(text),
         };
-        if line.len() <= LINE_BYTES_MAX && text.trim_ascii().is_empty() {
-            blank_from = blank_from.or(Some(number));
-            continue;
-        }
-        let parsed = match line.len() > LINE_BYTES_MAX {
-            true => Err(format!("it is longer than {LINE_BYTES_MAX} bytes")),
-            // Blank lines are allowed only at the end.
-            false if blank_from.is_some() => parse_line(b""),
-            false => parse_line(text),
-        };
-        let number = blank_from.unwrap_or(number);
         let bad = |reason| Error::Line { path: path.to_path_buf(), line: number, reason };
         let (key, value) = parsed.map_err(bad)?;
         hasher.update(&(key.len() as u64).to_le_bytes()).update(&key);
         hasher.update(&(value.len() as u64).to_le_bytes()).update(&value);
         put(&key, &value)?;
+        pairs += 1;
     }
-    Ok(Lines { lines: 0, hash: hasher.finalize() })
+    Ok(Lines { lines: pairs, hash: hasher.finalize() })
 }
 
 #[cfg(test)]

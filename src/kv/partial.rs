@@ -1,20 +1,21 @@
-//! Atomic replacement of a file, for exports: makes it under a temporary name beside its target,
-//! and renames it when it is complete.
+//! Writes an export under a temporary name, and renames it to its target when it is complete.
 //!
-//! A regular file is replaced and keeps its mode. A stream is written directly. Anything else is
-//! refused before any work is done, with the path that the caller gave. Directories are made in the
-//! same way by [`PartialDir`](crate::PartialDir).
+//! A regular file is replaced, and a pipe or a device is written directly. Any other target is
+//! refused before the export starts. [`PartialDir`](crate::PartialDir) does the same for
+//! directories.
 
 use std::fs::{self, File, Metadata, OpenOptions};
 use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
 
+#[cfg(unix)]
+use crate::target_dir::permissions::CopyPermissions;
 use crate::target_dir::{found, parent_of};
 use crate::{Error, Result, with_temporary_name};
 
 /// The target of an export.
 pub(crate) enum ExportTarget {
-    /// A pipe or a character device, open to write.
+    /// A pipe or a character device, opened for writing.
     Stream(File),
     /// A file under a temporary name.
     File(PartialFile),
@@ -30,8 +31,16 @@ pub(crate) struct PartialFile {
 }
 
 impl ExportTarget {
-    /// Opens a target; an error if `path` cannot be a file or a stream.
+    /// Opens the target for an export from an unknown source.
+    #[cfg(feature = "datawal")]
     pub(crate) fn open(path: &Path) -> Result<ExportTarget> {
+        ExportTarget::open_for(path, Path::new(""))
+    }
+
+    /// Opens the target for an export of the directory `store`, which limits the file's
+    /// permissions.
+    #[cfg_attr(not(unix), allow(unused_variables, reason = "only Unix has modes"))]
+    pub(crate) fn open_for(path: &Path, store: &Path) -> Result<ExportTarget> {
         let failed = |op| move |error| Error::io(op, path, error);
         let found = found(path).map_err(failed("write"))?;
         if ends_in_separator(path) || found.as_ref().is_some_and(Metadata::is_dir) {
@@ -40,7 +49,7 @@ impl ExportTarget {
         }
         if let Some(found) = found.as_ref().filter(|found| !found.is_file()) {
             if !is_stream(found) {
-                let reason = "it is no regular file, pipe or character device";
+                let reason = "it is not a regular file, pipe or character device";
                 return Err(failed("write")(io::Error::new(ErrorKind::InvalidInput, reason)));
             }
             let file =
@@ -52,48 +61,35 @@ impl ExportTarget {
             Some(_) => fs::canonicalize(path).map_err(failed("find"))?,
             None => path.to_path_buf(),
         };
+        #[cfg(unix)]
+        let permissions = CopyPermissions::new(Some(store), parent_of(&target), found.as_ref());
         let (partial, file) = with_temporary_name(&target, |partial| {
             let mut options = OpenOptions::new();
             options.write(true).create_new(true);
             #[cfg(unix)]
-            if found.is_some() {
-                // Closed until it has the mode of the old file: no one else may read it before.
-                std::os::unix::fs::OpenOptionsExt::mode(&mut options, 0o600);
+            {
+                // A replacement stays private until it has the owner and mode of the old file.
+                let mode = if found.is_some() { 0o600 } else { permissions.export_mode() };
+                std::os::unix::fs::OpenOptionsExt::mode(&mut options, mode);
             }
             crate::open_file(&options, partial)
         })
-        .map_err(failed("create a file beside"))?;
+        .map_err(failed("create a file next to"))?;
         let made =
             PartialFile { given: path.to_path_buf(), file, target, partial, is_renamed: false };
-        if let Some(found) = &found {
-            made.copy_mode(found).map_err(failed("keep the mode of"))?;
-        }
+        #[cfg(unix)]
+        permissions
+            .apply_to_export(&made.file, found.as_ref())
+            .map_err(failed("set the mode of"))?;
         Ok(ExportTarget::File(made))
     }
 }
 
 impl PartialFile {
-    #[cfg(unix)]
-    fn copy_mode(&self, found: &Metadata) -> io::Result<()> {
-        use std::os::unix::fs::{MetadataExt, fchown};
-
-        let made = self.file.metadata()?;
-        if (made.uid(), made.gid()) != (found.uid(), found.gid()) {
-            // Only a privileged process may do this; others keep their own.
-            let _ = fchown(&self.file, Some(found.uid()), Some(found.gid()));
-        }
-        self.file.set_permissions(found.permissions())
-    }
-
-    #[cfg(not(unix))]
-    fn copy_mode(&self, _found: &Metadata) -> io::Result<()> {
-        Ok(())
-    }
-
     /// Syncs the file and renames it to its target, durably.
     pub(crate) fn finish(mut self) -> Result<()> {
         self.file.sync_all().map_err(|error| Error::io("sync", &self.given, error))?;
-        // First: if it cannot be synced, the target stays as it is.
+        // Open the parent first, so that a failure leaves the target unchanged.
         let parent = OpenParent::of(&self.target)?;
         fs::rename(&self.partial, &self.target)
             .map_err(|error| Error::io("replace", &self.given, error))?;
@@ -136,7 +132,7 @@ pub(crate) fn sync_parent(path: &Path) -> Result<()> {
     OpenParent::of(path)?.sync()
 }
 
-/// The directory above a file, opened to be synced.
+/// The parent directory of a file, opened for syncing.
 struct OpenParent<'p> {
     path: &'p Path,
     /// Only Unix syncs directories.

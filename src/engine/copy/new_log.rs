@@ -25,7 +25,7 @@ use crate::segment::name::state_name;
 pub(crate) struct NewDir {
     partial: PartialDir,
     /// The directory whose permissions it gets.
-    like: Option<PathBuf>,
+    pub(super) like: Option<PathBuf>,
 }
 
 impl NewDir {

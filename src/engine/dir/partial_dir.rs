@@ -90,20 +90,24 @@ impl PartialDir {
         self.partial.join(CONTENT)
     }
 
-    /// Renames the directory to its target, durably. It gets the permissions of `like`, else those
-    /// of an empty directory that it replaces.
-    pub(crate) fn finish(self, like: Option<&Path>) -> Result<()> {
+    /// Renames the directory to its target, durably. On Unix, it first gets the owner and the mode
+    /// for a copy of `source`.
+    #[cfg_attr(not(unix), allow(unused_variables, reason = "only Unix has modes"))]
+    pub(crate) fn finish(self, source: Option<&Path>) -> Result<()> {
         let (given, content) = (&self.given, self.content());
         let failed = |op| move |error| Error::io(op, given, error);
         let replaced = found(&self.target).map_err(failed("replace"))?;
         if replaced.is_some() {
             require_empty(given)?;
         }
-        // A simulated disk has no directory.
-        if let Some(found) = like.and_then(|like| fs::metadata(like).ok()).or(replaced) {
-            fs::set_permissions(&content, writable(found.permissions()))
-                .map_err(failed("set the permissions of"))?;
-        }
+        #[cfg(unix)]
+        target_dir::permissions::CopyPermissions::new(
+            source,
+            parent_of(&self.target),
+            replaced.as_ref(),
+        )
+        .apply_to_dir(&content, replaced.as_ref())
+        .map_err(failed("set the permissions of"))?;
         let under_way = UNDER_WAY.lock();
         if !under_way.contains(&self.partial) {
             return Err(failed("make")(io::Error::other("a signal has ended this process")));
@@ -133,17 +137,6 @@ pub fn remove_unfinished() {
     for partial in under_way.drain(..) {
         let _is_gone = (0..TRIES_MAX).any(|_| remove(&partial, None).is_ok());
     }
-}
-
-/// The same, but its owner may write: otherwise nobody can rename the directory, or remove it.
-fn writable(permissions: fs::Permissions) -> fs::Permissions {
-    #[cfg(unix)]
-    {
-        use std::os::unix::fs::PermissionsExt;
-        fs::Permissions::from_mode(permissions.mode() | 0o700)
-    }
-    #[cfg(not(unix))]
-    permissions
 }
 
 fn create_private(dir: &Path) -> io::Result<()> {

@@ -1,5 +1,8 @@
 //! The target of a copy: which directory a new one may replace, and how it does.
 
+#[cfg(unix)]
+pub(crate) mod permissions;
+
 use std::fs;
 use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};

@@ -104,7 +104,6 @@ fn a_bad_line_is_named_and_nothing_is_imported() {
     let long = format!("{{\"key_b64\": \"{}\", \"value_b64\": \"\"}}\n", "A".repeat(90 << 20));
     for (bad, wrong) in [
         ("{\"key_b64\": \"a2V5\"}\n", "missing field value_b64"),
-        ("\n", "expected '{'"),
         ("{\"key_b64\": \"\", \"value_b64\": \"\"}\n", "a key of 0 bytes"),
         ("{\"key_b64\": \"a2V5\", \"value_b64\": \"bmV3\"", "expected '}'"),
         ("not json\n", "expected '{'"),
@@ -113,10 +112,6 @@ fn a_bad_line_is_named_and_nothing_is_imported() {
         for at in 0..3 {
             let mut lines = [good; 3];
             lines[at] = bad;
-            if bad == "\n" && at == 2 {
-                // Blank lines at the end are taken for none.
-                continue;
-            }
             fs::write(&path, lines.concat()).unwrap();
             match store.import_jsonl(&path).unwrap_err() {
                 Error::Line { path: named, line, reason } => {
@@ -198,7 +193,7 @@ fn an_export_to_a_stream_is_written_into_it() {
     let line = "{\"key_b64\": \"YXBwbGU=\", \"value_b64\": \"Z3JlZW4=\"}\n";
     assert_eq!(read.join().unwrap(), line);
     assert_eq!(names(dir.path()), ["pipe", "store"]);
-    // A device in another place than /dev, which a mistake here would ruin.
+    // Use a link to the device, so that a bug cannot replace the entry in /dev.
     let null = dir.path().join("null");
     std::os::unix::fs::symlink("/dev/null", &null).unwrap();
     assert_eq!(store.export_jsonl(&null).unwrap(), 1);
@@ -222,7 +217,7 @@ fn an_export_to_what_can_be_no_file_is_refused_with_the_path_that_was_given() {
 }
 
 #[test]
-fn a_byte_order_mark_and_blank_lines_at_the_end_are_no_lines_of_an_import() {
+fn an_import_skips_byte_order_marks_and_blank_lines() {
     let dir = tempfile::tempdir().unwrap();
     let store = open(dir.path(), "store");
     let path = dir.path().join("in.jsonl");
@@ -233,14 +228,14 @@ fn a_byte_order_mark_and_blank_lines_at_the_end_are_no_lines_of_an_import() {
         (format!("{line}\n\n"), 1),
         ("\u{feff}".to_owned(), 0),
         ("\n".to_owned(), 0),
+        (format!("\n{line}\n\n\n\u{feff}{line}\n"), 2),
     ] {
         fs::write(&path, &text).unwrap();
         assert_eq!(store.import_jsonl(&path).unwrap(), lines, "{text:?}");
     }
-    fs::write(&path, format!("{line}\n\n\n{line}\n")).unwrap();
-    assert!(matches!(store.import_jsonl(&path), Err(Error::Line { line: 2, .. })));
-    fs::write(&path, format!("{line}\n\u{feff}{line}\n")).unwrap();
-    assert!(matches!(store.import_jsonl(&path), Err(Error::Line { line: 2, .. })));
+    fs::write(&path, b"\xff\xfe{\0").unwrap();
+    let error = store.import_jsonl(&path).unwrap_err().to_string();
+    assert!(error.contains("UTF-16"), "{error}");
 }
 
 #[cfg(unix)]

@@ -1,0 +1,238 @@
+//! Chooses the owner and the mode of a copy, on Unix.
+//!
+//! 1. A copy grants no user more access than its source does. A directory above the source that
+//!    keeps users out counts as part of the source's mode, unless it is above the copy as well.
+//! 2. A copy grants no more access than the empty directory or the file that it replaces.
+//! 3. It belongs to the owner of what it replaces. If that is root, or if it replaces nothing, it
+//!    belongs to the owner of the source, so that a service can open a copy that root made.
+//! 4. Only root can change an owner. If the group cannot be set either, the group of the copy gets
+//!    only the access that everyone has to the source.
+//!
+//! Access control lists are neither read nor copied.
+
+use std::fs::{self, File, Metadata, OpenOptions, Permissions};
+use std::io;
+use std::os::unix::fs::{MetadataExt, OpenOptionsExt, PermissionsExt, fchown};
+use std::path::Path;
+
+const ROOT: u32 = 0;
+const GROUP: u32 = 0o070;
+const OTHERS: u32 = 0o007;
+
+/// The most that a copy may grant, and its owner.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct CopyPermissions {
+    /// The user and the group; `None` keeps those of the process.
+    owner: Option<(u32, u32)>,
+    /// The group to which the group bits of both modes refer, if any.
+    group: Option<u32>,
+    dir_mode: u32,
+    file_mode: u32,
+    /// Whether the source is a directory, whose mode applies regardless of the umask.
+    is_dir: bool,
+}
+
+impl CopyPermissions {
+    const OPEN: CopyPermissions = CopyPermissions {
+        owner: None,
+        group: None,
+        dir_mode: 0o7777,
+        file_mode: 0o7777,
+        is_dir: false,
+    };
+
+    /// The permissions for a copy of `source` that is created in the directory `parent` and
+    /// replaces `replaced`. The source is a directory or a file. Anything else, such as a pipe,
+    /// counts as private unless the user has prepared a target.
+    pub(crate) fn new(source: Option<&Path>, parent: &Path, replaced: Option<&Metadata>) -> Self {
+        let mut new = match source.map(|source| Self::of(source, parent)) {
+            Some(Some(known)) => known,
+            Some(None) if replaced.is_none() => Self { dir_mode: 0o700, ..Self::OPEN },
+            _ => Self::OPEN,
+        };
+        let has_other_owner = new.owner.is_some_and(|(user, _)| user != ROOT);
+        if let Some(replaced) = replaced.filter(|it| it.uid() != ROOT || !has_other_owner) {
+            new.owner = Some((replaced.uid(), replaced.gid()));
+        }
+        new
+    }
+
+    fn of(source: &Path, parent: &Path) -> Option<Self> {
+        let found = fs::metadata(source).ok()?;
+        let (mut new, above) = match found.is_dir() {
+            true => (Self::of_dir(source, &found)?, source.join("..")),
+            false if found.is_file() => {
+                (Self::of_file(&found), fs::canonicalize(source).ok()?.parent()?.to_path_buf())
+            }
+            false => return None,
+        };
+        let shared = ancestors(parent);
+        for dir in ancestors(&above).iter().filter(|dir| !shared.iter().any(|it| is_same(it, dir)))
+        {
+            new.dir_mode &= classes_with(0o1, for_group(dir.mode(), Some(dir.gid()) == new.group));
+        }
+        Some(new)
+    }
+
+    fn of_dir(source: &Path, dir: &Metadata) -> Option<Self> {
+        let entries = fs::read_dir(source).ok()?.filter_map(|entry| entry.ok()?.metadata().ok());
+        let files: Vec<Metadata> = entries.filter(Metadata::is_file).collect();
+        // A service may own its files but not their directory.
+        let owner = std::iter::once(dir).chain(&files).find(|it| it.uid() != ROOT).unwrap_or(dir);
+        let mode = |found: &Metadata| for_group(found.mode(), found.gid() == owner.gid());
+        Some(Self {
+            owner: Some((owner.uid(), owner.gid())),
+            group: Some(owner.gid()),
+            dir_mode: mode(dir),
+            file_mode: files.iter().fold(0o666, |strictest, file| strictest & mode(file)),
+            is_dir: true,
+        })
+    }
+
+    fn of_file(file: &Metadata) -> Self {
+        let mode = classes_with(0o4, file.mode());
+        let (owner, group) = (Some((file.uid(), file.gid())), Some(file.gid()));
+        Self { owner, group, dir_mode: mode, file_mode: mode, is_dir: false }
+    }
+
+    /// Applies the permissions to a new directory and to everything in it, durably.
+    pub(crate) fn apply_to_dir(&self, dir: &Path, replaced: Option<&Metadata>) -> io::Result<()> {
+        let own_mode = self.is_dir.then_some(self.dir_mode);
+        self.apply_below(dir, replaced, own_mode)
+    }
+
+    fn apply_below(
+        &self,
+        path: &Path,
+        replaced: Option<&Metadata>,
+        own_mode: Option<u32>,
+    ) -> io::Result<()> {
+        let file = OpenOptions::new().read(true).custom_flags(libc::O_NOFOLLOW).open(path)?;
+        let before = file.metadata()?;
+        if before.is_dir() {
+            // The content comes first, while the directory still belongs to this process.
+            fs::read_dir(path)?.try_for_each(|it| self.apply_below(&it?.path(), None, None))?;
+        }
+        let owned = self.set_owner(&file)?;
+        let base = replaced.map(|it| for_group(it.mode(), it.gid() == owned.gid()));
+        let base = base.or(own_mode).unwrap_or(before.mode());
+        // The owner must be able to open the log, and to rename or remove the copy.
+        let mode = match before.is_dir() {
+            true => base & self.limit(self.dir_mode, &owned) | 0o700,
+            false => base & self.limit(self.file_mode, &owned) | 0o600,
+        };
+        let has_new_owner = (owned.uid(), owned.gid()) != (before.uid(), before.gid());
+        if set_mode(&file, &owned, mode)? || has_new_owner {
+            file.sync_all()?;
+        }
+        Ok(())
+    }
+
+    /// The mode with which to create an export, before its group is known.
+    pub(crate) fn export_mode(&self) -> u32 {
+        for_group(self.readers(), false) & 0o666
+    }
+
+    /// Applies the permissions to a new export.
+    pub(crate) fn apply_to_export(
+        &self,
+        file: &File,
+        replaced: Option<&Metadata>,
+    ) -> io::Result<()> {
+        let owned = self.set_owner(file)?;
+        let base =
+            replaced.map_or(owned.mode(), |it| for_group(it.mode(), it.gid() == owned.gid()));
+        set_mode(file, &owned, base & self.limit(self.readers(), &owned)).map(drop)
+    }
+
+    /// A mask without the classes of users who cannot read the source.
+    fn readers(&self) -> u32 {
+        classes_with(0o1, self.dir_mode) & classes_with(0o4, self.file_mode)
+    }
+
+    /// The mask that `mode`, a mode of the source, puts on `copy`.
+    fn limit(&self, mode: u32, copy: &Metadata) -> u32 {
+        for_group(mode, self.group.is_none_or(|group| group == copy.gid())) | 0o7700
+    }
+
+    /// Sets the user and the group as far as this process may. Returns the new metadata.
+    fn set_owner(&self, file: &File) -> io::Result<Metadata> {
+        if let Some((user, group)) = self.owner
+            && fchown(file, Some(user), Some(group)).is_err()
+        {
+            // If this fails as well, the caller restricts the mode: invariant 4.
+            let _ = fchown(file, None, Some(group));
+        }
+        file.metadata()
+    }
+}
+
+#[cfg(feature = "internals")]
+impl crate::engine::options::Builder {
+    /// If `export` is a regular file, closes it to the users who cannot read this log. Returns
+    /// whether its mode changed.
+    #[doc(hidden)]
+    pub fn restrict_export(&self, export: &Path) -> io::Result<bool> {
+        let Some(found) = fs::metadata(export).ok().filter(Metadata::is_file) else {
+            return Ok(false);
+        };
+        let real = fs::canonicalize(export).unwrap_or_default();
+        let source = CopyPermissions::new(Some(&self.options.dir), super::parent_of(&real), None);
+        let mode = found.mode() & source.limit(source.readers(), &found);
+        let differs = mode != found.mode() & 0o7777;
+        if differs {
+            fs::set_permissions(export, Permissions::from_mode(mode))?;
+        }
+        Ok(differs)
+    }
+}
+
+/// Returns whether the mode changed.
+fn set_mode(file: &File, found: &Metadata, mode: u32) -> io::Result<bool> {
+    let differs = (found.mode() ^ mode) & 0o7777 != 0;
+    if differs {
+        file.set_permissions(Permissions::from_mode(mode & 0o7777))?;
+    }
+    Ok(differs)
+}
+
+/// Translates a mode to a file of the same group or of another one. With another group, a user may
+/// move between the classes "group" and "others", so both get only what both had.
+fn for_group(mode: u32, is_same_group: bool) -> u32 {
+    let common = mode & (mode >> 3) & OTHERS;
+    if is_same_group { mode } else { mode & !(GROUP | OTHERS) | common << 3 | common }
+}
+
+/// A mask that removes the classes "group" and "others" unless they have `permission` in `mode`.
+fn classes_with(permission: u32, mode: u32) -> u32 {
+    let keep = |class: u32| if mode & class & (permission * 0o11) == 0 { 0 } else { class };
+    0o7700 | keep(GROUP) | keep(OTHERS)
+}
+
+/// `dir` and the directories above it, as far as this process may see them.
+fn ancestors(dir: &Path) -> Vec<Metadata> {
+    let (mut path, mut found) = (dir.to_path_buf(), Vec::<Metadata>::new());
+    while let Ok(next) = fs::metadata(&path)
+        && !found.last().is_some_and(|last| is_same(last, &next))
+    {
+        found.push(next);
+        path.push("..");
+    }
+    found
+}
+
+fn is_same(a: &Metadata, b: &Metadata) -> bool {
+    (a.dev(), a.ino()) == (b.dev(), b.ino())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn another_group_gets_only_what_both_the_group_and_others_had() {
+        let modes = [0o750, 0o705, 0o775].map(|mode| for_group(mode, false));
+        assert_eq!(modes, [0o700, 0o700, 0o755]);
+        assert_eq!(for_group(0o750, true), 0o750);
+    }
+}
