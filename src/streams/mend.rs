@@ -1,13 +1,14 @@
 //! Mending: makes a log of streams open again after a salvage, which may have left changes behind.
 
 use std::ops::Range;
-use std::path::PathBuf;
+use std::path::Path;
+use std::time::SystemTime;
 
 use crate::streams::StreamId;
 use crate::streams::builder::StreamsBuilder;
 use crate::streams::record::{Head, Step};
 use crate::streams::replay::{Gap, Replay};
-use crate::{Result, Salvage};
+use crate::{BackupReport, Result, Salvage};
 
 /// A stream that lacks records after a salvage. It begins with the oldest record that it has, and
 /// ends before the next one that it lacks.
@@ -60,10 +61,89 @@ impl Salvage {
     /// [`Error::NotALog`](crate::Error::NotALog) if it is no log of streams, and as
     /// [`write_to`](Self::write_to).
     pub fn cut_streams(&self) -> Result<Vec<CutStream>> {
-        let (dir, mut replay) = (PathBuf::from(self.dir()), Replay::default());
-        self.for_each_record(&mut |place, bytes| replay.take(&dir, place, bytes))?;
-        Ok(replay.gaps().into_iter().map(CutStream::of).collect())
+        self.cut_streams_filling(&[])
     }
+
+    /// The missing indexes between the saved records of each stream, in order. Filling them with
+    /// [`write_mended_to`](Self::write_mended_to) keeps the records after them. A stream is left out
+    /// if it lacks more indexes than the log has lost records.
+    ///
+    /// # Errors
+    ///
+    /// As [`cut_streams`](Self::cut_streams).
+    pub fn stream_gaps(&self) -> Result<Vec<(StreamId, Range<u64>)>> {
+        let mut gaps = Vec::new();
+        for (id, gap) in self.replay_streams(&[])? {
+            let missing = gap.runs.windows(2).map(|pair| pair[0].end..pair[1].start);
+            let missing: Vec<_> = missing.filter(|range| !range.is_empty()).collect();
+            if missing.iter().map(|range| range.end - range.start).sum::<u64>()
+                <= self.records_lost()
+            {
+                gaps.extend(missing.into_iter().map(|range| (id.clone(), range)));
+            }
+        }
+        Ok(gaps)
+    }
+
+    /// Like [`cut_streams`](Self::cut_streams), if the gaps in `fill` are filled.
+    ///
+    /// # Errors
+    ///
+    /// As [`cut_streams`](Self::cut_streams).
+    pub fn cut_streams_filling(&self, fill: &[(StreamId, Range<u64>)]) -> Result<Vec<CutStream>> {
+        Ok(self.replay_streams(fill)?.into_iter().map(CutStream::of).collect())
+    }
+
+    /// [`write_to`](Self::write_to) and [`StreamsBuilder::mend`] in one atomic step, so that the new
+    /// log of streams opens as soon as it exists.
+    ///
+    /// Each index in `fill` gets an empty record as a placeholder. Pass some or all of the
+    /// [`stream_gaps`](Self::stream_gaps), or none to truncate every stream at its first gap.
+    ///
+    /// # Errors
+    ///
+    /// As [`cut_streams`](Self::cut_streams).
+    pub fn write_mended_to(
+        &self,
+        target: impl AsRef<Path>,
+        fill: &[(StreamId, Range<u64>)],
+    ) -> Result<BackupReport> {
+        let gaps = self.replay_streams(fill)?;
+        let mut log = self.write_unfinished(target.as_ref())?;
+        let now = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
+        let now = u64::try_from(now.as_nanos()).unwrap_or(u64::MAX);
+        for record in placeholders(fill).chain(gaps.iter().flat_map(|(id, gap)| mending(id, gap))) {
+            log.push(now, [record])?;
+        }
+        log.finish()
+    }
+
+    /// Replays the saved records and the placeholders. Returns the streams that still have a gap.
+    fn replay_streams(&self, fill: &[(StreamId, Range<u64>)]) -> Result<Vec<(StreamId, Gap)>> {
+        let (mut replay, mut last) = (Replay::default(), None);
+        self.for_each_record(&mut |position, bytes| {
+            replay.take(self.dir(), *last.insert(position), bytes)
+        })?;
+        // No record is read back, so any position serves for a placeholder.
+        if let Some(position) = last {
+            placeholders(fill).try_for_each(|bytes| replay.take(self.dir(), position, &bytes))?;
+        }
+        Ok(replay.gaps())
+    }
+}
+
+/// An empty record for each index in `fill`.
+fn placeholders(fill: &[(StreamId, Range<u64>)]) -> impl Iterator<Item = Vec<u8>> {
+    fill.iter().flat_map(|(id, indexes)| {
+        let step = |index| Step::Record { index, data: &[] };
+        indexes.clone().map(move |index| step(index).encode(id.as_ref(), &mut Head::new()).concat())
+    })
+}
+
+/// The two records that cut a stream to the range that it keeps.
+fn mending(id: &StreamId, Gap { kept, .. }: &Gap) -> [Vec<u8>; 2] {
+    [Step::Beginning { first: kept.first, meta: &kept.meta }, Step::End { next: kept.next }]
+        .map(|step| step.encode(id.as_ref(), &mut Head::new()).concat())
 }
 
 impl StreamsBuilder {
@@ -92,11 +172,8 @@ impl StreamsBuilder {
         let mut replay = Replay::default();
         let log = engine.open_replaying(|place, bytes| replay.take(&dir, place, bytes))?;
         let gaps = replay.gaps();
-        for (id, Gap { kept, .. }) in &gaps {
-            let beginning = Step::Beginning { first: kept.first, meta: &kept.meta };
-            for step in [beginning, Step::End { next: kept.next }] {
-                log.append(step.encode(id.as_ref(), &mut Head::new()).concat())?;
-            }
+        for record in gaps.iter().flat_map(|(id, gap)| mending(id, gap)) {
+            log.append(record)?;
         }
         log.close()?;
         Ok(gaps.into_iter().map(CutStream::of).collect())

@@ -2,8 +2,13 @@
 //! log, a damaged one, one that is being written, and what is no log at all.
 
 mod by_stream;
+mod covered;
 mod examples;
+mod exports;
+mod large_batches;
 mod missing;
+#[cfg(unix)]
+mod permissions;
 mod records;
 mod salvaging;
 mod statistics;
@@ -12,7 +17,7 @@ use std::fs;
 use std::path::Path;
 use std::process::Output;
 
-use crate::command::{Writer, assert_exit, damage_the_middle, new_dir, run, stderr};
+use crate::command::{Writer, assert_exit, damage_the_middle, new_dir, run, segments, stderr};
 use ringwal::kv::DataWal;
 use ringwal::wal::{SignalEvent, WalConfig, WalHandle};
 use ringwal::{BackendKind, Durability};
@@ -57,6 +62,18 @@ pub(crate) fn store(dir: &Path, keys: u64) {
     let store = store.open().unwrap();
     (1..=keys).for_each(|n| store.put(format!("key{n}"), format!("value{n}")).unwrap());
     store.close().unwrap();
+}
+
+/// Flips a bit `distance` bytes from the first occurrence of `needle` in the log's segments.
+pub(crate) fn flip_bit_in(dir: &Path, needle: &[u8], distance: isize) {
+    for segment in segments(dir) {
+        let mut bytes = fs::read(&segment).unwrap();
+        if let Some(at) = bytes.windows(needle.len()).position(|bytes| bytes == needle) {
+            bytes[at.strict_add_signed(distance)] ^= 1;
+            return fs::write(segment, bytes).unwrap();
+        }
+    }
+    panic!("no segment contains {needle:?}");
 }
 
 /// Commands that only read.

@@ -55,7 +55,7 @@ fn saved(found: &Salvage) -> Check<BTreeMap<u64, Vec<u8>>> {
     ensure(new.len() as u64 == found.records() && made.records == found.records(), || {
         format!("{} records in {found:?}", new.len())
     })?;
-    let given = found.lost.iter().map(|lost| lost.last_seq);
+    let given = found.lost.iter().chain(&found.covered).map(|lost| lost.last_seq);
     let given = given.chain(found.islands.iter().map(|island| island.last_seq)).max();
     ensure(given.is_none_or(|given| found.next_seq == given.next()), || {
         format!("{} is given again: {found:?}", found.next_seq)
@@ -92,7 +92,11 @@ fn told(
     is_older: bool,
 ) -> Check<()> {
     let is_lost = |seq: u64| {
-        found.lost.iter().any(|lost| (lost.first_seq.get()..=lost.last_seq.get()).contains(&seq))
+        found
+            .lost
+            .iter()
+            .chain(&found.covered)
+            .any(|lost| (lost.first_seq.get()..=lost.last_seq.get()).contains(&seq))
     };
     let last = saved.keys().next_back().copied().unwrap_or(0);
     for seq in shape.records.keys().filter(|seq| !saved.contains_key(seq)) {

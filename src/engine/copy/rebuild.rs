@@ -52,9 +52,7 @@ pub struct Rebuild {
     segment_bytes: u64,
     segment: Option<OpenSegment>,
     next_seq: u64,
-    /// The batch that is being made, and its record heads.
-    frame: Vec<u8>,
-    heads: Vec<u8>,
+    frame: Frame,
     start: Instant,
 }
 
@@ -113,8 +111,7 @@ impl Rebuild {
             segment_bytes: options.segment_bytes,
             segment: None,
             next_seq: first_seq.get(),
-            frame: Vec::new(),
-            heads: Vec::new(),
+            frame: Frame::default(),
             start: Instant::now(),
         })
     }
@@ -136,24 +133,7 @@ impl Rebuild {
         time_nanos: u64,
         records: impl IntoIterator<Item = R>,
     ) -> Result<Seq> {
-        self.frame.clear();
-        self.frame.resize(HEADER_SIZE, 0);
-        self.heads.clear();
-        for record in records {
-            let record = record.as_ref();
-            let bytes = (self.frame.len() + RECORD_HEAD_SIZE + record.len()) as u64;
-            if bytes > BATCH_BYTES_MAX {
-                return Err(Error::BatchTooLarge { bytes, limit: BATCH_BYTES_MAX });
-            }
-            let head = RecordHead::of(record).to_bytes();
-            self.heads.extend(head);
-            self.frame.extend(head);
-            self.frame.extend(record);
-        }
-        let count = (self.heads.len() / RECORD_HEAD_SIZE) as u64;
-        if count == 0 {
-            return Err(Error::BatchEmpty);
-        }
+        let count = self.frame.fill(records)?;
         if count > u64::MAX - self.next_seq {
             return Err(Error::SeqsUsedUp { last_seq: self.next_seq().prev() });
         }
@@ -178,14 +158,13 @@ impl Rebuild {
             salt: segment.salt,
             // The whole log is durable before it gets its name.
             durable_seq: self.next_seq - 1,
-            // Both fit: the frame has less than 2^32 bytes.
-            records: count as u32,
-            payload_bytes: (self.frame.len() - HEADER_SIZE) as u32,
+            records: 0,
+            payload_bytes: 0,
         };
         let place = Place { log: Some(self.state.log_tag()), segment: segment.first_seq };
-        seal(&mut self.frame, Some(&place), &header, &self.heads);
-        let bytes = self.frame.len() as u64;
-        let written = segment.file.write_at(&self.frame, segment.bytes);
+        let frame = self.frame.seal(Some(&place), header);
+        let bytes = frame.len() as u64;
+        let written = segment.file.write_at(frame, segment.bytes);
         written.map_err(|error| error.or_no_space(self.storage.dir().join(name), bytes))?;
         segment.bytes += bytes;
         self.next_seq += count;
@@ -233,6 +212,29 @@ impl Rebuild {
         Ok(())
     }
 
+    /// Sets the new log's [vote](crate::Log::save_vote).
+    ///
+    /// # Errors
+    ///
+    /// [`Error::RecordTooLarge`] above [`VOTE_BYTES_MAX`](crate::Log::VOTE_BYTES_MAX).
+    pub fn save_vote(&mut self, vote: impl AsRef<[u8]>) -> Result<()> {
+        let (bytes, limit) = (vote.as_ref().len() as u64, format::VOTE_MAX as u64);
+        if bytes > limit {
+            return Err(Error::RecordTooLarge { bytes, limit });
+        }
+        self.state.vote = vote.as_ref().to_vec();
+        Ok(())
+    }
+
+    /// Makes the new log no more accessible than `source`, the file or directory that its records
+    /// come from. Any other source, such as a pipe, makes the log private unless its directory
+    /// already exists. This has no effect outside Unix.
+    pub fn permissions_from(&mut self, source: impl AsRef<Path>) {
+        if let Some(dir) = &mut self.dir {
+            dir.like = Some(source.as_ref().to_path_buf());
+        }
+    }
+
     /// The last checkpoint that the new log will have.
     pub(crate) fn set_checkpoint(&mut self, checkpoint: Option<format::Checkpoint>) {
         self.state.checkpoint = checkpoint;
@@ -264,6 +266,50 @@ impl Rebuild {
             losses: Vec::new(),
             elapsed: self.start.elapsed(),
         })
+    }
+}
+
+/// A reusable buffer for one batch.
+#[derive(Debug, Default)]
+pub(super) struct Frame {
+    bytes: Vec<u8>,
+    heads: Vec<u8>,
+}
+
+impl Frame {
+    /// Replaces the batch's records. Returns their number.
+    pub(super) fn fill<R: AsRef<[u8]>>(
+        &mut self,
+        records: impl IntoIterator<Item = R>,
+    ) -> Result<u64> {
+        self.bytes.clear();
+        self.bytes.resize(HEADER_SIZE, 0);
+        self.heads.clear();
+        for record in records {
+            let record = record.as_ref();
+            let bytes = (self.bytes.len() + RECORD_HEAD_SIZE + record.len()) as u64;
+            if bytes > BATCH_BYTES_MAX {
+                return Err(Error::BatchTooLarge { bytes, limit: BATCH_BYTES_MAX });
+            }
+            let head = RecordHead::of(record).to_bytes();
+            self.heads.extend(head);
+            self.bytes.extend(head);
+            self.bytes.extend(record);
+        }
+        match self.heads.len() / RECORD_HEAD_SIZE {
+            0 => Err(Error::BatchEmpty),
+            count => Ok(count as u64),
+        }
+    }
+
+    /// Returns the unpadded batch. The sizes in `header` are replaced by those of the records.
+    pub(super) fn seal(&mut self, place: Option<&Place>, header: BatchHeader) -> &[u8] {
+        // Both fit, because `fill` limits the frame to 2^32 bytes.
+        let records = (self.heads.len() / RECORD_HEAD_SIZE) as u32;
+        let payload_bytes = (self.bytes.len() - HEADER_SIZE) as u32;
+        let header = BatchHeader { unit_log2: 0, records, payload_bytes, ..header };
+        seal(&mut self.bytes, place, &header, &self.heads);
+        &self.bytes
     }
 }
 

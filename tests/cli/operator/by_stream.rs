@@ -68,7 +68,9 @@ fn a_stream_whose_beginning_is_lost_keeps_its_records_also_after_half_a_salvage(
     streams.write(&purge).unwrap();
     drop(streams);
     two_streams(&dir);
-    damage(&dir, b"a snapshot");
+    // Two bits of its header, so that the whole batch is lost.
+    flip_bit_in(&dir, b"first", 4096 - 81 + 16);
+    flip_bit_in(&dir, b"first", 4096 - 81 + 17);
     let told = stdout(&run(&["verify"], &dir));
     assert!(told.contains("stream 7 lacks records 0 to 999, or their truncation"), "{told}");
     // As a salvage leaves it that is killed before it mends the streams.

@@ -69,14 +69,14 @@ fn an_imported_log_is_of_the_same_kind_and_has_the_same_checkpoint() {
 
         // Without records the numbers go on; without its record the checkpoint would be wrong.
         let (empty, said) = new("empty", &stdout(&run(&["export", "--until", "1h"], &dir)));
-        let told = "not there: records 8 to 9, behind the checkpoint";
+        let told = "missing:  records 8 to 9, after the checkpoint";
         assert_eq!(said.contains(told), kind != "kv", "{said}");
         let found = json(&run(&["stat", "--json"], &empty));
         assert_eq!((&found["kind"], &found["records"]), (&kind.into(), &0.into()));
         assert_eq!(found["last_seq"], 9);
         let (part, said) = new("part", &stdout(&run(&["export", "--to", "5"], &dir)));
         assert_eq!(said.contains("left out: the checkpoint"), kind != "kv", "{said}");
-        assert!(said.contains("not there: records 6 to 9"), "{said}");
+        assert!(said.contains("missing:  records 6 to 9"), "{said}");
         assert_eq!(json(&run(&["checkpoint", "--json"], &part))["seq"], serde_json::Value::Null);
     }
 }

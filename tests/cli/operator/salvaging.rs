@@ -49,11 +49,11 @@ fn the_numbers_of_lost_last_records_are_not_given_again() {
     assert_exit(&done, 1);
     let told = stdout(&done);
     assert!(told.contains("1 to 7                   as 3 to 9"), "{told}");
-    assert!(told.contains("goes on: with record 10\n"), "{told}");
+    assert!(told.contains("resumes: at record 10\n"), "{told}");
     assert_eq!(Log::open(&new).unwrap().append("more").unwrap(), Seq::new(10));
     // As a backup from before the loss would, this one keeps its numbers, and says so.
     let done = run(&["salvage", "--up-to-damage", "--to", old.to_str().unwrap()], &dir);
-    assert!(stdout(&done).contains("Numbers up to 9 were given before"), "{}", stdout(&done));
+    assert!(stdout(&done).contains("Numbers up to 9 will be reused"), "{}", stdout(&done));
     assert_eq!(Log::open(&old).unwrap().append("more").unwrap(), Seq::new(8));
 }
 
@@ -79,7 +79,7 @@ fn nothing_is_written_if_more_is_lost_than_is_accepted() {
 
 #[test]
 fn a_log_of_which_nothing_is_left_has_lost_all_of_it() {
-    // In the record; and in the header, where it says whose it is.
+    // In the record, and in the log's tag in the header.
     for damaged in [73, 50] {
         a_log_whose_segments_are_damaged_at_this_byte_has_lost_all_of_it(damaged);
     }
@@ -91,7 +91,7 @@ fn a_log_whose_segments_are_damaged_at_this_byte_has_lost_all_of_it(at: usize) {
     raw_log(&dir, 1);
     for segment in segments(&dir) {
         let mut bytes = fs::read(&segment).unwrap();
-        bytes[at] ^= 1;
+        bytes[at] ^= 0xff;
         fs::write(&segment, bytes).unwrap();
     }
     let new = parent.path().join("new");
@@ -171,8 +171,8 @@ fn a_salvaged_log_of_streams_opens_and_a_stream_ends_before_the_record_that_it_l
     // The fifth record is the third one of stream 0, which ends before it.
     assert_eq!(damage_the_middle(&dir), 4);
     let tried = stdout(&run(&["salvage", "--dry-run"], &dir));
-    assert!(tried.contains("its later ones go as well"), "{tried}");
-    assert!(tried.contains("no node must go on with this log"), "{tried}");
+    assert!(tried.contains("loses the records after it"), "{tried}");
+    assert!(tried.contains("do not restart a Raft node"), "{tried}");
     let [new, same] = ["new", "same"].map(|name| parent.path().join(name));
     // With it go the fourth and the fifth one.
     let args = ["salvage", "--max-loss", "2", "--to", new.to_str().unwrap()];
@@ -182,7 +182,7 @@ fn a_salvaged_log_of_streams_opens_and_a_stream_ends_before_the_record_that_it_l
     assert!(!new.exists());
     let done = run(&["salvage", "--max-loss", "3", "--to", new.to_str().unwrap()], &dir);
     assert_exit(&done, 1);
-    assert!(stdout(&done).contains("goes on at 2, without 2 later records"), "{}", stdout(&done));
+    assert!(stdout(&done).contains("resumes at 2, without 2 later records"), "{}", stdout(&done));
     let done = json(&run(&["salvage", "--json", "--to", same.to_str().unwrap()], &dir));
     let cut = serde_json::json!([{
         "stream": 0, "first_index": 0, "missing_at_front": 0, "next_index": 2, "records_lost": 2

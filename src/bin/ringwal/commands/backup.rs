@@ -11,7 +11,9 @@ use ringwal::replication::ShardId;
 use ringwal::wal::{WalConfig, WalHandle};
 
 use crate::options::log_dir::{log_dir, require_log};
+use crate::output::damage::with_covered_hint;
 use crate::output::exit::Failure;
+use crate::output::losses::report_left_out;
 use crate::output::new_dir;
 use crate::output::stdio::say;
 
@@ -48,6 +50,7 @@ pub(crate) fn run(args: &BackupArgs) -> Result<ExitCode, Failure> {
         let config = WalConfig { dir: args.dir.clone(), ..WalConfig::default() };
         WalHandle::builder(config).shard(shard).backup_to(&args.newdir)
     };
-    say(report?)?;
+    say(with_covered_hint(report.map_err(Failure::from), &args.dir, shard)?)?;
+    report_left_out(&args.dir, shard, true)?;
     Ok(ExitCode::SUCCESS)
 }

@@ -10,6 +10,7 @@ use ringwal::{Checkpoint, Error, Log, Seq};
 use serde_json::json;
 
 use crate::options::log_dir::{knows_what_it_needs, log_dir, require_log};
+use crate::output::damage::with_covered_hint;
 use crate::output::exit::Failure;
 use crate::output::json::exact;
 use crate::output::reading::verified;
@@ -57,7 +58,7 @@ pub(crate) fn run(args: &CheckpointArgs) -> Result<ExitCode, Failure> {
     if let Some(seq) = args.set {
         let payload = args.payload.as_deref();
         // First, without changing anything: opening would already cut off a torn tail.
-        check(&dir, shard, seq, payload)?;
+        with_covered_hint(check(&dir, shard, seq, payload), &args.dir, shard)?;
         let log = Log::builder(&dir).shard(shard).kind(None).open()?;
         log.checkpoint(Seq::new(seq), payload.unwrap_or_default())?;
         log.close()?;

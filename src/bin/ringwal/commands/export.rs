@@ -1,18 +1,31 @@
-//! `ringwal export`: the records of a log as JSON lines that `import` reads back.
+//! `ringwal export`: prints the records of a log as JSON lines that `import` reads.
+//!
+//! The first line is a header, and every other line is a record. In format version 2, the last line
+//! also has the field `export_records`, which marks the export as complete. A separate trailer line
+//! would break programs that take every line after the header for a record.
 
-use std::path::PathBuf;
+use std::fs;
+use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
 use base64::Engine;
 use base64::display::Base64Display;
 use base64::engine::general_purpose::STANDARD;
 use ringwal::Recovery;
+use ringwal::format::newest;
+use ringwal::replication::ShardId;
 use serde_json::json;
 
+use crate::options::log_dir::state_path;
 use crate::options::range::RangeArgs;
+use crate::output::damage::with_covered_hint;
 use crate::output::exit::Failure;
 use crate::output::json::{Integer, exact, kind_name};
+use crate::output::losses::report_left_out;
 use crate::output::reading::Reading;
+use crate::output::stdio::print;
+
+const FORMAT_VERSION: u64 = 2;
 
 /// `ringwal export`.
 #[derive(Debug, clap::Args)]
@@ -23,42 +36,62 @@ Examples:
   ringwal import --from jsonl log.jsonl /srv/copy         # the same log again
   ringwal export /srv/log | jq -r 'select(.seq).data_b64'
 
-The first line is about the log: its kind, its label, its last checkpoint, and the number that the
-next record will get. Each other line is a record, such as
-{\"seq\":1,\"time_nanos\":\"1766026800000000000\",\"data_b64\":\"b25l\"}. An integer over 2^53 is a
-string, because many readers would round it. For a backup take `ringwal backup`: it copies files,
-which is faster, and the vote of a Raft node.
+The first line describes the log: its kind, label, shard, last checkpoint, vote and next sequence
+number. Every other line is a record, such as
+{\"seq\":1,\"time_nanos\":\"1766026800000000000\",\"data_b64\":\"b25l\"}. Integers from 2^53 on are
+strings, because many JSON readers would round them. The last line also has the field
+export_records; without it, `import` refuses the export as incomplete.
 
-Damage is always told, with exit code 1. It takes no lock, changes nothing, and works beside a live
-writer.")]
+An export takes no lock, changes nothing, and works while the log is being written. It stops at
+damage, with exit code 1. If standard output is a file, users who cannot read the log lose their
+access to that file. For backups, `ringwal backup` is faster.")]
 pub(crate) struct ExportArgs {
-    /// The log's directory, or that of an event log, which keeps its log in `wal/`.
+    /// The log's directory. For an event log, the directory that contains `wal/`.
     pub(crate) dir: PathBuf,
     #[command(flatten)]
     pub(crate) range: RangeArgs,
-    /// Which log in the directory.
+    /// The shard, if the directory holds several logs.
     #[arg(long, value_name = "N", default_value_t = 0)]
     pub(crate) shard: u16,
 }
 
-/// Runs the command.
 pub(crate) fn run(args: &ExportArgs) -> Result<ExitCode, Failure> {
-    let log = Reading::open(&args.dir, args.shard)?;
-    let about = log.recovery().map(about).unwrap_or_default();
-    log.print(
-        &about,
+    let (log, shard) = (Reading::open(&args.dir, args.shard)?, ShardId::new(args.shard));
+    let dir = log.dir.clone();
+    #[cfg(unix)]
+    restrict_output(&dir);
+    let header = header(&log.recovery().cloned().unwrap_or_default(), &dir, shard)?;
+    // Each line stays open until it is known whether it is the last one.
+    let (mut unprinted, mut records) = (header.trim_end_matches('}'), 0);
+    let printed = log.print(
+        "",
         &args.range,
         |_| true,
         |out, record| {
             let (seq, time) = (Integer(record.seq().get()), Integer(record.time_nanos()));
             let data = Base64Display::new(record.data(), &STANDARD);
-            Ok(writeln!(out, r#"{{"seq":{seq},"time_nanos":{time},"data_b64":"{data}"}}"#))
+            let header = std::mem::take(&mut unprinted);
+            records += 1;
+            Ok(write!(
+                out,
+                "{header}}}\n{{\"seq\":{seq},\"time_nanos\":{time},\"data_b64\":\"{data}\""
+            ))
         },
-    )
+    );
+    let ended = match printed {
+        Ok(_) | Err(Failure::Messages(_)) => {
+            print(format_args!("{unprinted},\"export_records\":{}}}\n", Integer(records)))
+        }
+        Err(Failure::Output(_)) => Ok(()),
+        Err(_) => print(format_args!("{unprinted}}}\n")),
+    };
+    with_covered_hint(printed, &args.dir, shard)?;
+    ended?;
+    report_left_out(&args.dir, shard, false)?;
+    Ok(ExitCode::SUCCESS)
 }
 
-/// The line about the log.
-fn about(found: &Recovery) -> String {
+fn header(found: &Recovery, dir: &Path, shard: ShardId) -> Result<String, Failure> {
     let checkpoint = found.checkpoint.as_ref().map(|last| {
         json!({
             "seq": last.seq.get(),
@@ -67,10 +100,39 @@ fn about(found: &Recovery) -> String {
         })
     });
     let value = json!({
+        "format_version": FORMAT_VERSION,
         "kind": found.kind.and_then(kind_name),
         "label_b64": found.label.map(|label| STANDARD.encode(label)),
+        "shard": shard.get(),
         "next_seq": found.last_seq.next().get(),
         "checkpoint": checkpoint,
+        "vote_b64": vote(dir, shard)?.map(|vote| STANDARD.encode(vote)),
     });
-    format!("{}\n", exact(value))
+    Ok(exact(value).to_string())
+}
+
+/// The log's vote, if it has one. Reading the log reports a lost `state` file.
+fn vote(dir: &Path, shard: ShardId) -> Result<Option<Vec<u8>>, Failure> {
+    use std::io::{ErrorKind, Read};
+
+    let (path, mut bytes) = (state_path(dir, shard), Vec::new());
+    let limit = ringwal::format::STATE_BYTES as u64;
+    match fs::File::open(&path).and_then(|file| file.take(limit).read_to_end(&mut bytes)) {
+        Err(error) if error.kind() != ErrorKind::NotFound => Err(Failure::Raw(path, error)),
+        _ => Ok(newest(&bytes).ok().map(|(state, _)| state.vote).filter(|vote| !vote.is_empty())),
+    }
+}
+
+/// If standard output is a file, closes it to the users who cannot read the log.
+#[cfg(unix)]
+fn restrict_output(dir: &Path) {
+    use crate::output::stdio::say_also;
+
+    match ringwal::Log::builder(dir).restrict_export(Path::new("/dev/stdout")) {
+        Ok(false) => {}
+        Ok(true) => say_also("mode:     closed the output file to users who cannot read the log"),
+        Err(error) => say_also(format_args!(
+            "mode:     the output file is open to users who cannot read the log: {error}"
+        )),
+    }
 }

@@ -3,9 +3,12 @@
 use std::path::PathBuf;
 use std::process::ExitCode;
 
+use ringwal::replication::ShardId;
+
 use crate::options::engine::EngineArgs;
 use crate::options::format::{Format, Framing};
 use crate::options::log_dir::log_dir;
+use crate::output::damage::with_covered_hint;
 use crate::output::exit::Failure;
 use crate::output::losses::{acknowledge, hint};
 use crate::output::records::print_records;
@@ -40,7 +43,8 @@ pub(crate) struct RecoverArgs {
 pub(crate) fn run(args: &RecoverArgs) -> Result<ExitCode, Failure> {
     let dir = log_dir(&args.dir);
     // Nothing is appended, so a log of any kind is accepted.
-    let log = args.engine.builder(&dir).kind(None).open()?;
+    let log = args.engine.builder(&dir).kind(None).open().map_err(Failure::from);
+    let log = with_covered_hint(log, &args.dir, ShardId::new(args.engine.shard))?;
     let said = say(log.recovery());
     let printed = match args.format {
         Some(format) => print_records(log.reader()?, &dir, format, args.framing),

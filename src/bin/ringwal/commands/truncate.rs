@@ -9,10 +9,11 @@ use ringwal::{Error, Log, Seq, Truncated};
 use serde_json::json;
 
 use crate::options::log_dir::{knows_what_it_needs, log_dir, require_log, writer_of};
+use crate::output::damage::hint_if_covered;
 use crate::output::exit::Failure;
 use crate::output::json::exact;
 use crate::output::reading::verified;
-use crate::output::stdio::print;
+use crate::output::stdio::{print, say};
 use crate::util::text::count;
 
 /// `ringwal truncate`.
@@ -74,8 +75,10 @@ pub(crate) fn run(args: &TruncateArgs) -> Result<ExitCode, Failure> {
         }));
     }
     let writer = writer_of(&dir, shard);
-    if writer.is_none() && !(args.execute && stats.missing().is_empty()) {
-        require_whole(&dir, shard)?;
+    // Opening verifies the log as well, but the check of `before` needs complete statistics.
+    let verifies = writer.is_none() && !(args.execute && stats.missing().is_empty());
+    if verifies && verified(&dir, shard)?.corruption.is_some() {
+        return truncate_damaged(args, &dir);
     }
     if before > stats.last_seq.next() {
         let last = stats.last_seq;
@@ -83,33 +86,48 @@ pub(crate) fn run(args: &TruncateArgs) -> Result<ExitCode, Failure> {
         return Err(Failure::Request(told));
     }
     if !args.execute {
-        let freed = stats.freed_before(before);
-        if args.json {
-            print(to_json(&freed, false, writer))?;
-            return Ok(ExitCode::SUCCESS);
-        }
-        let next = match writer {
-            _ if freed.segments == 0 => String::new(),
-            Some(pid) => format!("the log is in use by process {pid}, which has to free them\n"),
-            None => "nothing was changed; --execute frees them for good\n".to_owned(),
-        };
-        print(format_args!("would free {}{next}", show(&freed)))?;
-        return Ok(ExitCode::SUCCESS);
+        return report(args, &stats.freed_before(before), writer);
     }
-    let log = Log::builder(&dir).shard(shard).kind(None).open()?;
+    let log = match Log::builder(&dir).shard(shard).kind(None).open() {
+        Err(Error::Corrupt(_)) => return truncate_damaged(args, &dir),
+        opened => opened?,
+    };
     let freed = log.truncate_before(before)?;
     log.close()?;
-    match args.json {
-        true => print(to_json(&freed, true, None))?,
-        false => print(format_args!("freed {}", show(&freed)))?,
-    }
-    Ok(ExitCode::SUCCESS)
+    report(args, &freed, None)
 }
 
-/// The error with which opening a damaged log would refuse.
-fn require_whole(dir: &Path, shard: ShardId) -> Result<(), Failure> {
-    let found = verified(dir, shard)?;
-    found.corruption.map_or(Ok(()), |damage| Err(Error::Corrupt(damage).into()))
+/// Truncates a log that does not open, if the damage is in records that nobody needs.
+fn truncate_damaged(args: &TruncateArgs, dir: &Path) -> Result<ExitCode, Failure> {
+    let (shard, before) = (ShardId::new(args.shard), Seq::new(args.before));
+    let log = Log::builder(dir).shard(shard);
+    if !args.execute {
+        return report(args, &log.salvage()?.freed_before(before)?, None);
+    }
+    let code = report(args, &log.truncate_damaged(before)?, None)?;
+    if let Some(damage) = verified(dir, shard)?.corruption {
+        say(format_args!("damage:   remains, so the log does not open: {damage}"))?;
+        hint_if_covered(&damage, &args.dir, shard);
+    }
+    Ok(code)
+}
+
+fn report(
+    args: &TruncateArgs,
+    freed: &Truncated,
+    writer: Option<u32>,
+) -> Result<ExitCode, Failure> {
+    let next = match writer {
+        _ if freed.segments == 0 => String::new(),
+        Some(pid) => format!("the log is in use by process {pid}, which has to free them\n"),
+        None => "nothing was changed; --execute frees them for good\n".to_owned(),
+    };
+    print(match (args.json, args.execute) {
+        (true, is_done) => to_json(freed, is_done, writer),
+        (false, true) => format!("freed {}", show(freed)),
+        (false, false) => format!("would free {}{next}", show(freed)),
+    })?;
+    Ok(ExitCode::SUCCESS)
 }
 
 fn show(freed: &Truncated) -> String {

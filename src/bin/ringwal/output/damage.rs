@@ -1,7 +1,14 @@
-//! Damage and what is lost by it, as JSON: the same fields from every command.
+//! Reports damage in the same way from every command.
 
-use ringwal::{Corruption, LostRecords};
+use std::path::Path;
+
+use ringwal::replication::ShardId;
+use ringwal::{Checkpoint, Corruption, Error, Log, LostRecords};
 use serde_json::{Value, json};
+
+use crate::options::log_dir::log_dir;
+use crate::output::exit::Failure;
+use crate::output::stdio::say_also;
 
 /// The first damage of a log.
 pub(crate) fn damage_to_json(damage: &Corruption) -> Value {
@@ -14,7 +21,7 @@ pub(crate) fn damage_to_json(damage: &Corruption) -> Value {
     })
 }
 
-/// Records that are gone.
+/// A range of missing records.
 pub(crate) fn lost_to_json(lost: &LostRecords) -> Value {
     json!({
         "first_seq": lost.first_seq.get(),
@@ -22,4 +29,34 @@ pub(crate) fn lost_to_json(lost: &LostRecords) -> Value {
         "after_nanos": lost.after_nanos,
         "before_nanos": lost.before_nanos,
     })
+}
+
+/// Returns `result`. If it is a corruption error, calls [`hint_if_covered`] first.
+pub(crate) fn with_covered_hint<T>(
+    result: Result<T, Failure>,
+    dir: &Path,
+    shard: ShardId,
+) -> Result<T, Failure> {
+    if let Err(Failure::Log(Error::Corrupt(damage))) = &result {
+        hint_if_covered(damage, dir, shard);
+    }
+    result
+}
+
+/// If the checkpoint covers all damage in the log, prints the command that removes the damage.
+pub(crate) fn hint_if_covered(first: &Corruption, dir: &Path, shard: ShardId) {
+    let log = log_dir(dir);
+    let Ok(Some(Checkpoint { seq, .. })) = Checkpoint::read_shard(&log, shard) else { return };
+    // Searching reads the whole log, so the cheap test comes first.
+    let search = || Log::builder(&log).shard(shard).salvage()?.freed_before(seq.next());
+    if first.first_seq <= seq && search().is_ok() {
+        let option =
+            if shard == ShardId::SINGLE { String::new() } else { format!(" --shard {shard}") };
+        say_also(format_args!(
+            "covered:  the checkpoint at record {seq} covers the damage, so nothing is lost. To \
+             remove it:\n          ringwal truncate {}{option} --before {} --execute",
+            dir.display(),
+            seq.next()
+        ));
+    }
 }

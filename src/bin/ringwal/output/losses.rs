@@ -1,12 +1,20 @@
-//! What earlier openings cut away because they were told to tolerate damage: every command that
-//! opens or reads the log tells it until it is acknowledged.
+//! Reports what a log or a copy lacks: unacknowledged losses, and files that a copy leaves out.
 
+use std::collections::BTreeSet;
+use std::fs;
+use std::path::Path;
+
+use ringwal::replication::ShardId;
 use ringwal::{Log, Recovery};
 
+use crate::options::log_dir::log_dir;
 use crate::output::exit::Failure;
 use crate::output::stdio::say;
 
-/// Tells the losses where the whole report is not printed.
+/// The most files or shards that a message lists.
+const LISTED_MAX: usize = 8;
+
+/// Reports the unacknowledged losses, for commands that do not print the recovery report.
 pub(crate) fn tell_losses(found: &Recovery) -> Result<(), Failure> {
     for loss in &found.losses {
         say(format_args!("lost:     not acknowledged: {loss}"))?;
@@ -14,22 +22,80 @@ pub(crate) fn tell_losses(found: &Recovery) -> Result<(), Failure> {
     hint(found)
 }
 
-/// Says how to acknowledge them, if there are any.
+/// Says how to acknowledge the losses, if there are any.
 pub(crate) fn hint(found: &Recovery) -> Result<(), Failure> {
     match found.losses.is_empty() {
         true => Ok(()),
-        false => {
-            say("          until they are acknowledged: ringwal recover --acknowledge-loss DIR")
-        }
+        false => say("          to acknowledge them: ringwal recover --acknowledge-loss DIR"),
     }
 }
 
-/// Acknowledges them, and says how many there were.
+/// Acknowledges the losses and reports their number.
 pub(crate) fn acknowledge(log: &Log) -> Result<(), Failure> {
     match log.acknowledge_loss()? {
         0 => say("losses acknowledged: none, there were none"),
         count => say(format_args!(
-            "losses acknowledged: {count}; they stay as lost-*.seen until somebody removes them"
+            "losses acknowledged: {count}; their bytes stay in lost-*.seen until you delete them"
         )),
     }
+}
+
+/// Reports the other shards and the other files in `dir`, which a copy of `shard` leaves out. Only
+/// a backup `copies_losses`: the files of unacknowledged losses.
+pub(crate) fn report_left_out(
+    dir: &Path,
+    shard: ShardId,
+    copies_losses: bool,
+) -> Result<(), Failure> {
+    let log = log_dir(dir);
+    if log != dir {
+        report_other_files(dir, |name| name != "wal")?;
+    }
+    let (mut shards, mut has_old_losses) = (BTreeSet::new(), false);
+    report_other_files(&log, |name| {
+        let prefix = name.strip_prefix('s').and_then(|rest| rest.split_once('-'));
+        let prefix = prefix.and_then(|(digits, rest)| Some((digits.parse().ok()?, rest)));
+        let (of, name) = prefix.unwrap_or((0u16, name));
+        let is = |start, end| name.starts_with(start) && name.ends_with(end);
+        if name == "state" || is("wal-", ".seg") {
+            shards.extend(Some(of).filter(|of| *of != shard.get()));
+            return false;
+        }
+        if is("lost-", ".seen") {
+            has_old_losses = true;
+            return false;
+        }
+        let is_temporary =
+            matches!(name, "lock" | "state.tmp" | "lost.tmp") || is("spare-", ".tmp");
+        !(is_temporary || copies_losses && is("lost-", ".bin"))
+    })?;
+    if has_old_losses {
+        say("left out: the bytes of acknowledged losses (*.seen)")?;
+    }
+    match list(shards.iter().map(u16::to_string)) {
+        Some(shards) => say(format_args!("left out: shard {shards}; copy each with --shard")),
+        None => Ok(()),
+    }
+}
+
+/// Reports the entries of `dir` that `is_left_out` selects.
+pub(crate) fn report_other_files(
+    dir: &Path,
+    mut is_left_out: impl FnMut(&str) -> bool,
+) -> Result<(), Failure> {
+    let entries = fs::read_dir(dir).into_iter().flatten().flatten();
+    let names = entries.map(|entry| entry.file_name().to_string_lossy().into_owned());
+    let names: BTreeSet<_> =
+        names.filter(|name| name != "lost+found" && is_left_out(name)).collect();
+    match list(names.iter().map(|name| format!("{name:?}"))) {
+        Some(names) => say(format_args!("left out: other files in {}: {names}", dir.display())),
+        None => Ok(()),
+    }
+}
+
+/// Joins the first items with commas; `None` if there are none.
+fn list(items: impl ExactSizeIterator<Item = String>) -> Option<String> {
+    let more = items.len().saturating_sub(LISTED_MAX);
+    let listed = items.take(LISTED_MAX).reduce(|list, item| format!("{list}, {item}"))?;
+    Some(if more == 0 { listed } else { format!("{listed} and {more} more") })
 }

@@ -15,15 +15,19 @@
 
 mod bad_sectors;
 mod plan;
+mod read;
 mod report;
+mod rescue;
 mod survey;
+mod truncate;
 mod write;
 
 use std::collections::BTreeSet;
+use std::ops::RangeInclusive;
 use std::sync::Arc;
 
 use crate::engine::copy::salvage::bad_sectors::FailingDisk;
-use crate::engine::copy::salvage::plan::{Bounds, Plan, Run};
+use crate::engine::copy::salvage::plan::{Bounds, DamagedBatch, Plan, Run};
 use crate::engine::copy::salvage::survey::{Survey, first_batch, first_header};
 use crate::engine::manifest::identity::{Identity, Mode};
 use crate::engine::manifest::state_file::StateFile;
@@ -33,6 +37,7 @@ use crate::engine::recovery::{self, Recovered, RecoveredBatch, Recovery, known};
 use crate::error::{Corruption, CorruptionKind, Result, Witness};
 use crate::format::{BatchHeader, CutHistory, State};
 use crate::io::{StdStorage, Storage};
+use crate::kind::Kind;
 use crate::segment::name::{segment_filename, segments_among};
 use crate::segment::reader::Origin;
 use crate::seq::Seq;
@@ -72,8 +77,11 @@ pub struct Salvage {
     pub recovery: Recovery,
     /// The runs of valid batches that can be saved, in the order of their records.
     pub islands: Vec<Island>,
-    /// The records that are known to be lost, ascending.
+    /// The records that are known to be lost, ascending. All are after the last checkpoint.
     pub lost: Vec<LostRecords>,
+    /// The records up to the last checkpoint that the new log will not have, ascending. They are not
+    /// a loss, because the checkpoint says that they are safe elsewhere.
+    pub covered: Vec<LostRecords>,
     /// The number that the first new record gets in the new log.
     pub next_seq: Seq,
     /// Whether the `state` file is lost, or is the one of another log. Then the last checkpoint and
@@ -92,6 +100,8 @@ pub struct Salvage {
     cuts: CutHistory,
     origin: Origin,
     runs: Vec<Run>,
+    /// The damaged batches whose intact records were rescued, ascending.
+    damaged: Vec<Arc<DamagedBatch>>,
 }
 
 impl Builder {
@@ -130,7 +140,7 @@ impl Builder {
             found.search(&damage)?;
         }
         let given = found.runs.last().map(|run| Seq::new(run.last_seq));
-        let given = given.max(found.lost.last().map(|lost| lost.last_seq));
+        let given = given.max(found.lost.last().or(found.covered.last()).map(|it| it.last_seq));
         found.next_seq = given.unwrap_or(found.recovery.last_seq).next();
         found.islands = islands(found.storage.dir(), &found.runs, found.next_seq);
         found.bad_blocks = disk.bad();
@@ -154,6 +164,8 @@ impl Salvage {
             recovery: report,
             islands: Vec::new(),
             lost: Vec::new(),
+            covered: Vec::new(),
+            damaged: Vec::new(),
             next_seq: Seq::NONE,
             is_state_lost: false,
             bad_blocks: Vec::new(),
@@ -167,25 +179,50 @@ impl Salvage {
         })
     }
 
-    /// Leaves out everything behind the first lost record. What remains is the log as it was at one
-    /// moment, like an old backup: the records keep their numbers, so that they still match the
-    /// snapshots of their service, and the numbers behind them are given again. For programs that
-    /// must not miss a change in between, such as a state machine that replays its log. Not for
-    /// key-value logs and streams: compaction has put copies of old records behind newer ones.
+    /// Keeps only an unbroken range of records, as in an old backup: for programs that must not skip
+    /// a change, such as a state machine that replays its log. The records keep their numbers, so
+    /// they still match the program's snapshots. The numbers after them are reused.
+    ///
+    /// The range ends before the batch with the first lost record. Damage that the checkpoint covers
+    /// does not end it: the range starts after the last such damage.
+    ///
+    /// Do not use this for key-value logs and streams, whose compaction copies old records to the
+    /// end of the log.
     pub fn up_to_first_loss(mut self) -> Salvage {
-        if let Some(first) = self.lost.first().copied() {
-            let last = self.runs.last().map_or(Seq::NONE, |run| Seq::new(run.last_seq));
-            let last_seq = self.lost.iter().map(|lost| lost.last_seq).max().max(Some(last));
-            let last_seq = last_seq.unwrap_or(first.last_seq);
-            self.runs.retain(|run| run.first_seq < first.first_seq.get());
-            self.lost = vec![LostRecords { last_seq, before_nanos: None, ..first }];
-            self.next_seq = match self.runs.is_empty() {
-                true => last_seq.next(),
-                false => first.first_seq,
-            };
-            self.islands = islands(self.storage.dir(), &self.runs, self.next_seq);
+        if let Some(last) = self.covered.last().map(|covered| covered.last_seq) {
+            let first = self.runs.first().map_or(last.get(), |run| run.first_seq);
+            let first = first.min(self.covered[0].first_seq.get());
+            self.runs.retain(|run| run.first_seq > last.get());
+            self.covered = vec![LostRecords::of(&(first..=last.get()), &self.runs)];
         }
+        if let Some(first) = self.lost.first().map(|lost| lost.first_seq.get()) {
+            let (end, last) = (self.atomic_end(first), self.next_seq.prev());
+            let last = self.lost.iter().fold(last, |last, lost| last.max(lost.last_seq));
+            self.runs.retain(|run| run.first_seq < end);
+            self.runs.iter_mut().for_each(|run| run.last_seq = run.last_seq.min(end - 1));
+            self.lost = vec![LostRecords::of(&(end..=last.get()), &self.runs)];
+            // If no record and no checkpoint depends on the numbers, none is reused.
+            let is_empty = self.runs.is_empty() && self.checkpoint_seq() == Seq::NONE;
+            self.next_seq = if is_empty { last.next() } else { Seq::new(end) };
+        }
+        self.islands = islands(self.storage.dir(), &self.runs, self.next_seq);
         self
+    }
+
+    /// The first record to leave out so that no part remains of the batch with record `lost`. In a
+    /// log that compacts, that batch may hold the only copies of old records, so they stay.
+    fn atomic_end(&self, lost: u64) -> u64 {
+        let compacts = matches!(self.recovery.kind, Some(Kind::Kv | Kind::Streams));
+        let before = self.runs.iter().rfind(|run| run.first_seq < lost).filter(|run| {
+            !compacts && run.damaged.as_ref().is_some_and(|it| it.header.last_seq() >= lost)
+        });
+        before.map_or(lost, |run| run.first_seq.max(self.checkpoint_seq().get() + 1))
+    }
+
+    /// The last record that the checkpoint covers.
+    fn checkpoint_seq(&self) -> Seq {
+        let checkpoint = self.state.as_ref().and_then(|state| state.checkpoint.as_ref());
+        checkpoint.map_or(Seq::NONE, |last| Seq::new(last.seq))
     }
 
     /// Looks behind the damage.
@@ -197,17 +234,26 @@ impl Salvage {
             // No batch belongs to the log that `state` names, and they agree on another one.
             let other = Origin { tag: Some(tag), stand_alone: false };
             let cuts = std::mem::take(&mut self.cuts);
-            let known = (self.state.take(), cuts, std::mem::replace(&mut self.origin, other));
+            let origin = std::mem::replace(&mut self.origin, other);
+            let known = (self.state.take(), cuts, origin, std::mem::take(&mut self.damaged));
             let of_other = self.plan(damage)?;
             match of_other.runs.is_empty() {
                 // It is a header that was damaged itself.
-                true => (self.state, self.cuts, self.origin) = known,
+                true => (self.state, self.cuts, self.origin, self.damaged) = known,
                 false => plan = of_other,
             }
         }
         self.is_state_lost = self.state.is_none();
         self.runs = plan.runs;
-        self.lost = plan.lost.iter().map(|it| LostRecords::of(it, &self.runs)).collect();
+        let checkpoint = self.checkpoint_seq().get();
+        for (first, last) in plan.lost.into_iter().map(RangeInclusive::into_inner) {
+            if first <= checkpoint {
+                self.covered.push(LostRecords::of(&(first..=last.min(checkpoint)), &self.runs));
+            }
+            if last > checkpoint {
+                self.lost.push(LostRecords::of(&(first.max(checkpoint + 1)..=last), &self.runs));
+            }
+        }
         Ok(())
     }
 
@@ -227,7 +273,7 @@ impl Salvage {
         let noted = self.state.as_ref().map_or(0, |state| state.first_seq);
         let (storage, origin, cuts) = (&*self.storage, self.origin, &self.cuts);
         let survey = Survey { storage, shard, origin, cuts, first_seq: noted, files: &files };
-        let runs = survey.runs(&firsts)?;
+        let mut runs = survey.runs(&firsts)?;
         let first_seq = match self.state {
             Some(_) => noted,
             None => {
@@ -236,7 +282,18 @@ impl Salvage {
             }
         };
         let proven_seq = self.proven_seq(damage, &files, &runs);
-        Ok(Plan::of(runs, &Bounds { first_seq, cuts, proven_seq }))
+        let mut bounds = Bounds { first_seq, cuts, proven_seq };
+        let damaged = survey.damaged_batches(&Plan::of(runs.clone(), &bounds))?;
+        for batch in &damaged {
+            runs.extend(batch.runs());
+            // A batch becomes durable as a whole.
+            let last_seq =
+                batch.header.last_seq().min(cuts.end_of(batch.segment).unwrap_or(u64::MAX));
+            bounds.proven_seq = bounds.proven_seq.max(last_seq);
+        }
+        let plan = Plan::of(runs, &bounds);
+        self.damaged = damaged;
+        Ok(plan)
     }
 
     /// Whether a segment began after more cuts than `state` knows. The count wraps around.

@@ -8,8 +8,9 @@
 
 use std::collections::BTreeSet;
 use std::ops::RangeInclusive;
+use std::sync::Arc;
 
-use crate::format::CutHistory;
+use crate::format::{BatchHeader, CutHistory, RECORD_HEAD_SIZE, RecordHead};
 
 /// Valid batches of one segment, one behind the other.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -31,6 +32,37 @@ pub(super) struct Run {
     pub(super) durable_seq: u64,
     /// The times of the first and the last batch.
     pub(super) times: (u64, u64),
+    /// The batch, if the run is a range of intact records in a damaged one.
+    pub(super) damaged: Option<Arc<DamagedBatch>>,
+}
+
+/// A damaged batch whose header and record heads match its digest.
+#[derive(Debug, PartialEq, Eq)]
+pub(super) struct DamagedBatch {
+    /// The name of its file, and the segment that it belongs to.
+    pub(super) name: String,
+    pub(super) segment: u64,
+    pub(super) offset: u64,
+    pub(super) header: BatchHeader,
+    /// Its records, in order.
+    pub(super) records: Vec<Located>,
+}
+
+/// A record of a [`DamagedBatch`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct Located {
+    /// The offset of its head in the batch.
+    pub(super) at: usize,
+    /// The head that it was written with.
+    pub(super) head: RecordHead,
+    pub(super) is_intact: bool,
+}
+
+impl Located {
+    /// The offset of the byte after the record.
+    pub(super) fn end(&self) -> usize {
+        (self.at + RECORD_HEAD_SIZE).saturating_add(self.head.len as usize)
+    }
 }
 
 /// What is known of the log beside its batches.
@@ -114,6 +146,7 @@ mod tests {
             last_seq,
             durable_seq,
             times: (0, 0),
+            damaged: None,
         }
     }
 

@@ -39,6 +39,9 @@ pub struct Island {
     /// The first record of the segment that the batches belong to. If the name of the file says
     /// something else, the file was renamed, or the blocks were written into a wrong one.
     pub segment: Seq,
+    /// Whether these are intact records of one damaged batch. Then `offset` and `end` are the bounds
+    /// of that batch.
+    pub is_in_damaged_batch: bool,
 }
 
 /// Records that were acknowledged, or may have been, and are gone.
@@ -97,6 +100,7 @@ pub(super) fn islands(dir: &Path, runs: &[Run], next: Seq) -> Vec<Island> {
             first_time_nanos: run.times.0,
             last_time_nanos: run.times.1,
             segment: Seq::new(run.segment),
+            is_in_damaged_batch: run.damaged.is_some(),
         }
     };
     let mut islands: Vec<Island> = runs.iter().rev().map(island).collect();

@@ -104,6 +104,7 @@ impl Run {
             last_seq: 0,
             durable_seq: 0,
             times: (header.time_nanos, 0),
+            damaged: None,
         };
         run.add(offset, header);
         run

@@ -1,22 +1,19 @@
 //! Writes what was found into a new log.
 
 use std::path::Path;
-use std::sync::Arc;
 
 use crate::engine::copy::backup::BackupReport;
 use crate::engine::copy::rebuild::Rebuild;
 use crate::engine::copy::salvage::Salvage;
-use crate::engine::copy::salvage::plan::Run;
 use crate::engine::manifest::identity::Identity;
 use crate::engine::options::{Builder, LogOptions};
-use crate::engine::record::RecordRef;
-use crate::error::{Corruption, CorruptionKind, Error, Result, Witness};
-use crate::format::{Checkpoint, RecordView};
-use crate::io::Access;
+#[cfg(doc)]
+use crate::error::Error;
+use crate::error::Result;
+use crate::format::Checkpoint;
 #[cfg(any(test, feature = "sim"))]
 use crate::io::Storage;
 use crate::kind::NO_LABEL;
-use crate::segment::reader::{Scan, ScannedBatch, SegmentScanner};
 use crate::seq::Seq;
 
 impl Salvage {
@@ -48,6 +45,15 @@ impl Salvage {
         }
     }
 
+    /// The sequence number of the checkpoint in the new log, if there is one. It changes if the
+    /// records around it are renumbered.
+    pub fn new_checkpoint_seq(&self) -> Option<Seq> {
+        let state = self.state.as_ref()?;
+        let seq = Seq::new(state.checkpoint.as_ref()?.seq);
+        // A checkpoint among truncated records must not cover more than it did.
+        Some(if seq.next().get() < state.first_seq { seq } else { self.new_seq(seq) })
+    }
+
     /// The first number of the new log.
     fn first_seq(&self) -> Seq {
         self.islands.first().map_or(self.next_seq, |first| first.new_first_seq)
@@ -66,8 +72,13 @@ impl Salvage {
     /// [`Error::NotEmpty`], [`Error::NoSpace`], [`Error::Io`]; [`Error::Corrupt`] if what was valid
     /// before is damaged now. Nothing remains then.
     pub fn write_to(&self, target: impl AsRef<Path>) -> Result<BackupReport> {
+        self.write_unfinished(target.as_ref())?.finish()
+    }
+
+    /// [`write_to`](Self::write_to) without its last step, so that the caller can add records.
+    pub(crate) fn write_unfinished(&self, target: &Path) -> Result<Rebuild> {
         let like = self.storage.real_path(".");
-        let options = LogOptions { dir: target.as_ref().to_path_buf(), ..self.new_options() };
+        let options = LogOptions { dir: target.to_path_buf(), ..self.new_options() };
         let new = Builder { options };
         self.fill(new.rebuild_below(self.first_seq(), Some(&like), self.inner)?)
     }
@@ -75,7 +86,7 @@ impl Salvage {
     /// [`write_to`](Self::write_to) any storage.
     #[cfg(any(test, feature = "sim"))]
     pub(crate) fn write_on(&self, storage: Box<dyn Storage>) -> Result<BackupReport> {
-        self.fill(Rebuild::new(storage, &self.new_options(), self.first_seq())?)
+        self.fill(Rebuild::new(storage, &self.new_options(), self.first_seq())?)?.finish()
     }
 
     fn new_options(&self) -> LogOptions {
@@ -85,77 +96,17 @@ impl Salvage {
         LogOptions { identity, ..self.options.clone() }
     }
 
-    fn fill(&self, mut new: Rebuild) -> Result<BackupReport> {
+    fn fill(&self, mut new: Rebuild) -> Result<Rebuild> {
         for run in &self.runs {
-            self.copy(run, &mut new)?;
-        }
-        let last = self.state.as_ref().and_then(|state| state.checkpoint.clone());
-        new.set_checkpoint(last.map(|last| {
-            let seq = self.new_seq(Seq::new(last.seq)).get();
-            Checkpoint { seq, ..last }
-        }));
-        new.finish()
-    }
-
-    /// Copies a run.
-    fn copy(&self, run: &Run, new: &mut Rebuild) -> Result<()> {
-        self.scan(run, &mut |batch| {
-            let mut records = run.counting(batch).peekable();
-            if records.peek().is_some() {
-                new.push(batch.header().time_nanos, records.map(|it| it.bytes))?;
-            }
-            Ok(())
-        })
-    }
-
-    /// Passes each record that can be saved, in order, with its place in the damaged log.
-    pub(crate) fn for_each_record(
-        &self,
-        on_record: &mut dyn FnMut(RecordRef, &[u8]) -> Result<()>,
-    ) -> Result<()> {
-        for run in &self.runs {
-            self.scan(run, &mut |batch| {
-                run.counting(batch).try_for_each(|it| {
-                    let (seq, segment) = (Seq::new(it.seq), Seq::new(run.segment));
-                    let offset = batch.offset() + u64::from(it.offset);
-                    on_record(RecordRef::new(seq, segment, offset, it.bytes.len() as u32), it.bytes)
-                })
+            self.scan(run, &mut |header, records| {
+                new.push(header.time_nanos, records.map(|it| it.bytes)).map(drop)
             })?;
         }
-        Ok(())
-    }
-
-    /// Passes the batches of a run, and verifies them once more.
-    fn scan(
-        &self,
-        run: &Run,
-        on_batch: &mut dyn FnMut(&ScannedBatch<'_>) -> Result<()>,
-    ) -> Result<()> {
-        let file = Arc::from(self.storage.open(&run.name, Access::Read)?);
-        let shard = self.options.shard.get();
-        let scanner = SegmentScanner::new(file, shard, self.origin, run.segment)?;
-        let mut scanner =
-            scanner.with_cuts(&self.cuts).beginning_at(run.offset, run.batch_seq, run.salt);
-        while scanner.expected_seq() <= run.last_seq {
-            match scanner.next_batch()? {
-                Scan::Batch(batch) => on_batch(&batch)?,
-                Scan::End(stop) => {
-                    let path = self.storage.dir().join(&run.name);
-                    let range = (Seq::new(stop.expected_seq), Seq::new(run.last_seq));
-                    let (kind, witness) = (CorruptionKind::Damaged, Witness::Itself);
-                    let damage = Corruption::new(path, stop.offset, range, kind, witness);
-                    return Err(Error::Corrupt(damage));
-                }
-            }
+        if let Some(state) = &self.state {
+            let moved = state.checkpoint.clone().zip(self.new_checkpoint_seq());
+            new.set_checkpoint(moved.map(|(last, seq)| Checkpoint { seq: seq.get(), ..last }));
+            new.save_vote(&state.vote)?;
         }
-        Ok(())
-    }
-}
-
-impl Run {
-    /// The records of one of its batches that count.
-    fn counting<'b>(&self, batch: &ScannedBatch<'b>) -> impl Iterator<Item = RecordView<'b>> {
-        let counts = self.first_seq..=self.last_seq;
-        batch.records().filter(move |it| counts.contains(&it.seq))
+        Ok(new)
     }
 }

@@ -1,6 +1,7 @@
-//! `ringwal import`: copies records from elsewhere into a new log.
+//! `ringwal import`: creates a log from JSON lines or from a datawal directory.
 
 mod jsonl;
+mod line;
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -9,7 +10,9 @@ use std::process::ExitCode;
 use clap::ValueEnum;
 use ringwal::datawal::{import, import_up_to_damage};
 
+use crate::options::parse::parse_bytes;
 use crate::output::exit::Failure;
+use crate::output::losses::report_other_files;
 use crate::output::new_dir;
 use crate::output::stdio::say;
 use crate::util::signal::clean_up_on_signals;
@@ -17,9 +20,9 @@ use crate::util::signal::clean_up_on_signals;
 /// The formats that `import` reads.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub(crate) enum Source {
-    /// The crate datawal, version 0.1: a directory of `.dwal` files.
+    /// A directory of `.dwal` files from the crate datawal 0.1.
     Datawal,
-    /// A file of JSON lines, as `ringwal export` writes it; - is standard input.
+    /// A file of JSON lines, as `ringwal export` writes them; - is standard input.
     Jsonl,
 }
 
@@ -31,43 +34,59 @@ Examples:
   zstdcat log.jsonl.zst | ringwal import --from jsonl - /srv/copy
   ringwal import --from datawal /srv/old /srv/new
 
-JSON lines of `ringwal export` make the same log again, with its numbers, times, kind and last
-checkpoint. In lines of your own, a record needs data_b64, or text; without seq the numbers go on,
-without time_nanos the time is now; and the log takes the kind of the program that opens it first.
+The output of `ringwal export` recreates the log with its sequence numbers, times, kind, label,
+shard, last checkpoint and vote. An incomplete export and empty input are errors. In your own lines,
+a record needs data_b64 or text; seq defaults to the next number and time_nanos to the current time.
+Such a log takes the kind of the first program that opens it.
 
-A directory of datawal opens with ringwal::datawal, and with ringwal::kv unless it has records that
-a key-value log cannot hold. The report names those, and any records left behind.")]
+An imported datawal directory opens with ringwal::datawal. It also opens with ringwal::kv unless it
+has records that a key-value log cannot hold. The report counts those, and lists what was left out.
+
+The new log is no more accessible than SOURCE. A log imported from a pipe is private to its owner,
+unless NEWDIR exists: then it keeps that directory's owner and mode.")]
 pub(crate) struct ImportArgs {
-    /// What the source is.
+    /// The format of SOURCE.
     #[arg(long, value_enum)]
     pub(crate) from: Source,
-    /// The old directory, or the file.
+    /// The file or directory to import.
     #[arg(value_name = "SOURCE")]
     pub(crate) dir: PathBuf,
-    /// The new directory, which must be missing or empty.
+    /// The directory of the new log, which must be missing or empty.
     #[arg(value_name = "NEWDIR")]
     pub(crate) new_dir: PathBuf,
-    /// Import the records before the first damage, where datawal itself would refuse to open.
+    /// Import the records of an incomplete export, or those before the first damage in a datawal
+    /// directory.
     #[arg(long)]
     pub(crate) up_to_damage: bool,
+    /// The shard of a log imported from JSON lines [default: that of the export, or 0].
+    #[arg(long, value_name = "N")]
+    pub(crate) shard: Option<u16>,
+    /// The longest JSON line. Base64 takes 4 bytes for every 3 bytes of a record.
+    #[arg(long, value_name = "BYTES", value_parser = parse_bytes, default_value = "100MiB")]
+    pub(crate) line_bytes_max: u64,
 }
 
-/// Runs the command.
 pub(crate) fn run(args: &ImportArgs) -> Result<ExitCode, Failure> {
     if args.from == Source::Jsonl {
-        if args.up_to_damage {
-            let told = "--up-to-damage is for datawal: lines of JSON are whole or refused";
-            return Err(Failure::Request(told.to_owned()));
-        }
         new_dir::begin(&args.new_dir)?;
-        let file = Some(args.dir.as_path()).filter(|file| *file != Path::new("-"));
-        say(jsonl::import(file, &args.new_dir)?)?;
+        say(jsonl::import(&jsonl::Options {
+            file: Some(args.dir.as_path()).filter(|file| *file != Path::new("-")),
+            new_dir: &args.new_dir,
+            shard: args.shard,
+            line_bytes_max: args.line_bytes_max,
+            accepts_incomplete: args.up_to_damage,
+        })?)?;
         return Ok(ExitCode::SUCCESS);
     }
-    // A missing or unreadable source is a bad request.
+    if args.shard.is_some() {
+        return Err(Failure::Request("--shard applies only to --from jsonl".to_owned()));
+    }
+    // A missing or unreadable source is a usage error.
     fs::read_dir(&args.dir).map_err(|error| Failure::Raw(args.dir.clone(), error))?;
     clean_up_on_signals().map_err(|error| Failure::Setup("signals", error))?;
     let import = if args.up_to_damage { import_up_to_damage } else { import };
     say(import(&args.dir, &args.new_dir)?)?;
+    let is_own = |name: &str| name == ".lock" || name.ends_with(".dwal");
+    report_other_files(&args.dir, |name| !is_own(name))?;
     Ok(ExitCode::SUCCESS)
 }

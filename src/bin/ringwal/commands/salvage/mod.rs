@@ -1,0 +1,145 @@
+//! `ringwal salvage`: copies the intact records of a damaged log to a new log.
+
+mod effects;
+mod report;
+
+use std::path::PathBuf;
+use std::process::ExitCode;
+
+use clap::ArgGroup;
+use ringwal::replication::ShardId;
+use ringwal::wal::{WalConfig, WalHandle};
+use ringwal::{Kind, Log, Salvage};
+
+use crate::commands::salvage::effects::Effects;
+use crate::commands::salvage::report::{NextStep, Outcome, Report, to_json};
+use crate::options::log_dir::{knows_what_it_needs, log_dir, require_log};
+use crate::output::exit::{FAILED, Failure};
+use crate::output::losses::{report_left_out, tell_losses};
+use crate::output::new_dir;
+use crate::output::stdio::print;
+use crate::util::text::count;
+
+/// At least one of these options is required.
+const WHAT: [&str; 2] = ["to", "dry_run"];
+
+/// `ringwal salvage`.
+#[derive(Debug, clap::Args)]
+#[command(group(ArgGroup::new("what").required(true).multiple(true).args(WHAT)), after_help = "\
+Examples:
+  ringwal salvage /srv/log --dry-run                 # report what can be saved and what is lost
+  ringwal salvage /srv/log --to /srv/log.saved       # write the intact records to a new log
+  ringwal salvage /srv/log --to /srv/log.saved --max-loss 0   # only if nothing is lost
+
+The damaged log is never changed. Keep it until you have checked the new one. If a backup has the
+lost records, restore that instead.
+
+Sequence numbers have no gaps, so records before a gap get higher numbers, which the report lists.
+No number is reused: a consumer that resumes from a saved number may see some records twice, but
+misses none. Damaged records that the last checkpoint covers do not count as lost.
+
+The exit code is 0 if nothing is lost. Otherwise it is 1, even if the new log was written.")]
+pub(crate) struct SalvageArgs {
+    /// The log's directory. For an event log, the directory that contains `wal/`.
+    pub(crate) dir: PathBuf,
+    /// The directory of the new log, which must be missing or empty.
+    #[arg(long, value_name = "NEWDIR")]
+    pub(crate) to: Option<PathBuf>,
+    /// Print the report and write nothing.
+    #[arg(long)]
+    pub(crate) dry_run: bool,
+    /// Stop before the batch with the first lost record, and keep all sequence numbers. Use this if
+    /// the service replays the log into its state and must not skip a change.
+    #[arg(long)]
+    pub(crate) up_to_damage: bool,
+    /// In a log of streams, write an empty record at each missing index. This keeps the intact
+    /// records after a gap; by default a stream ends before its first gap.
+    #[arg(long, conflicts_with = "up_to_damage")]
+    pub(crate) fill_gaps: bool,
+    /// Write nothing if more than N records are lost [default: no limit].
+    #[arg(long, value_name = "N")]
+    pub(crate) max_loss: Option<u64>,
+    /// Print the report as one JSON object.
+    #[arg(long)]
+    pub(crate) json: bool,
+    /// The shard, if the directory holds several logs.
+    #[arg(long, value_name = "N", default_value_t = 0)]
+    pub(crate) shard: u16,
+}
+
+pub(crate) fn run(args: &SalvageArgs) -> Result<ExitCode, Failure> {
+    let (dir, shard) = (log_dir(&args.dir), ShardId::new(args.shard));
+    require_log(&dir, shard)?;
+    match &args.to {
+        Some(target) if args.dry_run => new_dir::require_new(target)?,
+        Some(target) => new_dir::begin(target)?,
+        None => {}
+    }
+    let found = if dir == args.dir {
+        Log::builder(&dir).shard(shard).salvage()?
+    } else {
+        let config = WalConfig { dir: args.dir.clone(), ..WalConfig::default() };
+        WalHandle::builder(config).shard(shard).salvage()?
+    };
+    let kind = kind_of(&found)?;
+    if args.up_to_damage
+        && let Some(kind) = found.recovery.kind.filter(|kind| knows_what_it_needs(*kind))
+        && let (Some(lost), Some(last)) = (found.lost.first(), found.islands.last())
+        && lost.first_seq < last.first_seq
+    {
+        return Err(Failure::Request(format!(
+            "{} is {kind}, whose compaction copies old records to its end, so --up-to-damage would \
+             lose old data as well; omit that option",
+            dir.display()
+        )));
+    }
+    let found = if args.up_to_damage { found.up_to_first_loss() } else { found };
+    // Streams may have gaps even if nothing is lost now, if the log is an unmended salvage.
+    let has_streams = kind == Some(Kind::Streams);
+    let filled = if has_streams && args.fill_gaps { found.stream_gaps()? } else { Vec::new() };
+    let cut = if has_streams { found.cut_streams_filling(&filled)? } else { Vec::new() };
+    let outcome = Outcome { effects: Effects::of(&found, kind)?, found, kind, filled, cut };
+    let lost = outcome.records_lost();
+    let is_refused = args.max_loss.is_some_and(|most| lost > most);
+    let target = args.to.as_deref().filter(|_| !args.dry_run && !is_refused);
+    if !args.json {
+        print(Report { outcome: &outcome, dir: &args.dir })?;
+    }
+    match target {
+        Some(target) if has_streams => {
+            _ = outcome.found.write_mended_to(target, &outcome.filled)?
+        }
+        Some(target) => _ = outcome.found.write_to(target)?,
+        None => {}
+    }
+    match args.json {
+        true => print(to_json(&outcome, target))?,
+        false => print(NextStep { outcome: &outcome, dir: &args.dir, target })?,
+    }
+    tell_losses(&outcome.found.recovery)?;
+    report_left_out(&args.dir, shard, false)?;
+    if is_refused {
+        let most = args.max_loss.unwrap_or_default();
+        return Err(Failure::Loss(format!(
+            "{} lost, more than --max-loss {most}: nothing was written",
+            count(lost, "record")
+        )));
+    }
+    let found = &outcome.found;
+    let is_whole = lost == 0 && !found.is_state_lost && found.bad_blocks.is_empty();
+    Ok(if is_whole && outcome.cut.is_empty() { ExitCode::SUCCESS } else { ExitCode::from(FAILED) })
+}
+
+/// The log's kind. If records and the `state` file are lost, the saved records decide.
+fn kind_of(found: &Salvage) -> Result<Option<Kind>, Failure> {
+    if found.recovery.kind.is_some() || found.lost.is_empty() || found.records() == 0 {
+        return Ok(found.recovery.kind);
+    }
+    let (mut is_kv, mut is_streams) = (true, true);
+    found.for_each_record(&mut |_, bytes| {
+        is_kv = is_kv && ringwal::kv::KvRecord::parse(bytes).is_some();
+        is_streams = is_streams && ringwal::streams::Step::of(bytes).is_some();
+        Ok(())
+    })?;
+    Ok(is_streams.then_some(Kind::Streams).or(is_kv.then_some(Kind::Kv)))
+}

@@ -1,0 +1,134 @@
+//! The export format: completeness, versions, and what a copy leaves out.
+
+use std::fs;
+use std::path::Path;
+use std::process::Output;
+
+use ringwal::replication::ShardId;
+use ringwal::streams::Streams;
+use ringwal::{Log, Seq};
+
+use super::{event_log, raw_log, stdout, store};
+use crate::command::{assert_exit, damage_the_middle, new_dir, run, run_with, stderr};
+
+const VERSION_1: &str = include_str!("golden/export_v1.jsonl");
+const VERSION_2: &str = include_str!("golden/export_v2.jsonl");
+
+fn import(new: &Path, options: &[&str], input: impl AsRef<[u8]>) -> Output {
+    let args = [&["import", new.to_str().unwrap(), "--from", "jsonl"], options].concat();
+    run_with(&args, "-".as_ref(), input.as_ref())
+}
+
+#[track_caller]
+fn assert_refused(options: &[&str], input: impl AsRef<[u8]>, reason: &str) {
+    let (parent, new) = new_dir();
+    let done = import(&new, options, input);
+    assert_exit(&done, 1);
+    assert!(stderr(&done).contains(reason), "{}", stderr(&done));
+    assert_eq!(fs::read_dir(parent.path()).unwrap().count(), 0);
+}
+
+fn streams(dir: &Path, records: u64) {
+    let streams = Streams::open(dir).unwrap();
+    (0..records).for_each(|_| _ = streams.stream(7).unwrap().append("data").unwrap());
+    streams.close().unwrap();
+}
+
+#[test]
+fn an_export_of_any_kind_that_is_cut_short_does_not_import() {
+    let kinds: [fn(&Path, u64); 4] = [raw_log, event_log, store, streams];
+    for make in kinds {
+        let (_parent, dir) = new_dir();
+        make(&dir, 3);
+        let export = stdout(&run(&["export"], &dir));
+        let lines: Vec<_> = export.split_inclusive('\n').collect();
+        assert_eq!(lines.len(), 4, "a header and one line per record");
+        assert_refused(&[], lines[0], "incomplete");
+        assert_refused(&[], lines[..3].concat(), "incomplete");
+        assert_refused(&[], &export[..export.len() - 2], "incomplete");
+        assert_refused(&[], [lines[0], lines[2], lines[3]].concat(), "3 records");
+        assert_refused(&[], lines[..2].concat() + &export, "incomplete");
+    }
+    assert_refused(&[], "", "is empty");
+    assert_refused(&[], "\n", "is empty");
+}
+
+#[test]
+fn the_export_of_a_damaged_log_imports_only_on_request() {
+    let (parent, dir) = new_dir();
+    raw_log(&dir, 9);
+    let intact = damage_the_middle(&dir) as usize;
+    let export = stdout(&run(&["export"], &dir));
+    assert_refused(&[], &export, "--up-to-damage");
+    let new = parent.path().join("new");
+    let done = import(&new, &["--up-to-damage"], export + "{\"seq\":");
+    assert_exit(&done, 0);
+    assert!(stderr(&done).contains("incomplete"), "{}", stderr(&done));
+    assert_eq!(stdout(&run(&["dump"], &new)).lines().count(), intact);
+}
+
+#[test]
+fn both_versions_import_and_the_current_one_exports_byte_for_byte() {
+    for (golden, shard, vote) in [(VERSION_1, 0, ""), (VERSION_2, 7, "term 7")] {
+        let (_parent, new) = new_dir();
+        assert_exit(&import(&new, &[], golden), 0);
+        let export = stdout(&run(&["export", "--shard", &shard.to_string()], &new));
+        assert!(golden == VERSION_1 || export == golden, "{export}");
+        let log = Log::builder(&new).shard(ShardId::new(shard)).open().unwrap();
+        assert_eq!(support::contents(&log), [&b"one"[..], b"two", b""]);
+        assert_eq!(log.last_checkpoint().unwrap().seq, Seq::new(5));
+        assert_eq!(log.vote(), vote.as_bytes());
+    }
+    let newer = VERSION_2.replace("\"format_version\":2", "\"format_version\":3");
+    assert_refused(&[], newer, "newer");
+}
+
+#[test]
+fn exports_of_adjacent_ranges_import_as_one_log() {
+    let (parent, dir) = new_dir();
+    raw_log(&dir, 4);
+    let ranges = [["--to", "2"], ["--to", "0"], ["--from", "3"]];
+    let parts = ranges.map(|[flag, seq]| stdout(&run(&["export", flag, seq], &dir)));
+    let new = parent.path().join("new");
+    assert_exit(&import(&new, &[], parts.concat()), 0);
+    assert_eq!(run(&["export"], &new).stdout, run(&["export"], &dir).stdout);
+}
+
+#[test]
+fn lines_import_as_editors_save_them() {
+    let (_parent, new) = new_dir();
+    let saved = format!("\u{feff}{}", VERSION_1.replace('\n', "\r\n \r\n"));
+    let done = import(&new, &[], saved + "\u{feff}{\"text\":\"four\",\"user\":7}");
+    assert_exit(&done, 0);
+    assert!(stderr(&done).contains("\"user\""), "{}", stderr(&done));
+    assert_eq!(stdout(&run(&["dump"], &new)), "one\ntwo\n\nfour\n");
+    assert_refused(&[], b"\xff\xfe{\0}\0\n\0", "UTF-16");
+    assert_refused(&[], "[\n{\"text\":\"one\"}\n]\n", "one JSON object per line");
+}
+
+#[test]
+fn a_line_is_limited_in_length_and_in_values() {
+    let limit = ["--line-bytes-max", "1KiB"];
+    assert_refused(&limit, " ".repeat(2000), "longer than 1024 bytes");
+    let values = format!("{{\"text\":\"a\",\"x\":[{}0]}}", "0,".repeat(70_000));
+    assert_refused(&[], values, "more than 65536 values");
+}
+
+#[test]
+fn every_copy_names_the_shards_and_files_that_it_leaves_out() {
+    let (parent, dir) = new_dir();
+    event_log(&dir, 2);
+    let other = Log::builder(dir.join("wal")).shard(ShardId::new(7)).open().unwrap();
+    other.close().unwrap();
+    fs::write(dir.join("snapshot.bin"), "").unwrap();
+    fs::write(dir.join("wal/notes.txt"), "").unwrap();
+    let [backup, saved] = ["backup", "saved"].map(|name| parent.path().join(name));
+    let backup = ["backup", backup.to_str().unwrap()];
+    for args in [&backup[..], &["salvage", "--to", saved.to_str().unwrap()], &["export"]] {
+        let done = run(args, &dir);
+        assert_exit(&done, 0);
+        let said = stderr(&done);
+        let is_named = ["shard 7", "snapshot.bin", "notes.txt"].iter().all(|it| said.contains(it));
+        assert!(is_named && !said.contains("lock"), "{args:?}: {said}");
+    }
+}
