@@ -1,13 +1,13 @@
 //! Imports a directory of the crate datawal into a new log of this crate.
 //!
-//! 1. Every record of the source that is valid in its format becomes one record here, in the same
-//!    order, including raw records, deletes and overwritten puts. Rotations are dropped: a
-//!    key-value log cannot represent them.
-//! 2. A torn record, or one whose checksum does not match, ends the last file, as in the crate
-//!    datawal. In any other file it is damage, and so are bytes that are no record at all: the
-//!    crate datawal refuses to open such a directory.
-//! 3. The report lists the bytes that are left behind: file, offset, length, whole records, reason.
-//! 4. The source does not change. The import holds its lock meanwhile, if it has one.
+//! 1. Every valid record of the source becomes one record, in the same order, including raw
+//!    records, deletes and overwritten puts. Rotations are dropped, because a key-value log cannot
+//!    represent them.
+//! 2. A torn record or a checksum mismatch ends the last file, as in datawal. In any other file it
+//!    is damage, and so are bytes that do not parse as a record. datawal refuses to open such a
+//!    directory.
+//! 3. The report lists the bytes that are skipped: file, offset, length, complete records, reason.
+//! 4. The source is not changed. The import holds its lock, if it has a lock file.
 //! 5. The new directory gets its name only when it is complete and durable.
 //!
 //! Memory: the largest record.
@@ -26,16 +26,16 @@ use crate::{BackendKind, Durability, Error, Log, PartialDir, Result};
 
 /// The lock file of the crate datawal.
 const THEIR_LOCK: &str = ".lock";
-/// The bytes of one read.
+/// The size of the read buffer.
 const BUFFER_BYTES: usize = 1 << 20;
 
 /// The report of an import.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Imported {
-    /// The files of the source.
+    /// The number of source files.
     pub files: u64,
-    /// The imported records; the next three count parts of them.
+    /// The number of imported records: the sum of `puts`, `deletes` and `raws`.
     pub records: u64,
     /// Puts.
     pub puts: u64,
@@ -47,7 +47,7 @@ pub struct Imported {
     /// and deletes with a payload. If there are none, [`kv::DataWal`](crate::kv::DataWal) opens the
     /// new directory, too.
     pub records_not_for_kv: u64,
-    /// Numbers up to the last record that no record has, because files of the source were removed.
+    /// The number of transaction ids that no record has, because source files were deleted.
     pub records_missing: u64,
     /// The parts of the source that were not imported, in order.
     pub left_behind: Vec<LeftBehind>,
@@ -63,8 +63,8 @@ pub struct LeftBehind {
     pub offset: u64,
     /// The bytes from there to the end of the file.
     pub bytes: u64,
-    /// The whole records in these bytes. A torn tail has none, unless the crate datawal has
-    /// appended to it since; the crate datawal does not show those records, either.
+    /// The number of complete records in these bytes. A torn tail has none unless datawal appended
+    /// after it, and datawal does not return those records either.
     pub records: u64,
     /// The reason.
     pub reason: String,
@@ -106,9 +106,10 @@ fn counted(count: u64, what: &str) -> String {
     }
 }
 
-/// Imports a directory of the crate datawal, version 0.1, into the directory `to`, which must not
-/// exist or be empty. The new log is made in a temporary directory beside `to` whose name ends in
-/// `.partial`, and renamed when it is complete. The next import removes what a killed one has left.
+/// Imports a directory of the crate datawal 0.1 into `to`, which must be missing or empty. The new
+/// log is written to a `*.partial` directory next to `to`, and renamed when it is complete. The
+/// next import removes the leftovers of a killed one. The new log is no more accessible than
+/// `from`.
 ///
 /// ```
 /// use ringwal::datawal::format::encode_record;
@@ -127,9 +128,9 @@ fn counted(count: u64, what: &str) -> String {
 ///
 /// # Errors
 ///
-/// [`Error::Import`] if the source is damaged so that the crate datawal does not open it, either;
-/// [`Error::NotALog`] if it has no files of that crate; [`Error::Locked`] if a program has it open;
-/// [`Error::NotEmpty`]; and as [`Log::open`]. Then nothing is imported.
+/// [`Error::Import`] if the source has damage that datawal refuses too; [`Error::NotALog`] if it
+/// has no datawal files; [`Error::Locked`] if a program has it open; [`Error::NotEmpty`]; and the
+/// errors of [`Log::open`]. After an error, nothing is imported.
 pub fn import(from: impl AsRef<Path>, to: impl AsRef<Path>) -> Result<Imported> {
     run(from.as_ref(), to.as_ref(), OnDamage::Refuse)
 }
@@ -156,7 +157,7 @@ fn run(from: &Path, to: &Path, on_damage: OnDamage) -> Result<Imported> {
     }
     require_outside(from, to)?;
     let _lock = lock(from)?;
-    // With the lock: the last writer may have added a file before it went.
+    // List again under the lock, because the last writer may have added a file before it exited.
     let ids = segment::list(from)?;
     let partial = PartialDir::create(to)?;
     let imported = copy(from, &ids, &partial.content(), on_damage)?;
@@ -164,7 +165,7 @@ fn run(from: &Path, to: &Path, on_damage: OnDamage) -> Result<Imported> {
     Ok(imported)
 }
 
-/// An error if the new directory would lie in the source, which must not change.
+/// Fails if the new directory would be inside the source, which must not change.
 fn require_outside(from: &Path, to: &Path) -> Result<()> {
     let inside = to.ancestors().skip(1).any(|above| {
         let above = if above == Path::new("") { Path::new(".") } else { above };
@@ -195,7 +196,7 @@ fn lock(from: &Path) -> Result<Option<FileLock>> {
         Ok(()) => Ok(Some(FileLock::held(file))),
         Err(TryLockError::WouldBlock) => {
             let mut pid = String::new();
-            // The number only helps the message.
+            // The process id is only for the error message.
             let _ = file.by_ref().take(4096).read_to_string(&mut pid);
             Err(Error::Locked { path, pid: pid.trim().parse().ok() })
         }
@@ -271,7 +272,7 @@ struct SourceFile {
     bytes: u64,
     /// The offset at which the next record is expected.
     offset: u64,
-    /// The last record, or as much of it as the file has.
+    /// The last record that was read, which may be incomplete.
     record: Vec<u8>,
 }
 
@@ -330,7 +331,7 @@ impl SourceFile {
         Ok(SourceItem::Record(header))
     }
 
-    /// Reads on until the record has `len` bytes, or the file ends.
+    /// Reads until the record has `len` bytes or the file ends.
     fn read_up_to(&mut self, len: usize) -> Result<()> {
         let missing = len.saturating_sub(self.record.len()) as u64;
         let read = self.file.by_ref().take(missing).read_to_end(&mut self.record);
@@ -343,7 +344,7 @@ impl SourceFile {
         body.split_at(header.key_len as usize)
     }
 
-    /// Reports the bytes from the current offset on as left behind.
+    /// Reports the bytes from the current offset on as skipped.
     fn rest(&self, reason: String) -> Result<LeftBehind> {
         let (path, offset) = (self.path.clone(), self.offset);
         let records = whole_records(&path, offset, self.bytes)?;

@@ -6,8 +6,8 @@ use crate::kv::builder::StoreOptions;
 use crate::kv::{Snapshot, sort};
 use crate::{Batch, Durability, Log, PartialDir, Result};
 
-/// The records that [`compact_to`](crate::kv::DataWal::compact_to) or
-/// [`compact`](crate::kv::DataWal::compact) wrote.
+/// What [`compact_to`](crate::kv::DataWal::compact_to) or [`compact`](crate::kv::DataWal::compact)
+/// wrote.
 ///
 /// ```
 /// use ringwal::kv::DataWal;
@@ -69,7 +69,7 @@ impl Snapshot {
         if bytes > 0 {
             drop(log.at(Durability::Queued).submit(&batch)?);
         }
-        // Closing makes all of it durable, so no batch waits for a sync of its own.
+        // `close` makes all batches durable with one sync.
         log.close()?;
         Ok(copied)
     }

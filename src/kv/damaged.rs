@@ -1,4 +1,4 @@
-//! The damaged records that stop a compaction, and where.
+//! The damaged records that stop a compaction.
 
 use std::path::PathBuf;
 
@@ -24,7 +24,7 @@ pub(crate) struct Stuck {
 /// store.put("key", "value")?;
 /// store.compact()?;
 /// for damaged in store.damaged() {
-///     // None here. If you have the value elsewhere, put it again; otherwise give the key up.
+///     // Put the value again if you have it elsewhere; otherwise delete the key.
 ///     if let Some(key) = &damaged.key {
 ///         store.delete(key)?;
 ///     }
@@ -40,6 +40,6 @@ pub struct DamagedRecord {
     pub path: PathBuf,
     /// The offset of its head in the file, in bytes.
     pub offset: u64,
-    /// The key, if its bytes are intact: then this is certainly the key whose value is damaged.
+    /// The key, if its bytes are verified to be intact.
     pub key: Option<Vec<u8>>,
 }

@@ -4,8 +4,7 @@
 //! object of these two strings, as other programs write it: in either order, with spaces and
 //! escapes.
 //!
-//! It is not a general JSON parser: that would be the largest dependency of the core, to read two
-//! strings of base64.
+//! This is not a general JSON parser, which would be the largest dependency of the core library.
 
 use std::io::{self, Write};
 

@@ -1,4 +1,4 @@
-//! Mending: makes a log of streams open again after a salvage, which may have left changes behind.
+//! Repairs a salvaged log of streams, so that it opens although some records are missing.
 
 use std::ops::Range;
 use std::path::Path;
@@ -10,14 +10,14 @@ use crate::streams::record::{Head, Step};
 use crate::streams::replay::{Gap, Replay};
 use crate::{BackupReport, Result, Salvage};
 
-/// A stream that lacks records after a salvage. It begins with the oldest record that it has, and
-/// ends before the next one that it lacks.
+/// A stream that a salvage truncates because it has a gap. It starts with its oldest saved record
+/// and ends before its first missing one.
 ///
 /// ```
 /// use ringwal::streams::CutStream;
 ///
 /// fn describe(cut: &CutStream) -> String {
-///     format!("stream {} goes on at {}", cut.id, cut.next_index)
+///     format!("stream {} resumes at {}", cut.id, cut.next_index)
 /// }
 /// ```
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -25,12 +25,12 @@ use crate::{BackupReport, Result, Salvage};
 pub struct CutStream {
     /// Its number or name.
     pub id: StreamId,
-    /// The indexes that it lacks before its oldest record; often none. Either those records are
-    /// lost, or the truncation that removed them is, and with it the stream's metadata.
+    /// The missing indexes before its oldest record; usually empty. Either those records are lost,
+    /// or the truncation that removed them is lost together with the stream's metadata.
     pub missing_at_front: Range<u64>,
-    /// The index at which it goes on.
+    /// The index of its next append.
     pub next_index: u64,
-    /// How many whole records it loses, because they lie behind that index.
+    /// The number of intact records that it loses because they follow the gap.
     pub records_lost: u64,
 }
 
@@ -42,8 +42,8 @@ impl CutStream {
 }
 
 impl Salvage {
-    /// The streams that will lack a record in the new log. [`StreamsBuilder::mend`] cuts each of
-    /// them, with one more record of the log for each end. This reads everything that can be saved.
+    /// The streams that will have a gap in the new log. [`StreamsBuilder::mend`] truncates each of
+    /// them, which appends two records per stream. This call reads all saved records.
     ///
     /// ```
     /// use ringwal::Log;
@@ -58,15 +58,15 @@ impl Salvage {
     ///
     /// # Errors
     ///
-    /// [`Error::NotALog`](crate::Error::NotALog) if it is no log of streams, and as
-    /// [`write_to`](Self::write_to).
+    /// [`Error::NotALog`](crate::Error::NotALog) if this is not a log of streams. Other errors are
+    /// as for [`write_to`](Self::write_to).
     pub fn cut_streams(&self) -> Result<Vec<CutStream>> {
         self.cut_streams_filling(&[])
     }
 
     /// The missing indexes between the saved records of each stream, in order. Filling them with
-    /// [`write_mended_to`](Self::write_mended_to) keeps the records after them. A stream is left out
-    /// if it lacks more indexes than the log has lost records.
+    /// [`write_mended_to`](Self::write_mended_to) keeps the records after them. A stream is left
+    /// out if it lacks more indexes than the log has lost records.
     ///
     /// # Errors
     ///
@@ -94,8 +94,8 @@ impl Salvage {
         Ok(self.replay_streams(fill)?.into_iter().map(CutStream::of).collect())
     }
 
-    /// [`write_to`](Self::write_to) and [`StreamsBuilder::mend`] in one atomic step, so that the new
-    /// log of streams opens as soon as it exists.
+    /// [`write_to`](Self::write_to) and [`StreamsBuilder::mend`] in one atomic step, so that the
+    /// new log of streams opens as soon as it exists.
     ///
     /// Each index in `fill` gets an empty record as a placeholder. Pass some or all of the
     /// [`stream_gaps`](Self::stream_gaps), or none to truncate every stream at its first gap.
@@ -147,12 +147,12 @@ fn mending(id: &StreamId, Gap { kept, .. }: &Gap) -> [Vec<u8>; 2] {
 }
 
 impl StreamsBuilder {
-    /// [Cuts](CutStream) each stream that lacks a record, durably, so that a
-    /// [salvaged](crate::Builder::salvage) log opens again. Returns those streams. Changes nothing
-    /// if no record is missing.
+    /// Repairs a [salvaged](crate::Builder::salvage) log so that it opens again: durably
+    /// [truncates](CutStream) each stream that has a gap, and returns those streams. Changes
+    /// nothing if there is no gap.
     ///
-    /// If the lost changes were truncations, a stream may have records again that had been removed
-    /// or replaced. So do not let a Raft node go on with such a log: replace it by a new one.
+    /// If a truncation was lost, removed or replaced records may reappear. So do not restart a Raft
+    /// node from such a log; replace the node.
     ///
     /// ```
     /// use ringwal::streams::Streams;
@@ -166,6 +166,7 @@ impl StreamsBuilder {
     /// # Errors
     ///
     /// As [`open`](Self::open).
+    #[doc(alias = "repair")]
     pub fn mend(self) -> Result<Vec<CutStream>> {
         let (engine, _) = self.checked()?;
         let dir = engine.options.dir.clone();

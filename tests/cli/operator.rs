@@ -1,5 +1,5 @@
-//! The tools of an operator, as processes on real directories: a raw log, an event log, a key-value
-//! log, a damaged one, one that is being written, and what is no log at all.
+//! The operator's commands, on each kind of log, on damaged and busy logs, and on other
+//! directories.
 
 mod by_stream;
 mod covered;
@@ -39,7 +39,7 @@ pub(crate) fn exported(dir: &Path, seq: u64) -> Value {
     serde_json::from_str(lines.lines().nth(1).unwrap()).unwrap()
 }
 
-/// A log of so many records, each in a batch of its own.
+/// Creates a log with one batch per record.
 pub(crate) fn raw_log(dir: &Path, records: u64) {
     let count = records.to_string();
     let args = ["append", "--generate", &count, "--window", "1", "--backend", "std"];

@@ -159,7 +159,7 @@ fn verify_tells_clean_from_corrupt_from_no_log() {
 
     let segment = segments(&dir).remove(0);
     let mut bytes = fs::read(&segment).unwrap();
-    // The middle batch's first record, behind the batch's header and the record's head.
+    // The first record of the middle batch, after the batch header and the record head.
     let at = bytes.len() / 2 / 4096 * 4096 + 64 + 8 + 1;
     bytes[at] ^= 1;
     fs::write(&segment, &bytes).unwrap();

@@ -29,12 +29,12 @@ pub(crate) enum Outcome {
     Refused,
     /// All acknowledged records are there.
     Harmless,
-    /// The damaged bytes, and all behind them, were cut off as a torn tail: there was no evidence.
+    /// Everything from the damage on was cut off as a torn tail, because it had no witness.
     TornTail,
     /// All records are there, but the older slot of `state` counts: a truncation, a checkpoint or
     /// a clean close is undone. The report says so.
     Told,
-    /// The same with a whole `state` file of an earlier time; no evidence contradicts it.
+    /// The whole `state` file is an older one, and nothing contradicts it.
     Older,
 }
 
@@ -56,14 +56,14 @@ pub(crate) struct Checker<'a> {
     opened: Cell<u32>,
 }
 
-/// Of so many logs that open in spite of the damage, one is salvaged.
+/// One in this many logs that open despite the damage is salvaged.
 const SALVAGED_EVERY: u32 = 8;
 
 /// A damaged log, from the model's point of view.
 struct Case<'a> {
     edit: &'a Edit,
     files: &'a Files,
-    /// The first batch that is not as it was.
+    /// The first damaged batch.
     lost: Option<&'a Unit>,
     /// Whether `state` is older than the newest one.
     is_older: bool,
@@ -115,7 +115,7 @@ impl<'a> Checker<'a> {
             }
         };
         let opened = strict.as_ref().ok().map(|(_, records)| records);
-        // What opens is salvaged by the same code every time.
+        // A log that opens always takes the same salvage path, so a sample is enough.
         let is_sampled = self.opened.replace(self.opened.get() + 1).is_multiple_of(SALVAGED_EVERY);
         if opened.is_none() || is_sampled {
             salvage::check(self.shape, edit, files, opened)?;
@@ -142,15 +142,15 @@ impl<'a> Checker<'a> {
         }
     }
 
-    /// Whether a batch lies where it lay, with its bytes.
+    /// Whether a batch is unchanged at its original offset.
     fn is_intact(&self, files: &Files, unit: &Unit) -> bool {
         let name = segment_name(unit.segment);
         let bytes = |files: &Files| files.get(&name)?.get(unit.start..unit.end).map(<[u8]>::to_vec);
         bytes(files) == bytes(&self.shape.files)
     }
 
-    /// The evidence that this batch had been acknowledged: each batch was appended after the one
-    /// before it was acknowledged, a segment is named after all before it, and `state` notes it.
+    /// The witness that this batch was acknowledged: a later batch, the name of a later segment, or
+    /// `state`.
     fn witness(&self, case: &Case<'_>, unit: &Unit) -> Option<String> {
         let later_segment =
             |name: &&String| segment_number(name).is_some_and(|first| first > unit.segment);
@@ -163,7 +163,7 @@ impl<'a> Checker<'a> {
         self.valid_behind(case, unit)
     }
 
-    /// A batch behind this one that is whole.
+    /// An intact batch after this one.
     fn valid_behind(&self, case: &Case<'_>, unit: &Unit) -> Option<String> {
         let mut later =
             self.shape.units.iter().filter(|later| later.live.start() > unit.live.end());
@@ -171,7 +171,8 @@ impl<'a> Checker<'a> {
         Some(format!("the batch at byte {} of {}", found.start, segment_name(found.segment)))
     }
 
-    /// A log that was opened: all of it, or all before a damaged batch without a witness.
+    /// Checks a log that opened. It must have all records, or all before a damaged batch without a
+    /// witness.
     fn accepted(&self, case: &Case<'_>, shown: &Records, report: &Recovery) -> Check<Outcome> {
         let outcome = self.compare(case, shown)?;
         ensure(report.records == shown.len() as u64, || format!("{report}"))?;
@@ -262,7 +263,7 @@ impl<'a> Checker<'a> {
         let (first, last) = (found.first_seq.get(), found.last_seq.get());
         ensure(first <= last, || "an empty range".to_owned())?;
         if case.is_older || !keeps_names(case.edit) {
-            // In that case it is open which of the files is wrong.
+            // Either file could be the wrong one.
             return ensure(found.path.starts_with(&self.dir), || "another path".to_owned());
         }
         let Some(unit) = case.lost else { return Err("a false alarm".to_owned()) };
@@ -303,7 +304,8 @@ impl<'a> Checker<'a> {
         ensure(is_same, || format!("verify says {seen:?}, open says {opened:?}"))
     }
 
-    /// `TolerateTail` drops no records with valid ones behind them, and reports those it drops.
+    /// `TolerateTail` drops no record that valid ones follow, and reports the records that it
+    /// drops.
     fn tolerated(
         &self,
         case: &Case<'_>,
@@ -388,7 +390,7 @@ pub(crate) fn is_unchanged(files: &Files, disk: &SimDisk, after: &str) -> Check<
     ensure(is_unchanged, || format!("{after} changed the directory"))
 }
 
-/// A log that was opened takes records and shows the same again, also after a power cut.
+/// A log that opened accepts appends and keeps its records, even after a power cut.
 fn goes_on(disk: &SimDisk, log: Log, shown: &Records) -> Check<()> {
     let seq = log.append("more").map_err(|error| error.to_string())?;
     let disk = disk.crash();

@@ -26,7 +26,7 @@ pub(crate) const KINDS: [&str; 16] = [
     "state replaced",
 ];
 
-/// One damage. Its `Debug` form names the place.
+/// One act of damage. Its `Debug` form names the place.
 #[derive(Clone, Debug)]
 pub(crate) enum Edit {
     Flip {
@@ -91,7 +91,7 @@ impl Fill {
     }
 }
 
-/// SplitMix64 of the `index`-th step: chance that a seed repeats.
+/// The `index`-th output of SplitMix64 for a seed.
 pub(crate) fn mix(seed: u64, index: u64) -> u64 {
     let mut mixed = seed.wrapping_add(index.wrapping_add(1).wrapping_mul(0x9e37_79b9_7f4a_7c15));
     mixed = (mixed ^ (mixed >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);

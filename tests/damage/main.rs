@@ -3,9 +3,9 @@
 //! A model that was kept while the log was written decides which outcomes are allowed, not
 //! recovery: no acknowledged record with evidence left on the disk disappears silently.
 //!
-//! A run takes some places of each kind, chosen by a seed, and prints a table of
-//! the outcomes. `RINGWAL_DAMAGE_SEED=n` chooses others, `RINGWAL_DAMAGE_PLACES=all` takes every
-//! place, another number as many per kind and shape; `scripts/damage-table.sh` does the former.
+//! A run samples places of each kind by a seed, and prints a table of the outcomes.
+//! `RINGWAL_DAMAGE_SEED=n` changes the sample. `RINGWAL_DAMAGE_PLACES` sets the number of places
+//! per kind and shape, or `all`, as `scripts/damage-table.sh` does.
 
 #![allow(clippy::unwrap_used, reason = "the helpers of a test file are tests")]
 
@@ -68,8 +68,7 @@ fn job(next: &AtomicUsize, shapes: usize) -> Option<(usize, usize)> {
     (number < shapes * KINDS.len()).then(|| (number / KINDS.len(), number % KINDS.len()))
 }
 
-/// Does some damages of a kind to a shape, one at a time. Returns the outcomes, and those that
-/// are not allowed.
+/// Damages a shape in several places, one at a time. Returns the outcomes and the violations.
 fn run(
     shape: &Shape,
     sister: &Shape,
@@ -93,7 +92,7 @@ fn run(
     (outcomes, broken)
 }
 
-/// A length that lies would show here: the logs have some kilobytes.
+/// The logs have a few kilobytes, so high memory use means that a damaged length was trusted.
 fn assert_little_memory() {
     const PEAK_KIB_MAX: u64 = 256 * 1024;
     let Ok(status) = std::fs::read_to_string("/proc/self/status") else {

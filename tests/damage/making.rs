@@ -23,11 +23,11 @@ pub(crate) struct Making {
     dir: TempDir,
     log: Option<Log>,
     segment_bytes: u64,
-    /// Tells the records of two logs apart that are made in the same way.
+    /// Distinguishes the records of two logs that are written the same way.
     tag: u8,
     /// For each batch: first number, lengths of all its records.
     batches: Vec<(u64, Vec<usize>)>,
-    /// How many batches were made, those included that were removed again.
+    /// The number of batches written, including truncated ones.
     made: usize,
     known_seq: u64,
     shape: Shape,
@@ -108,7 +108,7 @@ impl Making {
         self.note_state();
     }
 
-    /// Leaves the log as a crash would, with a torn batch behind its end.
+    /// Leaves the log as a crash would, with a torn batch at its end.
     pub(crate) fn crash_torn(&mut self) {
         let files = collect(self.dir.path());
         self.log().close().unwrap();
@@ -125,7 +125,7 @@ impl Making {
         self.log = None;
     }
 
-    /// Takes over the writes of `state` since the last call.
+    /// Records the writes of `state` since the last call.
     fn note_state(&mut self) {
         let Ok(state) = fs::read(self.dir.path().join("state")) else { return };
         for slot in slots(&state) {

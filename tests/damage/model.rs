@@ -47,7 +47,7 @@ pub(crate) struct Unit {
 pub(crate) struct SlotWrite {
     pub(crate) bytes: Vec<u8>,
     pub(crate) generation: u64,
-    /// The last record that was acknowledged and told to it.
+    /// The last acknowledged record that this write stores.
     pub(crate) known_seq: u64,
 }
 
@@ -100,7 +100,7 @@ pub(crate) fn scratch() -> TempDir {
     made.or_else(|_| tempfile::tempdir()).unwrap()
 }
 
-/// A builder that is quick to open and repeats itself.
+/// A builder that opens quickly and deterministically.
 pub(crate) fn builder(dir: &Path) -> Builder {
     Log::builder(dir)
         .backend(BackendKind::Std)

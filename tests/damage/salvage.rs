@@ -1,5 +1,5 @@
-//! Salvages damaged logs, and compares what comes out with the model: nothing is made up, nothing
-//! that is whole anywhere is left behind, and what is missing is told.
+//! Salvages damaged logs and compares the result with the model: no record is invented, every
+//! intact batch is saved, and every missing record is reported.
 
 use std::collections::BTreeMap;
 
@@ -38,11 +38,11 @@ pub(crate) fn check(
     for unit in shape.units.iter().filter(|unit| is_whole(shape, files, unit)) {
         for seq in unit.live.clone() {
             ensure(saved.get(&seq) == Some(&shape.records[&seq]), || {
-                format!("record {seq} is left behind: {edit:?}, {:?}", found.islands)
+                format!("record {seq} was not saved: {edit:?}, {:?}", found.islands)
             })?;
         }
     }
-    told(shape, &found, &saved, is_older)
+    check_report(shape, &found, &saved, is_older)
 }
 
 /// The records that come out, by the numbers that they had. The new log must have them under those
@@ -84,8 +84,8 @@ fn is_whole(shape: &Shape, files: &Files, unit: &Unit) -> bool {
         .any(|(_, file)| (0..file.len()).step_by(BLOCK).any(|at| file[at..].starts_with(bytes)))
 }
 
-/// What is missing is told, unless it is the end and nothing testifies to it; and nothing else is.
-fn told(
+/// Exactly the missing records are reported, except those at the end that have no witness.
+fn check_report(
     shape: &Shape,
     found: &Salvage,
     saved: &BTreeMap<u64, Vec<u8>>,
@@ -104,7 +104,7 @@ fn told(
         ensure(is_lost(*seq) || is_end, || format!("{seq} is missing in silence: {found:?}"))?;
     }
     let made_up = saved.keys().copied().find(|seq| is_lost(*seq));
-    ensure(made_up.is_none(), || format!("{made_up:?} is saved and told as lost"))?;
+    ensure(made_up.is_none(), || format!("{made_up:?} is saved but reported as lost"))?;
     let is_whole = shape.records.keys().all(|seq| saved.contains_key(seq));
     ensure(!is_whole || is_older || found.lost.is_empty(), || {
         format!("nothing is lost, and yet: {:?}", found.lost)

@@ -72,7 +72,7 @@ pub(crate) fn all(tag: u8) -> Vec<Shape> {
     shapes
 }
 
-/// A last segment in a recycled file, with batches of its earlier use behind its own.
+/// A last segment in a recycled file, with stale batches after its own.
 fn recycled(tag: u8) -> Shape {
     let mut log = Making::new("recycled, crashed", tag, 32 * 1024);
     for _ in 0..2 {

@@ -1,5 +1,5 @@
-//! Each way of copying a log that the manual calls safe, a hundred times, beside a log that is
-//! appended to, rotated, truncated and recycled: every copy opens strictly and has the records
+//! Runs each backup method that the manual calls safe 100 times, during appends, rotations,
+//! truncations and recycling. Every copy must open strictly and have all records that were
 //! acknowledged before it began.
 
 use std::collections::BTreeMap;
@@ -17,15 +17,14 @@ use ringwal::{BackendKind, Builder, Durability, Error, Log, RecoveryPolicy, Seq,
 mod btrfs;
 mod ways;
 
-/// How often a log is copied in each way.
+/// The number of copies per method.
 const ROUNDS: usize = 100;
 const APPENDERS: u64 = 3;
-/// How many of the last records truncation keeps.
+/// The number of records that a truncation keeps.
 const KEPT: u64 = 100;
 const TIDY_EVERY: u64 = 50;
 
-/// A directory in memory, if there is one: a hundred copies are a thousand syncs, and the load
-/// beside them is faster.
+/// A directory in memory, if possible, because 100 copies take 1,000 syncs.
 fn new_parent() -> tempfile::TempDir {
     tempfile::tempdir_in("/dev/shm").unwrap_or_else(|_| tempfile::tempdir().unwrap())
 }
@@ -34,7 +33,7 @@ fn builder(dir: &Path, backend: BackendKind) -> Builder {
     Log::builder(dir).backend(backend).segment_bytes(32 << 10).recycle_segments(2)
 }
 
-/// Runs a load on other threads until `copy` is done; each part of it is called over and over.
+/// Calls each part of a load in a loop on its own thread, until `copy` returns.
 fn beside(load: &[&(dyn Fn() + Sync)], copy: impl FnOnce()) {
     let stop = AtomicBool::new(false);
     let until = |part: &(dyn Fn() + Sync)| {
@@ -42,7 +41,7 @@ fn beside(load: &[&(dyn Fn() + Sync)], copy: impl FnOnce()) {
             part();
         }
     };
-    /// Stops the load, also if `copy` panics.
+    /// Stops the load, even if `copy` panics.
     struct Stop<'a>(&'a AtomicBool);
     impl Drop for Stop<'_> {
         fn drop(&mut self) {
@@ -77,8 +76,7 @@ impl Acked {
 /// The copied records, compared later, when all appends are acknowledged.
 struct Copied(BTreeMap<u64, Vec<u8>>);
 
-/// Notes a checkpoint, frees the records before it, and sometimes begins another segment, each
-/// time that new records came.
+/// After new appends: sets a checkpoint, truncates before it, and sometimes rotates.
 fn tidy_up(log: &Log, last: &AtomicU64) {
     let seq = log.durable_seq();
     if seq.get() < last.load(Ordering::Relaxed) + TIDY_EVERY {
@@ -338,7 +336,7 @@ fn a_copy_goes_where_a_link_leads_and_what_cannot_be_replaced_is_refused_before_
         copy(&link).unwrap();
         assert!(fs::symlink_metadata(&link).unwrap().is_symlink());
         Log::builder(&target).verify().unwrap();
-        // Nothing else is a mount point everywhere.
+        // This is the only path that is a mount point on every system.
         let error = copy(Path::new("/proc")).unwrap_err().to_string();
         assert!(error.contains("/proc: it is a mount point"), "{error}");
     }

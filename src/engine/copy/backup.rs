@@ -1,19 +1,20 @@
-//! Backups: copies a log, which may be in use, as it was at one moment.
+//! Backups: copies a log, which may be in use, as it was at one point in time.
 //!
-//! 1. A snapshot of the directory ([`DirSnapshot`]) needs no lock. Recovery verifies all of it and
-//!    finds where each segment ends. Damage is an error: there is no copy with a hole.
-//! 2. Each segment is copied up to the end of its last batch. Then its first header is read once
-//!    more by its name; its salt differs from that of any other segment. If the header has
-//!    changed, the segment was truncated; its copy counts only if the snapshot held its file open
-//!    and all batches of the copy are valid. If all segments pass, and `state` has no new cut, the
-//!    copy is the log of that moment. Otherwise a new attempt keeps the segments copied so far.
-//! 3. The copy's `state` has the log's id, so that its batches count; the same first live record,
-//!    cuts and checkpoint; and the last record, as evidence if the end of the copy goes bad.
-//! 4. The copy is created under another name, synced, and read back as strictly as opening does.
-//!    Only then does it get its name. The log itself is not changed.
+//! 1. A snapshot of the directory ([`DirSnapshot`]) needs no lock. Recovery verifies the snapshot
+//!    and finds the end of each segment. Damage is an error, so a copy never has a gap.
+//! 2. Each segment is copied up to the end of its last batch. Then it is reopened by name and its
+//!    first header, whose salt is unique, is compared. A changed header means that the segment was
+//!    truncated. Its copy is then valid only if the snapshot held the file open and all copied
+//!    batches verify. If all segments pass and `state` has no new cut, the copy is consistent.
+//!    Otherwise the backup retries, and keeps the segments that it has copied.
+//! 3. The copy's `state` has the log's id, which keeps its batches valid, and the same first live
+//!    record, cuts and checkpoint. It also names the last record, so that damage to the end of the
+//!    copy is detected.
+//! 4. The copy is written under a temporary name, synced, verified, and then renamed. The log is
+//!    not changed.
 //!
-//! Threading: any thread; appends go on. If truncations keep interrupting the copy of a log that is
-//! open in this process, the copy makes them wait.
+//! Threading: any thread. Appends continue. If the log is open in this process and truncations keep
+//! interrupting the backup, it blocks them.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -39,14 +40,14 @@ use crate::segment::reader::{Origin, Scan, SegmentScanner};
 use crate::seq::Seq;
 use crate::wakers::may_block;
 
-/// How many bytes are copied at a time.
+/// The size of one read or write.
 const CHUNK_BYTES: usize = 1 << 20;
-/// How many attempts a backup makes beside a writer that truncates all the time.
+/// The most attempts while a writer keeps truncating.
 const TRIES_MAX: u32 = 100;
-/// After how many attempts truncations wait for the copy, if the log is open in this process.
-const TRIES_FREE: u32 = 3;
+/// The number of attempts before truncations are blocked, if the log is open in this process.
+const TRIES_UNLOCKED: u32 = 3;
 
-/// The content of a backup; see [`Log::backup_to`].
+/// What a backup, a salvage or a rebuild wrote; see [`Log::backup_to`].
 ///
 /// ```
 /// use ringwal::Log;
@@ -65,15 +66,15 @@ pub struct BackupReport {
     pub first_seq: Seq,
     /// The last record; the one before `first_seq` if there are none.
     pub last_seq: Seq,
-    /// How many records.
+    /// The number of records.
     pub records: u64,
-    /// How many segments.
+    /// The number of segments.
     pub segments: u64,
-    /// The bytes of all segments.
+    /// The total size of the segments, in bytes.
     pub bytes: u64,
-    /// Losses of earlier openings that nobody has acknowledged. The copy reports them, too.
+    /// Unacknowledged losses from earlier opens. Opening the copy reports them too.
     pub losses: Vec<Loss>,
-    /// How long the backup took.
+    /// The duration of the call.
     pub elapsed: Duration,
 }
 
@@ -94,9 +95,8 @@ impl fmt::Display for BackupReport {
 }
 
 impl Builder {
-    /// Copies the log into the new directory `target` without its lock: another process may have
-    /// the log open, and appends to it go on. The copy is like one of [`Log::backup_to`], and has
-    /// every record that was acknowledged when the call began.
+    /// Like [`Log::backup_to`], but takes no lock, so another process may be appending to the log.
+    /// The copy has every record that was acknowledged when the call began.
     ///
     /// ```
     /// use ringwal::Log;
@@ -117,15 +117,14 @@ impl Builder {
     ///   [`Error::UnsupportedVersion`].
     /// - [`Error::Corrupt`] if the log is damaged; [`read_only`](Self::read_only) shows the records
     ///   before the damage.
-    /// - [`Error::NoSpace`]; [`Error::Io`], also if a writer truncates the log so often that no
-    ///   attempt succeeds.
+    /// - [`Error::NoSpace`]; [`Error::Io`], including when truncations interrupt 100 attempts.
     ///
     /// After an error, the unfinished copy is removed.
     pub fn backup_to(self, target: impl AsRef<Path>) -> Result<BackupReport> {
         self.backup_below(target.as_ref(), None)
     }
 
-    /// Like [`backup_to`](Self::backup_to); the log gets a directory of its own inside `target`.
+    /// Like [`backup_to`](Self::backup_to), but with `inner` the log goes into that subdirectory.
     pub(crate) fn backup_below(self, target: &Path, inner: Option<&str>) -> Result<BackupReport> {
         let storage = Arc::new(StdStorage::new(&self.options.dir));
         back_up(&BackupSource { storage, shard: self.options.shard, log: None }, target, inner)
@@ -133,20 +132,24 @@ impl Builder {
 }
 
 impl Log {
-    /// Copies the log into the new directory `target`, which opens as a log. The copy has every
-    /// record up to [`written_seq`](Self::written_seq) at the time of the call, so all durable
-    /// ones, with the same sequence numbers, and the last checkpoint. It may have records that are
-    /// written meanwhile. All its records are durable in `target`.
+    /// Copies the log into the new directory `target`, which opens as a log. The copy has the last
+    /// checkpoint and every record up to [`written_seq`](Self::written_seq) at the time of the
+    /// call, with the same sequence numbers. That includes all durable records. It may also have
+    /// records that are written during the call.
     ///
-    /// Appends go on. If truncations keep interrupting the copy, they wait for it, and so do
-    /// checkpoints and closing.
+    /// Appends continue. If truncations keep interrupting the backup, it blocks truncations,
+    /// checkpoints and `close` until it is done.
     ///
-    /// The copy appears whole and durable, after it was read back. It takes as much space as the
-    /// log's records. The log is read twice. A crash leaves a directory
+    /// The copy is synced and verified before it gets its name. It needs as much disk space as the
+    /// log's batches, and the log is read twice. A crash leaves a directory
     /// `target.PROCESS-NUMBER.partial`, which the next copy to `target` removes.
     ///
-    /// The copy is the same log a second time: append to one of the two, never to both. See
-    /// [`manual::backup`](crate::manual::backup) for other ways.
+    /// On Unix, the copy is no more accessible than the log, or than `target` if that exists. A
+    /// copy that root makes belongs to the owner of `target`, or to the log's owner if `target` is
+    /// missing or root's. Other shards and other files in the log's directory are not copied.
+    ///
+    /// The copy has the same identity as the log, so append to only one of them.
+    /// [`manual::backup`](crate::manual::backup) describes other backup methods.
     ///
     /// ```
     /// use ringwal::Log;
@@ -169,7 +172,7 @@ impl Log {
         self.backup_below(target.as_ref(), None)
     }
 
-    /// Like [`backup_to`](Self::backup_to); the log gets a directory of its own inside `target`.
+    /// Like [`backup_to`](Self::backup_to), but with `inner` the log goes into that subdirectory.
     pub(crate) fn backup_below(&self, target: &Path, inner: Option<&str>) -> Result<BackupReport> {
         may_block()?;
         self.check()?;
@@ -184,8 +187,8 @@ impl Log {
 struct BackupSource<'a> {
     storage: Arc<dyn Storage>,
     shard: ShardId,
-    /// If the log is open in this process: its handle, and the cuts and the written watermark when
-    /// the call began.
+    /// If the log is open in this process: its handle, and its cuts and written watermark at the
+    /// start of the call.
     log: Option<(&'a Log, CutMark, Seq)>,
 }
 
@@ -197,8 +200,8 @@ impl BackupSource<'_> {
         left.min(written_seq)
     }
 
-    /// The missing records, if some were written when the call began and recovery did not find
-    /// them. On disk they look like a torn tail, but the open log is a witness.
+    /// The records that were written before the call but that recovery did not find. On disk they
+    /// look like a torn tail, but the open log knows that they were written.
     fn lacks(&self, recovered: &Recovered) -> Option<Corruption> {
         let (last, needed) = (recovered.report.last_seq, self.needed_seq());
         if last >= needed {
@@ -228,7 +231,7 @@ fn back_up(source: &BackupSource<'_>, target: &Path, inner: Option<&str>) -> Res
 fn copy_log(source: &BackupSource<'_>, copy: &dyn Storage) -> Result<BackupReport> {
     let mut copier = Copier { source, copy, copied: BTreeMap::new(), suspect: None };
     for tries in 0..TRIES_MAX {
-        let held = source.log.filter(|_| tries >= TRIES_FREE);
+        let held = source.log.filter(|_| tries >= TRIES_UNLOCKED);
         let _no_truncation = held.map(|(log, ..)| log.inner.state());
         if let Some(recovered) = copier.attempt()? {
             return copier.finish(&recovered);
@@ -240,9 +243,9 @@ fn copy_log(source: &BackupSource<'_>, copy: &dyn Storage) -> Result<BackupRepor
 struct Copier<'a> {
     source: &'a BackupSource<'a>,
     copy: &'a dyn Storage,
-    /// The segments that are in the copy.
+    /// The segments that are already copied.
     copied: BTreeMap<String, SegmentInfo>,
-    /// The damage or missing file that the last look found.
+    /// The damage or the missing file that the previous snapshot had.
     suspect: Option<Suspect>,
 }
 
@@ -250,12 +253,12 @@ struct Copier<'a> {
 type Suspect = (PathBuf, u64, Option<(Seq, CorruptionKind)>);
 
 impl Copier<'_> {
-    /// Takes a snapshot of the log and verifies it. Beside a writer, apparent damage may be a write
-    /// or a truncation under way: it is an error only if two looks in a row agree.
-    fn look(&mut self) -> Result<Option<(DirSnapshot, Recovered)>> {
-        let looked = DirSnapshot::of(Arc::clone(&self.source.storage), self.source.shard)
+    /// Takes a snapshot and verifies it. A concurrent write or truncation can look like damage, so
+    /// damage is an error only if two consecutive snapshots agree.
+    fn snapshot(&mut self) -> Result<Option<(DirSnapshot, Recovered)>> {
+        let verified = DirSnapshot::of(Arc::clone(&self.source.storage), self.source.shard)
             .and_then(|snapshot| Ok((verify(&snapshot, self.source.shard)?, snapshot)));
-        let (suspect, error) = match looked {
+        let (suspect, error) = match verified {
             Ok((recovered, snapshot)) => {
                 let damage = recovered.report.corruption.clone();
                 let Some(damage) = damage.or_else(|| self.source.lacks(&recovered)) else {
@@ -279,7 +282,7 @@ impl Copier<'_> {
 
     /// Copies the segments that are not copied yet. `None` if the log was truncated meanwhile.
     fn attempt(&mut self) -> Result<Option<Recovered>> {
-        let Some((snapshot, recovered)) = self.look()? else { return Ok(None) };
+        let Some((snapshot, recovered)) = self.snapshot()? else { return Ok(None) };
         for segment in &recovered.segments {
             if self.has(segment)? {
                 continue;
@@ -302,7 +305,7 @@ impl Copier<'_> {
         Ok(self.is_consistent(&snapshot, &recovered)?.then_some(recovered))
     }
 
-    /// Whether an earlier attempt copied this segment, and its file is not another one by now.
+    /// Whether an earlier attempt copied this segment, and its file has not been replaced since.
     fn has(&self, segment: &SegmentInfo) -> Result<bool> {
         let is_copied = self.copied.get(&segment.name) == Some(segment);
         Ok(is_copied && self.is_unchanged(&segment.name)?)
@@ -354,14 +357,14 @@ impl Copier<'_> {
         Ok(())
     }
 
-    /// Whether the copy is a whole log although truncations may have run meanwhile.
+    /// Whether the copy is a consistent log, despite any concurrent truncation.
     fn is_consistent(&self, snapshot: &DirSnapshot, recovered: &Recovered) -> Result<bool> {
         if mutated("back_up_at_first_sight") {
             return Ok(true);
         }
         for segment in &recovered.segments {
-            // A truncated segment is safe if the snapshot held its file open, and it was not
-            // recycled, which can happen where files cannot be pinned.
+            // A truncated segment is safe if the snapshot held its file open and the file was not
+            // recycled. Recycling is possible where files cannot be pinned.
             let is_safe = self.is_unchanged(&segment.name)?
                 || snapshot.holds(&segment.name) && self.is_whole(segment, recovered.origin)?;
             if !is_safe {
@@ -391,7 +394,8 @@ impl Copier<'_> {
         Ok(true)
     }
 
-    /// Whether the segment of this name still begins like its copy; each segment has its own salt.
+    /// Whether the named segment still has the same first header, and so the same salt, as its
+    /// copy.
     fn is_unchanged(&self, name: &str) -> Result<bool> {
         let head = |storage: &dyn Storage| {
             let mut head = [0; HEADER_SIZE];
@@ -405,7 +409,7 @@ impl Copier<'_> {
         }
     }
 
-    /// Completes the copy. Only now, when no file is copied again.
+    /// Writes `state` and verifies the copy, once no file needs to be copied again.
     fn finish(&self, recovered: &Recovered) -> Result<BackupReport> {
         let (shard, report) = (self.source.shard, &recovered.report);
         debug_assert_eq!(self.copied.len(), recovered.segments.len(), "every segment is copied");
@@ -423,7 +427,7 @@ impl Copier<'_> {
     }
 }
 
-/// An error if the directory holds no log.
+/// Fails if the directory holds no log.
 fn require_log(source: &BackupSource<'_>) -> Result<()> {
     let (storage, shard) = (&*source.storage, source.shard);
     let names = recovery::list(storage)?;

@@ -1,9 +1,9 @@
-//! Copies: calls that write a new log as files, without opening it.
+//! Calls that write a log as files, without opening it.
 //!
 //! | file | job |
 //! |---|---|
 //! | `backup` | a consistent copy of a log that may be in use |
-//! | `salvage` | the intact records of a damaged log |
+//! | `salvage` | copies the intact records of a damaged log, or truncates its damage away |
 //! | `rebuild` | a log from records that already have sequence numbers and times |
 //! | `new_log` | completes and verifies the new directory |
 

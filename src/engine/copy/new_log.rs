@@ -1,7 +1,7 @@
-//! A log that is made as files: a backup, what was salvaged, or records from elsewhere.
+//! The steps that a backup, a salvage and an import share.
 //!
-//! 1. Its directory gets its name when all of it is complete and durable ([`PartialDir`]).
-//! 2. It is read back from the device, as strictly as opening reads it, before it gets its name.
+//! 1. The new log's directory gets its name once it is complete and durable ([`PartialDir`]).
+//! 2. Before that, the log is read back from the device and verified as strictly as an open does.
 //!
 //! Threading: one thread.
 
@@ -24,21 +24,20 @@ use crate::segment::name::state_name;
 #[derive(Debug)]
 pub(crate) struct NewDir {
     partial: PartialDir,
-    /// The directory whose permissions it gets.
-    pub(super) like: Option<PathBuf>,
+    /// The source that determines the copy's owner and mode.
+    pub(super) source: Option<PathBuf>,
 }
 
 impl NewDir {
-    /// Begins the directory `given`, which must be missing or empty. It gets the permissions of
-    /// the log `like`, if it is a copy of one. A copy in the log's own directory is refused.
-    pub(crate) fn begin(given: &Path, like: Option<&Path>) -> Result<NewDir> {
+    /// Starts the directory `given`, which must be missing or empty, and outside the log `source`.
+    pub(crate) fn begin(given: &Path, source: Option<&Path>) -> Result<NewDir> {
         let target = target_dir::replaceable(given)?;
-        if let Some(log) = like {
+        if let Some(log) = source {
             target_dir::require_outside(log, &target)?;
         }
         let partial = PartialDir::beside(given, target)?;
         create_dir(&partial.content())?;
-        Ok(NewDir { partial, like: like.map(Path::to_path_buf) })
+        Ok(NewDir { partial, source: source.map(Path::to_path_buf) })
     }
 
     /// The storage for the log: the directory itself, or a new one in it.
@@ -50,10 +49,10 @@ impl NewDir {
         Ok(StdStorage::new(dir))
     }
 
-    /// Gives it its name, durably.
+    /// Renames the directory to its final name, durably.
     pub(crate) fn finish(self) -> Result<()> {
         StdStorage::new(self.partial.content()).sync_dir()?;
-        self.partial.finish(self.like.as_deref())
+        self.partial.finish(self.source.as_deref())
     }
 }
 
@@ -61,14 +60,14 @@ fn create_dir(dir: &Path) -> Result<()> {
     fs::create_dir(dir).map_err(|error| Error::io("create", dir, error))
 }
 
-/// Reads a log, as strictly as opening does.
+/// Verifies a log as strictly as an open does.
 pub(crate) fn verify(storage: &dyn Storage, shard: ShardId) -> Result<Recovered> {
     let (policy, any) = (RecoveryPolicy::Strict, Identity::default());
     recovery::recover(storage, shard, policy, &any, Mode::ReadOnly, &mut |_| Ok(()))
 }
 
-/// Completes the files of a new log: creates its `state`, syncs everything, and reads it back. It
-/// must have `records` records, from the first to the last one that `state` names.
+/// Creates the `state` file of a new log, syncs all files, and reads them back. Fails unless the
+/// log has exactly the given records.
 pub(crate) fn complete(
     storage: &dyn Storage,
     shard: ShardId,

@@ -1,10 +1,10 @@
-//! Writes a log as files, from records that have their numbers and times already.
+//! Writes a log from records that already have sequence numbers and times.
 //!
-//! 1. Each batch that is pushed becomes one batch of the new log, with the time that is given. The
-//!    first record gets the number that the caller names, and all others follow.
-//! 2. The new log has an id of its own: batches of the two logs never count in each other.
-//! 3. Batches are not padded, since nothing is appended behind them: every life of a log begins a
-//!    segment of its own.
+//! 1. Each pushed batch becomes one batch of the new log, with the given time. Records are numbered
+//!    consecutively from the caller's first sequence number.
+//! 2. The new log has its own id, so batches of another log are never valid in it.
+//! 3. Batches are not padded. Nothing is appended after them, because every open starts a new
+//!    segment.
 //!
 //! Threading: one thread.
 
@@ -23,11 +23,11 @@ use crate::replication::ShardId;
 use crate::segment::name::segment_filename;
 use crate::seq::Seq;
 
-/// A new log that is written from records which have their numbers and times already: an import, or
-/// a copy of some records of another log.
+/// A bulk loader: writes a new log from records that already have sequence numbers and times, as in
+/// an import or a partial copy.
 ///
-/// The directory appears, whole and durable, when [`finish`](Rebuild::finish) returns. If the value
-/// is dropped before, nothing remains.
+/// The directory appears, complete and durable, when [`finish`](Rebuild::finish) returns. Dropping
+/// the value before that deletes everything.
 ///
 /// ```
 /// use ringwal::{Log, Seq};
@@ -43,7 +43,8 @@ use crate::seq::Seq;
 /// # Ok::<(), Box<dyn std::error::Error>>(())
 /// ```
 #[derive(Debug)]
-#[must_use = "nothing remains of a log that is not finished"]
+#[doc(alias = "import", alias = "bulk load")]
+#[must_use = "the new log is deleted unless `finish` is called"]
 pub struct Rebuild {
     storage: Box<dyn Storage>,
     /// `None` on a simulated disk.
@@ -56,7 +57,7 @@ pub struct Rebuild {
     start: Instant,
 }
 
-/// The segment that takes the next batch.
+/// The segment that is being written.
 #[derive(Debug)]
 struct OpenSegment {
     file: Box<dyn StorageFile>,
@@ -66,32 +67,33 @@ struct OpenSegment {
 }
 
 impl Builder {
-    /// Begins a new log in a directory that is missing or empty; its first record gets the number
-    /// `first_seq`. Of the options, the shard, the kind, the label and `segment_bytes` count.
+    /// Starts a new log whose first record is `first_seq`. The directory must be missing or empty.
+    /// Only the options `shard`, `kind`, `label` and `segment_bytes` apply.
     ///
     /// # Errors
     ///
-    /// [`Error::NotEmpty`]; [`Error::OutOfRange`] for number 0; [`Error::NoSpace`], [`Error::Io`].
+    /// [`Error::NotEmpty`], [`Error::NoSpace`], [`Error::Io`]; [`Error::OutOfRange`] if `first_seq`
+    /// is 0 or `u64::MAX`.
     pub fn rebuild(self, first_seq: Seq) -> Result<Rebuild> {
         self.rebuild_below(first_seq, None, None)
     }
 
-    /// [`rebuild`](Self::rebuild) as a copy of the log in `like`; the log gets a directory of its
-    /// own inside the new one if `inner` names it.
+    /// [`rebuild`](Self::rebuild) for a copy of the log in `source`. With `inner`, the log goes
+    /// into a subdirectory of that name.
     pub(crate) fn rebuild_below(
         self,
         first_seq: Seq,
-        like: Option<&Path>,
+        source: Option<&Path>,
         inner: Option<&str>,
     ) -> Result<Rebuild> {
-        let dir = NewDir::begin(&self.options.dir, like)?;
+        let dir = NewDir::begin(&self.options.dir, source)?;
         let storage = Box::new(dir.storage(inner)?);
         Ok(Rebuild { dir: Some(dir), ..Rebuild::new(storage, &self.options, first_seq)? })
     }
 }
 
 impl Rebuild {
-    /// Begins a new log in an empty storage.
+    /// Starts a new log in an empty storage.
     pub(crate) fn new(
         storage: Box<dyn Storage>,
         options: &LogOptions,
@@ -116,18 +118,18 @@ impl Rebuild {
         })
     }
 
-    /// The number that the next record gets.
+    /// The sequence number of the next record.
     pub fn next_seq(&self) -> Seq {
         Seq::new(self.next_seq)
     }
 
-    /// Writes these records as one atomic batch of that time, in nanoseconds since the Unix epoch.
-    /// Returns the number of the last one.
+    /// Writes the records as one atomic batch with the given time, in nanoseconds since the Unix
+    /// epoch. Returns the sequence number of the last record.
     ///
     /// # Errors
     ///
-    /// [`Error::BatchEmpty`], [`Error::BatchTooLarge`] and [`Error::SeqsUsedUp`], after which the
-    /// log takes other batches; [`Error::NoSpace`] and [`Error::Io`], after which it is of no use.
+    /// [`Error::BatchEmpty`], [`Error::BatchTooLarge`] and [`Error::SeqsUsedUp`] reject only this
+    /// batch. After [`Error::NoSpace`] or [`Error::Io`], drop the value.
     pub fn push<R: AsRef<[u8]>>(
         &mut self,
         time_nanos: u64,
@@ -186,8 +188,8 @@ impl Rebuild {
         segment_filename(ShardId(self.state.shard), first_seq)
     }
 
-    /// Gives the new log a checkpoint up to the record `seq`, made at that time, in nanoseconds
-    /// since the Unix epoch. The last call counts.
+    /// Sets the new log's checkpoint at record `seq`, with the given time in nanoseconds since the
+    /// Unix epoch. A later call replaces it.
     ///
     /// # Errors
     ///
@@ -231,20 +233,20 @@ impl Rebuild {
     /// already exists. This has no effect outside Unix.
     pub fn permissions_from(&mut self, source: impl AsRef<Path>) {
         if let Some(dir) = &mut self.dir {
-            dir.like = Some(source.as_ref().to_path_buf());
+            dir.source = Some(source.as_ref().to_path_buf());
         }
     }
 
-    /// The last checkpoint that the new log will have.
+    /// Sets the checkpoint without checking it.
     pub(crate) fn set_checkpoint(&mut self, checkpoint: Option<format::Checkpoint>) {
         self.state.checkpoint = checkpoint;
     }
 
-    /// Completes the log: syncs everything, reads it back, and gives the directory its name.
+    /// Syncs the log, reads it back, and gives the directory its name.
     ///
     /// # Errors
     ///
-    /// [`Error::NoSpace`], [`Error::Io`]. Nothing remains then.
+    /// [`Error::NoSpace`], [`Error::Io`]. The unfinished log is deleted.
     pub fn finish(mut self) -> Result<BackupReport> {
         let (first_seq, last_seq) = (self.state.first_seq, self.next_seq - 1);
         self.segment = None;
@@ -313,7 +315,7 @@ impl Frame {
     }
 }
 
-/// The largest frame: its lengths are stored in 32 bits.
+/// The largest batch, in bytes. Its lengths are stored in 32 bits.
 const BATCH_BYTES_MAX: u64 = u32::MAX as u64;
 
 fn fill_random(bytes: &mut [u8], storage: &dyn Storage) -> Result<()> {

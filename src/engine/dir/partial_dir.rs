@@ -1,20 +1,21 @@
-//! A new directory that appears when it is complete: for backups, salvages, imports and copies.
+//! A new directory that gets its name only when it is complete: for backups, salvages and imports.
 //!
 //! ```text
-//! NAME.PROCESS-NUMBER.partial/ringwal-partial    the marker, which its process keeps locked
+//! NAME.PROCESS-NUMBER.partial/ringwal-partial    the marker, locked by the copying process
 //!                             content/           becomes NAME
 //! ```
 //!
-//! 1. Concurrent attempts have different names. The second one to finish finds its target taken.
-//! 2. After an error the temporary directory is removed. A signal that ends the process may remove
-//!    it as well ([`remove_unfinished`]); from then on it cannot become NAME.
-//! 3. What a killed process left is removed by the next attempt for the same NAME, but only if the
-//!    marker has the right content, or none yet, and is not locked; or if the directory is empty.
-//!    An attempt that loses its directory in this way, before it has locked the marker, takes
-//!    another one.
-//! 4. Which directory may be replaced is decided in [`target_dir`](super::target_dir).
+//! 1. Concurrent attempts use different names. The second one to finish finds its target taken.
+//! 2. An error removes the temporary directory. So may a signal handler ([`remove_unfinished`]),
+//!    after which the directory can no longer become NAME.
+//! 3. The next attempt for the same NAME removes the directory of a killed process. It does so only
+//!    if the directory is empty, or if the marker is unlocked and is empty or has the expected
+//!    text. An attempt that loses its directory this way, before it locks its marker, takes
+//!    another.
+//! 4. [`target_dir`](super::target_dir) decides which directory may be replaced, and the
+//!    permissions.
 //!
-//! Threading: any. The lock of the list is a leaf.
+//! Threading: any thread. No other lock is taken while the list of directories is locked.
 
 use std::fs::{self, File, OpenOptions, TryLockError};
 use std::io::{self, ErrorKind, Read, Write};
@@ -32,23 +33,23 @@ use crate::sync::plain::Mutex;
 /// The number in the next temporary name of this process.
 static NEXT: AtomicU32 = AtomicU32::new(0);
 /// The temporary directories of this process. One becomes its target only while it is listed.
-static UNDER_WAY: Mutex<Vec<PathBuf>> = Mutex::new(Vec::new());
+static UNFINISHED: Mutex<Vec<PathBuf>> = Mutex::new(Vec::new());
 
-/// How many names are tried before giving up.
+/// The most temporary names that are tried.
 const PARTIALS_MAX: u32 = 1000;
 const ENDING: &str = ".partial";
 /// The marker file of a temporary directory, and its content.
 const MARKER: &str = "ringwal-partial";
 const MARKER_TEXT: &[u8] = b"an unfinished copy of a log; it may be removed\n";
-/// Its content where files cannot be locked: nobody knows whether the copy is still being made.
+/// The marker's content where files cannot be locked, so that a running copy cannot be detected.
 const UNLOCKED_TEXT: &[u8] = b"an unfinished copy of a log; remove it if no process makes it\n";
-/// The subdirectory that becomes the target; the marker lies beside it.
+/// The subdirectory that becomes the target.
 const CONTENT: &str = "content";
 
 /// A directory under a temporary name, which only its owner may read.
 #[derive(Debug)]
 pub(crate) struct PartialDir {
-    /// What the caller called it.
+    /// The path as the caller gave it, for errors.
     given: PathBuf,
     /// The directory that it replaces.
     target: PathBuf,
@@ -58,34 +59,34 @@ pub(crate) struct PartialDir {
 }
 
 impl PartialDir {
-    /// Makes a temporary directory beside `dir`, which must be missing or empty. The directories
-    /// above it may be missing.
+    /// Creates a temporary directory next to `dir`, which must be missing or empty. Creates missing
+    /// parent directories too.
     pub(crate) fn create(dir: &Path) -> Result<PartialDir> {
         let target = target_dir::replaceable(dir)?;
         create_all(parent_of(&target))?;
         PartialDir::beside(dir, target)
     }
 
-    /// Makes a temporary directory for `target`, which the caller called `given`. Removes what
-    /// killed attempts have left.
+    /// Creates a temporary directory for `target`, whose unresolved path is `given`. Removes the
+    /// leftovers of killed attempts.
     pub(crate) fn beside(given: &Path, target: PathBuf) -> Result<PartialDir> {
         let failed = |op| {
             let target = &target;
             move |error| Error::io(op, target, error).or_no_space(target.clone(), 0)
         };
         remove_leftovers(&target);
-        // With the lock in hand, so that a signal finds all of it or nothing.
-        let mut under_way = UNDER_WAY.lock();
+        // Hold the lock, so that a signal handler sees either the whole directory or none.
+        let mut unfinished = UNFINISHED.lock();
         let made = with_temporary_name(&target, |partial| {
             create_private(partial)?;
             marked(partial).inspect_err(|_| drop(remove(partial, None)))
         });
-        let (partial, marker) = made.map_err(failed("making the new directory"))?;
-        under_way.push(partial.clone());
+        let (partial, marker) = made.map_err(failed("create the new directory"))?;
+        unfinished.push(partial.clone());
         Ok(PartialDir { given: given.to_path_buf(), target, partial, marker: Some(marker) })
     }
 
-    /// The path at which the caller makes the directory's content.
+    /// The path at which the caller creates the content.
     pub(crate) fn content(&self) -> PathBuf {
         self.partial.join(CONTENT)
     }
@@ -108,33 +109,33 @@ impl PartialDir {
         )
         .apply_to_dir(&content, replaced.as_ref())
         .map_err(failed("set the permissions of"))?;
-        let under_way = UNDER_WAY.lock();
-        if !under_way.contains(&self.partial) {
+        let unfinished = UNFINISHED.lock();
+        if !unfinished.contains(&self.partial) {
             return Err(failed("make")(io::Error::other("a signal has ended this process")));
         }
         target_dir::replace(&content, &self.target, given)?;
-        drop(under_way);
+        drop(unfinished);
         StdStorage::new(&self.target).sync_parent()
     }
 }
 
 impl Drop for PartialDir {
     fn drop(&mut self) {
-        let mut under_way = UNDER_WAY.lock();
+        let mut unfinished = UNFINISHED.lock();
         // Best effort: a later attempt removes the rest.
         let _ = remove(&self.partial, self.marker.take());
-        under_way.retain(|partial| *partial != self.partial);
+        unfinished.retain(|partial| *partial != self.partial);
     }
 }
 
-/// Removes the new directories that this process has not finished, before a signal ends it. Each
-/// call that is making one fails.
+/// Removes this process's unfinished copies, before a signal ends the process. The calls that are
+/// writing them fail.
 #[cfg(feature = "internals")]
 pub fn remove_unfinished() {
-    /// So often, because files may be created in a directory while it is being removed.
+    /// Removal is retried, because another thread may still be creating files in the directory.
     const TRIES_MAX: u32 = 100;
-    let mut under_way = UNDER_WAY.lock();
-    for partial in under_way.drain(..) {
+    let mut unfinished = UNFINISHED.lock();
+    for partial in unfinished.drain(..) {
         let _is_gone = (0..TRIES_MAX).any(|_| remove(&partial, None).is_ok());
     }
 }
@@ -147,8 +148,8 @@ fn create_private(dir: &Path) -> io::Result<()> {
     builder.create(dir)
 }
 
-/// Makes the marker of a new directory and locks it. An error of the kind `AlreadyExists` if
-/// another attempt takes the directory for a leftover.
+/// Creates and locks the marker of a new directory. Returns `AlreadyExists` if another attempt is
+/// removing the directory as a leftover.
 fn marked(partial: &Path) -> io::Result<File> {
     let is_taken = || Err(ErrorKind::AlreadyExists.into());
     let path = partial.join(MARKER);
@@ -162,7 +163,7 @@ fn marked(partial: &Path) -> io::Result<File> {
         Err(TryLockError::WouldBlock) => return is_taken(),
         Err(TryLockError::Error(_)) => UNLOCKED_TEXT,
     };
-    // Whoever removes a directory has the lock until the marker is gone.
+    // An attempt that removes the directory holds the lock until the marker is gone.
     if !path.exists() {
         return is_taken();
     }
@@ -170,7 +171,7 @@ fn marked(partial: &Path) -> io::Result<File> {
     Ok(marker)
 }
 
-/// Removes the temporary directories that killed attempts have left, as far as possible.
+/// Removes the temporary directories of killed attempts, ignoring errors.
 fn remove_leftovers(target: &Path) {
     let Some(name) = target.file_name().and_then(|name| name.to_str()) else { return };
     let Ok(entries) = fs::read_dir(parent_of(target)) else { return };
@@ -204,24 +205,25 @@ fn remove_leftover(partial: &Path) -> io::Result<()> {
     }
 }
 
-/// Removes the content and the marker of a temporary directory, and the directory if nothing else
-/// is in it. Then the marker is unlocked, if the caller has it.
+/// Removes the content and the marker of a temporary directory, unlocks the marker, and removes the
+/// directory if it is empty.
 fn remove(partial: &Path, marker: Option<File>) -> io::Result<()> {
-    // Another attempt may remove the same, and the marker may not have been made.
+    // Another attempt may be removing it too, and the marker may not exist yet.
     let gone = |removed: io::Result<()>| match removed {
         Err(error) if error.kind() == ErrorKind::NotFound => Ok(()),
         removed => removed,
     };
-    // On Windows a file that is open may keep its name, and with it the directory.
+    // On Windows, an open file may keep its name, which blocks the removal of its directory.
     let marker = marker.filter(|_| cfg!(not(windows)));
     let removed = gone(fs::remove_dir_all(partial.join(CONTENT)))
         .and_then(|()| gone(fs::remove_file(partial.join(MARKER))));
-    // A forked child may have the file open, too. And on FUSE, an open file keeps its directory.
+    // Unlock explicitly, because a forked child may share the descriptor. Close before the removal,
+    // because on FUSE an open file keeps its directory.
     let unlocked = marker.map_or(Ok(()), |marker| marker.unlock());
     removed.and_then(|()| gone(fs::remove_dir(partial))).and(unlocked)
 }
 
-/// Makes something beside `target` under a temporary name that is not taken.
+/// Calls `make` with temporary names next to `target` until it finds an unused one.
 pub(crate) fn with_temporary_name<T>(
     target: &Path,
     make: impl Fn(&Path) -> io::Result<T>,
@@ -234,7 +236,7 @@ pub(crate) fn with_temporary_name<T>(
     let mut tries = 0;
     loop {
         let mut partial = name.to_owned();
-        // Never the same number twice: another attempt may still be removing an old directory.
+        // Never reuse a number: another attempt may still be removing the old directory.
         let number = NEXT.fetch_add(1, Ordering::Relaxed);
         partial.push(format!(".{process}-{number}{ENDING}"));
         let partial = target.with_file_name(partial);

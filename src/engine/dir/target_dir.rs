@@ -1,4 +1,4 @@
-//! The target of a copy: which directory a new one may replace, and how it does.
+//! Checks the target directory of a copy, and replaces it.
 
 #[cfg(unix)]
 pub(crate) mod permissions;
@@ -10,8 +10,8 @@ use std::path::{Path, PathBuf};
 use crate::error::{Error, Result};
 use crate::mutation::mutated;
 
-/// The directory that a new one replaces when it is complete: `dir`, or the one to which it leads.
-/// An error, before any work is done, unless it is missing or empty and can be replaced.
+/// Resolves symbolic links in `dir`. Fails unless it is missing, or is an empty directory that a
+/// rename can replace.
 pub(crate) fn replaceable(dir: &Path) -> Result<PathBuf> {
     let failed = |op| move |error| Error::io(op, dir, error);
     let Some(found) = found(dir).map_err(failed("write"))? else { return Ok(dir.to_path_buf()) };
@@ -23,7 +23,7 @@ pub(crate) fn replaceable(dir: &Path) -> Result<PathBuf> {
     Ok(target)
 }
 
-/// The metadata of a path, if it exists; an error for a symbolic link that leads nowhere.
+/// The metadata of a path, if it exists. A dangling symbolic link is an error.
 pub(crate) fn found(path: &Path) -> io::Result<Option<fs::Metadata>> {
     let is_link = || fs::symlink_metadata(path).is_ok_and(|found| found.is_symlink());
     match fs::metadata(path) {
@@ -37,7 +37,7 @@ pub(crate) fn found(path: &Path) -> io::Result<Option<fs::Metadata>> {
     }
 }
 
-/// An error unless `dir` is an empty directory.
+/// Fails unless `dir` is an empty directory.
 pub(crate) fn require_empty(dir: &Path) -> Result<()> {
     let failed = |error| Error::io("list", dir, error);
     match fs::read_dir(dir).map_err(failed)?.next() {
@@ -49,10 +49,10 @@ pub(crate) fn require_empty(dir: &Path) -> Result<()> {
     }
 }
 
-/// Renames a complete directory to its target, which the caller called `given`.
+/// Renames a complete directory to `target`, whose unresolved path is `given`.
 pub(crate) fn replace(made: &Path, target: &Path, given: &Path) -> Result<()> {
     if cfg!(windows) {
-        // A rename replaces no directory there, not even an empty one. One with content stays.
+        // On Windows, a rename cannot replace a directory. This call removes only an empty one.
         let _ = fs::remove_dir(target);
     }
     fs::rename(made, target).map_err(|error| {
@@ -60,7 +60,7 @@ pub(crate) fn replace(made: &Path, target: &Path, given: &Path) -> Result<()> {
         let taken = found(target).is_ok_and(|found| found.is_some()).then(|| require_empty(given));
         let taken = taken.and_then(Result::err);
         taken.unwrap_or_else(|| {
-            // A bind mount of the same file system looks like any directory.
+            // `is_mount_point` cannot detect a bind mount of the same file system.
             let is_mount = error.kind() == ErrorKind::ResourceBusy;
             Error::io("replace", given, if is_mount { mount_point() } else { error })
         })
@@ -84,7 +84,7 @@ fn mount_point() -> io::Error {
     io::Error::new(ErrorKind::ResourceBusy, reason)
 }
 
-/// The directory that has `path`.
+/// The directory that contains `path`.
 pub(crate) fn parent_of(path: &Path) -> &Path {
     match path.parent() {
         Some(parent) if parent != Path::new("") => parent,
@@ -92,7 +92,7 @@ pub(crate) fn parent_of(path: &Path) -> &Path {
     }
 }
 
-/// An error if the target is inside the log's own directory.
+/// Fails if the target is inside the log's directory.
 pub(crate) fn require_outside(log: &Path, target: &Path) -> Result<()> {
     let real = |path: &Path| fs::canonicalize(path).ok();
     // A missing directory is reported by the next call that opens it.

@@ -1,10 +1,10 @@
-//! Checkpoints and votes for tasks: the blocking write of `state` runs on another thread.
+//! Async checkpoints and votes: the blocking write of `state` runs on a helper thread.
 //!
-//! A note is a blocking write and a sync, and may have to wait for a truncation. It is rare, so
-//! each has a thread of its own for as long as it takes.
+//! Each call writes and syncs `state`, and may have to wait for a truncation. Such calls are rare,
+//! so each one spawns its own thread.
 //!
-//! A future may be dropped while its thread waits for the lock of `state`. Then its note is not
-//! made: a later one may have been made meanwhile, and a vote must never go back.
+//! A future may be dropped while its thread waits for the `state` lock. The thread then skips the
+//! write, because a later call may have completed and a vote must never go back.
 
 use std::future::poll_fn;
 use std::io;
@@ -21,16 +21,15 @@ use crate::seq::Seq;
 use crate::sync::{Mutex, thread};
 use crate::wakers::run_foreign;
 
-/// The outcome of a call on another thread, and who waits for it.
+/// The result of the helper thread, and the waker of its future.
 struct Call<T> {
     outcome: Option<Result<T>>,
     waker: Option<Waker>,
 }
 
 impl Log {
-    /// [`checkpoint`](Self::checkpoint) without blocking a thread, in any runtime. If the future is
-    /// dropped before it is ready, the checkpoint is made or not; but it never replaces one that is
-    /// made after that.
+    /// The async version of [`checkpoint`](Self::checkpoint), for any runtime. If the future is
+    /// dropped early, the checkpoint may or may not be stored, but it never replaces a later one.
     ///
     /// # Errors
     ///
@@ -40,7 +39,8 @@ impl Log {
         self.on_a_thread(move |log, file| log.checkpoint_in(file, seq, &payload)).await
     }
 
-    /// [`checkpoint_and_truncate`](Self::checkpoint_and_truncate), likewise.
+    /// The async version of [`checkpoint_and_truncate`](Self::checkpoint_and_truncate). It cancels
+    /// like [`checkpoint_async`](Self::checkpoint_async).
     ///
     /// # Errors
     ///
@@ -56,7 +56,8 @@ impl Log {
         self.on_a_thread(truncate).await
     }
 
-    /// [`save_vote`](Self::save_vote), likewise.
+    /// The async version of [`save_vote`](Self::save_vote). It cancels like
+    /// [`checkpoint_async`](Self::checkpoint_async).
     ///
     /// # Errors
     ///
@@ -66,7 +67,7 @@ impl Log {
         self.on_a_thread(move |log, file| log.save_vote_in(file, &vote)).await
     }
 
-    /// Runs a call that changes `state` on a thread of its own.
+    /// Runs a call that changes `state` on a helper thread.
     async fn on_a_thread<T: Send + 'static>(
         &self,
         call: impl FnOnce(&Log, &mut StateFile) -> Result<T> + Send + 'static,
@@ -100,7 +101,7 @@ impl Log {
         let started = thread::Builder::new().name("ringwal-note".to_owned()).spawn(run);
         started.map_err(|source: io::Error| Error::io("start a thread", self.dir(), source))?;
         poll_fn(|context| {
-            // Foreign code, so before the lock.
+            // Cloning a waker runs user code, so do it before taking the lock.
             let waker = context.waker().clone();
             let mut call = shared.lock();
             match call.outcome.take() {
@@ -135,7 +136,7 @@ mod tests {
     fn a_vote_whose_future_was_dropped_replaces_no_later_one() {
         let dir = tempfile::tempdir().unwrap();
         let log = Log::builder(dir.path()).backend(BackendKind::Std).open().unwrap();
-        // As a truncation holds it.
+        // Hold the lock, as a truncation would.
         let mut state = log.inner.state();
         let mut dropped = Box::pin(log.save_vote_async("term 7"));
         assert!(poll_once(&mut dropped).is_pending());
@@ -153,7 +154,7 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let log = Log::builder(dir.path()).backend(BackendKind::Std).open().unwrap();
         let state = Arc::clone(&log.inner.state);
-        // As the ring thread holds it while it notes something.
+        // Hold the lock, as the ring thread does while it writes the watermark.
         let locked = state.lock();
         let (done, is_done) = std::sync::mpsc::channel();
         let dropper = std::thread::spawn(move || {

@@ -14,22 +14,22 @@ use crate::sync::MutexGuard;
 use crate::wakers::may_block;
 
 impl Log {
-    /// Notes durably that every record up to `seq` is safe elsewhere, with up to
-    /// [`Checkpoint::PAYLOAD_BYTES_MAX`] bytes of the caller's. After a crash in between, the
-    /// previous checkpoint counts. Nothing is truncated.
+    /// Durably records that every record up to `seq` is safe elsewhere, with a payload of up to
+    /// [`Checkpoint::PAYLOAD_BYTES_MAX`] bytes. After a crash during the call, the log has either
+    /// this checkpoint or the previous one. Nothing is truncated.
     ///
     /// # Errors
     ///
-    /// [`Error::OutOfRange`] if `seq` is not durable yet or lies before the last checkpoint,
-    /// [`Error::RecordTooLarge`] if the payload is, [`Error::StatesUsedUp`]; these change nothing.
-    /// Else as [`append`](Log::append).
+    /// These errors change nothing: [`Error::OutOfRange`] if `seq` is not durable yet or is before
+    /// the last checkpoint, [`Error::RecordTooLarge`] for the payload, and [`Error::StatesUsedUp`].
+    /// Other errors are as for [`append`](Log::append).
     pub fn checkpoint(&self, seq: Seq, payload: impl AsRef<[u8]>) -> Result<()> {
         self.shared().require_own_process()?;
         may_block()?;
         self.checkpoint_in(&mut self.inner.state(), seq, payload.as_ref())
     }
 
-    /// [`checkpoint`](Self::checkpoint) for who has the lock.
+    /// [`checkpoint`](Self::checkpoint) for a caller that holds the `state` lock.
     pub(crate) fn checkpoint_in(
         &self,
         file: &mut StateFile,
@@ -45,8 +45,8 @@ impl Log {
         Ok(())
     }
 
-    /// Makes `state` the one that counts. Where there is no room for it, nothing has changed and
-    /// the log goes on; any other failure ends the log.
+    /// Writes `state` durably. A full disk changes nothing and leaves the log usable; any other
+    /// failure poisons the log.
     pub(crate) fn write_state(&self, file: &mut StateFile, state: State) -> Result<()> {
         match file.write(state) {
             Err(error @ Error::NoSpace { .. }) if !mutated("end_for_a_note") => Err(error),
@@ -54,8 +54,7 @@ impl Log {
         }
     }
 
-    /// The state with a checkpoint at `seq`, which is at most `max`; or an error if there can be
-    /// none.
+    /// Returns `state` with a checkpoint at `seq`, which must not exceed `max`.
     pub(crate) fn with_checkpoint(
         &self,
         state: &State,
@@ -80,15 +79,14 @@ impl Log {
         Ok(state)
     }
 
-    /// The checkpoint in this state is the last one.
+    /// Caches the checkpoint of `state` for [`last_checkpoint`](Self::last_checkpoint).
     pub(crate) fn show_checkpoint(&self, state: &State) {
         *self.last() = Checkpoint::of(state);
     }
 
-    /// Notes up to [`VOTE_BYTES_MAX`](Self::VOTE_BYTES_MAX) bytes durably, in place of those
-    /// before. For what a replica must not forget whatever becomes of the log: in Raft, its term
-    /// and its vote. It costs one write and one sync; checkpoints and truncations leave it as it
-    /// is.
+    /// Durably stores up to [`VOTE_BYTES_MAX`](Self::VOTE_BYTES_MAX) bytes, replacing the previous
+    /// vote. Use it for a replica's hard state, such as the term and the vote in Raft. It costs one
+    /// write and one sync. Checkpoints and truncations do not change it.
     ///
     /// ```
     /// use ringwal::Log;
@@ -104,15 +102,15 @@ impl Log {
     ///
     /// # Errors
     ///
-    /// [`Error::RecordTooLarge`] if the vote is, [`Error::StatesUsedUp`], [`Error::NoSpace`]; these
-    /// change nothing. Else as [`append`](Log::append).
+    /// [`Error::RecordTooLarge`], [`Error::StatesUsedUp`] and [`Error::NoSpace`] change nothing.
+    /// Other errors are as for [`append`](Log::append).
     pub fn save_vote(&self, vote: impl AsRef<[u8]>) -> Result<()> {
         self.require_own_process()?;
         may_block()?;
         self.save_vote_in(&mut self.inner.state(), vote.as_ref())
     }
 
-    /// [`save_vote`](Self::save_vote) for who has the lock.
+    /// [`save_vote`](Self::save_vote) for a caller that holds the `state` lock.
     pub(crate) fn save_vote_in(&self, file: &mut StateFile, vote: &[u8]) -> Result<()> {
         let (vote, limit) = (vote.to_vec(), Log::VOTE_BYTES_MAX as u64);
         if vote.len() as u64 > limit {
@@ -126,7 +124,7 @@ impl Log {
         Ok(())
     }
 
-    /// What [`save_vote`](Self::save_vote) noted last; empty if nothing was.
+    /// The last vote that [`save_vote`](Self::save_vote) stored; empty if there is none.
     pub fn vote(&self) -> Vec<u8> {
         self.inner.last_vote.lock().clone()
     }
@@ -144,18 +142,18 @@ impl Log {
     }
 
     /// Acknowledges the records lost to tolerated damage
-    /// ([`Recovery::losses`](crate::Recovery::losses)): later openings no longer report them.
-    /// Renames the `lost-*.bin` files to `lost-*.seen`; these stay until you remove them. Returns
-    /// how many losses there were.
+    /// ([`Recovery::losses`](crate::Recovery::losses)), so that later opens no longer report them.
+    /// Renames the `lost-*.bin` files to `lost-*.seen`, which stay until you delete them. Returns
+    /// the number of losses.
     ///
     /// # Errors
     ///
-    /// [`Error::Closed`], [`Error::Poisoned`]; [`Error::Io`] if a file cannot be renamed: then its
-    /// loss is reported again.
+    /// [`Error::Closed`], [`Error::Poisoned`]; [`Error::Io`] if a file cannot be renamed, in which
+    /// case its loss is reported again.
     pub fn acknowledge_loss(&self) -> Result<usize> {
         self.require_own_process()?;
         may_block()?;
-        // Acknowledge one at a time.
+        // Serializes concurrent calls.
         let _state = self.inner.state();
         self.shared().check()?;
         let (storage, shard) = (&self.inner.storage, self.options().shard);

@@ -3,7 +3,7 @@
 //! | file | job |
 //! |---|---|
 //! | `checkpoint` | stores checkpoints and votes, and acknowledges losses |
-//! | `blocking` | runs those calls for tasks, on a thread of their own |
+//! | `blocking` | async versions of those calls, which run on a helper thread |
 //! | `truncate` | rotation, and truncation at both ends |
 //! | `restart` | restarts the log at a higher sequence number |
 //! | `stats` | statistics from the batch headers |

@@ -1,8 +1,7 @@
-//! Numbers that jump: a log that goes on behind a snapshot that came from elsewhere.
+//! Restarts the log at a higher sequence number, after a snapshot from another replica.
 //!
-//! One write of `state` decides: it names the first record to come, and the checkpoint before it.
-//! The rest is cleaning up, as in a truncation of all records; after a crash recovery finishes it,
-//! and the log begins with that number.
+//! One write of `state` is the commit point. It names the next record and the checkpoint before it.
+//! The rest is cleanup, as in a truncation of all records, and recovery finishes it after a crash.
 
 use crate::engine::Log;
 use crate::engine::commit::ring_thread::control::Control;
@@ -12,19 +11,19 @@ use crate::sync::channel::bounded;
 use crate::wakers::may_block;
 
 impl Log {
-    /// Removes every record, and goes on at `seq`, durably: the next append gets that number.
-    /// `payload` becomes the checkpoint that covers all records before it. For a replica that has
-    /// installed a snapshot of another one, whose records it does not have. Appends wait meanwhile.
+    /// Durably removes every record and restarts the log at `seq`, the number of the next append.
+    /// `payload` becomes a checkpoint that covers all records before `seq`. Use this on a replica
+    /// that has installed a snapshot from another one. Appends wait during the call.
     ///
-    /// After a crash the log is as before, or as after; never without the checkpoint. Who waits for
-    /// a record before `seq` to become durable is told so.
+    /// The call is atomic: after a crash, the log is either unchanged or restarted with its
+    /// checkpoint. Waiters for records before `seq` return as if those records were durable.
     ///
     /// ```
     /// use ringwal::{Log, Seq};
     ///
     /// let dir = tempfile::tempdir()?;
     /// let log = Log::open(dir.path().join("log"))?;
-    /// log.append("far behind the leader")?;
+    /// log.append("an outdated entry")?;
     /// log.restart_at(Seq::new(5001), "snapshot-5000")?;
     /// assert_eq!(log.append("entry 5001")?, Seq::new(5001));
     /// log.close()?;
@@ -37,9 +36,9 @@ impl Log {
     ///
     /// # Errors
     ///
-    /// [`Error::OutOfRange`] if `seq` is not beyond the last record: remove records after one with
-    /// [`truncate_after`](Self::truncate_after) first. [`Error::RecordTooLarge`] if the payload is,
-    /// [`Error::StatesUsedUp`]; these change nothing. Else as [`append`](Self::append).
+    /// These errors change nothing: [`Error::OutOfRange`] if `seq` is not after the last record
+    /// (call [`truncate_after`](Self::truncate_after) first), [`Error::RecordTooLarge`] for the
+    /// payload, and [`Error::StatesUsedUp`]. Other errors are as for [`append`](Self::append).
     pub fn restart_at(&self, seq: Seq, payload: impl AsRef<[u8]>) -> Result<()> {
         self.shared().require_own_process()?;
         may_block()?;
@@ -64,5 +63,5 @@ impl Log {
     }
 }
 
-/// The last number of all is never given.
+/// The highest sequence number to restart at. `u64::MAX` is never assigned.
 const SEQ_MAX: Seq = Seq::new(u64::MAX - 1);

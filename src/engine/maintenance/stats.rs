@@ -1,10 +1,10 @@
-//! Statistics of a log from the headers of its batches, with or without a live writer.
+//! Statistics of a log, from its batch headers. A writer may be active.
 //!
-//! 1. Nothing is verified: the statistics say what the headers claim. That makes them quick.
-//!    [`Builder::verify`] reads the records.
-//! 2. A refresh reads what was written since, and not the headers before it.
-//! 3. Nothing is changed, and no lock is taken. A segment that a writer removes meanwhile is left
-//!    out.
+//! 1. Only headers are read, and they are not verified, which makes this fast. [`Builder::verify`]
+//!    reads the records.
+//! 2. A refresh reads only the headers that were written since the last one.
+//! 3. Nothing is changed, and no lock is taken. A segment that a writer removes during the scan is
+//!    left out.
 
 use std::ops::RangeInclusive;
 use std::path::{Path, PathBuf};
@@ -27,13 +27,13 @@ use crate::segment::headers::Headers;
 use crate::segment::name::{count_truncated, is_spare, segments_among};
 use crate::seq::Seq;
 
-/// How often the log is looked at again beside a writer that truncates all the time.
-const LOOKS_MAX: u32 = 10;
+/// The most rescans while a writer keeps truncating.
+const RESCANS_MAX: u32 = 10;
 
 /// A callback that gets the header of each batch, with its file and its offset.
 type OnHeader<'f> = dyn FnMut(&Path, u64, &BatchHeader) + 'f;
 
-/// What a log has, by the headers of its batches and its `state` file; see [`Builder::stats`].
+/// Statistics of a log, from its batch headers and its `state` file; see [`Builder::stats`].
 ///
 /// ```
 /// use ringwal::{Log, Seq};
@@ -56,20 +56,20 @@ pub struct LogStats {
     pub kind: Option<Kind>,
     /// The first live record.
     pub first_seq: Seq,
-    /// The last record; the one before `first_seq` if there are none. Beside a live writer it may
+    /// The last record; the one before `first_seq` if there are none. If a writer is active, it may
     /// not be durable yet.
     pub last_seq: Seq,
     /// The segments, oldest first.
     pub segments: Vec<SegmentStats>,
-    /// The number of spare files, which wait to become segments, and their bytes.
+    /// The number of spare files (preallocated future segments), and their size in bytes.
     pub spares: (u64, u64),
     /// The last checkpoint.
     pub checkpoint: Option<Checkpoint>,
-    /// Whether the log was closed cleanly, and not opened and appended to since.
+    /// Whether the log was closed cleanly and has had no appends since.
     pub is_closed: bool,
     /// Whether the `state` file is missing or unreadable.
     pub is_state_lost: bool,
-    /// Losses of earlier openings that nobody has acknowledged.
+    /// Unacknowledged losses from earlier opens.
     pub losses: Vec<Loss>,
     /// Records per batch.
     pub batch_records: Histogram,
@@ -77,10 +77,10 @@ pub struct LogStats {
     pub batch_bytes: Histogram,
     storage: Arc<dyn Storage>,
     shard: ShardId,
-    /// How often the end had been cut off.
+    /// The number of cuts of the log's end.
     cuts: u64,
-    /// The first live record by `state`, and the last one that it knows to be durable.
-    noted: (Seq, Seq),
+    /// The first live record and the last durable record, according to `state`.
+    stored: (Seq, Seq),
 }
 
 /// One segment of [`LogStats`].
@@ -102,17 +102,17 @@ pub struct SegmentStats {
     pub first_seq: Seq,
     /// The last record; the one before `first_seq` if there is none yet.
     pub last_seq: Seq,
-    /// How many batches it has.
+    /// The number of batches.
     pub batches: u64,
-    /// How many records.
+    /// The number of records.
     pub records: u64,
     /// The bytes of the records, without their heads.
     pub record_bytes: u64,
     /// The bytes of padding between batches.
     pub padding_bytes: u64,
-    /// The bytes of all batches, with the padding that the file has.
+    /// The bytes of all batches, including the padding that is in the file.
     pub bytes: u64,
-    /// The length of the file. An active segment has its full length from the start.
+    /// The length of the file, including preallocated space.
     pub file_bytes: u64,
     /// When the first batch was written, in nanoseconds since the Unix epoch; 0 without a batch.
     pub first_time_nanos: u64,
@@ -120,13 +120,13 @@ pub struct SegmentStats {
     pub last_time_nanos: u64,
     name: String,
     headers: Headers,
-    /// Whether a later segment was there, so that this one is complete.
+    /// Whether a later segment exists, so that this one is complete.
     is_sealed: bool,
 }
 
 impl Builder {
-    /// What the log has, by the headers of its batches: quick also for a large log, since no record
-    /// is read. Changes nothing, takes no lock, and works beside a live writer.
+    /// Collects statistics from the batch headers. This is fast even for a large log, because no
+    /// record is read. Changes nothing, takes no lock, and works while the log is being written.
     ///
     /// # Errors
     ///
@@ -160,7 +160,7 @@ impl Builder {
             storage: Arc::new(StdStorage::new(&self.options.dir)),
             shard: self.options.shard,
             cuts: 0,
-            noted: (Seq::FIRST, Seq::NONE),
+            stored: (Seq::FIRST, Seq::NONE),
         };
         stats.read(&mut on_header)?;
         Ok(stats)
@@ -168,22 +168,23 @@ impl Builder {
 }
 
 impl LogStats {
-    /// How many records the log has.
+    /// The number of records in the log.
     pub fn records(&self) -> u64 {
         self.segments.iter().map(|segment| segment.records).sum()
     }
 
-    /// The records to which no header leads, although a later segment or `state` proves that they
-    /// were there: segments are missing, or headers damaged. [`Builder::verify`] says what it is.
+    /// The records that the headers do not reach, although a later segment or `state` proves that
+    /// they existed. Either segments are missing or headers are damaged; [`Builder::verify`] finds
+    /// out which.
     pub fn missing(&self) -> Vec<RangeInclusive<Seq>> {
         let ends = self.segments.iter().map(|segment| segment.last_seq.next());
         let begins = self.segments.iter().map(|segment| segment.first_seq);
-        let begins = begins.chain([self.noted.1.next()]);
-        let gaps = std::iter::once(self.noted.0).chain(ends).zip(begins);
+        let begins = begins.chain([self.stored.1.next()]);
+        let gaps = std::iter::once(self.stored.0).chain(ends).zip(begins);
         gaps.filter(|(first, next)| first < next).map(|(first, next)| first..=next.prev()).collect()
     }
 
-    /// Brings the statistics up to date. The histograms keep what was truncated since.
+    /// Updates the statistics. The histograms still include batches that have been truncated.
     ///
     /// # Errors
     ///
@@ -195,24 +196,24 @@ impl LogStats {
     /// What [`Log::truncate_before`](crate::Log::truncate_before) would free, once the last segment
     /// is sealed: whole segments that have only records before `seq`.
     pub fn freed_before(&self, seq: Seq) -> Truncated {
-        let goes = |segment: &&SegmentStats| segment.records > 0 && segment.last_seq < seq;
-        let freed = self.segments.iter().take_while(goes);
+        let is_freed = |segment: &&SegmentStats| segment.records > 0 && segment.last_seq < seq;
+        let freed = self.segments.iter().take_while(is_freed);
         let (count, bytes) = freed.fold((0, 0), |(n, bytes), it| (n + 1, bytes + it.file_bytes));
         let kept = self.segments.get(count).map(|segment| segment.first_seq);
         let first_seq = kept.unwrap_or(self.last_seq.next());
         Truncated { segments: count, bytes, first_seq }
     }
 
-    /// Reads what is new. A writer may truncate the log meanwhile, so records are missing if two
-    /// looks in a row miss them.
+    /// Reads the new headers. A writer may truncate the log during a scan, so records count as
+    /// missing only if two consecutive scans agree.
     fn read(&mut self, on_header: &mut OnHeader<'_>) -> Result<()> {
-        self.look(on_header)?;
+        self.scan(on_header)?;
         let mut missing = self.missing();
-        for _ in 0..LOOKS_MAX {
+        for _ in 0..RESCANS_MAX {
             if missing.is_empty() {
                 break;
             }
-            self.look(&mut |_, _, _| ())?;
+            self.scan(&mut |_, _, _| ())?;
             let before = std::mem::replace(&mut missing, self.missing());
             if missing == before {
                 break;
@@ -221,7 +222,7 @@ impl LogStats {
         Ok(())
     }
 
-    fn look(&mut self, on_header: &mut OnHeader<'_>) -> Result<()> {
+    fn scan(&mut self, on_header: &mut OnHeader<'_>) -> Result<()> {
         let storage = Arc::clone(&self.storage);
         let names = list(&*storage)?;
         let state = match StateFile::open(&*storage, self.shard, &names, false)? {
@@ -260,10 +261,10 @@ impl LogStats {
         }
         let first = self.segments.first().map(|segment| segment.first_seq);
         let last = self.segments.iter().rev().find(|segment| segment.records > 0);
-        let noted = state.as_ref().map(|state| Seq::new(state.first_seq));
-        self.noted.0 = noted.or(first).unwrap_or(Seq::FIRST);
-        // Later, if the oldest segments are missing.
-        self.first_seq = first.map_or(self.noted.0, |first| first.max(self.noted.0));
+        let stored = state.as_ref().map(|state| Seq::new(state.first_seq));
+        self.stored.0 = stored.or(first).unwrap_or(Seq::FIRST);
+        // The first record is later than `state` says if the oldest segments are missing.
+        self.first_seq = first.map_or(self.stored.0, |first| first.max(self.stored.0));
         self.last_seq = last.map_or(self.first_seq.prev(), |last| last.last_seq);
         Ok(())
     }
@@ -279,14 +280,14 @@ impl LogStats {
         let last_seq = state.map_or(0, |state| {
             state.checkpoint.as_ref().map_or(0, |last| last.seq).max(state.last_seq)
         });
-        self.noted.1 = Seq::new(last_seq);
+        self.stored.1 = Seq::new(last_seq);
         self.is_state_lost = state.is_none();
         self.kind = state.and_then(|state| state.kind);
         self.is_closed = state.is_some_and(|state| state.clean);
         self.checkpoint = state.and_then(Checkpoint::of);
     }
 
-    /// Reads on in one segment. False if it is gone.
+    /// Reads the new headers of one segment. Returns false if its file is gone.
     fn read_segment(
         &mut self,
         at: usize,
@@ -309,7 +310,7 @@ impl LogStats {
             self.batch_bytes.record(header.end_bytes());
             on_header(&segment.path, offset, &header);
         }
-        // Closing trims the padding behind the last batch.
+        // Closing the log trims the padding after the last batch.
         let trimmed = segment.bytes.saturating_sub(segment.file_bytes);
         segment.bytes -= trimmed;
         segment.padding_bytes = segment.padding_bytes.saturating_sub(trimmed);
@@ -339,7 +340,7 @@ impl SegmentStats {
         }
     }
 
-    /// Adds a batch, of which the records up to `limit` count.
+    /// Adds the records of a batch up to `limit`.
     fn add(&mut self, header: &BatchHeader, limit: u64) {
         let last_seq = header.last_seq().min(limit);
         let heads = u64::from(header.records) * crate::format::RECORD_HEAD_SIZE as u64;
@@ -356,7 +357,7 @@ impl SegmentStats {
     }
 }
 
-/// Leaves out what was truncated and may still be there.
+/// Drops the segments that are truncated but whose files still exist.
 fn live_segments(mut segments: Vec<(u64, String)>, state: Option<&State>) -> Vec<(u64, String)> {
     let Some(state) = state else { return segments };
     let dead = count_truncated(&segments, state.first_seq);

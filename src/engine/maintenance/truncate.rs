@@ -1,15 +1,16 @@
-//! Rotation, and truncation at both ends, for the users of a log.
+//! Rotation, and truncation at both ends of an open log.
 //!
-//! One write of `state` decides a truncation. The rest is cleaning up, and after a crash recovery
-//! finishes it.
+//! One write of `state` is the commit point of a truncation. The rest is cleanup, which recovery
+//! finishes after a crash.
 //!
-//! - T1 `truncate_before` frees whole sealed segments. `state` names the first live record before
-//!   a file is removed, so that truncated records are not taken for lost ones. Oldest files first.
-//! - T2 `truncate_after` may cut inside a batch. `state` names the cut before a file is touched.
-//!   From then on no record after it counts, even if it is still on disk. Newest files first.
+//! - T1 `truncate_before` frees whole sealed segments, oldest first. `state` names the first live
+//!   record before any file is removed, so that truncated records are not mistaken for lost ones.
+//! - T2 `truncate_after` may cut inside a batch. `state` names the cut before any file changes.
+//!   From then on, records after the cut are invalid even if they are still on disk. Files are
+//!   removed newest first.
 //! - T3 A file is recycled only after its old name is durably gone.
-//! - T4 A file that a reader without the lock has pinned is removed, not recycled. The reader keeps
-//!   its bytes, however fast the log turns over, and nobody waits.
+//! - T4 A file that a lock-free reader has pinned is removed, not recycled. The reader keeps its
+//!   bytes however fast the log is truncated, and neither side waits.
 
 use std::sync::Arc;
 
@@ -30,8 +31,8 @@ use crate::seq::Seq;
 use crate::sync::channel::bounded;
 use crate::wakers::may_block;
 
-/// A recycled segment's spare is named by its first sequence number with this bit set; the ring
-/// thread's spares count from 1, far below.
+/// A recycled file is named by its first sequence number with this bit set, so that it cannot
+/// collide with the ring thread's spares, which are numbered from 1.
 const RECYCLED: u64 = 1 << 63;
 
 /// The outcome of [`Log::truncate_before`].
@@ -51,9 +52,9 @@ const RECYCLED: u64 = 1 << 63;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Truncated {
-    /// How many segments were freed.
+    /// The number of freed segments.
     pub segments: usize,
-    /// How many bytes they had.
+    /// Their total size in bytes.
     pub bytes: u64,
     /// The first remaining record.
     pub first_seq: Seq,
@@ -78,10 +79,10 @@ pub struct Truncated {
 pub struct Segment {
     /// Its first record.
     pub first_seq: Seq,
-    /// Its last record; `None` while it may take more.
+    /// Its last record; `None` for the active segment.
     pub last_seq: Option<Seq>,
-    /// The end of its last batch in bytes; with its padding while the segment may take more, and 0
-    /// at the moment it is being sealed.
+    /// The offset of the end of its last batch. This includes the padding while the segment is
+    /// active, and is 0 while it is being sealed.
     pub bytes: u64,
 }
 
@@ -93,7 +94,7 @@ impl From<&SegmentInfo> for Segment {
 }
 
 impl Reader {
-    /// The segments that opening to read only found; none for a reader of an open log.
+    /// The segments of a read-only log; empty for a reader of an open log.
     pub(crate) fn found_segments(&self) -> Vec<Segment> {
         match &self.segments {
             Segments::Fixed(segments, _) => segments.iter().map(Segment::from).collect(),
@@ -102,13 +103,13 @@ impl Reader {
     }
 }
 
-/// A cut of the end that only a failing disk can stop.
+/// A prepared `truncate_after`, which only a disk failure can stop.
 struct PlannedCut {
     plan: RepairPlan,
     /// The segments that remain.
     kept: Vec<SegmentInfo>,
-    /// Reserves a descriptor to trim the last of them: once `state` names the cut, it has to be
-    /// finished.
+    /// Reserves a descriptor for trimming the last segment, because a cut must be completed once
+    /// `state` names it.
     to_trim: Option<Box<dyn StorageFile>>,
 }
 
@@ -125,8 +126,8 @@ impl Log {
         segments.iter().map(of).collect()
     }
 
-    /// Seals the active segment: the next record begins a new one. Appends wait meanwhile. Does
-    /// nothing if the active segment has no records.
+    /// Seals the active segment, so that the next record starts a new one. Appends wait during the
+    /// call. Does nothing if the active segment is empty.
     ///
     /// # Errors
     ///
@@ -138,14 +139,15 @@ impl Log {
         self.inner.quiesce().map(drop)
     }
 
-    /// Frees every sealed segment that has only records before `seq`. The active segment stays;
-    /// call [`rotate`](Self::rotate) first to free it as well. When this returns, the freed records
-    /// are gone for good.
+    /// Permanently deletes every sealed segment that has only records before `seq`. The active
+    /// segment stays; call [`rotate`](Self::rotate) first to free it too. For a log that does not
+    /// open, see [`Builder::truncate_damaged`](crate::Builder::truncate_damaged).
     ///
     /// # Errors
     ///
-    /// [`Error::OutOfRange`] if `seq` is more than one beyond the durable watermark,
-    /// [`Error::StatesUsedUp`]; these change nothing. Else as [`append`](Self::append).
+    /// These errors change nothing: [`Error::OutOfRange`] if `seq` is greater than the durable
+    /// watermark plus one, and [`Error::StatesUsedUp`]. Other errors are as for
+    /// [`append`](Self::append).
     pub fn truncate_before(&self, seq: Seq) -> Result<Truncated> {
         self.shared().require_own_process()?;
         may_block()?;
@@ -165,10 +167,9 @@ impl Log {
         Ok(outcome)
     }
 
-    /// [`checkpoint`](Self::checkpoint) at `seq` and [`truncate_before`](Self::truncate_before)
-    /// what it covers, by one note: after a crash both have happened, or neither. Appends go on
-    /// meanwhile. Whole sealed segments are freed; so the active one stays, however much of it is
-    /// covered, and goes with a later call.
+    /// Sets a [`checkpoint`](Self::checkpoint) at `seq` and [truncates](Self::truncate_before) the
+    /// records that it covers, atomically. Appends continue. Only whole sealed segments are freed,
+    /// so the active segment stays until a later call.
     ///
     /// ```
     /// use ringwal::{Log, Seq};
@@ -197,7 +198,8 @@ impl Log {
         self.checkpoint_and_truncate_in(&mut self.inner.state(), seq, payload.as_ref())
     }
 
-    /// [`checkpoint_and_truncate`](Self::checkpoint_and_truncate) for who has the lock.
+    /// [`checkpoint_and_truncate`](Self::checkpoint_and_truncate) for a caller that holds the
+    /// `state` lock.
     pub(crate) fn checkpoint_and_truncate_in(
         &self,
         file: &mut StateFile,
@@ -222,8 +224,8 @@ impl Log {
     fn freed_before(&self, seq: Seq) -> (Vec<SegmentInfo>, Truncated) {
         let (freed, first_seq) = {
             let segments = self.shared().segments();
-            let goes = |s: &&SegmentInfo| s.last_seq != Seq::NONE && s.last_seq < seq;
-            let freed: Vec<SegmentInfo> = segments.iter().take_while(goes).cloned().collect();
+            let is_freed = |s: &&SegmentInfo| s.last_seq != Seq::NONE && s.last_seq < seq;
+            let freed: Vec<SegmentInfo> = segments.iter().take_while(is_freed).cloned().collect();
             let kept = segments.get(freed.len()).map(|segment| segment.first_seq);
             let first_seq = kept.or(freed.last().map(|segment| segment.last_seq.next()));
             (freed, first_seq)
@@ -234,7 +236,7 @@ impl Log {
         (freed, outcome)
     }
 
-    /// Frees segments, and writes `state` with the first record that remains: T1.
+    /// Writes `state` with the first remaining record, then frees the segments: T1.
     pub(crate) fn free(
         &self,
         file: &mut StateFile,
@@ -248,8 +250,8 @@ impl Log {
         if !mutated("truncate_without_state") {
             self.write_state(file, state)?;
         }
-        let is_noted = file.current().first_seq == first_seq.get();
-        debug_assert!(is_noted || mutated("truncate_without_state"), "T1");
+        let is_stored = file.current().first_seq == first_seq.get();
+        debug_assert!(is_stored || mutated("truncate_without_state"), "T1");
         self.show_checkpoint(file.current());
         self.shared().segments().drain(..freed.len());
         self.shared().sparse_index.forget_before(first_seq.get());
@@ -263,11 +265,11 @@ impl Log {
         debug_assert!(freed.is_sorted_by_key(|segment| segment.first_seq), "T1: oldest first");
         let storage = &self.inner.storage;
         let kept = self.shared().recycled().len();
-        let room = self.options().recycle_segments.saturating_sub(kept);
+        let free_slots = self.options().recycle_segments.saturating_sub(kept);
         let mut recycled = Vec::new();
         for segment in freed {
             let spare = spare_name(self.options().shard, RECYCLED | segment.first_seq.get());
-            let is_wanted = recycled.len() < room && self.inner.backend.fill;
+            let is_wanted = recycled.len() < free_slots && self.inner.backend.fill;
             if is_wanted && storage.recycle(&segment.name, &spare)? {
                 recycled.push(spare);
             } else {
@@ -281,8 +283,8 @@ impl Log {
         Ok(())
     }
 
-    /// Plans the steps of a cut after `seq`; recovery after a crash in between takes the same ones.
-    /// Changes nothing.
+    /// Plans a cut after `seq` without changing anything. Recovery takes the same steps after a
+    /// crash.
     fn plan_cut(&self, seq: Seq, state: &StateFile) -> Result<PlannedCut> {
         let storage = &*self.inner.storage;
         let mut kept = self.shared().segments().clone();
@@ -320,20 +322,21 @@ impl Log {
         Ok(PlannedCut { plan, kept, to_trim })
     }
 
-    /// Removes every record after `seq`, durably: the next append gets `seq + 1`. Appends wait
-    /// meanwhile.
+    /// Durably removes every record after `seq`, so that the next append gets `seq + 1`. Appends
+    /// wait during the call.
     ///
     /// Reading a removed record by its [`RecordRef`](crate::RecordRef) fails with
-    /// [`Error::Truncated`], even if another record has its position; but forget refs that you make
-    /// from parts. Tickets of removed records have no meaning any more. A
-    /// [`Reader`](crate::Reader) fails with [`Error::Truncated`] where the removed records began.
+    /// [`Error::Truncated`], even if another record now has its position. That does not hold for a
+    /// `RecordRef` that you build from parts, so discard those. The tickets of removed records
+    /// become meaningless. A [`Reader`](crate::Reader) fails with [`Error::Truncated`] at the first
+    /// removed record.
     ///
     /// # Errors
     ///
-    /// [`Error::OutOfRange`] if `seq` lies beyond the last record, before the first remaining one,
-    /// or before the last checkpoint; [`Error::StatesUsedUp`]; [`Error::Io`] and
-    /// [`Error::Corrupt`] if the segment that has `seq` cannot be opened or read. These change
-    /// nothing, and the log stays open. Else as [`append`](Self::append).
+    /// These errors change nothing, and the log stays open: [`Error::OutOfRange`] if `seq` is after
+    /// the last record, before the last checkpoint, or more than one before the first record;
+    /// [`Error::StatesUsedUp`]; [`Error::Io`] and [`Error::Corrupt`] if the segment that contains
+    /// `seq` cannot be read. Other errors are as for [`append`](Self::append).
     pub fn truncate_after(&self, seq: Seq) -> Result<()> {
         self.shared().require_own_process()?;
         may_block()?;
@@ -362,7 +365,7 @@ impl Log {
         let before = shared.truncations.begin(seq.get());
         let written = self.write_state(&mut file, state);
         if matches!(written, Err(Error::NoSpace { .. })) {
-            // After any other failure the cut may count, so readers go on as if it did.
+            // After any other failure the cut may be durable, so readers must assume that it is.
             shared.truncations.cancel(before);
         }
         written?;

@@ -4,7 +4,7 @@ use ringwal::streams::Streams;
 
 use super::*;
 
-/// Streams 7 and "orders" with nine records each, by turns.
+/// Streams 7 and "orders" with nine records each, interleaved.
 fn two_streams(dir: &Path) {
     let streams = Streams::open(dir).unwrap();
     for n in 0..9 {
@@ -68,12 +68,12 @@ fn a_stream_whose_beginning_is_lost_keeps_its_records_also_after_half_a_salvage(
     streams.write(&purge).unwrap();
     drop(streams);
     two_streams(&dir);
-    // Two bits of its header, so that the whole batch is lost.
+    // Flip two bits of the second batch's header, so that the whole batch is lost.
     flip_bit_in(&dir, b"first", 4096 - 81 + 16);
     flip_bit_in(&dir, b"first", 4096 - 81 + 17);
     let told = stdout(&run(&["verify"], &dir));
     assert!(told.contains("stream 7 lacks records 0 to 999, or their truncation"), "{told}");
-    // As a salvage leaves it that is killed before it mends the streams.
+    // The library call alone does not repair the streams.
     let half = parent.path().join("half");
     ringwal::Log::builder(&dir).salvage().unwrap().write_to(&half).unwrap();
     for from in [dir, half] {

@@ -48,9 +48,9 @@ fn a_salvage_loses_nothing_to_damage_that_the_checkpoint_covers() {
         let args = ["salvage", "--json", "--max-loss", "0", "--to", new.to_str().unwrap()];
         let done = run(&[&args[..], &["--up-to-damage"]].concat(), &dir);
         assert_exit(&done, 0);
-        let told = json(&done);
-        assert_eq!((&told["records_lost"], &told["lost"]), (&0.into(), &json!([])));
-        assert_eq!(told["covered"][0]["last_seq"], 5);
+        let report = json(&done);
+        assert_eq!((&report["records_lost"], &report["lost"]), (&0.into(), &json!([])));
+        assert_eq!(report["covered"][0]["last_seq"], 5);
         assert_log(&new, 6, 20);
         let all = run(&["salvage", "--dry-run", "--json"], &dir);
         assert_exit(&all, 0);

@@ -46,11 +46,11 @@ fn one_flipped_bit_costs_at_most_one_key_and_the_report_names_it() {
         let (_parent, dir) = new_dir();
         compacted_store(&dir).close().unwrap();
         flip_bit_in(&dir, key, at);
-        let (told, new) = salvage(&dir);
-        assert_eq!(told["records_lost"], lost, "{at}: {told}");
+        let (report, new) = salvage(&dir);
+        assert_eq!(report["records_lost"], lost, "{at}: {report}");
         assert_eq!(DataWal::open(&new).unwrap().len().unwrap(), KEYS - lost, "{at}");
         if lost > 0 {
-            let named = &told["keys"][0];
+            let named = &report["keys"][0];
             assert_eq!((&named["key"], &named["effect"]), (&"key123".into(), &"gone".into()));
         }
     }
@@ -68,8 +68,8 @@ fn the_report_says_what_happened_to_each_key() {
     for damaged in [&b"value003"[..], b"value004", b"newer", b"D\x05\0key002"] {
         flip_bit_in(&dir, damaged, 0);
     }
-    let (told, new) = salvage(&dir);
-    let keys = told["keys"].as_array().unwrap().iter();
+    let (report, new) = salvage(&dir);
+    let keys = report["keys"].as_array().unwrap().iter();
     let effects: Vec<_> = keys.map(|it| json!([it["key"], it["effect"]])).collect();
     let expected = json!([
         ["key001", "reverted"],
@@ -111,10 +111,10 @@ fn one_flipped_bit_affects_one_stream_and_the_report_names_the_record() {
     streams.close().unwrap();
     // The last record of stream 1, whose loss leaves no gap.
     flip_bit_in(&dir, b"entry 28", 0);
-    let (told, new) = salvage(&dir);
-    assert_eq!(told["records_lost"], 1);
+    let (report, new) = salvage(&dir);
+    assert_eq!(report["records_lost"], 1);
     let named = json!([{"seq": 29, "stream": 1, "step": "record", "index": 9}]);
-    assert_eq!(told["stream_steps_lost"], named);
+    assert_eq!(report["stream_steps_lost"], named);
     let saved = Streams::open(&new).unwrap();
     assert_eq!([0, 1, 2].map(|id| saved.stream(id).unwrap().range().unwrap().end), [10, 9, 10]);
 }
@@ -130,11 +130,11 @@ fn filling_the_gaps_of_a_stream_keeps_all_its_intact_records_at_their_indexes() 
     [b"entry 1", b"entry 4"].iter().for_each(|entry| flip_bit_in(&dir, *entry, 0));
     assert!(stdout(&run(&["salvage", "--dry-run"], &dir)).contains("--fill-gaps"));
     let new = dir.with_extension("new");
-    let told =
+    let report =
         json(&run(&["salvage", "--fill-gaps", "--json", "--to", new.to_str().unwrap()], &dir));
-    assert_eq!((&told["records_lost"], &told["next_seq"]), (&2.into(), &13.into()));
+    assert_eq!((&report["records_lost"], &report["next_seq"]), (&2.into(), &13.into()));
     let filled = json!({"stream": "orders", "first_index": 4, "next_index": 5});
-    assert_eq!(told["streams_filled"][1], filled);
+    assert_eq!(report["streams_filled"][1], filled);
     let orders = Streams::open(&new).unwrap().stream("orders").unwrap();
     assert_eq!(orders.range().unwrap(), 0..10);
     assert_eq!(orders.read(4).unwrap().data(), b"");

@@ -55,7 +55,7 @@ fn an_imported_log_is_of_the_same_kind_and_has_the_same_checkpoint() {
         let (copy, _) = new("copy", &lines);
         assert_eq!(stdout(&run(&["export"], &copy)), lines);
         assert_eq!(stdout(&run(&["checkpoint", "--json"], &copy)), checkpoint);
-        // Its own program opens it, and goes on.
+        // The matching facade opens the copy.
         match kind {
             "raw" => raw_log(&copy, 1),
             "events" => {
@@ -67,7 +67,8 @@ fn an_imported_log_is_of_the_same_kind_and_has_the_same_checkpoint() {
             _ => assert_eq!(DataWal::open(&copy).unwrap().len().unwrap(), 9),
         }
 
-        // Without records the numbers go on; without its record the checkpoint would be wrong.
+        // An empty import keeps the next sequence number. A checkpoint is dropped if its record is
+        // missing.
         let (empty, said) = new("empty", &stdout(&run(&["export", "--until", "1h"], &dir)));
         let told = "missing:  records 8 to 9, after the checkpoint";
         assert_eq!(said.contains(told), kind != "kv", "{said}");
@@ -167,7 +168,7 @@ fn truncation_is_tried_first_and_frees_only_what_a_checkpoint_covers() {
     let tried = run(&["truncate", "--before", "16"], &dir);
     assert_exit(&tried, 0);
     let told = "would free 1 segment";
-    assert!(stdout(&tried).contains(told) && stdout(&tried).contains("record is 11 then"));
+    assert!(stdout(&tried).contains(told) && stdout(&tried).contains("starts at record 11"));
     let tried = json(&run(&["truncate", "--before", "16", "--json"], &dir));
     assert_eq!((&tried["done"], &tried["first_seq"]), (&false.into(), &11.into()));
     assert_eq!(first(), 1);

@@ -1,4 +1,4 @@
-//! Salvage, as an operator does it.
+//! The commands `salvage` and `inspect` on damaged logs.
 
 use std::fs;
 
@@ -42,7 +42,7 @@ fn the_numbers_of_lost_last_records_are_not_given_again() {
     raw_log(&dir, 9);
     let segment = segments(&dir).remove(0);
     let bytes = fs::read(&segment).unwrap();
-    // The last two batches are gone; `state` has noted at the close that they were there.
+    // The last two batches are gone, but `close` recorded them in `state`.
     fs::write(&segment, &bytes[..7 * 4096]).unwrap();
     let [new, old] = ["new", "old"].map(|name| parent.path().join(name));
     let done = run(&["salvage", "--to", new.to_str().unwrap()], &dir);
@@ -51,7 +51,7 @@ fn the_numbers_of_lost_last_records_are_not_given_again() {
     assert!(told.contains("1 to 7                   as 3 to 9"), "{told}");
     assert!(told.contains("resumes: at record 10\n"), "{told}");
     assert_eq!(Log::open(&new).unwrap().append("more").unwrap(), Seq::new(10));
-    // As a backup from before the loss would, this one keeps its numbers, and says so.
+    // Like an old backup, this copy keeps its numbers, and the report warns of their reuse.
     let done = run(&["salvage", "--up-to-damage", "--to", old.to_str().unwrap()], &dir);
     assert!(stdout(&done).contains("Numbers up to 9 will be reused"), "{}", stdout(&done));
     assert_eq!(Log::open(&old).unwrap().append("more").unwrap(), Seq::new(8));
@@ -174,7 +174,7 @@ fn a_salvaged_log_of_streams_opens_and_a_stream_ends_before_the_record_that_it_l
     assert!(tried.contains("loses the records after it"), "{tried}");
     assert!(tried.contains("do not restart a Raft node"), "{tried}");
     let [new, same] = ["new", "same"].map(|name| parent.path().join(name));
-    // With it go the fourth and the fifth one.
+    // The stream loses its fourth and fifth record too.
     let args = ["salvage", "--max-loss", "2", "--to", new.to_str().unwrap()];
     let refused = run(&args, &dir);
     assert_exit(&refused, 1);
@@ -245,7 +245,7 @@ fn a_batch_behind_damage_is_found_by_its_record() {
     let (_parent, dir) = new_dir();
     raw_log(&dir, 9);
     let seventh = json(&run(&["inspect", "--seq", "7", "--json"], &dir));
-    // Without its header, the fifth batch leads to none behind it.
+    // Without the fifth header, a walk over the headers cannot reach the later batches.
     let segment = segments(&dir).remove(0);
     let mut bytes = fs::read(&segment).unwrap();
     bytes[4 * 4096..][..64].fill(0);
@@ -314,7 +314,7 @@ fn an_interrupted_backup_or_salvage_leaves_nothing() {
     for args in
         [&["backup", new.to_str().unwrap()][..], &["salvage", "--to", new.to_str().unwrap()]]
     {
-        // It may be complete before the signal arrives; then it is made again.
+        // Retry if the copy completes before the signal arrives.
         loop {
             let mut copying = ringwal(args, &dir).spawn().unwrap();
             loop {

@@ -1,4 +1,4 @@
-//! `stat`: what a log has, once or again and again, and which stream holds the disk.
+//! `stat`: single and repeated reports, and the disk use of each stream.
 
 use std::fs;
 

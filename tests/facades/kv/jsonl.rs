@@ -193,7 +193,7 @@ fn an_export_to_a_stream_is_written_into_it() {
     let line = "{\"key_b64\": \"YXBwbGU=\", \"value_b64\": \"Z3JlZW4=\"}\n";
     assert_eq!(read.join().unwrap(), line);
     assert_eq!(names(dir.path()), ["pipe", "store"]);
-    // A device in another place than /dev, which a mistake here would ruin.
+    // Use a link to the device, so that a bug cannot replace the entry in /dev.
     let null = dir.path().join("null");
     std::os::unix::fs::symlink("/dev/null", &null).unwrap();
     assert_eq!(store.export_jsonl(&null).unwrap(), 1);

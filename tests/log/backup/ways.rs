@@ -95,7 +95,7 @@ fn every_atomic_snapshot_of_a_busy_log_opens_with_what_was_acknowledged() {
 
     use super::{BackendKind, Log, ROUNDS, new_parent};
 
-    /// Ends the process, also if the test panics.
+    /// Kills the process, even if the test panics.
     struct Writer(std::process::Child);
     impl Drop for Writer {
         fn drop(&mut self) {

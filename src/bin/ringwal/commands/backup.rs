@@ -23,23 +23,25 @@ use crate::output::stdio::say;
 Example: a daily backup that is either complete or absent
   ringwal backup /srv/log /backup/log-$(date +%F)
 
-The copy holds every record acknowledged before the backup began. It is read back and durable. It
-is made beside NEWDIR, as NEWDIR.PROCESS-NUMBER.partial. A killed process (SIGKILL) leaves that
-directory behind, and the next backup to NEWDIR removes it. A damaged log is not copied (exit code
-1); dump prints the records before the damage. The manual has a chapter on other ways to back up,
-and on those that lose records.")]
+The copy has every record that was acknowledged before the backup began, and the log may stay in
+use. The copy is written to NEWDIR.PROCESS-NUMBER.partial, synced, verified and then renamed. If the
+process is killed, the next backup to NEWDIR removes that directory.
+
+The copy is no more accessible than the log, or than NEWDIR if that exists. When root runs the
+command, the copy belongs to the owner of NEWDIR or, if that is missing or root's, of the log.
+
+Other shards and other files in DIR are not copied; the command lists them. A damaged log is not
+copied (exit code 1): use `ringwal salvage`. The manual's page on backups compares other methods.")]
 pub(crate) struct BackupArgs {
-    /// The log's directory, or that of an event log, which keeps its log in `wal/`, as does the
-    /// copy.
+    /// The log's directory. For an event log, the directory that contains `wal/`.
     pub(crate) dir: PathBuf,
-    /// The directory of the copy: missing or empty.
+    /// The directory of the copy, which must be missing or empty.
     pub(crate) newdir: PathBuf,
-    /// Which log in the directory.
+    /// The shard, if the directory holds several logs.
     #[arg(long, value_name = "N", default_value_t = 0)]
     pub(crate) shard: u16,
 }
 
-/// Runs the command.
 pub(crate) fn run(args: &BackupArgs) -> Result<ExitCode, Failure> {
     let (dir, shard) = (log_dir(&args.dir), ShardId::new(args.shard));
     require_log(&dir, shard)?;

@@ -21,24 +21,24 @@ use crate::util::time;
 #[derive(Debug, clap::Args)]
 #[command(after_help = "\
 Examples:
-  ringwal checkpoint /srv/log                 # the last one; also beside a live writer
+  ringwal checkpoint /srv/log                 # show the last one, even while the log is in use
   ringwal checkpoint /srv/log --set 4711      # everything up to record 4711 is safe elsewhere
 
-A service sets its own checkpoints. Set one by hand only when you know what the service has applied:
-it does not get the records before it again. A log that is in use is refused.")]
+A service sets its own checkpoints. Use --set only if you know which records the service has
+applied, because it will not replay records up to SEQ. --set refuses a log that is in use.")]
 pub(crate) struct CheckpointArgs {
-    /// The log's directory, or that of an event log, which keeps its log in `wal/`.
+    /// The log's directory. For an event log, the directory that contains `wal/`.
     pub(crate) dir: PathBuf,
-    /// Note that every record up to this one is safe elsewhere.
+    /// Set a checkpoint: declare that every record up to SEQ is safe elsewhere.
     #[arg(long, value_name = "SEQ", value_parser = clap::value_parser!(u64).range(1..))]
     pub(crate) set: Option<u64>,
-    /// The service's own note in the new checkpoint, such as the name of a snapshot.
+    /// The payload of the new checkpoint, such as the name of a snapshot [default: empty].
     #[arg(long, value_name = "TEXT", requires = "set", value_parser = parse_payload)]
     pub(crate) payload: Option<String>,
     /// Print one JSON object.
     #[arg(long)]
     pub(crate) json: bool,
-    /// Which log in the directory.
+    /// The shard, if the directory holds several logs.
     #[arg(long, value_name = "N", default_value_t = 0)]
     pub(crate) shard: u16,
 }
@@ -51,13 +51,12 @@ fn parse_payload(text: &str) -> Result<String, String> {
     Ok(text.to_owned())
 }
 
-/// Runs the command.
 pub(crate) fn run(args: &CheckpointArgs) -> Result<ExitCode, Failure> {
     let (dir, shard) = (log_dir(&args.dir), ShardId::new(args.shard));
     require_log(&dir, shard)?;
     if let Some(seq) = args.set {
         let payload = args.payload.as_deref();
-        // First, without changing anything: opening would already cut off a torn tail.
+        // Check before opening, because opening would cut off a torn tail.
         with_covered_hint(check(&dir, shard, seq, payload), &args.dir, shard)?;
         let log = Log::builder(&dir).shard(shard).kind(None).open()?;
         log.checkpoint(Seq::new(seq), payload.unwrap_or_default())?;
@@ -68,11 +67,11 @@ pub(crate) fn run(args: &CheckpointArgs) -> Result<ExitCode, Failure> {
     Ok(ExitCode::SUCCESS)
 }
 
-/// An error if the log can have no such checkpoint.
+/// Fails if this checkpoint cannot be set.
 fn check(dir: &Path, shard: ShardId, seq: u64, payload: Option<&str>) -> Result<(), Failure> {
     let found = verified(dir, shard)?;
     if let Some(kind) = found.kind.filter(|kind| knows_what_it_needs(*kind)) {
-        let told = format!("{} is {kind}, which has no checkpoints of its user", dir.display());
+        let told = format!("{} is {kind}, which does not use checkpoints", dir.display());
         return Err(Failure::Request(told));
     }
     if let Some(damage) = found.corruption {
@@ -101,7 +100,7 @@ fn show(last: Option<&Checkpoint>) -> String {
         [] => String::new(),
         bytes => format!("payload:    \"{}\"\n", bytes.escape_ascii()),
     };
-    format!("checkpoint: {}, made {made}\n{payload}", last.seq)
+    format!("checkpoint: {}, set at {made}\n{payload}", last.seq)
 }
 
 fn to_json(last: Option<&Checkpoint>) -> String {

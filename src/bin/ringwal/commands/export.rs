@@ -123,16 +123,16 @@ fn vote(dir: &Path, shard: ShardId) -> Result<Option<Vec<u8>>, Failure> {
     }
 }
 
-/// If standard output is a file, closes it to the users who cannot read the log.
+/// If standard output is a file, makes it no more accessible than the log.
 #[cfg(unix)]
 fn restrict_output(dir: &Path) {
     use crate::output::stdio::say_also;
 
     match ringwal::Log::builder(dir).restrict_export(Path::new("/dev/stdout")) {
         Ok(false) => {}
-        Ok(true) => say_also("mode:     closed the output file to users who cannot read the log"),
+        Ok(true) => say_also("mode:     made the output file as private as the log"),
         Err(error) => say_also(format_args!(
-            "mode:     the output file is open to users who cannot read the log: {error}"
+            "mode:     cannot make the output file as private as the log: {error}"
         )),
     }
 }

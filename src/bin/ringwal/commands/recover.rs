@@ -1,4 +1,4 @@
-//! `ringwal recover`: opens a log as a service would, reports the recovery, closes it.
+//! `ringwal recover`: opens a log as a service would, reports the recovery, and closes the log.
 
 use std::path::PathBuf;
 use std::process::ExitCode;
@@ -19,27 +19,26 @@ use crate::output::stdio::say;
 #[command(after_help = "\
 Examples:
   ringwal recover /srv/log                          # repair it as its service would
-  ringwal recover /srv/log --acknowledge-loss       # stop telling what earlier openings cut off
+  ringwal recover /srv/log --acknowledge-loss       # stop reporting records that were lost earlier
 
-To look without changing anything, take `ringwal verify`.")]
+To check a log without changing it, use `ringwal verify`.")]
 pub(crate) struct RecoverArgs {
     /// The log's directory; created if missing, as a service would.
     pub(crate) dir: PathBuf,
-    /// Also print the recovered records.
+    /// Also print the recovered records in this format [default: do not print them].
     #[arg(long, value_enum)]
     pub(crate) format: Option<Format>,
     /// How to frame raw records.
     #[arg(long, value_enum, default_value_t = Framing::Lines)]
     pub(crate) framing: Framing,
-    /// Acknowledge the losses that the report names, so that no later opening reports them again.
-    /// What was cut away stays beside the log as lost-*.seen.
+    /// Acknowledge the reported losses, so that later opens do not report them again. The removed
+    /// bytes stay in the log's directory as lost-*.seen.
     #[arg(long)]
     pub(crate) acknowledge_loss: bool,
     #[command(flatten)]
     pub(crate) engine: EngineArgs,
 }
 
-/// Runs the command.
 pub(crate) fn run(args: &RecoverArgs) -> Result<ExitCode, Failure> {
     let dir = log_dir(&args.dir);
     // Nothing is appended, so a log of any kind is accepted.

@@ -1,4 +1,4 @@
-//! `ringwal truncate`: frees old segments of a log that no service has open.
+//! `ringwal truncate`: deletes old segments of a log that is not in use.
 
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
@@ -20,34 +20,35 @@ use crate::util::text::count;
 #[derive(Debug, clap::Args)]
 #[command(after_help = "\
 Examples:
-  ringwal truncate /srv/log --before 4711              # what this would free; nothing is changed
-  ringwal truncate /srv/log --before 4711 --execute    # frees it, for good
+  ringwal truncate /srv/log --before 4711              # dry run: show what this would delete
+  ringwal truncate /srv/log --before 4711 --execute    # delete it permanently
 
-Whole segments are freed, so some records before SEQ may stay. Records behind the last checkpoint
-are refused, because nobody has said that they are safe elsewhere. So is a damaged log, which both
-forms look for by reading all of it; and one that is in use: its service truncates it
-(Log::truncate_before).")]
+Only whole segments are deleted, so some records before SEQ may stay. Records after the last
+checkpoint are deleted only with --beyond-checkpoint. A log that is in use is refused; its service
+must truncate it (Log::truncate_before).
+
+Both forms read the whole log. Damage is an error unless it is before SEQ or covered by the
+checkpoint. Damage before SEQ is always removed, if necessary by rewriting one segment.")]
 pub(crate) struct TruncateArgs {
-    /// The log's directory, or that of an event log, which keeps its log in `wal/`.
+    /// The log's directory. For an event log, the directory that contains `wal/`.
     pub(crate) dir: PathBuf,
-    /// The first record that has to stay.
+    /// The first record to keep.
     #[arg(long, value_name = "SEQ")]
     pub(crate) before: u64,
-    /// Do it; without this, only say what would be freed.
+    /// Delete the segments. Without this option, the command is a dry run.
     #[arg(long)]
     pub(crate) execute: bool,
-    /// Also free records that no checkpoint covers.
+    /// Also delete records that no checkpoint covers.
     #[arg(long)]
     pub(crate) beyond_checkpoint: bool,
     /// Print one JSON object.
     #[arg(long)]
     pub(crate) json: bool,
-    /// Which log in the directory.
+    /// The shard, if the directory holds several logs.
     #[arg(long, value_name = "N", default_value_t = 0)]
     pub(crate) shard: u16,
 }
 
-/// Runs the command.
 pub(crate) fn run(args: &TruncateArgs) -> Result<ExitCode, Failure> {
     let (dir, shard, before) =
         (log_dir(&args.dir), ShardId::new(args.shard), Seq::new(args.before));
@@ -69,7 +70,7 @@ pub(crate) fn run(args: &TruncateArgs) -> Result<ExitCode, Failure> {
                 covered.next()
             ),
             None => format!(
-                "no checkpoint says that records are safe elsewhere: add --beyond-checkpoint if \
+                "no checkpoint says that any record is safe elsewhere: add --beyond-checkpoint if \
                  nobody needs those before {before}"
             ),
         }));
@@ -119,8 +120,8 @@ fn report(
 ) -> Result<ExitCode, Failure> {
     let next = match writer {
         _ if freed.segments == 0 => String::new(),
-        Some(pid) => format!("the log is in use by process {pid}, which has to free them\n"),
-        None => "nothing was changed; --execute frees them for good\n".to_owned(),
+        Some(pid) => format!("the log is in use by process {pid}, which has to truncate it\n"),
+        None => "nothing was changed; --execute deletes them permanently\n".to_owned(),
     };
     print(match (args.json, args.execute) {
         (true, is_done) => to_json(freed, is_done, writer),
@@ -132,10 +133,10 @@ fn report(
 
 fn show(freed: &Truncated) -> String {
     if freed.segments == 0 {
-        return "nothing: no segment ends before that record, and only whole ones go\n".to_owned();
+        return "nothing: no whole segment is before that record\n".to_owned();
     }
     let (segments, bytes) = (count(freed.segments as u64, "segment"), BinaryBytes(freed.bytes));
-    format!("{segments}, {bytes}; the first record is {} then\n", freed.first_seq)
+    format!("{segments}, {bytes}; the log then starts at record {}\n", freed.first_seq)
 }
 
 fn to_json(freed: &Truncated, is_done: bool, writer: Option<u32>) -> String {

@@ -46,7 +46,7 @@ fn files(log: &Log) -> Memory {
     memory
 }
 
-/// A directory that runs `act` at a certain opening of a file.
+/// A directory that runs `act` when the n-th file is opened.
 struct Meddled {
     memory: Memory,
     left: Mutex<usize>,
@@ -83,8 +83,8 @@ impl Storage for Meddled {
     }
 }
 
-/// Copies a log while `act` runs at the `at`-th opening of a file. False if the copy opens fewer
-/// files.
+/// Copies a log, and runs `act` at the `at`-th open of a file. Returns false if there are fewer
+/// opens.
 fn copy_while(
     log: &Memory,
     at: usize,
@@ -264,7 +264,7 @@ fn a_copy_that_is_complete_survives_a_loss_of_power() {
         let disk = SimDisk::new(seed);
         let source = BackupSource { storage: Arc::new(log.clone()), shard: SINGLE, log: None };
         copy_log(&source, &disk).unwrap();
-        // As a copy has it when it gets its name.
+        // The state of a copy at the moment it is renamed.
         disk.sync_dir().unwrap();
         disk.sync_parent().unwrap();
         assert_eq!(records(&disk.crash()), expected(1..=12), "seed {seed}");

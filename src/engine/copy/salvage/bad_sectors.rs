@@ -1,7 +1,7 @@
-//! Files of a disk that no longer reads everything: a block that cannot be read is shown as zeros,
-//! and noted. So salvage sees damage there, and goes on behind it.
+//! Reads files from a failing disk. An unreadable block is recorded and reads as zeros, so a
+//! salvage treats it as damage and continues after it.
 //!
-//! Only the answer "input/output error" counts as a bad block. Any other failure stays one.
+//! Only `EIO` marks a bad block. Any other error is returned.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -10,10 +10,10 @@ use crate::error::{Error, Result};
 use crate::io::{Access, Storage, StorageFile};
 use crate::sync::plain::Mutex;
 
-/// The bytes that are tried at once, where a larger read fails.
+/// The size of each retry after a larger read fails.
 const BLOCK_BYTES: usize = 4096;
 
-/// A block that the disk did not return; see [`Salvage::bad_blocks`](crate::Salvage::bad_blocks).
+/// An unreadable block; see [`Salvage::bad_blocks`](crate::Salvage::bad_blocks).
 ///
 /// ```
 /// use ringwal::BadBlock;
@@ -27,11 +27,11 @@ const BLOCK_BYTES: usize = 4096;
 pub struct BadBlock {
     /// The file.
     pub path: PathBuf,
-    /// Where the block begins in it.
+    /// The offset of the block in the file.
     pub offset: u64,
 }
 
-/// A directory on a failing disk, to read only.
+/// A read-only directory on a failing disk.
 #[derive(Debug)]
 pub(super) struct FailingDisk {
     storage: Arc<dyn Storage>,
@@ -99,7 +99,7 @@ impl StorageFile for FailingFile {
         let len = buf.len().min(left);
         let mut at = 0;
         while at < len {
-            // Up to the next boundary, since a disk fails by blocks.
+            // Read up to the next block boundary, because a disk fails in whole blocks.
             let begins = offset + at as u64;
             let to_boundary = BLOCK_BYTES - (begins % BLOCK_BYTES as u64) as usize;
             let block = &mut buf[at..len.min(at + to_boundary)];
@@ -125,13 +125,12 @@ impl StorageFile for FailingFile {
     }
 }
 
-/// Whether the disk could not return what was written there.
 fn is_bad_block(error: &Error) -> bool {
     #[cfg(unix)]
     if let Error::Io { source, .. } = error {
         return source.raw_os_error() == Some(libc::EIO);
     }
-    let _not_known_here = error;
+    let _unused_outside_unix = error;
     false
 }
 
@@ -180,7 +179,7 @@ mod tests {
     }
 
     #[test]
-    fn salvage_goes_on_behind_a_block_that_the_disk_does_not_return() {
+    fn salvage_continues_after_an_unreadable_block() {
         let bytes = SegmentBytes::new(1, 1 << 16).batch(1).batch(1).batch(1).bytes;
         let memory = Memory::default();
         memory.put(&segment_filename(ShardId::SINGLE, 1), bytes);

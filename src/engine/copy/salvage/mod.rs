@@ -1,17 +1,18 @@
-//! Salvage: everything in a damaged log that can be proven good, for a new log.
+//! Salvage: finds the records of a damaged log that are provably intact, and copies them to a new
+//! log.
 //!
-//! 1. The log is verified first, and the report is the one of [`Builder::verify`]. If nothing is
-//!    damaged, what counts is what recovery counts.
-//! 2. Otherwise every segment file is searched for valid batches ([`survey`]), and a pure function
-//!    decides which of them count and what is lost ([`plan`]).
-//! 3. A block that the disk cannot read is damage like any other ([`bad_sectors`]).
-//! 4. Nothing is written until [`Salvage::write_to`], and never to the damaged log.
-//! 5. A log has no gaps in its numbers. So the records before a gap move up to close it, also if
-//!    the gap is at the end: no record gets a lower number than it had, and no number that is known
-//!    to have been given is given again. Whoever reads on behind a number that it has noted sees
-//!    some records again, and misses none.
+//! 1. The log is verified first, as by [`Builder::verify`]. If it is undamaged, the salvage has the
+//!    records that recovery finds.
+//! 2. Otherwise every segment file is searched for valid batches ([`survey`]). A pure function
+//!    decides which of them belong to the log and what is lost ([`plan`]). Damaged batches in the
+//!    gaps may still have intact records ([`rescue`]).
+//! 3. An unreadable block is damage like any other ([`bad_sectors`]).
+//! 4. A salvage never changes the damaged log. Only [`Builder::truncate_damaged`] does.
+//! 5. Sequence numbers have no gaps, so the records before a gap move up to close it, even if the
+//!    gap is at the end. No record gets a lower number, and no number that is known to be used is
+//!    reused. A consumer that resumes from a saved number may see records twice, but misses none.
 //!
-//! Threading: one thread. Beside a live writer the log is seen as it was at one moment.
+//! Threading: one thread. It reads a snapshot, so a writer may be active.
 
 mod bad_sectors;
 mod plan;
@@ -46,7 +47,7 @@ pub use bad_sectors::BadBlock;
 use report::islands;
 pub use report::{Island, LostRecords};
 
-/// What can be saved of a log, and what is lost; see [`Builder::salvage`].
+/// The records of a log that can be saved, and those that are lost; see [`Builder::salvage`].
 ///
 /// ```
 /// use ringwal::Log;
@@ -73,30 +74,30 @@ pub use report::{Island, LostRecords};
 #[derive(Debug)]
 #[non_exhaustive]
 pub struct Salvage {
-    /// What [`Builder::verify`] reports of the log.
+    /// The report of [`Builder::verify`].
     pub recovery: Recovery,
-    /// The runs of valid batches that can be saved, in the order of their records.
+    /// The ranges of records that can be saved, ascending.
     pub islands: Vec<Island>,
     /// The records that are known to be lost, ascending. All are after the last checkpoint.
     pub lost: Vec<LostRecords>,
-    /// The records up to the last checkpoint that the new log will not have, ascending. They are not
-    /// a loss, because the checkpoint says that they are safe elsewhere.
+    /// The records up to the last checkpoint that the new log will not have, ascending. They are
+    /// not a loss, because the checkpoint says that they are safe elsewhere.
     pub covered: Vec<LostRecords>,
-    /// The number that the first new record gets in the new log.
+    /// The sequence number of the first append to the new log.
     pub next_seq: Seq,
-    /// Whether the `state` file is lost, or is the one of another log. Then the last checkpoint and
-    /// the kind of the log are lost as well, nothing tells whether records are missing at the end,
-    /// and records that were removed by a truncation may be back.
+    /// Whether the `state` file is lost or belongs to another log. If so, the checkpoint, vote,
+    /// kind and label are lost too, missing records at the end cannot be detected, and truncated
+    /// records may reappear.
     pub is_state_lost: bool,
-    /// Blocks that the disk could not read. If one of them is at the end of the log, records may be
-    /// missing there that nothing else tells of.
+    /// The blocks that the disk could not read. One at the end of the log may hide lost records
+    /// that [`lost`](Self::lost) does not list.
     pub bad_blocks: Vec<BadBlock>,
     storage: Arc<dyn Storage>,
     options: LogOptions,
-    /// The directory inside the new one that gets the log.
+    /// The subdirectory of the target that gets the log.
     inner: Option<&'static str>,
     state: Option<State>,
-    /// The cuts of the log's end, as far as they are known.
+    /// The known cuts of the log's end.
     cuts: CutHistory,
     origin: Origin,
     runs: Vec<Run>,
@@ -105,21 +106,27 @@ pub struct Salvage {
 }
 
 impl Builder {
-    /// Looks for everything in a log that can be proven good, also behind damage, and for what is
-    /// lost. Changes nothing, and takes no lock. [`Salvage::write_to`] then makes a new log of it.
+    /// Finds the records that are provably intact, including those after damage, and the records
+    /// that are lost. Changes nothing and takes no lock. [`Salvage::write_to`] then copies the
+    /// intact records to a new log.
     ///
-    /// A log that is not damaged can be salvaged as well; then nothing is lost.
+    /// A damaged record does not cost the other records of its batch, so an atomic batch may be
+    /// saved in part ([`Island::is_in_damaged_batch`]). The whole batch is lost if it is larger
+    /// than 256 MiB, or if its header and record heads have more damage than one bit of the header,
+    /// one CRC, or one byte of a length.
+    ///
+    /// An undamaged log can be salvaged too, without loss.
     ///
     /// # Errors
     ///
     /// [`Error::NotALog`](crate::Error::NotALog),
     /// [`Error::UnsupportedVersion`](crate::Error::UnsupportedVersion),
-    /// [`Error::Io`](crate::Error::Io); a block that the disk cannot read is no error.
+    /// [`Error::Io`](crate::Error::Io). An unreadable block is not an error.
     pub fn salvage(self) -> Result<Salvage> {
         self.salvage_below(None)
     }
 
-    /// [`salvage`](Self::salvage) of a log that has a directory of its own inside of another one.
+    /// Like [`salvage`](Self::salvage), but with `inner` the new log goes into that subdirectory.
     pub(crate) fn salvage_below(self, inner: Option<&'static str>) -> Result<Salvage> {
         let storage = Arc::new(StdStorage::new(&self.options.dir));
         Ok(Salvage { inner, ..self.salvage_on(storage)? })
@@ -179,12 +186,12 @@ impl Salvage {
         })
     }
 
-    /// Keeps only an unbroken range of records, as in an old backup: for programs that must not skip
-    /// a change, such as a state machine that replays its log. The records keep their numbers, so
-    /// they still match the program's snapshots. The numbers after them are reused.
+    /// Keeps only an unbroken range of records, as in an old backup: for programs that must not
+    /// skip a change, such as a state machine that replays its log. The records keep their numbers,
+    /// so they still match the program's snapshots. The numbers after them are reused.
     ///
-    /// The range ends before the batch with the first lost record. Damage that the checkpoint covers
-    /// does not end it: the range starts after the last such damage.
+    /// The range ends before the batch with the first lost record. Damage that the checkpoint
+    /// covers does not end it: the range starts after the last such damage.
     ///
     /// Do not use this for key-value logs and streams, whose compaction copies old records to the
     /// end of the log.
@@ -225,20 +232,20 @@ impl Salvage {
         checkpoint.map_or(Seq::NONE, |last| Seq::new(last.seq))
     }
 
-    /// Looks behind the damage.
+    /// Searches the log past its first damage.
     fn search(&mut self, damage: &Corruption) -> Result<()> {
         let mut plan = self.plan(damage)?;
         if plan.runs.is_empty()
             && let Some(tag) = self.other_tag()?
         {
-            // No batch belongs to the log that `state` names, and they agree on another one.
+            // No batch belongs to the log that `state` names, and the files agree on another log.
             let other = Origin { tag: Some(tag), stand_alone: false };
             let cuts = std::mem::take(&mut self.cuts);
             let origin = std::mem::replace(&mut self.origin, other);
             let known = (self.state.take(), cuts, origin, std::mem::take(&mut self.damaged));
             let of_other = self.plan(damage)?;
             match of_other.runs.is_empty() {
-                // It is a header that was damaged itself.
+                // The other tag came from a damaged header.
                 true => (self.state, self.cuts, self.origin, self.damaged) = known,
                 false => plan = of_other,
             }
@@ -267,7 +274,7 @@ impl Salvage {
         let first = |(_, name): &(u64, String)| first_batch(storage, (shard, self.origin), name);
         let firsts = files.iter().map(first).collect::<Result<Vec<_>>>()?;
         if firsts.iter().flatten().filter_map(BatchHeader::cuts).any(|cuts| self.is_newer(cuts)) {
-            // `state` is from before a cut that the segments know of.
+            // `state` is older than a cut that the segments record.
             self.cuts = CutHistory::default();
         }
         let noted = self.state.as_ref().map_or(0, |state| state.first_seq);
@@ -296,15 +303,15 @@ impl Salvage {
         Ok(plan)
     }
 
-    /// Whether a segment began after more cuts than `state` knows. The count wraps around.
+    /// Whether a segment was started after more cuts than `state` records. The count wraps around.
     fn is_newer(&self, cuts: u16) -> bool {
         let more = cuts.wrapping_sub(self.cuts.count() as u16);
         self.state.is_some() && more != 0 && more < 1 << 15
     }
 
-    /// The last record that a name or `state` proves to have been durable.
+    /// The last record that a segment name or `state` proves to have been durable.
     fn proven_seq(&self, damage: &Corruption, files: &[(u64, String)], runs: &[Run]) -> u64 {
-        // The name of a file with batches of other segments alone is wrong, and proves nothing.
+        // A file that has only batches of other segments is misnamed, so its name proves nothing.
         let found: BTreeSet<(&str, u64)> =
             runs.iter().map(|run| (run.name.as_str(), run.segment)).collect();
         let is_own = |(first, name): &&(u64, String)| {
@@ -316,7 +323,7 @@ impl Salvage {
         let noted = self.state.as_ref().map_or(0, |state| {
             state.last_seq.max(state.checkpoint.as_ref().map_or(0, |last| last.seq))
         });
-        // An empty segment, or one of another log, is a witness itself: something was there.
+        // An empty segment, or a segment of another log, itself proves that records were there.
         let is_seen = damage.witness == Witness::Itself
             && damage.kind != CorruptionKind::StateUnreadable
             && self.state.is_some();
@@ -324,7 +331,7 @@ impl Salvage {
         named.max(noted).max(seen)
     }
 
-    /// The tag that most files state in their first header, if none states that of this log.
+    /// The most common log tag in the files' first headers, unless one of them has this log's tag.
     fn other_tag(&self) -> Result<Option<u64>> {
         let mut tags = Vec::new();
         for (_, name) in segments_among(self.options.shard, self.storage.list()?) {
@@ -339,11 +346,12 @@ impl Salvage {
     }
 }
 
-/// Adds a batch that recovery counts.
+/// Adds a batch that recovery accepted.
 fn add(runs: &mut Vec<Run>, options: &LogOptions, found: &RecoveredBatch<'_>) {
     let RecoveredBatch { segment, batch, counts, .. } = found;
     let (segment, offset, header) = (segment.get(), batch.offset(), batch.header());
-    match runs.last_mut().filter(|run| run.segment == segment && run.goes_on(offset, header)) {
+    match runs.last_mut().filter(|run| run.segment == segment && run.is_followed_by(offset, header))
+    {
         Some(run) => run.add(offset, header),
         None => {
             let name = segment_filename(options.shard, segment);

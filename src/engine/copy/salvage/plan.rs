@@ -1,10 +1,10 @@
-//! Which of the valid batches count, and what is lost: facts in, decision out. No file, no clock.
+//! Decides which valid batches belong to the log, and what is lost. Does no I/O.
 //!
-//! 1. In a segment only the records count that recovery would count: from the first live one on, up
-//!    to a cut, and up to the next segment that has a valid batch.
-//! 2. A gap is a loss if something proves that its records were durable: the name of a later
-//!    segment, the watermark in a later batch, or `state`. Otherwise the log ended there, in a torn
-//!    write, and what follows was never acknowledged.
+//! 1. A segment contributes only the records that recovery would accept: from the first live
+//!    record, up to a cut, and up to the next segment that has a valid batch.
+//! 2. A gap is a loss if its records were provably durable, by the name of a later segment, the
+//!    watermark in a later batch, or `state`. Otherwise the log ends there in a torn write, and
+//!    what follows was never acknowledged.
 
 use std::collections::BTreeSet;
 use std::ops::RangeInclusive;
@@ -12,23 +12,23 @@ use std::sync::Arc;
 
 use crate::format::{BatchHeader, CutHistory, RECORD_HEAD_SIZE, RecordHead};
 
-/// Valid batches of one segment, one behind the other.
+/// Consecutive valid batches of one segment, or consecutive intact records of one damaged batch.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Run {
-    /// The file that has them.
+    /// The name of the file.
     pub(super) name: String,
-    /// The first record of the segment that they belong to. The file may have another name.
+    /// The first record of their segment. A misnamed file states another.
     pub(super) segment: u64,
     pub(super) salt: u64,
-    /// Where the first batch begins, and where the last one ends.
+    /// The offsets of the start of the first batch and the end of the last.
     pub(super) offset: u64,
     pub(super) end: u64,
     /// The first record of the first batch.
     pub(super) batch_seq: u64,
-    /// The records that count.
+    /// The range of records to save.
     pub(super) first_seq: u64,
     pub(super) last_seq: u64,
-    /// The greatest durable watermark in them.
+    /// The highest durable watermark in the batches.
     pub(super) durable_seq: u64,
     /// The times of the first and the last batch.
     pub(super) times: (u64, u64),
@@ -65,22 +65,21 @@ impl Located {
     }
 }
 
-/// What is known of the log beside its batches.
+/// What `state` and the file names say about the log.
 #[derive(Debug)]
 pub(super) struct Bounds<'a> {
     /// The first live record.
     pub(super) first_seq: u64,
     pub(super) cuts: &'a CutHistory,
-    /// The last record that a name or `state` proves to have been durable.
+    /// The last record that is known to have been durable.
     pub(super) proven_seq: u64,
 }
 
-/// The decision.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(super) struct Plan {
-    /// What is saved, ascending and without overlaps.
+    /// The runs to save, ascending and disjoint.
     pub(super) runs: Vec<Run>,
-    /// What is lost, ascending.
+    /// The missing records, ascending.
     pub(super) lost: Vec<RangeInclusive<u64>>,
 }
 
@@ -118,7 +117,7 @@ impl Plan {
     }
 }
 
-/// The part of a run that counts by the first rule.
+/// Clips a run by rule 1.
 fn clipped(mut run: Run, segments: &BTreeSet<u64>, bounds: &Bounds<'_>) -> Option<Run> {
     let later = segments.range(run.segment + 1..).next();
     let cut = bounds.cuts.end_of(run.segment);

@@ -1,4 +1,4 @@
-//! What a salvage found, as data.
+//! The public results of a salvage.
 
 use std::ops::RangeInclusive;
 use std::path::{Path, PathBuf};
@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use crate::engine::copy::salvage::plan::Run;
 use crate::seq::Seq;
 
-/// Valid batches, one behind the other in one file. Damage, or the end of the file, is around them.
+/// A range of intact records in one file, bounded by damage or by the ends of the file.
 ///
 /// ```
 /// use ringwal::Log;
@@ -22,29 +22,29 @@ use crate::seq::Seq;
 pub struct Island {
     /// The file.
     pub path: PathBuf,
-    /// The byte at which the first batch begins.
+    /// The offset of the first batch.
     pub offset: u64,
-    /// The byte behind the last batch and its padding.
+    /// The offset after the last batch and its padding.
     pub end: u64,
-    /// The first record that counts.
+    /// The first record that is saved.
     pub first_seq: Seq,
-    /// The last record that counts.
+    /// The last record that is saved.
     pub last_seq: Seq,
-    /// The number that the first record gets in the new log; the others follow.
+    /// The sequence number of the first record in the new log.
     pub new_first_seq: Seq,
     /// When the first batch was written, in nanoseconds since the Unix epoch.
     pub first_time_nanos: u64,
     /// When the last batch was written.
     pub last_time_nanos: u64,
-    /// The first record of the segment that the batches belong to. If the name of the file says
-    /// something else, the file was renamed, or the blocks were written into a wrong one.
+    /// The first record of the segment that the batches belong to. If the file name states another,
+    /// the file was renamed or the blocks were written to the wrong file.
     pub segment: Seq,
-    /// Whether these are intact records of one damaged batch. Then `offset` and `end` are the bounds
-    /// of that batch.
+    /// Whether these are intact records of one damaged batch. If so, `offset` and `end` are the
+    /// bounds of that batch.
     pub is_in_damaged_batch: bool,
 }
 
-/// Records that were acknowledged, or may have been, and are gone.
+/// A range of missing records that were, or may have been, acknowledged.
 ///
 /// ```
 /// use ringwal::LostRecords;
@@ -56,36 +56,35 @@ pub struct Island {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct LostRecords {
-    /// The first of them.
+    /// The first missing record.
     pub first_seq: Seq,
-    /// The last of them that is known.
+    /// The last record that is known to be missing.
     pub last_seq: Seq,
     /// When the last valid batch before them was written, in nanoseconds since the Unix epoch.
     pub after_nanos: Option<u64>,
-    /// When the first valid batch behind them was written.
+    /// When the first valid batch after them was written.
     pub before_nanos: Option<u64>,
 }
 
 impl LostRecords {
-    /// How many there are.
+    /// The number of records in the range.
     pub fn records(&self) -> u64 {
         (self.last_seq.get() - self.first_seq.get()).saturating_add(1)
     }
 
     pub(super) fn of(range: &RangeInclusive<u64>, runs: &[Run]) -> LostRecords {
-        let behind = runs.partition_point(|run| run.first_seq < *range.start());
-        let before = behind.checked_sub(1).and_then(|at| runs.get(at));
+        let after = runs.partition_point(|run| run.first_seq < *range.start());
+        let before = after.checked_sub(1).and_then(|at| runs.get(at));
         LostRecords {
             first_seq: Seq::new(*range.start()),
             last_seq: Seq::new(*range.end()),
             after_nanos: before.map(|run| run.times.1),
-            before_nanos: runs.get(behind).map(|run| run.times.0),
+            before_nanos: runs.get(after).map(|run| run.times.0),
         }
     }
 }
 
-/// The runs as a user sees them. Records before a gap get higher numbers, which close it, so that
-/// the last one stands before `next`.
+/// Converts runs to islands, and renumbers them without gaps so that they end just before `next`.
 pub(super) fn islands(dir: &Path, runs: &[Run], next: Seq) -> Vec<Island> {
     let mut next = next.get();
     let island = |run: &Run| {

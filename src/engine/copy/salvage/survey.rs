@@ -1,8 +1,8 @@
-//! Finds every valid batch of a log, wherever it lies in its segment files.
+//! Finds every valid batch of a log, at any offset of its segment files.
 //!
-//! A batch is valid under the key of its log and its segment alone. So a file with a wrong name, or
-//! a block that was written into another segment, still shows what it has: each file is searched
-//! under its own name, and again for each other segment whose headers are found in it.
+//! A batch verifies only with the key of its log and its segment. To find batches in misnamed files
+//! and in misdirected blocks, each file is searched with the key of its own name, and again for
+//! each other segment whose headers it contains.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -19,9 +19,9 @@ pub(super) struct Survey<'a> {
     pub(super) shard: u16,
     pub(super) origin: Origin,
     pub(super) cuts: &'a CutHistory,
-    /// The first live record; batches that end before it are not looked at.
+    /// The first live record. Batches that end before it are skipped.
     pub(super) first_seq: u64,
-    /// The first record that each file has by its name, and the name.
+    /// The name of each file, with the first record that the name states.
     pub(super) files: &'a [(u64, String)],
 }
 
@@ -55,7 +55,7 @@ impl Survey<'_> {
     ) -> Result<SegmentScanner> {
         let scanner = SegmentScanner::new(Arc::clone(file), self.shard, self.origin, segment)?;
         let scanner = scanner.with_cuts(self.cuts);
-        // A stand-alone batch counts only among others.
+        // A stand-alone batch is accepted only in a file of stand-alone batches.
         Ok(if is_stand_alone { scanner.beginning_at(0, segment, 0) } else { scanner })
     }
 
@@ -73,14 +73,14 @@ impl Survey<'_> {
             scanner.next_candidate(&mut search)?
         {
             if header.last_seq() < self.first_seq {
-                // Truncated; a recycled file is full of them.
+                // A truncated batch, of which a recycled file has many.
                 continue;
             }
             if !is_valid {
                 others.extend(segments.range(..=header.first_seq).next_back());
                 continue;
             }
-            match current.as_mut().filter(|run| run.goes_on(offset, &header)) {
+            match current.as_mut().filter(|run| run.is_followed_by(offset, &header)) {
                 Some(run) => run.add(offset, &header),
                 None => runs.extend(current.replace(Run::of(name, segment, offset, &header))),
             }
@@ -110,22 +110,22 @@ impl Run {
         run
     }
 
-    /// Whether this batch follows at once.
-    pub(super) fn goes_on(&self, offset: u64, header: &BatchHeader) -> bool {
+    /// Whether this batch directly follows the run.
+    pub(super) fn is_followed_by(&self, offset: u64, header: &BatchHeader) -> bool {
         offset == self.end && header.first_seq - 1 == self.last_seq && header.salt == self.salt
     }
 
     pub(super) fn add(&mut self, offset: u64, header: &BatchHeader) {
         self.end = offset + header.frame_bytes();
         self.last_seq = header.last_seq();
-        // Anyone can make a stand-alone batch, so its watermark is no evidence.
+        // Anyone can forge a stand-alone batch, so its watermark proves nothing.
         let durable_seq = if header.salt == 0 { 0 } else { header.durable_seq };
         self.durable_seq = self.durable_seq.max(durable_seq);
         self.times.1 = header.time_nanos;
     }
 }
 
-/// The header at the beginning of a file and the tag that it states, if there is a plausible one.
+/// The header at the start of a file and its log tag, if the header is plausible.
 pub(super) fn first_header(
     storage: &dyn Storage,
     name: &str,

@@ -116,7 +116,7 @@ impl Salvage {
         if runs.peek().is_none() {
             return Ok(());
         }
-        // The next recovery removes a spare that a crash leaves behind.
+        // The temporary file is named like a spare, so that recovery removes it after a crash.
         let (shard, temp) = (self.options.shard, spare_name(self.options.shard, 0));
         if storage.list()?.contains(&temp) {
             storage.remove(&temp)?;

@@ -1,4 +1,4 @@
-//! Writes what was found into a new log.
+//! Writes the salvaged records to a new log.
 
 use std::path::Path;
 
@@ -17,12 +17,12 @@ use crate::kind::NO_LABEL;
 use crate::seq::Seq;
 
 impl Salvage {
-    /// How many records can be saved.
+    /// The number of records that can be saved.
     pub fn records(&self) -> u64 {
         self.runs.iter().map(|run| run.last_seq - run.first_seq + 1).sum()
     }
 
-    /// How many records are known to be lost.
+    /// The number of [lost](Self::lost) records.
     pub fn records_lost(&self) -> u64 {
         self.lost.iter().fold(0, |sum, lost| sum.saturating_add(lost.records()))
     }
@@ -32,8 +32,8 @@ impl Salvage {
         &self.options.dir
     }
 
-    /// The number that a record gets in the new log; for a lost one, that of the last saved record
-    /// before it.
+    /// The sequence number of a record in the new log. For a missing record, that of the last saved
+    /// record before it.
     pub fn new_seq(&self, seq: Seq) -> Seq {
         let at = self.islands.partition_point(|island| island.first_seq <= seq);
         match at.checked_sub(1).map(|at| &self.islands[at]) {
@@ -54,36 +54,36 @@ impl Salvage {
         Some(if seq.next().get() < state.first_seq { seq } else { self.new_seq(seq) })
     }
 
-    /// The first number of the new log.
+    /// The first sequence number of the new log.
     fn first_seq(&self) -> Seq {
         self.islands.first().map_or(self.next_seq, |first| first.new_first_seq)
     }
 
-    /// Makes a new log of everything that was found, in a directory that is missing or empty. It
-    /// has the same batches with their times, and the kind, the label and the last checkpoint of
-    /// the old log. It appears when it is complete, durable, and was read back. The old log is not
-    /// changed.
+    /// Writes the saved records to a new log in `target`, which must be missing or empty. The new
+    /// log keeps their times, and the kind, label, vote and last checkpoint of the old log. It is
+    /// synced and verified before it gets its name, and has the permissions of a
+    /// [backup](crate::Log::backup_to). The old log is not changed.
     ///
-    /// Records before a gap get higher numbers ([`Island::new_first_seq`](crate::Island)), also if
-    /// it is at the end; the others keep theirs. The checkpoint moves with its record.
+    /// Records before a gap get higher numbers ([`Island::new_first_seq`](crate::Island)), even if
+    /// the gap is at the end. The others keep theirs. The checkpoint moves with its record.
     ///
     /// # Errors
     ///
-    /// [`Error::NotEmpty`], [`Error::NoSpace`], [`Error::Io`]; [`Error::Corrupt`] if what was valid
-    /// before is damaged now. Nothing remains then.
+    /// [`Error::NotEmpty`], [`Error::NoSpace`], [`Error::Io`]; [`Error::Corrupt`] if a record has
+    /// been damaged since the log was searched. The unfinished log is deleted.
     pub fn write_to(&self, target: impl AsRef<Path>) -> Result<BackupReport> {
         self.write_unfinished(target.as_ref())?.finish()
     }
 
     /// [`write_to`](Self::write_to) without its last step, so that the caller can add records.
     pub(crate) fn write_unfinished(&self, target: &Path) -> Result<Rebuild> {
-        let like = self.storage.real_path(".");
+        let source = self.storage.real_path(".");
         let options = LogOptions { dir: target.to_path_buf(), ..self.new_options() };
         let new = Builder { options };
-        self.fill(new.rebuild_below(self.first_seq(), Some(&like), self.inner)?)
+        self.fill(new.rebuild_below(self.first_seq(), Some(&source), self.inner)?)
     }
 
-    /// [`write_to`](Self::write_to) any storage.
+    /// Like [`write_to`](Self::write_to), for any storage.
     #[cfg(any(test, feature = "sim"))]
     pub(crate) fn write_on(&self, storage: Box<dyn Storage>) -> Result<BackupReport> {
         self.fill(Rebuild::new(storage, &self.new_options(), self.first_seq())?)?.finish()

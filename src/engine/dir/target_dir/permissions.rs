@@ -145,7 +145,7 @@ impl CopyPermissions {
         set_mode(file, &owned, base & self.limit(self.readers(), &owned)).map(drop)
     }
 
-    /// A mask without the classes of users who cannot read the source.
+    /// A mask that removes the classes without read access to the source.
     fn readers(&self) -> u32 {
         classes_with(0o1, self.dir_mode) & classes_with(0o4, self.file_mode)
     }
@@ -169,8 +169,8 @@ impl CopyPermissions {
 
 #[cfg(feature = "internals")]
 impl crate::engine::options::Builder {
-    /// If `export` is a regular file, closes it to the users who cannot read this log. Returns
-    /// whether its mode changed.
+    /// If `export` is a regular file, revokes the access of users without read access to this log.
+    /// Returns whether its mode changed.
     #[doc(hidden)]
     pub fn restrict_export(&self, export: &Path) -> io::Result<bool> {
         let Some(found) = fs::metadata(export).ok().filter(Metadata::is_file) else {

@@ -132,7 +132,10 @@ impl Effects {
     }
 
     pub(super) fn steps_to_json(&self) -> Vec<Value> {
-        let to_json = |LostStep { seq, id, step, index }: &LostStep| json!({ "seq": seq.get(), "stream": stream_to_json(id), "step": step, "index": index });
+        let to_json = |LostStep { seq, id, step, index }: &LostStep| {
+            let stream = stream_to_json(id);
+            json!({ "seq": seq.get(), "stream": stream, "step": step, "index": index })
+        };
         self.steps.iter().map(to_json).collect()
     }
 

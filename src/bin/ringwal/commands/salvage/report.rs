@@ -88,7 +88,7 @@ impl fmt::Display for Report<'_> {
         match found.lost.last().filter(|lost| lost.last_seq >= found.next_seq) {
             Some(lost) => writeln!(
                 f,
-                "         Numbers up to {} will be reused. Consumers that saved one must start over.",
+                "         Numbers up to {} will be reused. Consumers that saved one must resync.",
                 lost.last_seq
             ),
             None => Ok(()),
