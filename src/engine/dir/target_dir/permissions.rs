@@ -107,7 +107,8 @@ impl CopyPermissions {
         replaced: Option<&Metadata>,
         own_mode: Option<u32>,
     ) -> io::Result<()> {
-        let file = OpenOptions::new().read(true).custom_flags(libc::O_NOFOLLOW).open(path)?;
+        let file =
+            crate::open_file(OpenOptions::new().read(true).custom_flags(libc::O_NOFOLLOW), path)?;
         let before = file.metadata()?;
         if before.is_dir() {
             // The content comes first, while the directory still belongs to this process.
