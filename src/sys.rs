@@ -5,12 +5,28 @@
 
 #![allow(unsafe_code)]
 
-use std::fs::{File, OpenOptions};
-use std::io;
-#[cfg(unix)]
-use std::os::fd::AsRawFd;
-use std::path::Path;
 use std::sync::atomic::{AtomicU32, Ordering};
+#[cfg(any(target_os = "linux", target_os = "macos"))]
+use std::{fs::File, os::fd::AsRawFd};
+
+#[cfg(target_os = "linux")]
+pub(crate) mod at;
+#[cfg(target_os = "linux")]
+mod linux;
+mod streams;
+#[cfg(test)]
+mod tests;
+
+#[cfg(target_os = "linux")]
+pub(crate) use linux::{
+    DirEvent, dir_events, drop_cache, next_data, reserve, sync_file_system, unwatch_dir, watch_dir,
+};
+#[cfg(all(target_os = "linux", any(ringwal_uring, test)))]
+pub(crate) use linux::{direct_alignment, eventfd, write_durably};
+#[cfg(target_os = "linux")]
+#[allow(unused_imports, reason = "the models of threads bring their own futex")]
+pub(crate) use linux::{futex_wait, futex_wake};
+pub(crate) use streams::{fill_standard_streams, open_file};
 
 /// The number of forks since an ancestor first called [`watch_forks`]. A log records this value
 /// when it opens, to detect use in a child process.
@@ -76,49 +92,6 @@ pub(crate) fn page_bytes() -> u64 {
     0
 }
 
-/// Opens a file on a descriptor above 2; see [`fill_standard_streams`].
-pub(crate) fn open_file(options: &OpenOptions, path: &Path) -> io::Result<File> {
-    above_standard_streams(|| options.open(path))
-}
-
-/// Runs `open`, and makes sure that its descriptor is above 2.
-fn above_standard_streams(open: impl FnOnce() -> io::Result<File>) -> io::Result<File> {
-    fill_standard_streams();
-    let file = open()?;
-    // Another thread may have closed a stream meanwhile. A clone is always above 2.
-    #[cfg(unix)]
-    if file.as_raw_fd() <= libc::STDERR_FILENO {
-        return file.try_clone();
-    }
-    Ok(file)
-}
-
-/// Opens `/dev/null` on each of the descriptors 0 to 2 that is closed, and leaves it open.
-///
-/// Otherwise the next file would become a standard stream, and a message to that stream would
-/// overwrite it. Moving the descriptor after the open is not enough: another thread could print in
-/// between.
-pub(crate) fn fill_standard_streams() {
-    #[cfg(unix)]
-    for stream in 0..=libc::STDERR_FILENO {
-        // SAFETY: the call takes only numbers, and fails if the descriptor is closed.
-        if unsafe { libc::fcntl(stream, libc::F_GETFD) } >= 0 {
-            continue;
-        }
-        // SAFETY: the path is a constant C string.
-        let mut filler = unsafe { libc::open(c"/dev/null".as_ptr(), libc::O_RDWR) };
-        if filler < 0 {
-            // A chroot may have no `/dev`. A directory rejects writes as a closed stream does.
-            // SAFETY: the path is a constant C string.
-            filler = unsafe { libc::open(c"/".as_ptr(), libc::O_RDONLY | libc::O_CLOEXEC) };
-        }
-        if filler > libc::STDERR_FILENO {
-            // SAFETY: the descriptor was just opened; another thread filled the gap first.
-            unsafe { libc::close(filler) };
-        }
-    }
-}
-
 /// Describes the file system of `file`.
 #[cfg(any(target_os = "linux", target_os = "macos"))]
 pub(crate) fn statfs(file: &File) -> Option<libc::statfs> {
@@ -130,270 +103,3 @@ pub(crate) fn statfs(file: &File) -> Option<libc::statfs> {
     // SAFETY: the kernel filled it, and zeros are a valid value of this plain C struct.
     Some(unsafe { found.assume_init() })
 }
-
-#[cfg(target_os = "linux")]
-pub(crate) mod at;
-
-#[cfg(target_os = "linux")]
-pub(crate) use linux::{
-    DirEvent, dir_events, drop_cache, next_data, reserve, sync_file_system, unwatch_dir, watch_dir,
-};
-#[cfg(all(target_os = "linux", any(ringwal_uring, test)))]
-pub(crate) use linux::{direct_alignment, eventfd, write_durably};
-#[cfg(target_os = "linux")]
-#[allow(unused_imports, reason = "the models of threads bring their own futex")]
-pub(crate) use linux::{futex_wait, futex_wake};
-
-#[cfg(target_os = "linux")]
-mod linux {
-    use std::fs::File;
-    use std::os::fd::AsRawFd;
-    use std::path::Path;
-    use std::sync::atomic::AtomicU32;
-    use std::time::Duration;
-
-    use super::at::{c_path, new_descriptor};
-
-    #[cfg(any(ringwal_uring, test))]
-    /// The alignment that direct I/O on a file needs, in bytes.
-    #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-    pub(crate) struct DirectAlignment {
-        /// The alignment of memory; zero where direct I/O is not supported.
-        pub(crate) mem: u32,
-        /// The alignment of offsets and lengths; zero where direct I/O is not supported.
-        pub(crate) offset: u32,
-    }
-
-    #[cfg(any(ringwal_uring, test))]
-    /// The direct I/O alignment of `file`; `None` if it is not reported, as before Linux 6.1.
-    pub(crate) fn direct_alignment(file: &File) -> Option<DirectAlignment> {
-        let mut found = std::mem::MaybeUninit::<libc::statx>::zeroed();
-        // A raw system call, because musl has the wrapper only since 1.2.5.
-        // SAFETY: the path is a constant C string, the descriptor is open, and `found` is large
-        // enough for one `statx`.
-        let code = unsafe {
-            libc::syscall(
-                libc::SYS_statx,
-                file.as_raw_fd(),
-                c"".as_ptr(),
-                libc::AT_EMPTY_PATH,
-                libc::STATX_DIOALIGN,
-                found.as_mut_ptr(),
-            )
-        };
-        if code != 0 {
-            return None;
-        }
-        // SAFETY: the kernel filled it, and zeros are a valid value of this plain C struct.
-        let found = unsafe { found.assume_init() };
-        if found.stx_mask & libc::STATX_DIOALIGN == 0 {
-            return None;
-        }
-        Some(DirectAlignment { mem: found.stx_dio_mem_align, offset: found.stx_dio_offset_align })
-    }
-
-    /// Asks the kernel to drop the clean pages that it caches of `file`.
-    pub(crate) fn drop_cache(file: &File) {
-        // SAFETY: the call takes only numbers, and the descriptor is open.
-        let _hint =
-            unsafe { libc::posix_fadvise(file.as_raw_fd(), 0, 0, libc::POSIX_FADV_DONTNEED) };
-    }
-
-    /// Syncs the whole file system of `file`.
-    pub(crate) fn sync_file_system(file: &File) -> std::io::Result<()> {
-        // SAFETY: the call takes only a number, and the descriptor is open.
-        match unsafe { libc::syncfs(file.as_raw_fd()) } {
-            0 => Ok(()),
-            _ => Err(std::io::Error::last_os_error()),
-        }
-    }
-
-    /// Extends `file` to `bytes` with `fallocate`. Returns false if that is unsupported, forbidden,
-    /// or interrupted repeatedly; tmpfs starts over after each signal.
-    pub(crate) fn reserve(file: &File, bytes: u64) -> std::io::Result<bool> {
-        const TRIES: u32 = 8;
-        let end = libc::off64_t::try_from(bytes).map_err(std::io::Error::other)?;
-        for _ in 0..TRIES {
-            // SAFETY: the call takes only numbers, and the descriptor is open.
-            if unsafe { libc::fallocate64(file.as_raw_fd(), 0, 0, end) } == 0 {
-                return Ok(true);
-            }
-            let error = std::io::Error::last_os_error();
-            match error.raw_os_error() {
-                Some(libc::EINTR) => {}
-                // EPERM comes from seccomp filters, EINVAL from out-of-tree file systems.
-                Some(libc::EOPNOTSUPP | libc::ENOSYS | libc::EPERM | libc::EINVAL) => {
-                    return Ok(false);
-                }
-                _ => return Err(error),
-            }
-        }
-        Ok(false)
-    }
-
-    /// The offset of the next data in `file` at or after `from`; `None` if the rest is a hole. If
-    /// the file system does not report holes, everything is data. Moves the file position, which
-    /// nothing uses.
-    pub(crate) fn next_data(file: &File, from: u64) -> std::io::Result<Option<u64>> {
-        let Ok(at) = libc::off64_t::try_from(from) else { return Ok(Some(from)) };
-        // SAFETY: the call takes only numbers, and the descriptor is open.
-        let found = unsafe { libc::lseek64(file.as_raw_fd(), at, libc::SEEK_DATA) };
-        if let Ok(found) = u64::try_from(found) {
-            return Ok(Some(found));
-        }
-        let error = std::io::Error::last_os_error();
-        match error.raw_os_error() {
-            Some(libc::ENXIO) => Ok(None),
-            Some(libc::EINVAL | libc::EOPNOTSUPP | libc::ENOSYS) => Ok(Some(from)),
-            _ => Err(error),
-        }
-    }
-
-    /// Writes all of `data` at `offset` with `RWF_DSYNC`, continuing after a short write.
-    #[cfg(any(ringwal_uring, test))]
-    pub(crate) fn write_durably(file: &File, mut data: &[u8], mut at: u64) -> std::io::Result<()> {
-        i64::try_from(at).map_err(std::io::Error::other)?;
-        while !data.is_empty() {
-            let part =
-                libc::iovec { iov_base: data.as_ptr().cast_mut().cast(), iov_len: data.len() };
-            // The kernel takes the offset in two words, and ignores the second on 64-bit systems.
-            let (low, high) = (at as libc::c_long, (at >> 32) as libc::c_long);
-            // A raw system call, because musl has the wrapper only since 1.2.5.
-            // SAFETY: the descriptor is open. `part` describes `data`, which is borrowed during
-            // the call and which the kernel only reads.
-            let written = unsafe {
-                libc::syscall(
-                    libc::SYS_pwritev2,
-                    file.as_raw_fd(),
-                    &raw const part,
-                    1_usize,
-                    low,
-                    high,
-                    libc::RWF_DSYNC,
-                )
-            };
-            match usize::try_from(written).map_err(|_| std::io::Error::last_os_error()) {
-                Ok(0) => return Err(std::io::ErrorKind::WriteZero.into()),
-                Ok(written) => {
-                    data = data.get(written..).unwrap_or_default();
-                    at += written as u64;
-                }
-                Err(error) if error.kind() == std::io::ErrorKind::Interrupted => {}
-                Err(error) => return Err(error),
-            }
-        }
-        Ok(())
-    }
-
-    /// A new eventfd. It must be blocking: a ring completes the read of a non-blocking one at once.
-    #[cfg(any(ringwal_uring, test))]
-    pub(crate) fn eventfd() -> std::io::Result<File> {
-        // SAFETY: the call takes only numbers.
-        let create = || unsafe { libc::eventfd(0, libc::EFD_CLOEXEC) };
-        // SAFETY: `eventfd` returns a new descriptor or fails.
-        unsafe { new_descriptor(create) }
-    }
-
-    /// A change in a watched directory.
-    #[derive(Clone, Debug, PartialEq, Eq)]
-    pub(crate) enum DirEvent {
-        /// This entry was written, created, renamed or removed. An empty name means that the
-        /// directory itself was renamed.
-        Entry(String),
-        /// Anything may have changed: the event queue overflowed, or the wait timed out.
-        Unknown,
-        /// The directory was deleted or the watch removed. This is the last event.
-        End,
-    }
-
-    /// Watches the entries of `dir`. Returns the descriptor for [`dir_events`] and the id for
-    /// [`unwatch_dir`].
-    pub(crate) fn watch_dir(dir: &Path) -> std::io::Result<(File, i32)> {
-        const EVENTS: u32 = libc::IN_MODIFY
-            | libc::IN_CREATE
-            | libc::IN_MOVED_TO
-            | libc::IN_DELETE
-            | libc::IN_MOVE_SELF
-            | libc::IN_ONLYDIR;
-        let path = c_path(dir)?;
-        // SAFETY: the call takes only numbers.
-        let create = || unsafe { libc::inotify_init1(libc::IN_CLOEXEC) };
-        // SAFETY: `inotify_init1` returns a new descriptor or fails.
-        let events = unsafe { new_descriptor(create) }?;
-        // SAFETY: the descriptor is open, and `path` is a C string that outlives the call.
-        let watch = unsafe { libc::inotify_add_watch(events.as_raw_fd(), path.as_ptr(), EVENTS) };
-        if watch < 0 { Err(std::io::Error::last_os_error()) } else { Ok((events, watch)) }
-    }
-
-    /// Ends a watch: a thread in [`dir_events`] gets [`DirEvent::End`].
-    pub(crate) fn unwatch_dir(events: &File, watch: i32) {
-        // SAFETY: the call takes only numbers, and the descriptor is open.
-        let _was_gone = unsafe { libc::inotify_rm_watch(events.as_raw_fd(), watch) };
-    }
-
-    /// Waits for events for at most `millis` milliseconds. A timeout yields [`DirEvent::Unknown`].
-    pub(crate) fn dir_events(mut events: &File, millis: i32) -> std::io::Result<Vec<DirEvent>> {
-        const HEAD: usize = size_of::<libc::inotify_event>();
-        let mut ready = libc::pollfd { fd: events.as_raw_fd(), events: libc::POLLIN, revents: 0 };
-        // SAFETY: the descriptor is open, and the one entry is a local that outlives the call.
-        match unsafe { libc::poll(&raw mut ready, 1, millis) } {
-            0 => return Ok(vec![DirEvent::Unknown]),
-            1 => {}
-            _ => return Err(std::io::Error::last_os_error()),
-        }
-        let mut bytes = [0; 4096];
-        let len = std::io::Read::read(&mut events, &mut bytes)?;
-        let (mut found, mut rest) = (Vec::new(), &bytes[..len]);
-        while let Some(head) = rest.get(..HEAD) {
-            // SAFETY: `head` is as long as the struct, whose fields are all integers, and the read
-            // needs no alignment.
-            let event = unsafe { head.as_ptr().cast::<libc::inotify_event>().read_unaligned() };
-            let end = (HEAD + event.len as usize).min(rest.len());
-            let name = rest[HEAD..end].split(|&byte| byte == 0).next().unwrap_or(&[]);
-            found.push(match event.mask {
-                mask if mask & libc::IN_IGNORED != 0 => DirEvent::End,
-                mask if mask & libc::IN_Q_OVERFLOW != 0 => DirEvent::Unknown,
-                _ => DirEvent::Entry(String::from_utf8_lossy(name).into_owned()),
-            });
-            rest = &rest[end..];
-        }
-        Ok(found)
-    }
-
-    /// Sleeps while `word` is `expected`, until a wake-up or `timeout`. May return spuriously.
-    pub(crate) fn futex_wait(word: &AtomicU32, expected: u32, timeout: Option<Duration>) {
-        let timeout = timeout.map(|timeout| libc::timespec {
-            // Clamped to the narrowest type that a platform gives this field.
-            tv_sec: timeout.as_secs().min(i32::MAX as u64) as _,
-            tv_nsec: timeout.subsec_nanos() as _,
-        });
-        let timeout_ptr = timeout.as_ref().map_or(std::ptr::null(), std::ptr::from_ref);
-        // SAFETY: `word` is borrowed through the call and the kernel only reads it. The timeout is
-        // null or points to a local that outlives the call.
-        let _code = unsafe {
-            libc::syscall(
-                libc::SYS_futex,
-                word.as_ptr(),
-                libc::FUTEX_WAIT | libc::FUTEX_PRIVATE_FLAG,
-                expected,
-                timeout_ptr,
-            )
-        };
-    }
-
-    /// Wakes up to `count` of the threads that sleep on `word`.
-    pub(crate) fn futex_wake(word: &AtomicU32, count: u32) {
-        // SAFETY: the kernel uses the address of `word` only as a key.
-        let _woken = unsafe {
-            libc::syscall(
-                libc::SYS_futex,
-                word.as_ptr(),
-                libc::FUTEX_WAKE | libc::FUTEX_PRIVATE_FLAG,
-                count.min(i32::MAX as u32),
-            )
-        };
-    }
-}
-
-#[cfg(test)]
-mod tests;

@@ -8,6 +8,8 @@ use std::os::fd::{AsRawFd, FromRawFd};
 use std::os::unix::ffi::OsStrExt;
 use std::path::Path;
 
+use crate::sys::streams::above_standard_streams;
+
 /// Opens `path` relative to `dir` with these flags of `open(2)`, on a descriptor above 2.
 pub(crate) fn open(dir: &File, path: impl AsRef<Path>, flags: c_int) -> io::Result<File> {
     let (dir, path) = (dir.as_raw_fd(), c_path(path.as_ref())?);
@@ -80,7 +82,7 @@ pub(crate) fn list(dir: &File) -> io::Result<Vec<String>> {
 /// `create` must return a descriptor that nothing else owns, or a negative number with `errno` set.
 pub(super) unsafe fn new_descriptor(create: impl FnMut() -> c_int) -> io::Result<File> {
     // SAFETY: the caller guarantees that nothing else owns the descriptor.
-    super::above_standard_streams(|| retry(create).map(|fd| unsafe { File::from_raw_fd(fd) }))
+    above_standard_streams(|| retry(create).map(|fd| unsafe { File::from_raw_fd(fd) }))
 }
 
 pub(super) fn c_path(path: &Path) -> io::Result<CString> {
