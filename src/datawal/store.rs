@@ -206,7 +206,7 @@ impl DataWal {
         stats.live_keys = stats.records_written;
         out.fsync()?;
         out.close()?;
-        partial.finish(None).map_err(to_anyhow).with_context(failed)?;
+        partial.finish(Some(self.dir())).map_err(to_anyhow).with_context(failed)?;
         Ok(stats)
     }
 
@@ -223,7 +223,10 @@ impl DataWal {
             .map_err(to_anyhow)
             .with_context(|| format!("datawal: create the directory of {}", out_path.display()))?;
         let failed = || format!("datawal: export to {}", out_path.display());
-        match ExportTarget::open(out_path).map_err(to_anyhow).with_context(failed)? {
+        match ExportTarget::open_for(out_path, self.dir())
+            .map_err(to_anyhow)
+            .with_context(failed)?
+        {
             ExportTarget::Stream(stream) => self.write_lines(&stream).with_context(failed),
             ExportTarget::File(target) => {
                 self.write_lines(&target.file).with_context(failed)?;

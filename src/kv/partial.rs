@@ -31,12 +31,6 @@ pub(crate) struct PartialFile {
 }
 
 impl ExportTarget {
-    /// Opens the target for an export from an unknown source.
-    #[cfg(feature = "datawal")]
-    pub(crate) fn open(path: &Path) -> Result<ExportTarget> {
-        ExportTarget::open_for(path, Path::new(""))
-    }
-
     /// Opens the target for an export of the directory `store`, which limits the file's
     /// permissions.
     #[cfg_attr(not(unix), allow(unused_variables, reason = "only Unix has modes"))]

@@ -13,7 +13,7 @@ use ringwal::{Error, Kind, Log, Loss, Recovery, Verdict};
 use serde_json::json;
 
 use crate::options::log_dir::{log_dir, require_log};
-use crate::output::damage::damage_to_json;
+use crate::output::damage::{damage_to_json, hint_if_covered};
 use crate::output::exit::{FAILED, Failure};
 use crate::output::json::{cut_stream_to_json, exact, kind_name};
 use crate::output::reading::verified;
@@ -81,6 +81,9 @@ pub(crate) fn run(args: &VerifyArgs) -> Result<ExitCode, Failure> {
                 Speed(&report)
             ))?;
         }
+    }
+    if let Some(damage) = &report.corruption {
+        hint_if_covered(damage, &args.dir, shard);
     }
     Ok(match report.verdict {
         Verdict::Corrupt => ExitCode::from(FAILED),

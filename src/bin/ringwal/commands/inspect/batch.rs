@@ -174,7 +174,7 @@ pub(super) fn read_state(dir: &Path, shard: ShardId) -> Option<State> {
 /// Why no batch has a record: it is lost, or outside of the log.
 fn why_absent(found: &Salvage, dir: &Path, seq: u64) -> String {
     let is_it = |lost: &&LostRecords| (lost.first_seq..=lost.last_seq).contains(&seq.into());
-    if let Some(lost) = found.lost.iter().find(is_it) {
+    if let Some(lost) = found.lost.iter().chain(&found.covered).find(is_it) {
         let (span, dir) = (span(lost.first_seq.get(), lost.last_seq.get()), shell_word(dir));
         return format!(
             "no batch has record {seq}: it is lost ({span}); ringwal inspect {dir} --damage shows \

@@ -81,17 +81,18 @@ impl<'a> Scenes<'a> {
             places.push((&damage.path, damage.offset, damage.first_seq.get()));
         }
         let mut add = |path: &'a Path, offset: u64, seq: u64| {
-            if !places.iter().any(|(_, _, known)| *known == seq) {
+            if !places.iter().any(|known| known.2 == seq || (known.0, known.1) == (path, offset)) {
                 places.push((path, offset, seq));
             }
         };
-        for lost in &self.found.lost {
+        for lost in self.found.covered.iter().chain(&self.found.lost) {
             let (first, last) = (lost.first_seq.get(), lost.last_seq.get());
             let before = |island: &&Island| island.last_seq.next() == lost.first_seq;
             if !self.files.contains_key(&first)
                 && let Some(island) = self.found.islands.iter().find(before)
             {
-                add(&island.path, island.end, first);
+                let offset = if island.is_in_damaged_batch { island.offset } else { island.end };
+                add(&island.path, offset, first);
             }
             // Segments that begin with a lost record.
             self.files.range(first..=last).for_each(|(seq, path)| add(path, 0, *seq));
