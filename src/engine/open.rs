@@ -26,7 +26,7 @@ use crate::engine::metrics::trace::tell_opened;
 use crate::engine::options::{Builder, LogOptions};
 use crate::engine::read::reader::Reader;
 use crate::engine::read::replay::{self, OnStep};
-use crate::engine::recovery::snapshot::look_again;
+use crate::engine::recovery::live::retry_until_stable;
 use crate::engine::recovery::{self, Recovered, RecoveredBatch, Recovery};
 use crate::error::{Error, Result};
 use crate::format::State;
@@ -170,7 +170,7 @@ impl Builder {
     ) -> Result<Recovery> {
         let (shard, policy) = (self.options.shard, self.options.policy);
         let identity = self.options.identity;
-        look_again(storage.dir(), || {
+        retry_until_stable(storage, shard, || {
             let mode = Mode::ReadOnly;
             let on_batch = &mut |found: RecoveredBatch<'_>| {
                 on_bytes(found.batch.header().frame_bytes());
@@ -178,7 +178,7 @@ impl Builder {
             };
             let found = recovery::recover(storage, shard, policy, &identity, mode, on_batch)?;
             let report = found.report;
-            let damage = report.corruption.clone();
+            let damage = report.damage();
             Ok((report, damage))
         })
     }

@@ -12,23 +12,21 @@ use std::sync::Arc;
 
 use crate::engine::maintenance::truncate::Truncated;
 use crate::engine::manifest::checkpoint::Checkpoint;
-use crate::engine::manifest::state_file::{StateFile, StateOnDisk};
+use crate::engine::manifest::state_file::StateOnDisk;
 use crate::engine::metrics::Histogram;
 use crate::engine::options::Builder;
+use crate::engine::recovery::live::{check_same_log, read_state, retry_until_stable};
 use crate::engine::recovery::lost::losses_among;
 use crate::engine::recovery::snapshot::is_missing;
 use crate::engine::recovery::{Loss, known, list};
-use crate::error::{Error, Result};
+use crate::error::{Corruption, CorruptionKind, Error, Result, Witness};
 use crate::format::{BatchHeader, State};
 use crate::io::{Access, StdStorage, Storage};
 use crate::kind::Kind;
 use crate::replication::ShardId;
 use crate::segment::headers::Headers;
-use crate::segment::name::{count_truncated, is_spare, segments_among};
+use crate::segment::name::{count_truncated, is_spare, segments_among, state_name};
 use crate::seq::Seq;
-
-/// The most rescans while a writer keeps truncating.
-const RESCANS_MAX: u32 = 10;
 
 /// A callback that gets the header of each batch, with its file and its offset.
 type OnHeader<'f> = dyn FnMut(&Path, u64, &BatchHeader) + 'f;
@@ -77,7 +75,9 @@ pub struct LogStats {
     pub batch_bytes: Histogram,
     storage: Arc<dyn Storage>,
     shard: ShardId,
-    /// The number of cuts of the log's end.
+    /// The last valid `state`, to detect a log that was replaced.
+    last_state: Option<State>,
+    /// How often the end had been cut off.
     cuts: u64,
     /// The first live record and the last durable record, according to `state`.
     stored: (Seq, Seq),
@@ -159,6 +159,7 @@ impl Builder {
             batch_bytes: Histogram::default(),
             storage: Arc::new(StdStorage::new(&self.options.dir)),
             shard: self.options.shard,
+            last_state: None,
             cuts: 0,
             stored: (Seq::FIRST, Seq::NONE),
         };
@@ -188,7 +189,7 @@ impl LogStats {
     ///
     /// # Errors
     ///
-    /// As [`Builder::stats`].
+    /// As [`Builder::stats`]; [`Error::Io`] if the log was moved, replaced or rolled back.
     pub fn refresh(&mut self) -> Result<()> {
         self.read(&mut |_, _, _| ())
     }
@@ -204,29 +205,37 @@ impl LogStats {
         Truncated { segments: count, bytes, first_seq }
     }
 
-    /// Reads the new headers. A writer may truncate the log during a scan, so records count as
-    /// missing only if two consecutive scans agree.
+    /// Reads the new headers. A concurrent truncation looks like missing records, so those need
+    /// confirmation.
     fn read(&mut self, on_header: &mut OnHeader<'_>) -> Result<()> {
-        self.scan(on_header)?;
-        let mut missing = self.missing();
-        for _ in 0..RESCANS_MAX {
-            if missing.is_empty() {
-                break;
-            }
-            self.scan(&mut |_, _, _| ())?;
-            let before = std::mem::replace(&mut missing, self.missing());
-            if missing == before {
-                break;
-            }
-        }
-        Ok(())
+        let (storage, mut on_header) = (Arc::clone(&self.storage), Some(on_header));
+        let mut gaps = Vec::new();
+        retry_until_stable(&*storage, self.shard, || {
+            self.look(on_header.take().unwrap_or(&mut |_, _, _| ()))?;
+            let before = std::mem::replace(&mut gaps, self.missing());
+            // Every gap needs confirmation, so a new one goes first.
+            let gap = gaps.iter().find(|gap| !before.contains(gap)).or(gaps.last());
+            let gap = gap.cloned().map(|gap| {
+                let (kind, witness) = (CorruptionKind::Missing, Witness::Itself);
+                Corruption::new(storage.dir(), 0, gap.into_inner(), kind, witness)
+            });
+            Ok(((), gap))
+        })
     }
 
     fn scan(&mut self, on_header: &mut OnHeader<'_>) -> Result<()> {
         let storage = Arc::clone(&self.storage);
         let names = list(&*storage)?;
-        let state = match StateFile::open(&*storage, self.shard, &names, false)? {
-            StateOnDisk::Valid(file) => Some(known(file.current())),
+        let state = match read_state(&*storage, self.shard, &names)? {
+            StateOnDisk::Valid(file) => {
+                let now = file.current();
+                match &self.last_state {
+                    Some(before) => check_same_log(&*storage, self.shard, before, now)?,
+                    None => storage.must_keep(&state_name(self.shard))?,
+                }
+                self.last_state = Some(now.clone());
+                Some(known(now))
+            }
             StateOnDisk::Missing | StateOnDisk::Unreadable => None,
         };
         self.take_state(state.as_ref());

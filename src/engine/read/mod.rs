@@ -14,3 +14,5 @@ pub(crate) mod reader;
 pub(crate) mod replay;
 pub(crate) mod slot;
 pub(crate) mod tail;
+#[cfg(test)]
+mod tests;

@@ -139,3 +139,20 @@ fn a_tail_continues_when_only_records_that_were_never_durable_disappear() {
     append(&log, 3..=5);
     assert_eq!(now_there(&mut tail), [3, 4]);
 }
+
+#[test]
+fn refreshing_the_statistics_of_a_replaced_log_fails() {
+    let parent = tempfile::tempdir().unwrap();
+    let path = |name: &str| parent.path().join(name);
+    diverge(&path("original"), 2);
+    diverge(&path("unrelated"), 3);
+    for (how, restore) in RESTORES {
+        let link = path(&format!("link to {how}"));
+        copy(&path("original"), &path(how));
+        std::os::unix::fs::symlink(path(how), &link).unwrap();
+        let mut stats = builder(&link).stats().unwrap();
+        restore(&path("unrelated"), &link);
+        let error = stats.refresh().expect_err(how).to_string();
+        assert!(error.contains("replaced or rolled back"), "{how}: {error}");
+    }
+}
