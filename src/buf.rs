@@ -1,22 +1,22 @@
-//! Aligned buffers: the memory that direct I/O reads and writes. An unsafe island.
+//! Aligned buffers for direct I/O. This module contains `unsafe` code.
 //!
-//! Direct I/O needs memory that starts at a multiple of the device's alignment, which no safe
-//! allocation of the standard library promises. [`AlignedBuf`] is such an allocation of a fixed
-//! size; it dereferences to its bytes. [`BufPool`] reuses a bounded number of them.
+//! Direct I/O needs memory aligned to the device's block size, which no safe allocation in the
+//! standard library guarantees. [`AlignedBuf`] is such a fixed-size allocation, and [`BufPool`]
+//! reuses a bounded number of them.
 //!
-//! The usual buffers of large batches lie in huge pages. A direct write hands the drive a list of
-//! pieces of memory: 192 for 768 KiB in pages of 4 KiB, and one in a huge page. On a virtual disk
-//! the write took a third of the time, and with its flush 0.7 of it (2026-12-21).
+//! Large batches use huge pages. A direct write passes the drive a scatter-gather list: 192 entries
+//! for 768 KiB in 4 KiB pages, but one in a huge page. On a virtual disk that cuts the write
+//! latency to a third, and the latency of the write and sync to 0.7.
 //!
 //! Invariants:
 //! 1. An [`Allocation`] comes from the global allocator with exactly its `layout`, or is a mapping
-//!    of that size. It is freed in the same way, once, after the last buffer in it.
+//!    of that size. It is freed the same way, once, after its last buffer is dropped.
 //! 2. The buffers of an allocation do not overlap.
-//! 3. All of its bytes are initialised.
+//! 3. All of its bytes are initialized.
 //!
-//! Threading: a buffer has one owner and moves freely between threads. It does not know about I/O
-//! in flight: code that passes its address to the kernel keeps the buffer until the kernel is done.
-//! A queue of [`crate::io`] takes the buffer and returns it with the result.
+//! Threading: a buffer has one owner and may move between threads. It does not track I/O in flight,
+//! so code that passes its address to the kernel must keep it until the kernel is done. The queues
+//! in [`crate::io`] take the buffer and return it with the result.
 
 #![allow(unsafe_code)]
 
@@ -29,7 +29,7 @@ use std::sync::Arc;
 /// The alignment of every buffer in bytes. It covers the logical block of every common device.
 pub const BUF_ALIGN: usize = 4096;
 
-/// The size of a huge page on x86-64, and on ARM with pages of 4 KiB.
+/// The size of a huge page on x86-64, and on ARM with 4 KiB pages.
 const HUGE_BYTES: usize = 2 << 20;
 
 /// The smallest pooled buffer that gets a mapping of its own.
@@ -39,11 +39,11 @@ const CACHE_LINE_BYTES: usize = 64;
 
 const _: () = assert!(BUF_ALIGN.is_power_of_two() && HUGE_BYTES.is_multiple_of(BUF_ALIGN));
 
-/// Memory for one buffer or several.
+/// The memory of one or more buffers.
 struct Allocation {
     start: NonNull<u8>,
     layout: Layout,
-    /// The first aligned byte, and how many are for buffers from there.
+    /// The start and length of the usable, aligned range.
     aligned: NonNull<u8>,
     size: usize,
     align: usize,
@@ -51,12 +51,12 @@ struct Allocation {
 }
 
 impl Allocation {
-    /// Zeros that start at a multiple of `align`: in huge pages if that is their size, and the
-    /// system has some.
+    /// Allocates zeroed memory aligned to `align`. A mapping aligned to [`HUGE_BYTES`] uses huge
+    /// pages if the system has them.
     ///
-    /// Asked for an alignment, the standard library would write the zeros. Without one, new pages
-    /// come as they are touched, so a log whose batches are small takes little memory: 0.2 MiB in
-    /// place of 1.2, with 50 logs in a process (2026-12-21).
+    /// The alignment is done here because the standard library would write the zeros of an aligned
+    /// allocation. Without that, pages are committed only when touched, so a log with small batches
+    /// uses 0.2 MiB instead of 1.2 MiB.
     fn zeroed(bytes: usize, align: usize, prefers_mapping: bool) -> Allocation {
         let size = bytes.max(1).next_multiple_of(align);
         let layout = Layout::from_size_align(size + align, 1).expect("a size below isize::MAX");
@@ -74,8 +74,8 @@ impl Allocation {
     }
 }
 
-/// Maps zeros that become huge pages where they are touched, if the system has some. The heap would
-/// not do: what it hands out again keeps the small pages that it had.
+/// Maps anonymous zeroed memory. Huge pages need a mapping, because reused heap memory keeps its
+/// small pages.
 #[cfg(target_os = "linux")]
 fn map(bytes: usize, is_huge: bool) -> Option<NonNull<u8>> {
     let access = libc::PROT_READ | libc::PROT_WRITE;
@@ -171,8 +171,8 @@ impl AlignedBuf {
         AlignedBuf::whole(Allocation::zeroed(bytes, BUF_ALIGN, bytes >= MAPPED_BYTES_MIN))
     }
 
-    /// The same in huge pages where the system has some, as the buffers of large batches are.
-    /// `bytes` is rounded up to a multiple of 2 MiB.
+    /// Like [`zeroed`](Self::zeroed), in huge pages if the system has them. `bytes` is rounded up
+    /// to a multiple of 2 MiB.
     ///
     /// # Panics
     ///
@@ -186,8 +186,8 @@ impl AlignedBuf {
         AlignedBuf { ptr: allocation.aligned, len: allocation.size, allocation }
     }
 
-    /// As many buffers of `bytes`, a multiple of [`BUF_ALIGN`], as the huge pages hold that one of
-    /// them needs.
+    /// Allocates enough huge pages for one buffer of `bytes`, a multiple of [`BUF_ALIGN`], and
+    /// splits them into as many such buffers as fit.
     fn in_huge_pages(bytes: usize) -> Vec<AlignedBuf> {
         let AlignedBuf { allocation, .. } = AlignedBuf::zeroed_huge(bytes);
         let buffers = (0..allocation.size / bytes).map(|index| AlignedBuf {
@@ -226,14 +226,14 @@ impl fmt::Debug for AlignedBuf {
     }
 }
 
-/// Tells the processor that the memory at `address` is about to be written. Any address will do.
+/// Prefetches `address` for writing. The address need not be valid.
 ///
-/// Taking or releasing a lock waits for all earlier stores. So an append that writes to the ends of
-/// several lists would wait for one cache miss after the other, with its locks held.
+/// Taking or releasing a lock waits for all earlier stores. Without prefetching, an append that
+/// writes to several vectors would take their cache misses one after another, under its locks.
 #[inline(always)]
 pub(crate) fn prefetch<T>(address: *const T) {
-    // The intrinsic would fetch it only to be read, unless the build asks for `prfchw`. A line that
-    // another processor has would then travel twice.
+    // Unless the build enables `prfchw`, the intrinsic prefetches only for reading, and a line that
+    // another CPU owns would be transferred twice.
     #[cfg(all(target_arch = "x86_64", not(miri)))]
     // SAFETY: a prefetch is a hint: it accesses nothing and never faults. Processors without this
     // one take it for a NOP.
@@ -247,7 +247,7 @@ pub(crate) fn prefetch<T>(address: *const T) {
     let _elsewhere = address;
 }
 
-/// [`prefetch`] for what will be appended to `items` soon.
+/// Prefetches the memory that the next pushes to `items` will write.
 #[inline(always)]
 pub(crate) fn prefetch_after<T>(items: &[T]) {
     for line in [2, 3] {
@@ -257,13 +257,14 @@ pub(crate) fn prefetch_after<T>(items: &[T]) {
 
 /// A bounded pool of buffers.
 ///
-/// Buffers of the usual capacity are reused; a larger one is allocated when it is needed and freed
-/// when it comes back. The bytes in use stay within the limit. The exception: while no buffer is in
-/// use, one of any size is granted, so that a record larger than the limit can pass alone.
+/// The bytes in use stay within the limit, with one exception: if no buffer is in use, one of any
+/// size is granted, so that a record larger than the limit can be written. Returned buffers of at
+/// least the standard size are reused until [`take_unused`](Self::take_unused).
 #[derive(Debug)]
 pub(crate) struct BufPool {
-    /// Sizes of buffers are multiples of this.
+    /// Buffer sizes are multiples of this.
     unit: usize,
+    /// The standard buffer size.
     capacity: usize,
     limit_bytes: usize,
     lent_bytes: usize,
@@ -276,9 +277,9 @@ pub(crate) struct BufPool {
 }
 
 impl BufPool {
-    /// A pool of buffers of `capacity` bytes, of which at most `limit_bytes` are in use at once.
-    /// Each buffer has room for its content and the padding to a multiple of `unit`, a power of
-    /// two. One buffer is there from the start, so that the first append does not wait for it.
+    /// A pool of `capacity`-byte buffers with at most `limit_bytes` in use. Sizes are rounded up to
+    /// `unit`, a power of two, to allow for padding. One buffer is allocated in advance for the
+    /// first append.
     pub(crate) fn new(capacity: usize, limit_bytes: usize, unit: usize) -> BufPool {
         let unit = unit.max(BUF_ALIGN);
         let capacity = capacity.next_multiple_of(unit);
@@ -287,9 +288,9 @@ impl BufPool {
         BufPool { unit, capacity, limit_bytes, lent_bytes: 0, free, oversized, stale_bytes: 0 }
     }
 
-    /// A buffer of at least `bytes`, beside `held` bytes that are for others: of the usual size, or
-    /// a smaller one where there is no room for that. `None` while the limit is reached. Its
-    /// content is arbitrary. While batches are `large`, a usual one lies in huge pages.
+    /// Takes a buffer of at least `bytes`, with arbitrary content, while leaving `reserved` bytes
+    /// of the limit for permits. It has the standard size if that fits, and otherwise the minimum
+    /// size. Returns `None` if neither fits. If `large`, a standard buffer uses huge pages.
     pub(crate) fn take(&mut self, bytes: usize, held: usize, large: bool) -> Option<AlignedBuf> {
         let size = match self.has_room(bytes, held) {
             true => self.usual_size(bytes),
@@ -301,7 +302,7 @@ impl BufPool {
             return Some(self.take_oversized(size));
         }
         let is_usual = size == self.capacity;
-        // Only where huge pages hold nothing but buffers: more memory than the limit is not taken.
+        // Use huge pages only if buffers fill them exactly, so that no memory is wasted.
         let is_whole = HUGE_BYTES.is_multiple_of(size) || size.is_multiple_of(HUGE_BYTES);
         if is_usual && large && is_whole && !self.free.last().is_some_and(|it| it.is_huge()) {
             self.free.retain(AlignedBuf::is_huge);
@@ -331,24 +332,23 @@ impl BufPool {
         self.least_size(bytes).max(self.capacity)
     }
 
-    /// Whether there is a buffer of the usual size for `bytes`, beside `held` bytes.
+    /// Whether a standard buffer for `bytes` fits, in addition to `reserved` bytes.
     pub(crate) fn has_room(&self, bytes: usize, held: usize) -> bool {
         let used = self.lent_bytes + held;
         used == 0 || used + self.usual_size(bytes) <= self.limit_bytes
     }
 
-    /// The size of a buffer that is just large enough for `bytes`.
+    /// The size of the smallest buffer for `bytes`.
     pub(crate) fn least_size(&self, bytes: usize) -> usize {
         bytes.next_multiple_of(self.unit)
     }
 
-    /// Whether there is a buffer of the [least size](Self::least_size) beside `held` bytes.
+    /// Whether the smallest buffer for `bytes` fits, in addition to `reserved` bytes.
     pub(crate) fn has_small_room(&self, bytes: usize, held: usize) -> bool {
         let used = self.lent_bytes + held;
         used == 0 || used + self.least_size(bytes) <= self.limit_bytes
     }
 
-    /// Takes a buffer back.
     pub(crate) fn give_back(&mut self, buf: AlignedBuf) {
         self.lent_bytes -= buf.len();
         if self.stale_bytes > 0 {

@@ -1,10 +1,10 @@
-//! A service whose log is watched by Prometheus: it appends, and serves the log's numbers on
-//! `/metrics`. `examples/prometheus-dashboard.json` is a dashboard for Grafana.
+//! Exports a log's metrics to Prometheus. The service appends records and serves `/metrics`.
+//! `examples/prometheus-dashboard.json` is a matching Grafana dashboard.
 //!
-//! Run it with `cargo run --release --features metrics --example prometheus`, and look at what it
-//! serves with `curl http://127.0.0.1:9184/metrics`.
+//! Run `cargo run --release --features metrics --example prometheus`, and then `curl
+//! http://127.0.0.1:9184/metrics`.
 //!
-//! A service that has tokio lets the exporter serve itself (its feature `http-listener`).
+//! A tokio service can use the exporter's own server instead (its feature `http-listener`).
 
 use std::convert::Infallible;
 use std::error::Error;
@@ -15,11 +15,11 @@ use std::time::Duration;
 use metrics_exporter_prometheus::{Matcher, PrometheusBuilder, PrometheusHandle};
 use ringwal::Log;
 
-/// Upper bounds in seconds: from a fast drive's flush to what nobody wants to wait for.
+/// Latency buckets in seconds, from a fast drive's flush to a stall.
 const SECONDS: [f64; 12] =
     [50e-6, 100e-6, 250e-6, 500e-6, 1e-3, 2.5e-3, 5e-3, 10e-3, 25e-3, 100e-3, 500e-3, 2.5];
 
-/// Upper bounds of records in a batch.
+/// Buckets for the records per batch.
 const RECORDS: [f64; 6] = [1.0, 4.0, 16.0, 64.0, 256.0, 1024.0];
 
 /// How often histogram samples are moved into their buckets.
@@ -32,11 +32,12 @@ const CLIENT_TIMEOUT: Duration = Duration::from_secs(5);
 /// Records between two checkpoints.
 const CHECKPOINT_EVERY: u64 = 10_000;
 
-/// Installs the recorder. Do it before you open a log: a log reports to the one that it finds then.
+/// Installs the recorder. Call this first: a log reports to the recorder that is installed when the
+/// log is opened.
 ///
 /// # Errors
 ///
-/// If there is another recorder.
+/// Fails if another recorder is installed.
 fn install() -> Result<PrometheusHandle, Box<dyn Error>> {
     let builder = PrometheusBuilder::new()
         .set_buckets_for_metric(Matcher::Suffix("_seconds".to_owned()), &SECONDS)?
@@ -54,16 +55,16 @@ fn install() -> Result<PrometheusHandle, Box<dyn Error>> {
     Ok(recorder)
 }
 
-/// Answers one request with the numbers of all logs.
+/// Answers one request with the metrics of all logs.
 ///
 /// # Errors
 ///
-/// If the client has gone.
+/// Fails if the client disconnects or times out.
 fn answer(client: &TcpStream, recorder: &PrometheusHandle) -> std::io::Result<()> {
     client.set_read_timeout(Some(CLIENT_TIMEOUT))?;
     client.set_write_timeout(Some(CLIENT_TIMEOUT))?;
     let request = BufReader::new(client.take(REQUEST_BYTES_MAX)).lines();
-    // The head of a request ends with an empty line.
+    // The request headers end with an empty line.
     for line in request {
         if line?.is_empty() {
             break;

@@ -1,4 +1,4 @@
-//! What a log reports to Prometheus is what [`Log::metrics`] says, and the dashboard shows it.
+//! The exported metrics match [`Log::metrics`] and the dashboard.
 
 #![allow(clippy::unwrap_used, reason = "the helpers of a test file are tests")]
 
@@ -9,7 +9,7 @@ use std::net::{TcpListener, TcpStream};
 use metrics_exporter_prometheus::PrometheusHandle;
 use ringwal::{Durability, Log, Seq, Strategy};
 
-/// Asks for the numbers as Prometheus does.
+/// Requests `/metrics` as Prometheus does.
 fn scrape(recorder: &PrometheusHandle) -> String {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let mut client = TcpStream::connect(listener.local_addr().unwrap()).unwrap();
@@ -89,7 +89,7 @@ fn what_prometheus_scrapes_is_what_the_log_says_and_the_dashboard_uses_it() {
 
     assert_dashboard_shows(&scraped);
 
-    // A log that is opened again goes on counting.
+    // Counters continue after the log is reopened.
     let log = Log::open(&dir).unwrap();
     log.append("again").unwrap();
     log.close().unwrap();
@@ -97,7 +97,7 @@ fn what_prometheus_scrapes_is_what_the_log_says_and_the_dashboard_uses_it() {
     assert_eq!(records, metrics.records as f64 + 1.0);
 }
 
-/// Which units of Grafana fit what a query gives.
+/// The Grafana units that fit a query's result.
 fn units_of(query: &str) -> &'static [&'static str] {
     let is_rate = query.starts_with("rate(") && !query.contains(" / ");
     match query {
@@ -110,7 +110,7 @@ fn units_of(query: &str) -> &'static [&'static str] {
     }
 }
 
-/// Every name in the dashboard is one that is served, and every kind of name is shown.
+/// Asserts that the dashboard uses only exported metrics, and uses most of them.
 fn assert_dashboard_shows(scraped: &str) {
     let dashboard = include_str!("../prometheus-dashboard.json");
     let dashboard: serde_json::Value = serde_json::from_str(dashboard).unwrap();

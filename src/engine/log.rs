@@ -1,4 +1,4 @@
-//! The handle of a log, which users hold, and the open log behind it.
+//! [`Log`], the user's handle, and the open log that its clones share.
 
 mod close;
 
@@ -25,10 +25,11 @@ use crate::sync::thread::JoinHandle;
 use crate::sync::{Mutex, MutexGuard, RankedGuard};
 use crate::wakers::may_block;
 
-/// A write-ahead log: one ordered stream of records in one directory.
+/// A write-ahead log: one ordered sequence of records in one directory.
 ///
-/// A handle is cheap to clone, and any number of threads may use it; their appends share batches.
-/// The log closes on [`close`](Self::close), or when the last handle is dropped.
+/// The handle is cheap to clone, and any number of threads and tasks may use it. Concurrent appends
+/// share a write and a sync (group commit). The log closes on [`close`](Self::close), or when the
+/// last handle is dropped.
 ///
 /// ```
 /// use ringwal::Log;
@@ -50,8 +51,8 @@ pub struct Log {
 }
 
 impl Log {
-    /// Opens the log in `dir` with default options, or creates it. Creates the directory if it is
-    /// missing.
+    /// Opens the log in `dir` with default options. Creates the directory and the log if they do
+    /// not exist.
     ///
     /// # Errors
     ///
@@ -60,38 +61,38 @@ impl Log {
         Log::builder(dir).open()
     }
 
-    /// A builder for the log in `dir`.
+    /// Returns a builder to open the log in `dir` with other options.
     pub fn builder(dir: impl AsRef<Path>) -> Builder {
         Builder::new(PathBuf::from(dir.as_ref()))
     }
 
-    /// The first record that is not truncated; one more than [`durable_seq`](Self::durable_seq) if
-    /// no record is durable.
+    /// The first record that has not been truncated. If the log has no durable record, this is
+    /// [`durable_seq`](Self::durable_seq) plus one.
     pub fn first_seq(&self) -> Seq {
         let segments = self.shared().segments();
-        // No record becomes durable before its segment is in the list. With the list locked and
+        // A segment is listed before any of its records is durable. So while the list is locked and
         // empty, the next durable record is the first one.
         let Some(first) = segments.first() else { return self.durable_seq().next() };
-        // The first segment may begin with records that `state` says are truncated.
+        // The first segment may start with records that `state` marks as truncated.
         first.first_seq.max(self.recovery().first_seq)
     }
 
-    /// The last sequence number given to a record, [`Seq::NONE`] if there is none.
+    /// The last assigned sequence number, or [`Seq::NONE`] if there is none.
     pub fn appended_seq(&self) -> Seq {
         Seq::new(self.shared().queue().appended_seq())
     }
 
-    /// Every record up to this one survives the death of this process.
+    /// The written watermark: every record up to this one survives a process crash.
     pub fn written_seq(&self) -> Seq {
         Seq::new(self.shared().watermarks.written())
     }
 
-    /// Every record up to this one survives power loss.
+    /// The durable watermark: every record up to this one survives a power loss.
     pub fn durable_seq(&self) -> Seq {
         Seq::new(self.shared().watermarks.durable())
     }
 
-    /// Counters and histograms since the log was opened.
+    /// A snapshot of the counters and histograms since the log was opened.
     pub fn metrics(&self) -> Metrics {
         let queue = self.shared().queue();
         let (queued_bytes, in_flight) = (queue.queued_bytes(), queue.policy.in_flight());
@@ -100,12 +101,12 @@ impl Log {
         Metrics { queued_bytes, in_flight, ..metrics }
     }
 
-    /// The I/O backend, why it was chosen, and what the system refused.
+    /// The I/O backend, why it was chosen, and which features the system refused.
     pub fn backend(&self) -> &Backend {
         &self.inner.backend
     }
 
-    /// The report of the recovery at open.
+    /// What recovery found when the log was opened.
     pub fn recovery(&self) -> &Recovery {
         &self.inner.recovery
     }
@@ -116,36 +117,35 @@ impl Log {
     }
 
     /// Makes every record durable, seals the active segment, marks the log as cleanly closed and
-    /// releases it. This closes all clones of the handle; closing again does nothing.
+    /// releases its lock. This closes all clones of the handle. Closing again does nothing.
     ///
     /// # Errors
     ///
-    /// [`Error::Poisoned`](crate::Error::Poisoned) if the log had failed before; it is released all
-    /// the same.
+    /// [`Error::Poisoned`](crate::Error::Poisoned) if the log has failed. The lock is released
+    /// anyway.
     pub fn close(&self) -> Result<()> {
         self.may_close()?;
         self.inner.close()
     }
 
-    /// An error where closing would wait for ever: in a waker, and in a child of the process that
-    /// opened the log.
+    /// Fails where closing would deadlock: in a waker, or in a forked child.
     pub(crate) fn may_close(&self) -> Result<()> {
         may_block()?;
         self.shared().require_own_process()
     }
 
-    /// An error if the log is poisoned or closed, or belongs to another process.
+    /// Fails if the log is poisoned or closed, or belongs to another process.
     pub(crate) fn check(&self) -> Result<()> {
         self.shared().check()
     }
 
-    /// An error in a child of the process that opened the log; takes no lock.
+    /// Fails in a forked child. Takes no lock.
     pub(crate) fn require_own_process(&self) -> Result<()> {
         self.shared().require_own_process()
     }
 
-    /// An error if the log's path no longer leads to its directory: acknowledged records are not
-    /// found there.
+    /// Fails if the log's path no longer leads to its directory, so that reopening would not find
+    /// the acknowledged records.
     #[cfg(feature = "datawal")]
     pub(crate) fn check_place(&self) -> Result<()> {
         self.inner.storage.check_place()
@@ -155,7 +155,7 @@ impl Log {
         &self.inner.shared
     }
 
-    /// The durability of appends that do not choose one.
+    /// The default durability of appends.
     pub(crate) fn durability(&self) -> Durability {
         self.options().durability
     }
@@ -165,9 +165,9 @@ impl Log {
     }
 }
 
-// After a caught panic the log is as it was before, or poisoned: state that a panic could leave
-// half changed is behind locks, and a panic of the ring thread ends the log. The compiler cannot
-// see this through trait objects.
+// After a caught panic the log is either unchanged or poisoned: state that a panic could leave
+// inconsistent is under locks, and a panic in the committer poisons the log. The compiler cannot
+// infer this through trait objects.
 impl UnwindSafe for Log {}
 impl RefUnwindSafe for Log {}
 
@@ -186,27 +186,25 @@ pub(crate) struct OpenLog {
     pub(crate) shared: Arc<Shared>,
     pub(crate) options: LogOptions,
     pub(crate) storage: Arc<dyn Storage>,
-    /// The open segments of all readers.
+    /// The segment files that readers have open.
     pub(crate) files: Arc<FileCache>,
     pub(crate) backend: Backend,
     pub(crate) recovery: Recovery,
-    /// The lock also serialises all changes to `state` or the list of segments from outside the
-    /// commit path: truncation, rotation, checkpoints, closing.
+    /// This lock also serializes truncation, rotation, checkpoints and closing.
     pub(super) state: Arc<Mutex<StateFile>>,
-    /// A copy of the checkpoint in `state`, so that reading it does not wait for a truncation.
+    /// A copy of the checkpoint in `state`, so that reading it does not wait for that lock.
     pub(crate) last_checkpoint: Mutex<Option<Checkpoint>>,
     /// A copy of the vote in `state`, likewise.
     pub(crate) last_vote: Mutex<Vec<u8>>,
     pub(crate) running: Mutex<Running>,
-    /// Runs the steps of the ring thread on a simulated disk, where there is no such thread.
+    /// Replaces the ring thread on a simulated disk.
     #[cfg(any(test, feature = "sim"))]
     pub(crate) stepped: Option<Stepped>,
 }
 
-/// The ring thread and the lock of an open log; closing takes both.
+/// The ring thread and the directory lock. Closing takes both.
 pub(crate) struct Running {
     pub(crate) thread: Option<JoinHandle<()>>,
-    /// Held as long as the log is open.
     pub(crate) lock: Option<Box<dyn LockGuard>>,
 }
 
@@ -245,8 +243,7 @@ impl OpenLog {
         lock(&self.state)
     }
 
-    /// On a simulated disk, runs the steps of the ring thread until `done`. With a ring thread it
-    /// does nothing, and the caller waits for that thread.
+    /// On a simulated disk, runs the ring thread's rounds until `done`. Otherwise does nothing.
     #[cfg(any(test, feature = "sim"))]
     pub(crate) fn run_until(&self, done: impl Fn() -> bool) {
         if let Some(stepped) = &self.stepped {
@@ -257,7 +254,7 @@ impl OpenLog {
     #[cfg(not(any(test, feature = "sim")))]
     pub(crate) fn run_until(&self, _done: impl Fn() -> bool) {}
 
-    /// Waits until the queue has changed.
+    /// Blocks until the waiter should retry.
     pub(crate) fn wait_for_room<'a>(
         &'a self,
         queue: RankedGuard<'a, WriteQueue>,

@@ -373,7 +373,7 @@ fn a_panic_in_an_inline_commit_ends_the_log_and_hangs_no_thread() {
         .backend(BackendKind::Std)
         .open_wrapped(|queue| Box::new(Panicking(queue)))
         .unwrap();
-    // The first batch of a segment is the ring thread's.
+    // The ring thread writes the first batch of a segment.
     log.append("one").unwrap();
     let seen: Vec<_> = std::thread::scope(|scope| {
         // The ring thread may still be awake and write a few batches itself.

@@ -1,16 +1,16 @@
-//! The work of a queue off the commit path: preparing, naming, sealing and removing files, on two
-//! background threads. Both backends use it.
+//! File operations off the commit path, shared by both backends: preparing, installing, sealing and
+//! removing files.
 //!
-//! The *preallocation thread* prepares spares; the *metadata thread* does the rest. So an install
-//! that a commit waits for is never behind the zeros of a spare.
+//! The *preallocation thread* prepares spares, and the *metadata thread* does the rest. So an
+//! install, which a commit waits for, never queues up after a spare's zero-fill.
 //!
-//! 1. Every job that was started comes back exactly once through [`FileWorker::poll`]. The queue's
-//!    thread is woken after the outcome is in the channel. Jobs left at the drop do not come back.
-//! 2. The jobs of one thread run in the order in which they were started.
-//! 3. A spare that could not be prepared leaves no file.
+//! 1. [`FileWorker::poll`] returns each started job exactly once, unless the worker is dropped
+//!    first. The I/O queue's thread is woken after the outcome is sent.
+//! 2. Each thread runs its jobs in FIFO order.
+//! 3. A failed prepare leaves no file.
 //!
-//! Threading: the queue's thread owns and polls it. A drop stops the preallocation, lets the
-//! metadata thread finish its jobs and joins both threads.
+//! Threading: the I/O queue's thread owns and polls the worker. Dropping it cancels the
+//! preallocation, lets the metadata thread finish its jobs, and joins both threads.
 
 use std::ops::Range;
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -24,18 +24,18 @@ use crate::error::{Error, Result};
 use crate::io::{Access, Blocks, FileId, FileOp, Storage, StorageFile, Wake};
 use crate::mutation::mutated;
 
-/// Opens a file as its backend needs it for commits.
+/// Opens a file with the flags that the backend needs for commits.
 pub(crate) type Opener<F> = Box<dyn Fn(&str) -> Result<F> + Send>;
 
-/// An [`Opener`], borrowed.
+/// A borrowed [`Opener`].
 pub(crate) type OpenBy<'a, F> = dyn Fn(&str) -> Result<F> + 'a;
 
 /// The token, the operation, and the open segment that the operation closes.
 type Job = (u64, FileOp, Option<Arc<dyn Shorten>>);
 
-/// An open segment that can be shortened and synced without opening it again.
+/// An open segment that can be truncated and synced without a new descriptor.
 pub(crate) trait Shorten: Send + Sync + std::fmt::Debug {
-    /// Shortens the segment to `bytes`, durably.
+    /// Truncates the segment to `bytes` and syncs it.
     fn shorten(&self, bytes: u64) -> Result<()>;
 }
 
@@ -46,10 +46,10 @@ pub(crate) struct Outcome<F> {
     pub(crate) result: Result<Done<F>>,
 }
 
-/// What a successful job changed; the queue updates its table of files by it.
+/// The effect of a successful job, which the I/O queue applies to its file table.
 #[derive(Debug)]
 pub(crate) enum Done<F> {
-    /// Some of its bytes have room, but were `never_written`.
+    /// `never_written` is the range that is preallocated but not zero-filled.
     Prepared {
         file: FileId,
         name: String,
@@ -63,7 +63,7 @@ pub(crate) enum Done<F> {
     Closed,
 }
 
-/// The two threads.
+/// The handle of the two threads.
 pub(crate) struct FileWorker<F> {
     preallocator: Option<Sender<Job>>,
     metadata: Option<Sender<Job>>,
@@ -73,7 +73,6 @@ pub(crate) struct FileWorker<F> {
 }
 
 impl<F: Send + 'static> FileWorker<F> {
-    /// Starts the threads.
     pub(crate) fn new(
         storage: &Arc<dyn Storage>,
         open: Opener<F>,
@@ -113,7 +112,7 @@ impl<F: Send + 'static> FileWorker<F> {
         Ok(sender)
     }
 
-    /// Hands a job to its thread.
+    /// Queues a job on its thread.
     pub(crate) fn start(&self, token: u64, op: FileOp, closed: Option<Arc<dyn Shorten>>) {
         let thread = match op {
             FileOp::Prepare { .. } => &self.preallocator,
@@ -153,11 +152,11 @@ struct WorkerThread<F> {
 impl<F> WorkerThread<F> {
     fn run(&self, jobs: &Receiver<Job>) {
         for (token, op, closed) in jobs {
-            // The queue counts on an outcome for each job, so a panic becomes one.
+            // The I/O queue expects an outcome for each job, so turn a panic into an error.
             let result = catch_unwind(AssertUnwindSafe(|| self.execute(op, closed)))
                 .unwrap_or_else(|_| Err(self.panicked()));
-            // Send before waking: the woken thread polls once and must find the outcome. The send
-            // fails if the queue is gone, and then nothing waits.
+            // Send before waking: the woken thread polls only once. The send fails only if the I/O
+            // queue has been dropped.
             let _gone = self.outcomes.send(Outcome { token, result });
             self.wake.wake();
         }
@@ -174,7 +173,7 @@ impl<F> WorkerThread<F> {
     }
 }
 
-/// Runs an operation, blocking. `Prepare` needs `open`, and ends early when `stop` is set.
+/// Runs an operation on the calling thread. `Prepare` needs `open`, and is cancelled by `stop`.
 pub(crate) fn execute<F>(
     storage: &dyn Storage,
     open: Option<&OpenBy<'_, F>>,
@@ -208,9 +207,9 @@ pub(crate) fn execute<F>(
             Ok(Done::Installed { file, name: to })
         }
         FileOp::Seal { name, bytes, .. } => {
-            // Open it by its name, to notice that the segment was removed.
+            // Reopen it by name, to detect a deleted segment.
             let file = match (storage.open(&name, Access::Write), closed) {
-                // A moment without a free descriptor must not end the log.
+                // A temporary lack of descriptors must not poison the log.
                 (Err(error), Some(open)) if error.is_shortage() => {
                     storage.may_lose(&name)?;
                     open.shorten(bytes)?;
@@ -272,7 +271,7 @@ fn prepare<F>(
             fill(&*file, (had, bytes), stop).map_err(made)?;
         }
         file.sync().map_err(made)?;
-        // The zeros are overwritten before they are read again.
+        // The cached zeros will never be read.
         file.drop_cache();
     }
     drop(file);
@@ -280,7 +279,7 @@ fn prepare<F>(
     Ok((open(name).map_err(made)?, never_written))
 }
 
-/// Writes zeros from `from` to `to`, until `stop` is set.
+/// Writes zeros from `from` to `to`, unless `stop` is set.
 fn fill(file: &dyn StorageFile, (from, to): (u64, u64), stop: &AtomicBool) -> Result<()> {
     let mut filled = from;
     while filled < to {
@@ -294,18 +293,17 @@ fn fill(file: &dyn StorageFile, (from, to): (u64, u64), stop: &AtomicBool) -> Re
     Ok(())
 }
 
-/// The zeros that are written between two looks whether to stop.
+/// The bytes written between two checks of `stop`.
 const FILL_BYTES: u64 = 1 << 20;
 
-/// A spare that could not be prepared.
 struct NotPrepared {
     error: Error,
-    /// There is a file of the spare's name to remove.
+    /// The spare's file exists and must be removed.
     made: bool,
 }
 
-/// The least length of a segment when it gets its name. Recovery reports an empty one as a copy
-/// that failed.
+/// The minimum length of a segment when it is installed. Recovery reports an empty segment as a
+/// failed copy.
 const NAMED_BYTES: u64 = 512;
 
 #[cfg(test)]
@@ -317,7 +315,7 @@ mod tests {
     use super::*;
     use crate::io::{LockGuard, StdStorage};
 
-    /// The file system, where writing zeros finds no room or panics.
+    /// A storage on which zero-filling fails with a full disk, or panics.
     #[derive(Debug)]
     struct Failing {
         inner: StdStorage,

@@ -1,9 +1,8 @@
-//! A directory in memory, for unit tests, which lists the changes that were made to it.
+//! An in-memory directory for unit tests, which records every change.
 //!
-//! Unlike the simulated disk it leaves nothing to chance: a test puts files there byte by byte, and
-//! a change that fails has no effect at all. So a test can name exactly the bytes and the steps
-//! that it expects. [`SimDisk`](crate::io::SimDisk) is for properties that hold whatever a crash
-//! does.
+//! Unlike the simulated disk it has no randomness: a test supplies exact file contents, and a
+//! failed change has no effect. So a test can assert exact bytes and steps. Use
+//! [`SimDisk`](crate::io::SimDisk) for properties that must hold after any crash.
 
 use crate::sync::plain::{Mutex, MutexGuard};
 use std::collections::BTreeMap;
@@ -14,7 +13,7 @@ use std::sync::Arc;
 use crate::error::{Error, Result};
 use crate::io::{Access, LockGuard, Storage, StorageFile};
 
-/// The directory. A clone is the same directory.
+/// Clones share the same directory.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Memory {
     inner: Arc<Mutex<MemoryInner>>,
@@ -57,12 +56,12 @@ impl Memory {
         self.inner().changes.clear();
     }
 
-    /// Lets the change number `index`, counted from now, and all after it fail without an effect.
+    /// Makes all changes after the next `index` fail without effect.
     pub(crate) fn fail_from(&self, index: Option<usize>) {
         self.inner().fail_at = index;
     }
 
-    /// Lets every listing fail.
+    /// Makes every listing fail.
     pub(crate) fn fail_list(&self, kind: io::ErrorKind) {
         self.inner().list_fails = Some(kind);
     }
@@ -195,11 +194,11 @@ fn path(name: &str) -> PathBuf {
     Path::new("/memory").join(name)
 }
 
-/// The id of the log that the segments belong to, and its tag.
+/// The id and tag of the log that test segments belong to.
 pub(crate) const LOG_ID: [u8; 16] = [7; 16];
 pub(crate) const LOG_TAG: u64 = u64::from_le_bytes([7; 8]);
 
-/// Segments as bytes, batch by batch.
+/// Builds the bytes of a segment, batch by batch.
 #[derive(Clone, Debug)]
 pub(crate) struct SegmentBytes {
     pub(crate) bytes: Vec<u8>,
@@ -209,7 +208,7 @@ pub(crate) struct SegmentBytes {
     pub(crate) unit_log2: u8,
     pub(crate) salt: u64,
     pub(crate) next_seq: u64,
-    /// The watermark that batches state; `None` for "everything before this batch".
+    /// The watermark in batch headers; `None` means the record before each batch.
     pub(crate) durable_seq: Option<u64>,
 }
 
@@ -251,7 +250,7 @@ impl SegmentBytes {
         self
     }
 
-    /// Lets further batches state this watermark.
+    /// Sets the watermark of later batches.
     pub(crate) fn durable(mut self, seq: u64) -> SegmentBytes {
         self.durable_seq = Some(seq);
         self

@@ -1,6 +1,6 @@
-//! Allocations of an append: a few for each batch, none for each record.
+//! Memory use: a few allocations per batch, none per record, and nothing retained after a burst.
 
-// An allocator that counts can only be written with it.
+// A counting allocator needs `unsafe`.
 #![allow(unsafe_code)]
 // Helpers of tests may unwrap, too; clippy.toml reaches only the tests themselves.
 #![allow(clippy::unwrap_used)]
@@ -13,7 +13,7 @@ use std::sync::{Barrier, Mutex, PoisonError};
 
 use ringwal::{BackendKind, Commit, Log};
 
-/// The system's allocator, which counts the allocations of all threads, and of each.
+/// Wraps the system allocator, and counts allocations in total and per thread.
 struct Counting;
 
 static ALLOCATIONS: AtomicU64 = AtomicU64::new(0);
@@ -58,7 +58,7 @@ static ALONE: Mutex<()> = Mutex::new(());
 /// std backend sends to the threads that write.
 const EACH_BATCH_MAX: u64 = 8;
 
-/// Allocations under way at the beginning or at the end.
+/// Slack for allocations in progress at the start or the end of a measurement.
 const BESIDE: u64 = 64;
 
 const RECORD: [u8; 100] = [7; 100];
@@ -77,7 +77,7 @@ fn assert_none_for_a_record(name: &str, log: &Log, load: impl Fn(&Log) -> u64) {
     println!("{name}: {allocations} allocations, {batches} batches, {RECORDS} records");
 }
 
-/// One thread, or several, each waiting for its record. The threads exist before.
+/// Blocking appends from `threads` threads, which are spawned before the measurement.
 fn blocking(log: &Log, threads: u64) -> u64 {
     let (begin, end) = (Barrier::new(1 + threads as usize), Barrier::new(1 + threads as usize));
     std::thread::scope(|scope| {

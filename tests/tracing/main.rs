@@ -1,4 +1,4 @@
-//! What a log tells a subscriber of the crate `tracing`.
+//! The events that a log emits to a `tracing` subscriber.
 
 #![allow(clippy::unwrap_used, reason = "the helpers of a test file are tests")]
 
@@ -47,7 +47,7 @@ impl Subscriber for Lines {
 }
 
 impl Lines {
-    /// Whether there was such an event, with the log's name.
+    /// Asserts that such an event was emitted, with the `log` field.
     #[track_caller]
     fn expect(&self, level: &str, what: &str) {
         let lines = self.0.lock().unwrap();

@@ -1,11 +1,12 @@
-//! Admission: appends under a caller's lock, which is held for an attempt and never for a wait.
+//! Admission: appends under a caller's lock, which is held during an attempt but never during a
+//! wait.
 //!
-//! The crate's other logs have an order of their own: that of the writers of a key, and that of
-//! equal events. Its lock is held while the record gets its number. Were it held while its thread
-//! waits for room, a task that wants it would block its thread, on which another task may be the
-//! one whose turn it is; and the thread that gives room could not take it to tell of the last
-//! records. So an attempt does not wait. If it is not taken, the caller gives its locks back, waits
-//! for its turn in the line, and tries again from the beginning.
+//! The key-value log, the streams and the event log hold a lock of their own while a record gets
+//! its sequence number, to order the writes of one key or equal events. Waiting for capacity under
+//! that lock could deadlock. A task that wants the lock would block its executor thread, which may
+//! have to poll the first waiter. And the thread that frees capacity may need the lock to publish
+//! records. So an attempt never waits. If it fails, the caller releases its locks, sleeps on the
+//! wait list, and starts over.
 
 use std::task::Waker;
 
@@ -25,38 +26,38 @@ use crate::wakers::may_block;
 
 pub(crate) use crate::engine::commit::queue::capacity::Purpose;
 
-/// The attempts of one append, with its place in the line once it has one. Dropped, it leaves that.
+/// The attempts of one append. Dropping it leaves the wait list.
 pub(crate) struct Admission<'a> {
     at: At<'a>,
     waiter: Waiter<'a>,
     mode: AdmissionMode<'a>,
 }
 
-/// How an append gets its room.
+/// How an append gets queue capacity.
 enum AdmissionMode<'a> {
-    /// It waits for it, in the order of arrival.
+    /// Waits in FIFO order.
     Wait,
-    /// At once or never: [`Error::QueueFull`].
+    /// Fails with [`Error::QueueFull`] instead of waiting.
     Now,
     Permit(Permit<'a>),
 }
 
-/// What an attempt comes to.
+/// The result of an attempt.
 pub(crate) enum Attempted<'a> {
-    /// The records have their numbers.
+    /// The records have their sequence numbers.
     Taken(Admitted<'a>),
     NotYet(Queued<'a>),
 }
 
-/// Records that have their numbers. What their thread owes to their batch is done by
-/// [`Admission::wait`] or [`Admission::submit`]; by the ring thread if this is dropped.
+/// Records that have their sequence numbers. [`Admission::wait`] or [`Admission::submit`] carries
+/// out the appender's [`Role`]. If this is dropped instead, the ring thread takes over.
 pub(crate) struct Admitted<'a> {
     commit: Commit,
     role: Role,
     lead: LeadGuard<'a>,
 }
 
-/// A place in the line, and the lock of the queue: to be let go of at once.
+/// A wait list entry that is not asleep yet. It holds the queue lock, so use it at once.
 pub(crate) struct Queued<'a> {
     shared: &'a Shared,
     queue: RankedGuard<'a, WriteQueue>,
@@ -68,14 +69,15 @@ impl<'a> At<'a> {
         Admission { at: *self, waiter: Waiter::new(self.log().shared()), mode: AdmissionMode::Wait }
     }
 
-    /// A turn whose attempt fails where another one would wait.
+    /// An admission that fails instead of waiting.
     pub(crate) fn at_once(&self) -> Admission<'a> {
         Admission { mode: AdmissionMode::Now, ..self.admission() }
     }
 }
 
 impl<'a> Permit<'a> {
-    /// A turn with this room. Unless an attempt is taken, the room is given back with the turn.
+    /// An admission that uses this permit. Dropping it before an attempt succeeds releases the
+    /// permit.
     pub(crate) fn admission(self) -> Admission<'a> {
         let (at, waiter) = (self.log.at(self.durability), Waiter::with_room(self.log.shared()));
         Admission { at, waiter, mode: AdmissionMode::Permit(self) }
@@ -83,7 +85,7 @@ impl<'a> Permit<'a> {
 }
 
 impl Log {
-    /// Records for [`Admission::attempt`], once the log's limits allow them.
+    /// Checks records against the log's limits, and prepares them for [`Admission::attempt`].
     #[inline(always)]
     pub(crate) fn payload<'r>(
         &self,
@@ -95,13 +97,13 @@ impl Log {
 }
 
 impl<'a> Admission<'a> {
-    /// Tries once, without a wait. `waits` says that the thread will [`wait`](Self::wait).
-    // Inlined, like the steps around it, for the reason given at `At::admit`.
+    /// Tries once, without waiting. `waits` says that the thread will call [`wait`](Self::wait).
+    // Inlined for the reason given at `At::admit`.
     #[inline(always)]
     pub(crate) fn attempt(&mut self, payload: &Payload<'_>, waits: bool) -> Result<Attempted<'a>> {
         let shared = self.at.log().shared();
         shared.require_own_process()?;
-        // As a rule there is room at once, and no line.
+        // Fast path: there is capacity and no waiter.
         if matches!(self.mode, AdmissionMode::Wait) && self.waiter.is_new() {
             let pushed = self.at.push(&mut shared.queue(), payload, None, waits);
             if let Ok((commit, role)) = pushed {
@@ -135,7 +137,7 @@ impl<'a> Admission<'a> {
         }
     }
 
-    /// An error unless the thread may block for this append.
+    /// Fails unless the thread may block for this append.
     pub(crate) fn may_block(&self) -> Result<()> {
         match self.mode {
             AdmissionMode::Now => Err(Error::QueueFull),
@@ -143,7 +145,7 @@ impl<'a> Admission<'a> {
         }
     }
 
-    /// Blocks until another attempt is worth while. The caller's locks are to be free.
+    /// Blocks until the caller should retry. The caller must hold none of its locks.
     pub(crate) fn block(&self, queued: Queued<'a>) -> Result<()> {
         let Queued { queue, ticket, .. } = queued;
         if let Err(in_waker) = may_block() {
@@ -154,7 +156,7 @@ impl<'a> Admission<'a> {
         Ok(())
     }
 
-    /// Waits for records of this thread, and commits their batch if that is its part.
+    /// Blocks until the records are acknowledged, and leads their batch if appointed.
     pub(crate) fn wait(self, admitted: Admitted<'a>) -> Result<Commit> {
         let at = self.at;
         drop(self);
@@ -163,7 +165,7 @@ impl<'a> Admission<'a> {
         at.wait(commit, role)
     }
 
-    /// Leaves the records to the ring thread. The place in the line is left when this is dropped.
+    /// Leaves the batch to the ring thread. The wait list entry remains until `self` is dropped.
     #[inline(always)]
     pub(crate) fn submit(&self, admitted: Admitted<'a>) -> Commit {
         let Admitted { commit, role, lead } = admitted;
@@ -180,14 +182,14 @@ impl Admitted<'_> {
 }
 
 impl Queued<'_> {
-    /// Has `waker` called when another attempt is worth while. The waker that it replaces is
-    /// returned, to be dropped without a lock.
+    /// Registers `waker`, to be called when the caller should retry. Returns the replaced waker, to
+    /// be dropped outside any lock.
     pub(crate) fn wake_by(self, waker: Waker) -> Option<Waker> {
         self.shared.sleep_in_wait_list(self.queue, self.ticket, waker)
     }
 }
 
-/// The ring thread takes over what an appender owes its batch, if that gives up after its attempt.
+/// Hands the batch to the ring thread if an admitted appender does not carry out its role.
 struct LeadGuard<'a>(&'a Shared);
 
 impl Drop for LeadGuard<'_> {

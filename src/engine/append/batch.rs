@@ -1,10 +1,10 @@
-//! The records of an atomic batch, put together by the caller.
+//! An atomic batch of records, built by the caller.
 
 use crate::error::{Error, Result};
 use crate::format::{RECORD_HEAD_SIZE, RecordCrc, RecordHead};
 
-/// Records that become durable together or not at all, for
-/// [`append`](crate::Log::append).
+/// An atomic batch: records that become durable together or not at all. Pass a reference to
+/// [`append`](crate::Log::append) or [`submit`](crate::Log::submit).
 ///
 /// ```
 /// use ringwal::{Batch, Log, Seq};
@@ -21,29 +21,29 @@ use crate::format::{RECORD_HEAD_SIZE, RecordCrc, RecordHead};
 #[derive(Clone, Debug, Default)]
 pub struct Batch {
     payload: Vec<u8>,
-    /// The heads again, so that nobody has to look for them in the payload.
+    /// A copy of the record headers in `payload`.
     heads: Vec<u8>,
     records: u32,
     longest: u32,
 }
 
 impl Batch {
-    /// A batch without records.
+    /// Creates an empty batch.
     pub fn new() -> Batch {
         Batch::default()
     }
 
-    /// Adds a record. The bytes are copied and their checksum is computed here, outside of any
-    /// lock.
+    /// Adds a record. This copies the bytes and computes their checksum, outside any lock.
     ///
     /// # Errors
     ///
-    /// [`Error::BatchTooLarge`] when the batch would exceed what any log takes (4 GiB).
+    /// [`Error::BatchTooLarge`] if the batch would reach 4 GiB. The log applies its own, lower
+    /// limit when the batch is appended.
     pub fn push(&mut self, record: impl AsRef<[u8]>) -> Result<&mut Batch> {
         self.push_parts([record.as_ref(), &[]])
     }
 
-    /// [`push`](Self::push) of a record whose bytes lie in two places.
+    /// Like [`push`](Self::push), for a record in two parts.
     pub(crate) fn push_parts(&mut self, parts: [&[u8]; 2]) -> Result<&mut Batch> {
         let len = parts[0].len() + parts[1].len();
         let bytes = self.payload.len() as u64 + (RECORD_HEAD_SIZE + len) as u64;
@@ -51,7 +51,7 @@ impl Batch {
         if bytes > limit || self.records == u32::MAX {
             return Err(Error::BatchTooLarge { bytes, limit });
         }
-        // Within the limit, so it fits.
+        // Cannot overflow: the limit was checked above.
         let len = len as u32;
         let mut crc = RecordCrc::new(len);
         parts.iter().for_each(|part| crc.update(part));
@@ -64,29 +64,28 @@ impl Batch {
         Ok(self)
     }
 
-    /// How many records it has.
+    /// The number of records.
     pub fn len(&self) -> usize {
         self.records as usize
     }
 
-    /// Whether it has no records.
+    /// Whether the batch has no records.
     pub fn is_empty(&self) -> bool {
         self.records == 0
     }
 
-    /// Removes all records and keeps the memory.
+    /// Removes all records, keeping the allocated memory.
     pub fn clear(&mut self) {
         self.payload.clear();
         self.heads.clear();
         (self.records, self.longest) = (0, 0);
     }
 
-    /// Heads and records, as they lie in a batch on disk.
+    /// The records with their headers, in the on-disk layout.
     pub(crate) fn payload(&self) -> &[u8] {
         &self.payload
     }
 
-    /// The heads of all records, in order.
     pub(crate) fn heads(&self) -> &[u8] {
         &self.heads
     }

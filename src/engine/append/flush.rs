@@ -17,10 +17,9 @@ use crate::wakers::{Key, may_block};
 /// The record that a caller waits for.
 #[derive(Clone, Copy)]
 pub(crate) enum Target {
-    /// A record that was appended. If it is truncated meanwhile it never becomes durable, so the
-    /// wait ends.
+    /// A record that has been appended. The wait also ends if the record is truncated.
     Appended(Seq),
-    /// A record that may still have to be appended.
+    /// A record that may not have been appended yet.
     Any(Seq),
 }
 
@@ -32,8 +31,8 @@ impl Target {
 }
 
 impl Log {
-    /// Blocks until every record appended so far, by any thread and with any durability, survives
-    /// power loss. Returns the last of their sequence numbers.
+    /// Blocks until every record appended so far is durable, whichever thread appended it and with
+    /// whichever [`Durability`](crate::Durability). Returns the last sequence number.
     ///
     /// # Errors
     ///
@@ -45,8 +44,8 @@ impl Log {
         Ok(seq)
     }
 
-    /// Blocks until the durable watermark reaches `seq`. If `seq` is not appended yet, another
-    /// thread has to append up to it.
+    /// Blocks until the durable watermark reaches `seq`. If `seq` has not been appended yet, this
+    /// waits for other threads to append it.
     ///
     /// # Errors
     ///
@@ -55,9 +54,8 @@ impl Log {
         self.block_until_durable(Target::Any(seq))
     }
 
-    /// [`flush`](Log::flush) without blocking a thread, in any runtime: done when every record
-    /// appended before its first poll survives power loss. Dropping the future cancels nothing but
-    /// the wait.
+    /// The async form of [`flush`](Log::flush), for any runtime. It covers every record appended
+    /// before the first poll. Dropping the future cancels only the wait.
     ///
     /// ```
     /// # fn block_on<T>(future: impl Future<Output = T>) -> T {
@@ -94,9 +92,9 @@ impl Log {
         Ok(seq)
     }
 
-    /// [`wait_durable`](Log::wait_durable) without blocking a thread, in any runtime. Dropping the
-    /// future leaves nothing behind. It is also the way to watch the watermark: wait for the next
-    /// number, read [`durable_seq`](Log::durable_seq), and so on.
+    /// The async form of [`wait_durable`](Log::wait_durable), for any runtime. It is cancel-safe.
+    /// To watch the watermark, wait for the next sequence number and read
+    /// [`durable_seq`](Log::durable_seq) in a loop.
     ///
     /// ```
     /// # fn block_on<T>(future: impl Future<Output = T>) -> T {
@@ -137,7 +135,7 @@ impl Log {
     }
 
     pub(crate) fn block_until_durable(&self, target: Target) -> Result<()> {
-        // A waker may ask as long as the call does not have to block.
+        // Inside a waker, fail only if the call would really block.
         if self.durable_seq() < target.seq() {
             may_block()?;
         }
@@ -162,7 +160,7 @@ impl Log {
         }
         shared.require_own_process()?;
         let latch = shared.watermarks.latch_for(seq.get());
-        // Check after the registration: a log that ends from here on fails this latch.
+        // Check after registering: if the log ends from here on, it fails this latch.
         let usable = shared.check();
         let is_truncated = matches!(target, Target::Appended(_)) && self.appended_seq() < seq;
         if usable.is_err() || is_truncated && !mutated("flush_in_vain") {
@@ -179,7 +177,7 @@ impl Log {
     }
 }
 
-/// The durable watermark reaches a number.
+/// A future that completes when the durable watermark reaches its target.
 struct Durable<'a> {
     log: &'a Log,
     target: Target,

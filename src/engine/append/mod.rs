@@ -1,11 +1,11 @@
-//! The append path, from a caller's bytes to a place in the open batch.
+//! The append path, from a caller's bytes to the open batch.
 //!
-//! The checksum is computed before the lock is taken. Under the lock, the record gets its sequence
-//! number and is copied once, into the aligned buffer that is written to the disk. The result also
-//! says who commits the batch (`Role`): this thread, another one, or the ring thread.
+//! The checksum is computed before the queue is locked. Under the lock, the record gets its
+//! sequence number and is copied once, into the aligned buffer that is written to the disk. The
+//! push also returns a `Role`, which says which thread commits the batch.
 //!
-//! [`At`] has all forms of an append. They differ in what they wait for: room in the queue, the
-//! disk, both or neither. [`waiter`](super::append::waiter) waits for room.
+//! [`At`] implements all forms of append. They differ in what they wait for: queue capacity, the
+//! disk, both or neither.
 //!
 //! | file | job |
 //! |---|---|
@@ -42,9 +42,9 @@ use crate::seq::Seq;
 use crate::sync::now;
 use crate::wakers::may_block;
 
-/// A log whose appends are acknowledged at one [`Durability`]: [`Log::at`].
+/// A view of a log whose appends use a given [`Durability`]. Created by [`Log::at`].
 ///
-/// It has the same calls as the log, which are these at the durability that the log was opened
+/// It has the same append methods as [`Log`], which use the durability that the log was opened
 /// with.
 ///
 /// ```
@@ -65,62 +65,68 @@ pub struct At<'a> {
 }
 
 impl Log {
-    /// Appends records and blocks until they, and every record before them, are durable as the
-    /// log's [`Durability`] says. Returns the last one's sequence number.
+    /// Appends records, and blocks until they and all earlier records have reached the log's
+    /// [`Durability`]. Returns the sequence number of the last record.
     ///
     /// # Errors
     ///
-    /// [`Error::RecordTooLarge`], [`Error::BatchTooLarge`], [`Error::BatchEmpty`] and
-    /// [`Error::NoSpace`] before anything was written, [`Error::Closed`], or [`Error::Poisoned`]
-    /// with the first failure of the log: then it is unknown whether the records are on disk until
-    /// the log was opened again. [`Error::InWaker`] in a waker or a callback, [`Error::Forked`] in
-    /// a child of the process that opened the log.
+    /// - [`Error::RecordTooLarge`], [`Error::BatchTooLarge`], [`Error::BatchEmpty`] or
+    ///   [`Error::NoSpace`]: nothing was written, and the log remains usable.
+    /// - [`Error::Poisoned`], with the log's first failure. Whether the records are on disk is
+    ///   unknown until the log is reopened.
+    /// - [`Error::Closed`].
+    /// - [`Error::InWaker`] inside a waker or a callback.
+    /// - [`Error::Forked`] in a child of the process that opened the log.
     pub fn append(&self, records: impl Records) -> Result<Seq> {
         self.at(self.durability()).append(records)
     }
 
-    /// Appends records and returns at once with a ticket. Blocks only for room, in the order of
-    /// arrival: while the queue is full, or no segment is ready. Those who wait are woken several
-    /// at a time, so their sequence numbers may be in another order.
+    /// Appends records and returns a [`Commit`] ticket without waiting for the disk.
+    ///
+    /// It blocks only for backpressure: while the queue is full or no segment is ready. Blocked
+    /// callers are woken in FIFO order, but several at a time, so their sequence numbers may be in
+    /// a different order.
     ///
     /// # Errors
     ///
-    /// As [`append`](Self::append); a later failure comes out of the ticket.
+    /// As [`append`](Self::append). The ticket reports later failures.
     pub fn submit(&self, records: impl Records) -> Result<Commit> {
         self.at(self.durability()).submit(records)
     }
 
-    /// [`submit`](Self::submit) that never blocks.
+    /// Like [`submit`](Self::submit), but never blocks.
     ///
     /// # Errors
     ///
-    /// [`Error::QueueFull`] where `submit` would wait; [`reserve`](Self::reserve) waits without
-    /// blocking a thread. Else as `submit`.
+    /// [`Error::QueueFull`] where `submit` would block; use [`reserve`](Self::reserve) to wait
+    /// asynchronously. Otherwise as `submit`.
     pub fn try_submit(&self, records: impl Records) -> Result<Commit> {
         self.at(self.durability()).try_submit(records)
     }
 
-    /// Waits for room for one record of so many bytes, or for a batch of so many with its heads (8
-    /// bytes for each record after the first), without blocking a thread and in the order of
-    /// arrival. What is submitted with the [`Permit`] neither waits nor is refused for room, unless
-    /// the log is rotated or its end truncated meanwhile: see [`Permit::submit`].
+    /// Waits asynchronously for queue capacity, in FIFO order, and returns a [`Permit`] for it.
     ///
-    /// Use or drop a permit before you wait for more room, here or in an append. Else you may wait
-    /// for ever: for the room that you hold, or behind somebody who needs it.
+    /// `bytes` is the size of one record. For a [`Batch`](crate::Batch), pass the total size of its
+    /// records plus 8 bytes for each record after the first. Submitting with the permit neither
+    /// blocks nor fails for lack of space, unless the log is rotated or its tail is truncated in
+    /// the meantime; see [`Permit::submit`].
+    ///
+    /// Use or drop a permit before you reserve or append again. Otherwise you may deadlock: that
+    /// call may need the permit's capacity, or queue up after a caller that does.
     ///
     /// # Errors
     ///
-    /// [`Error::RecordTooLarge`] for more than the log takes, [`Error::NoSpace`],
-    /// [`Error::Closed`], [`Error::Poisoned`], [`Error::Forked`].
+    /// [`Error::RecordTooLarge`] if `bytes` exceeds the log's limit, [`Error::NoSpace`],
+    /// [`Error::Closed`], [`Error::Poisoned`] or [`Error::Forked`].
     pub async fn reserve(&self, bytes: usize) -> Result<Permit<'_>> {
         self.at(self.durability()).reserve(bytes).await
     }
 
-    /// Appends records and waits until they are durable, without blocking a thread: neither for
-    /// room nor for the disk. In any runtime, also one with a single thread.
+    /// The async form of [`append`](Self::append). It never blocks a thread, and works in any
+    /// runtime, including a single-threaded one.
     ///
-    /// A future that is dropped before its first poll, or while it waits for room, appends nothing.
-    /// Later the records are on their way and become durable all the same.
+    /// If the future is dropped before its first poll, or while it waits for queue capacity,
+    /// nothing is appended. After that, dropping it does not cancel the append.
     ///
     /// # Errors
     ///
@@ -129,7 +135,8 @@ impl Log {
         self.at(self.durability()).append_async(records)
     }
 
-    /// The same calls, with another durability.
+    /// Returns a view of the log whose appends use `durability`.
+    #[doc(alias = "with_durability")]
     pub fn at(&self, durability: Durability) -> At<'_> {
         At { log: self, durability }
     }
@@ -145,7 +152,7 @@ impl<'a> At<'a> {
         Ok(self.append_placed(records)?.seq())
     }
 
-    /// [`append`](Self::append) that returns the ticket, which knows the place.
+    /// Like [`append`](Self::append), but returns the ticket, which has the record's position.
     pub(crate) fn append_placed(&self, records: impl Records) -> Result<Commit> {
         let payload = records.payload(self.log.options())?;
         may_block()?;
@@ -199,15 +206,14 @@ impl<'a> At<'a> {
                 if let Some(commit) = self.submit_if_room(&records)? {
                     break 'admitted commit;
                 }
-                // The rare wait for room is boxed. Thousands of tasks each hold this future, and
-                // every cache line of it is a miss when the task is polled.
+                // Box the rare slow path. Thousands of tasks each hold this future, and each of its
+                // cache lines is a miss when the task is polled.
                 Box::pin(self.submit_in_line(records)).await?
             };
             commit.await
         }
     }
 
-    /// Submits if that takes no wait.
     #[inline(always)]
     fn submit_if_room(&self, records: &impl Records) -> Result<Option<Commit>> {
         let (payload, shared) = (records.payload(self.log.options())?, self.log.shared());
@@ -218,7 +224,7 @@ impl<'a> At<'a> {
         Ok(Some(commit))
     }
 
-    /// Submits, and waits in the line for room without blocking a thread.
+    /// Submits after waiting asynchronously on the wait list.
     async fn submit_in_line(self, records: impl Records) -> Result<Commit> {
         let payload = records.payload(self.log.options())?;
         let mut waiter = Waiter::new(self.log.shared());
@@ -236,7 +242,8 @@ impl<'a> At<'a> {
         self.durability
     }
 
-    /// Waits for a commit of this thread, and commits its batch if that is this thread's part.
+    /// Carries out `role`, and blocks until the commit is acknowledged. The thread leads if it is
+    /// offered the lead or if its commit delay expires.
     pub(super) fn wait(&self, commit: Commit, role: Role) -> Result<Commit> {
         let shared = self.log.shared();
         let mut deadline = None;
@@ -261,7 +268,7 @@ impl<'a> At<'a> {
         Ok(commit)
     }
 
-    /// Submits with the room of a permit.
+    /// Submits with a permit's bytes.
     pub(crate) fn submit_with(
         &self,
         payload: &Payload<'_>,
@@ -283,13 +290,13 @@ impl<'a> At<'a> {
         }
     }
 
-    // What is returned through several calls is stored in pieces and loaded as a whole, for which
-    // the processor waits: about a tenth of an append that is not waited for.
+    // Inlined: returning the result through several calls causes a store-forwarding stall, which
+    // costs about a tenth of a `submit`.
     #[inline(always)]
     fn admit(&self, payload: &Payload<'_>, waits: bool) -> Result<(Commit, Role)> {
         let shared = self.log.shared();
         shared.require_own_process()?;
-        // As a rule there is room at once, and no line.
+        // Fast path: there is capacity and no waiter.
         let pushed = self.push(&mut shared.queue(), payload, None, waits);
         match pushed {
             Ok(admitted) => Ok(admitted),
@@ -362,9 +369,9 @@ impl<'a> At<'a> {
     }
 }
 
-/// What the crate's other logs need of an append.
+/// Support for the key-value log, the streams and the event log.
 impl Log {
-    /// The last record that has this durability, with all before it.
+    /// The watermark for `durability`.
     pub(crate) fn watermark(&self, durability: Durability) -> Seq {
         match durability {
             Durability::Queued => self.appended_seq(),
@@ -373,13 +380,13 @@ impl Log {
         }
     }
 
-    /// The segments that are held back for records that give room back, and their bytes.
+    /// The number of ready emergency segments, and their total size.
     pub(crate) fn reserved(&self) -> (u64, u64) {
         self.shared().queue().reserve()
     }
 
-    /// After segments were freed: seals the active one if it is of the reserve, which frees its
-    /// unused end. Appends may not use that, and the reserve may need it to become whole.
+    /// Called after segments were freed. If the active segment is an emergency segment, seals it to
+    /// free its unused space: normal writes cannot use that space, and the replacement may need it.
     pub(crate) fn restore_reserve(&self) -> Result<()> {
         if !self.shared().queue().writes_to_reserve() || mutated("keep_the_end_of_the_reserve") {
             return Ok(());
@@ -390,13 +397,14 @@ impl Log {
         Ok(())
     }
 
-    /// The bytes of records, with their heads, that the active segment still takes in one batch.
+    /// The largest payload, including record headers, that one more batch in the active segment
+    /// could have.
     pub(crate) fn segment_room(&self) -> u64 {
         self.shared().queue().segment_room()
     }
 
-    /// How many records were appended to a sealed segment since the log was opened, and their bytes
-    /// with their heads.
+    /// The number and the size, including headers, of the records that were appended to a sealed
+    /// segment since the log was opened.
     pub(crate) fn appended_to(&self, segment: Seq) -> (u64, u64) {
         let segments = self.shared().segments();
         let at = segments.binary_search_by_key(&segment, |info| info.first_seq).ok();
@@ -407,7 +415,7 @@ impl Log {
         appended.unwrap_or_default()
     }
 
-    /// Waits for a commit of this log that was left to the ring thread, on whatever runs that.
+    /// Waits for a submitted commit. Unlike [`Commit::wait`], this also works on a simulated disk.
     pub(crate) fn wait_for(&self, commit: &Commit) -> Result<Seq> {
         self.inner.run_until(|| !commit.is_pending());
         commit.wait()

@@ -1,4 +1,4 @@
-//! Room in the queue for records that are still to come.
+//! Permits: queue capacity reserved for a future append.
 
 use std::fmt;
 
@@ -10,7 +10,8 @@ use crate::engine::options::{Durability, LogOptions};
 use crate::error::{Error, Result};
 use crate::format::RECORD_HEAD_SIZE;
 
-/// Room for records, from [`Log::reserve`](crate::Log::reserve). Dropped, it gives the room back.
+/// Queue capacity reserved by [`Log::reserve`](crate::Log::reserve). Dropping the permit releases
+/// it.
 ///
 /// ```
 /// # fn block_on<T>(future: impl Future<Output = T>) -> T {
@@ -47,7 +48,7 @@ impl<'a> Permit<'a> {
         Permit { log, durability, room: Some(room) }
     }
 
-    /// The payload of one record of `bytes` bytes, if the log takes that.
+    /// The payload size of one record of `bytes`, if it is within the log's limit.
     pub(crate) fn payload_of(bytes: usize, options: &LogOptions) -> Result<usize> {
         let limit = options.batch_payload_max() - RECORD_HEAD_SIZE;
         if bytes > limit {
@@ -56,19 +57,21 @@ impl<'a> Permit<'a> {
         Ok(bytes + RECORD_HEAD_SIZE)
     }
 
-    /// The bytes that it was asked for.
+    /// The size that was passed to [`Log::reserve`](crate::Log::reserve).
     pub fn bytes(&self) -> usize {
         self.room.map_or(0, |room| room.payload - RECORD_HEAD_SIZE)
     }
 
-    /// Appends records and returns their ticket. There is room for them, and it blocks only while
-    /// an explicit rotation or truncation of the log's end is under way, for about two flushes.
-    /// These leave the segment that had the room, so behind them a full disk can refuse it.
+    /// Appends records and returns their ticket.
+    ///
+    /// This blocks only during an explicit rotation or tail truncation, for about two flushes.
+    /// Those seal the segment in which the space was reserved, so afterwards a full disk can still
+    /// reject the records.
     ///
     /// # Errors
     ///
-    /// [`Error::RecordTooLarge`] for more bytes than were asked for: the room is given back. Else
-    /// as [`Log::submit`](crate::Log::submit).
+    /// [`Error::RecordTooLarge`] if the records exceed the reserved size; the permit is released.
+    /// Otherwise as [`Log::submit`](crate::Log::submit).
     pub fn submit(mut self, records: impl Records) -> Result<Commit> {
         let payload = records.payload(self.log.options())?;
         let commit =
@@ -77,7 +80,7 @@ impl<'a> Permit<'a> {
         Ok(commit)
     }
 
-    /// Its room, if that is enough for these records.
+    /// The reserved bytes, if they cover `payload`.
     pub(super) fn room_for(&self, payload: &Payload<'_>) -> Result<Option<PermitBytes>> {
         let (bytes, limit) = (payload.len() - RECORD_HEAD_SIZE, self.bytes());
         if bytes > limit {
@@ -86,7 +89,7 @@ impl<'a> Permit<'a> {
         Ok(self.room)
     }
 
-    /// The room belongs to its records now.
+    /// Marks the permit as used: the queue has released its bytes.
     pub(super) fn spend(&mut self) {
         self.room = None;
     }

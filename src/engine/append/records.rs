@@ -1,4 +1,4 @@
-//! What an append takes: one record, one record in pieces, or an atomic batch.
+//! The input of an append: one record, one record in pieces, or an atomic batch.
 
 use std::io::IoSlice;
 
@@ -8,13 +8,13 @@ use crate::engine::options::{LogOptions, RECORD_BYTES_LIMIT};
 use crate::error::{Error, Result};
 use crate::format::{RECORD_HEAD_SIZE, RecordCrc, RecordHead};
 
-/// What an append takes.
+/// The input of an append.
 ///
-/// - Whatever is [`AsRef<[u8]>`](AsRef): one record of those bytes. Empty records are legal.
-/// - [`Pieces`]: one record, whose bytes lie in several places.
-/// - `&`[`Batch`]: several records, all of them or none.
+/// - Any [`AsRef<[u8]>`](AsRef): one record, which may be empty.
+/// - [`Pieces`]: one record gathered from several slices.
+/// - `&`[`Batch`]: several records, appended atomically.
 ///
-/// It cannot be implemented outside of this crate.
+/// The trait is sealed: it cannot be implemented outside this crate.
 ///
 /// ```
 /// use std::io::IoSlice;
@@ -37,8 +37,8 @@ impl Records for &Batch {}
 
 impl Records for Pieces<'_> {}
 
-/// One record whose bytes lie in several places, as in a vectored write. They are copied once, into
-/// the batch.
+/// One record gathered from several slices, as in a vectored write. The slices are copied once,
+/// directly into the write buffer.
 ///
 /// ```
 /// use std::io::IoSlice;
@@ -50,15 +50,16 @@ impl Records for Pieces<'_> {}
 /// assert_eq!(log.reader()?.next().expect("one record")?.data(), b"key=value");
 /// # Ok::<(), Box<dyn std::error::Error>>(())
 /// ```
+#[doc(alias("vectored", "writev"))]
 #[derive(Clone, Copy, Debug)]
 pub struct Pieces<'a>(pub &'a [IoSlice<'a>]);
 
-/// Records on their way into a batch.
+/// Checked and checksummed records, ready to be copied into a batch.
 pub(crate) struct Payload<'a> {
-    /// The head of a single record; an atomic batch has its heads in `bytes`.
+    /// The header of a single record. An atomic batch has its headers in `bytes`.
     head: Option<[u8; RECORD_HEAD_SIZE]>,
     bytes: Bytes<'a>,
-    /// The heads of an atomic batch.
+    /// The record headers of an atomic batch.
     heads: &'a [u8],
     pub(crate) records: u32,
     /// The length of the first record.
@@ -89,7 +90,7 @@ impl<'a> Payload<'a> {
         if bytes > limit {
             return Err(too_large(bytes, limit));
         }
-        // Within the limit, so it fits.
+        // Cannot overflow: the limit was checked above.
         let len = bytes as u32;
         let mut crc = RecordCrc::new(len);
         pieces.iter().for_each(|piece| crc.update(piece));
@@ -103,8 +104,8 @@ impl<'a> Payload<'a> {
         Payload { head, bytes, heads: &[], records: 1, first_bytes, purpose }
     }
 
-    /// Records of the log that are appended again. The options' limits may be lower by now, so they
-    /// do not count.
+    /// Records that compaction copies. The configured limits do not apply, because they may have
+    /// been lowered since the records were written.
     pub(crate) fn copies(batch: &'a Batch) -> Result<Payload<'a>> {
         let limit = RECORD_BYTES_LIMIT as usize + RECORD_HEAD_SIZE;
         Ok(Payload::within(batch, limit)?.purpose(Purpose::Compact))
@@ -132,7 +133,7 @@ impl<'a> Payload<'a> {
         Ok(Payload { head: None, bytes, heads, records, first_bytes, purpose })
     }
 
-    /// The same records for another purpose.
+    /// Sets the write class.
     pub(crate) fn purpose(self, purpose: Purpose) -> Payload<'a> {
         Payload { purpose, ..self }
     }
@@ -175,7 +176,7 @@ mod sealed {
     use super::{Batch, LogOptions, Payload, Pieces, Result};
 
     pub trait Sealed {
-        /// The records, once the log's limits allow them.
+        /// Checks the records against the log's limits, and computes their checksums.
         #[doc(hidden)]
         #[expect(private_interfaces, reason = "a sealed trait")]
         fn payload<'a>(&'a self, options: &LogOptions) -> Result<Payload<'a>>;

@@ -1,4 +1,4 @@
-//! The ticket of an append: numbers at once, the acknowledgement later.
+//! [`Commit`], the ticket of an append.
 
 use std::fmt;
 use std::future::Future;
@@ -18,13 +18,14 @@ use crate::seq::Seq;
 use crate::sync::now;
 use crate::wakers::{Key, run_foreign};
 
-/// The ticket of an append: its sequence number now, its acknowledgement later.
+/// The ticket of an append: it has the sequence number at once, and completes when the record is
+/// acknowledged.
 ///
-/// Wait for it with [`wait`](Self::wait) or `.await` it in any runtime. Dropping it cancels
-/// nothing: the record is on its way. A clone is done, or fails, together with it.
+/// Block on it with [`wait`](Self::wait), or `.await` it in any runtime. Dropping it does not
+/// cancel the append. A clone completes or fails together with the original.
 ///
-/// A record that is acknowledged as synced is durable with all before it. Their tickets may say so
-/// a moment later, where they went in other batches: they are told one batch after another.
+/// When a record is acknowledged as synced, all earlier records are durable too. Tickets of earlier
+/// batches may report that slightly later, because batches are notified one at a time.
 ///
 /// ```
 /// let dir = tempfile::tempdir()?;
@@ -46,15 +47,15 @@ pub struct Commit {
     bytes: u32,
     stage: Option<Stage>,
     cuts: u16,
-    /// Its waker's, as a future.
+    /// Identifies its waker in the latch, once it has been polled.
     key: Option<Key>,
 }
 
-/// Who keeps a window of tickets keeps thousands of them, and moves each several times.
+/// Callers hold thousands of tickets and move each several times, so keep it small.
 const _: () = assert!(size_of::<Commit>() <= 48);
 
 impl Commit {
-    /// The ticket of `records` records, the first of `bytes` bytes, that went to this place.
+    /// `bytes` is the length of the first record.
     #[inline]
     pub(crate) fn new(placed: Placed, records: u32, bytes: u32, stage: Option<Stage>) -> Commit {
         let Placed { first_seq, latch, segment, offset, cuts, role: _ } = placed;
@@ -62,15 +63,15 @@ impl Commit {
         Commit { first_seq, segment, offset, latch, records, bytes, stage, cuts, key: None }
     }
 
-    /// A ticket for the latch of a durable watermark. It knows no place, so no user may get it.
+    /// A ticket for a watermark latch. It has no record position, so it must not reach users.
     pub(super) fn of_watermark(seq: Seq, latch: Arc<Latch>) -> Commit {
         let (segment, role) = (Seq::NONE.get(), Role::Follow);
         let placed = Placed { first_seq: seq.get(), latch, segment, offset: 0, cuts: 0, role };
         Commit::new(placed, 1, 0, Some(Stage::Synced))
     }
 
-    /// The sequence number of the record; of an atomic batch, that of its last one. It counts
-    /// only once the commit is done.
+    /// The sequence number of the record, or of the last record of an atomic batch. If the commit
+    /// fails, the number may be assigned again after the log is reopened.
     pub fn seq(&self) -> Seq {
         Seq::new(self.first_seq.get() + u64::from(self.records) - 1)
     }
@@ -80,18 +81,18 @@ impl Commit {
         self.first_seq..=self.seq()
     }
 
-    /// Whether it acknowledges at least this durability.
+    /// Whether its acknowledgement implies `durability`.
     pub(crate) fn promises(&self, durability: Durability) -> bool {
         self.stage >= durability.stage()
     }
 
-    /// Where the record lies; of an atomic batch, its first one.
+    /// The position of the record, or of the first record of an atomic batch.
     pub fn record_ref(&self) -> RecordRef {
         let epoch = CutEpoch(Some(self.cuts));
         RecordRef { epoch, ..RecordRef::new(self.first_seq, self.segment, self.offset, self.bytes) }
     }
 
-    /// Whether the record is acknowledged; false also after a failure.
+    /// Whether the record has been acknowledged. Returns false if the commit has failed.
     pub fn is_done(&self) -> bool {
         self.stage.is_none_or(|stage| self.latch.check(stage).unwrap_or(false))
     }
@@ -105,10 +106,10 @@ impl Commit {
     ///
     /// # Errors
     ///
-    /// [`Error::Poisoned`](crate::Error::Poisoned) with the root cause when a write or sync failed
-    /// before, [`Error::InWaker`](crate::Error::InWaker) in a waker,
-    /// [`Error::Forked`](crate::Error::Forked) in a child of the process that appended: only the
-    /// parent learns how it went on.
+    /// [`Error::Poisoned`](crate::Error::Poisoned) with the root cause if a write or sync failed,
+    /// [`Error::InWaker`](crate::Error::InWaker) inside a waker, or
+    /// [`Error::Forked`](crate::Error::Forked) in a child of the process that appended. Only the
+    /// parent learns the outcome.
     pub fn wait(&self) -> Result<Seq> {
         if let Some(stage) = self.stage {
             self.latch.wait(stage, None)?;
@@ -116,12 +117,11 @@ impl Commit {
         Ok(self.seq())
     }
 
-    /// Whether an appender of its batch is called to commit it.
     pub(crate) fn is_called(&self) -> bool {
         self.latch.is_called()
     }
 
-    /// Blocks the thread of an append, which may be called to commit its batch.
+    /// Like [`wait`](Self::wait), for an appender that can take an offer to lead.
     pub(crate) fn wait_or_lead(&self, deadline: Option<Instant>) -> Result<Outcome> {
         match self.stage {
             None => Ok(Outcome::Reached),
@@ -130,11 +130,13 @@ impl Commit {
     }
 
     /// Calls `callback` once, with the sequence number when the record is acknowledged, or with the
-    /// error. It runs on the thread that acknowledges, outside of all locks, or on this one if that
-    /// has happened; so it should be short, and what would block in it is an error
-    /// ([`Error::InWaker`](crate::Error::InWaker)). That thread may be in an append of its own: do
-    /// not take a lock in the callback that somebody holds while appending. A panic in it ends
-    /// nothing.
+    /// error.
+    ///
+    /// The callback runs on the thread that acknowledges the record, outside the log's locks, or on
+    /// this thread if the commit is already done. Keep it short. Blocking calls on a log fail in it
+    /// with [`Error::InWaker`](crate::Error::InWaker). The acknowledging thread may be inside an
+    /// append of its own, so the callback must not take a lock that any thread holds while
+    /// appending. A panic in the callback is caught and does not affect the log.
     ///
     /// ```
     /// use std::sync::mpsc::channel;
@@ -157,7 +159,7 @@ impl Commit {
         }
     }
 
-    /// Like [`wait`](Self::wait), for at most `timeout`; `None` when it passed.
+    /// Like [`wait`](Self::wait), but returns `None` after `timeout`.
     ///
     /// # Errors
     ///
@@ -187,7 +189,7 @@ impl Future for Commit {
 }
 
 impl Clone for Commit {
-    /// A clone has a waker of its own.
+    /// A clone registers its own waker.
     fn clone(&self) -> Commit {
         Commit { latch: Arc::clone(&self.latch), key: None, ..*self }
     }
@@ -211,7 +213,7 @@ impl fmt::Debug for Commit {
 }
 
 impl Durability {
-    /// What the latch must have reached; `None` for what needs no waiting.
+    /// The latch stage that acknowledges this durability; `None` if there is nothing to wait for.
     pub(crate) fn stage(self) -> Option<Stage> {
         match self {
             Durability::Queued => None,

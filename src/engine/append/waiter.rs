@@ -12,21 +12,21 @@ use crate::seq::Seq;
 use crate::sync::RankedGuard;
 use crate::wakers::may_block;
 
-/// The turn of somebody who wants room in the queue: a place in the line, if there is none at once.
-/// The place is left whatever happens.
+/// An appender that may have to wait for queue capacity or for a segment. It joins the wait list
+/// after a failed attempt, and leaves it when dropped.
 pub(super) struct Waiter<'a> {
     shared: &'a Shared,
     ticket: Option<u64>,
-    /// It has room by a permit, and waits for a segment or the end of a rotation.
+    /// It has a permit, so it waits only for a segment or for the end of a freeze.
     has_room: bool,
-    /// How many refusals of a segment are older than the request of this one.
+    /// The number of spare errors that predate its request for a segment.
     refusals_before: Option<u64>,
 }
 
-/// What an attempt to get room comes to.
+/// The result of an attempt.
 pub(super) enum Attempt<'a, T> {
     Done(Result<T>),
-    /// Not yet: the waker goes into the line, with the lock under which it was tried.
+    /// The caller must register a waker under this lock, so that no wake-up is lost.
     Wait(RankedGuard<'a, WriteQueue>, u64),
 }
 
@@ -35,12 +35,11 @@ impl<'a> Waiter<'a> {
         Waiter { shared, ticket: None, has_room: false, refusals_before: None }
     }
 
-    /// The turn of somebody who has a permit.
     pub(super) fn with_room(shared: &'a Shared) -> Waiter<'a> {
         Waiter { has_room: true, ..Waiter::new(shared) }
     }
 
-    /// Whether it has no place in the line yet.
+    /// Whether it has not joined the wait list yet.
     pub(super) fn is_new(&self) -> bool {
         self.ticket.is_none()
     }
@@ -49,7 +48,8 @@ impl<'a> Waiter<'a> {
         used_up(&self.shared.queue())
     }
 
-    /// Tries once.
+    /// Tries `take` without blocking. If a segment is needed, requests one, and fails only on a
+    /// spare error that is newer than that request.
     #[inline(always)]
     pub(super) fn attempt<T>(
         &mut self,
@@ -58,8 +58,8 @@ impl<'a> Waiter<'a> {
     ) -> Attempt<'a, T> {
         loop {
             match take(&mut queue, self.ticket) {
-                // The place in the line is left with the turn: that wakes the next one, and a
-                // caller may have a lock of its own here.
+                // Leave the wait list only on drop: leaving runs the next waiter's waker, and the
+                // caller may hold its own lock here.
                 Ok(taken) => return Attempt::Done(Ok(taken)),
                 Err(Blocked::Ended(ended)) => return Attempt::Done(Err(ended.into())),
                 Err(Blocked::Numbers) => return Attempt::Done(Err(used_up(&queue))),
@@ -74,12 +74,12 @@ impl<'a> Waiter<'a> {
                 Err(Blocked::Segment) => match self.refusals_before {
                     Some(before) if queue.refusals() > before => match queue.refusal() {
                         Some(why) => return Attempt::Done(Err((*why).clone())),
-                        // A caller that does not wait was told; ask for a segment again.
+                        // A `try_submit` consumed the error, so request a segment again.
                         None => self.refusals_before = None,
                     },
                     Some(_) => {
-                        // What was prepared meanwhile went to somebody else or is too small, so
-                        // another one has been asked for: the ring thread may sleep again.
+                        // The last spare was too small or went to another appender. `take` has
+                        // requested a new one, and the ring thread may be asleep.
                         let ticket =
                             *self.ticket.get_or_insert_with(|| queue.wait_list.join(self.has_room));
                         if !mutated("handover_ask_in_silence") {
@@ -98,7 +98,7 @@ impl<'a> Waiter<'a> {
         }
     }
 
-    /// Tries, and waits without blocking a thread.
+    /// Tries once, and registers the task's waker if it must wait.
     pub(super) fn poll<T>(
         &mut self,
         context: &Context<'_>,
@@ -107,7 +107,7 @@ impl<'a> Waiter<'a> {
         if let Err(forked) = self.shared.require_own_process() {
             return Poll::Ready(Err(forked));
         }
-        // Foreign code, so before the lock.
+        // Cloning a waker runs user code, so do it before locking.
         let waker = context.waker().clone();
         match self.attempt(self.shared.queue(), &take) {
             Attempt::Done(result) => Poll::Ready(result),
@@ -118,7 +118,7 @@ impl<'a> Waiter<'a> {
         }
     }
 
-    /// Tries, and blocks the thread.
+    /// Retries until `take` succeeds or fails, parking the thread in between.
     pub(super) fn block_on<T>(
         &mut self,
         log: &'a Log,
@@ -146,7 +146,7 @@ impl<'a> Waiter<'a> {
         let is_behind = queue.wait_list.is_behind(Some(ticket));
         let waker = queue.wait_list.leave(ticket);
         match is_behind {
-            // Those behind it wait for the sleeper before all of them.
+            // An earlier waiter will wake the later ones.
             true => drop(queue),
             false => self.shared.announce_left(queue),
         }

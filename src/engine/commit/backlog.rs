@@ -1,31 +1,31 @@
-//! How far the executor of the tasks is behind the log.
+//! Measures how far the tasks' executor lags the log.
 //!
-//! Many tasks can keep their executor busier than the disk. A task that is acknowledged sooner
-//! then only waits longer to be polled, and each small flush takes processor time from all of them.
-//! So the [`policy`](super::policy) holds the next batch for a few hundred appends, or for a
-//! quarter of the *backlog* if that is more. The backlog is the tasks that were woken after the
-//! newest batch of which one has run.
+//! With many tasks the executor, not the disk, can be the bottleneck. An earlier acknowledgement
+//! then only waits longer to be polled, and each small flush takes CPU time from all tasks. So the
+//! [`policy`](super::policy) delays the next batch while there is a *backlog*: the tasks that were
+//! woken after the newest batch of which any task has been polled.
 //!
-//! Threading: any. This is a hint, and it is good for one batch.
+//! Threading: any thread. The value is a hint, valid for one batch.
 
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 #[derive(Debug, Default)]
 pub(crate) struct Backlog {
-    /// All tasks that were woken so far.
+    /// The total number of woken tasks.
     woken: AtomicU64,
-    /// The same, up to the newest batch of which a task has run.
+    /// That total as of the newest batch of which a task has been polled.
     reached: AtomicU64,
-    /// Some were woken since the last look. A task that is never polled holds up one batch only.
+    /// Tasks were woken since the last [`take`](Self::take). So a task that is never polled delays
+    /// only one batch.
     is_news: AtomicBool,
 }
 
-/// Where the tasks of a batch end, among all that were woken.
+/// The value of [`Backlog::woken`] after a batch's tasks were counted.
 #[derive(Debug, Default)]
 pub(crate) struct Position(AtomicU64);
 
 impl Backlog {
-    /// So many tasks of a batch are about to be woken.
+    /// Counts the tasks of a batch, just before they are woken.
     pub(crate) fn woken(&self, batch: &Position, tasks: u64) {
         if tasks > 0 {
             let end = self.woken.fetch_add(tasks, Ordering::Relaxed) + tasks;
@@ -34,7 +34,7 @@ impl Backlog {
         }
     }
 
-    /// A task of this batch runs. All but the first only read.
+    /// Records a poll of one of the batch's tasks. Only the first poll writes.
     pub(crate) fn polled(&self, batch: &Position) {
         let end = batch.0.load(Ordering::Relaxed);
         if self.reached.load(Ordering::Relaxed) < end {
@@ -42,7 +42,7 @@ impl Backlog {
         }
     }
 
-    /// The backlog by now, when the next batch completes.
+    /// The current backlog; called once per completed batch.
     pub(crate) fn take(&self) -> u64 {
         if !self.is_news.swap(false, Ordering::Relaxed) {
             return 0;

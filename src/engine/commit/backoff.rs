@@ -1,13 +1,12 @@
-//! Exponential backoff for an attempt that may be in vain: a hold, a spin, a trial.
+//! Exponential backoff for optimizations that may not pay off: commit delays, spins and trials.
 
-/// So many attempts at most are skipped after one in vain.
 const SKIPPED_MAX: u32 = 63;
 
-/// After an attempt in vain the next one is skipped. If that happens again, the next three, then
-/// seven, up to [`SKIPPED_MAX`].
+/// Skips one attempt after a failure. Consecutive failures skip three, then seven, up to
+/// [`SKIPPED_MAX`].
 #[derive(Debug, Default)]
 pub(super) struct Backoff {
-    /// How many were to be skipped after the last attempt in vain.
+    /// The number of attempts that the last failure skipped.
     penalty: u32,
     to_skip: u32,
 }

@@ -1,15 +1,15 @@
-//! The batch cache: the batches in flight, and the newest durable ones up to a size limit.
+//! The batch cache: the batches in flight, and the newest written ones up to a size limit.
 //!
 //! ```text
 //!  blocks   [ gone | 5..9 | 10..][..30 | 31..33 |   ]
 //!                   written       in flight
 //! ```
 //!
-//! 1. A batch comes when it is taken for the disk. Its payload is copied in one piece, so a record
-//!    costs nothing but its bytes.
-//! 2. The oldest batches go first. One that is not written yet stays: nobody could read it
-//!    elsewhere.
-//! 3. The end of the log is never cut off, so a sequence number has one place for ever.
+//! 1. A batch is added when the committer takes it. Its payload is copied in one piece, so there is
+//!    no per-record overhead.
+//! 2. The oldest batches are evicted first. An unwritten batch is never evicted, because it cannot
+//!    be read from the disk.
+//! 3. Logs with a cache never truncate their tail, so a sequence number keeps its position.
 
 use std::collections::VecDeque;
 
@@ -19,22 +19,21 @@ use crate::mutation::mutated;
 
 const BLOCK_BYTES: usize = 64 << 10;
 
-/// A batch whose payload is in the blocks.
 #[derive(Debug)]
 struct Kept {
     last_seq: u64,
-    /// Where the payload begins in its segment.
+    /// The offset of the payload in its segment.
     offset: u64,
-    /// Where it begins here, counted from the first byte that was ever kept.
+    /// The offset of the payload in the stream of all cached bytes.
     position: u64,
 }
 
 #[derive(Debug)]
 pub(crate) struct BatchCache {
-    /// The first record of the first batch, or of the next one.
+    /// The first cached record or, if the cache is empty, the next one.
     first_seq: u64,
     batches: VecDeque<Kept>,
-    /// The payloads, without gaps. All blocks but the last one are full.
+    /// The concatenated payloads. All blocks except the last are full.
     blocks: VecDeque<Vec<u8>>,
     /// The positions of the first block, and of the next payload.
     begin: u64,
@@ -48,7 +47,7 @@ impl BatchCache {
         BatchCache { first_seq, batches, blocks, begin: 0, end: 0, bytes_max }
     }
 
-    /// Keeps the next batch. `written` is the last record that the operating system has.
+    /// Adds the next batch. `written` is the written watermark.
     pub(crate) fn keep(&mut self, batch: &QueuedBatch, written: u64) {
         let offset = batch.offset + HEADER_SIZE as u64;
         self.push(batch.last_seq(), offset, &batch.buf[HEADER_SIZE..batch.end], written);
@@ -71,7 +70,7 @@ impl BatchCache {
         }
     }
 
-    /// Lets old batches go until so many bytes more are within the limit.
+    /// Evicts old batches until `bytes` more fit within the limit.
     fn make_room(&mut self, bytes: usize, written: u64) {
         let may_go = |batch: &mut Kept| {
             batch.last_seq <= written || mutated("streams_forget_what_is_on_its_way")
@@ -97,7 +96,7 @@ impl BatchCache {
         std::mem::replace(self, BatchCache::new(self.next_seq(), self.bytes_max)).blocks
     }
 
-    /// The memory that it takes to keep one more batch of so many bytes.
+    /// The memory use after adding a batch of `bytes`.
     fn held_bytes_with(&self, bytes: usize) -> usize {
         let blocks = ((self.end - self.begin) as usize + bytes).next_multiple_of(BLOCK_BYTES);
         blocks + (self.batches.len() + 1) * size_of::<Kept>()
@@ -107,12 +106,12 @@ impl BatchCache {
         self.first_seq
     }
 
-    /// The first record that is still to come here.
+    /// The first record after the cached ones.
     pub(crate) fn next_seq(&self) -> u64 {
         self.batches.back().map_or(self.first_seq, |batch| batch.last_seq + 1)
     }
 
-    /// What follows an offset in the batch of the record `seq`, up to the end of a block.
+    /// The bytes from segment `offset` in the batch that holds `seq`, up to the end of a block.
     pub(crate) fn bytes_at(&self, seq: u64, offset: u64) -> Option<&[u8]> {
         let batch = self.batches.get(self.batches.partition_point(|it| it.last_seq < seq));
         let batch = batch.filter(|_| seq >= self.first_seq)?;

@@ -1,4 +1,4 @@
-//! The committer: the state machine by which batches become durable. It has two drivers.
+//! The committer: the state machine that makes batches durable.
 //!
 //! ```text
 //!                      ┌─> ring thread: submit ──> io ──> complete ─┐
@@ -6,26 +6,28 @@
 //!                      └─> appender: two blocking calls ────────────┘   publishes   wakes
 //! ```
 //!
-//! The ring thread ([`RingThread`](crate::engine::commit::ring_thread::RingThread)) drives it as a
-//! rule. To wake that thread and to be woken by it are two hand-overs, and on an idle machine each
-//! costs as much as a good part of a flush. So an appender that waits anyway, and finds everything
-//! at rest, commits the batch that is due by itself ([`commit_inline`](Shared::commit_inline)). It
-//! leaves to the ring thread a large batch unless it is the only appender, what is due beside
-//! something in flight, the first batch of a segment, whose name has to become durable beside it,
-//! and spares.
+//! The [ring thread](crate::engine::commit::ring_thread) normally runs it. But waking that thread
+//! and being woken by it are two context switches, and on an idle machine each costs a good part of
+//! a flush. So if no I/O is in flight, an appender that would block anyway commits the due batch
+//! itself ([`commit_inline`](Shared::commit_inline)). The ring thread keeps:
 //!
-//! Either driver holds the lock from the moment it takes a batch until it has submitted or
-//! completed it. So the order of batches, the watermarks and the first failure do not depend on who
-//! drives.
+//! - large batches, unless there is only one appender;
+//! - batches that become due while other I/O is in flight;
+//! - the first batch of a segment, which is written concurrently with the install;
+//! - the preparation of spares.
+//!
+//! Either thread holds the committer's lock from taking a batch until it has submitted or completed
+//! it. So the batch order, the watermarks and the first failure do not depend on which thread runs.
 //!
 //! Invariants:
-//! - D1 The watermarks are published before anyone is woken, and no lock is held while waking.
-//! - D2 The first failed operation ends the log with its cause. Nothing is submitted after it;
-//!   what is in flight is waited for, so that its buffers come back.
-//! - D3 A spare that cannot be made for lack of room is not a failure: it refuses the appends
-//!   that need it, before they have a sequence number.
+//! - D1 The watermarks are published before any waiter is woken, and no lock is held during a
+//!   wake-up.
+//! - D2 The first failed operation poisons the log. Nothing is submitted afterwards, and operations
+//!   in flight are awaited so that their buffers return.
+//! - D3 Lack of disk space for a spare does not poison the log. The appends that need the spare are
+//!   rejected before they get a sequence number.
 //!
-//! Lock order: the committer before the queue.
+//! Lock order: the committer, then the queue.
 
 mod dispatch;
 mod failure;
@@ -73,30 +75,29 @@ use crate::replication::ShardId;
 use crate::sync::{Rank, Ranked, RankedGuard, now};
 use crate::wakers::run_foreign;
 
-/// What stays the same for the life of a committer.
 #[derive(Clone, Debug)]
 pub(crate) struct Config {
     pub(crate) shard: ShardId,
     pub(crate) log_tag: u64,
-    /// How often the end of the log was cut off: whoever begins a segment says so in its salt.
+    /// The number of tail truncations so far. Each new segment records it in its salt.
     pub(crate) cuts: u64,
     pub(crate) strategy: Strategy,
-    /// The strategy was asked for and stays.
+    /// The user chose the strategy, so it never changes.
     pub(crate) strategy_is_fixed: bool,
     pub(crate) unit: u64,
-    /// What spares are to have.
+    /// How spares are allocated.
     pub(crate) blocks: Blocks,
-    /// Each write to a block needs a new one, so zeros would use up the room of the records.
+    /// The file system is copy-on-write, so writing zeros would use up the records' disk space.
     pub(crate) copies_on_write: bool,
     pub(crate) depth: usize,
-    /// No two operations that sync a file may be in flight.
+    /// At most one sync per file may be in flight (P7).
     pub(crate) one_sync: bool,
     pub(crate) durable_seq: u64,
-    /// Appenders may complete their own batch.
+    /// Appenders may lead.
     pub(crate) inline: bool,
 }
 
-/// What the handles of a log and its ring thread share.
+/// The state that the handles of a log share with its ring thread.
 pub(crate) struct Shared {
     state: SharedState,
     committer: Ranked<Committer>,
@@ -111,9 +112,8 @@ impl Shared {
         self.committer.lock()
     }
 
-    /// Commits the batch that is due, if there is one, on the calling thread, or wakes the ring
-    /// thread for it. Returns when the calling thread has to come back, if the oldest batch is not
-    /// due yet.
+    /// Commits the due batch on the calling thread, or wakes the ring thread for it. If the oldest
+    /// batch is not due yet, returns the time at which the caller must call again.
     pub(crate) fn commit_inline(&self) -> Option<Instant> {
         catch_unwind(AssertUnwindSafe(|| self.try_commit_inline())).unwrap_or_else(|_| {
             self.panicked("the thread of an append");
@@ -122,10 +122,10 @@ impl Shared {
     }
 
     fn try_commit_inline(&self) -> Option<Instant> {
-        // Not if another thread has it: that one may be at the disk.
+        // Do not wait for the lock: its holder may be blocked in a flush.
         let attempt = match self.committer.try_lock() {
             Some(mut committer) => committer.commit_one(self),
-            // The time of a hold has passed, but the batch left before that.
+            // This thread's delay expired, but another leader has already taken the batch.
             None if self.queue().policy.is_led() => Attempt::Taken,
             None => Attempt::ForTheRing,
         };
@@ -148,7 +148,7 @@ impl Shared {
         None
     }
 
-    /// Ends the log because a thread that drove it panicked, which is a defect.
+    /// Poisons the log because a thread panicked inside the committer, which is a bug.
     pub(crate) fn panicked(&self, who: &str) {
         let source = std::io::Error::other(format!("{who} panicked; this is a defect"));
         self.give_up(Error::io("commit to", &self.dir, source));
@@ -164,8 +164,10 @@ impl Shared {
         self.notify(notifications);
     }
 
-    /// Wakes all for whom the committer has notifications, and calls the appender that is to lead
-    /// the next batch. No lock may be held.
+    /// Delivers notifications. The caller must hold no lock.
+    ///
+    /// The lead of the next batch is offered together with the last acknowledgement, before that
+    /// batch's appenders are woken. Otherwise the disk would idle while they run.
     pub(crate) fn notify(&self, mut notifications: Notifications) {
         let last = notifications.acknowledged.pop();
         for (latch, stage) in notifications.acknowledged {
@@ -213,30 +215,30 @@ pub(crate) struct Committer {
     selector: StrategySelector,
     pipeline: Pipeline,
     tasks: Slab<InFlightOp>,
-    /// Batches that ended in this round, and go back to the queue with it.
+    /// Batches that completed in this round, to be returned to the queue.
     finished: Vec<Finished>,
     /// Written batches whose segment is not installed yet; see [`replacement`].
     retained: Vec<Write>,
     replacement: Option<Replacement>,
     files: HashMap<FileId, SegmentFile>,
     next_file: FileId,
-    /// Operations for the io, in order.
+    /// Operations not yet passed to the I/O queue, in order.
     outbox: Vec<(u64, Op)>,
     failure: Option<Arc<Error>>,
     stopping: bool,
-    /// What batches go by: a time that never goes back within this life.
+    /// The source of batch timestamps; monotonic while the log is open.
     clock: Clock,
     usual_time: UsualTime,
     memory: MemoryTimers,
-    /// The last spare was refused for lack of room.
+    /// The last spare failed for lack of disk space.
     is_full: bool,
-    /// How many segments were begun, and how many spares prepared.
+    /// The numbers of installed segments and of prepared spares.
     files_made: (u64, u64),
-    /// The watermark is noted, so the ring thread sleeps without a timer: whoever moves it without
-    /// that thread wakes it.
+    /// The watermark in `state` is current, so the ring thread has no timer to write it. The next
+    /// inline commit must wake that thread.
     pub(crate) is_noted: bool,
     notifications: Notifications,
-    /// Which batches are noted for readers.
+    /// Selects batches for the sparse index.
     place_step: PlaceStep,
 }
 
@@ -267,14 +269,14 @@ impl Committer {
         }
     }
 
-    /// Commits the batch that is due with two blocking calls, on an appender's thread.
+    /// Commits the due batch with blocking calls, on an appender's thread.
     pub(crate) fn commit_one(&mut self, shared: &SharedState) -> Attempt {
         if self.failure.is_some() || self.stopping {
             return Attempt::ForTheRing;
         }
         let mut queue = shared.queue();
         debug_assert_eq!(queue.policy.idle_file, self.idle_file());
-        // Another batch than expected may be due by now.
+        // The oldest batch may have changed since this thread was appointed.
         if queue.front_file().is_some_and(|file| queue.policy.idle_file != Some(file)) {
             return Attempt::ForTheRing;
         }
@@ -303,9 +305,9 @@ impl Committer {
         Attempt::Done(round)
     }
 
-    /// The file that an appender may write to by itself now.
+    /// The file that a leader may write to now.
     fn idle_file(&self) -> Option<FileId> {
-        // Only the ring can link a sync.
+        // Only io_uring can link a sync to a write.
         let linked = self.selector.now() == Strategy::LinkedFsync;
         if self.failure.is_some() || self.stopping || !self.config.inline || linked {
             return None;
@@ -315,7 +317,7 @@ impl Committer {
         Some(file)
     }
 
-    /// Seals a batch and enters it into the pipeline.
+    /// Seals a batch and registers it with the pipeline.
     fn begin(&mut self, shared: &SharedState, mut batch: QueuedBatch) -> (BatchWrite, Write) {
         let now = now();
         let header = BatchHeader {
@@ -348,7 +350,7 @@ impl Committer {
             is_alone: write_bytes > len && !mutated("zeros_beside_batches"),
             latch: Arc::clone(&batch.latch),
         });
-        // Only now: whatever goes wrong from here on, the pipeline knows whom to tell.
+        // Seal only now: if this panics, the pipeline already has the latch to fail.
         format::seal(&mut batch.buf, Some(&place), &header, &batch.heads);
         batch.buf[len..write_bytes].fill(0);
         let head_bytes = u64::from(batch.records) * RECORD_HEAD_SIZE as u64;
@@ -376,12 +378,12 @@ impl Committer {
         (BatchWrite { id, file: batch.file, offset, strategy, stats, heads: batch.heads }, write)
     }
 
-    /// The time of a batch that is begun now, never before that of the batch before it.
+    /// The timestamp of a new batch, never earlier than that of the previous one.
     fn time_nanos(&self, now: Instant) -> u64 {
         self.clock.nanos_at(now)
     }
 
-    /// Takes the end of a batch in.
+    /// Records the result of a batch's write.
     fn wrote(&mut self, shared: &SharedState, write: BatchWrite, end: WriteEnd) {
         let BatchWrite { id, strategy, stats, .. } = write;
         let took = end.at.saturating_duration_since(stats.submitted);
@@ -398,11 +400,13 @@ impl Committer {
         self.count(shared, &stats, strategy, &Cost { took, synced_in: end.synced_in, by: end.by });
     }
 
-    /// Ends a round in which something completed: publishes how far the log is, gives the batches
-    /// back to the queue and, if it `may_pass` the lead of the next one, does that.
+    /// Ends a round of completions: advances the pipeline, publishes the watermarks, returns
+    /// buffers to the queue and, if `may_pass`, appoints the next leader. The caller delivers the
+    /// returned notifications after it releases the lock (D1).
     pub(crate) fn conclude(&mut self, shared: &SharedState, at: Instant, may_pass: bool) -> Round {
         let released = self.take_released();
         let mut reached = None;
+        // After a failure nothing more is acknowledged, not even a write that succeeded (D2).
         if self.failure.is_none() {
             reached = Some(self.pipeline.advance(&mut self.notifications.acknowledged));
             self.act();
@@ -411,10 +415,16 @@ impl Committer {
         if let Some((written, durable)) = reached {
             self.publish(shared, written, durable, at);
         }
+        // Only the ring thread submits the outbox, and a leader would keep it from the lock for a
+        // whole flush.
         let may_pass = may_pass && self.outbox.is_empty();
+        // A synced batch without blocked threads had only tasks and tickets. Their next appends
+        // cannot lead, so the ring thread expects them.
         let wakes_tasks =
             matches!(self.notifications.acknowledged.last(), Some((_, Stage::Synced)))
                 && self.finished.last().is_some_and(|batch| batch.waiters == 0);
+        // One critical section: an appender sees the batch in flight and follows, or sees it
+        // finished along with the new idle file and the appointed leader.
         let mut queue = shared.queue();
         queue.policy.idle_file = idle_file;
         let frees_capacity = !self.finished.is_empty() || !released.is_empty();
@@ -426,6 +436,7 @@ impl Committer {
         }
         released.into_iter().for_each(|write| queue.pool.give_back(write.buf));
         let next = may_pass.then(|| queue.pass_lead()).flatten();
+        // The ring thread is responsible for whatever no leader was appointed for.
         let is_left = next.is_none() && !queue.is_empty();
         let next_is_full = is_left && queue.front_is_full();
         let needs_timer = self.memory.observe(shared, queue.bursts);
@@ -435,7 +446,7 @@ impl Committer {
         Round { notifications, is_left, next_is_full, wakes_tasks }
     }
 
-    /// Publishes the watermarks if they moved (D1).
+    /// Publishes the watermarks if they have advanced (D1).
     fn publish(&mut self, shared: &SharedState, written: u64, durable: u64, completed_at: Instant) {
         let watermarks = &shared.watermarks;
         if (written, durable) == (watermarks.written(), watermarks.durable()) {
@@ -445,7 +456,7 @@ impl Committer {
         self.notifications.completed_at = Some(completed_at);
     }
 
-    /// Whom to tell by now, when nothing completed.
+    /// Takes the pending notifications, outside a round of completions.
     pub(crate) fn take_notifications(&mut self) -> Notifications {
         std::mem::take(&mut self.notifications)
     }

@@ -1,26 +1,25 @@
-//! A latch: one word that all appenders of a batch wait on, and by which one of them may be called
-//! to lead.
+//! A latch: one atomic word on which all appenders of a batch wait. It also carries the offer to
+//! lead the batch.
 //!
-//! A latch is raised in stages, from pending to written to synced, or it fails for good. Waking all
-//! threads that sleep on it takes one system call, none if nobody sleeps; each waiting task is
-//! woken by its [`Waker`], and each callback is called, outside of any lock. The leader of the
-//! next batch comes first; then threads; then tasks, in order of arrival; then callbacks.
+//! A latch rises from pending through written to synced, or fails permanently. One system call
+//! wakes all sleeping threads, and none is made if no thread sleeps. Tasks' [`Waker`]s and
+//! callbacks run outside any lock. The wake-up order is: the next batch's leader, threads, tasks in
+//! order of arrival, callbacks.
 //!
 //! ```text
-//!   PENDING -> LED -> Written -> Synced          PENDING, LED, Written -> FAILED
+//!   PENDING -> LEAD_OFFERED -> Written -> Synced        any state before Synced -> FAILED
 //! ```
 //!
 //! Invariants:
-//! - L1 The word only grows, and `FAILED` is its greatest value.
-//! - L2 A sleeper announces itself in `sleepers` before it looks at the word for the last time, and
-//!   a thread that raises the word looks at `sleepers` afterwards (both sequentially consistent),
-//!   so no wake-up is lost.
-//! - L3 The failure is stored before the word says `FAILED`.
-//! - L4 A latch is led at most once. The call is stored before the word says `LED`, and an appender
-//!   looks for it whenever it sees `LED`, also before it falls asleep. So one of the appenders
-//!   takes it, as long as there is one.
+//! - L1 The word only increases, and `FAILED` is its maximum.
+//! - L2 A thread increments `sleepers` before its last read of the word, and the thread that raises
+//!   the word reads `sleepers` afterwards. Both are sequentially consistent, so no wake-up is lost.
+//! - L3 The cause is stored before the word becomes `FAILED`.
+//! - L4 The lead is offered at most once. The offer is stored before the word becomes
+//!   `LEAD_OFFERED`, and an appender checks for it whenever it reads that value, including before
+//!   it sleeps. So if any appender waits, one takes the offer.
 //!
-//! Threading: any number of waiters; the thread that drives the log raises the word.
+//! Threading: any number of waiters. The thread that runs the committer raises the word.
 
 #[cfg(test)]
 mod tests;
@@ -40,38 +39,35 @@ use crate::sync::{Futex, Mutex, MutexGuard, now};
 use crate::sys;
 use crate::wakers::{Key, SlotPool, Wakers, may_block, run_foreign};
 
-/// How far the batch of a latch has come.
+/// The progress of a latch's batch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 #[repr(u8)]
 pub(crate) enum Stage {
-    /// The operating system has it.
+    /// The operating system has the batch.
     Written = 2,
-    /// Stable storage has it.
+    /// The batch is on stable storage.
     Synced = 3,
 }
 
 const PENDING: u32 = 0;
-/// One of the appenders is called to commit the batch.
 const LED: u32 = 1;
 const FAILED: u32 = 4;
 
 const NOT_CALLED: u32 = 0;
 const CALLED: u32 = 1;
-/// A ticket was woken in place of an appender, and has woken all.
+/// The offer's wake-up reached a ticket holder, which then woke all threads.
 const PASSED_ON: u32 = 2;
 
-/// What became of a wait.
+/// The result of a wait.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Outcome {
-    /// The stage is reached.
     Reached,
-    /// The deadline passed.
     TimedOut,
-    /// This appender is to commit the batch.
+    /// This appender must commit the batch.
     Lead,
 }
 
-/// What is called when a stage is reached, or the latch fails.
+/// Called when a stage is reached or the latch fails.
 pub(crate) type Callback = Box<dyn FnOnce(Result<()>) + Send>;
 
 /// The tasks and callbacks that wait for a stage.
@@ -85,27 +81,27 @@ struct Waiting {
 pub(crate) struct Latch {
     word: Futex,
     sleepers: AtomicU32,
-    /// Whether an appender is called to lead: [`CALLED`] until one has taken the call.
+    /// Whether an offer to lead is waiting for an appender to take it.
     call: AtomicU32,
-    /// For the stage written, and for synced.
+    /// Indexed by stage.
     waiting: Mutex<[Waiting; 2]>,
-    /// Where its tasks are in the backlog, once they are woken.
+    /// The position of its woken tasks in the backlog.
     position: Position,
     failure: OnceLock<Arc<Error>>,
     log: Option<Arc<OfLog>>,
-    /// How often the process had been forked when the latch was made. In a child nobody will raise
-    /// it, and any of its locks may be held for ever.
+    /// The process's fork count at creation. In a forked child no thread will raise the latch, and
+    /// its lock may be held for ever.
     forks: u32,
 }
 
-/// What the latches of one log have in common.
+/// The state that all latches of a log share.
 #[derive(Debug, Default)]
 pub(crate) struct OfLog {
-    /// The log's directory.
+    /// For error messages.
     pub(crate) dir: PathBuf,
     pub(crate) yield_policy: YieldPolicy,
     pub(crate) backlog: Backlog,
-    /// The slots of earlier batches, so that a task's waker takes no allocation.
+    /// Waker slots of earlier batches, reused to avoid allocations.
     pub(crate) slots: SlotPool,
 }
 
@@ -114,13 +110,11 @@ impl Latch {
         Arc::new(Latch { forks: sys::forks(), ..Latch::default() })
     }
 
-    /// A latch of a log.
     pub(crate) fn of(log: &Arc<OfLog>) -> Arc<Latch> {
         let log = Some(Arc::clone(log));
         Arc::new(Latch { forks: sys::forks(), log, ..Latch::default() })
     }
 
-    /// Whether this is a child of the process that waits for the latch.
     fn is_forked(&self) -> bool {
         sys::forks() != self.forks && !mutated("wait_after_fork")
     }
@@ -133,7 +127,7 @@ impl Latch {
         Err(Error::Forked { path: dir.to_path_buf() })
     }
 
-    /// Whether the latch has reached `stage`; an error once it failed before that.
+    /// Whether the latch has reached `stage`. Fails if the latch has failed.
     pub(crate) fn check(&self, stage: Stage) -> Result<bool> {
         match self.word.get() {
             FAILED => Err(self.failed()),
@@ -141,12 +135,12 @@ impl Latch {
         }
     }
 
-    /// Blocks until the latch has reached `stage`, failed, or `deadline` passed (`Ok(false)`).
+    /// Blocks until the latch reaches `stage` or fails. Returns `Ok(false)` at the deadline.
     pub(crate) fn wait(&self, stage: Stage, deadline: Option<Instant>) -> Result<bool> {
         Ok(self.wait_as(Waiter::Ticket, stage, deadline)? == Outcome::Reached)
     }
 
-    /// [`wait`](Self::wait) for an appender, which may be called to lead.
+    /// Like [`wait`](Self::wait), for an appender that can take an offer to lead.
     pub(crate) fn wait_or_lead(&self, stage: Stage, deadline: Option<Instant>) -> Result<Outcome> {
         self.wait_as(Waiter::Appender, stage, deadline)
     }
@@ -180,7 +174,7 @@ impl Latch {
                 return Ok(Outcome::Lead);
             }
             if is_called && who == Waiter::Ticket && self.pass_call_on() {
-                // The wake-up was meant for an appender.
+                // The single wake-up was meant for an appender.
                 self.word.wake_all();
             }
             let timeout = match deadline.map(|at| at.checked_duration_since(now())) {
@@ -192,7 +186,6 @@ impl Latch {
         }
     }
 
-    /// Whether an appender is called to lead, and none has taken the call.
     pub(crate) fn is_called(&self) -> bool {
         self.call.load(Ordering::SeqCst) != NOT_CALLED
     }
@@ -202,16 +195,16 @@ impl Latch {
             && !mutated("handover_drop_the_call")
     }
 
-    /// Whether this is the ticket that has to wake the others: if each did, they would wake each
-    /// other until the appender comes.
+    /// Elects one ticket holder to wake the other threads. If each did so, they would keep waking
+    /// each other until an appender takes the offer.
     fn pass_call_on(&self) -> bool {
         let (seen, now) = (Ordering::SeqCst, Ordering::SeqCst);
         self.call.compare_exchange(CALLED, PASSED_ON, seen, now).is_ok()
     }
 
-    /// Calls one of the appenders that wait to commit the batch. There must be one.
+    /// Offers the lead to one of the batch's blocked appenders. There must be one.
     pub(crate) fn call_leader(&self) {
-        // L4: the call first.
+        // L4: store the offer first.
         self.call.store(CALLED, Ordering::SeqCst);
         self.word.raise(LED);
         if self.sleepers.load(Ordering::SeqCst) > 0 && !mutated("handover_call_without_waking") {
@@ -219,8 +212,8 @@ impl Latch {
         }
     }
 
-    /// Like [`wait`](Self::wait) for a task, whose `waker` is called when the stage is reached. The
-    /// future holds `key`, and [`leave`](Self::leave)s by it.
+    /// Like [`wait`](Self::wait), for a task. The future keeps `key`, which identifies its waker
+    /// for [`leave`](Self::leave).
     pub(crate) fn poll(
         &self,
         stage: Stage,
@@ -229,7 +222,7 @@ impl Latch {
     ) -> Poll<Result<()>> {
         match self.check(stage) {
             Ok(true) => {
-                // The thread that raised the word takes all wakers: there is nothing to leave.
+                // The thread that raised the word removes all wakers.
                 if key.take().is_some() {
                     self.task_runs();
                 }
@@ -253,7 +246,7 @@ impl Latch {
         if mutated("handover_register_without_a_look") {
             return Poll::Pending;
         }
-        // The latch may have been raised between the first look and the registration.
+        // The latch may have been raised between the first check and the registration.
         match self.check(stage) {
             Ok(true) => Poll::Ready(Ok(())),
             Err(error) => Poll::Ready(Err(error)),
@@ -261,7 +254,7 @@ impl Latch {
         }
     }
 
-    /// A future that polled is dropped.
+    /// Removes the waker of a dropped future.
     pub(crate) fn leave(&self, stage: Stage, key: Key) {
         if self.is_forked() {
             return;
@@ -271,15 +264,15 @@ impl Latch {
         drop(waker);
     }
 
-    /// Calls `callback` once the stage is reached or the latch has failed: on the thread that
-    /// raises it, or on this one if that has happened.
+    /// Calls `callback` when the stage is reached or the latch fails: on the thread that raises the
+    /// latch, or on this thread if that has already happened.
     pub(crate) fn on_reached(&self, stage: Stage, callback: Callback) {
         let outcome = if self.is_forked() {
-            // This does not block there.
+            // In a forked child this returns at once.
             self.wait(stage, None).map(drop)
         } else {
             let mut waiting = self.waiting();
-            // With the lock: a thread that raises the word takes the callbacks afterwards.
+            // Check under the lock: a thread that raises the word takes the callbacks afterwards.
             match self.check(stage) {
                 Ok(false) => {
                     waiting[index(stage)].callbacks.push(callback);
@@ -296,18 +289,18 @@ impl Latch {
         self.waiting.lock()
     }
 
-    /// Raises the latch to `stage` and wakes all who wait for it.
+    /// Raises the latch to `stage` and wakes its waiters.
     pub(crate) fn reach(&self, stage: Stage) {
         self.raise(stage as u32, None);
     }
 
-    /// [`reach`](Self::reach) that calls the leader of the next batch before it wakes anybody, so
-    /// that the disk need not wait for all of them.
+    /// Like [`reach`](Self::reach), but wakes the leader of `next` first, so that the disk does not
+    /// idle during the other wake-ups.
     pub(crate) fn reach_and_call(&self, stage: Stage, next: &Latch) {
         self.raise(stage as u32, Some(next));
     }
 
-    /// Fails the latch for everyone who still waits.
+    /// Fails the latch, unless its batch is already synced.
     pub(crate) fn fail(&self, cause: &Arc<Error>) {
         if self.word.get() < Stage::Synced as u32 {
             let _ = self.failure.set(Arc::clone(cause));
@@ -321,7 +314,7 @@ impl Latch {
         if before >= word {
             return;
         }
-        // L2: after the word.
+        // L2: read after raising the word.
         if self.sleepers.load(Ordering::SeqCst) > 0 {
             self.word.wake_all();
         }
@@ -366,12 +359,12 @@ impl fmt::Debug for Latch {
     }
 }
 
-/// Who sleeps on a latch.
+/// The kind of thread that sleeps on a latch.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Waiter {
-    /// A thread in an append that blocks: it can commit its batch.
+    /// Blocked in `append`; it can lead.
     Appender,
-    /// A thread with a ticket.
+    /// Waiting on a `Commit`; it cannot lead.
     Ticket,
 }
 

@@ -1,32 +1,43 @@
-//! The way of an appended record, from its batch to its acknowledgement.
+//! Group commit: the path of a record from its batch to its acknowledgement.
 //!
 //! ```text
-//!  append ──> queue ───────> committer ──> io ──> disk
-//!             number, place  seals, submits         │
-//!               │  ^            │  ^                │ completion
-//!            (policy:        (pipeline: what may    │
-//!         when, by whom)      be acknowledged)      v
+//!  append ──> queue ────────> committer ──> io ──> disk
+//!             assigns seq     seals, submits        │
+//!               │  ^             │  ^               │ completion
+//!            (policy:         (pipeline: what may   │
+//!         when, by whom)       be acknowledged)     v
 //!  append <── latch <──────── watermarks <───── committer
 //!             wakes           published first
 //! ```
 //!
-//! | file | what it does |
+//! | file | job |
 //! |---|---|
-//! | [`queue`] | gives a record its number, its batch and its bytes in the segment; pure |
-//! | [`policy`] | decides when the oldest batch goes to the disk, and who takes it there; pure |
-//! | [`pipeline`] | what is in flight, and what may be acknowledged; pure |
-//! | [`committer`] | takes a batch, has it written, publishes that and tells its appenders |
-//! | [`ring_thread`] | the thread that drives it as a rule; an appender may |
-//! | [`latch`], [`watermarks`] | what appenders wait for, and how they are woken |
-//! | [`yield_policy`] | whether appenders under contention yield before they sleep |
-//! | [`backlog`] | how many tasks that were woken still wait for their executor |
-//! | [`backoff`] | how soon an attempt that was in vain is repeated; pure |
-//! | [`shared_state`] | what every thread may lock, and in which order |
-//! | [`sparse_index`], [`batch_cache`], [`truncations`] | what a commit records for readers |
-//! | `queue/spares`, `committer/spares` | when a segment is prepared, how long it is, with what |
+//! | [`queue`] | assigns a record its sequence number, batch and segment offset; pure |
+//! | [`policy`] | decides when the oldest batch is written, and by which thread; pure |
+//! | [`pipeline`] | tracks batches in flight, and what may be acknowledged; pure |
+//! | [`committer`] | seals and writes a batch, publishes the watermarks, wakes appenders |
+//! | [`ring_thread`] | the background thread that runs the committer when no appender does |
+//! | [`latch`], [`watermarks`] | what appenders wait on |
+//! | [`yield_policy`] | decides whether contending appenders yield before they sleep |
+//! | [`backlog`] | counts woken tasks that their executor has not polled yet |
+//! | [`backoff`] | exponential backoff for optimizations that may not pay off; pure |
+//! | [`shared_state`] | the state that any thread may lock, and the lock order |
+//! | [`sparse_index`], [`batch_cache`], [`truncations`] | state kept for readers |
+//! | `queue/spares`, `committer/spares` | when and how the next segment is prepared |
 //!
-//! The pure parts know no clock, no file and no thread, so they are tested by the million and serve
-//! any driver. `engine/tests/handover` runs the commit path under model checkers.
+//! The pure parts use no clock, file or thread, so tests run them deterministically.
+//! `engine/tests/handover` runs the whole path under model checkers.
+//!
+//! Terms used throughout:
+//!
+//! - An *appender* is a thread or task that appends. A *leader* is an appender thread that writes
+//!   its own batch instead of waking the ring thread.
+//! - A *flush* is the write and sync of one batch. The *commit delay* keeps a batch open so that
+//!   more appends share its flush.
+//! - *Capacity* is queue memory, *free space* is the unused part of a segment, and *disk space* is
+//!   that of the file system.
+//! - A *spare* is a preallocated file. *Installing* it renames it durably to a segment, and
+//!   *sealing* a segment trims, syncs and closes it.
 
 mod backlog;
 mod backoff;

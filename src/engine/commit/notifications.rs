@@ -1,4 +1,4 @@
-//! What the committer has to tell others.
+//! Wake-ups and events that are deferred until the committer's lock is released.
 
 use std::sync::Arc;
 use std::task::Waker;
@@ -9,26 +9,27 @@ use crate::engine::commit::pipeline::Acknowledgement;
 use crate::engine::metrics::trace::Event;
 use crate::error::Error;
 
-/// What others are to be told once the committer's lock is released
-/// ([`SharedState::notify`](crate::engine::commit::shared_state::SharedState::notify)): whoever is
-/// woken may be foreign code.
+/// Collected under the committer's lock and delivered by
+/// [`Shared::notify`](crate::engine::commit::committer::Shared::notify), because waking runs user
+/// code.
 #[derive(Debug, Default)]
 #[must_use = "someone waits to hear of it"]
 pub(crate) struct Notifications {
     pub(crate) acknowledged: Vec<Acknowledgement>,
-    /// One of its appenders is called to commit the next batch.
+    /// The latch on which to offer the lead of the next batch.
     pub(crate) next: Option<Arc<Latch>>,
-    /// The watermarks moved because of what completed then.
+    /// The time of the completion that advanced the watermarks.
     pub(crate) completed_at: Option<Instant>,
+    /// Waiters for capacity or for a segment should retry.
     pub(crate) room: bool,
-    /// Those in the line for room whom nobody else would wake.
+    /// Waiters that the stall detector wakes.
     pub(crate) late: Vec<Waker>,
     pub(crate) failure: Option<(Arc<Error>, Vec<Arc<Latch>>)>,
     pub(crate) events: Vec<Event>,
 }
 
 impl Notifications {
-    /// Notes an event, if anybody can be told.
+    /// Queues an event if the `tracing` feature is enabled.
     pub(crate) fn note(&mut self, event: impl FnOnce() -> Event) {
         if cfg!(feature = "tracing") {
             self.events.push(event());

@@ -1,24 +1,22 @@
-//! The pipeline: batches on their way to the disk, and what may be acknowledged.
+//! The pipeline: tracks batches in flight and decides what may be acknowledged.
 //!
-//! Pure: no clock, no file, no thread. Only the driver touches it. It is told what was submitted
-//! and what completed, in whatever order, and says what to do next and whom to wake.
+//! Pure: it uses no clock, file or thread. The committer reports submissions and completions, in
+//! any order, and the pipeline returns the next actions and the latches to raise.
 //!
 //! Invariants:
 //! - P1 `durable_seq <= written_seq`, and neither decreases.
-//! - P2 A batch counts as written only with all batches before it, when the operating system has
-//!   its bytes *and* its segment has its name. It counts as durable only with all batches before
-//!   it, when stable storage has both.
-//! - P3 A segment gets its name only when every batch of the segments before it is durable. So
-//!   the name of a later segment proves all that is before it.
-//! - P4 A sync covers the writes that had completed before it was submitted, and no others.
-//! - P5 At most `depth` writes are in flight. Beside one that is alone, none is started. That is
-//!   one with zeros behind it, where the next batch goes; and one that the queue's own thread will
-//!   sync: that thread could not take its end in before, and the batch that waits grows.
-//! - P6 A segment is sealed when it has a successor or was retired, and all its batches are
-//!   durable.
-//! - P7 Where writes go through the page cache, at most one operation that syncs a file is in
-//!   flight: the system tells the failed writeback of a page to one sync of an open file, and to no
-//!   other beside it.
+//! - P2 A batch is written when the operating system has its bytes, its segment is installed, and
+//!   all earlier batches are written. It is durable when, in addition, it is synced and all earlier
+//!   batches are durable.
+//! - P3 A segment is installed only when all batches of earlier segments are durable. So its name
+//!   proves that they were.
+//! - P4 A sync covers exactly the writes that completed before it was submitted.
+//! - P5 At most `depth` writes are in flight, and none starts during an *exclusive* write. A write
+//!   with zeros is exclusive because it overlaps the next batch. So is a write-then-sync: the ring
+//!   thread cannot handle completions during the sync, so the next batch may as well grow.
+//! - P6 A segment is sealed when it is retired or has a successor, and all its batches are durable.
+//! - P7 With buffered I/O, at most one sync per file is in flight. The kernel reports a failed
+//!   writeback to only one sync of an open file, and a concurrent sync would succeed.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -27,7 +25,7 @@ use crate::engine::commit::latch::{Latch, Stage};
 use crate::io::{FileId, Strategy};
 use crate::mutation::mutated;
 
-/// A batch that was handed to the queue.
+/// A submitted batch that is not durable yet.
 #[derive(Debug)]
 struct Flight {
     id: u64,
@@ -36,10 +34,11 @@ struct Flight {
     strategy: Option<Strategy>,
     /// P5.
     is_alone: bool,
+    /// A tick of the pipeline's logical clock, like `written_at`.
     submitted_at: u64,
     written_at: Option<u64>,
     synced: bool,
-    /// `Written` was already announced.
+    /// Its latch has been raised to `Written`.
     announced: bool,
     latches: Option<Arc<Latch>>,
 }
@@ -59,55 +58,55 @@ struct Segment {
     /// The end of its last batch, without padding.
     end: u64,
     name: Name,
-    /// When the sync that runs was submitted.
+    /// The submission tick of the sync in flight.
     syncing_since: Option<u64>,
     retired: bool,
 }
 
-/// A batch as the driver hands it over.
+/// A batch, as the committer submits it.
 #[derive(Debug)]
 pub(crate) struct Submission {
     pub(crate) first_seq: u64,
     pub(crate) last_seq: u64,
     pub(crate) file: FileId,
     pub(crate) segment: u64,
-    /// Where it ends in the segment, without padding.
+    /// Its end offset in the segment, without padding.
     pub(crate) end: u64,
     pub(crate) strategy: Option<Strategy>,
-    /// It writes to the place of the next batch.
+    /// The write overlaps the next batch (Z1).
     pub(crate) is_alone: bool,
     pub(crate) latch: Arc<Latch>,
 }
 
-/// What to do next.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum Action {
-    /// Make completed writes of the file durable; `since` comes back with its completion.
+    /// Sync the file. The completion must report `since`.
     Sync { file: FileId, since: u64 },
-    /// Give the spare its name as the segment that begins with `first_seq`.
+    /// Rename the spare to the segment that starts at `first_seq`.
     Install { file: FileId, first_seq: u64 },
     /// Trim, sync and close.
     Seal { file: FileId, first_seq: u64, last_seq: u64, bytes: u64 },
 }
 
-/// A latch to open, after the watermarks were published.
+/// A latch to raise after the watermarks are published.
 pub(crate) type Acknowledgement = (Arc<Latch>, Stage);
 
 #[derive(Debug)]
 pub(crate) struct Pipeline {
     depth: usize,
-    /// P7 holds.
+    /// Enforces P7.
     one_sync: bool,
+    /// A logical clock that orders submissions and completions (P4).
     clock: u64,
     next_id: u64,
     writing: usize,
-    /// Of those, the ones that are alone.
+    /// The exclusive writes among them.
     alone: usize,
     flights: VecDeque<Flight>,
     segments: VecDeque<Segment>,
     written_seq: u64,
     durable_seq: u64,
-    /// Someone waits for stable storage up to here.
+    /// The highest record for which a sync was requested.
     sync_target: u64,
 }
 
@@ -128,7 +127,7 @@ impl Pipeline {
         }
     }
 
-    /// Whether P7 is to hold.
+    /// Enables P7.
     pub(crate) fn one_sync(self, one_sync: bool) -> Pipeline {
         Pipeline { one_sync: one_sync && !mutated("syncs_side_by_side"), ..self }
     }
@@ -143,7 +142,7 @@ impl Pipeline {
         self.writing < self.depth && self.alone == 0
     }
 
-    /// Whether that may be one for `file` that syncs it (P7).
+    /// Whether an operation that syncs `file` may be submitted now (P7).
     pub(crate) fn may_sync(&self, file: FileId) -> bool {
         !self.one_sync || !self.is_syncing(file)
     }
@@ -154,7 +153,7 @@ impl Pipeline {
             || self.flights.iter().any(|flight| flight.file == file && syncs(flight))
     }
 
-    /// A batch was submitted; returns the number under which its completion is reported.
+    /// Registers a batch. Returns the id for [`write_done`](Self::write_done).
     pub(crate) fn submitted(&mut self, batch: Submission) -> u64 {
         debug_assert!(self.has_slot());
         debug_assert!(batch.strategy.is_none() || self.may_sync(batch.file));
@@ -194,7 +193,7 @@ impl Pipeline {
         self.next_id
     }
 
-    /// The write of a batch (and its sync, if it had a strategy) succeeded.
+    /// Records a successful write, including its sync if it had a strategy.
     pub(crate) fn write_done(&mut self, id: u64) {
         let now = self.tick();
         let Some(flight) = self.flights.iter_mut().find(|flight| flight.id == id) else { return };
@@ -208,7 +207,7 @@ impl Pipeline {
         }
     }
 
-    /// A sync that was submitted at `since` succeeded.
+    /// Records the success of a sync that was submitted at `since`.
     pub(crate) fn sync_done(&mut self, file: FileId, since: u64) {
         if let Some(segment) = self.segments.iter_mut().find(|segment| segment.file == file) {
             segment.syncing_since = None;
@@ -216,7 +215,7 @@ impl Pipeline {
         self.cover(file, since);
     }
 
-    /// P4.
+    /// Marks the writes that completed before `since` as synced (P4).
     fn cover(&mut self, file: FileId, since: u64) {
         for flight in &mut self.flights {
             if flight.file == file
@@ -229,27 +228,27 @@ impl Pipeline {
         }
     }
 
-    /// A segment has its name, durably.
+    /// Records that a segment's name is durable.
     pub(crate) fn installed(&mut self, file: FileId) {
         if let Some(segment) = self.segments.iter_mut().find(|segment| segment.file == file) {
             segment.name = Name::Installed;
         }
     }
 
-    /// Someone waits for stable storage up to `seq`.
+    /// Requests a sync of the records up to `seq`.
     pub(crate) fn want_durable(&mut self, seq: u64) {
         self.sync_target = self.sync_target.max(seq);
     }
 
-    /// The active segment gets no more batches.
+    /// Marks the active segment as complete, so that it will be sealed.
     pub(crate) fn retire(&mut self) {
         if let Some(segment) = self.segments.back_mut() {
             segment.retired = true;
         }
     }
 
-    /// Moves the watermarks as far as they go and collects who is to be woken (P1, P2). Returns up
-    /// to where everything is written, and up to where it is durable.
+    /// Advances the watermarks and collects the latches to raise (P1, P2). Returns the written and
+    /// the durable watermark.
     pub(crate) fn advance(&mut self, acknowledged: &mut Vec<Acknowledgement>) -> (u64, u64) {
         while let Some(flight) = self.flights.front() {
             let synced =
@@ -284,8 +283,9 @@ impl Pipeline {
         (self.written_seq, self.durable_seq)
     }
 
-    /// Batches that wait for no sync become one entry, so that a log that never syncs stays
-    /// small. Not while a sync runs or is wanted: the merged entry would be younger than it.
+    /// Merges written batches that await no sync, so that a log that never syncs uses bounded
+    /// memory. Not while a sync is running or requested: the merged entry would be newer than that
+    /// sync.
     fn merge_into_previous(&mut self, index: usize) -> bool {
         let Some(previous) = index.checked_sub(1) else { return false };
         let (left, right) = (&self.flights[previous], &self.flights[index]);
@@ -311,12 +311,11 @@ impl Pipeline {
         self.segments.iter().find(|segment| segment.file == file)
     }
 
-    /// Whether the segment has its name, durably.
     pub(crate) fn is_installed(&self, file: FileId) -> bool {
         self.segment(file).is_some_and(|segment| segment.name == Name::Installed)
     }
 
-    /// What to do next; to be called until it returns `None`.
+    /// Call until it returns `None`.
     pub(crate) fn next_action(&mut self) -> Option<Action> {
         self.next_seal().or_else(|| self.next_install()).or_else(|| self.next_sync())
     }
@@ -332,7 +331,7 @@ impl Pipeline {
         Some(Action::Seal { file, first_seq, last_seq, bytes: end })
     }
 
-    /// P3. Everything before the oldest flight is durable, so its segment may have its name.
+    /// P3. All batches before the oldest flight are durable, so its segment may be installed.
     fn next_install(&mut self) -> Option<Action> {
         let file = self.flights.front()?.file;
         let segment = self.segments.iter_mut().find(|segment| segment.file == file)?;
@@ -343,7 +342,8 @@ impl Pipeline {
         Some(Action::Install { file, first_seq: segment.first_seq })
     }
 
-    /// A written batch that nobody syncs, though someone waits for it or for a later segment.
+    /// Finds a written batch that no sync in flight covers, although it must become durable: a sync
+    /// was requested for it, its segment is complete, or a later batch is to be synced (P2).
     fn next_sync(&mut self) -> Option<Action> {
         let active = self.segments.back().filter(|segment| !segment.retired).map(|s| s.file);
         let target = self.sync_target;
@@ -367,7 +367,7 @@ impl Pipeline {
         Some(Action::Sync { file, since })
     }
 
-    /// Whether a batch in flight after the one at `at` brings a sync that covers it too (P4).
+    /// Whether the sync of a later batch in flight also covers the batch at `at` (P4).
     fn covers(&self, at: usize, written_at: u64) -> bool {
         let file = self.flights[at].file;
         self.flights.range(at + 1..).any(|later| {
@@ -378,28 +378,28 @@ impl Pipeline {
         })
     }
 
-    /// Nothing is in flight and nothing is left to do.
+    /// Whether all batches are durable and no segment awaits its seal.
     pub(crate) fn is_idle(&self) -> bool {
         self.flights.is_empty() && self.segments.iter().all(|segment| !segment.retired)
     }
 
-    /// Goes on after `seq`, which may be less than before. Nothing may be in flight.
+    /// Continues after `seq`, which may be lower than before. Nothing may be in flight.
     pub(crate) fn reset(&mut self, seq: u64) {
         debug_assert!(self.flights.is_empty() && self.segments.is_empty());
-        // Everything was durable, so who waits for more waits for records that are still to come.
+        // Everything was durable, so a higher target is for future records and still applies.
         let waits_for_more = self.sync_target > self.durable_seq;
         self.sync_target = if waits_for_more { self.sync_target } else { 0 };
         (self.written_seq, self.durable_seq) = (seq, seq);
     }
 
-    /// Forgets what is in flight; returns whom to tell.
+    /// Forgets the batches in flight and returns their latches.
     pub(crate) fn abandon(&mut self) -> Vec<Arc<Latch>> {
         let latches = self.flights.drain(..).filter_map(|flight| flight.latches);
         latches.filter(|_| !mutated("forget_waiters")).collect()
     }
 
-    /// The file that gets the next batch, if nothing at all moves: no write and no sync is in
-    /// flight, the segment has its name and no other is being left.
+    /// The active segment's file, if it is installed, has no write or sync in flight, and no other
+    /// segment awaits its seal.
     pub(crate) fn idle_file(&self) -> Option<FileId> {
         let segment = self.segments.back()?;
         let rests = self.writing == 0
@@ -415,7 +415,7 @@ impl Pipeline {
     }
 }
 
-/// Whether the queue's thread does the sync, and nothing else meanwhile.
+/// Whether the strategy blocks the ring thread during the sync.
 fn blocks(strategy: Option<Strategy>) -> bool {
     strategy == Some(Strategy::WriteThenSync)
 }

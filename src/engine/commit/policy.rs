@@ -1,34 +1,37 @@
-//! When the open batch goes to the disk, and who takes it there.
+//! The commit policy: when the oldest batch is written, and by which thread.
 //!
-//! **A batch waits for appenders that are on their way, while that costs less than the flush that
-//! it saves. Otherwise it goes at once.**
+//! **A batch waits for appenders that are expected back, as long as the wait costs less than the
+//! flush that it saves. Otherwise it is written at once.**
 //!
-//! Appenders that are back within a flush go together. Slower ones take turns in two halves:
+//! Appenders that return within one flush stay in one group. Slower ones split into two halves that
+//! alternate:
 //!
 //! ```text
-//!   together   disk        ─ all ─────       ─ all ─────       ─ all ─────
-//!              appenders              ─ all ─           ─ all ─
+//!   one group    disk        ─ all ─────       ─ all ─────       ─ all ─────
+//!                appenders              ─ all ─           ─ all ─
 //!
-//!   in turns   disk        ─ one half ─ the other ─ one half ─ the other ─
-//!              appenders               ─ one half ─ the other ─ one half ─
+//!   two halves   disk        ─ half A ─── half B ─── half A ─── half B ───
+//!                appenders              ─ half A ─── half B ─── half A ───
 //! ```
 //!
-//! [`CommitDelay`] knows who is on the way, and so what the open batch is *held* for:
+//! [`CommitDelay`] tracks the expected appenders:
 //!
-//! | on their way | the batch waits for | at most |
+//! | expected | the batch waits for | at most |
 //! |---|---|---|
-//! | those whom the last batch acknowledged | all who were outstanding | about a flush |
-//! | tasks in their executor's [`backlog`](super::backlog) | a few hundred, or a quarter | 1 ms |
-//! | those of the batches in flight | as many as those have | until these are back |
+//! | appenders that the last batch acknowledged | all outstanding appends | about one flush |
+//! | tasks in the executor's [`backlog`](super::backlog) | 384 appends, or a quarter | 1 ms |
+//! | appenders of the batches in flight | as many appends as those have | until they complete |
 //!
-//! Whether appenders are back within a flush shows only by a try. After a hold in vain the log
-//! [backs off](super::backoff). A large batch is held for a backlog only: its bytes take the time.
+//! Only a trial shows whether appenders return within a flush, so the log [backs
+//! off](super::backoff) after a delay that times out. A large batch is delayed only for a backlog,
+//! because its transfer time dominates the flush.
 //!
-//! A batch that is due is written by its *leader*, an appender that waits for it anyway: the one
-//! that makes it due, the first one when the hold is over, or the one that is called when the batch
-//! before it is back. The call comes before anybody else is woken. All others follow, and in a
-//! [`yield_policy`](super::yield_policy) they give way before they sleep. Tasks and tickets cannot
-//! lead; their batches, and large ones, are the ring thread's.
+//! A due batch is written by its *leader*, an appender thread that would block on it anyway. That
+//! is the thread whose append makes the batch due, the thread that opened it once the delay
+//! expires, or a thread that is offered the lead when the previous batch completes. The offer
+//! precedes all other wake-ups. The other threads follow: they sleep, or
+//! [yield](super::yield_policy) under contention. Tasks and ticket holders cannot lead, so the ring
+//! thread writes their batches, and the large ones.
 
 mod delay;
 mod ring;
@@ -50,48 +53,48 @@ use crate::engine::commit::queue::limits::Limits;
 use crate::io::FileId;
 use crate::mutation::mutated;
 
-/// What is to be done, without the lock, for a batch that got a record.
+/// What an appender must do for its batch after it releases the queue lock.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Role {
-    /// Somebody else takes the batch.
+    /// Nothing: another thread is responsible.
     Follow,
-    /// The ring thread takes it, but is asleep and must be woken.
+    /// Wake the ring thread.
     WakeRing,
-    /// The batch is due, and this appender commits it.
+    /// Commit the batch now.
     Lead,
-    /// The same, if the batch is still there at that time.
+    /// Commit the batch at this time, unless another thread has taken it.
     LeadAt(Instant),
 }
 
-/// Who asks for the oldest batch.
+/// The thread that takes the oldest batch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Taker {
-    /// The appender that was told to commit it.
     Leader,
-    /// The ring thread.
     Ring,
 }
 
-/// Decides about the oldest batch. There is always exactly one who looks after it: the driver of
-/// what is in flight, the ring thread if it is awake or has set a timer, or the one appender that
-/// was told to.
+/// Decides when the oldest batch is due and which thread writes it.
+///
+/// One thread is always responsible for that batch: the thread that completes the batch in flight,
+/// the ring thread if it is awake or has a timer, or the appointed leader.
 #[derive(Debug)]
 pub(crate) struct CommitPolicy {
-    /// Records in a batch that can take no more.
+    /// A batch with this many records is full.
     batch_records: u32,
-    /// How long an open batch waits for more records, whatever [`CommitDelay`] says.
+    /// The user's fixed delay, which applies whatever [`CommitDelay`] decides.
     batch_delay: Duration,
     delay: CommitDelay,
-    /// Batches up to here are not delayed.
+    /// Batches up to this record are not delayed.
     urgent_seq: u64,
-    /// How many want the log to come to rest: nothing is delayed, and the ring thread does it all.
+    /// The number of active freezes. While frozen, nothing is delayed and the lead is not passed
+    /// on.
     pub(crate) frozen: u32,
-    /// An appender was told to commit the oldest batch, and has not come for it yet.
+    /// A leader is appointed and has not taken the oldest batch yet.
     is_claimed: bool,
-    /// An appender took the last batch, not the ring thread.
+    /// A leader took the last batch.
     was_led: bool,
-    /// The file that an appender may write by itself: nothing else moves there. The committer says
-    /// so before it releases its lock.
+    /// The file that a leader may write to, because no other I/O on it is in flight. The committer
+    /// updates this before it releases its lock.
     pub(crate) idle_file: Option<FileId>,
     pub(crate) ring: RingState,
 }
@@ -111,8 +114,11 @@ impl CommitPolicy {
         }
     }
 
-    /// Who looks after the oldest batch, now that one more record is there. The record `opens` a
-    /// batch or not, and its thread `waits` or not.
+    /// Decides the role of an appender that has just pushed. `front` is the oldest batch, `opens`
+    /// says that the push opened a batch, and `waits` that the thread will block and so can lead.
+    ///
+    /// A thread that can lead is preferred to the ring thread, whose wake-up costs two context
+    /// switches. Every `Follow` relies on another thread being responsible.
     #[inline]
     pub(crate) fn role<F: FnOnce() -> Instant>(
         &mut self,
@@ -122,18 +128,21 @@ impl CommitPolicy {
         now: &LazyCell<Instant, F>,
     ) -> Role {
         if self.is_led() {
+            // The current leader passes the lead on when its write completes.
             return Role::Follow;
         }
         if waits && self.delay.forget_backlog() && self.ring.has_timer() {
-            // Its timer may be set for the hold that ends here.
+            // A blocked thread cancels a delay for the backlog, and the ring thread's timer may
+            // still be set for it.
             return self.wake_if_asleep();
         }
         let may_lead = waits && self.takes_leaders(front);
         if self.is_claimed || !(may_lead || self.ring.is_asleep()) {
+            // A leader is appointed, or the ring thread will check the queue by itself.
             return Role::Follow;
         }
-        // If only time can make the batch due, the ring thread's timer handles it, so no clock is
-        // read.
+        // Avoid reading the clock: if only time can make the batch due, the ring thread's timer
+        // handles it.
         let seen = if self.ring.has_timer() && !may_lead { front.opened } else { **now };
         match self.due(front, seen) {
             Due::Now if may_lead => {
@@ -141,24 +150,27 @@ impl CommitPolicy {
                 Role::Lead
             }
             Due::Now => self.wake_if_asleep(),
+            // A delayed batch needs one timer, so only the append that opens it sets one.
             Due::At(time) if opens && !self.ring.has_timer() => match may_lead {
                 true => Role::LeadAt(time),
                 false => self.wake_if_asleep(),
             },
+            // A timer is set, or a completion will trigger the next check.
             Due::At(_) | Due::AfterLanding => Role::Follow,
         }
     }
 
-    /// Whether the oldest batch, if there is one, goes to the disk now: then it is in flight.
+    /// Decides whether the oldest batch is due. On `Due::Now` it counts as in flight.
     pub(crate) fn take(&mut self, front: Option<&QueuedBatch>, now: Instant, by: Taker) -> Due {
         let Some(front) = front else {
             self.give_up_lead();
-            // Behind a leader, whoever comes first looks after the next one: no timer is needed.
+            // The ring thread sets its timer in advance, which saves the next append from waking
+            // it. After a led batch the next appender will probably lead, and needs no timer.
             let held_until = if self.was_led { None } else { self.delay.holds_until(now) };
             return held_until.map_or(Due::AfterLanding, Due::At);
         };
         if by == Taker::Ring && self.is_claimed && !self.is_urgent(front) {
-            // Its leader is on the way.
+            // Leave it to the appointed leader.
             return Due::AfterLanding;
         }
         let due = self.due(front, now);
@@ -172,36 +184,35 @@ impl CommitPolicy {
         due
     }
 
-    /// A batch came back `now`, well or not.
+    /// Records that a batch has completed or failed.
     pub(crate) fn completed(&mut self, batch: Completed, now: Instant) {
         self.delay.completed(batch, now);
     }
 
-    /// Whether the open batch may be held by the user's delay, or for an executor that is behind.
+    /// Whether the open batch may be waiting for the user's delay or for the backlog.
     pub(crate) fn delays(&self) -> bool {
         !self.batch_delay.is_zero() || self.delay.awaits_backlog()
     }
 
-    /// Whether a batch has enough for the disk: it is closed, or large.
+    /// Whether a batch gains nothing from more records: it is closed or large.
     pub(crate) fn is_full(&self, batch: &QueuedBatch) -> bool {
         batch.is_closed || self.delay.is_large(batch.end)
     }
 
-    /// Whether a batch of so many bytes is the ring thread's, unless one thread appends alone.
+    /// Whether a batch of `bytes` is left to the ring thread, unless there is only one appender.
     pub(crate) fn is_large(&self, bytes: usize) -> bool {
         self.delay.is_large(bytes)
     }
 
-    /// Whether appenders that are expected back are waited for at all.
+    /// Whether the adaptive commit delay is enabled.
     pub(crate) fn gathers(&self) -> bool {
         self.delay.enabled
     }
 
-    /// Passes the oldest batch to one of its appenders, which has to be called by its latch. `None`
-    /// if the ring thread has to take it.
+    /// Appoints one of the oldest batch's blocked threads as leader. Returns the latch on which to
+    /// offer the lead, or `None` if the ring thread must take the batch.
     pub(crate) fn pass_lead(&mut self, front: &mut QueuedBatch) -> Option<Arc<Latch>> {
-        // L4: one call for each batch. An appender that gave the lead up leaves it to the ring
-        // thread.
+        // L4: one offer per batch. If that leader gave up, the ring thread takes over.
         if front.is_called && !mutated("call_twice") {
             return None;
         }
@@ -214,32 +225,31 @@ impl CommitPolicy {
         Some(Arc::clone(&front.latch))
     }
 
-    /// The appender that was told to lead leaves it to the ring thread.
+    /// Cancels the leader's appointment, so that the ring thread may take the batch.
     pub(crate) fn give_up_lead(&mut self) {
         self.is_claimed = false;
     }
 
-    /// Records are numbered anew: nobody is in a hurry for the old ones.
+    /// Called when sequence numbers are reassigned after a truncation.
     pub(crate) fn forget_hurry(&mut self) {
         self.urgent_seq = 0;
     }
 
-    /// Does not delay batches up to `seq`.
+    /// Cancels the delay of the batches up to `seq`.
     pub(crate) fn hurry(&mut self, seq: u64) {
         self.urgent_seq = self.urgent_seq.max(seq);
     }
 
-    /// Whether a batch was taken and has not come back.
     pub(crate) fn is_in_flight(&self) -> bool {
         self.delay.is_in_flight()
     }
 
-    /// Whether an appender is at the disk. It looks after the next batch when it is back.
+    /// Whether a leader is writing a batch. That thread is responsible for the next one.
     pub(crate) fn is_led(&self) -> bool {
         self.was_led && self.is_in_flight()
     }
 
-    /// Batches that were taken and have not come back.
+    /// The number of batches in flight.
     pub(crate) fn in_flight(&self) -> usize {
         self.delay.batches_in_flight as usize
     }
@@ -249,7 +259,8 @@ impl CommitPolicy {
         self.delay.batches_in_flight = 0;
     }
 
-    /// Whether an appender may commit this batch by itself.
+    /// Whether a leader may commit this batch. With several appenders a large batch goes to the
+    /// ring thread, which can start the next write before it wakes them.
     fn takes_leaders(&self, front: &QueuedBatch) -> bool {
         let is_alone = front.appends == 1 && !front.is_closed && self.delay.outstanding <= 1;
         self.idle_file == Some(front.file)
@@ -264,12 +275,12 @@ impl CommitPolicy {
         }
     }
 
-    /// Whether somebody waits for the oldest batch who must not wait for its leader.
+    /// Whether a flush or a freeze is waiting for the batch, so that it must wait neither for a
+    /// delay nor for its leader.
     fn is_urgent(&self, front: &QueuedBatch) -> bool {
         front.first_seq <= self.urgent_seq || self.frozen > 0
     }
 
-    /// When the oldest batch is due.
     fn due(&self, front: &QueuedBatch, now: Instant) -> Due {
         let takes_no_more = front.is_closed || front.records >= self.batch_records;
         if takes_no_more || self.is_urgent(front) {

@@ -1,11 +1,10 @@
-//! The queue: where appenders put records, and where the driver takes whole batches from.
+//! The write queue: appenders add records, and the committer takes whole batches.
 //!
-//! Pure: no clock, no file, no thread. The engine keeps it behind one short lock.
+//! Pure: it uses no clock, file or thread. The engine keeps it under one briefly held lock.
 //!
-//! The queue decides everything that is decided when a record arrives: its sequence number, its
-//! batch, and the very bytes of the segment that it will occupy. The last batch is *open* (it
-//! takes records); the ones before it are closed and wait for a slot. A batch knows its place
-//! because the one before it is closed, so its length is known.
+//! On arrival a record is assigned its sequence number, its batch and its offset in the segment.
+//! Only the last batch is *open* and accepts records. The earlier ones are closed, so their lengths
+//! are final and the offset of the open batch is known.
 //!
 //! ```text
 //!   batches:   [closed 7..9] [closed 10..30] [open 31..]        spares: [next] ...
@@ -13,19 +12,18 @@
 //! ```
 //!
 //! Invariants:
-//! - I1 Sequence numbers are given densely, and only to records that have a place in a segment
-//!   that is prepared. A full disk therefore refuses a record before it gets a number.
-//! - I2 Records of one push lie in one batch.
-//! - I3 The bytes of in-use buffers are bounded by the pool's limit (but one buffer may always go).
-//!   Beside a buffer there are the heads of its records, so that whoever seals the batch need not
-//!   walk it, which another processor may just have written: 8 bytes for each record in it.
-//! - I4 A batch lies wholly in one segment. A segment takes at least one batch, however small.
-//! - I5 The last number of all, `u64::MAX`, is never given: what comes after the last record
-//!   is always a number.
-//! - I6 Who sleeps in the line for room is not overtaken: nobody behind it takes a buffer, and who
-//!   comes new is behind all. So a record that needs much gets it, however many small ones come.
-//!   But who is woken and does not come, while the log stands still for that, is not waited for.
-//!   Others may join the batch that is open, which takes nothing away from those who wait.
+//! - I1 Sequence numbers are dense, and are assigned only to records that fit in a prepared
+//!   segment. A full disk therefore rejects a record before it is numbered.
+//! - I2 The records of one push are in one batch.
+//! - I3 The buffers in use stay within the pool's limit, except that a single buffer is always
+//!   granted. Each batch also keeps a copy of its record headers, 8 bytes each, so that sealing
+//!   need not walk a buffer that is in another CPU's cache.
+//! - I4 A batch lies in one segment. A segment holds at least one batch, however small the segment
+//!   size is.
+//! - I5 `u64::MAX` is never assigned, so the last record always has a successor number.
+//! - I6 Backpressure is FIFO. While an appender waits for a buffer, no later appender may take one,
+//!   so large records cannot starve. Two exceptions: a later record may join the open batch, and a
+//!   woken waiter is skipped if it does not retry while the log is idle.
 
 pub(crate) mod batch;
 pub(crate) mod capacity;
@@ -54,40 +52,41 @@ use crate::format::{HEADER_SIZE, RECORD_HEAD_SIZE};
 use crate::io::FileId;
 use crate::mutation::mutated;
 
-/// After a batch of so many bytes, buffers lie in huge pages.
+/// After a batch of this size, buffers are allocated in huge pages.
 const HUGE_FROM_BYTES: usize = 64 << 10;
 
 /// More queued batches than this count as a burst, however small they are.
 const BURST_BATCHES: usize = 4;
 
-/// Where records went.
+/// The result of a successful push.
 #[derive(Debug)]
 pub(crate) struct Placed {
     pub(crate) first_seq: u64,
     pub(crate) latch: Arc<Latch>,
     pub(crate) segment: u64,
-    /// Where in the segment the first record's head lies.
+    /// The segment offset of the first record's header.
     pub(crate) offset: u64,
-    /// How often the end of the log had been cut off, counted round and round.
+    /// The number of tail truncations so far, wrapping.
     pub(crate) cuts: u16,
-    /// What the appender owes its batch.
+    /// What the appender must do to get the batch written.
     pub(crate) role: Role,
 }
 
+/// The segment that receives new batches.
 #[derive(Debug)]
 struct Active {
     file: FileId,
     first_seq: u64,
     capacity: u64,
-    /// Where the next batch begins.
+    /// The offset after the last closed batch.
     position: u64,
 }
 
-/// What [`WriteQueue::take`] found.
+/// The result of [`WriteQueue::take`].
 #[derive(Debug)]
 pub(crate) enum Next {
     Batch(Box<QueuedBatch>),
-    /// The open batch waits for more records until then.
+    /// The open batch waits for more records until this time.
     NotBefore(Instant),
     Nothing,
 }
@@ -96,42 +95,39 @@ pub(crate) enum Next {
 pub(crate) struct WriteQueue {
     limits: Limits,
     pub(crate) pool: BufPool,
-    /// The last batch that was closed has [`HUGE_FROM_BYTES`] or more.
+    /// The last closed batch had at least [`HUGE_FROM_BYTES`].
     is_large: bool,
     /// Counts the batches that were large or part of a long queue. Their memory is released once
     /// this stops growing.
     pub(crate) bursts: u64,
-    /// Memory for heads, to be used again.
+    /// Empty vectors for record headers, kept for reuse.
     heads: Vec<Vec<u8>>,
     batches: VecDeque<QueuedBatch>,
-    /// The threads that wait for batches in flight.
+    /// The threads that are blocked on batches in flight.
     threads_in_flight: u64,
     trials: YieldTuner,
     next_seq: u64,
-    /// How often the end of the log was cut off, counted round and round.
+    /// The number of tail truncations so far, wrapping.
     cuts: u16,
-    /// What all latches share.
     of_log: Arc<OfLog>,
     active: Option<Active>,
     spares: Vec<(FileId, u64)>,
-    /// The bytes of the longest segment so far.
+    /// The size of the largest segment so far.
     grown_bytes: u64,
     reserve: Reserve,
     preparing: bool,
-    /// The last spare that was begun was for an append that could not go on.
+    /// The spare that was requested last was for a blocked append.
     is_asked_for: bool,
-    /// The last refusal was of such a spare.
+    /// `last_spare_error` belongs to such a request.
     is_answer: bool,
-    /// An append cannot go on without a segment of this many bytes.
+    /// An append is blocked until a segment of this size is ready.
     wanted: Option<u64>,
-    /// How often a spare could not be prepared, and why the last time.
+    /// How many spares could not be prepared, and the latest cause.
     refusals: u64,
     refusal: Option<Arc<Error>>,
     ended: Option<Ended>,
     pub(crate) policy: CommitPolicy,
-    /// Threads and tasks that wait for room.
     pub(crate) wait_list: WaitList,
-    /// Room that permits have.
     held: OutstandingPermits,
 }
 
@@ -168,8 +164,8 @@ impl WriteQueue {
         }
     }
 
-    /// Takes records, whose payload `copy` writes, into one batch. `now` tells the time, which few
-    /// arrivals ask for: to look at a clock takes longer than to copy a small record.
+    /// Adds records to one batch; `copy` writes their payload. `now` is called only if needed,
+    /// because reading the clock costs more than copying a small record.
     #[inline(always)]
     pub(crate) fn push(
         &mut self,
@@ -198,7 +194,7 @@ impl WriteQueue {
             self.held.give_back(room);
         }
         let Some(batch) = self.batches.back_mut() else { return Err(Blocked::Capacity) };
-        // Before the copy: an atomic operation waits for all stores before it.
+        // Clone before the copy: an atomic operation waits for all earlier stores.
         let (latch, segment) = (Arc::clone(&batch.latch), batch.segment);
         let at = batch.end;
         copy(&mut batch.buf[at..at + bytes]);
@@ -230,7 +226,7 @@ impl WriteQueue {
         })
     }
 
-    /// Whether what is held still has a segment if the open batch takes so many bytes more.
+    /// Whether the outstanding permits still fit in a segment if the open batch grows by `bytes`.
     fn leaves_room_for_held(&self, bytes: usize) -> bool {
         let held = self.held.bytes() as u64;
         let (Some(batch), Some(active)) = (self.batches.back(), &self.active) else { return true };
@@ -242,7 +238,7 @@ impl WriteQueue {
         self.spares.iter().any(|&(_, size)| size >= bytes)
     }
 
-    /// Where the batch after the open one would begin.
+    /// The offset of the batch after the open one.
     fn next_place(&self, active: &Active) -> u64 {
         match self.batches.back().filter(|batch| !batch.is_closed) {
             Some(open) => open.offset + (open.end as u64).next_multiple_of(self.limits.unit),
@@ -250,18 +246,18 @@ impl WriteQueue {
         }
     }
 
-    /// The active segment, by its first sequence number, and where its next batch would begin.
+    /// The first sequence number of the active segment, and the offset of its next batch.
     pub(crate) fn active(&self) -> Option<(u64, u64)> {
         self.active.as_ref().map(|active| (active.first_seq, self.next_place(active)))
     }
 
-    /// The payload that one more batch in the active segment could have.
+    /// The largest payload that one more batch in the active segment could have.
     pub(crate) fn segment_room(&self) -> u64 {
         let begins = |active| self.next_place(active) + HEADER_SIZE as u64;
         self.active.as_ref().map_or(0, |active| active.capacity.saturating_sub(begins(active)))
     }
 
-    /// Closes the open batch and opens one that holds at least `bytes` of payload.
+    /// Closes the open batch and opens one for at least `bytes` of payload.
     #[inline(never)]
     fn open_batch(
         &mut self,
@@ -291,7 +287,7 @@ impl WriteQueue {
         now: Instant,
     ) -> Result<(), Blocked> {
         let held = self.held.bytes();
-        // A permit had its turn in the line when it was given.
+        // A permit holder skips the wait list: it waited there for the permit.
         let may_take = match is_permitted {
             true => self.pool.has_small_room(need, held),
             false => {
@@ -303,6 +299,7 @@ impl WriteQueue {
             return Err(Blocked::Capacity);
         }
         if !(self.reserve.lets_in(purpose) && self.fits_active(need as u64)) {
+            // The new segment must also fit the outstanding permits (H2).
             let need = match held {
                 0 => need as u64,
                 _ => (need as u64).next_multiple_of(self.limits.unit) + held as u64,
@@ -319,10 +316,10 @@ impl WriteQueue {
         else {
             return Err(Blocked::Capacity);
         };
-        // Usual buffers may be larger than the batch limit (they are aligned), never smaller.
+        // Alignment can make a buffer larger than the batch limit.
         let usual = self.limits.batch_bytes.max(need).min(buf.len());
         if !self.limits.batch_delay.is_zero() && !self.wait_list.is_empty() {
-            // Somebody waits for the memory that it takes.
+            // Appenders are waiting for this batch's memory, so do not delay it.
             self.policy.hurry(self.next_seq);
         }
         let left = usize::try_from(active.capacity - active.position).unwrap_or(usize::MAX);
@@ -358,10 +355,11 @@ impl WriteQueue {
         self.bursts += u64::from(self.is_large || self.batches.len() > BURST_BATCHES);
     }
 
-    /// Whether a batch of `need` bytes may go to the active segment.
+    /// Whether a batch of `need` bytes fits in the active segment without displacing the
+    /// outstanding permits.
     fn fits_active(&self, need: u64) -> bool {
         let held = self.held.bytes() as u64;
-        // What follows begins at a whole unit.
+        // The permits' batches start at a unit boundary.
         let need = if held > 0 { need.next_multiple_of(self.limits.unit) } else { need };
         self.active.as_ref().is_some_and(|active| {
             let end = self.next_place(active) + need;
@@ -369,7 +367,7 @@ impl WriteQueue {
         })
     }
 
-    /// Takes the oldest batch for the disk, if it is due.
+    /// Takes the oldest batch for writing, if it is due.
     pub(crate) fn take(&mut self, now: Instant, by: Taker) -> Next {
         match self.policy.take(self.batches.front(), now, by) {
             Due::Now => {}
@@ -384,7 +382,7 @@ impl WriteQueue {
         Next::Batch(Box::new(batch))
     }
 
-    /// Takes a batch back that ended, well or not.
+    /// Takes back a batch that completed or failed, and updates the policies with its timing.
     pub(crate) fn finish(&mut self, batch: Finished, now: Instant) {
         let all = |count: fn(&QueuedBatch) -> u32| -> u64 {
             self.batches.iter().map(|batch| u64::from(count(batch))).sum()
@@ -395,9 +393,10 @@ impl WriteQueue {
         let gives_way = self.trials.completed(batch.waiters.into(), threads, now, delay);
         self.of_log.yield_policy.set(gives_way);
         self.threads_in_flight = self.threads_in_flight.saturating_sub(batch.waiters.into());
-        // A hold would use up the turns of a crowd, and keep the memory that others wait for.
+        // A commit delay would outlast the yields of contending appenders, and would keep memory
+        // from waiters.
         let may_hold = !gives_way && self.wait_list.is_empty();
-        // A thread does not wait for an executor.
+        // Never delay a blocked thread for the sake of an executor.
         let backlog = Some(self.of_log.backlog.take()).filter(|_| queued_threads == 0).unwrap_or(0);
         let (appends, took) = (batch.appends.into(), batch.took);
         self.policy.completed(Completed { appends, took, waiting, backlog, may_hold }, now);
@@ -407,7 +406,7 @@ impl WriteQueue {
         self.reuse_heads(batch.heads);
     }
 
-    /// Passes the oldest batch to one of its appenders ([`CommitPolicy::pass_lead`]).
+    /// See [`CommitPolicy::pass_lead`].
     pub(crate) fn pass_lead(&mut self) -> Option<Arc<Latch>> {
         self.policy.pass_lead(self.batches.front_mut()?)
     }
@@ -419,7 +418,7 @@ impl WriteQueue {
     }
 
     fn reuse_heads(&mut self, mut heads: Vec<u8>) {
-        // As with buffers, what one batch of unusual size needed is not kept.
+        // Drop the vector of an oversized batch.
         if heads.len() <= self.limits.batch_records as usize * RECORD_HEAD_SIZE {
             if !mutated("reuse_heads") {
                 heads.clear();

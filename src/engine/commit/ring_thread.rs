@@ -1,4 +1,4 @@
-//! The driver: the ring thread's loop around the committer.
+//! The ring thread: the event loop that runs the committer on the I/O queue.
 //!
 //! ```text
 //!   controls -> [serve] -> committer.dispatch -> io.submit -> io.wait
@@ -6,8 +6,8 @@
 //!                notify <- committer.conclude <- committer.complete <┘
 //! ```
 //!
-//! Threading: one thread owns the driver and with it the io. It holds the committer's lock
-//! except while it waits for the io and while it wakes others.
+//! Threading: one thread owns the [`RingThread`] and its I/O queue. It holds the committer's lock
+//! except while it waits for I/O or wakes other threads.
 
 pub(crate) mod control;
 mod quiesce;
@@ -28,7 +28,7 @@ use crate::mutation::mutated;
 use crate::sync::channel::{Receiver, Sender, bounded};
 use crate::sync::now;
 
-/// When to look again whether there is a pause, if one is over before it began.
+/// How long a due watermark write is postponed while I/O is in flight.
 const BUSY: Duration = Duration::from_millis(100);
 
 pub(crate) struct RingThread<Q> {
@@ -36,17 +36,18 @@ pub(crate) struct RingThread<Q> {
     io: Q,
     controls: Receiver<Control>,
     notes: WatermarkWriter,
-    /// It runs on a thread of its own, which may block.
+    /// False on a simulated disk, where callers run the rounds and nothing may block.
     has_thread: bool,
-    /// The last round woke tasks, which may come back at once.
+    /// The last round woke tasks, which may append again at once.
     expects_tasks: bool,
-    /// `None` if it never spins.
+    /// `None` if spinning is disabled.
     spin: Option<Spin>,
     quiescing: Vec<Sender<Result<()>>>,
-    /// The io itself failed and cannot be waited for.
+    /// The I/O queue itself has failed, and cannot be waited on.
     queue_lost: bool,
     done: Vec<Completion>,
-    /// Last, so that the lock is released after the io is gone.
+    /// The directory lock of an abandoned log. Declared last, so that it is dropped after the I/O
+    /// queue.
     abandoned: Option<Box<dyn LockGuard>>,
 }
 
@@ -74,12 +75,12 @@ impl<Q: IoQueue> RingThread<Q> {
         }
     }
 
-    /// Prepares the first segment, so that the first append does not wait for it. Without room for
-    /// it the log opens, and appends say so.
+    /// Prepares the first segment, so that the first append does not wait for it. On a full disk
+    /// the log still opens, and appends report the error.
     ///
     /// # Errors
     ///
-    /// What has ended the log meanwhile.
+    /// The failure that poisoned the log in the meantime.
     pub(crate) fn prepare_first(&mut self) -> Result<()> {
         self.shared.queue().want_first();
         while self.shared.queue().awaits_first() && self.run_once(None) {}
@@ -87,8 +88,8 @@ impl<Q: IoQueue> RingThread<Q> {
         self.shared.check().map_err(|error| error.root_cause().clone())
     }
 
-    /// Runs until [`Control::Stop`]. A panic in here would be a defect; it ends the log like a
-    /// failed write, so that nobody waits for ever.
+    /// Runs until [`Control::Stop`]. A panic poisons the log like a failed write, so that no waiter
+    /// hangs.
     pub(crate) fn run(mut self) {
         let shared = Arc::clone(&self.shared);
         let outcome = catch_unwind(AssertUnwindSafe(|| while self.run_once(None) {}));
@@ -97,8 +98,8 @@ impl<Q: IoQueue> RingThread<Q> {
         }
     }
 
-    /// One round: what was asked for is started, and what completed is reported. Waits for
-    /// something to complete for at most `timeout`. Returns whether there will be another.
+    /// Runs one round: starts pending work, waits up to `timeout` for completions, and handles
+    /// them. Returns false once the thread should exit.
     pub(crate) fn run_once(&mut self, timeout: Option<Duration>) -> bool {
         let wakes = self.shared.ring_wakes();
         let Some(pause) = self.start() else { return false };
@@ -128,7 +129,7 @@ impl<Q: IoQueue> RingThread<Q> {
         true
     }
 
-    /// Starts what can be started. `None` if the thread has nothing left to do for ever.
+    /// Handles control messages and submits I/O. Returns `None` once the thread should exit.
     fn start(&mut self) -> Option<Pause> {
         let shared = Arc::clone(&self.shared);
         let mut committer = shared.committer();
@@ -155,13 +156,13 @@ impl<Q: IoQueue> RingThread<Q> {
         drop(committer);
         shared.notify(notifications);
         if has_ended && !mutated("end_in_silence") {
-            // Where nobody has closed the log, who follows it still waits.
+            // If the log was abandoned rather than closed, its followers are still waiting.
             shared.watermarks.fail(&Arc::new(Error::Closed));
         }
         (!has_ended).then_some(pause)
     }
 
-    /// Reports what completed.
+    /// Handles completions and delivers the notifications.
     fn finish(&mut self, mut done: Vec<Completion>, waited: Result<()>) {
         let shared = Arc::clone(&self.shared);
         let completed_at = now();
@@ -172,8 +173,9 @@ impl<Q: IoQueue> RingThread<Q> {
         self.done = done;
         let round = committer.conclude(&shared, completed_at, waited.is_ok());
         self.expects_tasks = round.wakes_tasks;
-        // What is due starts now, so that the disk works while the others are woken. But threads
-        // are woken by one call, which is sooner done than a write is started.
+        // Start the next write before the wake-ups, so that the disk works meanwhile. That pays for
+        // a full batch, and for tasks, which are woken one by one. Threads are woken by a single
+        // system call, which is faster than starting a write.
         let overlaps = round.next_is_full || round.wakes_tasks && round.is_left;
         if overlaps && waited.is_ok() && self.io.starts_writes() {
             committer.dispatch(&shared);
@@ -187,7 +189,7 @@ impl<Q: IoQueue> RingThread<Q> {
         }
     }
 
-    /// When the durable watermark is to be noted, unless something is going on.
+    /// When to write the durable watermark to `state`, if at all.
     fn note_at(&mut self, committer: &mut Committer) -> Option<Instant> {
         if !self.has_thread || committer.is_stopping() || self.queue_lost {
             return None;
@@ -198,20 +200,20 @@ impl<Q: IoQueue> RingThread<Q> {
         at.map(|at| if committer.is_busy() { at.max(now + BUSY) } else { at })
     }
 
-    /// The queue is gone: what was in flight will not complete.
+    /// Handles a failure of the I/O queue itself: operations in flight will never complete.
     fn lose_queue(&mut self, error: Error) {
         self.queue_lost = true;
         self.shared.give_up(error);
     }
 
-    /// Whether the next round would do nothing but wait for a message.
+    /// Whether the next round would only wait for a control message.
     #[cfg(any(test, feature = "sim"))]
     pub(crate) fn waits_for_control(&self) -> bool {
         let ends = self.shared.committer().has_ended();
         self.queue_lost && self.controls.is_empty() && self.quiescing.is_empty() && !ends
     }
 
-    /// Without a io there is nothing to wait for but messages.
+    /// Waits for a control message, the only event left after the I/O queue has failed.
     fn wait_for_control(&mut self) -> bool {
         if !self.has_thread {
             return true;
@@ -250,11 +252,10 @@ impl<Q: IoQueue> RingThread<Q> {
     }
 }
 
-/// What the thread does when everything is started.
+/// What the thread does after it has submitted all work.
 enum Pause {
-    /// It notes the durable watermark.
     ToNote,
-    /// It waits for something to complete, or for this time.
+    /// Wait for a completion or a wake-up, at most until this time.
     Until(Option<Instant>),
 }
 

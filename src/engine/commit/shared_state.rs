@@ -1,10 +1,10 @@
 //! The state that all threads of a log share: the queue, the segments, the metrics and the
 //! watermarks.
 //!
-//! Lock order: the queue before the segments, the metrics or the recent batches, which are leaves.
-//! The queue is locked for about the length of one copy, and nothing across a wake. A thread that
-//! has one of these locks cannot take the committer's, which comes first: a [`SharedState`] does
-//! not lead to it.
+//! Lock order: the committer, the queue, then one of the leaves: segments, metrics, recycled files
+//! or batch cache. The queue is locked for about one record copy, and no lock is held during a
+//! wake-up. A [`SharedState`] gives no access to the committer, so its users cannot invert the
+//! order.
 
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
@@ -37,25 +37,23 @@ pub(crate) struct SharedState {
     pub(crate) dir: PathBuf,
     queue: CachePadded<Ranked<WriteQueue>>,
     pub(crate) watermarks: Watermarks,
-    /// What was cut off the end.
     pub(crate) truncations: Truncations,
-    /// Where some batches lie.
     pub(crate) sparse_index: SparseIndex,
-    /// The newest batches, in a log that keeps them.
+    /// Set only for logs that cache their newest batches.
     pub(crate) batch_cache: OnceLock<CachePadded<RwLock<BatchCache>>>,
     segments: Ranked<Vec<SegmentInfo>>,
     metrics: Ranked<Metrics>,
-    /// Retired files that may become spares.
+    /// Freed segment files that may become spares.
     recycled: Ranked<Vec<String>>,
     controls: Sender<Control>,
     wake: Arc<dyn Wake>,
-    /// The ring thread spins on it while appenders write to the queue.
+    /// Padded, because the ring thread spins on it while appenders write to the queue.
     wakes: CachePadded<AtomicU32>,
     /// Set by the first failure, even if a concurrent close ended the queue before it.
     has_failed: AtomicBool,
     #[cfg(feature = "metrics")]
     exporter: Exporter,
-    /// How often this process was forked from another one when the log was opened.
+    /// The process's fork count when the log was opened.
     forks: u32,
 }
 
@@ -97,7 +95,8 @@ impl SharedState {
         self.queue.lock()
     }
 
-    /// Releases the queue after a `take`. In a log that keeps recent batches, this one goes there.
+    /// Unlocks the queue after a `take`, and adds the batch to the cache if there is one. The cache
+    /// is locked first, so that a reader always finds the batch in one of the two.
     pub(crate) fn release(&self, queue: RankedGuard<'_, WriteQueue>, taken: &Next) {
         let (Next::Batch(batch), Some(batch_cache)) = (taken, self.batch_cache.get()) else {
             return;
@@ -125,18 +124,19 @@ impl SharedState {
         self.wakes.fetch_add(1, Ordering::Relaxed);
     }
 
-    /// How often the ring thread was woken, wrapping around. It is a hint that ends a spin.
+    /// A wrapping count of wake-ups; a change ends the ring thread's spin.
     pub(crate) fn ring_wakes(&self) -> u32 {
         self.wakes.load(Ordering::Relaxed)
     }
 
-    /// Sends the ring thread a message. One that has ended answers by dropping it.
+    /// Sends a message to the ring thread. If that thread has exited, the message and its reply
+    /// channel are dropped.
     pub(crate) fn control(&self, control: Control) {
         let _ = self.controls.send(control);
         self.wake_ring();
     }
 
-    /// Waits until it may be the turn of the thread with this ticket in the line.
+    /// Parks the thread on the wait list until it should retry.
     pub(crate) fn wait_for_room<'a>(
         &'a self,
         queue: RankedGuard<'a, WriteQueue>,
@@ -147,8 +147,8 @@ impl SharedState {
         self.queue()
     }
 
-    /// Releases the queue; `waker` is called when it may be the turn of the one with this ticket.
-    /// The waker that it replaces is returned, to be dropped without a lock.
+    /// Registers `waker` on the wait list and unlocks the queue. Returns the replaced waker, to be
+    /// dropped outside any lock.
     pub(crate) fn sleep_in_wait_list(
         &self,
         mut queue: RankedGuard<'_, WriteQueue>,
@@ -164,7 +164,7 @@ impl SharedState {
         before
     }
 
-    /// Releases the queue and wakes the first of those who wait for room in it.
+    /// Unlocks the queue and wakes the first waiter.
     pub(crate) fn announce_room(&self, mut queue: RankedGuard<'_, WriteQueue>) {
         let (first, asks) = (queue.wait_list.first(), queue.wait_list.asks_for_watch());
         drop(queue);
@@ -174,8 +174,7 @@ impl SharedState {
         }
     }
 
-    /// Releases the queue and wakes the next in the line: one who was before them has left it, as a
-    /// rule with room.
+    /// Unlocks the queue and wakes the successors of a waiter that has left.
     pub(crate) fn announce_left(&self, mut queue: RankedGuard<'_, WriteQueue>) {
         let has_ample_room = queue.has_ample_room();
         let (next, asks) =
@@ -189,14 +188,14 @@ impl SharedState {
         }
     }
 
-    /// Releases the queue and wakes everyone who waits for room: there will be none.
+    /// Unlocks the ended queue and wakes all waiters.
     pub(crate) fn announce_end(&self, mut queue: RankedGuard<'_, WriteQueue>) {
         let all: Vec<Waker> = std::iter::from_fn(|| queue.wait_list.next()).collect();
         drop(queue);
         wake(all);
     }
 
-    /// Reports to the recorder of the crate `metrics`. No lock may be held.
+    /// Reports to the `metrics` recorder. The caller must hold none of the commit path's locks.
     #[cfg(feature = "metrics")]
     pub(crate) fn report(&self) {
         let read = || {
@@ -222,12 +221,12 @@ impl SharedState {
         let mut is_left = false;
         run_foreign(|| is_left = self.exporter.report(read));
         if is_left {
-            // Its next round reports.
+            // The ring thread's next round reports the newer values.
             self.wake_ring();
         }
     }
 
-    /// Ends the log at its first failure: whoever waits or comes later gets `cause`.
+    /// Poisons the log: current waiters and all later calls get the first `cause`.
     pub(crate) fn poison(&self, cause: &Arc<Error>) {
         let is_first = !self.has_failed.swap(true, Ordering::SeqCst);
         let mut queue = self.queue();
@@ -245,14 +244,14 @@ impl SharedState {
         }
     }
 
-    /// Whether this process was forked from the one that opened the log. Then there is no ring
-    /// thread here, any lock may be held for ever by a thread that does not exist here, and what
-    /// would be written goes to files of the parent: nothing may be touched but what is only read.
+    /// Whether this process is a fork of the one that opened the log. The child has no ring thread,
+    /// any lock may be held for ever, and a write would go to the parent's files. So it may only
+    /// read immutable state.
     pub(crate) fn is_forked(&self) -> bool {
         sys::forks() != self.forks && !mutated("write_after_fork")
     }
 
-    /// An error in a child of the process that opened the log.
+    /// Fails in a forked child.
     #[inline]
     pub(crate) fn require_own_process(&self) -> Result<()> {
         if self.is_forked() {
@@ -261,7 +260,7 @@ impl SharedState {
         Ok(())
     }
 
-    /// An error if the log is poisoned or closed, or belongs to another process.
+    /// Fails if the log is poisoned or closed, or belongs to another process.
     pub(crate) fn check(&self) -> Result<()> {
         self.require_own_process()?;
         match self.queue().ended() {
@@ -270,9 +269,8 @@ impl SharedState {
         }
     }
 
-    /// Does `work` on the disk; a failure of it ends the log, as every failed write does. That
-    /// holds for a lack of room as well: once `state` names a truncation, appends must not go on
-    /// before it is finished, and only recovery can finish what failed.
+    /// Poisons the log if `work` failed, even for lack of disk space. Once `state` records a
+    /// truncation, appends must not resume until it is complete, and only recovery can complete it.
     pub(crate) fn or_poison<T>(&self, work: Result<T>) -> Result<T> {
         work.map_err(|error| {
             let cause = Arc::new(error);
@@ -282,7 +280,7 @@ impl SharedState {
     }
 }
 
-/// No lock may be held.
+/// The caller must hold no lock.
 fn wake(wakers: impl IntoIterator<Item = Waker>) {
     for waker in wakers {
         run_foreign(|| waker.wake());

@@ -2,36 +2,34 @@
 //!
 //! ```text
 //! segment  |b|b|b|b|b|b|b|b|b|b|b|b|b|b|b|b|..
-//! noted            ^         ^         ^          one every `step` bytes
+//! entries          ^         ^         ^          one every `step` bytes
 //! ```
 //!
-//! 1. Recovery notes the batches that it scans, and the committer those that it writes. A reader
-//!    uses a note for a record that is durable; then the batch before it is, too.
-//! 2. A note only says where to begin: what lies there is verified like any batch, and must have
-//!    the noted number and the segment's salt.
-//! 3. What is cut off the end is forgotten before the next record gets its number.
-//! 4. Memory is bounded: of too many notes every other one is dropped, and from then on the step is
-//!    twice as long.
+//! 1. Recovery indexes the batches that it scans, and the committer those that it writes. Readers
+//!    look up only durable records, so the batch that they find is durable too.
+//! 2. An entry is only a hint. The batch there is verified like any other, and must have the
+//!    entry's sequence number and the segment's salt.
+//! 3. A tail truncation removes its entries before the next record is numbered.
+//! 4. Memory is bounded: when the index is full, every other entry is dropped and the step doubles.
 //!
-//! Threading: any. The lock is a leaf.
+//! Threading: any thread. The lock is a leaf.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use crate::mutation::mutated;
 use crate::sync::plain::Mutex;
 
-/// The most notes of a log: 128 KiB.
+/// 128 KiB of entries.
 const PLACES_MAX: usize = 4096;
 
-/// A segment has so many notes, as long as their distance is between these two.
+/// The target number of entries per segment, within the limits on the step.
 const PLACES_PER_SEGMENT: u64 = 128;
 const STEP_BYTES_MIN: u64 = 512;
 const STEP_BYTES_MAX: u64 = 256 << 10;
 
-/// The place of a batch.
+/// The position of a batch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct BatchPlace {
-    /// Its first record.
     pub(crate) first_seq: u64,
     /// The first record of its segment.
     pub(crate) segment: u64,
@@ -39,7 +37,7 @@ pub(crate) struct BatchPlace {
     pub(crate) salt: u64,
 }
 
-/// The noted batches of a log, ascending.
+/// The entries of a log, in ascending order.
 #[derive(Debug)]
 pub(crate) struct SparseIndex {
     step: AtomicU64,
@@ -47,18 +45,17 @@ pub(crate) struct SparseIndex {
 }
 
 impl SparseIndex {
-    /// No notes yet, for a log with segments of so many bytes.
     pub(crate) fn new(segment_bytes: u64) -> SparseIndex {
         let step = (segment_bytes / PLACES_PER_SEGMENT).clamp(STEP_BYTES_MIN, STEP_BYTES_MAX);
         SparseIndex { step: AtomicU64::new(step), noted: Mutex::default() }
     }
 
-    /// The least distance from one note to the next.
+    /// The minimum distance between two entries, in bytes.
     fn step(&self) -> u64 {
         self.step.load(Ordering::Relaxed)
     }
 
-    /// Notes a batch behind all that are noted.
+    /// Adds an entry after all existing ones.
     pub(crate) fn note(&self, place: BatchPlace) {
         let mut noted = self.noted.lock();
         debug_assert!(noted.last().is_none_or(|last| last.first_seq < place.first_seq));
@@ -73,39 +70,39 @@ impl SparseIndex {
         }
     }
 
-    /// The last noted batch of `segment` that begins with `seq` or before it.
+    /// The last entry of `segment` that starts at or before `seq`.
     pub(crate) fn before(&self, segment: u64, seq: u64) -> Option<BatchPlace> {
         let noted = self.noted.lock();
         let at = noted.partition_point(|place| place.first_seq <= seq).checked_sub(1)?;
         Some(noted[at]).filter(|place| place.segment == segment)
     }
 
-    /// Records after `seq` are cut off.
+    /// Removes the entries of records after `seq`.
     pub(crate) fn forget_after(&self, seq: u64) {
         if !mutated("remember_places_after_a_cut") {
             self.noted.lock().retain(|place| place.first_seq <= seq);
         }
     }
 
-    /// Segments before the one that begins with `first_seq` are freed.
+    /// Removes the entries of segments before the one that starts at `first_seq`.
     pub(crate) fn forget_before(&self, first_seq: u64) {
         self.noted.lock().retain(|place| place.segment >= first_seq);
     }
 }
 
-/// Chooses which batches of a log are noted, as they come.
+/// Selects which batches of a log are indexed.
 #[derive(Debug, Default)]
 pub(crate) struct PlaceStep {
     segment: u64,
-    /// The first offset to note.
+    /// The lowest offset for the next entry.
     next: u64,
 }
 
 impl PlaceStep {
-    /// Notes the batch, if the last note is far enough behind it.
+    /// Indexes the batch if it is at least one step after the last entry.
     pub(crate) fn see(&mut self, sparse_index: &SparseIndex, place: BatchPlace) {
         if self.segment != place.segment {
-            // The beginning of a segment needs no note.
+            // The start of a segment needs no entry.
             *self = PlaceStep { segment: place.segment, next: sparse_index.step() };
         }
         if place.offset >= self.next {

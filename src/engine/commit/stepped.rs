@@ -1,4 +1,4 @@
-//! A ring thread without a thread: whoever uses the log runs it, round by round.
+//! Runs the ring thread's rounds on the caller's thread, for simulations.
 
 use std::sync::Arc;
 
@@ -6,12 +6,11 @@ use crate::engine::commit::ring_thread::RingThread;
 use crate::io::{SimQueue, SimWake};
 use crate::sync::plain::{Mutex, MutexGuard};
 
-/// No call waits for more rounds than this.
+/// The most rounds that one blocking call may take.
 const ROUNDS_MAX: u64 = 1 << 20;
 
-/// A driver that has no thread.
 pub(crate) struct Stepped {
-    /// `None` when it has ended.
+    /// `None` after it has exited.
     driver: Mutex<Option<RingThread<SimQueue>>>,
     sleep: Arc<SimWake>,
 }
@@ -25,7 +24,7 @@ impl Stepped {
         self.driver.lock()
     }
 
-    /// One round of the driver. Returns whether it did not sleep and has not ended.
+    /// Runs one round. Returns false if the ring thread is asleep or has exited.
     pub(crate) fn step(&self) -> bool {
         let mut driver = self.driver();
         let Some(running) = driver.as_mut() else { return false };
@@ -38,10 +37,10 @@ impl Stepped {
         true
     }
 
-    /// One round of the driver for someone who waits, so there has to be one.
+    /// Runs one round for a blocked caller. Panics if a real log would deadlock.
     pub(crate) fn run_once(&self) {
         if !self.step() && self.driver().is_some() {
-            // Whoever closes the log while this unwinds must not wait for the driver.
+            // A close during the unwinding must not wait for the ring thread.
             *self.driver() = None;
             panic!("a call waits for the driver, which sleeps, and nobody will wake it");
         }

@@ -1,4 +1,4 @@
-//! The two state machines on their own, and together against a plain model of a disk.
+//! Tests of the queue, the policy and the pipeline, without threads or files.
 
 mod emergency_segments;
 mod growth;
@@ -78,20 +78,20 @@ fn take(queue: &mut WriteQueue) -> Option<Box<QueuedBatch>> {
     }
 }
 
-/// The batches in flight came back, with so many appends in all.
+/// Completes a batch of `appends` blocking appends.
 fn ended(queue: &mut WriteQueue, appends: u32, now: Instant, took: Duration) {
     let (waiters, heads) = (appends, Vec::new());
     queue.finish(Finished { appends, waiters, took, buf: None, heads }, now);
 }
 
-/// This batch came back, with its memory.
+/// Completes `batch` and returns its buffer.
 fn give_back(queue: &mut WriteQueue, batch: QueuedBatch) {
     let QueuedBatch { appends, waiters, buf, heads, .. } = batch;
     let (took, buf) = (Duration::ZERO, Some(buf));
     queue.finish(Finished { appends, waiters, took, buf, heads }, Instant::now());
 }
 
-/// [`push`] of somebody who is in the line.
+/// [`push`] by an appender on the wait list.
 fn push_in_line(queue: &mut WriteQueue, bytes: usize, ticket: u64) -> Result<Placed, Blocked> {
     let ticket = Some(ticket);
     let arrival = Arrival {
@@ -107,7 +107,7 @@ fn push_in_line(queue: &mut WriteQueue, bytes: usize, ticket: u64) -> Result<Pla
     queue.push(arrival, Instant::now, |place| place.fill(7))
 }
 
-/// An queue with one segment to write to.
+/// A queue with one prepared segment.
 fn queue_with_segment(limits: Limits) -> WriteQueue {
     let mut queue = WriteQueue::new(limits, 1);
     assert!(matches!(push(&mut queue, 8), Err(Blocked::Segment)));
@@ -170,7 +170,7 @@ fn who_waits_for_room_is_not_overtaken_by_those_who_need_less() {
         queue.wait_list.sleep(large, Waker::noop().clone());
         give_back(&mut queue, *in_flight.pop().unwrap());
         assert!(queue.wait_list.first().is_some(), "{left} left");
-        // There is room for these, and nobody may take it.
+        // These would fit, but must not overtake the first waiter.
         assert!(is_full(&push(&mut queue, 100)) && is_full(&push_in_line(&mut queue, 100, second)));
         assert_eq!(push_in_line(&mut queue, 30_000, large).is_ok(), left == 0, "{left} left");
     }
@@ -259,7 +259,7 @@ fn who_waits_for_a_segment_that_nobody_prepares_is_sent_to_ask_for_it() {
     assert!(matches!(push(&mut queue, 8128), Err(Blocked::Segment)));
     let bytes = queue.spare_request(true).unwrap();
     queue.spare_ready(2, bytes);
-    // Somebody else takes all of it.
+    // Another appender fills the whole spare.
     push(&mut queue, 8128).unwrap();
     push(&mut queue, 8128).unwrap();
 }
@@ -333,7 +333,7 @@ fn a_delay_holds_the_open_batch_until_it_is_full_or_late_or_urgent() {
     assert!(matches!(queue.take(now, Taker::Ring), Next::Batch(_)));
 }
 
-/// A queue in which every appender waits and may commit.
+/// A queue whose appenders may lead.
 fn inline_queue() -> (WriteQueue, Instant) {
     let limits = Limits { batch_records: 1000, gather: true, ..limits() };
     let mut queue = queue_with_segment(limits);

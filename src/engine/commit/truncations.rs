@@ -1,17 +1,17 @@
-//! Truncations of an open log's end, as concurrent readers see them.
+//! Tail truncations (*cuts*) of an open log, as concurrent readers see them.
 //!
-//! 1. A cut is counted before it changes anything. If a reader sees the same count after a read as
-//!    before it, it has read no record that replaced a removed one.
-//! 2. As long as a cut is under way, no reader begins behind it.
-//! 3. Memory is bounded: the oldest of many cuts are merged into one, at the lowest position.
+//! 1. A cut is counted before it changes anything. A reader that sees the same count before and
+//!    after a read has not read a record that replaced a removed one.
+//! 2. A reader that starts during a cut stops at that cut.
+//! 3. Memory is bounded: the oldest cuts are merged into one, at their lowest position.
 //!
-//! Threading: any. The lock is a leaf.
+//! Threading: any thread. The lock is a leaf.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use crate::sync::plain::{Mutex, MutexGuard};
 
-/// How many cuts are kept apart.
+/// The number of cuts kept before the oldest are merged.
 const CUTS_KEPT: usize = 64;
 
 /// The cuts of a log since it was opened.
@@ -23,21 +23,21 @@ pub(crate) struct Truncations {
 
 #[derive(Debug, Default)]
 struct List {
-    /// The count and the last remaining record of each cut, both ascending: a later cut at a lower
-    /// position covers the earlier ones.
+    /// The count and the last remaining record of each cut, both ascending. A later cut at a lower
+    /// position supersedes earlier ones.
     cuts: Vec<(u64, u64)>,
     under_way: Option<u64>,
 }
 
-/// The cuts before one that was begun.
+/// The list as it was before [`Truncations::begin`].
 #[must_use = "the cut may have to be cancelled"]
 pub(crate) struct Earlier(Vec<(u64, u64)>);
 
-/// The cuts so far, when a reader begins.
+/// A reader's snapshot of the cuts at its start.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct CutMark {
     count: u64,
-    /// The last record that remains after a cut that was under way.
+    /// The last remaining record of a cut in progress.
     limit: Option<u64>,
 }
 
@@ -46,8 +46,8 @@ impl Truncations {
         self.list.lock()
     }
 
-    /// From now on, a reader that began before [`Truncations::finish`] shows no record after `seq`.
-    /// Returns what [`Truncations::cancel`] needs.
+    /// Begins a cut: readers that start before [`Truncations::finish`] return no record after
+    /// `seq`. The result is for [`Truncations::cancel`].
     pub(crate) fn begin(&self, seq: u64) -> Earlier {
         let mut list = self.list();
         let before = Earlier(list.cuts.clone());
@@ -65,14 +65,14 @@ impl Truncations {
         before
     }
 
-    /// The cut that was begun did not happen. A reader that began meanwhile still ends at it.
+    /// Undoes `begin`. A reader that started in the meantime still stops at the cut.
     pub(crate) fn cancel(&self, before: Earlier) {
         let mut list = self.list();
         list.cuts = before.0;
         list.under_way = None;
     }
 
-    /// The removed records are gone, and the watermarks say so.
+    /// Ends the cut, once the records are removed and the watermarks are reset.
     pub(crate) fn finish(&self) {
         self.list().under_way = None;
     }
@@ -82,7 +82,7 @@ impl Truncations {
         CutMark { count: self.count.load(Ordering::Relaxed), limit: list.under_way }
     }
 
-    /// The last record that remains after the cuts since `mark`; `None` if there were none.
+    /// The last record that survived all cuts since `mark`; `None` if there were none.
     pub(crate) fn left_since(&self, mark: CutMark) -> Option<u64> {
         if self.count.load(Ordering::Acquire) == mark.count {
             return mark.limit;

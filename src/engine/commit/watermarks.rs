@@ -1,9 +1,8 @@
-//! How far the log is, and the threads that wait for it.
+//! The written and durable watermarks, and their waiters.
 //!
-//! - W1 `durable <= written <= appended`, and none decreases, except by an explicit truncation of
-//!   the end.
-//! - W2 Nothing is acknowledged as synced above `durable`, and recovery never returns less than the
-//!   last durable watermark that was published.
+//! - W1 `durable <= written <= appended`. None decreases, except by an explicit tail truncation.
+//! - W2 No record above `durable` is acknowledged as synced, and recovery returns at least the last
+//!   published durable watermark.
 
 use std::sync::Arc;
 use std::task::Waker;
@@ -15,15 +14,14 @@ use crate::sync::Mutex;
 use crate::sync::atomic::{AtomicU64, Ordering};
 use crate::wakers::run_foreign;
 
-/// The published watermarks and those who wait for them.
 #[derive(Debug, Default)]
 pub(crate) struct Watermarks {
     written: AtomicU64,
     durable: AtomicU64,
-    /// Who waits for the durable watermark to reach which sequence number.
+    /// Latches that open when the durable watermark reaches their sequence number.
     waiters: Mutex<Vec<(u64, Arc<Latch>)>>,
-    /// Who follows the log, and the record that each lacks. Unlike waiters they ask for nothing,
-    /// and they are also woken if that record never comes.
+    /// Tailing readers, each with the next record that it needs. They request no sync, and are also
+    /// woken by a truncation or the end of the log.
     followers: Mutex<Vec<(u64, Waker)>>,
 }
 
@@ -45,14 +43,14 @@ impl Watermarks {
         self.durable.load(Ordering::Acquire)
     }
 
-    /// Makes new values visible. Nobody is woken yet.
+    /// Stores new values without waking any waiter.
     pub(crate) fn publish(&self, written: u64, durable: u64) {
         debug_assert!(durable <= written);
         self.written.store(written, Ordering::Release);
         self.durable.store(durable, Ordering::Release);
     }
 
-    /// Wakes who waits for the durable watermark, after it was published.
+    /// Wakes the waiters and followers that the published durable watermark satisfies.
     pub(crate) fn wake_reached(&self) {
         let mut waiters = self.waiters.lock();
         let reached = self.take_reached(&mut waiters);
@@ -61,8 +59,8 @@ impl Watermarks {
         self.wake_followers(self.durable());
     }
 
-    /// Wakes `waker` when the durable watermark reaches `seq`, is set back, or never moves again.
-    /// The caller looks at the watermark after this call, not before.
+    /// Wakes `waker` when the durable watermark reaches `seq`, is reset, or can no longer advance.
+    /// The caller must check the watermark after this call.
     pub(crate) fn follow(&self, seq: u64, waker: Waker) {
         let mut followers = self.followers.lock();
         let known = followers.iter_mut().find(|(_, known)| known.will_wake(&waker));
@@ -72,7 +70,7 @@ impl Watermarks {
         }
     }
 
-    /// Forgets a follower.
+    /// Removes a follower.
     pub(crate) fn leave(&self, waker: &Waker) {
         let mut followers = self.followers.lock();
         let at = followers.iter().position(|(_, known)| known.will_wake(waker));
@@ -93,9 +91,8 @@ impl Watermarks {
         }
     }
 
-    /// Sets both watermarks to `seq`, back or ahead. Who waits for less than they were has not
-    /// waited in vain: it was durable before it was truncated. And what is skipped counts as
-    /// durable.
+    /// Moves both watermarks to `seq`, in either direction. Waits for records that were durable
+    /// before a truncation succeed, and so do waits for numbers that a restart skips.
     pub(crate) fn reset(&self, seq: u64) {
         let mut waiters = self.waiters.lock();
         let mut reached = self.take_reached(&mut waiters);
@@ -126,7 +123,7 @@ impl Watermarks {
         latch
     }
 
-    /// Whoever had this latch no longer waits.
+    /// Removes a waiter.
     pub(crate) fn forget(&self, latch: &Arc<Latch>) {
         let mut waiters = self.waiters.lock();
         let at = waiters.iter().position(|(_, waiting)| Arc::ptr_eq(waiting, latch));
@@ -135,25 +132,23 @@ impl Watermarks {
         drop(gone);
     }
 
-    /// How many wait.
     #[cfg(test)]
     pub(crate) fn waiting(&self) -> usize {
         self.waiters.lock().len()
     }
 
-    /// How many follow the log and wait.
     #[cfg(test)]
     pub(crate) fn following(&self) -> usize {
         self.followers.lock().len()
     }
 
-    /// Fails everyone who waits.
+    /// Fails all waiters whose records are not durable.
     pub(crate) fn fail(&self, cause: &Arc<Error>) {
         let (reached, waiters) = {
             let mut waiters = self.waiters.lock();
             (self.take_reached(&mut waiters), std::mem::take(&mut *waiters))
         };
-        // Whoever published the watermark may not have woken them yet.
+        // The thread that published the watermark may not have woken these yet.
         open(reached);
         for (_, latch) in waiters {
             latch.fail(cause);

@@ -1,17 +1,17 @@
 //! The yield policy: under contention an appender yields before it sleeps, if that is faster.
 //!
-//! To put a thread to sleep and to wake it takes longer than its append. For a few threads that
-//! does not matter, because the disk takes longer still. In a crowd the processors do nothing else.
-//! There an appender gives the processor to the others first, up to [`TURNS`] times. Most often its
-//! record is durable when it has the processor back, and nobody had to wake it.
+//! Putting a thread to sleep and waking it takes longer than its append. With few threads the disk
+//! hides that cost, but with many it saturates the CPUs. An appender then yields up to
+//! [`YIELDS_MAX`] times first. Its record is usually durable by the time it runs again, so no
+//! wake-up is needed.
 //!
-//! That can double the rate. But a busy program on the same processor may get a whole time slice
-//! for each turn, and then the rate falls to a third. It depends on the kernel's scheduler, so
-//! [`YieldTuner`] measures it: now and then it tries the other way for one period, and keeps the
-//! better.
+//! That can double the throughput. But a busy process on the same CPU may get a whole time slice
+//! for each yield, which cuts the throughput to a third. The outcome depends on the kernel's
+//! scheduler, so [`YieldTuner`] measures it: it occasionally tries the other mode for one period,
+//! and keeps the faster one.
 //!
-//! Threading: any. [`YieldPolicy`] is a hint: whatever it says, whoever gave way looks again and
-//! sleeps.
+//! Threading: any thread. [`YieldPolicy`] is only a hint: after yielding, an appender checks its
+//! latch and sleeps as usual.
 
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
@@ -19,33 +19,32 @@ use std::time::{Duration, Instant};
 use crate::engine::commit::backoff::Backoff;
 use crate::sync::{now, thread};
 
-/// So many threads that wait for an acknowledgement are a crowd.
+/// The number of blocked threads from which the log counts as contended.
 const CROWD: u64 = if cfg!(ringwal_shuttle) { 2 } else { 48 };
 
-/// How often an appender gives way at most.
 const TURNS: u32 = 4;
 
-/// A rate is measured over several time slices of the scheduler, and over several batches.
+/// Throughput is measured over several scheduler time slices and several batches.
 const PERIOD: Duration = Duration::from_millis(16);
 const PERIOD_BATCHES: u32 = 8;
 
-/// A crowd that stays away so much longer than the log held it up has paused. That time is not
-/// measured.
+/// A gap between batches that exceeds the log's own latency by this much is a pause in the
+/// workload, and is not measured.
 const PAUSE: Duration = Duration::from_millis(16);
 
-/// Giving way has to bring so many times the rate. Where it makes no difference, threads sleep.
+/// Yielding must improve the throughput by this factor. In a tie, threads sleep.
 const GAIN_MIN: f64 = 1.05;
 
-/// A way that loses by this factor was costly, and no matter of chance, whether it was the one on
-/// trial or the other. That counts as several trials in vain.
+/// If either mode loses by `CLEAR_LOSS`, the difference is not noise and trials are costly. The
+/// result then counts as `CLEAR_LOSS_COUNTS` failed trials.
 const CLEAR_LOSS: f64 = 1.5;
 const CLEAR_LOSS_COUNTS: u32 = 4;
 
-/// Whether the appenders of a log give way.
+/// Whether the appenders of a log yield.
 #[derive(Debug, Default)]
 pub(crate) struct YieldPolicy {
     gives_way: AtomicBool,
-    /// The longest that it took one of them, in whole milliseconds.
+    /// The longest time that an appender spent yielding, in whole milliseconds.
     stall_millis: AtomicU64,
 }
 
@@ -54,7 +53,7 @@ impl YieldPolicy {
         self.gives_way.store(gives_way, Ordering::Relaxed);
     }
 
-    /// Gives way, in a crowd, until `is_over` or until it is time to sleep.
+    /// If yielding is enabled, yields until `is_over`, at most [`YIELDS_MAX`] times.
     pub(crate) fn give_way(&self, is_over: impl Fn() -> bool) {
         if !self.gives_way.load(Ordering::Relaxed) {
             return;
@@ -72,24 +71,23 @@ impl YieldPolicy {
         }
     }
 
-    /// The longest that an appender gave way since the last call.
+    /// The longest time that an appender spent yielding since the last call.
     pub(crate) fn take_stall(&self) -> Duration {
         Duration::from_millis(self.stall_millis.swap(0, Ordering::Relaxed))
     }
 }
 
-/// Finds out whether giving way is faster. Pure: it is told the time.
+/// Measures whether yielding is faster. Pure: the caller passes the time.
 #[derive(Debug, Default)]
 pub(crate) struct YieldTuner {
-    /// To sleep at once proved better.
     prefers_sleep: bool,
-    /// This period tries the other way.
+    /// This period tries the mode that is not preferred.
     is_trial: bool,
-    /// The score of the preferred way, smoothed.
+    /// The smoothed score of the preferred mode.
     to_beat: Option<f64>,
     backoff: Backoff,
     period: Period,
-    /// When the last batch of a crowd was finished; the appends and the longest delay since then.
+    /// When the last contended batch completed, and the appends and the longest latency since.
     crowded_at: Option<Instant>,
     appends: u64,
     delay: Duration,
@@ -103,9 +101,9 @@ struct Period {
 }
 
 impl YieldTuner {
-    /// A batch of so many blocking `appends` was finished, when so many threads were `waiting`,
-    /// with its own. The flush and giving way explain an absence as long as `delay`. Returns
-    /// whether appenders give way from now on.
+    /// Records a batch of `appends` blocking appends. `waiting` threads were blocked, including the
+    /// batch's own, and the flush and the yields account for a gap of up to `delay`. Returns
+    /// whether appenders should yield from now on.
     pub(crate) fn completed(
         &mut self,
         appends: u64,
@@ -136,7 +134,7 @@ impl YieldTuner {
         self.prefers_sleep == self.is_trial
     }
 
-    /// A period has ended.
+    /// Scores a period, and decides the mode of the next one.
     fn judge(&mut self, rate: f64) {
         let score = if self.gives_way() { rate / GAIN_MIN } else { rate };
         let to_beat = self.to_beat.unwrap_or(score);
@@ -217,7 +215,7 @@ mod tests {
         let gave_way = (0..10_000).filter(|_| {
             let stall = if gives_way { 2 * PAUSE } else { Duration::ZERO };
             now += stall + Duration::from_micros(200);
-            // The first thread that is back tells of it.
+            // The first thread to return reports the stall.
             trials.completed(1, 1, now, stall);
             gives_way = trials.completed(CROWD, CROWD, now, Duration::ZERO);
             gives_way
@@ -230,12 +228,12 @@ mod tests {
         for burst in [u32::MAX, 200, 50] {
             let (mut trials, mut now, mut gives_way) =
                 (YieldTuner::default(), Instant::now(), false);
-            // The microseconds of a batch if appenders give way. It takes 200 if they sleep.
+            // Microseconds per batch with yielding; without it a batch takes 200.
             for (micros, pays) in [(100, true), (600, false), (150, true), (200, false)] {
                 let mut right = 0;
                 for batch in 1..=200_000 {
                     if batch % burst == 0 {
-                        // One thread goes on between the bursts.
+                        // One thread keeps appending between the bursts.
                         for _ in 0..10 {
                             now += Duration::from_millis(10);
                             trials.completed(1, 1, now, Duration::ZERO);

@@ -1,4 +1,4 @@
-//! Closing a log; and quiescing it, for truncation and rotation.
+//! Closing a log, and quiescing it for truncation and rotation.
 
 use std::io::ErrorKind;
 use std::sync::Arc;
@@ -15,8 +15,7 @@ use crate::sync::thread::{self, JoinHandle};
 use crate::wakers::may_block;
 
 impl OpenLog {
-    /// Makes all records durable in sealed segments. The log takes no new ones until the guard is
-    /// dropped.
+    /// Makes all records durable and seals their segments. Appends wait until the guard is dropped.
     pub(crate) fn quiesce(&self) -> Result<Frozen<'_>> {
         self.shared.check()?;
         self.shared.queue().freeze();
@@ -35,23 +34,24 @@ impl OpenLog {
         self.shared.require_own_process()?;
         let mut left = Vec::new();
         let closed = self.close_and_leave(&mut left);
-        // A batch may have failed, and nobody has said so yet: these would never hear of it. Now
-        // all locks are free, for the code of users.
+        // If a batch failed and its thread has not poisoned the queue yet, these latches would
+        // never be raised. Fail them here, where no lock is held, because that runs user code.
         let cause = Arc::new(Error::Closed);
         left.iter().filter(|_| !mutated("close_in_silence")).for_each(|latch| latch.fail(&cause));
         closed
     }
 
-    /// Closes the log. Who waits for records that were in the queue is `left`.
+    /// Closes the log, and stores the latches of the batches that were still queued in `left`.
     fn close_and_leave(&self, left: &mut Vec<Arc<Latch>>) -> Result<()> {
-        // First: who notes something in `state` may be calling the user's code, which drops this.
+        // Do not lock `state` yet: a thread that holds it may be running user code that drops the
+        // last handle.
         let mut running = self.running.lock();
         let Some(lock) = running.lock.take() else { return Ok(()) };
         let current = thread::current().id();
         let is_ring_thread = |thread: &JoinHandle<()>| thread.thread().id() == current;
         if running.thread.as_ref().is_some_and(|it| is_ring_thread(it) || may_block().is_err()) {
-            // A waker dropped the last handle, on this ring thread or on one of another log: two
-            // logs that wait for each other here would deadlock.
+            // A waker dropped the last handle, on the ring thread of this log or of another.
+            // Waiting here could deadlock, so the ring thread finishes the close.
             self.shared.queue().freeze();
             self.shared.control(Control::Abandon(lock));
             return Ok(());
@@ -79,13 +79,13 @@ impl OpenLog {
             closed.last_seq = appended;
             closed.clean = true;
             match state.write(closed) {
-                // All records are durable. The mark would only be one more witness to the last.
+                // All records are durable. The mark is only extra evidence for the last batch.
                 Err(Error::NoSpace { .. }) => Ok(()),
                 written => written,
             }
         });
-        // A ticket may keep this log in memory. On Windows, a file that is open may keep its name
-        // after its removal, and the next log would find it.
+        // A ticket may keep this log in memory. On Windows a removed file can keep its name while
+        // it is open, and the next open of the log would find it.
         self.files.retain(|_| false);
         drop(lock);
         #[cfg(feature = "metrics")]
@@ -99,8 +99,8 @@ impl OpenLog {
 }
 
 impl OpenLog {
-    /// Forgets what belongs to the parent process: the ring thread, the lock, and all state that
-    /// the parent's threads may have had locked at the fork.
+    /// In a forked child, leaks what belongs to the parent: the ring thread, the directory lock,
+    /// and all state that may have been locked at the fork.
     fn leave_to_the_parent(&mut self) {
         std::mem::forget(Arc::clone(&self.shared));
         let running = self.running.get_mut();
@@ -118,12 +118,12 @@ impl Drop for OpenLog {
         if self.shared.is_forked() {
             return self.leave_to_the_parent();
         }
-        // To see the error, a user calls `close`.
+        // Users who need the error call `close`.
         let _ = self.close();
     }
 }
 
-/// A quiesced log: it takes no records until this guard is dropped.
+/// Keeps a quiesced log from accepting records until it is dropped.
 pub(crate) struct Frozen<'a> {
     shared: &'a Shared,
 }

@@ -1,15 +1,15 @@
-//! What a log tells monitoring systems: every name, its unit and its meaning, in one table.
+//! The exported metrics: every name, unit and description, in one table.
 //!
-//! The names follow the conventions of Prometheus: base units (seconds, bytes), `_total` for what
-//! only grows. Each has the label `log`, the directory, and `shard`.
+//! The names follow the Prometheus conventions: base units (seconds, bytes), and `_total` for
+//! counters. Each metric has the labels `log` (the directory) and `shard`.
 //!
-//! With the feature `metrics`, each log reports these to the recorder of the crate `metrics` that
-//! is installed when the log is opened. It does so after each round of batches, on the thread that
-//! acknowledged them and after all who waited were woken; no lock is held.
+//! With the `metrics` feature, a log reports to the recorder that is installed when the log is
+//! opened. It reports after each round of the committer, once the waiters are woken, and when it
+//! fails or closes.
 
 use crate::engine::metrics::{Histogram, Metrics};
 
-/// What the numbers are read from.
+/// The values that the metrics are computed from.
 pub(crate) struct Reading<'m> {
     pub(crate) metrics: &'m Metrics,
     pub(crate) appended: u64,
@@ -21,7 +21,7 @@ pub(crate) struct Reading<'m> {
     pub(crate) failed: bool,
 }
 
-/// A number under its name.
+/// The definition of one metric.
 pub(crate) struct Named<T> {
     pub(crate) name: &'static str,
     pub(crate) meaning: &'static str,
@@ -36,7 +36,6 @@ const fn named<T>(
     Named { name, meaning, read }
 }
 
-/// What only grows while the log is open.
 pub(crate) const COUNTERS: [Named<u64>; 19] = [
     named("ringwal_records_total", "Records in completed batches.", |r| r.metrics.records),
     named("ringwal_record_bytes_total", "Bytes of those records.", |r| r.metrics.record_bytes),
@@ -89,7 +88,6 @@ pub(crate) const COUNTERS: [Named<u64>; 19] = [
     ),
 ];
 
-/// What may go up and down.
 pub(crate) const GAUGES: [Named<u64>; 6] = [
     named("ringwal_appended_seq", "The last sequence number given.", |r| r.appended),
     named("ringwal_written_seq", "The last record that the operating system has.", |r| r.written),
@@ -101,7 +99,7 @@ pub(crate) const GAUGES: [Named<u64>; 6] = [
     named("ringwal_spares", "Spare segments that are ready.", |r| r.spares),
 ];
 
-/// Distributions. The factor leads from the histogram's unit to that of the name.
+/// Each factor converts the recorded unit to the exported one.
 pub(crate) const HISTOGRAMS: [(Named<(u64, u64)>, f64); 6] = [
     (
         named("ringwal_batch_records", "Records in a batch.", |r| totals(&r.metrics.batch_records)),
@@ -157,15 +155,15 @@ mod facade {
     use crate::replication::ShardId;
     use crate::sync::plain::Mutex;
 
-    /// Reports the numbers of one log to the recorder that was installed when it was opened.
+    /// Reports the metrics of one log.
     pub(crate) struct Exporter {
         counters: [::metrics::Counter; COUNTERS.len()],
         gauges: [::metrics::Gauge; GAUGES.len()],
         histograms: [::metrics::Histogram; HISTOGRAMS.len()],
-        /// What the recorder has of this log. An earlier one in the same directory may have told it
-        /// more, so only differences are reported.
+        /// The values reported so far. Only increments are reported, because an earlier open of the
+        /// same directory may have used the same series.
         reported: Mutex<Reported>,
-        /// Something has changed since.
+        /// The values have changed since the last report.
         is_stale: AtomicBool,
     }
 
@@ -198,9 +196,9 @@ mod facade {
             }
         }
 
-        /// Reports what `read` returns. If another thread is at it, that one reports once more: the
-        /// last numbers are the newest, and nobody waits. Returns whether there is newer to tell:
-        /// a thread that appends has to go on, however many others commit meanwhile.
+        /// Reports what `read` returns, without blocking: if another thread is reporting, that
+        /// thread reports once more. The repeats are limited, so that other threads cannot keep an
+        /// appender here. Returns whether newer values remain unreported.
         pub(crate) fn report(&self, read: impl Fn() -> Numbers) -> bool {
             const TIMES_MAX: u32 = 2;
             self.is_stale.store(true, Ordering::SeqCst);
@@ -210,7 +208,7 @@ mod facade {
                     self.report_now(&read(), &mut reported);
                 }
                 drop(reported);
-                // Without the lock: who came meanwhile relies on this look.
+                // Check after unlocking: a thread whose `try_lock` failed relies on this.
                 if !self.is_stale.load(Ordering::SeqCst) {
                     return false;
                 }
@@ -235,7 +233,7 @@ mod facade {
                 let before = std::mem::replace(&mut reported.histograms[index], (count, sum));
                 let new = count.saturating_sub(before.0);
                 if new > 0 {
-                    // As a rule it is one value; of several, count and sum are exact.
+                    // Usually there is one new sample. For several, the count and sum stay exact.
                     let mean = sum.saturating_sub(before.1) as f64 / new as f64 * factor;
                     histogram.record_many(mean, usize::try_from(new).unwrap_or(usize::MAX));
                 }
@@ -244,7 +242,7 @@ mod facade {
     }
 }
 
-/// The numbers at one moment, to be reported without the locks that they lay under.
+/// A copy of all values, so that they are reported outside the locks.
 #[cfg(feature = "metrics")]
 pub(crate) struct Numbers {
     counters: [u64; COUNTERS.len()],

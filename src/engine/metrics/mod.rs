@@ -1,9 +1,10 @@
-//! Counters and histograms of the commit path, for users who monitor a log.
+//! Counters and histograms of the commit path.
 //!
-//! | file | what it does |
+//! | file | job |
 //! |---|---|
-//! | `slow` | the commits that took long, and what else was going on |
-//! | `export` | names, units and meanings for monitoring systems, and the feature `metrics` |
+//! | `slow` | detects slow commits and records their context |
+//! | `export` | metric names, and the `metrics` feature |
+//! | `trace` | events, and the `tracing` feature |
 
 #[cfg(any(test, feature = "metrics"))]
 #[cfg_attr(
@@ -34,73 +35,76 @@ pub use slow::SlowCommit;
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Metrics {
-    /// How batches become durable now. A log that chose its strategy by itself may change it later,
-    /// so this may differ from [`Log::backend`](crate::Log::backend).
+    /// The current sync strategy. An automatically chosen strategy may change at run time, so this
+    /// may differ from [`Log::backend`](crate::Log::backend).
     pub strategy: Option<Strategy>,
     /// Records in completed batches.
     pub records: u64,
-    /// The bytes of those records, without their heads.
+    /// The size of those records, without record headers.
     pub record_bytes: u64,
     /// Completed batches.
     pub batches: u64,
-    /// Completed batches that an appender wrote itself, without the ring thread.
+    /// Completed batches that an appending thread wrote itself, instead of the ring thread.
     pub inline_batches: u64,
-    /// How often the durable watermark was noted after a pause ([`Builder::note_after`]).
+    /// Writes of the durable watermark to the `state` file after a pause ([`Builder::note_after`]).
     ///
     /// [`Builder::note_after`]: crate::Builder::note_after
+    #[doc(alias = "watermark_writes")]
     pub notes: u64,
-    /// How often such a note failed for lack of space; it is tried again.
+    /// Watermark writes that failed for lack of disk space. They are retried.
     pub notes_refused: u64,
-    /// Bytes written for completed batches: headers, heads, records and padding.
+    /// Bytes written for completed batches, including headers and padding.
     pub written_bytes: u64,
-    /// Bytes of padding among the written bytes.
+    /// The padding among the written bytes.
     pub padding_bytes: u64,
-    /// Bytes of zeros that were written behind batches, beside those: they make the blocks of the
-    /// next ones, where a segment was only reserved ([`Blocks::Reserved`](crate::Blocks)).
+    /// Zeros written after batches to initialize preallocated blocks
+    /// ([`Blocks::Reserved`](crate::Blocks)). They are not part of `written_bytes`.
     pub zero_bytes: u64,
     /// Batches that were synced together with their write.
     pub synced_batches: u64,
-    /// Syncs apart from those.
+    /// Syncs that were issued separately from a write, as for [`Log::flush`](crate::Log::flush).
     pub separate_syncs: u64,
-    /// Spares that became segments.
+    /// Segments that were started.
     pub rotations: u64,
     /// Spare segments that were prepared.
     pub spares_prepared: u64,
-    /// Prepared spares that were recycled segments.
+    /// Prepared spares that reused a freed segment's file.
     pub spares_recycled: u64,
-    /// Prepared spares with room that was only reserved, and not written.
+    /// Prepared spares that were preallocated without being zero-filled.
     pub spares_reserved: u64,
-    /// Spares that could not be prepared for lack of space.
+    /// Spares that could not be prepared for lack of disk space or file descriptors.
     pub spares_refused: u64,
-    /// How often somebody was woken because there was room, and did not come while the log stood
-    /// still: a future that is not polled. Then the next one is woken.
+    /// Stalled waiters that were skipped. Such a waiter was woken for free queue capacity, but did
+    /// not retry while the log was idle. The usual cause is a future that is not being polled.
+    #[doc(alias = "stalled_waiters")]
     pub turns_missed: u64,
     /// Records per batch.
     pub batch_records: Histogram,
-    /// From the first record of a batch to its submission, in microseconds.
+    /// Queueing latency: from a batch's first record to its submission, in microseconds.
     pub queue_micros: Histogram,
-    /// From submission to completion of a batch, in microseconds. A batch may be submitted before
-    /// the wakers and callbacks of the last one run: if `wake_micros` is long, so is this.
+    /// Commit latency: from a batch's submission to its completion, in microseconds. A batch may be
+    /// submitted before the previous batch's wakers and callbacks run, so a high `wake_micros`
+    /// raises this too.
     pub commit_micros: Histogram,
-    /// The part of it before the sync, in microseconds, of batches whose sync was a call of its
-    /// own ([`Strategy::WriteThenSync`]).
+    /// Write latency of batches with a separate sync call ([`Strategy::WriteThenSync`]), in
+    /// microseconds.
     pub write_micros: Histogram,
-    /// The sync of those batches, in microseconds.
+    /// Sync latency of those batches, in microseconds.
     pub sync_micros: Histogram,
-    /// From completion to the last wake-up of a round, in microseconds.
+    /// Wake-up latency: from a completion until all its waiters are woken, in microseconds.
     pub wake_micros: Histogram,
-    /// Batches in flight at the moment of the snapshot.
+    /// Batches in flight at the time of the snapshot.
     pub in_flight: usize,
-    /// Bytes of buffers that are filling or in flight at the moment of the snapshot.
+    /// The size of the buffers in use at the time of the snapshot; see
+    /// [`Builder::queue_bytes`](crate::Builder::queue_bytes).
     pub queued_bytes: usize,
-    /// Commits that took much longer than usual.
+    /// Slow commits: those that took at least 1 ms and ten times the recent average.
     pub slow_batches: u64,
-    /// The last 32 commits that took much longer than usual, oldest first: at least a millisecond,
-    /// and ten times as long as others of late.
+    /// The last 32 slow commits, oldest first.
     pub slow_commits: Vec<SlowCommit>,
 }
 
-/// Counts of values by their power of two.
+/// A histogram with power-of-two buckets.
 ///
 /// ```
 /// let mut histogram = ringwal::Histogram::default();
@@ -137,7 +141,7 @@ impl Histogram {
         self.record(u64::try_from(time.as_micros()).unwrap_or(u64::MAX));
     }
 
-    /// How many values were added.
+    /// The number of values.
     pub fn count(&self) -> u64 {
         self.count
     }
@@ -147,17 +151,18 @@ impl Histogram {
         self.sum
     }
 
-    /// The greatest value; 0 without values.
+    /// The largest value, or 0 if the histogram is empty.
     pub fn max(&self) -> u64 {
         self.max
     }
 
-    /// The mean; 0 without values.
+    /// The mean, or 0 if the histogram is empty.
     pub fn mean(&self) -> f64 {
         if self.count == 0 { 0.0 } else { self.sum as f64 / self.count as f64 }
     }
 
-    /// An upper bound of the value at `quantile` (0 to 1), within a factor of two; 0 if empty.
+    /// An upper bound on the value at `quantile` (0 to 1), accurate to a factor of two. Returns 0
+    /// if the histogram is empty.
     pub fn quantile(&self, quantile: f64) -> u64 {
         let rank = (self.count as f64 * quantile.clamp(0.0, 1.0)).ceil() as u64;
         let mut seen = 0;

@@ -1,7 +1,7 @@
-//! Commits that took much longer than usual.
+//! Detects commits that are much slower than the recent average.
 //!
-//! What is usual follows the disk: if it becomes slow and stays so, a few commits are noted, and
-//! then no more. So the list, and whoever is told, are not flooded. Memory is bounded by [`KEPT`].
+//! The average adapts. If the disk becomes permanently slower, only the first few commits are
+//! reported, so the list and the trace are not flooded.
 
 use std::fmt;
 use std::time::Duration;
@@ -9,31 +9,31 @@ use std::time::Duration;
 use crate::io::Strategy;
 use crate::seq::Seq;
 
-/// How many slow commits are remembered.
+/// The number of slow commits that are kept.
 const KEPT: usize = 32;
 
-/// A commit is slow if it took so many times as long as usual,
+/// A slow commit takes at least this multiple of the average latency.
 const TIMES: u64 = 10;
 
-/// and at least so long.
+/// A slow commit takes at least this long.
 const MICROS_MIN: u64 = 1000;
 
-/// One part in so many of a commit's time goes into the usual one.
+/// The inverse EWMA weight for commit latency.
 const SMOOTHING: u64 = 16;
 
-/// How long commits take of late, [`SMOOTHING`] times, in microseconds.
+/// The moving average of commit latency in microseconds, scaled by [`SMOOTHING`].
 #[derive(Debug, Default)]
 pub(crate) struct UsualTime(u64);
 
 impl UsualTime {
-    /// A commit took so long. Returns whether that is slow.
+    /// Adds a sample, and returns whether it is slow.
     pub(crate) fn is_exceeded(&mut self, took: Duration) -> bool {
         let micros = u64::try_from(took.as_micros()).unwrap_or(u64::MAX / SMOOTHING).max(1);
         if self.0 == 0 {
             self.0 = micros * SMOOTHING;
         }
         let usual = self.0 / SMOOTHING;
-        // One outlier does not change much: the next one is to be noticed, too.
+        // Cap the sample, so that one outlier does not mask the next.
         self.0 += micros.min(usual.saturating_mul(TIMES));
         self.0 = (self.0 - usual).max(SMOOTHING);
         micros >= MICROS_MIN && micros >= usual.saturating_mul(TIMES)
@@ -63,21 +63,23 @@ pub struct SlowCommit {
     pub first_seq: Seq,
     /// Its last record.
     pub last_seq: Seq,
-    /// What was written: its records, their heads, the header and the padding, in bytes.
+    /// The bytes written, including headers and padding.
     pub written_bytes: u64,
-    /// From its first record to its submission.
+    /// The time from its first record to its submission.
     pub queued: Duration,
-    /// From its submission to its completion: the write and, if it was synced, the sync.
+    /// The time from its submission to its completion, including the sync if there was one.
     pub committed: Duration,
-    /// The sync among it, if it was a call of its own.
+    /// The part of `committed` spent in the sync, if that was a separate call.
     pub synced_in: Option<Duration>,
-    /// How it became durable; `None` if it was only written.
+    /// How it was synced; `None` if it was only written.
     pub strategy: Option<Strategy>,
-    /// Whether a segment got its name or was sealed meanwhile.
+    /// Whether a segment was installed or sealed during the commit.
+    #[doc(alias = "during_rotation")]
     pub beside_rotation: bool,
-    /// Whether a further segment was prepared meanwhile.
+    /// Whether a spare segment was being prepared during the commit.
+    #[doc(alias = "during_preallocation")]
     pub beside_spare: bool,
-    /// Whether it went another way than most, so that the log could compare them.
+    /// Whether it used the baseline strategy, as a sample to compare with the current one.
     pub is_trial: bool,
 }
 

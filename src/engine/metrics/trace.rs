@@ -1,7 +1,7 @@
-//! Events for the crate `tracing`. Without that feature they compile to nothing.
+//! Events for the `tracing` crate. Without that feature they compile to nothing.
 //!
-//! A subscriber is foreign code. So whatever holds a lock only notes an event, and it is told with
-//! everything else that others have to hear ([`Notifications`]).
+//! A subscriber is user code, so events that occur under a lock are queued in [`Notifications`] and
+//! emitted later.
 //!
 //! [`Notifications`]: crate::engine::commit::notifications::Notifications
 
@@ -12,11 +12,10 @@ use crate::engine::recovery::Recovery;
 use crate::error::Error;
 use crate::io::{Backend, Strategy};
 
-/// Something that happened while the log was in use.
 #[derive(Debug)]
 #[cfg_attr(not(feature = "tracing"), allow(dead_code, reason = "nobody is told"))]
 pub(crate) enum Event {
-    /// A segment was begun.
+    /// A segment was installed.
     Rotated {
         first_seq: u64,
     },
@@ -26,16 +25,16 @@ pub(crate) enum Event {
     },
     /// Another program deleted a spare or a recycled segment.
     SpareDeleted,
-    /// The strategy that was chosen at open lost its advantage.
+    /// The strategy chosen at open is no longer the faster one.
     StrategyChanged {
         to: Strategy,
     },
     Slow(SlowCommit),
-    /// There is no room for a segment, so appends that need one are refused.
+    /// A spare could not be prepared, so appends that need one are rejected.
     Full {
         why: String,
     },
-    /// There is room again.
+    /// A spare was prepared after such a failure.
     FullNoMore,
 }
 

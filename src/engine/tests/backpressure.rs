@@ -11,7 +11,7 @@ use crate::io::{BackendKind, SimDisk};
 use crate::seq::Seq;
 use crate::wakers::block_on;
 
-/// Far more than a test takes: only a hang reaches it.
+/// Only a hang reaches this timeout.
 const PATIENCE: Duration = Duration::from_secs(30);
 
 struct Task;
@@ -27,11 +27,11 @@ fn poll<F: Future>(future: std::pin::Pin<&mut F>, task: &Arc<Task>) -> Poll<F::O
 #[test]
 fn a_future_that_is_dropped_leaves_no_waker_behind() {
     let log = Log::builder("log").open_stepped(&SimDisk::new(1), &mut |_| Ok(())).unwrap();
-    // Nobody has prepared a segment yet, and nobody will.
+    // No segment is prepared, because the ring thread is never stepped.
     assert!(matches!(log.try_submit("one"), Err(Error::QueueFull)));
     let tasks = [(); 3].map(|()| Arc::new(Task));
     let count = || tasks.each_ref().map(Arc::strong_count);
-    // The first in the line: nobody who leaves makes it its turn.
+    // It is first on the wait list, so the others leave without waking it.
     let mut kept = pin!(log.append_async("two"));
     assert!(poll(kept.as_mut(), &tasks[2]).is_pending());
     {
@@ -60,7 +60,7 @@ fn who_has_a_permit_does_not_wait_behind_those_who_wait_for_its_room() {
         }
     };
     std::thread::scope(|scope| {
-        // As a rotation does it.
+        // As in a rotation.
         shared.queue().freeze();
         let other = scope.spawn(|| log.append("other"));
         until_waiting(1);
@@ -84,7 +84,7 @@ fn a_future_that_is_woken_and_not_polled_does_not_stop_the_log() {
         let Poll::Ready(permit) = poll(pin!(log.reserve(1)), &task) else { panic!("no room") };
         let mut first = pin!(log.append_async("first"));
         assert!(poll(first.as_mut(), &task).is_pending());
-        // It has its turn now.
+        // This notifies the future.
         drop(permit);
         let (other, done) = (log.clone(), std::sync::mpsc::channel());
         let appender = std::thread::spawn(move || done.0.send(other.append("other")).unwrap());
@@ -101,7 +101,7 @@ fn whoever_is_woken_and_not_polled_stops_nobody_however_many_there_are() {
     let log = builder.batch_bytes(4096).queue_bytes(4096).open().unwrap();
     let task = Arc::new(Task);
     let Poll::Ready(permit) = poll(pin!(log.reserve(1)), &task) else { panic!("no room") };
-    // Until all are in the line, nobody looks after it.
+    // The freeze keeps the stall detector from acting until all have joined.
     log.shared().queue().freeze();
     let mut futures = [(); 9].map(|()| Box::pin(log.append_async("late")));
     futures.iter_mut().for_each(|future| assert!(poll(future.as_mut(), &task).is_pending()));
@@ -112,12 +112,12 @@ fn whoever_is_woken_and_not_polled_stops_nobody_however_many_there_are() {
     }
     log.shared().queue().thaw();
     drop(permit);
-    // Who leaves wakes two, who do not come either.
+    // The leaving waiter wakes two others, which are not polled either.
     let [first, ..] = futures;
     drop(first);
     assert_eq!(done.1.recv_timeout(PATIENCE).unwrap().unwrap(), Seq::new(1));
     appender.join().unwrap();
-    // Without a place in the line.
+    // `try_submit` never joins the wait list.
     while log.try_submit("at once").is_err() {
         std::thread::yield_now();
     }

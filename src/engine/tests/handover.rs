@@ -1,11 +1,11 @@
-//! The hand-over between appenders and the ring thread, under a checker of schedules.
+//! The handoff between appenders and the ring thread, under model checkers.
 //!
-//! What must hold under every one: no wake-up is lost, so every call that waits comes back, also
-//! beside a close, a failure, a full queue and tickets that nobody waits for; nothing is
-//! acknowledged before the disk has it, nor before all that came before it.
+//! Under every schedule no wake-up may be lost: every blocking call returns, even with a concurrent
+//! close, a failure, a full queue or abandoned tickets. And no record may be acknowledged before it
+//! and all earlier records are on the disk.
 //!
-//! - `loom`, under loom: each protocol on its own, two or three threads, all schedules.
-//! - `shuttle`, under shuttle: random lives of a whole log, random schedules.
+//! - `loom`: each protocol on its own, with two or three threads, under all schedules.
+//! - `shuttle`: randomized runs of a whole log, under random schedules.
 //!
 //! `ci/handover.sh` runs both.
 
@@ -35,7 +35,7 @@ fn open(builder: Builder, disk: &SimDisk) -> Result<Log> {
     })
 }
 
-/// The queue of a simulated disk, for a thread: where nothing is in flight it blocks.
+/// A simulated I/O queue for a real ring thread: it blocks when nothing is in flight.
 struct Blocking {
     inner: SimQueue,
     bell: Arc<Bell>,
@@ -78,7 +78,7 @@ impl IoQueue for Blocking {
 
     fn wait(&mut self, timeout: Option<Duration>, done: &mut Vec<Completion>) -> Result<()> {
         while self.inner.in_flight() > 0 {
-            // The disk takes its time, but not for ever.
+            // Let other threads run during the I/O.
             step();
             self.inner.wait(Some(Duration::ZERO), done)?;
             if !done.is_empty() || self.bell.take() {
@@ -119,7 +119,7 @@ impl CommitFile for Slow {
     }
 }
 
-/// Lets others run. Loom has enough places for that.
+/// Adds a scheduling point. Loom already has enough of them.
 fn step() {
     if cfg!(ringwal_shuttle) {
         thread::yield_now();

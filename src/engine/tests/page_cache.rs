@@ -16,7 +16,7 @@ fn a_failed_writeback_through_the_page_cache_fails_the_batch_that_it_hit() {
             let log = builder.clone().open_sim(&disk).unwrap();
             log.append("one").unwrap();
             disk.fail_at(at, SimFault::Errno(libc::EIO));
-            // Steps between them, so that they go in batches of their own.
+            // Step between them, so that each gets its own batch.
             let commits: Vec<_> = (0..8)
                 .map_while(|_| {
                     log.step();

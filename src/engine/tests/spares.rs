@@ -1,4 +1,4 @@
-//! How many spares a log holds, and of which kind.
+//! How many spares a log keeps, and how they are allocated.
 
 use super::*;
 use crate::engine::recovery::RecoveryPolicy;
@@ -11,7 +11,7 @@ fn three_spares(builder: Builder) -> Builder {
     builder.segment_bytes(512 << 10).spare_segments(3)
 }
 
-/// How many spares there are, and how many were only reserved so far.
+/// The number of ready spares, and the total that were preallocated without zeros.
 fn spares(log: &Log) -> (u64, u64) {
     let metrics = log.metrics();
     (metrics.spares_prepared - metrics.rotations, metrics.spares_reserved)

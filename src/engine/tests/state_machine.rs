@@ -1,4 +1,4 @@
-//! Logs of state machines: checkpoints, what they free, and numbers that jump.
+//! Checkpoints, truncation and restarts, as a state machine uses them.
 
 use crate::engine::Log;
 use crate::engine::options::Durability;
@@ -14,7 +14,7 @@ fn open(dir: &tempfile::TempDir) -> Log {
 /// A number, and the payload of a checkpoint.
 type Step = (u64, Option<Vec<u8>>);
 
-/// What opening shows: the checkpoint, and the numbers of records.
+/// Opens the log and returns what it replays: the checkpoint, then the sequence numbers.
 fn restored(dir: &tempfile::TempDir) -> (Log, Vec<Step>) {
     let mut steps = Vec::new();
     let builder = Log::builder(dir.path()).backend(BackendKind::Std).segment_bytes(8192);

@@ -1,4 +1,4 @@
-//! What the cache keeps, and for how long.
+//! What the cache keeps and evicts.
 
 use proptest::collection::vec;
 use proptest::prelude::*;
@@ -14,7 +14,7 @@ fn data_of(place: RecordRef) -> Vec<u8> {
     data
 }
 
-/// Keeps a batch of records of these lengths, which follow those in `places`.
+/// Adds a batch of records of these lengths, after those in `places`.
 fn push(batch_cache: &mut BatchCache, places: &mut Vec<RecordRef>, lens: &[u32], written: u64) {
     let (offset, mut payload) = (places.len() as u64 % 7 * 4096, Vec::new());
     for &len in lens {

@@ -1,4 +1,4 @@
-//! The ring thread's way: it starts all that can be started, and hands it to the io.
+//! The ring thread's side of the committer: submitting operations and handling their completions.
 
 use std::time::Instant;
 
@@ -12,8 +12,8 @@ use crate::io::{Completion, IoQueue, Op};
 use crate::sync::now;
 
 impl Committer {
-    /// Starts all that can be started. Returns when to look again: the open batch may go then, if
-    /// it only waits for more records; or the line for room may not have moved.
+    /// Starts every operation that can start. Returns when to call again: at the end of the commit
+    /// delay, or for the next check of the stall detector.
     pub(crate) fn dispatch(&mut self, shared: &SharedState) -> Option<Instant> {
         if self.failure.is_some() {
             return None;
@@ -29,7 +29,7 @@ impl Committer {
                 true => queue.take(now(), Taker::Ring),
                 false => Next::Nothing,
             };
-            // With the lock under which the queue was found empty: whoever comes next sees it.
+            // Set in the critical section that checked the queue, so that no wake-up is lost.
             queue.policy.ring = match &taken {
                 Next::NotBefore(_) => RingState::Timed,
                 Next::Nothing if has_slot => RingState::Asleep,
@@ -51,7 +51,6 @@ impl Committer {
         }
     }
 
-    /// Wakes others in the line for room, if those who were woken do not come.
     fn look_after_the_line(&mut self, shared: &SharedState, queue: &mut WriteQueue) {
         if !queue.wait_list.is_watched() {
             return;
@@ -61,7 +60,7 @@ impl Committer {
         self.notifications.late.extend(late);
     }
 
-    /// Whether the oldest batch of the queue may be submitted, or one that is still to come.
+    /// Whether the pipeline accepts the oldest batch or, if the queue is empty, a future one.
     fn has_slot_for_next(&self, queue: &WriteQueue) -> bool {
         let to_sync = queue.front_file().filter(|_| queue.front_syncs());
         self.replacement.is_none()
@@ -74,14 +73,14 @@ impl Committer {
         self.outbox.push((token, op.into()));
     }
 
-    /// Hands everything that was started to the io.
+    /// Passes the outbox to the I/O queue.
     pub(crate) fn hand_over(&mut self, io: &mut impl IoQueue) {
         for (token, op) in self.outbox.drain(..) {
             io.submit(token, op);
         }
     }
 
-    /// Takes the end of an operation in, which came at that time.
+    /// Handles an operation that completed at time `at`.
     pub(crate) fn complete(
         &mut self,
         shared: &SharedState,

@@ -1,8 +1,8 @@
-//! The first failure of a log, which is its last one (D2): nothing is retried on the same file,
-//! because nobody knows what a failed write or sync left there.
+//! The first failure poisons the log (D2). Nothing is retried, because the content of a file is
+//! unknown after a failed write or sync.
 //!
-//! [`SharedState::poison`](crate::engine::commit::shared_state::SharedState::poison) tells everyone
-//! who waits, once no lock is held.
+//! [`SharedState::poison`](crate::engine::commit::shared_state::SharedState::poison) wakes the
+//! waiters once no lock is held.
 
 use std::sync::Arc;
 
@@ -10,13 +10,13 @@ use crate::engine::commit::committer::Committer;
 use crate::error::Error;
 
 impl Committer {
-    /// Ends the log with this error, unless it has ended with another one.
+    /// Poisons the log with `error`, unless it has already failed.
     pub(crate) fn fail(&mut self, error: Error) {
         if self.failure.is_some() {
             return;
         }
         let cause = Arc::new(error);
-        // What was collected for this round was not published.
+        // The watermarks of this round's acknowledgements were never published.
         self.notifications.acknowledged.clear();
         self.notifications.failure = Some((Arc::clone(&cause), self.pipeline.abandon()));
         self.failure = Some(cause);
@@ -26,7 +26,7 @@ impl Committer {
         self.failure.as_ref()
     }
 
-    /// Nothing that was in flight will complete.
+    /// Fails, and forgets the operations in flight because they will never complete.
     pub(super) fn give_up(&mut self, error: Error) {
         self.fail(error);
         self.tasks.clear();

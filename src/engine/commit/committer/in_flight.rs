@@ -1,4 +1,4 @@
-//! What a committer has in flight.
+//! The committer's records of open files and of operations in flight.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -9,7 +9,7 @@ use crate::engine::commit::policy::Taker;
 use crate::error::Result;
 use crate::io::{Blocks, CommitFile, FileId, Op, Strategy};
 
-/// What the committer knows of a file that it writes.
+/// A spare, or a segment that is not sealed yet.
 #[derive(Debug)]
 pub(super) struct SegmentFile {
     pub(super) name: String,
@@ -17,15 +17,15 @@ pub(super) struct SegmentFile {
     /// How it was prepared, in case it has to be replaced.
     pub(super) bytes: u64,
     pub(super) blocks: Blocks,
-    /// For blocking writes, where the io has that.
+    /// The handle for a leader's blocking writes, if the backend has one.
     pub(super) commits: Option<Arc<dyn CommitFile>>,
-    /// What has room, but was never written.
+    /// The range that is allocated but has never been written.
     pub(super) never_written: Range<u64>,
-    /// The bytes of its records so far, with their heads.
+    /// The size of its records so far, including record headers.
     pub(super) payload_bytes: u64,
 }
 
-/// What an operation in flight is for.
+/// The context needed to handle an operation's completion.
 #[derive(Debug)]
 pub(super) enum InFlightOp {
     Write(BatchWrite),
@@ -39,26 +39,26 @@ pub(super) enum InFlightOp {
     Rewrite { file: FileId, offset: u64, len: usize },
 }
 
-/// A batch on its way to the disk.
+/// A batch in flight.
 #[derive(Debug)]
 pub(super) struct BatchWrite {
-    /// In the pipeline.
+    /// Its id in the pipeline.
     pub(super) id: u64,
     pub(super) file: FileId,
     pub(super) offset: u64,
     pub(super) strategy: Option<Strategy>,
     pub(super) stats: BatchStats,
-    /// The heads of its records, whose memory goes back with the buffer.
+    /// Its record headers; the queue reuses the vector.
     pub(super) heads: Vec<u8>,
 }
 
-/// What is known of a batch when it is submitted.
+/// The measurements of a batch at submission.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct BatchStats {
     pub(super) first_seq: u64,
     pub(super) time_nanos: u64,
     pub(super) queued: Duration,
-    /// How many segments had been begun by then, and how many spares prepared.
+    /// The numbers of installed segments and of prepared spares at that time.
     pub(super) files_before: (u64, u64),
     pub(super) records: u64,
     pub(super) appends: u32,
@@ -67,11 +67,10 @@ pub(super) struct BatchStats {
     pub(super) record_bytes: u64,
     pub(super) written_bytes: u64,
     pub(super) padding_bytes: u64,
-    /// Behind the batch.
+    /// The zeros written after the batch.
     pub(super) zero_bytes: u64,
 }
 
-/// What is written for a batch, and where.
 #[derive(Debug)]
 pub(super) struct Write {
     pub(super) file: FileId,
@@ -87,7 +86,7 @@ impl From<Write> for Op {
     }
 }
 
-/// How the write of a batch ended.
+/// The result of a batch's write.
 pub(super) struct WriteEnd {
     pub(super) result: Result<()>,
     pub(super) buf: Option<AlignedBuf>,
@@ -97,7 +96,7 @@ pub(super) struct WriteEnd {
     pub(super) by: Taker,
 }
 
-/// What the write of a batch cost.
+/// The timing of a batch's write.
 pub(super) struct Cost {
     pub(super) took: Duration,
     pub(super) synced_in: Option<Duration>,

@@ -1,28 +1,28 @@
-//! What the committer tells its driver.
+//! The results that the committer returns to the thread that runs it.
 
 use std::time::Instant;
 
 use crate::engine::commit::notifications::Notifications;
 
-/// What a round of completions comes to.
+/// The result of a round of completions.
 #[must_use = "someone waits to hear of it"]
 pub(crate) struct Round {
     pub(crate) notifications: Notifications,
-    /// There is something left for the ring thread.
+    /// Work remains for the ring thread.
     pub(crate) is_left: bool,
-    /// The next batch is among it, and has enough for the disk.
+    /// That work includes a closed or large batch.
     pub(crate) next_is_full: bool,
-    /// Records of tasks or tickets became durable, and none of a thread that could lead.
+    /// The last synced batch had only tasks and tickets, and no thread that could lead.
     pub(crate) wakes_tasks: bool,
 }
 
-/// What an appender's attempt to commit a batch came to.
+/// The result of an appender's attempt to lead.
 pub(crate) enum Attempt {
     Done(Round),
     /// Another thread took the batch.
     Taken,
-    /// The oldest batch is held until then.
+    /// The oldest batch is delayed until this time.
     NotBefore(Instant),
-    /// The ring thread has to look.
+    /// The ring thread must take over.
     ForTheRing,
 }

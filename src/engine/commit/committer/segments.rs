@@ -1,4 +1,4 @@
-//! What a committer does with segments beside writing to them: it names, syncs and seals them.
+//! Segment operations other than writes: install, sync and seal.
 
 use crate::engine::commit::committer::Committer;
 use crate::engine::commit::committer::in_flight::{InFlightOp, SegmentFile};
@@ -13,7 +13,7 @@ use crate::segment::name::segment_filename;
 use crate::seq::Seq;
 
 impl Committer {
-    /// Starts what the pipeline wants beside writes.
+    /// Starts the installs, syncs and seals that the pipeline requests.
     pub(crate) fn act(&mut self) {
         if let Some(replacement) = self.replacement {
             return self.continue_replacement(replacement);
@@ -46,7 +46,7 @@ impl Committer {
         self.submit(install, FileOp::Install { file, from, to });
     }
 
-    /// One of those operations ended.
+    /// Handles the completion of an install, a sync, a seal or a discard.
     pub(super) fn changed(&mut self, shared: &SharedState, task: InFlightOp, result: Result<()>) {
         if let Err(error) = result
             && !mutated("ignore_failures")
@@ -70,7 +70,7 @@ impl Committer {
                 self.pipeline.installed(file);
             }
             InFlightOp::Seal { first_seq, last_seq, bytes, payload_bytes } => {
-                // Only now may the file be removed or recycled: nobody writes it any more.
+                // Setting `last_seq` allows removal or recycling, so it must follow the last write.
                 let mut segments = shared.segments();
                 if let Some(sealed) = segments.iter_mut().find(|s| s.first_seq.get() == first_seq) {
                     sealed.last_seq = Seq::new(last_seq);

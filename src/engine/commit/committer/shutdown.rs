@@ -1,5 +1,4 @@
-//! What a committer does beside committing batches: it comes to rest, goes on from somewhere else,
-//! and ends.
+//! Quiescing, resetting and stopping the committer.
 
 use crate::engine::commit::committer::Committer;
 use crate::engine::commit::committer::in_flight::InFlightOp;
@@ -9,43 +8,42 @@ use crate::format::CutHistory;
 use crate::mutation::mutated;
 
 impl Committer {
-    /// Someone waits for stable storage up to `seq`.
+    /// Requests a sync of the records up to `seq`.
     pub(crate) fn want_durable(&mut self, seq: u64) {
         self.pipeline.want_durable(seq);
     }
 
-    /// Goes on after `seq`. Nothing may be in flight.
+    /// Continues after `seq`, following a truncation or a restart. Nothing may be in flight.
     pub(crate) fn reset(&mut self, shared: &SharedState, seq: u64, cuts: u64) {
         self.pipeline.reset(seq);
         self.config.cuts = cuts;
-        // Those that are left are spares: what they become begins after the cut.
+        // Only spares remain, and their segments will start after the truncation.
         for file in self.files.values_mut() {
             file.salt = CutHistory::mark(cuts, file.salt);
         }
-        // First: who sees the watermark set back sees why.
+        // The queue first: a thread that sees the lower watermark must also see the truncation.
         shared.queue().reset_seq(seq + 1, cuts);
         shared.watermarks.reset(seq);
     }
 
-    /// Up to where everything is durable.
     pub(crate) fn durable_seq(&self) -> u64 {
         self.pipeline.durable_seq()
     }
 
-    /// Whether anything is in flight.
+    /// Whether any operation is in flight.
     pub(crate) fn is_busy(&self) -> bool {
         !self.tasks.is_empty()
     }
 
-    /// Whether any operation is in flight that changes a segment.
+    /// Whether an operation on a segment is in flight. Spares do not count.
     pub(super) fn moves(&self) -> bool {
         let moving =
             |task: &InFlightOp| !matches!(task, InFlightOp::Prepare { .. } | InFlightOp::Discard);
         self.tasks.iter().any(|(_, task)| moving(task))
     }
 
-    /// Retires the active segment, once the queue is empty. Returns whether all segments are
-    /// sealed and all records durable.
+    /// Retires the active segment once the queue is empty. Returns whether all segments are sealed
+    /// and all records are durable.
     pub(crate) fn quiesce(&mut self, shared: &SharedState) -> bool {
         if !shared.queue().is_empty() || self.moves() {
             return false;
@@ -61,7 +59,7 @@ impl Committer {
         rests
     }
 
-    /// Nothing more will be asked: gives the spares back.
+    /// Begins the shutdown and discards the spares.
     pub(crate) fn stop(&mut self, shared: &SharedState) {
         self.stopping = true;
         // Handles and tickets may outlive the close.
@@ -79,12 +77,11 @@ impl Committer {
         self.stopping
     }
 
-    /// It was stopped, and nothing is in flight any more.
+    /// Whether it is stopping and nothing is in flight.
     pub(crate) fn has_ended(&self) -> bool {
         self.stopping && self.tasks.is_empty()
     }
 
-    /// Closes all files.
     pub(crate) fn close_files(&mut self) {
         self.files.clear();
     }

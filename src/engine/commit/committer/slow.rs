@@ -1,4 +1,4 @@
-//! Counts completed batches, and notes the slow ones with what else was going on.
+//! Updates the metrics for completed batches, and records slow commits.
 
 use crate::engine::commit::committer::Committer;
 use crate::engine::commit::committer::in_flight::{BatchStats, Cost, InFlightOp};
@@ -10,7 +10,7 @@ use crate::io::Strategy;
 use crate::seq::Seq;
 
 impl Committer {
-    /// A batch was completed.
+    /// Counts a completed batch, and passes its latency to the strategy selector.
     pub(super) fn count(
         &mut self,
         shared: &SharedState,
@@ -20,6 +20,7 @@ impl Committer {
     ) {
         let Cost { took, synced_in, by } = *cost;
         let bytes = (stats.written_bytes - stats.padding_bytes) as usize;
+        // The ring thread wrote a batch that a blocked thread could have led.
         let might_lead = by == Taker::Ring
             && stats.waiters > 0
             && self.config.inline
@@ -89,7 +90,7 @@ mod tests {
     #[test]
     fn a_log_leaves_a_linked_sync_only_for_a_thread_that_could_have_led() {
         let dir = tempfile::tempdir().unwrap();
-        // The longest hold bounds what is large, however long a flush takes here.
+        // `hold_max` bounds the size of a large batch, however slow this disk is.
         let log = Log::builder(dir.path()).hold_max(Duration::ZERO).open().unwrap();
         log.shared().committer().selector = StrategySelector::new(Strategy::LinkedFsync, false);
         let strategy = || log.shared().committer().selector.now();

@@ -1,11 +1,12 @@
-//! The committer's part in spares: asking for them, taking them in, giving them back.
+//! Preparing, accepting and discarding spares.
 //!
-//! 1. The first segment of a life is short and has zeros, so that the first record waits for its
-//!    name alone. Later ones are reserved: zeros beside batches would hold them up. Where they were
-//!    asked for, the spares have them that are prepared beside the first segment.
-//! 2. While a segment gets its name, no spare is prepared ahead of need: the first record in it
-//!    waits for that name, and both go through the journal of the file system. An append that waits
-//!    for a segment gets one all the same.
+//! 1. The first segment after opening is small and zero-filled, so its first record waits only for
+//!    the install. Later spares are only preallocated, because writing zeros slows concurrent
+//!    flushes. With `Blocks::Written`, spares prepared while the first segment is active are
+//!    zero-filled too.
+//! 2. No spare is prepared ahead of need during an install. The segment's first record is waiting
+//!    for that install, and both operations use the file system's journal. A blocked append still
+//!    gets its spare.
 
 use std::sync::Arc;
 
@@ -22,7 +23,7 @@ use crate::mutation::mutated;
 use crate::segment::name::spare_name;
 
 impl Committer {
-    /// The spare to prepare now, if any.
+    /// The size of the spare to prepare now, if any.
     pub(super) fn spare_request(&self, queue: &mut WriteQueue) -> Option<u64> {
         // The disk space of a deleted spare is for its replacement.
         if self.replacement.is_some() {
@@ -31,7 +32,6 @@ impl Committer {
         queue.spare_request(self.is_time_for_spares(queue))
     }
 
-    /// Whether the ring thread has a spare to prepare.
     pub(super) fn wants_spare(&self, queue: &WriteQueue) -> bool {
         queue.wants_spare(self.is_time_for_spares(queue))
     }
@@ -40,14 +40,14 @@ impl Committer {
         queue.active_file().is_some_and(|file| self.pipeline.is_installed(file))
     }
 
-    /// Starts a spare of `asked` bytes. The file is rounded up to whole units; what only the
-    /// rounding brought is not offered, so a tiny segment still holds no more than it was asked to.
+    /// Starts preparing a spare of `asked` bytes. The file is rounded up to whole units, but the
+    /// queue uses only `asked` bytes, so that tiny segment sizes are honoured.
     pub(super) fn prepare(&mut self, shared: &SharedState, asked: u64) {
         self.next_file += 1;
         let file = self.next_file;
         let name = spare_name(self.config.shard, file);
         let reuse = shared.recycled().pop();
-        // What is recycled has its blocks already.
+        // A recycled file already has its blocks.
         let asked = match &reuse {
             Some(_) => shared.queue().full_segment_bytes(asked),
             None => asked,
@@ -57,12 +57,12 @@ impl Committer {
             let source = std::io::Error::other(error.to_string());
             return self.fail(Error::io("get random bytes for", &shared.dir, source));
         }
-        // Salt 0 means a stand-alone batch.
+        // Salt 0 marks a stand-alone batch.
         let salt = u64::from_le_bytes(salt).max(CutHistory::SALT_MIN);
         let salt = CutHistory::mark(self.config.cuts, salt);
         let bytes = asked.next_multiple_of(self.config.unit);
         let recycled = reuse.is_some();
-        // What is held back must have its room, whatever other segments have.
+        // An emergency segment must own its disk space, whatever `blocks` is configured.
         let is_for_all = !shared.queue().prepares_reserve();
         let blocks = match (self.config.blocks, self.files_made.0) {
             (Blocks::AsTheyCome, _) if is_for_all => Blocks::AsTheyCome,
@@ -126,7 +126,8 @@ impl Committer {
                 shared.metrics().spares_refused += 1;
                 self.notifications.room = true;
                 if recycled {
-                    // It could not grow to a full segment. Now its room is free for a shorter one.
+                    // The recycled file could not grow to full size. Its removal has freed disk
+                    // space for a smaller spare.
                     return shared.queue().spare_given_up();
                 }
                 let refusal = refusal(error, shared.dir.join(name), bytes);
@@ -138,7 +139,7 @@ impl Committer {
         }
     }
 
-    /// D2: after a failure the spare stays; recovery removes it.
+    /// Removes a spare. After a failure it is left for recovery to remove (D2).
     pub(super) fn discard(&mut self, file: FileId) {
         if self.failure.is_some() && !mutated("discard_after_failure") {
             return;
@@ -149,7 +150,7 @@ impl Committer {
     }
 }
 
-/// The answer to appends that need a segment for which there is no room.
+/// The error for appends that need a spare for which there is no disk space.
 fn refusal(error: Error, path: std::path::PathBuf, bytes: u64) -> Error {
     match error {
         Error::Io { source, .. } => Error::NoSpace { path, bytes, source },

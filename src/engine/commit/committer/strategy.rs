@@ -1,16 +1,15 @@
-//! Which strategy the next batch takes, where the log chose by itself.
+//! Rechecks at run time the strategy that was chosen automatically at open.
 //!
-//! What was measured at open says little about a busy machine: a linked sync and a durable write
-//! both end on a worker of the kernel, which waits for a processor like everyone else. A write and
-//! then a sync ends on the ring thread and stays itself, so it is what everything else has to
-//! beat, at open and from then on: of every [`PERIOD`] batches the last [`SAMPLE`] go that way,
-//! and when they are not clearly slower than as many before them, all later ones do, until the
-//! log is opened again.
+//! The measurement at open says little about a busy machine. A linked sync and a dsync write both
+//! complete on a kernel worker, which competes for a CPU. Write-then-sync completes on the ring
+//! thread and is stable under load, so it is the baseline. The last [`SAMPLE`] of every [`PERIOD`]
+//! batches use the baseline. Unless they are clearly slower than the preceding [`SAMPLE`], the log
+//! switches to the baseline until it is reopened.
 //!
-//! That comparison does not see what a linked sync costs threads that wait: none of them can commit
-//! its own batch. So the first small batch that such a thread could have led ends it.
+//! That comparison misses one cost of a linked sync: appenders cannot lead. So the log also
+//! switches at the first small batch that a blocked thread could have led.
 //!
-//! Pure: it is told how long a batch took.
+//! Pure: the caller passes the latencies.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -22,7 +21,7 @@ const BASE: Strategy = Strategy::WriteThenSync;
 /// Batches between two comparisons.
 const PERIOD: u32 = 256;
 
-/// Batches of each that are compared.
+/// Batches per strategy in a comparison.
 const SAMPLE: usize = 8;
 
 #[derive(Debug)]
@@ -35,7 +34,7 @@ pub(super) struct StrategySelector {
 }
 
 impl StrategySelector {
-    /// Begins with `strategy`. One that was asked for is `fixed`.
+    /// A `fixed` strategy never changes.
     pub(super) fn new(strategy: Strategy, fixed: bool) -> StrategySelector {
         StrategySelector {
             now: strategy,
@@ -46,7 +45,7 @@ impl StrategySelector {
         }
     }
 
-    /// The strategy that most batches take.
+    /// The strategy of all batches except the baseline samples.
     pub(super) fn now(&self) -> Strategy {
         self.now
     }
@@ -60,8 +59,7 @@ impl StrategySelector {
         if self.batches as usize >= PERIOD as usize - SAMPLE { BASE } else { self.now }
     }
 
-    /// A thread has waited for the ring thread, and might have led. Returns whether that changed
-    /// the choice.
+    /// Records that a blocked thread could have led. Returns whether the strategy changed.
     pub(super) fn missed_a_leader(&mut self) -> bool {
         let changes = !self.fixed && self.now == Strategy::LinkedFsync;
         if changes {
@@ -70,7 +68,7 @@ impl StrategySelector {
         changes
     }
 
-    /// A batch took so long on the ring thread. Returns whether that changed the choice.
+    /// Records the latency of a batch on the ring thread. Returns whether the strategy changed.
     pub(super) fn took(&mut self, strategy: Strategy, time: Duration) -> bool {
         if self.fixed {
             return false;
@@ -103,7 +101,7 @@ fn median(times: &VecDeque<Duration>) -> Duration {
 mod tests {
     use super::*;
 
-    /// Runs `periods`, in which batches take what `time` says.
+    /// Runs `periods` periods in which a batch takes `time` microseconds.
     fn run(
         selector: &mut StrategySelector,
         periods: u32,

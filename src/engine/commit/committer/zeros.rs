@@ -1,33 +1,33 @@
-//! Zeros behind a batch: the blocks of the batches to come.
+//! Zero-fills the blocks after a batch, for the batches that follow.
 //!
-//! A reserved segment has room, but blocks that were never written. At the first write to one, the
-//! file system has to note in its journal that it has content now, and the sync of that batch waits
-//! for it. So a small batch that comes to such blocks brings zeros for the next ones:
+//! The blocks of a preallocated segment are marked as unwritten. The first write to each needs a
+//! journal commit in the file system, and the batch's sync waits for it. So a small batch that
+//! reaches unwritten blocks appends zeros to its own write:
 //!
 //! ```text
-//! written │ never written
+//! written │ unwritten
 //! ──batch │ batch 0000000000000000000 │              one write, one sync
-//! ──batch │ batch batch batch 0000000 │              the next 15 find their blocks
+//! ──batch │ batch batch batch 0000000 │              the next 15 only overwrite
 //! ```
 //!
-//! Zeros in the background would be as many, but they hold up every flush beside them: a log that
-//! grew by them reached half to three quarters of the records (see `ARCHITECTURE.md`, "Decisions").
+//! Zero-filling in the background would write as much, and delay every concurrent flush: it gives a
+//! growing log half to three quarters of the throughput.
 //!
-//! Not on a file system that copies on write: there each write to a block takes a new one, so the
-//! zeros would use up what is reserved for the records.
+//! Copy-on-write file systems get no zeros. There every write allocates new blocks, so the zeros
+//! would use up the disk space preallocated for records.
 //!
-//! - Z1 While such a write is in flight, no other one begins: it would write to the same place.
+//! - Z1 No other write starts while a write with zeros is in flight, because they would overlap.
 
 use std::ops::Range;
 
-/// For so many batches of the same length one write makes blocks, with its own.
+/// One write covers this many batches of the same size, including its own.
 const BATCHES: usize = 16;
 
-/// The longest write that has zeros.
+/// The maximum size of a write with zeros.
 const BYTES_MAX: usize = 256 << 10;
 
-/// Returns how many bytes to write for a batch of `len` at `offset`: its own, and zeros behind them
-/// if it comes to what was never written. A write has `max` bytes at most.
+/// The size of the write for a batch of `len` bytes at `offset`, including zeros if the batch
+/// reaches unwritten blocks. `max` is the size of the buffer.
 pub(super) fn write_bytes(
     never_written: &mut Range<u64>,
     offset: u64,
@@ -69,7 +69,7 @@ mod tests {
 
     #[test]
     fn what_was_written_once_needs_no_zeros() {
-        // A retired segment, whose last batch ended inside a block.
+        // A recycled segment whose last batch ended inside a block.
         let mut never_written = 5000..16_384;
         assert_eq!(write_bytes(&mut never_written, 0, 4096, 1 << 20), 4096);
         assert_eq!(write_bytes(&mut never_written, 4096, 4096, 1 << 20), 12_288);

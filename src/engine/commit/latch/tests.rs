@@ -1,4 +1,4 @@
-//! Who is woken by a latch, and when.
+//! Which waiters a latch wakes, and when.
 
 use super::*;
 use std::time::Duration;

@@ -1,39 +1,40 @@
-//! The commit delay: whom the open batch waits for, and for how long ([policy](super)).
+//! The commit delay: how long the open batch waits for more appends. See [policy](super).
 
 use std::time::{Duration, Instant};
 
 use crate::engine::commit::backoff::Backoff;
 
-/// No shorter batch is large. The checker of schedules has short records only.
+/// The minimum size of a large batch. The model checker uses only small records.
 pub(crate) const BYTES: usize = if cfg!(ringwal_shuttle) { 1 << 10 } else { 64 << 10 };
 
-/// What a disk is taken to transfer: 256 MB/s. On a slower one only a full batch is large, and a
-/// hold costs little beside its long writes.
+/// The assumed disk bandwidth, 256 MB/s. On a slower disk only a full batch counts as large, and a
+/// delay is cheap compared with its long writes.
 const BYTES_PER_MICRO: usize = if cfg!(ringwal_shuttle) { 0 } else { 256 };
 
-/// A flush counts for the usual one as so many times that at most: a disk or a process that stood
-/// still for a while says nothing of the next flush.
+/// Caps a sample at this multiple of the typical flush latency. One stall of the disk or the
+/// process does not predict the next flush.
 const FLUSH_FACTOR_MAX: u32 = 2;
 
-/// One part in so many of the last flush goes into the usual one.
+/// The inverse EWMA weight for flush latency.
 const SMOOTHING: u32 = 4;
 
-/// A batch had all appenders but for stragglers if it had so many for each that came meanwhile.
+/// A batch counts as the whole group if it has at least this many appends for each one that queued
+/// up while it was in flight. The next batch then waits for the whole group.
 const TOGETHER: u64 = 4;
 
-/// A hold for all may take one part in so many longer than a flush: it also saves a hand-over. A
-/// hold for a part of them ends that much sooner.
+/// A delay for the whole group may exceed one flush by `1 / MARGIN`, because it also saves a thread
+/// handoff. A delay for part of the group is that much shorter than a flush.
 const MARGIN: u32 = 4;
 
-/// The longest hold for an executor that is behind. Tickets and other executors pay it too.
+/// The longest delay for a backlog. Ticket holders and other executors pay it too.
 const BACKLOG_HOLD_MAX: Duration = Duration::from_millis(1);
 
-/// A smaller backlog says nothing of the executor.
+/// A smaller backlog is noise.
 const BACKLOG_MIN: u64 = if cfg!(ringwal_shuttle) { 1 } else { 8 };
 
-/// So many appends end that hold, or one part in so many of the backlog if that is more. A flush
-/// costs each of them next to nothing, and the executor might run dry while a longer batch is on
-/// the disk.
+/// A delay for a backlog ends after `BACKLOG_APPENDS` appends, or `1 / BACKLOG_PARTS` of the
+/// backlog if that is more. By then the flush cost per append is negligible, and the executor could
+/// run out of work during a longer batch.
 pub(super) const BACKLOG_APPENDS: u64 = 384;
 const BACKLOG_PARTS: u64 = 4;
 
@@ -41,13 +42,13 @@ const BACKLOG_PARTS: u64 = 4;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Due {
     Now,
-    /// Then at the latest.
+    /// At this time, or earlier if enough records arrive.
     At(Instant),
-    /// When something in flight has completed, or more records are there.
+    /// When a batch in flight completes, or enough records arrive.
     AfterLanding,
 }
 
-/// The open batch waits for so many `appends`, but not beyond `until`.
+/// The open batch waits until it has `appends` appends, but not beyond `until`.
 #[derive(Clone, Copy, Debug)]
 struct Hold {
     appends: u64,
@@ -57,23 +58,25 @@ struct Hold {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Awaited {
-    /// The appenders of the last batch, which were all.
+    /// The last batch's appenders, which were the whole group.
     All,
-    /// The same, but others wait already. That a half is back in time says nothing of all.
+    /// The last batch's appenders, while others are already queued. Success does not show that the
+    /// whole group would return in time.
     Part,
-    /// Tasks that were woken and have not run yet.
+    /// Woken tasks that have not been polled yet.
     Backlog,
 }
 
-/// How long an open batch is held. It knows no clock: it is told the time.
+/// The adaptive commit delay. Pure: the caller passes the time.
 #[derive(Debug)]
 pub(super) struct CommitDelay {
     pub(super) enabled: bool,
     hold_max: Duration,
     pub(super) batches_in_flight: u32,
-    /// The appends in those.
+    /// The appends in those batches.
     in_flight: u64,
-    /// What had no acknowledgement at the last completion, with what it acknowledged.
+    /// The unacknowledged appends just before the last completion: an estimate of the number of
+    /// appenders.
     pub(super) outstanding: u64,
     completed_at: Option<Instant>,
     usual_flush: Duration,
@@ -82,21 +85,21 @@ pub(super) struct CommitDelay {
     backoff: Backoff,
 }
 
-/// A batch that came back.
+/// A completed batch, and the state of the queue at that moment.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Completed {
     pub(crate) appends: u64,
     pub(crate) took: Duration,
-    /// The appends in the queue.
+    /// The appends still queued.
     pub(crate) waiting: u64,
-    /// The tasks of earlier batches that have not run yet.
+    /// The tasks of earlier batches that have not been polled yet.
     pub(crate) backlog: u64,
-    /// A hold would not keep others from coming.
+    /// A delay would not hold up other appenders.
     pub(crate) may_hold: bool,
 }
 
 impl CommitDelay {
-    /// Without `enabled`, every batch is due at once.
+    /// If not `enabled`, every batch is due at once.
     pub(super) fn new(enabled: bool, hold_max: Duration) -> CommitDelay {
         CommitDelay {
             enabled,
@@ -116,24 +119,25 @@ impl CommitDelay {
         self.batches_in_flight > 0
     }
 
-    /// Whether to transfer so many bytes may take as long as a usual flush. Then the disk has more
-    /// to lose by a wait than to gain.
+    /// Whether transferring `bytes` may take as long as a typical flush. A delay then loses more
+    /// disk time than it saves.
     pub(super) fn is_large(&self, bytes: usize) -> bool {
         bytes >= self.large_bytes
     }
 
-    /// When an open batch of so many `appends` and `bytes` is due.
+    /// When an open batch with `appends` appends and `bytes` bytes is due.
     pub(super) fn due(&self, appends: u64, bytes: usize, now: Instant) -> Due {
         match self.hold {
-            // Behind a busy executor the disk has time to spare.
+            // With a backlog the executor is the bottleneck, so even a large batch may wait.
             _ if self.is_large(bytes) && !self.awaits_backlog() => Due::Now,
+            // A smaller batch next to those in flight would only fragment the group.
             _ if self.enabled && appends < self.in_flight => Due::AfterLanding,
             Some(hold) if appends < hold.appends && now < hold.until => Due::At(hold.until),
             _ => Due::Now,
         }
     }
 
-    /// Until when the next batch would be held if its first record came now.
+    /// The end of the delay for a batch that is opened now.
     pub(super) fn holds_until(&self, now: Instant) -> Option<Instant> {
         match self.due(1, 0, now) {
             Due::At(until) => Some(until),
@@ -145,13 +149,14 @@ impl CommitDelay {
         self.hold.is_some_and(|hold| hold.awaited == Awaited::Backlog)
     }
 
-    /// Ends a hold for an executor that is behind. Returns whether there was one.
+    /// Cancels a delay for the backlog. Returns whether there was one.
     pub(super) fn forget_backlog(&mut self) -> bool {
         self.hold.take_if(|hold| hold.awaited == Awaited::Backlog).is_some()
     }
 
-    /// A batch of `appends`, of which the first came at `opened`, leaves for the disk.
+    /// Records that a batch was taken, and whether its delay gathered the expected appends.
     pub(super) fn taken(&mut self, appends: u64, opened: Instant, now: Instant) {
+        // A batch opened after the deadline says nothing about the delay: the log was idle.
         if let Some(hold) = self.hold.take().filter(|hold| opened < hold.until) {
             match (hold.awaited, appends >= hold.appends && now < hold.until) {
                 (Awaited::All, true) => self.backoff.paid_off(),
@@ -163,7 +168,7 @@ impl CommitDelay {
         self.in_flight += appends;
     }
 
-    /// A batch came back `now`.
+    /// Updates the latency estimate, and chooses the delay of the next batch.
     pub(super) fn completed(&mut self, batch: Completed, now: Instant) {
         self.batches_in_flight = self.batches_in_flight.saturating_sub(1);
         self.in_flight = self.in_flight.saturating_sub(batch.appends);
@@ -185,7 +190,7 @@ impl CommitDelay {
     }
 
     fn next_hold(&mut self, batch: Completed, now: Instant) -> Option<Hold> {
-        // A lone appender is not held, so it says nothing of whether holds pay.
+        // A lone appender has no others to wait for, and must not affect the backoff.
         if !batch.may_hold || self.is_in_flight() || self.outstanding <= 1 {
             return None;
         }
@@ -194,7 +199,7 @@ impl CommitDelay {
         let (awaited, appends, time) = match self.completed_at.filter(|_| has_backlog) {
             Some(woken_at) => {
                 let appends = BACKLOG_APPENDS.max(batch.backlog / BACKLOG_PARTS);
-                // The executor is at least that far behind.
+                // The executor lags by at least the time since the previous wake-ups.
                 (Awaited::Backlog, appends, (now - woken_at).min(BACKLOG_HOLD_MAX))
             }
             None if !self.backoff.allows() => return None,

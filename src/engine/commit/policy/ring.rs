@@ -1,42 +1,43 @@
-//! What the ring thread does, as the threads see it that put records into the queue.
+//! The state of the ring thread, as appenders see it.
 //!
 //! ```text
-//!             nothing is due             a batch is due at a time
+//!             nothing is due             a batch is due later
 //!   Asleep <─────────────────── Awake ───────────────────> Timed
 //!      │                        ^   ^                        │
-//!      │ an appender wakes it   │   │ looks again            │ an appender wakes it
+//!      │ an appender wakes it   │   │ checks the queue       │ an appender wakes it
 //!      └────────────────────────┘   └──────── Woken <────────┘
 //! ```
 //!
-//! It is awake also while no more batches may be in flight: whatever completes makes it look again.
+//! It also counts as awake while the pipeline is full, because each completion makes it check the
+//! queue.
 
-/// See above. The ring thread says what it is about to do while it has the queue's lock, so no
-/// appender finds it asleep that is not, or awake that will not look again.
+/// The ring thread sets its state under the queue lock, in the same critical section in which it
+/// checks the queue. So no wake-up is lost.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) enum RingState {
-    /// It will look into the queue again by itself.
+    /// It will check the queue without being woken.
     #[default]
     Awake,
-    /// It wants to hear of a batch that is due.
+    /// It must be woken for a due batch.
     Asleep,
-    /// The same, but it will look at the time when the open batch is due.
+    /// Like `Asleep`, but with a timer for the end of the commit delay.
     Timed,
-    /// An appender woke it before that time, for which no other timer is needed.
+    /// It was woken before its timer expired. No other timer is needed.
     Woken,
 }
 
 impl RingState {
-    /// Whether an appender has to wake it for a batch that is due.
+    /// Whether an appender must wake it for a due batch.
     pub(super) fn is_asleep(self) -> bool {
         matches!(self, RingState::Asleep | RingState::Timed)
     }
 
-    /// Whether it looks at the open batch when that is due.
+    /// Whether it will check the open batch when the delay ends.
     pub(super) fn has_timer(self) -> bool {
         matches!(self, RingState::Timed | RingState::Woken)
     }
 
-    /// An appender wakes it. Returns whether that is needed.
+    /// Records a wake-up. Returns whether the caller must deliver it.
     pub(super) fn wake(&mut self) -> bool {
         let (next, is_needed) = match *self {
             RingState::Asleep => (RingState::Awake, true),

@@ -1,11 +1,11 @@
-//! The hold of the open batch, round by round.
+//! The commit delay, batch by batch.
 
 use super::delay::BACKLOG_APPENDS;
 use super::*;
 
 const FLUSH: Duration = Duration::from_micros(100);
 
-/// How long a batch is held for all appenders, and for a part of them.
+/// The delays for the whole group and for part of it.
 const FOR_ALL: Duration = Duration::from_micros(125);
 const FOR_A_PART: Duration = Duration::from_micros(75);
 
@@ -13,7 +13,7 @@ fn back(appends: u64, waiting: u64) -> Completed {
     Completed { appends, took: FLUSH, waiting, backlog: 0, may_hold: true }
 }
 
-/// A delay whose first batch has just come back, at the returned time.
+/// A delay whose first batch completed at the returned time.
 fn after(batch: Completed) -> (CommitDelay, Instant) {
     let (mut delay, now) = (CommitDelay::new(true, Duration::MAX), Instant::now());
     delay.taken(batch.appends, now, now);
@@ -108,7 +108,7 @@ fn a_hold_for_an_executor_ends_with_enough_appends_and_is_never_in_vain() {
 #[test]
 fn holds_in_vain_become_rare_and_one_that_pays_brings_them_back() {
     let (mut delay, now) = after(back(8, 0));
-    // Whether the batch was held. One of the eight may come too late for it.
+    // Returns whether the batch was delayed. One of the eight appenders may miss it.
     let mut round = |appends| {
         let is_held = delay.holds_until(now).is_some();
         delay.taken(appends, now, now);
@@ -120,7 +120,8 @@ fn holds_in_vain_become_rare_and_one_that_pays_brings_them_back() {
     assert_eq!([7, 7, 7].map(round), [true, false, true], "the backoff begins anew");
 }
 
-/// Of 200 batches of 256 tasks, how many are held for all of them, who take so long to come back.
+/// Of 200 batches of 256 tasks that take `to_come_back` to append again, how many are delayed for
+/// the whole group.
 fn holds_for_all(to_come_back: Duration) -> usize {
     let ((mut delay, mut now), mut waiting, mut holds) = (after(back(256, 0)), 0, 0);
     for _ in 0..200 {
@@ -140,6 +141,6 @@ fn holds_for_all(to_come_back: Duration) -> usize {
 #[test]
 fn appenders_that_take_longer_than_a_flush_to_come_back_take_turns_in_halves() {
     assert_eq!(holds_for_all(FLUSH), 200);
-    // A half of them is back in time, and that must not end the backoff.
+    // Half of them return in time, which must not reset the backoff.
     assert!(holds_for_all(FLUSH * 7 / 5) < 10);
 }

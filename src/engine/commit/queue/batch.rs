@@ -1,4 +1,4 @@
-//! A batch of the queue, and the records that go into it.
+//! A queued batch, and the arguments and errors of a push.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -9,32 +9,32 @@ use crate::engine::commit::queue::capacity::{PermitBytes, Purpose};
 use crate::error::Error;
 use crate::io::FileId;
 
-/// A batch that takes or took records.
 #[derive(Debug)]
 pub(crate) struct QueuedBatch {
     pub(crate) buf: AlignedBuf,
-    /// The heads of its records, for the digest.
+    /// A copy of its record headers, for the digest.
     pub(crate) heads: Vec<u8>,
-    /// Header and payload so far.
+    /// The length of the batch header and the payload so far.
     pub(crate) end: usize,
     pub(crate) records: u32,
-    /// Appends that brought them.
+    /// The appends that added those records.
     pub(crate) appends: u32,
-    /// Of those, the ones whose threads wait.
+    /// The appends among them whose thread blocks until the acknowledgement.
     pub(crate) waiters: u32,
     pub(crate) first_seq: u64,
-    /// Some record of it asked for stable storage.
+    /// At least one record must be synced.
     pub(crate) sync: bool,
     pub(crate) opened: Instant,
     pub(crate) latch: Arc<Latch>,
     /// The segment, by file and by first sequence number.
     pub(crate) file: FileId,
     pub(crate) segment: u64,
-    /// Where the batch begins in the segment.
+    /// The offset of the batch in the segment.
     pub(crate) offset: u64,
+    /// The maximum for `end`.
     pub(super) limit: usize,
     pub(crate) is_closed: bool,
-    /// One of its appenders was called to commit it.
+    /// The lead has been offered to its appenders.
     pub(crate) is_called: bool,
 }
 
@@ -44,51 +44,49 @@ impl QueuedBatch {
     }
 }
 
-/// A batch that came back from the disk, written or not.
+/// A batch whose write has completed or failed.
 #[derive(Debug)]
 pub(crate) struct Finished {
     pub(crate) appends: u32,
     pub(crate) waiters: u32,
     pub(crate) took: Duration,
-    /// `None` if the io has lost it.
+    /// `None` if the committer retains the buffer, or the I/O queue lost it.
     pub(crate) buf: Option<AlignedBuf>,
     pub(crate) heads: Vec<u8>,
 }
 
-/// An arrival as the queue sees it.
+/// One append, as the queue sees it.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Arrival<'a> {
     pub(crate) records: u32,
-    /// The heads of the records, which the payload has as well.
+    /// A copy of the record headers in the payload.
     pub(crate) heads: &'a [u8],
-    /// Payload, with the heads of the records.
+    /// The payload size, including record headers.
     pub(crate) bytes: usize,
-    /// It asks for stable storage.
+    /// The records must be synced.
     pub(crate) sync: bool,
-    /// Its thread waits for the acknowledgement, so it may just as well work for it.
+    /// The thread blocks until the acknowledgement, so it can lead.
     pub(crate) waits: bool,
-    /// Its ticket in the line of those who wait for room.
+    /// Set if the appender is on the wait list.
     pub(crate) ticket: Option<u64>,
-    /// The room that a permit holds for it.
+    /// Set if the appender has a permit.
     pub(crate) room: Option<PermitBytes>,
-    /// What it is for.
     pub(crate) purpose: Purpose,
 }
 
-/// Why records were not taken.
+/// Why a push was rejected.
 #[derive(Debug)]
 pub(crate) enum Blocked {
-    /// Memory is used up, or the log stands still for a moment.
+    /// The queue has no capacity, or is frozen.
     Capacity,
-    /// No prepared segment has room; one has been asked for, and the driver must be woken.
+    /// No prepared segment has enough free space. A spare has been requested, and the caller must
+    /// wake the ring thread.
     Segment,
-    /// There are no sequence numbers left for them, and there never will be.
     Numbers,
-    /// For good.
     Ended(Ended),
 }
 
-/// Why the queue takes nothing any more.
+/// Why the queue permanently rejects records.
 #[derive(Clone, Debug)]
 pub(crate) enum Ended {
     Closed,

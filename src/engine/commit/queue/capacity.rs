@@ -2,34 +2,32 @@
 
 use crate::io::FileId;
 
-/// One part in so many of a segment, and so many units, go to the headers and the padding of copies
-/// beyond what the originals had.
+/// An emergency segment is larger than a normal one by `1 / EXTRA_SHARE` plus `EXTRA_UNITS` units,
+/// for the additional batch headers and padding of copied records.
 const EXTRA_SHARE: u64 = 8;
 const EXTRA_UNITS: u64 = 2;
 
-/// What records are for, in the order of what they may take.
+/// The class of a write. Later classes may use more of the emergency segments.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Purpose {
-    /// To stay.
+    /// An ordinary record.
     #[default]
     Keep,
-    /// To make others give their room back.
+    /// A record that makes other records dead.
     Delete,
-    /// To have other room freed as soon as they are durable.
+    /// A copy that lets a segment be freed once the copy is durable.
     Compact,
 }
 
-/// How much is held back.
+/// The number and size of the emergency segments.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct ReserveLimits {
     pub(crate) segments: usize,
-    /// The bytes of each.
     pub(crate) bytes: u64,
 }
 
 impl ReserveLimits {
-    /// So many segments, each a little longer than others, because the live records of one segment
-    /// are to have room in it whatever the batches are like in which they are copied.
+    /// Each segment fits the live records of a normal one, however the copies are batched.
     pub(crate) fn new(segments: usize, segment_bytes: u64, unit: u64) -> ReserveLimits {
         let bytes = segment_bytes + segment_bytes / EXTRA_SHARE + EXTRA_UNITS * unit;
         ReserveLimits { segments, bytes }
@@ -39,18 +37,18 @@ impl ReserveLimits {
 #[derive(Debug, Default)]
 pub(super) struct Reserve {
     pub(super) ready: Vec<(FileId, u64)>,
-    /// The bytes of what is being prepared, if that is for the reserve.
+    /// The size of the spare in preparation, if it is an emergency segment.
     pub(super) preparing: Option<u64>,
-    /// A compaction cannot go on without a segment of so many bytes.
+    /// Compaction is blocked until a segment of this size is ready.
     pub(super) compaction_needs: Option<u64>,
-    /// The bytes to ask for next, after more were refused.
+    /// The size to request next, after a larger one failed (E3).
     pub(super) shorter: Option<u64>,
-    /// The least purpose that the active segment is for.
+    /// The lowest write class that the active segment accepts (E2).
     pub(super) least: Purpose,
 }
 
 impl Reserve {
-    /// Whether the active segment takes records for this.
+    /// Whether the active segment accepts this write class.
     #[inline(always)]
     pub(super) fn lets_in(&self, purpose: Purpose) -> bool {
         purpose >= self.least
@@ -75,16 +73,16 @@ impl Reserve {
     }
 }
 
-/// The room of one permit.
+/// The bytes that one permit reserves.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct PermitBytes {
-    /// Of the queue's memory, and of a segment.
+    /// Reserved both in the queue and in a segment.
     pub(super) bytes: usize,
-    /// The most payload that it is for, with the heads of the records.
+    /// The largest payload that the permit covers, including record headers.
     pub(crate) payload: usize,
 }
 
-/// What is held in all.
+/// The bytes that all unused permits reserve.
 #[derive(Debug, Default)]
 pub(super) struct OutstandingPermits {
     bytes: usize,

@@ -1,20 +1,19 @@
 //! Emergency segments: spares that only deletes and compaction may use.
 //!
-//! A log gives room back by writing: a delete, or the copy of what is to stay. So a log that is
-//! full to the last block could never be emptied. Some spares are therefore not for everybody.
+//! A log frees disk space by writing: a delete, or a copy of live records. Without spares set aside
+//! for that, a full log could never shrink.
 //!
-//! ```text
-//! purpose     spares   reserve
-//! Keep        any      none
-//! Delete      any      all but the last one
-//! Compact     any      any
-//! ```
+//! | write class | normal spares | emergency segments |
+//! |---|---|---|
+//! | normal | all | none |
+//! | delete | all | all but the last |
+//! | compaction | all | all |
 //!
-//! - E1 While the reserve is not whole, what is prepared goes there first.
-//! - E2 A segment of the reserve that was taken takes no record of less purpose, until the reserve
-//!   is whole again: from then on it is a segment like any other.
-//! - E3 Compaction gets whatever room there is. The segment that it has freed is shorter than one
-//!   of the reserve, so where that is refused, half as much is asked for, and so on.
+//! - E1 Missing emergency segments are prepared before normal spares.
+//! - E2 An emergency segment in use rejects lower write classes until the set is complete again.
+//!   Then it becomes a normal segment.
+//! - E3 Compaction may use any disk space that is left. The segment that it freed is smaller than
+//!   an emergency segment, so each failed allocation is retried at half the size.
 
 use crate::engine::commit::queue::WriteQueue;
 use crate::engine::commit::queue::capacity::{Purpose, ReserveLimits};
@@ -22,7 +21,7 @@ use crate::io::FileId;
 use crate::mutation::mutated;
 
 impl WriteQueue {
-    /// The next segment for records of so many bytes, if one is ready.
+    /// Takes a ready segment of at least `need` bytes, preferring a normal spare.
     pub(super) fn take_spare(&mut self, need: u64, purpose: Purpose) -> Option<(FileId, u64)> {
         let Some(at) = self.spares.iter().position(|&(_, size)| size >= need) else {
             let taken = self.reserve.take(need, purpose);
@@ -40,14 +39,14 @@ impl WriteQueue {
         self.reserve.ready.iter().filter(|&&(_, size)| size >= bytes).count() >= segments
     }
 
-    /// The bytes of a segment to prepare for the reserve, if it is not whole.
+    /// The size of the next emergency segment to prepare, if one is missing.
     pub(super) fn reserve_request(&mut self) -> Option<u64> {
         let bytes = self.reserve.shorter.take().unwrap_or(self.limits.reserve.bytes);
         self.reserve.preparing = (!self.reserve_is_whole()).then_some(bytes);
         self.reserve.preparing
     }
 
-    /// Takes in what was prepared, if it is for the reserve.
+    /// Accepts a prepared spare if it was requested as an emergency segment.
     pub(super) fn reserve_ready(&mut self, file: FileId, capacity: u64) -> bool {
         self.reserve.compaction_needs = None;
         if self.reserve.preparing.take().is_none() {
@@ -60,39 +59,38 @@ impl WriteQueue {
         true
     }
 
-    /// What was being prepared did not come about. Returns whether less is asked for instead (E3).
+    /// Handles a failed allocation. Returns whether a smaller one is requested instead (E3).
     pub(super) fn reserve_refused(&mut self) -> bool {
         let Some(refused) = self.reserve.preparing.take() else { return false };
         let need = self.reserve.compaction_needs.filter(|&need| need < refused);
         self.reserve.shorter = need.map(|need| need.max(refused / 2));
-        // Nobody else's wish waits for the reserve.
+        // Other requests must not keep retrying the emergency segment.
         (self.reserve.compaction_needs, self.wanted) = (need, need);
         need.is_some()
     }
 
-    /// Whether what is being prepared is for the reserve.
     pub(crate) fn prepares_reserve(&self) -> bool {
         self.reserve.preparing.is_some()
     }
 
-    /// How many segments are held back, and their bytes.
+    /// The number of ready emergency segments, and their total size.
     pub(crate) fn reserve(&self) -> (u64, u64) {
         let bytes = self.reserve.ready.iter().map(|&(_, bytes)| bytes).sum();
         (self.reserve.ready.len() as u64, bytes)
     }
 
-    /// Whether the active segment is one of the reserve that not all may use (E2).
+    /// Whether the active segment rejects normal writes (E2).
     pub(crate) fn writes_to_reserve(&self) -> bool {
         self.active.is_some() && !self.reserve.lets_in(Purpose::Keep)
     }
 
-    /// Asks for what the reserve lacks, although no record waits.
+    /// Requests the missing emergency segments, although no append is blocked.
     pub(crate) fn want_reserve(&mut self) {
         self.wanted.get_or_insert(0);
     }
 
-    /// Something was removed: what was refused may have room now. That may be little, so segments
-    /// grow anew.
+    /// Files were removed, so a failed allocation may now succeed. Little disk space may be free,
+    /// so segment sizes start small again.
     pub(crate) fn room_came_back(&mut self) {
         if self.limits.reserve.segments > 0 && self.refusal.take().is_some() {
             self.grown_bytes = 0;

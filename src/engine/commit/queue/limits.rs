@@ -1,32 +1,31 @@
-//! What bounds batches and segments.
+//! The size and time limits of batches and segments.
 
 use std::time::Duration;
 
 use crate::engine::commit::queue::capacity::ReserveLimits;
 
-/// See above.
 #[derive(Clone, Debug)]
 pub(crate) struct Limits {
-    /// Batches begin at multiples of this, a power of two.
+    /// Batches start at multiples of this power of two.
     pub(crate) unit: u64,
-    /// Header and payload of a usual batch.
+    /// The size of a standard batch, including its header.
     pub(crate) batch_bytes: usize,
-    /// Records in a batch, unless one push brings more.
+    /// The most records in a batch, unless a single push has more.
     pub(crate) batch_records: u32,
-    /// How long an open batch may wait for more records. Zero: not at all.
+    /// How long an open batch waits for more records, in addition to the adaptive commit delay.
     pub(crate) batch_delay: Duration,
-    /// The bytes of a segment, unless its first batch needs more.
+    /// The size of a segment, unless its first batch needs more.
     pub(crate) segment_bytes: u64,
-    /// The bytes of the first one of a log's life.
+    /// The size of the first segment after the log is opened.
     pub(crate) first_segment_bytes: u64,
-    /// Spares to hold ready beside the active segment; 0 for none ahead.
+    /// The number of spares to prepare ahead of need.
     pub(crate) spares: usize,
-    /// Segments to hold back for records that give room back.
+    /// The emergency segments.
     pub(crate) reserve: ReserveLimits,
-    /// All buffers together.
+    /// The capacity: the total size of the buffers in use.
     pub(crate) queue_bytes: usize,
-    /// Batches may wait for appenders that are expected back.
+    /// Enables the adaptive commit delay.
     pub(crate) gather: bool,
-    /// For so long at most.
+    /// The longest adaptive commit delay.
     pub(crate) hold_max: Duration,
 }

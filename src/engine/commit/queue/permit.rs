@@ -1,10 +1,10 @@
-//! Room that is held for records that are still to come.
+//! Permits: queue capacity and segment space reserved for future records.
 //!
-//! - H1 What is lent, and what is held, is together within the bytes of the queue; but one permit
-//!   may always be given.
-//! - H2 What is held fits into the active segment, or into a spare that is ready. A log that leaves
-//!   its segment for an explicit rotation breaks this for a moment: then a permit waits.
-//! - H3 In the worst case every permit has a batch of its own, so that is what is held for it.
+//! - H1 The buffers in use and the permit bytes together stay within the queue's capacity, except
+//!   that a single permit is always granted.
+//! - H2 All permit bytes fit in the active segment, or in one ready spare. An explicit rotation can
+//!   break this briefly, and then a permit's append waits.
+//! - H3 A permit reserves for the worst case, a batch of its own.
 
 use crate::engine::commit::queue::WriteQueue;
 use crate::engine::commit::queue::batch::Blocked;
@@ -12,7 +12,7 @@ use crate::engine::commit::queue::capacity::PermitBytes;
 use crate::format::HEADER_SIZE;
 
 impl WriteQueue {
-    /// Holds room for `payload` bytes, for the one with this ticket in the line.
+    /// Reserves capacity and segment space for `payload` bytes.
     pub(crate) fn hold(
         &mut self,
         payload: usize,
@@ -29,7 +29,7 @@ impl WriteQueue {
             return Err(Blocked::Capacity);
         }
         if !self.has_segment_for(bytes as u64) {
-            // With room for more of them: else each would need a segment of its own.
+            // Request space for more permits, or each would need a segment of its own.
             let held = self.held.bytes();
             let want = (bytes + held).max((2 * held).min(self.limits.queue_bytes));
             self.wanted = Some(self.wanted.unwrap_or(0).max(want as u64));
@@ -40,13 +40,13 @@ impl WriteQueue {
         Ok(room)
     }
 
-    /// A permit is not used.
+    /// Releases an unused permit.
     pub(crate) fn drop_room(&mut self, room: PermitBytes) {
         self.held.give_back(room);
     }
 
-    /// Whether so many bytes have a place beside all that is held, in the active segment or in a
-    /// spare. Not some here and some there: nobody knows in which order permits are used.
+    /// Whether `need` bytes and all permit bytes fit in one segment, either the active one or a
+    /// spare. They cannot be split between the two, because permits may be used in any order.
     fn has_segment_for(&self, need: u64) -> bool {
         let all = need + self.held.bytes() as u64;
         let is_in_active = |active| self.next_place(active) + all <= active.capacity;

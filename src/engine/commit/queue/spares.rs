@@ -1,14 +1,14 @@
-//! The queue's part in spares: when one is asked for, how long it is, and what a refusal is worth.
+//! When the queue requests a spare, how large it is, and which appends see a failure to prepare it.
 //!
 //! ```text
 //! 256 KiB   1 MiB ... 16 MiB   32 MiB
 //! first ──> growth ──────────> full ──> full ──> ...   each is prepared while the one before fills
 //! ```
 //!
-//! 1. The first segment of a life is short, and the next one is `GROWTH` times as long, until they
-//!    are full. One spare is held ready, as long as the next segment may be. So a log that takes
-//!    little has little room, and a hundred such logs do not fill the disk.
-//! 2. If the user asked for more than one spare, so many full ones are held ready.
+//! 1. The first segment after opening is small, and each later one is [`GROWTH`] times larger, up
+//!    to the full size. One spare of the next size is kept ready. A small log therefore uses little
+//!    disk space.
+//! 2. If more than one spare is configured, that many full-size spares are kept ready.
 
 use std::sync::Arc;
 
@@ -17,11 +17,11 @@ use crate::engine::commit::queue::limits::Limits;
 use crate::error::Error;
 use crate::io::FileId;
 
-/// How many times as long as the one before it a segment may be.
+/// The size ratio of consecutive segments.
 const GROWTH: u64 = 4;
 
 impl WriteQueue {
-    /// Whether [`spare_request`](Self::spare_request) would have an answer.
+    /// Whether [`spare_request`](Self::spare_request) would return a request.
     pub(crate) fn wants_spare(&self, is_time: bool) -> bool {
         if self.preparing || self.ended.is_some() {
             return false;
@@ -33,11 +33,12 @@ impl WriteQueue {
         };
         let ready = self.spares.iter().filter(|(_, capacity)| *capacity >= least).count();
         let is_short = !self.reserve_is_whole() || ready < held;
+        // After a failure, only a blocked append triggers another attempt.
         is_time && is_short && self.refusal.is_none() || self.wanted.is_some()
     }
 
-    /// The bytes of a segment that the driver should prepare now, if any: one that an append waits
-    /// for, or one ahead if `is_time` for that and there are fewer than the log holds.
+    /// The size of the spare to prepare now, if any: one that an append is blocked on or, if
+    /// `ahead` allows it, one to replenish the ready spares.
     pub(crate) fn spare_request(&mut self, is_time: bool) -> Option<u64> {
         if !self.wants_spare(is_time) {
             return None;
@@ -50,13 +51,12 @@ impl WriteQueue {
         Some(self.next_segment_bytes().max(self.wanted.take().unwrap_or(0)))
     }
 
-    /// Asks for the first segment of this life before a record comes. Not if there is a reserve:
-    /// that is prepared first, and takes long for a log that may only be read.
+    /// Requests the first segment before any append. A log with emergency segments skips this: they
+    /// would be prepared first, which is slow, and the log may only be read.
     pub(crate) fn want_first(&mut self) {
         self.wanted = self.reserve_is_whole().then_some(0);
     }
 
-    /// Whether that segment is still to come.
     pub(crate) fn awaits_first(&self) -> bool {
         self.ended.is_none() && (self.preparing || self.wanted.is_some())
     }
@@ -66,17 +66,16 @@ impl WriteQueue {
         self.grown_from(self.grown_bytes).max(first_segment_bytes).min(segment_bytes)
     }
 
-    /// The bytes of a segment that may follow one of `bytes`.
+    /// The size of the segment after one of `bytes`.
     fn grown_from(&self, bytes: u64) -> u64 {
         bytes.saturating_mul(GROWTH).min(self.limits.segment_bytes)
     }
 
-    /// The bytes of a recycled segment, which has its room, if so many were asked for.
+    /// The size for a recycled file. Its disk space is already allocated, so it skips the growth.
     pub(crate) fn full_segment_bytes(&self, asked: u64) -> u64 {
         asked.max(self.limits.segment_bytes)
     }
 
-    /// A spare of `capacity` bytes is there.
     pub(crate) fn spare_ready(&mut self, file: FileId, capacity: u64) {
         self.preparing = false;
         self.refusal = None;
@@ -84,12 +83,12 @@ impl WriteQueue {
             return;
         }
         self.grown_bytes = self.grown_bytes.max(capacity);
-        // Whoever asked once more while it was prepared gets it, too.
+        // This spare also satisfies smaller requests that arrived during its preparation.
         self.wanted = self.wanted.filter(|&bytes| bytes > capacity);
         self.spares.push((file, capacity));
     }
 
-    /// There is no room for a spare.
+    /// A spare could not be prepared for lack of disk space or another resource.
     pub(crate) fn spare_refused(&mut self, cause: Arc<Error>) {
         self.preparing = false;
         if self.reserve_refused() {
@@ -99,41 +98,38 @@ impl WriteQueue {
         (self.refusal, self.is_answer) = (Some(cause), self.is_asked_for);
     }
 
-    /// A spare did not come about, but another one may.
+    /// A spare could not be prepared, but another attempt may succeed.
     pub(crate) fn spare_given_up(&mut self) {
         (self.preparing, self.reserve.preparing) = (false, None);
     }
 
-    /// How often a spare was refused so far.
     pub(crate) fn refusals(&self) -> u64 {
         self.refusals
     }
 
-    /// How many refusals are no answer to an append that asks for a segment now. That includes one
-    /// still to come if a spare is on its way: its room was asked for earlier, perhaps before there
-    /// was any.
+    /// How many spare errors an append that requests a segment now must ignore. This includes a
+    /// future error of the spare in preparation, whose allocation may predate freed disk space.
     pub(crate) fn refusals_before_now(&self) -> u64 {
         self.refusals + u64::from(self.preparing)
     }
 
-    /// Why a spare was refused last, unless one was prepared since.
+    /// The latest spare error, unless a spare was prepared since.
     pub(crate) fn refusal(&self) -> Option<Arc<Error>> {
         self.refusal.clone()
     }
 
-    /// The last refusal, told once to a caller that does not wait. Of a spare that nobody had asked
-    /// for it is no answer: there may be room by now.
+    /// Takes the latest spare error, for a caller that does not wait. The error of a spare prepared
+    /// ahead of need is dropped, because disk space may have been freed since.
     pub(crate) fn take_refusal(&mut self) -> Option<Arc<Error>> {
         self.refusal.take().filter(|_| self.is_answer)
     }
 
-    /// How many spares are ready.
     #[cfg(feature = "metrics")]
     pub(crate) fn spares_ready(&self) -> usize {
         self.spares.len()
     }
 
-    /// All spares, for removal at close.
+    /// Takes all spares, for removal at close.
     pub(crate) fn take_spares(&mut self) -> Vec<FileId> {
         self.spares.drain(..).chain(self.reserve.drain()).map(|(file, _)| file).collect()
     }

@@ -15,23 +15,22 @@ impl WriteQueue {
         self.batches.front().map(|batch| batch.file)
     }
 
-    /// Whether the oldest batch has enough for the disk: it is closed, or large.
+    /// See [`CommitPolicy::is_full`](crate::engine::commit::policy::CommitPolicy::is_full).
     pub(crate) fn front_is_full(&self) -> bool {
         self.batches.front().is_some_and(|front| self.policy.is_full(front))
     }
 
-    /// The file that batches are placed in.
     pub(crate) fn active_file(&self) -> Option<FileId> {
         self.active.as_ref().map(|active| active.file)
     }
 
-    /// Whether the oldest batch asks for stable storage, as far as it goes.
+    /// Whether any record of the oldest batch so far must be synced.
     pub(crate) fn front_syncs(&self) -> bool {
         self.batches.front().is_some_and(|batch| batch.sync)
     }
 
-    /// What follows an offset in the batch of the record `seq`, if that is still here. An error
-    /// once the queue has dropped its batches.
+    /// The bytes from segment `offset` to the end of the batch that holds `seq`, if that batch is
+    /// still queued. Fails once the queue has ended.
     pub(crate) fn bytes_at(&self, seq: u64, offset: u64) -> Result<Option<&[u8]>> {
         if let Some(ended) = self.ended() {
             return Err(ended.into());
@@ -41,14 +40,14 @@ impl WriteQueue {
         Ok(batch.map(|batch| &batch.buf[(offset - batch.offset) as usize..batch.end]))
     }
 
-    /// Does not delay what was appended up to `seq`. What is still to come may be delayed.
+    /// Cancels the commit delay of the records up to `seq` that are already appended.
     pub(crate) fn hurry(&mut self, seq: u64) {
         let appended = self.appended_seq();
         self.policy.hurry(seq.min(appended));
     }
 
-    /// Somebody waits for room, and the open batch, which is delayed, has it: it goes now. Returns
-    /// whether the ring thread has to be woken for that.
+    /// Cancels the delay of the open batch, because an appender waits for its memory. Returns
+    /// whether the caller must wake the ring thread.
     pub(crate) fn sends_for_room(&mut self) -> bool {
         let is_delayed = self.policy.delays() && !self.policy.is_in_flight();
         if is_delayed {
@@ -57,7 +56,7 @@ impl WriteQueue {
         is_delayed && !self.is_empty()
     }
 
-    /// Stops taking records until [`thaw`](Self::thaw); what is in the queue still leaves it.
+    /// Rejects new records until [`thaw`](Self::thaw). Queued batches are still written.
     pub(crate) fn freeze(&mut self) {
         self.policy.frozen += 1;
     }
@@ -66,13 +65,13 @@ impl WriteQueue {
         self.policy.frozen = self.policy.frozen.saturating_sub(1);
     }
 
-    /// The next batch begins a new segment. The queue must be empty.
+    /// Makes the next batch start a new segment. The queue must be empty.
     pub(crate) fn leave_segment(&mut self) {
         debug_assert!(self.batches.is_empty());
         self.active = None;
     }
 
-    /// Sequence numbers go on from `next_seq`. The queue must be empty and the segment left.
+    /// Continues numbering at `next_seq`. The queue must be empty and have no active segment.
     pub(crate) fn reset_seq(&mut self, next_seq: u64, cuts: u64) {
         debug_assert!(self.batches.is_empty() && self.active.is_none());
         self.next_seq = next_seq;
@@ -80,12 +79,12 @@ impl WriteQueue {
         self.cuts = cuts as u16;
     }
 
-    /// The log is in this directory.
+    /// Sets the directory that latches name in errors.
     pub(crate) fn set_home(&mut self, home: &Path) {
         self.of_log = Arc::new(OfLog { dir: home.to_path_buf(), ..OfLog::default() });
     }
 
-    /// Ends the queue: the first reason stays. Returns who waits for what was in it.
+    /// Ends the queue, keeping the first reason. Returns the latches of the dropped batches.
     pub(crate) fn end(&mut self, reason: Ended) -> Vec<Arc<Latch>> {
         self.ended.get_or_insert(reason);
         let batches = std::mem::take(&mut self.batches);
@@ -110,24 +109,24 @@ impl WriteQueue {
         self.batches.is_empty()
     }
 
-    /// Whether nothing is here or in flight: then who waits for room waits for a segment, for what
-    /// a permit holds, or in vain.
+    /// Whether nothing is queued or in flight. No completion will then wake a waiter: it is waiting
+    /// for a segment or for a permit's bytes, or it has stalled.
     pub(crate) fn rests(&self) -> bool {
         self.is_empty() && !self.policy.is_in_flight() && self.policy.frozen == 0
     }
 
-    /// Whether half of the memory is free, and the active segment takes another whole batch.
+    /// Whether half of the capacity is free, and the active segment fits another full batch.
     pub(crate) fn has_ample_room(&self) -> bool {
         self.queued_bytes() + self.held.bytes() <= self.limits.queue_bytes / 2
             && self.segment_room() >= self.limits.batch_bytes as u64
     }
 
-    /// The last sequence number given, 0 if none.
+    /// The last assigned sequence number, or 0.
     pub(crate) fn appended_seq(&self) -> u64 {
         self.next_seq - 1
     }
 
-    /// The bytes of buffers in use, in the queue and in flight.
+    /// The size of the buffers in use: queued, in flight or retained.
     pub(crate) fn queued_bytes(&self) -> usize {
         self.pool.lent_bytes()
     }

@@ -1,18 +1,18 @@
 //! The wait list: appenders that wait for queue capacity, in FIFO order.
 //!
 //! ```text
-//! room ──> the first has its turn ─┬─ takes room, leaves ──> wakes the next few ──> ...
-//!                                  └─ finds too little: sleeps again
+//! capacity ──> first waiter is notified ─┬─ succeeds and leaves ──> wakes the next few ──> ...
+//!                                        └─ finds too little and sleeps again
 //! ```
 //!
-//! Whoever waits, thread or task, has a ticket and a waker. Nobody may take room behind a sleeper,
-//! or behind the one whose turn it is. So a record that needs much gets it.
+//! Each waiter, thread or task, has an id and a waker. No appender may take capacity ahead of an
+//! earlier waiter that is asleep or notified, so large records cannot starve.
 //!
-//! While anybody sleeps, newcomers that find no open batch join the line. So a line can outlive its
-//! shortage, as a convoy. Where there is ample room, whoever leaves wakes many, which ends that.
+//! While any waiter sleeps, new appenders that find no open batch join the list. The list can
+//! therefore outlive the shortage as a convoy. To dissolve it, a leaving waiter wakes many others
+//! if capacity is ample.
 //!
-//! But a task may be woken and never polled: it waits for another one, which waits here
-//! ([`watch`]).
+//! A woken task may never be polled; [`stall_detector`] handles that.
 
 mod stall_detector;
 
@@ -23,18 +23,18 @@ use std::time::Instant;
 use crate::engine::commit::queue::wait_list::stall_detector::StallDetector;
 use crate::mutation::mutated;
 
-/// The tickets of those who have no permit begin here.
+/// Set in the ids of waiters without a permit, so that they sort last.
 const WITHOUT_ROOM: u64 = 1 << 63;
 
-/// Whoever leaves the line wakes so many: few, because those who find no room are woken in vain;
-/// or, if there is ample room, more than can join meanwhile.
+/// How many waiters a leaving waiter wakes. Normally few, because wake-ups that find no capacity
+/// are wasted. With ample capacity, more than can join in the meantime.
 const WAKES: usize = 2;
 const WAKES_IF_AMPLE: usize = 16;
 
 #[derive(Debug, Default)]
 pub(crate) struct WaitList {
     asleep: BTreeMap<u64, Waker>,
-    /// Was woken because there is room, and has not tried yet.
+    /// The first waiter, if it was woken for free capacity and has not retried yet.
     turn: Option<u64>,
     last: u64,
     watch: StallDetector,
@@ -42,41 +42,40 @@ pub(crate) struct WaitList {
 }
 
 impl WaitList {
-    /// The next place in the line. Who `has_room` by a permit comes before all others: they may be
-    /// waiting for that very room.
+    /// Assigns a waiter id. Permit holders go first, because the others may be waiting for the
+    /// permit's bytes.
     pub(crate) fn join(&mut self, has_room: bool) -> u64 {
         self.last += 1;
         if has_room { self.last } else { self.last | WITHOUT_ROOM }
     }
 
-    /// How many are asleep.
     #[cfg(test)]
     pub(crate) fn len(&self) -> usize {
         self.asleep.len()
     }
 
-    /// Whether somebody else comes before the one with this ticket, or without any.
+    /// Whether another waiter has priority. An appender without an id is last.
     pub(crate) fn is_behind(&self, ticket: Option<u64>) -> bool {
         let first = self.asleep.keys().next().copied().into_iter().chain(self.turn).min();
         first.is_some_and(|first| ticket.is_none_or(|ticket| first < ticket))
     }
 
-    /// Falls asleep until the waker is called. The one that it replaces is returned, to be dropped
-    /// without a lock.
+    /// Registers a waker. Returns the replaced one, to be dropped outside the lock.
     pub(crate) fn sleep(&mut self, ticket: u64, waker: Waker) -> Option<Waker> {
         self.end_turn(ticket);
         let before = self.asleep.insert(ticket, waker);
         self.came(ticket, before)
     }
 
-    /// Leaves the line; the waker is to be dropped without a lock.
+    /// Removes a waiter. Returns its waker, to be dropped outside the lock.
     pub(crate) fn leave(&mut self, ticket: u64) -> Option<Waker> {
         self.end_turn(ticket);
         let before = self.asleep.remove(&ticket);
         self.came(ticket, before)
     }
 
-    /// Who was awake has come. Others may be polled at any time, which moves nothing.
+    /// Records progress if the waiter had been woken. A spurious poll of a sleeping waiter is not
+    /// progress.
     fn came(&mut self, ticket: u64, before: Option<Waker>) -> Option<Waker> {
         if before.is_none() {
             self.watch.came(ticket);
@@ -88,8 +87,8 @@ impl WaitList {
         self.turn = self.turn.filter(|turn| *turn != ticket);
     }
 
-    /// There is room, so it is the turn of the first. Returns its waker, to be called without a
-    /// lock; `None` if it is awake already.
+    /// Marks the first waiter as notified and returns its waker, to be called outside the lock.
+    /// Returns `None` if it is already awake.
     pub(crate) fn first(&mut self) -> Option<Waker> {
         let first = *self.asleep.first_key_value()?.0;
         if self.turn.is_some_and(|turn| turn < first) {
@@ -99,7 +98,7 @@ impl WaitList {
         self.next()
     }
 
-    /// The wakers of those who follow one who has left, to be called without a lock.
+    /// The wakers to call, outside the lock, after a waiter has left.
     pub(crate) fn followers(
         &mut self,
         has_ample_room: bool,
@@ -110,7 +109,7 @@ impl WaitList {
         wakers.into_iter().flatten()
     }
 
-    /// The waker of the first who is asleep.
+    /// Takes the waker of the first sleeping waiter.
     pub(crate) fn next(&mut self) -> Option<Waker> {
         let (ticket, waker) = self.asleep.pop_first()?;
         self.watch.woken = ticket;
@@ -121,38 +120,37 @@ impl WaitList {
         self.asleep.is_empty()
     }
 
-    /// Whether the ring thread has to be woken to look after the line from now on.
+    /// Starts the stall detector if there are waiters. Returns whether the caller must wake the
+    /// ring thread to run it.
     pub(crate) fn asks_for_watch(&mut self) -> bool {
         let is_quiet = self.turn.is_none() && self.is_empty();
-        // In a model of all schedules, a wake-up that is lost is to be found, not mended.
+        // Under a model checker the detector would hide lost wake-ups.
         let is_model = cfg!(any(ringwal_loom, ringwal_shuttle));
         !is_quiet && !is_model && self.watch.begin() && !mutated("wait_for_who_never_comes")
     }
 
-    /// Whether the ring thread looks after the line.
     pub(crate) fn is_watched(&self) -> bool {
         self.watch.is_on()
     }
 
-    /// When it has to look again.
     pub(crate) fn next_look(&self) -> Option<Instant> {
         self.watch.next_look()
     }
 
-    /// How often a turn was not taken.
+    /// How many notified waiters were skipped.
     pub(crate) fn turns_missed(&self) -> u64 {
         self.turns_missed
     }
 
-    /// It looks. The log `rests` if it has nothing to do. Returns whom to wake without a lock,
-    /// because those who were woken before them do not come.
+    /// Runs the stall detector. Returns the wakers to call, outside the lock, in place of woken
+    /// waiters that have not retried.
     pub(crate) fn look(&mut self, now: Instant, rests: bool) -> Vec<Waker> {
         let count = self.watch.look(now, rests, (self.turn, self.is_empty()));
         if count > 0 {
             self.turns_missed += u64::from(self.turn.take().is_some());
         }
         match count {
-            // With the turn: it may wait for the room of a permit, and nobody is to overtake it.
+            // Keep its priority: it may be waiting for a permit's bytes, and must not be overtaken.
             1 => self.first().into_iter().collect(),
             _ => (0..count).map_while(|_| self.next()).collect(),
         }
@@ -185,7 +183,7 @@ mod tests {
             "it found too little"
         );
         assert!(wait_list.first().is_some() && wait_list.leave(one).is_none());
-        // One who has left wakes two, who do not wait for each other.
+        // A leaving waiter wakes two, which do not wait for each other.
         assert_eq!(wait_list.followers(false).count(), 2);
         assert!(
             !wait_list.is_behind(Some(three)) && !wait_list.is_behind(None) && wait_list.is_empty()
@@ -194,7 +192,7 @@ mod tests {
         assert!(wait_list.leave(two).is_some() && !wait_list.is_behind(None));
     }
 
-    /// A line in which so many sleep, and their tickets.
+    /// A list of `count` sleeping waiters, and their ids.
     fn line_of(count: usize) -> (WaitList, Vec<u64>) {
         let mut wait_list = WaitList::default();
         let tickets: Vec<u64> = (0..count).map(|_| wait_list.join(false)).collect();
@@ -206,7 +204,7 @@ mod tests {
         assert!(wait_list.sleep(ticket, Waker::noop().clone()).is_none());
     }
 
-    /// Looks until somebody is woken; returns after how many looks, and how many were.
+    /// Checks until a waiter is woken. Returns the number of checks and of woken waiters.
     fn looks(wait_list: &mut WaitList, now: &mut Instant, rests: bool) -> Option<(usize, usize)> {
         (1..100).find_map(|count| {
             *now += LOOK_EVERY;
@@ -256,7 +254,7 @@ mod tests {
         assert!(wait_list.first().is_some() && wait_list.asks_for_watch());
         assert_eq!(looks(&mut wait_list, &mut now, false), None, "the disk is slow");
         for _ in 0..9 {
-            // It comes, and finds too little.
+            // It retries and finds too little capacity.
             sleep(&mut wait_list, tickets[0]);
             now += LOOK_EVERY;
             assert!(wait_list.look(now, true).is_empty() && wait_list.first().is_some());

@@ -1,23 +1,22 @@
-//! What the handles of a log ask of its driver.
+//! Messages from the handles of a log to its ring thread.
 
 use crate::error::Result;
 use crate::io::LockGuard;
 use crate::sync::channel::Sender;
 
-/// A message to the driver.
 #[derive(Debug)]
 pub(crate) enum Control {
-    /// Someone waits for stable storage up to this sequence number.
+    /// Sync the records up to this sequence number.
     WantDurable(u64),
-    /// The queue was frozen by the sender. Make everything durable, seal the active segment and
-    /// answer.
+    /// Make all records durable, seal the active segment, and reply. The sender has frozen the
+    /// queue.
     Quiesce(Sender<Result<()>>),
-    /// The log was cut after this sequence number while it was quiesced, for the so many-th time;
-    /// goes on from there.
+    /// Continue after this sequence number, with this count of tail truncations. The log is
+    /// quiesced.
     Reset(u64, u64, Sender<()>),
-    /// Everything was quiesced and the queue has ended: remove the spares and end the thread.
+    /// Remove the spares and exit. The log is quiesced and the queue has ended.
     Stop,
-    /// The last handle was dropped on this very thread, which cannot wait for itself: quiesce,
-    /// stop, and release the lock at the end. The queue was frozen by the sender.
+    /// Quiesce, stop, and then release the lock. Sent when the last handle is dropped on a thread
+    /// that must not wait, such as the ring thread itself. The sender has frozen the queue.
     Abandon(Box<dyn LockGuard>),
 }

@@ -1,4 +1,4 @@
-//! How the driver comes to a standstill: for a moment, or for good.
+//! Completes quiesce requests, and stops an abandoned log.
 
 use std::sync::Arc;
 

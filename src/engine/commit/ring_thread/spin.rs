@@ -1,26 +1,26 @@
 //! The ring thread spins briefly after it has woken tasks.
 //!
-//! A task cannot commit its own batch, so it has to wake the ring thread. On a fast disk that takes
-//! a good part of a flush, and more processor time than a short spin. So the thread stays awake for
-//! the tasks that it has just acknowledged, as Linux does with `haltpoll` before a processor halts.
+//! A task cannot lead, so its next append must wake the ring thread. On a fast disk that wake-up
+//! takes a good part of a flush, and more CPU time than a short spin. So the thread stays awake for
+//! the tasks that it has just acknowledged, like Linux's `haltpoll`.
 //!
-//! A spin is in vain if the tasks have other things to do, or if they need this very processor.
-//! Then it backs off: a log whose tasks never come back in time spins after one batch in 64.
+//! The spin is wasted if the tasks have other work, or need this CPU. It then backs off, down to
+//! one spin in 64 batches.
 //!
-//! A spin decides nothing. However it ends, the thread goes on to wait as it would have.
+//! The spin does not affect correctness: the thread always continues with its normal wait.
 
 use std::time::{Duration, Instant};
 
 use crate::engine::commit::backoff::Backoff;
 
-/// The longest spin. A checker of schedules runs nobody else meanwhile.
+/// The longest spin. Zero under a model checker, which would run no other thread meanwhile.
 const SPIN_MAX: Duration = Duration::from_micros(if cfg!(ringwal_model) { 0 } else { 80 });
 
 #[derive(Debug, Default)]
 pub(super) struct Spin(Backoff);
 
 impl Spin {
-    /// Spins until `is_woken`, for at most `timeout`. Returns what is left of that.
+    /// Spins until `is_woken`, for at most `timeout`. Returns the remaining timeout.
     pub(super) fn until(
         &mut self,
         is_woken: impl Fn() -> bool,

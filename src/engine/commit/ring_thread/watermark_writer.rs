@@ -1,16 +1,15 @@
 //! Writes the durable watermark to `state` when the log becomes idle.
 //!
-//! A batch is proven to have been acknowledged by what was written after it. The last one of a log
-//! that was not closed has nothing behind it, so damage to it looks like a torn write. When nothing
-//! became durable for a while, the ring thread therefore notes in `state` how far the log is. From
-//! then on damage to any record so far is noticed.
+//! Recovery proves that a batch was acknowledged by what was written after it. Nothing follows the
+//! last batch of a log that was not closed, so damage to it looks like a torn write. The ring
+//! thread therefore stores the watermark after a pause, and from then on recovery detects damage to
+//! any record up to it.
 //!
-//! It costs one write and one sync of one slot for each pause, by the ring thread while it has
-//! nothing else to do. While the note is up to date, that thread sleeps without a timer; so the
-//! next appender that commits by itself wakes it.
+//! Each pause costs one write and one sync of one slot. While the stored watermark is current the
+//! ring thread has no timer for it, so the next inline commit wakes that thread.
 //!
-//! A note only helps. Where there is no room for it, below a limit on the length of files or on a
-//! disk that is full, the log goes on without it, and it is tried again after the next pause.
+//! The write is optional. If it fails on a full disk or a file size limit, the log continues and
+//! retries after the next pause.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -22,13 +21,12 @@ use crate::format::State;
 use crate::mutation::mutated;
 use crate::sync::Mutex;
 
-/// What is known about the note of one log.
 pub(crate) struct WatermarkWriter {
     state: Arc<Mutex<StateFile>>,
-    /// How long nothing must have become durable; `None` is never.
+    /// The length of the pause; `None` disables the writer.
     after: Option<Duration>,
     noted_seq: u64,
-    /// The watermark when it was last looked at, and since when it is known.
+    /// The last observed watermark, and when it was first observed.
     seen: Option<(u64, Instant)>,
 }
 
@@ -41,17 +39,16 @@ impl WatermarkWriter {
         WatermarkWriter { state, after, noted_seq: noted, seen: None }
     }
 
-    /// Whether a record that becomes durable asks for a note, so that the ring thread has to hear
-    /// of it.
+    /// Whether the ring thread must learn of newly durable records.
     pub(crate) fn is_on(&self) -> bool {
         self.after.is_some()
     }
 
-    /// When the note is due, or `None` if `durable_seq` is noted already.
+    /// When the write is due, or `None` if `state` already has `durable_seq`.
     pub(crate) fn due_at(&mut self, durable_seq: u64, now: Instant) -> Option<Instant> {
         let after = self.after?;
         if durable_seq <= self.noted_seq {
-            // Records were cut off, or there are none.
+            // A truncation may have lowered the watermark.
             self.noted_seq = self.noted_seq.min(durable_seq);
             return None;
         }
@@ -62,7 +59,8 @@ impl WatermarkWriter {
         Some(since + after)
     }
 
-    /// Notes the watermark. Whoever changes `state` meanwhile notes it, too, so then it is left.
+    /// Writes the watermark. If another thread is updating `state`, skips the write: that update
+    /// stores the watermark too.
     pub(crate) fn write(&mut self, shared: &Shared) {
         self.seen = None;
         let Some(mut file) = self.state.try_lock() else { return };
@@ -70,7 +68,7 @@ impl WatermarkWriter {
             self.after = None;
             return;
         }
-        // Only now: whoever cuts records off holds `state` from before the cut until after it.
+        // Read under the `state` lock, which a truncation holds from start to finish.
         let durable_seq = shared.watermarks.durable();
         let last_seq = file.current().last_seq.max(durable_seq);
         let state = State { last_seq, clean: false, ..file.current().clone() };
@@ -78,7 +76,7 @@ impl WatermarkWriter {
             let written = file.write(state);
             let is_refused = matches!(written, Err(Error::NoSpace { .. }));
             if is_refused && !mutated("end_for_a_note") {
-                // After the next pause it is tried again.
+                // Retry after the next pause.
                 shared.metrics().notes_refused += 1;
                 return;
             }

@@ -22,7 +22,7 @@ fn push_for(queue: &mut WriteQueue, purpose: Purpose, bytes: usize) -> Result<Pl
     placed
 }
 
-/// An queue that writes to segment 3, whose reserve is segments 1 and 2, on a disk that is full.
+/// A queue on a full disk. Files 1 and 2 are its emergency segments, and file 3 is active.
 fn full() -> WriteQueue {
     let reserve = ReserveLimits::new(2, 16_384, 4096);
     let mut queue = WriteQueue::new(Limits { spares: 0, reserve, ..limits() }, 1);
@@ -63,7 +63,7 @@ fn a_segment_of_the_reserve_is_for_its_purpose_until_the_reserve_is_whole_again(
         let mut queue = full();
         push_for(&mut queue, purpose, 3000).unwrap();
         assert!(matches!(push_for(&mut queue, Purpose::Keep, 8), Err(Blocked::Segment)));
-        // Also in a batch that is still open.
+        // The same holds for joining an open batch.
         let open = Arrival {
             room: None,
             records: 1,

@@ -2,7 +2,7 @@
 
 use super::*;
 
-/// Fills the active segment with records of its size, and begins the next one.
+/// Fills the active segment and starts the next one.
 fn begin_next(queue: &mut WriteQueue) {
     while push(queue, 8128).unwrap().offset > HEADER_SIZE as u64 {
         while let Some(batch) = take(queue) {

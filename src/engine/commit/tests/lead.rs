@@ -1,4 +1,4 @@
-//! The lead of the next batch, passed on by the thread that finished the last one.
+//! Passing the lead from one batch to the next.
 
 use super::*;
 use crate::engine::append::records::Records;
@@ -6,7 +6,7 @@ use crate::engine::commit::policy::BYTES;
 
 const FLUSH: Duration = Duration::from_micros(100);
 
-/// A queue whose last batch of `back` records has just come back, with `waiting` in the next one.
+/// A queue whose last batch of `back` appends has just completed, with `waiting` more queued.
 fn after(back: u32, waiting: u32) -> (WriteQueue, Instant) {
     let (mut queue, now) = inline_queue();
     assert_eq!(arrive(&mut queue, 1, 8, now), Role::Lead);
@@ -122,7 +122,7 @@ fn a_large_batch_is_led_only_by_an_appender_that_is_alone() {
     assert_eq!(arrive(&mut queue, 1, BYTES, now), Role::Follow, "another one is expected back");
 }
 
-/// Appends as a thread that waits, and leaves the batch to the ring thread.
+/// Appends as a blocking thread, but leaves the batch to the ring thread.
 fn arrive_as_a_thread(log: &crate::Log, records: impl Records) {
     let (payload, mut queue) = (records.payload(log.options()).unwrap(), log.shared().queue());
     drop(log.at(log.durability()).push(&mut queue, &payload, None, true).unwrap());
@@ -139,7 +139,7 @@ fn a_batch_leaves_before_the_last_one_is_acknowledged_if_it_is_large_or_tasks_ar
         if has_thread {
             arrive_as_a_thread(&log, "of the first batch");
         }
-        // Taken here, so that it is still in flight when the next record comes.
+        // Submit it now, so that it is in flight when the next record arrives.
         log.shared().committer().dispatch(log.shared());
         drop(log.submit(vec![7; bytes]).unwrap());
         let (shared, (tell, told)) = (log.clone(), std::sync::mpsc::channel());

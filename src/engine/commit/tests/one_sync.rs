@@ -1,9 +1,9 @@
-//! Through the page cache, one operation that syncs a file at a time.
+//! With buffered I/O, a file has at most one sync in flight (P7).
 
 use super::*;
 
-/// Whatever is submitted, in whatever order it ends, no file has two syncs in flight, and what is
-/// wanted becomes durable.
+/// For any order of submissions and completions, no file has two syncs in flight, and every
+/// requested record becomes durable.
 #[test]
 fn through_the_page_cache_no_two_syncs_of_a_file_are_in_flight() {
     let mut overlaps = 0;

@@ -1,8 +1,7 @@
-//! Room that permits hold.
+//! The capacity and segment space that permits reserve.
 
 use super::*;
 
-/// Pushes with the room of a permit.
 fn push_with(queue: &mut WriteQueue, bytes: usize, room: PermitBytes) -> Result<Placed, Blocked> {
     let arrival = Arrival {
         records: 1,

@@ -1,4 +1,4 @@
-//! What is acknowledged when, and what is done in between.
+//! The order of acknowledgements, installs, syncs and seals.
 
 use super::*;
 

@@ -1,10 +1,10 @@
-//! When a batch of tasks goes: they cannot lead, and they come back as fast as their executor is.
+//! The commit delay for tasks, which cannot lead and depend on their executor's speed.
 
 use super::*;
 
 const FLUSH: Duration = Duration::from_micros(100);
 
-/// A queue, and the time.
+/// A queue with a simulated clock.
 struct Tasks {
     queue: WriteQueue,
     now: Instant,
@@ -29,8 +29,8 @@ impl Tasks {
         }
     }
 
-    /// Commits the open batch in `took`, while so many others append. Its tasks are woken; the
-    /// result polls one of them.
+    /// Commits the open batch in `took`, while `others` more tasks append, and wakes its tasks. The
+    /// returned closure polls one of them.
     fn commit(&mut self, took: Duration, others: u32) -> impl FnOnce() + use<> {
         let Next::Batch(batch) = self.queue.take(self.now, Taker::Ring) else { panic!("held") };
         let QueuedBatch { appends, waiters, buf, heads, latch, .. } = *batch;
@@ -60,8 +60,7 @@ fn tasks_that_all_came_back_but_later_than_a_flush_are_not_waited_for_again() {
     }
 }
 
-/// Two batches were committed, the second in `took`. A third is open, and has as many as were
-/// outstanding.
+/// Commits two batches, the second in `took`. A third is open and has all outstanding appends.
 fn after_two_batches(gather: bool, first_has_run: bool, took: Duration) -> Tasks {
     let mut tasks = Tasks::new(gather);
     tasks.append(50);
@@ -88,7 +87,7 @@ fn a_batch_is_held_while_the_executor_is_behind_but_not_for_long() {
 fn a_thread_a_full_queue_and_a_flush_end_the_hold_for_an_executor_that_is_behind() {
     let mut tasks = after_two_batches(true, false, FLUSH);
     tasks.queue.policy.ring = RingState::Timed;
-    // It could lead, but the timer has to be set anew.
+    // The thread could lead, but the ring thread's timer must be reset.
     tasks.queue.policy.idle_file = tasks.queue.front_file();
     assert_eq!(arrive(&mut tasks.queue, 1, 8, tasks.now), Role::WakeRing);
     assert_eq!(tasks.held_for(), None);
@@ -110,7 +109,7 @@ fn no_batch_is_held_while_somebody_waits_for_room() {
             tasks.queue.wait_list.sleep(ticket, Waker::noop().clone());
         }
         tasks.commit(FLUSH, 0)();
-        // The queue is empty, so this is the hold of the next batch.
+        // The queue is empty, so this is the delay of the next batch.
         assert_eq!(tasks.held_for().is_none(), waits_for_room);
     }
 }
@@ -151,7 +150,7 @@ fn futures_that_were_dropped_are_no_backlog() {
     for key in &mut keys {
         assert!(batch.latch.poll(Stage::Synced, Waker::noop(), key).is_pending());
     }
-    // The last one stays, and with it the slots of all.
+    // The last future remains, so the latch keeps all slots.
     keys[..49].iter().for_each(|key| batch.latch.leave(Stage::Synced, key.unwrap()));
     ended(&mut tasks.queue, 50, tasks.now, FLUSH);
     batch.latch.reach(Stage::Synced);

@@ -38,7 +38,7 @@ fn a_thread_that_falls_asleep_while_a_latch_is_raised_is_woken() {
     });
 }
 
-/// Waits as an appender that commits its batch when it is called to.
+/// Waits as an appender that commits its batch if it is offered the lead.
 fn appender(latch: &Arc<Latch>, leaders: &Arc<AtomicUsize>) -> thread::JoinHandle<()> {
     let (latch, leaders) = (Arc::clone(latch), Arc::clone(leaders));
     thread::spawn(move || {
@@ -180,8 +180,8 @@ fn appends_of_two(inline: bool) {
         .queue_bytes(4096)
         .spare_segments(0)
         .inline(inline)
-        // Loom blocks a thread that only tries to take a lock until its holder lets go, also if
-        // the holder waits for that thread, as one that closes the log does.
+        // Loom blocks in `try_lock` until the lock is free, even if its holder waits for the
+        // blocked thread, as `close` does.
         .note_after(None)
         .strategy(Some(Strategy::Dsync));
     let log = super::open(builder, &disk).unwrap();

@@ -1,8 +1,8 @@
-//! Random lives of a whole log under random schedules.
+//! Randomized runs of a whole log under random schedules.
 //!
-//! A life is a log with a ring thread on a simulated disk, a few threads that do a few things with
-//! it each, and an end. Its options, what is done and what fails are chances of the schedule, so a
-//! schedule that failed repeats all of it.
+//! A run has a log with a ring thread on a simulated disk, and a few threads that each perform a
+//! few operations. The options, operations and faults all come from the schedule's random numbers,
+//! so replaying a failed schedule reproduces the run.
 
 mod acts;
 
@@ -22,9 +22,9 @@ use crate::io::{SimDisk, SimFault, Strategy};
 use crate::seq::Seq;
 use crate::sync::thread;
 
-/// Schedules by default, of which half prefer few preemptions.
+/// The default number of schedules. Half of them use the PCT scheduler.
 const ITERATIONS: usize = 6000;
-/// Preemptions of those.
+/// The depth of the PCT scheduler.
 const PREEMPTIONS: usize = 4;
 const STEPS_MAX: usize = 200_000;
 const STACK_BYTES: usize = 1 << 20;
@@ -40,13 +40,12 @@ fn a_log_keeps_its_word_under_every_schedule() {
     check(PctScheduler::new(PREEMPTIONS, iterations.div_ceil(2)));
 }
 
-/// Shuttle reports a life in which all threads wait, or that does not end, as a failure, and
-/// writes its schedule to a file.
+/// Shuttle fails a run that deadlocks or does not end, and writes its schedule to a file.
 fn check(scheduler: impl Scheduler + 'static) {
     let mut config = Config::new();
     config.stack_size = STACK_BYTES;
     config.max_steps = MaxSteps::FailAfter(STEPS_MAX);
-    // Beside the test itself.
+    // Next to the test binary.
     let dir = std::env::current_exe().unwrap().with_file_name("");
     config.failure_persistence = FailurePersistence::File(Some(dir));
     config.silence_warnings = true;
@@ -62,17 +61,17 @@ fn rarely(times: u64) -> bool {
     roll(times) == 0
 }
 
-/// One log, and what is known of it. Nothing here is a place where another thread may be chosen.
+/// One log and its expected state. Access to these fields adds no scheduling points.
 struct Life {
     disk: SimDisk,
     builder: Builder,
     /// Some operation may fail.
     faulty: bool,
-    /// Someone may have closed the log.
+    /// A thread may have closed the log.
     closed: AtomicBool,
-    /// Nothing after this counts: the end was truncated.
+    /// Records after this one may have been truncated.
     cut: AtomicU64,
-    /// Nothing before this has to be there.
+    /// Records before this one may have been freed.
     freed: AtomicU64,
     acknowledged: Mutex<Vec<(Seq, Vec<u8>, Durability)>>,
     records: AtomicU64,
@@ -124,26 +123,26 @@ impl Life {
         if rarely(2) {
             life.act(&log);
         }
-        // The last handle is dropped by whoever is the last.
+        // Any thread may drop the last handle.
         drop(log);
         for thread in threads {
             thread.join().unwrap();
         }
-        // A ring thread that dropped it ends by itself.
+        // If the ring thread dropped it, that thread exits by itself.
         while life.disk.users() > 1 {
             thread::yield_now();
         }
         life.check_after_the_end();
     }
 
-    /// A record that there is only once.
+    /// A unique record.
     fn record(&self) -> Vec<u8> {
         let mut record = self.records.fetch_add(1, Ordering::SeqCst).to_le_bytes().to_vec();
         record.resize([8, 100, 900, 1900][roll(4) as usize], b'.');
         record
     }
 
-    /// A call failed, which has to have a reason.
+    /// Asserts that an error has a legitimate cause.
     fn refused(&self, error: &Error) {
         let closed = self.closed.load(Ordering::SeqCst);
         match error {
@@ -154,7 +153,7 @@ impl Life {
         }
     }
 
-    /// A record was acknowledged, so it is there, with all before it, whatever happens now.
+    /// Checks the watermark for an acknowledged record, and remembers that it must survive.
     fn acknowledged(&self, log: &Log, seq: Seq, record: Vec<u8>, level: Durability) {
         if self.cut.load(Ordering::SeqCst) == u64::MAX {
             let reached = match level {
@@ -174,7 +173,7 @@ impl Life {
         self.check_after(&self.disk);
     }
 
-    /// What was acknowledged so far is there after a power cut, or the death of the process.
+    /// Asserts that the acknowledged records survive a power cut or a process crash.
     fn check_after(&self, disk: &SimDisk) {
         let known = self.acknowledged.lock().clone();
         let power_cut = rarely(2);
@@ -183,7 +182,7 @@ impl Life {
         let log = self.builder.clone().open_sim(&disk).unwrap();
         let found: Vec<_> = log.reader().unwrap().map(|record| record.unwrap()).collect();
         for (seq, bytes, level) in known {
-            // A failed sync takes with it what the operating system had.
+            // A failed sync may lose records that were only written.
             let must = level == Durability::Synced || !power_cut && !self.faulty;
             if !must || seq.get() < freed || seq.get() > cut {
                 continue;

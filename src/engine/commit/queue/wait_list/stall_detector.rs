@@ -1,43 +1,42 @@
 //! The stall detector: the ring thread checks that the wait list makes progress.
 //!
-//! A future that was woken and is not polled would stop the log: all others wait behind it, and it
-//! may wait for one of them, as in a loop over `select!`. So while somebody waits, the ring thread
-//! looks ten times a second. If the log has had nothing to do since the last look, and nobody has
-//! come who was woken, the turn is over: the next one is woken, then two more, then four.
+//! A future that is woken but never polled would block all later waiters, and its task may be
+//! waiting for one of them, as in a `select!` loop. So while there are waiters, the ring thread
+//! checks ten times a second. If the log has been idle since the last check and no woken waiter has
+//! retried, the notified waiter is skipped: the detector wakes one more waiter, then two, then
+//! four.
 //!
-//! A task that is only slow is not passed over for ever: whose turn was ended gets twice the time
-//! for the next one.
+//! A task that is merely slow does not starve: each time it is skipped, its grace period doubles.
 
 use std::time::{Duration, Instant};
 
-/// How often the ring thread looks.
 pub(super) const LOOK_EVERY: Duration = Duration::from_millis(100);
-/// The time for one turn doubles so often: all others wait for it.
+/// Limits the grace period, during which all other waiters are blocked.
 const DOUBLINGS_MAX: u32 = 3;
 
 #[derive(Debug, Default)]
 pub(super) struct StallDetector {
     is_on: bool,
     next_look: Option<Instant>,
-    /// The ticket of the last one who was woken.
+    /// The id of the last woken waiter.
     pub(super) woken: u64,
-    /// Somebody has come who was woken.
+    /// A woken waiter has retried since the last check.
     has_come: bool,
-    /// At how many looks in a row nothing had happened.
+    /// Consecutive checks without progress.
     idle_looks: u32,
-    /// How many were woken at the last of them.
+    /// How many waiters the last of them woke.
     nudged: usize,
-    /// Whose turn was ended last, and how often in a row.
+    /// The last skipped waiter, and how many times in a row it was skipped.
     late: Option<(u64, u32)>,
 }
 
 impl StallDetector {
-    /// The one with this ticket tries again, or leaves.
+    /// Records that a waiter has retried or left.
     pub(super) fn came(&mut self, ticket: u64) {
         self.has_come |= ticket <= self.woken;
     }
 
-    /// Begins to look, and returns whether that is new.
+    /// Starts the detector. Returns whether it was off.
     pub(super) fn begin(&mut self) -> bool {
         !std::mem::replace(&mut self.is_on, true)
     }
@@ -46,14 +45,12 @@ impl StallDetector {
         self.is_on
     }
 
-    /// When to look again.
     pub(super) fn next_look(&self) -> Option<Instant> {
         self.next_look
     }
 
-    /// Looks at a line with this turn, in which somebody waits or not. The log `rests` if it has
-    /// nothing to do. Returns how many to wake because those who were woken before them do not
-    /// come; then the turn is over.
+    /// Checks for progress, and stops the detector if no waiter is left. Returns how many waiters
+    /// to wake; if any, the notified waiter is skipped.
     pub(super) fn look(
         &mut self,
         now: Instant,

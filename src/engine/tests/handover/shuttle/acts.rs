@@ -1,4 +1,4 @@
-//! What a thread does with a log.
+//! The operations that a thread performs on the log.
 
 use std::future::{Future, poll_fn};
 use std::pin::pin;
@@ -17,7 +17,7 @@ use crate::engine::options::Durability;
 use crate::error::{Error, Result};
 use crate::sync::Mutex;
 
-/// The last handle, perhaps: it goes on the thread that wakes.
+/// Holds a handle, possibly the last, and drops it on the waking thread.
 struct Holder(Mutex<Option<Log>>);
 
 impl Wake for Holder {
@@ -28,7 +28,7 @@ impl Wake for Holder {
 }
 
 impl Life {
-    /// Does one thing, and looks at what came of it.
+    /// Performs one random operation and checks its result.
     pub(super) fn act(&self, log: &Log) {
         let level = if rarely(3) { Durability::Written } else { Durability::Synced };
         let outcome = match roll(26) {
