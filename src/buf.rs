@@ -86,8 +86,8 @@ fn map(bytes: usize, is_huge: bool) -> Option<NonNull<u8>> {
         return None;
     }
     if is_huge {
-        // SAFETY: this is that mapping, and the advice changes no content. If it is refused, usual
-        // pages do.
+        // SAFETY: this is that mapping, and the advice changes no content. If it is refused, the
+        // mapping uses small pages.
         unsafe { libc::madvise(start, bytes, libc::MADV_HUGEPAGE) };
     }
     NonNull::new(start.cast())
@@ -235,8 +235,8 @@ pub(crate) fn prefetch<T>(address: *const T) {
     // Unless the build enables `prfchw`, the intrinsic prefetches only for reading, and a line that
     // another CPU owns would be transferred twice.
     #[cfg(all(target_arch = "x86_64", not(miri)))]
-    // SAFETY: a prefetch is a hint: it accesses nothing and never faults. Processors without this
-    // one take it for a NOP.
+    // SAFETY: a prefetch is a hint: it accesses nothing and never faults. CPUs without this
+    // instruction treat it as a NOP.
     unsafe {
         std::arch::asm!(
             "prefetchw [{}]",
@@ -264,12 +264,11 @@ pub(crate) fn prefetch_after<T>(items: &[T]) {
 pub(crate) struct BufPool {
     /// Buffer sizes are multiples of this.
     unit: usize,
-    /// The standard buffer size.
-    capacity: usize,
+    standard_bytes: usize,
     limit_bytes: usize,
     lent_bytes: usize,
     free: Vec<AlignedBuf>,
-    /// Unused buffers above `capacity`, oldest first; at most `limit_bytes` in total.
+    /// Unused buffers above the standard size, oldest first; at most `limit_bytes` in total.
     oversized: Vec<AlignedBuf>,
     /// The bytes that were lent at the last [`take_unused`](Self::take_unused) and have not come
     /// back. They are freed on return.
@@ -277,40 +276,52 @@ pub(crate) struct BufPool {
 }
 
 impl BufPool {
-    /// A pool of `capacity`-byte buffers with at most `limit_bytes` in use. Sizes are rounded up to
-    /// `unit`, a power of two, to allow for padding. One buffer is allocated in advance for the
-    /// first append.
-    pub(crate) fn new(capacity: usize, limit_bytes: usize, unit: usize) -> BufPool {
+    /// Sizes are rounded up to `unit`, a power of two, to allow for padding. One buffer is
+    /// allocated in advance for the first append.
+    pub(crate) fn new(standard_bytes: usize, limit_bytes: usize, unit: usize) -> BufPool {
         let unit = unit.max(BUF_ALIGN);
-        let capacity = capacity.next_multiple_of(unit);
-        let free = vec![AlignedBuf::mapped(capacity)];
+        let standard_bytes = standard_bytes.next_multiple_of(unit);
+        let free = vec![AlignedBuf::mapped(standard_bytes)];
         let oversized = Vec::new();
-        BufPool { unit, capacity, limit_bytes, lent_bytes: 0, free, oversized, stale_bytes: 0 }
+        BufPool {
+            unit,
+            standard_bytes,
+            limit_bytes,
+            lent_bytes: 0,
+            free,
+            oversized,
+            stale_bytes: 0,
+        }
     }
 
     /// Takes a buffer of at least `bytes`, with arbitrary content, while leaving `reserved` bytes
     /// of the limit for permits. It has the standard size if that fits, and otherwise the minimum
     /// size. Returns `None` if neither fits. If `large`, a standard buffer uses huge pages.
-    pub(crate) fn take(&mut self, bytes: usize, held: usize, large: bool) -> Option<AlignedBuf> {
-        let size = match self.has_room(bytes, held) {
-            true => self.usual_size(bytes),
-            false if self.has_small_room(bytes, held) => self.least_size(bytes),
+    pub(crate) fn take(
+        &mut self,
+        bytes: usize,
+        reserved: usize,
+        large: bool,
+    ) -> Option<AlignedBuf> {
+        let size = match self.has_capacity(bytes, reserved) {
+            true => self.standard_size(bytes),
+            false if self.has_min_capacity(bytes, reserved) => self.min_size(bytes),
             false => return None,
         };
         self.lent_bytes += size;
-        if size > self.capacity {
+        if size > self.standard_bytes {
             return Some(self.take_oversized(size));
         }
-        let is_usual = size == self.capacity;
+        let is_standard = size == self.standard_bytes;
         // Use huge pages only if buffers fill them exactly, so that no memory is wasted.
         let is_whole = HUGE_BYTES.is_multiple_of(size) || size.is_multiple_of(HUGE_BYTES);
-        if is_usual && large && is_whole && !self.free.last().is_some_and(|it| it.is_huge()) {
+        if is_standard && large && is_whole && !self.free.last().is_some_and(|it| it.is_huge()) {
             self.free.retain(AlignedBuf::is_huge);
             if self.free.is_empty() {
                 self.free = AlignedBuf::in_huge_pages(size);
             }
         }
-        let free = if is_usual { self.free.pop() } else { None };
+        let free = if is_standard { self.free.pop() } else { None };
         Some(free.unwrap_or_else(|| AlignedBuf::mapped(size)))
     }
 
@@ -328,34 +339,34 @@ impl BufPool {
         buf
     }
 
-    fn usual_size(&self, bytes: usize) -> usize {
-        self.least_size(bytes).max(self.capacity)
+    fn standard_size(&self, bytes: usize) -> usize {
+        self.min_size(bytes).max(self.standard_bytes)
     }
 
     /// Whether a standard buffer for `bytes` fits, in addition to `reserved` bytes.
-    pub(crate) fn has_room(&self, bytes: usize, held: usize) -> bool {
-        let used = self.lent_bytes + held;
-        used == 0 || used + self.usual_size(bytes) <= self.limit_bytes
+    pub(crate) fn has_capacity(&self, bytes: usize, reserved: usize) -> bool {
+        let used = self.lent_bytes + reserved;
+        used == 0 || used + self.standard_size(bytes) <= self.limit_bytes
     }
 
     /// The size of the smallest buffer for `bytes`.
-    pub(crate) fn least_size(&self, bytes: usize) -> usize {
+    pub(crate) fn min_size(&self, bytes: usize) -> usize {
         bytes.next_multiple_of(self.unit)
     }
 
     /// Whether the smallest buffer for `bytes` fits, in addition to `reserved` bytes.
-    pub(crate) fn has_small_room(&self, bytes: usize, held: usize) -> bool {
-        let used = self.lent_bytes + held;
-        used == 0 || used + self.least_size(bytes) <= self.limit_bytes
+    pub(crate) fn has_min_capacity(&self, bytes: usize, reserved: usize) -> bool {
+        let used = self.lent_bytes + reserved;
+        used == 0 || used + self.min_size(bytes) <= self.limit_bytes
     }
 
     pub(crate) fn give_back(&mut self, buf: AlignedBuf) {
         self.lent_bytes -= buf.len();
         if self.stale_bytes > 0 {
             self.stale_bytes = self.stale_bytes.saturating_sub(buf.len());
-        } else if buf.len() == self.capacity {
+        } else if buf.len() == self.standard_bytes {
             self.free.push(buf);
-        } else if buf.len() > self.capacity {
+        } else if buf.len() > self.standard_bytes {
             self.oversized.push(buf);
             let mut bytes: usize = self.oversized.iter().map(|buf| buf.allocation.size).sum();
             while bytes > self.limit_bytes {
@@ -434,7 +445,7 @@ mod tests {
 
     #[test]
     #[cfg(all(target_os = "linux", not(miri)))]
-    fn huge_pages_are_new_memory_also_where_the_heap_has_some_to_use_again() {
+    fn huge_pages_never_reuse_heap_memory() {
         for _ in 0..2 {
             drop(std::hint::black_box(vec![1_u8; 4 * HUGE_BYTES]));
         }
@@ -477,7 +488,7 @@ mod tests {
     }
 
     #[test]
-    fn buffers_have_room_for_the_padding_of_a_large_unit() {
+    fn buffers_fit_the_padding_of_a_large_unit() {
         let mut pool = BufPool::new(5000, 1 << 20, 64 << 10);
         for bytes in [1, 5000, 70_000] {
             let buf = pool.take(bytes, 0, false).unwrap();

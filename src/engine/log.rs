@@ -36,7 +36,7 @@ use crate::wakers::may_block;
 ///
 /// let dir = tempfile::tempdir()?;
 /// let log = Log::open(dir.path().join("log"))?;
-/// let seq = log.append("it happened")?; // durable now, with everything before it
+/// let seq = log.append("it happened")?; // returns once the record is durable
 /// assert_eq!(log.durable_seq(), seq);
 /// log.close()?;
 ///
@@ -255,10 +255,10 @@ impl OpenLog {
     pub(crate) fn run_until(&self, _done: impl Fn() -> bool) {}
 
     /// Blocks until the waiter should retry.
-    pub(crate) fn wait_for_room<'a>(
+    pub(crate) fn wait_for_capacity<'a>(
         &'a self,
         queue: RankedGuard<'a, WriteQueue>,
-        ticket: u64,
+        waiter_id: u64,
     ) -> RankedGuard<'a, WriteQueue> {
         #[cfg(any(test, feature = "sim"))]
         if let Some(stepped) = &self.stepped {
@@ -266,7 +266,7 @@ impl OpenLog {
             stepped.run_once();
             return self.shared.queue();
         }
-        self.shared.wait_for_room(queue, ticket)
+        self.shared.wait_for_capacity(queue, waiter_id)
     }
 }
 

@@ -198,7 +198,7 @@ fn what_was_acknowledged_before_a_failure_is_there_after_reopening() {
 }
 
 #[test]
-fn a_full_disk_refuses_appends_until_there_is_room() {
+fn a_full_disk_rejects_appends_until_space_is_freed() {
     let dir = tempfile::tempdir().unwrap();
     let full =
         QueueFault { kind: "prepare", nth: 1, error: io::ErrorKind::StorageFull, for_good: true };
@@ -322,7 +322,7 @@ fn woken_by_100(after: Option<Duration>) -> usize {
 }
 
 #[test]
-fn an_inline_commit_wakes_the_ring_thread_only_for_a_note() {
+fn an_inline_commit_wakes_the_ring_thread_only_for_a_watermark_write() {
     // A few are written while the thread is about to sleep.
     let woke = woken_by_100(Some(Duration::from_millis(10)));
     assert!(woke > 50, "only {woke} of 100 woke it");
@@ -411,7 +411,7 @@ fn a_wall_clock_that_was_a_day_ahead_for_a_moment_does_not_show_in_the_times_of_
     AHEAD.set(Duration::from_secs(86_400));
     let log = Log::builder("sim").open_sim(&disk).unwrap();
     AHEAD.set(Duration::ZERO);
-    log.append("of a life that is ahead").unwrap();
+    log.append("while the clock is ahead").unwrap();
     assert!(times(&log)[3] > seen[2] + 23 * HOUR_NANOS);
     log.close().unwrap();
     let log = Log::builder("sim").open_sim(&disk).unwrap();
@@ -420,7 +420,7 @@ fn a_wall_clock_that_was_a_day_ahead_for_a_moment_does_not_show_in_the_times_of_
 }
 
 #[test]
-fn who_waits_hears_of_a_close_that_comes_before_the_failure_is_told() {
+fn a_close_that_overtakes_a_failure_wakes_the_waiters() {
     let dir = tempfile::tempdir().unwrap();
     let log = Log::builder(dir.path()).backend(BackendKind::Std).open().unwrap();
     log.append("one").unwrap();

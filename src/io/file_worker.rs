@@ -258,7 +258,7 @@ fn prepare<F>(
     let had = file.bytes().map_err(made)?;
     let mut never_written = None;
     if blocks == Blocks::AsTheyCome && had == 0 {
-        file.set_bytes(bytes.min(NAMED_BYTES)).map_err(made)?;
+        file.set_bytes(bytes.min(INSTALLED_BYTES_MIN)).map_err(made)?;
         file.sync().map_err(made)?;
     } else if blocks != Blocks::AsTheyCome {
         if had > bytes {
@@ -304,7 +304,7 @@ struct NotPrepared {
 
 /// The minimum length of a segment when it is installed. Recovery reports an empty segment as a
 /// failed copy.
-const NAMED_BYTES: u64 = 512;
+const INSTALLED_BYTES_MIN: u64 = 512;
 
 #[cfg(test)]
 mod tests {
@@ -419,7 +419,7 @@ mod tests {
     }
 
     #[test]
-    fn a_spare_without_room_is_removed_and_the_shortage_reported() {
+    fn a_spare_that_does_not_fit_is_removed_and_the_error_reported() {
         let jobs = vec![
             prepare("a", None, Blocks::Written),
             prepare("b", Some("old"), Blocks::Written),
@@ -434,7 +434,7 @@ mod tests {
     }
 
     #[test]
-    fn a_panic_of_the_storage_is_an_error_and_the_thread_goes_on() {
+    fn a_panic_of_the_storage_is_an_error_and_the_thread_continues() {
         let jobs =
             vec![prepare("a", None, Blocks::Written), prepare("b", None, Blocks::AsTheyCome)];
         let (outcomes, names) = run(true, jobs);

@@ -58,7 +58,7 @@ impl Lines {
 }
 
 #[test]
-fn a_log_tells_what_happens_to_it() {
+fn a_log_emits_its_events() {
     let lines = Lines::default();
     tracing::subscriber::set_global_default(lines.clone()).unwrap();
     let dir = tempfile::tempdir().unwrap();
@@ -69,7 +69,7 @@ fn a_log_tells_what_happens_to_it() {
         log.append([n; 3000]).unwrap();
     });
     log.close().unwrap();
-    lines.expect("DEBUG", "began a segment");
+    lines.expect("DEBUG", "started a segment");
     lines.expect("DEBUG", "prepared a spare segment");
 
     let disk = SimDisk::new(1);
@@ -80,7 +80,7 @@ fn a_log_tells_what_happens_to_it() {
     lines.expect("ERROR", "the disk is full");
     disk.set_capacity(None);
     log.append([1; 5000]).unwrap();
-    lines.expect("INFO", "there is room again");
+    lines.expect("INFO", "appends can continue");
     disk.fail_from(0, SimFault::Errno(5));
     assert!((0..9).any(|_| log.append([1; 5000]).is_err()), "the disk fails");
     lines.expect("ERROR", "the log has failed");

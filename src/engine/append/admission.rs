@@ -61,7 +61,7 @@ pub(crate) struct Admitted<'a> {
 pub(crate) struct Queued<'a> {
     shared: &'a Shared,
     queue: RankedGuard<'a, WriteQueue>,
-    ticket: u64,
+    waiter_id: u64,
 }
 
 impl<'a> At<'a> {
@@ -79,7 +79,7 @@ impl<'a> Permit<'a> {
     /// An admission that uses this permit. Dropping it before an attempt succeeds releases the
     /// permit.
     pub(crate) fn admission(self) -> Admission<'a> {
-        let (at, waiter) = (self.log.at(self.durability), Waiter::with_room(self.log.shared()));
+        let (at, waiter) = (self.log.at(self.durability), Waiter::with_permit(self.log.shared()));
         Admission { at, waiter, mode: AdmissionMode::Permit(self) }
     }
 }
@@ -118,13 +118,17 @@ impl<'a> Admission<'a> {
         let (at, shared) = (self.at, self.at.log().shared());
         let taken =
             |(commit, role)| Attempted::Taken(Admitted { commit, role, lead: LeadGuard(shared) });
-        let room = match &self.mode {
+        let permit_bytes = match &self.mode {
             AdmissionMode::Wait => None,
             AdmissionMode::Now => return at.admit_at_once(payload).map(taken),
-            AdmissionMode::Permit(permit) => permit.room_for(payload)?,
+            AdmissionMode::Permit(permit) => permit.bytes_for(payload)?,
         };
-        let take = |queue: &mut WriteQueue, ticket| {
-            at.push_arrival(queue, payload, Arrival { room, ..at.arrival(payload, ticket, waits) })
+        let take = |queue: &mut WriteQueue, waiter_id| {
+            at.push_arrival(
+                queue,
+                payload,
+                Arrival { permit_bytes, ..at.arrival(payload, waiter_id, waits) },
+            )
         };
         match self.waiter.attempt(shared.queue(), &take) {
             Attempt::Done(done) => {
@@ -133,7 +137,9 @@ impl<'a> Admission<'a> {
                 }
                 done.map(taken)
             }
-            Attempt::Wait(queue, ticket) => Ok(Attempted::NotYet(Queued { shared, queue, ticket })),
+            Attempt::Wait(queue, waiter_id) => {
+                Ok(Attempted::NotYet(Queued { shared, queue, waiter_id }))
+            }
         }
     }
 
@@ -147,12 +153,12 @@ impl<'a> Admission<'a> {
 
     /// Blocks until the caller should retry. The caller must hold none of its locks.
     pub(crate) fn block(&self, queued: Queued<'a>) -> Result<()> {
-        let Queued { queue, ticket, .. } = queued;
+        let Queued { queue, waiter_id, .. } = queued;
         if let Err(in_waker) = may_block() {
             drop(queue);
             return Err(in_waker);
         }
-        drop(self.at.log().inner.wait_for_room(queue, ticket));
+        drop(self.at.log().inner.wait_for_capacity(queue, waiter_id));
         Ok(())
     }
 
@@ -170,7 +176,7 @@ impl<'a> Admission<'a> {
     pub(crate) fn submit(&self, admitted: Admitted<'a>) -> Commit {
         let Admitted { commit, role, lead } = admitted;
         std::mem::forget(lead);
-        self.at.leave_to_the_ring(role);
+        self.at.hand_to_ring(role);
         commit
     }
 }
@@ -185,7 +191,7 @@ impl Queued<'_> {
     /// Registers `waker`, to be called when the caller should retry. Returns the replaced waker, to
     /// be dropped outside any lock.
     pub(crate) fn wake_by(self, waker: Waker) -> Option<Waker> {
-        self.shared.sleep_in_wait_list(self.queue, self.ticket, waker)
+        self.shared.sleep_in_wait_list(self.queue, self.waiter_id, waker)
     }
 }
 

@@ -116,7 +116,7 @@ impl Log {
     ///     let mut seen = Seq::NONE;
     ///     while seen < Seq::new(3) {
     ///         block_on(shipper.wait_durable_async(seen.next()))?;
-    ///         seen = shipper.durable_seq(); // send what lies in between to a follower
+    ///         seen = shipper.durable_seq(); // send the new records to a replica
     ///     }
     ///     Ok(seen)
     /// });
@@ -267,7 +267,7 @@ mod tests {
     }
 
     #[test]
-    fn who_waits_for_a_record_that_is_still_to_come_hears_of_it_also_behind_a_cut() {
+    fn a_wait_for_a_future_record_survives_a_truncation() {
         let dir = tempfile::tempdir().unwrap();
         let log = open(&dir);
         log.append("one").unwrap();
@@ -298,7 +298,7 @@ mod tests {
     }
 
     #[test]
-    fn a_task_that_waits_in_vain_learns_that_the_log_is_closed() {
+    fn closing_the_log_fails_a_wait_for_a_future_record() {
         let dir = tempfile::tempdir().unwrap();
         let log = open(&dir);
         let mut waits = pin!(log.wait_durable_async(Seq::new(1)));

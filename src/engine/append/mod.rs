@@ -29,7 +29,7 @@ use crate::engine::Log;
 use crate::engine::append::permit::Permit;
 use crate::engine::append::records::{Payload, Records};
 use crate::engine::append::ticket::Commit;
-use crate::engine::append::waiter::{Waiter, used_up};
+use crate::engine::append::waiter::{Waiter, seqs_exhausted};
 use crate::engine::commit::latch::Outcome;
 use crate::engine::commit::policy::Role;
 use crate::engine::commit::queue::WriteQueue;
@@ -52,7 +52,7 @@ use crate::wakers::may_block;
 ///
 /// let dir = tempfile::tempdir()?;
 /// let log = Log::open(dir.path().join("log"))?;
-/// let quick = log.at(Durability::Written); // survives this process, not yet a loss of power
+/// let quick = log.at(Durability::Written); // survives a process crash, but not a power loss
 /// quick.append("one")?;
 /// quick.submit("two")?.wait()?;
 /// log.flush()?; // now both are durable
@@ -177,7 +177,7 @@ impl<'a> At<'a> {
     pub fn try_submit(&self, records: impl Records) -> Result<Commit> {
         let payload = records.payload(self.log.options())?;
         let (commit, role) = self.admit_at_once(&payload)?;
-        self.leave_to_the_ring(role);
+        self.hand_to_ring(role);
         Ok(commit)
     }
 
@@ -189,9 +189,9 @@ impl<'a> At<'a> {
     pub async fn reserve(&self, bytes: usize) -> Result<Permit<'a>> {
         let payload = Permit::payload_of(bytes, self.log.options())?;
         let mut waiter = Waiter::new(self.log.shared());
-        let hold = |queue: &mut WriteQueue, ticket| queue.hold(payload, ticket);
-        let room = poll_fn(|context| waiter.poll(context, hold)).await?;
-        Ok(Permit::new(self.log, self.durability, room))
+        let acquire = |queue: &mut WriteQueue, waiter_id| queue.acquire_permit(payload, waiter_id);
+        let permit_bytes = poll_fn(|context| waiter.poll(context, acquire)).await?;
+        Ok(Permit::new(self.log, self.durability, permit_bytes))
     }
 
     /// As [`Log::append_async`].
@@ -203,34 +203,34 @@ impl<'a> At<'a> {
     pub fn append_async(self, records: impl Records) -> impl Future<Output = Result<Seq>> {
         async move {
             let commit = 'admitted: {
-                if let Some(commit) = self.submit_if_room(&records)? {
+                if let Some(commit) = self.submit_if_capacity(&records)? {
                     break 'admitted commit;
                 }
                 // Box the rare slow path. Thousands of tasks each hold this future, and each of its
                 // cache lines is a miss when the task is polled.
-                Box::pin(self.submit_in_line(records)).await?
+                Box::pin(self.submit_after_waiting(records)).await?
             };
             commit.await
         }
     }
 
     #[inline(always)]
-    fn submit_if_room(&self, records: &impl Records) -> Result<Option<Commit>> {
+    fn submit_if_capacity(&self, records: &impl Records) -> Result<Option<Commit>> {
         let (payload, shared) = (records.payload(self.log.options())?, self.log.shared());
         shared.require_own_process()?;
         let pushed = self.push(&mut shared.queue(), &payload, None, false);
         let Ok((commit, role)) = pushed else { return Ok(None) };
-        self.leave_to_the_ring(role);
+        self.hand_to_ring(role);
         Ok(Some(commit))
     }
 
     /// Submits after waiting asynchronously on the wait list.
-    async fn submit_in_line(self, records: impl Records) -> Result<Commit> {
+    async fn submit_after_waiting(self, records: impl Records) -> Result<Commit> {
         let payload = records.payload(self.log.options())?;
         let mut waiter = Waiter::new(self.log.shared());
-        let push = |queue: &mut WriteQueue, ticket| self.push(queue, &payload, ticket, false);
+        let push = |queue: &mut WriteQueue, waiter_id| self.push(queue, &payload, waiter_id, false);
         let (commit, role) = poll_fn(|context| waiter.poll(context, push)).await?;
-        self.leave_to_the_ring(role);
+        self.hand_to_ring(role);
         Ok(commit)
     }
 
@@ -254,7 +254,7 @@ impl<'a> At<'a> {
             Role::LeadAt(time) => deadline = Some(time),
         }
         loop {
-            self.log.inner.run_until(|| !commit.is_pending() || commit.is_called());
+            self.log.inner.run_until(|| !commit.is_pending() || commit.is_lead_offered());
             match commit.wait_or_lead(deadline)? {
                 Outcome::Reached => return Ok(commit),
                 Outcome::Lead | Outcome::TimedOut => deadline = shared.commit_inline(),
@@ -264,7 +264,7 @@ impl<'a> At<'a> {
 
     pub(crate) fn submit_payload(&self, payload: &Payload<'_>) -> Result<Commit> {
         let (commit, role) = self.admit(payload, false)?;
-        self.leave_to_the_ring(role);
+        self.hand_to_ring(role);
         Ok(commit)
     }
 
@@ -272,19 +272,19 @@ impl<'a> At<'a> {
     pub(crate) fn submit_with(
         &self,
         payload: &Payload<'_>,
-        room: Option<PermitBytes>,
+        permit_bytes: Option<PermitBytes>,
     ) -> Result<Commit> {
         let shared = self.log.shared();
-        let mut waiter = Waiter::with_room(shared);
-        let (commit, role) = waiter.block_on(self.log, |queue, ticket| {
-            let arrival = Arrival { room, ..self.arrival(payload, ticket, false) };
+        let mut waiter = Waiter::with_permit(shared);
+        let (commit, role) = waiter.block_on(self.log, |queue, waiter_id| {
+            let arrival = Arrival { permit_bytes, ..self.arrival(payload, waiter_id, false) };
             self.push_arrival(queue, payload, arrival)
         })?;
-        self.leave_to_the_ring(role);
+        self.hand_to_ring(role);
         Ok(commit)
     }
 
-    pub(super) fn leave_to_the_ring(&self, role: Role) {
+    pub(super) fn hand_to_ring(&self, role: Role) {
         if role != Role::Follow {
             self.log.shared().wake_ring();
         }
@@ -301,9 +301,9 @@ impl<'a> At<'a> {
         match pushed {
             Ok(admitted) => Ok(admitted),
             Err(Blocked::Ended(ended)) => Err(ended.into()),
-            Err(Blocked::Numbers) => Err(Waiter::new(shared).numbers()),
+            Err(Blocked::SeqsExhausted) => Err(Waiter::new(shared).seqs_exhausted()),
             Err(Blocked::Capacity | Blocked::Segment) => Waiter::new(shared)
-                .block_on(self.log, |queue, ticket| self.push(queue, payload, ticket, waits)),
+                .block_on(self.log, |queue, waiter_id| self.push(queue, payload, waiter_id, waits)),
         }
     }
 
@@ -314,13 +314,13 @@ impl<'a> At<'a> {
         match self.push(&mut queue, payload, None, false) {
             Ok(admitted) => Ok(admitted),
             Err(Blocked::Ended(ended)) => Err(ended.into()),
-            Err(Blocked::Numbers) => Err(used_up(&queue)),
+            Err(Blocked::SeqsExhausted) => Err(seqs_exhausted(&queue)),
             Err(Blocked::Capacity) => Err(Error::QueueFull),
             Err(Blocked::Segment) => {
-                let refusal = queue.take_refusal();
+                let spare_error = queue.take_spare_error();
                 drop(queue);
                 shared.wake_ring();
-                Err(refusal.map_or(Error::QueueFull, |why| (*why).clone()))
+                Err(spare_error.map_or(Error::QueueFull, |why| (*why).clone()))
             }
         }
     }
@@ -330,10 +330,10 @@ impl<'a> At<'a> {
         &self,
         queue: &mut WriteQueue,
         payload: &Payload<'_>,
-        ticket: Option<u64>,
+        waiter_id: Option<u64>,
         waits: bool,
     ) -> Result<(Commit, Role), Blocked> {
-        let arrival = self.arrival(payload, ticket, waits);
+        let arrival = self.arrival(payload, waiter_id, waits);
         self.push_arrival(queue, payload, arrival)
     }
 
@@ -341,7 +341,7 @@ impl<'a> At<'a> {
     pub(super) fn arrival<'p>(
         &self,
         payload: &'p Payload<'_>,
-        ticket: Option<u64>,
+        waiter_id: Option<u64>,
         waits: bool,
     ) -> Arrival<'p> {
         Arrival {
@@ -350,8 +350,8 @@ impl<'a> At<'a> {
             bytes: payload.len(),
             sync: self.durability == Durability::Synced,
             waits,
-            ticket,
-            room: None,
+            waiter_id,
+            permit_bytes: None,
             purpose: payload.purpose,
         }
     }
@@ -382,17 +382,19 @@ impl Log {
 
     /// The number of ready emergency segments, and their total size.
     pub(crate) fn reserved(&self) -> (u64, u64) {
-        self.shared().queue().reserve()
+        self.shared().queue().emergency_segments()
     }
 
     /// Called after segments were freed. If the active segment is an emergency segment, seals it to
     /// free its unused space: normal writes cannot use that space, and the replacement may need it.
     pub(crate) fn restore_reserve(&self) -> Result<()> {
-        if !self.shared().queue().writes_to_reserve() || mutated("keep_the_end_of_the_reserve") {
+        if !self.shared().queue().writes_to_emergency_segment()
+            || mutated("keep_the_end_of_the_reserve")
+        {
             return Ok(());
         }
         self.rotate()?;
-        self.shared().queue().want_reserve();
+        self.shared().queue().request_emergency_segments();
         self.shared().wake_ring();
         Ok(())
     }

@@ -29,23 +29,27 @@ use crate::format::RECORD_HEAD_SIZE;
 /// let dir = tempfile::tempdir()?;
 /// let log = Log::open(dir.path().join("log"))?;
 /// let seq = block_on(async {
-///     let permit = log.reserve(64).await?; // waits here if the disk is slower than the tasks
-///     let order = "order 17 paid"; // decided only now
+///     let permit = log.reserve(64).await?; // backpressure applies here
+///     let order = "order 17 paid"; // built after the wait
 ///     permit.submit(order)?.await
 /// })?;
 /// assert_eq!(log.durable_seq(), seq);
 /// # Ok::<(), Box<dyn std::error::Error>>(())
 /// ```
-#[must_use = "a permit that is dropped gives its room back"]
+#[must_use = "dropping a permit releases its capacity"]
 pub struct Permit<'a> {
     pub(super) log: &'a Log,
     pub(super) durability: Durability,
-    room: Option<PermitBytes>,
+    permit_bytes: Option<PermitBytes>,
 }
 
 impl<'a> Permit<'a> {
-    pub(crate) fn new(log: &'a Log, durability: Durability, room: PermitBytes) -> Permit<'a> {
-        Permit { log, durability, room: Some(room) }
+    pub(crate) fn new(
+        log: &'a Log,
+        durability: Durability,
+        permit_bytes: PermitBytes,
+    ) -> Permit<'a> {
+        Permit { log, durability, permit_bytes: Some(permit_bytes) }
     }
 
     /// The payload size of one record of `bytes`, if it is within the log's limit.
@@ -59,7 +63,7 @@ impl<'a> Permit<'a> {
 
     /// The size that was passed to [`Log::reserve`](crate::Log::reserve).
     pub fn bytes(&self) -> usize {
-        self.room.map_or(0, |room| room.payload - RECORD_HEAD_SIZE)
+        self.permit_bytes.map_or(0, |permit_bytes| permit_bytes.payload - RECORD_HEAD_SIZE)
     }
 
     /// Appends records and returns their ticket.
@@ -75,33 +79,33 @@ impl<'a> Permit<'a> {
     pub fn submit(mut self, records: impl Records) -> Result<Commit> {
         let payload = records.payload(self.log.options())?;
         let commit =
-            self.log.at(self.durability).submit_with(&payload, self.room_for(&payload)?)?;
+            self.log.at(self.durability).submit_with(&payload, self.bytes_for(&payload)?)?;
         self.spend();
         Ok(commit)
     }
 
     /// The reserved bytes, if they cover `payload`.
-    pub(super) fn room_for(&self, payload: &Payload<'_>) -> Result<Option<PermitBytes>> {
+    pub(super) fn bytes_for(&self, payload: &Payload<'_>) -> Result<Option<PermitBytes>> {
         let (bytes, limit) = (payload.len() - RECORD_HEAD_SIZE, self.bytes());
         if bytes > limit {
             return Err(Error::RecordTooLarge { bytes: bytes as u64, limit: limit as u64 });
         }
-        Ok(self.room)
+        Ok(self.permit_bytes)
     }
 
     /// Marks the permit as used: the queue has released its bytes.
     pub(super) fn spend(&mut self) {
-        self.room = None;
+        self.permit_bytes = None;
     }
 }
 
 impl Drop for Permit<'_> {
     fn drop(&mut self) {
         let shared = self.log.shared();
-        if let Some(room) = self.room.take().filter(|_| !shared.is_forked()) {
+        if let Some(permit_bytes) = self.permit_bytes.take().filter(|_| !shared.is_forked()) {
             let mut queue = shared.queue();
-            queue.drop_room(room);
-            shared.announce_room(queue);
+            queue.release_permit(permit_bytes);
+            shared.notify_capacity(queue);
         }
     }
 }

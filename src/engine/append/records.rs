@@ -26,7 +26,7 @@ use crate::format::{RECORD_HEAD_SIZE, RecordCrc, RecordHead};
 /// log.append(Pieces(&[IoSlice::new(b"head"), IoSlice::new(b"body")]))?;
 /// let mut batch = Batch::new();
 /// batch.push("debit 10")?.push("credit 10")?;
-/// assert_eq!(log.append(&batch)?, Seq::new(4)); // the last of them
+/// assert_eq!(log.append(&batch)?, Seq::new(4)); // the last record
 /// # Ok::<(), Box<dyn std::error::Error>>(())
 /// ```
 pub trait Records: sealed::Sealed {}

@@ -33,7 +33,7 @@ use crate::wakers::{Key, run_foreign};
 /// let first = log.submit("one")?;
 /// let second = log.submit("two")?;
 /// assert_eq!(second.wait()?, first.seq().next());
-/// assert!(log.durable_seq() >= first.seq()); // so is everything before it
+/// assert!(log.durable_seq() >= first.seq()); // earlier records are durable too
 /// # Ok::<(), Box<dyn std::error::Error>>(())
 /// ```
 #[must_use = "the record is acknowledged only when the commit is waited for"]
@@ -117,8 +117,8 @@ impl Commit {
         Ok(self.seq())
     }
 
-    pub(crate) fn is_called(&self) -> bool {
-        self.latch.is_called()
+    pub(crate) fn is_lead_offered(&self) -> bool {
+        self.latch.is_lead_offered()
     }
 
     /// Like [`wait`](Self::wait), for an appender that can take an offer to lead.

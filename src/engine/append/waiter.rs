@@ -16,11 +16,11 @@ use crate::wakers::may_block;
 /// after a failed attempt, and leaves it when dropped.
 pub(super) struct Waiter<'a> {
     shared: &'a Shared,
-    ticket: Option<u64>,
+    waiter_id: Option<u64>,
     /// It has a permit, so it waits only for a segment or for the end of a freeze.
-    has_room: bool,
+    has_permit: bool,
     /// The number of spare errors that predate its request for a segment.
-    refusals_before: Option<u64>,
+    errors_before: Option<u64>,
 }
 
 /// The result of an attempt.
@@ -32,20 +32,20 @@ pub(super) enum Attempt<'a, T> {
 
 impl<'a> Waiter<'a> {
     pub(super) fn new(shared: &'a Shared) -> Waiter<'a> {
-        Waiter { shared, ticket: None, has_room: false, refusals_before: None }
+        Waiter { shared, waiter_id: None, has_permit: false, errors_before: None }
     }
 
-    pub(super) fn with_room(shared: &'a Shared) -> Waiter<'a> {
-        Waiter { has_room: true, ..Waiter::new(shared) }
+    pub(super) fn with_permit(shared: &'a Shared) -> Waiter<'a> {
+        Waiter { has_permit: true, ..Waiter::new(shared) }
     }
 
     /// Whether it has not joined the wait list yet.
     pub(super) fn is_new(&self) -> bool {
-        self.ticket.is_none()
+        self.waiter_id.is_none()
     }
 
-    pub(super) fn numbers(&self) -> Error {
-        used_up(&self.shared.queue())
+    pub(super) fn seqs_exhausted(&self) -> Error {
+        seqs_exhausted(&self.shared.queue())
     }
 
     /// Tries `take` without blocking. If a segment is needed, requests one, and fails only on a
@@ -57,38 +57,41 @@ impl<'a> Waiter<'a> {
         take: &impl Fn(&mut WriteQueue, Option<u64>) -> Result<T, Blocked>,
     ) -> Attempt<'a, T> {
         loop {
-            match take(&mut queue, self.ticket) {
+            match take(&mut queue, self.waiter_id) {
                 // Leave the wait list only on drop: leaving runs the next waiter's waker, and the
                 // caller may hold its own lock here.
                 Ok(taken) => return Attempt::Done(Ok(taken)),
                 Err(Blocked::Ended(ended)) => return Attempt::Done(Err(ended.into())),
-                Err(Blocked::Numbers) => return Attempt::Done(Err(used_up(&queue))),
+                Err(Blocked::SeqsExhausted) => return Attempt::Done(Err(seqs_exhausted(&queue))),
                 Err(Blocked::Capacity) => {
-                    if queue.sends_for_room() {
+                    if queue.flush_for_capacity() {
                         self.shared.wake_ring();
                     }
-                    let ticket =
-                        *self.ticket.get_or_insert_with(|| queue.wait_list.join(self.has_room));
-                    return Attempt::Wait(queue, ticket);
+                    let waiter_id = *self
+                        .waiter_id
+                        .get_or_insert_with(|| queue.wait_list.join(self.has_permit));
+                    return Attempt::Wait(queue, waiter_id);
                 }
-                Err(Blocked::Segment) => match self.refusals_before {
-                    Some(before) if queue.refusals() > before => match queue.refusal() {
+                Err(Blocked::Segment) => match self.errors_before {
+                    Some(before) if queue.spare_errors() > before => match queue.last_spare_error()
+                    {
                         Some(why) => return Attempt::Done(Err((*why).clone())),
                         // A `try_submit` consumed the error, so request a segment again.
-                        None => self.refusals_before = None,
+                        None => self.errors_before = None,
                     },
                     Some(_) => {
                         // The last spare was too small or went to another appender. `take` has
                         // requested a new one, and the ring thread may be asleep.
-                        let ticket =
-                            *self.ticket.get_or_insert_with(|| queue.wait_list.join(self.has_room));
+                        let waiter_id = *self
+                            .waiter_id
+                            .get_or_insert_with(|| queue.wait_list.join(self.has_permit));
                         if !mutated("handover_ask_in_silence") {
                             self.shared.wake_ring();
                         }
-                        return Attempt::Wait(queue, ticket);
+                        return Attempt::Wait(queue, waiter_id);
                     }
                     None => {
-                        self.refusals_before = Some(queue.refusals_before_now());
+                        self.errors_before = Some(queue.stale_spare_errors());
                         drop(queue);
                         self.shared.wake_ring();
                         queue = self.shared.queue();
@@ -111,8 +114,8 @@ impl<'a> Waiter<'a> {
         let waker = context.waker().clone();
         match self.attempt(self.shared.queue(), &take) {
             Attempt::Done(result) => Poll::Ready(result),
-            Attempt::Wait(queue, ticket) => {
-                drop(self.shared.sleep_in_wait_list(queue, ticket, waker));
+            Attempt::Wait(queue, waiter_id) => {
+                drop(self.shared.sleep_in_wait_list(queue, waiter_id, waker));
                 Poll::Pending
             }
         }
@@ -129,12 +132,12 @@ impl<'a> Waiter<'a> {
         loop {
             match self.attempt(queue, &take) {
                 Attempt::Done(result) => return result,
-                Attempt::Wait(waiting, ticket) => {
+                Attempt::Wait(waiting, waiter_id) => {
                     if let Err(in_waker) = may_block() {
                         drop(waiting);
                         return Err(in_waker);
                     }
-                    queue = log.inner.wait_for_room(waiting, ticket);
+                    queue = log.inner.wait_for_capacity(waiting, waiter_id);
                 }
             }
         }
@@ -142,13 +145,13 @@ impl<'a> Waiter<'a> {
 
     #[cold]
     fn leave(&mut self, mut queue: RankedGuard<'_, WriteQueue>) {
-        let Some(ticket) = self.ticket.take() else { return };
-        let is_behind = queue.wait_list.is_behind(Some(ticket));
-        let waker = queue.wait_list.leave(ticket);
-        match is_behind {
+        let Some(waiter_id) = self.waiter_id.take() else { return };
+        let has_waiter_ahead = queue.wait_list.has_waiter_ahead(Some(waiter_id));
+        let waker = queue.wait_list.leave(waiter_id);
+        match has_waiter_ahead {
             // An earlier waiter will wake the later ones.
             true => drop(queue),
-            false => self.shared.announce_left(queue),
+            false => self.shared.notify_waiter_left(queue),
         }
         drop(waker);
     }
@@ -157,12 +160,12 @@ impl<'a> Waiter<'a> {
 impl Drop for Waiter<'_> {
     #[inline]
     fn drop(&mut self) {
-        if self.ticket.is_some() && !self.shared.is_forked() {
+        if self.waiter_id.is_some() && !self.shared.is_forked() {
             self.leave(self.shared.queue());
         }
     }
 }
 
-pub(super) fn used_up(queue: &WriteQueue) -> Error {
+pub(super) fn seqs_exhausted(queue: &WriteQueue) -> Error {
     Error::SeqsUsedUp { last_seq: Seq::new(queue.appended_seq()) }
 }

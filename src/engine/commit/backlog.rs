@@ -17,7 +17,7 @@ pub(crate) struct Backlog {
     reached: AtomicU64,
     /// Tasks were woken since the last [`take`](Self::take). So a task that is never polled delays
     /// only one batch.
-    is_news: AtomicBool,
+    has_new_wakes: AtomicBool,
 }
 
 /// The value of [`Backlog::woken`] after a batch's tasks were counted.
@@ -30,7 +30,7 @@ impl Backlog {
         if tasks > 0 {
             let end = self.woken.fetch_add(tasks, Ordering::Relaxed) + tasks;
             batch.0.store(end, Ordering::Relaxed);
-            self.is_news.store(true, Ordering::Relaxed);
+            self.has_new_wakes.store(true, Ordering::Relaxed);
         }
     }
 
@@ -44,7 +44,7 @@ impl Backlog {
 
     /// The current backlog; called once per completed batch.
     pub(crate) fn take(&self) -> u64 {
-        if !self.is_news.swap(false, Ordering::Relaxed) {
+        if !self.has_new_wakes.swap(false, Ordering::Relaxed) {
             return 0;
         }
         self.woken.load(Ordering::Relaxed).saturating_sub(self.reached.load(Ordering::Relaxed))
@@ -56,7 +56,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_backlog_is_what_was_woken_after_the_newest_batch_that_runs_and_is_told_once() {
+    fn the_backlog_counts_tasks_after_the_newest_polled_batch_and_is_reported_once() {
         for (runs, behind) in [(&[][..], 111), (&[0], 110), (&[1, 0], 100), (&[2], 0)] {
             let (backlog, batches) = (Backlog::default(), <[Position; 3]>::default());
             batches.iter().zip([1, 10, 100]).for_each(|(batch, tasks)| backlog.woken(batch, tasks));

@@ -19,12 +19,12 @@ impl Backoff {
         allows
     }
 
-    pub(super) fn in_vain(&mut self) {
+    pub(super) fn failed(&mut self) {
         self.penalty = (2 * self.penalty + 1).min(SKIPPED_MAX);
         self.to_skip = self.penalty;
     }
 
-    pub(super) fn paid_off(&mut self) {
+    pub(super) fn succeeded(&mut self) {
         self.penalty = 0;
     }
 }

@@ -20,7 +20,7 @@ use crate::mutation::mutated;
 const BLOCK_BYTES: usize = 64 << 10;
 
 #[derive(Debug)]
-struct Kept {
+struct Entry {
     last_seq: u64,
     /// The offset of the payload in its segment.
     offset: u64,
@@ -32,7 +32,7 @@ struct Kept {
 pub(crate) struct BatchCache {
     /// The first cached record or, if the cache is empty, the next one.
     first_seq: u64,
-    batches: VecDeque<Kept>,
+    batches: VecDeque<Entry>,
     /// The concatenated payloads. All blocks except the last are full.
     blocks: VecDeque<Vec<u8>>,
     /// The positions of the first block, and of the next payload.
@@ -54,8 +54,8 @@ impl BatchCache {
     }
 
     fn push(&mut self, last_seq: u64, offset: u64, mut payload: &[u8], written: u64) {
-        self.make_room(payload.len(), written);
-        self.batches.push_back(Kept { last_seq, offset, position: self.end });
+        self.evict_for(payload.len(), written);
+        self.batches.push_back(Entry { last_seq, offset, position: self.end });
         self.end += payload.len() as u64;
         while !payload.is_empty() {
             match self.blocks.back_mut().filter(|last| last.len() < BLOCK_BYTES) {
@@ -71,8 +71,8 @@ impl BatchCache {
     }
 
     /// Evicts old batches until `bytes` more fit within the limit.
-    fn make_room(&mut self, bytes: usize, written: u64) {
-        let may_go = |batch: &mut Kept| {
+    fn evict_for(&mut self, bytes: usize, written: u64) {
+        let may_go = |batch: &mut Entry| {
             batch.last_seq <= written || mutated("streams_forget_what_is_on_its_way")
         };
         while self.held_bytes_with(bytes) > self.bytes_max
@@ -99,7 +99,7 @@ impl BatchCache {
     /// The memory use after adding a batch of `bytes`.
     fn held_bytes_with(&self, bytes: usize) -> usize {
         let blocks = ((self.end - self.begin) as usize + bytes).next_multiple_of(BLOCK_BYTES);
-        blocks + (self.batches.len() + 1) * size_of::<Kept>()
+        blocks + (self.batches.len() + 1) * size_of::<Entry>()
     }
 
     pub(crate) fn first_seq(&self) -> u64 {

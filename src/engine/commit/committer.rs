@@ -66,7 +66,7 @@ use crate::engine::commit::queue::Next;
 use crate::engine::commit::queue::batch::{Finished, QueuedBatch};
 use crate::engine::commit::shared_state::SharedState;
 use crate::engine::commit::sparse_index::{BatchPlace, PlaceStep};
-use crate::engine::metrics::slow::UsualTime;
+use crate::engine::metrics::slow::TypicalLatency;
 use crate::error::Error;
 use crate::format::{self, BatchHeader, HEADER_SIZE, Place, RECORD_HEAD_SIZE};
 use crate::io::{Blocks, FileId, Op, Strategy};
@@ -116,7 +116,7 @@ impl Shared {
     /// batch is not due yet, returns the time at which the caller must call again.
     pub(crate) fn commit_inline(&self) -> Option<Instant> {
         catch_unwind(AssertUnwindSafe(|| self.try_commit_inline())).unwrap_or_else(|_| {
-            self.panicked("the thread of an append");
+            self.panicked("an appending thread");
             None
         })
     }
@@ -127,11 +127,11 @@ impl Shared {
             Some(mut committer) => committer.commit_one(self),
             // This thread's delay expired, but another leader has already taken the batch.
             None if self.queue().policy.is_led() => Attempt::Taken,
-            None => Attempt::ForTheRing,
+            None => Attempt::NeedsRing,
         };
         match attempt {
             Attempt::Done(round) => {
-                if round.is_left && !mutated("handover_leave_records_behind") {
+                if round.needs_ring && !mutated("handover_leave_records_behind") {
                     self.wake_ring();
                 }
                 self.notify(round.notifications);
@@ -140,7 +140,7 @@ impl Shared {
             Attempt::NotBefore(time) => {
                 return Some(time).filter(|_| !mutated("forget_the_time"));
             }
-            Attempt::ForTheRing => {
+            Attempt::NeedsRing => {
                 self.queue().policy.give_up_lead();
                 self.wake_ring();
             }
@@ -149,8 +149,8 @@ impl Shared {
     }
 
     /// Poisons the log because a thread panicked inside the committer, which is a bug.
-    pub(crate) fn panicked(&self, who: &str) {
-        let source = std::io::Error::other(format!("{who} panicked; this is a defect"));
+    pub(crate) fn panicked(&self, thread: &str) {
+        let source = std::io::Error::other(format!("{thread} panicked; this is a bug in ringwal"));
         self.give_up(Error::io("commit to", &self.dir, source));
     }
 
@@ -174,19 +174,19 @@ impl Shared {
             latch.reach(stage);
         }
         match (last, notifications.next) {
-            (Some((latch, stage)), Some(next)) => latch.reach_and_call(stage, &next),
+            (Some((latch, stage)), Some(next)) => latch.reach_and_offer_lead(stage, &next),
             (Some((latch, stage)), None) => latch.reach(stage),
-            (None, Some(next)) => next.call_leader(),
+            (None, Some(next)) => next.offer_lead(),
             (None, None) => {}
         }
         if let Some(completed_at) = notifications.completed_at {
             self.watermarks.wake_reached();
             self.metrics().wake_micros.record_micros(completed_at.elapsed());
         }
-        if notifications.room {
-            self.announce_room(self.queue());
+        if notifications.wake_waiters {
+            self.notify_capacity(self.queue());
         }
-        notifications.late.into_iter().for_each(|waker| run_foreign(|| waker.wake()));
+        notifications.stalled.into_iter().for_each(|waker| run_foreign(|| waker.wake()));
         if let Some((cause, latches)) = notifications.failure {
             self.poison(&cause);
             for latch in latches {
@@ -194,7 +194,7 @@ impl Shared {
             }
         }
         for event in notifications.events {
-            run_foreign(|| event.tell(&self.dir));
+            run_foreign(|| event.emit(&self.dir));
         }
         #[cfg(feature = "metrics")]
         self.report();
@@ -214,7 +214,7 @@ pub(crate) struct Committer {
     config: Config,
     selector: StrategySelector,
     pipeline: Pipeline,
-    tasks: Slab<InFlightOp>,
+    ops: Slab<InFlightOp>,
     /// Batches that completed in this round, to be returned to the queue.
     finished: Vec<Finished>,
     /// Written batches whose segment is not installed yet; see [`replacement`].
@@ -228,7 +228,7 @@ pub(crate) struct Committer {
     stopping: bool,
     /// The source of batch timestamps; monotonic while the log is open.
     clock: Clock,
-    usual_time: UsualTime,
+    typical_latency: TypicalLatency,
     memory: MemoryTimers,
     /// The last spare failed for lack of disk space.
     is_full: bool,
@@ -236,7 +236,7 @@ pub(crate) struct Committer {
     files_made: (u64, u64),
     /// The watermark in `state` is current, so the ring thread has no timer to write it. The next
     /// inline commit must wake that thread.
-    pub(crate) is_noted: bool,
+    pub(crate) wake_for_watermark: bool,
     notifications: Notifications,
     /// Selects batches for the sparse index.
     place_step: PlaceStep,
@@ -249,7 +249,7 @@ impl Committer {
             selector: StrategySelector::new(config.strategy, config.strategy_is_fixed),
             config,
             pipeline,
-            tasks: Slab::new(),
+            ops: Slab::new(),
             finished: Vec::new(),
             retained: Vec::new(),
             replacement: None,
@@ -259,11 +259,11 @@ impl Committer {
             failure: None,
             stopping: false,
             clock: Clock::start(),
-            usual_time: UsualTime::default(),
+            typical_latency: TypicalLatency::default(),
             memory: MemoryTimers::default(),
             is_full: false,
             files_made: (0, 0),
-            is_noted: false,
+            wake_for_watermark: false,
             notifications: Notifications::default(),
             place_step: PlaceStep::default(),
         }
@@ -272,13 +272,13 @@ impl Committer {
     /// Commits the due batch with blocking calls, on an appender's thread.
     pub(crate) fn commit_one(&mut self, shared: &SharedState) -> Attempt {
         if self.failure.is_some() || self.stopping {
-            return Attempt::ForTheRing;
+            return Attempt::NeedsRing;
         }
         let mut queue = shared.queue();
         debug_assert_eq!(queue.policy.idle_file, self.idle_file());
         // The oldest batch may have changed since this thread was appointed.
         if queue.front_file().is_some_and(|file| queue.policy.idle_file != Some(file)) {
-            return Attempt::ForTheRing;
+            return Attempt::NeedsRing;
         }
         let taken = queue.take(now(), Taker::Leader);
         shared.release(queue, &taken);
@@ -287,11 +287,11 @@ impl Committer {
             Next::Nothing => return Attempt::Taken,
             Next::NotBefore(time) => return Attempt::NotBefore(time),
         };
-        let (task, write) = self.begin(shared, *batch);
+        let (pending, write) = self.begin(shared, *batch);
         let Some(commits) = self.files.get(&write.file).and_then(|file| file.commits.as_ref())
         else {
-            self.submit(InFlightOp::Write(task), write);
-            return Attempt::ForTheRing;
+            self.submit(InFlightOp::Write(pending), write);
+            return Attempt::NeedsRing;
         };
         let (result, synced_in) =
             match commits.commit(&write.buf[..write.len], write.offset, write.sync) {
@@ -299,16 +299,20 @@ impl Committer {
                 Err(error) => (Err(error), None),
             };
         let (buf, at) = (Some(write.buf), now());
-        self.wrote(shared, task, WriteEnd { result, buf, synced_in, at, by: Taker::Leader });
+        self.write_completed(
+            shared,
+            pending,
+            WriteEnd { result, buf, synced_in, at, by: Taker::Leader },
+        );
         let mut round = self.conclude(shared, at, true);
-        round.is_left |= std::mem::take(&mut self.is_noted);
+        round.needs_ring |= std::mem::take(&mut self.wake_for_watermark);
         Attempt::Done(round)
     }
 
     /// The file that a leader may write to now.
     fn idle_file(&self) -> Option<FileId> {
         // Only io_uring can link a sync to a write.
-        let linked = self.selector.now() == Strategy::LinkedFsync;
+        let linked = self.selector.current() == Strategy::LinkedFsync;
         if self.failure.is_some() || self.stopping || !self.config.inline || linked {
             return None;
         }
@@ -332,8 +336,8 @@ impl Committer {
         };
         let place = Place { log: Some(self.config.log_tag), segment: batch.segment };
         let (first_seq, segment, offset) = (batch.first_seq, batch.segment, batch.offset);
-        let noted = BatchPlace { first_seq, segment, offset, salt: header.salt };
-        self.place_step.see(&shared.sparse_index, noted);
+        let position = BatchPlace { first_seq, segment, offset, salt: header.salt };
+        self.place_step.see(&shared.sparse_index, position);
         let strategy = batch.sync.then(|| self.selector.next());
         let len = header.frame_bytes() as usize;
         let write_bytes = self.files.get_mut(&batch.file).map_or(len, |file| {
@@ -347,7 +351,7 @@ impl Committer {
             segment,
             end: offset + header.end_bytes(),
             strategy,
-            is_alone: write_bytes > len && !mutated("zeros_beside_batches"),
+            is_exclusive: write_bytes > len && !mutated("zeros_beside_batches"),
             latch: Arc::clone(&batch.latch),
         });
         // Seal only now: if this panics, the pipeline already has the latch to fail.
@@ -384,7 +388,7 @@ impl Committer {
     }
 
     /// Records the result of a batch's write.
-    fn wrote(&mut self, shared: &SharedState, write: BatchWrite, end: WriteEnd) {
+    fn write_completed(&mut self, shared: &SharedState, write: BatchWrite, end: WriteEnd) {
         let BatchWrite { id, strategy, stats, .. } = write;
         let took = end.at.saturating_duration_since(stats.submitted);
         let buf = end.buf;
@@ -409,7 +413,7 @@ impl Committer {
         // After a failure nothing more is acknowledged, not even a write that succeeded (D2).
         if self.failure.is_none() {
             reached = Some(self.pipeline.advance(&mut self.notifications.acknowledged));
-            self.act();
+            self.start_actions();
         }
         let idle_file = self.idle_file();
         if let Some((written, durable)) = reached {
@@ -429,7 +433,7 @@ impl Committer {
         queue.policy.idle_file = idle_file;
         let frees_capacity = !self.finished.is_empty() || !released.is_empty();
         if frees_capacity && !mutated("handover_keep_room_secret") {
-            self.notifications.room |= !queue.wait_list.is_empty();
+            self.notifications.wake_waiters |= !queue.wait_list.is_empty();
         }
         for batch in self.finished.drain(..) {
             queue.finish(batch, at);
@@ -437,13 +441,14 @@ impl Committer {
         released.into_iter().for_each(|write| queue.pool.give_back(write.buf));
         let next = may_pass.then(|| queue.pass_lead()).flatten();
         // The ring thread is responsible for whatever no leader was appointed for.
-        let is_left = next.is_none() && !queue.is_empty();
-        let next_is_full = is_left && queue.front_is_full();
+        let needs_ring = next.is_none() && !queue.is_empty();
+        let next_is_full = needs_ring && queue.front_is_full();
         let needs_timer = self.memory.observe(shared, queue.bursts);
-        let is_left = is_left || needs_timer || !self.outbox.is_empty() || self.wants_spare(&queue);
+        let needs_ring =
+            needs_ring || needs_timer || !self.outbox.is_empty() || self.wants_spare(&queue);
         drop(queue);
         let notifications = Notifications { next, ..self.take_notifications() };
-        Round { notifications, is_left, next_is_full, wakes_tasks }
+        Round { notifications, needs_ring, next_is_full, wakes_tasks }
     }
 
     /// Publishes the watermarks if they have advanced (D1).

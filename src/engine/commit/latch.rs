@@ -50,13 +50,13 @@ pub(crate) enum Stage {
 }
 
 const PENDING: u32 = 0;
-const LED: u32 = 1;
+const LEAD_OFFERED: u32 = 1;
 const FAILED: u32 = 4;
 
-const NOT_CALLED: u32 = 0;
-const CALLED: u32 = 1;
+const NO_OFFER: u32 = 0;
+const OFFERED: u32 = 1;
 /// The offer's wake-up reached a ticket holder, which then woke all threads.
-const PASSED_ON: u32 = 2;
+const FORWARDED: u32 = 2;
 
 /// The result of a wait.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -82,13 +82,13 @@ pub(crate) struct Latch {
     word: Futex,
     sleepers: AtomicU32,
     /// Whether an offer to lead is waiting for an appender to take it.
-    call: AtomicU32,
+    offer: AtomicU32,
     /// Indexed by stage.
     waiting: Mutex<[Waiting; 2]>,
     /// The position of its woken tasks in the backlog.
     position: Position,
     failure: OnceLock<Arc<Error>>,
-    log: Option<Arc<OfLog>>,
+    context: Option<Arc<LatchContext>>,
     /// The process's fork count at creation. In a forked child no thread will raise the latch, and
     /// its lock may be held for ever.
     forks: u32,
@@ -96,7 +96,7 @@ pub(crate) struct Latch {
 
 /// The state that all latches of a log share.
 #[derive(Debug, Default)]
-pub(crate) struct OfLog {
+pub(crate) struct LatchContext {
     /// For error messages.
     pub(crate) dir: PathBuf,
     pub(crate) yield_policy: YieldPolicy,
@@ -110,9 +110,9 @@ impl Latch {
         Arc::new(Latch { forks: sys::forks(), ..Latch::default() })
     }
 
-    pub(crate) fn of(log: &Arc<OfLog>) -> Arc<Latch> {
-        let log = Some(Arc::clone(log));
-        Arc::new(Latch { forks: sys::forks(), log, ..Latch::default() })
+    pub(crate) fn with_context(context: &Arc<LatchContext>) -> Arc<Latch> {
+        let context = Some(Arc::clone(context));
+        Arc::new(Latch { forks: sys::forks(), context, ..Latch::default() })
     }
 
     fn is_forked(&self) -> bool {
@@ -123,7 +123,7 @@ impl Latch {
         if !self.is_forked() {
             return Ok(());
         }
-        let dir = self.log.as_ref().map_or(Path::new("."), |log| &log.dir);
+        let dir = self.context.as_ref().map_or(Path::new("."), |context| &context.dir);
         Err(Error::Forked { path: dir.to_path_buf() })
     }
 
@@ -145,35 +145,37 @@ impl Latch {
         self.wait_as(Waiter::Appender, stage, deadline)
     }
 
-    fn wait_as(&self, who: Waiter, stage: Stage, deadline: Option<Instant>) -> Result<Outcome> {
+    fn wait_as(&self, waiter: Waiter, stage: Stage, deadline: Option<Instant>) -> Result<Outcome> {
         if self.check(stage)? {
             return Ok(Outcome::Reached);
         }
         self.require_own_process()?;
         may_block()?;
-        if let (Waiter::Appender, Some(log)) = (who, &self.log) {
-            log.yield_policy.give_way(|| self.word.get() >= stage as u32 || self.is_called());
+        if let (Waiter::Appender, Some(context)) = (waiter, &self.context) {
+            context
+                .yield_policy
+                .yield_until(|| self.word.get() >= stage as u32 || self.is_lead_offered());
             if self.check(stage)? {
                 return Ok(Outcome::Reached);
             }
         }
         self.sleepers.fetch_add(1, Ordering::SeqCst);
-        let outcome = self.sleep(who, stage, deadline);
+        let outcome = self.sleep(waiter, stage, deadline);
         self.sleepers.fetch_sub(1, Ordering::SeqCst);
         outcome
     }
 
-    fn sleep(&self, who: Waiter, stage: Stage, deadline: Option<Instant>) -> Result<Outcome> {
+    fn sleep(&self, waiter: Waiter, stage: Stage, deadline: Option<Instant>) -> Result<Outcome> {
         loop {
             let seen = self.word.get();
             if self.check(stage)? {
                 return Ok(Outcome::Reached);
             }
-            let is_called = seen == LED && self.is_called();
-            if is_called && who == Waiter::Appender && self.take_call() {
+            let is_lead_offered = seen == LEAD_OFFERED && self.is_lead_offered();
+            if is_lead_offered && waiter == Waiter::Appender && self.take_offer() {
                 return Ok(Outcome::Lead);
             }
-            if is_called && who == Waiter::Ticket && self.pass_call_on() {
+            if is_lead_offered && waiter == Waiter::Ticket && self.forward_offer() {
                 // The single wake-up was meant for an appender.
                 self.word.wake_all();
             }
@@ -186,27 +188,27 @@ impl Latch {
         }
     }
 
-    pub(crate) fn is_called(&self) -> bool {
-        self.call.load(Ordering::SeqCst) != NOT_CALLED
+    pub(crate) fn is_lead_offered(&self) -> bool {
+        self.offer.load(Ordering::SeqCst) != NO_OFFER
     }
 
-    fn take_call(&self) -> bool {
-        self.call.swap(NOT_CALLED, Ordering::SeqCst) != NOT_CALLED
+    fn take_offer(&self) -> bool {
+        self.offer.swap(NO_OFFER, Ordering::SeqCst) != NO_OFFER
             && !mutated("handover_drop_the_call")
     }
 
     /// Elects one ticket holder to wake the other threads. If each did so, they would keep waking
     /// each other until an appender takes the offer.
-    fn pass_call_on(&self) -> bool {
+    fn forward_offer(&self) -> bool {
         let (seen, now) = (Ordering::SeqCst, Ordering::SeqCst);
-        self.call.compare_exchange(CALLED, PASSED_ON, seen, now).is_ok()
+        self.offer.compare_exchange(OFFERED, FORWARDED, seen, now).is_ok()
     }
 
     /// Offers the lead to one of the batch's blocked appenders. There must be one.
-    pub(crate) fn call_leader(&self) {
+    pub(crate) fn offer_lead(&self) {
         // L4: store the offer first.
-        self.call.store(CALLED, Ordering::SeqCst);
-        self.word.raise(LED);
+        self.offer.store(OFFERED, Ordering::SeqCst);
+        self.word.raise(LEAD_OFFERED);
         if self.sleepers.load(Ordering::SeqCst) > 0 && !mutated("handover_call_without_waking") {
             self.word.wake_one();
         }
@@ -237,8 +239,8 @@ impl Latch {
         let waker = waker.clone();
         let before = {
             let wakers = &mut self.waiting()[index(stage)].wakers;
-            if let Some(log) = &self.log {
-                log.slots.supply(wakers);
+            if let Some(context) = &self.context {
+                context.slots.supply(wakers);
             }
             wakers.enter(key, waker)
         };
@@ -296,7 +298,7 @@ impl Latch {
 
     /// Like [`reach`](Self::reach), but wakes the leader of `next` first, so that the disk does not
     /// idle during the other wake-ups.
-    pub(crate) fn reach_and_call(&self, stage: Stage, next: &Latch) {
+    pub(crate) fn reach_and_offer_lead(&self, stage: Stage, next: &Latch) {
         self.raise(stage as u32, Some(next));
     }
 
@@ -310,7 +312,7 @@ impl Latch {
 
     fn raise(&self, word: u32, next: Option<&Latch>) {
         let before = self.word.raise(word);
-        next.into_iter().for_each(Latch::call_leader);
+        next.into_iter().for_each(Latch::offer_lead);
         if before >= word {
             return;
         }
@@ -332,15 +334,15 @@ impl Latch {
     }
 
     fn wake_tasks(&self, mut wakers: Wakers) {
-        let Some(log) = &self.log else { return wakers.wake() };
-        log.backlog.woken(&self.position, wakers.count() as u64);
+        let Some(context) = &self.context else { return wakers.wake() };
+        context.backlog.woken(&self.position, wakers.count() as u64);
         wakers.wake();
-        log.slots.give_back(wakers);
+        context.slots.give_back(wakers);
     }
 
     fn task_runs(&self) {
-        if let Some(log) = &self.log {
-            log.backlog.polled(&self.position);
+        if let Some(context) = &self.context {
+            context.backlog.polled(&self.position);
         }
     }
 
@@ -372,5 +374,5 @@ fn index(stage: Stage) -> usize {
     stage as usize - Stage::Written as usize
 }
 
-const _: () = assert!(PENDING < LED && LED < Stage::Written as u32);
+const _: () = assert!(PENDING < LEAD_OFFERED && LEAD_OFFERED < Stage::Written as u32);
 const _: () = assert!((Stage::Synced as u32) < FAILED);

@@ -13,7 +13,7 @@ use crate::error::Error;
 /// [`Shared::notify`](crate::engine::commit::committer::Shared::notify), because waking runs user
 /// code.
 #[derive(Debug, Default)]
-#[must_use = "someone waits to hear of it"]
+#[must_use = "waiters hang unless the notifications are delivered"]
 pub(crate) struct Notifications {
     pub(crate) acknowledged: Vec<Acknowledgement>,
     /// The latch on which to offer the lead of the next batch.
@@ -21,16 +21,16 @@ pub(crate) struct Notifications {
     /// The time of the completion that advanced the watermarks.
     pub(crate) completed_at: Option<Instant>,
     /// Waiters for capacity or for a segment should retry.
-    pub(crate) room: bool,
+    pub(crate) wake_waiters: bool,
     /// Waiters that the stall detector wakes.
-    pub(crate) late: Vec<Waker>,
+    pub(crate) stalled: Vec<Waker>,
     pub(crate) failure: Option<(Arc<Error>, Vec<Arc<Latch>>)>,
     pub(crate) events: Vec<Event>,
 }
 
 impl Notifications {
     /// Queues an event if the `tracing` feature is enabled.
-    pub(crate) fn note(&mut self, event: impl FnOnce() -> Event) {
+    pub(crate) fn trace(&mut self, event: impl FnOnce() -> Event) {
         if cfg!(feature = "tracing") {
             self.events.push(event());
         }

@@ -33,14 +33,14 @@ struct Flight {
     file: FileId,
     strategy: Option<Strategy>,
     /// P5.
-    is_alone: bool,
+    is_exclusive: bool,
     /// A tick of the pipeline's logical clock, like `written_at`.
     submitted_at: u64,
     written_at: Option<u64>,
     synced: bool,
     /// Its latch has been raised to `Written`.
     announced: bool,
-    latches: Option<Arc<Latch>>,
+    latch: Option<Arc<Latch>>,
 }
 
 #[derive(Debug, PartialEq, Eq)]
@@ -74,7 +74,7 @@ pub(crate) struct Submission {
     pub(crate) end: u64,
     pub(crate) strategy: Option<Strategy>,
     /// The write overlaps the next batch (Z1).
-    pub(crate) is_alone: bool,
+    pub(crate) is_exclusive: bool,
     pub(crate) latch: Arc<Latch>,
 }
 
@@ -101,7 +101,7 @@ pub(crate) struct Pipeline {
     next_id: u64,
     writing: usize,
     /// The exclusive writes among them.
-    alone: usize,
+    exclusive: usize,
     flights: VecDeque<Flight>,
     segments: VecDeque<Segment>,
     written_seq: u64,
@@ -118,7 +118,7 @@ impl Pipeline {
             clock: 0,
             next_id: 0,
             writing: 0,
-            alone: 0,
+            exclusive: 0,
             flights: VecDeque::new(),
             segments: VecDeque::new(),
             written_seq: durable_seq,
@@ -139,7 +139,7 @@ impl Pipeline {
 
     /// Whether another batch may be submitted now.
     pub(crate) fn has_slot(&self) -> bool {
-        self.writing < self.depth && self.alone == 0
+        self.writing < self.depth && self.exclusive == 0
     }
 
     /// Whether an operation that syncs `file` may be submitted now (P7).
@@ -176,19 +176,19 @@ impl Pipeline {
         }
         self.next_id += 1;
         self.writing += 1;
-        let is_alone = batch.is_alone || blocks(batch.strategy);
-        self.alone += usize::from(is_alone);
+        let is_exclusive = batch.is_exclusive || blocks_ring_thread(batch.strategy);
+        self.exclusive += usize::from(is_exclusive);
         self.flights.push_back(Flight {
             id: self.next_id,
             last_seq: batch.last_seq,
             file: batch.file,
             strategy: batch.strategy,
-            is_alone,
+            is_exclusive,
             submitted_at,
             written_at: None,
             synced: false,
             announced: false,
-            latches: Some(batch.latch),
+            latch: Some(batch.latch),
         });
         self.next_id
     }
@@ -198,7 +198,7 @@ impl Pipeline {
         let now = self.tick();
         let Some(flight) = self.flights.iter_mut().find(|flight| flight.id == id) else { return };
         self.writing -= 1;
-        self.alone -= usize::from(flight.is_alone);
+        self.exclusive -= usize::from(flight.is_exclusive);
         flight.written_at = Some(now);
         flight.synced = flight.strategy.is_some();
         let (file, since) = (flight.file, flight.submitted_at);
@@ -259,7 +259,7 @@ impl Pipeline {
             }
             self.durable_seq = flight.last_seq;
             self.written_seq = self.written_seq.max(flight.last_seq);
-            if let Some(latch) = self.flights.pop_front().and_then(|flight| flight.latches) {
+            if let Some(latch) = self.flights.pop_front().and_then(|flight| flight.latch) {
                 acknowledged.push((latch, Stage::Synced));
             }
         }
@@ -271,7 +271,7 @@ impl Pipeline {
             if !flight.announced {
                 self.written_seq = flight.last_seq;
                 self.flights[index].announced = true;
-                if let Some(latch) = &self.flights[index].latches {
+                if let Some(latch) = &self.flights[index].latch {
                     acknowledged.push((Arc::clone(latch), Stage::Written));
                 }
                 if self.merge_into_previous(index) {
@@ -303,7 +303,7 @@ impl Pipeline {
         let left = &mut self.flights[previous];
         left.last_seq = right.last_seq;
         left.written_at = left.written_at.max(right.written_at);
-        left.latches = None;
+        left.latch = None;
         true
     }
 
@@ -394,7 +394,7 @@ impl Pipeline {
 
     /// Forgets the batches in flight and returns their latches.
     pub(crate) fn abandon(&mut self) -> Vec<Arc<Latch>> {
-        let latches = self.flights.drain(..).filter_map(|flight| flight.latches);
+        let latches = self.flights.drain(..).filter_map(|flight| flight.latch);
         latches.filter(|_| !mutated("forget_waiters")).collect()
     }
 
@@ -402,12 +402,12 @@ impl Pipeline {
     /// segment awaits its seal.
     pub(crate) fn idle_file(&self) -> Option<FileId> {
         let segment = self.segments.back()?;
-        let rests = self.writing == 0
+        let is_idle = self.writing == 0
             && self.segments.len() == 1
             && segment.name == Name::Installed
             && segment.syncing_since.is_none()
             && !segment.retired;
-        rests.then_some(segment.file)
+        is_idle.then_some(segment.file)
     }
 
     pub(crate) fn durable_seq(&self) -> u64 {
@@ -416,6 +416,6 @@ impl Pipeline {
 }
 
 /// Whether the strategy blocks the ring thread during the sync.
-fn blocks(strategy: Option<Strategy>) -> bool {
+fn blocks_ring_thread(strategy: Option<Strategy>) -> bool {
     strategy == Some(Strategy::WriteThenSync)
 }

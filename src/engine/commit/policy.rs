@@ -43,9 +43,9 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use crate::engine::commit::latch::Latch;
-#[cfg(test)]
-pub(crate) use crate::engine::commit::policy::delay::BYTES;
 use crate::engine::commit::policy::delay::CommitDelay;
+#[cfg(test)]
+pub(crate) use crate::engine::commit::policy::delay::LARGE_BYTES_MIN;
 pub(crate) use crate::engine::commit::policy::delay::{Completed, Due};
 pub(crate) use crate::engine::commit::policy::ring::RingState;
 use crate::engine::commit::queue::batch::QueuedBatch;
@@ -136,7 +136,7 @@ impl CommitPolicy {
             // still be set for it.
             return self.wake_if_asleep();
         }
-        let may_lead = waits && self.takes_leaders(front);
+        let may_lead = waits && self.may_be_led(front);
         if self.is_claimed || !(may_lead || self.ring.is_asleep()) {
             // A leader is appointed, or the ring thread will check the queue by itself.
             return Role::Follow;
@@ -156,7 +156,7 @@ impl CommitPolicy {
                 false => self.wake_if_asleep(),
             },
             // A timer is set, or a completion will trigger the next check.
-            Due::At(_) | Due::AfterLanding => Role::Follow,
+            Due::At(_) | Due::AfterCompletion => Role::Follow,
         }
     }
 
@@ -166,12 +166,12 @@ impl CommitPolicy {
             self.give_up_lead();
             // The ring thread sets its timer in advance, which saves the next append from waking
             // it. After a led batch the next appender will probably lead, and needs no timer.
-            let held_until = if self.was_led { None } else { self.delay.holds_until(now) };
-            return held_until.map_or(Due::AfterLanding, Due::At);
+            let delayed_until = if self.was_led { None } else { self.delay.delayed_until(now) };
+            return delayed_until.map_or(Due::AfterCompletion, Due::At);
         };
         if by == Taker::Ring && self.is_claimed && !self.is_urgent(front) {
             // Leave it to the appointed leader.
-            return Due::AfterLanding;
+            return Due::AfterCompletion;
         }
         let due = self.due(front, now);
         if !mutated("handover_keep_the_claim") {
@@ -213,14 +213,14 @@ impl CommitPolicy {
     /// offer the lead, or `None` if the ring thread must take the batch.
     pub(crate) fn pass_lead(&mut self, front: &mut QueuedBatch) -> Option<Arc<Latch>> {
         // L4: one offer per batch. If that leader gave up, the ring thread takes over.
-        if front.is_called && !mutated("call_twice") {
+        if front.is_lead_offered && !mutated("call_twice") {
             return None;
         }
         let is_delayed = !self.batch_delay.is_zero() && !front.is_closed;
-        if front.waiters == 0 || !self.takes_leaders(front) || is_delayed || self.frozen > 0 {
+        if front.waiters == 0 || !self.may_be_led(front) || is_delayed || self.frozen > 0 {
             return None;
         }
-        front.is_called = true;
+        front.is_lead_offered = true;
         self.is_claimed = true;
         Some(Arc::clone(&front.latch))
     }
@@ -231,12 +231,12 @@ impl CommitPolicy {
     }
 
     /// Called when sequence numbers are reassigned after a truncation.
-    pub(crate) fn forget_hurry(&mut self) {
+    pub(crate) fn reset_expedited(&mut self) {
         self.urgent_seq = 0;
     }
 
     /// Cancels the delay of the batches up to `seq`.
-    pub(crate) fn hurry(&mut self, seq: u64) {
+    pub(crate) fn expedite(&mut self, seq: u64) {
         self.urgent_seq = self.urgent_seq.max(seq);
     }
 
@@ -261,7 +261,7 @@ impl CommitPolicy {
 
     /// Whether a leader may commit this batch. With several appenders a large batch goes to the
     /// ring thread, which can start the next write before it wakes them.
-    fn takes_leaders(&self, front: &QueuedBatch) -> bool {
+    fn may_be_led(&self, front: &QueuedBatch) -> bool {
         let is_alone = front.appends == 1 && !front.is_closed && self.delay.outstanding <= 1;
         self.idle_file == Some(front.file)
             && !self.delay.is_in_flight()

@@ -40,10 +40,12 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use crate::buf::{AlignedBuf, BufPool, prefetch_after};
-use crate::engine::commit::latch::{Latch, OfLog};
+use crate::engine::commit::latch::{Latch, LatchContext};
 use crate::engine::commit::policy::{CommitPolicy, Completed, Due, Role, Taker};
 use crate::engine::commit::queue::batch::{Arrival, Blocked, Ended, Finished, QueuedBatch};
-use crate::engine::commit::queue::capacity::{OutstandingPermits, PermitBytes, Purpose, Reserve};
+use crate::engine::commit::queue::capacity::{
+    EmergencySegments, OutstandingPermits, PermitBytes, Purpose,
+};
 use crate::engine::commit::queue::limits::Limits;
 use crate::engine::commit::queue::wait_list::WaitList;
 use crate::engine::commit::yield_policy::YieldTuner;
@@ -77,7 +79,7 @@ pub(crate) struct Placed {
 struct Active {
     file: FileId,
     first_seq: u64,
-    capacity: u64,
+    size: u64,
     /// The offset after the last closed batch.
     position: u64,
 }
@@ -105,30 +107,30 @@ pub(crate) struct WriteQueue {
     batches: VecDeque<QueuedBatch>,
     /// The threads that are blocked on batches in flight.
     threads_in_flight: u64,
-    trials: YieldTuner,
+    tuner: YieldTuner,
     next_seq: u64,
     /// The number of tail truncations so far, wrapping.
     cuts: u16,
-    of_log: Arc<OfLog>,
+    latch_context: Arc<LatchContext>,
     active: Option<Active>,
     spares: Vec<(FileId, u64)>,
     /// The size of the largest segment so far.
     grown_bytes: u64,
-    reserve: Reserve,
+    emergency: EmergencySegments,
     preparing: bool,
     /// The spare that was requested last was for a blocked append.
-    is_asked_for: bool,
+    on_demand: bool,
     /// `last_spare_error` belongs to such a request.
-    is_answer: bool,
+    error_is_on_demand: bool,
     /// An append is blocked until a segment of this size is ready.
     wanted: Option<u64>,
     /// How many spares could not be prepared, and the latest cause.
-    refusals: u64,
-    refusal: Option<Arc<Error>>,
+    spare_errors: u64,
+    last_spare_error: Option<Arc<Error>>,
     ended: Option<Ended>,
     pub(crate) policy: CommitPolicy,
     pub(crate) wait_list: WaitList,
-    held: OutstandingPermits,
+    permits: OutstandingPermits,
 }
 
 impl WriteQueue {
@@ -144,23 +146,23 @@ impl WriteQueue {
             heads: Vec::new(),
             batches: VecDeque::new(),
             threads_in_flight: 0,
-            trials: YieldTuner::default(),
+            tuner: YieldTuner::default(),
             next_seq,
             cuts: 0,
-            of_log: Arc::default(),
+            latch_context: Arc::default(),
             active: None,
             spares: Vec::new(),
             grown_bytes: 0,
-            reserve: Reserve::default(),
+            emergency: EmergencySegments::default(),
             preparing: false,
-            is_asked_for: false,
-            is_answer: false,
+            on_demand: false,
+            error_is_on_demand: false,
             wanted: None,
-            refusals: 0,
-            refusal: None,
+            spare_errors: 0,
+            last_spare_error: None,
             ended: None,
             wait_list: WaitList::default(),
-            held: OutstandingPermits::default(),
+            permits: OutstandingPermits::default(),
         }
     }
 
@@ -174,7 +176,8 @@ impl WriteQueue {
         copy: impl FnOnce(&mut [u8]),
     ) -> Result<Placed, Blocked> {
         let now = LazyCell::new(now);
-        let Arrival { records, heads, bytes, sync, waits, ticket, purpose, room } = arrival;
+        let Arrival { records, heads, bytes, sync, waits, waiter_id, purpose, permit_bytes } =
+            arrival;
         if let Some(ended) = &self.ended {
             return Err(Blocked::Ended(ended.clone()));
         }
@@ -182,16 +185,18 @@ impl WriteQueue {
             return Err(Blocked::Capacity);
         }
         let Some(next_seq) = self.next_seq.checked_add(u64::from(records)) else {
-            return Err(Blocked::Numbers);
+            return Err(Blocked::SeqsExhausted);
         };
         let joins = self.open_takes(records, bytes)
-            && self.reserve.lets_in(purpose)
-            && (room.is_some() || self.held.bytes() == 0 || self.leaves_room_for_held(bytes));
+            && self.emergency.accepts(purpose)
+            && (permit_bytes.is_some()
+                || self.permits.bytes() == 0
+                || self.leaves_space_for_permits(bytes));
         let opens = !joins;
         if opens {
-            self.open_batch(bytes, ticket, purpose, room, *now)?;
-        } else if let Some(room) = room {
-            self.held.give_back(room);
+            self.open_batch(bytes, waiter_id, purpose, permit_bytes, *now)?;
+        } else if let Some(permit_bytes) = permit_bytes {
+            self.permits.remove(permit_bytes);
         }
         let Some(batch) = self.batches.back_mut() else { return Err(Blocked::Capacity) };
         // Clone before the copy: an atomic operation waits for all earlier stores.
@@ -227,11 +232,11 @@ impl WriteQueue {
     }
 
     /// Whether the outstanding permits still fit in a segment if the open batch grows by `bytes`.
-    fn leaves_room_for_held(&self, bytes: usize) -> bool {
-        let held = self.held.bytes() as u64;
+    fn leaves_space_for_permits(&self, bytes: usize) -> bool {
+        let reserved = self.permits.bytes() as u64;
         let (Some(batch), Some(active)) = (self.batches.back(), &self.active) else { return true };
         let end = batch.offset + ((batch.end + bytes) as u64).next_multiple_of(self.limits.unit);
-        end + held <= active.capacity || self.has_spare_of(held)
+        end + reserved <= active.size || self.has_spare_of(reserved)
     }
 
     fn has_spare_of(&self, bytes: u64) -> bool {
@@ -239,7 +244,7 @@ impl WriteQueue {
     }
 
     /// The offset of the batch after the open one.
-    fn next_place(&self, active: &Active) -> u64 {
+    fn next_offset(&self, active: &Active) -> u64 {
         match self.batches.back().filter(|batch| !batch.is_closed) {
             Some(open) => open.offset + (open.end as u64).next_multiple_of(self.limits.unit),
             None => active.position,
@@ -248,13 +253,13 @@ impl WriteQueue {
 
     /// The first sequence number of the active segment, and the offset of its next batch.
     pub(crate) fn active(&self) -> Option<(u64, u64)> {
-        self.active.as_ref().map(|active| (active.first_seq, self.next_place(active)))
+        self.active.as_ref().map(|active| (active.first_seq, self.next_offset(active)))
     }
 
     /// The largest payload that one more batch in the active segment could have.
     pub(crate) fn segment_room(&self) -> u64 {
-        let begins = |active| self.next_place(active) + HEADER_SIZE as u64;
-        self.active.as_ref().map_or(0, |active| active.capacity.saturating_sub(begins(active)))
+        let begins = |active| self.next_offset(active) + HEADER_SIZE as u64;
+        self.active.as_ref().map_or(0, |active| active.size.saturating_sub(begins(active)))
     }
 
     /// Closes the open batch and opens one for at least `bytes` of payload.
@@ -262,18 +267,18 @@ impl WriteQueue {
     fn open_batch(
         &mut self,
         bytes: usize,
-        ticket: Option<u64>,
+        waiter_id: Option<u64>,
         purpose: Purpose,
-        room: Option<PermitBytes>,
+        permit_bytes: Option<PermitBytes>,
         now: Instant,
     ) -> Result<(), Blocked> {
         let need = HEADER_SIZE + bytes;
-        if let Some(room) = room {
-            self.held.give_back(room);
+        if let Some(permit_bytes) = permit_bytes {
+            self.permits.remove(permit_bytes);
         }
-        let opened = self.try_open_batch(need, ticket, purpose, room.is_some(), now);
-        if let (Some(room), Err(_)) = (room, &opened) {
-            self.held.hold(room);
+        let opened = self.try_open_batch(need, waiter_id, purpose, permit_bytes.is_some(), now);
+        if let (Some(permit_bytes), Err(_)) = (permit_bytes, &opened) {
+            self.permits.add(permit_bytes);
         }
         opened
     }
@@ -281,48 +286,50 @@ impl WriteQueue {
     fn try_open_batch(
         &mut self,
         need: usize,
-        ticket: Option<u64>,
+        waiter_id: Option<u64>,
         purpose: Purpose,
         is_permitted: bool,
         now: Instant,
     ) -> Result<(), Blocked> {
-        let held = self.held.bytes();
+        let reserved = self.permits.bytes();
         // A permit holder skips the wait list: it waited there for the permit.
         let may_take = match is_permitted {
-            true => self.pool.has_small_room(need, held),
+            true => self.pool.has_min_capacity(need, reserved),
             false => {
-                let is_behind = self.wait_list.is_behind(ticket) && !mutated("overtake_who_waits");
-                !is_behind && self.pool.has_room(need, held)
+                let has_waiter_ahead =
+                    self.wait_list.has_waiter_ahead(waiter_id) && !mutated("overtake_who_waits");
+                !has_waiter_ahead && self.pool.has_capacity(need, reserved)
             }
         };
         if !may_take {
             return Err(Blocked::Capacity);
         }
-        if !(self.reserve.lets_in(purpose) && self.fits_active(need as u64)) {
+        if !(self.emergency.accepts(purpose) && self.fits_active(need as u64)) {
             // The new segment must also fit the outstanding permits (H2).
-            let need = match held {
+            let need = match reserved {
                 0 => need as u64,
-                _ => (need as u64).next_multiple_of(self.limits.unit) + held as u64,
+                _ => (need as u64).next_multiple_of(self.limits.unit) + reserved as u64,
             };
-            let Some((file, capacity)) = self.take_spare(need, purpose) else {
+            let Some((file, size)) = self.take_spare(need, purpose) else {
                 self.wanted = Some(self.wanted.unwrap_or(0).max(need));
                 return Err(Blocked::Segment);
             };
             self.close_open();
-            self.active = Some(Active { file, first_seq: self.next_seq, capacity, position: 0 });
+            self.active = Some(Active { file, first_seq: self.next_seq, size, position: 0 });
         }
         self.close_open();
-        let (Some(active), Some(buf)) = (&self.active, self.pool.take(need, held, self.is_large))
+        let (Some(active), Some(buf)) =
+            (&self.active, self.pool.take(need, reserved, self.is_large))
         else {
             return Err(Blocked::Capacity);
         };
         // Alignment can make a buffer larger than the batch limit.
-        let usual = self.limits.batch_bytes.max(need).min(buf.len());
+        let standard = self.limits.batch_bytes.max(need).min(buf.len());
         if !self.limits.batch_delay.is_zero() && !self.wait_list.is_empty() {
             // Appenders are waiting for this batch's memory, so do not delay it.
-            self.policy.hurry(self.next_seq);
+            self.policy.expedite(self.next_seq);
         }
-        let left = usize::try_from(active.capacity - active.position).unwrap_or(usize::MAX);
+        let left = usize::try_from(active.size - active.position).unwrap_or(usize::MAX);
         self.batches.push_back(QueuedBatch {
             buf,
             heads: self.heads.pop().unwrap_or_default(),
@@ -330,15 +337,15 @@ impl WriteQueue {
             records: 0,
             appends: 0,
             waiters: 0,
-            is_called: false,
+            is_lead_offered: false,
             first_seq: self.next_seq,
             sync: false,
             opened: now,
-            latch: Latch::of(&self.of_log),
+            latch: Latch::with_context(&self.latch_context),
             file: active.file,
             segment: active.first_seq,
             offset: active.position,
-            limit: usual.min(left),
+            limit: standard.min(left),
             is_closed: false,
         });
         Ok(())
@@ -358,12 +365,12 @@ impl WriteQueue {
     /// Whether a batch of `need` bytes fits in the active segment without displacing the
     /// outstanding permits.
     fn fits_active(&self, need: u64) -> bool {
-        let held = self.held.bytes() as u64;
+        let reserved = self.permits.bytes() as u64;
         // The permits' batches start at a unit boundary.
-        let need = if held > 0 { need.next_multiple_of(self.limits.unit) } else { need };
+        let need = if reserved > 0 { need.next_multiple_of(self.limits.unit) } else { need };
         self.active.as_ref().is_some_and(|active| {
-            let end = self.next_place(active) + need;
-            end + held <= active.capacity || end <= active.capacity && self.has_spare_of(held)
+            let end = self.next_offset(active) + need;
+            end + reserved <= active.size || end <= active.size && self.has_spare_of(reserved)
         })
     }
 
@@ -372,7 +379,7 @@ impl WriteQueue {
         match self.policy.take(self.batches.front(), now, by) {
             Due::Now => {}
             Due::At(time) => return Next::NotBefore(time),
-            Due::AfterLanding => return Next::Nothing,
+            Due::AfterCompletion => return Next::Nothing,
         }
         if self.batches.front().is_some_and(|front| !front.is_closed) {
             self.close_open();
@@ -389,17 +396,18 @@ impl WriteQueue {
         };
         let (waiting, queued_threads) = (all(|batch| batch.appends), all(|batch| batch.waiters));
         let threads = self.threads_in_flight + queued_threads;
-        let delay = batch.took + self.of_log.yield_policy.take_stall();
-        let gives_way = self.trials.completed(batch.waiters.into(), threads, now, delay);
-        self.of_log.yield_policy.set(gives_way);
+        let delay = batch.took + self.latch_context.yield_policy.take_stall();
+        let yields = self.tuner.completed(batch.waiters.into(), threads, now, delay);
+        self.latch_context.yield_policy.set(yields);
         self.threads_in_flight = self.threads_in_flight.saturating_sub(batch.waiters.into());
         // A commit delay would outlast the yields of contending appenders, and would keep memory
         // from waiters.
-        let may_hold = !gives_way && self.wait_list.is_empty();
+        let may_delay = !yields && self.wait_list.is_empty();
         // Never delay a blocked thread for the sake of an executor.
-        let backlog = Some(self.of_log.backlog.take()).filter(|_| queued_threads == 0).unwrap_or(0);
+        let backlog =
+            Some(self.latch_context.backlog.take()).filter(|_| queued_threads == 0).unwrap_or(0);
         let (appends, took) = (batch.appends.into(), batch.took);
-        self.policy.completed(Completed { appends, took, waiting, backlog, may_hold }, now);
+        self.policy.completed(Completed { appends, took, waiting, backlog, may_delay }, now);
         if let Some(buf) = batch.buf {
             self.pool.give_back(buf);
         }

@@ -29,13 +29,13 @@ use crate::sync::channel::{Receiver, Sender, bounded};
 use crate::sync::now;
 
 /// How long a due watermark write is postponed while I/O is in flight.
-const BUSY: Duration = Duration::from_millis(100);
+const BUSY_RETRY: Duration = Duration::from_millis(100);
 
 pub(crate) struct RingThread<Q> {
     shared: Arc<Shared>,
     io: Q,
     controls: Receiver<Control>,
-    notes: WatermarkWriter,
+    watermark_writer: WatermarkWriter,
     /// False on a simulated disk, where callers run the rounds and nothing may block.
     has_thread: bool,
     /// The last round woke tasks, which may append again at once.
@@ -56,7 +56,7 @@ impl<Q: IoQueue> RingThread<Q> {
         shared: Arc<Shared>,
         io: Q,
         controls: Receiver<Control>,
-        notes: WatermarkWriter,
+        watermark_writer: WatermarkWriter,
         has_thread: bool,
     ) -> RingThread<Q> {
         let spins = has_thread && shared.queue().policy.gathers();
@@ -64,7 +64,7 @@ impl<Q: IoQueue> RingThread<Q> {
             shared,
             io,
             controls,
-            notes,
+            watermark_writer,
             has_thread,
             expects_tasks: false,
             spin: spins.then(Spin::default),
@@ -82,9 +82,9 @@ impl<Q: IoQueue> RingThread<Q> {
     ///
     /// The failure that poisoned the log in the meantime.
     pub(crate) fn prepare_first(&mut self) -> Result<()> {
-        self.shared.queue().want_first();
-        while self.shared.queue().awaits_first() && self.run_once(None) {}
-        self.shared.queue().take_refusal();
+        self.shared.queue().request_first_segment();
+        while self.shared.queue().is_first_segment_pending() && self.run_once(None) {}
+        self.shared.queue().take_spare_error();
         self.shared.check().map_err(|error| error.root_cause().clone())
     }
 
@@ -107,8 +107,8 @@ impl<Q: IoQueue> RingThread<Q> {
             return self.wait_for_control();
         }
         let mut timeout = match pause {
-            Pause::ToNote => {
-                self.notes.write(&self.shared);
+            Pause::WriteWatermark => {
+                self.watermark_writer.write(&self.shared);
                 return true;
             }
             Pause::Until(at) => earlier(timeout, at.map(|at| at.saturating_duration_since(now()))),
@@ -137,17 +137,17 @@ impl<Q: IoQueue> RingThread<Q> {
             self.serve(&mut committer, control);
         }
         let not_before = committer.dispatch(&shared);
-        let note_at = self.note_at(&mut committer);
+        let watermark_due_at = self.watermark_due_at(&mut committer);
         // Under a model checker a timer could hide a lost wake-up.
         let has_timers = self.has_thread && !cfg!(ringwal_model);
         let release_at =
             has_timers.then(|| committer.release_idle_memory(&shared, now())).flatten();
-        let pause = match note_at {
-            Some(at) if at <= now() => Pause::ToNote,
-            _ => Pause::Until(earlier(not_before, earlier(note_at, release_at))),
+        let pause = match watermark_due_at {
+            Some(at) if at <= now() => Pause::WriteWatermark,
+            _ => Pause::Until(earlier(not_before, earlier(watermark_due_at, release_at))),
         };
         self.answer_quiesced(&mut committer);
-        committer.hand_over(&mut self.io);
+        committer.submit_outbox(&mut self.io);
         let has_ended = committer.has_ended();
         if has_ended {
             committer.close_files();
@@ -176,10 +176,10 @@ impl<Q: IoQueue> RingThread<Q> {
         // Start the next write before the wake-ups, so that the disk works meanwhile. That pays for
         // a full batch, and for tasks, which are woken one by one. Threads are woken by a single
         // system call, which is faster than starting a write.
-        let overlaps = round.next_is_full || round.wakes_tasks && round.is_left;
+        let overlaps = round.next_is_full || round.wakes_tasks && round.needs_ring;
         if overlaps && waited.is_ok() && self.io.starts_writes() {
             committer.dispatch(&shared);
-            committer.hand_over(&mut self.io);
+            committer.submit_outbox(&mut self.io);
         }
         drop(committer);
         let started = waited.and_then(|()| self.io.start());
@@ -190,14 +190,15 @@ impl<Q: IoQueue> RingThread<Q> {
     }
 
     /// When to write the durable watermark to `state`, if at all.
-    fn note_at(&mut self, committer: &mut Committer) -> Option<Instant> {
+    fn watermark_due_at(&mut self, committer: &mut Committer) -> Option<Instant> {
         if !self.has_thread || committer.is_stopping() || self.queue_lost {
             return None;
         }
         let now = now();
-        let at = self.notes.due_at(committer.durable_seq(), now);
-        committer.is_noted = at.is_none() && (self.notes.is_on() || mutated("wake_for_no_note"));
-        at.map(|at| if committer.is_busy() { at.max(now + BUSY) } else { at })
+        let at = self.watermark_writer.due_at(committer.durable_seq(), now);
+        committer.wake_for_watermark =
+            at.is_none() && (self.watermark_writer.is_on() || mutated("wake_for_no_note"));
+        at.map(|at| if committer.is_busy() { at.max(now + BUSY_RETRY) } else { at })
     }
 
     /// Handles a failure of the I/O queue itself: operations in flight will never complete.
@@ -231,7 +232,7 @@ impl<Q: IoQueue> RingThread<Q> {
     fn serve(&mut self, committer: &mut Committer, control: Control) {
         match control {
             Control::WantDurable(seq) => {
-                self.shared.queue().hurry(seq);
+                self.shared.queue().expedite(seq);
                 committer.want_durable(seq);
             }
             Control::Quiesce(reply) => {
@@ -254,7 +255,7 @@ impl<Q: IoQueue> RingThread<Q> {
 
 /// What the thread does after it has submitted all work.
 enum Pause {
-    ToNote,
+    WriteWatermark,
     /// Wait for a completion or a wake-up, at most until this time.
     Until(Option<Instant>),
 }

@@ -21,7 +21,7 @@ use crate::engine::commit::watermarks::Watermarks;
 use crate::engine::metrics::Metrics;
 #[cfg(feature = "metrics")]
 use crate::engine::metrics::export::{Exporter, Numbers, Reading};
-use crate::engine::metrics::trace::tell_failed;
+use crate::engine::metrics::trace::trace_failure;
 use crate::engine::recovery::SegmentInfo;
 use crate::error::{Error, Result};
 use crate::io::Wake;
@@ -137,12 +137,12 @@ impl SharedState {
     }
 
     /// Parks the thread on the wait list until it should retry.
-    pub(crate) fn wait_for_room<'a>(
+    pub(crate) fn wait_for_capacity<'a>(
         &'a self,
         queue: RankedGuard<'a, WriteQueue>,
-        ticket: u64,
+        waiter_id: u64,
     ) -> RankedGuard<'a, WriteQueue> {
-        drop(self.sleep_in_wait_list(queue, ticket, waker_of(thread::current())));
+        drop(self.sleep_in_wait_list(queue, waiter_id, waker_of(thread::current())));
         thread::park();
         self.queue()
     }
@@ -152,44 +152,47 @@ impl SharedState {
     pub(crate) fn sleep_in_wait_list(
         &self,
         mut queue: RankedGuard<'_, WriteQueue>,
-        ticket: u64,
+        waiter_id: u64,
         waker: Waker,
     ) -> Option<Waker> {
-        let before = queue.wait_list.sleep(ticket, waker);
-        let asks = queue.wait_list.asks_for_watch();
+        let before = queue.wait_list.sleep(waiter_id, waker);
+        let needs_ring = queue.wait_list.start_stall_detector();
         drop(queue);
-        if asks {
+        if needs_ring {
             self.wake_ring();
         }
         before
     }
 
     /// Unlocks the queue and wakes the first waiter.
-    pub(crate) fn announce_room(&self, mut queue: RankedGuard<'_, WriteQueue>) {
-        let (first, asks) = (queue.wait_list.first(), queue.wait_list.asks_for_watch());
+    pub(crate) fn notify_capacity(&self, mut queue: RankedGuard<'_, WriteQueue>) {
+        let (first, needs_ring) =
+            (queue.wait_list.notify_first(), queue.wait_list.start_stall_detector());
         drop(queue);
         wake(first);
-        if asks {
+        if needs_ring {
             self.wake_ring();
         }
     }
 
     /// Unlocks the queue and wakes the successors of a waiter that has left.
-    pub(crate) fn announce_left(&self, mut queue: RankedGuard<'_, WriteQueue>) {
-        let has_ample_room = queue.has_ample_room();
-        let (next, asks) =
-            (queue.wait_list.followers(has_ample_room), queue.wait_list.asks_for_watch());
+    pub(crate) fn notify_waiter_left(&self, mut queue: RankedGuard<'_, WriteQueue>) {
+        let has_ample_capacity = queue.has_ample_capacity();
+        let (next, needs_ring) = (
+            queue.wait_list.take_successors(has_ample_capacity),
+            queue.wait_list.start_stall_detector(),
+        );
         drop(queue);
         if !mutated("leave_the_line_in_silence") {
             wake(next);
         }
-        if asks {
+        if needs_ring {
             self.wake_ring();
         }
     }
 
     /// Unlocks the ended queue and wakes all waiters.
-    pub(crate) fn announce_end(&self, mut queue: RankedGuard<'_, WriteQueue>) {
+    pub(crate) fn notify_end(&self, mut queue: RankedGuard<'_, WriteQueue>) {
         let all: Vec<Waker> = std::iter::from_fn(|| queue.wait_list.next()).collect();
         drop(queue);
         wake(all);
@@ -218,9 +221,9 @@ impl SharedState {
                 failed,
             })
         };
-        let mut is_left = false;
-        run_foreign(|| is_left = self.exporter.report(read));
-        if is_left {
+        let mut is_stale = false;
+        run_foreign(|| is_stale = self.exporter.report(read));
+        if is_stale {
             // The ring thread's next round reports the newer values.
             self.wake_ring();
         }
@@ -231,13 +234,13 @@ impl SharedState {
         let is_first = !self.has_failed.swap(true, Ordering::SeqCst);
         let mut queue = self.queue();
         let latches = queue.end(Ended::Poisoned(Arc::clone(cause)));
-        self.announce_end(queue);
+        self.notify_end(queue);
         for latch in latches {
             latch.fail(cause);
         }
         self.watermarks.fail(cause);
         if is_first {
-            run_foreign(|| tell_failed(&self.dir, cause));
+            run_foreign(|| trace_failure(&self.dir, cause));
             // An idle log has no further round that would report the failure.
             #[cfg(feature = "metrics")]
             self.report();

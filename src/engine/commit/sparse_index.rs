@@ -20,10 +20,10 @@ use crate::mutation::mutated;
 use crate::sync::plain::Mutex;
 
 /// 128 KiB of entries.
-const PLACES_MAX: usize = 4096;
+const ENTRIES_MAX: usize = 4096;
 
 /// The target number of entries per segment, within the limits on the step.
-const PLACES_PER_SEGMENT: u64 = 128;
+const ENTRIES_PER_SEGMENT: u64 = 128;
 const STEP_BYTES_MIN: u64 = 512;
 const STEP_BYTES_MAX: u64 = 256 << 10;
 
@@ -41,13 +41,13 @@ pub(crate) struct BatchPlace {
 #[derive(Debug)]
 pub(crate) struct SparseIndex {
     step: AtomicU64,
-    noted: Mutex<Vec<BatchPlace>>,
+    entries: Mutex<Vec<BatchPlace>>,
 }
 
 impl SparseIndex {
     pub(crate) fn new(segment_bytes: u64) -> SparseIndex {
-        let step = (segment_bytes / PLACES_PER_SEGMENT).clamp(STEP_BYTES_MIN, STEP_BYTES_MAX);
-        SparseIndex { step: AtomicU64::new(step), noted: Mutex::default() }
+        let step = (segment_bytes / ENTRIES_PER_SEGMENT).clamp(STEP_BYTES_MIN, STEP_BYTES_MAX);
+        SparseIndex { step: AtomicU64::new(step), entries: Mutex::default() }
     }
 
     /// The minimum distance between two entries, in bytes.
@@ -56,14 +56,14 @@ impl SparseIndex {
     }
 
     /// Adds an entry after all existing ones.
-    pub(crate) fn note(&self, place: BatchPlace) {
-        let mut noted = self.noted.lock();
-        debug_assert!(noted.last().is_none_or(|last| last.first_seq < place.first_seq));
-        noted.push(place);
-        if noted.len() > PLACES_MAX {
+    pub(crate) fn insert(&self, place: BatchPlace) {
+        let mut entries = self.entries.lock();
+        debug_assert!(entries.last().is_none_or(|last| last.first_seq < place.first_seq));
+        entries.push(place);
+        if entries.len() > ENTRIES_MAX {
             self.step.store(self.step() * 2, Ordering::Relaxed);
             let mut index = 0;
-            noted.retain(|_| {
+            entries.retain(|_| {
                 index += 1;
                 index % 2 == 0
             });
@@ -72,21 +72,21 @@ impl SparseIndex {
 
     /// The last entry of `segment` that starts at or before `seq`.
     pub(crate) fn before(&self, segment: u64, seq: u64) -> Option<BatchPlace> {
-        let noted = self.noted.lock();
-        let at = noted.partition_point(|place| place.first_seq <= seq).checked_sub(1)?;
-        Some(noted[at]).filter(|place| place.segment == segment)
+        let entries = self.entries.lock();
+        let at = entries.partition_point(|place| place.first_seq <= seq).checked_sub(1)?;
+        Some(entries[at]).filter(|place| place.segment == segment)
     }
 
     /// Removes the entries of records after `seq`.
     pub(crate) fn forget_after(&self, seq: u64) {
         if !mutated("remember_places_after_a_cut") {
-            self.noted.lock().retain(|place| place.first_seq <= seq);
+            self.entries.lock().retain(|place| place.first_seq <= seq);
         }
     }
 
     /// Removes the entries of segments before the one that starts at `first_seq`.
     pub(crate) fn forget_before(&self, first_seq: u64) {
-        self.noted.lock().retain(|place| place.segment >= first_seq);
+        self.entries.lock().retain(|place| place.segment >= first_seq);
     }
 }
 
@@ -107,7 +107,7 @@ impl PlaceStep {
         }
         if place.offset >= self.next {
             self.next = place.offset + sparse_index.step();
-            sparse_index.note(place);
+            sparse_index.insert(place);
         }
     }
 }
@@ -145,7 +145,7 @@ mod tests {
     fn memory_is_bounded_however_long_the_log_is() {
         let (sparse_index, mut step) = (SparseIndex::new(128), PlaceStep::default());
         see(&sparse_index, &mut step, 1, 100_000);
-        assert!(sparse_index.noted.lock().len() <= PLACES_MAX);
+        assert!(sparse_index.entries.lock().len() <= ENTRIES_MAX);
         for seq in (1..=100_000).step_by(997) {
             let from = sparse_index.before(1, seq).map_or(1, |place| place.first_seq);
             assert!(seq - from <= 64, "{seq}: {from}");

@@ -46,9 +46,9 @@ fn of_a_task(bytes: usize) -> Arrival<'static> {
         bytes,
         sync: true,
         waits: false,
-        ticket: None,
+        waiter_id: None,
         purpose: Purpose::Keep,
-        room: None,
+        permit_bytes: None,
     }
 }
 
@@ -64,9 +64,9 @@ fn arrive(queue: &mut WriteQueue, records: u32, bytes: usize, now: Instant) -> R
         bytes,
         sync: true,
         waits: true,
-        ticket: None,
+        waiter_id: None,
         purpose: Purpose::Keep,
-        room: None,
+        permit_bytes: None,
     };
     queue.push(arrival, || now, |_| ()).unwrap().role
 }
@@ -92,17 +92,17 @@ fn give_back(queue: &mut WriteQueue, batch: QueuedBatch) {
 }
 
 /// [`push`] by an appender on the wait list.
-fn push_in_line(queue: &mut WriteQueue, bytes: usize, ticket: u64) -> Result<Placed, Blocked> {
-    let ticket = Some(ticket);
+fn push_as_waiter(queue: &mut WriteQueue, bytes: usize, waiter_id: u64) -> Result<Placed, Blocked> {
+    let waiter_id = Some(waiter_id);
     let arrival = Arrival {
         records: 1,
         heads: &[7; 8],
         bytes,
         sync: true,
         waits: true,
-        ticket,
+        waiter_id,
         purpose: Purpose::Keep,
-        room: None,
+        permit_bytes: None,
     };
     queue.push(arrival, Instant::now, |place| place.fill(7))
 }
@@ -129,7 +129,7 @@ fn submission(seq: u64, file: u64, strategy: Option<Strategy>) -> Submission {
         segment: file,
         end: seq * 4096,
         strategy,
-        is_alone: false,
+        is_exclusive: false,
         latch: crate::engine::commit::latch::Latch::new(),
     }
 }
@@ -156,7 +156,7 @@ fn records_share_a_batch_until_it_is_taken() {
 }
 
 #[test]
-fn who_waits_for_room_is_not_overtaken_by_those_who_need_less() {
+fn a_large_waiter_is_not_overtaken_by_smaller_appends() {
     let mut queue = queue_with_segment(Limits { segment_bytes: 1 << 20, ..limits() });
     let is_full = |placed: &Result<Placed, Blocked>| matches!(placed, Err(Blocked::Capacity));
     let mut in_flight = Vec::new();
@@ -169,16 +169,18 @@ fn who_waits_for_room_is_not_overtaken_by_those_who_need_less() {
     for left in (0..4).rev() {
         queue.wait_list.sleep(large, Waker::noop().clone());
         give_back(&mut queue, *in_flight.pop().unwrap());
-        assert!(queue.wait_list.first().is_some(), "{left} left");
+        assert!(queue.wait_list.notify_first().is_some(), "{left} left");
         // These would fit, but must not overtake the first waiter.
-        assert!(is_full(&push(&mut queue, 100)) && is_full(&push_in_line(&mut queue, 100, second)));
-        assert_eq!(push_in_line(&mut queue, 30_000, large).is_ok(), left == 0, "{left} left");
+        assert!(
+            is_full(&push(&mut queue, 100)) && is_full(&push_as_waiter(&mut queue, 100, second))
+        );
+        assert_eq!(push_as_waiter(&mut queue, 30_000, large).is_ok(), left == 0, "{left} left");
     }
     queue.wait_list.leave(large);
     assert!(!queue.wait_list.is_empty(), "somebody else is the first now");
     let large = take(&mut queue).unwrap();
     give_back(&mut queue, *large);
-    assert!(push_in_line(&mut queue, 100, second).is_ok());
+    assert!(push_as_waiter(&mut queue, 100, second).is_ok());
     queue.wait_list.leave(second);
     assert!(push(&mut queue, 100).is_ok(), "the batch is open");
 }
@@ -198,9 +200,9 @@ fn a_batch_keeps_the_heads_of_its_records_and_none_of_an_earlier_one() {
         bytes: 8,
         sync: true,
         waits: false,
-        ticket: None,
+        waiter_id: None,
         purpose: Purpose::Keep,
-        room: None,
+        permit_bytes: None,
     };
     queue.push(arrival, Instant::now, |_| ()).unwrap();
     let batch = take(&mut queue).unwrap();
@@ -227,9 +229,9 @@ fn a_record_without_a_prepared_segment_gets_no_number() {
     assert!(matches!(push(&mut queue, 8000), Err(Blocked::Segment)));
     assert_eq!(queue.appended_seq(), 2);
     let bytes = queue.spare_request(true).unwrap();
-    let before = queue.refusals();
+    let before = queue.spare_errors();
     queue.spare_refused(Arc::new(Error::QueueFull));
-    assert_eq!(queue.refusals(), before + 1);
+    assert_eq!(queue.spare_errors(), before + 1);
     assert!(queue.spare_request(true).is_none(), "a refused spare is not retried by itself");
     assert!(matches!(push(&mut queue, 8000), Err(Blocked::Segment)));
     assert_eq!(queue.spare_request(true), Some(bytes), "the next append asks again");
@@ -252,7 +254,7 @@ fn a_segment_takes_one_batch_however_small_it_is() {
 }
 
 #[test]
-fn who_waits_for_a_segment_that_nobody_prepares_is_sent_to_ask_for_it() {
+fn without_spares_a_blocked_append_requests_its_segment() {
     let mut queue = queue_with_segment(Limits { spares: 0, queue_bytes: 1 << 20, ..limits() });
     push(&mut queue, 8128).unwrap();
     push(&mut queue, 8128).unwrap();
@@ -318,16 +320,16 @@ fn memory_is_bounded_and_one_large_record_passes_alone() {
 }
 
 #[test]
-fn a_delay_holds_the_open_batch_until_it_is_full_or_late_or_urgent() {
+fn the_batch_delay_ends_when_the_batch_is_full_expired_or_urgent() {
     let delay = Duration::from_millis(500);
     let mut queue = queue_with_segment(Limits { batch_delay: delay, ..limits() });
     let now = Instant::now();
-    queue.hurry(100);
+    queue.expedite(100);
     arrive(&mut queue, 1, 8, now);
     assert!(matches!(queue.take(now, Taker::Ring), Next::NotBefore(at) if at == now + delay));
     assert!(matches!(queue.take(now + delay, Taker::Ring), Next::Batch(_)));
     arrive(&mut queue, 1, 8, now);
-    queue.hurry(2);
+    queue.expedite(2);
     assert!(matches!(queue.take(now, Taker::Ring), Next::Batch(_)));
     arrive(&mut queue, 4, 32, now);
     assert!(matches!(queue.take(now, Taker::Ring), Next::Batch(_)));
@@ -352,7 +354,7 @@ fn one_appender_is_told_to_commit_what_is_due_and_no_other() {
 }
 
 #[test]
-fn the_first_to_come_back_sets_a_time_and_the_last_commits() {
+fn the_first_appender_sets_the_deadline_and_the_last_one_leads() {
     let (mut queue, now) = inline_queue();
     let flush = Duration::from_millis(1);
     for _ in 0..3 {
@@ -375,9 +377,9 @@ fn an_appender_that_does_not_wait_wakes_the_ring_thread_unless_it_has_a_timer() 
             bytes: 8,
             sync: true,
             waits: false,
-            ticket: None,
+            waiter_id: None,
             purpose: Purpose::Keep,
-            room: None,
+            permit_bytes: None,
         };
         queue.push(arrival, || now, |_| ()).unwrap().role
     };
@@ -393,7 +395,7 @@ fn an_appender_that_does_not_wait_wakes_the_ring_thread_unless_it_has_a_timer() 
 }
 
 #[test]
-fn a_ticket_in_a_batch_that_a_timer_looks_after_needs_no_clock() {
+fn a_submit_reads_no_clock_while_the_ring_thread_has_a_timer() {
     let (mut queue, now) = inline_queue();
     let leave = |queue: &mut WriteQueue, now: &dyn Fn() -> Instant| {
         let arrival = Arrival {
@@ -402,9 +404,9 @@ fn a_ticket_in_a_batch_that_a_timer_looks_after_needs_no_clock() {
             bytes: 8,
             sync: true,
             waits: false,
-            ticket: None,
+            waiter_id: None,
             purpose: Purpose::Keep,
-            room: None,
+            permit_bytes: None,
         };
         queue.push(arrival, now, |_| ()).unwrap().role
     };

@@ -118,7 +118,7 @@ mod tests {
     }
 
     #[test]
-    fn nobody_begins_to_read_behind_a_cut_that_is_under_way() {
+    fn a_reader_that_starts_during_a_cut_stops_at_it() {
         let cuts = Truncations::default();
         let _before = cuts.begin(5);
         let mark = cuts.mark();

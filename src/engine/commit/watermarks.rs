@@ -168,7 +168,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn who_waited_for_what_is_durable_does_not_fail_with_the_log() {
+    fn a_wait_for_a_durable_record_succeeds_although_the_log_fails() {
         let marks = Watermarks::new(0);
         let (reached, future) = (marks.latch_for(1), marks.latch_for(2));
         marks.publish(1, 1);

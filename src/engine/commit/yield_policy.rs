@@ -20,9 +20,9 @@ use crate::engine::commit::backoff::Backoff;
 use crate::sync::{now, thread};
 
 /// The number of blocked threads from which the log counts as contended.
-const CROWD: u64 = if cfg!(ringwal_shuttle) { 2 } else { 48 };
+const CONTENDED_THREADS: u64 = if cfg!(ringwal_shuttle) { 2 } else { 48 };
 
-const TURNS: u32 = 4;
+const YIELDS_MAX: u32 = 4;
 
 /// Throughput is measured over several scheduler time slices and several batches.
 const PERIOD: Duration = Duration::from_millis(16);
@@ -43,23 +43,23 @@ const CLEAR_LOSS_COUNTS: u32 = 4;
 /// Whether the appenders of a log yield.
 #[derive(Debug, Default)]
 pub(crate) struct YieldPolicy {
-    gives_way: AtomicBool,
+    yields: AtomicBool,
     /// The longest time that an appender spent yielding, in whole milliseconds.
     stall_millis: AtomicU64,
 }
 
 impl YieldPolicy {
-    pub(crate) fn set(&self, gives_way: bool) {
-        self.gives_way.store(gives_way, Ordering::Relaxed);
+    pub(crate) fn set(&self, yields: bool) {
+        self.yields.store(yields, Ordering::Relaxed);
     }
 
     /// If yielding is enabled, yields until `is_over`, at most [`YIELDS_MAX`] times.
-    pub(crate) fn give_way(&self, is_over: impl Fn() -> bool) {
-        if !self.gives_way.load(Ordering::Relaxed) {
+    pub(crate) fn yield_until(&self, is_over: impl Fn() -> bool) {
+        if !self.yields.load(Ordering::Relaxed) {
             return;
         }
         let since = now();
-        for _ in 0..TURNS {
+        for _ in 0..YIELDS_MAX {
             thread::yield_now();
             if is_over() {
                 break;
@@ -84,11 +84,11 @@ pub(crate) struct YieldTuner {
     /// This period tries the mode that is not preferred.
     is_trial: bool,
     /// The smoothed score of the preferred mode.
-    to_beat: Option<f64>,
+    baseline: Option<f64>,
     backoff: Backoff,
     period: Period,
     /// When the last contended batch completed, and the appends and the longest latency since.
-    crowded_at: Option<Instant>,
+    contended_at: Option<Instant>,
     appends: u64,
     delay: Duration,
 }
@@ -113,11 +113,11 @@ impl YieldTuner {
     ) -> bool {
         self.appends += appends;
         self.delay = self.delay.max(delay);
-        if waiting < CROWD {
+        if waiting < CONTENDED_THREADS {
             return false;
         }
         let (appends, delay) = (std::mem::take(&mut self.appends), std::mem::take(&mut self.delay));
-        let time = self.crowded_at.replace(now).map(|before| now - before);
+        let time = self.contended_at.replace(now).map(|before| now - before);
         if let Some(time) = time.filter(|&time| time < delay + PAUSE) {
             self.period.time += time;
             self.period.batches += 1;
@@ -125,33 +125,33 @@ impl YieldTuner {
         }
         if self.period.time >= PERIOD && self.period.batches >= PERIOD_BATCHES {
             let period = std::mem::take(&mut self.period);
-            self.judge(period.appends as f64 / period.time.as_secs_f64());
+            self.end_period(period.appends as f64 / period.time.as_secs_f64());
         }
-        self.gives_way()
+        self.yields()
     }
 
-    fn gives_way(&self) -> bool {
+    fn yields(&self) -> bool {
         self.prefers_sleep == self.is_trial
     }
 
     /// Scores a period, and decides the mode of the next one.
-    fn judge(&mut self, rate: f64) {
-        let score = if self.gives_way() { rate / GAIN_MIN } else { rate };
-        let to_beat = self.to_beat.unwrap_or(score);
+    fn end_period(&mut self, rate: f64) {
+        let score = if self.yields() { rate / GAIN_MIN } else { rate };
+        let baseline = self.baseline.unwrap_or(score);
         if !std::mem::take(&mut self.is_trial) {
-            self.to_beat = Some(to_beat.midpoint(score));
+            self.baseline = Some(baseline.midpoint(score));
             self.is_trial = self.backoff.allows();
             return;
         }
-        let has_won = score > to_beat;
+        let has_won = score > baseline;
         if has_won {
             self.prefers_sleep = !self.prefers_sleep;
-            self.to_beat = Some(score);
-            self.backoff.paid_off();
+            self.baseline = Some(score);
+            self.backoff.succeeded();
         }
-        let is_clear = score.max(to_beat) > score.min(to_beat) * CLEAR_LOSS;
+        let is_clear = score.max(baseline) > score.min(baseline) * CLEAR_LOSS;
         let losses = if is_clear { CLEAR_LOSS_COUNTS } else { u32::from(!has_won) };
-        (0..losses).for_each(|_| self.backoff.in_vain());
+        (0..losses).for_each(|_| self.backoff.failed());
     }
 }
 
@@ -162,21 +162,25 @@ mod tests {
     use super::*;
 
     #[test]
-    fn appenders_give_way_in_a_crowd_alone_and_no_longer_than_they_must() {
-        let (yield_policy, mut trials) = (YieldPolicy::default(), YieldTuner::default());
-        for (waiting, over_at, turns) in [(CROWD - 1, 99, 0), (CROWD, 99, TURNS), (CROWD, 2, 2)] {
-            yield_policy.set(trials.completed(1, waiting, Instant::now(), Duration::ZERO));
-            let looks = Cell::new(0);
-            yield_policy.give_way(|| looks.replace(looks.get() + 1) + 1 == over_at);
-            assert_eq!(looks.get(), turns);
+    fn appenders_yield_only_under_contention_and_stop_when_done() {
+        let (yield_policy, mut tuner) = (YieldPolicy::default(), YieldTuner::default());
+        for (waiting, over_at, yield_count) in [
+            (CONTENDED_THREADS - 1, 99, 0),
+            (CONTENDED_THREADS, 99, YIELDS_MAX),
+            (CONTENDED_THREADS, 2, 2),
+        ] {
+            yield_policy.set(tuner.completed(1, waiting, Instant::now(), Duration::ZERO));
+            let checks = Cell::new(0);
+            yield_policy.yield_until(|| checks.replace(checks.get() + 1) + 1 == over_at);
+            assert_eq!(checks.get(), yield_count);
         }
     }
 
     #[test]
-    fn a_stall_is_told_once() {
+    fn a_stall_is_reported_once() {
         let (yield_policy, stall) = (YieldPolicy::default(), Duration::from_millis(2));
         yield_policy.set(true);
-        yield_policy.give_way(|| {
+        yield_policy.yield_until(|| {
             let since = Instant::now();
             while since.elapsed() < stall {}
             true
@@ -186,48 +190,47 @@ mod tests {
     }
 
     #[test]
-    fn a_way_that_is_much_slower_is_tried_less_often() {
+    fn a_much_slower_mode_is_tried_less_often() {
         let tries = |rate: f64| {
-            let mut trials = YieldTuner::default();
-            let gave_way = (0..50).filter(|_| {
-                trials.judge(if trials.gives_way() { rate } else { 1.0 });
-                trials.gives_way()
+            let mut tuner = YieldTuner::default();
+            let yielded = (0..50).filter(|_| {
+                tuner.end_period(if tuner.yields() { rate } else { 1.0 });
+                tuner.yields()
             });
-            gave_way.count()
+            yielded.count()
         };
         assert!(2 * tries(0.3) <= tries(0.9));
     }
 
     #[test]
-    fn a_way_that_has_just_lost_clearly_is_not_tried_again_at_once() {
-        let mut trials = YieldTuner::default();
-        let gave_way = (0..16).filter(|_| {
-            let gives_way = trials.gives_way();
-            trials.judge(if gives_way { 0.3 } else { 1.0 });
-            gives_way
+    fn a_mode_that_lost_clearly_is_not_retried_at_once() {
+        let mut tuner = YieldTuner::default();
+        let yielded = (0..16).filter(|_| {
+            let yields = tuner.yields();
+            tuner.end_period(if yields { 0.3 } else { 1.0 });
+            yields
         });
-        assert_eq!(gave_way.collect::<Vec<_>>(), [0]);
+        assert_eq!(yielded.collect::<Vec<_>>(), [0]);
     }
 
     #[test]
-    fn a_long_stall_from_giving_way_is_no_pause() {
-        let (mut trials, mut now, mut gives_way) = (YieldTuner::default(), Instant::now(), false);
-        let gave_way = (0..10_000).filter(|_| {
-            let stall = if gives_way { 2 * PAUSE } else { Duration::ZERO };
+    fn a_long_stall_from_yielding_does_not_count_as_a_pause() {
+        let (mut tuner, mut now, mut yields) = (YieldTuner::default(), Instant::now(), false);
+        let yielded = (0..10_000).filter(|_| {
+            let stall = if yields { 2 * PAUSE } else { Duration::ZERO };
             now += stall + Duration::from_micros(200);
             // The first thread to return reports the stall.
-            trials.completed(1, 1, now, stall);
-            gives_way = trials.completed(CROWD, CROWD, now, Duration::ZERO);
-            gives_way
+            tuner.completed(1, 1, now, stall);
+            yields = tuner.completed(CONTENDED_THREADS, CONTENDED_THREADS, now, Duration::ZERO);
+            yields
         });
-        assert!(gave_way.count() < 500);
+        assert!(yielded.count() < 500);
     }
 
     #[test]
-    fn a_crowd_takes_the_faster_way_as_neighbours_come_and_go_also_in_bursts() {
+    fn the_tuner_follows_the_faster_mode_under_changing_and_bursty_load() {
         for burst in [u32::MAX, 200, 50] {
-            let (mut trials, mut now, mut gives_way) =
-                (YieldTuner::default(), Instant::now(), false);
+            let (mut tuner, mut now, mut yields) = (YieldTuner::default(), Instant::now(), false);
             // Microseconds per batch with yielding; without it a batch takes 200.
             for (micros, pays) in [(100, true), (600, false), (150, true), (200, false)] {
                 let mut right = 0;
@@ -236,12 +239,13 @@ mod tests {
                         // One thread keeps appending between the bursts.
                         for _ in 0..10 {
                             now += Duration::from_millis(10);
-                            trials.completed(1, 1, now, Duration::ZERO);
+                            tuner.completed(1, 1, now, Duration::ZERO);
                         }
                     }
-                    now += Duration::from_micros(if gives_way { micros } else { 200 });
-                    gives_way = trials.completed(CROWD, CROWD, now, Duration::ZERO);
-                    right += u32::from(gives_way == pays);
+                    now += Duration::from_micros(if yields { micros } else { 200 });
+                    yields =
+                        tuner.completed(CONTENDED_THREADS, CONTENDED_THREADS, now, Duration::ZERO);
+                    right += u32::from(yields == pays);
                 }
                 assert!(right > 190_000, "{micros} us, bursts of {burst}: {right} batches");
             }

@@ -33,7 +33,7 @@ impl OpenLog {
     pub(crate) fn close(&self) -> Result<()> {
         self.shared.require_own_process()?;
         let mut left = Vec::new();
-        let closed = self.close_and_leave(&mut left);
+        let closed = self.close_collecting(&mut left);
         // If a batch failed and its thread has not poisoned the queue yet, these latches would
         // never be raised. Fail them here, where no lock is held, because that runs user code.
         let cause = Arc::new(Error::Closed);
@@ -42,7 +42,7 @@ impl OpenLog {
     }
 
     /// Closes the log, and stores the latches of the batches that were still queued in `left`.
-    fn close_and_leave(&self, left: &mut Vec<Arc<Latch>>) -> Result<()> {
+    fn close_collecting(&self, left: &mut Vec<Arc<Latch>>) -> Result<()> {
         // Do not lock `state` yet: a thread that holds it may be running user code that drops the
         // last handle.
         let mut running = self.running.lock();
@@ -61,7 +61,7 @@ impl OpenLog {
         let mut queue = self.shared.queue();
         let appended = queue.appended_seq();
         *left = queue.end(Ended::Closed);
-        self.shared.announce_end(queue);
+        self.shared.notify_end(queue);
         self.shared.watermarks.fail(&Arc::new(Error::Closed));
         self.shared.control(Control::Stop);
         self.run_until(|| false);
@@ -91,7 +91,8 @@ impl OpenLog {
         #[cfg(feature = "metrics")]
         self.shared.report();
         if joined.is_err() {
-            let source = std::io::Error::other("the ring thread panicked; this is a defect");
+            let source =
+                std::io::Error::other("the ring thread panicked; this is a bug in ringwal");
             return Err(Error::io("join the ring thread", &self.options.dir, source));
         }
         marked
@@ -118,7 +119,7 @@ impl Drop for OpenLog {
         if self.shared.is_forked() {
             return self.leave_to_the_parent();
         }
-        // Users who need the error call `close`.
+        // Only an explicit `close` reports the error.
         let _ = self.close();
     }
 }
@@ -132,6 +133,6 @@ impl Drop for Frozen<'_> {
     fn drop(&mut self) {
         let mut queue = self.shared.queue();
         queue.thaw();
-        self.shared.announce_room(queue);
+        self.shared.notify_capacity(queue);
     }
 }

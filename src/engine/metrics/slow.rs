@@ -13,7 +13,7 @@ use crate::seq::Seq;
 const KEPT: usize = 32;
 
 /// A slow commit takes at least this multiple of the average latency.
-const TIMES: u64 = 10;
+const SLOW_FACTOR: u64 = 10;
 
 /// A slow commit takes at least this long.
 const MICROS_MIN: u64 = 1000;
@@ -23,20 +23,20 @@ const SMOOTHING: u64 = 16;
 
 /// The moving average of commit latency in microseconds, scaled by [`SMOOTHING`].
 #[derive(Debug, Default)]
-pub(crate) struct UsualTime(u64);
+pub(crate) struct TypicalLatency(u64);
 
-impl UsualTime {
+impl TypicalLatency {
     /// Adds a sample, and returns whether it is slow.
     pub(crate) fn is_exceeded(&mut self, took: Duration) -> bool {
         let micros = u64::try_from(took.as_micros()).unwrap_or(u64::MAX / SMOOTHING).max(1);
         if self.0 == 0 {
             self.0 = micros * SMOOTHING;
         }
-        let usual = self.0 / SMOOTHING;
+        let typical = self.0 / SMOOTHING;
         // Cap the sample, so that one outlier does not mask the next.
-        self.0 += micros.min(usual.saturating_mul(TIMES));
-        self.0 = (self.0 - usual).max(SMOOTHING);
-        micros >= MICROS_MIN && micros >= usual.saturating_mul(TIMES)
+        self.0 += micros.min(typical.saturating_mul(SLOW_FACTOR));
+        self.0 = (self.0 - typical).max(SMOOTHING);
+        micros >= MICROS_MIN && micros >= typical.saturating_mul(SLOW_FACTOR)
     }
 }
 
@@ -96,12 +96,12 @@ impl fmt::Display for SlowCommit {
         if let Some(synced_in) = self.synced_in {
             write!(f, ", {:.1} ms of it to sync", millis(synced_in))?;
         }
-        let beside = [
-            (self.beside_rotation, "beside a rotation"),
+        let context = [
+            (self.beside_rotation, "during a rotation"),
             (self.beside_spare, "while a segment was prepared"),
             (self.is_trial, "as a trial of that strategy"),
         ];
-        beside.iter().filter(|(is_so, _)| *is_so).try_for_each(|(_, what)| write!(f, ", {what}"))
+        context.iter().filter(|(is_so, _)| *is_so).try_for_each(|(_, what)| write!(f, ", {what}"))
     }
 }
 
@@ -134,9 +134,9 @@ mod tests {
     }
 
     #[test]
-    fn a_commit_is_slow_beside_the_usual_time_which_follows_the_disk() {
-        let mut usual = UsualTime::default();
-        let mut is_slow = |micros: u64| usual.is_exceeded(Duration::from_micros(micros));
+    fn a_commit_is_slow_relative_to_a_moving_average() {
+        let mut typical = TypicalLatency::default();
+        let mut is_slow = |micros: u64| typical.is_exceeded(Duration::from_micros(micros));
         assert!(!is_slow(50_000), "the first one is usual");
         assert!((0..1000).all(|_| !is_slow(100)));
         assert!(!is_slow(900), "that is no time");
@@ -154,9 +154,9 @@ mod tests {
     }
 
     #[test]
-    fn a_slow_commit_says_what_took_long_and_what_else_went_on() {
-        let told = "records 7 to 8: 0.2 ms queued, 31.0 ms to write and sync 4096 bytes \
-                    (write-then-sync), 30.6 ms of it to sync, beside a rotation";
-        assert_eq!(slow(7).to_string(), told);
+    fn a_slow_commit_displays_its_latencies_and_context() {
+        let expected = "records 7 to 8: 0.2 ms queued, 31.0 ms to write and sync 4096 bytes \
+                    (write-then-sync), 30.6 ms of it to sync, during a rotation";
+        assert_eq!(slow(7).to_string(), expected);
     }
 }

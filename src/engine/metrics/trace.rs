@@ -35,21 +35,21 @@ pub(crate) enum Event {
         why: String,
     },
     /// A spare was prepared after such a failure.
-    FullNoMore,
+    SpaceAvailable,
 }
 
 #[cfg(feature = "tracing")]
-mod told {
+mod events {
     use tracing::{debug, error, info, warn};
 
     use super::{Backend, Error, Event, Path, Recovery};
     use crate::engine::recovery::Verdict;
 
     impl Event {
-        pub(crate) fn tell(self, dir: &Path) {
+        pub(crate) fn emit(self, dir: &Path) {
             let log = dir.display();
             match self {
-                Event::Rotated { first_seq } => debug!(%log, first_seq, "began a segment"),
+                Event::Rotated { first_seq } => debug!(%log, first_seq, "started a segment"),
                 Event::SparePrepared { bytes, recycled } => {
                     debug!(%log, bytes, recycled, "prepared a spare segment");
                 }
@@ -57,7 +57,7 @@ mod told {
                     warn!(%log, "a spare segment was deleted; preparing another")
                 }
                 Event::StrategyChanged { to } => {
-                    info!(%log, strategy = %to, "the chosen way to commit does not suit the load");
+                    info!(%log, strategy = %to, "switched the sync strategy to suit the load");
                 }
                 Event::Slow(slow) => warn!(
                     %log,
@@ -67,8 +67,12 @@ mod told {
                     committed_micros = slow.committed.as_micros() as u64,
                     "slow commit: {slow}"
                 ),
-                Event::Full { why } => error!(%log, why, "the disk is full: appends are refused"),
-                Event::FullNoMore => info!(%log, "there is room again: appends go on"),
+                Event::Full { why } => {
+                    error!(%log, why, "no new segment: the disk is full or a limit is reached")
+                }
+                Event::SpaceAvailable => {
+                    info!(%log, "a new segment is ready: appends can continue")
+                }
             }
         }
     }
@@ -91,22 +95,22 @@ mod told {
         }
     }
 
-    pub(crate) fn tell_failed(dir: &Path, cause: &Error) {
-        error!(log = %dir.display(), %cause, "the log has failed and takes no more records");
+    pub(crate) fn trace_failure(dir: &Path, cause: &Error) {
+        error!(log = %dir.display(), %cause, "the log has failed; reopen it to append again");
     }
 }
 
 #[cfg(not(feature = "tracing"))]
-mod told {
+mod events {
     use super::{Backend, Error, Event, Path, Recovery};
 
     impl Event {
-        pub(crate) fn tell(self, _dir: &Path) {}
+        pub(crate) fn emit(self, _dir: &Path) {}
     }
 
     pub(crate) fn tell_opened(_dir: &Path, _recovery: &Recovery, _backend: &Backend) {}
 
-    pub(crate) fn tell_failed(_dir: &Path, _cause: &Error) {}
+    pub(crate) fn trace_failure(_dir: &Path, _cause: &Error) {}
 }
 
-pub(crate) use told::{tell_failed, tell_opened};
+pub(crate) use events::{tell_opened, trace_failure};

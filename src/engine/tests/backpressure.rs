@@ -45,12 +45,12 @@ fn a_future_that_is_dropped_leaves_no_waker_behind() {
 }
 
 #[test]
-fn who_has_a_permit_does_not_wait_behind_those_who_wait_for_its_room() {
+fn a_permit_holder_overtakes_waiters_that_need_its_capacity() {
     let dir = tempfile::tempdir().unwrap();
     let builder = Log::builder(dir.path()).backend(BackendKind::Std);
     let log = &builder.batch_bytes(4096).queue_bytes(4096).open().unwrap();
     let Poll::Ready(permit) = poll(pin!(log.reserve(1)), &Arc::new(Task)) else {
-        panic!("no room")
+        panic!("no capacity")
     };
     let permit = permit.unwrap();
     let shared = log.shared();
@@ -68,7 +68,7 @@ fn who_has_a_permit_does_not_wait_behind_those_who_wait_for_its_room() {
         until_waiting(2);
         let mut queue = shared.queue();
         queue.thaw();
-        shared.announce_room(queue);
+        shared.notify_capacity(queue);
         assert_eq!(permitted.join().unwrap().unwrap(), Seq::new(1));
         assert_eq!(other.join().unwrap().unwrap(), Seq::new(2));
     });
@@ -81,7 +81,7 @@ fn a_future_that_is_woken_and_not_polled_does_not_stop_the_log() {
         let builder = Log::builder(dir.path()).backend(backend);
         let log = builder.batch_bytes(4096).queue_bytes(4096).open().unwrap();
         let task = Arc::new(Task);
-        let Poll::Ready(permit) = poll(pin!(log.reserve(1)), &task) else { panic!("no room") };
+        let Poll::Ready(permit) = poll(pin!(log.reserve(1)), &task) else { panic!("no capacity") };
         let mut first = pin!(log.append_async("first"));
         assert!(poll(first.as_mut(), &task).is_pending());
         // This notifies the future.
@@ -95,12 +95,12 @@ fn a_future_that_is_woken_and_not_polled_does_not_stop_the_log() {
 }
 
 #[test]
-fn whoever_is_woken_and_not_polled_stops_nobody_however_many_there_are() {
+fn many_unpolled_futures_do_not_stop_the_log() {
     let dir = tempfile::tempdir().unwrap();
     let builder = Log::builder(dir.path()).backend(BackendKind::Std);
     let log = builder.batch_bytes(4096).queue_bytes(4096).open().unwrap();
     let task = Arc::new(Task);
-    let Poll::Ready(permit) = poll(pin!(log.reserve(1)), &task) else { panic!("no room") };
+    let Poll::Ready(permit) = poll(pin!(log.reserve(1)), &task) else { panic!("no capacity") };
     // The freeze keeps the stall detector from acting until all have joined.
     log.shared().queue().freeze();
     let mut futures = [(); 9].map(|()| Box::pin(log.append_async("late")));
@@ -124,7 +124,7 @@ fn whoever_is_woken_and_not_polled_stops_nobody_however_many_there_are() {
 }
 
 #[test]
-fn a_line_ends_soon_where_room_is_ample_and_wakes_few_in_vain_where_it_is_not() {
+fn a_leaving_waiter_wakes_many_only_if_capacity_is_ample() {
     const MIB: usize = 1 << 20;
     for (queue_bytes, segment_bytes, woken) in
         [(16 * MIB, 4 << 20, 16), (MIB, 4 << 20, 2), (16 * MIB, 64 << 10, 2)]
@@ -138,14 +138,14 @@ fn a_line_ends_soon_where_room_is_ample_and_wakes_few_in_vain_where_it_is_not() 
         let mut futures = [(); 100].map(|()| Box::pin(log.append_async("waits")));
         futures.iter_mut().for_each(|future| assert!(poll(future.as_mut(), &task).is_pending()));
         shared.queue().thaw();
-        shared.announce_room(shared.queue());
+        shared.notify_capacity(shared.queue());
         assert!(poll(futures[0].as_mut(), &task).is_pending(), "for the disk");
         assert_eq!(shared.queue().wait_list.len(), futures.len() - 1 - woken);
     }
 }
 
 #[test]
-fn a_refusal_of_room_that_was_asked_for_earlier_is_no_answer() {
+fn an_append_ignores_the_error_of_an_earlier_spare() {
     let log = Log::builder("log").open_stepped(&SimDisk::new(1), &mut |_| Ok(())).unwrap();
     let prepare = || log.shared().queue().spare_request(true).expect("somebody asks for one");
     let refuse = || log.shared().queue().spare_refused(Arc::new(Error::QueueFull));
@@ -154,14 +154,14 @@ fn a_refusal_of_room_that_was_asked_for_earlier_is_no_answer() {
     let (mut append, task) = (pin!(log.append_async("two")), Arc::new(Task));
     assert!(poll(append.as_mut(), &task).is_pending());
     refuse();
-    assert!(poll(append.as_mut(), &task).is_pending(), "there may be room by now");
+    assert!(poll(append.as_mut(), &task).is_pending(), "disk space may have been freed since");
     prepare();
     refuse();
     assert!(matches!(poll(append.as_mut(), &task), Poll::Ready(Err(Error::QueueFull))));
 }
 
 #[test]
-fn who_waits_for_the_room_of_a_delayed_batch_does_not_wait_for_its_delay() {
+fn backpressure_cancels_the_batch_delay() {
     let builder = Log::builder("log").batch_delay(Duration::from_secs(1));
     let builder = builder.batch_bytes(4096).queue_bytes(4096);
     let log = builder.open_stepped(&SimDisk::new(1), &mut |_| Ok(())).unwrap();
@@ -177,10 +177,10 @@ fn who_waits_for_the_room_of_a_delayed_batch_does_not_wait_for_its_delay() {
 }
 
 #[test]
-fn a_refusal_of_a_spare_that_nobody_needed_is_no_answer() {
+fn try_submit_ignores_the_error_of_a_spare_prepared_ahead() {
     let log = Log::builder("log").open_stepped(&SimDisk::new(1), &mut |_| Ok(())).unwrap();
     log.append("begins a segment").unwrap();
     log.shared().queue().spare_request(true);
     log.shared().queue().spare_refused(Arc::new(Error::QueueFull));
-    assert!(log.shared().queue().take_refusal().is_none());
+    assert!(log.shared().queue().take_spare_error().is_none());
 }

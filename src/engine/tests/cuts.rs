@@ -88,5 +88,5 @@ fn a_cut_changes_nothing_if_its_segment_cannot_be_opened_to_read_or_to_write() {
         assert!(matches!(log.truncate_after(Seq::new(5)), Err(Error::Io { .. })));
         assert_eq!(log.reader().unwrap().map(Result::unwrap).count(), 8);
     }
-    assert_eq!(log.append("goes on").unwrap(), Seq::new(9));
+    assert_eq!(log.append("next").unwrap(), Seq::new(9));
 }

@@ -56,7 +56,7 @@ fn no_spare_is_prepared_until_the_active_segment_has_its_name() {
 }
 
 #[test]
-fn spares_are_replaced_at_once_and_zeros_are_written_beside_the_first_segment_alone() {
+fn spares_are_replenished_at_once_and_zero_filled_only_during_the_first_segment() {
     for blocks in [None, Some(Blocks::Written), Some(Blocks::Reserved), Some(Blocks::AsTheyCome)] {
         let builder = three_spares(Log::builder("sim")).preallocate(blocks);
         let log = builder.open_sim(&SimDisk::new(1)).unwrap();
@@ -103,7 +103,7 @@ fn a_refused_spare_was_not_reserved() {
 }
 
 #[test]
-fn on_a_full_disk_spares_make_room_for_what_a_tolerated_loss_keeps() {
+fn on_a_full_disk_recovery_frees_spares_to_save_lost_records() {
     let disk = SimDisk::new(7);
     let log = Log::builder("sim").segment_bytes(65_536).open_sim(&disk).unwrap();
     for _ in 0..9 {

@@ -46,7 +46,7 @@ fn opening_shows_the_checkpoint_first_and_then_what_it_does_not_cover() {
     log.checkpoint(Seq::new(5), "at 5").unwrap();
     log.close().unwrap();
     let (_, steps) = restored(&dir);
-    assert_eq!(steps, [(5, Some(b"at 5".to_vec()))], "also without a record behind it");
+    assert_eq!(steps, [(5, Some(b"at 5".to_vec()))], "even with no later record");
 }
 
 #[test]
@@ -63,7 +63,7 @@ fn an_error_about_the_checkpoint_ends_the_opening_and_changes_nothing() {
 }
 
 #[test]
-fn a_checkpoint_that_truncates_begins_no_segment_and_is_one_note() {
+fn checkpoint_and_truncate_writes_state_once_and_does_not_rotate() {
     let dir = tempfile::tempdir().unwrap();
     let log = open(&dir);
     for _ in 0..20 {
@@ -90,7 +90,7 @@ fn a_checkpoint_that_truncates_begins_no_segment_and_is_one_note() {
 }
 
 #[test]
-fn a_log_that_restarted_goes_on_at_its_number_whether_it_was_closed_or_not() {
+fn a_restarted_log_continues_at_its_new_number_after_reopening() {
     let dir = tempfile::tempdir().unwrap();
     let log = open(&dir);
     let first = log.submit([1; 3000]).unwrap();
@@ -121,7 +121,7 @@ fn a_log_that_restarted_goes_on_at_its_number_whether_it_was_closed_or_not() {
 }
 
 #[test]
-fn who_waits_for_a_record_that_a_restart_skips_is_told() {
+fn a_restart_completes_waits_for_skipped_records() {
     let dir = tempfile::tempdir().unwrap();
     let log = open(&dir);
     std::thread::scope(|scope| {
@@ -171,7 +171,7 @@ fn a_reader_that_begins_anywhere_yields_the_same_also_after_cuts_and_reopening()
 }
 
 #[test]
-fn a_reader_that_is_made_beside_a_cut_shows_nothing_that_came_behind_it() {
+fn a_reader_created_during_a_cut_returns_no_later_record() {
     let dir = tempfile::tempdir().unwrap();
     let log = Log::builder(dir.path()).backend(BackendKind::Std).open().unwrap();
     for n in 1..=10 {
@@ -187,7 +187,7 @@ fn a_reader_that_is_made_beside_a_cut_shows_nothing_that_came_behind_it() {
 }
 
 #[test]
-fn a_log_without_records_tells_a_reader_elsewhere_which_number_is_next() {
+fn a_read_only_reader_of_an_empty_log_knows_the_next_number() {
     let dir = tempfile::tempdir().unwrap();
     let open = || Log::builder(dir.path()).backend(BackendKind::Std).open().unwrap();
     let log = open();

@@ -46,7 +46,7 @@ proptest! {
     #![proptest_config(ProptestConfig { failure_persistence: None, ..Default::default() })]
 
     #[test]
-    fn the_oldest_batches_go_first_and_none_that_is_not_written(
+    fn eviction_is_oldest_first_and_spares_unwritten_batches(
         limit in prop_oneof![Just(0), 0..8 * BLOCK_BYTES],
         batches in vec((vec(lens(), 1..4), 0..8_u64), 1..30),
     ) {

@@ -19,10 +19,10 @@ impl Committer {
             return None;
         }
         loop {
-            self.act();
+            self.start_actions();
             let mut queue = shared.queue();
-            self.look_after_the_line(shared, &mut queue);
-            let look_at = queue.wait_list.next_look();
+            self.wake_stalled_waiters(shared, &mut queue);
+            let check_at = queue.wait_list.next_check();
             let request = self.spare_request(&mut queue);
             let has_slot = self.has_slot_for_next(&queue);
             let taken = match has_slot {
@@ -42,22 +42,24 @@ impl Committer {
             }
             match taken {
                 Next::Batch(batch) => {
-                    let (task, write) = self.begin(shared, *batch);
-                    self.submit(InFlightOp::Write(task), write);
+                    let (pending, write) = self.begin(shared, *batch);
+                    self.submit(InFlightOp::Write(pending), write);
                 }
-                Next::NotBefore(at) => return Some(look_at.map_or(at, |look_at| look_at.min(at))),
-                Next::Nothing => return look_at,
+                Next::NotBefore(at) => {
+                    return Some(check_at.map_or(at, |check_at| check_at.min(at)));
+                }
+                Next::Nothing => return check_at,
             }
         }
     }
 
-    fn look_after_the_line(&mut self, shared: &SharedState, queue: &mut WriteQueue) {
-        if !queue.wait_list.is_watched() {
+    fn wake_stalled_waiters(&mut self, shared: &SharedState, queue: &mut WriteQueue) {
+        if !queue.wait_list.is_stall_detector_on() {
             return;
         }
-        let late = queue.wait_list.look(now(), !self.moves() && queue.rests());
+        let stalled = queue.wait_list.check(now(), !self.has_segment_io() && queue.is_idle());
         shared.metrics().turns_missed = queue.wait_list.turns_missed();
-        self.notifications.late.extend(late);
+        self.notifications.stalled.extend(stalled);
     }
 
     /// Whether the pipeline accepts the oldest batch or, if the queue is empty, a future one.
@@ -68,13 +70,13 @@ impl Committer {
             && to_sync.is_none_or(|file| self.pipeline.may_sync(file))
     }
 
-    pub(super) fn submit(&mut self, task: InFlightOp, op: impl Into<Op>) {
-        let token = self.tasks.insert(task) as u64;
+    pub(super) fn submit(&mut self, pending: InFlightOp, op: impl Into<Op>) {
+        let token = self.ops.insert(pending) as u64;
         self.outbox.push((token, op.into()));
     }
 
     /// Passes the outbox to the I/O queue.
-    pub(crate) fn hand_over(&mut self, io: &mut impl IoQueue) {
+    pub(crate) fn submit_outbox(&mut self, io: &mut impl IoQueue) {
         for (token, op) in self.outbox.drain(..) {
             io.submit(token, op);
         }
@@ -88,11 +90,15 @@ impl Committer {
         at: Instant,
         io: &impl IoQueue,
     ) {
-        let Some(task) = self.tasks.try_remove(completion.token as usize) else { return };
+        let Some(pending) = self.ops.try_remove(completion.token as usize) else { return };
         let Completion { result, buf, synced_in, never_written, .. } = completion;
-        match task {
+        match pending {
             InFlightOp::Write(write) => {
-                self.wrote(shared, write, WriteEnd { result, buf, synced_in, at, by: Taker::Ring });
+                self.write_completed(
+                    shared,
+                    write,
+                    WriteEnd { result, buf, synced_in, at, by: Taker::Ring },
+                );
             }
             InFlightOp::Prepare { file, name, bytes, recycled } => {
                 let reserved = never_written.is_some() && !recycled;
@@ -113,7 +119,7 @@ impl Committer {
                 self.retained.extend(buf.map(|buf| Write { file, offset, buf, len, sync: None }));
                 result.unwrap_or_else(|error| self.fail(error));
             }
-            task => self.changed(shared, task, result),
+            pending => self.op_completed(shared, pending, result),
         }
     }
 }

@@ -29,7 +29,7 @@ impl Committer {
     /// Fails, and forgets the operations in flight because they will never complete.
     pub(super) fn give_up(&mut self, error: Error) {
         self.fail(error);
-        self.tasks.clear();
+        self.ops.clear();
         self.outbox.clear();
         self.finished.clear();
         self.retained.clear();

@@ -5,11 +5,11 @@ use std::time::Instant;
 use crate::engine::commit::notifications::Notifications;
 
 /// The result of a round of completions.
-#[must_use = "someone waits to hear of it"]
+#[must_use = "waiters hang unless the notifications are delivered"]
 pub(crate) struct Round {
     pub(crate) notifications: Notifications,
     /// Work remains for the ring thread.
-    pub(crate) is_left: bool,
+    pub(crate) needs_ring: bool,
     /// That work includes a closed or large batch.
     pub(crate) next_is_full: bool,
     /// The last synced batch had only tasks and tickets, and no thread that could lead.
@@ -24,5 +24,5 @@ pub(crate) enum Attempt {
     /// The oldest batch is delayed until this time.
     NotBefore(Instant),
     /// The ring thread must take over.
-    ForTheRing,
+    NeedsRing,
 }

@@ -84,12 +84,12 @@ impl Committer {
 
     pub(super) fn begin_replacement(&mut self, file: FileId, first_seq: u64) {
         self.replacement = Some(Replacement { file, first_seq, next: Step::Close });
-        self.notifications.note(|| Event::SpareDeleted);
+        self.notifications.trace(|| Event::SpareDeleted);
     }
 
     /// Starts the next step once no segment I/O is in flight.
     pub(super) fn continue_replacement(&mut self, replacement: Replacement) {
-        if self.moves() {
+        if self.has_segment_io() {
             return;
         }
         let Replacement { file, first_seq, next } = replacement;

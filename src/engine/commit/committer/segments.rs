@@ -14,7 +14,7 @@ use crate::seq::Seq;
 
 impl Committer {
     /// Starts the installs, syncs and seals that the pipeline requests.
-    pub(crate) fn act(&mut self) {
+    pub(crate) fn start_actions(&mut self) {
         if let Some(replacement) = self.replacement {
             return self.continue_replacement(replacement);
         }
@@ -47,13 +47,18 @@ impl Committer {
     }
 
     /// Handles the completion of an install, a sync, a seal or a discard.
-    pub(super) fn changed(&mut self, shared: &SharedState, task: InFlightOp, result: Result<()>) {
+    pub(super) fn op_completed(
+        &mut self,
+        shared: &SharedState,
+        pending: InFlightOp,
+        result: Result<()>,
+    ) {
         if let Err(error) = result
             && !mutated("ignore_failures")
         {
             return self.fail(error);
         }
-        match task {
+        match pending {
             InFlightOp::Sync { file, since } => {
                 self.pipeline.sync_done(file, since);
                 shared.metrics().separate_syncs += 1;
@@ -66,7 +71,7 @@ impl Committer {
                 shared.segments().push(info);
                 shared.metrics().rotations += 1;
                 self.files_made.0 += 1;
-                self.notifications.note(|| Event::Rotated { first_seq: first_seq.get() });
+                self.notifications.trace(|| Event::Rotated { first_seq: first_seq.get() });
                 self.pipeline.installed(file);
             }
             InFlightOp::Seal { first_seq, last_seq, bytes, payload_bytes } => {

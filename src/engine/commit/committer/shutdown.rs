@@ -32,31 +32,32 @@ impl Committer {
 
     /// Whether any operation is in flight.
     pub(crate) fn is_busy(&self) -> bool {
-        !self.tasks.is_empty()
+        !self.ops.is_empty()
     }
 
     /// Whether an operation on a segment is in flight. Spares do not count.
-    pub(super) fn moves(&self) -> bool {
-        let moving =
-            |task: &InFlightOp| !matches!(task, InFlightOp::Prepare { .. } | InFlightOp::Discard);
-        self.tasks.iter().any(|(_, task)| moving(task))
+    pub(super) fn has_segment_io(&self) -> bool {
+        let is_segment_io = |pending: &InFlightOp| {
+            !matches!(pending, InFlightOp::Prepare { .. } | InFlightOp::Discard)
+        };
+        self.ops.iter().any(|(_, pending)| is_segment_io(pending))
     }
 
     /// Retires the active segment once the queue is empty. Returns whether all segments are sealed
     /// and all records are durable.
     pub(crate) fn quiesce(&mut self, shared: &SharedState) -> bool {
-        if !shared.queue().is_empty() || self.moves() {
+        if !shared.queue().is_empty() || self.has_segment_io() {
             return false;
         }
         self.pipeline.retire();
-        self.act();
-        let rests = self.pipeline.is_idle() && !self.moves();
+        self.start_actions();
+        let is_idle = self.pipeline.is_idle() && !self.has_segment_io();
         let mut queue = shared.queue();
         queue.policy.idle_file = self.idle_file();
-        if rests {
+        if is_idle {
             queue.leave_segment();
         }
-        rests
+        is_idle
     }
 
     /// Begins the shutdown and discards the spares.
@@ -79,7 +80,7 @@ impl Committer {
 
     /// Whether it is stopping and nothing is in flight.
     pub(crate) fn has_ended(&self) -> bool {
-        self.stopping && self.tasks.is_empty()
+        self.stopping && self.ops.is_empty()
     }
 
     pub(crate) fn close_files(&mut self) {

@@ -42,19 +42,20 @@ impl Committer {
             metrics.sync_micros.record_micros(synced_in);
         }
         let changes =
-            |it| might_lead && self.selector.missed_a_leader() || self.selector.took(it, took);
+            |it| might_lead && self.selector.missed_leader() || self.selector.took(it, took);
         if by == Taker::Ring && strategy.is_some_and(changes) {
-            let to = self.selector.now();
+            let to = self.selector.current();
             metrics.strategy = Some(to);
-            self.notifications.note(|| Event::StrategyChanged { to });
+            self.notifications.trace(|| Event::StrategyChanged { to });
         }
-        if !self.usual_time.is_exceeded(stats.queued + took) {
+        if !self.typical_latency.is_exceeded(stats.queued + took) {
             return;
         }
-        let is_running = |of: fn(&InFlightOp) -> bool| self.tasks.iter().any(|(_, task)| of(task));
+        let is_running =
+            |of: fn(&InFlightOp) -> bool| self.ops.iter().any(|(_, pending)| of(pending));
         let (begun, prepared) = self.files_made;
-        let names = |task: &InFlightOp| {
-            matches!(task, InFlightOp::Install { .. } | InFlightOp::Seal { .. })
+        let names = |pending: &InFlightOp| {
+            matches!(pending, InFlightOp::Install { .. } | InFlightOp::Seal { .. })
         };
         let slow = SlowCommit {
             time_nanos: stats.time_nanos,
@@ -67,13 +68,13 @@ impl Committer {
             strategy,
             beside_rotation: begun > stats.files_before.0 || is_running(names),
             beside_spare: prepared > stats.files_before.1
-                || is_running(|task| matches!(task, InFlightOp::Prepare { .. })),
-            is_trial: strategy.is_some_and(|strategy| strategy != self.selector.now()),
+                || is_running(|pending| matches!(pending, InFlightOp::Prepare { .. })),
+            is_trial: strategy.is_some_and(|strategy| strategy != self.selector.current()),
         };
         metrics.slow_batches += 1;
         keep(&mut metrics.slow_commits, slow);
         drop(metrics);
-        self.notifications.note(|| Event::Slow(slow));
+        self.notifications.trace(|| Event::Slow(slow));
     }
 }
 
@@ -85,7 +86,7 @@ mod tests {
     use super::*;
     use crate::Log;
     use crate::engine::commit::committer::strategy::StrategySelector;
-    use crate::engine::commit::policy::{BYTES, Completed};
+    use crate::engine::commit::policy::{Completed, LARGE_BYTES_MIN};
 
     #[test]
     fn a_log_leaves_a_linked_sync_only_for_a_thread_that_could_have_led() {
@@ -93,9 +94,9 @@ mod tests {
         // `hold_max` bounds the size of a large batch, however slow this disk is.
         let log = Log::builder(dir.path()).hold_max(Duration::ZERO).open().unwrap();
         log.shared().committer().selector = StrategySelector::new(Strategy::LinkedFsync, false);
-        let strategy = || log.shared().committer().selector.now();
+        let strategy = || log.shared().committer().selector.current();
         log.submit("a ticket").unwrap().wait().unwrap();
-        log.append(vec![7; BYTES]).unwrap();
+        log.append(vec![7; LARGE_BYTES_MIN]).unwrap();
         assert_eq!(strategy(), Strategy::LinkedFsync);
         log.append("a thread waits").unwrap();
         assert_eq!(strategy(), Strategy::WriteThenSync);
@@ -108,9 +109,9 @@ mod tests {
         let log = Log::open(dir.path()).unwrap();
         log.shared().committer().selector = StrategySelector::new(Strategy::LinkedFsync, false);
         let took = Duration::from_millis(10);
-        let slow = Completed { appends: 1, took, waiting: 0, backlog: 0, may_hold: true };
+        let slow = Completed { appends: 1, took, waiting: 0, backlog: 0, may_delay: true };
         log.shared().queue().policy.completed(slow, Instant::now());
-        log.append(vec![7; 2 * BYTES]).unwrap();
-        assert_eq!(log.shared().committer().selector.now(), Strategy::WriteThenSync);
+        log.append(vec![7; 2 * LARGE_BYTES_MIN]).unwrap();
+        assert_eq!(log.shared().committer().selector.current(), Strategy::WriteThenSync);
     }
 }

@@ -29,14 +29,14 @@ impl Committer {
         if self.replacement.is_some() {
             return None;
         }
-        queue.spare_request(self.is_time_for_spares(queue))
+        queue.spare_request(self.may_prepare_ahead(queue))
     }
 
     pub(super) fn wants_spare(&self, queue: &WriteQueue) -> bool {
-        queue.wants_spare(self.is_time_for_spares(queue))
+        queue.wants_spare(self.may_prepare_ahead(queue))
     }
 
-    fn is_time_for_spares(&self, queue: &WriteQueue) -> bool {
+    fn may_prepare_ahead(&self, queue: &WriteQueue) -> bool {
         queue.active_file().is_some_and(|file| self.pipeline.is_installed(file))
     }
 
@@ -63,10 +63,10 @@ impl Committer {
         let bytes = asked.next_multiple_of(self.config.unit);
         let recycled = reuse.is_some();
         // An emergency segment must own its disk space, whatever `blocks` is configured.
-        let is_for_all = !shared.queue().prepares_reserve();
+        let is_normal = !shared.queue().prepares_emergency_segment();
         let blocks = match (self.config.blocks, self.files_made.0) {
-            (Blocks::AsTheyCome, _) if is_for_all => Blocks::AsTheyCome,
-            (_, 0) if is_for_all && !self.config.copies_on_write => Blocks::Written,
+            (Blocks::AsTheyCome, _) if is_normal => Blocks::AsTheyCome,
+            (_, 0) if is_normal && !self.config.copies_on_write => Blocks::Written,
             (Blocks::Written, 1) => Blocks::Written,
             _ => Blocks::Reserved,
         };
@@ -106,35 +106,35 @@ impl Committer {
                     return self.discard(file);
                 }
                 shared.queue().spare_ready(file, bytes);
-                self.notifications.room = true;
-                self.notifications.note(|| Event::SparePrepared { bytes, recycled });
+                self.notifications.wake_waiters = true;
+                self.notifications.trace(|| Event::SparePrepared { bytes, recycled });
                 if std::mem::take(&mut self.is_full) {
-                    self.notifications.note(|| Event::FullNoMore);
+                    self.notifications.trace(|| Event::SpaceAvailable);
                 }
             }
             Err(error) => {
                 self.files.remove(&file);
                 if is_deleted(&error) {
                     // Waiters retry, and so request another spare.
-                    self.notifications.room = true;
-                    self.notifications.note(|| Event::SpareDeleted);
-                    return shared.queue().spare_given_up();
+                    self.notifications.wake_waiters = true;
+                    self.notifications.trace(|| Event::SpareDeleted);
+                    return shared.queue().spare_abandoned();
                 }
                 if !error.is_shortage() {
                     return self.fail(error);
                 }
                 shared.metrics().spares_refused += 1;
-                self.notifications.room = true;
+                self.notifications.wake_waiters = true;
                 if recycled {
                     // The recycled file could not grow to full size. Its removal has freed disk
                     // space for a smaller spare.
-                    return shared.queue().spare_given_up();
+                    return shared.queue().spare_abandoned();
                 }
-                let refusal = refusal(error, shared.dir.join(name), bytes);
+                let no_space = no_space(error, shared.dir.join(name), bytes);
                 if !std::mem::replace(&mut self.is_full, true) {
-                    self.notifications.note(|| Event::Full { why: refusal.to_string() });
+                    self.notifications.trace(|| Event::Full { why: no_space.to_string() });
                 }
-                shared.queue().spare_refused(Arc::new(refusal));
+                shared.queue().spare_refused(Arc::new(no_space));
             }
         }
     }
@@ -151,7 +151,7 @@ impl Committer {
 }
 
 /// The error for appends that need a spare for which there is no disk space.
-fn refusal(error: Error, path: std::path::PathBuf, bytes: u64) -> Error {
+fn no_space(error: Error, path: std::path::PathBuf, bytes: u64) -> Error {
     match error {
         Error::Io { source, .. } => Error::NoSpace { path, bytes, source },
         other => other,

@@ -26,44 +26,44 @@ const SAMPLE: usize = 8;
 
 #[derive(Debug)]
 pub(super) struct StrategySelector {
-    now: Strategy,
+    current: Strategy,
     fixed: bool,
     batches: u32,
-    of_now: VecDeque<Duration>,
-    of_base: VecDeque<Duration>,
+    current_times: VecDeque<Duration>,
+    base_times: VecDeque<Duration>,
 }
 
 impl StrategySelector {
     /// A `fixed` strategy never changes.
     pub(super) fn new(strategy: Strategy, fixed: bool) -> StrategySelector {
         StrategySelector {
-            now: strategy,
+            current: strategy,
             fixed: fixed || strategy == BASE,
             batches: 0,
-            of_now: VecDeque::with_capacity(SAMPLE + 1),
-            of_base: VecDeque::with_capacity(SAMPLE + 1),
+            current_times: VecDeque::with_capacity(SAMPLE + 1),
+            base_times: VecDeque::with_capacity(SAMPLE + 1),
         }
     }
 
     /// The strategy of all batches except the baseline samples.
-    pub(super) fn now(&self) -> Strategy {
-        self.now
+    pub(super) fn current(&self) -> Strategy {
+        self.current
     }
 
     /// The strategy of the next batch.
     pub(super) fn next(&mut self) -> Strategy {
         if self.fixed {
-            return self.now;
+            return self.current;
         }
         self.batches = (self.batches + 1) % PERIOD;
-        if self.batches as usize >= PERIOD as usize - SAMPLE { BASE } else { self.now }
+        if self.batches as usize >= PERIOD as usize - SAMPLE { BASE } else { self.current }
     }
 
     /// Records that a blocked thread could have led. Returns whether the strategy changed.
-    pub(super) fn missed_a_leader(&mut self) -> bool {
-        let changes = !self.fixed && self.now == Strategy::LinkedFsync;
+    pub(super) fn missed_leader(&mut self) -> bool {
+        let changes = !self.fixed && self.current == Strategy::LinkedFsync;
         if changes {
-            (self.now, self.fixed) = (BASE, true);
+            (self.current, self.fixed) = (BASE, true);
         }
         changes
     }
@@ -73,20 +73,20 @@ impl StrategySelector {
         if self.fixed {
             return false;
         }
-        let times = if strategy == BASE { &mut self.of_base } else { &mut self.of_now };
+        let times = if strategy == BASE { &mut self.base_times } else { &mut self.current_times };
         times.push_back(time);
         if times.len() > SAMPLE {
             times.pop_front();
         }
-        if self.of_base.len() < SAMPLE || self.of_now.len() < SAMPLE {
+        if self.base_times.len() < SAMPLE || self.current_times.len() < SAMPLE {
             return false;
         }
-        let (now, base) = (median(&self.of_now), median(&self.of_base));
-        self.of_base.clear();
-        if now < base.mul_f64(self.now.required_speedup()) {
+        let (current, base) = (median(&self.current_times), median(&self.base_times));
+        self.base_times.clear();
+        if current < base.mul_f64(self.current.required_speedup()) {
             return false;
         }
-        (self.now, self.fixed) = (BASE, true);
+        (self.current, self.fixed) = (BASE, true);
         true
     }
 }
@@ -121,7 +121,7 @@ mod tests {
         let mut selector = StrategySelector::new(Strategy::Dsync, false);
         let times = |strategy| if strategy == BASE { 100 } else { 40 };
         assert_eq!(run(&mut selector, 10, times), (10 * SAMPLE as u32, 0));
-        assert_eq!(selector.now(), Strategy::Dsync);
+        assert_eq!(selector.current(), Strategy::Dsync);
     }
 
     #[test]
@@ -129,7 +129,7 @@ mod tests {
         let mut selector = StrategySelector::new(Strategy::LinkedFsync, false);
         run(&mut selector, 1, |strategy| if strategy == BASE { 100 } else { 40 });
         assert_eq!(run(&mut selector, 1, |_| 100).1, 1);
-        assert_eq!(selector.now(), BASE);
+        assert_eq!(selector.current(), BASE);
         let (base, changes) =
             run(&mut selector, 3, |strategy| if strategy == BASE { 9 } else { 1 });
         assert_eq!((base, changes), (3 * PERIOD, 0));
@@ -144,8 +144,8 @@ mod tests {
             (Strategy::Dsync, false, Strategy::Dsync),
         ] {
             let mut selector = StrategySelector::new(first, fixed);
-            assert_eq!(selector.missed_a_leader(), first != then);
-            assert_eq!((selector.missed_a_leader(), selector.next()), (false, then));
+            assert_eq!(selector.missed_leader(), first != then);
+            assert_eq!((selector.missed_leader(), selector.next()), (false, then));
         }
     }
 

@@ -40,15 +40,15 @@ fn one_appender_leads_and_none_of_those_who_hold_a_ticket() {
         while latch.sleepers.load(Ordering::SeqCst) < 8 {
             std::thread::yield_now();
         }
-        latch.call_leader();
+        latch.offer_lead();
     });
     assert_eq!(leaders.load(Ordering::SeqCst), 1);
 }
 
 #[test]
-fn a_call_before_anybody_sleeps_is_taken() {
+fn an_offer_made_before_any_thread_sleeps_is_taken() {
     let latch = Latch::new();
-    latch.call_leader();
+    latch.offer_lead();
     assert_eq!(latch.wait_or_lead(Stage::Synced, None).unwrap(), Outcome::Lead);
     let past = Some(now());
     assert_eq!(latch.wait_or_lead(Stage::Synced, past).unwrap(), Outcome::TimedOut);
@@ -96,9 +96,9 @@ fn a_deadline_that_passed_is_no_failure() {
 }
 
 #[test]
-fn a_call_is_passed_on_once_and_can_still_be_taken() {
+fn an_offer_is_forwarded_once_and_can_still_be_taken() {
     let latch = Latch::new();
-    latch.call_leader();
-    assert!(latch.pass_call_on() && !latch.pass_call_on());
-    assert!(latch.take_call() && !latch.take_call() && !latch.is_called());
+    latch.offer_lead();
+    assert!(latch.forward_offer() && !latch.forward_offer());
+    assert!(latch.take_offer() && !latch.take_offer() && !latch.is_lead_offered());
 }

@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 use crate::engine::commit::backoff::Backoff;
 
 /// The minimum size of a large batch. The model checker uses only small records.
-pub(crate) const BYTES: usize = if cfg!(ringwal_shuttle) { 1 << 10 } else { 64 << 10 };
+pub(crate) const LARGE_BYTES_MIN: usize = if cfg!(ringwal_shuttle) { 1 << 10 } else { 64 << 10 };
 
 /// The assumed disk bandwidth, 256 MB/s. On a slower disk only a full batch counts as large, and a
 /// delay is cheap compared with its long writes.
@@ -20,14 +20,14 @@ const SMOOTHING: u32 = 4;
 
 /// A batch counts as the whole group if it has at least this many appends for each one that queued
 /// up while it was in flight. The next batch then waits for the whole group.
-const TOGETHER: u64 = 4;
+const WHOLE_GROUP_RATIO: u64 = 4;
 
 /// A delay for the whole group may exceed one flush by `1 / MARGIN`, because it also saves a thread
 /// handoff. A delay for part of the group is that much shorter than a flush.
 const MARGIN: u32 = 4;
 
 /// The longest delay for a backlog. Ticket holders and other executors pay it too.
-const BACKLOG_HOLD_MAX: Duration = Duration::from_millis(1);
+const BACKLOG_DELAY_MAX: Duration = Duration::from_millis(1);
 
 /// A smaller backlog is noise.
 const BACKLOG_MIN: u64 = if cfg!(ringwal_shuttle) { 1 } else { 8 };
@@ -45,12 +45,12 @@ pub(crate) enum Due {
     /// At this time, or earlier if enough records arrive.
     At(Instant),
     /// When a batch in flight completes, or enough records arrive.
-    AfterLanding,
+    AfterCompletion,
 }
 
 /// The open batch waits until it has `appends` appends, but not beyond `until`.
 #[derive(Clone, Copy, Debug)]
-struct Hold {
+struct Delay {
     appends: u64,
     until: Instant,
     awaited: Awaited,
@@ -79,9 +79,9 @@ pub(super) struct CommitDelay {
     /// appenders.
     pub(super) outstanding: u64,
     completed_at: Option<Instant>,
-    usual_flush: Duration,
+    typical_flush: Duration,
     large_bytes: usize,
-    hold: Option<Hold>,
+    current: Option<Delay>,
     backoff: Backoff,
 }
 
@@ -95,7 +95,7 @@ pub(crate) struct Completed {
     /// The tasks of earlier batches that have not been polled yet.
     pub(crate) backlog: u64,
     /// A delay would not hold up other appenders.
-    pub(crate) may_hold: bool,
+    pub(crate) may_delay: bool,
 }
 
 impl CommitDelay {
@@ -108,9 +108,9 @@ impl CommitDelay {
             in_flight: 0,
             outstanding: 0,
             completed_at: None,
-            usual_flush: Duration::ZERO,
-            large_bytes: BYTES,
-            hold: None,
+            typical_flush: Duration::ZERO,
+            large_bytes: LARGE_BYTES_MIN,
+            current: None,
             backoff: Backoff::default(),
         }
     }
@@ -127,40 +127,40 @@ impl CommitDelay {
 
     /// When an open batch with `appends` appends and `bytes` bytes is due.
     pub(super) fn due(&self, appends: u64, bytes: usize, now: Instant) -> Due {
-        match self.hold {
+        match self.current {
             // With a backlog the executor is the bottleneck, so even a large batch may wait.
             _ if self.is_large(bytes) && !self.awaits_backlog() => Due::Now,
             // A smaller batch next to those in flight would only fragment the group.
-            _ if self.enabled && appends < self.in_flight => Due::AfterLanding,
-            Some(hold) if appends < hold.appends && now < hold.until => Due::At(hold.until),
+            _ if self.enabled && appends < self.in_flight => Due::AfterCompletion,
+            Some(delay) if appends < delay.appends && now < delay.until => Due::At(delay.until),
             _ => Due::Now,
         }
     }
 
     /// The end of the delay for a batch that is opened now.
-    pub(super) fn holds_until(&self, now: Instant) -> Option<Instant> {
+    pub(super) fn delayed_until(&self, now: Instant) -> Option<Instant> {
         match self.due(1, 0, now) {
             Due::At(until) => Some(until),
-            Due::Now | Due::AfterLanding => None,
+            Due::Now | Due::AfterCompletion => None,
         }
     }
 
     pub(super) fn awaits_backlog(&self) -> bool {
-        self.hold.is_some_and(|hold| hold.awaited == Awaited::Backlog)
+        self.current.is_some_and(|delay| delay.awaited == Awaited::Backlog)
     }
 
     /// Cancels a delay for the backlog. Returns whether there was one.
     pub(super) fn forget_backlog(&mut self) -> bool {
-        self.hold.take_if(|hold| hold.awaited == Awaited::Backlog).is_some()
+        self.current.take_if(|delay| delay.awaited == Awaited::Backlog).is_some()
     }
 
     /// Records that a batch was taken, and whether its delay gathered the expected appends.
     pub(super) fn taken(&mut self, appends: u64, opened: Instant, now: Instant) {
         // A batch opened after the deadline says nothing about the delay: the log was idle.
-        if let Some(hold) = self.hold.take().filter(|hold| opened < hold.until) {
-            match (hold.awaited, appends >= hold.appends && now < hold.until) {
-                (Awaited::All, true) => self.backoff.paid_off(),
-                (Awaited::All | Awaited::Part, false) => self.backoff.in_vain(),
+        if let Some(delay) = self.current.take().filter(|delay| opened < delay.until) {
+            match (delay.awaited, appends >= delay.appends && now < delay.until) {
+                (Awaited::All, true) => self.backoff.succeeded(),
+                (Awaited::All | Awaited::Part, false) => self.backoff.failed(),
                 (Awaited::Part | Awaited::Backlog, _) => {}
             }
         }
@@ -173,41 +173,41 @@ impl CommitDelay {
         self.batches_in_flight = self.batches_in_flight.saturating_sub(1);
         self.in_flight = self.in_flight.saturating_sub(batch.appends);
         self.outstanding = batch.appends + batch.waiting + self.in_flight;
-        self.usual_flush = match self.usual_flush.is_zero() {
+        self.typical_flush = match self.typical_flush.is_zero() {
             true => batch.took,
             false => {
-                let flush = batch.took.min(self.usual_flush * FLUSH_FACTOR_MAX);
-                (self.usual_flush * (SMOOTHING - 1) + flush) / SMOOTHING
+                let flush = batch.took.min(self.typical_flush * FLUSH_FACTOR_MAX);
+                (self.typical_flush * (SMOOTHING - 1) + flush) / SMOOTHING
             }
         };
         if !self.enabled {
             return;
         }
-        let micros = self.usual_flush.min(self.hold_max).as_micros() as usize;
-        self.large_bytes = micros.saturating_mul(BYTES_PER_MICRO).max(BYTES);
-        self.hold = self.next_hold(batch, now);
+        let micros = self.typical_flush.min(self.hold_max).as_micros() as usize;
+        self.large_bytes = micros.saturating_mul(BYTES_PER_MICRO).max(LARGE_BYTES_MIN);
+        self.current = self.next_delay(batch, now);
         self.completed_at = Some(now);
     }
 
-    fn next_hold(&mut self, batch: Completed, now: Instant) -> Option<Hold> {
+    fn next_delay(&mut self, batch: Completed, now: Instant) -> Option<Delay> {
         // A lone appender has no others to wait for, and must not affect the backoff.
-        if !batch.may_hold || self.is_in_flight() || self.outstanding <= 1 {
+        if !batch.may_delay || self.is_in_flight() || self.outstanding <= 1 {
             return None;
         }
-        let margin = self.usual_flush / MARGIN;
+        let margin = self.typical_flush / MARGIN;
         let has_backlog = batch.backlog >= BACKLOG_MIN;
         let (awaited, appends, time) = match self.completed_at.filter(|_| has_backlog) {
             Some(woken_at) => {
                 let appends = BACKLOG_APPENDS.max(batch.backlog / BACKLOG_PARTS);
                 // The executor lags by at least the time since the previous wake-ups.
-                (Awaited::Backlog, appends, (now - woken_at).min(BACKLOG_HOLD_MAX))
+                (Awaited::Backlog, appends, (now - woken_at).min(BACKLOG_DELAY_MAX))
             }
             None if !self.backoff.allows() => return None,
-            None if batch.waiting * TOGETHER <= batch.appends => {
-                (Awaited::All, self.outstanding, self.usual_flush + margin)
+            None if batch.waiting * WHOLE_GROUP_RATIO <= batch.appends => {
+                (Awaited::All, self.outstanding, self.typical_flush + margin)
             }
-            None => (Awaited::Part, self.outstanding, self.usual_flush - margin),
+            None => (Awaited::Part, self.outstanding, self.typical_flush - margin),
         };
-        Some(Hold { appends, until: now + time.min(self.hold_max), awaited })
+        Some(Delay { appends, until: now + time.min(self.hold_max), awaited })
     }
 }

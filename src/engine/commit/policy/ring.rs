@@ -54,7 +54,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn one_appender_wakes_it_and_a_timer_stays_until_it_looks_again() {
+    fn only_one_appender_wakes_the_ring_thread_and_its_timer_remains() {
         for (ring, is_asleep, has_timer, woken) in [
             (RingState::Awake, false, false, RingState::Awake),
             (RingState::Asleep, true, false, RingState::Awake),

@@ -35,7 +35,7 @@ pub(crate) struct QueuedBatch {
     pub(super) limit: usize,
     pub(crate) is_closed: bool,
     /// The lead has been offered to its appenders.
-    pub(crate) is_called: bool,
+    pub(crate) is_lead_offered: bool,
 }
 
 impl QueuedBatch {
@@ -68,9 +68,9 @@ pub(crate) struct Arrival<'a> {
     /// The thread blocks until the acknowledgement, so it can lead.
     pub(crate) waits: bool,
     /// Set if the appender is on the wait list.
-    pub(crate) ticket: Option<u64>,
+    pub(crate) waiter_id: Option<u64>,
     /// Set if the appender has a permit.
-    pub(crate) room: Option<PermitBytes>,
+    pub(crate) permit_bytes: Option<PermitBytes>,
     pub(crate) purpose: Purpose,
 }
 
@@ -82,7 +82,7 @@ pub(crate) enum Blocked {
     /// No prepared segment has enough free space. A spare has been requested, and the caller must
     /// wake the ring thread.
     Segment,
-    Numbers,
+    SeqsExhausted,
     Ended(Ended),
 }
 

@@ -35,7 +35,7 @@ impl ReserveLimits {
 }
 
 #[derive(Debug, Default)]
-pub(super) struct Reserve {
+pub(super) struct EmergencySegments {
     pub(super) ready: Vec<(FileId, u64)>,
     /// The size of the spare in preparation, if it is an emergency segment.
     pub(super) preparing: Option<u64>,
@@ -44,14 +44,14 @@ pub(super) struct Reserve {
     /// The size to request next, after a larger one failed (E3).
     pub(super) shorter: Option<u64>,
     /// The lowest write class that the active segment accepts (E2).
-    pub(super) least: Purpose,
+    pub(super) min_class: Purpose,
 }
 
-impl Reserve {
+impl EmergencySegments {
     /// Whether the active segment accepts this write class.
     #[inline(always)]
-    pub(super) fn lets_in(&self, purpose: Purpose) -> bool {
-        purpose >= self.least
+    pub(super) fn accepts(&self, purpose: Purpose) -> bool {
+        purpose >= self.min_class
     }
 
     pub(super) fn take(&mut self, need: u64, purpose: Purpose) -> Option<(FileId, u64)> {
@@ -64,7 +64,7 @@ impl Reserve {
             return None;
         }
         let at = self.ready.iter().position(|&(_, size)| size >= need)?;
-        self.least = purpose;
+        self.min_class = purpose;
         Some(self.ready.remove(at))
     }
 
@@ -93,11 +93,11 @@ impl OutstandingPermits {
         self.bytes
     }
 
-    pub(super) fn give_back(&mut self, room: PermitBytes) {
-        self.bytes -= room.bytes;
+    pub(super) fn remove(&mut self, permit_bytes: PermitBytes) {
+        self.bytes -= permit_bytes.bytes;
     }
 
-    pub(super) fn hold(&mut self, room: PermitBytes) {
-        self.bytes += room.bytes;
+    pub(super) fn add(&mut self, permit_bytes: PermitBytes) {
+        self.bytes += permit_bytes.bytes;
     }
 }

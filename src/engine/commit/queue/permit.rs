@@ -13,43 +13,43 @@ use crate::format::HEADER_SIZE;
 
 impl WriteQueue {
     /// Reserves capacity and segment space for `payload` bytes.
-    pub(crate) fn hold(
+    pub(crate) fn acquire_permit(
         &mut self,
         payload: usize,
-        ticket: Option<u64>,
+        waiter_id: Option<u64>,
     ) -> Result<PermitBytes, Blocked> {
         if let Some(ended) = &self.ended {
             return Err(Blocked::Ended(ended.clone()));
         }
-        let bytes = self.pool.least_size(HEADER_SIZE + payload);
+        let bytes = self.pool.min_size(HEADER_SIZE + payload);
         if self.policy.frozen > 0
-            || self.wait_list.is_behind(ticket)
-            || !self.pool.has_small_room(bytes, self.held.bytes())
+            || self.wait_list.has_waiter_ahead(waiter_id)
+            || !self.pool.has_min_capacity(bytes, self.permits.bytes())
         {
             return Err(Blocked::Capacity);
         }
         if !self.has_segment_for(bytes as u64) {
             // Request space for more permits, or each would need a segment of its own.
-            let held = self.held.bytes();
-            let want = (bytes + held).max((2 * held).min(self.limits.queue_bytes));
+            let reserved = self.permits.bytes();
+            let want = (bytes + reserved).max((2 * reserved).min(self.limits.queue_bytes));
             self.wanted = Some(self.wanted.unwrap_or(0).max(want as u64));
             return Err(Blocked::Segment);
         }
-        let room = PermitBytes { bytes, payload };
-        self.held.hold(room);
-        Ok(room)
+        let permit_bytes = PermitBytes { bytes, payload };
+        self.permits.add(permit_bytes);
+        Ok(permit_bytes)
     }
 
     /// Releases an unused permit.
-    pub(crate) fn drop_room(&mut self, room: PermitBytes) {
-        self.held.give_back(room);
+    pub(crate) fn release_permit(&mut self, permit_bytes: PermitBytes) {
+        self.permits.remove(permit_bytes);
     }
 
     /// Whether `need` bytes and all permit bytes fit in one segment, either the active one or a
     /// spare. They cannot be split between the two, because permits may be used in any order.
     fn has_segment_for(&self, need: u64) -> bool {
-        let all = need + self.held.bytes() as u64;
-        let is_in_active = |active| self.next_place(active) + all <= active.capacity;
+        let all = need + self.permits.bytes() as u64;
+        let is_in_active = |active| self.next_offset(active) + all <= active.size;
         self.active.as_ref().is_some_and(is_in_active) || self.has_spare_of(all)
     }
 }

@@ -22,30 +22,30 @@ const GROWTH: u64 = 4;
 
 impl WriteQueue {
     /// Whether [`spare_request`](Self::spare_request) would return a request.
-    pub(crate) fn wants_spare(&self, is_time: bool) -> bool {
+    pub(crate) fn wants_spare(&self, ahead: bool) -> bool {
         if self.preparing || self.ended.is_some() {
             return false;
         }
-        let held = self.limits.spares;
-        let least = match &self.active {
-            Some(active) if held == 1 => self.grown_from(active.capacity),
+        let target = self.limits.spares;
+        let min_bytes = match &self.active {
+            Some(active) if target == 1 => self.grown_from(active.size),
             _ => self.limits.segment_bytes,
         };
-        let ready = self.spares.iter().filter(|(_, capacity)| *capacity >= least).count();
-        let is_short = !self.reserve_is_whole() || ready < held;
+        let ready = self.spares.iter().filter(|(_, size)| *size >= min_bytes).count();
+        let is_short = !self.has_all_emergency_segments() || ready < target;
         // After a failure, only a blocked append triggers another attempt.
-        is_time && is_short && self.refusal.is_none() || self.wanted.is_some()
+        ahead && is_short && self.last_spare_error.is_none() || self.wanted.is_some()
     }
 
     /// The size of the spare to prepare now, if any: one that an append is blocked on or, if
     /// `ahead` allows it, one to replenish the ready spares.
-    pub(crate) fn spare_request(&mut self, is_time: bool) -> Option<u64> {
-        if !self.wants_spare(is_time) {
+    pub(crate) fn spare_request(&mut self, ahead: bool) -> Option<u64> {
+        if !self.wants_spare(ahead) {
             return None;
         }
         self.preparing = true;
-        self.is_asked_for = self.wanted.is_some();
-        if let Some(bytes) = self.reserve_request() {
+        self.on_demand = self.wanted.is_some();
+        if let Some(bytes) = self.emergency_request() {
             return Some(bytes);
         }
         Some(self.next_segment_bytes().max(self.wanted.take().unwrap_or(0)))
@@ -53,11 +53,11 @@ impl WriteQueue {
 
     /// Requests the first segment before any append. A log with emergency segments skips this: they
     /// would be prepared first, which is slow, and the log may only be read.
-    pub(crate) fn want_first(&mut self) {
-        self.wanted = self.reserve_is_whole().then_some(0);
+    pub(crate) fn request_first_segment(&mut self) {
+        self.wanted = self.has_all_emergency_segments().then_some(0);
     }
 
-    pub(crate) fn awaits_first(&self) -> bool {
+    pub(crate) fn is_first_segment_pending(&self) -> bool {
         self.ended.is_none() && (self.preparing || self.wanted.is_some())
     }
 
@@ -76,52 +76,52 @@ impl WriteQueue {
         asked.max(self.limits.segment_bytes)
     }
 
-    pub(crate) fn spare_ready(&mut self, file: FileId, capacity: u64) {
+    pub(crate) fn spare_ready(&mut self, file: FileId, size: u64) {
         self.preparing = false;
-        self.refusal = None;
-        if self.reserve_ready(file, capacity) {
+        self.last_spare_error = None;
+        if self.emergency_ready(file, size) {
             return;
         }
-        self.grown_bytes = self.grown_bytes.max(capacity);
+        self.grown_bytes = self.grown_bytes.max(size);
         // This spare also satisfies smaller requests that arrived during its preparation.
-        self.wanted = self.wanted.filter(|&bytes| bytes > capacity);
-        self.spares.push((file, capacity));
+        self.wanted = self.wanted.filter(|&bytes| bytes > size);
+        self.spares.push((file, size));
     }
 
     /// A spare could not be prepared for lack of disk space or another resource.
     pub(crate) fn spare_refused(&mut self, cause: Arc<Error>) {
         self.preparing = false;
-        if self.reserve_refused() {
+        if self.emergency_refused() {
             return;
         }
-        self.refusals += 1;
-        (self.refusal, self.is_answer) = (Some(cause), self.is_asked_for);
+        self.spare_errors += 1;
+        (self.last_spare_error, self.error_is_on_demand) = (Some(cause), self.on_demand);
     }
 
     /// A spare could not be prepared, but another attempt may succeed.
-    pub(crate) fn spare_given_up(&mut self) {
-        (self.preparing, self.reserve.preparing) = (false, None);
+    pub(crate) fn spare_abandoned(&mut self) {
+        (self.preparing, self.emergency.preparing) = (false, None);
     }
 
-    pub(crate) fn refusals(&self) -> u64 {
-        self.refusals
+    pub(crate) fn spare_errors(&self) -> u64 {
+        self.spare_errors
     }
 
     /// How many spare errors an append that requests a segment now must ignore. This includes a
     /// future error of the spare in preparation, whose allocation may predate freed disk space.
-    pub(crate) fn refusals_before_now(&self) -> u64 {
-        self.refusals + u64::from(self.preparing)
+    pub(crate) fn stale_spare_errors(&self) -> u64 {
+        self.spare_errors + u64::from(self.preparing)
     }
 
     /// The latest spare error, unless a spare was prepared since.
-    pub(crate) fn refusal(&self) -> Option<Arc<Error>> {
-        self.refusal.clone()
+    pub(crate) fn last_spare_error(&self) -> Option<Arc<Error>> {
+        self.last_spare_error.clone()
     }
 
     /// Takes the latest spare error, for a caller that does not wait. The error of a spare prepared
     /// ahead of need is dropped, because disk space may have been freed since.
-    pub(crate) fn take_refusal(&mut self) -> Option<Arc<Error>> {
-        self.refusal.take().filter(|_| self.is_answer)
+    pub(crate) fn take_spare_error(&mut self) -> Option<Arc<Error>> {
+        self.last_spare_error.take().filter(|_| self.error_is_on_demand)
     }
 
     #[cfg(feature = "metrics")]
@@ -131,6 +131,6 @@ impl WriteQueue {
 
     /// Takes all spares, for removal at close.
     pub(crate) fn take_spares(&mut self) -> Vec<FileId> {
-        self.spares.drain(..).chain(self.reserve.drain()).map(|(file, _)| file).collect()
+        self.spares.drain(..).chain(self.emergency.drain()).map(|(file, _)| file).collect()
     }
 }

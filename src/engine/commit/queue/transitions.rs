@@ -3,7 +3,7 @@
 use std::path::Path;
 use std::sync::Arc;
 
-use crate::engine::commit::latch::{Latch, OfLog};
+use crate::engine::commit::latch::{Latch, LatchContext};
 use crate::engine::commit::queue::WriteQueue;
 use crate::engine::commit::queue::batch::Ended;
 use crate::error::Result;
@@ -41,17 +41,17 @@ impl WriteQueue {
     }
 
     /// Cancels the commit delay of the records up to `seq` that are already appended.
-    pub(crate) fn hurry(&mut self, seq: u64) {
+    pub(crate) fn expedite(&mut self, seq: u64) {
         let appended = self.appended_seq();
-        self.policy.hurry(seq.min(appended));
+        self.policy.expedite(seq.min(appended));
     }
 
     /// Cancels the delay of the open batch, because an appender waits for its memory. Returns
     /// whether the caller must wake the ring thread.
-    pub(crate) fn sends_for_room(&mut self) -> bool {
+    pub(crate) fn flush_for_capacity(&mut self) -> bool {
         let is_delayed = self.policy.delays() && !self.policy.is_in_flight();
         if is_delayed {
-            self.hurry(u64::MAX);
+            self.expedite(u64::MAX);
         }
         is_delayed && !self.is_empty()
     }
@@ -75,13 +75,14 @@ impl WriteQueue {
     pub(crate) fn reset_seq(&mut self, next_seq: u64, cuts: u64) {
         debug_assert!(self.batches.is_empty() && self.active.is_none());
         self.next_seq = next_seq;
-        self.policy.forget_hurry();
+        self.policy.reset_expedited();
         self.cuts = cuts as u16;
     }
 
     /// Sets the directory that latches name in errors.
     pub(crate) fn set_home(&mut self, home: &Path) {
-        self.of_log = Arc::new(OfLog { dir: home.to_path_buf(), ..OfLog::default() });
+        self.latch_context =
+            Arc::new(LatchContext { dir: home.to_path_buf(), ..LatchContext::default() });
     }
 
     /// Ends the queue, keeping the first reason. Returns the latches of the dropped batches.
@@ -111,13 +112,13 @@ impl WriteQueue {
 
     /// Whether nothing is queued or in flight. No completion will then wake a waiter: it is waiting
     /// for a segment or for a permit's bytes, or it has stalled.
-    pub(crate) fn rests(&self) -> bool {
+    pub(crate) fn is_idle(&self) -> bool {
         self.is_empty() && !self.policy.is_in_flight() && self.policy.frozen == 0
     }
 
     /// Whether half of the capacity is free, and the active segment fits another full batch.
-    pub(crate) fn has_ample_room(&self) -> bool {
-        self.queued_bytes() + self.held.bytes() <= self.limits.queue_bytes / 2
+    pub(crate) fn has_ample_capacity(&self) -> bool {
+        self.queued_bytes() + self.permits.bytes() <= self.limits.queue_bytes / 2
             && self.segment_room() >= self.limits.batch_bytes as u64
     }
 

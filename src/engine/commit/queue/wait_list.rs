@@ -24,7 +24,7 @@ use crate::engine::commit::queue::wait_list::stall_detector::StallDetector;
 use crate::mutation::mutated;
 
 /// Set in the ids of waiters without a permit, so that they sort last.
-const WITHOUT_ROOM: u64 = 1 << 63;
+const NO_PERMIT: u64 = 1 << 63;
 
 /// How many waiters a leaving waiter wakes. Normally few, because wake-ups that find no capacity
 /// are wasted. With ample capacity, more than can join in the meantime.
@@ -35,18 +35,18 @@ const WAKES_IF_AMPLE: usize = 16;
 pub(crate) struct WaitList {
     asleep: BTreeMap<u64, Waker>,
     /// The first waiter, if it was woken for free capacity and has not retried yet.
-    turn: Option<u64>,
+    notified: Option<u64>,
     last: u64,
-    watch: StallDetector,
+    stall_detector: StallDetector,
     turns_missed: u64,
 }
 
 impl WaitList {
     /// Assigns a waiter id. Permit holders go first, because the others may be waiting for the
     /// permit's bytes.
-    pub(crate) fn join(&mut self, has_room: bool) -> u64 {
+    pub(crate) fn join(&mut self, has_permit: bool) -> u64 {
         self.last += 1;
-        if has_room { self.last } else { self.last | WITHOUT_ROOM }
+        if has_permit { self.last } else { self.last | NO_PERMIT }
     }
 
     #[cfg(test)]
@@ -55,55 +55,55 @@ impl WaitList {
     }
 
     /// Whether another waiter has priority. An appender without an id is last.
-    pub(crate) fn is_behind(&self, ticket: Option<u64>) -> bool {
-        let first = self.asleep.keys().next().copied().into_iter().chain(self.turn).min();
-        first.is_some_and(|first| ticket.is_none_or(|ticket| first < ticket))
+    pub(crate) fn has_waiter_ahead(&self, waiter_id: Option<u64>) -> bool {
+        let first = self.asleep.keys().next().copied().into_iter().chain(self.notified).min();
+        first.is_some_and(|first| waiter_id.is_none_or(|waiter_id| first < waiter_id))
     }
 
     /// Registers a waker. Returns the replaced one, to be dropped outside the lock.
-    pub(crate) fn sleep(&mut self, ticket: u64, waker: Waker) -> Option<Waker> {
-        self.end_turn(ticket);
-        let before = self.asleep.insert(ticket, waker);
-        self.came(ticket, before)
+    pub(crate) fn sleep(&mut self, waiter_id: u64, waker: Waker) -> Option<Waker> {
+        self.clear_notified(waiter_id);
+        let before = self.asleep.insert(waiter_id, waker);
+        self.record_retry(waiter_id, before)
     }
 
     /// Removes a waiter. Returns its waker, to be dropped outside the lock.
-    pub(crate) fn leave(&mut self, ticket: u64) -> Option<Waker> {
-        self.end_turn(ticket);
-        let before = self.asleep.remove(&ticket);
-        self.came(ticket, before)
+    pub(crate) fn leave(&mut self, waiter_id: u64) -> Option<Waker> {
+        self.clear_notified(waiter_id);
+        let before = self.asleep.remove(&waiter_id);
+        self.record_retry(waiter_id, before)
     }
 
     /// Records progress if the waiter had been woken. A spurious poll of a sleeping waiter is not
     /// progress.
-    fn came(&mut self, ticket: u64, before: Option<Waker>) -> Option<Waker> {
+    fn record_retry(&mut self, waiter_id: u64, before: Option<Waker>) -> Option<Waker> {
         if before.is_none() {
-            self.watch.came(ticket);
+            self.stall_detector.record_retry(waiter_id);
         }
         before
     }
 
-    fn end_turn(&mut self, ticket: u64) {
-        self.turn = self.turn.filter(|turn| *turn != ticket);
+    fn clear_notified(&mut self, waiter_id: u64) {
+        self.notified = self.notified.filter(|notified| *notified != waiter_id);
     }
 
     /// Marks the first waiter as notified and returns its waker, to be called outside the lock.
     /// Returns `None` if it is already awake.
-    pub(crate) fn first(&mut self) -> Option<Waker> {
+    pub(crate) fn notify_first(&mut self) -> Option<Waker> {
         let first = *self.asleep.first_key_value()?.0;
-        if self.turn.is_some_and(|turn| turn < first) {
+        if self.notified.is_some_and(|notified| notified < first) {
             return None;
         }
-        self.turn = Some(first);
+        self.notified = Some(first);
         self.next()
     }
 
     /// The wakers to call, outside the lock, after a waiter has left.
-    pub(crate) fn followers(
+    pub(crate) fn take_successors(
         &mut self,
-        has_ample_room: bool,
+        has_ample_capacity: bool,
     ) -> impl Iterator<Item = Waker> + use<> {
-        let count = if has_ample_room { WAKES_IF_AMPLE } else { WAKES };
+        let count = if has_ample_capacity { WAKES_IF_AMPLE } else { WAKES };
         let wakers: [_; WAKES_IF_AMPLE] =
             std::array::from_fn(|nth| if nth < count { self.next() } else { None });
         wakers.into_iter().flatten()
@@ -111,8 +111,8 @@ impl WaitList {
 
     /// Takes the waker of the first sleeping waiter.
     pub(crate) fn next(&mut self) -> Option<Waker> {
-        let (ticket, waker) = self.asleep.pop_first()?;
-        self.watch.woken = ticket;
+        let (waiter_id, waker) = self.asleep.pop_first()?;
+        self.stall_detector.woken = waiter_id;
         Some(waker)
     }
 
@@ -122,19 +122,22 @@ impl WaitList {
 
     /// Starts the stall detector if there are waiters. Returns whether the caller must wake the
     /// ring thread to run it.
-    pub(crate) fn asks_for_watch(&mut self) -> bool {
-        let is_quiet = self.turn.is_none() && self.is_empty();
+    pub(crate) fn start_stall_detector(&mut self) -> bool {
+        let is_quiet = self.notified.is_none() && self.is_empty();
         // Under a model checker the detector would hide lost wake-ups.
         let is_model = cfg!(any(ringwal_loom, ringwal_shuttle));
-        !is_quiet && !is_model && self.watch.begin() && !mutated("wait_for_who_never_comes")
+        !is_quiet
+            && !is_model
+            && self.stall_detector.begin()
+            && !mutated("wait_for_who_never_comes")
     }
 
-    pub(crate) fn is_watched(&self) -> bool {
-        self.watch.is_on()
+    pub(crate) fn is_stall_detector_on(&self) -> bool {
+        self.stall_detector.is_on()
     }
 
-    pub(crate) fn next_look(&self) -> Option<Instant> {
-        self.watch.next_look()
+    pub(crate) fn next_check(&self) -> Option<Instant> {
+        self.stall_detector.next_check()
     }
 
     /// How many notified waiters were skipped.
@@ -144,14 +147,14 @@ impl WaitList {
 
     /// Runs the stall detector. Returns the wakers to call, outside the lock, in place of woken
     /// waiters that have not retried.
-    pub(crate) fn look(&mut self, now: Instant, rests: bool) -> Vec<Waker> {
-        let count = self.watch.look(now, rests, (self.turn, self.is_empty()));
+    pub(crate) fn check(&mut self, now: Instant, is_idle: bool) -> Vec<Waker> {
+        let count = self.stall_detector.check(now, is_idle, (self.notified, self.is_empty()));
         if count > 0 {
-            self.turns_missed += u64::from(self.turn.take().is_some());
+            self.turns_missed += u64::from(self.notified.take().is_some());
         }
         match count {
             // Keep its priority: it may be waiting for a permit's bytes, and must not be overtaken.
-            1 => self.first().into_iter().collect(),
+            1 => self.notify_first().into_iter().collect(),
             _ => (0..count).map_while(|_| self.next()).collect(),
         }
     }
@@ -160,122 +163,133 @@ impl WaitList {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::engine::commit::queue::wait_list::stall_detector::LOOK_EVERY;
+    use crate::engine::commit::queue::wait_list::stall_detector::CHECK_INTERVAL;
 
     #[test]
-    fn nobody_overtakes_a_sleeper_or_the_one_whose_turn_it_is() {
+    fn sleeping_and_notified_waiters_are_not_overtaken() {
         let mut wait_list = WaitList::default();
-        assert!(!wait_list.is_behind(None));
+        assert!(!wait_list.has_waiter_ahead(None));
         let [one, two, three] = [(); 3].map(|()| wait_list.join(false));
-        let sleep = |wait_list: &mut WaitList, ticket| {
-            wait_list.sleep(ticket, Waker::noop().clone()).is_none()
+        let sleep = |wait_list: &mut WaitList, waiter_id| {
+            wait_list.sleep(waiter_id, Waker::noop().clone()).is_none()
         };
-        assert!([one, two, three].into_iter().all(|ticket| sleep(&mut wait_list, ticket)));
+        assert!([one, two, three].into_iter().all(|waiter_id| sleep(&mut wait_list, waiter_id)));
         assert!(
-            wait_list.is_behind(None)
-                && wait_list.is_behind(Some(two))
-                && !wait_list.is_behind(Some(one))
+            wait_list.has_waiter_ahead(None)
+                && wait_list.has_waiter_ahead(Some(two))
+                && !wait_list.has_waiter_ahead(Some(one))
         );
-        assert!(wait_list.first().is_some() && wait_list.first().is_none(), "it is awake");
-        assert!(wait_list.is_behind(Some(two)), "it has its turn");
         assert!(
-            sleep(&mut wait_list, one) && wait_list.is_behind(Some(two)),
+            wait_list.notify_first().is_some() && wait_list.notify_first().is_none(),
+            "it is awake"
+        );
+        assert!(wait_list.has_waiter_ahead(Some(two)), "the first is notified");
+        assert!(
+            sleep(&mut wait_list, one) && wait_list.has_waiter_ahead(Some(two)),
             "it found too little"
         );
-        assert!(wait_list.first().is_some() && wait_list.leave(one).is_none());
+        assert!(wait_list.notify_first().is_some() && wait_list.leave(one).is_none());
         // A leaving waiter wakes two, which do not wait for each other.
-        assert_eq!(wait_list.followers(false).count(), 2);
+        assert_eq!(wait_list.take_successors(false).count(), 2);
         assert!(
-            !wait_list.is_behind(Some(three)) && !wait_list.is_behind(None) && wait_list.is_empty()
+            !wait_list.has_waiter_ahead(Some(three))
+                && !wait_list.has_waiter_ahead(None)
+                && wait_list.is_empty()
         );
-        assert!(sleep(&mut wait_list, two) && wait_list.is_behind(Some(three)));
-        assert!(wait_list.leave(two).is_some() && !wait_list.is_behind(None));
+        assert!(sleep(&mut wait_list, two) && wait_list.has_waiter_ahead(Some(three)));
+        assert!(wait_list.leave(two).is_some() && !wait_list.has_waiter_ahead(None));
     }
 
     /// A list of `count` sleeping waiters, and their ids.
-    fn line_of(count: usize) -> (WaitList, Vec<u64>) {
+    fn list_of(count: usize) -> (WaitList, Vec<u64>) {
         let mut wait_list = WaitList::default();
-        let tickets: Vec<u64> = (0..count).map(|_| wait_list.join(false)).collect();
-        tickets.iter().for_each(|ticket| sleep(&mut wait_list, *ticket));
-        (wait_list, tickets)
+        let ids: Vec<u64> = (0..count).map(|_| wait_list.join(false)).collect();
+        ids.iter().for_each(|waiter_id| sleep(&mut wait_list, *waiter_id));
+        (wait_list, ids)
     }
 
-    fn sleep(wait_list: &mut WaitList, ticket: u64) {
-        assert!(wait_list.sleep(ticket, Waker::noop().clone()).is_none());
+    fn sleep(wait_list: &mut WaitList, waiter_id: u64) {
+        assert!(wait_list.sleep(waiter_id, Waker::noop().clone()).is_none());
     }
 
     /// Checks until a waiter is woken. Returns the number of checks and of woken waiters.
-    fn looks(wait_list: &mut WaitList, now: &mut Instant, rests: bool) -> Option<(usize, usize)> {
+    fn checks(
+        wait_list: &mut WaitList,
+        now: &mut Instant,
+        is_idle: bool,
+    ) -> Option<(usize, usize)> {
         (1..100).find_map(|count| {
-            *now += LOOK_EVERY;
-            let woken = wait_list.look(*now, rests).len();
+            *now += CHECK_INTERVAL;
+            let woken = wait_list.check(*now, is_idle).len();
             (woken > 0).then_some((count, woken))
         })
     }
 
     #[test]
-    fn when_nobody_comes_ever_more_are_woken() {
-        let (mut wait_list, tickets) = line_of(8);
+    fn each_check_without_progress_wakes_twice_as_many_waiters() {
+        let (mut wait_list, ids) = list_of(8);
         let mut now = Instant::now();
         assert!(
-            wait_list.first().is_some()
-                && wait_list.asks_for_watch()
-                && !wait_list.asks_for_watch()
+            wait_list.notify_first().is_some()
+                && wait_list.start_stall_detector()
+                && !wait_list.start_stall_detector()
         );
-        assert_eq!(looks(&mut wait_list, &mut now, true), Some((2, 1)));
-        assert_eq!(looks(&mut wait_list, &mut now, true), Some((1, 2)));
-        assert_eq!(looks(&mut wait_list, &mut now, true), Some((1, 4)));
-        assert!(!wait_list.is_behind(None), "nobody who comes now waits for them");
-        assert_eq!(looks(&mut wait_list, &mut now, true), None);
-        tickets.iter().for_each(|ticket| assert!(wait_list.leave(*ticket).is_none()));
-        assert_eq!((wait_list.next_look(), wait_list.asks_for_watch()), (None, false));
+        assert_eq!(checks(&mut wait_list, &mut now, true), Some((2, 1)));
+        assert_eq!(checks(&mut wait_list, &mut now, true), Some((1, 2)));
+        assert_eq!(checks(&mut wait_list, &mut now, true), Some((1, 4)));
+        assert!(!wait_list.has_waiter_ahead(None), "new appenders do not wait for them");
+        assert_eq!(checks(&mut wait_list, &mut now, true), None);
+        ids.iter().for_each(|waiter_id| assert!(wait_list.leave(*waiter_id).is_none()));
+        assert_eq!((wait_list.next_check(), wait_list.start_stall_detector()), (None, false));
     }
 
     #[test]
-    fn who_is_polled_in_its_sleep_does_not_make_the_line_move() {
-        let (mut wait_list, tickets) = line_of(4);
+    fn a_spurious_poll_is_not_progress() {
+        let (mut wait_list, ids) = list_of(4);
         let mut now = Instant::now();
-        assert!(wait_list.followers(false).count() == 2 && wait_list.first().is_some());
-        assert!(wait_list.leave(tickets[0]).is_none() && wait_list.followers(false).count() == 1);
-        sleep(&mut wait_list, tickets[3]);
-        assert!(wait_list.asks_for_watch());
-        let is_mended = (0..50).any(|_| {
-            now += LOOK_EVERY;
-            drop(wait_list.sleep(tickets[3], Waker::noop().clone()));
-            !wait_list.look(now, true).is_empty()
+        assert!(
+            wait_list.take_successors(false).count() == 2 && wait_list.notify_first().is_some()
+        );
+        assert!(wait_list.leave(ids[0]).is_none() && wait_list.take_successors(false).count() == 1);
+        sleep(&mut wait_list, ids[3]);
+        assert!(wait_list.start_stall_detector());
+        let is_woken = (0..50).any(|_| {
+            now += CHECK_INTERVAL;
+            drop(wait_list.sleep(ids[3], Waker::noop().clone()));
+            !wait_list.check(now, true).is_empty()
         });
-        assert!(is_mended, "nobody takes the turn of the third");
+        assert!(is_woken, "the third waiter has stalled");
     }
 
     #[test]
-    fn a_line_that_moves_is_left_alone() {
-        let (mut wait_list, tickets) = line_of(3);
+    fn a_list_that_makes_progress_is_left_alone() {
+        let (mut wait_list, ids) = list_of(3);
         let mut now = Instant::now();
-        assert!(wait_list.first().is_some() && wait_list.asks_for_watch());
-        assert_eq!(looks(&mut wait_list, &mut now, false), None, "the disk is slow");
+        assert!(wait_list.notify_first().is_some() && wait_list.start_stall_detector());
+        assert_eq!(checks(&mut wait_list, &mut now, false), None, "the disk is slow");
         for _ in 0..9 {
             // It retries and finds too little capacity.
-            sleep(&mut wait_list, tickets[0]);
-            now += LOOK_EVERY;
-            assert!(wait_list.look(now, true).is_empty() && wait_list.first().is_some());
+            sleep(&mut wait_list, ids[0]);
+            now += CHECK_INTERVAL;
+            assert!(wait_list.check(now, true).is_empty() && wait_list.notify_first().is_some());
         }
     }
 
     #[test]
-    fn who_is_slow_gets_more_time_for_the_next_turn() {
-        let (mut wait_list, tickets) = line_of(1);
+    fn a_skipped_waiter_gets_a_longer_grace_period() {
+        let (mut wait_list, ids) = list_of(1);
         let mut now = Instant::now();
         let mut before = 0;
         for n in 0..9 {
             let others = [(); 2].map(|()| wait_list.join(false));
-            others.iter().for_each(|ticket| sleep(&mut wait_list, *ticket));
-            assert!(wait_list.first().is_some());
-            wait_list.asks_for_watch();
-            let (count, _) = looks(&mut wait_list, &mut now, true).unwrap();
+            others.iter().for_each(|waiter_id| sleep(&mut wait_list, *waiter_id));
+            assert!(wait_list.notify_first().is_some());
+            wait_list.start_stall_detector();
+            let (count, _) = checks(&mut wait_list, &mut now, true).unwrap();
             assert!(count > before || n > 3 && count < 12, "{count}, {before}");
             before = count;
-            others.iter().for_each(|ticket| drop(wait_list.leave(*ticket)));
-            sleep(&mut wait_list, tickets[0]);
+            others.iter().for_each(|waiter_id| drop(wait_list.leave(*waiter_id)));
+            sleep(&mut wait_list, ids[0]);
         }
     }
 }

@@ -33,9 +33,9 @@ impl Spin {
         loop {
             let spun = since.elapsed();
             if spun >= limit {
-                self.0.in_vain();
+                self.0.failed();
             } else if is_woken() {
-                self.0.paid_off();
+                self.0.succeeded();
             } else {
                 std::hint::spin_loop();
                 continue;
@@ -51,7 +51,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn spins_that_nobody_ends_become_rare_and_count_towards_the_timeout() {
+    fn wasted_spins_back_off_and_count_towards_the_timeout() {
         let (mut spin, timeout) = (Spin::default(), Duration::from_secs(3600));
         let spins = |_: &u32| spin.until(|| false, Some(timeout)).unwrap() <= timeout - SPIN_MAX;
         assert_eq!((0..200).filter(spins).collect::<Vec<_>>(), [0, 2, 6, 14, 30, 62, 126, 190]);

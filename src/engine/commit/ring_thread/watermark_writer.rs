@@ -25,7 +25,7 @@ pub(crate) struct WatermarkWriter {
     state: Arc<Mutex<StateFile>>,
     /// The length of the pause; `None` disables the writer.
     after: Option<Duration>,
-    noted_seq: u64,
+    stored_seq: u64,
     /// The last observed watermark, and when it was first observed.
     seen: Option<(u64, Instant)>,
 }
@@ -34,9 +34,9 @@ impl WatermarkWriter {
     pub(crate) fn new(
         state: Arc<Mutex<StateFile>>,
         after: Option<Duration>,
-        noted: u64,
+        stored: u64,
     ) -> WatermarkWriter {
-        WatermarkWriter { state, after, noted_seq: noted, seen: None }
+        WatermarkWriter { state, after, stored_seq: stored, seen: None }
     }
 
     /// Whether the ring thread must learn of newly durable records.
@@ -47,9 +47,9 @@ impl WatermarkWriter {
     /// When the write is due, or `None` if `state` already has `durable_seq`.
     pub(crate) fn due_at(&mut self, durable_seq: u64, now: Instant) -> Option<Instant> {
         let after = self.after?;
-        if durable_seq <= self.noted_seq {
+        if durable_seq <= self.stored_seq {
             // A truncation may have lowered the watermark.
-            self.noted_seq = self.noted_seq.min(durable_seq);
+            self.stored_seq = self.stored_seq.min(durable_seq);
             return None;
         }
         let (_, since) = *self.seen.insert(match self.seen {
@@ -83,6 +83,6 @@ impl WatermarkWriter {
             let written = shared.or_poison(written);
             shared.metrics().notes += u64::from(written.is_ok());
         }
-        self.noted_seq = last_seq;
+        self.stored_seq = last_seq;
     }
 }

@@ -12,9 +12,10 @@ use crate::error::Error;
 
 fn push_for(queue: &mut WriteQueue, purpose: Purpose, bytes: usize) -> Result<Placed, Blocked> {
     let heads = &[7; 8];
-    let (sync, waits, ticket) = (true, false, None);
-    let room = None;
-    let arrival = Arrival { records: 1, heads, bytes, sync, waits, ticket, room, purpose };
+    let (sync, waits, waiter_id) = (true, false, None);
+    let permit_bytes = None;
+    let arrival =
+        Arrival { records: 1, heads, bytes, sync, waits, waiter_id, permit_bytes, purpose };
     let placed = queue.push(arrival, Instant::now, |place| place.fill(7));
     while let Some(fill) = take(queue) {
         give_back(queue, *fill);
@@ -47,31 +48,31 @@ fn fills_up(queue: &mut WriteQueue, purpose: Purpose) -> usize {
 }
 
 #[test]
-fn who_keeps_gets_nothing_of_the_reserve_deletes_all_but_the_last_and_copies_all() {
+fn each_write_class_gets_its_share_of_the_emergency_segments() {
     let mut queue = full();
     assert_eq!(fills_up(&mut queue, Purpose::Keep), 0);
     assert!(fills_up(&mut queue, Purpose::Delete) > 3);
-    assert_eq!(queue.reserve().0, 1);
+    assert_eq!(queue.emergency_segments().0, 1);
     assert!(matches!(push_for(&mut queue, Purpose::Keep, 8), Err(Blocked::Segment)));
     assert!(fills_up(&mut queue, Purpose::Compact) > 3);
-    assert_eq!(queue.reserve(), (0, 0));
+    assert_eq!(queue.emergency_segments(), (0, 0));
 }
 
 #[test]
-fn a_segment_of_the_reserve_is_for_its_purpose_until_the_reserve_is_whole_again() {
+fn an_emergency_segment_rejects_normal_writes_until_it_is_replaced() {
     for purpose in [Purpose::Delete, Purpose::Compact] {
         let mut queue = full();
         push_for(&mut queue, purpose, 3000).unwrap();
         assert!(matches!(push_for(&mut queue, Purpose::Keep, 8), Err(Blocked::Segment)));
         // The same holds for joining an open batch.
         let open = Arrival {
-            room: None,
+            permit_bytes: None,
             records: 1,
             heads: &[7; 8],
             bytes: 8,
             sync: true,
             waits: false,
-            ticket: None,
+            waiter_id: None,
             purpose,
         };
         let first = queue.push(open, Instant::now, |place| place.fill(7)).unwrap();
@@ -80,14 +81,14 @@ fn a_segment_of_the_reserve_is_for_its_purpose_until_the_reserve_is_whole_again(
         assert!(matches!(refused, Err(Blocked::Segment)));
         let bytes = queue.spare_request(true).unwrap();
         queue.spare_ready(4, bytes);
-        assert_eq!(queue.reserve().0, 2);
+        assert_eq!(queue.emergency_segments().0, 2);
         let joined = queue.push(keep, Instant::now, |place| place.fill(7)).unwrap();
         assert_eq!(joined.segment, first.segment);
     }
 }
 
 #[test]
-fn what_is_refused_to_the_reserve_is_not_tried_again_by_itself() {
+fn a_failed_emergency_segment_is_not_retried_automatically() {
     let mut queue = full();
     push_for(&mut queue, Purpose::Delete, 8).unwrap();
     assert!(queue.spare_request(true).is_none());

@@ -2,7 +2,7 @@
 
 use super::*;
 use crate::engine::append::records::Records;
-use crate::engine::commit::policy::BYTES;
+use crate::engine::commit::policy::LARGE_BYTES_MIN;
 
 const FLUSH: Duration = Duration::from_micros(100);
 
@@ -22,7 +22,7 @@ fn after(back: u32, waiting: u32) -> (WriteQueue, Instant) {
 }
 
 #[test]
-fn the_leader_that_is_called_holds_its_batch_for_the_others_and_the_last_of_them_takes_it() {
+fn an_appointed_leader_waits_for_the_group_and_the_last_appender_takes_the_batch() {
     let (mut queue, now) = after(8, 2);
     assert!(queue.pass_lead().is_some());
     assert_eq!(arrive(&mut queue, 1, 8, now), Role::Follow, "one leads already");
@@ -36,8 +36,8 @@ fn the_leader_that_is_called_holds_its_batch_for_the_others_and_the_last_of_them
 }
 
 #[test]
-fn no_batch_is_held_for_a_crowd_that_gives_way() {
-    for (threads, is_held) in [(20, true), (100, false)] {
+fn no_batch_is_delayed_while_appenders_yield() {
+    for (threads, is_delayed) in [(20, true), (100, false)] {
         let (mut queue, now) = inline_queue();
         for _ in 0..threads {
             arrive(&mut queue, 1, 8, now);
@@ -45,12 +45,12 @@ fn no_batch_is_held_for_a_crowd_that_gives_way() {
         let Next::Batch(batch) = queue.take(now, Taker::Leader) else { panic!("held") };
         let QueuedBatch { appends, waiters, buf, heads, .. } = *batch;
         queue.finish(Finished { appends, waiters, took: FLUSH, buf: Some(buf), heads }, now);
-        assert_eq!(arrive(&mut queue, 1, 8, now) != Role::Lead, is_held);
+        assert_eq!(arrive(&mut queue, 1, 8, now) != Role::Lead, is_delayed);
     }
 }
 
 #[test]
-fn after_a_hold_in_vain_the_leader_that_is_called_goes_at_once() {
+fn after_a_failed_delay_the_next_leader_writes_at_once() {
     let (mut queue, now) = after(8, 8);
     assert!(queue.pass_lead().is_some());
     assert!(matches!(queue.take(now + FLUSH, Taker::Leader), Next::Batch(_)));
@@ -61,7 +61,7 @@ fn after_a_hold_in_vain_the_leader_that_is_called_goes_at_once() {
 }
 
 #[test]
-fn a_holder_whose_batch_is_at_the_disk_with_another_leader_lets_the_ring_thread_sleep() {
+fn an_expired_delay_does_not_wake_the_ring_thread_if_another_leader_took_the_batch() {
     for (by, wakes) in [(Taker::Leader, 0), (Taker::Ring, 1)] {
         let log = crate::Log::builder("sim").open_sim(&crate::io::SimDisk::new(1)).unwrap();
         log.append("gives the segment its name").unwrap();
@@ -80,20 +80,20 @@ fn a_holder_whose_batch_is_at_the_disk_with_another_leader_lets_the_ring_thread_
 }
 
 #[test]
-fn the_lead_is_passed_only_to_one_who_waits_and_can_write() {
+fn the_lead_is_passed_only_to_a_blocked_thread_that_may_write() {
     let (mut queue, now) = after(8, 0);
     assert!(queue.pass_lead().is_none(), "nobody waits");
-    let ticket = Arrival {
+    let arrival = Arrival {
         records: 1,
         heads: &[7; 8],
         bytes: 8,
         sync: true,
         waits: false,
-        ticket: None,
+        waiter_id: None,
         purpose: Purpose::Keep,
-        room: None,
+        permit_bytes: None,
     };
-    queue.push(ticket, || now, |_| ()).unwrap();
+    queue.push(arrival, || now, |_| ()).unwrap();
     assert!(queue.pass_lead().is_none(), "nobody has a thread to write with");
 
     let (mut queue, _) = after(8, 1);
@@ -105,13 +105,18 @@ fn the_lead_is_passed_only_to_one_who_waits_and_can_write() {
 
 #[test]
 fn a_large_batch_is_led_only_by_an_appender_that_is_alone() {
-    let (now, batch_bytes) = (Instant::now(), 2 * BYTES);
-    let room = Limits { batch_bytes, queue_bytes: 8 * BYTES, segment_bytes: 1 << 20, ..limits() };
-    let mut queue = queue_with_segment(room);
+    let (now, batch_bytes) = (Instant::now(), 2 * LARGE_BYTES_MIN);
+    let limits = Limits {
+        batch_bytes,
+        queue_bytes: 8 * LARGE_BYTES_MIN,
+        segment_bytes: 1 << 20,
+        ..limits()
+    };
+    let mut queue = queue_with_segment(limits);
     queue.policy.idle_file = Some(1);
-    assert_eq!(arrive(&mut queue, 1, BYTES, now), Role::Lead);
+    assert_eq!(arrive(&mut queue, 1, LARGE_BYTES_MIN, now), Role::Lead);
     assert!(matches!(queue.take(now, Taker::Leader), Next::Batch(_)));
-    assert_eq!(arrive(&mut queue, 1, BYTES, now), Role::Follow);
+    assert_eq!(arrive(&mut queue, 1, LARGE_BYTES_MIN, now), Role::Follow);
     ended(&mut queue, 1, now, FLUSH);
     assert!(queue.pass_lead().is_none());
     assert!(matches!(queue.take(now, Taker::Ring), Next::Batch(_)));
@@ -119,7 +124,11 @@ fn a_large_batch_is_led_only_by_an_appender_that_is_alone() {
     assert_eq!(arrive(&mut queue, 1, 8, now), Role::Lead);
     assert!(matches!(queue.take(now, Taker::Leader), Next::Batch(_)));
     ended(&mut queue, 2, now, FLUSH);
-    assert_eq!(arrive(&mut queue, 1, BYTES, now), Role::Follow, "another one is expected back");
+    assert_eq!(
+        arrive(&mut queue, 1, LARGE_BYTES_MIN, now),
+        Role::Follow,
+        "another one is expected back"
+    );
 }
 
 /// Appends as a blocking thread, but leaves the batch to the ring thread.
@@ -131,7 +140,9 @@ fn arrive_as_a_thread(log: &crate::Log, records: impl Records) {
 
 #[test]
 fn a_batch_leaves_before_the_last_one_is_acknowledged_if_it_is_large_or_tasks_are_to_be_woken() {
-    for (has_thread, bytes, has_left) in [(true, BYTES, true), (true, 8, false), (false, 8, true)] {
+    for (has_thread, bytes, has_left) in
+        [(true, LARGE_BYTES_MIN, true), (true, 8, false), (false, 8, true)]
+    {
         let builder = crate::Log::builder("sim").strategy(Some(Strategy::WriteThenSync));
         let log = builder.open_sim(&crate::io::SimDisk::new(1)).unwrap();
         log.append("gives the segment its name").unwrap();
@@ -153,7 +164,7 @@ fn a_batch_leaves_before_the_last_one_is_acknowledged_if_it_is_large_or_tasks_ar
 fn the_ring_thread_takes_what_is_urgent_and_what_a_leader_gives_up() {
     let (mut queue, now) = after(8, 1);
     assert!(queue.pass_lead().is_some());
-    queue.policy.hurry(9);
+    queue.policy.expedite(9);
     assert!(matches!(queue.take(now, Taker::Ring), Next::Batch(_)));
     assert!(matches!(queue.take(now, Taker::Leader), Next::Nothing), "the leader comes too late");
 
@@ -165,7 +176,7 @@ fn the_ring_thread_takes_what_is_urgent_and_what_a_leader_gives_up() {
 }
 
 #[test]
-fn a_lone_appender_waits_for_nobody_however_many_records_its_batches_have() {
+fn a_lone_appender_is_not_delayed_after_a_batch_of_many_records() {
     let (mut queue, now) = inline_queue();
     assert_eq!(arrive(&mut queue, 100, 800, now), Role::Lead);
     assert!(matches!(queue.take(now, Taker::Leader), Next::Batch(_)));
@@ -174,7 +185,7 @@ fn a_lone_appender_waits_for_nobody_however_many_records_its_batches_have() {
 }
 
 #[test]
-fn a_leader_that_comes_too_early_is_told_when_to_come_back() {
+fn an_early_leader_gets_a_deadline() {
     let builder = crate::Log::builder("sim").segment_bytes(1 << 16);
     let builder = builder.strategy(Some(crate::Strategy::Dsync));
     let disk = crate::io::SimDisk::new(1);

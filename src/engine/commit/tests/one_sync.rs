@@ -60,9 +60,9 @@ fn through_the_page_cache_no_two_syncs_of_a_file_are_in_flight() {
                 Some(Action::Sync { file, since }) => syncs.push((file, since)),
                 Some(Action::Install { file, .. }) => pipeline.installed(file),
                 Some(Action::Seal { .. }) => {}
-                None => assert_eq!(pipeline.durable_seq(), seq, "seed {seed}: it stands still"),
+                None => assert_eq!(pipeline.durable_seq(), seq, "seed {seed}: no progress"),
             }
         }
     }
-    assert!(overlaps > 100, "writes that sync nothing go on beside a sync");
+    assert!(overlaps > 100, "plain writes may overlap a sync");
 }

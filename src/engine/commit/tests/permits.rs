@@ -2,32 +2,37 @@
 
 use super::*;
 
-fn push_with(queue: &mut WriteQueue, bytes: usize, room: PermitBytes) -> Result<Placed, Blocked> {
+fn push_with(
+    queue: &mut WriteQueue,
+    bytes: usize,
+    permit_bytes: PermitBytes,
+) -> Result<Placed, Blocked> {
     let arrival = Arrival {
         records: 1,
         heads: &[7; 8],
         bytes,
         sync: true,
         waits: false,
-        ticket: None,
+        waiter_id: None,
         purpose: Purpose::Keep,
-        room: Some(room),
+        permit_bytes: Some(permit_bytes),
     };
     queue.push(arrival, Instant::now, |place| place.fill(7))
 }
 
 #[test]
-fn what_is_held_goes_to_nobody_else_and_is_never_refused() {
+fn permit_bytes_are_exclusive_and_always_usable() {
     // Buffers are multiples of 4 KiB, whatever the unit of the disk.
     for unit in [512, 4096] {
         let mut queue = queue_with_segment(Limits { segment_bytes: 1 << 20, unit, ..limits() });
         // Four buffers of 8 KiB; eight permits in the worst case have a batch of 4 KiB each.
-        let rooms: Vec<PermitBytes> = (0..8).map(|_| queue.hold(1000, None).unwrap()).collect();
-        assert!(matches!(queue.hold(1000, None), Err(Blocked::Capacity)));
+        let permits: Vec<PermitBytes> =
+            (0..8).map(|_| queue.acquire_permit(1000, None).unwrap()).collect();
+        assert!(matches!(queue.acquire_permit(1000, None), Err(Blocked::Capacity)));
         assert!(matches!(push(&mut queue, 100), Err(Blocked::Capacity)));
         let mut in_flight = Vec::new();
-        for room in rooms {
-            push_with(&mut queue, 1000, room).unwrap();
+        for permit_bytes in permits {
+            push_with(&mut queue, 1000, permit_bytes).unwrap();
             in_flight.push(take(&mut queue).unwrap());
         }
         assert!(queue.queued_bytes() <= 32_768, "{}", queue.queued_bytes());
@@ -40,11 +45,11 @@ fn what_is_held_goes_to_nobody_else_and_is_never_refused() {
 }
 
 #[test]
-fn a_permit_that_is_dropped_gives_its_room_back() {
+fn a_dropped_permit_releases_its_capacity() {
     let mut queue = queue_with_segment(Limits { segment_bytes: 1 << 20, ..limits() });
-    let room = queue.hold(30_000, None).unwrap();
+    let permit_bytes = queue.acquire_permit(30_000, None).unwrap();
     assert!(matches!(push(&mut queue, 100), Err(Blocked::Capacity)));
-    queue.drop_room(room);
+    queue.release_permit(permit_bytes);
     push(&mut queue, 100).unwrap();
 }
 
@@ -52,13 +57,16 @@ fn a_permit_that_is_dropped_gives_its_room_back() {
 fn a_record_without_a_permit_leaves_the_segment_to_those_with_one() {
     // 16 KiB in the segment, and no spare.
     let mut queue = queue_with_segment(Limits { spares: 0, queue_bytes: 1 << 20, ..limits() });
-    let rooms = [(); 3].map(|()| queue.hold(3000, None).unwrap());
-    assert!(matches!(queue.hold(6000, None), Err(Blocked::Segment)), "12 of 16 KiB are held");
+    let permits = [(); 3].map(|()| queue.acquire_permit(3000, None).unwrap());
+    assert!(
+        matches!(queue.acquire_permit(6000, None), Err(Blocked::Segment)),
+        "12 of 16 KiB are held"
+    );
     assert!(matches!(push(&mut queue, 6000), Err(Blocked::Segment)));
     push(&mut queue, 3000).unwrap();
     assert!(take(&mut queue).is_some());
-    for room in rooms {
-        push_with(&mut queue, 3000, room).unwrap();
+    for permit_bytes in permits {
+        push_with(&mut queue, 3000, permit_bytes).unwrap();
         assert!(take(&mut queue).is_some());
     }
     assert!(matches!(push(&mut queue, 3000), Err(Blocked::Segment)));
@@ -67,35 +75,35 @@ fn a_record_without_a_permit_leaves_the_segment_to_those_with_one() {
 #[test]
 fn a_permit_for_more_than_the_whole_memory_is_given_alone() {
     let mut queue = queue_with_segment(Limits { segment_bytes: 1 << 20, ..limits() });
-    let room = queue.hold(100_000, None).unwrap();
-    assert!(matches!(queue.hold(1, None), Err(Blocked::Capacity)));
-    push_with(&mut queue, 100_000, room).unwrap();
+    let permit_bytes = queue.acquire_permit(100_000, None).unwrap();
+    assert!(matches!(queue.acquire_permit(1, None), Err(Blocked::Capacity)));
+    push_with(&mut queue, 100_000, permit_bytes).unwrap();
 }
 
 #[test]
 fn records_that_join_a_batch_leave_the_segment_to_those_with_a_permit() {
     let mut queue = queue_with_segment(Limits { spares: 0, queue_bytes: 1 << 20, ..limits() });
-    let rooms = [(); 3].map(|()| queue.hold(3000, None).unwrap());
+    let permits = [(); 3].map(|()| queue.acquire_permit(3000, None).unwrap());
     push(&mut queue, 3000).unwrap();
     assert!(matches!(push(&mut queue, 3000), Err(Blocked::Segment)));
     assert!(take(&mut queue).is_some());
-    for room in rooms {
-        push_with(&mut queue, 3000, room).unwrap();
+    for permit_bytes in permits {
+        push_with(&mut queue, 3000, permit_bytes).unwrap();
         assert!(take(&mut queue).is_some());
     }
 }
 
 #[test]
-fn permits_have_room_in_whatever_order_they_are_used() {
+fn permits_fit_in_any_order_of_use() {
     let limits = Limits { segment_bytes: 12_288, spares: 0, queue_bytes: 1 << 20, ..limits() };
     let mut queue = queue_with_segment(limits);
     push(&mut queue, 8).unwrap();
     assert!(take(&mut queue).is_some());
     queue.spare_ready(2, 12_288);
-    let rooms = [3000, 8000].map(|bytes| queue.hold(bytes, None).unwrap());
-    assert!(matches!(queue.hold(8000, None), Err(Blocked::Segment)));
-    for (room, bytes) in rooms.into_iter().zip([3000, 8000]) {
-        push_with(&mut queue, bytes, room).unwrap();
+    let permits = [3000, 8000].map(|bytes| queue.acquire_permit(bytes, None).unwrap());
+    assert!(matches!(queue.acquire_permit(8000, None), Err(Blocked::Segment)));
+    for (permit_bytes, bytes) in permits.into_iter().zip([3000, 8000]) {
+        push_with(&mut queue, bytes, permit_bytes).unwrap();
         assert!(take(&mut queue).is_some());
     }
 }

@@ -15,16 +15,16 @@ fn nothing_is_acknowledged_before_its_segment_has_its_name() {
 }
 
 #[test]
-fn beside_a_write_to_the_place_of_the_next_batch_none_is_started() {
+fn a_write_with_zeros_is_exclusive() {
     let mut pipeline = Pipeline::new(4, 0);
-    let id = pipeline.submitted(Submission { is_alone: true, ..submission(1, 1, LINKED) });
+    let id = pipeline.submitted(Submission { is_exclusive: true, ..submission(1, 1, LINKED) });
     assert!(!pipeline.has_slot());
     pipeline.write_done(id);
     assert!(pipeline.has_slot());
 }
 
 #[test]
-fn beside_a_write_that_its_thread_syncs_none_is_started() {
+fn a_write_then_sync_is_exclusive() {
     let mut pipeline = Pipeline::new(4, 0);
     submit(&mut pipeline, 1, 1, None);
     submit(&mut pipeline, 2, 1, LINKED);

@@ -22,7 +22,7 @@ impl Tasks {
         }
     }
 
-    fn held_for(&mut self) -> Option<Duration> {
+    fn delayed_for(&mut self) -> Option<Duration> {
         match self.queue.take(self.now, Taker::Ring) {
             Next::NotBefore(time) => Some(time - self.now),
             _ => None,
@@ -48,7 +48,7 @@ impl Tasks {
 
 #[test]
 fn tasks_that_all_came_back_but_later_than_a_flush_are_not_waited_for_again() {
-    for (to_come_back, next_hold) in [(FLUSH / 2, Some(FLUSH * 5 / 4)), (FLUSH * 2, None)] {
+    for (to_come_back, next_delay) in [(FLUSH / 2, Some(FLUSH * 5 / 4)), (FLUSH * 2, None)] {
         let mut tasks = Tasks::new(true);
         tasks.append(100);
         tasks.commit(FLUSH, 0)();
@@ -56,7 +56,7 @@ fn tasks_that_all_came_back_but_later_than_a_flush_are_not_waited_for_again() {
         tasks.now += to_come_back;
         tasks.commit(FLUSH, 0)();
         tasks.append(1);
-        assert_eq!(tasks.held_for(), next_hold);
+        assert_eq!(tasks.delayed_for(), next_delay);
     }
 }
 
@@ -75,42 +75,42 @@ fn after_two_batches(gather: bool, first_has_run: bool, took: Duration) -> Tasks
 }
 
 #[test]
-fn a_batch_is_held_while_the_executor_is_behind_but_not_for_long() {
-    assert_eq!(after_two_batches(true, true, FLUSH).held_for(), None);
-    assert_eq!(after_two_batches(true, false, FLUSH).held_for(), Some(FLUSH));
-    assert_eq!(after_two_batches(false, false, FLUSH).held_for(), None);
-    let held = after_two_batches(true, false, Duration::from_secs(1)).held_for();
+fn a_backlog_causes_a_bounded_delay() {
+    assert_eq!(after_two_batches(true, true, FLUSH).delayed_for(), None);
+    assert_eq!(after_two_batches(true, false, FLUSH).delayed_for(), Some(FLUSH));
+    assert_eq!(after_two_batches(false, false, FLUSH).delayed_for(), None);
+    let held = after_two_batches(true, false, Duration::from_secs(1)).delayed_for();
     assert_eq!(held, Some(Duration::from_millis(1)));
 }
 
 #[test]
-fn a_thread_a_full_queue_and_a_flush_end_the_hold_for_an_executor_that_is_behind() {
+fn a_thread_a_full_queue_or_a_flush_ends_a_backlog_delay() {
     let mut tasks = after_two_batches(true, false, FLUSH);
     tasks.queue.policy.ring = RingState::Timed;
     // The thread could lead, but the ring thread's timer must be reset.
     tasks.queue.policy.idle_file = tasks.queue.front_file();
     assert_eq!(arrive(&mut tasks.queue, 1, 8, tasks.now), Role::WakeRing);
-    assert_eq!(tasks.held_for(), None);
+    assert_eq!(tasks.delayed_for(), None);
     let mut tasks = after_two_batches(true, false, FLUSH);
-    assert!(tasks.queue.sends_for_room());
-    assert_eq!(tasks.held_for(), None);
+    assert!(tasks.queue.flush_for_capacity());
+    assert_eq!(tasks.delayed_for(), None);
     let mut tasks = after_two_batches(true, false, FLUSH);
-    tasks.queue.hurry(u64::MAX);
-    assert_eq!(tasks.held_for(), None);
+    tasks.queue.expedite(u64::MAX);
+    assert_eq!(tasks.delayed_for(), None);
 }
 
 #[test]
-fn no_batch_is_held_while_somebody_waits_for_room() {
+fn no_batch_is_delayed_under_backpressure() {
     for waits_for_room in [false, true] {
         let mut tasks = Tasks::new(true);
         tasks.append(50);
         if waits_for_room {
-            let ticket = tasks.queue.wait_list.join(false);
-            tasks.queue.wait_list.sleep(ticket, Waker::noop().clone());
+            let waiter_id = tasks.queue.wait_list.join(false);
+            tasks.queue.wait_list.sleep(waiter_id, Waker::noop().clone());
         }
         tasks.commit(FLUSH, 0)();
         // The queue is empty, so this is the delay of the next batch.
-        assert_eq!(tasks.held_for().is_none(), waits_for_room);
+        assert_eq!(tasks.delayed_for().is_none(), waits_for_room);
     }
 }
 
@@ -125,20 +125,20 @@ fn a_thread_that_is_in_the_queue_already_does_not_wait_for_an_executor() {
     tasks.now += FLUSH;
     ended(&mut tasks.queue, 50, tasks.now, FLUSH);
     tasks.append(50);
-    assert_eq!(tasks.held_for(), None);
+    assert_eq!(tasks.delayed_for(), None);
 }
 
 #[test]
-fn a_hurry_does_not_outlive_a_cut() {
+fn a_truncation_resets_the_expedited_records() {
     let mut tasks = Tasks::new(true);
     tasks.append(100);
-    tasks.queue.hurry(100);
+    tasks.queue.expedite(100);
     tasks.commit(FLUSH, 0)();
     tasks.queue.leave_segment();
     tasks.queue.reset_seq(1, 1);
     tasks.queue.spare_ready(2, 1 << 20);
     tasks.append(1);
-    assert_eq!(tasks.held_for(), Some(FLUSH * 5 / 4));
+    assert_eq!(tasks.delayed_for(), Some(FLUSH * 5 / 4));
 }
 
 #[test]
@@ -157,5 +157,5 @@ fn futures_that_were_dropped_are_no_backlog() {
     tasks.append(50);
     let _not_run = tasks.commit(FLUSH, 50);
     tasks.append(50);
-    assert_eq!(tasks.held_for(), None);
+    assert_eq!(tasks.delayed_for(), None);
 }

@@ -6,7 +6,7 @@ use std::task::{Poll, Wake, Waker};
 use std::time::Duration;
 
 use crate::engine::Log;
-use crate::engine::commit::latch::{Latch, OfLog, Outcome, Stage};
+use crate::engine::commit::latch::{Latch, LatchContext, Outcome, Stage};
 use crate::engine::commit::watermarks::Watermarks;
 use crate::engine::options::Durability;
 use crate::error::Error;
@@ -50,11 +50,11 @@ fn appender(latch: &Arc<Latch>, leaders: &Arc<AtomicUsize>) -> thread::JoinHandl
 }
 
 #[test]
-fn one_of_the_appenders_takes_the_call_to_lead() {
+fn exactly_one_appender_takes_the_offer_to_lead() {
     all_schedules(3, || {
         let (latch, leaders) = (Latch::new(), Arc::default());
         let appenders = [appender(&latch, &leaders), appender(&latch, &leaders)];
-        latch.call_leader();
+        latch.offer_lead();
         for appender in appenders {
             appender.join().unwrap();
         }
@@ -63,15 +63,15 @@ fn one_of_the_appenders_takes_the_call_to_lead() {
 }
 
 #[test]
-fn the_lead_goes_to_one_who_comes_back_or_else_to_one_who_sleeps() {
+fn the_lead_goes_to_an_arriving_or_a_sleeping_appender() {
     for comes_back in [false, true] {
         all_schedules(3, move || {
-            let (log, leaders) = (Arc::<OfLog>::default(), Arc::default());
-            let (last, next) = (Latch::of(&log), Latch::of(&log));
+            let (log, leaders) = (Arc::<LatchContext>::default(), Arc::default());
+            let (last, next) = (Latch::with_context(&log), Latch::with_context(&log));
             let ticket = (!comes_back).then(|| waiter(&next, Stage::Synced));
             let first = appender(&next, &leaders);
             let second = comes_back.then(|| appender(&next, &leaders));
-            last.reach_and_call(Stage::Synced, &next);
+            last.reach_and_offer_lead(Stage::Synced, &next);
             second.into_iter().chain([first]).for_each(|appender| appender.join().unwrap());
             assert!(ticket.is_none_or(|ticket| ticket.join().unwrap().unwrap()));
             assert_eq!(leaders.load(Ordering::SeqCst), 1);
@@ -80,11 +80,11 @@ fn the_lead_goes_to_one_who_comes_back_or_else_to_one_who_sleeps() {
 }
 
 #[test]
-fn a_ticket_that_is_woken_in_place_of_an_appender_passes_the_call_on() {
+fn a_ticket_holder_that_is_woken_instead_of_an_appender_forwards_the_offer() {
     all_schedules(3, || {
         let (latch, leaders) = (Latch::new(), Arc::default());
         let (ticket, appender) = (waiter(&latch, Stage::Synced), appender(&latch, &leaders));
-        latch.call_leader();
+        latch.offer_lead();
         appender.join().unwrap();
         assert!(ticket.join().unwrap().unwrap());
     });
@@ -135,7 +135,7 @@ impl Wake for Count {
 }
 
 #[test]
-fn a_task_that_is_told_to_wait_is_woken() {
+fn a_pending_task_is_woken() {
     all_schedules(3, || {
         let latch = Latch::new();
         let opener = Arc::clone(&latch);
@@ -151,7 +151,7 @@ fn a_task_that_is_told_to_wait_is_woken() {
 }
 
 #[test]
-fn whoever_waits_for_a_watermark_hears_of_it_and_sees_it() {
+fn a_watermark_waiter_is_woken_and_sees_the_new_value() {
     all_schedules(2, || {
         let marks = Arc::new(Watermarks::new(0));
         let waiters = [1, 2].map(|seq| {
@@ -203,11 +203,11 @@ fn all_schedules_of_a_log(inline: bool) {
 }
 
 #[test]
-fn appenders_hand_over_to_the_ring_thread_and_hear_of_it() {
+fn the_ring_thread_commits_and_wakes_appenders() {
     all_schedules_of_a_log(false);
 }
 
 #[test]
-fn appenders_complete_their_own_batches_beside_the_ring_thread() {
+fn leaders_commit_concurrently_with_the_ring_thread() {
     all_schedules_of_a_log(true);
 }

@@ -49,7 +49,7 @@ fn check(scheduler: impl Scheduler + 'static) {
     let dir = std::env::current_exe().unwrap().with_file_name("");
     config.failure_persistence = FailurePersistence::File(Some(dir));
     config.silence_warnings = true;
-    Runner::new(scheduler, config).run(|| Life::new().run());
+    Runner::new(scheduler, config).run(|| Run::new().run());
 }
 
 fn roll(bound: u64) -> u64 {
@@ -62,7 +62,7 @@ fn rarely(times: u64) -> bool {
 }
 
 /// One log and its expected state. Access to these fields adds no scheduling points.
-struct Life {
+struct Run {
     disk: SimDisk,
     builder: Builder,
     /// Some operation may fail.
@@ -77,8 +77,8 @@ struct Life {
     records: AtomicU64,
 }
 
-impl Life {
-    fn new() -> Life {
+impl Run {
+    fn new() -> Run {
         let strategy = Strategy::ALL[roll(3) as usize];
         let builder = Log::builder("handover")
             .segment_bytes([2048, 4096, 8192, 1 << 20][roll(4) as usize])
@@ -92,7 +92,7 @@ impl Life {
             .inline(!rarely(3))
             .note_after((!rarely(3)).then_some(Duration::from_millis(10)))
             .strategy(Some(strategy));
-        Life {
+        Run {
             disk: SimDisk::new(roll(u64::MAX)),
             builder,
             faulty: rarely(4),
@@ -106,22 +106,22 @@ impl Life {
 
     fn run(self) {
         let log = super::open(self.builder.clone(), &self.disk).unwrap();
-        let life = Arc::new(self);
-        if life.faulty {
-            life.disk.fail_at(life.disk.calls() + roll(40), SimFault::Errno(libc::EIO));
+        let run = Arc::new(self);
+        if run.faulty {
+            run.disk.fail_at(run.disk.calls() + roll(40), SimFault::Errno(libc::EIO));
         }
         let threads: Vec<_> = (0..2 + roll(3))
             .map(|_| {
-                let (life, log) = (Arc::clone(&life), log.clone());
+                let (run, log) = (Arc::clone(&run), log.clone());
                 thread::spawn(move || {
                     for _ in 0..1 + roll(4) {
-                        life.act(&log);
+                        run.act(&log);
                     }
                 })
             })
             .collect();
         if rarely(2) {
-            life.act(&log);
+            run.act(&log);
         }
         // Any thread may drop the last handle.
         drop(log);
@@ -129,10 +129,10 @@ impl Life {
             thread.join().unwrap();
         }
         // If the ring thread dropped it, that thread exits by itself.
-        while life.disk.users() > 1 {
+        while run.disk.users() > 1 {
             thread::yield_now();
         }
-        life.check_after_the_end();
+        run.check_after_the_end();
     }
 
     /// A unique record.

@@ -10,30 +10,30 @@
 
 use std::time::{Duration, Instant};
 
-pub(super) const LOOK_EVERY: Duration = Duration::from_millis(100);
+pub(super) const CHECK_INTERVAL: Duration = Duration::from_millis(100);
 /// Limits the grace period, during which all other waiters are blocked.
 const DOUBLINGS_MAX: u32 = 3;
 
 #[derive(Debug, Default)]
 pub(super) struct StallDetector {
     is_on: bool,
-    next_look: Option<Instant>,
+    next_check: Option<Instant>,
     /// The id of the last woken waiter.
     pub(super) woken: u64,
     /// A woken waiter has retried since the last check.
-    has_come: bool,
+    has_retried: bool,
     /// Consecutive checks without progress.
-    idle_looks: u32,
+    idle_checks: u32,
     /// How many waiters the last of them woke.
-    nudged: usize,
+    wake_count: usize,
     /// The last skipped waiter, and how many times in a row it was skipped.
-    late: Option<(u64, u32)>,
+    skipped: Option<(u64, u32)>,
 }
 
 impl StallDetector {
     /// Records that a waiter has retried or left.
-    pub(super) fn came(&mut self, ticket: u64) {
-        self.has_come |= ticket <= self.woken;
+    pub(super) fn record_retry(&mut self, waiter_id: u64) {
+        self.has_retried |= waiter_id <= self.woken;
     }
 
     /// Starts the detector. Returns whether it was off.
@@ -45,41 +45,44 @@ impl StallDetector {
         self.is_on
     }
 
-    pub(super) fn next_look(&self) -> Option<Instant> {
-        self.next_look
+    pub(super) fn next_check(&self) -> Option<Instant> {
+        self.next_check
     }
 
     /// Checks for progress, and stops the detector if no waiter is left. Returns how many waiters
     /// to wake; if any, the notified waiter is skipped.
-    pub(super) fn look(
+    pub(super) fn check(
         &mut self,
         now: Instant,
-        rests: bool,
-        (turn, is_empty): (Option<u64>, bool),
+        is_idle: bool,
+        (notified, is_empty): (Option<u64>, bool),
     ) -> usize {
-        if self.next_look.is_some_and(|at| now < at) {
+        if self.next_check.is_some_and(|at| now < at) {
             return 0;
         }
-        if turn.is_none() && is_empty {
-            *self =
-                StallDetector { woken: self.woken, late: self.late, ..StallDetector::default() };
+        if notified.is_none() && is_empty {
+            *self = StallDetector {
+                woken: self.woken,
+                skipped: self.skipped,
+                ..StallDetector::default()
+            };
             return 0;
         }
-        self.next_look = Some(now + LOOK_EVERY);
-        if !rests || std::mem::take(&mut self.has_come) {
-            (self.idle_looks, self.nudged) = (0, 0);
+        self.next_check = Some(now + CHECK_INTERVAL);
+        if !is_idle || std::mem::take(&mut self.has_retried) {
+            (self.idle_checks, self.wake_count) = (0, 0);
             return 0;
         }
-        self.idle_looks += 1;
-        let ended = self.late.filter(|(ticket, _)| turn == Some(*ticket));
-        let times = ended.map_or(0, |(_, times)| times);
-        if self.idle_looks <= 1 << times {
+        self.idle_checks += 1;
+        let skipped = self.skipped.filter(|(waiter_id, _)| notified == Some(*waiter_id));
+        let times = skipped.map_or(0, |(_, times)| times);
+        if self.idle_checks <= 1 << times {
             return 0;
         }
-        if let Some(turn) = turn {
-            self.late = Some((turn, (times + 1).min(DOUBLINGS_MAX)));
+        if let Some(notified) = notified {
+            self.skipped = Some((notified, (times + 1).min(DOUBLINGS_MAX)));
         }
-        self.nudged = self.nudged.saturating_mul(2).max(1);
-        self.nudged
+        self.wake_count = self.wake_count.saturating_mul(2).max(1);
+        self.wake_count
     }
 }

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use shuttle::future::block_on;
 
-use super::{Life, rarely, roll};
+use super::{Run, rarely, roll};
 use crate::engine::Log;
 use crate::engine::append::batch::Batch;
 use crate::engine::append::ticket::Commit;
@@ -27,7 +27,7 @@ impl Wake for Holder {
     }
 }
 
-impl Life {
+impl Run {
     /// Performs one random operation and checks its result.
     pub(super) fn act(&self, log: &Log) {
         let level = if rarely(3) { Durability::Written } else { Durability::Synced };
