@@ -52,11 +52,10 @@ use slab::Slab;
 
 use crate::clock::Clock;
 use crate::engine::commit::committer::in_flight::{
-    BatchStats, BatchWrite, Cost, InFlightOp, SegmentFile, Write, WriteEnd,
+    BatchStats, BatchWrite, Cost, InFlightOp, Replacement, SegmentFile, Write, WriteEnd,
 };
 use crate::engine::commit::committer::memory::MemoryTimers;
 use crate::engine::commit::committer::outcome::{Attempt, Round};
-use crate::engine::commit::committer::replacement::Replacement;
 use crate::engine::commit::committer::strategy::StrategySelector;
 use crate::engine::commit::latch::Stage;
 use crate::engine::commit::notifications::Notifications;
@@ -229,7 +228,7 @@ pub(crate) struct Committer {
     /// The source of batch timestamps; monotonic while the log is open.
     clock: Clock,
     typical_latency: TypicalLatency,
-    memory: MemoryTimers,
+    pub(crate) memory: MemoryTimers,
     /// The last spare failed for lack of disk space.
     is_full: bool,
     /// The numbers of installed segments and of prepared spares.

@@ -141,7 +141,7 @@ impl<Q: IoQueue> RingThread<Q> {
         // Under a model checker a timer could hide a lost wake-up.
         let has_timers = self.has_thread && !cfg!(ringwal_model);
         let release_at =
-            has_timers.then(|| committer.release_idle_memory(&shared, now())).flatten();
+            has_timers.then(|| committer.memory.release_idle(&shared, now())).flatten();
         let pause = match watermark_due_at {
             Some(at) if at <= now() => Pause::WriteWatermark,
             _ => Pause::Until(earlier(not_before, earlier(watermark_due_at, release_at))),

@@ -39,6 +39,24 @@ pub(super) enum InFlightOp {
     Rewrite { file: FileId, offset: u64, len: usize },
 }
 
+/// The replacement of a deleted spare. Until it ends, the committer starts no other I/O.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Replacement {
+    pub(super) file: FileId,
+    pub(super) first_seq: u64,
+    pub(super) next: Step,
+}
+
+/// The steps of a [`Replacement`], in order.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Step {
+    Close,
+    Prepare,
+    Rewrite,
+    Sync,
+    Install,
+}
+
 /// A batch in flight.
 #[derive(Debug)]
 pub(super) struct BatchWrite {

@@ -10,7 +10,6 @@
 
 use std::time::{Duration, Instant};
 
-use crate::engine::commit::committer::Committer;
 use crate::engine::commit::shared_state::SharedState;
 
 const BUFFERS_AFTER: Duration = Duration::from_secs(1);
@@ -19,7 +18,7 @@ const BUFFERS_AFTER: Duration = Duration::from_secs(1);
 const CACHE_AFTER: Duration = Duration::from_secs(10);
 
 #[derive(Debug, Default)]
-pub(super) struct MemoryTimers {
+pub(crate) struct MemoryTimers {
     /// False if no ring thread polls the timers, as on a simulated disk.
     is_polled: bool,
     buffers: IdleTimer,
@@ -35,6 +34,21 @@ impl MemoryTimers {
             self.cache.activity = shared.watermarks.written();
         }
         self.is_polled && (self.buffers.needs_start() || self.cache.needs_start())
+    }
+
+    /// Releases the memory whose timer has expired. Returns when to call again, if ever.
+    pub(crate) fn release_idle(&mut self, shared: &SharedState, now: Instant) -> Option<Instant> {
+        self.is_polled = true;
+        if self.buffers.poll(now, BUFFERS_AFTER) {
+            release_buffers(shared);
+        }
+        if self.cache.poll(now, CACHE_AFTER)
+            && let Some(cache) = shared.batch_cache.get()
+        {
+            let blocks = cache.write().evict_all(shared.watermarks.written());
+            blocks.into_iter().for_each(crate::buf::free_pages);
+        }
+        self.buffers.deadline.into_iter().chain(self.cache.deadline).min()
     }
 }
 
@@ -62,28 +76,6 @@ impl IdleTimer {
     }
 }
 
-impl Committer {
-    /// Releases the memory whose timer has expired. Returns when to call again, if ever.
-    pub(crate) fn release_idle_memory(
-        &mut self,
-        shared: &SharedState,
-        now: Instant,
-    ) -> Option<Instant> {
-        let timers = &mut self.memory;
-        timers.is_polled = true;
-        if timers.buffers.poll(now, BUFFERS_AFTER) {
-            release_buffers(shared);
-        }
-        if timers.cache.poll(now, CACHE_AFTER)
-            && let Some(cache) = shared.batch_cache.get()
-        {
-            let blocks = cache.write().evict_all(shared.watermarks.written());
-            blocks.into_iter().for_each(crate::buf::free_pages);
-        }
-        timers.buffers.deadline.into_iter().chain(timers.cache.deadline).min()
-    }
-}
-
 /// Frees the queue's unused buffers, outside its lock.
 pub(super) fn release_buffers(shared: &SharedState) {
     let (buffers, heads) = shared.queue().take_unused_memory();
@@ -101,7 +93,7 @@ mod tests {
     fn timers_run_only_after_activity_and_evicted_records_stay_readable() {
         let log = Log::builder("sim").open_sim(&SimDisk::new(1)).unwrap();
         let (shared, start) = (log.shared(), Instant::now());
-        let poll = |after| shared.committer().release_idle_memory(shared, start + after);
+        let poll = |after| shared.committer().memory.release_idle(shared, start + after);
         log.append("small").unwrap();
         assert_eq!(poll(Duration::ZERO), None, "light traffic needs no timer");
 

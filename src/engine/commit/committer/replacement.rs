@@ -17,29 +17,14 @@ use std::io::ErrorKind;
 
 use crate::buf::{AlignedBuf, BUF_ALIGN};
 use crate::engine::commit::committer::Committer;
-use crate::engine::commit::committer::in_flight::{BatchWrite, InFlightOp, Write};
+use crate::engine::commit::committer::in_flight::{
+    BatchWrite, InFlightOp, Replacement, Step, Write,
+};
 use crate::engine::commit::shared_state::SharedState;
 use crate::engine::metrics::trace::Event;
 use crate::error::{Error, Result};
 use crate::io::{FileId, FileOp, IoQueue, Op};
 use crate::segment::name::{segment_filename, spare_name};
-
-/// A replacement in progress. Until it ends, the committer starts no other I/O.
-#[derive(Clone, Copy, Debug)]
-pub(super) struct Replacement {
-    file: FileId,
-    first_seq: u64,
-    next: Step,
-}
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Step {
-    Close,
-    Prepare,
-    Rewrite,
-    Sync,
-    Install,
-}
 
 /// Whether a prepare or an install failed because its file was deleted. The same errno from a
 /// create, or from the check of the log's path, means that the directory is gone.
