@@ -77,7 +77,7 @@ pub struct LogStats {
     shard: ShardId,
     /// The last valid `state`, to detect a log that was replaced.
     last_state: Option<State>,
-    /// How often the end had been cut off.
+    /// The number of tail truncations.
     cuts: u64,
     /// The first live record and the last durable record, according to `state`.
     stored: (Seq, Seq),
@@ -211,7 +211,7 @@ impl LogStats {
         let (storage, mut on_header) = (Arc::clone(&self.storage), Some(on_header));
         let mut gaps = Vec::new();
         retry_until_stable(&*storage, self.shard, || {
-            self.look(on_header.take().unwrap_or(&mut |_, _, _| ()))?;
+            self.scan(on_header.take().unwrap_or(&mut |_, _, _| ()))?;
             let before = std::mem::replace(&mut gaps, self.missing());
             // Every gap needs confirmation, so a new one goes first.
             let gap = gaps.iter().find(|gap| !before.contains(gap)).or(gaps.last());
