@@ -38,100 +38,113 @@ const fn named<T>(
 
 pub(crate) const COUNTERS: [Named<u64>; 19] = [
     named("ringwal_records_total", "Records in completed batches.", |r| r.metrics.records),
-    named("ringwal_record_bytes_total", "Bytes of those records.", |r| r.metrics.record_bytes),
+    named("ringwal_record_bytes_total", "Bytes of records in completed batches.", |r| {
+        r.metrics.record_bytes
+    }),
     named("ringwal_batches_total", "Completed batches.", |r| r.metrics.batches),
-    named("ringwal_inline_batches_total", "Batches that an appender wrote itself.", |r| {
+    named("ringwal_inline_batches_total", "Batches written by an appending thread.", |r| {
         r.metrics.inline_batches
     }),
     named("ringwal_synced_batches_total", "Batches that were synced with their write.", |r| {
         r.metrics.synced_batches
     }),
-    named("ringwal_separate_syncs_total", "Syncs apart from those.", |r| r.metrics.separate_syncs),
+    named("ringwal_separate_syncs_total", "Syncs issued separately from a write.", |r| {
+        r.metrics.separate_syncs
+    }),
     named("ringwal_written_bytes_total", "Bytes written for batches, with padding.", |r| {
         r.metrics.written_bytes
     }),
-    named("ringwal_padding_bytes_total", "Bytes of padding among them.", |r| {
+    named("ringwal_padding_bytes_total", "Bytes of padding written for batches.", |r| {
         r.metrics.padding_bytes
     }),
-    named("ringwal_zero_bytes_total", "Zeros behind batches, for the blocks of the next.", |r| {
+    named("ringwal_zero_bytes_total", "Zeros written to initialize preallocated blocks.", |r| {
         r.metrics.zero_bytes
     }),
-    named("ringwal_rotations_total", "Segments that were begun.", |r| r.metrics.rotations),
-    named("ringwal_spares_prepared_total", "Spare segments that were prepared.", |r| {
+    named("ringwal_rotations_total", "Segments started.", |r| r.metrics.rotations),
+    named("ringwal_spares_prepared_total", "Spare segments prepared.", |r| {
         r.metrics.spares_prepared
     }),
-    named("ringwal_spares_recycled_total", "Those that were recycled segments.", |r| {
+    named("ringwal_spares_recycled_total", "Spares that reused a freed segment.", |r| {
         r.metrics.spares_recycled
     }),
-    named("ringwal_spares_reserved_total", "Those with room that was only reserved.", |r| {
+    named("ringwal_spares_reserved_total", "Spares preallocated without zero-filling.", |r| {
         r.metrics.spares_reserved
     }),
-    named("ringwal_spares_refused_total", "Spare segments for which there was no room.", |r| {
-        r.metrics.spares_refused
-    }),
-    named("ringwal_notes_total", "Notes of the durable watermark after a pause.", |r| {
+    named(
+        "ringwal_spares_refused_total",
+        "Spares that failed for lack of disk space or descriptors.",
+        |r| r.metrics.spares_refused,
+    ),
+    named("ringwal_notes_total", "Writes of the durable watermark after a pause.", |r| {
         r.metrics.notes
     }),
-    named("ringwal_notes_refused_total", "Such notes for which there was no room.", |r| {
-        r.metrics.notes_refused
-    }),
-    named("ringwal_turns_missed_total", "Turns for room that a future was not polled for.", |r| {
-        r.metrics.turns_missed
-    }),
-    named("ringwal_slow_commits_total", "Commits that took ten times as long as usual.", |r| {
+    named(
+        "ringwal_notes_refused_total",
+        "Watermark writes that failed for lack of disk space.",
+        |r| r.metrics.notes_refused,
+    ),
+    named(
+        "ringwal_turns_missed_total",
+        "Waiters skipped because their future was not polled.",
+        |r| r.metrics.turns_missed,
+    ),
+    named("ringwal_slow_commits_total", "Commits ten times slower than the recent average.", |r| {
         r.metrics.slow_batches
     }),
-    named(
-        "ringwal_failures_total",
-        "Failures, after each of which the log took no more records.",
-        |r| u64::from(r.failed),
-    ),
+    named("ringwal_failures_total", "Failures that poisoned the log.", |r| u64::from(r.failed)),
 ];
 
 pub(crate) const GAUGES: [Named<u64>; 6] = [
-    named("ringwal_appended_seq", "The last sequence number given.", |r| r.appended),
-    named("ringwal_written_seq", "The last record that the operating system has.", |r| r.written),
-    named("ringwal_durable_seq", "The last record that survives a loss of power.", |r| r.durable),
-    named("ringwal_in_flight_batches", "Batches that are being written.", |r| r.in_flight),
-    named("ringwal_queued_bytes", "Bytes of buffers that fill or are being written.", |r| {
-        r.queued_bytes
-    }),
+    named("ringwal_appended_seq", "The last assigned sequence number.", |r| r.appended),
+    named("ringwal_written_seq", "The last record that survives a process crash.", |r| r.written),
+    named("ringwal_durable_seq", "The last record that survives a power loss.", |r| r.durable),
+    named("ringwal_in_flight_batches", "Batches in flight.", |r| r.in_flight),
+    named("ringwal_queued_bytes", "Bytes of batch buffers in use.", |r| r.queued_bytes),
     named("ringwal_spares", "Spare segments that are ready.", |r| r.spares),
 ];
 
 /// Each factor converts the recorded unit to the exported one.
 pub(crate) const HISTOGRAMS: [(Named<(u64, u64)>, f64); 6] = [
     (
-        named("ringwal_batch_records", "Records in a batch.", |r| totals(&r.metrics.batch_records)),
+        named("ringwal_batch_records", "Records per batch.", |r| totals(&r.metrics.batch_records)),
         1.0,
     ),
     (
         named(
             "ringwal_queue_seconds",
-            "From the first record of a batch to its submission.",
+            "Time from the first record of a batch to its submission.",
             |r| totals(&r.metrics.queue_micros),
         ),
         1e-6,
     ),
     (
-        named("ringwal_commit_seconds", "From its submission to its completion.", |r| {
-            totals(&r.metrics.commit_micros)
-        }),
+        named(
+            "ringwal_commit_seconds",
+            "Time from the submission of a batch to its completion.",
+            |r| totals(&r.metrics.commit_micros),
+        ),
         1e-6,
     ),
     (
         named(
             "ringwal_write_seconds",
-            "The write in it, if the sync was a call of its own.",
+            "Write latency of batches with a separate sync call.",
             |r| totals(&r.metrics.write_micros),
         ),
         1e-6,
     ),
-    (named("ringwal_sync_seconds", "That sync.", |r| totals(&r.metrics.sync_micros)), 1e-6),
     (
-        named("ringwal_wake_seconds", "From completion until all who waited were woken.", |r| {
-            totals(&r.metrics.wake_micros)
+        named("ringwal_sync_seconds", "Sync latency of batches with a separate sync call.", |r| {
+            totals(&r.metrics.sync_micros)
         }),
+        1e-6,
+    ),
+    (
+        named(
+            "ringwal_wake_seconds",
+            "Time from a completion until all its waiters are woken.",
+            |r| totals(&r.metrics.wake_micros),
+        ),
         1e-6,
     ),
 ];
