@@ -25,6 +25,7 @@ pages! {
     backup: "backup.md",
     benchmarking: "benchmarking.md",
     command: "command.md",
+    compaction: "compaction.md",
     damage: "damage.md",
     // Its example needs the feature.
     #[cfg(any(not(doctest), feature = "datawal"))]
