@@ -1,4 +1,4 @@
-//! The command as a process, for the tests that run it.
+//! Helpers that run the command as a process.
 
 #![cfg_attr(not(target_os = "linux"), allow(dead_code, reason = "some serve Linux-only tests"))]
 
@@ -28,7 +28,7 @@ pub(crate) fn run_with(args: &[&str], dir: &Path, input: &[u8]) -> Output {
     let mut stdin = child.stdin.take().unwrap();
     let input = input.to_vec();
     let writer = std::thread::spawn(move || {
-        // The command may end before it has read everything; then this fails, rightly.
+        // This fails if the command exits before it has read all input.
         let _ = stdin.write_all(&input);
     });
     let output = child.wait_with_output().unwrap();
@@ -55,7 +55,7 @@ pub(crate) fn stderr(output: &Output) -> String {
     String::from_utf8_lossy(&output.stderr).into_owned()
 }
 
-/// A directory for a log, which is not there yet.
+/// Returns a temporary directory and the path of a log in it that does not exist yet.
 pub(crate) fn new_dir() -> (TempDir, PathBuf) {
     let parent = tempfile::tempdir().unwrap();
     let dir = parent.path().join("log");
@@ -98,11 +98,11 @@ pub(crate) fn segments(dir: &Path) -> Vec<PathBuf> {
     paths
 }
 
-/// Flips a bit of a record in the middle of a log that has a batch for each record; the batches
-/// behind it prove that it was acknowledged. Gives how many records are before it.
+/// Flips a bit of the middle record of a log with one batch per record. Later batches prove that
+/// the record was acknowledged. Returns the number of records before it.
 pub(crate) fn damage_the_middle(dir: &Path) -> u64 {
     const BLOCK: usize = 4096;
-    // The header of the batch, and the head of its record.
+    // The batch header and the record header.
     const HEADS: usize = 64 + 8;
     let segment = segments(dir).remove(0);
     let mut bytes = fs::read(&segment).unwrap();
@@ -112,7 +112,7 @@ pub(crate) fn damage_the_middle(dir: &Path) -> u64 {
     batch as u64
 }
 
-/// A process that appends and can be talked to. It ends with its pipes at the latest.
+/// A running `append` with piped streams. It exits when they are closed.
 pub(crate) struct Writer {
     pub(crate) child: Child,
     pub(crate) stdout: BufReader<std::process::ChildStdout>,
@@ -136,7 +136,7 @@ impl Writer {
         stdin.flush().unwrap();
     }
 
-    /// Reads so many acknowledgements.
+    /// Reads `lines` acknowledgements.
     pub(crate) fn read_acks(&mut self, lines: usize) -> Vec<u8> {
         let mut acks = Vec::new();
         for line in 0..lines {
@@ -182,7 +182,7 @@ pub(crate) fn stop_with_segments(pid: u32, log: &Path) {
     }
 }
 
-/// Flips a byte in each so many of every segment but the last.
+/// Flips a bit at intervals of `every` bytes, in all segments but the last.
 pub(crate) fn damage_most(log: &Path, every: usize) {
     let segments = segments(log);
     assert!(segments.len() > 2, "{segments:?}");

@@ -1,7 +1,6 @@
-//! The command's death: killed, stopped, cut off from its reader or from its disk, it never
-//! acknowledged a record that is missing afterwards.
+//! No acknowledged record is lost when the command is killed, stopped, or loses its reader or disk.
 //!
-//! Nothing here waits for time to pass: a process is ended after it printed a number of lines.
+//! The tests use no timers: they end a process after it has printed a given number of lines.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -80,8 +79,7 @@ fn a_killed_writer_loses_nothing_it_acknowledged() {
     }
 }
 
-/// The limit on the length of files stands in for a disk that fails: the kernel refuses to write
-/// beyond it.
+/// The file-size limit simulates a failing disk.
 #[cfg(unix)]
 #[test]
 fn a_failing_disk_ends_it_with_the_cause_and_no_false_acknowledgement() {
@@ -136,7 +134,7 @@ fn sigterm_sigint_and_sighup_close_the_log() {
     }
 }
 
-/// Under `nohup` and the like, the user wants the command to go on.
+/// Under `nohup`, the command must keep running.
 #[cfg(unix)]
 #[test]
 fn a_hangup_that_is_ignored_stays_ignored() {
@@ -154,7 +152,7 @@ fn a_hangup_that_is_ignored_stays_ignored() {
     assert!(writer.end().success());
 }
 
-/// A bench whose terminal is closed leaves no files; those of a killed one disturb no later run.
+/// After SIGHUP, bench leaves no files. The files of a killed run do not affect later runs.
 #[cfg(unix)]
 #[test]
 fn a_bench_that_is_hung_up_removes_its_directory() {
@@ -165,7 +163,7 @@ fn a_bench_that_is_hung_up_removes_its_directory() {
     command.args(["--floors", "false", "--backend", "std", "--mode", "blocking"]);
     let mut bench = command.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();
     let scratch = dir.join(format!("ringwal-bench-{}", bench.id()));
-    // It measures once its log is there.
+    // The measurement starts once the log exists.
     while !scratch.join("logs/0/state").exists() {
         assert!(bench.try_wait().unwrap().is_none(), "it ended by itself");
         std::thread::yield_now();

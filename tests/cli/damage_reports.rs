@@ -1,5 +1,5 @@
-//! The command's answer to each verdict: every subcommand that meets damage reports it, a foreign
-//! directory is never called clean, and no record is acknowledged that was not written.
+//! Every command reports the damage that it encounters, never calls a foreign directory clean, and
+//! never acknowledges an unwritten record.
 
 use std::fs;
 use std::path::Path;
@@ -17,7 +17,7 @@ fn lines(output: &Output) -> usize {
     output.stdout.iter().filter(|&&byte| byte == b'\n').count()
 }
 
-/// A log of 64 records, the one in the middle damaged; gives how many are before it.
+/// Creates a log of 64 records and damages the middle one. Returns the number of records before it.
 fn damaged_log(dir: &Path) -> usize {
     let args = ["append", "--generate", "64", "--window", "1", "--backend", "std"];
     assert_exit(&run(&args, dir), 0);
@@ -40,7 +40,7 @@ fn a_dump_of_a_damaged_log_prints_what_is_before_the_damage_and_tells_it() {
     for format in ["raw", "jsonl", "digest"] {
         assert_told(&run(&["dump", "--format", format], &dir), before);
     }
-    // Also if the requested range ends before the damage, or begins behind it.
+    // Even if the requested range ends before the damage or starts after it.
     for (limit, shown) in [("0", 0), ("1", 1), ("31", before), ("64", before)] {
         assert_told(&run(&["dump", "--limit", limit], &dir), shown);
     }

@@ -16,7 +16,7 @@ fn the_events_of_a_log_are_dumped_from_its_directory_or_the_one_inside() {
         wal.append(event).unwrap();
     }
     wal.checkpoint(1).unwrap();
-    // Beside the open log, and after it.
+    // While the log is open, and after it is closed.
     for wal in [Some(wal), None] {
         for dir in [&dir, &dir.join("wal")] {
             let dumped = run(&["dump", "--format", "events"], dir);

@@ -1,6 +1,5 @@
-//! The command and its standard streams, whatever they are: every exit code of its help is
-//! produced, with standard output and error each of a terminal, a file, a pipe whose reader is
-//! gone, a pipe that is full and does not block, and a full device. It never panics.
+//! Produces every documented exit code with each kind of standard output and error: a terminal, a
+//! file, a closed pipe, a full non-blocking pipe and a full device. The command must never panic.
 
 mod codes;
 mod escapes;
@@ -43,7 +42,7 @@ impl Case {
         self
     }
 
-    /// The exit code where one of the streams is something else.
+    /// The expected exit code with these streams.
     fn code(&self, stdout: Sink, stderr: Sink) -> i32 {
         let fails = |text: &str, sink| !text.is_empty() && sink == Sink::FullDevice;
         let is_unread = self.needs_reader && stdout == Sink::ClosedPipe;

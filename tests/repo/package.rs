@@ -1,4 +1,4 @@
-//! The published package, and the packages that this one pulls in.
+//! The contents of the published package, and the licences of its dependencies.
 
 use std::process::Command;
 

@@ -1,4 +1,4 @@
-//! The command line: the commands, their exit codes, and the module that runs each.
+//! The list of commands, their exit codes, and dispatch.
 
 use std::process::ExitCode;
 
@@ -28,79 +28,78 @@ use crate::lab::soak::{SoakArgs, WriterArgs};
 use crate::lab::{bench, probe, soak};
 use crate::output::exit::Failure;
 
-const EXIT_CODES: &str = "\
-Exit codes, the same for every command:
-  0  Done. This includes: a torn tail, which is a write that nothing shows to be acknowledged;
-     append or soak ended early by a signal; standard output or error closed by its reader.
-  1  Failed. Damaged log; failing or full disk; refused backend; log in use; input that cannot
-     be read or does not have the stated framing; standard output or error fails; the reader of
-     acknowledgements is gone; soak found a broken invariant; a signal ended probe or bench;
-     records are lost in a salvage, also if it made the new log.
-  2  The request is wrong, and nothing was changed. Unknown option or value out of range; not a
-     log, a missing shard, a log of a newer version or, for append, of a kind other than raw; a
-     path that does not exist or cannot be read; a new directory that is not empty.";
+const AFTER_HELP: &str = "\
+Read-only commands take no lock and can run while the log is being written.
 
-/// A write-ahead log from the shell: write it, read it, look into it, save it, measure it.
+Values:
+  Sizes      4096, 64KiB, 64MB, 1.5G. All units are powers of 1024: M, MB and MiB are the same.
+  Durations  500ms, 20s, 1.5h, \"2h 30m\". A bare number has the unit that its option states.
+  Times      2026-12-18, \"2026-12-18 03:00\", 2026-12-18T03:00:00+01:00, @1797562800, or an age
+             such as 15m. A time without an offset is UTC.
+
+Exit codes, the same for every command:
+  0  Success. This includes a torn tail (an incomplete write with no evidence that it was
+     acknowledged), append or soak stopped by a signal, and output closed by its reader.
+  1  Failure: a damaged log; a failing or full disk; an unavailable backend; a log in use;
+     unreadable, malformed or oversized input; a write error on standard output or error; the
+     reader of --acks exited; soak found a violated invariant; a signal stopped probe or bench;
+     salvage lost records, even if it created the new log.
+  2  Invalid request; nothing was changed: an unknown option or a value out of range; not a log;
+     a missing shard; a log of a newer version or, for append, of a kind other than raw; a
+     missing or unreadable path; a target directory that is not empty.";
+
+/// Write, read, inspect, repair and benchmark write-ahead logs.
 #[derive(Debug, Parser)]
-#[command(name = "ringwal", version, after_help = EXIT_CODES)]
+#[command(name = "ringwal", version, after_help = AFTER_HELP)]
 pub(crate) struct Args {
     #[command(subcommand)]
     pub(crate) command: Command,
 }
 
-/// The commands.
 #[derive(Debug, Subcommand)]
 pub(crate) enum Command {
-    /// Append records from standard input, or generated ones, and acknowledge them once durable.
+    /// Append records from standard input, or generated ones, and wait until they are durable.
     Append(AppendArgs),
-    /// Print the records of a log in order; works beside a live writer and changes nothing.
+    /// Print the records of a log in order (read-only).
     Dump(DumpArgs),
-    /// Print the last records of a log and follow it, also beside a live writer.
+    /// Print the last records of a log, and optionally follow it (read-only).
     Tail(TailArgs),
-    /// Open a log of any kind as a service would, recovering it (or creating it), and print the
-    /// report.
+    /// Open a log of any kind as a service would, and print the recovery report.
     Recover(RecoverArgs),
-    /// Read everything, change nothing, print the report.
+    /// Check every record of a log and print a report (read-only).
     Verify(VerifyArgs),
-    /// Show what a log has and what could be freed, from the headers of its batches.
+    /// Show a log's size, batches, checkpoint and reclaimable space (read-only).
     Stat(StatArgs),
-    /// Take a batch apart, show damage with its likely cause, or the shape of the workload.
+    /// Decode one batch, diagnose damage, or summarize the workload (read-only).
     Inspect(InspectArgs),
-    /// Copy everything that can be proven good in a damaged log into a new one.
+    /// Copy the intact records of a damaged log into a new log.
     Salvage(SalvageArgs),
-    /// Print records as JSON lines, with numbers and times, for `import` and other programs.
+    /// Print records as JSON lines, for `import` and other programs (read-only).
     Export(ExportArgs),
-    /// Copy JSON lines, or the records of another crate's log, into a new log.
+    /// Create a log from JSON lines or from a datawal directory.
     Import(ImportArgs),
     /// Show the last checkpoint, or set one.
     Checkpoint(CheckpointArgs),
-    /// Free old segments; without --execute only say which.
+    /// Delete old segments. This is a dry run unless --execute is given.
     Truncate(TruncateArgs),
-    /// Copy a log into a new directory that opens as a log; works beside a live writer and does not
-    /// change the log.
+    /// Copy a log into a new directory, even while it is being written.
     Backup(BackupArgs),
-    /// Say in about 20 seconds what a disk is good for, and which settings suit it.
+    /// Measure a disk for about 20 seconds, and recommend uses and settings.
     Probe(ProbeArgs),
-    /// Measure a log against the raw limits of its file system in one run, and check every
-    /// acknowledged record.
+    /// Benchmark a log against file system baselines, and verify every acknowledged record.
     Bench(Box<BenchArgs>),
-    /// Use a key-value log for hours, with restarts and kills, and check everything it should hold.
+    /// Stress-test a key-value log for hours, with restarts and kills, and verify its contents.
     Soak(SoakArgs),
-    /// Print the completions for a shell.
+    /// Print a shell completion script.
     Completions(CompletionsArgs),
     /// Write the manual pages.
     Man(ManArgs),
-    /// The writer that `soak --kill` kills.
+    /// The child process that `soak --kill` kills.
     #[command(hide = true)]
     SoakWriter(WriterArgs),
 }
 
 impl Command {
-    /// Runs the command.
-    ///
-    /// # Errors
-    ///
-    /// The failure that ends it; its exit code is [`Failure::code`].
     pub(crate) fn run(&self) -> Result<ExitCode, Failure> {
         match self {
             Command::Append(args) => append::run(args),

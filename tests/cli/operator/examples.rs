@@ -1,5 +1,4 @@
-//! The help of each command, and what the manual says about its output: the examples work when they
-//! are pasted into a shell, and every field of the JSON is listed.
+//! The examples in each command's help work in a shell, and the manual lists every JSON field.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -162,7 +161,7 @@ fn has(program: &str) -> bool {
     command.arg("--version").stdout(Stdio::null()).stderr(Stdio::null()).status().is_ok()
 }
 
-/// Runs an example in a shell, on a machine that has what the example names.
+/// Runs an example in a shell, with its paths mapped into a temporary directory.
 #[cfg(unix)]
 fn paste(example: &str) -> Output {
     let root = crate::command::memory_dir();

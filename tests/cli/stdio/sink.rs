@@ -14,10 +14,9 @@ pub(crate) enum Sink {
     File,
     /// A pipe whose reader is gone.
     ClosedPipe,
-    /// A pipe that is full when the command begins, and does not block; it is read when the
-    /// command waits for it.
+    /// A non-blocking pipe that is full at the start. It is drained once the command waits for it.
     FullPipe,
-    /// A device that has no room for anything.
+    /// `/dev/full`.
     FullDevice,
 }
 
@@ -55,7 +54,7 @@ impl Sink {
     }
 }
 
-/// Fills a pipe; gives with how many bytes.
+/// Fills a pipe and returns the number of bytes written.
 fn fill(writer: &mut impl Write) -> usize {
     let mut filled = 0;
     // The last ones go in one by one.
@@ -87,7 +86,7 @@ impl Source {
             Source::Nothing => {}
             Source::File(_) => unreachable!("it is read when the command has ended"),
             Source::Terminal(mut person) => {
-                // At the end of the program a terminal fails.
+                // Reading a terminal fails once the program has exited.
                 let _ended = person.read_to_end(&mut bytes);
                 bytes.retain(|&byte| byte != b'\r');
             }

@@ -1,4 +1,4 @@
-//! Terminals and descriptors that do not block, by system calls that have no safe wrapper.
+//! Pseudo-terminals and non-blocking descriptors.
 
 #![allow(unsafe_code)]
 
@@ -6,7 +6,7 @@ use std::fs::File;
 use std::io;
 use std::os::fd::{AsRawFd, FromRawFd, OwnedFd};
 
-/// A terminal: the end that a person sits at, and the one that a program has.
+/// Opens a pseudo-terminal. Returns the user's end and the program's end.
 pub(crate) fn terminal() -> (File, OwnedFd) {
     let (mut person, mut program) = (-1, -1);
     let (name, termios, size) = (std::ptr::null_mut(), std::ptr::null_mut(), std::ptr::null_mut());
@@ -25,7 +25,7 @@ pub(crate) fn terminal() -> (File, OwnedFd) {
     (person, program)
 }
 
-/// Lets a descriptor answer that it would block, instead of blocking.
+/// Sets `O_NONBLOCK`.
 pub(crate) fn do_not_block(end: &impl AsRawFd) {
     // SAFETY: the call takes numbers only, and the descriptor is open.
     let code = unsafe { libc::fcntl(end.as_raw_fd(), libc::F_SETFL, libc::O_NONBLOCK) };

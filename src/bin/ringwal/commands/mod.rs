@@ -1,4 +1,4 @@
-//! The commands that work on a log. Each has its own file or folder and imports no other command.
+//! The commands that operate on a log. No command imports another.
 
 pub(crate) mod append;
 pub(crate) mod backup;

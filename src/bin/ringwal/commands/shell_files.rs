@@ -1,4 +1,4 @@
-//! `ringwal completions` and `ringwal man`: files for shells and for `man`, made from the options.
+//! `ringwal completions` and `ringwal man`, both generated from the option definitions.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -19,7 +19,7 @@ Examples:
   ringwal completions zsh > \"${fpath[1]}/_ringwal\"
   ringwal completions fish > ~/.config/fish/completions/ringwal.fish")]
 pub(crate) struct CompletionsArgs {
-    /// The shell.
+    /// The shell to generate completions for.
     #[arg(value_enum)]
     pub(crate) shell: Shell,
 }
@@ -30,7 +30,7 @@ pub(crate) struct CompletionsArgs {
 Example:
   ringwal man /usr/local/share/man/man1 && man ringwal-salvage")]
 pub(crate) struct ManArgs {
-    /// The directory for the pages, one for each command; made if it is missing.
+    /// Output directory, created if missing. Each command gets one page.
     pub(crate) dir: PathBuf,
 }
 
@@ -64,7 +64,7 @@ pub(crate) fn man(args: &ManArgs, mut command: Command) -> Result<ExitCode, Fail
 
 fn write_page(dir: &Path, name: &str, command: Command) -> Result<(), Failure> {
     let path = dir.join(format!("{name}.1"));
-    // The name in a page must live as long as the program.
+    // clap requires a `'static` name.
     let shown: &'static str = Box::leak(name.to_owned().into_boxed_str());
     let examples = command.get_after_help().map(ToString::to_string).unwrap_or_default();
     let command = command.name(shown).version(env!("CARGO_PKG_VERSION")).after_help(None::<&str>);
@@ -74,11 +74,11 @@ fn write_page(dir: &Path, name: &str, command: Command) -> Result<(), Failure> {
     rendered.and_then(|()| fs::write(&path, page)).map_err(|error| Failure::Raw(path, error))
 }
 
-/// Examples and notes as they are: a manual page would fill their lines.
+/// Formats the examples and notes as a roff section that keeps their line breaks.
 fn verbatim(text: &str) -> String {
     let mut page = ".SH EXAMPLES AND NOTES\n.nf\n".to_owned();
     for line in text.lines() {
-        // At the beginning of a line, a point or a quote would be a request.
+        // roff would read a leading period or quote as a request.
         page.push_str("\\&");
         page.push_str(&line.replace('\\', "\\e").replace('-', "\\-"));
         page.push('\n');

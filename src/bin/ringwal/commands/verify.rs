@@ -1,7 +1,7 @@
-//! `ringwal verify`: reads everything, changes nothing, reports the state of the log.
+//! `ringwal verify`: checks every record without modifying the log.
 //!
-//! Exit codes: 0 for a clean log or a torn tail, 1 for a corrupt log or a failing disk, 2 for a
-//! path that is not a log or cannot be read. `--json` prints an object in each case.
+//! Exits 0 for a clean log or a torn tail, 1 for a corrupt log or a failing disk, and 2 for a path
+//! that is unreadable or not a log. `--json` prints an object in every case.
 
 use std::fmt;
 use std::path::{Path, PathBuf};
@@ -27,24 +27,23 @@ Examples:
   ringwal verify /srv/log
   ringwal verify /srv/log --json | jq -r .verdict
 
-Exit code 1 means damage: `ringwal inspect --damage` shows it, `ringwal salvage` saves the rest.")]
+Exit code 1 means that the log is damaged or the disk is failing. `ringwal inspect --damage` shows
+the damage, and `ringwal salvage` copies the intact records to a new log.")]
 pub(crate) struct VerifyArgs {
-    /// The log's directory, or that of an event log, which keeps its log in `wal/`.
+    /// The log directory. For an event log, this may also be the parent of `wal/`.
     pub(crate) dir: PathBuf,
-    /// Print the report as one JSON object on standard output; if there is no report, the object
-    /// gives the reason.
+    /// Print the report, or the reason why there is none, as one JSON object.
     #[arg(long)]
     pub(crate) json: bool,
-    /// Which log in the directory.
+    /// The shard to use, if the directory contains several logs.
     #[arg(long, value_name = "N", default_value_t = 0)]
     pub(crate) shard: u16,
 }
 
-/// Runs the command.
 pub(crate) fn run(args: &VerifyArgs) -> Result<ExitCode, Failure> {
     let dir = log_dir(&args.dir);
     let shard = ShardId::new(args.shard);
-    let (report, streams) = match look(&dir, shard) {
+    let (report, streams) = match verify_log(&dir, shard) {
         Ok(found) => found,
         Err(error) => {
             let failure = Failure::from(error);
@@ -76,7 +75,7 @@ pub(crate) fn run(args: &VerifyArgs) -> Result<ExitCode, Failure> {
         (false, Some(found)) => {
             let (count, live, all) = (found.streams.len(), found.live_bytes, found.log_bytes);
             print(format_args!(
-                "{report}{}\n{count} streams, each with all of its records; {live} of {all} bytes \
+                "{report}{}\n{count} streams, all complete; {live} of {all} bytes \
                  are live\n",
                 Speed(&report)
             ))?;
@@ -91,7 +90,7 @@ pub(crate) fn run(args: &VerifyArgs) -> Result<ExitCode, Failure> {
     })
 }
 
-/// Says which records a stream lacks.
+/// Prints which records a stream is missing.
 fn print_cut(cut: &CutStream) -> Result<(), Failure> {
     let CutStream { id, missing_at_front: front, next_index, records_lost, .. } = cut;
     if !front.is_empty() {
@@ -105,8 +104,8 @@ fn print_cut(cut: &CutStream) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Reads all of it; also what a log of streams has.
-fn look(dir: &Path, shard: ShardId) -> Result<(Recovery, Option<StreamsStats>), Error> {
+/// Verifies the log, and collects stream statistics for an intact log of streams.
+fn verify_log(dir: &Path, shard: ShardId) -> Result<(Recovery, Option<StreamsStats>), Error> {
     require_log(dir, shard)?;
     let report = verified(dir, shard)?;
     let has_streams = report.kind == Some(Kind::Streams) && report.verdict != Verdict::Corrupt;
@@ -114,20 +113,20 @@ fn look(dir: &Path, shard: ShardId) -> Result<(Recovery, Option<StreamsStats>), 
     Ok((report, streams.transpose()?))
 }
 
-/// The streams in which damage has left a gap. `None` unless this is a damaged log of streams, or
-/// if they cannot be found: that must not hide the verdict.
+/// Returns the streams with gaps if this is a damaged log of streams. A failure to find them is
+/// reported but not returned, so that it cannot hide the verdict.
 fn streams_with_gaps(dir: &Path, shard: ShardId, report: &Recovery) -> Option<Vec<CutStream>> {
     if report.kind != Some(Kind::Streams) || report.verdict != Verdict::Corrupt {
         return None;
     }
     let found = Log::builder(dir).shard(shard).salvage().and_then(|found| found.cut_streams());
     if let Err(error) = &found {
-        say_also(format_args!("ringwal: cannot tell which streams are damaged: {error}"));
+        say_also(format_args!("ringwal: cannot determine which streams are damaged: {error}"));
     }
     found.ok()
 }
 
-/// How fast the log was read, if that took long enough to tell.
+/// The read throughput, omitted if the run was too short to measure it.
 struct Speed<'a>(&'a Recovery);
 
 impl fmt::Display for Speed<'_> {
@@ -139,7 +138,7 @@ impl fmt::Display for Speed<'_> {
     }
 }
 
-/// The reason why there is no report.
+/// Describes why the log could not be verified.
 fn refusal_to_json(dir: &Path, failure: &Failure) -> serde_json::Value {
     let verdict = match failure {
         Failure::Log(Error::NotALog { .. }) => "not-a-log",

@@ -1,7 +1,6 @@
-//! The options of the engine, and how they become a [`Builder`].
+//! The engine options, and their conversion to a [`Builder`].
 //!
-//! Options that are not given keep the engine's defaults. The engine checks ranges, so the user
-//! sees the engine's message.
+//! Omitted options keep the engine's defaults. The engine checks the ranges.
 
 use std::time::Duration;
 
@@ -14,66 +13,69 @@ use crate::options::parse::{MICROSECOND, parse_bytes, parse_size, parse_whole};
 
 /// The engine options, for the commands that open a log for writing.
 #[derive(Debug, Default, clap::Args)]
-#[command(next_help_heading = "Engine options (sizes take KiB, MiB, GiB)")]
+#[command(
+    next_help_heading = "Engine options (K, KB and KiB all mean 1024 bytes; likewise M and G)"
+)]
 pub(crate) struct EngineArgs {
-    /// The I/O backend: auto uses io_uring where it is available.
+    /// The I/O backend. auto uses io_uring where it is available.
     #[arg(long, value_enum, default_value_t = BackendArg::Auto)]
     backend: BackendArg,
-    /// How a batch is made durable: auto measures and chooses.
+    /// How a batch is written and synced.
     #[arg(long, value_enum, default_value_t = StrategyArg::Auto)]
     strategy: StrategyArg,
-    /// Maximum number of batches in flight.
+    /// Maximum number of batches in flight [default: 2].
     #[arg(long, value_name = "N")]
     depth: Option<usize>,
-    /// Length of a segment.
+    /// Segment size [default: 32MiB].
     #[arg(long, value_name = "BYTES", value_parser = parse_bytes)]
     segment_bytes: Option<u64>,
-    /// Length of the first segment after opening.
+    /// Size of the first segment after the log is opened [default: 256KiB].
     #[arg(long, value_name = "BYTES", value_parser = parse_bytes)]
     first_segment_bytes: Option<u64>,
-    /// Segments prepared in advance, beside the active one.
+    /// Number of segments to prepare ahead of the active one [default: 1].
     #[arg(long, value_name = "N")]
     spare_segments: Option<usize>,
-    /// Maximum number of truncated segments to keep for reuse as spares.
+    /// Maximum number of truncated segments to keep for reuse [default: 2].
     #[arg(long, value_name = "N")]
     recycle_segments: Option<usize>,
-    /// Maximum size of a batch.
+    /// Maximum batch size [default: 1MiB].
     #[arg(long, value_name = "BYTES", value_parser = parse_size)]
     batch_bytes: Option<usize>,
-    /// Maximum number of records in a batch.
+    /// Maximum number of records in a batch [default: 65536].
     #[arg(long, value_name = "N")]
     batch_records: Option<usize>,
-    /// How long a batch may wait for more records, in microseconds; 0 never waits.
+    /// Commit delay: how long a batch waits for more records, in microseconds or with a unit, as in
+    /// 2ms [default: 0].
     #[arg(long, value_name = "MICROS",
           value_parser = |text: &str| parse_whole(text, MICROSECOND, 0..=u64::MAX))]
     batch_delay_us: Option<u64>,
-    /// Let a small batch wait for appenders that are expected back, no longer than a flush takes.
+    /// Adaptive group commit: delay a small batch by up to one sync latency for appenders that are
+    /// expected to append again [default: true].
     #[arg(long, value_name = "BOOL", action = clap::ArgAction::Set)]
     gather: Option<bool>,
-    /// Let an appender write and sync a batch itself while nothing is in flight.
+    /// Let an appender write and sync a batch itself when no batch is in flight [default: true].
     #[arg(long, value_name = "BOOL", action = clap::ArgAction::Set)]
     inline: Option<bool>,
-    /// Maximum number of bytes appended but not yet written.
+    /// Queue capacity. Appends wait when unwritten batches use this much memory [default: 16MiB].
     #[arg(long, value_name = "BYTES", value_parser = parse_size)]
     queue_bytes: Option<usize>,
-    /// Maximum size of a record.
+    /// Maximum record size [default: 64MiB].
     #[arg(long, value_name = "BYTES", value_parser = parse_size)]
     record_bytes_max: Option<usize>,
-    /// What an acknowledged record survives.
+    /// When a record is acknowledged.
     #[arg(long, value_enum, default_value_t = DurabilityArg::Synced)]
     durability: DurabilityArg,
-    /// Bypass the page cache where the file system allows it.
+    /// Bypass the page cache where the file system allows it [default: true].
     #[arg(long, value_name = "BOOL", action = clap::ArgAction::Set)]
     direct_io: Option<bool>,
-    /// How a segment is prepared before it is written: blocks written as zeros (always), space
-    /// reserved, or neither. auto reserves, and does neither on copy-on-write file systems.
+    /// How disk space for a segment is allocated before it is used.
     #[arg(long, value_enum, default_value_t = PreallocateArg::Auto)]
     preallocate: PreallocateArg,
-    /// Which log in the directory.
+    /// The shard to use, if the directory contains several logs.
     #[arg(long, value_name = "N", default_value_t = 0)]
     pub(crate) shard: u16,
-    /// How to handle a damaged tail: strict refuses to open the log, tolerate-tail cuts the tail
-    /// off and reports it.
+    /// How to handle a damaged tail. strict refuses to open the log; tolerate-tail discards the
+    /// tail and reports the loss.
     #[arg(long, value_enum, default_value_t = RecoveryArg::Strict)]
     recovery: RecoveryArg,
 }
@@ -107,12 +109,12 @@ impl BackendArg {
 
 #[derive(Clone, Copy, Debug, Default, ValueEnum)]
 enum StrategyArg {
-    /// Measured at open and compared again later.
+    /// Choose by measurement at open, and compare again while running.
     #[default]
     Auto,
     /// A write linked to an fdatasync.
     Linked,
-    /// One write that also syncs.
+    /// A single write that also syncs.
     Dsync,
     /// A write, then an fdatasync.
     WriteThenSync,
@@ -120,22 +122,25 @@ enum StrategyArg {
 
 #[derive(Clone, Copy, Debug, Default, ValueEnum)]
 enum DurabilityArg {
-    /// Power loss.
+    /// After the sync. The record survives power loss.
     #[default]
     Synced,
-    /// A crash of the process.
+    /// After the write. The record survives a crash of the process.
     Written,
-    /// Nothing.
+    /// As soon as it is queued. Any crash may lose the record.
     Queued,
 }
 
 #[derive(Clone, Copy, Debug, Default, ValueEnum)]
 enum PreallocateArg {
-    /// Where it pays off.
+    /// reserve, or never on copy-on-write file systems.
     #[default]
     Auto,
+    /// Fill the segment with zeros.
     Always,
+    /// Reserve the space without writing it.
     Reserve,
+    /// Allocate space as records are written.
     Never,
 }
 
@@ -162,18 +167,18 @@ impl EngineArgs {
         self.record_bytes_max.unwrap_or(RECORD_BYTES_MAX)
     }
 
-    /// The segment length, if given.
+    /// The segment size, if the user set one.
     pub(crate) fn segment_bytes(&self) -> Option<u64> {
         self.segment_bytes
     }
 
-    /// The bytes of a segment, and the number of spares.
+    /// The segment size and the number of spare segments.
     pub(crate) fn segments(&self) -> (u64, usize) {
         (self.segment_bytes.unwrap_or(SEGMENT_BYTES), self.spare_segments.unwrap_or(SPARE_SEGMENTS))
     }
 
-    /// A builder for a log in `dir` that begins with a full segment. Unless the options say
-    /// otherwise, its blocks are written before, as in a log that recycles its segments.
+    /// Returns a builder whose first segment has the full size. Unless --preallocate says
+    /// otherwise, segments are zero-filled first, to resemble a log that recycles its segments.
     pub(crate) fn prepared(&self, dir: &std::path::Path, (bytes, spares): (u64, usize)) -> Builder {
         let builder = self
             .builder(dir)
@@ -186,7 +191,6 @@ impl EngineArgs {
         }
     }
 
-    /// A builder for the log in `dir` with these options.
     pub(crate) fn builder(&self, dir: &std::path::Path) -> Builder {
         let mut builder = Log::builder(dir)
             .backend(self.backend.kind())
@@ -229,7 +233,7 @@ impl EngineArgs {
     }
 }
 
-/// Sets an option if it was given, else leaves the engine's default.
+/// Applies `value` if it is set, and otherwise keeps the engine's default.
 fn given<T>(builder: Builder, value: Option<T>, set: fn(Builder, T) -> Builder) -> Builder {
     match value {
         Some(value) => set(builder, value),
@@ -246,7 +250,7 @@ const RECORD_BYTES_MAX: usize = 64 << 20;
 pub(crate) mod tests {
     use super::*;
 
-    use clap::Parser;
+    use clap::{CommandFactory, Parser};
 
     /// The engine options without the rest of a command line.
     #[derive(Debug, Parser)]
@@ -257,6 +261,17 @@ pub(crate) mod tests {
 
     pub(crate) fn parse(args: &[&str]) -> EngineArgs {
         EngineOnly::try_parse_from([&["engine"], args].concat()).unwrap().engine
+    }
+
+    #[test]
+    fn the_defaults_in_the_help_are_the_engines() {
+        let builder = |args: &[&str]| format!("{:?}", parse(args).builder("log".as_ref()));
+        let command = EngineOnly::command();
+        for arg in command.get_arguments().filter(|arg| arg.get_default_values().is_empty()) {
+            let (flag, help) = (arg.get_long().unwrap(), arg.get_help().unwrap().to_string());
+            let (_, default) = help.trim_end_matches(']').split_once("[default: ").expect(flag);
+            assert_eq!(builder(&[&format!("--{flag}"), default]), builder(&[]), "{flag}");
+        }
     }
 
     #[test]

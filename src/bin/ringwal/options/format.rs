@@ -6,7 +6,7 @@ use ringwal::Kind;
 /// The framing of records in a byte stream.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub(crate) enum Framing {
-    /// One record per line, any bytes, without the newline; the last line may lack it.
+    /// One record per line. Only the newline is framing; the last line may omit it.
     Lines,
     /// A 4-byte little-endian length before each record.
     Len32,
@@ -15,17 +15,17 @@ pub(crate) enum Framing {
 /// How records are printed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub(crate) enum Format {
-    /// The bytes, framed according to --framing.
+    /// The exact bytes, framed according to --framing.
     Raw,
-    /// A JSON object per record: seq, bytes, and text, or hex if it is not UTF-8.
+    /// One JSON object per record: seq, bytes, and text (hex if it is not UTF-8).
     Jsonl,
     /// `SEQ DIGEST`: the first 16 hex digits of the BLAKE3 hash of the bytes, as --acks prints it.
     Digest,
-    /// A JSON object per event of an event log: seq and its four fields.
+    /// One JSON object per event of an event log: seq and the event's four fields.
     Events,
-    /// A JSON object per put or delete of a key-value log: seq, op, key and value.
+    /// One JSON object per put or delete of a key-value log: seq, op, key and value.
     Kv,
-    /// A JSON object per record of a log of streams: seq, stream, step, index and data.
+    /// One JSON object per record of a log of streams: seq, stream, step, index and data.
     Streams,
     /// The default for a raw log: [`Format::Raw`] in lines, but escaped on a terminal.
     #[value(skip)]
@@ -33,7 +33,8 @@ pub(crate) enum Format {
 }
 
 impl Format {
-    /// The format that was asked for; else the one of the log's kind, unless a framing was.
+    /// Returns the requested format. Without one, a framing implies raw output, and otherwise the
+    /// kind of log decides.
     pub(crate) fn chosen(
         format: Option<Format>,
         framing: Option<Framing>,

@@ -1,4 +1,4 @@
-//! Which log a path names, and whether that log exists.
+//! Resolves a path to a log directory, and finds the log's files.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
@@ -14,8 +14,8 @@ use crate::util::lock_holder::holder;
 /// Maximum number of shards that a message lists.
 const SHARDS_SHOWN: usize = 8;
 
-/// The directory of the log that `dir` names: an event log keeps its log in `wal/`. A log with
-/// segments has no subdirectories, so the two cannot be confused.
+/// Returns `dir`, or `dir/wal` for an event log. A directory that contains segments is always the
+/// log itself.
 pub(crate) fn log_dir(dir: &Path) -> PathBuf {
     let inner = dir.join("wal");
     let is_segment = |entry: io::Result<fs::DirEntry>| {
@@ -25,15 +25,15 @@ pub(crate) fn log_dir(dir: &Path) -> PathBuf {
     if inner.is_dir() && !is_log { inner } else { dir.to_path_buf() }
 }
 
-/// The log that `dir` names, if there is one; else `dir`, where one may begin.
+/// Like [`log_dir`] if that log has segments. Otherwise returns `dir`, where a new log is created.
 pub(crate) fn existing_or(dir: &Path) -> PathBuf {
     let found =
         Some(log_dir(dir)).filter(|found| !segment_files(found, ShardId::SINGLE).is_empty());
     found.unwrap_or_else(|| dir.to_path_buf())
 }
 
-/// Returns an error unless the log exists. Opening would create a missing log, but a user who wants
-/// to read one has probably named the wrong directory or shard, or an unmounted one.
+/// Returns an error unless the log exists. Opening would create a missing log, which would hide a
+/// wrong directory, a wrong shard or a missing mount.
 ///
 /// # Errors
 ///
@@ -74,19 +74,19 @@ pub(crate) fn require_log(dir: &Path, shard: ShardId) -> Result<(), Error> {
     not_a_log(&reason)
 }
 
-/// Whether only the log's own program knows which of its records are still needed: the newest value
-/// of a key may be its oldest record.
+/// Returns whether only the owning program can tell which records are live. For example, the oldest
+/// record of a key-value log may hold the current value of a key.
 pub(crate) fn knows_what_it_needs(kind: Kind) -> bool {
     !matches!(kind, Kind::Raw | Kind::Events)
 }
 
-/// The process that has the log open to append, as far as the system tells.
+/// Returns the id of the process that has the log open for writing, if the system reports it.
 pub(crate) fn writer_of(dir: &Path, shard: ShardId) -> Option<u32> {
-    // The file `lock` may be deleted under a writer; `state` may not.
+    // `lock` may have been deleted while the writer runs, so `state` is checked first.
     ["state", "lock"].iter().find_map(|name| holder(&dir.join(prefix(shard) + name)))
 }
 
-/// The segment files of a shard, by the first record that their names state.
+/// Returns the segment files of a shard, keyed by the first sequence number in their names.
 pub(crate) fn segment_files(dir: &Path, shard: ShardId) -> BTreeMap<u64, PathBuf> {
     let entries = fs::read_dir(dir).into_iter().flatten().flatten();
     let own = |entry: fs::DirEntry| {
@@ -95,18 +95,17 @@ pub(crate) fn segment_files(dir: &Path, shard: ShardId) -> BTreeMap<u64, PathBuf
     entries.filter_map(own).collect()
 }
 
-/// The length of all segments of a shard.
+/// Returns the total size of a shard's segments.
 pub(crate) fn segment_bytes(dir: &Path, shard: ShardId) -> u64 {
     let files = segment_files(dir, shard).into_values();
     files.filter_map(|path| Some(fs::metadata(path).ok()?.len())).sum()
 }
 
-/// The `state` file of a shard.
 pub(crate) fn state_path(dir: &Path, shard: ShardId) -> PathBuf {
     dir.join(prefix(shard) + "state")
 }
 
-/// The first record that the name of a segment states.
+/// Parses the first sequence number from a segment's file name.
 pub(crate) fn segment_number(shard: ShardId, name: &str) -> Option<u64> {
     let number = name.strip_prefix(&prefix(shard))?.strip_prefix("wal-")?.strip_suffix(".seg")?;
     number.parse().ok()
@@ -119,7 +118,7 @@ fn is_of(shard: ShardId, name: &str) -> bool {
     })
 }
 
-/// How the names of the shard's files begin.
+/// Returns the prefix of the shard's file names.
 fn prefix(shard: ShardId) -> String {
     let first = segment_filename(shard, 1);
     first.split_once("wal-").map_or_else(String::new, |(prefix, _)| prefix.to_owned())

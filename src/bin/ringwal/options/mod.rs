@@ -1,5 +1,4 @@
-//! Options that several commands share: the engine options, parsers of their values, and how a path
-//! names a log.
+//! Options and value parsers that several commands share.
 
 pub(crate) mod engine;
 pub(crate) mod format;

@@ -1,4 +1,4 @@
-//! Which records of a log: by their numbers, and by their times.
+//! Selects records by sequence number and time.
 
 use std::ops::RangeInclusive;
 
@@ -6,34 +6,34 @@ use ringwal::{Builder, Reader, Record, Result, Seq};
 
 use crate::options::parse::parse_time;
 
-/// The options that choose records.
 #[derive(Debug, clap::Args)]
 pub(crate) struct RangeArgs {
-    /// Start at this sequence number instead of the first record.
+    /// First sequence number to print [default: the first record].
     #[arg(long, value_name = "SEQ")]
     pub(crate) from: Option<u64>,
-    /// End with this sequence number instead of the last record.
+    /// Last sequence number to print [default: the last record].
     #[arg(long, value_name = "SEQ")]
     pub(crate) to: Option<u64>,
-    /// Only records written at this time or later: 2026-12-18T03:00:00Z (UTC), or an age like 15m.
+    /// Only records written at or after this time: 2026-12-18, "2026-12-18 03:00",
+    /// 2026-12-18T03:00:00+01:00, or an age such as 15m. A time without an offset is UTC.
     #[arg(long, value_name = "TIME", value_parser = parse_time)]
     pub(crate) since: Option<u64>,
-    /// Only records written before this time.
+    /// Only records written before this time. A date alone means the start of that day.
     #[arg(long, value_name = "TIME", value_parser = parse_time)]
     pub(crate) until: Option<u64>,
-    /// At most this many records.
+    /// Print at most N records.
     #[arg(long, value_name = "N")]
     pub(crate) limit: Option<u64>,
 }
 
 impl RangeArgs {
-    /// Whether the whole log is searched for the first record to show.
+    /// Returns whether no option excludes any part of the log from the search.
     pub(crate) fn is_whole(&self) -> bool {
         [self.from, self.to, self.since, self.until] == [None; 4] && self.limit != Some(0)
     }
 
-    /// The records in the range that `reader` reads and the caller `chooses`. Of a log with many
-    /// other times only the headers are read.
+    /// Returns the records in the range that pass the filter `chooses`. Batches outside the time
+    /// range are skipped by their headers.
     ///
     /// # Errors
     ///
@@ -61,7 +61,7 @@ impl RangeArgs {
         Ok(std::iter::from_fn(next).filter(is_shown).take(limit))
     }
 
-    /// The numbers of the chosen records, ascending; 0 stands for the first record there is.
+    /// Returns the selected sequence numbers in ascending ranges. 0 stands for the first record.
     fn ranges(&self, log: Builder) -> Result<Vec<RangeInclusive<u64>>> {
         let (from, to) = (self.from.unwrap_or(0), self.to.unwrap_or(u64::MAX));
         if self.since.is_none() && self.until.is_none() {
@@ -70,7 +70,7 @@ impl RangeArgs {
         let times = self.since.unwrap_or(0)..self.until.unwrap_or(u64::MAX);
         let mut ranges: Vec<RangeInclusive<u64>> = Vec::new();
         log.stats_of_each(|_, _, header| {
-            // The header of a batch whose end was cut off still counts what is gone.
+            // A batch header still counts records that a suffix truncation has removed.
             while let Some(cut) = ranges.pop_if(|range| *range.end() >= header.first_seq) {
                 let range = *cut.start()..=header.first_seq - 1;
                 ranges.extend(Some(range).filter(|range| !range.is_empty()));

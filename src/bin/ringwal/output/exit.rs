@@ -1,12 +1,12 @@
-//! How the command fails: a message and an exit code.
+//! Error messages and exit codes.
 //!
-//! 1. Code 1 is a failure of the data or the machine: damage, a failing or full disk, a refused
-//!    backend, a log in use, a failing standard stream.
-//! 2. Code 2 is a bad request: an unknown option, a value out of range, a path that is not a log,
-//!    cannot be read, is taken, or holds a log of a newer version or another kind. (clap uses 2 as
-//!    well.)
-//! 3. The code depends on the failure alone, not on the command. Users find the table in the help
-//!    ([`crate::cli`]) and in the manual's chapter on the command.
+//! 1. Code 1 is a failure of the data or the machine: damage, a failing or full disk, an
+//!    unavailable backend, a log in use, or a failing standard stream.
+//! 2. Code 2 is a bad request: an unknown option, a value out of range, or a path that is not a
+//!    log, is unreadable, is occupied, or holds a log of a newer version or another kind. clap also
+//!    uses 2.
+//! 3. The code depends only on the failure, never on the command. The help ([`crate::cli`]) and
+//!    `docs/command.md` list the codes.
 
 use std::fmt;
 use std::io;
@@ -14,7 +14,7 @@ use std::path::PathBuf;
 
 use ringwal::Error;
 
-use crate::util::system::{Limit, answer, is_answer, soft_limit};
+use crate::util::system::{Limit, errno, has_errno, soft_limit};
 
 /// Exit code of a failure of the data or the machine.
 pub(crate) const FAILED: u8 = 1;
@@ -61,7 +61,6 @@ impl Failure {
         }
     }
 
-    /// The exit code of this failure.
     pub(crate) fn code(&self) -> u8 {
         match self {
             Failure::Log(error) => code_of(error),
@@ -95,7 +94,6 @@ impl fmt::Display for Failure {
     }
 }
 
-/// The exit code of a log error.
 pub(crate) fn code_of(error: &Error) -> u8 {
     match error.root_cause() {
         Error::Option { .. }
@@ -110,20 +108,20 @@ pub(crate) fn code_of(error: &Error) -> u8 {
     }
 }
 
-/// The exit code of an operating-system error: 2 if a different request could succeed.
+/// Returns 2 for operating-system errors that a different request could avoid, and otherwise 1.
 fn code_of_io(error: &io::Error) -> u8 {
     use io::ErrorKind::{
         InvalidFilename, IsADirectory, NotADirectory, PermissionDenied, ResourceBusy,
     };
     match error.kind() {
-        // A mount point is busy: it cannot be replaced.
+        // Replacing a mount point fails with `ResourceBusy`.
         PermissionDenied | NotADirectory | IsADirectory | InvalidFilename | ResourceBusy => USAGE,
-        _ if is_answer(error, answer::CIRCLE) => USAGE,
+        _ if has_errno(error, errno::SYMLINK_LOOP) => USAGE,
         _ => FAILED,
     }
 }
 
-/// The exit code of an error with a path that the user gave.
+/// Like [`code_of_io`], for a path that the user supplied.
 fn code_of_path(error: &io::Error) -> u8 {
     match error.kind() {
         io::ErrorKind::NotFound | io::ErrorKind::AlreadyExists => USAGE,
@@ -131,7 +129,7 @@ fn code_of_path(error: &io::Error) -> u8 {
     }
 }
 
-/// A log error in terms of the command line: with its flags.
+/// Formats a log error with command-line flags in place of builder option names.
 fn fmt_error(error: &Error, f: &mut fmt::Formatter<'_>) -> fmt::Result {
     match error {
         Error::Option { name, .. } => write!(f, "{error} ({})", flag(name)),
@@ -146,12 +144,12 @@ fn fmt_error(error: &Error, f: &mut fmt::Formatter<'_>) -> fmt::Result {
     }
 }
 
-/// Names the process limit behind an operating-system error, if there is one.
+/// Names the process limit that caused an operating-system error, if there is one.
 struct LimitHint<'a>(&'a io::Error);
 
 impl fmt::Display for LimitHint<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        // The system shortens a write at the limit and refuses the next one.
+        // The kernel shortens a write that crosses the limit, and rejects the next one.
         let is_cut = self.0.kind() == io::ErrorKind::WriteZero;
         if (is_cut || self.0.kind() == io::ErrorKind::FileTooLarge)
             && let Some(most) = soft_limit(Limit::FileBytes)
@@ -162,7 +160,7 @@ impl fmt::Display for LimitHint<'_> {
                  LimitFSIZE=)"
             );
         }
-        if is_answer(self.0, answer::NO_DESCRIPTOR)
+        if has_errno(self.0, errno::NO_DESCRIPTOR)
             && let Some(most) = soft_limit(Limit::Descriptors)
         {
             return write!(

@@ -57,12 +57,10 @@ impl fmt::Display for Weight {
 const KINDS: [(Kind, &str); 4] =
     [(Kind::Raw, "raw"), (Kind::Events, "events"), (Kind::Kv, "kv"), (Kind::Streams, "streams")];
 
-/// The name of a kind of log.
 pub(crate) fn kind_name(kind: Kind) -> Option<&'static str> {
     KINDS.iter().find(|known| known.0 == kind).map(|known| known.1)
 }
 
-/// The kind of log that a name stands for.
 pub(crate) fn kind_of(name: &str) -> Option<Kind> {
     KINDS.iter().find(|known| known.1 == name).map(|known| known.0)
 }
@@ -91,7 +89,7 @@ pub(crate) fn stream_to_json(id: &StreamId) -> Value {
     }
 }
 
-/// A stream that lacks a record.
+/// Describes a stream with missing records.
 pub(crate) fn cut_stream_to_json(cut: &CutStream) -> Value {
     serde_json::json!({
         "stream": stream_to_json(&cut.id),

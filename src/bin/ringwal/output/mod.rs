@@ -1,4 +1,4 @@
-//! Output, and how a command ends: streams, records, JSON, progress, failures.
+//! Standard streams, record formats, JSON, progress bars and exit codes.
 
 pub(crate) mod damage;
 pub(crate) mod escape;

@@ -1,4 +1,4 @@
-//! A progress bar on standard error; hidden unless that is a terminal.
+//! A progress bar, shown only if standard error is a terminal.
 
 use std::fmt;
 
@@ -6,13 +6,12 @@ use indicatif::{ProgressBar, ProgressState, ProgressStyle};
 
 use crate::output::stdio::{stderr_is_terminal, stdout_is_terminal};
 
-/// The progress of the records.
 #[derive(Debug)]
 pub(crate) struct Progress(Option<ProgressBar>);
 
 impl Progress {
-    /// Progress toward `total` records, if known. With `acks` on the same terminal there is no bar:
-    /// the lines show the progress, and a bar would break them.
+    /// Counts records, toward `total` if it is known. The bar is hidden if acknowledgements go to a
+    /// terminal, because it would garble them.
     pub(crate) fn new(total: Option<u64>, acks: bool) -> Progress {
         if !stderr_is_terminal() || (acks && stdout_is_terminal()) {
             return Progress(None);
@@ -24,11 +23,11 @@ impl Progress {
             ),
             None => (ProgressBar::new_spinner(), "{spinner} {pos} records, {rate} records/s"),
         };
-        // A template that does not parse only changes how the bar looks.
+        // An invalid template only affects the bar's appearance.
         let style = ProgressStyle::with_template(template);
         let style = style.unwrap_or_else(|_| ProgressStyle::default_bar());
         let style = style.with_key("rate", |state: &ProgressState, out: &mut dyn fmt::Write| {
-            // A figure that cannot be formatted is not worth a failure.
+            // A formatting error only affects the bar's appearance.
             let _ = write!(out, "{:.0}", state.per_sec());
         });
         Progress(Some(bar.with_style(style)))
@@ -49,7 +48,6 @@ impl Progress {
             return Progress(None);
         }
         let style = ProgressStyle::with_template(template);
-        // A template that does not parse only changes how the bar looks.
         let style = style.unwrap_or_else(|_| ProgressStyle::default_bar());
         let bar = ProgressBar::new(total).with_style(style);
         bar.tick();

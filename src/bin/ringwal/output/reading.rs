@@ -1,7 +1,7 @@
-//! Reads a log to print its records: for every command that does.
+//! Reads a log in order to print its records.
 //!
-//! Records before damage are printed, and the damage is always reported, even if fewer records were
-//! requested: an incomplete copy must not look complete.
+//! Records before any damage are printed. Damage is reported even if it is outside the requested
+//! range, so that an incomplete copy never looks complete.
 
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};
@@ -18,17 +18,16 @@ use crate::output::progress::Progress;
 use crate::output::records::print_each;
 use crate::output::stdio::{print, say_also};
 
-/// A log that was opened to print it.
+/// A log opened read-only for printing.
 #[derive(Debug)]
 pub(crate) struct Reading {
-    /// The directory of the log itself.
+    /// The directory that contains the segments.
     pub(crate) dir: PathBuf,
     shard: ShardId,
     reader: Reader,
 }
 
 impl Reading {
-    /// Opens the log that `dir` names.
     pub(crate) fn open(dir: &Path, shard: u16) -> Result<Reading, Failure> {
         let (dir, shard) = (log_dir(dir), ShardId::new(shard));
         require_log(&dir, shard)?;
@@ -36,12 +35,11 @@ impl Reading {
         Ok(Reading { dir, shard, reader })
     }
 
-    /// What opening the log found.
     pub(crate) fn recovery(&self) -> Option<&Recovery> {
         self.reader.recovery()
     }
 
-    /// Prints a heading and the chosen records, and tells damage and losses.
+    /// Prints `heading` and the selected records, and reports damage and losses.
     pub(crate) fn print(
         self,
         heading: &str,
@@ -50,7 +48,7 @@ impl Reading {
         show: impl FnMut(&mut dyn Write, &Record) -> Result<io::Result<()>, Failure>,
     ) -> Result<ExitCode, Failure> {
         let found = self.reader.recovery();
-        let told = found.map_or(Ok(()), tell_losses);
+        let reported = found.map_or(Ok(()), tell_losses);
         let damage = found.filter(|found| found.verdict == Verdict::Corrupt);
         let damage = damage.and_then(|found| found.corruption.clone());
         let log = Log::builder(&self.dir).shard(self.shard);
@@ -58,7 +56,7 @@ impl Reading {
         let printed = print(heading).and_then(|()| print_each(records, show));
         // Report damage even if the reader stopped before it, or its output failed.
         match (printed, damage.map(|damage| Failure::Log(Error::Corrupt(damage)))) {
-            (Ok(_), None) => told.map(|()| ExitCode::SUCCESS),
+            (Ok(_), None) => reported.map(|()| ExitCode::SUCCESS),
             (Ok(_), Some(damage)) => Err(damage),
             (Err(failure), Some(damage)) if !failure.is_evidence() => {
                 say_also(format_args!("ringwal: {damage}"));
@@ -69,7 +67,7 @@ impl Reading {
     }
 }
 
-/// Reads the log, with a progress bar on a terminal.
+/// Verifies the log, with a progress bar on a terminal.
 pub(crate) fn verified(dir: &Path, shard: ShardId) -> ringwal::Result<Recovery> {
     let progress = Progress::of_bytes(segment_bytes(dir, shard));
     let report = Log::builder(dir).shard(shard).verify_telling(|bytes| progress.add(bytes));

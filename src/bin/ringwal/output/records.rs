@@ -39,7 +39,7 @@ impl fmt::Display for Digest {
     }
 }
 
-/// Prints records in one of the formats. Returns whether there still is a reader.
+/// Prints records in `format`. Returns whether standard output still has a reader.
 pub(crate) fn print_records(
     records: impl Iterator<Item = Result<Record>>,
     dir: &Path,
@@ -49,8 +49,8 @@ pub(crate) fn print_records(
     print_each(records, |out, record| write_formatted(out, record, dir, format, framing))
 }
 
-/// Prints each record with `show`, until they end or the reader closes the pipe; the latter is no
-/// failure, since `dump | head` is common. Returns whether there still is a reader.
+/// Prints each record with `show`, and returns whether standard output still has a reader. A closed
+/// pipe is not an error, because `dump | head` is common.
 pub(crate) fn print_each(
     records: impl Iterator<Item = Result<Record>>,
     mut show: impl FnMut(&mut dyn Write, &Record) -> Result<io::Result<()>, Failure>,
@@ -64,7 +64,7 @@ pub(crate) fn print_each(
                 }
             }
             Err(failure) => {
-                // Show the records before the damage, even though the error decides the exit code.
+                // Flush the records that precede the error.
                 if let Err(error) = unless_closed(out.flush()) {
                     say_also(format_args!("ringwal: {}", Failure::Output(error)));
                 }
@@ -107,7 +107,7 @@ fn write_unescaped(
         Format::Events => {
             let event = EventRecord::from_record(record, dir).map_err(|error| match error {
                 Error::NotALog { reason, .. } => {
-                    Failure::Request(format!("{reason}: take another --format"))
+                    Failure::Request(format!("{reason}: use a different --format"))
                 }
                 other => other.into(),
             })?;
@@ -149,7 +149,7 @@ fn write_json(out: &mut dyn Write, seq: u64, data: &[u8]) -> io::Result<()> {
     out.write_all(b"}\n")
 }
 
-/// Writes bytes as a field with one of two names: as text, or in hex if they are not UTF-8.
+/// Writes a field named `text_name`, or `hex_name` in hex if the bytes are not UTF-8.
 fn write_bytes(
     mut out: &mut dyn Write,
     (text_name, hex_name): (&str, &str),
@@ -168,7 +168,7 @@ fn write_bytes(
     }
 }
 
-/// Writes the put or the delete of a key-value log; another record as in JSON lines.
+/// Writes a put or delete. Other records fall back to [`write_json`].
 fn write_pair(out: &mut dyn Write, seq: u64, data: &[u8]) -> io::Result<()> {
     let Some(KvRecord { key, value }) = KvRecord::parse(data) else {
         return write_json(out, seq, data);
@@ -183,7 +183,7 @@ fn write_pair(out: &mut dyn Write, seq: u64, data: &[u8]) -> io::Result<()> {
     out.write_all(b"}\n")
 }
 
-/// Writes what a record of a log of streams says; another record as in JSON lines.
+/// Writes a record of a log of streams. Other records fall back to [`write_json`].
 fn write_step(mut out: &mut dyn Write, seq: u64, data: &[u8]) -> io::Result<()> {
     let Some((stream, step)) = Step::of(data) else { return write_json(out, seq, data) };
     write!(out, r#"{{"seq":{},"stream":"#, Integer(seq))?;

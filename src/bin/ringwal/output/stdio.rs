@@ -1,14 +1,14 @@
-//! Standard input, output and error: the command reads and writes them only through this module.
+//! All access to standard input, output and error.
 //!
 //! 1. If another program left a stream non-blocking, calls wait until it is ready.
-//! 2. A closed pipe is no failure of printing: [`print()`] and [`say`] drop the rest. Code that
-//!    must know, such as for acknowledgements, writes to [`stdout`] and gets the error.
-//! 3. Every other error is returned, never a panic, and ends in an exit code.
-//! 4. Nothing is buffered here: written bytes have reached the system.
+//! 2. [`print()`] and [`say`] ignore a closed pipe. Callers that must detect it, such as for
+//!    acknowledgements, write to [`stdout`] or use [`print_to_reader`].
+//! 3. Every other error is returned and becomes an exit code. Nothing panics.
+//! 4. Output is unbuffered.
 //! 5. [`say`] always escapes control characters, and [`print()`] does on a terminal, because
 //!    messages and reports quote file names and other untrusted text.
 //!
-//! Threading: a stream handle holds the lock of its stream until it is dropped.
+//! A stream handle holds its stream's lock until it is dropped.
 
 use std::fmt;
 use std::io::{self, Read, StderrLock, StdinLock, StdoutLock, Write};
@@ -19,15 +19,12 @@ use crate::output::exit::Failure;
 #[cfg(unix)]
 use crate::util::system::{self, Ready};
 
-/// Standard output.
 #[derive(Debug)]
 pub(crate) struct Stdout(StdoutLock<'static>);
 
-/// Standard error.
 #[derive(Debug)]
 pub(crate) struct Stderr(StderrLock<'static>);
 
-/// Standard input.
 #[derive(Debug)]
 pub(crate) struct Stdin(StdinLock<'static>);
 
@@ -43,7 +40,6 @@ pub(crate) fn stdin() -> Stdin {
     Stdin(io::stdin().lock())
 }
 
-/// Whether standard output is a terminal.
 pub(crate) fn stdout_is_terminal() -> bool {
     // Cached, because it is checked for every record.
     static IS_TERMINAL: LazyLock<bool> =
@@ -51,7 +47,6 @@ pub(crate) fn stdout_is_terminal() -> bool {
     *IS_TERMINAL
 }
 
-/// Whether standard error is a terminal.
 pub(crate) fn stderr_is_terminal() -> bool {
     io::IsTerminal::is_terminal(&io::stderr())
 }
@@ -74,7 +69,7 @@ pub(crate) fn print_to_reader(text: impl fmt::Display) -> Result<bool, Failure> 
     unless_closed(stdout().write_all(text.as_bytes())).map_err(Failure::Output)
 }
 
-/// Prints a line to standard error, for people.
+/// Prints a message line to standard error.
 ///
 /// # Errors
 ///
@@ -85,17 +80,12 @@ pub(crate) fn say(line: impl fmt::Display) -> Result<(), Failure> {
     unless_closed(written).map(drop).map_err(Failure::Messages)
 }
 
-/// [`say`] next to a failure that ends the command. If this message cannot be printed, the exit
-/// code still tells the kind of failure.
+/// Like [`say`], but ignores write errors. For use when the command is failing anyway.
 pub(crate) fn say_also(line: impl fmt::Display) {
     let _unsaid = say(line);
 }
 
-/// Whether the stream still has a reader.
-///
-/// # Errors
-///
-/// Any other error.
+/// Maps a closed pipe to `Ok(false)` and success to `Ok(true)`.
 pub(crate) fn unless_closed(written: io::Result<()>) -> io::Result<bool> {
     match written {
         Ok(()) => Ok(true),
@@ -106,8 +96,8 @@ pub(crate) fn unless_closed(written: io::Result<()>) -> io::Result<bool> {
 
 #[cfg(unix)]
 fn write_some(stream: &mut impl std::os::fd::AsFd, bytes: &[u8]) -> io::Result<usize> {
-    // Bypass the standard library's buffer: it does not report how many bytes it took before a
-    // stream would block.
+    // Bypass the standard library's buffer, which does not report how many bytes it accepted before
+    // the stream would block.
     loop {
         match system::write(stream.as_fd(), bytes) {
             Err(error) if error.kind() == io::ErrorKind::WouldBlock => {

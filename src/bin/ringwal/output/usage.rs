@@ -1,4 +1,4 @@
-//! Messages for a command line that does not parse, and for help requests.
+//! Prints help and command-line errors.
 
 use std::env;
 use std::io::Write;
@@ -17,7 +17,7 @@ use crate::output::stdio::{
 /// # Errors
 ///
 /// Help could not be printed.
-pub(crate) fn tell(error: &Error, mut command: Command) -> Result<u8, Failure> {
+pub(crate) fn report(error: &Error, mut command: Command) -> Result<u8, Failure> {
     let text = error.render();
     if error.exit_code() == 0 {
         if stdout_is_terminal() && may_use_colors() {
@@ -59,7 +59,7 @@ fn may_use_colors() -> bool {
         && !quoted.any(|text| text.to_string_lossy().contains(is_control))
 }
 
-/// The name and value of the environment variable that supplied the refused value.
+/// Returns the name and value of the environment variable that supplied the rejected value.
 fn variable_of(error: &Error, command: &Command) -> Option<(String, String)> {
     let Some(ContextValue::String(named)) = error.get(ContextKind::InvalidArg) else { return None };
     let is_named = |arg: &&Arg| arg.to_string() == *named;

@@ -1,10 +1,10 @@
-//! Which process has a file locked, without taking the lock: a tool that took it could keep the
-//! service from opening its log.
+//! Finds the holder of a file lock without taking the lock, which could stop a service from opening
+//! its log.
 
 use std::path::Path;
 
-/// The process that holds a lock on the file. `None` if there is none, or if the system does not
-/// say: only Linux does, and not about processes outside of a container.
+/// Returns the id of the process that has the file locked, if it is known. Only Linux reports it,
+/// and not for processes outside the caller's container.
 #[cfg(target_os = "linux")]
 pub(crate) fn holder(path: &Path) -> Option<u32> {
     use std::os::unix::fs::MetadataExt;
@@ -19,8 +19,8 @@ pub(crate) fn holder(_path: &Path) -> Option<u32> {
     None
 }
 
-/// The process in a line such as `1: FLOCK  ADVISORY  WRITE 4711 fe:00:1234 0 EOF`. The device is
-/// not compared: some file systems state another one for their files.
+/// Parses the process id from a line such as `1: FLOCK  ADVISORY  WRITE 4711 fe:00:1234 0 EOF`. The
+/// device is not compared, because some file systems report a different one in `stat`.
 #[cfg(target_os = "linux")]
 fn of_line(line: &str, inode: u64) -> Option<u32> {
     let mut words = line.split_whitespace().skip_while(|word| *word != "WRITE").skip(1);

@@ -1,4 +1,4 @@
-//! Helpers below every command: file locks, signals, random numbers, system calls.
+//! Utilities for all commands.
 
 pub(crate) mod lock_holder;
 pub(crate) mod random;

@@ -1,6 +1,6 @@
 //! A small random number generator with the same output on every machine.
 
-/// The SplitMix64 generator: a full period, and good bits from any starting point.
+/// The SplitMix64 generator. It has a full period and accepts any seed.
 pub(crate) fn splitmix64(state: &mut u64) -> u64 {
     *state = state.wrapping_add(0x9e37_79b9_7f4a_7c15);
     let mut mixed = *state;

@@ -1,6 +1,6 @@
-//! A stop switch that a signal or the first failure turns, and that all threads watch.
+//! A stop flag that is set by a signal or by the first failure.
 //!
-//! The first SIGINT, SIGTERM or SIGHUP turns it. A second SIGINT or SIGTERM has its default effect.
+//! The first SIGINT, SIGTERM or SIGHUP sets it. A second SIGINT or SIGTERM has its default effect.
 
 use std::io;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -8,7 +8,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 
 use crossbeam_channel::{Receiver, Sender};
 
-/// The switch. Clones share its state.
+/// The stop flag. Clones share its state.
 #[derive(Clone, Debug)]
 pub(crate) struct Stop {
     shared: Arc<StopState>,
@@ -18,8 +18,8 @@ pub(crate) struct Stop {
 #[derive(Debug)]
 struct StopState {
     stopped: AtomicBool,
-    /// The sender is dropped when the switch is turned, which wakes every thread that selects on
-    /// the receiver. The text is the reason.
+    /// The sender and the reason for stopping. Dropping the sender wakes every thread that selects
+    /// on the receiver.
     inner: Mutex<(Option<Sender<()>>, Option<&'static str>)>,
 }
 
@@ -30,7 +30,7 @@ impl Stop {
         Stop { shared: Arc::new(StopState { stopped: AtomicBool::new(false), inner }), receiver }
     }
 
-    /// Turns the switch and keeps the first reason. Returns whether this call was the first.
+    /// Sets the flag and keeps the first reason. Returns whether this call was the first.
     pub(crate) fn stop(&self, reason: &'static str) -> bool {
         let mut inner = self.shared.inner.lock().unwrap_or_else(PoisonError::into_inner);
         let first = inner.0.take().is_some();
@@ -45,12 +45,11 @@ impl Stop {
         self.shared.stopped.load(Ordering::Acquire)
     }
 
-    /// A channel to select on; it disconnects when the switch is turned.
+    /// A channel that disconnects when the flag is set.
     pub(crate) fn receiver(&self) -> &Receiver<()> {
         &self.receiver
     }
 
-    /// Why the switch was turned.
     pub(crate) fn reason(&self) -> Option<&'static str> {
         self.shared.inner.lock().unwrap_or_else(PoisonError::into_inner).1
     }
@@ -69,7 +68,7 @@ fn ending_signals() -> io::Result<signal_hook::iterator::Signals> {
     Ok(signals)
 }
 
-/// Makes SIGINT, SIGTERM and SIGHUP turn `stop` for the life of the process.
+/// Makes SIGINT, SIGTERM and SIGHUP set `stop`, for the rest of the process.
 #[cfg(unix)]
 pub(crate) fn stop_on_signals(stop: &Stop) -> io::Result<()> {
     use signal_hook::consts::{SIGHUP, SIGINT};
@@ -84,7 +83,7 @@ pub(crate) fn stop_on_signals(stop: &Stop) -> io::Result<()> {
             };
             // A closing terminal may send SIGHUP more than once.
             if !stop.stop(name) && signal != SIGHUP {
-                // This ends the process; nothing else could be tried if it failed.
+                // This ends the process. There is no fallback if it fails.
                 let _ = signal_hook::low_level::emulate_default_handler(signal);
             }
         }
@@ -100,14 +99,14 @@ pub(crate) fn clean_up_on_signals() -> io::Result<()> {
     std::thread::Builder::new().name("signals".into()).spawn(move || {
         for signal in signals.forever() {
             ringwal::remove_unfinished();
-            // As above.
+            // This ends the process. There is no fallback if it fails.
             let _ = signal_hook::low_level::emulate_default_handler(signal);
         }
     })?;
     Ok(())
 }
 
-/// On other systems the next attempt removes what an interrupted one has left.
+/// On other systems, the next attempt removes the files of an interrupted one.
 #[cfg(not(unix))]
 pub(crate) fn clean_up_on_signals() -> io::Result<()> {
     Ok(())

@@ -1,15 +1,15 @@
-//! System calls for which the standard library has no safe form. This is the unsafe island of the
-//! command, which uses only the public API of the crate and cannot share `src/sys.rs`.
+//! System calls that the standard library does not wrap. All unsafe code of the command is here,
+//! because the library's own wrappers are private.
 //!
-//! Each function is safe to call with any arguments. On platforms without a call, it is absent or
-//! returns "unknown".
+//! Each function is safe to call with any arguments. On a platform without the call, the function
+//! is absent or returns `None`.
 
 #![allow(unsafe_code)]
 
 /// A resource limit of a process.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Limit {
-    /// The length of a file: `ulimit -f`.
+    /// File size: `ulimit -f`.
     FileBytes,
     /// Open descriptors: `ulimit -n`.
     Descriptors,
@@ -20,25 +20,23 @@ pub(crate) use unix::{
     Ready, available_bytes, ignore_file_size_signal, is_ignored, soft_limit, wait_until, write,
 };
 
-/// System error codes without a stable name in the standard library; `None` where the system has no
-/// such code.
+/// Error codes without a stable `ErrorKind`. `None` if the platform has no such code.
 #[cfg(unix)]
-pub(crate) mod answer {
+pub(crate) mod errno {
     /// The process has no free descriptor.
     pub(crate) const NO_DESCRIPTOR: Option<i32> = Some(libc::EMFILE);
     /// Symbolic links form a loop.
-    pub(crate) const CIRCLE: Option<i32> = Some(libc::ELOOP);
+    pub(crate) const SYMLINK_LOOP: Option<i32> = Some(libc::ELOOP);
 }
 
 #[cfg(not(unix))]
-pub(crate) mod answer {
+pub(crate) mod errno {
     pub(crate) const NO_DESCRIPTOR: Option<i32> = None;
-    pub(crate) const CIRCLE: Option<i32> = None;
+    pub(crate) const SYMLINK_LOOP: Option<i32> = None;
 }
 
-/// Whether an error has the given code.
-pub(crate) fn is_answer(error: &std::io::Error, answer: Option<i32>) -> bool {
-    answer.is_some() && error.raw_os_error() == answer
+pub(crate) fn has_errno(error: &std::io::Error, code: Option<i32>) -> bool {
+    code.is_some() && error.raw_os_error() == code
 }
 
 #[cfg(not(unix))]
@@ -62,7 +60,7 @@ mod cpu_clock {
     use std::thread::JoinHandle;
     use std::time::Duration;
 
-    /// A clock that runs while a thread does, or any thread of the process.
+    /// The CPU-time clock of a thread or of the process.
     #[derive(Clone, Copy, Debug)]
     pub(crate) struct CpuClock(libc::clockid_t);
 
@@ -82,7 +80,8 @@ mod cpu_clock {
         /// `None` once its thread has ended.
         pub(crate) fn read(self) -> Option<Duration> {
             let mut time = std::mem::MaybeUninit::<libc::timespec>::zeroed();
-            // SAFETY: `time` has room for one such struct; an unknown clock is an error.
+            // SAFETY: `time` is valid for writing one `timespec`. An unknown clock returns an
+            // error.
             let code = unsafe { libc::clock_gettime(self.0, time.as_mut_ptr()) };
             // SAFETY: it was zeroed, which is a valid value of this plain C struct.
             let time = unsafe { time.assume_init() };
@@ -137,10 +136,10 @@ mod unix {
         let _before = unsafe { libc::signal(libc::SIGXFSZ, libc::SIG_IGN) };
     }
 
-    /// Whether the parent process had this process ignore a signal, as `nohup` does.
+    /// Returns whether `signal` is ignored, as SIGHUP is under `nohup`.
     pub(crate) fn is_ignored(signal: i32) -> bool {
         let mut action = std::mem::MaybeUninit::<libc::sigaction>::zeroed();
-        // SAFETY: no new action is given, and `action` has room for the one that is there.
+        // SAFETY: no new action is installed, and `action` is valid for writing the current one.
         let code = unsafe { libc::sigaction(signal, std::ptr::null(), action.as_mut_ptr()) };
         if code != 0 {
             return false;
@@ -151,53 +150,53 @@ mod unix {
     }
 
     /// The soft limit; `None` if there is none or it is unknown.
-    #[allow(clippy::unnecessary_cast, reason = "its type is another on other systems")]
+    #[allow(clippy::unnecessary_cast, reason = "the type varies by platform")]
     pub(crate) fn soft_limit(limit: Limit) -> Option<u64> {
         let resource = match limit {
             Limit::FileBytes => libc::RLIMIT_FSIZE,
             Limit::Descriptors => libc::RLIMIT_NOFILE,
         };
         let mut found = libc::rlimit { rlim_cur: 0, rlim_max: 0 };
-        // SAFETY: the kernel writes one such struct to where the pointer points.
+        // SAFETY: `found` is valid for writing one `rlimit`.
         let code = unsafe { libc::getrlimit(resource, &raw mut found) };
         (code == 0 && found.rlim_cur != libc::RLIM_INFINITY).then_some(found.rlim_cur as u64)
     }
 
-    /// The room that the file system of `path` has for this user; `None` if it does not tell.
-    #[allow(clippy::unnecessary_cast, reason = "its types are others on other systems")]
+    /// Returns the disk space available to this user on the file system of `path`, if known.
+    #[allow(clippy::unnecessary_cast, reason = "the types vary by platform")]
     pub(crate) fn available_bytes(path: &Path) -> Option<u64> {
         let path = CString::new(path.as_os_str().as_bytes()).ok()?;
-        let mut answer = std::mem::MaybeUninit::<libc::statvfs>::zeroed();
-        // SAFETY: `path` is a C string that lives through the call, and `answer` has room for one
-        // such struct.
-        let code = unsafe { libc::statvfs(path.as_ptr(), answer.as_mut_ptr()) };
+        let mut stats = std::mem::MaybeUninit::<libc::statvfs>::zeroed();
+        // SAFETY: `path` is a C string that outlives the call, and `stats` is valid for writing one
+        // `statvfs`.
+        let code = unsafe { libc::statvfs(path.as_ptr(), stats.as_mut_ptr()) };
         if code != 0 {
             return None;
         }
         // SAFETY: the call filled it, and zeros are a valid value of this plain C struct.
-        let answer = unsafe { answer.assume_init() };
-        (answer.f_frsize as u64).checked_mul(answer.f_bavail as u64)
+        let stats = unsafe { stats.assume_init() };
+        (stats.f_frsize as u64).checked_mul(stats.f_bavail as u64)
     }
 
     /// Writes some of `bytes` in one call.
     pub(crate) fn write(fd: BorrowedFd<'_>, bytes: &[u8]) -> io::Result<usize> {
         let len = bytes.len().min(WRITE_BYTES_MAX);
-        // SAFETY: the descriptor is borrowed through the call, and so are `len` bytes, which the
-        // kernel only reads.
+        // SAFETY: the descriptor and `len` bytes are borrowed for the call, and the kernel only
+        // reads them.
         let written = unsafe { libc::write(fd.as_raw_fd(), bytes.as_ptr().cast(), len) };
         usize::try_from(written).map_err(|_| io::Error::last_os_error())
     }
 
     /// Waits until a descriptor is ready or at its end. May return early.
     pub(crate) fn wait_until(fd: BorrowedFd<'_>, ready: Ready) -> io::Result<()> {
-        const FOR_EVER: libc::c_int = -1;
+        const NO_TIMEOUT: libc::c_int = -1;
         let events = match ready {
             Ready::ToRead => libc::POLLIN,
             Ready::ToWrite => libc::POLLOUT,
         };
-        let mut asked = libc::pollfd { fd: fd.as_raw_fd(), events, revents: 0 };
-        // SAFETY: the descriptor is borrowed through the call, and the one struct is a local.
-        let code = unsafe { libc::poll(&raw mut asked, 1, FOR_EVER) };
+        let mut request = libc::pollfd { fd: fd.as_raw_fd(), events, revents: 0 };
+        // SAFETY: the descriptor is borrowed for the call, and `request` is one valid `pollfd`.
+        let code = unsafe { libc::poll(&raw mut request, 1, NO_TIMEOUT) };
         if code >= 0 {
             return Ok(());
         }
@@ -218,7 +217,7 @@ mod tests {
     }
 
     #[test]
-    fn a_file_system_tells_its_room_and_a_missing_path_has_none() {
+    fn available_space_is_known_only_for_an_existing_path() {
         assert!(available_bytes(std::path::Path::new(".")).is_some());
         assert_eq!(available_bytes(std::path::Path::new("/no/such/place")), None);
     }

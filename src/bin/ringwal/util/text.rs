@@ -1,4 +1,4 @@
-//! Words around numbers.
+//! Formats counts, ranges and paths for messages.
 
 use std::path::Path;
 

@@ -1,7 +1,7 @@
-//! Generated records: the same for the same count and size, on every machine.
+//! Generates records that are identical on every machine for a given count and size.
 //!
-//! A record is printable, so that `dump` shows it as a line, and hard to compress: it starts with
-//! its number, as far as the size allows, and continues with noise derived from it.
+//! A record is its number followed by pseudorandom characters, cut to size. It is printable, so
+//! that `dump` shows it as a line, and compresses poorly.
 
 use crossbeam_channel::Sender;
 

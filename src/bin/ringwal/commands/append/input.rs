@@ -1,15 +1,12 @@
-//! Splits a byte stream into records and sends them in chunks that workers share.
+//! Splits a byte stream into records and sends them to the workers in chunks.
 //!
-//! 1. A chunk is sent as soon as no more input is available, so a record never waits for a later
-//!    one.
-//! 2. Chunks are bounded in records and bytes, and the channel in chunks, so memory does not grow
-//!    with the input. A record over the size limit is an error as soon as its length is known
-//!    to exceed the limit.
-//! 3. Every record arrives exactly once, in order and unchanged. A stream that ends inside a
-//!    length-prefixed record is an error, reported after the records before it.
+//! 1. A chunk is sent before any read that may block, so a record never waits for a later one.
+//! 2. Chunks and the channel are bounded, so memory use does not grow with the input. An oversized
+//!    record is an error as soon as it is known to exceed the limit.
+//! 3. Every record is sent exactly once, in order and unchanged. An error, such as input that ends
+//!    inside a length-prefixed record, is sent after the records that precede it.
 //!
-//! One thread reads. It may still be blocked in a read when the command ends, so no thread joins
-//! it.
+//! The reading thread may be blocked when the command ends, so it is never joined.
 
 use std::io::{self, BufRead, BufReader, Read};
 
@@ -26,13 +23,11 @@ pub(crate) struct Chunk {
 }
 
 impl Chunk {
-    /// Adds a record.
     pub(crate) fn push(&mut self, record: &[u8]) {
         self.bytes.extend_from_slice(record);
         self.ends.push(self.bytes.len());
     }
 
-    /// The records in order.
     pub(crate) fn records(&self) -> impl Iterator<Item = &[u8]> {
         let starts = std::iter::once(0).chain(self.ends.iter().copied());
         starts.zip(&self.ends).map(|(start, &end)| &self.bytes[start..end])
@@ -187,7 +182,7 @@ impl<R: Read> Splitter<'_, R> {
 
 /// Maximum number of chunks in the channel, per worker.
 pub(crate) const CHUNKS_PER_WORKER: usize = 2;
-/// Small enough to keep all workers busy to the end, large enough that the channel costs little.
+/// Small enough to balance the load between workers, and large enough to amortize the channel.
 const CHUNK_RECORDS: usize = 128;
 const CHUNK_BYTES: usize = 1 << 20;
 const READ_BYTES: usize = 64 << 10;

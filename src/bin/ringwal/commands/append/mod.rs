@@ -1,7 +1,7 @@
-//! `ringwal append`: many threads append the records that one thread reads.
+//! `ringwal append`: one thread reads records, and worker threads append them.
 //!
-//! 1. The log is closed in every case, and the first failure decides the exit code.
-//! 2. No input is read before the log is open, so a refused option consumes none.
+//! 1. The log is always closed, and the first failure decides the exit code.
+//! 2. No input is read before the log is open, so a rejected option consumes none.
 
 mod args;
 mod generate;
@@ -29,21 +29,20 @@ use crate::util::signal::{Stop, stop_on_signals};
 
 pub(crate) use args::AppendArgs;
 
-/// Runs the command.
 pub(crate) fn run(args: &AppendArgs) -> Result<ExitCode, Failure> {
     if args.acks && !args.engine.is_written() {
         return Err(Failure::Request(
             "--acks reports durable records, but --durability queued does not wait for writes: \
-             leave one of them out, or use --durability written"
+             remove one of them, or use --durability written"
                 .to_owned(),
         ));
     }
     let stop = Stop::new();
     stop_on_signals(&stop).map_err(|error| Failure::Setup("signal handlers", error))?;
     let log = args.engine.builder(&existing_or(&args.dir)).open()?;
-    // Report what opening cut off before anything is appended.
+    // Report what recovery discarded before appending anything.
     let found = log.recovery();
-    let told = match found.verdict {
+    let reported = match found.verdict {
         Verdict::Clean | Verdict::Stale => tell_losses(found),
         _ => say(found),
     };
@@ -69,7 +68,7 @@ pub(crate) fn run(args: &AppendArgs) -> Result<ExitCode, Failure> {
     appended?;
     flushed?;
     closed?;
-    told?;
+    reported?;
     said?;
     Ok(ExitCode::SUCCESS)
 }
@@ -93,11 +92,11 @@ fn start_input(args: &AppendArgs) -> Result<Receiver<Message>, Failure> {
             input.spawn(move || read_records(stdin(), framing, limit, &sender))
         }
     };
-    started.map_err(|error| Failure::Setup("thread for the input", error))?;
+    started.map_err(|error| Failure::Setup("cannot start the input thread", error))?;
     Ok(receiver)
 }
 
-/// Runs `threads` workers to their end. Returns their combined tally and the first failure.
+/// Runs `threads` workers to completion. Returns their combined tally and the first failure.
 fn append_all(run_state: &AppendRun<'_>, threads: usize) -> (Tally, Result<(), Failure>) {
     thread::scope(|scope| {
         let mut result = Ok(());
@@ -108,7 +107,7 @@ fn append_all(run_state: &AppendRun<'_>, threads: usize) -> (Tally, Result<(), F
                 Ok(worker) => workers.push(worker),
                 Err(error) => {
                     run_state.stop.stop("a failure");
-                    result = Err(Failure::Setup("thread to append", error));
+                    result = Err(Failure::Setup("cannot start an appending thread", error));
                     break;
                 }
             }

@@ -7,11 +7,9 @@ use ringwal::{Backend, Metrics};
 
 use crate::commands::append::worker::Tally;
 
-/// The figures of one run.
 pub(crate) struct Summary<'a> {
     pub(crate) tally: &'a Tally,
     pub(crate) metrics: &'a Metrics,
-    /// The backend, its strategy, and the reasons.
     pub(crate) backend: &'a Backend,
     pub(crate) elapsed: Duration,
     /// Why the run ended before the input did.
@@ -41,17 +39,17 @@ impl fmt::Display for Summary<'_> {
             writeln!(f, "seq:      {first} to {last}")?;
         }
         let wait = |quantile| Nanos(tally.wait_nanos.value_at_quantile(quantile));
-        writeln!(f, "wait:     p50 {}, p99 {}, p99.9 {}", wait(0.5), wait(0.99), wait(0.999))?;
+        writeln!(f, "latency:  p50 {}, p99 {}, p99.9 {}", wait(0.5), wait(0.99), wait(0.999))?;
         writeln!(
             f,
-            "batches:  {}, {:.1} records each on average; {} written by an appender itself",
+            "batches:  {}, {:.1} records each on average; {} written inline by an appender",
             metrics.batches,
             metrics.records as f64 / (metrics.batches.max(1)) as f64,
             metrics.inline_batches,
         )?;
         if let Some(now) = metrics.strategy.filter(|now| *now != self.backend.strategy) {
             let chosen = self.backend.strategy;
-            writeln!(f, "changed:  from {chosen} to {now}, which suits this load better")?;
+            writeln!(f, "strategy: changed from {chosen} to {now}, which is faster for this load")?;
         }
         writeln!(
             f,

@@ -1,11 +1,10 @@
-//! An appending thread: takes chunks, appends their records and acknowledges durable ones.
+//! A worker thread: appends the records of each chunk and acknowledges them.
 //!
-//! 1. With a window of 1, it appends a record and waits for it before taking the next. With a
-//!    larger window, it keeps that many appends in flight and waits for the oldest.
+//! 1. A worker keeps at most `window` appends in flight, and then waits for the oldest.
 //! 2. It never waits for input while it has an unacknowledged append.
 //! 3. An acknowledgement is one line in one write, after the log returned `Ok` for the record.
-//! 4. When it stops, for any reason but a failed standard output, it still waits for its pending
-//!    appends and acknowledges those that became durable.
+//! 4. When it stops, it still waits for its pending appends and acknowledges those that succeed,
+//!    unless standard output has failed.
 
 use std::collections::VecDeque;
 use std::io::Write;
@@ -23,7 +22,7 @@ use crate::output::records::Digest;
 use crate::output::stdio::stdout;
 use crate::util::signal::Stop;
 
-/// What all workers of a run share.
+/// State shared by all workers.
 #[derive(Debug)]
 pub(crate) struct AppendRun<'a> {
     pub(crate) log: &'a Log,
@@ -65,7 +64,7 @@ impl Tally {
         self.wait_nanos += &other.wait_nanos;
     }
 
-    fn note(&mut self, seq: Seq, bytes: usize, since: Instant) {
+    fn record(&mut self, seq: Seq, bytes: usize, since: Instant) {
         self.records += 1;
         self.bytes += bytes as u64;
         let (least, greatest) = self.seqs.unwrap_or((seq, seq));
@@ -77,8 +76,8 @@ impl Tally {
     }
 }
 
-/// Appends until the input ends, the stop switch is turned or an operation fails. A failure turns
-/// the switch for the other workers.
+/// Appends until the input ends, the stop flag is set or an operation fails. A failure sets the
+/// flag for the other workers.
 pub(crate) fn run(run_state: &AppendRun<'_>) -> (Tally, Result<(), Failure>) {
     let mut worker = Worker { run_state, tally: Tally::new(), pending: VecDeque::new() };
     let mut result = worker.append_all();
@@ -128,7 +127,7 @@ impl Worker<'_> {
         Ok(())
     }
 
-    /// The next chunk, or `None` at the end of the input or when the stop switch is turned.
+    /// Returns the next chunk, or `None` at the end of the input or when the stop flag is set.
     fn next_chunk(&mut self) -> Result<Option<Chunk>, Failure> {
         loop {
             if self.run_state.stop.is_stopped() {
@@ -153,7 +152,7 @@ impl Worker<'_> {
     fn append_and_wait(&mut self, record: &[u8]) -> Result<(), Failure> {
         let since = Instant::now();
         let seq = self.run_state.log.append(record)?;
-        self.tally.note(seq, record.len(), since);
+        self.tally.record(seq, record.len(), since);
         if self.run_state.acks { print_ack(seq, Digest::of(record)) } else { Ok(()) }
     }
 
@@ -162,7 +161,7 @@ impl Worker<'_> {
         let since = Instant::now();
         let commit = loop {
             match self.run_state.log.try_submit(record) {
-                // Waiting for the oldest append acknowledges it; waiting for space would not.
+                // Blocking for queue capacity would delay the pending acknowledgements.
                 Err(Error::QueueFull) if !self.pending.is_empty() => self.acknowledge_oldest()?,
                 Err(Error::QueueFull) => break self.run_state.log.submit(record)?,
                 other => break other?,
@@ -182,7 +181,7 @@ impl Worker<'_> {
     fn acknowledge_oldest(&mut self) -> Result<(), Failure> {
         let Some(oldest) = self.pending.pop_front() else { return Ok(()) };
         let seq = oldest.commit.wait()?;
-        self.tally.note(seq, oldest.bytes, oldest.since);
+        self.tally.record(seq, oldest.bytes, oldest.since);
         match oldest.digest {
             Some(digest) => print_ack(seq, digest),
             None => Ok(()),
@@ -213,8 +212,8 @@ mod tests {
                 "SKIPPED tallies_keep_waits_of_any_length: the machine just started"
             ));
         };
-        one.note(Seq::new(2), 10, long_ago);
-        two.note(Seq::new(1), 5, Instant::now());
+        one.record(Seq::new(2), 10, long_ago);
+        two.record(Seq::new(1), 5, Instant::now());
         one.add(&two);
         assert_eq!((one.records, one.bytes), (2, 15));
         assert_eq!(one.seqs, Some((Seq::new(1), Seq::new(2))));

@@ -1,4 +1,4 @@
-//! Shows a record as a command of the user's decodes it.
+//! `dump --decode`: passes each record through a user-supplied shell command.
 
 use std::io::{self, ErrorKind, Read, Write};
 use std::process::{Child, Command, Stdio};
@@ -37,7 +37,7 @@ pub(super) fn show(
     Ok(body.and_then(|()| out.write_all(ending)))
 }
 
-/// The output of the command.
+/// Runs `command` on `record` and returns its output.
 fn decode(command: &str, record: &Record) -> io::Result<Vec<u8>> {
     let (shell, flag) = if cfg!(windows) { ("cmd", "/C") } else { ("sh", "-c") };
     let mut child = Command::new(shell)
@@ -48,7 +48,7 @@ fn decode(command: &str, record: &Record) -> io::Result<Vec<u8>> {
         .spawn()?;
     let input = child.stdin.take();
     let limit = record.data().len().saturating_mul(OUTPUT_PER_BYTE).saturating_add(OUTPUT_BYTES);
-    // It may write before it has read everything, so both have to go on at the same time.
+    // The command may write before it has read all input, so write and read concurrently.
     let (written, output) = thread::scope(|scope| {
         let writer =
             scope.spawn(move || input.map_or(Ok(()), |mut it| it.write_all(record.data())));

@@ -1,6 +1,4 @@
-//! `ringwal dump`: prints the records of a log in order, without changing it.
-//!
-//! Records are printed according to the kind of the log, unless another format was requested.
+//! `ringwal dump`: prints the records of a log in order, without modifying it.
 
 mod decode;
 mod stream;
@@ -21,45 +19,49 @@ use crate::output::records::write_formatted;
 #[derive(Debug, clap::Args)]
 #[command(after_help = "\
 Examples:
-  ringwal dump /srv/log --since 15m                       # what was written in the last 15 minutes
+  ringwal dump /srv/log --since 15m                       # the last 15 minutes
+  ringwal dump /srv/log --since 2026-12-18 --until '2026-12-18 10:00+01:00'
   ringwal dump /srv/log --from 4711 --limit 1 --format jsonl
   ringwal dump /srv/log --stream 7 --index 0              # in a log of streams
-  ringwal dump /srv/log --decode 'protoc --decode_raw'    # records of your own kind
-  ringwal dump /srv/log --framing len32 | my-decoder      # the same for millions of records
+  ringwal dump /srv/log --decode 'protoc --decode_raw'    # one decoder process per record
+  ringwal dump /srv/log --framing len32 | my-decoder      # one process for all records
 
-Damage is always told, with exit code 1, whatever was asked for. It takes no lock, changes nothing,
-and works beside a live writer.")]
+On a terminal, control characters are escaped unless --format raw or --framing selects raw output.
+Pipes and files get the exact bytes.
+
+Damage is reported with exit code 1, even if it is outside the requested range. dump takes no lock
+and can run while the log is being written.")]
 pub(crate) struct DumpArgs {
-    /// The log's directory, or that of an event log, which keeps its log in `wal/`.
+    /// The log directory. For an event log, this may also be the parent of `wal/`.
     pub(crate) dir: PathBuf,
     #[command(flatten)]
     pub(crate) range: RangeArgs,
     #[command(flatten)]
     pub(crate) of: StreamArgs,
-    /// How to print a record; the default is the one for the kind of the log, else raw, which
-    /// --framing also selects.
+    /// Output format [default: by the kind of log; raw with --framing].
     #[arg(long, value_enum)]
     pub(crate) format: Option<Format>,
-    /// How to frame raw records; the default is lines.
+    /// Framing of raw records [default: lines].
     #[arg(long, value_enum)]
     pub(crate) framing: Option<Framing>,
-    /// Run this shell command for each record, with the record on its standard input, and print its
-    /// output. It finds the number in RINGWAL_SEQ.
+    /// Run this shell command for each record and print its output.
+    ///
+    /// The command gets the record on standard input and its sequence number in RINGWAL_SEQ. Its
+    /// output is limited to 64 MiB plus 16 times the size of the record.
     #[arg(long, value_name = "CMD", conflicts_with_all = ["format", "framing"])]
     pub(crate) decode: Option<String>,
-    /// Which log in the directory.
+    /// The shard to use, if the directory contains several logs.
     #[arg(long, value_name = "N", default_value_t = 0)]
     pub(crate) shard: u16,
 }
 
-/// Runs the command.
 pub(crate) fn run(args: &DumpArgs) -> Result<ExitCode, Failure> {
     let log = Reading::open(&args.dir, args.shard)?;
     let kind = log.recovery().and_then(|found| found.kind);
     if let Some(other) = kind.filter(|kind| *kind != Kind::Streams && args.of.stream.is_some()) {
         let dir = log.dir.display();
         return Err(Failure::Request(format!(
-            "{dir} is {other} and has no streams: leave out --stream"
+            "{dir} is {other} and has no streams: remove --stream"
         )));
     }
     let chooses = |record: &Record| args.of.chooses(record);
@@ -72,7 +74,7 @@ pub(crate) fn run(args: &DumpArgs) -> Result<ExitCode, Failure> {
     })?;
     match args.of.unseen().filter(|_| args.range.is_whole()) {
         Some(wanted) => Err(Failure::Request(format!(
-            "{} has no {wanted}: `ringwal stat --streams` lists those that it has",
+            "{} has no {wanted}: `ringwal stat --streams` lists its streams",
             dir.display()
         ))),
         None => Ok(code),

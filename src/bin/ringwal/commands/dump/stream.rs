@@ -1,4 +1,4 @@
-//! Chooses the records of one stream.
+//! Selects the records of one stream.
 
 use std::cell::Cell;
 
@@ -8,12 +8,14 @@ use ringwal::streams::{Step, StreamId};
 /// The options for a log of streams.
 #[derive(Debug, clap::Args)]
 pub(crate) struct StreamArgs {
-    /// Only what was written to this stream, given by its number or name. That is its history in
-    /// the order of the log, with truncations, truncated records and the copies of a compaction.
-    /// A name of digits needs double quotes: '"7"'. These take the escapes that `stat` prints.
+    /// Print only this stream, given by number or name.
+    ///
+    /// The output is the stream's history in log order, including truncations, truncated records
+    /// and copies made by compaction. Put a name that consists of digits in double quotes: '"7"'. A
+    /// quoted name may contain the escapes that `stat` prints.
     #[arg(long, value_name = "ID", value_parser = parse_id)]
     pub(super) stream: Option<StreamId>,
-    /// Only the records of that stream with this index.
+    /// Print only the stream's records with this index.
     #[arg(long, value_name = "N", requires = "stream")]
     index: Option<u64>,
     #[arg(skip)]
@@ -33,7 +35,7 @@ impl StreamArgs {
         chooses
     }
 
-    /// What was asked for and has not come so far, in words.
+    /// Describes the requested stream or record if it has not been seen.
     pub(super) fn unseen(&self) -> Option<String> {
         let id = self.stream.as_ref().filter(|_| !self.is_chosen.get())?;
         Some(match self.index.filter(|_| self.is_seen.get()) {
@@ -52,7 +54,7 @@ fn parse_id(text: &str) -> Result<StreamId, &'static str> {
     Ok(number.map_or_else(|| text.into(), StreamId::Number))
 }
 
-/// Undoes the escapes with which a [`StreamId`] is displayed.
+/// Reverses the escaping in a displayed [`StreamId`].
 fn unescape(mut text: &str) -> Option<String> {
     let mut name = String::new();
     while let Some((plain, escape)) = text.split_once('\\') {

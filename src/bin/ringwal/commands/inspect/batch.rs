@@ -1,4 +1,4 @@
-//! One batch, as its bytes are found: the fields, the records, and why it counts or not.
+//! Reads one batch, which may be damaged, and determines whether it is part of the log.
 
 use std::fs::File;
 use std::io::{self, Read, Seek, SeekFrom};
@@ -15,33 +15,33 @@ use crate::options::log_dir::{segment_number, state_path};
 use crate::output::exit::Failure;
 use crate::util::text::{shell_word, span};
 
-/// The longest frame that is read.
+/// Maximum number of bytes to read for one batch.
 const FRAME_BYTES_MAX: u64 = 1 << 30;
 
-/// The bytes where a batch may be, and what is known about the place.
+/// The bytes at a possible batch position, and their context.
 pub(super) struct Batch {
     pub(super) path: PathBuf,
     pub(super) offset: u64,
     pub(super) bytes: Vec<u8>,
     state: Option<State>,
-    /// The first record of the segment, from the name of the file.
+    /// The segment's first sequence number, from its file name.
     segment: Option<u64>,
-    /// Whether only a search for valid batches finds it.
-    is_behind_damage: bool,
+    /// Whether damage precedes the batch, so that only a scan for valid batches finds it.
+    is_after_damage: bool,
 }
 
 /// A record in a batch, which may be damaged.
 pub(super) struct Found<'a> {
     pub(super) seq: u64,
-    /// Where its head begins in the file.
+    /// The file offset of the record header.
     pub(super) offset: u64,
     pub(super) head: RecordHead,
-    /// `None` if its length leads out of the batch.
+    /// `None` if the record's length extends past the end of the batch.
     pub(super) data: Option<&'a [u8]>,
 }
 
 impl Batch {
-    /// The batch that has a record.
+    /// Finds the batch that contains record `seq`.
     pub(super) fn of_record(dir: &Path, shard: ShardId, seq: u64) -> Result<Batch, Failure> {
         let mut found = None;
         Log::builder(dir).shard(shard).stats_of_each(|path, offset, header| {
@@ -51,13 +51,12 @@ impl Batch {
         })?;
         match found {
             Some((path, offset)) => Batch::read(dir, shard, path, offset),
-            None => Batch::behind_damage(dir, shard, seq),
+            None => Batch::after_damage(dir, shard, seq),
         }
     }
 
-    /// The batch that has a record and that no header before it leads to. To find it, the whole log
-    /// is searched.
-    fn behind_damage(dir: &Path, shard: ShardId, seq: u64) -> Result<Batch, Failure> {
+    /// Scans the whole log for record `seq`, when the chain of batch headers does not reach it.
+    fn after_damage(dir: &Path, shard: ShardId, seq: u64) -> Result<Batch, Failure> {
         let found = Log::builder(dir).shard(shard).salvage()?;
         let has_it = |island: &&Island| (island.first_seq..=island.last_seq).contains(&seq.into());
         let Some(island) = found.islands.iter().find(has_it) else {
@@ -68,9 +67,9 @@ impl Batch {
             let mut batch = Batch::read(dir, shard, island.path.clone(), offset)?;
             let Ok((header, _)) = BatchHeader::parse(&batch.bytes) else { break };
             if header.last_seq() >= seq {
-                // The file may have the name of another segment.
+                // The file may have been renamed, so its name is not trusted.
                 batch.segment = Some(island.segment.get());
-                batch.is_behind_damage = true;
+                batch.is_after_damage = true;
                 return Ok(batch);
             }
             offset += header.frame_bytes();
@@ -78,7 +77,7 @@ impl Batch {
         Err(Failure::Request(format!("no batch has record {seq}: the log has changed; try again")))
     }
 
-    /// What lies at an offset of a file.
+    /// Reads the batch at `offset`, or just one header's worth of bytes if there is none.
     pub(super) fn read(
         dir: &Path,
         shard: ShardId,
@@ -90,7 +89,7 @@ impl Batch {
         let bytes = file.metadata().map_err(failed)?.len();
         if offset >= bytes {
             return Err(Failure::Request(format!(
-                "{} has {bytes} bytes, so nothing lies at byte {offset}",
+                "{} has {bytes} bytes, so offset {offset} is past its end",
                 path.display()
             )));
         }
@@ -104,10 +103,10 @@ impl Batch {
         let state = read_state(dir, shard);
         let name = path.file_name().map(|name| name.to_string_lossy().into_owned());
         let segment = name.and_then(|name| segment_number(shard, &name));
-        Ok(Batch { path, offset, bytes, state, segment, is_behind_damage: false })
+        Ok(Batch { path, offset, bytes, state, segment, is_after_damage: false })
     }
 
-    /// The records, as far as their lengths lead.
+    /// Returns the records, up to and including the first one with an invalid length.
     pub(super) fn records(&self, header: &BatchHeader) -> impl Iterator<Item = Found<'_>> {
         let (mut at, mut seqs) = (HEADER_SIZE, header.first_seq..=header.last_seq());
         std::iter::from_fn(move || {
@@ -115,7 +114,7 @@ impl Batch {
             let (seq, head) = (seqs.next()?, RecordHead::from_bytes(*head));
             let (offset, body) = (self.offset + at as u64, at + RECORD_HEAD_SIZE);
             let data = self.bytes.get(body..).and_then(|it| it.get(..head.len as usize));
-            // Nothing lies behind a length that leads out of the batch.
+            // An invalid length ends the iteration.
             at = data.map_or(usize::MAX, |data| body + data.len());
             Some(Found { seq, offset, head, data })
         })
@@ -128,7 +127,7 @@ impl Batch {
         known.map(|known| digest.starts_with(&known))
     }
 
-    /// Why the bytes are no valid batch at this place.
+    /// Returns why the bytes are not a valid batch at this position.
     pub(super) fn defect(&self) -> Option<String> {
         let place = self
             .segment
@@ -136,7 +135,8 @@ impl Batch {
         decode(&self.bytes, place.as_ref()).err().map(|error| error.to_string())
     }
 
-    /// Why the batch does not count, as far as it shows here.
+    /// Returns why the batch is not part of the log, judging by this batch and the state file. The
+    /// text is also the JSON field `why_not`.
     pub(super) fn why_not(&self, header: &BatchHeader) -> Option<String> {
         if self.segment.is_none() {
             return Some("the file has not the name of a segment".to_owned());
@@ -144,7 +144,7 @@ impl Batch {
         if let Some(defect) = self.defect() {
             return Some(defect);
         }
-        if self.is_behind_damage {
+        if self.is_after_damage {
             let told = "it is valid, but lies behind damage: ringwal salvage saves it";
             return Some(told.to_owned());
         }
@@ -171,7 +171,7 @@ pub(super) fn read_state(dir: &Path, shard: ShardId) -> Option<State> {
     newest(&bytes).ok().map(|(state, _)| state)
 }
 
-/// Why no batch has a record: it is lost, or outside of the log.
+/// Explains whether record `seq` is lost or outside the log's range.
 fn why_absent(found: &Salvage, dir: &Path, seq: u64) -> String {
     let is_it = |lost: &&LostRecords| (lost.first_seq..=lost.last_seq).contains(&seq.into());
     if let Some(lost) = found.lost.iter().chain(&found.covered).find(is_it) {

@@ -1,28 +1,28 @@
-//! The likely cause of damage, from the bytes in its place.
+//! Infers the likely cause of damage from the damaged bytes.
 
 use ringwal::format::{BatchError, BatchHeader, Place, VerifiedBatch, decode};
 
 /// The size of a page, and of a block on most file systems.
 const PAGE_BYTES: usize = 4096;
-/// So many bytes are searched for a flipped bit.
+/// Number of bytes to search for a flipped bit.
 pub(super) const WINDOW_BYTES: usize = 16 << 10;
 
-/// What is known where a batch should be.
-pub(super) struct Scene<'a> {
+/// A position where a valid batch was expected.
+pub(super) struct DamageSite<'a> {
     /// The offset in the file.
     pub(super) offset: u64,
-    /// The bytes from there on, at most [`WINDOW_BYTES`].
+    /// The bytes from `offset` on, at most [`WINDOW_BYTES`].
     pub(super) bytes: &'a [u8],
     /// The tag of the log, if its state is known, and the segment.
     pub(super) place: Place,
-    /// The other segments of the log, by their first records.
+    /// The first sequence numbers of the log's segments.
     pub(super) segments: &'a [u64],
-    /// The record with which the batch should begin.
+    /// The expected first sequence number of the batch.
     pub(super) expected_seq: u64,
 }
 
-impl Scene<'_> {
-    /// The likely cause, in a sentence.
+impl DamageSite<'_> {
+    /// Describes the likely cause. The text is also the JSON field `likely`.
     pub(super) fn cause(&self) -> String {
         let bytes = self.bytes;
         if bytes.is_empty() {
@@ -44,7 +44,7 @@ impl Scene<'_> {
         }
     }
 
-    /// A valid batch that does not belong here.
+    /// Explains a valid batch that is out of sequence.
     fn cause_of_order(&self, batch: &VerifiedBatch<'_>) -> String {
         let (found, expected) = (batch.header().first_seq, self.expected_seq);
         if found == expected {
@@ -82,10 +82,10 @@ impl Scene<'_> {
         }
     }
 
-    /// The one bit that makes the batch valid when it is turned back.
+    /// Finds the byte and bit whose inversion makes the batch valid.
     fn flipped_bit(&self) -> Option<(usize, u8)> {
         let mut bytes = self.bytes.to_vec();
-        // No flipped bit leads further than the batch itself; a damaged length is tried as well.
+        // Search the batch, or one page if its header does not parse.
         let end = BatchHeader::parse(&bytes).map_or(PAGE_BYTES as u64, |(it, _)| it.end_bytes());
         let end = usize::try_from(end).unwrap_or(usize::MAX).min(bytes.len());
         (0..end).flat_map(|byte| (0..8).map(move |bit| (byte, bit))).find(|&(byte, bit)| {
@@ -104,7 +104,7 @@ mod tests {
 
     fn cause(bytes: &[u8], expected_seq: u64) -> String {
         let place = Place { log: Some(7), segment: 1 };
-        Scene { offset: 4096, bytes, place, segments: &[1], expected_seq }.cause()
+        DamageSite { offset: 4096, bytes, place, segments: &[1], expected_seq }.cause()
     }
 
     #[test]

@@ -1,4 +1,4 @@
-//! The damage of a log: each place with its bytes and the likely cause, and every run of valid
+//! `inspect --damage`: each damaged location with its bytes and likely cause, and the runs of valid
 //! batches around it.
 
 use std::collections::BTreeMap;
@@ -16,7 +16,7 @@ use ringwal::{Island, Log, Salvage};
 use serde_json::json;
 
 use super::batch::read_state;
-use super::cause::{Scene, WINDOW_BYTES};
+use super::cause::{DamageSite, WINDOW_BYTES};
 use super::hex::Hex;
 use crate::options::log_dir::{segment_files, segment_number};
 use crate::output::damage::{damage_to_json, lost_to_json};
@@ -26,19 +26,18 @@ use crate::output::stdio::print;
 use crate::util::text::{count, shell_word, span};
 use crate::util::time;
 
-/// So many bytes of each place are shown.
+/// Number of bytes shown for each location.
 const SHOWN_BYTES: usize = 128;
-/// Of more places only the first ones are shown.
+/// Maximum number of locations shown.
 const PLACES_SHOWN: usize = 20;
 
-/// Prints the damage.
 pub(super) fn show(dir: &Path, shard: ShardId, is_json: bool) -> Result<ExitCode, Failure> {
     let found = Log::builder(dir).shard(shard).salvage()?;
     let state = read_state(dir, shard);
     let files = segment_files(dir, shard);
-    let scenes = Scenes { found: &found, files: &files, shard, state: state.as_ref() };
-    let all = scenes.places();
-    let places: Vec<Place> = all.iter().take(PLACES_SHOWN).map(|it| scenes.look(*it)).collect();
+    let finder = SiteFinder { found: &found, files: &files, shard, state: state.as_ref() };
+    let all = finder.places();
+    let places: Vec<Place> = all.iter().take(PLACES_SHOWN).map(|it| finder.examine(*it)).collect();
     match is_json {
         true => print(to_json(&found, &places))?,
         false => {
@@ -52,27 +51,27 @@ pub(super) fn show(dir: &Path, shard: ShardId, is_json: bool) -> Result<ExitCode
     })
 }
 
-/// Where a batch is missing, and what lies there instead.
+/// A location where a batch is missing, and the bytes found there.
 struct Place {
     path: PathBuf,
     offset: u64,
-    /// The record that should begin there.
+    /// The expected first sequence number.
     expected_seq: u64,
-    /// The first bytes.
+    /// At most [`SHOWN_BYTES`].
     bytes: Vec<u8>,
     /// The likely cause, unless the file cannot be read.
     likely: io::Result<String>,
 }
 
-struct Scenes<'a> {
+struct SiteFinder<'a> {
     found: &'a Salvage,
     files: &'a BTreeMap<u64, PathBuf>,
     shard: ShardId,
     state: Option<&'a State>,
 }
 
-impl<'a> Scenes<'a> {
-    /// Where batches are missing: file, offset, and the record that should begin there.
+impl<'a> SiteFinder<'a> {
+    /// Returns the file, offset and expected sequence number of each missing batch.
     fn places(&self) -> Vec<(&'a Path, u64, u64)> {
         let mut places: Vec<(&'a Path, u64, u64)> = Vec::new();
         if let Some(damage) = self.found.recovery.corruption.as_ref().filter(|it| it.path.is_file())
@@ -100,7 +99,7 @@ impl<'a> Scenes<'a> {
         places
     }
 
-    fn look(&self, (path, offset, expected_seq): (&Path, u64, u64)) -> Place {
+    fn examine(&self, (path, offset, expected_seq): (&Path, u64, u64)) -> Place {
         let mut bytes = Vec::new();
         let read = File::open(path).and_then(|mut file| {
             file.seek(SeekFrom::Start(offset))?;
@@ -110,8 +109,8 @@ impl<'a> Scenes<'a> {
         segments.dedup();
         let segment = segment_number(self.shard, &name_of(path)).unwrap_or_default();
         let place = format::Place { log: self.state.map(State::log_tag), segment };
-        let scene = Scene { offset, bytes: &bytes, place, segments: &segments, expected_seq };
-        let likely = read.map(|_| scene.cause());
+        let site = DamageSite { offset, bytes: &bytes, place, segments: &segments, expected_seq };
+        let likely = read.map(|_| site.cause());
         bytes.truncate(SHOWN_BYTES);
         Place { path: path.to_path_buf(), offset, expected_seq, bytes, likely }
     }
@@ -121,12 +120,12 @@ fn name_of(path: &Path) -> String {
     path.file_name().map(|name| name.to_string_lossy().into_owned()).unwrap_or_default()
 }
 
-/// The damage on a page.
+/// The text report.
 struct Page<'a> {
     found: &'a Salvage,
     dir: &'a Path,
     places: &'a [Place],
-    /// How many more places there are.
+    /// Number of locations that are not shown.
     hidden: usize,
 }
 
@@ -145,11 +144,11 @@ impl fmt::Display for Page<'_> {
             }
         }
         if *hidden > 0 {
-            writeln!(f, "\nand {hidden} more places")?;
+            writeln!(f, "\nand {hidden} more locations")?;
         }
         Islands(found).fmt(f)?;
         let dir = shell_word(dir);
-        writeln!(f, "next:  ringwal salvage {dir} --dry-run says what a new log would have")
+        writeln!(f, "next:  ringwal salvage {dir} --dry-run shows what can be recovered")
     }
 }
 
@@ -185,7 +184,7 @@ fn to_json(found: &Salvage, places: &[Place]) -> String {
     format!("{}\n", exact(value))
 }
 
-/// The runs of valid batches, and what is lost.
+/// The table of runs of valid batches, and the lost records.
 struct Islands<'a>(&'a Salvage);
 
 impl fmt::Display for Islands<'_> {
@@ -201,7 +200,7 @@ impl fmt::Display for Islands<'_> {
         let spans = found.lost.iter().map(|it| span(it.first_seq.get(), it.last_seq.get()));
         let spans: Vec<String> = spans.collect();
         match spans.as_slice() {
-            [] => writeln!(f, "\nlost:  no record that anything still tells of"),
+            [] => writeln!(f, "\nlost:  no known records"),
             _ => writeln!(
                 f,
                 "\nlost:  {}: {}",

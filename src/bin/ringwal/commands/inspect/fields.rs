@@ -1,4 +1,4 @@
-//! A batch for people, every field with its place, its bytes and its meaning; and as JSON.
+//! Formats a batch as a table of its fields, and as JSON.
 
 use std::fmt;
 
@@ -12,12 +12,12 @@ use super::hex::Hex;
 use crate::output::json::exact;
 use crate::util::time;
 
-/// Of more records only the first ones are listed.
+/// Maximum number of records in the table.
 const RECORDS_SHOWN: usize = 16;
-/// So many bytes of a record are shown.
+/// Maximum number of bytes shown of each record.
 const RECORD_BYTES_SHOWN: usize = 32;
 
-/// A batch on a page.
+/// The text report.
 pub(super) struct Page<'a>(pub(super) &'a Batch);
 
 impl fmt::Display for Page<'_> {
@@ -26,15 +26,15 @@ impl fmt::Display for Page<'_> {
         writeln!(f, "{}, byte {}\n", batch.path.display(), batch.offset)?;
         let Ok((header, digest)) = BatchHeader::parse(&batch.bytes) else {
             write!(f, "{}", Hex { bytes: &batch.bytes, at: batch.offset })?;
-            return writeln!(f, "\ncounts: no: {}", batch.defect().unwrap_or_default());
+            return writeln!(f, "\nin the log: no: {}", batch.defect().unwrap_or_default());
         };
         self.fmt_header(f, &header, &digest)?;
         self.fmt_records(f, &header)?;
         match batch.why_not(&header) {
-            Some(reason) => writeln!(f, "counts: no: {reason}"),
+            Some(reason) => writeln!(f, "in the log: no: {reason}"),
             None => writeln!(
                 f,
-                "counts: yes, if the batches before it do: ringwal verify reads them all"
+                "in the log: yes, if all earlier batches are valid (ringwal verify checks them)"
             ),
         }
     }
@@ -51,22 +51,25 @@ impl Page<'_> {
         let cuts = header.salt as u16;
         let unit = match header.unit() {
             1 => "not padded".to_owned(),
-            unit => format!("begins at a multiple of {unit} bytes, and is padded to one"),
+            unit => format!("aligned and padded to {unit} bytes"),
         };
         let of_log = match batch.is_of_this_log(digest) {
-            _ if header.salt == 0 => "a part of the digest of a stand-alone batch",
+            _ if header.salt == 0 => "part of the digest of a stand-alone batch",
             Some(true) => "the tag of this log",
             Some(false) => "the tag of ANOTHER log",
-            None => "the tag of its log; the state file cannot be read to compare it",
+            None => "log tag; not checked, because the state file is unreadable",
         };
-        let life = match header.salt {
-            0 => "a stand-alone batch, made without a log".to_owned(),
-            _ => format!("the life of its segment, which began after {cuts} cuts of the log's end"),
+        let salt = match header.salt {
+            0 => "a stand-alone batch, encoded without a log".to_owned(),
+            _ => {
+                format!("identifies this use of the segment file; {cuts} earlier tail truncations")
+            }
         };
         let is_valid = batch.defect().is_none();
-        let of_hash = if is_valid { "matches" } else { "does NOT match, or a record does not" };
+        let of_hash =
+            if is_valid { "matches" } else { "MISMATCH in the batch digest or a record checksum" };
         let durable = format!("up to record {} when this was written", header.durable_seq);
-        let payload = format!("{} bytes of records and their heads", header.payload_bytes);
+        let payload = format!("{} bytes of records and their headers", header.payload_bytes);
         let rows: [(usize, usize, &str, String); 12] = [
             (0, 4, "magic", "\"RWAL\"".to_owned()),
             (4, 1, "version", batch.bytes[4].to_string()),
@@ -74,7 +77,7 @@ impl Page<'_> {
             (6, 2, "shard", header.shard.to_string()),
             (8, 8, "first record", header.first_seq.to_string()),
             (16, 8, "time", time::show(header.time_nanos)),
-            (24, 8, "salt", life),
+            (24, 8, "salt", salt),
             (32, 8, "durable", durable),
             (40, 4, "records", format!("{}, the last is {}", header.records, header.last_seq())),
             (44, 4, "payload", payload),
@@ -96,7 +99,7 @@ impl Page<'_> {
             let Some(data) = data else {
                 writeln!(
                     f,
-                    "{offset:>8}  its length of {} bytes leads out of the batch",
+                    "{offset:>8}  its length of {} bytes extends past the batch",
                     head.len
                 )?;
                 break;

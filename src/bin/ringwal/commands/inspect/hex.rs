@@ -1,4 +1,4 @@
-//! Bytes as people look at them.
+//! Hex dump.
 
 use std::fmt::{self, Write};
 

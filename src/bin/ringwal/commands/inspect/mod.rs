@@ -1,4 +1,4 @@
-//! `ringwal inspect`: one batch taken apart, the damage of a log, or the shape of its workload.
+//! `ringwal inspect`: decodes one batch, diagnoses damage, or summarizes the workload.
 
 mod batch;
 mod cause;
@@ -19,48 +19,47 @@ use crate::output::exit::Failure;
 use crate::output::stdio::print;
 use batch::Batch;
 
-/// One of these options says what to show.
+/// Exactly one of these options is required.
 const WHAT: [&str; 4] = ["seq", "segment", "damage", "stats"];
 
 /// `ringwal inspect`.
 #[derive(Debug, clap::Args)]
 #[command(group(ArgGroup::new("what").required(true).args(WHAT)), after_help = "\
 Examples:
-  ringwal inspect /srv/log --seq 4711            # the batch that has record 4711, field by field
+  ringwal inspect /srv/log --seq 4711            # the batch that contains record 4711
   ringwal inspect /srv/log --segment wal-00000000000000000001.seg --offset 8192
-  ringwal inspect /srv/log --damage              # where it is, what is behind it, the likely cause
-  ringwal inspect /srv/log --stats               # sizes and rates over time
+  ringwal inspect /srv/log --damage              # damaged bytes and the likely cause
+  ringwal inspect /srv/log --stats               # sizes and throughput over time
   ringwal inspect /srv/log --seq 4711 --json | jq -r '.records[0].data_b64' | base64 -d
 
-It takes no lock, changes nothing, and works beside a live writer.")]
+inspect takes no lock and can run while the log is being written.")]
 pub(crate) struct InspectArgs {
-    /// The log's directory, or that of an event log, which keeps its log in `wal/`.
+    /// The log directory. For an event log, this may also be the parent of `wal/`.
     pub(crate) dir: PathBuf,
-    /// Take apart the batch that has this record, also if it lies behind damage.
+    /// Decode the batch that contains this record, even if it comes after damage.
     #[arg(long, value_name = "SEQ")]
     pub(crate) seq: Option<u64>,
-    /// Take apart what lies in this segment file, at --offset.
+    /// Decode the bytes at --offset in this segment file.
     #[arg(long, value_name = "NAME")]
     pub(crate) segment: Option<String>,
-    /// The byte at which the batch begins.
+    /// Offset of the batch in the segment file, such as 8192 or 8KiB.
     #[arg(long, value_name = "BYTE", requires = "segment", default_value_t = 0,
           value_parser = parse_bytes)]
     pub(crate) offset: u64,
-    /// Show each damaged place, and the valid batches around it.
+    /// Show each damaged location, its likely cause, and the valid batches around it.
     #[arg(long)]
     pub(crate) damage: bool,
-    /// Show record and batch sizes, and rates over time.
+    /// Show record sizes, batch sizes and throughput over time.
     #[arg(long)]
     pub(crate) stats: bool,
-    /// Print the same as one JSON object.
+    /// Print the result as one JSON object.
     #[arg(long)]
     pub(crate) json: bool,
-    /// Which log in the directory.
+    /// The shard to use, if the directory contains several logs.
     #[arg(long, value_name = "N", default_value_t = 0)]
     pub(crate) shard: u16,
 }
 
-/// Runs the command.
 pub(crate) fn run(args: &InspectArgs) -> Result<ExitCode, Failure> {
     let (dir, shard) = (log_dir(&args.dir), ShardId::new(args.shard));
     require_log(&dir, shard)?;

@@ -1,4 +1,4 @@
-//! The shape of a workload: sizes of records and batches, and rates over time.
+//! `inspect --stats`: record sizes, batch sizes and throughput over time.
 
 use std::fmt;
 use std::path::Path;
@@ -15,13 +15,12 @@ use crate::output::json::exact;
 use crate::output::stdio::print;
 use crate::util::time;
 
-/// The time of the log is divided into so many parts.
+/// Number of intervals into which the log's time span is divided.
 const PARTS: usize = 20;
 /// The length of the longest bar.
 const BAR_COLUMNS: f64 = 30.0;
 const NANOS_PER_SECOND: f64 = 1e9;
 
-/// Reads the log and prints the shape of its workload.
 pub(super) fn show(dir: &Path, shard: ShardId, is_json: bool) -> Result<ExitCode, Failure> {
     let log = || Log::builder(dir).shard(shard);
     let mut workload = Workload::of(&log().stats()?);
@@ -32,7 +31,7 @@ pub(super) fn show(dir: &Path, shard: ShardId, is_json: bool) -> Result<ExitCode
     let mut damage = None;
     for record in log().read_only()? {
         match record {
-            Ok(record) => note(&mut workload.record_bytes, record.data().len() as u64),
+            Ok(record) => add_size(&mut workload.record_bytes, record.data().len() as u64),
             Err(error) => damage = Some(Failure::Log(error)),
         }
     }
@@ -45,12 +44,12 @@ pub(super) fn show(dir: &Path, shard: ShardId, is_json: bool) -> Result<ExitCode
 
 /// Adds a value. The histogram resizes itself, so this cannot fail; `saturating_record` would not
 /// resize.
-fn note(sizes: &mut Histogram<u64>, value: u64) {
+fn add_size(sizes: &mut Histogram<u64>, value: u64) {
     let _ = sizes.record(value);
 }
 
 struct Workload {
-    /// The time of the first batch, and the length of a part.
+    /// The time of the first batch.
     start: u64,
     part_nanos: u64,
     parts: [Part; PARTS],
@@ -59,7 +58,7 @@ struct Workload {
     batch_records: Histogram<u64>,
 }
 
-/// What was written in a part of the time.
+/// The totals of one interval.
 #[derive(Clone, Copy, Default)]
 struct Part {
     records: u64,
@@ -73,7 +72,7 @@ impl Workload {
         let start = written.clone().map(|segment| segment.first_time_nanos).min().unwrap_or(0);
         let end = written.map(|segment| segment.last_time_nanos).max().unwrap_or(0);
         let part_nanos = end.saturating_sub(start) / PARTS as u64 + 1;
-        // Three digits of precision are within the limits of the type.
+        // The valid range is 0 to 5.
         let histogram = || Histogram::new(3).expect("a precision that the histogram has");
         let (record_bytes, batch_bytes, batch_records) = (histogram(), histogram(), histogram());
         let parts = [Part::default(); PARTS];
@@ -86,13 +85,12 @@ impl Workload {
         part.records += records;
         part.batches += 1;
         part.bytes += bytes;
-        note(&mut self.batch_records, records);
-        note(&mut self.batch_bytes, bytes);
+        add_size(&mut self.batch_records, records);
+        add_size(&mut self.batch_bytes, bytes);
     }
 }
 
 impl Workload {
-    /// The shape as a line of JSON.
     fn to_json(&self) -> String {
         let sizes = |sizes: &Histogram<u64>| {
             json!({
@@ -122,7 +120,7 @@ impl Workload {
         format!("{}\n", exact(value))
     }
 
-    /// When each part begins.
+    /// Returns the start time of each interval.
     fn starts(&self) -> impl Iterator<Item = u64> {
         (0..).map(|index| self.start + index * self.part_nanos)
     }
@@ -133,7 +131,7 @@ impl fmt::Display for Workload {
         writeln!(
             f,
             "{:<20} {:>12} {:>10} {:>10} {:>10} {:>10}",
-            "", "count", "median", "p90", "p99", "most"
+            "", "count", "p50", "p90", "p99", "max"
         )?;
         for (name, sizes) in [
             ("bytes per record", &self.record_bytes),
@@ -146,7 +144,7 @@ impl fmt::Display for Workload {
             writeln!(f, "{name:<20} {count:>12} {median:>10} {p90:>10} {p99:>10} {most:>10}")?;
         }
         if self.part_nanos == 1 {
-            // All was written at one moment, so there is no rate.
+            // All batches have the same timestamp, so there is no rate.
             return Ok(());
         }
         let seconds = self.part_nanos as f64 / NANOS_PER_SECOND;
@@ -163,7 +161,7 @@ impl fmt::Display for Workload {
             let rate = records / seconds;
             let line = format!(
                 "{from:<24} {rate:>12.*} {:>10.2} {:>14.1}  {bar}",
-                // A slow log would show the same number for different rates.
+                // Low rates need a decimal to be distinguishable.
                 usize::from(rate < 10.0),
                 mib / seconds,
                 records / part.batches.max(1) as f64

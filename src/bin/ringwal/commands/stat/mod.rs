@@ -1,4 +1,4 @@
-//! `ringwal stat`: what a log has, from the headers of its batches; once, or again and again.
+//! `ringwal stat`: statistics from a log's batch headers, once or periodically.
 
 mod show;
 mod streams;
@@ -21,49 +21,48 @@ use crate::output::stdio::print;
 #[derive(Debug, clap::Args)]
 #[command(after_help = "\
 Examples:
-  ringwal stat /srv/log                  # size, times, batches, and what could be freed
-  ringwal stat /srv/log --watch          # a line a second, while a service appends
+  ringwal stat /srv/log                  # size, times, batches and reclaimable space
+  ringwal stat /srv/log --watch          # throughput, once a second
   ringwal stat /srv/log --json | jq .last_seq
-  ringwal stat /srv/log --streams        # which stream holds the disk
+  ringwal stat /srv/log --streams        # disk use by stream
 
-Only headers are read, so this is quick on a large log, and nothing is verified: `ringwal verify`
-does that. It takes no lock, changes nothing, and works beside a live writer.")]
+stat reads only batch headers, so it is fast on a large log but does not check records; use
+`ringwal verify` for that. It takes no lock and can run while the log is being written.")]
 pub(crate) struct StatArgs {
-    /// The log's directory, or that of an event log, which keeps its log in `wal/`.
+    /// The log directory. For an event log, this may also be the parent of `wal/`.
     pub(crate) dir: PathBuf,
-    /// Print one JSON object on standard output; with --watch one each time.
+    /// Print one JSON object, or one per interval with --watch.
     #[arg(long)]
     pub(crate) json: bool,
-    /// Go on, and print what was appended since the last line, every so many seconds.
+    /// Keep running and print the throughput at this interval, as in --watch=5 or --watch=500ms
+    /// [default: 1s].
     #[arg(
         long,
-        value_name = "SECONDS",
+        value_name = "INTERVAL",
         num_args = 0..=1,
         require_equals = true,
         default_missing_value = "1",
         value_parser = parse_seconds
     )]
     pub(crate) watch: Option<Duration>,
-    /// List every segment, also if there are many.
+    /// List all segments, even if there are more than 12.
     #[arg(long)]
     pub(crate) segments: bool,
-    /// Of a log of streams: which one holds how much, the largest first. This reads the whole log.
+    /// Show the live bytes of each stream, largest first. This reads the whole log.
     ///
-    /// A segment goes once no stream has live records in it; the oldest one that a stream needs is
-    /// named by its first record.
+    /// A segment is deleted once no stream has live records in it. The table identifies each
+    /// stream's oldest segment by that segment's first sequence number.
     #[arg(long, conflicts_with_all = ["watch", "segments"])]
     pub(crate) streams: bool,
-    /// Which log in the directory.
+    /// The shard to use, if the directory contains several logs.
     #[arg(long, value_name = "N", default_value_t = 0)]
     pub(crate) shard: u16,
 }
 
-/// An interval of at least a tenth of a second.
 fn parse_seconds(text: &str) -> Result<Duration, String> {
     parse_duration(text, SECOND, Duration::from_millis(100)..=Duration::from_hours(24))
 }
 
-/// Runs the command.
 pub(crate) fn run(args: &StatArgs) -> Result<ExitCode, Failure> {
     let (dir, shard) = (log_dir(&args.dir), ShardId::new(args.shard));
     require_log(&dir, shard)?;

@@ -1,4 +1,4 @@
-//! The statistics for people, and as JSON.
+//! Formats the statistics as text and as JSON.
 
 use std::fmt;
 use std::path::Path;
@@ -12,10 +12,10 @@ use crate::output::json::{exact, kind_name};
 use crate::util::text::{count, shell_word, span};
 use crate::util::time;
 
-/// Of more segments only the first and the last ones are listed.
+/// With more segments than this, only the first and last ones are listed.
 const LISTED_MAX: usize = 12;
 
-/// The statistics on a page.
+/// The text report.
 pub(super) struct Page<'a> {
     pub(super) stats: &'a LogStats,
     pub(super) writer: Option<u32>,
@@ -32,7 +32,7 @@ impl fmt::Display for Page<'_> {
         let open = writer.map_or_else(String::new, |pid| format!(", open in process {pid}"));
         writeln!(f, "{}: {kind}{open}", dir.display())?;
         self.fmt_records(f)?;
-        self.fmt_notes(f)?;
+        self.fmt_state(f)?;
         self.fmt_segments(f)
     }
 }
@@ -49,7 +49,7 @@ impl Page<'_> {
         for missing in missing {
             let span = span(missing.start().get(), missing.end().get());
             let dir = shell_word(self.dir);
-            writeln!(f, "missing:    {span}, which no header leads to: ringwal verify {dir}")?;
+            writeln!(f, "missing:    {span}, no batch header found; run: ringwal verify {dir}")?;
         }
         if stats.records() == 0 {
             return Ok(());
@@ -71,8 +71,7 @@ impl Page<'_> {
         let (records, bytes) = (&stats.batch_records, &stats.batch_bytes);
         writeln!(
             f,
-            "batches:    {}, with {:.1} records on average; half have at most {}, 99 % at most {}, \
-             all at most {}",
+            "batches:    {}; records per batch: mean {:.1}, p50 <= {}, p99 <= {}, max {}",
             HumanCount(records.count()),
             records.mean(),
             HumanCount(records.quantile(0.5)),
@@ -81,7 +80,7 @@ impl Page<'_> {
         )?;
         writeln!(
             f,
-            "batch size: {} on average; half have at most {}, 99 % at most {}, all at most {}",
+            "batch size: mean {}, p50 <= {}, p99 <= {}, max {}",
             BinaryBytes(bytes.mean().round() as u64),
             BinaryBytes(bytes.quantile(0.5)),
             BinaryBytes(bytes.quantile(0.99)),
@@ -89,13 +88,13 @@ impl Page<'_> {
         )
     }
 
-    fn fmt_notes(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+    fn fmt_state(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let (stats, dir) = (self.stats, shell_word(self.dir));
         match &stats.checkpoint {
             Some(last) => {
-                let behind = stats.last_seq.get().saturating_sub(last.seq.get());
-                let (made, behind) = (time::show(last.time_nanos), HumanCount(behind));
-                writeln!(f, "checkpoint: {}, made {made}, {behind} records since", last.seq)?;
+                let after = stats.last_seq.get().saturating_sub(last.seq.get());
+                let (made, after) = (time::show(last.time_nanos), HumanCount(after));
+                writeln!(f, "checkpoint: {}, created {made}, {after} records since", last.seq)?;
             }
             None if stats.is_state_lost => writeln!(f, "checkpoint: unknown")?,
             None => writeln!(f, "checkpoint: none")?,
@@ -107,13 +106,13 @@ impl Page<'_> {
             )?,
             (_, true, _) => writeln!(f, "closed:     cleanly")?,
             (_, _, Some(_)) => writeln!(f, "closed:     no, it is in use")?,
-            _ => writeln!(f, "closed:     not cleanly; the next opening recovers it")?,
+            _ => writeln!(f, "closed:     not cleanly; the next open will recover it")?,
         }
         for loss in &stats.losses {
             writeln!(f, "lost:       not acknowledged: {loss}")?;
         }
         if stats.kind.is_some_and(knows_what_it_needs) {
-            return writeln!(f, "to free:    only its own program knows what is still needed");
+            return writeln!(f, "to free:    unknown; only the owning program knows what is live");
         }
         if stats.is_state_lost || !stats.missing().is_empty() {
             return writeln!(f, "to free:    nothing, as long as something is missing");
@@ -122,12 +121,12 @@ impl Page<'_> {
         match covered.map(|seq| (seq, stats.freed_before(seq))) {
             Some((seq, freed)) if freed.segments > 0 => writeln!(
                 f,
-                "to free:    {}, {}, which the checkpoint covers: \
+                "to free:    {}, {}, covered by the checkpoint; run: \
                  ringwal truncate {dir} --before {seq}",
                 count(freed.segments as u64, "segment"),
                 BinaryBytes(freed.bytes)
             ),
-            _ => writeln!(f, "to free:    nothing that a checkpoint covers"),
+            _ => writeln!(f, "to free:    nothing; no segment is covered by a checkpoint"),
         }
     }
 

@@ -1,4 +1,4 @@
-//! Which stream of a log holds how much: for people, and as JSON.
+//! `stat --streams`: the live bytes of each stream, as text and as JSON.
 
 use std::fmt;
 
@@ -9,7 +9,7 @@ use serde_json::{Value, json};
 use crate::output::json::{exact, stream_to_json};
 use crate::util::text::count;
 
-/// The streams on a page, the largest first.
+/// The text report.
 pub(super) struct Page<'a>(pub(super) &'a StreamsStats);
 
 fn largest_first(stats: &StreamsStats) -> Vec<&StreamStats> {
@@ -23,7 +23,7 @@ impl fmt::Display for Page<'_> {
         let Page(stats) = self;
         writeln!(
             f,
-            "{} with {} of the {} in segments",
+            "{}: {} live, {} in segments",
             count(stats.streams.len() as u64, "stream"),
             BinaryBytes(stats.live_bytes),
             BinaryBytes(stats.log_bytes)
@@ -34,7 +34,7 @@ impl fmt::Display for Page<'_> {
         writeln!(
             f,
             "\n{:>12} {:>12} {:>14} {:>14} {:>20}  stream",
-            "holds", "records", "first index", "next index", "oldest segment"
+            "live bytes", "records", "first index", "next index", "oldest segment"
         )?;
         largest_first(stats).into_iter().try_for_each(|stream| {
             let records = stream.next_index - stream.first_index;

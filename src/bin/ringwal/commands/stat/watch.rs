@@ -1,4 +1,4 @@
-//! What was appended since the last line, again and again.
+//! `stat --watch`: prints the throughput periodically.
 
 use std::time::{Duration, Instant};
 
@@ -14,8 +14,8 @@ pub(super) const HEADINGS: &str = "
    records/s     batches/s  records/batch        MiB/s    last record  segments
 ";
 
-/// Refreshes the statistics every so often, and prints a line of them, until the reader is
-/// gone or a signal comes.
+/// Refreshes the statistics and prints a line at each interval, until standard output is closed or
+/// a signal arrives.
 pub(super) fn each(
     stats: &mut LogStats,
     every: Duration,
@@ -35,7 +35,7 @@ pub(super) fn each(
     Ok(())
 }
 
-/// The counts at the last line.
+/// The counters at the time of the previous line.
 #[derive(Debug)]
 pub(super) struct Since {
     at: Instant,
@@ -55,7 +55,7 @@ impl Since {
 pub(super) fn line(stats: &LogStats, since: &Since) -> String {
     let now = Since::of(stats);
     let seconds = now.at.duration_since(since.at).as_secs_f64();
-    // After a truncation of the end the counts begin anew.
+    // A suffix truncation resets the counters.
     let grown = |now: u64, then: u64| now.saturating_sub(then) as f64;
     let (records, batches) = (grown(now.records, since.records), grown(now.batches, since.batches));
     let mib = grown(now.bytes, since.bytes) / f64::from(1 << 20);
