@@ -82,7 +82,7 @@ impl SnapshotInner {
         let Some(KvRecord { key, value: Some(value) }) = KvRecord::parse(record.data()) else {
             return Err(slot.not_the_record(self.source.dir()));
         };
-        // Copy the key, so that a caller who collects keys does not keep the values in memory.
+        // Copy the key, so that collecting keys does not keep the values in memory.
         let (key, at) = (key.to_vec(), record.data().len() - value.len());
         Ok((key, record.into_data_after(at)))
     }

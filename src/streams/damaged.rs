@@ -29,7 +29,7 @@ pub struct DamagedEntry {
 }
 
 impl DamagedEntry {
-    /// Tells the user how to get compaction past this record, one of `count` damaged ones.
+    /// Explains how to get compaction past this record, one of `count` damaged ones.
     pub(crate) fn remedy(&self, count: usize) -> String {
         let stream = &self.stream;
         let what = match self.index {

@@ -214,7 +214,7 @@ mod on_a_simulated_disk {
             ask_for_more(&other);
             assert!(!first.is_done(), "nobody has waited yet");
             ask_for_more(&greedy);
-            assert!(first.is_done(), "there was no room before");
+            assert!(first.is_done(), "the queue was full before");
         }
     }
 

@@ -60,7 +60,7 @@ impl Store {
     }
 }
 
-/// Tells the user how to get compaction past `first`, one of `count` damaged records.
+/// Explains how to get compaction past `first`, one of `count` damaged records.
 fn remedy(first: &DamagedRecord, count: usize) -> String {
     let what = match &first.key {
         Some(key) => {
