@@ -1,16 +1,16 @@
-//! `Headers`: reads the headers of a segment's batches, one after the other, without their records.
+//! Reads the batch headers of a segment in order, and skips the records.
 //!
-//! It is for statistics: it takes 64 bytes of each batch, however large that is, and verifies
-//! neither digests nor records. A header counts if it goes on where the one before it ended: with
-//! its tag, its salt and the next number. Only recovery can tell whether its records are good.
+//! It reads 64 bytes per batch and verifies neither digests nor records, which suits statistics and
+//! locating a batch. A header is accepted if it continues the previous one: same tag, same salt,
+//! next sequence number.
 //!
-//! Threading: one owner; another thread or process may write the file meanwhile.
+//! Threading: one owner; another thread or process may write the file concurrently.
 
 use crate::error::Result;
 use crate::format::{BatchHeader, HEADER_SIZE, log_of};
 use crate::io::StorageFile;
 
-/// A walk over the headers of one segment, which can go on later.
+/// A resumable cursor over the headers of one segment.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Headers {
     shard: u16,
@@ -23,17 +23,17 @@ pub(crate) struct Headers {
 }
 
 impl Headers {
-    /// A walk over the segment that begins with `first_seq`.
+    /// A cursor at the start of the segment that begins with `first_seq`.
     pub(crate) fn new(shard: u16, tag: Option<u64>, first_seq: u64) -> Headers {
         Headers { shard, tag, salt: None, offset: 0, next_seq: first_seq }
     }
 
-    /// Where the next batch would begin.
+    /// The offset of the next batch.
     pub(crate) fn offset(&self) -> u64 {
         self.offset
     }
 
-    /// The number that the next batch would begin with.
+    /// The first sequence number of the next batch.
     pub(crate) fn next_seq(&self) -> u64 {
         self.next_seq
     }

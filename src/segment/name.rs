@@ -20,7 +20,7 @@ pub(crate) fn segment_filename(shard: ShardId, first_seq: u64) -> String {
     format!("{}wal-{first_seq:020}.seg", prefix(shard))
 }
 
-/// The first sequence number in the name of a segment; `None` if it is no segment of this shard.
+/// The first sequence number in a segment's name; `None` if `name` is not a segment of this shard.
 pub(crate) fn parse_segment(shard: ShardId, name: &str) -> Option<u64> {
     let number = own_part(shard, name)?.strip_prefix("wal-")?.strip_suffix(".seg")?;
     parse_number(number).filter(|&first_seq| first_seq > 0)
@@ -37,8 +37,8 @@ pub(crate) fn segments_among(
     segments
 }
 
-/// How many of these ascending segments lie wholly before `first_seq`. Their files outlive the
-/// truncation for a moment, or until the next open after a crash.
+/// The number of these ascending segments that lie entirely before `first_seq`. Their files outlive
+/// a truncation briefly, or until the next open after a crash.
 pub(crate) fn count_truncated(segments: &[(u64, String)], first_seq: u64) -> usize {
     segments.windows(2).take_while(|pair| pair[1].0 <= first_seq).count()
 }
@@ -71,7 +71,7 @@ pub(crate) fn is_spare(shard: ShardId, name: &str) -> bool {
     number.is_some_and(|number| parse_number(number).is_some())
 }
 
-/// The name of a file that keeps the records that tolerated damage cut off.
+/// The name of a file that holds records removed by tolerated damage.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct LostName {
     /// The first and last lost record.
@@ -90,7 +90,7 @@ impl LostName {
         format!("{}lost-{first_seq:020}-{last_seq:020}-{count:03}.{ending}", prefix(shard))
     }
 
-    /// Parses a name; `None` if it is no such name of this shard.
+    /// Parses a name; `None` if it is not a loss file of this shard.
     pub(crate) fn parse(shard: ShardId, name: &str) -> Option<LostName> {
         let (numbers, ending) = own_part(shard, name)?.strip_prefix("lost-")?.split_once('.')?;
         let mut numbers = numbers.split('-');
@@ -100,7 +100,7 @@ impl LostName {
             count: numbers.next()?.parse().ok()?,
             seen: ending == "seen",
         };
-        // A number can be written in several ways; only one of them is the name.
+        // Accept only the canonical spelling of the numbers.
         (lost.name(shard) == name).then_some(lost)
     }
 }
@@ -110,7 +110,7 @@ pub(crate) fn lost_temp_name(shard: ShardId) -> String {
     format!("{}lost.tmp", prefix(shard))
 }
 
-/// Whether a log of any shard, or the file system, may have made a file of this name.
+/// Whether a log of any shard, or the file system, may have created a file with this name.
 pub(crate) fn is_expected(name: &str) -> bool {
     let shard = match name.strip_prefix('s').and_then(|rest| rest.split_once('-')) {
         Some((number, _)) => number.parse().map(ShardId).unwrap_or(ShardId::SINGLE),

@@ -1,24 +1,22 @@
-//! `SegmentScanner`: reads one segment file forward, batch by batch, for recovery and readers. It
-//! says where and why it stops.
+//! Scans one segment file forward, batch by batch, and reports where and why it stops.
 //!
-//! 1. A batch counts only if it is valid ([`crate::format`]), belongs to this log, segment and
-//!    shard, lies at a multiple of its unit, begins with the expected sequence number, and has the
-//!    salt of the file's first batch.
-//! 2. A damaged length never causes a large allocation: lengths are first compared with the file's
-//!    length, and a frame larger than the window is read piece by piece, only as far as its record
-//!    heads lead.
-//! 3. Each byte is read once and verified once, in place. A batch, or a record that a caller keeps,
-//!    is a slice of the window. Bytes are read again only around a stop, and in the search behind
-//!    it.
-//! 4. A stop is final only if its bytes were read in the same call. So a scan of a file that is
-//!    being written can continue later from where it stopped.
-//! 5. Bytes of records are never taken for structure. A batch that a search finds counts only with
-//!    the log's tag or the segment's salt, which the author of a record does not know. The search
-//!    checks that before it hashes anything, so it takes one pass, whatever the bytes are.
+//! 1. A batch is accepted only if it is valid ([`crate::format`]), belongs to this log, segment and
+//!    shard, is aligned to its unit, begins with the expected sequence number, and has the salt of
+//!    the file's first batch.
+//! 2. A damaged length never causes a large allocation. Lengths are checked against the file's
+//!    length first, and a frame larger than the window is read incrementally, only as far as its
+//!    record headers lead.
+//! 3. Each byte is read once and verified once, in place; batches and records are slices of the
+//!    window. Bytes are reread only around a stop and in the search after it.
+//! 4. A stop is final only if its bytes were read in the same call. So a scan of a growing file can
+//!    resume where it stopped.
+//! 5. A payload is never parsed as framing. The search accepts a batch only with the log's tag or
+//!    the segment's salt, which the author of a record cannot know. It checks that before hashing,
+//!    so it takes one pass over any input.
 //!
-//! The scanner does not decide whether a stop is the end of the log or damage; recovery does.
+//! Recovery, not the scanner, decides whether a stop is the end of the log or damage.
 //!
-//! Threading: a scanner has one owner; another thread may write the file meanwhile.
+//! Threading: a scanner has one owner; another thread may write the file concurrently.
 
 mod search;
 
@@ -37,10 +35,11 @@ use crate::segment::window::{Slice, WINDOW_BYTES, Window};
 
 pub(crate) use search::{Candidate, Search};
 
-/// From this length on, a scan skips holes. Fewer bytes are read within a second.
+/// A scan skips holes only if at least this much of the file remains. Less takes under a second to
+/// read.
 const HOLES_FROM_BYTES: u64 = 256 << 20;
 
-/// Zeros to compare with: several times as fast as a test of each byte.
+/// Comparing with this block is several times faster than testing each byte.
 static BLANK: [u8; 4096] = [0; 4096];
 
 /// The properties that all batches of a log share, as far as they are known.
@@ -71,14 +70,14 @@ pub(crate) struct SegmentScanner {
     /// The first sequence number in the segment's name.
     segment: u64,
     salt: Option<u64>,
-    /// The cuts of the log's end; they decide which salts the first batch may have.
+    /// The log's cuts, which determine the salts that the first batch may have.
     cuts: CutHistory,
-    /// How many of them there were when the segment began, modulo 2^16, if that is known.
-    life: Option<u16>,
+    /// The cut count when the segment was started, modulo 2^16, if known.
+    cut_count: Option<u16>,
     unit: Option<u64>,
     offset: u64,
     expected_seq: u64,
-    /// How many zeros count as zeros up to the end of the file.
+    /// After this many zeros, the rest of the file is assumed to be blank.
     blank_bytes: u64,
     window: Window,
 }
@@ -86,13 +85,13 @@ pub(crate) struct SegmentScanner {
 /// The result of one step of a scan.
 #[derive(Debug)]
 pub(crate) enum Scan<'a> {
-    /// The next batch that counts.
+    /// The next accepted batch.
     Batch(ScannedBatch<'a>),
-    /// No further batch counts.
+    /// There is no further acceptable batch.
     End(Stop),
 }
 
-/// A batch that counts, and its offset.
+/// An accepted batch and its offset.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct ScannedBatch<'a> {
     batch: VerifiedBatch<'a>,
@@ -132,19 +131,19 @@ pub(crate) struct Stop {
 pub(crate) enum StopKind {
     /// Nothing: the file ends.
     EndOfFile,
-    /// Zeros up to the end of the file, or as far as the scan looks.
+    /// Zeros up to the end of the file, or up to the scan's look-ahead limit.
     Blank,
-    /// A header of this log that claims to be from an earlier life of the file.
+    /// A header of this log that appears to date from before the file was recycled.
     Stale,
     /// No valid batch, or one that cannot come next.
     Damaged,
-    /// A whole batch of another log, at the beginning of the file; its last record.
+    /// A valid batch of another log at the start of the file, and its last record.
     OtherLog(u64),
     /// A batch in another version of the format, at the beginning of the file.
     OtherVersion(u8),
 }
 
-/// A valid batch behind a stop.
+/// A valid batch after a stop.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct LaterBatch {
     /// The offset of its frame.
@@ -173,7 +172,7 @@ impl SegmentScanner {
             segment: first_seq,
             salt: None,
             cuts: CutHistory::default(),
-            life: None,
+            cut_count: None,
             unit: None,
             offset: 0,
             expected_seq: first_seq,
@@ -182,37 +181,37 @@ impl SegmentScanner {
         })
     }
 
-    /// Adds the cuts of the log's end, by which the scan rejects batches of a former segment with
-    /// the same number.
+    /// Sets the log's cuts, so that the scan rejects batches of a removed segment with the same
+    /// name.
     pub(crate) fn with_cuts(mut self, cuts: &CutHistory) -> SegmentScanner {
         self.cuts.clone_from(cuts);
         self
     }
 
-    /// Takes only batches of the segment that began after so many cuts, if that is known.
-    pub(crate) fn of_life(self, life: Option<u16>) -> SegmentScanner {
-        SegmentScanner { life, ..self }
+    /// Accepts only batches of the segment that was started at this cut count, if it is given.
+    pub(crate) fn with_cut_count(self, cut_count: Option<u16>) -> SegmentScanner {
+        SegmentScanner { cut_count, ..self }
     }
 
-    /// Begins at a batch in the middle: there lies the one that begins with `expected_seq`, and has
-    /// this salt.
+    /// Starts at `offset`, where the batch with `expected_seq` and `salt` is known to be.
     pub(crate) fn beginning_at(self, offset: u64, expected_seq: u64, salt: u64) -> SegmentScanner {
         SegmentScanner { offset, expected_seq, salt: Some(salt), ..self }
     }
 
-    /// Takes so many zeros for the end of the file's content, without reading on.
+    /// Stops reading after `blank_bytes` of zeros, and treats the rest of the file as blank.
     pub(crate) fn looking_ahead(self, blank_bytes: u64) -> SegmentScanner {
         SegmentScanner { blank_bytes, ..self }
     }
 
-    /// Whether a batch with this salt may be of this segment and not of a former one with the same
-    /// number. Copies of former batches may lie anywhere, since a user can store them as records.
-    fn is_of_this_life(&self, salt: u64) -> bool {
-        let is_other = salt != 0 && self.life.is_some_and(|life| life != salt as u16);
+    /// Whether `salt` can belong to this segment, and not to a removed one with the same name.
+    /// Copies of old batches can appear anywhere, because a user can store them as records.
+    fn is_current_salt(&self, salt: u64) -> bool {
+        let is_other =
+            salt != 0 && self.cut_count.is_some_and(|cut_count| cut_count != salt as u16);
         self.cuts.allow(self.segment, salt) && !is_other || mutated("trust_former_lives")
     }
 
-    /// The place of the segment's batches.
+    /// The digest key of the segment's batches.
     fn place(&self) -> Place {
         Place { log: self.origin.tag, segment: self.segment }
     }
@@ -237,14 +236,13 @@ impl SegmentScanner {
         self.segment
     }
 
-    /// Whether a batch was read, or the scan begins behind one.
+    /// Whether the scan is past the segment's first batch.
     pub(crate) fn has_begun(&self) -> bool {
         self.offset > 0
     }
 
-    /// Whether the header of the next batch is there. For whoever follows a segment while it is
-    /// written: to learn the same from [`next_batch`](Self::next_batch) costs a look at the rest of
-    /// the file, which has its blocks already.
+    /// Whether the next batch's header is present. A cheap poll for a growing segment: at the end,
+    /// [`next_batch`](Self::next_batch) reads all the remaining preallocated blocks.
     pub(crate) fn may_have_next(&self) -> Result<bool> {
         let mut bytes = [0; HEADER_SIZE];
         let len = self.file.read_at(&mut bytes, self.offset)?;
@@ -264,11 +262,10 @@ impl SegmentScanner {
         self.window.slice(at, len)
     }
 
-    /// The next batch that counts, or the reason why there is none. May be called again after a
-    /// stop.
+    /// Returns the next accepted batch, or the reason why there is none. May be called again after
+    /// a stop.
     pub(crate) fn next_batch(&mut self) -> Result<Scan<'_>> {
-        // Believe a stop only from bytes of this call: the file may have been written since others
-        // were read.
+        // Trust a stop only if its bytes were read in this call: buffered bytes may be outdated.
         let is_new = self.window.is_empty();
         if is_new {
             self.file_bytes = self.file.bytes()?;
@@ -302,8 +299,8 @@ impl SegmentScanner {
         Ok(Scan::Batch(ScannedBatch { batch, offset }))
     }
 
-    /// Verifies the batch at the current offset. If it does not count, says what is there instead;
-    /// in old bytes it does not look for that.
+    /// Verifies the batch at the current offset, or classifies what is there instead. The
+    /// classification is meaningful only if the bytes are fresh (`is_new`).
     fn examine(&mut self, is_new: bool) -> Result<Result<BatchHeader, StopKind>> {
         if self.offset >= self.file_bytes {
             return Ok(Err(StopKind::EndOfFile));
@@ -311,7 +308,7 @@ impl SegmentScanner {
         let header = match self.verify(self.offset)? {
             Ok(header) => header,
             Err(_) if !is_new => return Ok(Err(StopKind::Blank)),
-            // Only at the beginning: a version writes whole segments, so elsewhere it is user data.
+            // A segment has a single version, so at any other offset this is user data.
             Err(BatchError::OtherVersion(version))
                 if self.offset == 0 || mutated("newer_version_anywhere") =>
             {
@@ -339,7 +336,7 @@ impl SegmentScanner {
         }
         if header.first_seq > self.expected_seq
             || self.salt.is_some_and(|salt| salt != header.salt)
-            || !self.is_of_this_life(header.salt)
+            || !self.is_current_salt(header.salt)
             || !self.offset.is_multiple_of(header.unit())
         {
             return Ok(Err(StopKind::Damaged));
@@ -347,9 +344,9 @@ impl SegmentScanner {
         Ok(Ok(header))
     }
 
-    /// Whether the header at the current offset claims an earlier life of the file. The file was
-    /// another segment then, so the claim cannot be verified. It only decides what the end of the
-    /// log is called.
+    /// Whether the header at the current offset appears to date from before the file was recycled.
+    /// It was keyed to another segment, so it cannot be verified. This affects only the verdict's
+    /// name.
     fn is_stale(&self) -> bool {
         BatchHeader::parse(self.window.after(self.offset)).is_ok_and(|(header, stated)| {
             header.shard == self.shard
@@ -392,8 +389,8 @@ impl SegmentScanner {
         Ok(decode(&bytes[..bytes.len().min(len)], Some(&place)).map(|batch| *batch.header()))
     }
 
-    /// [`verify`](Self::verify) for a batch of any log. No record's bytes lie at the beginning of a
-    /// segment, so a valid batch there was the first one of a segment.
+    /// Like [`verify`](Self::verify), for a batch of any log. No payload starts at offset 0, so a
+    /// valid batch there was the first batch of a segment.
     fn verify_of_any_log(&mut self, at: u64) -> Result<Result<BatchHeader, BatchError>> {
         let known = self.origin.tag.take();
         let found = self.verify(at);
@@ -401,8 +398,8 @@ impl SegmentScanner {
         found
     }
 
-    /// Whether the batch at `at`, which states another version, is valid with our version in place:
-    /// then only the version is damaged.
+    /// Whether the batch at `at`, which claims another version, is valid with this version
+    /// substituted. If so, only the version byte is damaged.
     fn is_version_damaged(&mut self, at: u64, left: u64) -> Result<bool> {
         let Some(&bytes) = self.window.after(at).first_chunk::<HEADER_SIZE>() else {
             return Ok(false);
@@ -417,9 +414,9 @@ impl SegmentScanner {
         }
     }
 
-    /// The digest of a frame, from its header and its record heads alone. The frame is untrusted,
-    /// so it is read piece by piece. The pieces are kept: if the digest matches, all of it is
-    /// needed.
+    /// Computes a frame's digest from its batch header and record headers. The frame is untrusted,
+    /// so it is read incrementally. The bytes stay in the window, because a valid frame needs all
+    /// of them.
     fn digest_of_heads(
         &mut self,
         at: u64,
@@ -455,9 +452,9 @@ impl SegmentScanner {
         self.window.load(&*self.file, at, len, left)
     }
 
-    /// `at`, or the end of the hole at `at`: a sparse file may have any length. Short rests are
-    /// read without asking the file system.
-    fn behind_hole(&self, at: u64) -> Result<u64> {
+    /// Skips the hole at `at`, if any, because a sparse file may have any length. A short remainder
+    /// is read without asking the file system.
+    fn skip_hole(&self, at: u64) -> Result<u64> {
         if self.file_bytes.saturating_sub(at) < HOLES_FROM_BYTES {
             return Ok(at);
         }
@@ -465,16 +462,16 @@ impl SegmentScanner {
         Ok(data.unwrap_or(self.file_bytes).clamp(at, self.file_bytes))
     }
 
-    /// Whether the file is all zeros from `at` on, as far as the scan looks.
+    /// Whether the file is all zeros from `at` up to its end or the look-ahead limit.
     fn is_blank_from(&mut self, mut at: u64) -> Result<bool> {
         let end = self.file_bytes.min(at.saturating_add(self.blank_bytes));
         while at < end {
-            at = self.behind_hole(at)?;
+            at = self.skip_hole(at)?;
             self.load(at, 1)?;
             let bytes = self.window.after(at);
             let is_blank = |piece: &[u8]| *piece == BLANK[..piece.len()];
             if bytes.is_empty() || !bytes.chunks(BLANK.len()).all(is_blank) {
-                // No bytes: the file ends here, or became shorter meanwhile.
+                // An empty read means that the file ends here, possibly because it shrank.
                 return Ok(bytes.is_empty());
             }
             at += bytes.len() as u64;

@@ -1,20 +1,19 @@
-//! The part of a file that a scan has in memory, and slices of it that readers share.
+//! The read buffer of a scan, and the slices of it that readers share.
 //!
 //! ```text
 //! file    |........| batch | batch | batch.....|.....................|
 //! window           ^start          [ carried   |  read next          ]
 //! ```
 //!
-//! 1. If a batch crosses the end of the window, its bytes are carried to the front, and the next
-//!    piece is read after them. So a scan reads every byte of a file once, in pieces of
-//!    [`WINDOW_BYTES`].
-//! 2. A slice shares the window's memory, which then does not change. While a slice lives, the
-//!    window allocates new memory for the next piece; otherwise it uses its own again. So a scan
-//!    whose slices are dropped allocates nothing.
-//! 3. The window holds one piece and the carried bytes: at most the current batch and one piece
-//!    more. Its memory is at most twice that.
+//! 1. If a batch crosses the end of the window, its bytes move to the front, and the next chunk is
+//!    read after them. So a scan reads every byte once, in chunks of [`WINDOW_BYTES`].
+//! 2. A slice shares the window's buffer, which is then immutable. While a slice is alive, the
+//!    window allocates a new buffer for the next chunk; otherwise it reuses its own. So a scan
+//!    whose slices are dropped does not allocate.
+//! 3. The window holds at most the current batch and one more chunk. Its capacity is at most twice
+//!    that.
 //!
-//! Threading: a window has one owner; slices may go to any thread.
+//! Threading: a window has one owner; slices may be sent to any thread.
 
 use std::fmt;
 use std::ops::Deref;
@@ -23,7 +22,7 @@ use std::sync::Arc;
 use crate::error::Result;
 use crate::io::StorageFile;
 
-/// The bytes of one read.
+/// The size of one read.
 pub(crate) const WINDOW_BYTES: usize = 1 << 20;
 
 /// A part of a file in memory.
@@ -71,7 +70,7 @@ impl Window {
             Some(bytes) if from > 0 => bytes.copy_within(from.., 0),
             Some(_) => {}
             None => {
-                // The allocator zeroes the memory, which often costs nothing.
+                // Zeroed memory from the allocator is often free.
                 let mut bytes = vec![0; size];
                 bytes[..held].copy_from_slice(&self.bytes[from..]);
                 self.bytes = Arc::new(bytes);
@@ -107,14 +106,13 @@ impl Window {
         }
     }
 
-    /// The size of its memory.
     #[cfg(test)]
     pub(crate) fn capacity(&self) -> usize {
         self.bytes.capacity()
     }
 }
 
-/// Bytes of a file, in the memory of the window that read them. Clones share that memory.
+/// A range of a window's buffer. Clones share the buffer.
 #[derive(Clone)]
 pub(crate) struct Slice {
     bytes: Arc<Vec<u8>>,
@@ -129,8 +127,8 @@ impl Slice {
         Slice { bytes: Arc::new(bytes), at, len }
     }
 
-    /// The bytes from `from` on, as a vector of their own. They stay in their memory if it is not
-    /// shared and they fill at least half of it; otherwise they are copied.
+    /// The bytes from `from` on, as an owned vector. Reuses the buffer if it is unshared and they
+    /// fill at least half of it; otherwise copies them.
     pub(crate) fn into_vec_after(self, from: usize) -> Vec<u8> {
         let (start, end) = (self.at + from.min(self.len), self.at + self.len);
         match Arc::try_unwrap(self.bytes) {

@@ -1,5 +1,5 @@
-//! The forms of an append. They are those of the engine's log, and differ in what they wait for:
-//! room in the queue, the disk, both or neither.
+//! The append methods. They mirror those of `Log`, and differ in what they wait for: queue
+//! capacity, the disk, both or neither.
 
 use std::future::poll_fn;
 use std::task::Poll;
@@ -13,8 +13,8 @@ use crate::wal::format::EVENT_BATCH_BYTES;
 use crate::wal::{Events, WalHandle};
 use crate::{Admission, Admitted, Durability, Result};
 
-/// An event log whose appends are acknowledged at one [`Durability`]: [`WalHandle::at`]. That holds
-/// for a duplicate, too, whatever the first event asked for.
+/// A view of an event log whose appends are acknowledged at one [`Durability`]; see
+/// [`WalHandle::at`]. A duplicate also waits for this durability, whatever its original requested.
 ///
 /// ```
 /// # use ringwal::wal::{SignalEvent, WalConfig, WalHandle};
@@ -33,7 +33,7 @@ pub struct At<'a> {
     durability: Durability,
 }
 
-/// Room for events, from [`WalHandle::reserve`]. Dropped, it gives the room back.
+/// Reserved queue capacity, from [`WalHandle::reserve`]. Dropping the permit releases it.
 ///
 /// ```
 /// # use ringwal::wal::{SignalEvent, WalConfig, WalHandle};
@@ -48,27 +48,28 @@ pub struct At<'a> {
 /// # Ok::<(), Box<dyn std::error::Error>>(())
 /// ```
 #[derive(Debug)]
-#[must_use = "a permit that is dropped gives its room back"]
+#[must_use = "dropping a permit releases its capacity"]
 pub struct Permit<'a> {
     at: At<'a>,
-    room: crate::Permit<'a>,
+    capacity: crate::Permit<'a>,
 }
 
 impl WalHandle {
-    /// Appends an event, or several ([`Events`]), and blocks until it and every event before it are
-    /// durable. Returns its sequence number. A duplicate is not written; it gets 0 once the first
-    /// event is durable.
+    /// Appends one event or several ([`Events`]), blocks until they and all earlier events are
+    /// durable, and returns their sequence numbers. A duplicate is not written; it gets 0 once its
+    /// original is durable.
     ///
     /// # Errors
     ///
-    /// [`Error::NoSpace`], [`Error::BatchTooLarge`]: nothing was written, and no event is
-    /// remembered. [`Error::Poisoned`] with the first failure of the log; a duplicate of an event
-    /// that fails, fails with it. [`Error::InWaker`] in a waker or a callback.
+    /// After [`Error::NoSpace`] or [`Error::BatchTooLarge`], nothing was written and no event is
+    /// remembered. [`Error::Poisoned`] carries the log's first failure; a duplicate fails if its
+    /// original does. [`Error::InWaker`] in a waker or a callback.
     pub fn append<E: Events>(&self, events: E) -> Result<E::Seqs> {
         self.at_its_own().append(events)
     }
 
-    /// Appends events and returns a ticket for each at once. Blocks only for room.
+    /// Appends events and returns a ticket for each, without waiting for the disk. Blocks only
+    /// while the queue is full (backpressure).
     ///
     /// # Errors
     ///
@@ -77,17 +78,18 @@ impl WalHandle {
         self.at_its_own().submit(events)
     }
 
-    /// [`submit`](Self::submit) that never blocks.
+    /// Like [`submit`](Self::submit), but never blocks.
     ///
     /// # Errors
     ///
-    /// [`Error::QueueFull`] where `submit` would wait: no event is remembered. Else as `submit`.
+    /// [`Error::QueueFull`] if `submit` would block; no event is remembered. Otherwise as `submit`.
     pub fn try_submit<E: Events>(&self, events: E) -> Result<E::Tickets> {
         self.at_its_own().try_submit(events)
     }
 
-    /// Waits for room for so many events, without blocking a thread and in the order of arrival.
-    /// Use or drop the permit before you wait for more room: you might wait for your own.
+    /// Reserves queue capacity for `events` events, without blocking a thread. Waiters are served
+    /// in FIFO order. Use or drop the permit before you wait for more capacity, or you may deadlock
+    /// on your own reservation.
     ///
     /// # Errors
     ///
@@ -96,12 +98,12 @@ impl WalHandle {
         self.at_its_own().reserve(events).await
     }
 
-    /// [`append`](Self::append) for a task: it waits without blocking a thread, neither for room
-    /// nor for the disk, in any runtime, also one with a single thread.
+    /// The async form of [`append`](Self::append). It blocks no thread for queue capacity or for
+    /// the disk, and works in any runtime, including a single-threaded one.
     ///
-    /// A future that is dropped before its first poll, or while it waits for room, appends nothing,
-    /// and an equal event is new: an event is remembered only from the moment when it has its
-    /// number. Later it is on its way and becomes durable all the same.
+    /// Cancellation: a future that is dropped before its first poll, or while it waits for
+    /// capacity, appends nothing and remembers no event. Once an event has its sequence number, it
+    /// becomes durable even if the future is dropped.
     ///
     /// # Errors
     ///
@@ -110,7 +112,7 @@ impl WalHandle {
         self.at_its_own().append_async(events).await
     }
 
-    /// The same calls, with another durability.
+    /// The append methods, with another durability.
     pub fn at(&self, durability: Durability) -> At<'_> {
         At { wal: self, durability }
     }
@@ -165,7 +167,7 @@ impl<'a> At<'a> {
     /// As [`WalHandle::reserve`].
     pub async fn reserve(self, events: usize) -> Result<Permit<'a>> {
         let bytes = events.saturating_mul(EVENT_BATCH_BYTES).saturating_sub(RECORD_HEAD_SIZE);
-        Ok(Permit { at: self, room: self.log().reserve(bytes).await? })
+        Ok(Permit { at: self, capacity: self.log().reserve(bytes).await? })
     }
 
     /// As [`WalHandle::append_async`].
@@ -176,7 +178,7 @@ impl<'a> At<'a> {
     pub async fn append_async<E: Events>(self, events: E) -> Result<E::Seqs> {
         let mut admission = self.log().admission();
         let mut tickets = poll_fn(move |context| -> Poll<Result<E::Tickets>> {
-            // Foreign code, so before the locks.
+            // Cloning a waker runs user code, so do it before taking any lock.
             let waker = context.waker().clone();
             match self.attempt(&events, &mut admission, false)? {
                 Step::Taken(tickets, admitted) => {
@@ -206,7 +208,7 @@ impl<'a> At<'a> {
         Ok(tickets)
     }
 
-    /// Blocks until the new events have their numbers.
+    /// Blocks until the new events have their sequence numbers.
     fn admit<E: Events>(
         &self,
         events: &E,
@@ -227,20 +229,20 @@ impl<'a> At<'a> {
         admission: &mut Admission<'a>,
         waits: bool,
     ) -> Result<Step<'a, E::Tickets>> {
-        // Before the lock of the window: in a forked child, it may be held for ever.
+        // Check before locking the window: in a forked child, that lock may never be released.
         self.wal.log.require_own_process()?;
         events.attempt(Attempt { wal: self.wal, durability: self.durability, admission, waits })
     }
 }
 
 impl Permit<'_> {
-    /// Appends events and returns a ticket for each. There is room for them, so it does not block.
+    /// Appends events into the reserved capacity, and returns a ticket for each. Does not block.
     ///
     /// # Errors
     ///
-    /// [`Error::RecordTooLarge`], which counts in bytes, for more new events than were asked for:
-    /// the room is given back. Else as [`WalHandle::submit`].
+    /// [`Error::RecordTooLarge`], with sizes in bytes, if there are more new events than were
+    /// reserved; the capacity is released. Otherwise as [`WalHandle::submit`].
     pub fn submit<E: Events>(self, events: E) -> Result<E::Tickets> {
-        self.at.submit_in(self.room.admission(), &events)
+        self.at.submit_in(self.capacity.admission(), &events)
     }
 }

@@ -1,4 +1,4 @@
-//! The builder of an event log: the options beyond the fields of [`WalConfig`], and all checks.
+//! The builder of an event log: the options beyond [`WalConfig`], and their validation.
 
 use std::path::Path;
 
@@ -14,9 +14,9 @@ use crate::{
     Salvage, Seq, between, engine_setters,
 };
 
-/// The smallest and largest segment in bytes; the engine's bounds.
+/// The engine's bounds on the segment size, in bytes.
 const SEGMENT_SIZES: (u64, u64) = (128, 64 << 30);
-/// The fewest and most events of a batch; the engine's bounds.
+/// The engine's bounds on the number of events in a batch.
 const BATCH_SIZES: (u64, u64) = (1, 1 << 20);
 
 const BATCH_BYTES_MIN: usize = 1 << 20;
@@ -56,26 +56,25 @@ impl WalBuilder {
         WalBuilder { config, engine, dedup_entries: ENTRIES_DEFAULT }
     }
 
-    /// The number of events that the log remembers to detect duplicates, 1 to 268,435,456;
-    /// [`ENTRIES_DEFAULT`] by default. Each takes 48 bytes of memory, reserved at open and used as
-    /// events arrive. With more events than this within `dedup_window`, the oldest are forgotten
-    /// early, and a duplicate of one is accepted as new; [`WalHandle::dedup_forgotten_early`]
-    /// counts them.
+    /// The capacity of the deduplication window, 1 to 268,435,456 events; [`ENTRIES_DEFAULT`] by
+    /// default. Each entry takes 48 bytes of memory, reserved at open and used as events arrive. If
+    /// more events arrive within `dedup_window`, the oldest are evicted early, and their duplicates
+    /// are accepted as new; [`WalHandle::dedup_forgotten_early`] counts the evictions.
     pub fn dedup_entries(mut self, count: usize) -> WalBuilder {
         self.dedup_entries = count;
         self
     }
 
     engine_setters! {
-        /// The durability of an acknowledged event; [`WalHandle::at`] chooses for one call.
+        /// The durability of an acknowledged event; [`WalHandle::at`] overrides it for one call.
         durability(durability: Durability);
         /// How opening treats damage to acknowledged events. The default,
-        /// [`RecoveryPolicy::TolerateTail`], cuts damaged events off at the end of the log, keeps
-        /// the removed bytes in a file beside it, and reports the loss until
+        /// [`RecoveryPolicy::TolerateTail`], cuts off damaged events at the end of the log, saves
+        /// the removed bytes in the log's directory, and reports the loss until
         /// [`acknowledge_loss`](WalHandle::acknowledge_loss). With [`RecoveryPolicy::Strict`],
         /// damage is an error and nothing changes.
         recovery(policy: RecoveryPolicy);
-        /// The log among several in the directory; [`ShardId::SINGLE`] by default.
+        /// Selects one of several logs in the directory; [`ShardId::SINGLE`] by default.
         shard(shard: ShardId);
     }
 
@@ -93,8 +92,8 @@ impl WalBuilder {
         self.engine.backup_below(target.as_ref(), Some(LOG_DIR))
     }
 
-    /// Looks for everything in the log that can be proven good, also behind damage; see
-    /// [`Builder::salvage`]. The new directory has its log in `wal/`, as this one.
+    /// Finds every event that can be verified, including those after damage; see
+    /// [`Builder::salvage`]. The new directory also keeps its log in `wal/`.
     ///
     /// # Errors
     ///
@@ -103,7 +102,7 @@ impl WalBuilder {
         self.engine.salvage_below(Some(LOG_DIR))
     }
 
-    /// Begins a new event log from records that have their numbers and times already; see
+    /// Creates a new event log from records that already have sequence numbers and times; see
     /// [`Builder::rebuild`].
     ///
     /// # Errors

@@ -1,12 +1,12 @@
-//! Reads the checkpoint of an event log without opening it. Programs use this path: it stays.
+//! Reads the checkpoint of an event log without opening the log.
 
 use std::path::Path;
 
 use crate::replication::ShardId;
 use crate::{Checkpoint, Result};
 
-/// Reads checkpoints. [`WalHandle::checkpoint`](crate::wal::WalHandle::checkpoint) writes them, to
-/// two slots in turn, so there is always an intact one.
+/// Reads checkpoints. [`WalHandle::checkpoint`](crate::wal::WalHandle::checkpoint) alternates
+/// between two slots, so one is always intact.
 ///
 /// ```
 /// use ringwal::wal::checkpoint::CheckpointManager;
@@ -27,9 +27,9 @@ use crate::{Checkpoint, Result};
 pub struct CheckpointManager;
 
 impl CheckpointManager {
-    /// The sequence number of the last checkpoint of the log in `dir` (`<dir>/wal` of a handle),
-    /// and its time in nanoseconds since the Unix epoch; `None` if there is none. Takes no lock,
-    /// and works beside a writer.
+    /// Returns the last checkpoint of the log in `dir` (`<dir>/wal` of a handle), if it has one:
+    /// its sequence number, and its time in nanoseconds since the Unix epoch. Takes no lock, so a
+    /// writer may be active.
     ///
     /// # Errors
     ///

@@ -1,4 +1,4 @@
-//! The window of recent events, by which an append recognizes duplicates.
+//! The deduplication window: the recent events against which an append checks for duplicates.
 //!
 //! ```text
 //! table      event -> stamp, the number of its entry
@@ -6,22 +6,21 @@
 //! in flight                              | ticket      | ticket      |   the newest entries
 //! ```
 //!
-//! 1. Exact: the window compares the events themselves, all 21 bytes, so it never reports a false
-//!    duplicate. (A BLAKE3 hash would be longer than the event, and costs six times the copy and
-//!    checksum of the append.)
-//! 2. An event is a duplicate if an equal one arrived at most one window before. The time of an
-//!    event is that of its arrival; after a reopen, that of its batch. Duplicates do not extend it.
-//!    While the log is open, both times come from a monotonic clock (`clock`): setting the wall
-//!    clock neither shortens nor extends the window.
-//! 3. Bounded: when the window is full, the oldest entries are forgotten early, and counted. Events
-//!    in flight are never forgotten and may exceed the bound; the engine's queue limits them.
-//! 4. An event enters when it gets its sequence number, under the same lock. So an entry's number
-//!    follows from its position. It keeps its ticket until that is done: a duplicate waits for it,
-//!    outside the lock.
-//! 5. No call takes long: it settles and forgets a few entries, but more than it adds.
+//! 1. Exact: the window compares all 21 bytes of an event, so it has no false positives. (A BLAKE3
+//!    hash would be longer than the event, and cost six times the append's copy and checksum.)
+//! 2. An event is a duplicate if an equal one arrived at most one window earlier. An event's time
+//!    is its arrival time, or its batch's time after a reopen; duplicates do not refresh it. While
+//!    the log is open, the clock is monotonic, so setting the wall clock does not affect the
+//!    window.
+//! 3. Bounded: a full window evicts its oldest entries early, and counts them. Events in flight are
+//!    never evicted and may exceed the bound; the write queue limits them.
+//! 4. An event enters the window under the same lock that assigns its sequence number, so an
+//!    entry's number follows from its position. The entry keeps its ticket until that is done. A
+//!    duplicate waits for the ticket outside the lock.
+//! 5. Each call does bounded work: it retires and evicts a few entries, but more than it adds.
 //!
-//! Threading: any thread may call. There is one short lock; no thread waits or calls a waker
-//! while it holds it.
+//! Threading: any thread may call. There is one lock, held briefly and never while waiting or
+//! calling a waker.
 
 mod table;
 
@@ -41,7 +40,7 @@ pub const ENTRIES_DEFAULT: usize = 1 << 20;
 /// The largest number of entries that the builder accepts.
 pub const ENTRIES_MAX: usize = 1 << 28;
 
-/// The most entries that one call settles, and the most that it forgets.
+/// Maximum number of tickets that one call retires, and of entries that it evicts.
 const STEPS_MAX: usize = 32;
 
 type Event = [u8; EVENT_SIZE];
@@ -66,12 +65,12 @@ pub struct DedupWindow {
 pub(super) struct WindowState {
     window_nanos: u64,
     entries_max: usize,
-    /// The greatest time so far.
+    /// The latest time seen.
     last_nanos: u64,
     hasher: RandomState,
     table: EventTable,
     entries: VecDeque<WindowEntry>,
-    /// The stamp of the oldest entry.
+    /// The stamp (insertion counter) of the oldest entry.
     first_stamp: u64,
     /// The tickets of the newest entries.
     in_flight: VecDeque<Commit>,
@@ -86,11 +85,12 @@ struct WindowEntry {
     time_nanos: u64,
 }
 
-/// The window's answer to an event.
+/// The result of a lookup.
 #[derive(Debug)]
 pub(super) enum Found {
     New(Tagged),
-    /// An equal event has this number at most, and this ticket if it may be in flight.
+    /// A duplicate: an upper bound on the original's sequence number, and the original's ticket if
+    /// it may be in flight.
     Equal(Seq, Option<Commit>),
 }
 
@@ -104,8 +104,8 @@ pub(super) struct Tagged {
 impl DedupWindow {
     /// An empty window that remembers at most `entries_max` events for `window` each.
     pub fn new(window: Duration, entries_max: usize) -> DedupWindow {
-        // Reserve all of it now: unused memory costs nothing, and growing later would delay every
-        // append. If there is not that much, the queue grows as it is used.
+        // Reserve the full capacity: untouched memory is free, and growing later would stall
+        // appends. If the reservation fails, the queue grows on demand.
         let mut entries = VecDeque::new();
         let _ = entries.try_reserve(entries_max.saturating_add(1));
         let state = WindowState {
@@ -141,7 +141,8 @@ impl DedupWindow {
         self.len() == 0
     }
 
-    /// The number of events that were forgotten early because the window was full.
+    /// The number of events evicted early because the window was full.
+    #[doc(alias = "evictions")]
     pub fn forgotten_early(&self) -> u64 {
         self.state().forgotten_early
     }
@@ -149,7 +150,7 @@ impl DedupWindow {
     /// Remembers an event from the log, during recovery at `now_nanos`.
     pub(crate) fn restore(&self, event: &Event, time_nanos: u64, now_nanos: u64) {
         let mut state = self.state();
-        // Entries are forgotten in order: one with a time in the future would block all later ones.
+        // Entries expire in order, so a future timestamp would block all later ones.
         let time_nanos = time_nanos.min(now_nanos);
         if now_nanos - time_nanos <= state.window_nanos {
             state.last_nanos = state.last_nanos.max(time_nanos);
@@ -159,7 +160,7 @@ impl DedupWindow {
         }
     }
 
-    /// Recovery has ended with this event.
+    /// Sets the sequence number of the last recovered event.
     pub(super) fn restored(&self, last_seq: Seq) {
         self.state().last_seq = last_seq.get();
     }
@@ -210,7 +211,7 @@ impl WindowState {
     }
 
     fn insert(&mut self, new: &Tagged) {
-        // Make room only now: the entry to forget could have been this event's duplicate.
+        // Evict after the lookup: the oldest entry could have been this event's original.
         for _ in 0..STEPS_MAX {
             if self.entries.len() < self.entries_max || !self.forget_oldest() {
                 break;
@@ -221,7 +222,7 @@ impl WindowState {
         self.entries.push_back(WindowEntry { event: new.event, time_nanos: self.last_nanos });
     }
 
-    /// Forgets the oldest entry unless it is in flight. Returns whether it did.
+    /// Evicts the oldest entry unless it is in flight. Returns whether it did.
     fn forget_oldest(&mut self) -> bool {
         if self.entries.len() == self.in_flight.len() {
             return false;
@@ -236,7 +237,7 @@ impl WindowState {
         true
     }
 
-    /// Settles acknowledged entries and forgets old ones.
+    /// Retires completed tickets and evicts expired entries.
     fn advance(&mut self) {
         for _ in 0..STEPS_MAX {
             if self.in_flight.pop_front_if(|commit| commit.is_done()).is_none() {

@@ -1,8 +1,8 @@
-//! What an append takes, and its way through the window into the log.
+//! The argument of an append, and its path through the deduplication window into the log.
 //!
-//! An attempt looks the events up, gets the new ones their numbers and remembers them, all under
-//! the lock of the window and without a wait. So the window has only events that have a number, in
-//! the order of their numbers, and an attempt that finds no room leaves no trace.
+//! An attempt finds duplicates, assigns sequence numbers and remembers the new events, all under
+//! the window's lock and without waiting. So the window holds only numbered events, in order, and
+//! an attempt that meets backpressure leaves no trace.
 
 use std::collections::HashSet;
 
@@ -15,14 +15,15 @@ use crate::wal::{EventCommit, SignalEvent, WalHandle};
 use crate::{Admission, Admitted, Attempted, Batch, Commit, Durability, Purpose, Queued};
 use crate::{Records, Result, Seq};
 
-/// What an append to an event log takes.
+/// The argument of an append to an event log.
 ///
-/// - A [`SignalEvent`]: it gets one sequence number, or one ticket.
-/// - A reference to a slice, an array or a vector of them: all or none, in one batch even beyond
-///   `batch_size`. Each gets a number or a ticket, in a vector. An event may be a duplicate of an
-///   earlier one of the same call. The ticket of a duplicate says nothing of those before it.
+/// - A [`SignalEvent`] gets one sequence number or one ticket.
+/// - A reference to a slice, array or vector of events is appended atomically, in one batch even if
+///   it exceeds `batch_size`. The result is a vector with one number or ticket per event. An event
+///   may be a duplicate of an earlier one in the same call. A duplicate's ticket covers only its
+///   original, so wait for every ticket and not just the last.
 ///
-/// It cannot be implemented outside of this crate.
+/// This trait is sealed.
 ///
 /// ```
 /// # use ringwal::wal::{SignalEvent, WalConfig, WalHandle};
@@ -96,9 +97,9 @@ pub(super) struct Attempt<'t, 'a> {
     pub(super) waits: bool,
 }
 
-/// What an attempt comes to.
+/// The outcome of an attempt.
 pub(super) enum Step<'a, T> {
-    /// The tickets, and the records of the new events if there are any.
+    /// The tickets, and the admitted records if any event was new.
     Taken(T, Option<Admitted<'a>>),
     NotYet(Queued<'a>),
 }
@@ -129,7 +130,7 @@ impl<'a> Attempt<'_, 'a> {
     fn batch(mut self, events: &[SignalEvent]) -> Result<Step<'a, Vec<EventCommit>>> {
         let (mut batch, mut tickets) = (Batch::new(), Vec::with_capacity(events.len()));
         let (mut news, mut seen) = (Vec::new(), HashSet::with_capacity(events.len()));
-        // The tickets that depend on this batch, and whether each has a record in it.
+        // The tickets that depend on this batch, and whether each has its own record in it.
         let mut waiting = Vec::with_capacity(events.len());
         let mut window = self.lock_window();
         for &event in events {
@@ -172,7 +173,7 @@ impl<'a> Attempt<'_, 'a> {
         Ok(Step::Taken(tickets, Some(admitted)))
     }
 
-    /// `None` if duplicates are not detected.
+    /// `None` if deduplication is off.
     fn lock_window(&self) -> Option<MutexGuard<'a, WindowState>> {
         self.wal.window.as_ref().map(|window| window.lock_at(self.wal.clock.now_nanos()))
     }
@@ -181,10 +182,10 @@ impl<'a> Attempt<'_, 'a> {
         self.admission.attempt(&self.wal.log.payload(&records, Purpose::Keep)?, self.waits)
     }
 
-    /// The ticket for a duplicate of event `seq`, which may have asked for less durability.
+    /// The ticket for a duplicate of event `seq`, whose append may have requested less durability.
     fn duplicate_of(&self, seq: Seq, commit: Option<Commit>) -> Result<EventCommit> {
         if self.wal.log.durable_seq() < seq {
-            // In a log that has failed, the first event may be lost.
+            // If the log has failed, the original may be lost.
             self.wal.log.check()?;
         }
         let is_enough = commit.as_ref().is_some_and(|commit| commit.promises(self.durability));

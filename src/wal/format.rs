@@ -1,5 +1,4 @@
-//! The bytes of an event, and whole batches for files that are made without a log. Programs use
-//! this path: it stays.
+//! The encoding of an event, and stand-alone batches for files that are written without a log.
 //!
 //! ```text
 //! event, 21 bytes, little-endian
@@ -10,8 +9,7 @@
 //!  13    8  timestamp_nanos
 //! ```
 //!
-//! 1. An event is one record of the engine. The record's CRC covers it; its length is the only
-//!    check here.
+//! 1. An event is one record, covered by the record's CRC. This module checks only its length.
 //! 2. Any 21 bytes are an event. Two events are equal if and only if their bytes are: weights are
 //!    compared by their bits, so a NaN equals itself and `0.0` is not `-0.0`.
 
@@ -27,7 +25,7 @@ pub use crate::format::HEADER_SIZE;
 /// The size of an event in bytes.
 pub const EVENT_SIZE: usize = 8 + 1 + 4 + 8;
 
-/// The bytes of an event in a batch, with its record head.
+/// The size of an event in a batch, including its record header.
 pub(super) const EVENT_BATCH_BYTES: usize = crate::format::RECORD_HEAD_SIZE + EVENT_SIZE;
 
 const SIGNAL_TYPE_AT: usize = 8;
@@ -55,12 +53,12 @@ pub struct EventRecord {
     pub signal_type: u8,
     /// The weight of the event.
     pub weight: f32,
-    /// The time of the event, as the caller says.
+    /// The caller's timestamp.
     pub timestamp_nanos: u64,
 }
 
 impl EventRecord {
-    /// Encodes the event as it lies in a record.
+    /// Encodes the event as a record payload.
     pub fn to_bytes(&self) -> [u8; EVENT_SIZE] {
         let mut bytes = [0; EVENT_SIZE];
         bytes[..SIGNAL_TYPE_AT].copy_from_slice(&self.entity_id.to_le_bytes());
@@ -70,7 +68,7 @@ impl EventRecord {
         bytes
     }
 
-    /// Decodes the event of a record.
+    /// Decodes a record payload.
     pub fn from_bytes(bytes: [u8; EVENT_SIZE]) -> EventRecord {
         EventRecord {
             entity_id: u64::from_le_bytes(array_at(&bytes, 0)),
@@ -84,8 +82,7 @@ impl EventRecord {
     ///
     /// # Errors
     ///
-    /// [`Error::NotALog`], with the record's number, if the record is not an event: then the log is
-    /// not an event log.
+    /// [`Error::NotALog`], with the sequence number, if the record is not an event.
     pub fn from_record(record: &Record, dir: &Path) -> Result<EventRecord> {
         event_bytes(record.seq(), record.data(), dir).map(|bytes| EventRecord::from_bytes(*bytes))
     }
@@ -127,9 +124,9 @@ impl From<EventRecord> for SignalEvent {
     }
 }
 
-/// Encodes a stand-alone batch of events: not padded, of [`ShardId::SINGLE`], with the time
-/// `timestamp_nanos` since the Unix epoch. Such batches, end to end in files with the names of
-/// [`segment_filename`](crate::wal::segment::segment_filename), are a valid log.
+/// Encodes an unpadded stand-alone batch of events for [`ShardId::SINGLE`], with the time
+/// `timestamp_nanos` since the Unix epoch. Such batches form a valid log when they are concatenated
+/// in files named by [`segment_filename`](crate::wal::segment::segment_filename).
 ///
 /// ```
 /// use ringwal::wal::format::{EVENT_SIZE, EventRecord, HEADER_SIZE, encode_batch};

@@ -1,4 +1,4 @@
-//! `WalHandle`, the open event log: what a program calls.
+//! The handle of an open event log.
 
 use std::path::Path;
 
@@ -38,7 +38,7 @@ pub type Opened = (WalHandle, Vec<SignalEvent>, WalReport);
 #[derive(Debug)]
 pub struct WalHandle {
     pub(super) log: Log,
-    /// `None` if duplicates are not detected.
+    /// `None` if deduplication is off.
     pub(super) window: Option<DedupWindow>,
     /// The clock of the window.
     pub(super) clock: Clock,
@@ -57,7 +57,7 @@ impl WalHandle {
         WalHandle::builder(config).open()
     }
 
-    /// A builder, for the options that `config` has no field for.
+    /// Returns a builder for the options that `config` has no field for.
     pub fn builder(config: WalConfig) -> WalBuilder {
         WalBuilder::new(config)
     }
@@ -83,8 +83,8 @@ impl WalHandle {
         (WalHandle { log, window, clock }, events, report)
     }
 
-    /// Blocks until every event so far is durable, also those of a lower
-    /// [`Durability`](crate::Durability). Returns the last one's sequence number.
+    /// Blocks until every event appended so far is durable, whatever
+    /// [`Durability`](crate::Durability) it requested. Returns the last one's sequence number.
     ///
     /// # Errors
     ///
@@ -136,8 +136,8 @@ impl WalHandle {
         self.log.step()
     }
 
-    /// Records durably that the caller has applied everything up to `seq`: opening returns only
-    /// later events. A crash during the call leaves the old or the new checkpoint.
+    /// Durably records that the caller has applied all events up to `seq`, so the next open returns
+    /// only later ones. A crash during the call leaves either the old or the new checkpoint.
     ///
     /// # Errors
     ///
@@ -156,9 +156,9 @@ impl WalHandle {
         self.log.checkpoint_async(Seq::new(seq), []).await
     }
 
-    /// [`checkpoint`](Self::checkpoint) at `seq` and [`truncate_before`](Self::truncate_before)
-    /// what it covers, in one step: after a crash both have happened, or neither. Appends go on
-    /// meanwhile.
+    /// Atomically sets the [`checkpoint`](Self::checkpoint) to `seq` and
+    /// [truncates](Self::truncate_before) the events that it covers: after a crash, both have
+    /// happened or neither has. Does not block appends.
     ///
     /// # Errors
     ///
@@ -177,8 +177,8 @@ impl WalHandle {
         self.log.checkpoint_and_truncate_async(Seq::new(seq), []).await
     }
 
-    /// Frees the segments that have only events before `seq`, oldest first. Events after the
-    /// checkpoint and the active segment stay.
+    /// Frees the segments that contain only events before `seq`, oldest first. Events after the
+    /// checkpoint and the active segment are kept.
     ///
     /// Duplicates of freed events are detected only until the log is closed. Keep every event that
     /// a producer may send again after a restart.
@@ -197,15 +197,15 @@ impl WalHandle {
         self.log.truncate_before(seq.min(checkpoint.next()))
     }
 
-    /// Like [`truncate_before`](Self::truncate_before), but frees events after the checkpoint, too:
-    /// they will not be replayed.
+    /// Like [`truncate_before`](Self::truncate_before), but also frees events after the checkpoint,
+    /// which are then never replayed.
     ///
     /// # Errors
     ///
     /// As [`truncate_before`](Self::truncate_before).
     pub fn discard_before(&self, seq: u64) -> Result<Truncated> {
         self.log.truncate_before(Seq::new(seq)).map_err(|error| match error {
-            // The call as the caller knows it.
+            // Name the method that the caller used.
             Error::OutOfRange { seq, min, max, .. } => {
                 Error::OutOfRange { op: "discard_before", seq, min, max }
             }
@@ -213,8 +213,8 @@ impl WalHandle {
         })
     }
 
-    /// Acknowledges that events were lost ([`WalReport::events_lost`]), so that later openings do
-    /// not report them any more. Returns the number of losses; see [`Log::acknowledge_loss`].
+    /// Acknowledges lost events ([`WalReport::events_lost`]), so that later opens no longer report
+    /// them. Returns the number of losses; see [`Log::acknowledge_loss`].
     ///
     /// # Errors
     ///
@@ -223,9 +223,9 @@ impl WalHandle {
         self.log.acknowledge_loss()
     }
 
-    /// Copies the event log as it is now into the new directory `target`, which opens as an event
-    /// log. The copy has every event that is durable at this call, with its number, and the last
-    /// checkpoint. Appends go on meanwhile; see [`Log::backup_to`].
+    /// Copies the event log into the new directory `target`, which opens as an event log. The copy
+    /// has the last checkpoint and every event that is durable at the time of the call, with the
+    /// same sequence numbers. Does not block appends; see [`Log::backup_to`].
     ///
     /// ```
     /// use ringwal::wal::{SignalEvent, WalConfig, WalHandle};
@@ -252,7 +252,7 @@ impl WalHandle {
     ///
     /// # Errors
     ///
-    /// [`Error::Poisoned`] when the log had failed before; the log is released all the same.
+    /// [`Error::Poisoned`] if the log has failed. It is closed even then.
     pub fn shutdown(self) -> Result<()> {
         self.log.close()
     }
@@ -262,8 +262,9 @@ impl WalHandle {
         self.log.durable_seq().get()
     }
 
-    /// The number of events that were forgotten before their `dedup_window` was over, because there
-    /// were more than [`dedup_entries`](WalBuilder::dedup_entries).
+    /// The number of events evicted before their `dedup_window` expired, because the window
+    /// exceeded [`dedup_entries`](WalBuilder::dedup_entries).
+    #[doc(alias = "evictions")]
     pub fn dedup_forgotten_early(&self) -> u64 {
         self.window.as_ref().map_or(0, DedupWindow::forgotten_early)
     }
@@ -278,7 +279,7 @@ impl WalHandle {
         self.log.dir()
     }
 
-    /// The I/O backend in use, why it was chosen, and what was refused.
+    /// The I/O backend in use, why it was chosen, and which alternatives were unavailable.
     pub fn backend(&self) -> &Backend {
         self.log.backend()
     }

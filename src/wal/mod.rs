@@ -1,7 +1,8 @@
-//! The event log: [`SignalEvent`]s over the engine, with deduplication, a checkpoint, and replay of
-//! the events after it.
+//! The event log: [`SignalEvent`]s with deduplication, a checkpoint, and replay of the events after
+//! it.
 //!
-//! An event is one record; its sequence number is the engine's. The log lies in `<dir>/wal/`.
+//! Each event is one record of a [`Log`](crate::Log), and has that record's sequence number. The
+//! files are in `<dir>/wal/`.
 //!
 //! ```
 //! use std::time::Duration;
@@ -29,29 +30,19 @@
 //! # Ok::<(), Box<dyn std::error::Error>>(())
 //! ```
 //!
-//! | file | purpose |
-//! |---|---|
-//! | `builder` | options and their bounds |
-//! | `handle` | the open log: checkpoint, truncate, backup |
-//! | `append`, `ticket` | the forms of an append, and what each waits for |
-//! | `events` | one event or a batch: the way through the window into the log |
-//! | `replay` | the events after the checkpoint, collected at open |
-//! | `dedup` | the window of recent events |
-//! | [`format`](mod@format) | the 21 bytes of an event; stand-alone batches |
-//! | [`reader`], [`checkpoint`], [`segment`] | reading a log without opening it |
+//! Guarantees:
 //!
-//! Invariants:
-//!
-//! 1. `append` returns a sequence number when the event and all events before it are durable.
-//!    Numbers are dense, from 1.
-//! 2. Of equal events that arrive within `dedup_window`, the first gets a number. The others get 0,
-//!    once the first is durable. This holds across threads, a close and a crash.
+//! 1. `append` returns a sequence number once the event and all earlier events are durable. Numbers
+//!    are consecutive and start at 1.
+//! 2. Of equal events that arrive within `dedup_window`, the first gets a sequence number. The
+//!    others get 0, once the first is durable. This holds across threads, restarts and crashes.
 //! 3. Opening returns the events after the checkpoint, each once, in order. Damaged events at the
-//!    end of the log are cut off, kept in `lost-*` files beside it, and reported until the caller
-//!    acknowledges the loss ([`RecoveryPolicy::TolerateTail`], unless [`WalBuilder::recovery`] says
-//!    `Strict`). Damage anywhere else is an error.
+//!    end of the log are cut off, saved in `lost-*` files, and reported until the caller
+//!    acknowledges the loss. This is [`RecoveryPolicy::TolerateTail`]; [`WalBuilder::recovery`] can
+//!    select `Strict`. Damage anywhere else is an error.
 //!
-//! Any number of threads may share a handle. A handle does not follow the log of another process.
+//! Any number of threads may share a handle. To read a log that another process writes, use
+//! [`reader`], [`checkpoint`] and [`segment`]. [`format`](mod@format) has the encoding of events.
 
 pub mod checkpoint;
 pub mod dedup;
@@ -99,14 +90,14 @@ pub struct SignalEvent {
     pub signal_type: u8,
     /// The weight of the event.
     pub weight: f32,
-    /// The time of the event, as the caller says. The log does not interpret it.
+    /// The caller's timestamp. The log does not interpret it.
     pub timestamp_nanos: u64,
 }
 
 /// The configuration of an event log. [`WalHandle::builder`] has further options.
 ///
-/// The default sets everything but the directory: 32 MiB segments, batches of at most 4,096 events,
-/// a batch timeout of 10 ms, a dedup window of one minute.
+/// The defaults are 32 MiB segments, at most 4,096 events per batch, a batch timeout of 10 ms, and
+/// a deduplication window of one minute. `dir` has no default.
 ///
 /// ```
 /// use ringwal::wal::{WalConfig, WalHandle};
@@ -116,16 +107,16 @@ pub struct SignalEvent {
 /// ```
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct WalConfig {
-    /// The directory; the log lies in its subdirectory `wal/`. Both are created if missing.
+    /// The base directory. The log is in its subdirectory `wal/`. Both are created if missing.
     pub dir: PathBuf,
-    /// The bytes of a segment, 128 to 64 GiB. A segment takes at least one batch, even if it is
-    /// larger.
+    /// The segment size, from 128 bytes to 64 GiB. A segment holds at least one batch, even if the
+    /// batch is larger.
     pub segment_size: u64,
-    /// The most events of a batch, 1 to 1,048,576.
+    /// Maximum number of events in a batch, 1 to 1,048,576.
     pub batch_size: usize,
-    /// The longest time that an event waits for others to fill its batch. This is a bound, not a
-    /// delay: an event waits while earlier batches are written, and behind one for about a usual
-    /// flush.
+    /// Maximum time that an event waits for others to join its batch. This is an upper bound, not a
+    /// fixed delay: an event waits while earlier batches are written, and then for about one
+    /// typical sync.
     pub batch_timeout: Duration,
     /// How long the log remembers an event to detect duplicates; zero turns detection off.
     pub dedup_window: Duration,
@@ -143,7 +134,7 @@ impl Default for WalConfig {
     }
 }
 
-/// The subdirectory of the event log's directory in which the engine's log lies.
+/// The subdirectory that holds the engine's log.
 pub(crate) const LOG_DIR: &str = "wal";
 
 impl WalConfig {
@@ -153,15 +144,15 @@ impl WalConfig {
     }
 }
 
-/// The report of opening an event log. `Display` prints it as a few lines.
+/// The result of recovering an event log. `Display` prints it as a few lines.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct WalReport {
-    /// The engine's report: how the log ended, what was cut off and where.
+    /// The recovery report: how the log ended, and what was cut off.
     pub recovery: Recovery,
     /// The last checkpoint; 0 if there is none.
     pub checkpoint_seq: u64,
-    /// The sequence number of the first returned event; of the next event if none was returned.
+    /// The sequence number of the first returned event, or of the next event if none was returned.
     pub replayed_from: u64,
     /// The number of returned events: those after the checkpoint.
     pub events_replayed: u64,
@@ -169,9 +160,9 @@ pub struct WalReport {
     pub events_remembered: u64,
     /// The bytes after the last batch that were cut off.
     pub bytes_cut: u64,
-    /// The number of acknowledged events that were lost, now or at an earlier opening, as far as it
-    /// is known. Losses that the caller has acknowledged ([`WalHandle::acknowledge_loss`]) do not
-    /// count. [`Recovery::losses`] names the files that keep the bytes.
+    /// The number of acknowledged events known to be lost, in this or an earlier open. Excludes
+    /// losses that the caller has acknowledged ([`WalHandle::acknowledge_loss`]).
+    /// [`Recovery::losses`] names the files that hold the bytes.
     pub events_lost: u64,
 }
 

@@ -1,5 +1,4 @@
-//! Reads the events of a log without opening it, also beside a writer. Programs use this path: it
-//! stays.
+//! Reads the events of a log without opening it, even while a writer is active.
 
 use std::cell::RefCell;
 use std::path::Path;
@@ -17,11 +16,11 @@ use crate::{Kind, Log, Recovery, RecoveryPolicy, Result};
 pub struct RecoveredEvents {
     /// All events in the log, in order, including those before the checkpoint.
     pub events: Vec<SignalEvent>,
-    /// The sequence number of the first event; of the next one to come if there are none.
+    /// The sequence number of the first event, or of the next event if the log is empty.
     pub first_seq: u64,
     /// The last checkpoint: its sequence number, and its time in nanoseconds since the Unix epoch.
     pub checkpoint: Option<(u64, u64)>,
-    /// The engine's report: how and where the log ends.
+    /// The recovery report: how and where the log ends.
     pub recovery: Recovery,
 }
 
@@ -35,10 +34,11 @@ impl RecoveredEvents {
     }
 }
 
-/// Reads the events of the log in `dir` (`<dir>/wal` of a handle). It changes nothing, takes no
-/// lock, and works beside a writer. A file that ends at any byte is no error: the whole batches
-/// before that byte are returned. Reading also ends at damage;
-/// [`recovery`](RecoveredEvents::recovery) says where and of what kind.
+/// Reads the events of the log in `dir` (`<dir>/wal` of a handle). Changes nothing and takes no
+/// lock, so a writer may be active.
+///
+/// A file that is cut short at any byte is not an error: the complete batches before that byte are
+/// returned. Reading also stops at damage, which [`recovery`](RecoveredEvents::recovery) describes.
 ///
 /// ```
 /// use ringwal::replication::ShardId;

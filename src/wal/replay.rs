@@ -1,5 +1,5 @@
-//! Replay at open: fills the window and collects the events after the checkpoint, while recovery
-//! verifies the log.
+//! Replay at open: fills the deduplication window and collects the events after the checkpoint,
+//! while recovery verifies the log.
 //!
 //! 1. One pass: each record enters the window with the time of its batch. Records after the last
 //!    checkpoint are also returned to the caller. Without a window, earlier ones are skipped.
@@ -17,19 +17,18 @@ use crate::{Replayed, Result};
 #[derive(Debug)]
 pub(crate) struct EventReplay {
     dir: PathBuf,
-    /// Started at the first record. The log is locked by then, so no batch in it is younger.
+    /// Started at the first record. The log is locked by then, so no batch is newer than the start.
     pub(crate) clock: Option<Clock>,
     pub(crate) window: Option<DedupWindow>,
     pub(crate) events: Vec<SignalEvent>,
 }
 
 impl EventReplay {
-    /// A replay of the log in `dir`; error messages name it.
+    /// `dir` is used in error messages.
     pub(crate) fn new(dir: PathBuf, window: Option<DedupWindow>) -> EventReplay {
         EventReplay { dir, clock: None, window, events: Vec::new() }
     }
 
-    /// Takes the next record.
     pub(crate) fn take(&mut self, record: Replayed<'_>) -> Result<()> {
         if record.is_checkpointed() && self.window.is_none() {
             return Ok(());

@@ -1,5 +1,4 @@
-//! The names of an event log's segments, for programs that look at its files. Programs use this
-//! path: it stays.
+//! The file names of an event log's segments.
 
 use std::path::{Path, PathBuf};
 
@@ -19,8 +18,8 @@ pub fn segment_filename(shard: ShardId, first_seq: u64) -> String {
     name::segment_filename(shard, first_seq)
 }
 
-/// The segments of the log in `dir` (`<dir>/wal` of a handle), ascending: the first sequence number
-/// of each, from its name, and its path. Segments of other shards are left out.
+/// Lists the segments of the log in `dir` (`<dir>/wal` of a handle) in ascending order, as first
+/// sequence number and path. Segments of other shards are omitted.
 ///
 /// ```
 /// use ringwal::replication::ShardId;
@@ -40,7 +39,7 @@ pub fn list_segments(dir: &Path) -> Result<Vec<(u64, PathBuf)>> {
     let failed = |source| Error::io("list", dir, source);
     let mut names = Vec::new();
     for entry in std::fs::read_dir(dir).map_err(failed)? {
-        // A name that is not UTF-8 belongs to no segment.
+        // Segment names are always UTF-8.
         names.extend(entry.map_err(failed)?.file_name().into_string());
     }
     let segments = name::segments_among(ShardId::SINGLE, names);

@@ -1,4 +1,4 @@
-//! The event log over a disk that fails, with next to no room, and step by step.
+//! The event log under I/O faults, with minimal queue capacity, and on a stepped simulated disk.
 
 use crate::sync::plain::Mutex;
 use std::io;
@@ -50,7 +50,7 @@ fn a_failure_reaches_every_thread_that_appends_with_its_root_cause() {
                             }
                         }
                     }
-                    panic!("nobody told thread {thread} of the failure");
+                    panic!("thread {thread} never saw the failure");
                 })
             });
             let threads: Vec<_> = threads.collect();
@@ -71,7 +71,7 @@ fn a_failure_reaches_every_thread_that_appends_with_its_root_cause() {
     }
 }
 
-/// An event log with room for one block in its queue.
+/// An event log whose queue capacity is one block.
 fn narrow(dir: &std::path::Path, backend: BackendKind) -> WalHandle {
     let config = WalConfig { dir: dir.to_path_buf(), ..WalConfig::default() };
     let builder = WalHandle::builder(config).backend(backend);
@@ -85,7 +85,7 @@ fn an_event_that_finds_no_room_leaves_no_trace_in_the_window() {
         let wal = narrow(dir.path(), backend);
         let permit = block_on(wal.reserve(1)).unwrap();
         let mut permits = vec![permit];
-        // Others may have what is left of the block.
+        // Other appends may use the rest of the block.
         while let Poll::Ready(permit) = poll_once(&mut Box::pin(wal.reserve(1))) {
             permits.push(permit.unwrap());
         }
@@ -106,7 +106,7 @@ fn an_event_that_finds_no_room_leaves_no_trace_in_the_window() {
         assert_eq!(block_on(wal.append_async(&events)).unwrap(), [0, 0, 0]);
         assert_eq!(block_on(wal.append_async(&[])).unwrap(), [0; 0]);
         assert!(wal.try_submit(event(3)).unwrap().is_duplicate());
-        // On its way when it is dropped, or the block before has not been given back.
+        // Either it was admitted before the drop, or the previous block was not released yet.
         let _ = poll_once(&mut Box::pin(wal.append_async(event(4))));
         assert!([0, 4].contains(&wal.append(event(4)).unwrap()));
         let (sender, told) = std::sync::mpsc::channel();

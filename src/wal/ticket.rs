@@ -1,4 +1,4 @@
-//! `EventCommit`, the ticket of an asynchronous append: for the event itself or for a duplicate.
+//! The ticket of an asynchronous append, for a new event or a duplicate.
 
 use std::pin::Pin;
 use std::task::{Context, Poll};
@@ -12,9 +12,9 @@ use crate::{Commit, Result};
 /// The sequence number that stands for a duplicate.
 pub(super) const DUPLICATE: u64 = 0;
 
-/// The ticket of [`WalHandle::submit`](crate::wal::WalHandle::submit): wait for it
-/// with [`wait`](Self::wait) or `.await` it in any runtime. It yields the sequence number, or 0
-/// for a duplicate, once the event is durable. Dropping it cancels nothing.
+/// The completion handle (ticket) of [`WalHandle::submit`](crate::wal::WalHandle::submit). Call
+/// [`wait`](Self::wait), or `.await` it in any runtime. Once the event is durable, it yields the
+/// sequence number, or 0 for a duplicate. Dropping it does not cancel the append.
 ///
 /// ```
 /// use ringwal::wal::{SignalEvent, WalConfig, WalHandle};
@@ -29,16 +29,22 @@ pub(super) const DUPLICATE: u64 = 0;
 /// # Ok::<(), Box<dyn std::error::Error>>(())
 /// ```
 #[derive(Debug)]
+#[doc(alias = "ticket", alias = "completion")]
 #[must_use = "the event is acknowledged only when the ticket is waited for"]
 pub struct EventCommit {
     pub(super) seq: u64,
-    /// Of the event's record, or of the equal event's before it. `None` if that is durable.
+    /// The commit of the event, or of a duplicate's original. `None` if the original already has
+    /// the requested durability.
     pub(super) commit: Option<Commit>,
 }
 
 impl EventCommit {
-    /// The sequence number of the event, or 0 for a duplicate. It counts only once the ticket is
+    /// The sequence number of the event, or 0 for a duplicate. It is final only once the ticket is
     /// done.
+    ///
+    /// Do not compare a duplicate's 0 with [`durable_seq`](crate::wal::WalHandle::durable_seq): the
+    /// original may not be durable yet. Wait for the ticket, or pass the number to
+    /// [`wait_durable`](crate::wal::WalHandle::wait_durable).
     pub fn seq(&self) -> u64 {
         self.seq
     }
@@ -47,13 +53,13 @@ impl EventCommit {
     ///
     /// # Errors
     ///
-    /// [`Error::Poisoned`] with the root cause when a write or sync failed.
-    /// A duplicate fails with the error of the first event.
+    /// [`Error::Poisoned`] with the root cause if a write or sync failed. A duplicate fails with
+    /// its original's error.
     pub fn wait(&self) -> Result<u64> {
         self.commit.as_ref().map(Commit::wait).transpose().map(|_| self.seq)
     }
 
-    /// Like [`wait`](Self::wait), for at most `timeout`; `None` when it passed.
+    /// Like [`wait`](Self::wait), but returns `None` if `timeout` expires.
     ///
     /// # Errors
     ///
@@ -63,9 +69,9 @@ impl EventCommit {
         Ok(commit.wait_timeout(timeout)?.map(|_| self.seq))
     }
 
-    /// Calls `callback` once, with what [`wait`](Self::wait) would return, when that is known: on
-    /// the thread that acknowledges, or on this one if it is known already. What would block in it
-    /// is an error ([`Error::InWaker`]); see [`Commit::on_done`].
+    /// Calls `callback` once with the result of [`wait`](Self::wait): on the acknowledging thread,
+    /// or on this thread if the result is already known. A blocking call inside the callback fails
+    /// with [`Error::InWaker`]; see [`Commit::on_done`].
     ///
     /// ```
     /// use std::sync::mpsc::channel;
@@ -88,8 +94,7 @@ impl EventCommit {
         }
     }
 
-    /// Whether the event, or the first event of a duplicate, is acknowledged. Stays false after a
-    /// failure.
+    /// Whether the event, or a duplicate's original, is acknowledged. Stays false after a failure.
     pub fn is_done(&self) -> bool {
         self.commit.as_ref().is_none_or(Commit::is_done)
     }

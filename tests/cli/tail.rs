@@ -1,4 +1,4 @@
-//! `ringwal tail` as a process beside a writer in another one.
+//! `ringwal tail` as a process, while another process writes the log.
 
 use std::io::{BufRead, BufReader};
 
@@ -6,7 +6,7 @@ use crate::command::{
     BACKENDS, Writer, assert_exit, damage_the_middle, new_dir, run, run_with, segments, stderr,
 };
 
-/// Reads lines of a follower until it has shown this one.
+/// Reads a follower's output up to and including the line `last`.
 fn read_until(follower: &mut Writer, last: &str) -> Vec<String> {
     let mut lines = Vec::new();
     while lines.last().is_none_or(|line| line != last) {
@@ -30,7 +30,7 @@ fn a_follower_shows_what_a_live_writer_appends_and_outlives_its_death() {
             writer.send(format!("{n}\n").as_bytes());
             writer.read_acks(1);
         }
-        // The last one comes with the note after a pause.
+        // The last record appears with the idle watermark write.
         let expected = |range: std::ops::RangeInclusive<u32>| -> Vec<String> {
             range.map(|n| n.to_string()).collect()
         };
@@ -75,7 +75,7 @@ fn a_tail_begins_where_it_is_told_to() {
 
 #[test]
 fn damage_hides_neither_the_last_records_behind_it_nor_those_before_it() {
-    // Each life of a log has a segment of its own.
+    // Each open of a log starts a new segment.
     let lines = |seqs: &[u32]| seqs.iter().map(|n| format!("{n}\n")).collect::<String>();
     let log = |lives: &[std::ops::RangeInclusive<u32>]| {
         let (parent, dir) = new_dir();
@@ -92,7 +92,7 @@ fn damage_hides_neither_the_last_records_behind_it_nor_those_before_it() {
         String::from_utf8(output.stdout).unwrap()
     };
     for (lost, shown, told) in [
-        (2, &[13, 14, 15, 16, 17, 18, 19, 20][..], "going on with record 13"),
+        (2, &[13, 14, 15, 16, 17, 18, 19, 20][..], "continuing at record 13"),
         (3, &[11, 12, 17, 18, 19, 20], "records 13 to 16"),
         (4, &[11, 12, 13, 14, 15, 16], "records 17 to 20"),
     ] {

@@ -1,4 +1,4 @@
-//! The promises of the event log, one by one, on every backend, strategy and depth.
+//! The guarantees of the event log, on every backend, strategy and pipeline depth.
 
 mod damage;
 mod dedup;
@@ -20,7 +20,7 @@ use ringwal::wal::{CheckpointManager, SignalEvent, WalBuilder, WalConfig, WalHan
 use ringwal::{Error, Log, Verdict};
 use support::{Variant, variants};
 
-/// A configuration for tests: small segments, a window that does not end by itself.
+/// A test configuration: small segments, and a deduplication window that never expires.
 pub(crate) fn config(dir: &Path) -> WalConfig {
     WalConfig {
         dir: dir.to_path_buf(),
@@ -54,9 +54,8 @@ pub(crate) fn open(variant: Variant, dir: &Path) -> (WalHandle, Vec<SignalEvent>
     builder(variant, config(dir)).open().unwrap()
 }
 
-/// Copies the log as a crash would leave it: the files while it is open. A copy takes
-/// time, so it goes from the end of a file to its beginning: records written meanwhile may be
-/// missing at the end, but not before something that is there. `state` comes first.
+/// Simulates a crash by copying the files of an open log. `state` is copied first, and each file
+/// from its end to its start, so concurrently written records can be missing only at the end.
 pub(crate) fn copy_log(from: &Path, to: &Path) {
     let (from, to) = (from.join("wal"), to.join("wal"));
     fs::create_dir_all(&to).unwrap();
@@ -64,7 +63,7 @@ pub(crate) fn copy_log(from: &Path, to: &Path) {
         if !name.ends_with("lock") {
             match File::open(from.join(&name)) {
                 Ok(file) => copy_backwards(file, File::create(to.join(&name)).unwrap()),
-                // A spare that got its name meanwhile.
+                // A spare was renamed during the copy.
                 Err(error) => assert_eq!(error.kind(), ErrorKind::NotFound, "{name}"),
             }
         }

@@ -1,4 +1,4 @@
-//! A log that pauses: the watermark is noted, and then damage to the very last record is noticed.
+//! An idle log writes its durable watermark to `state`, so damage to its last record is detected.
 
 use std::path::Path;
 use std::thread;
@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 
 use ringwal::{Durability, Error, Log, Seq, Witness};
 
-/// Far more than any case takes: only a thread that waits for ever reaches it.
+/// Only a hung thread reaches this timeout.
 const PATIENCE: Duration = Duration::from_secs(60);
 
 fn until(done: impl Fn() -> bool) {
@@ -44,7 +44,7 @@ fn after_a_pause_damage_to_the_last_record_is_noticed() {
         let dir = tempfile::tempdir().unwrap();
         let pause = Some(Duration::from_millis(10));
         let log = variant.builder(dir.path()).note_after(pause).open().unwrap();
-        // Beside a log at rest an appender writes by itself, and the ring thread sleeps.
+        // On an idle log the appender commits its own batch, and the ring thread sleeps.
         for round in 1..=3 {
             let last = format!("the last record of round {round}");
             log.append(&last).unwrap();

@@ -1,4 +1,4 @@
-//! Records shown while a log opens, single records by their place, and the memory of records.
+//! Replay at open, reads by position, and the memory that records use.
 
 use ringwal::format::{State, newest};
 use ringwal::{BackendKind, Batch, Error, Log, Record, RecordRef, RecoveryPolicy, Seq};
@@ -207,7 +207,7 @@ fn segments_that_are_read_ahead_are_shown_whole_and_a_torn_end_is_cut() {
     assert!(log.segments().len() >= 2);
     log.close().unwrap();
     let last = support::files(dir.path()).into_iter().rfind(|name| name.ends_with(".seg")).unwrap();
-    // Of the last batch only the beginning is there.
+    // The last batch is torn.
     let file = std::fs::OpenOptions::new().write(true).open(dir.path().join(last)).unwrap();
     file.set_len(file.metadata().unwrap().len() - 10).unwrap();
     let mut shown = 0;
@@ -243,7 +243,7 @@ fn records_that_are_kept_stay_as_they_are_whatever_becomes_of_reader_and_log() {
     let dir = tempfile::tempdir().unwrap();
     let log = make_large(dir.path());
     let mut reader = log.reader().unwrap();
-    // Some of each batch, so that memory is shared, kept and used again by turns.
+    // Keep some records of each batch, so that buffers alternate between shared and reused.
     let kept: Vec<_> = reader.by_ref().map(Result::unwrap).step_by(7).collect();
     reader.seek(Seq::new(1));
     assert_eq!(reader.by_ref().filter(|record| record.is_ok()).count(), 600);
@@ -279,7 +279,7 @@ fn a_record_by_its_place_gives_its_bytes_without_the_rest() {
 fn opening_and_reading_take_each_byte_of_a_segment_once_each() {
     use ringwal::SimDisk;
 
-    // With batches of a part of a read window, of most of it, and of several windows.
+    // Batch sizes: a fraction of the read window, most of it, and several windows.
     for (bytes, batches) in [(30_000_usize, 100_u8), (700_000, 12), (3_500_000, 3)] {
         let builder = || Log::builder("sim").batch_bytes(4 << 20).segment_bytes(6 << 20);
         let disk = SimDisk::new(1);

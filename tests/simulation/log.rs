@@ -30,9 +30,9 @@ mod reads;
 mod steps;
 mod world;
 
-/// Seeds that find three old bugs if they come back: a torn write of `state` completed by a
-/// later one; a truncated segment that is shown again; a close that hangs after the queue failed.
-/// They become other runs when the test draws differently; `found` keeps the exact cases.
+/// Regression seeds for three bugs: a torn write of `state` completed by a later one; a truncated
+/// segment that reappears; a close that hangs after the queue failed. Their runs change whenever
+/// the test draws random numbers differently, so `found` keeps the exact cases.
 const KEPT: [u64; 8] = [1619, 200770, 75, 100093, 200619, 2, 100029, 200046];
 
 /// How a run failed, its events, and the steps it took.
@@ -79,7 +79,7 @@ thread_local! {
     static IS_QUIET: Cell<bool> = const { Cell::new(false) };
 }
 
-/// Fails with the shortest run of the seed it can find that still breaks a promise.
+/// Shrinks the failing run of a seed, and panics with the shortest one found.
 fn report(live: Live, seed: u64, failure: Failure) -> ! {
     const PATIENCE: Duration = Duration::from_secs(20);
     // Otherwise a run that panics would print the panic at each attempt.
@@ -132,7 +132,7 @@ fn assert_lives_break_no_promise(live: Live) {
     assert!(total.crashes > 0, "nothing crashed");
 }
 
-/// Makes every call of every scenario fail, once and for good.
+/// Injects a transient and a permanent fault at every call of every scenario.
 #[track_caller]
 fn assert_faults_are_told(seed: u64) {
     let (mut runs, mut struck) = (0u64, 0u64);

@@ -1,12 +1,11 @@
-//! Reading a record as soon as it is appended, wherever it is by then.
+//! Reads a record at any time after it is appended, from memory or from disk.
 //!
 //! ```text
 //!   queue ──> recent ──> only on the disk
 //! ```
 //!
-//! An append does nothing for this. Whoever takes a batch for the disk locks the [`BatchCache`]
-//! before it releases the queue. So a reader that misses a record in the queue finds it there, or
-//! it is written.
+//! This adds no work to an append. The committer locks the [`BatchCache`] before it releases the
+//! queue, so a record that has left the queue is either in the cache or on disk.
 
 use crate::engine::Log;
 use crate::engine::commit::batch_cache::BatchCache;
@@ -18,19 +17,19 @@ use crate::seq::Seq;
 use crate::sync::CachePadded;
 use crate::sync::plain::RwLock;
 
-/// The most that a reader copies under a lock, for which appends may wait.
+/// Maximum bytes that a reader copies under one lock, which may delay appends.
 const PIECE_BYTES: usize = 64 << 10;
 
-/// For logs whose end is never cut off.
+/// Only for logs that never call `truncate_after`.
 impl Log {
-    /// Keeps the newest records in memory from now on: so many bytes, and all that are not written
-    /// yet. To be called before the first append.
+    /// Caches the newest `bytes_max` bytes of records, plus all records that are not written yet.
+    /// Call this before the first append.
     pub(crate) fn keep_recent(&self, bytes_max: usize) {
         let batch_cache = BatchCache::new(self.appended_seq().next().get(), bytes_max);
         self.shared().batch_cache.get_or_init(|| CachePadded(RwLock::new(batch_cache)));
     }
 
-    /// Whether this record and all later ones are in memory now.
+    /// Whether record `seq` and all later ones are in memory.
     pub(crate) fn is_recent(&self, seq: Seq) -> bool {
         self.shared()
             .batch_cache
@@ -38,8 +37,8 @@ impl Log {
             .is_some_and(|batch_cache| seq.get() >= batch_cache.read().first_seq())
     }
 
-    /// [`read`](Self::read) that looks in memory first, so it finds a record that is not written
-    /// yet. The place must be one that this log has given.
+    /// Like [`read`](Self::read), but tries memory first, so it also finds unwritten records.
+    /// `place` must come from this log.
     pub(crate) fn read_appended(&self, place: RecordRef) -> Result<Record> {
         self.require_own_process()?;
         if !self.is_recent(place.seq()) {
@@ -50,28 +49,28 @@ impl Log {
         while data.len() < len {
             let (offset, wanted) = (begin + data.len() as u64, PIECE_BYTES.min(len - data.len()));
             let copy = |bytes: &[u8]| data.extend_from_slice(&bytes[..wanted.min(bytes.len())]);
-            if self.look_at(place.seq().get(), offset, copy)?.is_none() {
+            if self.with_bytes(place.seq().get(), offset, copy)?.is_none() {
                 return self.read(place);
             }
         }
         Ok(Record { data: Slice::after(data, 0), record_ref: place, time_nanos: 0 })
     }
 
-    /// Shows the bytes of the record `seq` from an offset on, or some of them, under a lock. `None`
-    /// if it has left the memory.
-    fn look_at(&self, seq: u64, offset: u64, look: impl FnOnce(&[u8])) -> Result<Option<()>> {
+    /// Calls `visit` under a lock with some or all bytes of record `seq` from `offset` on. Returns
+    /// `None` if the record is no longer in memory.
+    fn with_bytes(&self, seq: u64, offset: u64, visit: impl FnOnce(&[u8])) -> Result<Option<()>> {
         let shared = self.shared();
         let Some(batch_cache) = shared.batch_cache.get() else { return Ok(None) };
         let cached = batch_cache.read();
         if seq < cached.next_seq() {
-            return Ok(cached.bytes_at(seq, offset).map(look));
+            return Ok(cached.bytes_at(seq, offset).map(visit));
         }
         drop(cached);
         if let Some(bytes) = shared.queue().bytes_at(seq, offset)? {
-            look(bytes);
+            visit(bytes);
             return Ok(Some(()));
         }
-        Ok(batch_cache.read().bytes_at(seq, offset).map(look))
+        Ok(batch_cache.read().bytes_at(seq, offset).map(visit))
     }
 }
 

@@ -1,8 +1,7 @@
-//! What a reader says when a batch or a segment is not there: damage as data, as recovery describes
-//! it.
+//! Builds a reader's errors for a missing batch or segment, in the same form as recovery's.
 //!
-//! A reader of this process knows where each segment ends. Beside a log of another process the name
-//! of the next segment tells it, so if a file ends early there, a segment between them is missing.
+//! A reader of an open log knows where each segment ends. A lock-free reader infers that from the
+//! name of the next segment, so a file that ends early means that a segment in between is missing.
 
 use crate::engine::read::reader::Reader;
 use crate::error::{Corruption, CorruptionKind, Error, Result, Witness};
@@ -11,7 +10,8 @@ use crate::segment::reader::{Stop, StopKind};
 use crate::seq::Seq;
 
 impl Reader {
-    /// The error for a batch that is not where it should be; the segment has records up to `until`.
+    /// The error for a batch that is not at its position. The segment should have records up to
+    /// `until`.
     pub(super) fn no_batch(&self, segment: Seq, stop: &Stop, until: Seq) -> Error {
         let state = self.segments.state();
         let first = match &state {
@@ -40,10 +40,10 @@ impl Reader {
         Error::Corrupt(Corruption::new(path, offset, (first, until), kind, witness))
     }
 
-    /// The error if no segment has the next record: it was truncated, or the oldest segments are
+    /// The error when no segment has the next record: it was truncated, or the oldest segments are
     /// missing.
     pub(super) fn no_segment(&self) -> Result<Error> {
-        // First: if it is not truncated afterwards either, this state has it.
+        // Read before the truncation check, so that a record that passes it is live in this state.
         let state = self.segments.state();
         let is_truncated = self.segments.truncated_elsewhere(self.next)?.is_some();
         let Some(state) = state.filter(|_| !is_truncated) else { return Ok(self.truncated()) };
@@ -57,7 +57,7 @@ impl Reader {
     }
 }
 
-/// What in `state` proves that the record had been durable.
+/// The field of `state` that proves that record `seq` was durable.
 fn witness_of(state: &State, seq: Seq) -> Witness {
     match &state.checkpoint {
         Some(last) if last.seq >= seq.get() => Witness::Checkpoint,

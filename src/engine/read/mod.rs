@@ -1,12 +1,10 @@
-//! Reading: returns records from disk to callers, while the log is appended to and truncated.
+//! Reads records from disk while the log is appended to and truncated.
 //!
-//! | file | what it does |
-//! |---|---|
-//! | `slot` | a record's position in 20 bytes |
-//! | `reader`, `missing` | an iterator over records, and what it says where one is missing |
-//! | `replay` | records while recovery verifies them; logs opened to read only |
-//! | `tail/` | follows the end of a log, of this process or of another one |
-//! | `appended` | reads a record before it is written |
+//! - `reader`, `missing`: the record iterator, and its errors for missing records.
+//! - `replay`: callbacks during recovery; opening a log read-only.
+//! - `tail/`: follows a log of this process or of another one.
+//! - `appended`: reads a record that may not be written yet.
+//! - `slot`: a record's position in 20 bytes.
 
 mod appended;
 mod missing;

@@ -1,19 +1,17 @@
 //! The reader: an iterator that returns records from disk, in order.
 //!
-//! - A reader sees the records that were durable when it was made, and verifies every batch again.
-//! - It holds no lock and no segment, so truncation goes on meanwhile. A reader that arrives at
-//!   truncated records fails with [`Error::Truncated`].
-//! - If records are cut off at the end ([`Log::truncate_after`]), it fails where they began. It
-//!   never shows the records that replaced them, and never calls them damage.
-//! - The same holds for a reader beside a writer in another process: after each batch, and before
-//!   it reports an error, it looks at `state` once more
-//!   ([`state_watch`](crate::engine::catalog::state_watch)).
-//! - On a damaged log, the damage is the last item.
-//! - After an error the reader yields nothing more.
-//! - A record is a slice of the memory that its part of the file was read into; nothing is copied
-//!   or allocated for it. Memory that no record shares any more is reused.
+//! - A reader sees the records that were durable when it was created, and verifies every batch.
+//! - It holds no lock and pins no segment, so it does not block truncation. If it reaches truncated
+//!   records, it fails with [`Error::Truncated`].
+//! - After [`Log::truncate_after`], it fails at the first removed record. It never returns the
+//!   records that replaced them, and never reports them as damage.
+//! - This also holds with a writer in another process: the reader rereads `state` after each batch
+//!   and before it reports an error ([`state_watch`](crate::engine::catalog::state_watch)).
+//! - On a damaged log, the last item is the damage. Nothing follows an error.
+//! - A record is a slice of the read buffer, so it needs no copy or allocation. The buffer is
+//!   reused once no record refers to it.
 //!
-//! A reader does not follow the end of the log; a [`Tail`](crate::Tail) does.
+//! A reader stops at a fixed end; a [`Tail`](crate::Tail) follows the log.
 
 use std::fmt;
 use std::path::Path;
@@ -38,12 +36,11 @@ use crate::seq::Seq;
 
 /// An iterator over records, in order.
 ///
-/// If the log was opened to read only and is damaged, the last item is the [`Error::Corrupt`] that
-/// [`recovery`](Reader::recovery) reports: a caller that reads to the end cannot miss it.
+/// If the log was opened read-only and is damaged, the last item is the [`Error::Corrupt`] that
+/// [`recovery`](Reader::recovery) reports, so a caller that reads to the end cannot miss it.
 ///
-/// The reader's memory is a piece of 1 MiB of the log, and the batch that spans its beginning. It
-/// is reused for the next piece once all its records are dropped; see [`Record`] for those that you
-/// keep.
+/// The reader buffers 1 MiB of the log, plus the batch that spans the start of that range. It
+/// reuses the buffer once all records in it are dropped; see [`Record`] if you keep records.
 ///
 /// ```
 /// use ringwal::{Log, Seq};
@@ -65,14 +62,14 @@ pub struct Reader {
     pub(super) next: Seq,
     pub(super) end: Seq,
     pub(crate) mark: CutMark,
-    /// The last record that remained after cuts by another process, as of the last batch.
+    /// The last record that survives the cuts by another process, as of the last batch read.
     left_elsewhere: Seq,
     current: Option<CurrentSegment>,
     failed: bool,
     recovery: Option<Box<Recovery>>,
 }
 
-/// The segment that a reader is in.
+/// The segment being read.
 struct CurrentSegment {
     segment: Seq,
     last_seq: Seq,
@@ -81,7 +78,7 @@ struct CurrentSegment {
     batch: Option<CurrentBatch>,
 }
 
-/// A verified batch in the scanner's memory, and how far it was read.
+/// A verified batch in the scanner's buffer, and the read position in it.
 struct CurrentBatch {
     offset: u64,
     time_nanos: u64,
@@ -131,8 +128,8 @@ impl Reader {
         }
     }
 
-    /// The report of opening to read only; `None` for a reader of an open log, see
-    /// [`Log::recovery`].
+    /// The recovery report of a read-only open. `None` for a reader of an open log; use
+    /// [`Log::recovery`] instead.
     pub fn recovery(&self) -> Option<&Recovery> {
         self.recovery.as_deref()
     }
@@ -159,15 +156,15 @@ impl Reader {
         self.failed = false;
     }
 
-    /// Goes on to `end`, for a [`Tail`](crate::Tail). By now there may be segments behind the one
-    /// that was the last.
+    /// Moves the end to `end`, for a [`Tail`](crate::Tail). The current segment may have been
+    /// sealed in the meantime.
     pub(super) fn extend(&mut self, segments: Option<Segments>, end: Seq) {
         self.segments = segments.unwrap_or_else(|| self.segments.clone());
         self.end = end;
         let Some(current) = &mut self.current else { return };
         current.last_seq = match self.segments.find(current.segment) {
             Some((found, last_seq)) if found.first_seq == current.segment => last_seq,
-            // It was freed at the front. It is open, so its records can still be read.
+            // The segment was truncated, but its file is open and still readable.
             _ => current.last_seq.min(self.segments.first_seq().prev()),
         };
     }
@@ -177,7 +174,7 @@ impl Reader {
     ///
     /// # Errors
     ///
-    /// As [`Log::read`]; [`Error::OutOfRange`] for a record behind the reader's end.
+    /// As [`Log::read`]; [`Error::OutOfRange`] for a record after the reader's end.
     pub fn read(&self, record_ref: RecordRef) -> Result<Record> {
         let (seq, first_seq) = (record_ref.seq, self.first_seq());
         if seq > self.end_seq() {
@@ -212,7 +209,7 @@ impl Reader {
         None
     }
 
-    /// Reads the next batch: in the current segment, or in the one that has the next record.
+    /// Loads the next batch, from the current segment or from the one that has the next record.
     fn load(&mut self) -> Result<()> {
         let current = match self.current.take() {
             Some(current) if self.next <= current.last_seq => current,
@@ -254,15 +251,15 @@ impl Reader {
             }
         };
         let (shard, origin) = (self.shard.get(), self.files.origin);
-        // Other records may have replaced the ones that were cut off. A segment that was freed at
-        // the front, and is open, still has its records.
+        // After a cut, the file may hold new records. After a front truncation, an open file still
+        // holds the old ones.
         if let Some(Truncation { first_seq, is_cut: true }) =
             self.segments.truncated_elsewhere(self.next)?
         {
             return Err(Error::Truncated { seq: self.next, first_seq });
         }
         let scanner = SegmentScanner::new(file, shard, origin, first_seq.get())?;
-        let scanner = scanner.of_life(segment.cuts);
+        let scanner = scanner.with_cut_count(segment.cuts);
         let scanner = match self.segments.place(first_seq, self.next) {
             Some(place) => scanner.beginning_at(place.offset, place.first_seq, place.salt),
             None => scanner,
@@ -270,14 +267,14 @@ impl Reader {
         Ok(CurrentSegment { segment: first_seq, last_seq, scanner, batch: None })
     }
 
-    /// The damage behind the last record, if opening to read only found some.
+    /// The damage after the last record, if a read-only open found any.
     fn damage(&self) -> Option<Error> {
         let found = self.recovery.as_deref()?;
         let is_damaged = found.verdict == Verdict::Corrupt && !mutated("end_at_damage");
         found.corruption.clone().filter(|_| is_damaged).map(Error::Corrupt)
     }
 
-    /// Whether opening to read only found damage.
+    /// Whether a read-only open found damage.
     #[cfg(feature = "datawal")]
     pub(crate) fn has_damage(&self) -> bool {
         self.recovery.as_deref().is_some_and(|found| found.corruption.is_some())
@@ -291,7 +288,7 @@ impl Reader {
         }
     }
 
-    /// An error if the next record was cut off since the reader was made.
+    /// Fails if a cut removed the next record after the reader was created.
     fn check_cut(&self) -> Result<()> {
         if self.next > self.segments.left_since(self.mark) && !mutated("read_over_a_cut") {
             return Err(self.truncated());
@@ -299,7 +296,7 @@ impl Reader {
         Ok(())
     }
 
-    /// An error if the segment is no longer part of the log.
+    /// Fails if the segment is no longer part of the log.
     fn check_live(&self, segment: Seq) -> Result<()> {
         self.check_cut()?;
         if let Some(Truncation { first_seq, .. }) = self.segments.truncated_elsewhere(self.next)? {
@@ -315,7 +312,7 @@ impl Reader {
         Error::Truncated { seq: self.next, first_seq: self.first_seq() }
     }
 
-    /// The first record that is left, or the next one to come.
+    /// The first live record, or the next sequence number if the log is empty.
     fn first_seq(&self) -> Seq {
         match &self.segments {
             Segments::Fixed(segments, _) if segments.is_empty() => self.end.next(),
@@ -342,7 +339,7 @@ impl Iterator for Reader {
             }
             let before = self.next;
             if let Some(record) = self.next_of_batch() {
-                // Check after the read: a cut is counted before it changes anything.
+                // Check after the read: a cut is registered before it changes any file.
                 let left = self.segments.left_since(self.mark).min(self.left_elsewhere);
                 if record.seq() <= left || mutated("read_over_a_cut") {
                     return Some(Ok(record));
@@ -362,7 +359,7 @@ impl Iterator for Reader {
 
 impl std::iter::FusedIterator for Reader {}
 
-// A panic can only interrupt a read; the next one begins after the last whole record.
+// A panic can only interrupt a read, and the next read resumes after the last complete record.
 impl std::panic::UnwindSafe for Reader {}
 impl std::panic::RefUnwindSafe for Reader {}
 
@@ -375,12 +372,11 @@ impl fmt::Debug for Reader {
     }
 }
 
-/// Readers of what was acknowledged with less than a sync.
+/// Readers that include records that are not synced yet.
 impl At<'_> {
-    /// A reader over all records that are acknowledged at this durability now: with
-    /// [`Durability::Written`] also those that a loss of power could still take. With
-    /// [`Durability::Queued`] it has everything that was appended, and waits until that can be
-    /// read, as [`Log::flush`] does.
+    /// A reader over all records that have reached this durability. With [`Durability::Written`],
+    /// that includes records that a power loss could still remove. With [`Durability::Queued`], it
+    /// includes every appended record, and this call waits for them as [`Log::flush`] does.
     ///
     /// ```
     /// use ringwal::{Durability, Log};
@@ -402,7 +398,7 @@ impl At<'_> {
         Ok(self.log().reader_at(self.log().first_seq(), end, mark))
     }
 
-    /// [`reader`](Self::reader) from `seq` on.
+    /// Like [`reader`](Self::reader), starting at `seq`.
     ///
     /// # Errors
     ///
@@ -419,7 +415,7 @@ impl At<'_> {
         Ok(self.log().reader_at(seq, end, mark))
     }
 
-    /// The last record that can be read at this durability, and the cuts before it was known.
+    /// The current cut mark, then the last record that is readable at this durability.
     fn readable(&self) -> Result<(CutMark, Seq)> {
         let log = self.log();
         log.shared().check()?;
@@ -434,7 +430,7 @@ impl At<'_> {
 }
 
 impl Log {
-    /// A reader over all records that are durable now.
+    /// A reader over all records that are currently durable.
     ///
     /// # Errors
     ///
@@ -443,20 +439,20 @@ impl Log {
         self.at(Durability::Synced).reader()
     }
 
-    /// A reader over the records from `seq` on that are durable now. It is empty if `seq` is the
-    /// next number to be given.
+    /// A reader over the currently durable records, starting at `seq`. It is empty if `seq`
+    /// directly follows the last durable record.
     ///
     /// # Errors
     ///
-    /// [`Error::Truncated`] if `seq` was truncated, [`Error::OutOfRange`] if it lies further ahead,
-    /// and as [`reader`](Self::reader).
+    /// [`Error::Truncated`] if `seq` was truncated, [`Error::OutOfRange`] if it is further ahead;
+    /// otherwise as [`reader`](Self::reader).
     pub fn reader_from(&self, seq: Seq) -> Result<Reader> {
         self.at(Durability::Synced).reader_from(seq)
     }
 
-    /// Reads one record by its position, with one positional read, and verifies its length and its
-    /// bytes. The sequence number is in the batch around it, which only a [`Reader`] verifies: a
-    /// drive that returns the wrong block can go unnoticed here.
+    /// Reads one record by its position, with one positional read, and verifies its length and
+    /// checksum. The sequence number is stored in the batch header, which only a [`Reader`]
+    /// verifies, so a misdirected read by the drive can go unnoticed here.
     ///
     /// # Errors
     ///
@@ -478,12 +474,12 @@ impl Log {
         self.inner.files.read_unverified(&segments, record_ref)
     }
 
-    /// `end` was known after `mark`: what was cut off in between is not read.
+    /// The caller must read `end` after taking `mark`, so that records cut in between are excluded.
     pub(crate) fn reader_at(&self, seq: Seq, end: Seq, mark: CutMark) -> Reader {
         let segments = Segments::Live(Arc::clone(&self.inner.shared));
         let files = Arc::clone(&self.inner.files);
         let left = segments.left_since(mark);
-        // A reader that would begin behind the cut is not empty, but says so.
+        // A reader that starts after the cut must fail instead of being empty.
         let end = if seq > left.next() { end } else { end.min(left) };
         Reader::new(files, self.options().shard, segments, seq, end, mark)
     }

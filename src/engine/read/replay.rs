@@ -1,10 +1,10 @@
-//! Replay: passes each record to a callback during recovery, so that an index is rebuilt in one
-//! pass. And opening to read only.
+//! Replay, which passes each record to a callback during recovery so that an index is rebuilt in
+//! one pass; and opening a log read-only.
 //!
-//! 1. A record is shown in order, after its whole batch was verified, as a slice of the memory it
-//!    was read into. Nothing is copied, and nothing is kept for longer than the call.
-//! 2. The shown records count only if opening succeeds, because damage further on may end it. If it
-//!    succeeds, the log has exactly these records.
+//! 1. Records arrive in order, after their whole batch is verified, as slices of the read buffer.
+//!    Nothing is copied or kept after the call.
+//! 2. Replayed records are valid only if the open succeeds, because later damage can make it fail.
+//!    If it succeeds, the log contains exactly these records.
 
 use std::sync::Arc;
 
@@ -25,7 +25,7 @@ use crate::io::{StdStorage, Storage};
 use crate::mutation::mutated;
 use crate::seq::Seq;
 
-/// A record that is shown while the log opens; see
+/// A record replayed while the log opens; see
 /// [`open_replaying_records`](Builder::open_replaying_records).
 ///
 /// ```
@@ -57,33 +57,34 @@ pub struct Replayed<'r> {
 }
 
 impl<'r> Replayed<'r> {
-    /// Its sequence number.
+    /// The record's sequence number.
     pub fn seq(&self) -> Seq {
         self.record_ref.seq
     }
 
-    /// Its bytes, verified, in the memory they were read into.
+    /// The verified payload, borrowed from the read buffer.
     pub fn data(&self) -> &'r [u8] {
         self.data
     }
 
-    /// Its position, for [`Log::read`].
+    /// The record's position, for [`Log::read`].
     pub fn record_ref(&self) -> RecordRef {
         self.record_ref
     }
 
-    /// When its batch was written; see [`Record::time_nanos`](crate::Record::time_nanos).
+    /// The time at which the record's batch was written; see
+    /// [`Record::time_nanos`](crate::Record::time_nanos).
     pub fn time_nanos(&self) -> u64 {
         self.time_nanos
     }
 
-    /// Whether the last checkpoint covers it.
+    /// Whether the last checkpoint covers the record.
     pub fn is_checkpointed(&self) -> bool {
         self.seq() <= self.checkpoint_seq
     }
 }
 
-/// What a state machine is made from while its log opens, in order; see
+/// One step in restoring a state machine while its log opens; see
 /// [`open_restoring`](Builder::open_restoring).
 ///
 /// ```
@@ -118,7 +119,7 @@ impl<'r> Replayed<'r> {
 /// ```
 #[derive(Clone, Copy, Debug)]
 pub enum Restore<'r> {
-    /// The last checkpoint, before the first record; not called if there is none.
+    /// The last checkpoint. It precedes the records, and is omitted if the log has none.
     Checkpoint(&'r Checkpoint),
     /// A record that the checkpoint does not cover.
     Record(Replayed<'r>),
@@ -130,7 +131,7 @@ pub(crate) type OnStep<'f> = dyn FnMut(Restore<'_>) -> Result<()> + 'f;
 /// A callback that gets every record, in order.
 pub(crate) type OnRecord<'f> = dyn FnMut(Replayed<'_>) -> Result<()> + 'f;
 
-/// Leaves the checkpoint out.
+/// Adapts `replay` to skip the checkpoint.
 pub(crate) fn records_only<'f>(
     replay: &'f mut OnRecord<'_>,
 ) -> impl FnMut(Restore<'_>) -> Result<()> + 'f {
@@ -140,7 +141,7 @@ pub(crate) fn records_only<'f>(
     }
 }
 
-/// Leaves out what the checkpoint covers.
+/// Adapts `restore` to skip the records that the checkpoint covers.
 pub(crate) fn after_checkpoint<'f>(
     restore: &'f mut OnStep<'_>,
 ) -> impl FnMut(Restore<'_>) -> Result<()> + 'f {
@@ -162,7 +163,7 @@ pub(crate) fn emit_checkpoint(restore: &mut OnStep<'_>, state: &State) -> Result
     }
 }
 
-/// Passes the records of a batch that count to `replay`.
+/// Passes the live records of a batch to `replay`.
 pub(crate) fn emit(replay: &mut OnStep<'_>, batch: &RecoveredBatch<'_>) -> Result<()> {
     let RecoveredBatch { segment, batch, counts, checkpoint_seq } = batch;
     let (segment, checkpoint_seq) = (*segment, *checkpoint_seq);
@@ -181,8 +182,8 @@ pub(crate) fn emit(replay: &mut OnStep<'_>, batch: &RecoveredBatch<'_>) -> Resul
 
 impl Builder {
     /// Opens the log like [`open`](Self::open), and passes every record to `replay`, in order,
-    /// while recovery verifies it: an index is rebuilt in one pass. The shown records count only if
-    /// opening succeeds. An error of `replay` ends it, and changes nothing on disk.
+    /// while recovery verifies it. This rebuilds an index in one pass. Discard the result if the
+    /// open fails. An error from `replay` aborts the open and changes nothing on disk.
     ///
     /// ```
     /// use ringwal::Log;
@@ -208,7 +209,7 @@ impl Builder {
         self.open_replaying_records(|record| replay(record.record_ref(), record.data()))
     }
 
-    /// Like [`open_replaying`](Self::open_replaying), but each record also has its time, and
+    /// Like [`open_replaying`](Self::open_replaying), but also passes each record's time and
     /// whether the last checkpoint covers it.
     ///
     /// # Errors
@@ -221,10 +222,10 @@ impl Builder {
         self.open_std(&mut records_only(&mut replay))
     }
 
-    /// Opens the log like [`open`](Self::open), and passes what a state machine is made from to
-    /// `restore`, while recovery verifies it: the last checkpoint if there is one, and then every
-    /// record that it does not cover, in order. What was shown counts only if opening succeeds. An
-    /// error of `restore` ends it, and changes nothing on disk. See [`Restore`] for an example.
+    /// Opens the log like [`open`](Self::open), and restores a state machine during recovery:
+    /// `restore` receives the last checkpoint, if any, and then every later record in order.
+    /// Discard the result if the open fails. An error from `restore` aborts the open and changes
+    /// nothing on disk. See [`Restore`] for an example.
     ///
     /// # Errors
     ///
@@ -234,15 +235,17 @@ impl Builder {
     }
 
     /// Opens the log like [`read_only`](Self::read_only), and passes every record to `replay`, in
-    /// order. The reader sees the log as it was at one moment. It holds the oldest segments open,
-    /// with up to a quarter of the process's file descriptors. So records that a live writer
-    /// truncates meanwhile stay readable (on Unix), and keep their space until the reader is
-    /// dropped. If a segment that is not held open is gone when it is read, the error says so.
+    /// order.
+    ///
+    /// The reader sees a point-in-time snapshot. It keeps the oldest segments open, using up to a
+    /// quarter of the process's file descriptors. On Unix, records that a live writer truncates
+    /// therefore stay readable, and use disk space until the reader is dropped. Reading a removed
+    /// segment that was not kept open returns an error that says so.
     ///
     /// # Errors
     ///
     /// As [`read_only`](Self::read_only), and any error of `replay`. [`Error::Corrupt`] if the log
-    /// is damaged: then the records before the damage were shown.
+    /// is damaged; `replay` has then received the records before the damage.
     pub fn read_only_replaying(
         self,
         mut replay: impl FnMut(RecordRef, &[u8]) -> Result<()>,
@@ -271,7 +274,7 @@ impl Builder {
         let storage = Arc::new(DirSnapshot::of(storage, self.options.shard)?);
         let replay = &mut |record: Replayed<'_>| replay(record.record_ref(), record.data());
         let replay = &mut records_only(replay);
-        // A snapshot does not change, so one look is enough.
+        // Callers confirm any damage, so one scan is enough here.
         let (shard, policy) = (self.options.shard, self.options.policy);
         let on_batch: &mut OnBatch<'_> = &mut |batch| emit(replay, &batch);
         let (identity, mode) = (&self.options.identity, Mode::ReadOnly);
@@ -280,10 +283,9 @@ impl Builder {
         Ok(Reader::of_segments(files, shard, watch, recovered))
     }
 
-    /// Like [`read_only_replaying`](Self::read_only_replaying), but damage is in the reader's
-    /// report. Before it reports damage or a missing segment, it looks again: beside a writer,
-    /// either may come from a look that took too long. Each look begins with a call of `begin`, and
-    /// shows all records.
+    /// Like [`read_only_replaying`](Self::read_only_replaying), but damage goes into the reader's
+    /// report, and is confirmed by [`retry_until_stable`]. Each attempt calls `begin` and then
+    /// replays all records.
     pub(crate) fn read_only_snapshot(
         self,
         begin: &mut dyn FnMut(),
@@ -298,9 +300,8 @@ impl Builder {
     }
 
     /// Opens the log like [`read_only`](Self::read_only), and passes every record to `replay`, in
-    /// order. Each look begins with a call of `begin`, and shows all records. Unlike
-    /// [`read_only_replaying`](Self::read_only_replaying), it has one segment open at a time, so
-    /// the log may have any number of them.
+    /// order. Each attempt calls `begin` and then replays all records. Unlike
+    /// [`read_only_replaying`](Self::read_only_replaying), it opens one segment at a time.
     pub(crate) fn read_only_std(
         self,
         begin: &mut dyn FnMut(),

@@ -1,4 +1,4 @@
-//! The place of a record in 20 bytes, for an index that keeps one for each record.
+//! A record's position in 20 bytes, for indexes that store one per record.
 
 use std::path::Path;
 
@@ -8,11 +8,12 @@ use crate::error::{Corruption, CorruptionKind, Error, Result, Witness};
 use crate::format::RECORD_HEAD_SIZE;
 use crate::seq::Seq;
 
-/// A [`RecordRef`] in a log whose segments have less than 4 GiB, and whose end is never cut off.
+/// A compact [`RecordRef`], for logs whose segments are under 4 GiB and that never call
+/// `truncate_after`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Slot {
     seq: [u32; 2],
-    /// How many records of the segment come before it.
+    /// The record's index in its segment.
     nth: u32,
     offset: u32,
     bytes: u32,
@@ -21,7 +22,7 @@ pub(crate) struct Slot {
 const _: () = assert!(size_of::<Slot>() == 20);
 
 impl Slot {
-    /// The least and the greatest `segment_bytes` of a log whose records have slots.
+    /// The minimum and maximum `segment_bytes` of a log that uses slots.
     pub(crate) const SEGMENT_BYTES: (u64, u64) = (4 << 10, 2 << 30);
 
     /// `None` if the segment has 4 GiB or more.
@@ -48,12 +49,13 @@ impl Slot {
         RecordRef::new(Seq::new(self.seq()), self.segment(), u64::from(self.offset), self.bytes)
     }
 
-    /// The bytes of the record in a batch, head included.
+    /// The size of the record in its batch, including the record header.
     pub(crate) fn record_bytes(&self) -> u64 {
         RECORD_HEAD_SIZE as u64 + u64::from(self.bytes)
     }
 
-    /// The error for a record here with a valid checksum that is not the one in the index.
+    /// The error for a record at this position that has a valid checksum but does not match the
+    /// index.
     pub(crate) fn not_the_record(&self, dir: &Path) -> Error {
         let place = self.place();
         let range = (place.seq(), place.seq());
@@ -63,7 +65,7 @@ impl Slot {
 }
 
 impl Log {
-    /// The slot for a place that this log has just given.
+    /// The slot for a position that this log returned.
     #[inline]
     pub(crate) fn slot_of(&self, place: RecordRef) -> Result<Slot> {
         Slot::of(place).ok_or_else(|| {

@@ -1,4 +1,4 @@
-//! Reads the last checkpoint of a log that is not open here, from its `state` alone.
+//! Reads a log's last checkpoint from `state`, without opening the log.
 
 use std::path::Path;
 
@@ -13,8 +13,8 @@ use crate::io::StdStorage;
 use crate::replication::ShardId;
 
 impl Checkpoint {
-    /// The last checkpoint of the log in `dir`, or `None` if there is none. Does not open the log:
-    /// it reads no record and takes no lock, and a writer may be active.
+    /// Returns the last checkpoint of the log in `dir`, if it has one. Reads no records and takes
+    /// no lock, so a writer may be active.
     ///
     /// # Errors
     ///

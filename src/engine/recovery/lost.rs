@@ -1,5 +1,5 @@
-//! Losses: the bytes that tolerated damage took from a log, kept beside it until the user
-//! acknowledges them.
+//! Losses: saves the bytes that tolerated damage removes from a log, in files that are reported
+//! until the user acknowledges them.
 //!
 //! ```text
 //! lost-{first record}-{last record}-{count}.bin    the bytes cut off, not yet acknowledged
@@ -7,9 +7,9 @@
 //! ```
 //!
 //! 1. The file is durable before anything is cut, so a crash in between loses nothing. The next
-//!    recovery finds the file and the damage again, and does not keep the bytes twice.
-//! 2. The name alone says which records are lost: if a segment was cut short, there are no bytes.
-//! 3. No listing takes the name for a segment's.
+//!    recovery finds both the file and the damage, and does not save the bytes twice.
+//! 2. The name alone identifies the lost records, because a shortened segment leaves no bytes.
+//! 3. The name never parses as a segment name.
 
 use std::fmt;
 use std::io;
@@ -22,13 +22,13 @@ use crate::replication::ShardId;
 use crate::segment::name::{LostName, lost_temp_name};
 use crate::seq::Seq;
 
-/// How many bytes are copied at a time.
+/// The size of one copy step.
 const CHUNK_BYTES: u64 = 1 << 20;
-/// How many losses of the same records there may be beside a log.
+/// Maximum number of loss files for the same record range.
 const COUNT_MAX: u32 = 1000;
 
-/// Acknowledged records that [`RecoveryPolicy::TolerateTail`](crate::RecoveryPolicy) cut off, and
-/// the file that keeps their bytes. Every opening reports the loss until
+/// Acknowledged records that [`RecoveryPolicy::TolerateTail`](crate::RecoveryPolicy) removed, and
+/// the file that holds their bytes. Every open reports the loss until
 /// [`Log::acknowledge_loss`](crate::Log::acknowledge_loss) is called.
 ///
 /// ```
@@ -58,17 +58,16 @@ const COUNT_MAX: u32 = 1000;
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Loss {
-    /// The file with the bytes that were cut off, from the first damaged byte on. It is empty if
-    /// there were none.
+    /// The file with the removed bytes, starting at the first damaged one. It may be empty.
     pub path: PathBuf,
-    /// The first record that is gone.
+    /// The first lost record.
     pub first_seq: Seq,
-    /// The last record that is known to be gone.
+    /// The last record known to be lost.
     pub last_seq: Seq,
 }
 
 impl Loss {
-    /// How many records are gone.
+    /// The number of lost records.
     pub fn records(&self) -> u64 {
         self.last_seq.get().saturating_add(1).saturating_sub(self.first_seq.get())
     }
@@ -81,7 +80,7 @@ impl fmt::Display for Loss {
     }
 }
 
-/// The bytes that a scan wants kept before they are cut off.
+/// The bytes to save before they are cut off.
 #[derive(Debug)]
 pub(crate) struct Keep {
     /// The file, and the offsets where the bytes begin and end; `None` if there are no bytes.
@@ -90,7 +89,7 @@ pub(crate) struct Keep {
     pub(crate) last_seq: u64,
 }
 
-/// The losses of a shard that nobody acknowledged, by the names in its directory.
+/// The unacknowledged losses of a shard, from the file names in its directory.
 pub(crate) fn losses_among(dir: &Path, shard: ShardId, names: &[String]) -> Vec<Loss> {
     let lost = names.iter().filter_map(|name| LostName::parse(shard, name));
     let mut lost: Vec<_> = lost.filter(|lost| !lost.seen).collect();
@@ -103,7 +102,7 @@ fn loss(dir: &Path, shard: ShardId, lost: LostName) -> Loss {
     Loss { path: dir.join(lost.name(shard)), first_seq, last_seq }
 }
 
-/// Keeps the bytes that are about to be cut off, durably, unless an attempt before a crash did.
+/// Durably saves the bytes that are about to be cut off, unless a recovery did so before a crash.
 pub(crate) fn keep(storage: &dyn Storage, shard: ShardId, keep: &Keep) -> Result<Loss> {
     let names = storage.list()?;
     let temp = lost_temp_name(shard);
@@ -126,7 +125,7 @@ pub(crate) fn keep(storage: &dyn Storage, shard: ShardId, keep: &Keep) -> Result
         }
     }
     let reason = format!("there are {COUNT_MAX} lost-* files for these records; move them away");
-    Err(Error::io("keep the lost bytes in", storage.dir(), io::Error::other(reason)))
+    Err(Error::io("save the lost bytes", storage.dir(), io::Error::other(reason)))
 }
 
 fn create(storage: &dyn Storage, shard: ShardId, name: &str, keep: &Keep) -> Result<()> {
@@ -138,7 +137,7 @@ fn create(storage: &dyn Storage, shard: ShardId, name: &str, keep: &Keep) -> Res
     let created = (|| {
         let file = storage.open(&temp, Access::Create)?;
         for_each_chunk(storage, keep, |chunk, at| {
-            // Leave holes: blocks of zeros need no room here either.
+            // Skip all-zero chunks, so that they use no disk space.
             if chunk.iter().any(|&byte| byte != 0) { file.write_at(chunk, at) } else { Ok(()) }
         })?;
         file.sync()?;
@@ -152,7 +151,7 @@ fn create(storage: &dyn Storage, shard: ShardId, name: &str, keep: &Keep) -> Res
     })
 }
 
-/// Whether the file has the bytes that are to be kept.
+/// Whether the file already holds the bytes to save.
 fn is_kept_in(storage: &dyn Storage, name: &str, keep: &Keep) -> Result<bool> {
     let file = storage.open(name, Access::Read)?;
     let mut same = true;
@@ -161,7 +160,7 @@ fn is_kept_in(storage: &dyn Storage, name: &str, keep: &Keep) -> Result<bool> {
         buf.clear();
         buf.resize(chunk.len(), 0);
         let len = file.read_at(&mut buf, at)?;
-        // Holes behind the end of the file read as zeros.
+        // A trailing hole was never written, and stands for zeros.
         buf[len..].fill(0);
         same &= buf == chunk;
         Ok(())
@@ -169,7 +168,7 @@ fn is_kept_in(storage: &dyn Storage, name: &str, keep: &Keep) -> Result<bool> {
     Ok(same)
 }
 
-/// Passes the bytes to keep to `on_chunk`, with their offset in the new file. Holes are left out.
+/// Passes the bytes to save to `on_chunk`, with their offset in the new file. Skips holes.
 fn for_each_chunk(
     storage: &dyn Storage,
     keep: &Keep,
@@ -199,7 +198,7 @@ fn for_each_chunk(
 
 #[cfg(test)]
 mod tests {
-    // Elsewhere the holes of a file are read.
+    // Other systems would read the holes.
     #[cfg(target_os = "linux")]
     #[test]
     fn four_gigabytes_are_kept_also_where_memory_has_no_more_addresses() {

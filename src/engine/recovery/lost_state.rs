@@ -10,8 +10,8 @@ use crate::replication::ShardId;
 use crate::segment::name::{segments_among, state_name};
 use crate::seq::Seq;
 
-/// The damage in a directory without a valid `state`, if there is one: files that were written
-/// without an engine need none.
+/// Returns the damage for a directory without a valid `state`. Stand-alone files need no `state`,
+/// so for them this is `None`.
 pub(crate) fn lost_state(
     storage: &dyn Storage,
     shard: ShardId,
@@ -25,13 +25,13 @@ pub(crate) fn lost_state(
     Ok(is_damaged.then(|| state_damage(storage.dir(), shard)))
 }
 
-/// The damage if `state` is lost.
+/// The damage report for a lost `state`.
 pub(super) fn state_damage(dir: &Path, shard: ShardId) -> Corruption {
     let (kind, witness) = (CorruptionKind::StateUnreadable, Witness::Itself);
     Corruption::new(dir.join(state_name(shard)), 0, (Seq::NONE, Seq::NONE), kind, witness)
 }
 
-/// What the first bytes of the segments say about who wrote them.
+/// Classifies the segments by their first bytes.
 pub(super) fn segments_seen(
     storage: &dyn Storage,
     segments: &[(u64, String)],
@@ -40,7 +40,7 @@ pub(super) fn segments_seen(
     for (_, name) in segments {
         let mut bytes = [0; HEADER_SIZE];
         let len = storage.open(name, Access::Read)?.read_at(&mut bytes, 0)?;
-        // The magic is enough: a damaged batch of an engine is a batch, too.
+        // Check only the magic number, so that a damaged batch is recognized too.
         let is_batch = bytes[..len].iter().zip(MAGIC).all(|(&byte, magic)| byte == magic);
         seen = match (is_batch, bytes[SALT_AT..][..8] != [0; 8]) {
             (false, _) => return Ok(SegmentsSeen::Unknown),

@@ -1,29 +1,28 @@
-//! Recovery: turns the files of a directory into a log that can be appended to, or says what is
+//! Recovery: turns the files of a directory into a log that accepts appends, or reports what is
 //! lost.
 //!
-//! It reads everything once, classifies it, and only then changes anything:
+//! It reads and classifies everything before it changes anything:
 //!
-//! 1. The *scan* ([`scan`]) lists the directory, loads `state`, and reads the segments in order. It
-//!    changes nothing. The tables ([`table`]) classify what it finds.
-//! 2. If a table refuses, or the log has another kind or label than the caller asked for
-//!    ([`identity`](crate::engine::manifest::identity)), recovery fails and the directory is as it
-//!    was.
-//! 3. The *repair* ([`repair`]) carries out the scan's plan. Each step is durable before the next:
-//!    keep the bytes that tolerated damage takes ([`Loss`]); create a missing `state`, or overwrite
-//!    what a torn write left in it; remove spares and truncated segments; trim segments to their
-//!    last batch; remove a last segment without a batch; note in `state` what was finished or
-//!    tolerated. After a crash in between, the next recovery leads to the same log.
-//! 4. The last segment, the `state` file and the directory are synced before they are believed, so
-//!    that no record which was shown can go away. All earlier segments were durable when the last
-//!    one got its name.
-//! 5. Memory is bounded by the window of one scan ([`crate::segment::window`]), whatever the files
+//! 1. The *scan* ([`scan`]) lists the directory, loads `state`, and reads the segments in order.
+//!    The decision tables ([`table`]) classify what it finds.
+//! 2. If a table refuses, or the log's kind or label is not the requested one
+//!    ([`identity`](crate::engine::manifest::identity)), recovery fails and the directory is
+//!    unchanged.
+//! 3. The *repair* ([`repair`]) executes the scan's plan, and makes each step durable before the
+//!    next: save the bytes that tolerated damage removes ([`Loss`]); create a missing `state`, or
+//!    overwrite a torn slot; remove spares and truncated segments; trim segments to their last
+//!    batch; remove a last segment without batches; record finished cuts and tolerated damage in
+//!    `state`. After a crash between steps, the next recovery produces the same log.
+//! 4. The last segment, `state` and the directory are synced before they are trusted, so a replayed
+//!    record cannot disappear. Earlier segments were durable when the last one was named.
+//! 5. Memory is bounded by one scan window ([`crate::segment::window`]), whatever the files
 //!    contain. Each segment is read and verified once, except for the blocks around a torn or
 //!    damaged end.
 //!
-//! Threading: one thread; to repair, it must hold the log's lock.
+//! Threading: one thread. A repair requires the log's lock; [`live`] has the rules for reading
+//! without it.
 //!
-//! Recovery does not look for records behind damage: a salvage does
-//! ([`crate::engine::copy::salvage`]).
+//! Recovery does not return records after damage; [`crate::engine::copy::salvage`] does.
 
 mod checkpoint;
 pub(crate) mod live;

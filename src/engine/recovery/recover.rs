@@ -1,4 +1,4 @@
-//! Recovery as a whole, for opening, verifying and backups: scan, classify, and only then repair.
+//! The entry point of recovery, for open, verify and backup: scan, classify, then repair.
 
 use std::time::Instant;
 
@@ -13,7 +13,7 @@ use crate::io::Storage;
 use crate::replication::ShardId;
 use crate::segment::name::is_spare;
 
-/// Recovers a shard's log, and calls `on_batch` for every batch that counts, in order.
+/// Recovers a shard's log, and calls `on_batch` in order for every batch with live records.
 pub(crate) fn recover(
     storage: &dyn Storage,
     shard: ShardId,
@@ -25,7 +25,7 @@ pub(crate) fn recover(
     recover_showing(storage, shard, policy, identity, mode, &mut |_| Ok(()), on_batch)
 }
 
-/// [`recover`], and calls `on_state` with the state that counts before the first batch.
+/// Like [`recover`], and calls `on_state` with the effective state before the first batch.
 pub(crate) fn recover_showing(
     storage: &dyn Storage,
     shard: ShardId,
@@ -42,7 +42,7 @@ pub(crate) fn recover_showing(
     let (mut plan, mut recovered) = scan.run(on_batch)?;
     if mode == Mode::Repair {
         if let Some(keep) = &plan.keep {
-            // First: on a full disk, spares may have the room for what is to be kept.
+            // Remove the spares first: on a full disk, the saved bytes need their space.
             for spare in plan.remove.extract_if(.., |name| is_spare(shard, name)) {
                 storage.remove(&spare)?;
             }

@@ -1,4 +1,4 @@
-//! The result of recovery: the recovered log, its segments, and the batches shown on the way.
+//! The result of recovery: the log, its segments, and the batches passed to callbacks.
 
 use std::io;
 use std::ops::RangeInclusive;
@@ -13,7 +13,7 @@ use crate::seq::Seq;
 /// A recovered log.
 #[derive(Debug)]
 pub(crate) struct Recovered {
-    /// The `state` file, if there is one; opened to read only, it cannot be written.
+    /// The `state` file, if there is one. It is writable only after a repair.
     pub(crate) state: Option<StateFile>,
     /// From `state`, else from the first batch.
     pub(crate) origin: Origin,
@@ -26,38 +26,39 @@ pub(crate) struct Recovered {
 /// A segment of a recovered log.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct SegmentInfo {
-    /// The first record; the name of the file has it.
+    /// The first record, which is also in the file name.
     pub(crate) first_seq: Seq,
-    /// The last record in it that counts.
+    /// The last live record.
     pub(crate) last_seq: Seq,
-    /// The end of its last batch.
+    /// The offset at which its last batch ends.
     pub(crate) bytes: u64,
-    /// The bytes of its records with their heads, if it was sealed since the log was opened.
+    /// The size of its records, including record headers. Known only if the segment was sealed
+    /// after the log was opened.
     pub(crate) payload_bytes: Option<u64>,
     pub(crate) name: String,
-    /// How often the end of the log had been cut off when the segment began, from its salt; the
-    /// count wraps around. `None` without a salt.
+    /// The log's cut count when the segment was started, modulo 2^16, from its salt. `None` without
+    /// a salt.
     pub(crate) cuts: Option<u16>,
 }
 
-/// A batch that counts, with its context.
+/// A batch with live records, and its context.
 #[derive(Clone, Debug)]
 pub(crate) struct RecoveredBatch<'b> {
     /// The first record of its segment.
     pub(crate) segment: Seq,
     pub(crate) batch: ScannedBatch<'b>,
-    /// The records of the batch that count.
+    /// The live records of the batch.
     pub(crate) counts: RangeInclusive<u64>,
-    /// The last checkpoint. Tolerated damage may set it back, but only to the last record that is
-    /// left: every shown record stays on the same side of it.
+    /// The last checkpoint. Tolerated damage may lower it, but only to the last remaining record,
+    /// so every replayed record stays on the same side of it.
     pub(crate) checkpoint_seq: Seq,
 }
 
-/// A callback that gets every batch that counts, in order. Recovery may call it and then fail,
-/// because it finds damage later. If recovery succeeds, the log has exactly the batches shown.
+/// Receives every batch with live records, in order. Recovery may still fail on later damage; if it
+/// succeeds, the log contains exactly these batches.
 pub(crate) type OnBatch<'v> = dyn FnMut(RecoveredBatch<'_>) -> Result<()> + 'v;
 
-/// The names in the directory of a log.
+/// Lists a log's directory.
 pub(crate) fn list(storage: &dyn Storage) -> Result<Vec<String>> {
     storage.list().map_err(|error| match &error {
         Error::Io { source, .. } => {

@@ -1,5 +1,5 @@
-//! The repair: carries out the changes that a scan planned, in an order in which a crash between
-//! any two is harmless.
+//! The repair: executes a scan's plan, in an order that is safe against a crash between any two
+//! steps.
 
 use super::lost::Keep;
 use crate::engine::manifest::identity::Identity;
@@ -15,25 +15,25 @@ use crate::segment::reader::Origin;
 /// The changes that a scan planned.
 #[derive(Debug, Default)]
 pub(crate) struct RepairPlan {
-    /// First, keep these bytes of acknowledged records; the next steps cut them off.
+    /// First, save these bytes of acknowledged records, which later steps cut off.
     pub(crate) keep: Option<Keep>,
     /// Create a `state` whose first live record is this one.
     pub(crate) create_state: Option<u64>,
-    /// The origin that a new `state` takes over from the batches.
+    /// The origin for a new `state`, taken from the batches.
     pub(crate) origin: Option<Origin>,
-    /// The identity that `state` gets where it has none.
+    /// The kind and label to store if `state` has none.
     pub(crate) identity: Identity,
     /// Remove these files, in this order.
     pub(crate) remove: Vec<String>,
     /// Cut these files to these lengths.
     pub(crate) trim: Vec<(String, u64)>,
-    /// Then remove this segment: none of its records counts.
+    /// Then remove this segment, which has no live records.
     pub(crate) remove_last: Option<String>,
-    /// Then note that the log ends with this record: a cut was finished or damage tolerated.
+    /// Then record that the log ends with this record, after a finished cut or tolerated damage.
     pub(crate) end_at: Option<u64>,
 }
 
-/// Carries the plan out.
+/// Executes the plan.
 pub(crate) fn apply(
     storage: &dyn Storage,
     shard: ShardId,
@@ -57,8 +57,8 @@ pub(crate) fn apply(
     }
 }
 
-/// Notes the log's kind and label if `state` lacks them. A log that has almost used up its
-/// generations of `state` stays as it is.
+/// Stores the log's kind and label if `state` lacks them, unless its generation counter is nearly
+/// exhausted.
 fn adopt(file: &mut StateFile, identity: &Identity) -> Result<()> {
     let completed = identity.completed(file.current());
     if completed == *file.current() || file.require_generations().is_err() {
@@ -68,7 +68,7 @@ fn adopt(file: &mut StateFile, identity: &Identity) -> Result<()> {
     file.settle()
 }
 
-/// Carries out the plan, except for creating `state`. `truncate_after` uses it as well.
+/// Executes the plan, except for creating `state`. Also used by `truncate_after`.
 pub(crate) fn carry_out(
     storage: &dyn Storage,
     plan: &RepairPlan,
@@ -77,7 +77,7 @@ pub(crate) fn carry_out(
     for name in &plan.remove {
         storage.remove(name)?;
     }
-    // Also if nothing was removed: a segment may have its name, but not durably.
+    // Sync even if nothing was removed: a segment's name may not be durable yet.
     if !mutated("show_unsynced_names") {
         storage.sync_dir()?;
     }
@@ -103,16 +103,16 @@ pub(crate) fn carry_out(
     Ok(())
 }
 
-/// The state of a log that ends with `last_seq`: it is no evidence of any later record.
+/// The state of a log that ends with `last_seq`, with no evidence of any later record.
 pub(crate) fn ended_at(state: &State, last_seq: u64) -> State {
     let finishes_a_cut = state.cutting && state.cuts.newest() == Some(last_seq);
     let mut state = State { cutting: false, ..state.clone() };
     if !finishes_a_cut && !mutated("tolerate_without_a_cut") {
-        // Damage was tolerated. From here on it is a cut like any other.
+        // Record tolerated damage as an ordinary cut.
         state.cuts.add(last_seq);
     }
     state.clean &= state.last_seq <= last_seq;
-    // What is left is durable: it was synced before it was shown.
+    // The remaining records are durable, because recovery synced them.
     state.last_seq = last_seq;
     if let Some(checkpoint) = &mut state.checkpoint {
         checkpoint.seq = checkpoint.seq.min(last_seq);

@@ -1,4 +1,4 @@
-//! The report of a recovery, for people and programs.
+//! The recovery report and the recovery policy.
 
 use std::fmt;
 use std::path::PathBuf;
@@ -27,13 +27,13 @@ pub enum RecoveryPolicy {
     /// Damage is an error that names the lost records, and nothing is changed.
     #[default]
     Strict,
-    /// Damage at the very end of the log, with nothing valid behind it, is cut off and reported as
-    /// [`Recovery::tolerated`]. The bytes cut off are kept beside the log ([`Recovery::losses`]).
-    /// Damage anywhere else is an error.
+    /// Damage at the very end of the log, with nothing valid after it, is cut off and reported in
+    /// [`Recovery::tolerated`]. The removed bytes are saved in the log's directory
+    /// ([`Recovery::losses`]). Damage anywhere else is an error.
     TolerateTail,
 }
 
-/// How a log ended.
+/// The condition of the end of a log.
 ///
 /// ```
 /// use ringwal::{Log, Verdict};
@@ -46,15 +46,15 @@ pub enum RecoveryPolicy {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 #[non_exhaustive]
 pub enum Verdict {
-    /// It ends with its last batch, or with blocks that were never written.
+    /// The log ends with its last batch, or with blocks that were never written.
     #[default]
     Clean,
-    /// It ends with bytes of writes that were never acknowledged.
+    /// The log ends with an incomplete write that was never acknowledged.
     TornTail,
     /// Acknowledged records are damaged or missing; [`Recovery::corruption`] or
     /// [`Recovery::tolerated`] says where.
     Corrupt,
-    /// It ends with leftovers of a recycled file.
+    /// The log ends with stale data from a recycled file.
     Stale,
 }
 
@@ -73,43 +73,43 @@ pub enum Verdict {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Recovery {
-    /// How the log ended.
+    /// The condition of the end of the log.
     pub verdict: Verdict,
     /// The row of the decision table that led to the verdict, such as `R-A1`; the manual's chapter
     /// [recovery](crate::manual::recovery#the-decision-table) lists the rows.
     pub rule: &'static str,
-    /// How many segments the log has now.
+    /// The number of segments.
     pub segments: u64,
-    /// How many batches are in them.
+    /// The number of batches.
     pub batches: u64,
-    /// How many live records there are.
+    /// The number of live records.
     pub records: u64,
-    /// The bytes of all segments up to the end of their last batches.
+    /// The total size of the segments, each up to the end of its last batch.
     pub bytes: u64,
-    /// How many of these bytes are padding.
+    /// The part of `bytes` that is padding.
     pub padding_bytes: u64,
-    /// The first live record: [`Seq::FIRST`] unless the log was truncated before, or its oldest
+    /// The first live record. It is [`Seq::FIRST`] unless the log was truncated or its oldest
     /// segments are missing ([`corruption`](Self::corruption)).
     pub first_seq: Seq,
     /// The last record; the one before `first_seq` if there are none.
     pub last_seq: Seq,
-    /// How many bytes behind the last batch were cut off, or would be in a repair. Blocks that were
-    /// never written are not counted.
+    /// The number of bytes after the last batch that were cut off, or that a repair would cut off.
+    /// Excludes blocks that were never written.
     pub bytes_cut: u64,
-    /// The segment and the byte where the cut begins.
+    /// The segment and the offset at which the cut begins.
     pub cut_at: Option<(PathBuf, u64)>,
-    /// The first damage to acknowledged records, if the log was only read. Opening to append fails
-    /// with it instead.
+    /// The first damage to acknowledged records, for a read-only scan. A writable open fails with
+    /// it instead.
     pub corruption: Option<Corruption>,
-    /// Damage to acknowledged records that [`RecoveryPolicy::TolerateTail`] let pass.
+    /// Damage to acknowledged records that [`RecoveryPolicy::TolerateTail`] accepted.
     pub tolerated: Option<Corruption>,
-    /// Losses that were tolerated, now or by an earlier opening, and not acknowledged since
+    /// Tolerated losses from this or an earlier open that are not acknowledged yet
     /// ([`Log::acknowledge_loss`](crate::Log::acknowledge_loss)).
     pub losses: Vec<Loss>,
     /// Whether there were segments, but no `state` file.
     pub state_missing: bool,
-    /// Whether one slot of `state` was torn or damaged, so that the other one counted. All records
-    /// are there, but the last checkpoint, truncation or clean close may be undone.
+    /// Whether one slot of `state` was torn or damaged, so that the other was used. No record is
+    /// lost, but the last checkpoint, truncation or clean close may be undone.
     pub state_torn: bool,
     /// The log's kind, if its `state` names one.
     pub kind: Option<Kind>,
@@ -129,7 +129,7 @@ impl Recovery {
         self.corruption.clone().or_else(|| self.tolerated.clone())
     }
 
-    /// Takes over what `state` says of the log.
+    /// Copies the kind, checkpoint and label from `state`.
     pub(crate) fn set_identity(&mut self, state: &State) {
         self.kind = state.kind;
         self.checkpoint = Checkpoint::of(state);
@@ -142,10 +142,10 @@ impl fmt::Display for Recovery {
         let verdict = match self.verdict {
             Verdict::Clean => "clean",
             Verdict::TornTail => {
-                "torn tail: an unfinished write; nothing shows that it was acknowledged"
+                "torn tail: an incomplete write, with no evidence that it was acknowledged"
             }
             Verdict::Corrupt => "corrupt: acknowledged records are damaged or missing",
-            Verdict::Stale => "leftovers of a recycled segment at the end",
+            Verdict::Stale => "stale data of a recycled segment at the end",
         };
         writeln!(f, "verdict:  {verdict} ({})", self.rule)?;
         if let Some(kind) = self.kind {
@@ -194,7 +194,7 @@ impl fmt::Display for Recovery {
             writeln!(f, "state:    there was no state file")?;
         }
         if self.state_torn {
-            writeln!(f, "state:    one slot was torn or damaged, the other one counts")?;
+            writeln!(f, "state:    one slot was torn or damaged, the other was used")?;
         }
         if let Some(backend) = &self.backend {
             writeln!(f, "backend:  {backend}")?;

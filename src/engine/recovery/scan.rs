@@ -1,6 +1,6 @@
-//! The directory scan: reads a log's files for recovery, and plans what has to be repaired.
+//! The directory scan: reads a log's files and plans the repair.
 //!
-//! It changes nothing. What it finds are facts; the tables classify them ([`super::table`]).
+//! The scan changes nothing. It collects facts, which [`super::table`] classifies.
 
 use std::ops::RangeInclusive;
 use std::path::PathBuf;
@@ -28,8 +28,8 @@ use super::segment_end::{SegmentEnd, checkpoint_seq};
 use super::table::{DirAction, DirFacts, End, SegmentsSeen, StateSeen, TailAction};
 use crate::engine::manifest::identity::{Identity, Mode};
 
-/// How far [`Mode::ReadAgain`] looks for a batch behind zeros: over a whole lost batch of the usual
-/// largest size.
+/// How far [`Mode::ReadAgain`] searches through zeros for a batch: enough to skip one lost batch of
+/// the usual maximum size.
 const LOOK_AHEAD_BYTES: u64 = 1 << 20;
 
 /// A scan of one shard's files.
@@ -39,8 +39,8 @@ pub(crate) struct DirScan<'a> {
     policy: RecoveryPolicy,
     mode: Mode,
     file: Option<StateFile>,
-    /// The state that counts, as if a pending cut were finished. Without a `state` file, one that
-    /// proves nothing.
+    /// The effective state, with any pending cut applied. Without a `state` file, a placeholder
+    /// that proves nothing.
     state: State,
     /// From `state`, else from the first batch.
     origin: Origin,
@@ -51,7 +51,7 @@ pub(crate) struct DirScan<'a> {
 }
 
 impl<'a> DirScan<'a> {
-    /// Reads `state` and decides by the names whether the directory holds a log.
+    /// Reads `state`, and decides from the file names whether the directory holds a log.
     pub(crate) fn new(
         storage: &'a dyn Storage,
         shard: ShardId,
@@ -68,7 +68,7 @@ impl<'a> DirScan<'a> {
         if let StateOnDisk::Valid(file) = &found {
             identity.check(storage.dir(), file.current(), mode)?;
             if mode == Mode::Repair && !mutated("list_before_the_lock") {
-                // `state` is locked only now: another writer may have changed the names before.
+                // Another writer may have changed the directory before `state` was locked.
                 names = list(storage)?;
             }
         }
@@ -95,7 +95,7 @@ impl<'a> DirScan<'a> {
         Ok(scan)
     }
 
-    /// The state that counts.
+    /// The effective state.
     pub(crate) fn state(&self) -> &State {
         &self.state
     }
@@ -116,8 +116,7 @@ impl<'a> DirScan<'a> {
             }
         };
         if next_seq < first_seq || next_seq == first_seq && !mutated("show_truncated") {
-            // All remaining records were truncated before: they do not count and need no
-            // continuation.
+            // The segment has only truncated records, so nothing needs to continue it.
             let dead = self.recovered.pop().map(|segment| segment.name);
             self.plan.remove_last = self.plan.remove_last.take().or(dead);
             self.plan.trim.clear();
@@ -130,7 +129,7 @@ impl<'a> DirScan<'a> {
             let cut = self.state.cuts.newest().unwrap_or(u64::MAX);
             self.plan.end_at = Some(self.plan.end_at.map_or(cut, |end_at| end_at.min(cut)));
         }
-        // Later, if the oldest segments are missing.
+        // The log starts after `first_seq` if its oldest segments are missing.
         let begins_at = self.recovered.first().map_or(Seq::NONE, |segment| segment.first_seq);
         self.report.first_seq = begins_at.max(Seq::new(first_seq));
         self.report.last_seq = next_seq.prev();
@@ -142,9 +141,8 @@ impl<'a> DirScan<'a> {
         Ok((self.plan, Recovered { state, origin, segments, next_seq, report }))
     }
 
-    /// The sync before the scan makes the scan see what the disk has, not what a cache has. But
-    /// writes of a killed process may have landed after it, so the segment is synced once more
-    /// before its records are shown.
+    /// Syncs the last segment again. The sync before the scan made the scan see the disk instead of
+    /// the cache, but writes of a killed process may have completed since.
     fn sync_what_was_read(&self, last: Option<&(u64, String)>) -> Result<()> {
         match last {
             Some((_, name)) if self.mode == Mode::Repair && !mutated("show_unsynced") => {
@@ -154,7 +152,7 @@ impl<'a> DirScan<'a> {
         }
     }
 
-    /// Classifies the directory, and takes over the state that counts.
+    /// Classifies the directory, and sets the effective state.
     fn classify_dir(&mut self, found: StateOnDisk, foreign: Option<String>) -> Result<()> {
         let (state, file) = match found {
             StateOnDisk::Valid(file) => (StateSeen::Valid, Some(file)),
@@ -208,8 +206,8 @@ impl<'a> DirScan<'a> {
         Ok(())
     }
 
-    /// Drops truncated segments from the list and plans their removal: before the first live
-    /// record oldest first, behind a cut newest first.
+    /// Drops truncated segments from the list and plans their removal: oldest first at the front,
+    /// newest first after a cut.
     fn leave_out_truncated(&mut self) {
         let dead = count_truncated(&self.segments, self.state.first_seq);
         self.plan.remove.extend(self.segments.drain(..dead).map(|(_, name)| name));
@@ -220,8 +218,8 @@ impl<'a> DirScan<'a> {
         }
     }
 
-    /// Scans segment after segment, as long as each continues the one before. Returns the number
-    /// after the last record.
+    /// Scans the segments for as long as each continues the previous one. Returns the sequence
+    /// number after the last record.
     fn scan_all(&mut self, live: &[(u64, String)], on_batch: &mut OnBatch<'_>) -> Result<u64> {
         debug_assert!(live.is_sorted_by(|a, b| a.0 < b.0), "segments are scanned in order");
         let mut next_seq = live.first().map_or(1, |(first_seq, _)| *first_seq);
@@ -231,7 +229,7 @@ impl<'a> DirScan<'a> {
             let mut tail = self.scan(*first_seq, name, next, on_batch)?;
             let is_void = next.is_none() && !tail.has_batch;
             if is_void && !mutated("void_by_name") {
-                // Its name alone does not void records that the segment before it has.
+                // The name of an empty segment cannot invalidate records of the previous one.
                 tail.voided = overlap;
             }
             overlap = tail.overlap;
@@ -353,19 +351,19 @@ impl<'a> DirScan<'a> {
         Ok(())
     }
 
-    /// The last record that can count in a segment: a later segment or a cut ends it.
+    /// The last record that can be live in a segment, given the next segment and the cuts.
     fn limit(&self, first_seq: u64, next: Option<u64>) -> u64 {
         next.map_or(u64::MAX, |next| next - 1).min(self.cut(first_seq))
     }
 
-    /// The last record in a segment that the cuts in `state` leave.
+    /// The last record of a segment that survives the cuts in `state`.
     fn cut(&self, first_seq: u64) -> u64 {
         self.state.cuts.end_of(first_seq).unwrap_or(u64::MAX)
     }
 
     fn open(&self, name: &str, is_last: bool) -> Result<Arc<dyn StorageFile>> {
         if self.mode != Mode::Repair {
-            // Reading ahead would read bytes that a live writer has yet to write.
+            // Read-ahead would fetch blocks before a live writer has written them.
             return Ok(Arc::from(self.storage.open(name, Access::Read)?));
         }
         let file = self.storage.open(name, if is_last { Access::Write } else { Access::Read })?;
@@ -385,7 +383,7 @@ impl<'a> DirScan<'a> {
             StopKind::Stale => End::Stale,
             StopKind::Damaged => End::Damaged,
             StopKind::OtherLog(_) => End::OtherLog,
-            // Opening to write stops at the damage before it, so that is what is reported.
+            // A writable open stops at the earlier damage, so report that.
             StopKind::OtherVersion(_) if self.report.corruption.is_some() => End::Damaged,
             StopKind::OtherVersion(version) => {
                 let path = self.path(name);
@@ -394,8 +392,8 @@ impl<'a> DirScan<'a> {
         })
     }
 
-    /// Classifies a tail by the table; `next` is the first record of the next segment. Returns
-    /// whether the scan may go on behind it.
+    /// Classifies the end of a segment; `next` is the first record of the next segment. Returns
+    /// whether the scan may continue.
     fn classify(&mut self, tail: &SegmentEnd, next: Option<u64>) -> Result<bool> {
         let row = tail.facts(&self.state, next, self.policy).classify();
         if self.report.verdict != Verdict::Corrupt {
@@ -417,10 +415,10 @@ impl<'a> DirScan<'a> {
             if tail.end == End::Damaged || tail.end == End::Stale {
                 self.count_cut(tail);
             }
-            // Keeping the bytes uses this name and replaces what an earlier attempt left there.
+            // Saving the bytes uses this name, and replaces what an earlier attempt left there.
             let temp = lost_temp_name(self.shard);
             self.plan.remove.retain(|name| *name != temp);
-            let bytes = tail.bytes_behind();
+            let bytes = tail.trailing_bytes();
             self.plan.keep = Some(Keep { bytes, first_seq: first, last_seq: last });
             self.report.tolerated = Some(corruption);
             self.plan.end_at = Some(first - 1);
@@ -450,7 +448,7 @@ impl<'a> DirScan<'a> {
     }
 }
 
-/// A log's state as it is once a pending cut is finished.
+/// Returns `state` with any pending cut applied.
 pub(crate) fn known(state: &State) -> State {
     match (state.cutting, state.cuts.newest()) {
         (true, Some(cut)) => State { cutting: true, ..ended_at(state, cut) },
@@ -458,7 +456,7 @@ pub(crate) fn known(state: &State) -> State {
     }
 }
 
-/// How many numbers there are in a range, without going through them.
+/// The length of `range`, in constant time.
 fn count_of(range: &RangeInclusive<u64>) -> u64 {
     if range.is_empty() { 0 } else { range.end() - range.start() + 1 }
 }

@@ -18,24 +18,23 @@ pub(super) struct SegmentEnd {
     /// The segment; `None` if there is no file.
     pub(super) name: Option<String>,
     pub(super) end: End,
-    /// Where the next batch would be, within the file.
+    /// The offset of the next batch, limited to the file's length.
     pub(super) offset: u64,
     /// The end of the last batch, without its padding.
     pub(super) bytes: u64,
     pub(super) file_bytes: u64,
     pub(super) next_seq: u64,
-    /// The last record that could count here.
+    /// The last record that could be live in this segment.
     pub(super) limit: u64,
     pub(super) has_batch: bool,
-    /// How often the log had been cut when the segment began.
+    /// The log's cut count when the segment was started.
     pub(super) cuts: Option<u16>,
     pub(super) later: Option<LaterBatch>,
-    /// The last record here, if this segment overlaps the next: the name of the next one claims
-    /// records that this one has.
+    /// The last record of this segment, if the name of the next segment claims some of its records.
     pub(super) overlap: Option<u64>,
-    /// The overlap of the segment before, if only the name of this one voids its records.
+    /// The previous segment's `overlap`, if this segment has no batch to back its name.
     pub(super) voided: Option<u64>,
-    /// The last record of a batch of another log in this place; 0 if there is none.
+    /// The last record of another log's batch at this offset; 0 if there is none.
     pub(super) other_log_seq: u64,
 }
 
@@ -58,7 +57,7 @@ impl SegmentEnd {
         }
     }
 
-    /// The first missing record. Records before the first live one may be missing.
+    /// The first missing record. Truncated records do not count as missing.
     pub(super) fn first_missing(&self, state: &State) -> u64 {
         self.next_seq.max(state.first_seq)
     }
@@ -68,7 +67,7 @@ impl SegmentEnd {
         self.later.filter(|later| later.durable_seq >= self.first_missing(state))
     }
 
-    /// What the table needs to know; `next` is the first record of the next segment.
+    /// The input of the decision table; `next` is the first record of the next segment.
     pub(super) fn facts(
         &self,
         state: &State,
@@ -103,7 +102,7 @@ impl SegmentEnd {
         }
     }
 
-    /// The damage that this tail shows.
+    /// Describes the damage at this end.
     pub(super) fn corruption(
         &self,
         dir: &Path,
@@ -128,8 +127,8 @@ impl SegmentEnd {
         Corruption::new(path, offset, (Seq::new(range.0), Seq::new(range.1)), kind, witness)
     }
 
-    /// Which bytes follow the valid batches, unless all of them are blank.
-    pub(super) fn bytes_behind(&self) -> Option<(String, u64, u64)> {
+    /// The file and byte range after the valid batches, unless that range is blank.
+    pub(super) fn trailing_bytes(&self) -> Option<(String, u64, u64)> {
         let has_bytes = !matches!(self.end, End::OfFile | End::Blank);
         let name = self.name.clone().filter(|_| has_bytes)?;
         Some((name, self.offset, self.file_bytes))

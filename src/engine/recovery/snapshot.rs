@@ -1,15 +1,15 @@
-//! A read-only snapshot of a log directory, for readers and backups beside a live writer.
+//! A read-only snapshot of a log directory, for readers and backups while a writer is active.
 //!
-//! 1. `state` is read before the names are listed, and again after the segments are open. If both
-//!    are the same, nothing was truncated in between, so the listed segments are a whole log. If
-//!    only the front was truncated meanwhile, they still are, as long as the old front was listed
-//!    and is pinned: segments are removed oldest first, so all that the first `state` names are
-//!    there, and that `state` counts. After a cut at the end, the snapshot is taken again.
-//! 2. From then on the names, `state` and the segments are those of that moment. The oldest live
-//!    segments, which are removed first, stay open and pinned, up to a part of the descriptors that
-//!    the process may have ([`HELD_PART`]), so that a reader keeps them. The others are opened when
-//!    they are read; a segment that was removed by then is an error. The last one may still grow.
-//! 3. Nothing can be changed through it.
+//! 1. `state` is read before the listing, and again after the segments are open. If it is
+//!    unchanged, the listed segments form a complete log. They also do after a front truncation, if
+//!    the old first segment was listed and is pinned: segments are removed oldest first, so all
+//!    segments of the first `state` exist, and the snapshot uses that `state`. After a cut, the
+//!    snapshot is retaken.
+//! 2. The names, `state` and the segments are then fixed, although the last segment may still grow.
+//!    The oldest live segments, which a writer removes first, stay open and pinned, up to a share
+//!    of the process's descriptor limit ([`HELD_PART`]). The others are opened on demand, which
+//!    fails if they were removed.
+//! 3. The snapshot rejects every change.
 
 use std::collections::BTreeMap;
 use std::io::ErrorKind;
@@ -26,12 +26,12 @@ use crate::replication::ShardId;
 use crate::segment::name::{count_truncated, segments_among, state_name};
 use crate::sys;
 
-/// One in this many of the process's descriptors may hold a segment open: a quarter of them.
+/// A snapshot may use one in this many of the process's descriptors.
 const HELD_PART: u64 = 4;
-/// How many segments are held open if the limit on descriptors is unknown.
+/// The number of segments held open if the descriptor limit is unknown.
 const HELD_DEFAULT: usize = 128;
 
-/// How many segments are held open at most.
+/// Maximum number of segments held open.
 fn held_max() -> usize {
     let part = sys::descriptors_max().map(|most| most / HELD_PART);
     part.map_or(HELD_DEFAULT, |most| usize::try_from(most).unwrap_or(usize::MAX))
@@ -79,7 +79,7 @@ fn removed_meanwhile(dir: &Path, name: &str) -> Error {
     Error::io("open", dir.join(name), std::io::Error::new(ErrorKind::NotFound, what))
 }
 
-/// A log directory as it was at one moment.
+/// A point-in-time view of a log directory.
 #[derive(Debug)]
 pub(crate) struct DirSnapshot {
     storage: Arc<dyn Storage>,
@@ -87,7 +87,6 @@ pub(crate) struct DirSnapshot {
     files: BTreeMap<String, SnapshotFile>,
 }
 
-/// A file that can only be read.
 #[derive(Clone, Debug)]
 enum SnapshotFile {
     Open(Arc<dyn StorageFile>),
@@ -99,7 +98,7 @@ impl DirSnapshot {
         let mut tries = 0;
         loop {
             tries += 1;
-            match DirSnapshot::look(&storage, shard, held_max()) {
+            match DirSnapshot::try_capture(&storage, shard, held_max()) {
                 Ok(Some(snapshot)) => return Ok(snapshot),
                 Ok(None) if tries < TRIES_MAX => {}
                 Ok(None) => return Err(changes_all_the_time(storage.dir())),
@@ -108,13 +107,13 @@ impl DirSnapshot {
         }
     }
 
-    /// Whether the file is held open since that moment, so that its removal does not matter.
+    /// Whether the snapshot holds the file open, so that it stays readable after its removal.
     pub(crate) fn holds(&self, name: &str) -> bool {
         matches!(self.files.get(name), Some(SnapshotFile::Open(_)))
     }
 
-    /// `None` if records were truncated meanwhile.
-    fn look(
+    /// Makes one attempt. Returns `None` if a concurrent truncation spoiled it.
+    fn try_capture(
         storage: &Arc<dyn Storage>,
         shard: ShardId,
         held_max: usize,
@@ -127,7 +126,7 @@ impl DirSnapshot {
         let dead =
             decode(state.as_deref()).map_or(0, |it| count_truncated(&segments, it.first_seq));
         let live = segments.len() - dead;
-        // Those that are truncated already come last: only a salvage reads them.
+        // Open truncated segments last: only salvage reads them.
         segments.rotate_left(dead);
         for (nth, (_, name)) in segments.into_iter().take(held_max).enumerate() {
             match storage.open(&name, Access::Read) {
@@ -136,10 +135,10 @@ impl DirSnapshot {
                     files.insert(name, SnapshotFile::Open(file.into()));
                 }
                 Err(error) if is_missing(&error) && nth < live => return Ok(None),
-                // Another look would only miss the next one that the writer removes.
+                // A retry would only miss the next file that the writer removes.
                 Err(error) if is_missing(&error) => names.retain(|listed| *listed != name),
                 Err(error) if error.is_shortage() && !files.is_empty() => {
-                    // Give half of them back, for the reader and the rest of the process.
+                    // Close half of the files, to leave descriptors for the reader and the process.
                     for _ in 0..files.len().div_ceil(2) {
                         files.pop_last();
                     }
@@ -149,7 +148,7 @@ impl DirSnapshot {
             }
         }
         let since = content(&**storage, &state_name(shard))?;
-        // Under the same `state`, a file that is being recycled has no live record.
+        // If `state` is unchanged, a file that is being recycled has no live records.
         let is_kept = || are_pinned && is_whole(begins_at, state.as_deref(), since.as_deref());
         if since != state && !is_kept() {
             return Ok(None);
@@ -161,8 +160,8 @@ impl DirSnapshot {
     }
 }
 
-/// Whether segments from `begins_at` on are all that the first `state` names, although by now the
-/// file has changed.
+/// Whether the listed segments, which start at `begins_at`, form a complete log under `state`,
+/// although the file has changed to `since`.
 fn is_whole(begins_at: Option<u64>, state: Option<&[u8]>, since: Option<&[u8]>) -> bool {
     // A slot that was read while it was being written would be reported as torn.
     let is_torn = |slot: &[u8]| State::decode(slot).is_err() && slot.iter().any(|&byte| byte != 0);

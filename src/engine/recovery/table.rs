@@ -1,9 +1,9 @@
-//! The decision tables of recovery: facts in, decision out. No file, no clock.
+//! The decision tables of recovery: pure functions from facts to a decision.
 //!
-//! Exactly one row matches each combination of facts; a test walks them all. The facts of the
-//! *tail* describe the place where the valid batches end: in the last segment, or in an earlier one
-//! that the next does not continue. A loss is *proven* if a witness says that the missing records
-//! were durable. The manual's chapter `recovery` lists the rows for users.
+//! Exactly one row matches each combination of facts, which a test checks exhaustively. The *tail*
+//! is where the valid batches end: in the last segment, or in an earlier one that the next does not
+//! continue. A loss is *proven* if a witness shows that the missing records were durable. The
+//! manual's chapter `recovery` lists the rows for users.
 //!
 //! ```text
 //! row    end        later batch  later seg.  state proves  policy     verdict   action
@@ -23,7 +23,7 @@
 //! R-D2   any        none         no          only close    Tolerate   Corrupt   tolerate
 //! R-D3   Emptied    none         no          no            Tolerate   Corrupt   tolerate
 //!
-//! (*) Strict, or there is something valid: an unproven later batch behind the damage, or a
+//! (*) Strict, or there is something valid: an unproven later batch after the damage, or a
 //!     segment of another log. `any` end of R-B3 is any but OtherLog.
 //! ```
 
@@ -34,29 +34,29 @@ use super::report::{RecoveryPolicy, Verdict};
 /// How the valid batches end.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum End {
-    /// At the last record that may count; what follows is void.
+    /// At the last record that may be live; the rest of the file is ignored.
     Limit,
     /// At the end of the file, or there is no file.
     OfFile,
     /// Zeros follow, up to the end of the file.
     Blank,
-    /// The file has no bytes at all, although every segment has some before it gets its name.
+    /// The file is empty, although a segment always has content before it is named.
     Emptied,
-    /// A batch of an earlier life of the file follows.
+    /// A batch from before the file was recycled follows.
     Stale,
-    /// Bytes follow that are no batch, or none that could come next.
+    /// The next bytes are not a batch, or not the expected one.
     Damaged,
     /// Before the first batch: the segment belongs to another log.
     OtherLog,
 }
 
-/// Valid batches behind the end, in the same file.
+/// Valid batches after the end, in the same file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Later {
     None,
-    /// No later batch says that the missing records were durable: they were in flight together.
+    /// No later batch shows the missing records as durable, so they were in flight together.
     Unproven,
-    /// A later batch says that the missing records were durable, or is one that no crash can leave.
+    /// A later batch shows the missing records as durable, or is one that no crash can leave.
     Proves,
 }
 
@@ -69,7 +69,7 @@ pub(crate) struct TailFacts {
     pub(crate) later_segment: bool,
     /// The checkpoint covers the first missing record.
     pub(crate) checkpoint_proves: bool,
-    /// The last durable number in `state` covers the first missing record.
+    /// The durable watermark in `state` covers the first missing record.
     pub(crate) close_proves: bool,
     pub(crate) policy: RecoveryPolicy,
 }
@@ -77,7 +77,7 @@ pub(crate) struct TailFacts {
 /// What to do with a tail.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum TailAction {
-    /// Keep all batches, and trim blank or void bytes behind them.
+    /// Keep all batches, and trim the blank or ignored bytes after them.
     Keep,
     /// Cut off bytes that were never acknowledged, and count them.
     Cut,
@@ -180,7 +180,7 @@ const TAIL_ROWS: [TailRow; 15] = [
     }),
 ];
 
-/// The `state` file, as found.
+/// The condition of the `state` file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum StateSeen {
     Valid,
@@ -192,11 +192,11 @@ pub(crate) enum StateSeen {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum SegmentsSeen {
     None,
-    /// Stand-alone batches only: files that were written without an engine need no `state`.
+    /// Only stand-alone batches, which need no `state`.
     StandAlone,
-    /// An engine wrote at least one of them, so there was a `state`.
+    /// At least one was written by an open log, so `state` existed.
     Salted,
-    /// One does not begin like a batch: it is damaged, or no segment.
+    /// At least one does not start with a batch, so it is damaged or not a segment.
     Unknown,
 }
 
@@ -298,7 +298,7 @@ mod tests {
         all
     }
 
-    /// Whether these facts prove that acknowledged records are gone; written apart from the rows.
+    /// Whether these facts prove that acknowledged records are lost. Independent of the rows.
     fn is_proven(facts: &TailFacts) -> bool {
         matches!(facts.end, End::Emptied | End::OtherLog)
             || facts.later_segment

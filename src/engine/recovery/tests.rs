@@ -45,7 +45,7 @@ fn checkpoint_at(seq: u64) -> impl FnOnce(&mut State) {
     move |state| state.checkpoint = Some(Checkpoint { seq, time_nanos: 1, payload: vec![1] })
 }
 
-/// Recovers, and returns the records that counted as well.
+/// Recovers, and also returns the live records.
 fn run(memory: &Memory, policy: RecoveryPolicy, mode: Mode) -> Result<(Vec<u64>, Recovered)> {
     let mut seqs = Vec::new();
     let mut covered = 0;

@@ -1,38 +1,39 @@
-//! The search behind a stop: looks for a later batch of the same log, as evidence that the stop is
-//! damage and not the end of the log.
+//! Searches past a stop for a later batch of the same log, as evidence that the stop is damage and
+//! not the end of the log.
 
 use crate::error::Result;
 use crate::format::{BatchHeader, DIGEST_SIZE, HEADER_SIZE, MAGIC, log_of};
 use crate::mutation::mutated;
 use crate::segment::reader::{LaterBatch, SegmentScanner, Stop};
 
-/// Once invalid candidates have cost this many times the file's length, the search verifies only
-/// small batches. So its time grows with the file, and not with the square.
+/// Once invalid candidates add up to this multiple of the file's length, the search verifies only
+/// small batches. This keeps it linear instead of quadratic.
 const WASTED_MAX: u64 = 8;
 
-/// The largest small batch, in bytes.
+/// The size limit of a small batch.
 const SMALL_BYTES: u64 = 64 << 10;
 
 /// A search through a file, in one pass.
 #[derive(Debug)]
 pub(crate) struct Search {
     at: u64,
-    /// Batches that begin with this record, or before it, are not looked at.
-    behind_seq: u64,
-    /// The distance of places where a batch may begin.
+    /// Batches that begin at or before this record are skipped.
+    after_seq: u64,
+    /// The alignment of candidate offsets.
     step: u64,
-    /// The bytes of invalid candidates. Forged headers may overlap, so the sum can exceed the file.
+    /// The total size of invalid candidates. Forged headers may overlap, so it can exceed the
+    /// file's length.
     wasted: u64,
 }
 
 impl Search {
     /// A search for every batch in a file.
     pub(crate) fn of_all() -> Search {
-        Search { at: 0, behind_seq: 0, step: 1, wasted: 0 }
+        Search { at: 0, after_seq: 0, step: 1, wasted: 0 }
     }
 }
 
-/// A header of this log, and whether its batch is valid in this life of this segment.
+/// A header of this log, and whether its batch is valid in this incarnation of the segment.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Candidate {
     pub(crate) offset: u64,
@@ -41,15 +42,15 @@ pub(crate) struct Candidate {
 }
 
 impl SegmentScanner {
-    /// Searches the file behind a stop for batches that were written after the missing one. Returns
-    /// the one with the greatest durable watermark.
+    /// Searches the file after a stop for batches that were written after the missing one. Returns
+    /// the one with the highest durable watermark.
     pub(crate) fn later_witness(&mut self, stop: &Stop) -> Result<Option<LaterBatch>> {
-        let (step, behind_seq) = (self.unit.unwrap_or(1), stop.expected_seq);
-        let mut search = Search { at: stop.offset, behind_seq, step, wasted: 0 };
+        let (step, after_seq) = (self.unit.unwrap_or(1), stop.expected_seq);
+        let mut search = Search { at: stop.offset, after_seq, step, wasted: 0 };
         let mut best: Option<LaterBatch> = None;
         while let Some(Candidate { offset, header, is_valid }) = self.next_candidate(&mut search)? {
             let (first_seq, last_seq) = (header.first_seq, header.last_seq());
-            // Anyone can make a stand-alone batch, so its watermark is no evidence.
+            // A stand-alone batch can be forged, so its watermark is not evidence.
             let durable_seq = if header.salt == 0 { 0 } else { header.durable_seq };
             if is_valid && best.is_none_or(|best| durable_seq > best.durable_seq) {
                 best = Some(LaterBatch { offset, first_seq, last_seq, durable_seq });
@@ -59,7 +60,7 @@ impl SegmentScanner {
         Ok(best)
     }
 
-    /// The next header that states this log.
+    /// The next header that claims to belong to this log.
     pub(crate) fn next_candidate(&mut self, search: &mut Search) -> Result<Option<Candidate>> {
         while let Some(offset) = self.find_magic(search.at, search.step)? {
             search.at = offset + search.step;
@@ -68,13 +69,13 @@ impl SegmentScanner {
             };
             if header.shard != self.shard
                 || !self.is_ours(&header, &stated)
-                || header.first_seq <= search.behind_seq
+                || header.first_seq <= search.after_seq
                 || !offset.is_multiple_of(header.unit())
                 || search.wasted > WASTED_MAX * self.file_bytes && header.end_bytes() > SMALL_BYTES
             {
                 continue;
             }
-            let may_count = self.is_of_this_life(header.salt);
+            let may_count = self.is_current_salt(header.salt);
             let is_valid = may_count && self.verify(offset)?.is_ok();
             if is_valid {
                 search.at = (offset + header.frame_bytes()).next_multiple_of(search.step);
@@ -86,10 +87,10 @@ impl SegmentScanner {
         Ok(None)
     }
 
-    /// Whether a header has a secret that the author of a record does not know: the log's tag or,
-    /// if `state` is lost, the segment's salt. If both are unknown, the header is believed: a
-    /// refused log is better than a log that was cut. A stand-alone batch counts only among
-    /// stand-alone batches.
+    /// Whether a header contains a secret that the author of a record cannot know: the log's tag
+    /// or, if `state` is lost, the segment's salt. If both are unknown, the header is accepted,
+    /// because refusing a log is safer than cutting it. A stand-alone batch is accepted only in a
+    /// file of stand-alone batches.
     fn is_ours(&self, header: &BatchHeader, stated: &[u8; DIGEST_SIZE]) -> bool {
         match (header.salt, self.origin.tag) {
             (0, _) => self.salt == Some(0) || mutated("trust_stand_alone"),
@@ -98,11 +99,11 @@ impl SegmentScanner {
         }
     }
 
-    /// The next multiple of `step`, from `from` on, with the magic number of a batch.
+    /// The first multiple of `step` at or after `from` that holds a batch's magic number.
     fn find_magic(&mut self, from: u64, step: u64) -> Result<Option<u64>> {
         let mut at = from.next_multiple_of(step);
         while at + HEADER_SIZE as u64 <= self.file_bytes {
-            let data = self.behind_hole(at)?;
+            let data = self.skip_hole(at)?;
             if data > at {
                 at = data.next_multiple_of(step);
                 continue;

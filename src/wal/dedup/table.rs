@@ -1,31 +1,31 @@
-//! A hash table from events to entries of the window: open addressing, 8 bytes for each cell, at
-//! most three quarters full.
+//! An open-addressing hash table from events to window entries, with 8-byte cells and a load factor
+//! of at most 3/4.
 //!
 //! ```text
 //! cell: | tag, 32 | stamp, 32 |    the tag is the head of a keyed hash; 0 is an empty cell
 //! ```
 //!
-//! 1. The home of a cell is the index in the first bits of its tag. A cell lies at its home, or
-//!    after it with no empty cell in between. Removing a cell moves later ones back, so there are
-//!    no tombstones.
-//! 2. A tag leads only to candidates; the caller compares the event in the entry.
-//! 3. A cell keeps the low 32 bits of a stamp: fewer than 2^32 entries are live.
-//! 4. The last bits of the tag select one of many sub-tables, and each grows by itself. So no call
-//!    takes long, however many entries there are.
+//! 1. A cell's home index comes from the high bits of its tag. Collisions use linear probing, and
+//!    removal shifts later cells back, so there are no tombstones.
+//! 2. A tag only identifies candidates; the caller compares the events.
+//! 3. A cell stores the low 32 bits of a stamp, which is enough because fewer than 2^32 entries are
+//!    live.
+//! 4. The low bits of the tag select one of many sub-tables, which grow independently. So a resize
+//!    is short, however large the table is.
 
-/// The largest log2 size of a new sub-table: 256 KiB. The system provides that memory as it is
-/// used, and copying it takes a fraction of a millisecond.
+/// Log2 of a sub-table's maximum initial size in cells (256 KiB). The kernel allocates those pages
+/// on demand, and copying them takes a fraction of a millisecond.
 const BITS_AT_FIRST_MAX: u32 = 15;
 const BITS_MIN: u32 = 4;
 /// The largest log2 of the number of sub-tables.
 const PART_BITS_MAX: u32 = 13;
-/// The bits of a tag but for the one that is always set. Some select the sub-table, and the others
-/// the home in it.
+/// The tag's bits, excluding the one that is always set. Some select the sub-table, and the rest
+/// the home index.
 const TAG_BITS: u32 = u32::BITS - 1;
 
 #[derive(Debug)]
 pub(super) struct EventTable {
-    /// A power of two.
+    /// The length is a power of two.
     parts: Vec<SubTable>,
     len: usize,
 }
@@ -52,7 +52,7 @@ pub(super) fn tag(hash: u64) -> u32 {
 }
 
 impl EventTable {
-    /// A table for so many entries; it grows beyond them.
+    /// A table sized for `entries`; it grows on demand.
     pub(super) fn new(entries: usize) -> EventTable {
         let bits = entries.saturating_mul(2).next_power_of_two().trailing_zeros();
         let part_bits = bits.saturating_sub(BITS_AT_FIRST_MAX).min(PART_BITS_MAX);
@@ -66,12 +66,12 @@ impl EventTable {
         self.len
     }
 
-    /// Looks for an entry with this tag for whose stamp `is_it` holds.
+    /// Finds an entry with this tag whose stamp satisfies `is_it`.
     pub(super) fn find(&self, tag: u32, is_it: impl Fn(u32) -> bool) -> Lookup {
         self.parts[self.part(tag)].find(tag, is_it)
     }
 
-    /// Puts an entry where [`find`](Self::find) said, and replaces an equal one.
+    /// Inserts an entry at the position from [`find`](Self::find), replacing an equal one.
     pub(super) fn put(&mut self, found: Lookup, tag: u32, stamp: u32) {
         self.len += usize::from(matches!(found, Lookup::Free(_)));
         let part = self.part(tag);

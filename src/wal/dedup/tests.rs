@@ -1,4 +1,4 @@
-//! The window: what is a duplicate, and for how long.
+//! The deduplication window: which events are duplicates, and for how long.
 
 use std::collections::HashMap;
 
@@ -76,7 +76,7 @@ fn a_clock_runs_by_itself_and_keeps_a_wrong_time_to_its_own_life() {
     let right = Clock::start();
     let ahead = Clock::start_at(right.now_nanos() + DAY);
     let window = window(1_000_000_000, 10);
-    // A time of a day ahead, from before the reopen, counts as now: it is over after its second.
+    // A restored timestamp one day ahead is clamped to now, so it expires after one second.
     window.restore(&event(1), ahead.now_nanos(), right.now_nanos());
     assert!(window.remember(&event(1), right.now_nanos() + 2_000_000_000));
     // The wall clock is not read after the start.

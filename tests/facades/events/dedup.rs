@@ -172,7 +172,7 @@ fn at_the_bound_the_oldest_are_forgotten_and_counted() {
     }
 }
 
-/// Runs itself under a limit on the size of files, which is a full disk to the log.
+/// Reruns itself under a file size limit, which the log treats as a full disk.
 #[cfg(unix)]
 #[test]
 fn an_event_that_found_no_room_is_not_remembered() {

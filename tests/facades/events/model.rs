@@ -19,7 +19,7 @@ enum Step {
     Checkpoint(prop::sample::Index),
     Truncate(prop::sample::Index),
     Reopen,
-    /// Goes on with a copy made while the log was open.
+    /// Continues with a copy made while the log was open.
     Crash,
 }
 
@@ -45,7 +45,7 @@ struct Model {
 }
 
 impl Model {
-    /// The number that an event gets, which it then has.
+    /// Appends an event to the model, and returns its expected sequence number.
     fn append(&mut self, n: u64) -> u64 {
         if !self.known.insert(n) {
             return 0;

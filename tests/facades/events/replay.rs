@@ -1,5 +1,4 @@
-//! Opening rebuilds the event log's state while it verifies the records: the same state as a second
-//! pass over them would give.
+//! Replay during recovery must produce the same state as a separate pass over the records.
 
 use std::fs;
 use std::path::Path;
@@ -13,7 +12,7 @@ use ringwal::{BackendKind, Corruption, Error, Kind, Log, RecoveryPolicy, Result,
 
 use super::{config, copy_log, event, events};
 
-/// An event log, read in another way: the engine opens it, then a reader reads it.
+/// The reference result: the engine opens the log, and a reader reads it.
 #[derive(Debug, PartialEq)]
 struct Found {
     checkpoint_seq: u64,
@@ -28,7 +27,7 @@ const NUMBERS: u64 = 40;
 
 fn by_a_second_reading(dir: &Path, window: Duration) -> Result<Found> {
     let log_dir = dir.join("wal");
-    // Without a measurement at each opening.
+    // Skips the strategy probe at each open.
     let engine = Log::builder(&log_dir).kind(None).backend(BackendKind::Std);
     let log = engine.recovery(RecoveryPolicy::TolerateTail).open()?;
     let checkpoint_seq = log.last_checkpoint().map_or(0, |last| last.seq.get());
@@ -174,7 +173,7 @@ fn what_opening_remembers_goes_by_the_times_of_batches_in_all_segments() {
     let log_dir = dir.path().join("wal");
     fs::create_dir_all(&log_dir).unwrap();
     let now = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).unwrap();
-    // The third hour from now back is over, and a clock may have been ahead.
+    // A batch from three hours ago has expired; a future time comes from a clock that was ahead.
     let times = [3 * 3600, 2 * 3600, 1800, 60].map(|ago| now - Duration::from_secs(ago));
     let mut times = times.map(|time| time.as_nanos() as u64).to_vec();
     times.push((now + Duration::from_secs(3600)).as_nanos() as u64);
@@ -242,7 +241,8 @@ mod reads {
 
     use super::*;
 
-    /// Opens the log of a disk and says of each segment: its bytes, and how many were read.
+    /// Opens the log on a disk, and returns each segment's size and the number of bytes read from
+    /// it.
     fn read_by_opening(disk: &SimDisk, window: Duration) -> (u64, Vec<(u64, u64)>) {
         let segments = |disk: &SimDisk| {
             disk.names().into_iter().filter(|name| name.ends_with(".seg")).collect::<Vec<_>>()

@@ -18,7 +18,11 @@ fn tasks_append_each_event_once_and_in_the_order_of_its_number() {
             poll_and_drop(wal.append_async(event(200)), polls);
             poll_and_drop(wal.append_async(&events([201, 202])), polls);
         }
-        assert_eq!(block_on(wal.append_async(event(200))).unwrap(), 0, "it went on its way");
+        assert_eq!(
+            block_on(wal.append_async(event(200))).unwrap(),
+            0,
+            "the dropped append was admitted"
+        );
         assert_eq!(wal.append(&events([201, 202])).unwrap(), [0, 0]);
         wal.shutdown().unwrap();
         let (_wal, mut found, _) = open(variant, dir.path());

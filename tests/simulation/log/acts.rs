@@ -1,4 +1,4 @@
-//! The acts of a simulated run, step by step, and the expected outcome of each.
+//! The operations of a simulation run, and the expected outcome of each.
 
 use ringwal::io::Storage;
 use ringwal::{Batch, Durability, Error, Log, Seq, SimFault};
@@ -11,7 +11,7 @@ use support::rng::Rng;
 const LEVELS: [Durability; 4] =
     [Durability::Synced, Durability::Synced, Durability::Written, Durability::Queued];
 
-/// An act; chance decides the details.
+/// An operation; its parameters are random.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Act {
     /// Append in any form, of any size, with any durability.
@@ -24,7 +24,7 @@ pub(crate) enum Act {
     TruncateBefore,
     TruncateAfter,
     Read,
-    /// Look what a tail shows.
+    /// Read from a tail.
     Follow,
     /// Fill the disk, or free it.
     Fill,
@@ -224,7 +224,7 @@ impl World {
             Err(Error::NoSpace { .. }) => {
                 ensure!(taken == 0, "no space, but a number");
                 // An append that does not wait may report a failure that has healed meanwhile.
-                ensure!(self.full || self.faulty || form < 3, "no space, but there is room");
+                ensure!(self.full || self.faulty || form < 3, "NoSpace on a disk that is not full");
                 Ok(())
             }
             Err(error) => self.expect_failure("append", &error),
@@ -265,7 +265,7 @@ impl World {
         Ok(())
     }
 
-    /// Jumps to a number behind the last record.
+    /// Restarts the log at a sequence number after the last record.
     fn restart(&mut self, log: &Log) -> Result<(), Broken> {
         let seq = self.model.last() + self.rng.pick(&[1, 1, 2, 40]);
         let payload = self.rng.next_u64().to_le_bytes().to_vec();

@@ -52,7 +52,7 @@ impl Model {
         self.last()
     }
 
-    /// Compares with what was opened, and takes it over.
+    /// Checks the opened log against the model, and adopts its content.
     fn check_opened(
         &mut self,
         wal: &WalHandle,
@@ -298,7 +298,7 @@ impl Events {
                 Ok(())
             }
             Err(Error::NoSpace { .. }) => {
-                ensure!(self.faulty, "no space, but there is room");
+                ensure!(self.faulty, "NoSpace on a disk that is not full");
                 Ok(())
             }
             Err(error) => {
@@ -421,7 +421,7 @@ fn tell_everybody(at: u64, fault: SimFault, for_good: bool) -> bool {
         (Error::Io { source, .. }, SimFault::Errno(errno) | SimFault::Enter(errno)) => {
             source.raw_os_error() == Some(errno)
         }
-        // A segment without room is refused, which is not fatal.
+        // A segment is refused for lack of disk space, which is not fatal.
         (Error::NoSpace { source, .. }, SimFault::Errno(errno)) => {
             source.raw_os_error() == Some(errno)
         }

@@ -1,4 +1,4 @@
-//! One fault at one call, once or for good, and its consequences.
+//! One transient or permanent fault at one call, and its consequences.
 
 use ringwal::{Error, SimFault, Strategy};
 
@@ -201,7 +201,7 @@ impl World {
         }
     }
 
-    /// The log must open with all records, take new ones, and leave no files behind.
+    /// The log must open with all records, accept new ones, and leave no stray files.
     fn check_afterwards(&mut self) -> Result<(), Broken> {
         self.rng = self.path.must();
         let builder = self.builder();
@@ -219,7 +219,7 @@ impl World {
     }
 }
 
-/// A world for a scenario; the seeds go through the strategies.
+/// A world for a scenario; the seed selects the strategy.
 pub(crate) fn world(seed: u64) -> World {
     let mut world = World::new(seed, Steps::All);
     world.strategy = Some(Strategy::ALL[seed as usize % Strategy::ALL.len()]);

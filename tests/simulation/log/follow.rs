@@ -1,5 +1,5 @@
-//! Tails beside the log, in its process and in another one. What they show survives every power cut
-//! from then on, and nothing that was cut off is followed.
+//! Tails in the log's process and in another one. A returned record survives every later power cut,
+//! and a tail never continues past records that were cut off.
 
 use std::time::Duration;
 
@@ -11,12 +11,12 @@ use super::world::World;
 /// A tail that lives as long as its log is open, and what was cut off since it began.
 pub(crate) struct Follower {
     tail: Tail,
-    /// Another process has it, which sees the files only.
+    /// Whether the tail sees only the files, as in another process.
     is_elsewhere: bool,
     /// The last record that remained after every cut.
     left: u64,
-    /// The cuts since it looked last, and the first record by then. `state` tells a process that
-    /// does not look for long that records are gone, but not always which ones.
+    /// The number of cuts since the last poll, and the first record at that poll. After many
+    /// changes, `state` shows that records are gone, but not always which.
     unseen: (u32, u64),
 }
 
@@ -29,7 +29,7 @@ impl World {
         }
     }
 
-    /// Reads what a tail shows now. It begins where the last one ended, if that is still there.
+    /// Reads the available records from the current tail, or from a new one.
     pub(crate) fn follow(&mut self, log: &Log) -> Result<(), Broken> {
         let mut follower = match self.follower.take() {
             Some(follower) => follower,
@@ -68,7 +68,7 @@ impl World {
                     let expected = self.model.records.get(seq as usize - 1);
                     let is_same = expected.is_some_and(|expected| expected == record.data());
                     ensure!(is_same, "the tail shows other bytes for {seq}");
-                    // From now on nothing may take it back.
+                    // A returned record must survive everything that follows.
                     self.model.acked = self.model.acked.max(seq);
                     self.figures.followed += 1;
                 }
@@ -95,8 +95,8 @@ impl World {
         }
     }
 
-    /// The first record that is there for sure: a truncation or a restart that failed may have
-    /// happened.
+    /// The first record that certainly exists: a failed truncation or restart may have taken
+    /// effect.
     fn maybe_first(&self, log: &Log) -> u64 {
         let failed = self.model.maybe_first.max(self.model.maybe_restart);
         log.first_seq().get().max(failed.unwrap_or(0))

@@ -2,7 +2,7 @@
 
 use ringwal::{Error, Log, Reader, Seq};
 
-/// A promise that was broken, in words.
+/// Describes a violated guarantee.
 pub(crate) type Broken = String;
 
 /// Fails with a message unless something holds.
@@ -31,7 +31,7 @@ pub(crate) struct Model {
     /// The sequence numbers of atomic batches.
     pub(crate) atomic: Vec<(u64, u64)>,
     pub(crate) checkpoint: Mark,
-    /// The acts of failed calls, which may have happened.
+    /// The effects of failed calls, which may or may not have happened.
     pub(crate) maybe_checkpoint: Mark,
     pub(crate) maybe_first: Option<u64>,
     pub(crate) maybe_cut: Option<u64>,
@@ -82,9 +82,8 @@ impl Model {
         self.atomic.clear();
     }
 
-    /// Compares with a log that was just opened, after the process was killed or the power cut,
-    /// and takes over the shown records, which must stay. Returns the error that ended the
-    /// reading, if there was one.
+    /// Checks a log that was reopened after a kill or a power cut, and adopts its records, which
+    /// must persist from then on. Returns the error that ended the read, if any.
     pub(crate) fn check_reopened(
         &mut self,
         log: &Log,

@@ -1,4 +1,4 @@
-//! Promises that no crash breaks by itself: they are looked at one by one.
+//! Direct tests of guarantees whose violation a crash alone would not reveal.
 
 use std::collections::BTreeSet;
 use std::pin::Pin;
@@ -9,7 +9,7 @@ use std::task::{Context, Wake, Waker};
 use ringwal::format::BatchHeader;
 use ringwal::{Blocks, Durability, Log, Seq, SimDisk};
 
-/// Looks at a watermark when it is woken.
+/// A waker that samples a watermark.
 struct Looks {
     log: Mutex<Option<Log>>,
     seen: AtomicU64,

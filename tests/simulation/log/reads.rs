@@ -1,5 +1,5 @@
-//! Reads that return wrong bytes: they are never shown as right ones, and no record with a later
-//! witness disappears because of them.
+//! Reads that return wrong bytes. The bytes are never returned as valid, and they never hide a
+//! record that has a later witness.
 
 use std::ops::Range;
 
@@ -69,8 +69,8 @@ impl LastSegment {
 }
 
 impl World {
-    /// The last record that something later than itself proves to have been durable, with these
-    /// bytes of the last segment gone.
+    /// The last record that a later write proves durable, if these bytes of the last segment are
+    /// lost.
     fn witnessed(&self, last: &LastSegment, struck: &str) -> u64 {
         let before_last = last.first_seq.saturating_sub(1);
         let stated = match struck.rsplit_once(" of ").and_then(|(_, at)| at.split_once("..")) {
@@ -144,8 +144,8 @@ impl World {
         }
     }
 
-    /// What was opened after the newest state was read wrong: with the state before it, which
-    /// knows nothing of the last truncation or checkpoint, or not at all.
+    /// Checks an open that misread the newest state: it either failed, or used the previous state,
+    /// which lacks the last truncation or checkpoint.
     fn look_without_state(
         &self,
         struck: &str,
@@ -201,7 +201,7 @@ impl World {
     }
 }
 
-/// Makes every read of an opening wrong once, in every way. Returns how often each outcome came.
+/// Corrupts each read of an open once, in each way, and counts the outcomes.
 pub(crate) fn try_all(seed: u64, counts: &mut [u64; 5]) -> Result<(), Broken> {
     for Scenario { name, before, .. } in SCENARIOS {
         let mut world = World::new(seed, Steps::All);

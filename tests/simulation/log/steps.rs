@@ -1,7 +1,7 @@
-//! The steps of a life, and the shortest life that still fails.
+//! The steps of a simulation run, and shrinking a failing run.
 //!
-//! Every step has a number and takes its chances from the seed and that number alone, so a life
-//! can be lived again without some of its steps.
+//! Each step derives its random numbers from the seed and its own number alone, so a run can be
+//! replayed with some steps omitted.
 
 use std::collections::BTreeSet;
 use std::fmt::{self, Write};
@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 
 use support::rng::Rng;
 
-/// Which steps of a life are taken.
+/// Which steps of a run are executed.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) enum Steps {
     #[default]
@@ -19,7 +19,7 @@ pub(crate) enum Steps {
     Only(BTreeSet<u64>),
 }
 
-/// Where a life is.
+/// The progress of a run.
 #[derive(Debug)]
 pub(crate) struct Path {
     seed: u64,
@@ -33,13 +33,13 @@ impl Path {
         Path { seed, steps, next: 0, taken: BTreeSet::new() }
     }
 
-    /// The chances of the next step, which is always taken.
+    /// The random number generator of the next step, which is always executed.
     pub(crate) fn must(&mut self) -> Rng {
         self.next += 1;
         Rng::of_step(self.seed, self.next)
     }
 
-    /// The chances of the next step, if it is taken.
+    /// The random number generator of the next step, if that step is executed.
     pub(crate) fn may(&mut self) -> Option<Rng> {
         let rng = self.must();
         let taken = match &self.steps {
@@ -53,8 +53,8 @@ impl Path {
     }
 }
 
-/// The fewest of `steps` that this finds with which `fails` still holds: whole halves are left out
-/// first, then quarters, and so on, down to single steps.
+/// Shrinks `steps` while `fails` still holds, by removing halves, then quarters, down to single
+/// steps.
 pub(crate) fn shrink(
     steps: BTreeSet<u64>,
     patience: Duration,

@@ -12,7 +12,7 @@ use super::reads::WRONG_READS;
 use super::steps::{Path, Steps};
 use support::rng::Rng;
 
-/// Windows has no quota of its own number.
+/// Windows has no separate error code for an exceeded quota.
 #[cfg(windows)]
 pub(crate) const EDQUOT: i32 = libc::ENOSPC;
 #[cfg(unix)]
@@ -83,7 +83,7 @@ pub(crate) struct World {
 }
 
 impl World {
-    /// Each fourth seed has a disk like that of Windows.
+    /// Every fourth seed uses a disk that behaves like Windows.
     pub(crate) fn new(seed: u64, steps: Steps) -> World {
         let like_windows = seed.is_multiple_of(4);
         let make = if like_windows { SimDisk::like_windows } else { SimDisk::new };
@@ -392,10 +392,10 @@ impl World {
         self.log.clone().ok_or_else(|| "no log".to_owned())
     }
 
-    /// Whether there was no room for a change of `state`: then nothing has changed.
+    /// Whether a write of `state` was refused for lack of disk space, which changes nothing.
     pub(crate) fn is_refused(&self, error: &Error) -> Result<bool, Broken> {
         let is_refused = matches!(error, Error::NoSpace { .. });
-        ensure!(self.faulty || !is_refused, "no room without a cause: {error}");
+        ensure!(self.faulty || !is_refused, "NoSpace without a cause: {error}");
         if is_refused {
             self.check_cause(error)?;
         }

@@ -1,8 +1,7 @@
-//! `ringwal tail`: prints the last records of a log, and those that become durable meanwhile.
+//! `ringwal tail`: prints the last records of a log, and optionally follows it.
 //!
-//! It prints only what no loss of power can take back, also beside a live writer. So the last
-//! record of a log that is in use, or whose writer was killed, may be missing until something
-//! proves it.
+//! It prints only records that are proven durable, so it may withhold the last records of a log
+//! that is in use or whose writer was killed.
 
 use std::iter::from_fn;
 use std::path::{Path, PathBuf};
@@ -18,7 +17,7 @@ use crate::output::exit::{FAILED, Failure};
 use crate::output::records::print_records;
 use crate::output::stdio::{say, say_also};
 
-/// How many records are printed if none is named.
+/// The number of records printed without `--from`.
 const LAST: u64 = 10;
 
 /// How long `--follow` waits before it explains why. An idle writer confirms its last sync within
@@ -36,29 +35,29 @@ written another batch, been idle for a second, or closed the log. A writer at `w
 durability syncs only to flush, rotate or close. Standard error names the records that are withheld;
 `ringwal dump` prints them.
 
-With --follow, the command exits with code 1 if the log is deleted, moved, replaced or rolled back.";
+With --follow, the exit code is 1 if the log is deleted, moved, replaced or rolled back.";
 
 /// `ringwal tail`.
 #[derive(Debug, clap::Args)]
 #[command(after_help = EXAMPLES)]
 pub(crate) struct TailArgs {
-    /// The log's directory, or that of an event log, which keeps its log in `wal/`.
+    /// The log's directory, or the base directory of an event log.
     dir: PathBuf,
-    /// Begin with this record, behind the last checkpoint, or behind the last record; without it,
-    /// with the last ten, and damage is told and passed over.
+    /// Start at this record, after the last checkpoint, or after the last record [default: the last
+    /// ten records; damage is reported and skipped]
     #[arg(long, value_name = "SEQ|checkpoint|end", value_parser = parse_from)]
     from: Option<TailFrom>,
-    /// Go on: print every further record as soon as it is durable.
+    /// Keep running, and print each new record once it is durable.
     #[arg(long, short)]
     follow: bool,
-    /// How to print a record; the default is the one for the kind of the log, else raw, which
-    /// --framing also selects.
+    /// Output format [default: chosen by the kind of log; raw for an unknown kind or with
+    /// --framing]
     #[arg(long, value_enum)]
     format: Option<Format>,
-    /// How to frame raw records; the default is lines.
+    /// Framing of raw records [default: lines]
     #[arg(long, value_enum)]
     framing: Option<Framing>,
-    /// Which log in the directory.
+    /// The shard, if the directory holds several logs.
     #[arg(long, value_name = "N", default_value_t = 0)]
     shard: u16,
 }
@@ -74,7 +73,6 @@ fn parse_from(text: &str) -> Result<TailFrom, String> {
     }
 }
 
-/// Runs the command.
 pub(crate) fn run(args: &TailArgs) -> Result<ExitCode, Failure> {
     let dir = log_dir(&args.dir);
     let shard = ShardId::new(args.shard);
@@ -85,8 +83,8 @@ pub(crate) fn run(args: &TailArgs) -> Result<ExitCode, Failure> {
     Ok(ExitCode::SUCCESS)
 }
 
-/// Prints the last records that can be read. Damage does not hide those behind it, nor those before
-/// it if there are none behind; but it is told, and decides the exit code.
+/// Prints the last readable records: those after any damage, or those before it if none follow.
+/// Damage is reported, and makes the exit code 1.
 fn last_records(
     args: &TailArgs,
     dir: &Path,
@@ -103,14 +101,14 @@ fn last_records(
         };
         if damage.witness == Witness::LaterSegment {
             let next = damage.last_seq.next();
-            say(format_args!("ringwal: {damage}\nringwal: going on with record {next}"))?;
+            say(format_args!("ringwal: {damage}\nringwal: continuing at record {next}"))?;
             is_passed = true;
             tail = begin(next.into())?;
             continue;
         }
         let lost = damage.last_seq.next().get().saturating_sub(damage.first_seq.get());
         if !is_passed && damage.first_seq <= first {
-            // This time, the same damage comes behind records, if there are any before it.
+            // Start earlier, to print the records that precede the damage.
             tail = begin(TailFrom::Last(LAST + lost))?;
         }
         if tail.next_seq() >= damage.first_seq {

@@ -7,15 +7,16 @@
 //!
 //! A tail is a [`Reader`] whose end moves. Invariants:
 //!
-//! 1. It shows no record before the log knows that it is durable. In this process the durable
-//!    watermark says so; in another one, what the log wrote afterwards ([`proof`]). So no loss of
-//!    power takes back what was shown.
-//! 2. If the end of the log is cut off, the tail goes on as long as the record before its next one
-//!    is still there. Otherwise, and if its next record was truncated, it ends with
-//!    [`Error::Truncated`].
-//! 3. It asks the log for nothing: it neither hurries a batch nor causes a sync.
-//! 4. While nothing happens in this process it sleeps without a timer; beside another one it looks
-//!    every second ([`wakeup`]). It keeps no log open.
+//! 1. It returns a record only when the record is known to be durable: from the durable watermark
+//!    in this process, and from later writes ([`proof`]) in another. So a power loss never removes
+//!    a returned record.
+//! 2. After a cut, the tail continues if the record before its next one still exists. Otherwise, or
+//!    if its next record was truncated, it ends with [`Error::Truncated`].
+//! 3. It never makes the log commit a batch early or sync.
+//! 4. It waits for a log of this process without a timer, and polls a log of another process at
+//!    least once a second ([`wakeup`]). It does not keep the log open.
+//! 5. It never mixes two histories. If the log of another process is deleted, replaced or rolled
+//!    back, the tail ends with an error ([`anchor`]).
 //!
 //! Threading: one owner; any thread may stop it.
 
@@ -45,7 +46,7 @@ use crate::sync::{now, park_timeout, thread};
 use crate::wakers::{may_block, waker_of};
 
 use proof::Proof;
-use source::{Look, Source, left_here};
+use source::{Polled, Source, left_in_process};
 use wakeup::{DirWatcher, Sleeper};
 
 /// Where a [`Tail`] begins.
@@ -68,14 +69,14 @@ use wakeup::{DirWatcher, Sleeper};
 pub enum TailFrom {
     /// At the first record that is not truncated.
     First,
-    /// Behind the last checkpoint; without one, at the first record.
+    /// After the last checkpoint, or at the first record if there is none.
     Checkpoint,
-    /// At the last so many durable records.
+    /// At the last N durable records.
     Last(
-        /// How many.
+        /// The number of records, N.
         u64,
     ),
-    /// At this record, which may be still to come.
+    /// At this record, which need not exist yet.
     Seq(
         /// Its sequence number.
         Seq,
@@ -83,7 +84,7 @@ pub enum TailFrom {
 }
 
 impl TailFrom {
-    /// Behind the last durable record: only what is still to come.
+    /// After the last durable record, so the tail returns only new records.
     pub const END: TailFrom = TailFrom::Last(0);
 }
 
@@ -95,10 +96,10 @@ impl From<Seq> for TailFrom {
 
 /// Follows a log: an iterator over its records, in order, each as soon as it is durable.
 ///
-/// `next` blocks until there is another record; [`next_timeout`](Self::next_timeout) waits for a
-/// while only. With the feature `stream` a tail is a `futures_core::Stream`. It ends when it is
-/// stopped ([`stopper`](Self::stopper)), or when the log is closed and all records were returned.
-/// After an error it returns nothing more.
+/// `next` blocks until there is another record; [`next_timeout`](Self::next_timeout) limits the
+/// wait. With the feature `stream`, a tail is a `futures_core::Stream`. It ends when it is stopped
+/// ([`stopper`](Self::stopper)), after an error, or when a log of this process is closed and all
+/// its records were returned.
 ///
 /// [`Log::tail`] follows a log that is open in this process, [`Builder::tail`] one that another
 /// process writes.
@@ -119,12 +120,13 @@ impl From<Seq> for TailFrom {
 /// assert_eq!(follower.join().unwrap()?, [1, 2, 3].map(Seq::new));
 /// # Ok::<(), Box<dyn std::error::Error>>(())
 /// ```
+#[doc(alias = "follower", alias = "subscribe")]
 pub struct Tail {
     reader: Reader,
     source: Source,
     kind: Option<Kind>,
     sleeper: Arc<Sleeper>,
-    /// The sleeper's, the same one every time.
+    /// Wakes `sleeper`. Created once, so that the log can recognize it.
     waker: Waker,
     /// The segment of the last record that was returned.
     segment: Seq,
@@ -155,7 +157,7 @@ impl Tail {
         let first = Seq::new(state.first_seq);
         let checkpoint = state.checkpoint.as_ref().map(|last| Seq::new(last.seq));
         let (next, kind) = (begin(from, first, checkpoint, proof.durable())?, state.kind);
-        Tail::new(Source::Elsewhere { proof, storage, shard, watcher: None }, next, kind)
+        Tail::new(Source::Files { proof, storage, shard, watcher: None }, next, kind)
     }
 
     /// The sequence number of the next record.
@@ -178,7 +180,7 @@ impl Tail {
         self.kind
     }
 
-    /// Stops the tail, from any thread.
+    /// Returns a handle that stops the tail from any thread.
     pub fn stopper(&self) -> TailStopper {
         TailStopper(Arc::clone(&self.sleeper))
     }
@@ -188,15 +190,16 @@ impl Tail {
         self.is_over || self.sleeper.is_stopped()
     }
 
-    /// The next record; `None` when `timeout` passed without one, or when the tail is over
-    /// ([`is_over`](Self::is_over)). With a timeout of zero it only looks.
+    /// Returns the next record, or `None` if `timeout` expires or the tail has ended
+    /// ([`is_over`](Self::is_over)). With a timeout of zero, the call does not wait.
     ///
     /// # Errors
     ///
-    /// [`Error::Truncated`] if the next record was truncated, or the end of the log was cut off
-    /// before it. [`Error::Corrupt`] for damage, [`Error::Poisoned`] if the log has failed,
-    /// [`Error::Io`], [`Error::InWaker`] in a waker, [`Error::Forked`] in a child of the process
-    /// that opened the log.
+    /// [`Error::Truncated`] if the next record was truncated, or if `truncate_after` removed the
+    /// one before it. [`Error::Corrupt`] for damage, and [`Error::Poisoned`] if the log has failed.
+    /// [`Error::Io`] for a failed read, or if the log of another process was deleted, moved,
+    /// replaced or rolled back. [`Error::InWaker`] in a waker, and [`Error::Forked`] in a child of
+    /// the process that opened the log.
     pub fn next_timeout(&mut self, timeout: Duration) -> Result<Option<Record>> {
         self.next_until(now().checked_add(timeout))
     }
@@ -223,7 +226,7 @@ impl Tail {
         }
     }
 
-    /// The next record, if there is one now. An error ends the tail.
+    /// Returns the next record without waiting. An error ends the tail.
     fn read(&mut self) -> Result<Option<Record>> {
         if self.is_over() {
             return Ok(None);
@@ -236,25 +239,25 @@ impl Tail {
 
     fn try_read(&mut self) -> Result<Option<Record>> {
         let mut failed_at = None;
-        self.sleeper.looks();
+        self.sleeper.begin_poll();
         loop {
             let next = self.next_seq();
             if next <= self.reader.end_seq() {
                 match self.reader.next() {
                     Some(Ok(record)) => return self.accept(record).map(Some),
-                    // Perhaps the end was cut off, but behind what was shown.
+                    // A cut may have removed only records that were not returned yet.
                     Some(Err(Error::Truncated { .. })) if failed_at != Some(next) => {
                         failed_at = Some(next);
-                        self.begin_again(next)?;
+                        self.restart(next)?;
                         continue;
                     }
-                    // Perhaps a segment got its name while the directory was listed, and only the
-                    // one after it was seen.
+                    // The listing may have missed a segment that was being named, and seen the next
+                    // one.
                     Some(Err(damage @ Error::Corrupt(_))) if failed_at != Some(next) => {
                         failed_at = Some(next);
-                        self.begin_again(next)?;
+                        self.restart(next)?;
                         if self.reader.end_seq() < next {
-                            // The record was proven. Now the damage hides the proof.
+                            // The record was proven durable, and the damage hides that proof.
                             return Err(damage);
                         }
                         continue;
@@ -264,12 +267,12 @@ impl Tail {
                 }
             }
             if self.source.left(&self.reader)? < Seq::new(u64::MAX) {
-                self.begin_again(next)?;
+                self.restart(next)?;
             }
-            match self.source.look(&self.reader)? {
-                Look::UpTo(end) => self.reader.extend(self.source.segments(), end),
-                Look::Nothing => return Ok(None),
-                Look::Over => {
+            match self.source.poll(&self.reader)? {
+                Polled::UpTo(end) => self.reader.extend(self.source.segments(), end),
+                Polled::Nothing => return Ok(None),
+                Polled::Over => {
                     self.is_over = true;
                     return Ok(None);
                 }
@@ -287,9 +290,9 @@ impl Tail {
         Ok(record)
     }
 
-    /// Goes on after a cut, if what was shown is still there: invariant 2.
-    fn begin_again(&mut self, next: Seq) -> Result<()> {
-        let (reader, left) = self.source.begin_again(&self.reader, next)?;
+    /// Restarts the reader after a cut, if the returned records survived it (invariant 2).
+    fn restart(&mut self, next: Seq) -> Result<()> {
+        let (reader, left) = self.source.restart(&self.reader, next)?;
         let first_seq = self.source.first_seq();
         if (next.prev() > left || next < first_seq) && !mutated("follow_over_a_cut") {
             return Err(Error::Truncated { seq: next, first_seq });
@@ -298,36 +301,37 @@ impl Tail {
         Ok(())
     }
 
-    /// Has `waker` called when there may be something new. Returns whether to look again at once.
+    /// Registers `waker` for new records. Returns true if the caller must poll again instead of
+    /// waiting.
     fn sleep(&mut self, waker: &Waker) -> Result<bool> {
         self.sleeper.sleep(waker);
-        if self.sleeper.is_stopped() || self.sleeper.was_called() {
+        if self.sleeper.is_stopped() || self.sleeper.was_notified() {
             return Ok(true);
         }
         let next = self.next_seq();
         match &mut self.source {
-            Source::Here { shared, .. } => {
+            Source::InProcess { shared, .. } => {
                 shared.watermarks.follow(next.get(), self.waker.clone());
                 let is_there = shared.watermarks.durable() >= next.get();
-                let is_cut = left_here(shared, &self.reader) < next.prev();
+                let is_cut = left_in_process(shared, &self.reader) < next.prev();
                 Ok(is_there || is_cut || shared.check().is_err())
             }
-            Source::Elsewhere { storage, shard, watcher, .. } => {
+            Source::Files { storage, shard, watcher, .. } => {
                 let is_new = watcher.is_none();
                 if is_new {
                     let sleeper = Arc::clone(&self.sleeper);
                     *watcher = Some(DirWatcher::start(&**storage, *shard, sleeper)?);
                 }
-                // What happened since the last look is kept for the watcher, once there is one.
+                // A new watcher has missed the changes since the last poll, so poll once more.
                 if let Some(watcher) = watcher.as_ref().filter(|_| !is_new) {
-                    watcher.expect();
+                    watcher.arm();
                 }
                 Ok(is_new)
             }
         }
     }
 
-    /// For tasks: the next record, or `None` at the end.
+    /// Polls for the next record; `None` at the end.
     #[cfg_attr(not(feature = "stream"), allow(dead_code, reason = "the stream's"))]
     fn poll(&mut self, context: &Context<'_>) -> Poll<Option<Result<Record>>> {
         loop {
@@ -349,7 +353,7 @@ impl Tail {
     }
 }
 
-/// The first record of a tail.
+/// Resolves `from` to a sequence number.
 fn begin(from: TailFrom, first: Seq, checkpoint: Option<Seq>, durable: Seq) -> Result<Seq> {
     match from {
         TailFrom::First => Ok(first),
@@ -363,8 +367,8 @@ fn begin(from: TailFrom, first: Seq, checkpoint: Option<Seq>, durable: Seq) -> R
 }
 
 impl Log {
-    /// Follows the log from a record on: `next` returns each record once it is durable, and blocks
-    /// until there is one. See [`Tail`].
+    /// Follows the log, starting at `from`. `next` blocks until the next record is durable. See
+    /// [`Tail`].
     ///
     /// # Errors
     ///
@@ -380,9 +384,9 @@ impl Log {
             let durable = self.durable_seq().min(left);
             let next = begin(from, self.first_seq(), checkpoint, durable)?;
             let (shared, files) = (Arc::clone(&self.inner.shared), Arc::clone(&self.inner.files));
-            let source = Source::Here { shared, files, shard: self.options().shard };
+            let source = Source::InProcess { shared, files, shard: self.options().shard };
             let tail = Tail::new(source, next, self.recovery().kind)?;
-            // Else records that came behind a cut may have the numbers before `next`.
+            // Retry after a concurrent cut: new records could reuse numbers below `next`.
             if self.shared().truncations.mark() == mark {
                 return Ok(tail);
             }
@@ -391,17 +395,20 @@ impl Log {
 }
 
 impl Builder {
-    /// Follows a log that another process may be writing, without its lock, and also while it is
-    /// closed and opened again. Changes nothing.
+    /// Follows a log that another process may be writing, including across restarts of the writer.
+    /// Takes no lock and changes nothing. Of the builder's options, only the shard applies.
     ///
-    /// A record is shown once the log's files prove it to be durable: with the next batch, or after
-    /// a pause of the writer ([`note_after`](Self::note_after), one second by default). After the
-    /// writer was killed, the last records are proven when the log is opened again.
+    /// The tail returns a record once the log's files prove that it is durable: when the writer has
+    /// synced it, and has then written another batch, been idle for
+    /// [`note_after`](Self::note_after) (one second by default), or closed the log. If the writer
+    /// is killed, its last records appear when the log is reopened. [`Tail::written_seq`] shows
+    /// whether records are waiting for that proof.
     ///
-    /// On Linux a tail that waits is woken by the system (inotify), and looks every second besides.
-    /// Elsewhere, on a file system that other machines write to, and where a process may watch
-    /// nothing more, it looks ten times a second. The other options of the builder do not matter,
-    /// except for the shard.
+    /// If the log is deleted, moved, replaced or restored from a backup, the tail ends with
+    /// [`Error::Io`].
+    ///
+    /// On Linux, a waiting tail is woken by inotify and also polls once a second. On other systems,
+    /// on network file systems, and when the inotify limit is reached, it polls ten times a second.
     ///
     /// ```
     /// use ringwal::{Log, TailFrom};
@@ -428,7 +435,7 @@ impl Builder {
 impl Iterator for Tail {
     type Item = Result<Record>;
 
-    /// Blocks until there is another record. `None` when the tail is over.
+    /// Blocks until there is another record. Returns `None` when the tail has ended.
     fn next(&mut self) -> Option<Result<Record>> {
         self.next_until(None).transpose()
     }
@@ -453,7 +460,7 @@ mod tests;
 
 impl Drop for Tail {
     fn drop(&mut self) {
-        if let Source::Here { shared, .. } = &self.source
+        if let Source::InProcess { shared, .. } = &self.source
             && !shared.is_forked()
         {
             shared.watermarks.leave(&self.waker);
@@ -471,7 +478,7 @@ impl fmt::Debug for Tail {
     }
 }
 
-/// Stops a [`Tail`] from another thread. A clone stops the same one.
+/// Stops a [`Tail`] from another thread. Clones stop the same tail.
 ///
 /// ```
 /// use ringwal::{Log, TailFrom};
@@ -489,7 +496,7 @@ impl fmt::Debug for Tail {
 pub struct TailStopper(Arc<Sleeper>);
 
 impl TailStopper {
-    /// The tail returns nothing more. Whoever waits for it is woken.
+    /// Ends the tail, and wakes the thread or task that waits for it.
     pub fn stop(&self) {
         self.0.stop();
     }

@@ -1,27 +1,25 @@
-//! What the files of a log prove to be durable, for a follower in another process.
+//! Derives the durable watermark from a log's files, for a tail in another process.
 //!
-//! The files show more than that: a batch can be read as soon as the operating system has it, and
-//! after a loss of power it may be gone. So bytes that can be read prove nothing. These do, because
-//! the log writes each of them only once the records are durable:
+//! A batch is readable as soon as the kernel has it, but a power loss can still remove it. Only a
+//! *witness* proves durability, because the log writes it after the records are durable:
 //!
-//! 1. a later batch: its header has the durable watermark of the moment when it was sealed;
-//! 2. the name of a later segment: a segment gets its name when everything before it is durable;
-//! 3. `state`: its last durable number is noted after a pause, at each checkpoint and truncation,
-//!    and when the log is closed.
+//! 1. a later batch, whose header has the durable watermark at the time it was sealed;
+//! 2. the name of a later segment, which is given only when all earlier records are durable;
+//! 3. `state`, which records the watermark when the log is idle, at each checkpoint and truncation,
+//!    and at close.
 //!
 //! Invariants:
 //!
-//! - F1 A witness need not be durable itself. It states what had happened before it was written,
-//!   and that stays true if the witness is lost.
-//! - F2 First the watermark is learned, then the names are listed, and then records are read. So
-//!   records up to the watermark are in the listed segments, and were durable before they were
-//!   read.
-//! - F3 After a cut the watermark is lower. Whoever reads a batch looks at `state` after it
-//!   ([`StateWatch`]), and a cut is named there before it changes any file. From then on this proof
-//!   counts no more, and another one is made.
+//! - F1 A witness need not be durable itself. It states an earlier fact, which stays true if the
+//!   witness is lost.
+//! - F2 The watermark is read first, then the directory, then the records. So the records up to the
+//!   watermark are in the listed segments, and were durable before they were read.
+//! - F3 A cut lowers the watermark. The writer records a cut in `state` before it changes any file,
+//!   and a reader checks `state` after each batch ([`StateWatch`]). After a cut, the tail discards
+//!   this proof and builds a new one.
 //!
-//! The last batch of a log has nothing behind it. It is proven by the next one, or by the note
-//! after a pause ([`Builder::note_after`](crate::Builder::note_after)).
+//! The last batch of a log has no witness until the next batch or the idle watermark write
+//! ([`Builder::note_after`](crate::Builder::note_after)).
 //!
 //! Threading: one owner.
 
@@ -44,16 +42,16 @@ use crate::segment::name::{count_truncated, segment_filename, segments_among, st
 use crate::segment::reader::{Origin, Scan, SegmentScanner, StopKind};
 use crate::seq::Seq;
 
-/// The log of another process, as far as its files prove it.
+/// The durable part of a log that another process writes.
 pub(super) struct Proof {
     storage: Arc<dyn Storage>,
     shard: ShardId,
     files: Arc<FileCache>,
     watch: Arc<StateWatch>,
-    /// The state that the list of segments goes with.
+    /// The state that was read before `segments` was listed.
     state: State,
     segments: Arc<[SegmentInfo]>,
-    /// Reads the last segment ahead of the records that are shown: each batch is a witness.
+    /// Reads the last segment ahead of the tail, to collect witnesses.
     scanner: Option<SegmentScanner>,
     /// The last batch that `scanner` read.
     last_batch: Option<BatchMark>,
@@ -109,12 +107,12 @@ impl Proof {
         Seq::new(self.last_batch.map_or(0, |batch| batch.header.last_seq()).max(self.durable))
     }
 
-    /// The state of the log, as of the last look.
+    /// The log's state at the last listing.
     pub(super) fn state(&self) -> &State {
         &self.state
     }
 
-    /// A reader of what is proven by now, from `next` on.
+    /// A reader of the proven records, starting at `next`.
     pub(super) fn reader(&self, next: Seq) -> Reader {
         let (files, mark) = (Arc::clone(&self.files), CutMark::default());
         Reader::new(files, self.shard, self.segments(), next, self.durable(), mark)
@@ -124,13 +122,14 @@ impl Proof {
         Segments::Fixed(Arc::clone(&self.segments), Some(Arc::clone(&self.watch)))
     }
 
-    /// The last record that remains after the cuts since this proof began; `None` without any.
+    /// The last record that survives the cuts since this proof was built; `None` if there were
+    /// none.
     pub(super) fn left(&self) -> Result<Option<u64>> {
         self.watch.left()
     }
 
     /// Polls for further witnesses. If nothing has changed, this costs a few small cached reads.
-    pub(super) fn look(&mut self) -> Result<()> {
+    pub(super) fn poll(&mut self) -> Result<()> {
         let before = self.durable;
         self.scan(Depth::ValidBatches)?;
         if self.durable == before {
@@ -212,15 +211,15 @@ impl Proof {
         }
     }
 
-    /// Whether the list of segments may be old. A segment in which no batch was read yet may be
-    /// replaced by another one of the same name: recovery removes it if it finds none either.
+    /// Whether `segments` may be outdated. Recovery removes a segment without batches, and another
+    /// file may then take its name.
     fn may_have_more_segments(&self) -> bool {
         let Some(scanner) = self.scanner.as_ref().filter(|it| it.has_begun()) else { return true };
         let next = segment_filename(self.shard, scanner.expected_seq());
         self.storage.open(&next, Access::Read).is_ok()
     }
 
-    /// Lists the segments, after `state` was read: F2.
+    /// Lists the segments. `state` must be read first (F2).
     fn list(&mut self) -> Result<()> {
         let names = list(&*self.storage)?;
         if !names.contains(&state_name(self.shard)) {
@@ -254,7 +253,7 @@ impl Proof {
         self.enter_last()
     }
 
-    /// Begins to scan the last segment, unless that is done already.
+    /// Points `scanner` at the last segment, unless it is already there.
     fn enter_last(&mut self) -> Result<()> {
         let active = self.segments.last().filter(|last| last.last_seq == Seq::NONE);
         let first_seq = active.map_or(0, |active| active.first_seq.get());
@@ -265,7 +264,7 @@ impl Proof {
         self.files.retain(|kept| kept != active.first_seq);
         let file = match self.files.get(active, || true) {
             Ok(file) => file,
-            // It was removed since the names were listed: the next look finds what came of it.
+            // The file was removed after the listing; the next poll lists again.
             Err(error) if is_missing(&error) => return Ok(()),
             Err(error) => return Err(error),
         };
@@ -274,7 +273,7 @@ impl Proof {
         Ok(())
     }
 
-    /// Reads on in the last segment, and takes the watermark out of each batch.
+    /// Continues the scan of the last segment, and takes the watermark from each batch.
     fn scan(&mut self, depth: Depth) -> Result<()> {
         let Some(scanner) = &mut self.scanner else { return Ok(()) };
         let segment = scanner.segment();
@@ -292,7 +291,7 @@ impl Proof {
                 }
             };
             self.last_batch = Some(BatchMark { segment, offset, header });
-            // Anyone can make a batch without a salt.
+            // A stand-alone batch can be forged, so it proves nothing.
             let stated = if header.salt == 0 { 0 } else { header.durable_seq };
             self.durable = self.durable.max(stated);
         }
@@ -300,16 +299,16 @@ impl Proof {
     }
 }
 
-/// Opens `state`, or tells why there is none.
+/// Opens `state`, or explains why it is missing.
 fn watch_state(storage: &dyn Storage, shard: ShardId) -> Result<Arc<StateWatch>> {
     if let Some(watch) = StateWatch::open(storage, shard)? {
         return Ok(watch);
     }
     if let Some(damage) = lost_state(storage, shard, &list(storage)?)? {
-        // The names may be those of a log that has begun since the first look.
+        // The log may have been created since the first attempt.
         return StateWatch::open(storage, shard)?.ok_or(Error::Corrupt(damage));
     }
     let reason =
-        "it has no `state` file, which tells what is durable; open the log once to make one";
+        "it has no `state` file, which records what is durable; open the log once to create it";
     Err(Error::NotALog { path: storage.dir().to_path_buf(), reason: reason.to_owned() })
 }

@@ -1,4 +1,4 @@
-//! The log that a tail follows: one of this process, or the files of another one.
+//! The log that a tail follows: open in this process, or written by another.
 
 use std::sync::Arc;
 
@@ -13,54 +13,53 @@ use crate::io::Storage;
 use crate::replication::ShardId;
 use crate::seq::Seq;
 
-/// The log that is followed.
 pub(super) enum Source {
-    /// It is open in this process. The handle is not kept, so the log can close.
-    Here { shared: Arc<Shared>, files: Arc<FileCache>, shard: ShardId },
-    /// Another process may be writing it.
-    Elsewhere { proof: Box<Proof>, storage: Arc<dyn Storage>, shard: ShardId, watcher: Watcher },
+    /// Open in this process. The tail holds no `Log` handle, so the log can close.
+    InProcess { shared: Arc<Shared>, files: Arc<FileCache>, shard: ShardId },
+    /// Read through its files; another process may be writing it.
+    Files { proof: Box<Proof>, storage: Arc<dyn Storage>, shard: ShardId, watcher: Watcher },
 }
 
-/// Begun when the tail first sleeps.
+/// Started when the tail first waits.
 pub(super) type Watcher = Option<DirWatcher>;
 
-/// What a look at the log brings.
-pub(super) enum Look {
+/// The result of polling the log.
+pub(super) enum Polled {
     /// There is more to read, up to this record.
     UpTo(Seq),
     Nothing,
-    /// There will be nothing more.
+    /// The log is closed, and all its records were returned.
     Over,
 }
 
 impl Source {
-    /// A reader at `next`, after the cuts so far.
+    /// A reader at `next` that accounts for all cuts so far.
     pub(super) fn reader(&self, next: Seq) -> Reader {
         match self {
-            Source::Here { shared, files, shard } => {
+            Source::InProcess { shared, files, shard } => {
                 let segments = Segments::Live(Arc::clone(shared));
                 let mark = segments.mark();
                 let end = Seq::new(shared.watermarks.durable()).min(segments.left_since(mark));
                 Reader::new(Arc::clone(files), *shard, segments, next, end, mark)
             }
-            Source::Elsewhere { proof, .. } => proof.reader(next),
+            Source::Files { proof, .. } => proof.reader(next),
         }
     }
 
-    /// The last record that remains after the cuts since `reader` began.
+    /// The last record that survives the cuts since `reader` was created.
     pub(super) fn left(&self, reader: &Reader) -> Result<Seq> {
         match self {
-            Source::Here { shared, .. } => Ok(left_here(shared, reader)),
-            Source::Elsewhere { proof, .. } => Ok(Seq::new(proof.left()?.unwrap_or(u64::MAX))),
+            Source::InProcess { shared, .. } => Ok(left_in_process(shared, reader)),
+            Source::Files { proof, .. } => Ok(Seq::new(proof.left()?.unwrap_or(u64::MAX))),
         }
     }
 
-    /// A reader at `next` that knows of all cuts so far, and the last record that remains after
-    /// those since `reader` began. In this order: a cut in between is known to both.
-    pub(super) fn begin_again(&mut self, reader: &Reader, next: Seq) -> Result<(Reader, Seq)> {
+    /// Returns a new reader at `next`, and the last record that survives the cuts since `reader`
+    /// was created. The new reader is built first, so that no concurrent cut is missed.
+    pub(super) fn restart(&mut self, reader: &Reader, next: Seq) -> Result<(Reader, Seq)> {
         let again = match self {
-            Source::Here { .. } => (self.reader(next), self.left(reader)?),
-            Source::Elsewhere { proof, .. } => {
+            Source::InProcess { .. } => (self.reader(next), self.left(reader)?),
+            Source::Files { proof, .. } => {
                 let new = proof.successor()?;
                 let left = proof.left()?.unwrap_or(u64::MAX);
                 **proof = new;
@@ -73,66 +72,67 @@ impl Source {
     /// Fails if the log of another process was deleted, replaced or rolled back.
     pub(super) fn check(&mut self) -> Result<()> {
         match self {
-            Source::Here { .. } => Ok(()),
-            Source::Elsewhere { proof, .. } => proof.check(),
+            Source::InProcess { .. } => Ok(()),
+            Source::Files { proof, .. } => proof.check(),
         }
     }
 
     /// The last record known to be written, durable or not.
     pub(super) fn written(&self) -> Seq {
         match self {
-            Source::Here { shared, .. } => Seq::new(shared.watermarks.written()),
-            Source::Elsewhere { proof, .. } => proof.written(),
+            Source::InProcess { shared, .. } => Seq::new(shared.watermarks.written()),
+            Source::Files { proof, .. } => proof.written(),
         }
     }
 
     /// The first record that is not truncated.
     pub(super) fn first_seq(&self) -> Seq {
         match self {
-            Source::Here { shared, .. } => Segments::Live(Arc::clone(shared)).first_seq(),
-            Source::Elsewhere { proof, .. } => Seq::new(proof.state().first_seq),
+            Source::InProcess { shared, .. } => Segments::Live(Arc::clone(shared)).first_seq(),
+            Source::Files { proof, .. } => Seq::new(proof.state().first_seq),
         }
     }
 
-    /// Segments that a reader has to be told of; the log of this process shows its own.
+    /// The updated segment list for a reader; `None` for a log of this process, whose list is
+    /// shared.
     pub(super) fn segments(&self) -> Option<Segments> {
         match self {
-            Source::Here { .. } => None,
-            Source::Elsewhere { proof, .. } => Some(proof.segments()),
+            Source::InProcess { .. } => None,
+            Source::Files { proof, .. } => Some(proof.segments()),
         }
     }
 
-    pub(super) fn look(&mut self, reader: &Reader) -> Result<Look> {
+    pub(super) fn poll(&mut self, reader: &Reader) -> Result<Polled> {
         let next = reader.next_seq();
         match self {
-            Source::Here { shared, .. } => {
-                // First: what is durable when a log ends is final.
+            Source::InProcess { shared, .. } => {
+                // Check this first: once the log has ended, its watermark is final.
                 let ended = shared.check();
-                let left = left_here(shared, reader);
+                let left = left_in_process(shared, reader);
                 let durable = Seq::new(shared.watermarks.durable()).min(left);
                 match ended {
-                    _ if durable >= next => Ok(Look::UpTo(durable)),
-                    Ok(()) => Ok(Look::Nothing),
-                    Err(Error::Closed) => Ok(Look::Over),
+                    _ if durable >= next => Ok(Polled::UpTo(durable)),
+                    Ok(()) => Ok(Polled::Nothing),
+                    Err(Error::Closed) => Ok(Polled::Over),
                     Err(error) => Err(error),
                 }
             }
-            Source::Elsewhere { proof, .. } => {
+            Source::Files { proof, .. } => {
                 if proof.durable() < next {
-                    proof.look()?;
+                    proof.poll()?;
                 }
                 let first_seq = Seq::new(proof.state().first_seq);
                 match proof.durable() {
                     _ if next < first_seq => Err(Error::Truncated { seq: next, first_seq }),
-                    durable if durable >= next => Ok(Look::UpTo(durable)),
-                    _ => Ok(Look::Nothing),
+                    durable if durable >= next => Ok(Polled::UpTo(durable)),
+                    _ => Ok(Polled::Nothing),
                 }
             }
         }
     }
 }
 
-/// The last record that remains after the cuts since `reader` began, in a log of this process.
-pub(super) fn left_here(shared: &Shared, reader: &Reader) -> Seq {
+/// [`Source::left`] for a log of this process.
+pub(super) fn left_in_process(shared: &Shared, reader: &Reader) -> Seq {
     Seq::new(shared.truncations.left_since(reader.mark).unwrap_or(u64::MAX))
 }

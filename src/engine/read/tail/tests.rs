@@ -1,4 +1,4 @@
-//! A tail beside a log, in this process and as another process would follow it.
+//! Tails of an open log, and lock-free tails as another process would use them.
 
 use std::path::Path;
 use std::task::Wake;
@@ -13,11 +13,11 @@ use crate::wakers::run_foreign;
 #[cfg(unix)]
 mod replaced;
 
-/// Longer than any test takes: a wait that lasts so long is an error.
+/// A timeout that only a hung test reaches.
 const LONG: Duration = Duration::from_secs(60);
 
 fn builder(dir: &Path) -> Builder {
-    // Without notes, only what follows proves a record.
+    // Without idle watermark writes, only later writes prove a record durable.
     Log::builder(dir).backend(BackendKind::Std).segment_bytes(8192).note_after(None)
 }
 
@@ -27,7 +27,7 @@ fn append(log: &Log, seqs: std::ops::RangeInclusive<u64>) {
     }
 }
 
-/// Reads what there is now.
+/// Reads the records that are available without waiting.
 fn now_there(tail: &mut Tail) -> Vec<u64> {
     let next = || tail.next_timeout(Duration::ZERO).unwrap();
     std::iter::from_fn(next)

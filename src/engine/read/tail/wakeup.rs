@@ -1,8 +1,8 @@
-//! How a tail sleeps, and who wakes it.
+//! Wakes the thread or task that waits for a tail.
 //!
-//! Whoever waits for a tail, a thread or a task, has one waker, in a [`Sleeper`]. Three may call
-//! it: the log in this process when its durable watermark moves, a [`DirWatcher`] when another
-//! process writes to the directory, and whoever stops the tail.
+//! A [`Sleeper`] holds the waiter's waker. It is woken by the log of this process when the durable
+//! watermark advances, by a [`DirWatcher`] when another process writes to the directory, or by a
+//! `TailStopper`.
 //!
 //! Threading: any thread may wake.
 
@@ -21,32 +21,32 @@ use crate::segment::name::is_spare;
 use crate::sync::plain::Mutex;
 use crate::wakers::run_foreign;
 
-/// How often a follower looks at the files where the system does not tell what others write.
-const LOOK_EVERY: Duration = Duration::from_millis(100);
+/// The polling interval where file change notifications are unavailable.
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
-/// Whoever waits for a tail.
+/// The waiter of a tail.
 #[derive(Debug, Default)]
 pub(super) struct Sleeper {
     waker: Mutex<Option<Waker>>,
-    /// It was called since the last look: perhaps with the waker of somebody who no longer waits.
-    was_called: AtomicBool,
+    /// A wake-up arrived since the last poll, possibly for a waker that is no longer in use.
+    was_notified: AtomicBool,
     is_stopped: AtomicBool,
 }
 
 impl Sleeper {
-    /// Whoever waits looks for something new from now on.
-    pub(super) fn looks(&self) {
-        self.was_called.store(false, Ordering::Release);
+    /// Marks the start of a poll.
+    pub(super) fn begin_poll(&self) {
+        self.was_notified.store(false, Ordering::Release);
     }
 
-    /// Whether there may be something that the last look has not seen.
-    pub(super) fn was_called(&self) -> bool {
-        self.was_called.load(Ordering::Acquire) && !mutated("sleep_through_a_call")
+    /// Whether a wake-up arrived after the last poll began.
+    pub(super) fn was_notified(&self) -> bool {
+        self.was_notified.load(Ordering::Acquire) && !mutated("sleep_through_a_call")
     }
 
-    /// From now on this waker is called, once.
+    /// Registers `waker` for one wake-up.
     pub(super) fn sleep(&self, waker: &Waker) {
-        // Foreign code, so before the lock; and the one before it is dropped after it.
+        // Cloning and dropping a waker run user code, so both happen outside the lock.
         let waker = waker.clone();
         let before = self.waker.lock().replace(waker);
         drop(before);
@@ -58,11 +58,11 @@ impl Sleeper {
 
     pub(super) fn stop(&self) {
         self.is_stopped.store(true, Ordering::Release);
-        self.call();
+        self.notify();
     }
 
-    fn call(&self) {
-        self.was_called.store(true, Ordering::Release);
+    fn notify(&self) {
+        self.was_notified.store(true, Ordering::Release);
         let waker = self.waker.lock().take();
         if let Some(waker) = waker {
             run_foreign(|| waker.wake());
@@ -72,12 +72,12 @@ impl Sleeper {
 
 impl Wake for Sleeper {
     fn wake(self: Arc<Self>) {
-        self.call();
+        self.notify();
     }
 }
 
-/// A thread that wakes a sleeper when files of a directory change. It sleeps in the kernel, and
-/// while nobody waits it does not even look.
+/// A thread that wakes a [`Sleeper`] when the directory's files change. It is parked while the tail
+/// has no waiter.
 pub(super) struct DirWatcher {
     shared: Arc<Watched>,
     thread: Thread,
@@ -87,13 +87,13 @@ struct Watched {
     watch: Option<Box<dyn DirWatch>>,
     shard: ShardId,
     sleeper: Arc<Sleeper>,
-    /// Someone sleeps since the last call.
+    /// A waiter has registered since the last wake-up.
     is_awaited: AtomicBool,
     is_over: AtomicBool,
 }
 
 impl DirWatcher {
-    /// Begins to watch. What changes from now on wakes the sleeper, also if it lies down later.
+    /// Starts watching. Every later change causes a wake-up, even if the waiter registers after it.
     pub(super) fn start(
         storage: &dyn Storage,
         shard: ShardId,
@@ -113,8 +113,8 @@ impl DirWatcher {
         Ok(DirWatcher { shared, thread: thread.map_err(failed)?.thread().clone() })
     }
 
-    /// The sleeper sleeps, and is to be woken.
-    pub(super) fn expect(&self) {
+    /// Requests one wake-up.
+    pub(super) fn arm(&self) {
         self.shared.is_awaited.store(true, Ordering::Release);
         self.thread.unpark();
     }
@@ -141,9 +141,9 @@ impl Watched {
             }
             match &self.watch {
                 Some(watch) if is_watched => is_watched = watch.wait(&matters),
-                _ => thread::park_timeout(LOOK_EVERY),
+                _ => thread::park_timeout(POLL_INTERVAL),
             }
-            self.sleeper.call();
+            self.sleeper.notify();
         }
     }
 }

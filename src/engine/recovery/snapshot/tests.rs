@@ -1,4 +1,4 @@
-//! Snapshots beside writers that change the directory at the worst moments.
+//! Snapshots of a directory that a writer changes at the worst moments.
 
 use super::*;
 use crate::format::{STATE_BYTES, state_file};
@@ -11,7 +11,7 @@ fn the_oldest_segments_stay_readable_and_another_missing_one_is_named() {
     let names: Vec<_> = (1..=1200).map(|first| segment_filename(shard, first)).collect();
     names.iter().for_each(|name| memory.put(name, name.clone().into_bytes()));
     let storage: Arc<dyn Storage> = Arc::new(memory.clone());
-    let snapshot = DirSnapshot::look(&storage, shard, HELD_DEFAULT).unwrap().unwrap();
+    let snapshot = DirSnapshot::try_capture(&storage, shard, HELD_DEFAULT).unwrap().unwrap();
     assert_eq!(snapshot.files.len(), HELD_DEFAULT);
     assert_eq!(snapshot.list().unwrap().len(), names.len());
     let read = |name: &str| {
@@ -29,12 +29,12 @@ fn the_oldest_segments_stay_readable_and_another_missing_one_is_named() {
     assert!(!absent.contains("open the log again"), "{absent}");
 }
 
-/// A log whose writer compacts beside its readers: at every look at its files it has one more
-/// segment at the end and one fewer at the beginning.
+/// A log that is compacted concurrently: whenever a segment is opened, the log gains a segment at
+/// the end and loses one at the front.
 #[derive(Debug)]
 struct CompactedLog {
     memory: Memory,
-    /// Also at the listing of names, so that the segments that were listed are gone.
+    /// Whether it is also compacted at each listing.
     at_listings: bool,
 }
 

@@ -5,14 +5,14 @@ use proptest::prelude::*;
 
 use super::*;
 
-/// A segment whose last batches were in flight together when the power went away.
+/// A segment whose last batches were in flight together at a power loss.
 #[derive(Clone, Debug)]
 struct Crash {
     /// Batches that were acknowledged, by their record counts.
     durable: Vec<u32>,
     /// Batches in flight, and their fates.
     in_flight: Vec<(u32, BatchFate)>,
-    /// Whether the file was a retired one.
+    /// Whether the file was recycled.
     recycled: bool,
 }
 
@@ -163,7 +163,7 @@ proptest! {
     }
 
     #[test]
-    // Not at the very first: a file without bytes is damage (R-C6), as a test in `tail` shows.
+    // Not at offset 0: an empty file is damage (R-C6), which a test in `segment_end` covers.
     fn a_file_cut_at_any_byte_opens_with_a_prefix(cut in 1..=3 * UNIT as usize) {
         let bytes = segment(1).batch(3).batch(1).batch(2).bytes;
         let memory = log(no_state, &[(1, bytes[..cut].to_vec())]);

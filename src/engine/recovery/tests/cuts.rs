@@ -44,7 +44,7 @@ fn a_copy_of_a_former_segment_proves_nothing_of_the_one_that_was_made_again() {
     let (unit, first) = (UNIT as usize, begun(6, 1).batch(1).bytes);
     let torn_at_once = [&[0x77; UNIT as usize][..], &former[unit..]].concat();
     let torn_later = [&first, &[0x77; UNIT as usize][..], &former[2 * unit..]].concat();
-    // These are no bytes of a record, but batches from before the cut do not count behind it.
+    // These are real batches, but they predate the cut, so they are ignored after it.
     let written_late = former.clone();
     for (bytes, last_seq) in [(torn_at_once, 5), (torn_later, 6), (written_late, 5)] {
         let segments = [(1, begun(1, 0).batch(5).bytes), (6, bytes)];
@@ -72,7 +72,7 @@ fn damage_that_is_tolerated_before_a_cut_ends_the_log_there_and_nowhere_else() {
     // The log continues beyond the position of the old cut.
     let goes_on = begun(4, 2).batch(4).batch(4).bytes;
     memory.put(&segment_filename(ShardId::SINGLE, 4), goes_on);
-    // Also if the slot goes bad that says so: the other one does not know the old cut alone.
+    // This holds even if the newest slot is damaged: the other slot also records the new cut.
     for slot in [None, Some(0), Some(1)] {
         let memory = memory.copy();
         if let Some(slot) = slot {

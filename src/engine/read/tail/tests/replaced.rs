@@ -22,7 +22,7 @@ fn remove_files_absent_from(from: &Path, to: &Path) {
     files(to).into_iter().filter(is_absent).for_each(|file| fs::remove_file(file).unwrap());
 }
 
-/// Replaces the log behind the symbolic link `to` with the log in `from`.
+/// Replaces the log at the symbolic link `to` with the log in `from`.
 type Restore = fn(from: &Path, to: &Path);
 
 const RESTORES: [(&str, Restore); 6] = [
