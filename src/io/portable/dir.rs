@@ -105,8 +105,9 @@ impl Dir {
         #[cfg(target_os = "linux")]
         if let Some(open) = &self.open {
             let found = sys::at::stat(open, name)?;
-            let is_file = found.st_mode & libc::S_IFMT == libc::S_IFREG;
-            return Ok(Entry { is_file, identity: (found.st_dev, found.st_ino) });
+            let (uid, gid, mode) = (found.st_uid, found.st_gid, found.st_mode);
+            let is_file = mode & libc::S_IFMT == libc::S_IFREG;
+            return Ok(Entry { is_file, identity: (found.st_dev, found.st_ino), uid, gid, mode });
         }
         fs::symlink_metadata(self.path.join(name)).map(|found| Entry::of(&found))
     }

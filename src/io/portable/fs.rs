@@ -6,6 +6,8 @@
 
 use std::fs::{File, Metadata, OpenOptions};
 use std::io;
+#[cfg(unix)]
+use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 
 use crate::io::{Access, LockGuard};
@@ -99,6 +101,12 @@ pub(crate) struct Entry {
     pub(super) is_file: bool,
     #[cfg(unix)]
     pub(super) identity: FileIdentity,
+    #[cfg(unix)]
+    pub(super) uid: u32,
+    #[cfg(unix)]
+    pub(super) gid: u32,
+    #[cfg(unix)]
+    pub(super) mode: u32,
 }
 
 impl Entry {
@@ -107,6 +115,12 @@ impl Entry {
             is_file: found.is_file(),
             #[cfg(unix)]
             identity: identity(found),
+            #[cfg(unix)]
+            uid: found.uid(),
+            #[cfg(unix)]
+            gid: found.gid(),
+            #[cfg(unix)]
+            mode: found.mode(),
         }
     }
 }
@@ -117,7 +131,6 @@ pub(super) type FileIdentity = (u64, u64);
 
 #[cfg(unix)]
 pub(super) fn identity(found: &Metadata) -> FileIdentity {
-    use std::os::unix::fs::MetadataExt;
     (found.dev(), found.ino())
 }
 

@@ -136,7 +136,7 @@ impl Storage for StdStorage {
         let (file, bytes) = opened.map_err(|source| Error::io(op, self.path(name), source))?;
         #[cfg(unix)]
         if access == Access::Create {
-            super::owner::inherit_owner(&file, name, |name| self.real_path(name));
+            super::owner::inherit_owner(&file, name, &self.dir);
         }
         Ok(Box::new(StdFile::new(file, self.dir.clone(), name, bytes, is_new)))
     }
@@ -201,7 +201,7 @@ impl Storage for StdStorage {
             .open(name, OpenMode::Lock)
             .map_err(|source| Error::io("open", &path, source))?;
         #[cfg(unix)]
-        super::owner::inherit_owner(&file, name, |name| self.real_path(name));
+        super::owner::inherit_owner(&file, name, &self.dir);
         match file.try_lock() {
             Ok(()) => {}
             Err(TryLockError::WouldBlock) => {
