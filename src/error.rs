@@ -1,8 +1,7 @@
-//! Errors as data.
+//! The error type.
 //!
-//! Every variant carries the facts that a caller matches on and an operator acts on: the operation,
-//! the path or the option, and the cause. Messages are lower case. They say what happened and, if
-//! the reader can do something, what.
+//! Each variant has the operation, the path or the option, and the cause. Messages are in lower
+//! case, and name the cause and the next step.
 
 mod corruption;
 
@@ -38,13 +37,12 @@ pub type Result<T, E = Error> = std::result::Result<T, E>;
 pub enum Error {
     /// An atomic batch had no records.
     BatchEmpty,
-    /// An atomic batch holds more than one batch on disk can. For a raw log the limit is the larger
-    /// of `batch_bytes` and one record of `record_bytes_max`; for other logs it is the size of
-    /// their largest record.
+    /// An atomic batch is too large. For a raw log the limit is the larger of `batch_bytes` and one
+    /// record of `record_bytes_max`; for other logs it is their maximum record size.
     BatchTooLarge {
-        /// The bytes of its records, including their 8-byte heads.
+        /// The size of its records, including their 8-byte headers.
         bytes: u64,
-        /// The most that one batch may hold.
+        /// The maximum size of a batch.
         limit: u64,
     },
     /// The log was closed.
@@ -60,23 +58,23 @@ pub enum Error {
         /// What is wrong there, and how much before it is intact.
         reason: String,
     },
-    /// A waker made a call that would block its thread, which is the thread that acknowledges
-    /// batches. Nothing was done.
+    /// A waker or a callback made a blocking call on the thread that acknowledges batches. The call
+    /// had no effect.
     InWaker,
-    /// An operation of the operating system failed.
+    /// A system call failed.
     Io {
         /// The operation as a verb: `write`, `sync`, `rename`.
         op: &'static str,
         /// The file or directory.
         path: PathBuf,
-        /// The operating system's answer.
+        /// The operating system's error.
         source: Arc<io::Error>,
     },
     /// A key is empty or too long.
     KeyLength {
         /// The key's length.
         bytes: u64,
-        /// The most bytes that a key may have; it has at least one.
+        /// The maximum key length. The minimum is 1.
         limit: u64,
     },
     /// The process that opened the log forked, and this is the child. Only the parent may use the
@@ -101,14 +99,14 @@ pub enum Error {
         /// The process that holds the lock, if the file names it.
         pid: Option<u32>,
     },
-    /// There is no room for another segment, or for a new log. Nothing was written and the log is
-    /// intact. The same call succeeds once there is room.
+    /// There is not enough disk space for another segment, or for a new log. Nothing was written
+    /// and the log is intact. The same call succeeds once space is free.
     NoSpace {
         /// The segment, the `state` file or the directory that could not be created.
         path: PathBuf,
-        /// The bytes that it needs.
+        /// The size that it needs.
         bytes: u64,
-        /// The operating system's answer.
+        /// The operating system's error.
         source: Arc<io::Error>,
     },
     /// The path is not a log, and nothing was created there.
@@ -127,10 +125,10 @@ pub enum Error {
     StreamName {
         /// The name's length.
         bytes: u64,
-        /// The most bytes that a name may have.
+        /// The maximum name length.
         limit: u64,
     },
-    /// A record of a stream was truncated away.
+    /// The requested record of a stream was truncated.
     IndexTruncated {
         /// The stream.
         stream: String,
@@ -139,7 +137,7 @@ pub enum Error {
         /// The first index that the stream still has, or will have.
         first_index: u64,
     },
-    /// A stream does not have so many records yet.
+    /// The requested index is past the end of the stream.
     IndexAhead {
         /// The stream.
         stream: String,
@@ -164,21 +162,21 @@ pub enum Error {
         /// The values that are allowed.
         expected: String,
     },
-    /// The log is of another kind than the kind that it was to be opened as. One record of the
-    /// wrong kind would make it useless to its owner. Nothing was changed.
+    /// The log was opened as the wrong kind. Nothing was changed, because a single record of
+    /// another kind would make the log unreadable for its owner.
     OtherKind {
         /// The log's directory.
         path: PathBuf,
-        /// The kind that its `state` file states.
+        /// The kind in its `state` file.
         found: Kind,
         /// The kind that was asked for ([`Builder::kind`](crate::Builder::kind)).
         wanted: Kind,
     },
-    /// The log has another label than the label that was given. Nothing was changed.
+    /// The log has a different label. Nothing was changed.
     OtherLabel {
         /// The log's directory.
         path: PathBuf,
-        /// The label that its `state` file states.
+        /// The label in its `state` file.
         found: [u8; LABEL_BYTES],
         /// The label that was given ([`Builder::label`](crate::Builder::label)).
         wanted: [u8; LABEL_BYTES],
@@ -189,9 +187,9 @@ pub enum Error {
         op: &'static str,
         /// The sequence number that was given.
         seq: Seq,
-        /// The least number that the operation accepts now.
+        /// The lowest number that the operation accepts now.
         min: Seq,
-        /// The greatest number that the operation accepts now.
+        /// The highest number that the operation accepts now.
         max: Seq,
     },
     /// An earlier write or sync failed, so the content of the disk is unknown until the log is
@@ -204,7 +202,7 @@ pub enum Error {
     QueueFull,
     /// The log was opened read-only.
     ReadOnly,
-    /// A record is larger than the log accepts, or the payload of a checkpoint.
+    /// A record or a checkpoint payload exceeds its size limit.
     RecordTooLarge {
         /// Its length.
         bytes: u64,
@@ -212,8 +210,8 @@ pub enum Error {
         /// [`PAYLOAD_BYTES_MAX`](crate::Checkpoint::PAYLOAD_BYTES_MAX).
         limit: u64,
     },
-    /// The given place of a record is not the place that the log reported: the record lies
-    /// elsewhere in its segment. Nothing is damaged.
+    /// A record reference has the wrong offset: the record is elsewhere in its segment. Nothing is
+    /// damaged.
     NotThere {
         /// The record.
         seq: Seq,
@@ -222,7 +220,7 @@ pub enum Error {
         /// The byte at which the record was expected.
         offset: u64,
     },
-    /// The record was truncated away.
+    /// The requested record was truncated.
     Truncated {
         /// The sequence number that was asked for.
         seq: Seq,
@@ -234,14 +232,14 @@ pub enum Error {
         /// The last sequence number that was used.
         last_seq: Seq,
     },
-    /// The counter of changes in the `state` file is at its end. Nothing was changed, and the log
-    /// is intact: it can be read and appended to, but no longer truncated.
+    /// The generation counter of the `state` file is exhausted. Nothing was changed. The log can
+    /// still be read and appended to, but not truncated.
     StatesUsedUp,
     /// A value is larger than a key-value log accepts.
     ValueTooLarge {
         /// The value's length.
         bytes: u64,
-        /// The most bytes that a value may have.
+        /// The maximum value length.
         limit: u64,
     },
     /// The file has a format version that this version of the crate does not read.
@@ -266,7 +264,7 @@ impl Error {
         Error::Io { op, path: path.into(), source: Arc::new(source) }
     }
 
-    /// The failure behind [`Error::Poisoned`]; any other error is its own cause.
+    /// The cause of an [`Error::Poisoned`]; any other error is its own cause.
     pub fn root_cause(&self) -> &Error {
         match self {
             Error::Poisoned(cause) => cause.root_cause(),
@@ -274,8 +272,8 @@ impl Error {
         }
     }
 
-    /// Whether the operating system has run out of space or of another resource. That can pass,
-    /// unlike a failure of the device.
+    /// Whether the operating system has run out of disk space or another resource. Unlike a device
+    /// failure, that can be temporary.
     pub(crate) fn is_shortage(&self) -> bool {
         let Error::Io { source, .. } = self else { return false };
         if matches!(
@@ -289,10 +287,8 @@ impl Error {
         }
         source.raw_os_error().is_some_and(|errno| SHORTAGES.contains(&errno))
     }
-}
 
-impl Error {
-    /// Turns the answer of a full disk to the creation of `path` into an [`Error::NoSpace`].
+    /// Converts a full-disk error from the creation of `path` to [`Error::NoSpace`].
     pub(crate) fn or_no_space(self, path: PathBuf, bytes: u64) -> Error {
         use io::ErrorKind::{FileTooLarge, QuotaExceeded, StorageFull};
         match self {
@@ -311,7 +307,7 @@ impl fmt::Display for Error {
     #[deny(clippy::wildcard_enum_match_arm, clippy::match_wildcard_for_single_variants)]
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Error::Closed => write!(f, "the log is closed; open it again to go on"),
+            Error::Closed => write!(f, "the log is closed; reopen it to continue"),
             Error::Corrupt(corruption) => corruption.fmt(f),
             Error::Io { op, path, source } => {
                 write!(f, "{op} failed on {}: {source}", path.display())
@@ -345,48 +341,48 @@ impl fmt::Display for Error {
             ),
             Error::NoSpace { path, bytes, source } => write!(
                 f,
-                "no room for {}, {bytes} bytes: {source}; nothing is lost, and the call succeeds \
-                 again once there is room",
+                "not enough disk space for {}, {bytes} bytes: {source}; nothing is lost, so free \
+                 some space and retry",
                 path.display()
             ),
             Error::NotALog { path, reason } => {
                 write!(f, "{} is not a log: {reason}; nothing was changed", path.display())
             }
             Error::Poisoned(cause) => {
-                write!(f, "the log stopped at its first failure and must be opened again: {cause}")
+                write!(f, "the log has failed and must be reopened: {cause}")
             }
             Error::ReadOnly => write!(f, "the log was opened read-only"),
             Error::UnsupportedVersion { path, version, newest } => {
-                let way = match version > newest {
+                let advice = match version > newest {
                     true => "upgrade ringwal",
                     false => "open it with the ringwal that wrote it",
                 };
                 let path = path.display();
                 write!(
                     f,
-                    "{path} has format version {version}, and this ringwal reads {newest}; {way}"
+                    "{path} has format version {version}, and this ringwal reads {newest}; {advice}"
                 )
             }
             Error::BackendRefused { reason } => write!(f, "{reason}"),
             Error::NotThere { seq, path, offset } => write!(
                 f,
-                "record {seq} is not at byte {offset} of {}; use the place that the log reported",
+                "record {seq} is not at byte {offset} of {}; use the offset that the log returned",
                 path.display()
             ),
             Error::Truncated { seq, first_seq } => {
-                write!(f, "record {seq} was truncated away; the first record is now {first_seq}")
+                write!(f, "record {seq} was truncated; the first record is now {first_seq}")
             }
             Error::NoStream { stream } => {
                 write!(f, "there is no stream {stream}; a stream begins with its first record")
             }
             Error::IndexTruncated { stream, index, first_index } => write!(
                 f,
-                "record {index} of stream {stream} was truncated away; its first one is now \
+                "record {index} of stream {stream} was truncated; its first index is now \
                  {first_index}"
             ),
             Error::IndexAhead { stream, index, next_index } => write!(
                 f,
-                "stream {stream} has no record {index} yet; its next one will be {next_index}"
+                "stream {stream} has no record {index} yet; its next index is {next_index}"
             ),
             Error::BatchEmpty => write!(f, "an atomic batch needs at least one record"),
             Error::BatchTooLarge { bytes, limit } => {
@@ -412,7 +408,7 @@ impl fmt::Display for Error {
             ),
             Error::OtherLabel { path, found, wanted } => write!(
                 f,
-                "{} has the label {}, not {}; give the label that it has, or name another \
+                "{} has the label {}, not {}; use its label, or name another \
                  directory; nothing was changed",
                 path.display(),
                 ShowLabel(found),
@@ -435,11 +431,11 @@ impl fmt::Display for Error {
                  directory"
             ),
             Error::StatesUsedUp => f.write_str(
-                "the state file was changed as often as it can count; copy the records into \
-                 another log in a new directory",
+                "the state file's generation counter is exhausted; copy the records into another \
+                 log in a new directory",
             ),
             Error::StreamName { bytes, limit } => {
-                write!(f, "a stream's name of {bytes} bytes: expected 1 to {limit}")
+                write!(f, "a stream name of {bytes} bytes: expected 1 to {limit}")
             }
             Error::ValueTooLarge { bytes, limit } => {
                 write!(f, "a value of {bytes} bytes is over the limit of {limit}; split it")

@@ -209,7 +209,7 @@ fn a_full_disk_rejects_appends_until_space_is_freed() {
     for _ in 0..3 {
         let error = rig.log.append(record).unwrap_err();
         assert!(matches!(error, Error::NoSpace { .. }), "{error}");
-        assert!(error.to_string().contains("again once there is room"));
+        assert!(error.to_string().contains("free some space and retry"));
         assert_eq!(rig.log.appended_seq(), Seq::new(2), "no number was given");
     }
     *rig.fault.lock() = None;

@@ -1,4 +1,4 @@
-//! Damage to acknowledged data, described as data.
+//! The description of damage to acknowledged data.
 
 use std::fmt;
 use std::path::{Path, PathBuf};
@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use crate::seq::Seq;
 
-/// Damage to acknowledged data: its place, the records that it costs, and the proof.
+/// Damage to acknowledged data: its position, the affected records, and the evidence.
 ///
 /// ```
 /// use ringwal::{Corruption, Error};
@@ -41,7 +41,7 @@ pub struct Corruption {
 }
 
 impl Corruption {
-    /// Damage in `path` at `offset` that costs the records `first_seq..=last_seq`.
+    /// Damage in `path` at `offset` that affects the records `first_seq..=last_seq`.
     pub fn new(
         path: impl AsRef<Path>,
         offset: u64,
@@ -69,7 +69,7 @@ impl Corruption {
 pub enum CorruptionKind {
     /// The records end early: the file ends, or only blank or stale blocks follow.
     Missing,
-    /// The bytes at the place are not a valid batch.
+    /// The bytes at the offset are not a valid batch.
     Damaged,
     /// A whole segment is missing.
     SegmentMissing,
@@ -91,13 +91,13 @@ pub enum CorruptionKind {
 pub enum Witness {
     /// A later batch of the same segment, which was written when they were known to be durable.
     LaterBatch,
-    /// A later segment. A segment gets its name only when all records before it are durable.
+    /// A later segment, because a segment is named only when all earlier records are durable.
     LaterSegment,
     /// A checkpoint that covers them.
     Checkpoint,
-    /// A durable note in `state`, such as the one of a clean close.
+    /// The watermark in `state`, which a clean close or an idle log stores.
     CleanClose,
-    /// The place itself: blocks of a segment or a `state` file that were readable before.
+    /// The damaged segment or `state` file itself, which must have been valid before.
     Itself,
 }
 
@@ -114,8 +114,8 @@ impl fmt::Display for Corruption {
             Witness::LaterBatch => "a later batch",
             Witness::LaterSegment => "a later segment",
             Witness::Checkpoint => "the checkpoint",
-            Witness::CleanClose => "a note in the state file",
-            Witness::Itself => "the place itself",
+            Witness::CleanClose => "the watermark in the state file",
+            Witness::Itself => "the file itself",
         };
         if self.kind == CorruptionKind::StateUnreadable {
             // No records are known to be missing.
