@@ -110,5 +110,5 @@ fn without_its_state_file_a_log_is_damaged_for_those_who_need_it() {
     }
     assert!(stdout(&run(&["stat"], &dir)).contains("checkpoint: unknown"));
     let shown = stdout(&run(&["inspect", "--damage"], &dir));
-    assert!(shown.contains("lost:  no record that anything still tells of"), "{shown}");
+    assert!(shown.contains("lost:  no known records"), "{shown}");
 }

@@ -235,9 +235,9 @@ fn damage_is_shown_with_its_bytes_and_a_likely_cause() {
     let segment = segments(&dir).remove(0);
     let name = segment.file_name().unwrap().to_str().unwrap();
     let batch = stdout(&run(&["inspect", "--segment", name, "--offset", "16384"], &dir));
-    assert!(batch.contains("counts: no: the checksum of record 0"), "{batch}");
+    assert!(batch.contains("in the log: no: the checksum of record 0"), "{batch}");
     let whole = stdout(&run(&["inspect", "--seq", "2"], &dir));
-    assert!(whole.contains("counts: yes") && whole.contains("the tag of this log"), "{whole}");
+    assert!(whole.contains("in the log: yes") && whole.contains("the tag of this log"), "{whole}");
 }
 
 #[test]

@@ -26,10 +26,9 @@ fn statistics_are_those_of_verification() {
     let paddings: Vec<u64> = stat["segments"].as_array().unwrap().iter().map(padding).collect();
     assert_eq!(verified["padding_bytes"], paddings.iter().sum::<u64>(), "what is in the files");
     let shown = stdout(&run(&["stat"], &dir));
-    let records =
-        "batches:    25, with 1.0 records on average; half have at most 1, 99 % at most 1";
+    let records = "batches:    25; records per batch: mean 1.0, p50 <= 1, p99 <= 1, max 1";
     assert!(shown.contains(records), "{shown}");
-    let bytes = format!("all at most {} B\n", stat["batch_bytes"]["max"]);
+    let bytes = format!("max {} B\n", stat["batch_bytes"]["max"]);
     assert!(shown.contains(&bytes), "{shown}");
 }
 
