@@ -68,21 +68,21 @@ pub use batch::{
     BatchError, BatchHeader, Place, RecordView, Records, VerifiedBatch, decode, encode_stand_alone,
 };
 #[cfg(feature = "internals")]
-pub use batch::{digest, push_record, seal};
+pub use batch::{digest, seal};
 pub use cuts::{CUTS_MAX, Cut, CutHistory};
-#[cfg(feature = "internals")]
-pub use record::RecordCrc;
 pub use record::RecordHead;
 pub use state::{Checkpoint, PAYLOAD_MAX, State, StateError, VOTE_MAX, newest};
 #[cfg(feature = "internals")]
-pub use state::{SLOT_BYTES, SLOT_DISTANCE, STATE_BYTES, slot_of, state_file};
+pub use state::{SLOT_DISTANCE, STATE_BYTES, slot_of, state_file};
+// Without the feature, these are public only for programs written for the first release.
+#[cfg_attr(not(feature = "internals"), doc(hidden))]
+pub use {batch::push_record, record::RecordCrc, state::SLOT_BYTES};
 
 #[cfg(not(feature = "internals"))]
 #[allow(unused_imports, reason = "some are used by tests alone")]
 pub(crate) use {
-    batch::{digest, push_record, seal},
-    record::RecordCrc,
-    state::{SLOT_BYTES, SLOT_DISTANCE, STATE_BYTES, slot_of, state_file},
+    batch::{digest, seal},
+    state::{SLOT_DISTANCE, STATE_BYTES, slot_of, state_file},
 };
 
 pub(crate) use batch::{HeadDigest, PlaceKey, Walk, decode_digested, log_of};

@@ -39,6 +39,9 @@ pub enum BatchError {
         /// The index of the record, from 0.
         index: u32,
     },
+    #[doc(hidden)]
+    #[deprecated(note = "never returned; match `OtherVersion`")]
+    NewerVersion(u8),
 }
 
 impl fmt::Display for BatchError {
@@ -49,7 +52,8 @@ impl fmt::Display for BatchError {
             BatchError::Magic => {
                 write!(f, "the bytes do not begin with the magic number of a batch")
             }
-            BatchError::OtherVersion(version) => {
+            #[allow(deprecated, reason = "a program may construct it")]
+            BatchError::OtherVersion(version) | BatchError::NewerVersion(version) => {
                 write!(f, "the batch has format version {version}, not {VERSION}")
             }
             BatchError::Flags => write!(f, "the batch has unknown flags"),
