@@ -120,7 +120,7 @@ impl<'a> Admission<'a> {
             |(commit, role)| Attempted::Taken(Admitted { commit, role, lead: LeadGuard(shared) });
         let permit_bytes = match &self.mode {
             AdmissionMode::Wait => None,
-            AdmissionMode::Now => return at.admit_at_once(payload).map(taken),
+            AdmissionMode::Now => return at.admit_at_once(payload, None).map(taken),
             AdmissionMode::Permit(permit) => permit.bytes_for(payload)?,
         };
         let take = |queue: &mut WriteQueue, waiter_id| {

@@ -175,8 +175,19 @@ impl<'a> At<'a> {
     ///
     /// As [`Log::try_submit`].
     pub fn try_submit(&self, records: impl Records) -> Result<Commit> {
+        self.try_submit_as(records, None)
+    }
+
+    /// Like [`try_submit`](Self::try_submit), but overtakes the wait list.
+    pub(crate) fn try_submit_ahead(&self, records: impl Records) -> Result<Commit> {
+        // Waiter ids start at 1.
+        self.try_submit_as(records, Some(0))
+    }
+
+    #[inline(always)]
+    fn try_submit_as(&self, records: impl Records, waiter_id: Option<u64>) -> Result<Commit> {
         let payload = records.payload(self.log.options())?;
-        let (commit, role) = self.admit_at_once(&payload)?;
+        let (commit, role) = self.admit_at_once(&payload, waiter_id)?;
         self.hand_to_ring(role);
         Ok(commit)
     }
@@ -307,11 +318,15 @@ impl<'a> At<'a> {
         }
     }
 
-    pub(super) fn admit_at_once(&self, payload: &Payload<'_>) -> Result<(Commit, Role)> {
+    pub(super) fn admit_at_once(
+        &self,
+        payload: &Payload<'_>,
+        waiter_id: Option<u64>,
+    ) -> Result<(Commit, Role)> {
         let shared = self.log.shared();
         shared.require_own_process()?;
         let mut queue = shared.queue();
-        match self.push(&mut queue, payload, None, false) {
+        match self.push(&mut queue, payload, waiter_id, false) {
             Ok(admitted) => Ok(admitted),
             Err(Blocked::Ended(ended)) => Err(ended.into()),
             Err(Blocked::SeqsExhausted) => Err(seqs_exhausted(&queue)),
