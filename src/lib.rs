@@ -54,7 +54,9 @@ macro_rules! skipped {
 pub mod datawal;
 pub mod error;
 pub mod format;
-#[cfg(feature = "internals")]
+// Without the feature, it is public only for programs written for the first release.
+#[cfg(any(feature = "internals", not(doc)))]
+#[cfg_attr(not(feature = "internals"), doc(hidden))]
 pub mod io;
 pub mod kv;
 pub mod manual;
@@ -62,18 +64,15 @@ pub mod replication;
 pub mod streams;
 pub mod wal;
 
-#[cfg_attr(
-    not(feature = "internals"),
-    allow(unreachable_pub, reason = "`io` makes it public with the feature `internals`")
-)]
 mod buf;
 mod clock;
 mod compaction;
+mod compat;
 mod crc;
 mod engine;
 mod filesystem;
-#[cfg(not(feature = "internals"))]
-#[allow(dead_code, unreachable_pub, unused_imports, reason = "public with the feature `internals`")]
+// rustdoc's JSON output omits the types that the crate re-exports from a hidden module.
+#[cfg(all(not(feature = "internals"), doc))]
 mod io;
 mod kind;
 mod mutation;
@@ -83,6 +82,9 @@ mod sync;
 mod sys;
 mod wakers;
 
+#[doc(hidden)]
+#[allow(deprecated, reason = "users get the warning")]
+pub use compat::Ready;
 pub use engine::Log;
 pub use engine::append::At;
 pub(crate) use engine::append::admission::{Admission, Admitted, Attempted, Purpose, Queued};

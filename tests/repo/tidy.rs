@@ -18,7 +18,7 @@ mod source;
 mod text;
 
 /// The layers of ARCHITECTURE.md, lowest first. A module uses its own layer and those below.
-const LAYERS: [&[&str]; 6] = [
+const LAYERS: [&[&str]; 7] = [
     &[
         "buf",
         "clock",
@@ -38,6 +38,7 @@ const LAYERS: [&[&str]; 6] = [
     &["segment"],
     &["compaction", "engine"],
     &["datawal", "kv", "streams", "wal"],
+    &["compat"],
 ];
 /// The layer of the facades: they use what the crate root exports, and these modules.
 const FACADE_LAYER: usize = 5;
