@@ -5,5 +5,6 @@
 #[cfg(feature = "datawal")]
 mod datawal;
 mod events;
+mod first_release;
 mod kv;
 mod streams;
