@@ -250,21 +250,21 @@ fn a_newer_version_is_told_in_json_as_well() {
 }
 
 #[test]
-fn nothing_is_acknowledged_that_nothing_has_written() {
+fn acknowledgements_of_queued_records_come_with_a_warning() {
     let (_parent, dir) = new_dir();
     let queued = ["append", "--durability", "queued", "--backend", "std"];
-    let refused = run_with(&[&queued[..], &["--acks"]].concat(), &dir, b"one\n");
-    assert_exit(&refused, 2);
-    assert!(refused.stdout.is_empty() && !dir.exists());
-    let said = stderr(&refused);
-    assert!(said.contains("--acks") && said.contains("--durability written"), "{said}");
+    let warned = run_with(&[&queued[..], &["--acks"]].concat(), &dir, b"one\n");
+    assert_exit(&warned, 0);
+    assert_eq!(warned.stdout, run(&["dump", "--format", "digest"], &dir).stdout);
+    let said = stderr(&warned);
+    assert!(said.contains("warning") && said.contains("--durability written"), "{said}");
     let appended = run_with(&queued, &dir, b"one\n");
     assert_exit(&appended, 0);
     assert!(stderr(&appended).contains("records:  1 queued"), "{}", stderr(&appended));
     let acks = ["append", "--acks", "--durability", "written", "--backend", "std"];
     let appended = run_with(&acks, &dir, b"two\n");
     assert_exit(&appended, 0);
-    assert!(appended.stdout.starts_with(b"2 "));
+    assert!(appended.stdout.starts_with(b"3 ") && !stderr(&appended).contains("warning: with"));
 }
 
 #[test]

@@ -1,6 +1,6 @@
 //! The `ringwal` command: writes, reads, checks, repairs and benchmarks logs.
 //!
-//! 1. An acknowledgement is printed only after the log has reported the record durable.
+//! 1. An acknowledgement is printed only after the log has acknowledged the record.
 //! 2. Read-only commands take no lock, so they can run while the log is being written. The other
 //!    commands reject a log that is in use.
 //! 3. Standard output carries data, and standard error carries messages.

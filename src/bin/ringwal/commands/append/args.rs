@@ -41,8 +41,8 @@ pub(crate) struct AppendArgs {
     /// before it appends the next.
     #[arg(long, value_name = "N", default_value = "1024")]
     pub(crate) window: NonZeroUsize,
-    /// Print an unbuffered `SEQ DIGEST` line for each record as soon as it is acknowledged. Cannot
-    /// be used with --durability queued.
+    /// Print an unbuffered `SEQ DIGEST` line for each record as soon as it is acknowledged. With
+    /// --durability queued, a crash may lose a record whose line was printed.
     #[arg(long)]
     pub(crate) acks: bool,
     #[command(flatten)]

@@ -24,17 +24,16 @@ use crate::options::log_dir::existing_or;
 use crate::output::exit::Failure;
 use crate::output::losses::tell_losses;
 use crate::output::progress::Progress;
-use crate::output::stdio::{say, stdin};
+use crate::output::stdio::{say, say_also, stdin};
 use crate::util::signal::{Stop, stop_on_signals};
 
 pub(crate) use args::AppendArgs;
 
 pub(crate) fn run(args: &AppendArgs) -> Result<ExitCode, Failure> {
     if args.acks && !args.engine.is_written() {
-        return Err(Failure::Request(
-            "--acks reports durable records, but --durability queued does not wait for writes: \
-             remove one of them, or use --durability written"
-                .to_owned(),
+        say_also(format_args!(
+            "ringwal: warning: with --durability queued, --acks prints a record before it is \
+             written, and any crash may lose it; use --durability written or synced"
         ));
     }
     let stop = Stop::new();
