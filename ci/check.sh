@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
-# Static checks: format, clippy and documentation for each set of features, linters for scripts,
-# and the files that only long runs use.
+# Static checks: format, clippy and documentation for each set of features, the public API,
+# linters for scripts, and the files that only long runs use.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 linters=$PWD/target/linters
@@ -59,6 +59,9 @@ for features in "" "--all-features" "--no-default-features"; do
     say "clippy ${features:-(default features)}"
     cargo clippy --locked --all-targets ${features:+"$features"} -- -D warnings
 done
+
+say "the public API"
+scripts/interface.sh
 
 # Nothing is linked or run, so the C code of dependencies need not be compiled.
 other=aarch64-apple-darwin

@@ -10,6 +10,7 @@ declare -A commands=(
     [properties]="env PROPTEST_RNG_SEED=$seed ci/test.sh"
     [simulation]="env RINGWAL_SIM_SECONDS=600 cargo test --locked --release --features sim --test simulation"
     [damage]="scripts/damage-table.sh"
+    [interface]="scripts/interface.sh --complete"
     [kills]="scripts/kill-cycles.sh 3000"
     [handover]="env RINGWAL_SHUTTLE_ITERATIONS=100000 ci/handover.sh"
     [raft]="ci/raft.sh 600"

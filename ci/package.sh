@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
 # What a user of the published package gets: it builds from its own files with the oldest versions of
-# its dependencies that Cargo.toml allows, its documentation builds as docs.rs does it, its
-# dependencies have no known holes, and its API breaks no promise of the last version.
+# its dependencies that Cargo.toml allows, its documentation builds as docs.rs does it, and its
+# dependencies have no known holes.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 
@@ -31,13 +31,4 @@ if cargo deny --version >/dev/null 2>&1; then
     cargo deny --locked check
 else
     echo "SKIPPED advisories: there is no cargo-deny; tests/repo/package.rs checks licences and sources"
-fi
-
-say "the API since the last version"
-if ! last=$(git describe --tags --abbrev=0 --match 'v*' 2>/dev/null); then
-    echo "SKIPPED the API since the last version: no tag v* says which that is"
-elif cargo semver-checks --version >/dev/null 2>&1; then
-    cargo semver-checks --baseline-rev "$last"
-else
-    echo "SKIPPED the API since $last: there is no cargo-semver-checks"
 fi

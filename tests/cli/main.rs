@@ -11,6 +11,8 @@ mod events;
 mod full_disk;
 mod html;
 mod import;
+#[cfg(target_os = "linux")]
+mod interface;
 mod operator;
 mod probe;
 mod round_trip;
