@@ -46,4 +46,5 @@ pages! {
     tasks: "tasks.md",
     testing: "testing.md",
     tuning: "tuning.md",
+    upgrading: "upgrading.md",
 }
