@@ -7,7 +7,7 @@
 #
 # A folder that exists is taken as it is; delete it to get newer packages.
 set -euo pipefail
-name=$1
+name=${1:?usage: ci/debian-packages.sh NAME PACKAGE...}
 shift
 cache=${RINGWAL_CACHE:-${XDG_CACHE_HOME:-${HOME:-/root}/.cache}/ringwal}
 if [ -d "$cache/$name" ]; then

@@ -8,7 +8,7 @@
 set -euo pipefail
 cd "$(dirname "$0")/.."
 manifest=scripts/datawal-import/Cargo.toml
-target=$PWD/${CARGO_TARGET_DIR:-target}/datawal-import
+target=$(realpath -m "${CARGO_TARGET_DIR:-target}/datawal-import")
 # Not in memory: the files that are kept after a failure may be large.
 export TMPDIR=$target/tmp
 mkdir -p "$TMPDIR"

@@ -9,6 +9,11 @@ set -uo pipefail
 cd "$(dirname "$0")/.."
 kinds=(ext4 ext4-4k-sectors xfs xfs-4k-sectors xfs-64k-blocks btrfs btrfs-nodatacow f2fs tmpfs overlayfs
     fuse)
+for kind in "$@"; do
+    [[ " ${kinds[*]} " == *" $kind "* ]] && continue
+    echo "there is no kind '$kind'; the kinds are: ${kinds[*]}" >&2
+    exit 2
+done
 [ $# -eq 0 ] || kinds=("$@")
 read -ra tests <<<"${TESTS-api edge_cases model replay events kv}"
 

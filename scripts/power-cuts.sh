@@ -12,7 +12,7 @@ cd "$(dirname "$0")/.."
 points=${POINTS:-1000}
 seed=${SEED:-$RANDOM}
 scratch=${SCRATCH:-/dev/shm/ringwal-power-cuts.$$}
-target=$PWD/${CARGO_TARGET_DIR:-target}/power-cuts
+target=$(realpath -m "${CARGO_TARGET_DIR:-target}/power-cuts")
 
 if [ "$(id -u)" -ne 0 ] || [ ! -e /dev/fuse ] || [ ! -e /dev/loop-control ]; then
     echo "SKIPPED power-cuts: it needs root, /dev/fuse and /dev/loop-control"
@@ -112,8 +112,13 @@ if [ "${1:-}" = --prove ]; then
     prove
     exit
 fi
-kinds=("$@")
-[ ${#kinds[@]} -gt 0 ] || kinds=(files ext4 xfs xfs-16k xfs-64k btrfs)
+kinds=(files ext4 xfs xfs-16k xfs-64k btrfs)
+for kind in "$@"; do
+    [[ " ${kinds[*]} " == *" $kind "* ]] && continue
+    echo "there is no kind '$kind'; the kinds are: ${kinds[*]}" >&2
+    exit 2
+done
+[ $# -eq 0 ] || kinds=("$@")
 program=$(build) || exit 2
 broken=0
 for kind in "${kinds[@]}"; do

@@ -53,5 +53,10 @@ thread() {
 }
 
 [ $# -eq 0 ] && set -- address thread
-for sanitizer in "$@"; do "$sanitizer"; done
+for sanitizer in "$@"; do
+    case $sanitizer in
+    address | thread) "$sanitizer" ;;
+    *) echo "usage: $0 [address] [thread]" >&2 && exit 2 ;;
+    esac
+done
 exit $failed
