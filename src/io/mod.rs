@@ -122,6 +122,11 @@ pub trait Storage: Send + Sync + fmt::Debug {
         Ok(())
     }
 
+    /// Fails if a file given to [`must_keep`](Self::must_keep) was removed or replaced.
+    fn check_kept(&self) -> Result<()> {
+        Ok(())
+    }
+
     /// Checks that the directory is still at its path, so that the next open of the log will find
     /// it.
     ///

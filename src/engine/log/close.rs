@@ -75,6 +75,7 @@ impl OpenLog {
                     removed => removed?,
                 }
             }
+            self.storage.check_kept()?;
             let mut closed = state.current().clone();
             closed.last_seq = appended;
             closed.clean = true;

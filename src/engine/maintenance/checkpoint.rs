@@ -48,7 +48,8 @@ impl Log {
     /// Writes `state` durably. A full disk changes nothing and leaves the log usable; any other
     /// failure poisons the log.
     pub(crate) fn write_state(&self, file: &mut StateFile, state: State) -> Result<()> {
-        match file.write(state) {
+        // A write to a deleted file would succeed, and no later open would see it.
+        match self.inner.storage.check_kept().and_then(|()| file.write(state)) {
             Err(error @ Error::NoSpace { .. }) if !mutated("end_for_a_note") => Err(error),
             written => self.shared().or_poison(written),
         }

@@ -49,12 +49,6 @@ impl StdStorage {
         }
     }
 
-    /// Fails if a tracked file was removed or replaced: the directory may hold another log by now.
-    #[cfg(unix)]
-    fn check_kept(&self) -> Result<()> {
-        self.kept.lock().iter().try_for_each(|(name, file)| self.check_name(name, *file))
-    }
-
     #[cfg(unix)]
     fn check_name(&self, name: &str, file: FileIdentity) -> Result<()> {
         let found = self.dir.entry(name);
@@ -64,11 +58,6 @@ impl StdStorage {
         let why = "the file was removed or replaced while the log was open; find the program that \
                    did it, then open the log again";
         Err(Error::io("find", self.path(name), io::Error::other(why)))
-    }
-
-    #[cfg(not(unix))]
-    fn check_kept(&self) -> Result<()> {
-        Ok(())
     }
 
     /// Whether `name` exists and is not a regular file.
@@ -115,6 +104,11 @@ impl Storage for StdStorage {
         let mut kept = self.kept.lock();
         kept.push((name.to_owned(), found.identity));
         Ok(())
+    }
+
+    #[cfg(unix)]
+    fn check_kept(&self) -> Result<()> {
+        self.kept.lock().iter().try_for_each(|(name, file)| self.check_name(name, *file))
     }
 
     #[cfg(unix)]

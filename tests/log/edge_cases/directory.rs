@@ -147,3 +147,17 @@ fn a_log_begins_where_the_power_failed_before_there_was_one() {
         assert_eq!(log.append("one").unwrap(), Seq::FIRST);
     }
 }
+
+#[test]
+fn a_checkpoint_and_a_close_fail_if_state_was_removed() {
+    let calls: [fn(&Log) -> ringwal::Result<()>; 2] =
+        [|log| log.checkpoint(log.durable_seq(), "").map(drop), Log::close];
+    for call in calls {
+        let dir = tempfile::tempdir().unwrap();
+        let log = Log::open(dir.path()).unwrap();
+        log.append("one").unwrap();
+        std::fs::remove_file(dir.path().join("state")).unwrap();
+        let message = call(&log).unwrap_err().to_string();
+        assert!(message.contains("state") && message.contains("removed or replaced"), "{message}");
+    }
+}
