@@ -35,6 +35,26 @@ fn streams(dir: &Path, records: u64) {
 }
 
 #[test]
+fn a_range_of_a_store_is_exported_with_a_warning() {
+    let (_parent, dir) = new_dir();
+    store(&dir, 3);
+    for (options, warns) in [(&["export", "--from", "2"][..], true), (&["export"], false)] {
+        assert_eq!(stderr(&run(options, &dir)).contains("may lack keys"), warns);
+    }
+}
+
+#[test]
+fn verify_and_recover_name_the_shards_that_they_do_not_check() {
+    let (_parent, dir) = new_dir();
+    raw_log(&dir, 3);
+    Log::builder(&dir).shard(ShardId::new(3)).open().unwrap().close().unwrap();
+    for command in ["verify", "recover"] {
+        let told = stderr(&run(&[command], &dir));
+        assert!(told.contains("left out: shard 3"), "{command}: {told}");
+    }
+}
+
+#[test]
 fn an_export_of_any_kind_that_is_cut_short_does_not_import() {
     let kinds: [fn(&Path, u64); 4] = [raw_log, event_log, store, streams];
     for make in kinds {
@@ -47,6 +67,7 @@ fn an_export_of_any_kind_that_is_cut_short_does_not_import() {
         assert_refused(&[], lines[..3].concat(), "incomplete");
         assert_refused(&[], &export[..export.len() - 2], "incomplete");
         assert_refused(&[], [lines[0], lines[2], lines[3]].concat(), "3 records");
+        assert_refused(&[], lines[2..].concat(), "3 records");
         assert_refused(&[], lines[..2].concat() + &export, "incomplete");
     }
     assert_refused(&[], "", "is empty");

@@ -16,14 +16,14 @@ use ringwal::format::newest;
 use ringwal::replication::ShardId;
 use serde_json::json;
 
-use crate::options::log_dir::state_path;
+use crate::options::log_dir::{knows_what_it_needs, state_path};
 use crate::options::range::RangeArgs;
 use crate::output::damage::with_covered_hint;
 use crate::output::exit::Failure;
 use crate::output::json::{Integer, exact, kind_name};
 use crate::output::losses::report_left_out;
 use crate::output::reading::Reading;
-use crate::output::stdio::print;
+use crate::output::stdio::{print, say};
 
 const FORMAT_VERSION: u64 = 2;
 
@@ -61,6 +61,10 @@ pub(crate) fn run(args: &ExportArgs) -> Result<ExitCode, Failure> {
     #[cfg(unix)]
     restrict_output(&dir);
     let header = header(&log.recovery().cloned().unwrap_or_default(), &dir, shard)?;
+    let kind = log.recovery().and_then(|found| found.kind);
+    if !args.range.is_whole() && kind.is_some_and(knows_what_it_needs) {
+        say("warning:  a part of this kind of log may lack keys or streams, or fail to open")?;
+    }
     // Each line stays open until it is known whether it is the last one.
     let (mut unprinted, mut records) = (header.trim_end_matches('}'), 0);
     let printed = log.print(

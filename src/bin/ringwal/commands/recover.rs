@@ -10,7 +10,7 @@ use crate::options::format::{Format, Framing};
 use crate::options::log_dir::log_dir;
 use crate::output::damage::with_covered_hint;
 use crate::output::exit::Failure;
-use crate::output::losses::{acknowledge, hint};
+use crate::output::losses::{acknowledge, hint, report_other_shards};
 use crate::output::records::print_records;
 use crate::output::stdio::say;
 
@@ -56,5 +56,6 @@ pub(crate) fn run(args: &RecoverArgs) -> Result<ExitCode, Failure> {
     log.close()?;
     printed?;
     acknowledged?;
+    report_other_shards(&dir, ShardId::new(args.engine.shard), "recover")?;
     Ok(ExitCode::SUCCESS)
 }

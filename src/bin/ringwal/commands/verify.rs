@@ -16,6 +16,7 @@ use crate::options::log_dir::{log_dir, require_log};
 use crate::output::damage::{damage_to_json, hint_if_covered};
 use crate::output::exit::{FAILED, Failure};
 use crate::output::json::{cut_stream_to_json, exact, kind_name};
+use crate::output::losses::report_other_shards;
 use crate::output::reading::verified;
 use crate::output::stdio::{print, say_also};
 use crate::util::text::count;
@@ -84,6 +85,7 @@ pub(crate) fn run(args: &VerifyArgs) -> Result<ExitCode, Failure> {
     if let Some(damage) = &report.corruption {
         hint_if_covered(damage, &args.dir, shard);
     }
+    report_other_shards(&dir, shard, "verify")?;
     Ok(match report.verdict {
         Verdict::Corrupt => ExitCode::from(FAILED),
         _ => ExitCode::SUCCESS,

@@ -124,7 +124,8 @@ fn prefix(shard: ShardId) -> String {
     first.split_once("wal-").map_or_else(String::new, |(prefix, _)| prefix.to_owned())
 }
 
-fn shard_of(name: &str) -> Option<u16> {
+/// The shard of a segment or a `state` file.
+pub(crate) fn shard_of(name: &str) -> Option<u16> {
     let stated = name.strip_prefix('s').and_then(|rest| rest.split_once('-'));
     let stated = stated.and_then(|(number, _)| number.parse().ok()).unwrap_or(0);
     is_of(ShardId::new(stated), name).then_some(stated)

@@ -7,7 +7,7 @@ use std::path::Path;
 use ringwal::replication::ShardId;
 use ringwal::{Log, Recovery};
 
-use crate::options::log_dir::log_dir;
+use crate::options::log_dir::{log_dir, shard_of};
 use crate::output::exit::Failure;
 use crate::output::stdio::say;
 
@@ -51,14 +51,13 @@ pub(crate) fn report_left_out(
     if log != dir {
         report_other_files(dir, |name| name != "wal")?;
     }
-    let (mut shards, mut has_old_losses) = (BTreeSet::new(), false);
+    let mut has_old_losses = false;
     report_other_files(&log, |name| {
         let prefix = name.strip_prefix('s').and_then(|rest| rest.split_once('-'));
-        let prefix = prefix.and_then(|(digits, rest)| Some((digits.parse().ok()?, rest)));
-        let (of, name) = prefix.unwrap_or((0u16, name));
+        let prefix = prefix.filter(|(digits, _)| digits.parse::<u16>().is_ok());
+        let name = prefix.map_or(name, |(_, rest)| rest);
         let is = |start, end| name.starts_with(start) && name.ends_with(end);
         if name == "state" || is("wal-", ".seg") {
-            shards.extend(Some(of).filter(|of| *of != shard.get()));
             return false;
         }
         if is("lost-", ".seen") {
@@ -72,8 +71,16 @@ pub(crate) fn report_left_out(
     if has_old_losses {
         say("left out: the bytes of acknowledged losses (*.seen)")?;
     }
+    report_other_shards(&log, shard, "copy")
+}
+
+/// Reports the shards in `dir` other than `shard`, and that the user must `verb` each of them.
+pub(crate) fn report_other_shards(dir: &Path, shard: ShardId, verb: &str) -> Result<(), Failure> {
+    let entries = fs::read_dir(dir).into_iter().flatten().flatten();
+    let shards = entries.filter_map(|entry| shard_of(entry.file_name().to_str()?));
+    let shards: BTreeSet<u16> = shards.filter(|of| *of != shard.get()).collect();
     match list(shards.iter().map(u16::to_string)) {
-        Some(shards) => say(format_args!("left out: shard {shards}; copy each with --shard")),
+        Some(shards) => say(format_args!("left out: shard {shards}; {verb} each with --shard")),
         None => Ok(()),
     }
 }

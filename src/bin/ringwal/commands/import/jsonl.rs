@@ -42,8 +42,10 @@ struct Importer<'a> {
     options: &'a Options<'a>,
     /// The last header.
     header: Header,
-    /// The number of records since that header, until the end mark that it announced.
-    open_export: Option<u64>,
+    /// That header announced an end mark, which has not come yet.
+    is_export_open: bool,
+    /// The number of records since the last header or end mark, or since the start of the input.
+    records: u64,
     /// Starts with the first record, which sets its first sequence number.
     log: Option<Rebuild>,
     /// The records that are not written yet, their time and their memory.
@@ -100,10 +102,10 @@ pub(super) fn import(options: &Options<'_>) -> Result<BackupReport, Failure> {
             "{path} is empty, so nothing was imported; check that the export succeeded"
         )));
     }
-    if let Some(records) = importer.open_export {
+    if importer.is_export_open {
         let cut = format!(
             "the export in {path} is incomplete: it stops after {}",
-            count(records, "record")
+            count(importer.records, "record")
         );
         if !options.accepts_incomplete {
             let next = "export it again, or import that part with --up-to-damage";
@@ -119,7 +121,8 @@ impl<'a> Importer<'a> {
         Importer {
             options,
             header: Header::default(),
-            open_export: None,
+            is_export_open: false,
+            records: 0,
             log: None,
             batch: Vec::new(),
             time_nanos: 0,
@@ -132,7 +135,7 @@ impl<'a> Importer<'a> {
     fn check(&self, line: &Line) -> Result<(), String> {
         let is_strict = !self.options.accepts_incomplete;
         let records = match &line.content {
-            Content::Header(_) if is_strict && self.open_export.is_some() => {
+            Content::Header(_) if is_strict && self.is_export_open => {
                 return Err("it starts a new export, but the one before is incomplete".to_owned());
             }
             Content::Header(new) => {
@@ -141,7 +144,7 @@ impl<'a> Importer<'a> {
                 if is_other && self.log.is_some() {
                     return Err("it starts a log of another kind or shard".to_owned());
                 }
-                new.marks_end.then_some(0)
+                0
             }
             Content::Record(record) => {
                 if let Some(kind) = self.header.kind.filter(|kind| !record.fits(*kind)) {
@@ -150,12 +153,12 @@ impl<'a> Importer<'a> {
                 if let Some((seq, next)) = record.seq.zip(self.next_seq()).filter(|(a, b)| a != b) {
                     return Err(format!("it has record {seq}, but record {next} must come next"));
                 }
-                self.open_export.map(|records| records + 1)
+                self.records + 1
             }
         };
-        match line.ends.zip(records) {
-            Some((stated, found)) if is_strict && stated != found => Err(format!(
-                "it ends an export of {}, but the input has {found}; --up-to-damage accepts that",
+        match line.ends {
+            Some(stated) if is_strict && stated != records => Err(format!(
+                "it ends an export of {}, but the input has {records}; --up-to-damage accepts that",
                 count(stated, "record")
             )),
             _ => Ok(()),
@@ -165,15 +168,17 @@ impl<'a> Importer<'a> {
     fn add(&mut self, line: Line) -> Result<(), Failure> {
         match line.content {
             Content::Header(header) => {
-                self.open_export = header.marks_end.then_some(0);
+                (self.is_export_open, self.records) = (header.marks_end, 0);
                 self.header = header;
             }
             Content::Record(record) => {
-                self.open_export = self.open_export.map(|records| records + 1);
+                self.records += 1;
                 self.add_record(record)?;
             }
         }
-        self.open_export = self.open_export.filter(|_| line.ends.is_none());
+        if line.ends.is_some() {
+            (self.is_export_open, self.records) = (false, 0);
+        }
         Ok(())
     }
 
