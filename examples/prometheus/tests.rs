@@ -60,6 +60,7 @@ fn what_prometheus_scrapes_is_what_the_log_says_and_the_dashboard_uses_it() {
         ("ringwal_record_bytes_total", metrics.record_bytes),
         ("ringwal_batches_total", metrics.batches),
         ("ringwal_inline_batches_total", metrics.inline_batches),
+        ("ringwal_linked_batches_total", metrics.linked_batches),
         ("ringwal_synced_batches_total", metrics.synced_batches),
         ("ringwal_separate_syncs_total", metrics.separate_syncs),
         ("ringwal_written_bytes_total", metrics.written_bytes),

@@ -36,7 +36,7 @@ const fn named<T>(
     Named { name, meaning, read }
 }
 
-pub(crate) const COUNTERS: [Named<u64>; 19] = [
+pub(crate) const COUNTERS: [Named<u64>; 20] = [
     named("ringwal_records_total", "Records in completed batches.", |r| r.metrics.records),
     named("ringwal_record_bytes_total", "Bytes of records in completed batches.", |r| {
         r.metrics.record_bytes
@@ -44,6 +44,9 @@ pub(crate) const COUNTERS: [Named<u64>; 19] = [
     named("ringwal_batches_total", "Completed batches.", |r| r.metrics.batches),
     named("ringwal_inline_batches_total", "Batches written by an appending thread.", |r| {
         r.metrics.inline_batches
+    }),
+    named("ringwal_linked_batches_total", "Batches committed by a linked write and sync.", |r| {
+        r.metrics.linked_batches
     }),
     named("ringwal_synced_batches_total", "Batches that were synced with their write.", |r| {
         r.metrics.synced_batches

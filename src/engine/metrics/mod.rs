@@ -35,8 +35,7 @@ pub use slow::SlowCommit;
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Metrics {
-    /// The current sync strategy. An automatically chosen strategy may change at run time, so this
-    /// may differ from [`Log::backend`](crate::Log::backend).
+    /// The strategy of the ring thread's batches, as in [`Log::backend`](crate::Log::backend).
     pub strategy: Option<Strategy>,
     /// Records in completed batches.
     pub records: u64,
@@ -46,6 +45,8 @@ pub struct Metrics {
     pub batches: u64,
     /// Completed batches that an appending thread wrote itself, instead of the ring thread.
     pub inline_batches: u64,
+    /// Completed batches that the ring thread submitted as a linked write and sync.
+    pub linked_batches: u64,
     /// Writes of the durable watermark to the `state` file after a pause ([`Builder::note_after`]).
     ///
     /// [`Builder::note_after`]: crate::Builder::note_after

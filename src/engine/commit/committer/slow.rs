@@ -30,6 +30,7 @@ impl Committer {
         metrics.record_bytes += stats.record_bytes;
         metrics.batches += 1;
         metrics.inline_batches += u64::from(by == Taker::Leader);
+        metrics.linked_batches += u64::from(strategy == Some(Strategy::LinkedFsync));
         metrics.written_bytes += stats.written_bytes;
         metrics.padding_bytes += stats.padding_bytes;
         metrics.zero_bytes += stats.zero_bytes;

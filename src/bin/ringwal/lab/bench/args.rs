@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use clap::ValueEnum;
 
+use crate::lab::bench::ingest::IngestCase;
 use crate::lab::measure::case::{Case, Mode};
 use crate::options::engine::EngineArgs;
 use crate::options::parse::{
@@ -40,6 +41,9 @@ Columns (latencies are in microseconds):
   stolen      share of CPU time withheld by the hypervisor; latencies include those pauses
   explained   whether the device's flush count can account for the throughput
 
+--mode ingest uses --size, --window and --bytes. Its baseline is a loop of 4 MiB direct writes, \
+each with an fdatasync (x-raw). linked is the share of batches that were a linked write and sync.
+
 --mode age uses --bytes, --ages, --size and --window. It appends fixed amounts instead of running \
 for --secs.")]
 pub(crate) struct BenchArgs {
@@ -65,9 +69,10 @@ pub(crate) struct BenchArgs {
         default_value = "blocking"
     )]
     pub(crate) mode: Vec<ModeArg>,
-    /// Outstanding records per thread in --mode async and age; records per batch in --mode batch.
-    #[arg(long, value_name = "N", default_value = "256", value_parser = parse_count::<WINDOW_MAX>)]
-    pub(crate) window: NonZeroUsize,
+    /// Outstanding records per thread in --mode async, ingest and age; records per batch in --mode
+    /// batch [default: 256; in --mode ingest, 16 MiB of records].
+    #[arg(long, value_name = "N", value_parser = parse_count::<WINDOW_MAX>)]
+    window: Option<NonZeroUsize>,
     /// Mean pause of a thread between bursts, such as 2ms; a bare number is in microseconds. Pauses
     /// are exponentially distributed.
     #[arg(long, value_name = "LIST", value_delimiter = ',', default_value = "0",
@@ -77,8 +82,8 @@ pub(crate) struct BenchArgs {
     #[arg(long, value_name = "N", default_value = "1",
           value_parser = clap::value_parser!(u64).range(1..=BURST_MAX))]
     pub(crate) burst: u64,
-    /// Size of the log in --mode recovery [default: 512MiB], or its live bytes in --mode age
-    /// [default: 32MiB].
+    /// Size of the log in --mode recovery [default: 512MiB], or its live bytes in --mode ingest
+    /// [default: 256MiB] and --mode age [default: 32MiB].
     #[arg(long, value_name = "BYTES", value_parser = parse_log)]
     pub(crate) bytes: Option<u64>,
     /// Ages for --mode age: total bytes appended, as multiples of the live bytes.
@@ -185,6 +190,8 @@ pub(crate) enum ModeArg {
     Batch,
     /// Each tokio task appends a record and awaits it, on --workers threads.
     Tasks,
+    /// One thread keeps --window records outstanding while the log is truncated to --bytes.
+    Ingest,
     /// Open and read a log, compared with a raw read of its files.
     Recovery,
     /// Compare a log after long use with a young one: append cost, memory and open time.
@@ -198,7 +205,7 @@ impl ModeArg {
             ModeArg::Async => Some(Mode::Async),
             ModeArg::Batch => Some(Mode::Batch),
             ModeArg::Tasks => Some(Mode::Tasks),
-            ModeArg::Recovery | ModeArg::Age => None,
+            ModeArg::Ingest | ModeArg::Recovery | ModeArg::Age => None,
         }
     }
 }
@@ -207,6 +214,30 @@ impl BenchArgs {
     /// The length of a time slice.
     pub(crate) fn slice(&self) -> Duration {
         if self.engine.is_written() { Duration::from_millis(self.turn_ms) } else { self.secs }
+    }
+
+    pub(crate) fn window(&self) -> usize {
+        self.window.map_or(256, NonZeroUsize::get)
+    }
+
+    /// The cases of `--mode ingest`.
+    pub(crate) fn ingests(&self) -> Result<Vec<IngestCase>, Failure> {
+        let (mut cases, retained_bytes) = (Vec::new(), self.bytes.unwrap_or(INGEST_BYTES));
+        for &size in self.size.iter().filter(|_| self.mode.contains(&ModeArg::Ingest)) {
+            if retained_bytes < 2 * size as u64 {
+                return Err(Failure::Request(format!(
+                    "{retained_bytes} bytes hold fewer than two {size}-byte records: raise --bytes \
+                     or lower --size"
+                )));
+            }
+            let window = (INGEST_WINDOW_BYTES / size).clamp(1, WINDOW_MAX);
+            let window = self.window.map_or(window, NonZeroUsize::get);
+            let case = IngestCase { size, window, retained_bytes };
+            if !cases.contains(&case) {
+                cases.push(case);
+            }
+        }
+        Ok(cases)
     }
 
     /// The bytes of records in the log to recover.
@@ -274,7 +305,7 @@ impl BenchArgs {
         }
         let window = match mode {
             Mode::Blocking | Mode::Tasks => 1,
-            Mode::Async | Mode::Batch => self.window.get(),
+            Mode::Async | Mode::Batch => self.window(),
         };
         let processors = || std::thread::available_parallelism().map_or(1, NonZeroUsize::get);
         let workers = self.workers.map_or_else(processors, NonZeroUsize::get);
@@ -301,6 +332,8 @@ const OUTSTANDING_BYTES_MAX: usize = 256 << 20;
 const RECORD_BYTES_MAX: usize = 64 << 20;
 /// Acknowledged sequence numbers are kept in memory for the comparison.
 const RECOVERED_RECORDS_MAX: u64 = 1 << 25;
+const INGEST_BYTES: u64 = 256 << 20;
+const INGEST_WINDOW_BYTES: usize = 16 << 20;
 const RECOVERED_BYTES: u64 = 512 << 20;
 const RECOVERED_BYTES_MAX: u64 = 64 << 30;
 const AGE_MAX: u64 = 1 << 20;

@@ -3,6 +3,7 @@
 //! ```text
 //! round 1: case 1: log, baseline WAL and raw I/O, interleaved │ case 2: ... │ ... │ bandwidth
 //! round 2: the same; ratios are computed within rounds, then medians over rounds
+//! ingest: sustained appends with truncation, interleaved with large raw writes
 //! recovery: read the log's files raw, then open and read the log
 //! age: an old log and a young one, interleaved
 //! ```
@@ -22,6 +23,7 @@
 mod aged;
 mod args;
 mod compare;
+mod ingest;
 mod recovery;
 mod report;
 mod rounds;
@@ -54,6 +56,7 @@ pub(crate) fn run(args: &BenchArgs) -> Result<ExitCode, Failure> {
         return compare::run(paths, args.html.as_deref());
     }
     let (cases, recoveries, plans) = (args.cases()?, args.recoveries()?, args.plans()?);
+    let ingests = args.ingests()?;
     let stop = Stop::new();
     stop_on_signals(&stop).map_err(|error| Failure::Setup("signal handlers", error))?;
     let mut scratch = Scratch::new(args.dir.as_deref(), "bench")?;
@@ -71,6 +74,7 @@ pub(crate) fn run(args: &BenchArgs) -> Result<ExitCode, Failure> {
     let background = BackgroundLoad::start(args.background)?;
     let measured = bench
         .measure(&cases, args.rounds)
+        .and_then(|()| bench.measure_ingests(&ingests, args.rounds))
         .and_then(|()| bench.measure_recoveries(&recoveries, (args.rounds, recovered_bytes)))
         .and_then(|()| bench.measure_ages(plans, args.rounds));
     drop(background);

@@ -7,9 +7,11 @@ use ringwal::io::{QueueOptions, StdStorage, Strategy, open_queue};
 use ringwal::{Backend, BackendKind};
 
 use crate::lab::bench::aged::{AgedResult, AgedRow, Plan, measure as measure_aged};
+use crate::lab::bench::ingest::{IngestCase, measure as measure_ingest};
 use crate::lab::bench::recovery::Recoverable;
 use crate::lab::bench::report::results::{
-    CaseResult, CaseRound, RecoveryResult, Results, WalRound, batch_bound, pwrite, ring_baselines,
+    CaseResult, CaseRound, IngestResult, RecoveryResult, Results, WalRound, batch_bound, pwrite,
+    ring_baselines,
 };
 use crate::lab::measure::baseline::files::RawFile;
 use crate::lab::measure::baseline::raw::{Baseline, RawFiles};
@@ -138,6 +140,29 @@ impl<'a> Bench<'a> {
         let judged = baseline.is_synced() && self.setting.device.counts_every_flush();
         let unexplained = if judged { sample.is_unexplained(baseline.outstanding()) } else { None };
         self.results.add_baseline(baseline, sample, unexplained);
+    }
+
+    /// Measures sustained ingest for each case, once per round.
+    pub(crate) fn measure_ingests(
+        &mut self,
+        cases: &[IngestCase],
+        rounds: u32,
+    ) -> Result<(), Failure> {
+        let progress = Progress::of_measurements(u64::from(rounds) * cases.len() as u64);
+        let result = |&case| IngestResult { case, rounds: Vec::new() };
+        self.results.ingests = cases.iter().map(result).collect();
+        let dir = self.dir.join("ingest");
+        let measured = (0..rounds).try_for_each(|_| {
+            for IngestResult { case, rounds } in &mut self.results.ingests {
+                self.run += 1;
+                rounds.push(measure_ingest(self.setting, (&dir, self.run), *case)?);
+                remove_dir(&dir)?;
+                progress.add(1);
+            }
+            Ok(())
+        });
+        progress.clear();
+        measured
     }
 
     /// Recovers a log of `bytes` for each size, once per round.

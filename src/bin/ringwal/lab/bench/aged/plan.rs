@@ -53,7 +53,7 @@ impl Plan {
     pub(crate) fn new(args: &BenchArgs, size: usize) -> Result<Plan, Failure> {
         let live_bytes = args.bytes.unwrap_or(LIVE_BYTES);
         let segment_bytes = args.engine.segment_bytes().unwrap_or(live_bytes / SEGMENTS);
-        let window = args.window.get();
+        let window = args.window();
         let mut ages = args.ages.clone();
         ages.sort_unstable();
         ages.dedup();

@@ -25,7 +25,7 @@ use crate::output::stdio::print;
 use runs::{Difference, Run, Verdict, differences};
 
 /// The compared metrics: JSON list, JSON field, title, formatter, and whether higher is better.
-const FIGURES: [Compared; 4] = [
+const FIGURES: [Compared; 5] = [
     ("cases", "acked_per_second", "Throughput (appends/s)", count, true),
     (
         "cases",
@@ -35,6 +35,7 @@ const FIGURES: [Compared; 4] = [
         true,
     ),
     ("cases", "p99_micros", "p99 latency", micros, false),
+    ("ingests", "mib_per_second", "Sustained ingest (MiB/s)", count, true),
     ("floors", "acked_per_second", "Raw baseline throughput (per second)", count, true),
 ];
 

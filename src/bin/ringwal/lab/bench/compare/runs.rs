@@ -112,7 +112,12 @@ impl Run {
             let rounds = entry["rounds"].as_array().into_iter().flatten();
             // A round without acknowledgements would make the ratios infinite.
             let values = rounds.filter_map(|round| round[field].as_f64()).filter(|it| *it > 0.0);
-            (if list == "cases" { case_name(entry) } else { floor_name(entry) }, values.collect())
+            let name = match list {
+                "cases" => case_name(entry),
+                "ingests" => format!("{} x {} B", text(&entry["window"]), text(&entry["size"])),
+                _ => floor_name(entry),
+            };
+            (name, values.collect())
         });
         figures.filter(|(_, values): &(_, Vec<f64>)| !values.is_empty()).collect()
     }

@@ -4,11 +4,12 @@ use ringwal::{Histogram, Metrics};
 use serde_json::{Map, Value, json};
 
 use crate::lab::bench::args::BenchArgs;
+use crate::lab::bench::ingest::{INGEST_FIGURES, IngestFigure, Ingested};
 use crate::lab::bench::recovery::{RECOVERY_FIGURES, Recovered};
 use crate::lab::bench::report::aged;
 use crate::lab::bench::report::results::{
-    BaselineResult, CaseResult, CaseRound, Environment, RATIOS, RecoveryResult, Results, WalRound,
-    wal_design,
+    BaselineResult, CaseResult, CaseRound, Environment, IngestResult, RATIOS, RecoveryResult,
+    Results, WalRound, wal_design,
 };
 use crate::lab::measure::case::Mode;
 use crate::lab::measure::sample::{Counts, Figure, Sample, Tick};
@@ -38,6 +39,7 @@ pub(crate) fn to_json(args: &BenchArgs, environment: &Environment<'_>, results: 
         "cold_by": environment.cache_drop.name(),
         "direct_io_of_floors": environment.not_direct.is_none(),
         "cases": results.cases.iter().map(case).collect::<Vec<_>>(),
+        "ingests": results.ingests.iter().map(ingest).collect::<Vec<_>>(),
         "recoveries": results.recoveries.iter().map(recovery).collect::<Vec<_>>(),
         "ages": results.ages.iter().map(aged::to_json).collect::<Vec<_>>(),
         "floors": results.baselines.iter().map(baseline).collect::<Vec<_>>(),
@@ -110,6 +112,7 @@ fn engine(metrics: &Metrics) -> Value {
         "batches": metrics.batches,
         "synced_batches": metrics.synced_batches,
         "inline_batches": metrics.inline_batches,
+        "linked_batches": metrics.linked_batches,
         "strategy": metrics.strategy.map(ringwal::Strategy::name),
         "separate_syncs": metrics.separate_syncs,
         "zero_bytes": metrics.zero_bytes,
@@ -122,6 +125,26 @@ fn engine(metrics: &Metrics) -> Value {
         "write_micros": micros(&metrics.write_micros),
         "sync_micros": micros(&metrics.sync_micros),
         "wake_micros": micros(&metrics.wake_micros),
+    })
+}
+
+fn ingest(result: &IngestResult) -> Value {
+    let figures = |of: &dyn Fn(IngestFigure) -> Option<f64>| -> Map<String, Value> {
+        let named = |(figure, name, ..): (_, &str, _, _)| (name.to_owned(), json!(of(figure)));
+        INGEST_FIGURES.into_iter().map(named).collect()
+    };
+    let round = |round: &Ingested| {
+        let mut object = figures(&|figure| figure(round));
+        object.insert("engine_since_open".to_owned(), engine(&round.metrics));
+        object
+    };
+    json!({
+        "size": result.case.size,
+        "window": result.case.window,
+        "retained_bytes": result.case.retained_bytes,
+        "records_compared": result.compared(),
+        "medians": figures(&|figure| result.median(figure)),
+        "rounds": result.rounds.iter().map(round).collect::<Vec<_>>(),
     })
 }
 

@@ -6,6 +6,7 @@
 use ringwal::{Backend, Metrics};
 
 use crate::lab::bench::aged::AgedResult;
+use crate::lab::bench::ingest::{IngestCase, IngestFigure, Ingested};
 use crate::lab::bench::recovery::{Recovered, RecoveryFigure};
 use crate::lab::measure::baseline::raw::Baseline;
 use crate::lab::measure::case::{Case, Mode};
@@ -107,6 +108,12 @@ pub(crate) struct BaselineResult {
     pub(crate) rounds: Vec<(Sample, Option<bool>)>,
 }
 
+/// A case of sustained ingest, round by round.
+pub(crate) struct IngestResult {
+    pub(crate) case: IngestCase,
+    pub(crate) rounds: Vec<Ingested>,
+}
+
 /// The recoveries of a log, round by round.
 pub(crate) struct RecoveryResult {
     /// The record size.
@@ -118,6 +125,7 @@ pub(crate) struct RecoveryResult {
 pub(crate) struct Results {
     pub(crate) cases: Vec<CaseResult>,
     pub(crate) baselines: Vec<BaselineResult>,
+    pub(crate) ingests: Vec<IngestResult>,
     pub(crate) recoveries: Vec<RecoveryResult>,
     pub(crate) ages: Vec<AgedResult>,
     /// Baselines that were left out, and why.
@@ -155,15 +163,12 @@ impl CaseResult {
         })
     }
 
-    /// The strategies in use, in the order of the rounds, each once, including later changes.
+    /// The strategies in use, in the order of the rounds, each once.
     pub(crate) fn strategies(&self) -> String {
         let mut names: Vec<&str> = Vec::new();
-        for round in &self.rounds {
-            let changed = round.metrics.strategy;
-            for strategy in std::iter::once(round.backend.strategy).chain(changed) {
-                if !names.contains(&strategy.name()) {
-                    names.push(strategy.name());
-                }
+        for name in self.rounds.iter().map(|round| round.backend.strategy.name()) {
+            if !names.contains(&name) {
+                names.push(name);
             }
         }
         names.join("+")
@@ -195,6 +200,16 @@ impl BaselineResult {
     }
 }
 
+impl IngestResult {
+    pub(crate) fn median(&self, figure: IngestFigure) -> Option<f64> {
+        median(self.rounds.iter().map(figure))
+    }
+
+    pub(crate) fn compared(&self) -> u64 {
+        self.rounds.iter().map(|round| round.metrics.records).sum()
+    }
+}
+
 impl RecoveryResult {
     pub(crate) fn median(&self, figure: RecoveryFigure) -> Option<f64> {
         median(self.rounds.iter().map(|round| Some(figure(round))))
@@ -210,6 +225,10 @@ impl Results {
         let recoveries = self.recoveries.iter().flat_map(|result| &result.rounds);
         if let Some(reason) = recoveries.flat_map(|it| &it.not_direct).last() {
             lines.push(format!("the raw read went through the page cache: {reason}"));
+        }
+        let ingests = self.ingests.iter().flat_map(|result| &result.rounds);
+        if let Some(reason) = ingests.flat_map(|it| &it.not_direct).last() {
+            lines.push(format!("the raw write went through the page cache: {reason}"));
         }
         if !self.baselines.is_empty() {
             lines

@@ -6,11 +6,13 @@
 use std::fmt;
 
 use crate::lab::bench::args::BenchArgs;
+use crate::lab::bench::ingest::{INGEST_FIGURES, Ingested};
 use crate::lab::bench::recovery::{RECOVERY_FIGURES, Recovered};
 use crate::lab::bench::report::aged::write_ages;
 use crate::lab::bench::report::columns::{Named, write_named};
 use crate::lab::bench::report::results::{
-    BaselineResult, CaseResult, CaseRound, Environment, Ratio, RecoveryResult, Results, wal_design,
+    BaselineResult, CaseResult, CaseRound, Environment, IngestResult, Ratio, RecoveryResult,
+    Results, wal_design,
 };
 use crate::lab::measure::machine::Device;
 use crate::lab::measure::sample::Figure;
@@ -46,7 +48,8 @@ impl fmt::Display for Table<'_> {
         let logs: Vec<_> = results.cases.iter().map(case_row).collect();
         let wals = results.cases.iter().filter(has_wal).map(wal_row).collect();
         let recoveries = results.recoveries.iter().map(recovery_row).collect();
-        for rows in [logs, wals, recoveries].into_iter().filter(|rows| !rows.is_empty()) {
+        let ingests = results.ingests.iter().map(ingest_row).collect();
+        for rows in [logs, wals, ingests, recoveries].into_iter().filter(|rows| !rows.is_empty()) {
             write_named(f, rows, wide)?;
             writeln!(f)?;
         }
@@ -166,6 +169,19 @@ fn baseline_row(result: &BaselineResult) -> Named {
         ("flushes", median(Figure::Flushes, 4)),
         ("explained", explained(result.rounds.iter().map(|(_, unexplained)| *unexplained))),
     ]
+}
+
+pub(super) fn ingest_row(result: &IngestResult) -> Named {
+    let mut row = vec![
+        ("ingest", "sustained".to_owned()),
+        ("size", result.case.size.to_string()),
+        ("window", result.case.window.to_string()),
+    ];
+    let cell = |(figure, _, name, digits)| (name, number(result.median(figure), digits));
+    row.extend(INGEST_FIGURES.map(cell));
+    row.push(("raw-range", range(result.rounds.iter().map(Ingested::ratio))));
+    row.push(("compared", result.compared().to_string()));
+    row
 }
 
 fn recovery_row(result: &RecoveryResult) -> Named {

@@ -107,6 +107,12 @@ impl RawFiles {
         Ok(RawFiles::made(buffered, direct))
     }
 
+    /// Prepares only the file for direct writes, with a length of `bytes`.
+    pub(crate) fn direct(dir: &Path, bytes: u64) -> Result<RawFiles, Failure> {
+        let buffered = RawFile::filled(dir.join("raw-buffered"), 0)?;
+        Ok(RawFiles::made(buffered, RawFile::filled(dir.join("raw-direct"), bytes)?))
+    }
+
     fn made(buffered: RawFile, mut direct: RawFile) -> RawFiles {
         let not_direct = match direct.reopened_direct() {
             Ok(file) => {

@@ -44,7 +44,9 @@ fn title(results: &Results, is_durable: bool) -> String {
     let rate = |case: &CaseResult| case.median(Figure::PerSecond);
     let rated = results.cases.iter().filter_map(|case| Some((rate(case)?, case)));
     let Some((rate, best)) = rated.max_by(|one, other| one.0.total_cmp(&other.0)) else {
-        return "Recovery and aging".to_owned();
+        let title =
+            if results.ingests.is_empty() { "Recovery and aging" } else { "Sustained ingest" };
+        return title.to_owned();
     };
     let (appenders, size) = (describe_appenders(&best.case), Bytes(best.case.size as f64));
     let versus = best

@@ -1,8 +1,10 @@
-//! The sections on recovery and on aged logs.
+//! The sections on sustained ingest, recovery and aged logs.
 
 use crate::lab::bench::aged::results::AGED_RATIOS;
+use crate::lab::bench::ingest::Ingested;
 use crate::lab::bench::recovery::RECOVERY_FIGURES;
 use crate::lab::bench::report::results::Results;
+use crate::lab::bench::report::table::ingest_row;
 use crate::lab::html::{Content, Section, Table};
 use crate::lab::measure::machine::cache_drop::CacheDrop;
 use crate::lab::report::quantity::Bytes;
@@ -10,7 +12,27 @@ use crate::lab::report::rows::{number, range};
 
 /// The sections that the run has results for.
 pub(crate) fn sections(results: &Results, cache_drop: CacheDrop) -> Vec<Section> {
-    [recoveries(results, cache_drop), ages(results)].into_iter().flatten().collect()
+    let sections = [ingests(results), recoveries(results, cache_drop), ages(results)];
+    sections.into_iter().flatten().collect()
+}
+
+fn ingests(results: &Results) -> Option<Section> {
+    let first = results.ingests.first()?;
+    let finding = format!(
+        "Sustained ingest of {} records reaches {} MiB/s, {} times a raw write and sync",
+        Bytes(first.case.size as f64),
+        number(first.median(Ingested::mib_per_second), 0),
+        number(first.median(Ingested::ratio), 2),
+    );
+    let heading = ingest_row(first).into_iter().map(|(name, _)| name.to_owned()).collect();
+    let cells = |result| ingest_row(result).into_iter().map(|(_, cell)| cell).collect();
+    let table = Table { heading, rows: results.ingests.iter().map(cells).collect() };
+    let note = format!(
+        "The log is truncated to its last {}. The raw writes have 4 MiB each. Latencies are in \
+         microseconds.",
+        Bytes(first.case.retained_bytes as f64)
+    );
+    Some(Section { finding, note, content: vec![Content::Table(table)] })
 }
 
 fn recoveries(results: &Results, cache_drop: CacheDrop) -> Option<Section> {
