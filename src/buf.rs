@@ -35,7 +35,12 @@ const HUGE_BYTES: usize = 2 << 20;
 /// The smallest pooled buffer that gets a mapping of its own.
 const MAPPED_BYTES_MIN: usize = 128 << 10;
 
+/// From this size on, an oversized buffer uses huge pages. A smaller one would waste too much of
+/// its last page.
+const OVERSIZED_HUGE_BYTES_MIN: usize = 4 * HUGE_BYTES;
+
 const CACHE_LINE_BYTES: usize = 64;
+const PREFETCH_BYTES_MAX: usize = 1024;
 
 const _: () = assert!(BUF_ALIGN.is_power_of_two() && HUGE_BYTES.is_multiple_of(BUF_ALIGN));
 
@@ -255,6 +260,35 @@ pub(crate) fn prefetch_after<T>(items: &[T]) {
     }
 }
 
+/// Prefetches the space that another record of `bytes` would take at the start of `free`. The cache
+/// misses then overlap with that record's checksum, instead of stalling its copy under the lock.
+#[inline(always)]
+pub(crate) fn prefetch_for(free: &[u8], bytes: usize) {
+    for line in 2..4 + bytes.min(PREFETCH_BYTES_MAX) / CACHE_LINE_BYTES {
+        prefetch(free.as_ptr().wrapping_add(line * CACHE_LINE_BYTES));
+    }
+}
+
+/// A buffer for one large batch. It is allocated in a second step, outside the pool's lock.
+#[derive(Debug)]
+pub(crate) struct PlannedBuf {
+    reused: Option<AlignedBuf>,
+    allocation_bytes: usize,
+    len: usize,
+}
+
+impl PlannedBuf {
+    pub(crate) fn allocate(self) -> AlignedBuf {
+        let mut buf = self.reused.unwrap_or_else(|| match self.allocation_bytes {
+            bytes @ OVERSIZED_HUGE_BYTES_MIN.. => AlignedBuf::zeroed_huge(bytes),
+            bytes => AlignedBuf::mapped(bytes),
+        });
+        // Invariant 2: the buffer is alone in its allocation, which has at least `len` bytes.
+        buf.len = self.len;
+        buf
+    }
+}
+
 /// A bounded pool of buffers.
 ///
 /// The bytes in use stay within the limit, with one exception: if no buffer is in use, one of any
@@ -270,6 +304,8 @@ pub(crate) struct BufPool {
     free: Vec<AlignedBuf>,
     /// Unused buffers above the standard size, oldest first; at most `limit_bytes` in total.
     oversized: Vec<AlignedBuf>,
+    /// Returned buffers that the pool does not keep. The owner frees them outside its lock.
+    pub(crate) evicted: Vec<AlignedBuf>,
     /// The bytes that were lent at the last [`take_unused`](Self::take_unused) and have not come
     /// back. They are freed on return.
     stale_bytes: usize,
@@ -290,6 +326,7 @@ impl BufPool {
             lent_bytes: 0,
             free,
             oversized,
+            evicted: Vec::new(),
             stale_bytes: 0,
         }
     }
@@ -310,7 +347,7 @@ impl BufPool {
         };
         self.lent_bytes += size;
         if size > self.standard_bytes {
-            return Some(self.take_oversized(size));
+            return Some(self.plan_oversized(size).allocate());
         }
         let is_standard = size == self.standard_bytes;
         // Use huge pages only if buffers fill them exactly, so that no memory is wasted.
@@ -325,18 +362,18 @@ impl BufPool {
         Some(free.unwrap_or_else(|| AlignedBuf::mapped(size)))
     }
 
-    /// Oversized allocations are rounded up to a power of two, so that records of similar size
-    /// reuse them and avoid the page faults of a new mapping.
-    fn take_oversized(&mut self, size: usize) -> AlignedBuf {
-        let rounded = size.next_power_of_two().min(self.limit_bytes.next_multiple_of(self.unit));
-        let class = rounded.max(size);
-        let mut buf = match self.oversized.iter().rposition(|buf| buf.allocation.size == class) {
-            Some(at) => self.oversized.remove(at),
-            None => AlignedBuf::mapped(class),
+    /// Plans a buffer for `bytes`, which does not count as lent yet. Allocations are rounded up to
+    /// a power of two, so that records of similar size reuse them and avoid the page faults of a
+    /// new mapping.
+    pub(crate) fn plan_oversized(&mut self, bytes: usize) -> PlannedBuf {
+        let len = self.min_size(bytes);
+        let rounded = len.next_power_of_two().min(self.limit_bytes.next_multiple_of(self.unit));
+        let allocation_bytes = match rounded.max(len) {
+            bytes @ OVERSIZED_HUGE_BYTES_MIN.. => bytes.next_multiple_of(HUGE_BYTES),
+            bytes => bytes,
         };
-        // Invariant 2: the buffer is alone in its allocation, which has at least `size` bytes.
-        buf.len = size;
-        buf
+        let at = self.oversized.iter().rposition(|buf| buf.allocation.size == allocation_bytes);
+        PlannedBuf { reused: at.map(|at| self.oversized.remove(at)), allocation_bytes, len }
     }
 
     fn standard_size(&self, bytes: usize) -> usize {
@@ -364,15 +401,25 @@ impl BufPool {
         self.lent_bytes -= buf.len();
         if self.stale_bytes > 0 {
             self.stale_bytes = self.stale_bytes.saturating_sub(buf.len());
+            self.evicted.push(buf);
         } else if buf.len() == self.standard_bytes {
             self.free.push(buf);
         } else if buf.len() > self.standard_bytes {
             self.oversized.push(buf);
             let mut bytes: usize = self.oversized.iter().map(|buf| buf.allocation.size).sum();
             while bytes > self.limit_bytes {
-                bytes -= self.oversized.remove(0).allocation.size;
+                bytes -= self.oversized[0].allocation.size;
+                self.evicted.push(self.oversized.remove(0));
             }
+        } else {
+            self.evicted.push(buf);
         }
+    }
+
+    /// Counts a buffer from [`plan_oversized`](Self::plan_oversized) as lent.
+    pub(crate) fn adopt(&mut self, buf: AlignedBuf) -> AlignedBuf {
+        self.lent_bytes += buf.len();
+        buf
     }
 
     /// Takes back `buf` and counts the smaller `copy` as lent instead.
@@ -391,6 +438,7 @@ impl BufPool {
         self.stale_bytes = self.lent_bytes;
         let mut unused = std::mem::take(&mut self.free);
         unused.append(&mut self.oversized);
+        unused.append(&mut self.evicted);
         unused
     }
 
@@ -470,10 +518,11 @@ mod tests {
         let above_the_limit = pool.take(2 << 20, 0, false).unwrap();
         pool.give_back(above_the_limit);
         assert!(pool.oversized.is_empty());
+        assert_eq!(std::mem::take(&mut pool.evicted).len(), 2);
         let lent = pool.take(300_000, 0, false).unwrap();
         assert_eq!(pool.take_unused().len(), 1);
         pool.give_back(lent);
-        assert!(pool.take_unused().is_empty());
+        assert!(pool.oversized.is_empty() && pool.evicted.len() == 1);
     }
 
     #[test]

@@ -31,7 +31,7 @@ use crate::engine::recovery::{self, Recovered, RecoveredBatch, Recovery};
 use crate::error::{Error, Result};
 use crate::format::State;
 use crate::io::{
-    Backend, Blocks, IoQueue, LockGuard, QueueOptions, StdStorage, Storage, open_queue,
+    Backend, Blocks, IoQueue, LockGuard, QueueOptions, StdStorage, Storage, Strategy, open_queue,
     require_set_up,
 };
 #[cfg(any(test, feature = "sim"))]
@@ -311,14 +311,15 @@ fn assemble<Q: IoQueue>(
         log_tag,
         cuts,
         strategy: backend.strategy,
-        strategy_is_fixed: options.strategy.is_some() || !has_thread,
         unit: backend.unit_bytes,
         blocks: backend.blocks,
         copies_on_write: backend.copy_on_write,
         depth: options.queue_depth,
         one_sync: !backend.direct_io,
         durable_seq,
-        inline: options.inline,
+        // A linked pair that the user asked for applies to every batch.
+        inline: options.inline
+            && [options.strategy, Some(backend.strategy)] != [Some(Strategy::LinkedFsync); 2],
     };
     let (sender, controls) = unbounded();
     let mut queue = WriteQueue::new(limits, durable_seq + 1);

@@ -171,7 +171,7 @@ impl Builder {
                 batch_delay: Duration::ZERO,
                 note_after: Some(Duration::from_secs(1)),
                 queue_bytes: 16 * MIB as usize,
-                queue_depth: 2,
+                queue_depth: 4,
                 gather: true,
                 hold_max: Duration::from_millis(20),
                 inline: true,
@@ -269,7 +269,7 @@ impl Builder {
         self
     }
 
-    /// The maximum number of batches in flight, 1 to 128; 2 by default. [`Strategy::WriteThenSync`]
+    /// The maximum number of batches in flight, 1 to 128; 4 by default. [`Strategy::WriteThenSync`]
     /// always has one.
     pub fn queue_depth(mut self, depth: usize) -> Builder {
         self.options.queue_depth = depth;
@@ -295,10 +295,11 @@ impl Builder {
         self
     }
 
-    /// Lets a blocking appender write and sync a batch itself while nothing is in flight, which
-    /// saves two thread hand-offs; true by default. It has no effect with
-    /// [`Strategy::LinkedFsync`], which needs the ring. Disable it if appending threads must not do
-    /// I/O, or if they have different priorities, because the leader commits for the others.
+    /// Lets a blocking appender write and sync a batch itself while nothing is in flight; true by
+    /// default. This shortcut bypasses the ring and saves two thread hand-offs. With `false`, the
+    /// ring thread commits every batch, as it does if [`strategy`](Self::strategy) is set to
+    /// [`Strategy::LinkedFsync`]. Disable the shortcut if appending threads must not do I/O, or if
+    /// they have different priorities, because the leader commits for the others.
     pub fn inline(mut self, inline: bool) -> Builder {
         self.options.inline = inline;
         self
@@ -324,8 +325,9 @@ impl Builder {
         self
     }
 
-    /// How a batch is made durable. With `None`, the default, the log measures the strategies at
-    /// open and chooses one.
+    /// How the ring thread makes a batch durable. `None`, the default, is
+    /// [`Strategy::LinkedFsync`] on io_uring, unless measurements at open show that another
+    /// strategy is clearly faster. [`Log::backend`] reports the choice and the reason.
     pub fn strategy(mut self, strategy: Option<Strategy>) -> Builder {
         self.options.strategy = strategy;
         self

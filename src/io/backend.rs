@@ -61,7 +61,7 @@ impl Default for QueueOptions {
             kind: BackendKind::Auto,
             strategy: None,
             direct_io: true,
-            depth: 2,
+            depth: 4,
             blocks: None,
         }
     }

@@ -189,18 +189,6 @@ impl Strategy {
         !matches!(self, Strategy::Dsync) || mutated("dsync_covers_file")
     }
 
-    /// The strategy is chosen only if its latency is below this fraction of write-then-sync's.
-    ///
-    /// A linked sync runs on a kernel worker, which competes for a CPU, and cannot run inline on an
-    /// appender. A `Dsync` write through a ring completes on a per-CPU kernel queue, and becomes
-    /// very slow when that CPU is busy. So either must win by a factor of two.
-    pub(crate) fn required_speedup(self) -> f64 {
-        match self {
-            Strategy::LinkedFsync | Strategy::Dsync => 0.5,
-            Strategy::WriteThenSync => 1.0,
-        }
-    }
-
     /// The name in command-line options and messages.
     pub fn name(self) -> &'static str {
         match self {

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use advice::advice;
-use strategies::{choose, median, wanted};
+use strategies::{Choice, TimedWrites, choose, wanted};
 
 use crate::error::{Error, Result};
 use crate::filesystem::Filesystem;
@@ -62,7 +62,7 @@ pub(super) fn uring(
         found = attempt(storage, options, (&wanted, name, None), refused);
     }
     drop(file);
-    let Some((queue, strategy, measured, reason)) = found else { return Ok(None) };
+    let Some((queue, Choice { strategy, measured, reason })) = found else { return Ok(None) };
     let backend = Backend {
         strategy,
         direct_io: unit.is_some(),
@@ -75,7 +75,7 @@ pub(super) fn uring(
 }
 
 /// Chooses without a test file. Returns `None`, meaning std, unless io_uring is required; then the
-/// ring uses only buffered writes and syncs, which work everywhere.
+/// ring uses buffered writes with linked syncs, which work everywhere.
 fn without_probe(
     storage: &Arc<dyn Storage>,
     options: &QueueOptions,
@@ -94,7 +94,8 @@ fn without_probe(
     };
     let reason = "because the test file could not be created";
     let backend = Backend::plain(BackendKind::Uring, filesystem, blocks, reason);
-    let backend = Backend { ring_flags: queue.ring_flags(), ..backend };
+    let strategy = Strategy::LinkedFsync;
+    let backend = Backend { strategy, ring_flags: queue.ring_flags(), ..backend };
     Some((Box::new(queue), backend))
 }
 
@@ -176,16 +177,13 @@ fn direct_unit(
     Ok(unit)
 }
 
-/// A working queue, its strategy, the measurements, and the reason for the choice.
-type Passed = (UringQueue, Strategy, Vec<(Strategy, Duration)>, String);
-
 /// Sets up a ring, tries each strategy, and times those that work.
 fn attempt(
     storage: &Arc<dyn Storage>,
     options: &QueueOptions,
     (wanted, name, unit): (&[Strategy], &str, Option<u64>),
     refused: &mut Vec<Refusal>,
-) -> Option<Passed> {
+) -> Option<(UringQueue, Choice)> {
     let mut refuse =
         |step: String, source: &io::Error| refused.push(Refusal::new(step, source, advice(source)));
     let mut queue = match UringQueue::new(storage.clone(), options.depth, unit.is_some()) {
@@ -202,79 +200,71 @@ fn attempt(
             return None;
         }
     }
-    let mut probe =
-        ProbeWriter { queue: &mut queue, unit: unit.unwrap_or(BUF_ALIGN as u64), next: 0 };
+    // Buffered writes have one sync in flight at a time.
+    let (unit, depth) = unit.map_or((BUF_ALIGN as u64, 1), |unit| (unit, options.depth));
+    let mut probe = ProbeWriter { queue: &mut queue, unit, depth, next: 0 };
     let mut usable = Vec::new();
-    let started = Instant::now();
     for &strategy in wanted {
         if probe.queue.has_failed() {
             return None;
         }
         let cancelled = probe.queue.cancelled();
-        let written = probe.write(strategy).and_then(|took| match options.kind {
+        let written = probe.write(strategy, 1).and_then(|_cold| match options.kind {
             // The write was redone, but each cancellation takes milliseconds: std is faster.
             BackendKind::Auto if probe.queue.cancelled() > cancelled => {
                 Err(Error::io("write", "", io::Error::from_raw_os_error(libc::ECANCELED)))
             }
-            _ => Ok(took),
+            _ => Ok(()),
         });
         match written {
-            Ok(took) => usable.push((strategy, vec![took])),
+            Ok(()) => usable.push(strategy),
             Err(error) => {
                 let step = format!("an io_uring test write with the strategy {strategy}");
                 refuse(step, &io_error(error));
             }
         }
     }
-    let &(only, _) = usable.first()?;
-    if let &[single] = wanted {
-        queue.release(PROBE_FILE);
-        let reason =
-            if options.strategy == Some(single) { "as requested" } else { "as a fallback" };
-        return Some((queue, single, Vec::new(), reason.to_owned()));
-    }
-    while started.elapsed() < MEASURE_FOR && usable[0].1.len() <= ROUNDS {
-        for (strategy, times) in &mut usable {
-            // The strategy just worked, so this is an I/O error. The log's first write will report
-            // it.
-            if let Ok(took) = probe.write(*strategy) {
-                times.push(took);
-            }
-        }
-    }
+    let &first = usable.first()?;
+    let choice = match wanted {
+        [_] if options.strategy == Some(first) => Choice::unmeasured(first, "as requested"),
+        [_] => Choice::unmeasured(first, "as a fallback"),
+        _ => choose(&usable, &mut probe),
+    };
     queue.release(PROBE_FILE);
     if queue.has_failed() {
         refuse("measuring".to_owned(), &io::Error::other("the ring failed"));
         return None;
     }
-    let measured: Vec<(Strategy, Duration)> =
-        usable.into_iter().map(|(strategy, times)| (strategy, median(times))).collect();
-    let (strategy, reason) = choose(&measured).unwrap_or((only, String::new()));
-    Some((queue, strategy, measured, reason))
+    Some((queue, choice))
 }
 
 /// Writes consecutive units of the test file.
 struct ProbeWriter<'a> {
     queue: &'a mut UringQueue,
     unit: u64,
+    /// The number of batches that the log would have in flight.
+    depth: usize,
     next: u64,
 }
 
-impl ProbeWriter<'_> {
-    /// Writes one unit durably and returns the latency.
-    fn write(&mut self, strategy: Strategy) -> Result<Duration> {
+impl TimedWrites for ProbeWriter<'_> {
+    fn write(&mut self, strategy: Strategy, batches: usize) -> Result<Duration> {
         if let Some(source) = refused_by_test(RefuseAt::TestWrite) {
             return Err(Error::io("write", "", source));
         }
-        let offset = self.next * self.unit % PROBE_BYTES;
-        self.next += 1;
-        let len = self.unit as usize;
-        let buf = AlignedBuf::zeroed(len);
-        let started = Instant::now();
-        let sync = Some(strategy);
-        self.queue.submit(self.next, Op::Write { file: PROBE_FILE, offset, buf, len, sync });
-        let mut done = Vec::new();
-        while done.is_empty() {
+        let depth = if strategy == Strategy::WriteThenSync { 1 } else { self.depth };
+        let (len, sync) = (self.unit as usize, Some(strategy));
+        let mut buffers: Vec<_> = (0..batches).map(|_| AlignedBuf::zeroed(len)).collect();
+        let (started, mut done) = (Instant::now(), Vec::new());
+        while done.len() < batches {
+            while self.queue.in_flight() < depth
+                && let Some(buf) = buffers.pop()
+            {
+                let offset = self.next * self.unit % PROBE_BYTES;
+                self.next += 1;
+                self.queue
+                    .submit(self.next, Op::Write { file: PROBE_FILE, offset, buf, len, sync });
+            }
             self.queue.wait(None, &mut done)?;
         }
         let took = started.elapsed();
@@ -300,7 +290,3 @@ fn only_direct_was_refused(refused: &[Refusal]) -> bool {
 /// The id of the test file in the queue. The engine's ids count up from the bottom.
 const PROBE_FILE: FileId = FileId::MAX;
 const PROBE_BYTES: u64 = 1 << 17;
-/// The maximum number of timed writes per strategy.
-const ROUNDS: usize = 8;
-/// No new round of measurements starts after this; it bounds the probe on slow disks.
-const MEASURE_FOR: Duration = Duration::from_millis(50);

@@ -12,4 +12,5 @@ mod kind;
 mod model;
 mod replay;
 mod segment_waits;
+mod strategy;
 mod tasks;

@@ -7,8 +7,14 @@
 //! have to poll the first waiter. And the thread that frees capacity may need the lock to publish
 //! records. So an attempt never waits. If it fails, the caller releases its locks, sleeps on the
 //! wait list, and starts over.
+//!
+//! Every append of a large record also goes through an admission, because its copy must not hold
+//! the queue's lock. The attempt first takes a permit, so that the queue's capacity still bounds
+//! memory. Then it fills a buffer without the lock, and pushes that buffer as a new batch.
 
-use std::task::Waker;
+use std::cell::RefCell;
+use std::future::poll_fn;
+use std::task::{Poll, Waker};
 
 use crate::engine::Log;
 use crate::engine::append::At;
@@ -19,26 +25,37 @@ use crate::engine::append::waiter::{Attempt, Waiter};
 use crate::engine::commit::committer::Shared;
 use crate::engine::commit::policy::Role;
 use crate::engine::commit::queue::WriteQueue;
-use crate::engine::commit::queue::batch::Arrival;
+use crate::engine::commit::queue::batch::{Arrival, Blocked, Filled};
+use crate::engine::commit::queue::capacity::PermitBytes;
 use crate::error::{Error, Result};
-use crate::sync::RankedGuard;
+use crate::format::HEADER_SIZE;
+use crate::sync::{RankedGuard, now};
 use crate::wakers::may_block;
 
 pub(crate) use crate::engine::commit::queue::capacity::Purpose;
+
+#[cfg(test)]
+thread_local! {
+    /// Runs once on this thread, between the copy of a large record and its push.
+    pub(crate) static AFTER_COPY: std::cell::Cell<Option<Box<dyn FnOnce()>>> = Default::default();
+}
 
 /// The attempts of one append. Dropping it leaves the wait list.
 pub(crate) struct Admission<'a> {
     at: At<'a>,
     waiter: Waiter<'a>,
     mode: AdmissionMode<'a>,
+    /// The permit for a large record. After an error it is released with the admission, because
+    /// that wakes waiters, and the caller may still hold its lock.
+    own_permit: Option<Permit<'a>>,
 }
 
 /// How an append gets queue capacity.
 enum AdmissionMode<'a> {
     /// Waits in FIFO order.
     Wait,
-    /// Fails with [`Error::QueueFull`] instead of waiting.
-    Now,
+    /// Fails with [`Error::QueueFull`] instead of waiting. With an id, it has that waiter's priority.
+    Now(Option<u64>),
     Permit(Permit<'a>),
 }
 
@@ -66,12 +83,17 @@ pub(crate) struct Queued<'a> {
 
 impl<'a> At<'a> {
     pub(crate) fn admission(&self) -> Admission<'a> {
-        Admission { at: *self, waiter: Waiter::new(self.log().shared()), mode: AdmissionMode::Wait }
+        let waiter = Waiter::new(self.log().shared());
+        Admission { at: *self, waiter, mode: AdmissionMode::Wait, own_permit: None }
     }
 
     /// An admission that fails instead of waiting.
     pub(crate) fn at_once(&self) -> Admission<'a> {
-        Admission { mode: AdmissionMode::Now, ..self.admission() }
+        self.at_once_as(None)
+    }
+
+    pub(super) fn at_once_as(&self, waiter_id: Option<u64>) -> Admission<'a> {
+        Admission { mode: AdmissionMode::Now(waiter_id), ..self.admission() }
     }
 }
 
@@ -80,7 +102,7 @@ impl<'a> Permit<'a> {
     /// permit.
     pub(crate) fn admission(self) -> Admission<'a> {
         let (at, waiter) = (self.log.at(self.durability), Waiter::with_permit(self.log.shared()));
-        Admission { at, waiter, mode: AdmissionMode::Permit(self) }
+        Admission { at, waiter, mode: AdmissionMode::Permit(self), own_permit: None }
     }
 }
 
@@ -103,6 +125,9 @@ impl<'a> Admission<'a> {
     pub(crate) fn attempt(&mut self, payload: &Payload<'_>, waits: bool) -> Result<Attempted<'a>> {
         let shared = self.at.log().shared();
         shared.require_own_process()?;
+        if payload.is_large(self.at.log().options()) {
+            return self.attempt_large(payload, waits);
+        }
         // Fast path: there is capacity and no waiter.
         if matches!(self.mode, AdmissionMode::Wait) && self.waiter.is_new() {
             let pushed = self.at.push(&mut shared.queue(), payload, None, waits);
@@ -115,38 +140,121 @@ impl<'a> Admission<'a> {
 
     #[inline(never)]
     fn attempt_by_mode(&mut self, payload: &Payload<'_>, waits: bool) -> Result<Attempted<'a>> {
-        let (at, shared) = (self.at, self.at.log().shared());
-        let taken =
-            |(commit, role)| Attempted::Taken(Admitted { commit, role, lead: LeadGuard(shared) });
-        let permit_bytes = match &self.mode {
-            AdmissionMode::Wait => None,
-            AdmissionMode::Now => return at.admit_at_once(payload, None).map(taken),
-            AdmissionMode::Permit(permit) => permit.bytes_for(payload)?,
-        };
-        let take = |queue: &mut WriteQueue, waiter_id| {
-            at.push_arrival(
-                queue,
-                payload,
-                Arrival { permit_bytes, ..at.arrival(payload, waiter_id, waits) },
-            )
-        };
-        match self.waiter.attempt(shared.queue(), &take) {
-            Attempt::Done(done) => {
-                if let (Ok(_), AdmissionMode::Permit(permit)) = (&done, &mut self.mode) {
-                    permit.spend();
+        let (at, permit_bytes) = (self.at, self.given_permit(payload)?);
+        let pushed = self.try_take(|queue, waiter_id| {
+            let arrival = Arrival { permit_bytes, ..at.arrival(payload, waiter_id, waits) };
+            at.push_arrival(queue, payload, arrival)
+        })?;
+        Ok(self.attempted(pushed))
+    }
+
+    #[cold]
+    fn attempt_large(&mut self, payload: &Payload<'_>, waits: bool) -> Result<Attempted<'a>> {
+        let (at, log) = (self.at, self.at.log());
+        let permit_bytes = match self.given_permit(payload)? {
+            Some(given) => given,
+            None => match self.try_take(|queue, id| queue.acquire_permit(payload.len(), id))? {
+                Ok(acquired) => {
+                    self.own_permit = Some(Permit::new(log, at.durability(), acquired));
+                    acquired
                 }
-                done.map(taken)
-            }
-            Attempt::Wait(queue, waiter_id) => {
-                Ok(Attempted::NotYet(Queued { shared, queue, waiter_id }))
+                Err(queued) => return Ok(Attempted::NotYet(queued)),
+            },
+        };
+        let end = HEADER_SIZE + payload.len();
+        let planned = log.shared().queue().pool.plan_oversized(end);
+        let mut buf = planned.allocate();
+        payload.copy_to(&mut buf[HEADER_SIZE..end]);
+        #[cfg(test)]
+        AFTER_COPY.take().into_iter().for_each(|run| run());
+        let filled = RefCell::new(Some(Filled { buf, heads: payload.heads().to_vec() }));
+        let mut pushed = self.try_take(|queue, waiter_id| {
+            let permit_bytes = Some(permit_bytes);
+            let arrival = Arrival { permit_bytes, ..at.arrival(payload, waiter_id, waits) };
+            Ok(at.admitted(payload, queue.push_filled(arrival, now(), &mut filled.borrow_mut())?))
+        })?;
+        if let Some(mut permit) = self.own_permit.take() {
+            permit.spend();
+            // A rotation intervened. Its end wakes the first waiter, which may need this capacity.
+            if let Err(queued) = &mut pushed {
+                queued.queue.release_permit(permit_bytes);
             }
         }
+        if let Err(queued) = &mut pushed {
+            queued.queue.pool.evicted.extend(filled.take().map(|filled| filled.buf));
+        }
+        Ok(self.attempted(pushed))
+    }
+
+    /// The bytes of the caller's permit, if there is one. Fails unless they cover `payload`.
+    fn given_permit(&self, payload: &Payload<'_>) -> Result<Option<PermitBytes>> {
+        match &self.mode {
+            AdmissionMode::Permit(permit) => permit.bytes_for(payload),
+            AdmissionMode::Wait | AdmissionMode::Now(_) => Ok(None),
+        }
+    }
+
+    /// Tries `take` once. If the queue blocks it, fails or joins the wait list, by the mode.
+    fn try_take<T>(
+        &mut self,
+        take: impl Fn(&mut WriteQueue, Option<u64>) -> Result<T, Blocked>,
+    ) -> Result<Result<T, Queued<'a>>> {
+        let shared = self.at.log().shared();
+        if let AdmissionMode::Now(waiter_id) = self.mode {
+            return self.at.take_at_once(|queue| take(queue, waiter_id)).map(Ok);
+        }
+        match self.waiter.attempt(shared.queue(), &take) {
+            Attempt::Done(done) => done.map(Ok),
+            Attempt::Wait(queue, waiter_id) => Ok(Err(Queued { shared, queue, waiter_id })),
+        }
+    }
+
+    /// Converts the result of a push. A successful push has used the caller's permit.
+    fn attempted(&mut self, pushed: Result<(Commit, Role), Queued<'a>>) -> Attempted<'a> {
+        let (commit, role) = match pushed {
+            Ok(pushed) => pushed,
+            Err(queued) => return Attempted::NotYet(queued),
+        };
+        if let AdmissionMode::Permit(permit) = &mut self.mode {
+            permit.spend();
+        }
+        Attempted::Taken(Admitted { commit, role, lead: LeadGuard(self.at.log().shared()) })
+    }
+
+    /// Repeats the attempt until it succeeds or fails, for a caller without a lock of its own.
+    #[cold]
+    pub(super) fn admit(mut self, payload: &Payload<'_>, waits: bool) -> Result<(Commit, Role)> {
+        loop {
+            match self.attempt(payload, waits)? {
+                Attempted::Taken(Admitted { commit, role, lead }) => {
+                    std::mem::forget(lead);
+                    return Ok((commit, role));
+                }
+                Attempted::NotYet(queued) => self.block(queued)?,
+            }
+        }
+    }
+
+    /// The async form of [`admit`](Self::admit). Leaves the batch to the ring thread.
+    pub(super) async fn submit_async(mut self, payload: &Payload<'_>) -> Result<Commit> {
+        poll_fn(|context| {
+            // Cloning a waker runs user code, so do it before the queue is locked.
+            let waker = context.waker().clone();
+            match self.attempt(payload, false)? {
+                Attempted::Taken(admitted) => Poll::Ready(Ok(self.submit(admitted))),
+                Attempted::NotYet(queued) => {
+                    drop(queued.wake_by(waker));
+                    Poll::Pending
+                }
+            }
+        })
+        .await
     }
 
     /// Fails unless the thread may block for this append.
     pub(crate) fn may_block(&self) -> Result<()> {
         match self.mode {
-            AdmissionMode::Now => Err(Error::QueueFull),
+            AdmissionMode::Now(_) => Err(Error::QueueFull),
             _ => may_block(),
         }
     }

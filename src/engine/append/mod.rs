@@ -2,7 +2,8 @@
 //!
 //! The checksum is computed before the queue is locked. Under the lock, the record gets its
 //! sequence number and is copied once, into the aligned buffer that is written to the disk. The
-//! push also returns a `Role`, which says which thread commits the batch.
+//! push also returns a `Role`, which says which thread commits the batch. A large record is copied
+//! before it is numbered, without the lock; see `admission`.
 //!
 //! [`At`] implements all forms of append. They differ in what they wait for: queue capacity, the
 //! disk, both or neither.
@@ -12,7 +13,7 @@
 //! | `records`, `batch` | what an append takes: a record, its pieces, or an atomic batch |
 //! | `ticket` | `Commit`: the sequence numbers at once, the acknowledgement later |
 //! | `waiter`, `permit` | backpressure: waiting for queue capacity, or reserving it in advance |
-//! | `admission` | appends under a lock of the key-value log, the streams or the event log |
+//! | `admission` | appends that wait, are large, or run under the lock of another kind of log |
 //! | `flush` | waiting for the durable watermark |
 
 pub(crate) mod admission;
@@ -32,9 +33,8 @@ use crate::engine::append::ticket::Commit;
 use crate::engine::append::waiter::{Waiter, seqs_exhausted};
 use crate::engine::commit::latch::Outcome;
 use crate::engine::commit::policy::Role;
-use crate::engine::commit::queue::WriteQueue;
 use crate::engine::commit::queue::batch::{Arrival, Blocked};
-use crate::engine::commit::queue::capacity::PermitBytes;
+use crate::engine::commit::queue::{Placed, WriteQueue};
 use crate::engine::options::Durability;
 use crate::error::{Error, Result};
 use crate::mutation::mutated;
@@ -187,7 +187,10 @@ impl<'a> At<'a> {
     #[inline(always)]
     fn try_submit_as(&self, records: impl Records, waiter_id: Option<u64>) -> Result<Commit> {
         let payload = records.payload(self.log.options())?;
-        let (commit, role) = self.admit_at_once(&payload, waiter_id)?;
+        let (commit, role) = match payload.is_large(self.log.options()) {
+            true => self.at_once_as(waiter_id).admit(&payload, false)?,
+            false => self.take_at_once(|queue| self.push(queue, &payload, waiter_id, false))?,
+        };
         self.hand_to_ring(role);
         Ok(commit)
     }
@@ -229,6 +232,9 @@ impl<'a> At<'a> {
     fn submit_if_capacity(&self, records: &impl Records) -> Result<Option<Commit>> {
         let (payload, shared) = (records.payload(self.log.options())?, self.log.shared());
         shared.require_own_process()?;
+        if payload.is_large(self.log.options()) {
+            return Ok(None);
+        }
         let pushed = self.push(&mut shared.queue(), &payload, None, false);
         let Ok((commit, role)) = pushed else { return Ok(None) };
         self.hand_to_ring(role);
@@ -238,11 +244,7 @@ impl<'a> At<'a> {
     /// Submits after waiting asynchronously on the wait list.
     async fn submit_after_waiting(self, records: impl Records) -> Result<Commit> {
         let payload = records.payload(self.log.options())?;
-        let mut waiter = Waiter::new(self.log.shared());
-        let push = |queue: &mut WriteQueue, waiter_id| self.push(queue, &payload, waiter_id, false);
-        let (commit, role) = poll_fn(|context| waiter.poll(context, push)).await?;
-        self.hand_to_ring(role);
-        Ok(commit)
+        self.admission().submit_async(&payload).await
     }
 
     pub(crate) fn log(&self) -> &'a Log {
@@ -279,22 +281,6 @@ impl<'a> At<'a> {
         Ok(commit)
     }
 
-    /// Submits with a permit's bytes.
-    pub(crate) fn submit_with(
-        &self,
-        payload: &Payload<'_>,
-        permit_bytes: Option<PermitBytes>,
-    ) -> Result<Commit> {
-        let shared = self.log.shared();
-        let mut waiter = Waiter::with_permit(shared);
-        let (commit, role) = waiter.block_on(self.log, |queue, waiter_id| {
-            let arrival = Arrival { permit_bytes, ..self.arrival(payload, waiter_id, false) };
-            self.push_arrival(queue, payload, arrival)
-        })?;
-        self.hand_to_ring(role);
-        Ok(commit)
-    }
-
     pub(super) fn hand_to_ring(&self, role: Role) {
         if role != Role::Follow {
             self.log.shared().wake_ring();
@@ -307,26 +293,26 @@ impl<'a> At<'a> {
     fn admit(&self, payload: &Payload<'_>, waits: bool) -> Result<(Commit, Role)> {
         let shared = self.log.shared();
         shared.require_own_process()?;
-        // Fast path: there is capacity and no waiter.
-        let pushed = self.push(&mut shared.queue(), payload, None, waits);
-        match pushed {
-            Ok(admitted) => Ok(admitted),
-            Err(Blocked::Ended(ended)) => Err(ended.into()),
-            Err(Blocked::SeqsExhausted) => Err(Waiter::new(shared).seqs_exhausted()),
-            Err(Blocked::Capacity | Blocked::Segment) => Waiter::new(shared)
-                .block_on(self.log, |queue, waiter_id| self.push(queue, payload, waiter_id, waits)),
+        if !payload.is_large(self.log.options()) {
+            // Fast path: there is capacity and no waiter.
+            let pushed = self.push(&mut shared.queue(), payload, None, waits);
+            if let Ok(admitted) = pushed {
+                return Ok(admitted);
+            }
         }
+        self.admission().admit(payload, waits)
     }
 
-    pub(super) fn admit_at_once(
+    /// Tries `take` once, and fails where an appender would wait.
+    #[inline(always)]
+    pub(super) fn take_at_once<T>(
         &self,
-        payload: &Payload<'_>,
-        waiter_id: Option<u64>,
-    ) -> Result<(Commit, Role)> {
+        take: impl FnOnce(&mut WriteQueue) -> Result<T, Blocked>,
+    ) -> Result<T> {
         let shared = self.log.shared();
         shared.require_own_process()?;
         let mut queue = shared.queue();
-        match self.push(&mut queue, payload, waiter_id, false) {
+        match take(&mut queue) {
             Ok(admitted) => Ok(admitted),
             Err(Blocked::Ended(ended)) => Err(ended.into()),
             Err(Blocked::SeqsExhausted) => Err(seqs_exhausted(&queue)),
@@ -378,9 +364,13 @@ impl<'a> At<'a> {
         payload: &Payload<'_>,
         arrival: Arrival<'_>,
     ) -> Result<(Commit, Role), Blocked> {
-        let placed = queue.push(arrival, now, |place| payload.copy_to(place))?;
+        Ok(self.admitted(payload, queue.push(arrival, now, |place| payload.copy_to(place))?))
+    }
+
+    #[inline(always)]
+    pub(super) fn admitted(&self, payload: &Payload<'_>, placed: Placed) -> (Commit, Role) {
         let (records, first_bytes, role) = (payload.records, payload.first_bytes, placed.role);
-        Ok((Commit::new(placed, records, first_bytes, self.durability.stage()), role))
+        (Commit::new(placed, records, first_bytes, self.durability.stage()), role)
     }
 }
 

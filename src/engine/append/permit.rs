@@ -76,11 +76,11 @@ impl<'a> Permit<'a> {
     ///
     /// [`Error::RecordTooLarge`] if the records exceed the reserved size; the permit is released.
     /// Otherwise as [`Log::submit`](crate::Log::submit).
-    pub fn submit(mut self, records: impl Records) -> Result<Commit> {
+    pub fn submit(self, records: impl Records) -> Result<Commit> {
         let payload = records.payload(self.log.options())?;
-        let commit =
-            self.log.at(self.durability).submit_with(&payload, self.bytes_for(&payload)?)?;
-        self.spend();
+        let at = self.log.at(self.durability);
+        let (commit, role) = self.admission().admit(&payload, false)?;
+        at.hand_to_ring(role);
         Ok(commit)
     }
 

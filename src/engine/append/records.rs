@@ -8,6 +8,12 @@ use crate::engine::options::{LogOptions, RECORD_BYTES_LIMIT};
 use crate::error::{Error, Result};
 use crate::format::{RECORD_HEAD_SIZE, RecordCrc, RecordHead};
 
+/// A payload is large if it fills a batch, within these bounds: a smaller copy takes microseconds,
+/// and a larger one must not hold the lock even if batches are larger still. The model checker uses
+/// only small records.
+const LARGE_FROM_BYTES: (usize, usize) =
+    if cfg!(ringwal_shuttle) { (1 << 10, 1 << 10) } else { (256 << 10, 4 << 20) };
+
 /// The input of an append.
 ///
 /// - Any [`AsRef<[u8]>`](AsRef): one record, which may be empty.
@@ -144,6 +150,14 @@ impl<'a> Payload<'a> {
             Bytes::Pieces(_, bytes) => *bytes,
         };
         self.head.map_or(0, |head| head.len()) + bytes
+    }
+
+    /// Whether the records are copied without the queue's lock, into a batch of their own. That
+    /// takes a permit, which cannot reserve an emergency segment, so only normal writes qualify.
+    #[inline(always)]
+    pub(crate) fn is_large(&self, options: &LogOptions) -> bool {
+        let (min, max) = LARGE_FROM_BYTES;
+        self.len() >= options.batch_bytes.clamp(min, max) && self.purpose == Purpose::Keep
     }
 
     pub(crate) fn heads(&self) -> &[u8] {

@@ -2,7 +2,6 @@
 
 use std::task::{Context, Poll};
 
-use crate::engine::Log;
 use crate::engine::commit::committer::Shared;
 use crate::engine::commit::queue::WriteQueue;
 use crate::engine::commit::queue::batch::Blocked;
@@ -10,7 +9,6 @@ use crate::error::{Error, Result};
 use crate::mutation::mutated;
 use crate::seq::Seq;
 use crate::sync::RankedGuard;
-use crate::wakers::may_block;
 
 /// An appender that may have to wait for queue capacity or for a segment. It joins the wait list
 /// after a failed attempt, and leaves it when dropped.
@@ -42,10 +40,6 @@ impl<'a> Waiter<'a> {
     /// Whether it has not joined the wait list yet.
     pub(super) fn is_new(&self) -> bool {
         self.waiter_id.is_none()
-    }
-
-    pub(super) fn seqs_exhausted(&self) -> Error {
-        seqs_exhausted(&self.shared.queue())
     }
 
     /// Tries `take` without blocking. If a segment is needed, requests one, and fails only on a
@@ -117,28 +111,6 @@ impl<'a> Waiter<'a> {
             Attempt::Wait(queue, waiter_id) => {
                 drop(self.shared.sleep_in_wait_list(queue, waiter_id, waker));
                 Poll::Pending
-            }
-        }
-    }
-
-    /// Retries until `take` succeeds or fails, parking the thread in between.
-    pub(super) fn block_on<T>(
-        &mut self,
-        log: &'a Log,
-        take: impl Fn(&mut WriteQueue, Option<u64>) -> Result<T, Blocked>,
-    ) -> Result<T> {
-        self.shared.require_own_process()?;
-        let mut queue = self.shared.queue();
-        loop {
-            match self.attempt(queue, &take) {
-                Attempt::Done(result) => return result,
-                Attempt::Wait(waiting, waiter_id) => {
-                    if let Err(in_waker) = may_block() {
-                        drop(waiting);
-                        return Err(in_waker);
-                    }
-                    queue = log.inner.wait_for_capacity(waiting, waiter_id);
-                }
             }
         }
     }

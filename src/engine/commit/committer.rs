@@ -39,7 +39,6 @@ mod segments;
 mod shutdown;
 mod slow;
 mod spares;
-mod strategy;
 mod zeros;
 
 use std::collections::HashMap;
@@ -56,7 +55,6 @@ use crate::engine::commit::committer::in_flight::{
 };
 use crate::engine::commit::committer::memory::MemoryTimers;
 use crate::engine::commit::committer::outcome::{Attempt, Round};
-use crate::engine::commit::committer::strategy::StrategySelector;
 use crate::engine::commit::latch::Stage;
 use crate::engine::commit::notifications::Notifications;
 use crate::engine::commit::pipeline::{Pipeline, Submission};
@@ -81,8 +79,6 @@ pub(crate) struct Config {
     /// The number of tail truncations so far. Each new segment records it in its salt.
     pub(crate) cuts: u64,
     pub(crate) strategy: Strategy,
-    /// The user chose the strategy, so it never changes.
-    pub(crate) strategy_is_fixed: bool,
     pub(crate) unit: u64,
     /// How spares are allocated.
     pub(crate) blocks: Blocks,
@@ -195,6 +191,7 @@ impl Shared {
         for event in notifications.events {
             run_foreign(|| event.emit(&self.dir));
         }
+        drop(notifications.evicted);
         #[cfg(feature = "metrics")]
         self.report();
     }
@@ -211,7 +208,6 @@ impl Deref for Shared {
 #[derive(Debug)]
 pub(crate) struct Committer {
     config: Config,
-    selector: StrategySelector,
     pipeline: Pipeline,
     ops: Slab<InFlightOp>,
     /// Batches that completed in this round, to be returned to the queue.
@@ -245,7 +241,6 @@ impl Committer {
     pub(crate) fn new(config: Config) -> Committer {
         let pipeline = Pipeline::new(config.depth, config.durable_seq).one_sync(config.one_sync);
         Committer {
-            selector: StrategySelector::new(config.strategy, config.strategy_is_fixed),
             config,
             pipeline,
             ops: Slab::new(),
@@ -286,7 +281,7 @@ impl Committer {
             Next::Nothing => return Attempt::Taken,
             Next::NotBefore(time) => return Attempt::NotBefore(time),
         };
-        let (pending, write) = self.begin(shared, *batch);
+        let (pending, write) = self.begin(shared, *batch, Taker::Leader);
         let Some(commits) = self.files.get(&write.file).and_then(|file| file.commits.as_ref())
         else {
             self.submit(InFlightOp::Write(pending), write);
@@ -310,9 +305,7 @@ impl Committer {
 
     /// The file that a leader may write to now.
     fn idle_file(&self) -> Option<FileId> {
-        // Only io_uring can link a sync to a write.
-        let linked = self.selector.current() == Strategy::LinkedFsync;
-        if self.failure.is_some() || self.stopping || !self.config.inline || linked {
+        if self.failure.is_some() || self.stopping || !self.config.inline {
             return None;
         }
         let file = self.pipeline.idle_file()?;
@@ -320,8 +313,21 @@ impl Committer {
         Some(file)
     }
 
+    /// The strategy of a batch. A leader has no ring, so it makes the two calls of a linked pair.
+    fn strategy(&self, by: Taker) -> Strategy {
+        match (self.config.strategy, by) {
+            (Strategy::LinkedFsync, Taker::Leader) => Strategy::WriteThenSync,
+            (strategy, _) => strategy,
+        }
+    }
+
     /// Seals a batch and registers it with the pipeline.
-    fn begin(&mut self, shared: &SharedState, mut batch: QueuedBatch) -> (BatchWrite, Write) {
+    fn begin(
+        &mut self,
+        shared: &SharedState,
+        mut batch: QueuedBatch,
+        by: Taker,
+    ) -> (BatchWrite, Write) {
         let now = now();
         let header = BatchHeader {
             unit_log2: self.config.unit.trailing_zeros() as u8,
@@ -337,7 +343,7 @@ impl Committer {
         let (first_seq, segment, offset) = (batch.first_seq, batch.segment, batch.offset);
         let position = BatchPlace { first_seq, segment, offset, salt: header.salt };
         self.place_step.see(&shared.sparse_index, position);
-        let strategy = batch.sync.then(|| self.selector.next());
+        let strategy = batch.sync.then(|| self.strategy(by));
         let len = header.frame_bytes() as usize;
         let write_bytes = self.files.get_mut(&batch.file).map_or(len, |file| {
             file.payload_bytes += u64::from(header.payload_bytes);
@@ -438,6 +444,7 @@ impl Committer {
             queue.finish(batch, at);
         }
         released.into_iter().for_each(|write| queue.pool.give_back(write.buf));
+        self.notifications.evicted.append(&mut queue.pool.evicted);
         let next = may_pass.then(|| queue.pass_lead()).flatten();
         // The ring thread is responsible for whatever no leader was appointed for.
         let needs_ring = next.is_none() && !queue.is_empty();

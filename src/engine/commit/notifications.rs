@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::task::Waker;
 use std::time::Instant;
 
+use crate::buf::AlignedBuf;
 use crate::engine::commit::latch::Latch;
 use crate::engine::commit::pipeline::Acknowledgement;
 use crate::engine::metrics::trace::Event;
@@ -26,6 +27,8 @@ pub(crate) struct Notifications {
     pub(crate) stalled: Vec<Waker>,
     pub(crate) failure: Option<(Arc<Error>, Vec<Arc<Latch>>)>,
     pub(crate) events: Vec<Event>,
+    /// Buffers to free last, because unmapping a large one takes milliseconds.
+    pub(crate) evicted: Vec<AlignedBuf>,
 }
 
 impl Notifications {

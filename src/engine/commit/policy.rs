@@ -199,11 +199,6 @@ impl CommitPolicy {
         batch.is_closed || self.delay.is_large(batch.end)
     }
 
-    /// Whether a batch of `bytes` is left to the ring thread, unless there is only one appender.
-    pub(crate) fn is_large(&self, bytes: usize) -> bool {
-        self.delay.is_large(bytes)
-    }
-
     /// Whether the adaptive commit delay is enabled.
     pub(crate) fn gathers(&self) -> bool {
         self.delay.enabled

@@ -39,13 +39,11 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Instant;
 
-use crate::buf::{AlignedBuf, BufPool, prefetch_after};
+use crate::buf::{AlignedBuf, BufPool, prefetch_after, prefetch_for};
 use crate::engine::commit::latch::{Latch, LatchContext};
 use crate::engine::commit::policy::{CommitPolicy, Completed, Due, Role, Taker};
-use crate::engine::commit::queue::batch::{Arrival, Blocked, Ended, Finished, QueuedBatch};
-use crate::engine::commit::queue::capacity::{
-    EmergencySegments, OutstandingPermits, PermitBytes, Purpose,
-};
+use crate::engine::commit::queue::batch::{Arrival, Blocked, Ended, Filled, Finished, QueuedBatch};
+use crate::engine::commit::queue::capacity::{EmergencySegments, OutstandingPermits};
 use crate::engine::commit::queue::limits::Limits;
 use crate::engine::commit::queue::wait_list::WaitList;
 use crate::engine::commit::yield_policy::YieldTuner;
@@ -176,17 +174,8 @@ impl WriteQueue {
         copy: impl FnOnce(&mut [u8]),
     ) -> Result<Placed, Blocked> {
         let now = LazyCell::new(now);
-        let Arrival { records, heads, bytes, sync, waits, waiter_id, purpose, permit_bytes } =
-            arrival;
-        if let Some(ended) = &self.ended {
-            return Err(Blocked::Ended(ended.clone()));
-        }
-        if self.policy.frozen > 0 {
-            return Err(Blocked::Capacity);
-        }
-        let Some(next_seq) = self.next_seq.checked_add(u64::from(records)) else {
-            return Err(Blocked::SeqsExhausted);
-        };
+        let Arrival { records, heads, bytes, purpose, permit_bytes, .. } = arrival;
+        self.accepts(records)?;
         let joins = self.open_takes(records, bytes)
             && self.emergency.accepts(purpose)
             && (permit_bytes.is_some()
@@ -194,7 +183,7 @@ impl WriteQueue {
                 || self.leaves_space_for_permits(bytes));
         let opens = !joins;
         if opens {
-            self.open_batch(bytes, waiter_id, purpose, permit_bytes, *now)?;
+            self.open_batch(&arrival, *now, &mut None)?;
         } else if let Some(permit_bytes) = permit_bytes {
             self.permits.remove(permit_bytes);
         }
@@ -204,22 +193,54 @@ impl WriteQueue {
         let at = batch.end;
         copy(&mut batch.buf[at..at + bytes]);
         batch.heads.extend_from_slice(heads);
-        batch.end += bytes;
-        prefetch_after(&batch.buf[..batch.end]);
+        prefetch_for(&batch.buf[at + bytes..], bytes);
         prefetch_after(&batch.heads);
-        batch.records += records;
-        batch.appends += 1;
-        batch.waiters += u32::from(waits);
-        batch.sync |= sync;
+        let offset = batch.add(&arrival);
+        let (first_seq, role) = self.number(&arrival, opens, &now);
+        Ok(Placed { first_seq, latch, segment, offset, cuts: self.cuts, role })
+    }
+
+    /// Like [`push`](Self::push), for records that the caller has already copied into `filled`.
+    /// They open a batch in that buffer. If the push fails, the caller keeps the buffer.
+    pub(crate) fn push_filled(
+        &mut self,
+        arrival: Arrival<'_>,
+        now: Instant,
+        filled: &mut Option<Filled>,
+    ) -> Result<Placed, Blocked> {
+        self.accepts(arrival.records)?;
+        self.open_batch(&arrival, now, filled)?;
+        let Some(batch) = self.batches.back_mut() else { return Err(Blocked::Capacity) };
+        let (latch, segment) = (Arc::clone(&batch.latch), batch.segment);
+        let offset = batch.add(&arrival);
+        let (first_seq, role) = self.number(&arrival, true, &LazyCell::new(|| now));
+        Ok(Placed { first_seq, latch, segment, offset, cuts: self.cuts, role })
+    }
+
+    /// Fails unless the queue is running and has sequence numbers for `records`.
+    #[inline(always)]
+    fn accepts(&self, records: u32) -> Result<(), Blocked> {
+        if let Some(ended) = &self.ended {
+            return Err(Blocked::Ended(ended.clone()));
+        }
+        if self.policy.frozen > 0 {
+            return Err(Blocked::Capacity);
+        }
+        self.next_seq.checked_add(u64::from(records)).map(drop).ok_or(Blocked::SeqsExhausted)
+    }
+
+    /// Assigns the sequence numbers of a push. Returns the first, and the appender's role.
+    #[inline(always)]
+    fn number<F: FnOnce() -> Instant>(
+        &mut self,
+        arrival: &Arrival<'_>,
+        opens: bool,
+        now: &LazyCell<Instant, F>,
+    ) -> (u64, Role) {
         let first_seq = self.next_seq;
-        self.next_seq = next_seq;
-        let offset = batch.offset + at as u64;
-        let role = match self.batches.front() {
-            Some(front) => self.policy.role(front, opens, waits, &now),
-            None => Role::Follow,
-        };
-        let cuts = self.cuts;
-        Ok(Placed { first_seq, latch, segment, offset, cuts, role })
+        self.next_seq += u64::from(arrival.records);
+        let role = |front| self.policy.role(front, opens, arrival.waits, now);
+        (first_seq, self.batches.front().map_or(Role::Follow, role))
     }
 
     #[inline]
@@ -262,22 +283,19 @@ impl WriteQueue {
         self.active.as_ref().map_or(0, |active| active.size.saturating_sub(begins(active)))
     }
 
-    /// Closes the open batch and opens one for at least `bytes` of payload.
+    /// Closes the open batch and opens one that fits the arrival, in `filled` if that is set.
     #[inline(never)]
     fn open_batch(
         &mut self,
-        bytes: usize,
-        waiter_id: Option<u64>,
-        purpose: Purpose,
-        permit_bytes: Option<PermitBytes>,
+        arrival: &Arrival<'_>,
         now: Instant,
+        filled: &mut Option<Filled>,
     ) -> Result<(), Blocked> {
-        let need = HEADER_SIZE + bytes;
-        if let Some(permit_bytes) = permit_bytes {
+        if let Some(permit_bytes) = arrival.permit_bytes {
             self.permits.remove(permit_bytes);
         }
-        let opened = self.try_open_batch(need, waiter_id, purpose, permit_bytes.is_some(), now);
-        if let (Some(permit_bytes), Err(_)) = (permit_bytes, &opened) {
+        let opened = self.try_open_batch(arrival, now, filled);
+        if let (Some(permit_bytes), Err(_)) = (arrival.permit_bytes, &opened) {
             self.permits.add(permit_bytes);
         }
         opened
@@ -285,12 +303,11 @@ impl WriteQueue {
 
     fn try_open_batch(
         &mut self,
-        need: usize,
-        waiter_id: Option<u64>,
-        purpose: Purpose,
-        is_permitted: bool,
+        &Arrival { bytes, waiter_id, purpose, permit_bytes, .. }: &Arrival<'_>,
         now: Instant,
+        filled: &mut Option<Filled>,
     ) -> Result<(), Blocked> {
+        let (need, is_permitted) = (HEADER_SIZE + bytes, permit_bytes.is_some());
         let reserved = self.permits.bytes();
         // A permit holder skips the wait list: it waited there for the permit.
         let may_take = match is_permitted {
@@ -318,10 +335,13 @@ impl WriteQueue {
             self.active = Some(Active { file, first_seq: self.next_seq, size, position: 0 });
         }
         self.close_open();
-        let (Some(active), Some(buf)) =
-            (&self.active, self.pool.take(need, reserved, self.is_large))
-        else {
-            return Err(Blocked::Capacity);
+        let Some(active) = &self.active else { return Err(Blocked::Capacity) };
+        let (buf, heads) = match filled.take() {
+            Some(Filled { buf, heads }) => (self.pool.adopt(buf), heads),
+            None => (
+                self.pool.take(need, reserved, self.is_large).ok_or(Blocked::Capacity)?,
+                self.heads.pop().unwrap_or_default(),
+            ),
         };
         // Alignment can make a buffer larger than the batch limit.
         let standard = self.limits.batch_bytes.max(need).min(buf.len());
@@ -332,7 +352,7 @@ impl WriteQueue {
         let left = usize::try_from(active.size - active.position).unwrap_or(usize::MAX);
         self.batches.push_back(QueuedBatch {
             buf,
-            heads: self.heads.pop().unwrap_or_default(),
+            heads,
             end: HEADER_SIZE,
             records: 0,
             appends: 0,

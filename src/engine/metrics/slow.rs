@@ -79,7 +79,7 @@ pub struct SlowCommit {
     /// Whether a spare segment was being prepared during the commit.
     #[doc(alias = "during_preallocation")]
     pub beside_spare: bool,
-    /// Whether it used the baseline strategy, as a sample to compare with the current one.
+    /// Whether it used another strategy as a trial. This version runs no trials after open.
     pub is_trial: bool,
 }
 

@@ -10,10 +10,10 @@ use std::path::Path;
 use crate::engine::metrics::SlowCommit;
 use crate::engine::recovery::Recovery;
 use crate::error::Error;
-use crate::io::{Backend, Strategy};
+use crate::io::Backend;
 
 #[derive(Debug)]
-#[cfg_attr(not(feature = "tracing"), allow(dead_code, reason = "nobody is told"))]
+#[cfg_attr(not(feature = "tracing"), allow(dead_code, reason = "only `tracing` reads the fields"))]
 pub(crate) enum Event {
     /// A segment was installed.
     Rotated {
@@ -25,10 +25,6 @@ pub(crate) enum Event {
     },
     /// Another program deleted a spare or a recycled segment.
     SpareDeleted,
-    /// The strategy chosen at open is no longer the faster one.
-    StrategyChanged {
-        to: Strategy,
-    },
     Slow(SlowCommit),
     /// A spare could not be prepared, so appends that need one are rejected.
     Full {
@@ -55,9 +51,6 @@ mod events {
                 }
                 Event::SpareDeleted => {
                     warn!(%log, "a spare segment was deleted; preparing another")
-                }
-                Event::StrategyChanged { to } => {
-                    info!(%log, strategy = %to, "switched the sync strategy to suit the load");
                 }
                 Event::Slow(slow) => warn!(
                     %log,

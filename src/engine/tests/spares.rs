@@ -105,7 +105,8 @@ fn a_refused_spare_was_not_reserved() {
 #[test]
 fn on_a_full_disk_recovery_frees_spares_to_save_lost_records() {
     let disk = SimDisk::new(7);
-    let log = Log::builder("sim").segment_bytes(65_536).open_sim(&disk).unwrap();
+    // A simulated log prepares spares only while appenders run the ring thread's loop.
+    let log = Log::builder("sim").segment_bytes(65_536).inline(false).open_sim(&disk).unwrap();
     for _ in 0..9 {
         log.append([7; 5000]).unwrap();
     }

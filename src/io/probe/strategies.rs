@@ -1,8 +1,9 @@
 //! Which strategies the probe tries, and which of them it chooses.
 
 use std::io;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
+use crate::error::Result;
 use crate::filesystem::Filesystem;
 use crate::io::{Refusal, Strategy};
 use crate::mutation::mutated;
@@ -52,82 +53,137 @@ fn dsync_risk(filesystem: &Filesystem, fill: bool) -> Option<(&'static str, &'st
 /// The file systems on which a write with `RWF_DSYNC` is known to be durable when it completes.
 const DSYNC_IS_DURABLE: [&str; 6] = ["ext4", "xfs", "btrfs", "f2fs", "tmpfs", "ramfs"];
 
-/// The median, ignoring the first write unless it is the only one. That write also starts threads
-/// and warms caches.
-pub(super) fn median(mut times: Vec<Duration>) -> Duration {
-    if times.len() > 1 {
-        times.remove(0);
-    }
-    times.sort_unstable();
-    times.get(times.len() / 2).copied().unwrap_or_default()
+/// Write-then-sync replaces the linked pair only if it has this many times the throughput in each
+/// of [`ROUNDS`] rounds. A round times [`BATCHES`] single batches, and as many in a backlog.
+const SPEEDUP_MIN: f64 = 1.25;
+const ROUNDS: usize = 8;
+const BATCHES: usize = 4;
+
+/// No measurement starts after this, which bounds the probe on a slow disk.
+const MEASURE_FOR: Duration = Duration::from_millis(100);
+
+pub(super) trait TimedWrites {
+    /// Writes `batches` small batches durably, as many at a time as the strategy allows. Returns
+    /// the total time.
+    fn write(&mut self, strategy: Strategy, batches: usize) -> Result<Duration>;
 }
 
-/// The strategy for these medians, and why.
+pub(super) struct Choice {
+    pub(super) strategy: Strategy,
+    /// The median latency of a single batch.
+    pub(super) measured: Vec<(Strategy, Duration)>,
+    pub(super) reason: String,
+}
+
+impl Choice {
+    pub(super) fn unmeasured(strategy: Strategy, reason: &str) -> Choice {
+        Choice { strategy, measured: Vec::new(), reason: reason.to_owned() }
+    }
+}
+
+/// Chooses among the `usable` strategies, each of which has already written one cold batch.
 ///
-/// Another strategy must beat write-then-sync by [`Strategy::required_speedup`], because
-/// write-then-sync needs no worker thread and stays fast when all CPUs are busy. The engine keeps
-/// comparing at run time.
-pub(super) fn choose(measured: &[(Strategy, Duration)]) -> Option<(Strategy, String)> {
-    let of = |wanted| measured.iter().find(|&&(strategy, _)| strategy == wanted).map(|m| m.1);
-    let Some(base) = of(Strategy::WriteThenSync) else {
-        let &(strategy, _) = measured.iter().min_by_key(|(_, median)| *median)?;
-        return Some((strategy, "the fastest that works here".to_owned()));
-    };
-    let better = |strategy: Strategy| {
-        let limit = base.mul_f64(strategy.required_speedup());
-        of(strategy).filter(|median| *median < limit).map(|median| (strategy, median))
-    };
-    let winner = [better(Strategy::LinkedFsync), better(Strategy::Dsync)]
-        .into_iter()
-        .flatten()
-        .min_by_key(|&(_, median)| median);
-    Some(match winner {
-        Some((strategy, _)) => (strategy, "clearly the fastest when measured at open".to_owned()),
-        None => {
-            let reason = "because no other was clearly faster when measured at open";
-            (Strategy::WriteThenSync, reason.to_owned())
+/// The first round that write-then-sync does not win ends the measurement, so noise favours the
+/// linked pair and the usual probe is short. `Dsync` is timed but does not compete: its completions
+/// stall when all CPUs are busy, which a probe cannot foresee.
+pub(super) fn choose(usable: &[Strategy], disk: &mut impl TimedWrites) -> Choice {
+    let [linked, blocking] = [Strategy::LinkedFsync, Strategy::WriteThenSync];
+    let competes = usable.contains(&linked) && usable.contains(&blocking);
+    let mut times: Vec<_> = usable.iter().map(|&strategy| (strategy, Vec::new())).collect();
+    let deadline = Instant::now() + MEASURE_FOR;
+    // After an I/O error there is no evidence. The log's first write will report the error.
+    let mut time = |strategy, batches| disk.write(strategy, batches).ok();
+    let mut wins_round = |round: usize| -> Option<bool> {
+        for _ in 0..BATCHES {
+            for (strategy, times) in &mut times {
+                times.push(time(*strategy, 1)?);
+            }
+            (Instant::now() < deadline).then_some(())?;
         }
-    })
+        let single = |wanted| {
+            let (_, times) = times.iter().find(|(strategy, _)| *strategy == wanted)?;
+            median(&times[round * BATCHES..])
+        };
+        let wins = |linked: Duration, blocking: Duration| blocking.mul_f64(SPEEDUP_MIN) <= linked;
+        Some(
+            wins(single(linked)?, single(blocking)?)
+                && wins(time(linked, BATCHES)?, time(blocking, BATCHES)?),
+        )
+    };
+    let is_outrun = (0..ROUNDS).all(|round| wins_round(round) == Some(true));
+    let (strategy, reason) = match usable.iter().find(|&&it| it != Strategy::Dsync) {
+        _ if is_outrun => {
+            let batches = 2 * ROUNDS * BATCHES;
+            let why = "with and without a backlog";
+            (blocking, format!("at least 25% faster than linked over {batches} batches, {why}"))
+        }
+        _ if competes => {
+            let why = "write-then-sync was not 25% faster both with and without a backlog";
+            (linked, format!("the default; {why}"))
+        }
+        other => (*other.unwrap_or(&Strategy::Dsync), "because another was refused".to_owned()),
+    };
+    let measured = times.iter().filter_map(|(strategy, times)| Some((*strategy, median(times)?)));
+    Choice { strategy, measured: measured.collect(), reason }
+}
+
+fn median(times: &[Duration]) -> Option<Duration> {
+    let mut times = times.to_vec();
+    times.sort_unstable();
+    times.get(times.len() / 2).copied()
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use Strategy::{Dsync, LinkedFsync, WriteThenSync};
 
-    fn us(linked: u64, dsync: u64, then_sync: u64) -> Vec<(Strategy, Duration)> {
-        let medians = [linked, dsync, then_sync].map(Duration::from_micros);
-        Strategy::ALL.into_iter().zip(medians).collect()
-    }
+    /// A disk on which write-then-sync takes 100 µs per batch, and dsync 1 µs. The function gives
+    /// the time per batch of the linked pair, from the number of its call and of its batches.
+    struct Disk<F>(usize, F);
 
-    #[test]
-    fn write_then_sync_stays_unless_another_is_clearly_faster() {
-        let cases = [
-            ("all alike", us(100, 100, 100), Strategy::WriteThenSync),
-            ("linked somewhat faster", us(75, 100, 100), Strategy::WriteThenSync),
-            ("linked twice as fast", us(45, 100, 100), Strategy::LinkedFsync),
-            ("dsync somewhat faster", us(100, 60, 100), Strategy::WriteThenSync),
-            ("dsync twice as fast", us(100, 40, 100), Strategy::Dsync),
-            ("both better, dsync best", us(70, 40, 100), Strategy::Dsync),
-            ("both better, linked best", us(30, 40, 100), Strategy::LinkedFsync),
-        ];
-        for (name, medians, expected) in cases {
-            assert_eq!(choose(&medians).unwrap().0, expected, "{name}");
+    impl<F: Fn(usize, usize) -> u64> TimedWrites for Disk<F> {
+        fn write(&mut self, strategy: Strategy, batches: usize) -> Result<Duration> {
+            self.0 += usize::from(strategy == LinkedFsync);
+            let micros = match strategy {
+                LinkedFsync => self.1(self.0, batches),
+                Dsync => 1,
+                WriteThenSync => 100,
+            };
+            Ok(Duration::from_micros(micros * batches as u64))
         }
     }
 
-    #[test]
-    fn without_write_then_sync_the_fastest_is_taken() {
-        let mut medians = us(30, 20, 10);
-        medians.pop();
-        assert_eq!(choose(&medians).unwrap().0, Strategy::Dsync);
-        assert_eq!(choose(&[]), None);
+    fn chosen(linked: impl Fn(usize, usize) -> u64) -> Strategy {
+        choose(&Strategy::ALL, &mut Disk(0, linked)).strategy
     }
 
     #[test]
-    fn the_first_time_counts_only_when_it_is_alone() {
-        let ms = Duration::from_millis;
-        assert_eq!(median(vec![ms(9)]), ms(9));
-        assert_eq!(median(vec![ms(9), ms(1), ms(3), ms(2)]), ms(2));
+    fn the_linked_pair_is_left_only_if_it_is_clearly_slower_in_every_round_and_both_loads() {
+        assert_eq!(chosen(|_, _| 126), WriteThenSync);
+        assert_eq!(chosen(|_, _| 124), LinkedFsync);
+        assert_eq!(chosen(|_, batches| if batches == 1 { 200 } else { 100 }), LinkedFsync);
+        assert_eq!(chosen(|_, batches| if batches == 1 { 100 } else { 200 }), LinkedFsync);
+        let last_round = (ROUNDS - 1) * (BATCHES + 1);
+        assert_eq!(chosen(|call, _| if call <= last_round { 9000 } else { 100 }), LinkedFsync);
+    }
+
+    #[test]
+    fn the_usual_probe_ends_after_one_round_and_reports_every_strategy() {
+        let mut disk = Disk(0, |_, _| 110);
+        let Choice { measured, reason, .. } = choose(&Strategy::ALL, &mut disk);
+        let medians = [110, 1, 100].map(Duration::from_micros);
+        assert!(measured.into_iter().eq(Strategy::ALL.into_iter().zip(medians)));
+        assert_eq!(disk.0, BATCHES);
+        assert!(reason.starts_with("the default"), "{reason}");
+    }
+
+    #[test]
+    fn dsync_is_chosen_only_if_nothing_else_works() {
+        let of = |usable: &[Strategy]| choose(usable, &mut Disk(0, |_, _| 500)).strategy;
+        assert_eq!(of(&[LinkedFsync, Dsync]), LinkedFsync);
+        assert_eq!(of(&[Dsync, WriteThenSync]), WriteThenSync);
+        assert_eq!(of(&[Dsync]), Dsync);
     }
 
     #[test]

@@ -225,7 +225,8 @@ impl World {
             .queue_depth(rng.pick(&[1, 2, 4, 16]))
             .record_bytes_max(10_000)
             .recovery(rng.pick(&[RecoveryPolicy::Strict, RecoveryPolicy::TolerateTail]))
-            .strategy(Some(self.strategy.unwrap_or(strategy)))
+            // The default mixes linked batches with inline commits.
+            .strategy(self.strategy.or(Some(strategy).filter(|_| batch_bytes != 8192)))
             .preallocate(Some(blocks))
             .direct_io(rng.percent(60));
         if self.telling {

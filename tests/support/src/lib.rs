@@ -54,13 +54,14 @@ pub fn uring_runs(test: &str) -> bool {
     }
 }
 
-/// The std backend, and io_uring with every strategy.
+/// The std backend, and io_uring with the default and with every strategy.
 pub fn variants(test: &str) -> Vec<Variant> {
     let mut variants = vec![
         Variant { backend: BackendKind::Std, strategy: None, depth: 1 },
         Variant { backend: BackendKind::Std, strategy: None, depth: 4 },
     ];
     if uring_runs(test) {
+        variants.push(Variant { backend: BackendKind::Uring, strategy: None, depth: 3 });
         for strategy in Strategy::ALL {
             for depth in [1, 2, 16] {
                 let backend = BackendKind::Uring;

@@ -23,7 +23,7 @@ pub(crate) struct EngineArgs {
     /// How a batch is written and synced.
     #[arg(long, value_enum, default_value_t = StrategyArg::Auto)]
     strategy: StrategyArg,
-    /// Maximum number of batches in flight [default: 2].
+    /// Maximum number of batches in flight [default: 4].
     #[arg(long, value_name = "N")]
     depth: Option<usize>,
     /// Segment size [default: 32MiB].
@@ -53,7 +53,8 @@ pub(crate) struct EngineArgs {
     /// expected to append again [default: true].
     #[arg(long, value_name = "BOOL", action = clap::ArgAction::Set)]
     gather: Option<bool>,
-    /// Let an appender write and sync a batch itself when no batch is in flight [default: true].
+    /// Let a blocking appender write and sync a batch itself when no batch is in flight. With
+    /// false, the ring thread commits every batch [default: true].
     #[arg(long, value_name = "BOOL", action = clap::ArgAction::Set)]
     inline: Option<bool>,
     /// Queue capacity. Appends wait when unwritten batches use this much memory [default: 16MiB].
@@ -109,7 +110,7 @@ impl BackendArg {
 
 #[derive(Clone, Copy, Debug, Default, ValueEnum)]
 enum StrategyArg {
-    /// Choose by measurement at open, and compare again while running.
+    /// linked, unless write-then-sync is clearly faster when measured at open.
     #[default]
     Auto,
     /// A write linked to an fdatasync.

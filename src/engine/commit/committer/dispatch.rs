@@ -42,7 +42,7 @@ impl Committer {
             }
             match taken {
                 Next::Batch(batch) => {
-                    let (pending, write) = self.begin(shared, *batch);
+                    let (pending, write) = self.begin(shared, *batch, Taker::Ring);
                     self.submit(InFlightOp::Write(pending), write);
                 }
                 Next::NotBefore(at) => {

@@ -42,6 +42,25 @@ impl QueuedBatch {
     pub(crate) fn last_seq(&self) -> u64 {
         self.first_seq + u64::from(self.records) - 1
     }
+
+    /// Counts an append whose bytes follow `end`. Returns their offset in the segment.
+    #[inline(always)]
+    pub(super) fn add(&mut self, arrival: &Arrival<'_>) -> u64 {
+        let offset = self.offset + self.end as u64;
+        self.end += arrival.bytes;
+        self.records += arrival.records;
+        self.appends += 1;
+        self.waiters += u32::from(arrival.waits);
+        self.sync |= arrival.sync;
+        offset
+    }
+}
+
+/// The buffers of a batch whose first append was copied outside the queue's lock.
+#[derive(Debug)]
+pub(crate) struct Filled {
+    pub(crate) buf: AlignedBuf,
+    pub(crate) heads: Vec<u8>,
 }
 
 /// A batch whose write has completed or failed.

@@ -79,7 +79,8 @@ struct Run {
 
 impl Run {
     fn new() -> Run {
-        let strategy = Strategy::ALL[roll(3) as usize];
+        // `None`, the default, mixes linked batches with inline commits.
+        let strategy = Strategy::ALL.get(roll(5) as usize).copied();
         let builder = Log::builder("handover")
             .segment_bytes([2048, 4096, 8192, 1 << 20][roll(4) as usize])
             .spare_segments(roll(3) as usize)
@@ -91,7 +92,7 @@ impl Run {
             .gather(!rarely(3))
             .inline(!rarely(3))
             .note_after((!rarely(3)).then_some(Duration::from_millis(10)))
-            .strategy(Some(strategy));
+            .strategy(strategy);
         Run {
             disk: SimDisk::new(roll(u64::MAX)),
             builder,

@@ -129,6 +129,8 @@ impl Writer<'_> {
         let batch_bytes = rng.pick(&[4096, 8192, 65_536]);
         let strategy = self.life.strategies[rng.below(self.life.strategies.len() as u64) as usize];
         let kind = strategy.map_or(BackendKind::Std, |_| BackendKind::Uring);
+        // The default mixes linked batches with inline commits.
+        let strategy = strategy.filter(|&it| it != Strategy::LinkedFsync || rng.below(2) == 0);
         builder_in(&self.life.dir)
             .backend(kind)
             .strategy(strategy)

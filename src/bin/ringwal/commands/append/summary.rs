@@ -40,17 +40,17 @@ impl fmt::Display for Summary<'_> {
         }
         let wait = |quantile| Nanos(tally.wait_nanos.value_at_quantile(quantile));
         writeln!(f, "latency:  p50 {}, p99 {}, p99.9 {}", wait(0.5), wait(0.99), wait(0.999))?;
+        let Metrics { batches, linked_batches: linked, inline_batches: inline, .. } = **metrics;
         writeln!(
             f,
-            "batches:  {}, {:.1} records each on average; {} written inline by an appender",
-            metrics.batches,
-            metrics.records as f64 / (metrics.batches.max(1)) as f64,
-            metrics.inline_batches,
+            "batches:  {batches}, {:.1} records each on average",
+            metrics.records as f64 / batches.max(1) as f64,
         )?;
-        if let Some(now) = metrics.strategy.filter(|now| *now != self.backend.strategy) {
-            let chosen = self.backend.strategy;
-            writeln!(f, "strategy: changed from {chosen} to {now}, which is faster for this load")?;
-        }
+        writeln!(
+            f,
+            "commits:  {linked} linked write + fdatasync, {inline} inline by an appender, {} other",
+            batches - linked - inline,
+        )?;
         writeln!(
             f,
             "written:  {} bytes, of which {} padding",

@@ -53,7 +53,7 @@ fn measure_one(
         mib_per_second: figure(sample, Figure::MibPerSecond),
         records_per_batch: figure(sample, Figure::BatchRecords),
         late_share: late_share(sample, appenders),
-        strategy: engine.metrics.strategy.unwrap_or(engine.backend.strategy).to_string(),
+        strategy: engine.backend.strategy.to_string(),
         compared,
     })
 }

@@ -57,8 +57,8 @@ fn strategy(findings: &Findings) -> Option<Setting> {
     let best = others.min_by(|a, b| a.1.total_cmp(&b.1));
     let reason = match best {
         Some((method, micros)) if micros * SPEEDUP_MIN < base => format!(
-            "{} takes {}, compared with {} for a write and an fdatasync; the log detects this \
-             itself",
+            "{} takes {}, compared with {} for a write and an fdatasync; the log does not choose \
+             dsync itself, so compare with `ringwal bench --strategy`",
             method.name(),
             Micros(micros),
             Micros(base)
@@ -93,7 +93,7 @@ fn depth(findings: &Findings) -> Option<Setting> {
             ),
         ),
         false => (
-            "2 (default)".to_owned(),
+            "4 (default)".to_owned(),
             format!(
                 "{many} small writes in flight have {gain:.1} times the throughput of one; \
                  batching does the same with one flush"

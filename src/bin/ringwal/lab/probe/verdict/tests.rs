@@ -223,7 +223,7 @@ fn settings_follow_from_the_measurements() {
     let mut found = disk_of(400.0);
     for (option, default) in [
         ("strategy", "auto (default)"),
-        ("queue_depth", "2 (default)"),
+        ("queue_depth", "4 (default)"),
         ("segment_bytes", "32 MiB (default)"),
     ] {
         assert_eq!(value(&found, option), default);
