@@ -50,7 +50,7 @@ say "the mutation patches apply"
 git apply --check scripts/mutations/*.patch
 
 # These packages are workspaces of their own, and their scripts build them with --locked.
-for package in fuzz scripts/datawal-import scripts/power-cuts; do
+for package in fuzz scripts/compare-peers scripts/datawal-import scripts/power-cuts; do
     say "lock file of $package"
     cargo metadata --locked --format-version 1 --manifest-path "$package/Cargo.toml" >/dev/null
 done
