@@ -313,6 +313,13 @@ impl Frame {
         seal(&mut self.bytes, place, &header, &self.heads);
         &self.bytes
     }
+
+    /// Like [`seal`](Self::seal), in format 1, to rewrite a segment from before an upgrade.
+    pub(super) fn seal_v1(&mut self, place: Option<&Place>, header: BatchHeader) -> &[u8] {
+        self.seal(place, header);
+        crate::format::v1::reseal(&mut self.bytes, &self.heads);
+        &self.bytes
+    }
 }
 
 /// The largest batch, in bytes. Its lengths are stored in 32 bits.

@@ -7,6 +7,7 @@
 
 use crate::engine::recovery::snapshot::is_missing;
 use crate::error::Result;
+use crate::format::v1::parse_either;
 use crate::format::{BatchHeader, HEADER_SIZE, State};
 use crate::io::{Access, Storage, StorageFile};
 use crate::replication::ShardId;
@@ -27,7 +28,7 @@ impl BatchMark {
         let Some(file) = open_segment(storage, shard, self.segment)? else { return Ok(false) };
         let mut bytes = [0; HEADER_SIZE];
         let len = file.read_at(&mut bytes, self.offset)?;
-        let found = BatchHeader::parse(&bytes[..len]);
+        let found = parse_either(&bytes[..len]);
         Ok(found.is_ok_and(|(header, _)| header == self.header) && self.end() <= file.bytes()?)
     }
 
