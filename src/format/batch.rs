@@ -10,7 +10,7 @@ mod header;
 mod heads;
 mod place;
 
-use super::{DIGEST_AT, DIGEST_SIZE, HEADER_SIZE, RECORD_HEAD_SIZE, RecordHead};
+use super::{DIGEST_AT, DIGEST_SIZE, HEADER_SIZE, RECORD_HEAD_SIZE, RecordHead, VERSION};
 pub use crate::format::batch::error::BatchError;
 pub use crate::format::batch::header::BatchHeader;
 pub(crate) use crate::format::batch::heads::HeadDigest;
@@ -87,14 +87,25 @@ pub fn seal(frame: &mut [u8], place: Option<&Place>, header: &BatchHeader, heads
 
 /// Verifies the digest and every CRC of the batch at the start of `bytes`, which were read at
 /// `place`. Bytes after the payload are ignored, so the padding may be missing. Without a place,
-/// only a stand-alone batch can be valid.
+/// only a stand-alone batch can be valid. A stand-alone batch may also have format 1.
 ///
 /// # Errors
 ///
 /// The first defect.
 pub fn decode<'a>(bytes: &'a [u8], place: Option<&Place>) -> Result<VerifiedBatch<'a>, BatchError> {
-    let (header, stated) = BatchHeader::parse(bytes)?;
-    let key = PlaceKey::of(&header, place, &stated)?;
+    let (header, stated) = BatchHeader::parse(bytes).or_else(|error| {
+        let older = BatchHeader::parse_as(bytes, VERSION - 1).ok();
+        older.filter(|(header, _)| header.salt == 0).ok_or(error)
+    })?;
+    decode_keyed(bytes, (header, stated), PlaceKey::of(&header, place, &stated)?)
+}
+
+/// [`decode`] for a parsed header, with the key of its digest.
+pub(super) fn decode_keyed(
+    bytes: &[u8],
+    (header, stated): (BatchHeader, [u8; DIGEST_SIZE]),
+    key: Option<PlaceKey>,
+) -> Result<VerifiedBatch<'_>, BatchError> {
     let needed = header.end_bytes();
     if (bytes.len() as u64) < needed && !mutated("trust_length") {
         return Err(BatchError::Short { needed });

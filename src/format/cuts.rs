@@ -54,53 +54,68 @@ pub struct Cut {
 /// // Segment 1 ends with record 5, segment 6 with record 8, and segment 9 was not cut.
 /// ```
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct CutHistory(Vec<Cut>);
+pub struct CutHistory {
+    cuts: Vec<Cut>,
+    /// See [`v1_before`](Self::v1_before). It is part of this history because a cut lowers it.
+    v1_before: u64,
+}
 
 impl CutHistory {
+    /// The segments that begin before this record have format 1. It is 0 for a log that never had
+    /// that format, and `u64::MAX` for one that has not been upgraded yet.
+    pub fn v1_before(&self) -> u64 {
+        self.v1_before
+    }
+
+    pub(crate) fn set_v1_before(&mut self, seq: u64) {
+        self.v1_before = seq;
+    }
+
     /// The number of cuts so far.
     pub fn count(&self) -> u64 {
-        self.0.last().map_or(0, |cut| cut.count)
+        self.cuts.last().map_or(0, |cut| cut.count)
     }
 
     /// The last record that the newest cut kept.
     pub fn newest(&self) -> Option<u64> {
-        self.0.last().map(|cut| cut.seq)
+        self.cuts.last().map(|cut| cut.seq)
     }
 
     /// The remembered cuts, ascending.
     pub fn iter(&self) -> impl Iterator<Item = Cut> + '_ {
-        self.0.iter().copied()
+        self.cuts.iter().copied()
     }
 
     /// Records a cut of everything after `seq`.
     pub fn add(&mut self, seq: u64) {
         let count = self.count().saturating_add(1);
-        self.0.retain(|cut| cut.seq < seq);
-        if self.0.len() >= CUTS_MAX {
-            self.0.remove(0);
+        self.cuts.retain(|cut| cut.seq < seq);
+        if self.cuts.len() >= CUTS_MAX {
+            self.cuts.remove(0);
         }
-        self.0.push(Cut { seq, count });
+        self.cuts.push(Cut { seq, count });
+        self.v1_before = self.v1_before.min(seq.saturating_add(1));
     }
 
     /// Forgets cuts that do not matter when the first live record is `first_seq`.
     pub fn forget_before(&mut self, first_seq: u64) {
-        let before = self.0.partition_point(|cut| cut.seq < first_seq);
-        self.0.drain(..before.saturating_sub(1));
+        let before = self.cuts.partition_point(|cut| cut.seq < first_seq);
+        self.cuts.drain(..before.saturating_sub(1));
     }
 
     /// The last valid record of the segment that begins with `segment`, if that segment was cut. A
     /// segment created after a cut begins after the last record that the cut kept.
     pub fn end_of(&self, segment: u64) -> Option<u64> {
-        self.0.iter().map(|cut| cut.seq).find(|&seq| seq >= segment)
+        self.cuts.iter().map(|cut| cut.seq).find(|&seq| seq >= segment)
     }
 
     /// The lowest cut point among the cuts after the first `count`, given that the records before
     /// `freed` have been freed since. Returns 0 if the lowest cut may have been dropped.
     pub fn lowest_since(&self, count: u64, freed: u64) -> Option<u64> {
-        let since = self.0.iter().find(|cut| cut.count > count)?;
+        let since = self.cuts.iter().find(|cut| cut.count > count)?;
         let is_first = since.count == count + 1;
         // Older cuts are forgotten first.
-        let has_older = since != &self.0[0];
+        let has_older = since != &self.cuts[0];
         let is_known = self.count() - count <= CUTS_MAX as u64 && since.seq >= freed;
         Some(if is_first || has_older || is_known { since.seq } else { 0 })
     }
@@ -109,7 +124,7 @@ impl CutHistory {
     /// was created before a cut that removed it. A stand-alone batch has no salt and is always
     /// valid.
     pub fn allow(&self, segment: u64, salt: u64) -> bool {
-        let Some(cut) = self.0.iter().rfind(|cut| cut.seq < segment) else { return true };
+        let Some(cut) = self.cuts.iter().rfind(|cut| cut.seq < segment) else { return true };
         let span = self.count() - cut.count;
         // After 2^16 further cuts the low bits have wrapped, and any value may be right.
         salt == 0
@@ -127,11 +142,11 @@ impl CutHistory {
 
     /// Encodes the cuts into zeroed bytes. Returns their number.
     pub(super) fn encode(&self, bytes: &mut [u8]) -> u8 {
-        for (cut, at) in self.0.iter().zip(bytes.chunks_exact_mut(CUT_BYTES)) {
+        for (cut, at) in self.cuts.iter().zip(bytes.chunks_exact_mut(CUT_BYTES)) {
             at[..8].copy_from_slice(&cut.seq.to_le_bytes());
             at[8..].copy_from_slice(&cut.count.to_le_bytes());
         }
-        self.0.len() as u8
+        self.cuts.len() as u8
     }
 
     /// Decodes `len` cuts; `None` if they are out of range or order.
@@ -141,7 +156,8 @@ impl CutHistory {
         let cuts: Vec<_> = bytes.chunks_exact(CUT_BYTES).take(len).map(read).collect();
         let ascend = |pair: &[Cut]| pair[0].seq < pair[1].seq && pair[0].count < pair[1].count;
         let holds = cuts.len() == len && cuts.windows(2).all(ascend);
-        (holds && cuts.first().is_none_or(|cut| cut.count > 0)).then_some(CutHistory(cuts))
+        let is_valid = holds && cuts.first().is_none_or(|cut| cut.count > 0);
+        is_valid.then_some(CutHistory { cuts, v1_before: 0 })
     }
 }
 
@@ -191,7 +207,7 @@ mod tests {
         ) {
             let mut cuts = CutHistory::default();
             if counted > 0 {
-                cuts = CutHistory(vec![Cut { seq: 0, count: counted }]);
+                cuts.cuts = vec![Cut { seq: 0, count: counted }];
             }
             // First record, last record, salt, where it was cut.
             let mut live: Vec<(u64, u64, u64, Option<u64>)> = Vec::new();

@@ -50,6 +50,8 @@
 //!
 //! The `state` file has two slots that are written alternately; see [`State`].
 //!
+//! A log that was created in format 1 keeps its old segments; `format/v1.rs` specifies them.
+//!
 //! The decoding API is stable: [`decode`] with its types, [`State`] and [`newest`]. So is
 //! [`encode_stand_alone`], for a batch outside a log. The low-level encoders are public only with
 //! the `internals` feature.
@@ -63,6 +65,10 @@ mod batch;
 mod cuts;
 mod record;
 mod state;
+#[cfg(feature = "internals")]
+pub mod v1;
+#[cfg(not(feature = "internals"))]
+pub(crate) mod v1;
 
 pub use batch::{
     BatchError, BatchHeader, Place, RecordView, Records, VerifiedBatch, decode, encode_stand_alone,
@@ -86,11 +92,12 @@ pub(crate) use {
 };
 
 pub(crate) use batch::{HeadDigest, PlaceKey, Walk, decode_digested, log_of};
+pub(crate) use state::{UPGRADED_VERSION, slot_distance};
 
 /// The first bytes of every batch.
 pub const MAGIC: [u8; 4] = *b"RWAL";
 
-/// The format version that this crate writes and reads.
+/// The format version of new logs and of all new batches. This crate also reads format 1.
 pub const VERSION: u8 = 2;
 
 /// The size of a batch header in bytes.

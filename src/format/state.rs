@@ -7,14 +7,14 @@
 //! slot, little-endian
 //!  at bytes
 //!   0    4  magic RWST
-//!   4    1  version
+//!   4    1  version: 2, or 3 for a log that was upgraded from format 1
 //!   5    1  bit 0 clean, bit 1 cutting, bit 3 checkpoint is set, bit 4 adopted
 //!   6    2  shard
 //!   8    8  generation
 //!  16   16  log id
 //!  32    8  first live sequence number
 //!  40    8  last sequence number known to be durable
-//!  48    8  zeros
+//!  48    8  version 3: the segments that begin before this record have format 1; else zeros
 //!  56    8  checkpoint: sequence number
 //!  64    8  checkpoint: time, nanoseconds since the Unix epoch
 //!  72    4  checkpoint: payload bytes
@@ -31,11 +31,14 @@
 //!
 //! The current slot is never overwritten, so a torn write loses nothing. The slots are 64 KiB
 //! apart, so that they share no memory page or file system block.
+//!
+//! In format 1, slot 1 directly follows slot 0. An upgrade rewrites the slots where they are, so it
+//! needs no disk space. Slot 1 is moved to its usual offset afterwards, if there is space.
 
 use std::fmt;
 
 use super::cuts::{CUTS_BYTES, CutHistory};
-use super::{DIGEST_SIZE, array_at, u16_at, u32_at, u64_at};
+use super::{DIGEST_SIZE, VERSION, VERSION_AT, array_at, u16_at, u32_at, u64_at, v1};
 use crate::kind::{Kind, LABEL_BYTES, NO_LABEL};
 
 /// The size of a slot in bytes; the file has two.
@@ -131,7 +134,18 @@ impl State {
         u64_at(&self.log_id, 0)
     }
 
-    /// Encodes a slot.
+    /// The version of the encoded slot: the oldest one that can hold this state.
+    pub(crate) fn version(&self) -> u8 {
+        let fits_v1 =
+            self.kind.is_none() && self.label == NO_LABEL && self.vote.is_empty() && !self.adopted;
+        match self.cuts.v1_before() {
+            0 => VERSION,
+            u64::MAX if fits_v1 => v1::VERSION,
+            _ => UPGRADED_VERSION,
+        }
+    }
+
+    /// Encodes a slot. A state that was decoded from format 1 keeps that format.
     ///
     /// # Panics
     ///
@@ -139,7 +153,8 @@ impl State {
     pub fn encode(&self) -> Box<[u8; SLOT_BYTES]> {
         let mut slot = Box::new([0; SLOT_BYTES]);
         slot[..4].copy_from_slice(&MAGIC);
-        slot[4] = VERSION;
+        slot[VERSION_AT] = self.version();
+        let payload_at = payload_at(&slot);
         slot[5] = [
             (FLAG_CLEAN, self.clean),
             (FLAG_CUTTING, self.cutting),
@@ -159,20 +174,30 @@ impl State {
             slot[56..64].copy_from_slice(&checkpoint.seq.to_le_bytes());
             slot[64..72].copy_from_slice(&checkpoint.time_nanos.to_le_bytes());
             slot[72..76].copy_from_slice(&(len as u32).to_le_bytes());
-            slot[PAYLOAD_AT..PAYLOAD_AT + len].copy_from_slice(&checkpoint.payload);
+            slot[payload_at..][..len].copy_from_slice(&checkpoint.payload);
         }
+        if !v1::is_v1(&*slot) {
+            self.encode_newer_fields(&mut slot);
+        } else if let Some(cut) = self.cuts.newest() {
+            v1::set_cut(&mut *slot, cut);
+        }
+        let digest = slot_digest(&slot);
+        slot[payload_at - DIGEST_SIZE..payload_at].copy_from_slice(&digest);
+        slot
+    }
+
+    /// Encodes the fields that format 1 lacks.
+    fn encode_newer_fields(&self, slot: &mut [u8; SLOT_BYTES]) {
+        slot[V1_BEFORE_AT..][..8].copy_from_slice(&self.cuts.v1_before().to_le_bytes());
         assert!(self.vote.len() <= VOTE_MAX, "a vote of at most {VOTE_MAX} bytes");
         slot[VOTE_LEN_AT] = self.vote.len() as u8;
         slot[VOTE_AT..VOTE_AT + self.vote.len()].copy_from_slice(&self.vote);
         slot[CUTS_LEN_AT] = self.cuts.encode(&mut slot[CUTS_AT..]);
         slot[KIND_AT] = self.kind.map_or(0, Kind::to_byte);
         slot[LABEL_AT..DIGEST_AT].copy_from_slice(&self.label);
-        let digest = slot_digest(&slot);
-        slot[DIGEST_AT..PAYLOAD_AT].copy_from_slice(&digest);
-        slot
     }
 
-    /// Decodes and verifies a slot.
+    /// Decodes and verifies a slot of any version from 1 to 3.
     ///
     /// # Errors
     ///
@@ -182,19 +207,21 @@ impl State {
         if slot[..4] != MAGIC || slot[4] == 0 {
             return Err(StateError::Magic);
         }
-        if slot[4] != VERSION {
-            // If the digest matches with our version in place, then only the version is damaged.
-            let mut ours = *slot;
-            ours[4] = VERSION;
-            let is_ours = slot[DIGEST_AT..PAYLOAD_AT] == slot_digest(&ours);
-            let other = StateError::OtherVersion(slot[4]);
-            return Err(if is_ours { StateError::Digest } else { other });
+        if !VERSIONS.contains(&slot[VERSION_AT]) {
+            // If the digest matches with a known version in place, only the version is damaged.
+            let is_known = VERSIONS.into_iter().any(|version| {
+                let mut known = *slot;
+                known[VERSION_AT] = version;
+                is_intact(&known)
+            });
+            let other = StateError::OtherVersion(slot[VERSION_AT]);
+            return Err(if is_known { StateError::Digest } else { other });
         }
-        if slot[DIGEST_AT..PAYLOAD_AT] != slot_digest(slot) {
+        if !is_intact(slot) {
             return Err(StateError::Digest);
         }
         let flags = slot[5];
-        if flags & !FLAGS != 0 {
+        if flags & !(if v1::is_v1(slot) { v1::FLAGS } else { FLAGS }) != 0 {
             return Err(StateError::Field("flags"));
         }
         let first_seq = u64_at(slot, 32);
@@ -202,30 +229,43 @@ impl State {
             return Err(StateError::Field("first live sequence number"));
         }
         let cutting = flags & FLAG_CUTTING != 0;
-        let cuts = CutHistory::decode(&slot[CUTS_AT..], slot[CUTS_LEN_AT])
-            .filter(|cuts| !cutting || cuts.newest().is_some());
+        let cuts = decode_cuts(slot).filter(|cuts| !cutting || cuts.newest().is_some());
         let Some(cuts) = cuts else { return Err(StateError::Field("history of cuts")) };
-        let vote = slot[VOTE_AT..].get(..usize::from(slot[VOTE_LEN_AT]));
-        let Some(vote) = vote else { return Err(StateError::Field("length of the vote")) };
-        Ok(State {
+        let mut state = State {
             generation: u64_at(slot, 8),
-            log_id: array_at(slot, 16),
-            shard: u16_at(slot, 6),
-            first_seq,
             last_seq: u64_at(slot, 40),
             clean: flags & FLAG_CLEAN != 0,
             adopted: flags & FLAG_ADOPTED != 0,
             cuts,
             cutting,
             checkpoint: decode_checkpoint(slot, flags)?,
-            kind: Kind::from_byte(slot[KIND_AT]),
-            label: array_at(slot, LABEL_AT),
-            vote: vote.to_vec(),
-        })
+            ..State::new(array_at(slot, 16), u16_at(slot, 6), first_seq)
+        };
+        if !v1::is_v1(slot) {
+            let vote = slot[VOTE_AT..].get(..usize::from(slot[VOTE_LEN_AT]));
+            state.vote = vote.ok_or(StateError::Field("length of the vote"))?.to_vec();
+            state.kind = Kind::from_byte(slot[KIND_AT]);
+            state.label = array_at(slot, LABEL_AT);
+        }
+        Ok(state)
     }
 }
 
-fn decode_checkpoint(slot: &[u8], flags: u8) -> Result<Option<Checkpoint>, StateError> {
+fn decode_cuts(slot: &[u8; SLOT_BYTES]) -> Option<CutHistory> {
+    if v1::is_v1(slot) {
+        let mut cuts = CutHistory::default();
+        v1::cut_of(slot).into_iter().for_each(|seq| cuts.add(seq));
+        cuts.set_v1_before(u64::MAX);
+        return Some(cuts);
+    }
+    let mut cuts = CutHistory::decode(&slot[CUTS_AT..], slot[CUTS_LEN_AT])?;
+    if slot[VERSION_AT] == UPGRADED_VERSION {
+        cuts.set_v1_before(u64_at(slot, V1_BEFORE_AT));
+    }
+    Some(cuts)
+}
+
+fn decode_checkpoint(slot: &[u8; SLOT_BYTES], flags: u8) -> Result<Option<Checkpoint>, StateError> {
     if flags & FLAG_CHECKPOINT == 0 {
         return Ok(None);
     }
@@ -236,15 +276,35 @@ fn decode_checkpoint(slot: &[u8], flags: u8) -> Result<Option<Checkpoint>, State
     Ok(Some(Checkpoint {
         seq: u64_at(slot, 56),
         time_nanos: u64_at(slot, 64),
-        payload: slot[PAYLOAD_AT..PAYLOAD_AT + len].to_vec(),
+        payload: slot[payload_at(slot)..][..len].to_vec(),
     }))
+}
+
+/// The offset of the checkpoint's payload, which directly follows the digest.
+fn payload_at(slot: &[u8; SLOT_BYTES]) -> usize {
+    DIGEST_SIZE + if v1::is_v1(slot) { v1::SLOT_DIGEST_AT } else { DIGEST_AT }
 }
 
 fn slot_digest(slot: &[u8; SLOT_BYTES]) -> [u8; DIGEST_SIZE] {
     let mut hasher = blake3::Hasher::new();
-    hasher.update(&slot[..DIGEST_AT]);
-    hasher.update(&slot[PAYLOAD_AT..]);
+    hasher.update(&slot[..payload_at(slot) - DIGEST_SIZE]);
+    hasher.update(&slot[payload_at(slot)..]);
     array_at(hasher.finalize().as_bytes(), 0)
+}
+
+fn is_intact(slot: &[u8; SLOT_BYTES]) -> bool {
+    slot[..payload_at(slot)].ends_with(&slot_digest(slot))
+}
+
+/// The offset of slot 1 in a `state` file: [`SLOT_DISTANCE`], or [`SLOT_BYTES`] in the layout of
+/// format 1. Either slot identifies that layout, because the other one may be torn.
+pub(crate) fn slot_distance(file: &[u8]) -> usize {
+    let is_old = |at: usize| {
+        let start = file.get(at..).and_then(|slot| slot.split_first_chunk());
+        matches!(start, Some((&MAGIC, [v1::VERSION | UPGRADED_VERSION, ..])))
+    };
+    let is_short = file.len() <= 2 * SLOT_BYTES;
+    if is_old(SLOT_BYTES) || is_short && is_old(0) { SLOT_BYTES } else { SLOT_DISTANCE }
 }
 
 /// The bytes of slot 0 or 1 of a `state` file; fewer if the file is short.
@@ -259,7 +319,7 @@ fn slot_digest(slot: &[u8; SLOT_BYTES]) -> [u8; DIGEST_SIZE] {
 /// # }
 /// ```
 pub fn slot_of(file: &[u8], index: usize) -> &[u8] {
-    let rest = file.get(index.saturating_mul(SLOT_DISTANCE)..).unwrap_or(&[]);
+    let rest = file.get(index.saturating_mul(slot_distance(file))..).unwrap_or(&[]);
     rest.get(..SLOT_BYTES).unwrap_or(rest)
 }
 
@@ -276,10 +336,11 @@ pub fn slot_of(file: &[u8], index: usize) -> &[u8] {
 /// # }
 /// ```
 pub fn state_file(first: &State, second: Option<&State>) -> Vec<u8> {
-    let mut file = vec![0; STATE_BYTES];
+    let distance = if first.version() == v1::VERSION { SLOT_BYTES } else { SLOT_DISTANCE };
+    let mut file = vec![0; distance + SLOT_BYTES];
     file[..SLOT_BYTES].copy_from_slice(first.encode().as_slice());
     if let Some(second) = second {
-        file[SLOT_DISTANCE..].copy_from_slice(second.encode().as_slice());
+        file[distance..].copy_from_slice(second.encode().as_slice());
     }
     file
 }
@@ -339,7 +400,10 @@ impl fmt::Display for StateError {
             }
             #[allow(deprecated, reason = "a program may construct it")]
             StateError::OtherVersion(version) | StateError::NewerVersion(version) => {
-                write!(f, "the state slot has format version {version}, not {VERSION}")
+                write!(
+                    f,
+                    "the state slot has format version {version}, not 1 to {UPGRADED_VERSION}"
+                )
             }
             StateError::Digest => write!(f, "the digest of the state slot does not match"),
             StateError::Field(name) => write!(f, "the {name} in the state slot is out of range"),
@@ -350,7 +414,10 @@ impl fmt::Display for StateError {
 impl std::error::Error for StateError {}
 
 const MAGIC: [u8; 4] = *b"RWST";
-const VERSION: u8 = 2;
+/// The version of the slots of a log that was upgraded from format 1.
+pub(crate) const UPGRADED_VERSION: u8 = 3;
+const VERSIONS: [u8; 3] = [v1::VERSION, VERSION, UPGRADED_VERSION];
+const V1_BEFORE_AT: usize = 48;
 const KIND_AT: usize = 76;
 const CUTS_LEN_AT: usize = 77;
 const VOTE_LEN_AT: usize = 78;
@@ -369,106 +436,4 @@ const _: () = assert!(SLOT_BYTES <= SLOT_DISTANCE);
 const _: () = assert!(PAYLOAD_AT + PAYLOAD_MAX <= CUTS_AT, "a checkpoint and all cuts fit a slot");
 
 #[cfg(test)]
-mod tests {
-    use proptest::prelude::*;
-
-    use super::*;
-
-    fn state(generation: u64) -> State {
-        let mut state = State { generation, last_seq: 7, ..State::new([9; 16], 2, 3) };
-        state.cuts.add(5);
-        state
-    }
-
-    fn slots(first: &State, second: &State) -> Vec<u8> {
-        state_file(first, Some(second))
-    }
-
-    #[test]
-    fn a_write_of_one_slot_never_rewrites_the_other() {
-        let (one, other) = (state_file(&state(4), None), slots(&state(4), &state(5)));
-        for unit in [512, 4096, 16 << 10, 64 << 10] {
-            let differ = |(a, b): (&[u8], &[u8])| a != b;
-            let units = one.chunks(unit).zip(other.chunks(unit)).map(differ);
-            let changed: Vec<_> = units.enumerate().filter(|it| it.1).map(|it| it.0).collect();
-            assert!(!changed.is_empty() && !changed.contains(&0), "{unit}: {changed:?}");
-        }
-    }
-
-    #[test]
-    fn the_slot_with_the_greater_generation_counts() {
-        assert_eq!(newest(&slots(&state(4), &state(5))), Ok((state(5), 1)));
-        assert_eq!(newest(&slots(&state(6), &state(5))), Ok((state(6), 0)));
-    }
-
-    #[test]
-    fn a_torn_slot_leaves_the_other_one() {
-        let mut bytes = slots(&state(4), &state(5));
-        bytes[SLOT_DISTANCE + 100] ^= 1;
-        assert_eq!(newest(&bytes), Ok((state(4), 0)));
-        assert_eq!(newest(&bytes[..SLOT_BYTES]), Ok((state(4), 0)));
-        bytes[40] ^= 1;
-        assert_eq!(newest(&bytes), Err(StateError::Digest));
-        assert_eq!(newest(&[]), Err(StateError::Short));
-        assert_eq!(newest(&[0; STATE_BYTES]), Err(StateError::Magic));
-    }
-
-    #[test]
-    fn another_version_in_either_slot_is_not_overruled() {
-        for at in [4, SLOT_DISTANCE + 4] {
-            let mut bytes = slots(&state(4), &state(5));
-            bytes[at] = 3;
-            bytes[at - 4 + DIGEST_AT] ^= 1;
-            assert_eq!(newest(&bytes), Err(StateError::OtherVersion(3)));
-        }
-    }
-
-    #[test]
-    fn a_flipped_bit_in_the_version_is_damage_and_not_another_version() {
-        let mut bytes = slots(&state(4), &state(5));
-        bytes[SLOT_DISTANCE + 4] ^= 0x10;
-        assert_eq!(newest(&bytes), Ok((state(4), 0)));
-    }
-
-    proptest! {
-        #[test]
-        fn a_state_is_read_as_it_was_written(
-            (generation, last_seq, seq, time_nanos) in any::<(u64, u64, u64, u64)>(),
-            (clean, cutting, adopted) in any::<(bool, bool, bool)>(),
-            cuts in prop::collection::vec(any::<u64>(), 0..90),
-            (kind, label) in any::<(u8, [u8; LABEL_BYTES])>(),
-            payload in prop::option::of(prop::collection::vec(any::<u8>(), 0..PAYLOAD_MAX)),
-            vote in prop::collection::vec(any::<u8>(), 0..=VOTE_MAX),
-        ) {
-            let mut history = CutHistory::default();
-            cuts.into_iter().for_each(|seq| history.add(seq));
-            let state = State {
-                last_seq,
-                clean,
-                cutting: cutting && history.newest().is_some(),
-                cuts: history,
-                adopted,
-                kind: Kind::from_byte(kind),
-                label,
-                vote,
-                checkpoint: payload.map(|payload| Checkpoint { seq, time_nanos, payload }),
-                ..state(generation)
-            };
-            prop_assert_eq!(State::decode(state.encode().as_slice()), Ok(state));
-        }
-
-        #[test]
-        fn a_flipped_bit_is_detected(bit in 0..SLOT_BYTES * 8) {
-            let mut slot = state(1).encode();
-            slot[bit / 8] ^= 1 << (bit % 8);
-            prop_assert!(State::decode(slot.as_slice()).is_err());
-        }
-
-        #[test]
-        fn any_bytes_are_decoded_without_a_panic(
-            bytes in prop::collection::vec(any::<u8>(), 0..2 * SLOT_BYTES),
-        ) {
-            let _ = newest(&bytes);
-        }
-    }
-}
+mod tests;

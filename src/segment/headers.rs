@@ -7,6 +7,7 @@
 //! Threading: one owner; another thread or process may write the file concurrently.
 
 use crate::error::Result;
+use crate::format::v1::{is_v1, parse_either};
 use crate::format::{BatchHeader, HEADER_SIZE, log_of};
 use crate::io::StorageFile;
 
@@ -42,11 +43,12 @@ impl Headers {
     pub(crate) fn next(&mut self, file: &dyn StorageFile) -> Result<Option<(u64, BatchHeader)>> {
         let mut bytes = [0; HEADER_SIZE];
         let len = file.read_at(&mut bytes, self.offset)?;
-        let Ok((header, stated)) = BatchHeader::parse(&bytes[..len]) else { return Ok(None) };
+        let Ok((header, stated)) = parse_either(&bytes[..len]) else { return Ok(None) };
+        let has_no_tag = header.salt == 0 || is_v1(&bytes);
         let is_next = header.shard == self.shard
             && header.first_seq == self.next_seq
             && self.salt.is_none_or(|salt| salt == header.salt)
-            && (header.salt == 0 || self.tag.is_none_or(|tag| tag == log_of(&stated)));
+            && (has_no_tag || self.tag.is_none_or(|tag| tag == log_of(&stated)));
         if !is_next {
             return Ok(None);
         }

@@ -13,6 +13,7 @@
 //! 5. A payload is never parsed as framing. The search accepts a batch only with the log's tag or
 //!    the segment's salt, which the author of a record cannot know. It checks that before hashing,
 //!    so it takes one pass over any input.
+//! 6. A batch of format 1 has no tag, so it is accepted only in a segment from before the upgrade.
 //!
 //! Recovery, not the scanner, decides whether a stop is the end of the log or damage.
 //!
@@ -24,10 +25,11 @@ use std::fmt;
 use std::sync::Arc;
 
 use crate::error::Result;
+use crate::format::v1::{self, decode_either, is_v1, parse_either};
 use crate::format::{
     BatchError, BatchHeader, CutHistory, DIGEST_AT, DIGEST_SIZE, HEADER_SIZE, HeadDigest, Place,
     PlaceKey, RECORD_HEAD_SIZE, RecordHead, Records, State, VERSION, VERSION_AT, VerifiedBatch,
-    decode, decode_digested, log_of,
+    decode_digested, log_of,
 };
 use crate::io::StorageFile;
 use crate::mutation::mutated;
@@ -49,15 +51,18 @@ pub(crate) struct Origin {
     pub(crate) tag: Option<u64>,
     /// Whether the log may have stand-alone batches.
     pub(crate) stand_alone: bool,
+    /// Only the segments that begin before this record may have format 1.
+    pub(crate) v1_before: u64,
 }
 
 impl Origin {
     /// Nothing is known.
-    pub(crate) const UNKNOWN: Origin = Origin { tag: None, stand_alone: true };
+    pub(crate) const UNKNOWN: Origin = Origin { tag: None, stand_alone: true, v1_before: u64::MAX };
 
     /// The origin that `state` describes.
     pub(crate) fn of(state: &State) -> Origin {
-        Origin { tag: Some(state.log_tag()), stand_alone: state.adopted }
+        let (tag, v1_before) = (Some(state.log_tag()), state.cuts.v1_before());
+        Origin { tag, stand_alone: state.adopted, v1_before }
     }
 }
 
@@ -96,12 +101,24 @@ pub(crate) enum Scan<'a> {
 pub(crate) struct ScannedBatch<'a> {
     batch: VerifiedBatch<'a>,
     offset: u64,
+    is_v1: bool,
 }
 
 impl<'a> ScannedBatch<'a> {
     /// The header.
     pub(crate) fn header(&self) -> &BatchHeader {
         self.batch.header()
+    }
+
+    /// Whether the batch has format 1.
+    pub(crate) fn is_v1(&self) -> bool {
+        self.is_v1
+    }
+
+    /// The number of cuts before its segment was created, modulo 2^16; `None` for a stand-alone
+    /// batch. A salt of format 1 has no count, so the batch ranks before every cut.
+    pub(crate) fn cuts(&self) -> Option<u16> {
+        self.header().cuts().map(|cuts| if self.is_v1 { 0 } else { cuts })
     }
 
     /// The offset of the frame in the file.
@@ -139,7 +156,7 @@ pub(crate) enum StopKind {
     Damaged,
     /// A valid batch of another log at the start of the file, and its last record.
     OtherLog(u64),
-    /// A batch in another version of the format, at the beginning of the file.
+    /// A batch in an unknown version of the format, at the beginning of the file.
     OtherVersion(u8),
 }
 
@@ -211,6 +228,12 @@ impl SegmentScanner {
         self.cuts.allow(self.segment, salt) && !is_other || mutated("trust_former_lives")
     }
 
+    /// Whether the segment may have format 1.
+    fn may_be_v1(&self) -> bool {
+        let is_old = self.segment < self.origin.v1_before;
+        is_old && self.cut_count.is_none_or(|count| count == 0) || mutated("trust_v1_anywhere")
+    }
+
     /// The digest key of the segment's batches.
     fn place(&self) -> Place {
         Place { log: self.origin.tag, segment: self.segment }
@@ -246,7 +269,7 @@ impl SegmentScanner {
     pub(crate) fn may_have_next(&self) -> Result<bool> {
         let mut bytes = [0; HEADER_SIZE];
         let len = self.file.read_at(&mut bytes, self.offset)?;
-        Ok(BatchHeader::parse(&bytes[..len]).is_ok_and(|(header, _)| {
+        Ok(parse_either(&bytes[..len]).is_ok_and(|(header, _)| {
             header.first_seq == self.expected_seq
                 && self.salt.is_none_or(|salt| salt == header.salt)
         }))
@@ -286,7 +309,9 @@ impl SegmentScanner {
                 return Ok(Scan::End(Stop { offset, expected_seq: self.expected_seq, kind }));
             }
         };
-        if header.salt != 0 && self.origin.tag.is_none() {
+        let is_v1 = is_v1(self.window.after(offset));
+        if header.salt != 0 && self.origin.tag.is_none() && !is_v1 {
+            self.origin.v1_before = self.origin.v1_before.min(self.segment);
             let digest = self.window.after(offset + DIGEST_AT as u64).first_chunk();
             self.origin.tag = digest.map(log_of);
         }
@@ -296,7 +321,7 @@ impl SegmentScanner {
         self.expected_seq = header.last_seq().saturating_add(1);
         let bytes = self.window.after(offset);
         let batch = VerifiedBatch::verified_before(header, bytes);
-        Ok(Scan::Batch(ScannedBatch { batch, offset }))
+        Ok(Scan::Batch(ScannedBatch { batch, offset, is_v1 }))
     }
 
     /// Verifies the batch at the current offset, or classifies what is there instead. The
@@ -326,7 +351,8 @@ impl SegmentScanner {
             Err(_) if self.is_stale() => return Ok(Err(StopKind::Stale)),
             Err(_) => return Ok(Err(StopKind::Damaged)),
         };
-        let is_anybodys = header.salt == 0 && !self.origin.stand_alone;
+        let is_v1 = is_v1(self.window.after(self.offset));
+        let is_anybodys = header.salt == 0 && !self.origin.stand_alone && !is_v1;
         if header.shard != self.shard || is_anybodys && !mutated("take_any_stand_alone") {
             return Ok(Err(StopKind::Damaged));
         }
@@ -334,9 +360,13 @@ impl SegmentScanner {
         if again {
             return Ok(Err(StopKind::Stale));
         }
+        if is_v1 && !self.may_be_v1() {
+            let other = StopKind::OtherLog(header.last_seq());
+            return Ok(Err(if self.offset == 0 { other } else { StopKind::Damaged }));
+        }
         if header.first_seq > self.expected_seq
             || self.salt.is_some_and(|salt| salt != header.salt)
-            || !self.is_current_salt(header.salt)
+            || !is_v1 && !self.is_current_salt(header.salt)
             || !self.offset.is_multiple_of(header.unit())
         {
             return Ok(Err(StopKind::Damaged));
@@ -360,7 +390,7 @@ impl SegmentScanner {
     fn verify(&mut self, at: u64) -> Result<Result<BatchHeader, BatchError>> {
         let left = self.file_bytes.saturating_sub(at);
         self.load(at, left.min(HEADER_SIZE as u64) as usize)?;
-        let (header, stated) = match BatchHeader::parse(self.window.after(at)) {
+        let (header, stated) = match parse_either(self.window.after(at)) {
             Ok(parsed) => parsed,
             Err(BatchError::OtherVersion(_)) if self.is_version_damaged(at, left)? => {
                 return Ok(Err(BatchError::Digest));
@@ -386,7 +416,8 @@ impl SegmentScanner {
         self.load(at, len)?;
         let bytes = self.window.after(at);
         let place = self.place();
-        Ok(decode(&bytes[..bytes.len().min(len)], Some(&place)).map(|batch| *batch.header()))
+        let found = decode_either(&bytes[..bytes.len().min(len)], Some(&place));
+        Ok(found.map(|batch| *batch.header()))
     }
 
     /// Like [`verify`](Self::verify), for a batch of any log. No payload starts at offset 0, so a
@@ -398,20 +429,23 @@ impl SegmentScanner {
         found
     }
 
-    /// Whether the batch at `at`, which claims another version, is valid with this version
+    /// Whether the batch at `at`, which claims another version, is valid with a known version
     /// substituted. If so, only the version byte is damaged.
     fn is_version_damaged(&mut self, at: u64, left: u64) -> Result<bool> {
         let Some(&bytes) = self.window.after(at).first_chunk::<HEADER_SIZE>() else {
             return Ok(false);
         };
         let mut bytes = bytes;
-        bytes[VERSION_AT] = VERSION;
-        match BatchHeader::parse(&bytes) {
-            Ok((header, stated)) if header.end_bytes() <= left => {
-                Ok(self.digest_of_heads(at, &bytes, &header, &stated)? == Ok(stated))
+        for version in [VERSION, v1::VERSION] {
+            bytes[VERSION_AT] = version;
+            if let Ok((header, stated)) = parse_either(&bytes)
+                && header.end_bytes() <= left
+                && self.digest_of_heads(at, &bytes, &header, &stated)? == Ok(stated)
+            {
+                return Ok(true);
             }
-            _ => Ok(false),
         }
+        Ok(false)
     }
 
     /// Computes a frame's digest from its batch header and record headers. The frame is untrusted,
@@ -425,6 +459,7 @@ impl SegmentScanner {
         stated: &[u8; DIGEST_SIZE],
     ) -> Result<Result<[u8; DIGEST_SIZE], BatchError>> {
         let key = match PlaceKey::of(header, Some(&self.place()), stated) {
+            _ if is_v1(bytes) => None,
             Ok(key) => key,
             Err(error) => return Ok(Err(error)),
         };

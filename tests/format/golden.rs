@@ -10,7 +10,7 @@ use std::path::{Path, PathBuf};
 use ringwal::Kind;
 use ringwal::format::{
     BatchError, BatchHeader, Checkpoint, CutHistory, HEADER_SIZE, Place, RecordHead, SLOT_DISTANCE,
-    State, StateError, decode, encode_stand_alone, newest, push_record, seal, state_file,
+    State, StateError, decode, digest, encode_stand_alone, newest, push_record, seal, state_file,
 };
 
 const REGENERATE: &str = "RINGWAL_REGENERATE_CORPUS";
@@ -79,8 +79,25 @@ fn slots(first: &State, second: &State) -> Vec<u8> {
     state_file(first, Some(second))
 }
 
+/// The slot of a log that was upgraded from format 1 before record 25, made from the specification.
+fn upgraded_slot(generation: u64) -> Vec<u8> {
+    edited(state(generation).encode().to_vec(), |slot| {
+        (slot[4], slot[48]) = (3, 25);
+        let digest = digest(None, &slot[..88], &slot[104..]);
+        slot[88..104].copy_from_slice(&digest);
+    })
+}
+
+fn upgraded(generation: u64) -> State {
+    State::decode(&upgraded_slot(generation)).unwrap()
+}
+
 /// Every file of the corpus, as this version would write it.
 fn corpus() -> Vec<(&'static str, Vec<u8>)> {
+    [batch_files(), state_files()].concat()
+}
+
+fn batch_files() -> Vec<(&'static str, Vec<u8>)> {
     let one = || padded(1, SALT, 1);
     let next = |salt| padded(4, salt, 1);
     let end = stand_alone().len();
@@ -113,6 +130,20 @@ fn corpus() -> Vec<(&'static str, Vec<u8>)> {
         ("segment_stale_seq.bin", [one(), one()].concat()),
         ("segment_blank_tail.bin", [one(), vec![0; 1024]].concat()),
         ("segment_torn_tail.bin", edited([one(), next(SALT)].concat(), |bytes| bytes[600] ^= 1)),
+    ]
+}
+
+fn state_files() -> Vec<(&'static str, Vec<u8>)> {
+    vec![
+        ("state_upgraded.bin", slots(&upgraded(4), &upgraded(5))),
+        ("state_upgraded_on_a_full_disk.bin", [upgraded_slot(4), upgraded_slot(5)].concat()),
+        (
+            "state_version_4.bin",
+            edited(slots(&state(4), &state(5)), |bytes| {
+                bytes[SLOT_DISTANCE + 4] = 4;
+                bytes[SLOT_DISTANCE + 88] ^= 1;
+            }),
+        ),
         ("state_second_slot.bin", slots(&state(4), &state(5))),
         ("state_first_slot.bin", slots(&state(6), &state(5))),
         (
@@ -230,8 +261,14 @@ fn state_files_are_classified_for_ever() {
         ("state_torn_slot.bin", Ok((state(4), 0))),
         ("state_unreadable.bin", Err(StateError::Digest)),
         ("state_bad_version.bin", Ok((state(4), 0))),
-        ("state_newer_version.bin", Err(StateError::OtherVersion(3))),
+        // Version 3 is known now, so this slot is merely damaged.
+        ("state_newer_version.bin", Ok((state(4), 0))),
+        ("state_version_4.bin", Err(StateError::OtherVersion(4))),
+        ("state_upgraded.bin", Ok((upgraded(5), 1))),
+        ("state_upgraded_on_a_full_disk.bin", Ok((upgraded(5), 1))),
     ] {
         assert_eq!(newest(&read(name)), expected, "{name}");
     }
+    assert_eq!((upgraded(5).cuts.v1_before(), state(5).cuts.v1_before()), (25, 0));
+    assert_eq!(upgraded(5).encode().as_slice(), upgraded_slot(5));
 }

@@ -100,15 +100,16 @@ fn read(file: &dyn StorageFile) -> Result<Vec<u8>> {
     Ok(bytes)
 }
 
-/// Reads both slots, and returns whether one has changed. The bytes between them do not matter.
-fn read_changes(file: &dyn StorageFile, known: &mut [u8]) -> Result<bool> {
-    let mut has_changed = false;
-    for index in 0..2 {
-        let mut slot = [0; SLOT_BYTES];
-        let at = index * SLOT_DISTANCE;
-        let len = file.read_at(&mut slot, at as u64)?;
-        if let Some(known) = known.get_mut(at..at + len).filter(|known| **known != slot[..len]) {
-            known.copy_from_slice(&slot[..len]);
+/// Reads both slots, and returns whether one has changed. The first read includes the block after
+/// slot 0, where format 1 has slot 1. The other bytes between the slots do not matter.
+fn read_changes(file: &dyn StorageFile, known: &mut Vec<u8>) -> Result<bool> {
+    let (mut has_changed, mut buf) = (false, [0; 2 * SLOT_BYTES]);
+    for (at, len) in [(0, 2 * SLOT_BYTES), (SLOT_DISTANCE, SLOT_BYTES)] {
+        let len = file.read_at(&mut buf[..len], at as u64)?;
+        if len > 0 && known.get(at..at + len) != Some(&buf[..len]) {
+            // An upgrade extends the file.
+            known.resize(known.len().max(at + len), 0);
+            known[at..at + len].copy_from_slice(&buf[..len]);
             has_changed = true;
         }
     }

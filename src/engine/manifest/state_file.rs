@@ -10,13 +10,16 @@
 //! 3. A writer locks the file before reading it, and holds the lock until the log closes. The
 //!    `lock` file can be deleted under an open log, but there is no log without `state`. A new file
 //!    is locked under its temporary name, and so is any file that it replaces.
+//! 4. An upgrade from format 1 is an ordinary write, so it is atomic and needs no space. The first
+//!    release refuses the log as soon as either slot has a newer version.
 
 use std::io;
 
 use crate::engine::manifest::identity::Identity;
 use crate::error::{Error, Result};
 use crate::format::{
-    SLOT_BYTES, SLOT_DISTANCE, STATE_BYTES, State, StateError, VERSION, newest, slot_of, state_file,
+    SLOT_BYTES, SLOT_DISTANCE, STATE_BYTES, State, StateError, UPGRADED_VERSION, newest,
+    slot_distance, slot_of, state_file, v1,
 };
 use crate::io::{Access, LockGuard, Storage, StorageFile};
 use crate::mutation::mutated;
@@ -36,6 +39,8 @@ pub(crate) struct StateFile {
     file: Box<dyn StorageFile>,
     current: State,
     slot: usize,
+    /// The offset of slot 1.
+    distance: usize,
     /// The other slot was invalid when the file was opened.
     is_torn: bool,
     /// The other slot must never become current; see invariant 1.
@@ -90,6 +95,7 @@ impl StateFile {
                     file,
                     current,
                     slot,
+                    distance: slot_distance(&bytes[..len]),
                     is_torn,
                     is_unsettled,
                     lock,
@@ -98,7 +104,7 @@ impl StateFile {
             Err(StateError::OtherVersion(version)) => Err(Error::UnsupportedVersion {
                 path: storage.dir().join(&name),
                 version,
-                newest: VERSION,
+                newest: UPGRADED_VERSION,
             }),
             Err(_) => Ok(StateOnDisk::Unreadable),
         }
@@ -127,7 +133,9 @@ impl StateFile {
             log_id[..8].copy_from_slice(&tag.to_le_bytes());
         }
         let adopted = origin.is_some_and(|origin| origin.stand_alone);
-        let state = State { generation: 1, adopted, ..State::new(log_id, shard.get(), first_seq) };
+        let mut state =
+            State { generation: 1, adopted, ..State::new(log_id, shard.get(), first_seq) };
+        state.cuts.set_v1_before(origin.map_or(0, |origin| origin.v1_before));
         let current = identity.completed(&state);
         let mut file = storage.open(&temp, Access::Create).map_err(|error| match error {
             Error::Io { source, .. } if source.kind() == io::ErrorKind::AlreadyExists => {
@@ -148,8 +156,8 @@ impl StateFile {
         storage.sync_dir()?;
         // Keep this handle: if locks are mandatory, no other descriptor can write to the file.
         file.set_name(&name);
-        let (is_torn, is_unsettled) = (false, false);
-        Ok(StateFile { file, current, slot: 0, is_torn, is_unsettled, lock: guard })
+        let (distance, is_torn, is_unsettled) = (SLOT_DISTANCE, false, false);
+        Ok(StateFile { file, current, slot: 0, distance, is_torn, is_unsettled, lock: guard })
     }
 
     /// Hands the file's lock to the open log.
@@ -178,7 +186,7 @@ impl StateFile {
         let state = State { generation, ..state };
         let slot = 1 - self.slot;
         debug_assert!(slot != self.slot, "invariant 1");
-        let at = (slot * SLOT_DISTANCE) as u64;
+        let at = (slot * self.distance) as u64;
         if let Err(error) = self.file.write_at(state.encode().as_slice(), at) {
             return Err(self.write_failed(error, at));
         }
@@ -208,6 +216,44 @@ impl StateFile {
         }
     }
 
+    /// Durably records that segments from `next_seq` on have the current format. This upgrades a
+    /// log of format 1, and changes nothing in any other.
+    pub(crate) fn upgrade(&mut self, next_seq: u64) -> Result<()> {
+        if self.current.cuts.v1_before() != u64::MAX {
+            return Ok(());
+        }
+        self.require_generations()?;
+        let mut state = self.current.clone();
+        state.cuts.set_v1_before(next_seq.min(u64::MAX - 1));
+        self.write(state)
+    }
+
+    /// Moves slot 1 of an upgraded log to its usual offset. On a full disk the slot stays where it
+    /// is, and the next open tries again.
+    pub(crate) fn move_slot(&mut self) -> Result<()> {
+        if self.distance == SLOT_DISTANCE {
+            return Ok(());
+        }
+        if self.slot == 1 {
+            // The slot that is cleared below must not be the current one.
+            self.write(self.current.clone())?;
+        }
+        let older =
+            State { generation: self.current.generation.saturating_sub(1), ..self.current.clone() };
+        let moved = &state_file(&self.current, Some(&older))[2 * SLOT_BYTES..];
+        let end = 2 * SLOT_BYTES as u64;
+        match self.file.write_at(moved, end).and_then(|()| self.file.sync()) {
+            Err(error) if error.is_shortage() => {
+                self.file.set_bytes(end)?;
+                return self.file.sync();
+            }
+            written => written?,
+        }
+        self.file.write_at(&[0; SLOT_BYTES], SLOT_BYTES as u64)?;
+        self.distance = SLOT_DISTANCE;
+        self.file.sync()
+    }
+
     /// Whether the other slot was torn or corrupt when the file was opened.
     pub(crate) fn was_torn(&self) -> bool {
         self.is_torn
@@ -224,11 +270,12 @@ impl StateFile {
 }
 
 /// Whether falling back from `current` to `other` is unsafe: `other` shows a finished tail
-/// truncation as in progress, or lacks the latest one.
+/// truncation as in progress, or lacks the latest one, or predates the upgrade.
 fn is_unsafe_fallback(current: &State, other: &State) -> bool {
     let lacks_a_cut =
         other.cuts.count() != current.cuts.count() && !mutated("keep_state_before_a_cut");
-    !current.cutting && (other.cutting || lacks_a_cut)
+    let lacks_upgrade = other.version() == v1::VERSION && current.version() != v1::VERSION;
+    lacks_upgrade || !current.cutting && (other.cutting || lacks_a_cut)
 }
 
 /// Locks a `state` file, under its temporary or its final name.

@@ -220,7 +220,7 @@ impl Reader {
         let stop = match current.scanner.next_batch()? {
             Scan::Batch(batch) => {
                 let (offset, header) = (batch.offset(), batch.header());
-                let (time_nanos, epoch) = (header.time_nanos, CutEpoch(header.cuts()));
+                let (time_nanos, epoch) = (header.time_nanos, CutEpoch(batch.cuts()));
                 let walk = Walk::new(header);
                 current.batch = Some(CurrentBatch { offset, time_nanos, epoch, walk });
                 // Another process may have cut off records that were just read.

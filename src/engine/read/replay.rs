@@ -167,7 +167,7 @@ pub(crate) fn emit_checkpoint(restore: &mut OnStep<'_>, state: &State) -> Result
 pub(crate) fn emit(replay: &mut OnStep<'_>, batch: &RecoveredBatch<'_>) -> Result<()> {
     let RecoveredBatch { segment, batch, counts, checkpoint_seq } = batch;
     let (segment, checkpoint_seq) = (*segment, *checkpoint_seq);
-    let (time_nanos, epoch) = (batch.header().time_nanos, CutEpoch(batch.header().cuts()));
+    let (time_nanos, epoch) = (batch.header().time_nanos, CutEpoch(batch.cuts()));
     for record in batch.records() {
         if counts.contains(&record.seq) {
             let offset = batch.offset() + u64::from(record.offset);

@@ -8,7 +8,7 @@ use crate::engine::recovery::report::RecoveryPolicy;
 use crate::engine::recovery::scan::DirScan;
 use crate::engine::recovery::{lost, repair};
 use crate::error::Result;
-use crate::format::State;
+use crate::format::{State, v1};
 use crate::io::Storage;
 use crate::replication::ShardId;
 use crate::segment::name::is_spare;
@@ -41,11 +41,14 @@ pub(crate) fn recover_showing(
     on_state(scan.state())?;
     let (mut plan, mut recovered) = scan.run(on_batch)?;
     if mode == Mode::Repair {
-        if let Some(keep) = &plan.keep {
-            // Remove the spares first: on a full disk, the saved bytes need their space.
+        if plan.keep.is_some() || recovered.report.format_version == Some(v1::VERSION) {
+            // Remove the spares first. On a full disk the saved bytes need their space, and so does
+            // an upgrade if the file system copies on write.
             for spare in plan.remove.extract_if(.., |name| is_spare(shard, name)) {
                 storage.remove(&spare)?;
             }
+        }
+        if let Some(keep) = &plan.keep {
             let kept = lost::keep(storage, shard, keep)?;
             if !recovered.report.losses.contains(&kept) {
                 recovered.report.losses.push(kept);

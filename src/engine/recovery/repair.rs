@@ -23,6 +23,8 @@ pub(crate) struct RepairPlan {
     pub(crate) origin: Option<Origin>,
     /// The kind and label to store if `state` has none.
     pub(crate) identity: Identity,
+    /// The sequence number with which the next segment will begin.
+    pub(crate) next_seq: u64,
     /// Remove these files, in this order.
     pub(crate) remove: Vec<String>,
     /// Cut these files to these lengths.
@@ -48,11 +50,13 @@ pub(crate) fn apply(
         *state = Some(created.map_err(no_space)?);
     }
     if let Some(file) = state {
+        file.upgrade(plan.next_seq)?;
         file.settle()?;
     }
     carry_out(storage, plan, state.as_mut())?;
     match state {
-        Some(file) => adopt(file, &plan.identity),
+        // By now the spares are gone, so there may be space to move the slot.
+        Some(file) => adopt(file, &plan.identity).and_then(|()| file.move_slot()),
         None => Ok(()),
     }
 }

@@ -7,7 +7,7 @@ use std::time::Duration;
 use super::lost::Loss;
 use crate::engine::manifest::checkpoint::Checkpoint;
 use crate::error::{Corruption, CorruptionKind};
-use crate::format::State;
+use crate::format::{State, v1};
 use crate::kind::{Kind, LABEL_BYTES, NO_LABEL, ShowLabel};
 use crate::seq::Seq;
 
@@ -111,6 +111,10 @@ pub struct Recovery {
     /// Whether one slot of `state` was torn or damaged, so that the other was used. No record is
     /// lost, but the last checkpoint, truncation or clean close may be undone.
     pub state_torn: bool,
+    /// The version of the `state` file that recovery found, if there was one: 1 for a log of the
+    /// first release, 3 for such a log after its upgrade, and 2 for any other. Opening a log of
+    /// version 1 for writing upgrades it.
+    pub format_version: Option<u8>,
     /// The log's kind, if its `state` names one.
     pub kind: Option<Kind>,
     /// The last checkpoint.
@@ -195,6 +199,13 @@ impl fmt::Display for Recovery {
         }
         if self.state_torn {
             writeln!(f, "state:    one slot was torn or damaged, the other was used")?;
+        }
+        match (self.format_version, &self.backend) {
+            (Some(v1::VERSION), Some(_)) => writeln!(f, "format:   upgraded from version 1")?,
+            (Some(v1::VERSION), None) => {
+                writeln!(f, "format:   version 1; the first open for writing upgrades it")?;
+            }
+            _ => {}
         }
         if let Some(backend) = &self.backend {
             writeln!(f, "backend:  {backend}")?;

@@ -44,6 +44,8 @@ pub(crate) struct DirScan<'a> {
     state: State,
     /// From `state`, else from the first batch.
     origin: Origin,
+    /// Whether a batch of format 1 was found.
+    has_v1: bool,
     segments: Vec<(u64, String)>,
     plan: RepairPlan,
     recovered: Vec<SegmentInfo>,
@@ -85,6 +87,7 @@ impl<'a> DirScan<'a> {
             file: None,
             state: State::new([0; 16], shard.get(), 1),
             origin: Origin::UNKNOWN,
+            has_v1: false,
             segments: segments_among(shard, names),
             plan: RepairPlan { remove: left, identity: *identity, ..RepairPlan::default() },
             recovered: Vec::new(),
@@ -137,7 +140,10 @@ impl<'a> DirScan<'a> {
         self.report.bytes = self.recovered.iter().map(|segment| segment.bytes).sum();
         let (state, segments, report) = (self.file, self.recovered, self.report);
         let origin = self.origin;
-        self.plan.origin = Some(origin);
+        self.plan.next_seq = next_seq.get();
+        let v1_before = origin.v1_before.min(next_seq.get()).min(u64::MAX - 1);
+        self.plan.origin =
+            Some(Origin { v1_before: if self.has_v1 { v1_before } else { 0 }, ..origin });
         Ok((self.plan, Recovered { state, origin, segments, next_seq, report }))
     }
 
@@ -184,6 +190,7 @@ impl<'a> DirScan<'a> {
             }
         }
         self.report.state_missing = state == StateSeen::Missing && !self.segments.is_empty();
+        self.report.format_version = file.as_ref().map(|file| file.current().version());
         self.report.state_torn = file.as_ref().is_some_and(StateFile::was_torn);
         self.state = match &file {
             Some(file) => known(file.current()),
@@ -300,7 +307,8 @@ impl<'a> DirScan<'a> {
             self.report.padding_bytes += padding;
             padding = header.frame_bytes() - header.end_bytes();
             tail.has_batch = true;
-            tail.cuts = header.cuts();
+            tail.cuts = batch.cuts();
+            self.has_v1 |= batch.is_v1();
             tail.bytes = batch.offset() + header.end_bytes();
             tail.offset = (batch.offset() + header.frame_bytes()).min(tail.file_bytes);
             let was_last = header.last_seq() == u64::MAX;

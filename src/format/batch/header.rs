@@ -51,6 +51,14 @@ impl BatchHeader {
     ///
     /// If the bytes cannot be a header of this version.
     pub fn parse(bytes: &[u8]) -> Result<(BatchHeader, [u8; DIGEST_SIZE]), BatchError> {
+        BatchHeader::parse_as(bytes, VERSION)
+    }
+
+    /// Parses a header that must have this version. All versions have the same fields.
+    pub(in crate::format) fn parse_as(
+        bytes: &[u8],
+        version: u8,
+    ) -> Result<(BatchHeader, [u8; DIGEST_SIZE]), BatchError> {
         let Some(bytes) = bytes.get(..HEADER_SIZE) else {
             return Err(BatchError::Short { needed: HEADER_SIZE as u64 });
         };
@@ -60,7 +68,7 @@ impl BatchHeader {
         if bytes[..4] != MAGIC || bytes[4] == 0 {
             return Err(BatchError::Magic);
         }
-        if bytes[4] != VERSION {
+        if bytes[4] != version {
             return Err(BatchError::OtherVersion(bytes[4]));
         }
         let unit_log2 = bytes[5] & UNIT_MASK;

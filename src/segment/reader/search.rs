@@ -2,6 +2,7 @@
 //! not the end of the log.
 
 use crate::error::Result;
+use crate::format::v1::{is_v1, parse_either};
 use crate::format::{BatchHeader, DIGEST_SIZE, HEADER_SIZE, MAGIC, log_of};
 use crate::mutation::mutated;
 use crate::segment::reader::{LaterBatch, SegmentScanner, Stop};
@@ -39,6 +40,8 @@ pub(crate) struct Candidate {
     pub(crate) offset: u64,
     pub(crate) header: BatchHeader,
     pub(crate) is_valid: bool,
+    /// A batch of format 1 is valid with any salt, so the caller must judge the salt.
+    pub(crate) is_v1: bool,
 }
 
 impl SegmentScanner {
@@ -48,10 +51,16 @@ impl SegmentScanner {
         let (step, after_seq) = (self.unit.unwrap_or(1), stop.expected_seq);
         let mut search = Search { at: stop.offset, after_seq, step, wasted: 0 };
         let mut best: Option<LaterBatch> = None;
-        while let Some(Candidate { offset, header, is_valid }) = self.next_candidate(&mut search)? {
-            let (first_seq, last_seq) = (header.first_seq, header.last_seq());
+        while let Some(found) = self.next_candidate(&mut search)? {
+            let Candidate { offset, header, is_valid, is_v1 } = found;
+            let (mut first_seq, last_seq) = (header.first_seq, header.last_seq());
             // A stand-alone batch can be forged, so its watermark is not evidence.
-            let durable_seq = if header.salt == 0 { 0 } else { header.durable_seq };
+            let mut durable_seq = if header.salt == 0 { 0 } else { header.durable_seq };
+            if is_v1 && self.has_other_salt(&header) {
+                // No crash leaves two salts. Format 1 cannot tell which of them is the segment's,
+                // so the records up to the end of this batch count as damaged.
+                (first_seq, durable_seq) = (last_seq.saturating_add(1), last_seq);
+            }
             if is_valid && best.is_none_or(|best| durable_seq > best.durable_seq) {
                 best = Some(LaterBatch { offset, first_seq, last_seq, durable_seq });
             }
@@ -64,27 +73,36 @@ impl SegmentScanner {
     pub(crate) fn next_candidate(&mut self, search: &mut Search) -> Result<Option<Candidate>> {
         while let Some(offset) = self.find_magic(search.at, search.step)? {
             search.at = offset + search.step;
-            let Ok((header, stated)) = BatchHeader::parse(self.window.after(offset)) else {
-                continue;
+            let Ok((header, stated)) = parse_either(self.window.after(offset)) else { continue };
+            let is_v1 = is_v1(self.window.after(offset));
+            let is_ours = match is_v1 {
+                true => self.may_be_v1() && (header.salt != 0 || self.salt == Some(0)),
+                false => self.is_ours(&header, &stated),
             };
+            let is_rival =
+                is_v1 && header.first_seq == search.after_seq && self.has_other_salt(&header);
             if header.shard != self.shard
-                || !self.is_ours(&header, &stated)
-                || header.first_seq <= search.after_seq
+                || !is_ours
+                || header.first_seq <= search.after_seq && !is_rival
                 || !offset.is_multiple_of(header.unit())
                 || search.wasted > WASTED_MAX * self.file_bytes && header.end_bytes() > SMALL_BYTES
             {
                 continue;
             }
-            let may_count = self.is_current_salt(header.salt);
+            let may_count = is_v1 || self.is_current_salt(header.salt);
             let is_valid = may_count && self.verify(offset)?.is_ok();
             if is_valid {
                 search.at = (offset + header.frame_bytes()).next_multiple_of(search.step);
             } else if may_count {
                 search.wasted += header.end_bytes();
             }
-            return Ok(Some(Candidate { offset, header, is_valid }));
+            return Ok(Some(Candidate { offset, header, is_valid, is_v1 }));
         }
         Ok(None)
+    }
+
+    fn has_other_salt(&self, header: &BatchHeader) -> bool {
+        self.salt.is_some_and(|salt| salt != header.salt)
     }
 
     /// Whether a header contains a secret that the author of a record cannot know: the log's tag

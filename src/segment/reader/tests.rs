@@ -12,7 +12,7 @@ use crate::io::mem::{LOG_TAG, Memory, SegmentBytes, record};
 use crate::io::{Access, Storage};
 
 const UNIT: usize = 4096;
-const ORIGIN: Origin = Origin { tag: Some(LOG_TAG), stand_alone: true };
+const ORIGIN: Origin = Origin { tag: Some(LOG_TAG), stand_alone: true, v1_before: 0 };
 
 fn scanner(bytes: &[u8], first_seq: u64) -> SegmentScanner {
     let memory = Memory::default();
@@ -104,8 +104,7 @@ fn without_the_tag_of_the_log_all_batches_must_have_the_same_one() {
     memory.put("segment", segment.bytes);
     for (log, expected) in [(None, 5), (Some(LOG_TAG), 5), (Some(LOG_TAG + 1), 1)] {
         let file: Arc<dyn StorageFile> = Arc::from(memory.open("segment", Access::Read).unwrap());
-        let mut scanner =
-            SegmentScanner::new(file, 0, Origin { tag: log, stand_alone: true }, 1).unwrap();
+        let mut scanner = SegmentScanner::new(file, 0, Origin { tag: log, ..ORIGIN }, 1).unwrap();
         assert_eq!(scan(&mut scanner).1.expected_seq, expected);
         assert_eq!(scanner.origin().tag, log.or(Some(LOG_TAG)));
     }
@@ -127,7 +126,7 @@ fn another_version_is_not_damage() {
     let mut bytes = SegmentBytes::new(1, 77).batch(1).batch(1).bytes;
     bytes[4] = 9;
     assert_eq!(stop_of(&bytes, 1).kind, StopKind::Damaged, "all but the version is of ours");
-    for version in [1, 9] {
+    for version in [3, 9] {
         (bytes[4], bytes[60]) = (version, !bytes[60]);
         assert_eq!(stop_of(&bytes, 1).kind, StopKind::OtherVersion(version));
         bytes[60] = !bytes[60];
@@ -347,7 +346,7 @@ fn the_segments_of_the_corpus_are_classified_for_ever() {
         ("batch_empty_file.bin", 1, EndOfFile),
         ("batch_torn_in_header.bin", 1, Damaged),
         ("batch_newer_version.bin", 1, OtherVersion(3)),
-        ("batch_older_version.bin", 1, OtherVersion(1)),
+        ("batch_older_version.bin", 1, Damaged),
         ("batch_bad_version.bin", 1, Damaged),
     ] {
         let bytes = std::fs::read(format!("{corpus}/{name}")).unwrap();
@@ -355,7 +354,7 @@ fn the_segments_of_the_corpus_are_classified_for_ever() {
         memory.put("segment", bytes);
         let file: Arc<dyn StorageFile> = Arc::from(memory.open("segment", Access::Read).unwrap());
         let tag = Some(u64::from_le_bytes(*b"01234567"));
-        let origin = Origin { tag, stand_alone: true };
+        let origin = Origin { tag, ..ORIGIN };
         let mut scanner = SegmentScanner::new(file, 0, origin, 1).unwrap();
         let stop = loop {
             if let Scan::End(stop) = scanner.next_batch().unwrap() {

@@ -164,6 +164,7 @@ fn to_json(report: &Recovery) -> serde_json::Value {
         "verdict": verdict,
         "kind": report.kind.and_then(kind_name),
         "label": report.label.map(|label| label.escape_ascii().to_string()),
+        "format_version": report.format_version,
         "rule": report.rule,
         "segments": report.segments,
         "batches": report.batches,

@@ -36,7 +36,7 @@ use crate::engine::options::{Builder, LogOptions};
 use crate::engine::recovery::snapshot::{DirSnapshot, look_again};
 use crate::engine::recovery::{self, Recovered, RecoveredBatch, Recovery, known};
 use crate::error::{Corruption, CorruptionKind, Result, Witness};
-use crate::format::{BatchHeader, CutHistory, State};
+use crate::format::{CutHistory, State};
 use crate::io::{StdStorage, Storage};
 use crate::kind::Kind;
 use crate::segment::name::{segment_filename, segments_among};
@@ -236,10 +236,9 @@ impl Salvage {
     fn search(&mut self, damage: &Corruption) -> Result<()> {
         let mut plan = self.plan(damage)?;
         if plan.runs.is_empty()
-            && let Some(tag) = self.other_tag()?
+            && let Some(other) = self.other_origin()?
         {
             // No batch belongs to the log that `state` names, and the files agree on another log.
-            let other = Origin { tag: Some(tag), stand_alone: false };
             let cuts = std::mem::take(&mut self.cuts);
             let origin = std::mem::replace(&mut self.origin, other);
             let known = (self.state.take(), cuts, origin, std::mem::take(&mut self.damaged));
@@ -273,7 +272,7 @@ impl Salvage {
         let (storage, shard) = (&*self.storage, self.options.shard.get());
         let first = |(_, name): &(u64, String)| first_batch(storage, (shard, self.origin), name);
         let firsts = files.iter().map(first).collect::<Result<Vec<_>>>()?;
-        if firsts.iter().flatten().filter_map(BatchHeader::cuts).any(|cuts| self.is_newer(cuts)) {
+        if firsts.iter().flatten().filter_map(|it| it.cuts).any(|cuts| self.is_newer(cuts)) {
             // `state` is older than a cut that the segments record.
             self.cuts = CutHistory::default();
         }
@@ -331,18 +330,27 @@ impl Salvage {
         named.max(noted).max(seen)
     }
 
-    /// The most common log tag in the files' first headers, unless one of them has this log's tag.
-    fn other_tag(&self) -> Result<Option<u64>> {
-        let mut tags = Vec::new();
-        for (_, name) in segments_among(self.options.shard, self.storage.list()?) {
-            let header = first_header(&*self.storage, &name)?;
-            tags.extend(header.filter(|(header, _)| header.salt != 0).map(|(_, tag)| tag));
+    /// The log that most of the files' first headers name, unless one of them has this log's tag.
+    fn other_origin(&self) -> Result<Option<Origin>> {
+        let (mut tags, mut v1_before) = (Vec::new(), 0);
+        for (first_seq, name) in segments_among(self.options.shard, self.storage.list()?) {
+            match first_header(&*self.storage, &name)? {
+                Some((_, Some(tag))) => tags.push(tag),
+                Some((header, None)) if header.salt != 0 => v1_before = first_seq.saturating_add(1),
+                _ => {}
+            }
         }
         if self.origin.tag.is_some_and(|own| tags.contains(&own)) {
             return Ok(None);
         }
         let count = |tag: &u64| tags.iter().filter(|other| *other == tag).count();
-        Ok(tags.iter().copied().max_by_key(count))
+        let tag = tags.iter().copied().max_by_key(count);
+        let is_other = tag.is_some() || v1_before > self.origin.v1_before;
+        Ok(is_other.then_some(Origin {
+            tag: tag.or(self.origin.tag),
+            stand_alone: false,
+            v1_before,
+        }))
     }
 }
 

@@ -17,9 +17,9 @@ use std::sync::Arc;
 use crate::engine::copy::salvage::plan::{DamagedBatch, Located, Plan, Run};
 use crate::engine::copy::salvage::survey::Survey;
 use crate::error::Result;
+use crate::format::v1::{is_v1, parse_either};
 use crate::format::{
-    BatchHeader, DIGEST_AT, DIGEST_SIZE, HEADER_SIZE, Place, RECORD_HEAD_SIZE, RecordHead, digest,
-    log_of,
+    BatchHeader, DIGEST_AT, HEADER_SIZE, Place, RECORD_HEAD_SIZE, RecordHead, digest, log_of,
 };
 use crate::io::{Access, StorageFile};
 
@@ -80,12 +80,16 @@ impl Survey<'_> {
             let mut frame = Frame { file: &*file, offset, limit, bytes: Vec::new() };
             let Some(stored) = frame.array::<HEADER_SIZE>(0)? else { break };
             let parse = |bytes: &[u8; HEADER_SIZE]| {
-                BatchHeader::parse(bytes).ok().filter(|(header, stated)| {
-                    (header.first_seq, header.shard) == (seq, self.shard)
-                        && header.salt != 0
-                        && self.cuts.allow(segment, header.salt)
-                        && self.origin.tag.is_none_or(|tag| tag == log_of(stated))
-                })
+                let (header, stated) = parse_either(bytes).ok()?;
+                let is_ours = match is_v1(bytes) {
+                    true => segment < self.origin.v1_before,
+                    false => {
+                        self.cuts.allow(segment, header.salt)
+                            && self.origin.tag.is_none_or(|tag| tag == log_of(&stated))
+                    }
+                };
+                let is_next = (header.first_seq, header.shard) == (seq, self.shard);
+                (is_ours && is_next && header.salt != 0).then_some((header, *bytes))
             };
             let header = match frame.verify(stored, segment, parse)? {
                 Some((header, records)) => {
@@ -106,8 +110,8 @@ impl Survey<'_> {
     }
 }
 
-/// A parsed header and the digest that it states.
-type Stated = (BatchHeader, [u8; DIGEST_SIZE]);
+/// A parsed header and its bytes, which end with the digest that it states.
+type Stated = (BatchHeader, [u8; HEADER_SIZE]);
 
 /// The untrusted bytes of a batch, read on demand.
 struct Frame<'a> {
@@ -216,13 +220,13 @@ impl Frame<'_> {
 }
 
 /// Whether these records fill the batch and match its digest.
-fn matches((header, stated): &Stated, segment: u64, records: &[Located]) -> bool {
+fn matches((header, bytes): &Stated, segment: u64, records: &[Located]) -> bool {
     if records.len() != header.records as usize || end_of(records) != end_bytes(header) {
         return false;
     }
     let heads: Vec<u8> = records.iter().flat_map(|it| it.head.to_bytes()).collect();
-    let place = Place { log: Some(log_of(stated)), segment };
-    digest(Some(&place), &header.encode(*stated)[..DIGEST_AT], &heads) == *stated
+    let place = Place { log: bytes.last_chunk().map(log_of), segment };
+    bytes.ends_with(&digest((!is_v1(bytes)).then_some(&place), &bytes[..DIGEST_AT], &heads))
 }
 
 /// The offset of the head that follows these records.

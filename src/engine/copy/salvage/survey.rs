@@ -3,12 +3,16 @@
 //! A batch verifies only with the key of its log and its segment. To find batches in misnamed files
 //! and in misdirected blocks, each file is searched with the key of its own name, and again for
 //! each other segment whose headers it contains.
+//!
+//! A batch of format 1 has no key and verifies anywhere, even inside a damaged record. So of the
+//! batches of that format in a file, only those with one salt count ([`keep_one_salt`]).
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use crate::engine::copy::salvage::plan::Run;
 use crate::error::Result;
+use crate::format::v1::{is_v1, parse_either};
 use crate::format::{BatchHeader, CutHistory, HEADER_SIZE, log_of};
 use crate::io::{Access, Storage, StorageFile};
 use crate::segment::reader::{Candidate, Origin, Scan, Search, SegmentScanner};
@@ -27,22 +31,31 @@ pub(super) struct Survey<'a> {
 
 impl Survey<'_> {
     /// The valid batches of all files, as runs. `firsts` has the first batch of each file.
-    pub(super) fn runs(&self, firsts: &[Option<BatchHeader>]) -> Result<Vec<Run>> {
+    pub(super) fn runs(&self, firsts: &[Option<FirstBatch>]) -> Result<Vec<Run>> {
         let mut segments: BTreeSet<u64> = self.files.iter().map(|(first, _)| *first).collect();
         // A file begins with the first batch of its segment, whatever its name says.
-        segments.extend(firsts.iter().flatten().map(|header| header.first_seq));
+        segments.extend(firsts.iter().flatten().map(|first| first.header.first_seq));
         let mut runs = Vec::new();
         for ((named, name), first) in self.files.iter().zip(firsts) {
             let file: Arc<dyn StorageFile> = Arc::from(self.storage.open(name, Access::Read)?);
-            let is_stand_alone = self.origin.stand_alone && first.is_none_or(|it| it.salt == 0);
-            let (mut left, mut seen) = (vec![*named], BTreeSet::new());
+            let first_v1 = first.filter(|it| it.is_v1).map(|it| it.header);
+            let own = first_v1.map_or(*named, |header| header.first_seq);
+            let is_stand_alone = match first {
+                Some(first) => first.header.salt == 0,
+                None => self.origin.stand_alone,
+            };
+            let (mut left, mut seen, mut of_v1) = (vec![own], BTreeSet::new(), Vec::new());
             while let Some(segment) = left.pop() {
                 if !seen.insert(segment) {
                     continue;
                 }
                 let scanner = self.scanner(&file, segment, is_stand_alone)?;
-                left.extend(self.search(scanner, (name, segment), &segments, &mut runs)?);
+                let found = [&mut runs, &mut of_v1];
+                left.extend(self.search(scanner, (name, segment), &segments, found)?);
             }
+            of_v1.retain(|run| run.segment == own && run.first_seq >= own);
+            let stated = first_header(self.storage, name)?.map(|(header, _)| header.salt);
+            runs.extend(keep_one_salt(of_v1, stated));
         }
         Ok(runs)
     }
@@ -59,17 +72,18 @@ impl Survey<'_> {
         Ok(if is_stand_alone { scanner.beginning_at(0, segment, 0) } else { scanner })
     }
 
-    /// Adds the runs of one segment in one file. Returns the segments that its other headers claim.
+    /// Adds the runs of one segment in one file, those of format 1 to the second list. Returns the
+    /// segments that its other headers claim.
     fn search(
         &self,
         mut scanner: SegmentScanner,
         (name, segment): (&str, u64),
         segments: &BTreeSet<u64>,
-        runs: &mut Vec<Run>,
+        runs: [&mut Vec<Run>; 2],
     ) -> Result<BTreeSet<u64>> {
         let (mut search, mut others) = (Search::of_all(), BTreeSet::new());
-        let mut current: Option<Run> = None;
-        while let Some(Candidate { offset, header, is_valid }) =
+        let mut current: [Option<Run>; 2] = [None, None];
+        while let Some(Candidate { offset, header, is_valid, is_v1 }) =
             scanner.next_candidate(&mut search)?
         {
             if header.last_seq() < self.first_seq {
@@ -77,17 +91,35 @@ impl Survey<'_> {
                 continue;
             }
             if !is_valid {
-                others.extend(segments.range(..=header.first_seq).next_back());
+                others.extend(segments.range(..=header.first_seq).next_back().filter(|_| !is_v1));
                 continue;
             }
+            let (current, runs) =
+                (&mut current[usize::from(is_v1)], &mut *runs[usize::from(is_v1)]);
             match current.as_mut().filter(|run| run.is_followed_by(offset, &header)) {
                 Some(run) => run.add(offset, &header),
                 None => runs.extend(current.replace(Run::of(name, segment, offset, &header))),
             }
         }
-        runs.extend(current);
+        runs.into_iter().zip(current).for_each(|(runs, current)| runs.extend(current));
         Ok(others)
     }
+}
+
+/// Keeps the runs with the segment's salt. The author of a record cannot know that salt, so it must
+/// agree with the one `stated` at the start of the file, or with half of its bytes if that header is
+/// damaged. If the header is destroyed, the salt that covers the most bytes is taken.
+fn keep_one_salt(mut runs: Vec<Run>, stated: Option<u64>) -> Vec<Run> {
+    let mut bytes = BTreeMap::<u64, u64>::new();
+    for run in &runs {
+        let differences = (stated.unwrap_or(run.salt) ^ run.salt).to_le_bytes();
+        if differences.iter().filter(|&&byte| byte != 0).count() <= 4 {
+            *bytes.entry(run.salt).or_default() += run.end - run.offset;
+        }
+    }
+    let salt = bytes.into_iter().max_by_key(|(_, bytes)| *bytes).map(|(salt, _)| salt);
+    runs.retain(|run| Some(run.salt) == salt);
+    runs
 }
 
 impl Run {
@@ -125,15 +157,26 @@ impl Run {
     }
 }
 
-/// The header at the start of a file and its log tag, if the header is plausible.
+/// The header at the start of a file, if it is plausible, and its log tag, if it has one.
 pub(super) fn first_header(
     storage: &dyn Storage,
     name: &str,
-) -> Result<Option<(BatchHeader, u64)>> {
+) -> Result<Option<(BatchHeader, Option<u64>)>> {
     let mut bytes = [0; HEADER_SIZE];
     let len = storage.open(name, Access::Read)?.read_at(&mut bytes, 0)?;
-    let parsed = BatchHeader::parse(&bytes[..len]).ok();
-    Ok(parsed.map(|(header, stated)| (header, log_of(&stated))))
+    let parsed = parse_either(&bytes[..len]).ok();
+    Ok(parsed.map(|(header, stated)| {
+        (header, (header.salt != 0 && !is_v1(&bytes)).then(|| log_of(&stated)))
+    }))
+}
+
+/// The valid batch at the start of a file.
+#[derive(Clone, Copy)]
+pub(super) struct FirstBatch {
+    header: BatchHeader,
+    is_v1: bool,
+    /// The number of cuts before its segment was created.
+    pub(super) cuts: Option<u16>,
 }
 
 /// The first batch of a file, if it is valid as the first one of some segment.
@@ -141,12 +184,14 @@ pub(super) fn first_batch(
     storage: &dyn Storage,
     (shard, origin): (u16, Origin),
     name: &str,
-) -> Result<Option<BatchHeader>> {
+) -> Result<Option<FirstBatch>> {
     let Some((stated, _)) = first_header(storage, name)? else { return Ok(None) };
     let file = Arc::from(storage.open(name, Access::Read)?);
     let mut scanner = SegmentScanner::new(file, shard, origin, stated.first_seq)?;
     Ok(match scanner.next_batch()? {
-        Scan::Batch(batch) => Some(*batch.header()),
+        Scan::Batch(batch) => {
+            Some(FirstBatch { header: *batch.header(), is_v1: batch.is_v1(), cuts: batch.cuts() })
+        }
         Scan::End(_) => None,
     })
 }

@@ -134,7 +134,11 @@ impl Salvage {
                     // The salt stays: it encodes the number of cuts before this segment.
                     let header = BatchHeader { first_seq: next_seq, ..*header };
                     let place = Place { log: self.origin.tag, segment: first_seq };
-                    let bytes = frame.seal((header.salt != 0).then_some(&place), header);
+                    let place = (header.salt != 0).then_some(&place);
+                    let bytes = match run.segment < self.origin.v1_before {
+                        true => frame.seal_v1(place, header),
+                        false => frame.seal(place, header),
+                    };
                     file.write_at(bytes, offset)?;
                     (next_seq, offset) = (next_seq + count, offset + bytes.len() as u64);
                     Ok(())

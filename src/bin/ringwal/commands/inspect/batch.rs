@@ -4,14 +4,13 @@ use std::fs::File;
 use std::io::{self, Read, Seek, SeekFrom};
 use std::path::{Path, PathBuf};
 
-use ringwal::format::{
-    BatchHeader, HEADER_SIZE, Place, RECORD_HEAD_SIZE, RecordHead, STATE_BYTES, State, decode,
-    newest,
-};
+use ringwal::format::v1::{decode_either, is_v1, parse_either};
+use ringwal::format::{BatchHeader, HEADER_SIZE, Place, RECORD_HEAD_SIZE, RecordHead, State};
 use ringwal::replication::ShardId;
 use ringwal::{Island, Log, LostRecords, Salvage};
 
-use crate::options::log_dir::{segment_number, state_path};
+use crate::options::log_dir::segment_number;
+use crate::options::old_kind::read_state;
 use crate::output::exit::Failure;
 use crate::util::text::{shell_word, span};
 
@@ -65,7 +64,7 @@ impl Batch {
         let mut offset = island.offset;
         while offset < island.end {
             let mut batch = Batch::read(dir, shard, island.path.clone(), offset)?;
-            let Ok((header, _)) = BatchHeader::parse(&batch.bytes) else { break };
+            let Ok((header, _)) = parse_either(&batch.bytes) else { break };
             if header.last_seq() >= seq {
                 // The file may have been renamed, so its name is not trusted.
                 batch.segment = Some(island.segment.get());
@@ -96,7 +95,7 @@ impl Batch {
         file.seek(SeekFrom::Start(offset)).map_err(failed)?;
         let mut bytes = Vec::new();
         file.by_ref().take(HEADER_SIZE as u64).read_to_end(&mut bytes).map_err(failed)?;
-        if let Ok((header, _)) = BatchHeader::parse(&bytes) {
+        if let Ok((header, _)) = parse_either(&bytes) {
             let left = (header.end_bytes() - HEADER_SIZE as u64).min(FRAME_BYTES_MAX);
             file.take(left).read_to_end(&mut bytes).map_err(failed)?;
         }
@@ -121,10 +120,10 @@ impl Batch {
     }
 
     /// Whether the first half of the digest is the tag of this log; `None` if the state file cannot
-    /// be read.
+    /// be read, or if the batch has format 1.
     pub(super) fn is_of_this_log(&self, digest: &[u8; 16]) -> Option<bool> {
         let known = self.state.as_ref().map(|state| state.log_tag().to_le_bytes());
-        known.map(|known| digest.starts_with(&known))
+        known.filter(|_| !is_v1(&self.bytes)).map(|known| digest.starts_with(&known))
     }
 
     /// Returns why the bytes are not a valid batch at this position.
@@ -132,7 +131,7 @@ impl Batch {
         let place = self
             .segment
             .map(|segment| Place { log: self.state.as_ref().map(State::log_tag), segment });
-        decode(&self.bytes, place.as_ref()).err().map(|error| error.to_string())
+        decode_either(&self.bytes, place.as_ref()).err().map(|error| error.to_string())
     }
 
     /// Returns why the batch is not part of the log, judging by this batch and the state file. The
@@ -149,6 +148,12 @@ impl Batch {
             return Some(told.to_owned());
         }
         let (state, segment) = (self.state.as_ref()?, self.segment?);
+        if is_v1(&self.bytes)
+            && header.last_seq() >= state.first_seq
+            && segment >= state.cuts.v1_before()
+        {
+            return Some("it has format 1, and this segment was written in format 2".to_owned());
+        }
         if header.last_seq() < state.first_seq {
             return Some(format!(
                 "its records were truncated; the log begins with {}",
@@ -161,14 +166,6 @@ impl Batch {
             false => format!("only up to record {cut}, where the end of the log was cut off"),
         })
     }
-}
-
-/// Returns the newest state of the log, or `None` if its file is unreadable or damaged.
-pub(super) fn read_state(dir: &Path, shard: ShardId) -> Option<State> {
-    let mut bytes = Vec::new();
-    let file = File::open(state_path(dir, shard)).ok()?;
-    file.take(STATE_BYTES as u64).read_to_end(&mut bytes).ok()?;
-    newest(&bytes).ok().map(|(state, _)| state)
 }
 
 /// Explains whether record `seq` is lost or outside the log's range.

@@ -1,6 +1,7 @@
 //! Infers the likely cause of damage from the damaged bytes.
 
-use ringwal::format::{BatchError, BatchHeader, Place, VerifiedBatch, decode};
+use ringwal::format::v1::{decode_either, parse_either};
+use ringwal::format::{BatchError, Place, VerifiedBatch};
 
 /// The size of a page, and of a block on most file systems.
 const PAGE_BYTES: usize = 4096;
@@ -33,7 +34,7 @@ impl DamageSite<'_> {
                     hole"
                 .into();
         }
-        match decode(bytes, Some(&self.place)) {
+        match decode_either(bytes, Some(&self.place)) {
             Ok(batch) => self.cause_of_order(&batch),
             Err(BatchError::OtherLog) => {
                 "a block of another log: files of two logs were mixed, or \
@@ -59,7 +60,7 @@ impl DamageSite<'_> {
     fn cause_of_defect(&self, error: &BatchError) -> String {
         let other = |segment: &&u64| {
             let place = Place { segment: **segment, ..self.place };
-            decode(self.bytes, Some(&place)).is_ok()
+            decode_either(self.bytes, Some(&place)).is_ok()
         };
         if let Some(segment) = self.segments.iter().find(other) {
             return format!(
@@ -74,7 +75,7 @@ impl DamageSite<'_> {
                 self.offset + byte as u64
             );
         }
-        match BatchHeader::parse(self.bytes) {
+        match parse_either(self.bytes) {
             Ok(_) => format!("{error}: a part of the batch was overwritten or never written"),
             Err(_) => "bytes that are no batch: another program wrote here, or a write was cut \
                        short"
@@ -86,11 +87,11 @@ impl DamageSite<'_> {
     fn flipped_bit(&self) -> Option<(usize, u8)> {
         let mut bytes = self.bytes.to_vec();
         // Search the batch, or one page if its header does not parse.
-        let end = BatchHeader::parse(&bytes).map_or(PAGE_BYTES as u64, |(it, _)| it.end_bytes());
+        let end = parse_either(&bytes).map_or(PAGE_BYTES as u64, |(it, _)| it.end_bytes());
         let end = usize::try_from(end).unwrap_or(usize::MAX).min(bytes.len());
         (0..end).flat_map(|byte| (0..8).map(move |bit| (byte, bit))).find(|&(byte, bit)| {
             bytes[byte] ^= 1 << bit;
-            let is_valid = decode(&bytes, Some(&self.place)).is_ok();
+            let is_valid = decode_either(&bytes, Some(&self.place)).is_ok();
             bytes[byte] ^= 1 << bit;
             is_valid
         })

@@ -15,10 +15,10 @@ use ringwal::replication::ShardId;
 use ringwal::{Island, Log, Salvage};
 use serde_json::json;
 
-use super::batch::read_state;
 use super::cause::{DamageSite, WINDOW_BYTES};
 use super::hex::Hex;
 use crate::options::log_dir::{segment_files, segment_number};
+use crate::options::old_kind::read_state;
 use crate::output::damage::{damage_to_json, lost_to_json};
 use crate::output::exit::{FAILED, Failure};
 use crate::output::json::exact;

@@ -5,6 +5,7 @@ use std::fmt;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use ringwal::format::BatchHeader;
+use ringwal::format::v1::{is_v1, parse_either};
 use serde_json::{Value, json};
 
 use super::batch::{Batch, Found};
@@ -24,7 +25,7 @@ impl fmt::Display for Page<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Page(batch) = self;
         writeln!(f, "{}, byte {}\n", batch.path.display(), batch.offset)?;
-        let Ok((header, digest)) = BatchHeader::parse(&batch.bytes) else {
+        let Ok((header, digest)) = parse_either(&batch.bytes) else {
             write!(f, "{}", Hex { bytes: &batch.bytes, at: batch.offset })?;
             return writeln!(f, "\nin the log: no: {}", batch.defect().unwrap_or_default());
         };
@@ -55,12 +56,14 @@ impl Page<'_> {
         };
         let of_log = match batch.is_of_this_log(digest) {
             _ if header.salt == 0 => "part of the digest of a stand-alone batch",
+            _ if is_v1(&batch.bytes) => "part of the digest; format 1 has no log tag",
             Some(true) => "the tag of this log",
             Some(false) => "the tag of ANOTHER log",
             None => "log tag; not checked, because the state file is unreadable",
         };
         let salt = match header.salt {
             0 => "a stand-alone batch, encoded without a log".to_owned(),
+            _ if is_v1(&batch.bytes) => "identifies this use of the segment file".to_owned(),
             _ => {
                 format!("identifies this use of the segment file; {cuts} earlier tail truncations")
             }
@@ -119,7 +122,7 @@ impl Page<'_> {
 
 /// A batch as a line of JSON, with all of its records.
 pub(super) fn to_json(batch: &Batch) -> String {
-    let header = BatchHeader::parse(&batch.bytes).ok();
+    let header = parse_either(&batch.bytes).ok();
     let why_not = match &header {
         Some((header, _)) => batch.why_not(header),
         None => batch.defect(),
