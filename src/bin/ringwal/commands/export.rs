@@ -17,6 +17,7 @@ use ringwal::replication::ShardId;
 use serde_json::json;
 
 use crate::options::log_dir::{knows_what_it_needs, state_path};
+use crate::options::old_kind::old_kind;
 use crate::options::range::RangeArgs;
 use crate::output::damage::with_covered_hint;
 use crate::output::exit::Failure;
@@ -105,7 +106,7 @@ fn header(found: &Recovery, dir: &Path, shard: ShardId) -> Result<String, Failur
     });
     let value = json!({
         "format_version": FORMAT_VERSION,
-        "kind": found.kind.and_then(kind_name),
+        "kind": found.kind.or_else(|| old_kind(dir, shard)).and_then(kind_name),
         "label_b64": found.label.map(|label| STANDARD.encode(label)),
         "shard": shard.get(),
         "next_seq": found.last_seq.next().get(),

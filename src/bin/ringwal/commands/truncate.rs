@@ -9,6 +9,7 @@ use ringwal::{Error, Log, Seq, Truncated};
 use serde_json::json;
 
 use crate::options::log_dir::{knows_what_it_needs, log_dir, require_log, writer_of};
+use crate::options::old_kind::old_kind;
 use crate::output::damage::hint_if_covered;
 use crate::output::exit::Failure;
 use crate::output::json::exact;
@@ -54,7 +55,8 @@ pub(crate) fn run(args: &TruncateArgs) -> Result<ExitCode, Failure> {
         (log_dir(&args.dir), ShardId::new(args.shard), Seq::new(args.before));
     require_log(&dir, shard)?;
     let stats = Log::builder(&dir).shard(shard).stats()?;
-    if let Some(kind) = stats.kind.filter(|kind| knows_what_it_needs(*kind)) {
+    let kind = stats.kind.or_else(|| old_kind(&dir, shard));
+    if let Some(kind) = kind.filter(|kind| knows_what_it_needs(*kind)) {
         return Err(Failure::Request(format!(
             "{} is {kind}: its oldest records may still be needed, so only its own program can \
              free them",

@@ -21,6 +21,7 @@ use crate::commands::append::input::{CHUNKS_PER_WORKER, Message, read_records};
 use crate::commands::append::summary::Summary;
 use crate::commands::append::worker::{AppendRun, Tally};
 use crate::options::log_dir::existing_or;
+use crate::options::old_kind::old_kind;
 use crate::output::exit::Failure;
 use crate::output::losses::tell_losses;
 use crate::output::progress::Progress;
@@ -38,7 +39,11 @@ pub(crate) fn run(args: &AppendArgs) -> Result<ExitCode, Failure> {
     }
     let stop = Stop::new();
     stop_on_signals(&stop).map_err(|error| Failure::Setup("signal handlers", error))?;
-    let log = args.engine.builder(&existing_or(&args.dir)).open()?;
+    let path = existing_or(&args.dir);
+    if let Some(found) = old_kind(&path, ringwal::replication::ShardId::new(args.engine.shard)) {
+        return Err(ringwal::Error::OtherKind { path, found, wanted: ringwal::Kind::Raw }.into());
+    }
+    let log = args.engine.builder(&path).open()?;
     // Report what recovery discarded before appending anything.
     let found = log.recovery();
     let reported = match found.verdict {

@@ -14,6 +14,7 @@ use ringwal::{Kind, Log, Salvage};
 use crate::commands::salvage::effects::Effects;
 use crate::commands::salvage::report::{NextStep, Outcome, Report, to_json};
 use crate::options::log_dir::{knows_what_it_needs, log_dir, require_log};
+use crate::options::old_kind::old_kind;
 use crate::output::exit::{FAILED, Failure};
 use crate::output::losses::{report_left_out, tell_losses};
 use crate::output::new_dir;
@@ -83,7 +84,8 @@ pub(crate) fn run(args: &SalvageArgs) -> Result<ExitCode, Failure> {
     };
     let kind = kind_of(&found)?;
     if args.up_to_damage
-        && let Some(kind) = found.recovery.kind.filter(|kind| knows_what_it_needs(*kind))
+        && let Some(kind) = found.recovery.kind.or_else(|| old_kind(&dir, shard))
+        && knows_what_it_needs(kind)
         && let (Some(lost), Some(last)) = (found.lost.first(), found.islands.last())
         && lost.first_seq < last.first_seq
     {
