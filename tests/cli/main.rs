@@ -20,5 +20,6 @@ mod soak;
 #[cfg(target_os = "linux")]
 mod stdio;
 mod tail;
+mod upgrade;
 #[cfg(ringwal_uring)]
 mod uring_refused;

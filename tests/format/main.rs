@@ -1,4 +1,4 @@
-//! The file format: golden files, and the fuzz targets on a stable compiler.
+//! The file format: golden files, logs of earlier releases, and the fuzz targets on a stable compiler.
 
 #![allow(clippy::unwrap_used, reason = "test helpers may panic")]
 
@@ -8,3 +8,4 @@ mod fuzz;
 #[cfg(feature = "sim")]
 mod fuzz_corpus;
 mod golden;
+mod releases;

@@ -8,4 +8,5 @@ mod log;
 mod seeds;
 mod space;
 mod streams;
+mod upgrade;
 mod wakeups;

@@ -1,0 +1,42 @@
+//! The golden directories in `tests/releases`, which `scripts/releases.sh` wrote with the earlier
+//! releases.
+
+use std::fs;
+use std::path::{Path, PathBuf};
+
+use tempfile::TempDir;
+
+/// A golden directory or listing of the release that writes this format.
+pub fn golden(format: u8, name: &str) -> PathBuf {
+    Path::new(env!("CARGO_MANIFEST_DIR")).join(format!("../releases/format-{format}/{name}"))
+}
+
+/// A copy of a golden directory, and the temporary directory that contains it.
+pub fn copy_of(format: u8, name: &str) -> (TempDir, PathBuf) {
+    let parent = tempfile::tempdir().unwrap();
+    let dir = parent.path().join("log");
+    copy(&golden(format, name), &dir);
+    (parent, dir)
+}
+
+fn copy(from: &Path, to: &Path) {
+    fs::create_dir(to).unwrap();
+    for entry in fs::read_dir(from).unwrap().map(Result::unwrap) {
+        match entry.path().is_dir() {
+            true => copy(&entry.path(), &to.join(entry.file_name())),
+            false => drop(fs::copy(entry.path(), to.join(entry.file_name())).unwrap()),
+        }
+    }
+}
+
+/// The path of the segment that begins with `first_seq`.
+pub fn segment(dir: &Path, first_seq: u64) -> PathBuf {
+    dir.join(format!("wal-{first_seq:020}.seg"))
+}
+
+/// Changes the bytes of a file.
+pub fn edit(path: &Path, change: impl FnOnce(&mut Vec<u8>)) {
+    let mut bytes = fs::read(path).unwrap();
+    change(&mut bytes);
+    fs::write(path, bytes).unwrap();
+}
