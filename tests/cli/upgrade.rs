@@ -42,7 +42,11 @@ fn the_reading_commands_work_before_and_after_the_upgrade_and_change_nothing() {
         for command in ["backup", "salvage", "import"] {
             let copy = parent.path().join(format!("{command}-{version}"));
             let output = match command {
-                "import" => run_with(&[command], &copy, printed(&["export"], &dir, 0).as_bytes()),
+                "import" => run_with(
+                    &[command, "--from", "jsonl", copy.to_str().unwrap()],
+                    Path::new("-"),
+                    printed(&["export"], &dir, 0).as_bytes(),
+                ),
                 "salvage" => run(&[command, "--to", copy.to_str().unwrap()], &dir),
                 _ => run(&[command, copy.to_str().unwrap()], &dir),
             };

@@ -1,4 +1,4 @@
-//! The file format: golden files, logs of earlier releases, and the fuzz targets on a stable compiler.
+//! The file format: golden files, logs of earlier releases, and the fuzz targets on stable Rust.
 
 #![allow(clippy::unwrap_used, reason = "test helpers may panic")]
 

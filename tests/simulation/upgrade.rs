@@ -2,7 +2,7 @@
 
 use ringwal::format::{SLOT_BYTES, STATE_BYTES, newest};
 use ringwal::io::{Access, Storage};
-use ringwal::{Builder, Checkpoint, Log, Record, Result, SimDisk, SimFault};
+use ringwal::{Blocks, Builder, Checkpoint, Log, Record, Result, SimDisk, SimFault};
 use support::releases::golden;
 
 const EIO: i32 = 5;
@@ -118,6 +118,30 @@ fn a_log_on_a_full_disk_is_upgraded_and_can_be_truncated() {
     assert_eq!(log.append("new").unwrap().get(), 19);
     let log = builder().open_sim(&disk.crash()).unwrap();
     assert_eq!((log.recovery().format_version, log.recovery().records), (Some(3), 5));
+}
+
+#[test]
+fn a_power_cut_in_a_recycled_old_segment_is_a_torn_tail() {
+    let (old, mut stale_tails) = (Old::read("killed"), 0);
+    for at in 0.. {
+        let disk = old.copy_to(SimDisk::new(at));
+        let log = builder()
+            .segment_bytes(1024)
+            .preallocate(Some(Blocks::Written))
+            .open_sim(&disk)
+            .unwrap();
+        log.truncate_before(37.into()).unwrap();
+        disk.fail_at(at, SimFault::PowerCut);
+        let acked = (0..10).take_while(|_| log.append("new").is_ok()).count();
+        let log = builder().open_sim(&disk.crash()).unwrap();
+        let all = support::contents(&log);
+        assert!(all.len() >= acked && all.iter().all(|data| data == b"new"), "call {at}");
+        stale_tails += u32::from(log.recovery().bytes_cut > 0);
+        if acked == 10 {
+            break;
+        }
+    }
+    assert!(stale_tails > 0);
 }
 
 #[test]

@@ -40,9 +40,11 @@ impl Survey<'_> {
             let file: Arc<dyn StorageFile> = Arc::from(self.storage.open(name, Access::Read)?);
             let first_v1 = first.filter(|it| it.is_v1).map(|it| it.header);
             let own = first_v1.map_or(*named, |header| header.first_seq);
+            let stated = first_header(self.storage, name)?.map(|(header, _)| header.salt);
             let is_stand_alone = match first {
                 Some(first) => first.header.salt == 0,
-                None => self.origin.stand_alone,
+                // Format 1 allows stand-alone batches in every log.
+                None => self.origin.stand_alone || own < self.origin.v1_before && stated == Some(0),
             };
             let (mut left, mut seen, mut of_v1) = (vec![own], BTreeSet::new(), Vec::new());
             while let Some(segment) = left.pop() {
@@ -54,7 +56,6 @@ impl Survey<'_> {
                 left.extend(self.search(scanner, (name, segment), &segments, found)?);
             }
             of_v1.retain(|run| run.segment == own && run.first_seq >= own);
-            let stated = first_header(self.storage, name)?.map(|(header, _)| header.salt);
             runs.extend(keep_one_salt(of_v1, stated));
         }
         Ok(runs)
@@ -107,8 +108,8 @@ impl Survey<'_> {
 }
 
 /// Keeps the runs with the segment's salt. The author of a record cannot know that salt, so it must
-/// agree with the one `stated` at the start of the file, or with half of its bytes if that header is
-/// damaged. If the header is destroyed, the salt that covers the most bytes is taken.
+/// agree with the one `stated` at the start of the file, or with half of its bytes if that header
+/// is damaged. If the header is destroyed, the salt that covers the most bytes is taken.
 fn keep_one_salt(mut runs: Vec<Run>, stated: Option<u64>) -> Vec<Run> {
     let mut bytes = BTreeMap::<u64, u64>::new();
     for run in &runs {
