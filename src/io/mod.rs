@@ -231,6 +231,12 @@ pub trait StorageFile: Send + Sync + fmt::Debug {
     /// the file.
     fn read_at(&self, buf: &mut [u8], offset: u64) -> Result<usize>;
 
+    /// Like [`read_at`](Self::read_at), but from the device where the system allows it.
+    fn read_uncached_at(&self, buf: &mut [u8], offset: u64) -> Result<usize> {
+        self.drop_cache();
+        self.read_at(buf, offset)
+    }
+
     /// The offset of the next data at or after `from`, or `None` if the rest of the file is a hole.
     /// Returns `from` if holes cannot be detected.
     fn next_data(&self, from: u64) -> Result<Option<u64>> {

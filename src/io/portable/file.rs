@@ -69,6 +69,29 @@ impl StdFile {
         (identity(&mine) == identity(&other)).then_some(direct)
     }
 
+    /// Reads with direct I/O; `None` if that is refused.
+    #[cfg(target_os = "linux")]
+    fn read_direct(&self, buf: &mut [u8], offset: u64) -> Option<io::Result<usize>> {
+        use std::os::unix::fs::FileExt;
+        let direct = self.direct(Access::Read)?;
+        let before = (offset % ZERO_UNIT) as usize;
+        let len = (before + buf.len()).next_multiple_of(ZERO_UNIT as usize);
+        let (mut blocks, mut read) = (AlignedBuf::zeroed(len), 0);
+        // Only the end of the file makes a read end inside a block.
+        while read < len && (read as u64).is_multiple_of(ZERO_UNIT) {
+            match direct.read_at(&mut blocks[read..len], offset - before as u64 + read as u64) {
+                Ok(0) => break,
+                Ok(more) => read += more,
+                Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
+                Err(error) if error.raw_os_error() == Some(libc::EINVAL) => return None,
+                Err(error) => return Some(Err(error)),
+            }
+        }
+        let found = read.saturating_sub(before).min(buf.len());
+        buf[..found].copy_from_slice(&blocks[before..][..found]);
+        Some(Ok(found))
+    }
+
     /// Writes zeros with direct I/O. Returns the offset reached, which is below `to` if direct I/O
     /// was rejected.
     #[cfg(target_os = "linux")]
@@ -230,6 +253,15 @@ impl StorageFile for StdFile {
             // The file system has no locks. Readers verify checksums regardless.
             Err(TryLockError::Error(_)) => Ok(true),
         }
+    }
+
+    #[cfg(target_os = "linux")]
+    fn read_uncached_at(&self, buf: &mut [u8], offset: u64) -> Result<usize> {
+        if let Some(read) = self.read_direct(buf, offset) {
+            return read.map_err(self.failed("read"));
+        }
+        self.drop_cache();
+        self.read_at(buf, offset)
     }
 
     fn drop_cache(&self) {
