@@ -27,7 +27,7 @@ use crate::engine::options::{Builder, LogOptions};
 use crate::engine::read::reader::Reader;
 use crate::engine::read::replay::{self, OnStep};
 use crate::engine::recovery::live::retry_until_stable;
-use crate::engine::recovery::{self, Recovered, RecoveredBatch, Recovery};
+use crate::engine::recovery::{self, Recovered, RecoveredBatch, Recovery, Skip};
 use crate::error::{Error, Result};
 use crate::format::State;
 use crate::io::{
@@ -61,7 +61,7 @@ impl Builder {
     ///   disk.
     /// - [`Error::Io`].
     pub fn open(self) -> Result<Log> {
-        self.open_std(&mut |_| Ok(()))
+        self.skipping(Skip::Everything).open_std(&mut |_| Ok(()))
     }
 
     pub(crate) fn open_std(self, replay: &mut OnStep<'_>) -> Result<Log> {
@@ -191,7 +191,12 @@ impl Builder {
     /// As [`verify`](Self::verify).
     pub fn read_only(self) -> Result<Reader> {
         let storage = Arc::new(StdStorage::new(&self.options.dir));
-        self.read_only_on(storage, Mode::ReadOnly, &mut || (), &mut |_| Ok(()))
+        self.skipping(Skip::Everything).read_only_on(
+            storage,
+            Mode::ReadOnly,
+            &mut || (),
+            &mut |_| Ok(()),
+        )
     }
 
     /// [`read_only`](Self::read_only) on the directory that `log` has open.
@@ -354,7 +359,7 @@ fn lock_and_recover(
         .lock(&lock_name)
         .map_err(|error| error.or_no_space(storage.dir().join(&lock_name), 0))?;
     let (shard, policy) = (options.shard, options.policy);
-    let (identity, mode) = (&options.identity, Mode::Repair);
+    let (identity, mode) = (&options.identity, (Mode::Repair, options.skip));
     let replay = RefCell::new(replay);
     let on_state = &mut |state: &State| replay::emit_checkpoint(&mut **replay.borrow_mut(), state);
     let sparse_index = SparseIndex::new(options.segment_bytes);

@@ -386,3 +386,19 @@ fn a_backup_tells_damage_and_refuses_what_it_cannot_make() {
     let config = WalConfig { dir: path("new"), ..WalConfig::default() };
     assert_eq!(WalHandle::open(config).unwrap().1, [event]);
 }
+
+#[test]
+fn a_scrub_finds_the_damage_that_a_fast_open_skips() {
+    let (_parent, dir) = support::releases::copy_of(2, "raw");
+    assert_exit(&run(&["verify", "--rate", "1GiB/s"], &dir), 0);
+    support::releases::edit(&support::releases::segment(&dir, 7), |bytes| bytes[75] ^= 1);
+    let opened = run(&["recover", "--fast-open"], &dir);
+    assert_exit(&opened, 0);
+    assert!(stderr(&opened).contains("the records before 15 are verified when they are read"));
+    let scrubbed = run(&["verify", "--rate", "1GiB"], &dir);
+    assert_exit(&scrubbed, 1);
+    assert!(String::from_utf8_lossy(&scrubbed.stdout).contains("wal-00000000000000000007.seg"));
+    let refused = run(&["verify", "--rate", "20"], &dir);
+    assert_exit(&refused, 2);
+    assert!(stderr(&refused).contains("at least 64KiB"));
+}

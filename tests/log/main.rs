@@ -7,6 +7,7 @@ mod backup;
 mod bad_input;
 mod damage_reports;
 mod edge_cases;
+mod fast_open;
 mod idle_watermark;
 mod kind;
 mod model;

@@ -16,7 +16,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use crate::engine::catalog::segments::Segments;
 use crate::engine::catalog::state_watch::Truncation;
 use crate::engine::record::{Record, RecordRef};
-use crate::engine::recovery::SegmentInfo;
+use crate::engine::recovery::{Recovery, SegmentInfo, sealed_damage};
 use crate::error::{Corruption, CorruptionKind, Error, Result, Witness};
 use crate::format::{RECORD_HEAD_SIZE, RecordHead};
 use crate::io::{Access, Storage, StorageFile};
@@ -37,6 +37,8 @@ const LONG_BYTES: u64 = 1 << 20;
 pub(crate) struct FileCache {
     pub(crate) storage: Arc<dyn Storage>,
     pub(crate) origin: Origin,
+    /// Recovery did not read the segments before this record.
+    unverified_before: Seq,
     shard: ShardId,
     open: RwLock<Vec<(Seq, Arc<dyn StorageFile>)>>,
     /// The number of calls to `retain`, to detect a truncation during an open.
@@ -46,7 +48,39 @@ pub(crate) struct FileCache {
 impl FileCache {
     /// An empty cache: it opens segments on demand, and keeps the last [`FILES_MAX`].
     pub(crate) fn new(storage: Arc<dyn Storage>, shard: ShardId, origin: Origin) -> FileCache {
-        FileCache { storage, origin, shard, open: RwLock::default(), releases: AtomicU64::new(0) }
+        let (open, releases) = (RwLock::default(), AtomicU64::new(0));
+        FileCache { storage, origin, unverified_before: Seq::NONE, shard, open, releases }
+    }
+
+    /// Notes which segments `recovery` skipped.
+    pub(crate) fn after(self, recovery: &Recovery) -> FileCache {
+        FileCache { unverified_before: recovery.unverified_before.unwrap_or(Seq::NONE), ..self }
+    }
+
+    /// The sealed segment that should contain `seq`, if recovery skipped it.
+    pub(crate) fn unverified(&self, segments: &Segments, seq: Seq) -> Option<SegmentInfo> {
+        let (segment, _) = segments.find(seq).filter(|_| seq < self.unverified_before)?;
+        (seq <= segment.last_seq).then_some(segment)
+    }
+
+    /// The damage that explains why no segment has the name in `record_ref`. A fast open does not
+    /// notice a missing segment, and assigns its records to the one before it.
+    fn missing_segment(&self, segments: &Segments, record_ref: RecordRef) -> Result<Option<Error>> {
+        let find = || self.unverified(segments, record_ref.seq);
+        let Some(before) = find().filter(|it| it.first_seq < record_ref.segment) else {
+            return Ok(None);
+        };
+        let (file, first_seq) = (self.get(&before, || find().is_some())?, before.first_seq.get());
+        let mut scanner = SegmentScanner::new(file, self.shard.get(), self.origin, first_seq)?;
+        while scanner.expected_seq() <= record_ref.seq.get() {
+            if let Scan::End(stop) = scanner.next_batch()? {
+                // A truncation during the scan is not damage.
+                let is_live = find().as_ref() == Some(&before)
+                    && segments.truncated_elsewhere(record_ref.seq)?.is_none();
+                return Ok(is_live.then(|| sealed_damage(self.storage.dir(), &before, &stop)));
+            }
+        }
+        Ok(None)
     }
 
     /// The file of a segment. It stays cached only if the segment is still live after the open;
@@ -137,7 +171,9 @@ impl FileCache {
             (segment.first_seq == record_ref.segment && is_still_live && !is_other)
                 .then_some(segment)
         };
-        let Some(segment) = find() else { return Err(gone()) };
+        let Some(segment) = find() else {
+            return Err(self.missing_segment(segments, record_ref)?.unwrap_or_else(gone));
+        };
         let need = RECORD_HEAD_SIZE as u64 + u64::from(record_ref.bytes);
         let (file, read) = match self.get(&segment, || find().is_some()) {
             Ok(file) => {

@@ -4,6 +4,7 @@
 //! name of the next segment, so a file that ends early means that a segment in between is missing.
 
 use crate::engine::read::reader::Reader;
+use crate::engine::recovery::sealed_damage;
 use crate::error::{Corruption, CorruptionKind, Error, Result, Witness};
 use crate::format::State;
 use crate::segment::reader::{Stop, StopKind};
@@ -13,6 +14,9 @@ impl Reader {
     /// The error for a batch that is not at its position. The segment should have records up to
     /// `until`.
     pub(super) fn no_batch(&self, segment: Seq, stop: &Stop, until: Seq) -> Error {
+        if let Some(skipped) = self.files.unverified(&self.segments, segment) {
+            return sealed_damage(self.dir(), &skipped, stop);
+        }
         let state = self.segments.state();
         let first = match &state {
             Some(state) => Seq::new(stop.expected_seq.max(state.first_seq)).min(self.next),

@@ -18,7 +18,7 @@ use crate::engine::read::reader::Reader;
 use crate::engine::record::{CutEpoch, RecordRef};
 use crate::engine::recovery::live::retry_until_stable;
 use crate::engine::recovery::snapshot::DirSnapshot;
-use crate::engine::recovery::{self, OnBatch, RecoveredBatch, Recovery};
+use crate::engine::recovery::{self, OnBatch, RecoveredBatch, Recovery, Skip};
 use crate::error::{Error, Result};
 use crate::format::State;
 use crate::io::{StdStorage, Storage};
@@ -183,7 +183,8 @@ pub(crate) fn emit(replay: &mut OnStep<'_>, batch: &RecoveredBatch<'_>) -> Resul
 impl Builder {
     /// Opens the log like [`open`](Self::open), and passes every record to `replay`, in order,
     /// while recovery verifies it. This rebuilds an index in one pass. Discard the result if the
-    /// open fails. An error from `replay` aborts the open and changes nothing on disk.
+    /// open fails. An error from `replay` aborts the open and changes nothing on disk;
+    /// [`try_open_replaying`](Self::try_open_replaying) lets it have your own error type.
     ///
     /// ```
     /// use ringwal::Log;
@@ -227,11 +228,14 @@ impl Builder {
     /// Discard the result if the open fails. An error from `restore` aborts the open and changes
     /// nothing on disk. See [`Restore`] for an example.
     ///
+    /// With [`fast_open`](Self::fast_open), the segments that the checkpoint covers are not read.
+    ///
     /// # Errors
     ///
     /// As [`open`](Self::open), and any error of `restore`.
     pub fn open_restoring(self, mut restore: impl FnMut(Restore<'_>) -> Result<()>) -> Result<Log> {
-        self.open_std(&mut after_checkpoint(&mut restore))
+        self.skipping(Skip::Checkpointed { before_nanos: None })
+            .open_std(&mut after_checkpoint(&mut restore))
     }
 
     /// Opens the log like [`read_only`](Self::read_only), and passes every record to `replay`, in
@@ -324,12 +328,15 @@ impl Builder {
         let (recovered, watch) = retry_until_stable(&*storage, shard, || {
             begin();
             let watch = StateWatch::open(&*storage, shard)?;
-            let identity = &self.options.identity;
-            let recovered = recovery::recover(&*storage, shard, policy, identity, mode, on_batch)?;
+            let (identity, mode) = (&self.options.identity, (mode, self.options.skip));
+            let on_state = &mut |_: &State| Ok(());
+            let recovered = recovery::recover_showing(
+                &*storage, shard, policy, identity, mode, on_state, on_batch,
+            )?;
             let damage = recovered.report.damage();
             Ok(((recovered, watch), damage))
         })?;
-        let files = FileCache::new(storage, shard, recovered.origin);
+        let files = FileCache::new(storage, shard, recovered.origin).after(&recovered.report);
         Ok(Reader::of_segments(files, shard, watch, recovered))
     }
 }

@@ -17,7 +17,7 @@
 //!    record cannot disappear. Earlier segments were durable when the last one was named.
 //! 5. Memory is bounded by one scan window ([`crate::segment::window`]), whatever the files
 //!    contain. Each segment is read and verified once, except for the blocks around a torn or
-//!    damaged end.
+//!    damaged end. A fast open leaves out sealed segments ([`skip`]).
 //!
 //! Threading: one thread. A repair requires the log's lock; [`live`] has the rules for reading
 //! without it.
@@ -34,6 +34,7 @@ pub(crate) mod repair;
 mod report;
 mod scan;
 mod segment_end;
+mod skip;
 pub(crate) mod snapshot;
 mod table;
 #[cfg(test)]
@@ -46,3 +47,5 @@ pub(crate) use lost_state::lost_state;
 pub(crate) use recover::{recover, recover_showing};
 pub(crate) use recovered::{OnBatch, Recovered, RecoveredBatch, SegmentInfo, list};
 pub(crate) use scan::known;
+pub(crate) use segment_end::sealed_damage;
+pub(crate) use skip::Skip;

@@ -6,6 +6,7 @@ use crate::engine::manifest::identity::{Identity, Mode};
 use crate::engine::recovery::recovered::{OnBatch, Recovered, list};
 use crate::engine::recovery::report::RecoveryPolicy;
 use crate::engine::recovery::scan::DirScan;
+use crate::engine::recovery::skip::Skip;
 use crate::engine::recovery::{lost, repair};
 use crate::error::Result;
 use crate::format::{State, v1};
@@ -22,16 +23,25 @@ pub(crate) fn recover(
     mode: Mode,
     on_batch: &mut OnBatch<'_>,
 ) -> Result<Recovered> {
-    recover_showing(storage, shard, policy, identity, mode, &mut |_| Ok(()), on_batch)
+    recover_showing(
+        storage,
+        shard,
+        policy,
+        identity,
+        (mode, Skip::Nothing),
+        &mut |_| Ok(()),
+        on_batch,
+    )
 }
 
-/// Like [`recover`], and calls `on_state` with the effective state before the first batch.
+/// Like [`recover`], and calls `on_state` with the effective state before the first batch. The
+/// batches of skipped segments are neither verified nor passed to `on_batch`.
 pub(crate) fn recover_showing(
     storage: &dyn Storage,
     shard: ShardId,
     policy: RecoveryPolicy,
     identity: &Identity,
-    mode: Mode,
+    (mode, skip): (Mode, Skip),
     on_state: &mut dyn FnMut(&State) -> Result<()>,
     on_batch: &mut OnBatch<'_>,
 ) -> Result<Recovered> {
@@ -39,7 +49,7 @@ pub(crate) fn recover_showing(
     let names = list(storage)?;
     let scan = DirScan::new(storage, shard, policy, identity, mode, names)?;
     on_state(scan.state())?;
-    let (mut plan, mut recovered) = scan.run(on_batch)?;
+    let (mut plan, mut recovered) = scan.run(skip, on_batch)?;
     if mode == Mode::Repair {
         if plan.keep.is_some() || recovered.report.format_version == Some(v1::VERSION) {
             // Remove the spares first. On a full disk the saved bytes need their space, and so does

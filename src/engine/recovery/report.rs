@@ -93,6 +93,10 @@ pub struct Recovery {
     pub first_seq: Seq,
     /// The last record; the one before `first_seq` if there are none.
     pub last_seq: Seq,
+    /// After a [fast open](crate::Builder::fast_open) that skipped segments, the record with which
+    /// verification began. `batches` and `padding_bytes` then leave out the skipped segments, and
+    /// `records` and `bytes` count them by their names and lengths.
+    pub unverified_before: Option<Seq>,
     /// The number of bytes after the last batch that were cut off, or that a repair would cut off.
     /// Excludes blocks that were never written.
     pub bytes_cut: u64,
@@ -133,6 +137,30 @@ impl Recovery {
         self.corruption.clone().or_else(|| self.tolerated.clone())
     }
 
+    /// Prints the damage and the losses.
+    fn fmt_damage(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        if let Some(corruption) = &self.corruption {
+            writeln!(f, "damage:   {corruption}")?;
+        }
+        if let Some(tolerated) = &self.tolerated {
+            let path = tolerated.path.display();
+            match tolerated.kind {
+                CorruptionKind::StateUnreadable => {
+                    writeln!(f, "lost:     {path}, tolerated as asked")?;
+                }
+                _ => writeln!(
+                    f,
+                    "lost:     records {} to {}, tolerated as asked: {path} at byte {}",
+                    tolerated.first_seq, tolerated.last_seq, tolerated.offset
+                )?,
+            }
+        }
+        for loss in &self.losses {
+            writeln!(f, "lost:     not acknowledged: {loss}")?;
+        }
+        Ok(())
+    }
+
     /// Copies the kind, checkpoint and label from `state`.
     pub(crate) fn set_identity(&mut self, state: &State) {
         self.kind = state.kind;
@@ -167,6 +195,9 @@ impl fmt::Display for Recovery {
         }
         writeln!(f, "segments: {}, batches: {}", self.segments, self.batches)?;
         writeln!(f, "bytes:    {}, of which padding {}", self.bytes, self.padding_bytes)?;
+        if let Some(seq) = self.unverified_before {
+            writeln!(f, "skipped:  the records before {seq} are verified when they are read")?;
+        }
         if let Some((path, offset)) = &self.cut_at {
             writeln!(
                 f,
@@ -175,25 +206,7 @@ impl fmt::Display for Recovery {
                 path.display()
             )?;
         }
-        if let Some(corruption) = &self.corruption {
-            writeln!(f, "damage:   {corruption}")?;
-        }
-        if let Some(tolerated) = &self.tolerated {
-            let path = tolerated.path.display();
-            match tolerated.kind {
-                CorruptionKind::StateUnreadable => {
-                    writeln!(f, "lost:     {path}, tolerated as asked")?;
-                }
-                _ => writeln!(
-                    f,
-                    "lost:     records {} to {}, tolerated as asked: {path} at byte {}",
-                    tolerated.first_seq, tolerated.last_seq, tolerated.offset
-                )?,
-            }
-        }
-        for loss in &self.losses {
-            writeln!(f, "lost:     not acknowledged: {loss}")?;
-        }
+        self.fmt_damage(f)?;
         if self.state_missing {
             writeln!(f, "state:    there was no state file")?;
         }

@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use crate::engine::manifest::state_file::{StateFile, StateOnDisk};
 use crate::error::{Corruption, Error, Result};
-use crate::format::{State, VERSION};
+use crate::format::State;
 use crate::io::{Access, Storage, StorageFile};
 use crate::mutation::mutated;
 use crate::replication::ShardId;
@@ -24,7 +24,8 @@ use super::lost_state::{segments_seen, state_damage};
 use super::recovered::{OnBatch, Recovered, RecoveredBatch, SegmentInfo, list};
 use super::repair::{RepairPlan, ended_at};
 use super::report::{Recovery, RecoveryPolicy, Verdict};
-use super::segment_end::{SegmentEnd, checkpoint_seq};
+use super::segment_end::{SegmentEnd, checkpoint_seq, end_of};
+use super::skip::{Skip, unread};
 use super::table::{DirAction, DirFacts, End, SegmentsSeen, StateSeen, TailAction};
 use crate::engine::manifest::identity::{Identity, Mode};
 
@@ -104,15 +105,22 @@ impl<'a> DirScan<'a> {
     }
 
     /// Scans the segments and classifies the end of the log.
-    pub(crate) fn run(mut self, on_batch: &mut OnBatch<'_>) -> Result<(RepairPlan, Recovered)> {
+    pub(crate) fn run(
+        mut self,
+        skip: Skip,
+        on_batch: &mut OnBatch<'_>,
+    ) -> Result<(RepairPlan, Recovered)> {
         let live = std::mem::take(&mut self.segments);
         let first_seq = self.state.first_seq;
+        // Without `state`, only the batches tell which log this is.
+        let skip = if self.file.is_some() { skip } else { Skip::Nothing };
+        let skipped = skip.count(self.storage, &self.state, &live)?;
         let next_seq = match live.first() {
             Some((first, _)) if *first > first_seq => {
                 self.classify(&SegmentEnd::without_file(first_seq), Some(*first))?;
-                self.scan_all(&live, on_batch)?
+                self.scan_all(&live, skipped, on_batch)?
             }
-            Some(_) => self.scan_all(&live, on_batch)?,
+            Some(_) => self.scan_all(&live, skipped, on_batch)?,
             None => {
                 self.classify(&SegmentEnd::without_file(first_seq), None)?;
                 first_seq
@@ -225,14 +233,28 @@ impl<'a> DirScan<'a> {
         }
     }
 
-    /// Scans the segments for as long as each continues the previous one. Returns the sequence
-    /// number after the last record.
-    fn scan_all(&mut self, live: &[(u64, String)], on_batch: &mut OnBatch<'_>) -> Result<u64> {
+    /// Scans the segments for as long as each continues the previous one, except for the first
+    /// `skipped`. Returns the sequence number after the last record.
+    fn scan_all(
+        &mut self,
+        live: &[(u64, String)],
+        skipped: usize,
+        on_batch: &mut OnBatch<'_>,
+    ) -> Result<u64> {
         debug_assert!(live.is_sorted_by(|a, b| a.0 < b.0), "segments are scanned in order");
         let mut next_seq = live.first().map_or(1, |(first_seq, _)| *first_seq);
         let mut overlap = None;
         for (index, (first_seq, name)) in live.iter().enumerate() {
             let next = live.get(index + 1).map(|(next, _)| *next);
+            if let Some(next) = next.filter(|_| index < skipped)
+                && let Some(segment) = unread(self.storage, &self.state, (*first_seq, name), next)?
+            {
+                self.recovered.push(segment);
+                self.report.records += next - first_seq;
+                self.report.unverified_before = Some(Seq::new(next));
+                overlap = None;
+                continue;
+            }
             let mut tail = self.scan(*first_seq, name, next, on_batch)?;
             let is_void = next.is_none() && !tail.has_batch;
             if is_void && !mutated("void_by_name") {
@@ -385,19 +407,11 @@ impl<'a> DirScan<'a> {
     }
 
     fn end_of(&self, stop: &Stop, name: &str) -> Result<End> {
-        Ok(match stop.kind {
-            StopKind::EndOfFile => End::OfFile,
-            StopKind::Blank => End::Blank,
-            StopKind::Stale => End::Stale,
-            StopKind::Damaged => End::Damaged,
-            StopKind::OtherLog(_) => End::OtherLog,
+        match stop.kind {
             // A writable open stops at the earlier damage, so report that.
-            StopKind::OtherVersion(_) if self.report.corruption.is_some() => End::Damaged,
-            StopKind::OtherVersion(version) => {
-                let path = self.path(name);
-                return Err(Error::UnsupportedVersion { path, version, newest: VERSION });
-            }
-        })
+            StopKind::OtherVersion(_) if self.report.corruption.is_some() => Ok(End::Damaged),
+            _ => end_of(stop, self.path(name)),
+        }
     }
 
     /// Classifies the end of a segment; `next` is the first record of the next segment. Returns

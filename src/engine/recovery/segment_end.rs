@@ -5,11 +5,12 @@
 
 use std::path::{Path, PathBuf};
 
+use super::recovered::SegmentInfo;
 use super::report::RecoveryPolicy;
 use super::table::{End, Later, TailFacts};
-use crate::error::{Corruption, CorruptionKind, Witness};
-use crate::format::State;
-use crate::segment::reader::LaterBatch;
+use crate::error::{Corruption, CorruptionKind, Error, Result, Witness};
+use crate::format::{State, VERSION};
+use crate::segment::reader::{LaterBatch, Stop, StopKind};
 use crate::seq::Seq;
 
 /// Where the valid batches of a segment end.
@@ -133,6 +134,33 @@ impl SegmentEnd {
         let name = self.name.clone().filter(|_| has_bytes)?;
         Some((name, self.offset, self.file_bytes))
     }
+}
+
+/// Classifies a stop in the file at `path`.
+pub(super) fn end_of(stop: &Stop, path: PathBuf) -> Result<End> {
+    Ok(match stop.kind {
+        StopKind::EndOfFile => End::OfFile,
+        StopKind::Blank => End::Blank,
+        StopKind::Stale => End::Stale,
+        StopKind::Damaged => End::Damaged,
+        StopKind::OtherLog(_) => End::OtherLog,
+        StopKind::OtherVersion(version) => {
+            return Err(Error::UnsupportedVersion { path, version, newest: VERSION });
+        }
+    })
+}
+
+/// The error with which a full recovery would have refused a sealed segment whose scan stops early.
+pub(crate) fn sealed_damage(dir: &Path, segment: &SegmentInfo, stop: &Stop) -> Error {
+    let end = match end_of(stop, dir.join(&segment.name)) {
+        Ok(end) => end,
+        Err(error) => return error,
+    };
+    let (name, offset, has_batch) = (Some(segment.name.clone()), stop.offset, stop.offset > 0);
+    let tail =
+        SegmentEnd { name, end, offset, has_batch, ..SegmentEnd::without_file(stop.expected_seq) };
+    let range = (stop.expected_seq, segment.last_seq.get());
+    Error::Corrupt(tail.corruption(dir, range, Witness::LaterSegment, true))
 }
 
 /// The last record that the checkpoint covers, 0 without one.

@@ -13,11 +13,12 @@ use ringwal::{Error, Kind, Log, Loss, Recovery, Verdict};
 use serde_json::json;
 
 use crate::options::log_dir::{log_dir, require_log};
+use crate::options::parse::parse_bytes;
 use crate::output::damage::{damage_to_json, hint_if_covered};
 use crate::output::exit::{FAILED, Failure};
 use crate::output::json::{cut_stream_to_json, exact, kind_name};
 use crate::output::losses::report_other_shards;
-use crate::output::reading::verified;
+use crate::output::reading::verified_at;
 use crate::output::stdio::{print, say_also};
 use crate::util::text::count;
 
@@ -27,6 +28,7 @@ use crate::util::text::count;
 Examples:
   ringwal verify /srv/log
   ringwal verify /srv/log --json | jq -r .verdict
+  ringwal verify /srv/log --rate 20MiB     # scrub the disk while the log is in use
 
 Exit code 1 means that the log is damaged or the disk is failing. `ringwal inspect --damage` shows
 the damage, and `ringwal salvage` copies the intact records to a new log.")]
@@ -36,15 +38,27 @@ pub(crate) struct VerifyArgs {
     /// Print the report, or the reason why there is none, as one JSON object.
     #[arg(long)]
     pub(crate) json: bool,
+    /// Read at most this many bytes per second (64KiB or more), from the disk instead of the page
+    /// cache. In a log of streams, this checks every record but not the streams' indexes.
+    #[arg(long, value_name = "BYTES", value_parser = parse_rate)]
+    pub(crate) rate: Option<u64>,
     /// The shard to use, if the directory contains several logs.
     #[arg(long, value_name = "N", default_value_t = 0)]
     pub(crate) shard: u16,
 }
 
+/// Parses a size, which may end in `/s`.
+fn parse_rate(text: &str) -> Result<u64, String> {
+    match parse_bytes(text.strip_suffix("/s").unwrap_or(text))? {
+        rate @ 65_536.. => Ok(rate),
+        _ => Err("the rate must be at least 64KiB per second".to_owned()),
+    }
+}
+
 pub(crate) fn run(args: &VerifyArgs) -> Result<ExitCode, Failure> {
     let dir = log_dir(&args.dir);
     let shard = ShardId::new(args.shard);
-    let (report, streams) = match verify_log(&dir, shard) {
+    let (report, streams) = match verify_log(&dir, shard, args.rate) {
         Ok(found) => found,
         Err(error) => {
             let failure = Failure::from(error);
@@ -107,11 +121,17 @@ fn print_cut(cut: &CutStream) -> Result<(), Failure> {
 }
 
 /// Verifies the log, and collects stream statistics for an intact log of streams.
-fn verify_log(dir: &Path, shard: ShardId) -> Result<(Recovery, Option<StreamsStats>), Error> {
+fn verify_log(
+    dir: &Path,
+    shard: ShardId,
+    rate: Option<u64>,
+) -> Result<(Recovery, Option<StreamsStats>), Error> {
     require_log(dir, shard)?;
-    let report = verified(dir, shard)?;
+    let report = verified_at(dir, shard, rate)?;
     let has_streams = report.kind == Some(Kind::Streams) && report.verdict != Verdict::Corrupt;
-    let streams = has_streams.then(|| StreamsStats::of(Log::builder(dir).shard(shard)));
+    // The statistics would read the log again, at full speed.
+    let streams =
+        (has_streams && rate.is_none()).then(|| StreamsStats::of(Log::builder(dir).shard(shard)));
     Ok((report, streams.transpose()?))
 }
 

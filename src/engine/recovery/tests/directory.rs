@@ -43,7 +43,7 @@ fn segments_that_another_writer_adds_before_the_lock_is_taken_count() {
     let policy = RecoveryPolicy::Strict;
     let scan =
         DirScan::new(&memory, ShardId::SINGLE, policy, &identity, Mode::Repair, names).unwrap();
-    let (_, recovered) = scan.run(&mut |_| Ok(())).unwrap();
+    let (_, recovered) = scan.run(crate::engine::recovery::Skip::Nothing, &mut |_| Ok(())).unwrap();
     assert_eq!(recovered.next_seq, Seq::new(6));
 }
 

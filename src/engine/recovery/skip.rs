@@ -1,0 +1,94 @@
+//! Fast open: chooses the sealed segments that recovery does not read.
+//!
+//! A segment is named only after all earlier records are durable. So the next name tells where a
+//! sealed segment ends, and only the last segment can have a torn tail.
+//!
+//! 1. The last segment that has a batch is always read.
+//! 2. A segment is also read if its name, its length or `state` already shows something unusual.
+//! 3. Readers verify every batch anyway, and report damage in a skipped segment as recovery would
+//!    ([`sealed_damage`](super::segment_end::sealed_damage)).
+
+use std::sync::Arc;
+
+use crate::engine::recovery::recovered::SegmentInfo;
+use crate::engine::recovery::segment_end::checkpoint_seq;
+use crate::error::Result;
+use crate::format::State;
+use crate::io::{Access, Storage};
+use crate::mutation::mutated;
+use crate::segment::headers::Headers;
+use crate::segment::reader::{Origin, Scan, SegmentScanner};
+use crate::seq::Seq;
+
+/// The records that the caller of recovery does not need.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Skip {
+    Nothing,
+    /// Those that the checkpoint covers, and that were written before this time if one is given.
+    Checkpointed {
+        before_nanos: Option<u64>,
+    },
+    Everything,
+}
+
+impl Skip {
+    /// How many of the oldest `live` segments need not be read.
+    pub(super) fn count(
+        self,
+        storage: &dyn Storage,
+        state: &State,
+        live: &[(u64, String)],
+    ) -> Result<usize> {
+        let (covered, before_nanos) = match self {
+            Skip::Nothing => return Ok(0),
+            Skip::Checkpointed { before_nanos } => (checkpoint_seq(state), before_nanos),
+            Skip::Everything => (u64::MAX, None),
+        };
+        let [sealed @ .., (last_seq, last)] = live else { return Ok(0) };
+        let file = Arc::from(storage.open(last, Access::Read)?);
+        let scanner = SegmentScanner::new(file, state.shard, Origin::of(state), *last_seq)?;
+        let mut scanner = scanner.with_cuts(&state.cuts).looking_ahead(0);
+        let is_void = matches!(scanner.next_batch()?, Scan::End(_));
+        let most = sealed.len().saturating_sub(usize::from(is_void));
+        let mut count = live[1..].partition_point(|(next, _)| next - 1 <= covered).min(most);
+        // The batches of a segment are older than the first batch of the next one.
+        while let Some(before_nanos) = before_nanos.filter(|_| !mutated("skip_recent_segments"))
+            && count > 0
+        {
+            let (first_seq, name) = &live[count];
+            let mut headers = Headers::new(state.shard, Some(state.log_tag()), *first_seq);
+            let first = headers.next(&*storage.open(name, Access::Read)?)?;
+            if first.is_some_and(|(_, header)| header.time_nanos < before_nanos) {
+                break;
+            }
+            count -= 1;
+        }
+        Ok(count)
+    }
+}
+
+/// Describes a sealed segment without reading it; `next` is the first record of the next one.
+/// Returns `None` if the segment must be read after all.
+pub(super) fn unread(
+    storage: &dyn Storage,
+    state: &State,
+    (first_seq, name): (u64, &str),
+    next: u64,
+) -> Result<Option<SegmentInfo>> {
+    let bytes = storage.open(name, Access::Read)?.bytes()?;
+    let has_gap = state.cuts.end_of(first_seq).is_some_and(|cut| cut < next - 1);
+    if bytes == 0 || has_gap || first_seq < state.first_seq {
+        return Ok(None);
+    }
+    // A later cut before the segment would have removed it, so it was created after this one.
+    let cut = state.cuts.iter().take_while(|cut| cut.seq < first_seq).last();
+    let is_v1 = first_seq < state.cuts.v1_before();
+    Ok(Some(SegmentInfo {
+        first_seq: Seq::new(first_seq),
+        last_seq: Seq::new(next - 1),
+        bytes,
+        payload_bytes: None,
+        name: name.to_owned(),
+        cuts: if is_v1 { Some(0) } else { cut.map(|cut| cut.count as u16) },
+    }))
+}

@@ -1,0 +1,137 @@
+//! Scrubbing: verifies a log from the disk instead of the page cache, at a limited rate.
+//!
+//! It is an ordinary verification through a [`Storage`] that paces every read.
+//!
+//! Threading: one thread, which sleeps between reads.
+
+use std::path::Path;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use crate::engine::options::{Builder, between};
+use crate::engine::recovery::Recovery;
+use crate::error::Result;
+use crate::io::{Access, StdStorage, Storage, StorageFile};
+use crate::sync::plain::Mutex;
+
+/// The lowest rate, in bytes per second.
+const RATE_MIN: u64 = 64 << 10;
+
+impl Builder {
+    /// Like [`verify_telling`](Self::verify_telling), but reads at most `bytes_per_second`, and
+    /// from the disk. Use it to find damage in segments that nobody reads, while the log is in use.
+    ///
+    /// On Linux it bypasses the page cache, so a cached copy cannot hide damage. If the file system
+    /// has no direct I/O, it evicts each file from the cache instead. Other systems may read from
+    /// their cache.
+    ///
+    /// The scan starts again if a truncation overtakes it, so the rate should exceed the rate of
+    /// appends.
+    ///
+    /// ```
+    /// use ringwal::Log;
+    ///
+    /// let dir = tempfile::tempdir()?;
+    /// Log::open(dir.path())?.append("one")?;
+    /// let report = Log::builder(dir.path()).scrub(20 << 20, |_bytes| ())?;
+    /// assert_eq!((report.records, report.corruption), (1, None));
+    /// # Ok::<(), Box<dyn std::error::Error>>(())
+    /// ```
+    ///
+    /// # Errors
+    ///
+    /// As [`verify`](Self::verify); [`Error::Option`](crate::Error::Option) for a rate below 64 KiB
+    /// per second.
+    pub fn scrub(self, bytes_per_second: u64, mut on_bytes: impl FnMut(u64)) -> Result<Recovery> {
+        between("rate", bytes_per_second, (RATE_MIN, u64::MAX))?;
+        let pace = Arc::new(Mutex::new(Pace { bytes_per_second, due: Instant::now() }));
+        let storage = PacedStorage { storage: StdStorage::new(&self.options.dir), pace };
+        self.verify_on(&storage, &mut on_bytes)
+    }
+}
+
+#[derive(Debug)]
+struct Pace {
+    bytes_per_second: u64,
+    /// When the next read may begin.
+    due: Instant,
+}
+
+impl Pace {
+    /// Accounts for a read that began at `start`. Time without reads earns no credit, so a pause
+    /// is not followed by a burst.
+    fn add(&mut self, start: Instant, bytes: usize) {
+        let share = Duration::from_secs_f64(bytes as f64 / self.bytes_per_second as f64);
+        self.due = self.due.max(start) + share;
+    }
+}
+
+#[derive(Debug)]
+struct PacedStorage {
+    storage: StdStorage,
+    pace: Arc<Mutex<Pace>>,
+}
+
+impl Storage for PacedStorage {
+    fn dir(&self) -> &Path {
+        self.storage.dir()
+    }
+
+    fn list(&self) -> Result<Vec<String>> {
+        self.storage.list()
+    }
+
+    fn open(&self, name: &str, access: Access) -> Result<Box<dyn StorageFile>> {
+        let file = self.storage.open(name, access)?;
+        Ok(Box::new(PacedFile { file, pace: Arc::clone(&self.pace) }))
+    }
+}
+
+#[derive(Debug)]
+struct PacedFile {
+    file: Box<dyn StorageFile>,
+    pace: Arc<Mutex<Pace>>,
+}
+
+impl StorageFile for PacedFile {
+    fn bytes(&self) -> Result<u64> {
+        self.file.bytes()
+    }
+
+    fn next_data(&self, from: u64) -> Result<Option<u64>> {
+        self.file.next_data(from)
+    }
+
+    fn read_at(&self, buf: &mut [u8], offset: u64) -> Result<usize> {
+        let mut done = 0;
+        // A large batch is read in pieces, so that it is paced too.
+        for piece in buf.chunks_mut(1 << 20) {
+            let due = self.pace.lock().due;
+            std::thread::sleep(due.saturating_duration_since(Instant::now()));
+            let start = Instant::now();
+            let read = self.file.read_uncached_at(piece, offset + done as u64)?;
+            self.pace.lock().add(start, read);
+            done += read;
+            if read < piece.len() {
+                break;
+            }
+        }
+        Ok(done)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn reads_are_spaced_by_their_size_and_a_pause_earns_no_burst() {
+        let start = Instant::now();
+        let at = |millis| start + Duration::from_millis(millis);
+        let mut pace = Pace { bytes_per_second: 4 << 20, due: start };
+        for (start, mib, due) in [(0, 1, 250), (250, 2, 750), (9000, 1, 9250)] {
+            pace.add(at(start), mib << 20);
+            assert_eq!(pace.due, at(due));
+        }
+    }
+}
