@@ -221,7 +221,8 @@ impl OpenLog {
         let origin = Origin::of(lock(&state).current());
         let last_checkpoint = Mutex::new(Checkpoint::of(lock(&state).current()));
         let last_vote = Mutex::new(lock(&state).current().vote.clone());
-        let files = Arc::new(FileCache::new(Arc::clone(&storage), options.shard, origin));
+        let files =
+            Arc::new(FileCache::new(Arc::clone(&storage), options.shard, origin).after(&recovery));
         recovery.backend = Some(format!("{}, {}", backend.kind, backend.strategy));
         OpenLog {
             shared,

@@ -4,6 +4,7 @@
 //!
 //! | part | job |
 //! |---|---|
+//! | `scrub`, `try_replay` | verify at a limited rate; replay with the caller's error type |
 //! | `sim`, `open` | open a log, on a simulated disk or a real one |
 //! | `copy/` | write a new log: backup, salvage, rebuild |
 //! | `maintenance/` | checkpoint, truncate, rotate, restart, statistics |
@@ -31,9 +32,11 @@ pub(crate) mod options;
 pub(crate) mod read;
 pub(crate) mod record;
 pub(crate) mod recovery;
+mod scrub;
 #[cfg(any(test, feature = "sim"))]
 pub(crate) mod sim;
 #[cfg(test)]
 pub(crate) mod tests;
+mod try_replay;
 
 pub use log::Log;

@@ -5,10 +5,11 @@ pub(crate) mod setters;
 use std::path::PathBuf;
 use std::time::Duration;
 
+use crate::clock::Clock;
 #[cfg(doc)]
 use crate::engine::Log;
 use crate::engine::manifest::identity::Identity;
-use crate::engine::recovery::RecoveryPolicy;
+use crate::engine::recovery::{RecoveryPolicy, Skip};
 use crate::error::{Error, Result};
 use crate::format::{HEADER_SIZE, RECORD_HEAD_SIZE};
 use crate::io::{BackendKind, Blocks, Strategy};
@@ -85,6 +86,9 @@ pub(crate) struct LogOptions {
     pub(crate) direct_io: bool,
     pub(crate) preallocate: Option<Blocks>,
     pub(crate) shard: ShardId,
+    pub(crate) fast_open: bool,
+    /// What this open skips, given `fast_open` and the records that it replays.
+    pub(crate) skip: Skip,
     pub(crate) policy: RecoveryPolicy,
     pub(crate) identity: Identity,
 }
@@ -182,6 +186,8 @@ impl Builder {
                 direct_io: true,
                 preallocate: None,
                 shard: ShardId::SINGLE,
+                fast_open: false,
+                skip: Skip::Nothing,
                 policy: RecoveryPolicy::Strict,
                 identity: Identity { kind: Some(Kind::Raw), label: None },
             },
@@ -356,6 +362,46 @@ impl Builder {
     pub fn recovery(mut self, policy: RecoveryPolicy) -> Builder {
         self.options.policy = policy;
         self
+    }
+
+    /// Opens the log without reading its sealed segments; false by default. Opening then reads
+    /// `state`, the segment list and the last segment, however large the log is. Older segments are
+    /// verified when they are read, and damage is reported then. [`scrub`](Self::scrub) finds
+    /// damage in segments that nobody reads.
+    ///
+    /// It applies to [`open`](Self::open) and [`read_only`](Self::read_only).
+    /// [`open_restoring`](Self::open_restoring) reads only from the checkpoint's segment on. The
+    /// calls that replay or verify every record ignore it.
+    ///
+    /// ```
+    /// use ringwal::{Log, Seq};
+    ///
+    /// let dir = tempfile::tempdir()?;
+    /// Log::open(dir.path())?.append("in the first segment")?;
+    /// Log::open(dir.path())?.append("in the last segment")?;
+    /// let log = Log::builder(dir.path()).fast_open(true).open()?;
+    /// assert_eq!(log.recovery().unverified_before, Some(Seq::new(2)));
+    /// assert_eq!(log.reader()?.collect::<Result<Vec<_>, _>>()?.len(), 2);
+    /// # Ok::<(), Box<dyn std::error::Error>>(())
+    /// ```
+    #[doc(alias("lazy", "fast_restart"))]
+    pub fn fast_open(mut self, fast: bool) -> Builder {
+        self.options.fast_open = fast;
+        self
+    }
+
+    /// Names the records that the caller does not need. A fast open skips them.
+    pub(crate) fn skipping(mut self, skip: Skip) -> Builder {
+        self.options.skip = if self.options.fast_open { skip } else { Skip::Nothing };
+        self
+    }
+
+    /// For a replay that needs the records after the checkpoint, and those of the last `window`.
+    pub(crate) fn replaying_recent(self, window: Duration) -> Builder {
+        let window_nanos = u64::try_from(window.as_nanos()).unwrap_or(u64::MAX);
+        let before_nanos =
+            (window_nanos > 0).then(|| Clock::start().now_nanos().saturating_sub(window_nanos));
+        self.skipping(Skip::Checkpointed { before_nanos })
     }
 
     /// The kind of the log; [`Kind::Raw`] by default. The event log, the key-value log and streams

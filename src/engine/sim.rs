@@ -16,7 +16,7 @@ use crate::engine::options::Builder;
 use crate::engine::read::replay::{OnRecord, Replayed, Restore, after_checkpoint, records_only};
 use crate::engine::read::tail::{Tail, TailFrom};
 use crate::engine::record::RecordRef;
-use crate::engine::recovery::Recovery;
+use crate::engine::recovery::{Recovery, Skip};
 use crate::error::Result;
 use crate::io::{IoQueue, SimDisk, open_queue};
 
@@ -30,7 +30,7 @@ impl Builder {
     ///
     /// As [`open`](Builder::open).
     pub fn open_sim(self, disk: &SimDisk) -> Result<Log> {
-        self.open_stepped(disk, &mut |_| Ok(()))
+        self.skipping(Skip::Everything).open_stepped(disk, &mut |_| Ok(()))
     }
 
     /// [`open_replaying`](Builder::open_replaying) on a simulated disk.
@@ -65,7 +65,8 @@ impl Builder {
         disk: &SimDisk,
         mut restore: impl FnMut(Restore<'_>) -> Result<()>,
     ) -> Result<Log> {
-        self.open_stepped(disk, &mut after_checkpoint(&mut restore))
+        self.skipping(Skip::Checkpointed { before_nanos: None })
+            .open_stepped(disk, &mut after_checkpoint(&mut restore))
     }
 
     /// Opens the log like [`open`](Builder::open), on a real disk, and wraps its I/O queue with
@@ -85,7 +86,7 @@ impl Builder {
         self,
         wrap: impl FnOnce(Box<dyn IoQueue>) -> Box<dyn IoQueue> + Send + 'static,
     ) -> Result<Log> {
-        self.open_with(&mut |_| Ok(()), |storage, options, probe| {
+        self.skipping(Skip::Everything).open_with(&mut |_| Ok(()), |storage, options, probe| {
             let (queue, backend) = open_queue(storage, options, probe)?;
             Ok((wrap(queue), backend))
         })

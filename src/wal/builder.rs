@@ -74,6 +74,9 @@ impl WalBuilder {
         /// [`acknowledge_loss`](WalHandle::acknowledge_loss). With [`RecoveryPolicy::Strict`],
         /// damage is an error and nothing changes.
         recovery(policy: RecoveryPolicy);
+        /// Opening reads only the segments with events after the checkpoint or within the
+        /// deduplication window.
+        fast_open(fast: bool);
         /// Selects one of several logs in the directory; [`ShardId::SINGLE`] by default.
         shard(shard: ShardId);
     }
@@ -182,7 +185,8 @@ impl WalBuilder {
             .segment_bytes(self.config.segment_size)
             .batch_records(self.config.batch_size)
             .record_bytes_max(EVENT_SIZE)
-            .hold_max(self.config.batch_timeout);
+            .hold_max(self.config.batch_timeout)
+            .replaying_recent(self.config.dedup_window);
         let detects_duplicates = !self.config.dedup_window.is_zero();
         let window = detects_duplicates
             .then(|| DedupWindow::new(self.config.dedup_window, self.dedup_entries));

@@ -23,6 +23,9 @@ pub(crate) struct EngineArgs {
     /// How a batch is written and synced.
     #[arg(long, value_enum, default_value_t = StrategyArg::Auto)]
     strategy: StrategyArg,
+    /// Open the log without reading its sealed segments. They are verified when they are read.
+    #[arg(long)]
+    fast_open: bool,
     /// Maximum number of batches in flight [default: 2].
     #[arg(long, value_name = "N")]
     depth: Option<usize>,
@@ -215,6 +218,7 @@ impl EngineArgs {
                 PreallocateArg::Reserve => Some(Blocks::Reserved),
                 PreallocateArg::Never => Some(Blocks::AsTheyCome),
             })
+            .fast_open(self.fast_open)
             .shard(ShardId::new(self.shard));
         builder = given(builder, self.depth, Builder::queue_depth);
         builder = given(builder, self.segment_bytes, Builder::segment_bytes);

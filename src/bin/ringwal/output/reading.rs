@@ -69,8 +69,21 @@ impl Reading {
 
 /// Verifies the log, with a progress bar on a terminal.
 pub(crate) fn verified(dir: &Path, shard: ShardId) -> ringwal::Result<Recovery> {
+    verified_at(dir, shard, None)
+}
+
+/// Like [`verified`]. With a rate in bytes per second, it scrubs the log.
+pub(crate) fn verified_at(
+    dir: &Path,
+    shard: ShardId,
+    rate: Option<u64>,
+) -> ringwal::Result<Recovery> {
     let progress = Progress::of_bytes(segment_bytes(dir, shard));
-    let report = Log::builder(dir).shard(shard).verify_telling(|bytes| progress.add(bytes));
+    let (log, on_bytes) = (Log::builder(dir).shard(shard), |bytes| progress.add(bytes));
+    let report = match rate {
+        Some(rate) => log.scrub(rate, on_bytes),
+        None => log.verify_telling(on_bytes),
+    };
     progress.clear();
     report
 }
