@@ -87,7 +87,8 @@ suites_of() {
         engine)
             suite lib
             suite fork
-            suite log damage_reports:: edge_cases:: idle_watermark:: kind::
+            suite log damage_reports:: edge_cases:: fast_open:: idle_watermark:: kind::
+            suite format releases::
             suite simulation
             suite limits
             suite facades kv::
