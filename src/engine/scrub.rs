@@ -107,6 +107,7 @@ impl StorageFile for PacedFile {
         // A large batch is read in pieces, so that it is paced too.
         for piece in buf.chunks_mut(1 << 20) {
             let due = self.pace.lock().due;
+            #[allow(clippy::disallowed_methods, reason = "a rate limit waits for time itself")]
             std::thread::sleep(due.saturating_duration_since(Instant::now()));
             let start = Instant::now();
             let read = self.file.read_uncached_at(piece, offset + done as u64)?;

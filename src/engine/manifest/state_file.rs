@@ -51,6 +51,7 @@ pub(crate) struct StateFile {
 
 /// The result of opening `state`.
 #[derive(Debug)]
+#[allow(clippy::large_enum_variant, reason = "only returned, and almost always valid")]
 pub(crate) enum StateOnDisk {
     Valid(StateFile),
     Missing,
