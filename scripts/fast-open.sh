@@ -9,6 +9,11 @@
 # RINGWAL names the command, which is built otherwise. ROUNDS is 9 by default.
 set -euo pipefail
 parent=$(realpath "${1:-.}") sizes=("${2:-400}" "${3:-4096}") tail_mib=${TAIL_MIB:-16}
+for mib in "${sizes[@]}"; do
+    [[ $# -le 3 && $mib =~ ^[1-9][0-9]*$ && $mib -gt $tail_mib && ${sizes[0]} != "${sizes[1]}" ]] && continue
+    echo "usage: $0 [DIR [SMALL_MIB [LARGE_MIB]]], with two different sizes above $tail_mib" >&2
+    exit 2
+done
 cd "$(dirname "$0")/.."
 if [ -z "${RINGWAL:-}" ]; then
     cargo build --quiet --locked --release --features cli

@@ -61,9 +61,10 @@ pub(crate) fn run(args: &ExportArgs) -> Result<ExitCode, Failure> {
     let dir = log.dir.clone();
     #[cfg(unix)]
     restrict_output(&dir);
-    let header = header(&log.recovery().cloned().unwrap_or_default(), &dir, shard)?;
-    let kind = log.recovery().and_then(|found| found.kind);
-    if !args.range.is_whole() && kind.is_some_and(knows_what_it_needs) {
+    let mut found = log.recovery().cloned().unwrap_or_default();
+    found.kind = found.kind.or_else(|| old_kind(&dir, shard));
+    let header = header(&found, &dir, shard)?;
+    if !args.range.is_whole() && found.kind.is_some_and(knows_what_it_needs) {
         say("warning:  a part of this kind of log may lack keys or streams, or fail to open")?;
     }
     // Each line stays open until it is known whether it is the last one.
@@ -106,7 +107,7 @@ fn header(found: &Recovery, dir: &Path, shard: ShardId) -> Result<String, Failur
     });
     let value = json!({
         "format_version": FORMAT_VERSION,
-        "kind": found.kind.or_else(|| old_kind(dir, shard)).and_then(kind_name),
+        "kind": found.kind.and_then(kind_name),
         "label_b64": found.label.map(|label| STANDARD.encode(label)),
         "shard": shard.get(),
         "next_seq": found.last_seq.next().get(),
