@@ -2,10 +2,12 @@
 
 #![allow(clippy::unwrap_used, reason = "test helpers may panic")]
 
+mod fast_open;
 mod forged;
 mod kv;
 mod log;
 mod seeds;
 mod space;
 mod streams;
+mod upgrade;
 mod wakeups;

@@ -7,7 +7,7 @@ use std::time::Duration;
 use super::lost::Loss;
 use crate::engine::manifest::checkpoint::Checkpoint;
 use crate::error::{Corruption, CorruptionKind};
-use crate::format::State;
+use crate::format::{State, v1};
 use crate::kind::{Kind, LABEL_BYTES, NO_LABEL, ShowLabel};
 use crate::seq::Seq;
 
@@ -93,6 +93,10 @@ pub struct Recovery {
     pub first_seq: Seq,
     /// The last record; the one before `first_seq` if there are none.
     pub last_seq: Seq,
+    /// After a [fast open](crate::Builder::fast_open) that skipped segments, the record with which
+    /// verification began. `batches` and `padding_bytes` then leave out the skipped segments, and
+    /// `records` and `bytes` count them by their names and lengths.
+    pub unverified_before: Option<Seq>,
     /// The number of bytes after the last batch that were cut off, or that a repair would cut off.
     /// Excludes blocks that were never written.
     pub bytes_cut: u64,
@@ -111,6 +115,10 @@ pub struct Recovery {
     /// Whether one slot of `state` was torn or damaged, so that the other was used. No record is
     /// lost, but the last checkpoint, truncation or clean close may be undone.
     pub state_torn: bool,
+    /// The version of the `state` file that recovery found, if there was one: 1 for a log of the
+    /// first release, 3 for such a log after its upgrade, and 2 for any other. Opening a log of
+    /// version 1 for writing upgrades it.
+    pub format_version: Option<u8>,
     /// The log's kind, if its `state` names one.
     pub kind: Option<Kind>,
     /// The last checkpoint.
@@ -127,6 +135,30 @@ impl Recovery {
     /// The damage to acknowledged records, whether or not the policy tolerates it.
     pub(crate) fn damage(&self) -> Option<Corruption> {
         self.corruption.clone().or_else(|| self.tolerated.clone())
+    }
+
+    /// Prints the damage and the losses.
+    fn fmt_damage(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        if let Some(corruption) = &self.corruption {
+            writeln!(f, "damage:   {corruption}")?;
+        }
+        if let Some(tolerated) = &self.tolerated {
+            let path = tolerated.path.display();
+            match tolerated.kind {
+                CorruptionKind::StateUnreadable => {
+                    writeln!(f, "lost:     {path}, tolerated as asked")?;
+                }
+                _ => writeln!(
+                    f,
+                    "lost:     records {} to {}, tolerated as asked: {path} at byte {}",
+                    tolerated.first_seq, tolerated.last_seq, tolerated.offset
+                )?,
+            }
+        }
+        for loss in &self.losses {
+            writeln!(f, "lost:     not acknowledged: {loss}")?;
+        }
+        Ok(())
     }
 
     /// Copies the kind, checkpoint and label from `state`.
@@ -163,6 +195,9 @@ impl fmt::Display for Recovery {
         }
         writeln!(f, "segments: {}, batches: {}", self.segments, self.batches)?;
         writeln!(f, "bytes:    {}, of which padding {}", self.bytes, self.padding_bytes)?;
+        if let Some(seq) = self.unverified_before {
+            writeln!(f, "skipped:  the records before {seq} are verified when they are read")?;
+        }
         if let Some((path, offset)) = &self.cut_at {
             writeln!(
                 f,
@@ -171,30 +206,19 @@ impl fmt::Display for Recovery {
                 path.display()
             )?;
         }
-        if let Some(corruption) = &self.corruption {
-            writeln!(f, "damage:   {corruption}")?;
-        }
-        if let Some(tolerated) = &self.tolerated {
-            let path = tolerated.path.display();
-            match tolerated.kind {
-                CorruptionKind::StateUnreadable => {
-                    writeln!(f, "lost:     {path}, tolerated as asked")?;
-                }
-                _ => writeln!(
-                    f,
-                    "lost:     records {} to {}, tolerated as asked: {path} at byte {}",
-                    tolerated.first_seq, tolerated.last_seq, tolerated.offset
-                )?,
-            }
-        }
-        for loss in &self.losses {
-            writeln!(f, "lost:     not acknowledged: {loss}")?;
-        }
+        self.fmt_damage(f)?;
         if self.state_missing {
             writeln!(f, "state:    there was no state file")?;
         }
         if self.state_torn {
             writeln!(f, "state:    one slot was torn or damaged, the other was used")?;
+        }
+        match (self.format_version, &self.backend) {
+            (Some(v1::VERSION), Some(_)) => writeln!(f, "format:   upgraded from version 1")?,
+            (Some(v1::VERSION), None) => {
+                writeln!(f, "format:   version 1; the first open for writing upgrades it")?;
+            }
+            _ => {}
         }
         if let Some(backend) = &self.backend {
             writeln!(f, "backend:  {backend}")?;

@@ -17,6 +17,7 @@ use ringwal::replication::ShardId;
 use serde_json::json;
 
 use crate::options::log_dir::{knows_what_it_needs, state_path};
+use crate::options::old_kind::old_kind;
 use crate::options::range::RangeArgs;
 use crate::output::damage::with_covered_hint;
 use crate::output::exit::Failure;
@@ -60,9 +61,10 @@ pub(crate) fn run(args: &ExportArgs) -> Result<ExitCode, Failure> {
     let dir = log.dir.clone();
     #[cfg(unix)]
     restrict_output(&dir);
-    let header = header(&log.recovery().cloned().unwrap_or_default(), &dir, shard)?;
-    let kind = log.recovery().and_then(|found| found.kind);
-    if !args.range.is_whole() && kind.is_some_and(knows_what_it_needs) {
+    let mut found = log.recovery().cloned().unwrap_or_default();
+    found.kind = found.kind.or_else(|| old_kind(&dir, shard));
+    let header = header(&found, &dir, shard)?;
+    if !args.range.is_whole() && found.kind.is_some_and(knows_what_it_needs) {
         say("warning:  a part of this kind of log may lack keys or streams, or fail to open")?;
     }
     // Each line stays open until it is known whether it is the last one.

@@ -43,7 +43,7 @@ fn segments_that_another_writer_adds_before_the_lock_is_taken_count() {
     let policy = RecoveryPolicy::Strict;
     let scan =
         DirScan::new(&memory, ShardId::SINGLE, policy, &identity, Mode::Repair, names).unwrap();
-    let (_, recovered) = scan.run(&mut |_| Ok(())).unwrap();
+    let (_, recovered) = scan.run(crate::engine::recovery::Skip::Nothing, &mut |_| Ok(())).unwrap();
     assert_eq!(recovered.next_seq, Seq::new(6));
 }
 
@@ -141,16 +141,16 @@ fn a_stand_alone_file_cut_at_any_byte_is_read_up_to_there() {
 #[test]
 fn files_of_another_version_are_refused_by_name() {
     let state = log(no_state, &[]);
-    state.edit("state", |bytes| (bytes[4], bytes[88]) = (1, !bytes[88]));
+    state.edit("state", |bytes| (bytes[4], bytes[88]) = (4, !bytes[88]));
     let mut bytes = segment(1).batch(1).batch(1).bytes;
     (bytes[4], bytes[60]) = (3, !bytes[60]);
     let batch = log(no_state, &[(1, bytes)]);
-    for (memory, file, expected) in [(state, "state", 1), (batch, ".seg", 3)] {
+    for (memory, file, expected) in [(state, "state", 4), (batch, ".seg", 3)] {
         for mode in [Mode::Repair, Mode::ReadOnly] {
             match run(&memory, RecoveryPolicy::TolerateTail, mode) {
-                Err(Error::UnsupportedVersion { path, version, newest: 2 }) => {
+                Err(Error::UnsupportedVersion { path, version, newest }) => {
                     assert!(path.to_str().unwrap().ends_with(file));
-                    assert_eq!(version, expected);
+                    assert_eq!((version, newest), (expected, expected - 1));
                 }
                 other => panic!("{other:?}"),
             }
