@@ -9,7 +9,8 @@ use crate::mutation::mutated;
 use crate::sync::plain::Mutex;
 use crate::{Log, Result, Seq, Truncated};
 
-/// A segment is *retired* once it has no live record. It is removed when no [`Pin`] needs it.
+/// A segment is *retired* once it has no live record. It is removed when no [`Pin`] and no
+/// consumer needs it.
 #[derive(Debug)]
 pub(crate) struct Retired {
     log: Log,
@@ -63,6 +64,12 @@ impl Retired {
 
     /// Whether [`free`](Self::free) would remove a segment.
     pub(crate) fn can_free(&self) -> bool {
+        let needed_from = self.segments.lock().needed_from();
+        self.has_unpinned() && self.log.can_free_before(needed_from)
+    }
+
+    /// Whether a retired segment remains that no pin needs. A consumer may need it.
+    pub(crate) fn has_unpinned(&self) -> bool {
         let needed_from = self.segments.lock().needed_from();
         self.log.segments().get(1).is_some_and(|second| second.first_seq <= needed_from)
     }

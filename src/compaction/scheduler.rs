@@ -13,6 +13,9 @@ const BACKOFF: Duration = Duration::from_secs(1);
 /// The backoff doubles this many times, to about four minutes.
 const BACKOFF_DOUBLINGS_MAX: u32 = 8;
 
+/// How often the compactor checks whether consumers have released retired segments.
+const CONSUMER_POLL: Duration = Duration::from_secs(1);
+
 /// A log that is compacted automatically.
 pub(crate) trait Compact: Send + Sync + 'static {
     fn space(&self) -> &Space;
@@ -70,12 +73,16 @@ pub(super) struct Scheduler {
 }
 
 impl Scheduler {
-    /// Handles one wakeup. If the backoff defers the attempt, returns when to call again.
+    /// Handles one wakeup. Returns when to call again, if a backoff or a consumer defers work.
     pub(super) fn round(&mut self, store: &impl Compact) -> Option<Instant> {
         let space = store.space();
         self.is_disk_full |= space.throttle.begin_round();
         let is_over_limit = space.check_limit(store.live_bytes());
         let deferred_until = self.backoff_end(space, is_over_limit);
+        if space.retired.can_free() {
+            // A consumer has moved on, or a pin is gone. The attempt below reports a failure.
+            let _: Result<_> = space.retired.restoring_reserve(|| space.retired.free());
+        }
         if deferred_until.is_none() {
             let pressure = self.take_pressure(space);
             let is_lazy = self.is_simulated && pressure == Pressure::Normal;
@@ -84,7 +91,9 @@ impl Scheduler {
             }
         }
         space.throttle.end_round();
-        deferred_until
+        // Nothing wakes the compactor when a consumer commits.
+        let poll_at = space.retired.has_unpinned().then(|| Instant::now() + CONSUMER_POLL);
+        deferred_until.into_iter().chain(poll_at).min()
     }
 
     /// The end of the backoff, if it applies to this round.

@@ -12,7 +12,7 @@
 //! compaction moves through segments that are entirely live.
 //!
 //! Sizes are bytes on disk: records, batch headers and padding. Retired segments that a reader pins
-//! are not counted, because no compaction could free them.
+//! or a consumer holds are not counted, because no compaction could free them.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -6,26 +6,13 @@
 //! A future may be dropped while its thread waits for the `state` lock. The thread then skips the
 //! write, because a later call may have completed and a vote must never go back.
 
-use std::future::poll_fn;
-use std::io;
-use std::panic::{AssertUnwindSafe, catch_unwind};
-use std::sync::Arc;
-use std::task::{Poll, Waker};
-
 use crate::engine::Log;
+use crate::engine::helper_thread::on_helper_thread;
 use crate::engine::maintenance::truncate::Truncated;
 use crate::engine::manifest::state_file::StateFile;
-use crate::error::{Error, Result};
+use crate::error::Result;
 use crate::mutation::mutated;
 use crate::seq::Seq;
-use crate::sync::{Mutex, thread};
-use crate::wakers::run_foreign;
-
-/// The result of the helper thread, and the waker of its future.
-struct Call<T> {
-    outcome: Option<Result<T>>,
-    waker: Option<Waker>,
-}
 
 impl Log {
     /// The async version of [`checkpoint`](Self::checkpoint), for any runtime. If the future is
@@ -77,52 +64,23 @@ impl Log {
         if self.inner.stepped.is_some() {
             return call(self, &mut self.inner.state());
         }
-        let shared = Arc::new(Mutex::new(Call { outcome: None, waker: None }));
-        let (log, theirs) = (self.clone(), Arc::clone(&shared));
-        let run = move || {
+        let log = self.clone();
+        let run = move |is_dropped: &dyn Fn() -> bool| {
             let mut file = log.inner.state();
-            let is_dropped = Arc::strong_count(&theirs) == 1;
-            if is_dropped && !mutated("note_for_nobody") {
-                return;
-            }
-            let outcome = catch_unwind(AssertUnwindSafe(|| call(&log, &mut file)));
-            drop(file);
-            let outcome = outcome.unwrap_or_else(|_| {
-                let source = io::Error::other("the thread of a note panicked; this is a defect");
-                Err(Error::io("write to", log.dir(), source))
-            });
-            drop(log);
-            let mut call = theirs.lock();
-            call.outcome = Some(outcome);
-            let waker = call.waker.take();
-            drop(call);
-            run_foreign(|| waker.into_iter().for_each(Waker::wake));
+            (!is_dropped() || mutated("note_for_nobody")).then(|| call(&log, &mut file))
         };
-        let started = thread::Builder::new().name("ringwal-note".to_owned()).spawn(run);
-        started.map_err(|source: io::Error| Error::io("start a thread", self.dir(), source))?;
-        poll_fn(|context| {
-            // Cloning a waker runs user code, so do it before taking the lock.
-            let waker = context.waker().clone();
-            let mut call = shared.lock();
-            match call.outcome.take() {
-                Some(outcome) => Poll::Ready(outcome),
-                None => {
-                    let before = call.waker.replace(waker);
-                    drop(call);
-                    drop(before);
-                    Poll::Pending
-                }
-            }
-        })
-        .await
+        on_helper_thread(self.dir().to_path_buf(), run).await
     }
 }
 
 #[cfg(test)]
 mod tests {
+    use std::sync::Arc;
+
     use super::*;
+    use crate::error::Error;
     use crate::io::BackendKind;
-    use crate::wakers::{block_on, poll_once};
+    use crate::wakers::{block_on, poll_once, run_foreign};
 
     #[test]
     fn a_call_that_panics_leaves_nobody_waiting() {

@@ -6,10 +6,14 @@
 //! | `blocking` | async versions of those calls, which run on a helper thread |
 //! | `truncate` | rotation, and truncation at both ends |
 //! | `restart` | restarts the log at a higher sequence number |
+//! | `retention` | chooses the segments that exceed the size or age limit |
+//! | `upkeep` | the thread that applies retention and exports the lag of consumers |
 //! | `stats` | statistics from the batch headers |
 
 mod blocking;
 mod checkpoint;
 mod restart;
+mod retention;
 pub(crate) mod stats;
 pub(crate) mod truncate;
+mod upkeep;

@@ -5,7 +5,9 @@
 
 use crate::engine::Log;
 use crate::engine::commit::ring_thread::control::Control;
+use crate::engine::consumer::hold::{DirLock, Intent};
 use crate::error::{Error, Result};
+use crate::mutation::mutated;
 use crate::seq::Seq;
 use crate::sync::channel::bounded;
 use crate::wakers::may_block;
@@ -16,7 +18,8 @@ impl Log {
     /// that has installed a snapshot from another one. Appends wait during the call.
     ///
     /// The call is atomic: after a crash, the log is either unchanged or restarted with its
-    /// checkpoint. Waiters for records before `seq` return as if those records were durable.
+    /// checkpoint. Waiters for records before `seq` return as if those records were durable. If
+    /// sequence numbers are skipped, each [`Consumer`](crate::Consumer) reports them as missed.
     ///
     /// ```
     /// use ringwal::{Log, Seq};
@@ -38,7 +41,8 @@ impl Log {
     ///
     /// These errors change nothing: [`Error::OutOfRange`] if `seq` is not after the last record
     /// (call [`truncate_after`](Self::truncate_after) first), [`Error::RecordTooLarge`] for the
-    /// payload, and [`Error::StatesUsedUp`]. Other errors are as for [`append`](Self::append).
+    /// payload, [`Error::StatesUsedUp`], and [`Error::Consumer`] if a consumer within its
+    /// limits has not committed every record. Other errors are as for [`append`](Self::append).
     pub fn restart_at(&self, seq: Seq, payload: impl AsRef<[u8]>) -> Result<()> {
         self.shared().require_own_process()?;
         may_block()?;
@@ -52,6 +56,10 @@ impl Log {
         let last = seq.prev();
         let state = self.with_checkpoint(file.current(), (last, last), payload.as_ref())?;
         let all = self.shared().segments().clone();
+        let _announced = DirLock::for_truncation(&*self.inner.storage);
+        if !all.is_empty() && !mutated("consumer_ignored_by_restart") {
+            self.consumers().require_released(min, Intent::Free)?;
+        }
         self.free(&mut file, state, (&all, seq))?;
         let count = file.current().cuts.count();
         let (reply, answer) = bounded(1);

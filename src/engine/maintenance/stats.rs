@@ -10,11 +10,14 @@ use std::ops::RangeInclusive;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use crate::engine::consumer::hold::Intent;
+use crate::engine::consumer::registry::Consumers;
 use crate::engine::maintenance::truncate::Truncated;
 use crate::engine::manifest::checkpoint::Checkpoint;
 use crate::engine::manifest::state_file::StateOnDisk;
 use crate::engine::metrics::Histogram;
 use crate::engine::options::Builder;
+use crate::engine::read::tail::Span;
 use crate::engine::recovery::live::{check_same_log, read_state, retry_until_stable};
 use crate::engine::recovery::lost::losses_among;
 use crate::engine::recovery::snapshot::is_missing;
@@ -195,14 +198,23 @@ impl LogStats {
     }
 
     /// What [`Log::truncate_before`](crate::Log::truncate_before) would free, once the last segment
-    /// is sealed: whole segments that have only records before `seq`.
+    /// is sealed: whole segments that have only records before `seq`, and that no consumer holds.
+    /// This reads the consumers' cursors, and assumes that they hold nothing if it cannot.
     pub fn freed_before(&self, seq: Seq) -> Truncated {
-        let is_freed = |segment: &&SegmentStats| segment.records > 0 && segment.last_seq < seq;
-        let freed = self.segments.iter().take_while(is_freed);
-        let (count, bytes) = freed.fold((0, 0), |(n, bytes), it| (n + 1, bytes + it.file_bytes));
+        let is_before = |segment: &&SegmentStats| segment.records > 0 && segment.last_seq < seq;
+        let span = |it: &SegmentStats| Span {
+            first_seq: it.first_seq,
+            last_seq: it.last_seq,
+            bytes: it.file_bytes,
+        };
+        let before: Vec<_> = self.segments.iter().take_while(is_before).map(span).collect();
+        let released = Consumers::of_files(Arc::clone(&self.storage), self.shard)
+            .released(&before, Intent::Estimate);
+        let count = released.map_or(before.len(), |released| released.segments);
+        let bytes = before[..count].iter().map(|span| span.bytes).sum();
         let kept = self.segments.get(count).map(|segment| segment.first_seq);
         let first_seq = kept.unwrap_or(self.last_seq.next());
-        Truncated { segments: count, bytes, first_seq }
+        Truncated { segments: count, bytes, first_seq, held_segments: before.len() - count }
     }
 
     /// Reads the new headers. A concurrent truncation looks like missing records, so those need

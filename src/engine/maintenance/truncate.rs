@@ -11,14 +11,17 @@
 //! - T3 A file is recycled only after its old name is durably gone.
 //! - T4 A file that a lock-free reader has pinned is removed, not recycled. The reader keeps its
 //!   bytes however fast the log is truncated, and neither side waits.
+//! - T5 No segment that a consumer holds is freed.
 
 use std::sync::Arc;
 
 use crate::engine::Log;
 use crate::engine::catalog::segments::Segments;
 use crate::engine::commit::ring_thread::control::Control;
+use crate::engine::consumer::hold::{DirLock, Intent};
 use crate::engine::manifest::state_file::StateFile;
 use crate::engine::read::reader::Reader;
+use crate::engine::read::tail::Span;
 use crate::engine::recovery::SegmentInfo;
 use crate::engine::recovery::repair::{self, RepairPlan};
 use crate::error::{Corruption, CorruptionKind, Error, Result, Witness};
@@ -58,6 +61,9 @@ pub struct Truncated {
     pub bytes: u64,
     /// The first remaining record.
     pub first_seq: Seq,
+    /// The number of segments that were kept because a [`Consumer`](crate::Consumer) needs them. A
+    /// later call can free them.
+    pub held_segments: usize,
 }
 
 /// A segment of a log, as [`Log::segments`] lists it.
@@ -91,6 +97,12 @@ impl From<&SegmentInfo> for Segment {
         let last_seq = Some(info.last_seq).filter(|&last| last != Seq::NONE);
         Segment { first_seq: info.first_seq, last_seq, bytes: info.bytes }
     }
+}
+
+fn spans(sealed: &[SegmentInfo]) -> Vec<Span> {
+    let span =
+        |&SegmentInfo { first_seq, last_seq, bytes, .. }| Span { first_seq, last_seq, bytes };
+    sealed.iter().map(span).collect()
 }
 
 impl Reader {
@@ -140,18 +152,23 @@ impl Log {
     }
 
     /// Permanently deletes every sealed segment that has only records before `seq`. The active
-    /// segment stays; call [`rotate`](Self::rotate) first to free it too. For a log that does not
-    /// open, see [`Builder::truncate_damaged`](crate::Builder::truncate_damaged).
+    /// segment stays; call [`rotate`](Self::rotate) first to free it too. Segments that a
+    /// [`Consumer`](crate::Consumer) needs stay as well ([`Truncated::held_segments`]). For a log
+    /// that does not open, see [`Builder::truncate_damaged`](crate::Builder::truncate_damaged).
     ///
     /// # Errors
     ///
     /// These errors change nothing: [`Error::OutOfRange`] if `seq` is greater than the durable
-    /// watermark plus one, and [`Error::StatesUsedUp`]. Other errors are as for
-    /// [`append`](Self::append).
+    /// watermark plus one, [`Error::StatesUsedUp`], and [`Error::Io`] if the consumers cannot be
+    /// listed. Other errors are as for [`append`](Self::append).
     pub fn truncate_before(&self, seq: Seq) -> Result<Truncated> {
         self.shared().require_own_process()?;
         may_block()?;
-        let mut file = self.inner.state();
+        self.truncate_before_in(&mut self.inner.state(), seq)
+    }
+
+    /// [`truncate_before`](Self::truncate_before) for a caller that holds the `state` lock.
+    pub(crate) fn truncate_before_in(&self, file: &mut StateFile, seq: Seq) -> Result<Truncated> {
         self.shared().check()?;
         file.require_generations()?;
         let max = self.durable_seq().next();
@@ -159,10 +176,11 @@ impl Log {
             let min = Seq::FIRST;
             return Err(Error::OutOfRange { op: "truncate_before", seq, min, max });
         }
-        let (freed, outcome) = self.freed_before(seq);
+        let _announced = DirLock::for_truncation(&*self.inner.storage);
+        let (freed, outcome) = self.freed_before(seq)?;
         if !freed.is_empty() {
             let state = file.current().clone();
-            self.free(&mut file, state, (&freed, outcome.first_seq))?;
+            self.free(file, state, (&freed, outcome.first_seq))?;
         }
         Ok(outcome)
     }
@@ -210,7 +228,8 @@ impl Log {
         file.require_generations()?;
         let of = (seq, self.durable_seq());
         let state = self.with_checkpoint(file.current(), of, payload)?;
-        let (freed, outcome) = self.freed_before(seq.next());
+        let _announced = DirLock::for_truncation(&*self.inner.storage);
+        let (freed, outcome) = self.freed_before(seq.next())?;
         if freed.is_empty() {
             self.write_state(file, state)?;
             self.show_checkpoint(file.current());
@@ -220,20 +239,29 @@ impl Log {
         Ok(outcome)
     }
 
-    /// The segments that a truncation before `seq` frees.
-    fn freed_before(&self, seq: Seq) -> (Vec<SegmentInfo>, Truncated) {
-        let (freed, first_seq) = {
-            let segments = self.shared().segments();
-            let is_freed = |s: &&SegmentInfo| s.last_seq != Seq::NONE && s.last_seq < seq;
-            let freed: Vec<SegmentInfo> = segments.iter().take_while(is_freed).cloned().collect();
-            let kept = segments.get(freed.len()).map(|segment| segment.first_seq);
-            let first_seq = kept.or(freed.last().map(|segment| segment.last_seq.next()));
-            (freed, first_seq)
-        };
+    /// The sealed segments that have only records before `seq`.
+    pub(super) fn sealed_before(&self, seq: Seq) -> Vec<SegmentInfo> {
+        let is_before = |s: &&SegmentInfo| s.last_seq != Seq::NONE && s.last_seq < seq;
+        self.shared().segments().iter().take_while(is_before).cloned().collect()
+    }
+
+    /// Whether a truncation before `seq` would free a segment; false if that cannot be found out.
+    pub(crate) fn can_free_before(&self, seq: Seq) -> bool {
+        let released =
+            self.consumers().released(&spans(&self.sealed_before(seq)), Intent::Estimate);
+        released.is_ok_and(|released| released.segments > 0)
+    }
+
+    /// The segments that a truncation before `seq` frees: T5.
+    fn freed_before(&self, seq: Seq) -> Result<(Vec<SegmentInfo>, Truncated)> {
+        let mut freed = self.sealed_before(seq);
+        let released = self.consumers().released(&spans(&freed), Intent::Free)?.segments;
+        let held_segments = freed.drain(released..).count();
+        let kept = self.shared().segments().get(released).map(|segment| segment.first_seq);
+        let first_seq = kept.or(freed.last().map(|segment| segment.last_seq.next()));
         let first_seq = first_seq.unwrap_or_else(|| self.first_seq());
         let bytes = freed.iter().map(|segment| segment.bytes).sum();
-        let outcome = Truncated { segments: freed.len(), bytes, first_seq };
-        (freed, outcome)
+        Ok((freed, Truncated { segments: released, bytes, first_seq, held_segments }))
     }
 
     /// Writes `state` with the first remaining record, then frees the segments: T1.
@@ -269,7 +297,9 @@ impl Log {
         let mut recycled = Vec::new();
         for segment in freed {
             let spare = spare_name(self.options().shard, RECYCLED | segment.first_seq.get());
-            let is_wanted = recycled.len() < free_slots && self.inner.backend.fill;
+            let is_wanted = recycled.len() < free_slots
+                && self.inner.backend.fill
+                && self.options().may_recycle(segment.bytes);
             if is_wanted && storage.recycle(&segment.name, &spare)? {
                 recycled.push(spare);
             } else {

@@ -21,6 +21,7 @@
 //! Threading: one owner; any thread may stop it.
 
 mod anchor;
+mod lookup;
 mod proof;
 mod source;
 mod wakeup;
@@ -46,6 +47,7 @@ use crate::sync::{now, park_timeout, thread};
 use crate::wakers::{may_block, waker_of};
 
 use proof::Proof;
+pub(crate) use source::Span;
 use source::{Polled, Source, left_in_process};
 use wakeup::{DirWatcher, Sleeper};
 
@@ -332,8 +334,7 @@ impl Tail {
     }
 
     /// Polls for the next record; `None` at the end.
-    #[cfg_attr(not(feature = "stream"), allow(dead_code, reason = "the stream's"))]
-    fn poll(&mut self, context: &Context<'_>) -> Poll<Option<Result<Record>>> {
+    pub(crate) fn poll(&mut self, context: &Context<'_>) -> Poll<Option<Result<Record>>> {
         loop {
             match self.read() {
                 Ok(Some(record)) => return Poll::Ready(Some(Ok(record))),

@@ -122,6 +122,19 @@ impl Proof {
         Segments::Fixed(Arc::clone(&self.segments), Some(Arc::clone(&self.watch)))
     }
 
+    /// The listed segments, each with the bytes that it uses.
+    pub(super) fn sized_segments(&self) -> Result<Vec<(Seq, u64)>> {
+        let sized = |segment: &SegmentInfo| {
+            let last = self.last_batch.filter(|last| last.segment == segment.first_seq.get());
+            let of_file = || self.storage.open(&segment.name, Access::Read)?.bytes();
+            match last.map_or_else(of_file, |last| Ok(last.offset + last.header.frame_bytes())) {
+                Err(error) if is_missing(&error) => Ok((segment.first_seq, 0)),
+                bytes => Ok((segment.first_seq, bytes?)),
+            }
+        };
+        self.segments.iter().map(sized).collect()
+    }
+
     /// The last record that survives the cuts since this proof was built; `None` if there were
     /// none.
     pub(super) fn left(&self) -> Result<Option<u64>> {
@@ -300,7 +313,7 @@ impl Proof {
 }
 
 /// Opens `state`, or explains why it is missing.
-fn watch_state(storage: &dyn Storage, shard: ShardId) -> Result<Arc<StateWatch>> {
+pub(super) fn watch_state(storage: &dyn Storage, shard: ShardId) -> Result<Arc<StateWatch>> {
     if let Some(watch) = StateWatch::open(storage, shard)? {
         return Ok(watch);
     }

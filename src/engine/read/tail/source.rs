@@ -8,6 +8,7 @@ use crate::engine::commit::committer::Shared;
 use crate::engine::read::reader::Reader;
 use crate::engine::read::tail::proof::Proof;
 use crate::engine::read::tail::wakeup::DirWatcher;
+use crate::engine::recovery::SegmentInfo;
 use crate::error::{Error, Result};
 use crate::io::Storage;
 use crate::replication::ShardId;
@@ -22,6 +23,14 @@ pub(super) enum Source {
 
 /// Started when the tail first waits.
 pub(super) type Watcher = Option<DirWatcher>;
+
+/// The records of a segment, and the bytes that they use.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Span {
+    pub(crate) first_seq: Seq,
+    pub(crate) last_seq: Seq,
+    pub(crate) bytes: u64,
+}
 
 /// The result of polling the log.
 pub(super) enum Polled {
@@ -91,6 +100,24 @@ impl Source {
             Source::InProcess { shared, .. } => Segments::Live(Arc::clone(shared)).first_seq(),
             Source::Files { proof, .. } => Seq::new(proof.state().first_seq),
         }
+    }
+
+    /// The live segments, oldest first. One that is being sealed has no bytes.
+    pub(super) fn spans(&self) -> Result<Vec<Span>> {
+        let sized = match self {
+            Source::InProcess { shared, .. } => {
+                let active = shared.queue().active();
+                let of_active = |first: Seq| active.filter(|(seq, _)| *seq == first.get());
+                let sized = |it: &SegmentInfo| {
+                    (it.first_seq, of_active(it.first_seq).map_or(it.bytes, |(_, bytes)| bytes))
+                };
+                shared.segments().iter().map(sized).collect()
+            }
+            Source::Files { proof, .. } => proof.sized_segments()?,
+        };
+        let ends = sized.iter().skip(1).map(|(next, _)| next.prev()).chain([self.written()]);
+        let span = |(&(first_seq, bytes), last_seq)| Span { first_seq, last_seq, bytes };
+        Ok(sized.iter().zip(ends).map(span).collect())
     }
 
     /// The updated segment list for a reader; `None` for a log of this process, whose list is

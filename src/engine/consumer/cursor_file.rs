@@ -1,0 +1,218 @@
+//! Reads, locks and writes the cursor files of consumers.
+//!
+//! 1. A write goes to one slot and is synced, so a torn write leaves the other slot. It is then
+//!    copied to the other slot without a sync, so that later damage to one slot loses nothing. The
+//!    next write replaces that copy.
+//! 2. A new file is written under a temporary name, synced and renamed.
+//! 3. The owner locks the consumer's lock file, which names the process, and the cursor file too,
+//!    because a lock file can be deleted.
+
+use std::sync::Arc;
+
+use crate::clock::Clock;
+use crate::engine::position::Position;
+use crate::engine::recovery::snapshot::is_missing;
+use crate::error::{CONSUMER_NAME_BYTES_MAX, ConsumerError, Error, Result};
+use crate::format::{CURSOR_BYTES, CURSOR_SLOT_DISTANCE, CURSOR_VERSION, Cursor, CursorError};
+use crate::io::{Access, LockGuard, Storage, StorageFile};
+use crate::mutation::mutated;
+use crate::replication::ShardId;
+use crate::segment::name::{ConsumerFile, is_consumer_name};
+use crate::seq::Seq;
+
+/// The most consumers of one log. Each truncation reads all their cursors.
+const CONSUMERS_MAX: usize = 256;
+
+/// A read can overlap writes of both slots, so damage counts only if this many reads find it.
+const READS_MAX: usize = 3;
+
+pub(super) fn position_of(cursor: &Cursor) -> Position {
+    Position { seq: Seq::new(cursor.seq), time_nanos: cursor.time_nanos, crc: cursor.crc }
+}
+
+/// Returns `cursor` committed now at `position`, which was valid after `cuts` cuts.
+pub(super) fn moved(cursor: Cursor, position: Position, cuts: u64) -> Cursor {
+    let Position { seq, time_nanos, crc } = position;
+    let committed_nanos = Clock::start().now_nanos();
+    Cursor { seq: seq.get(), time_nanos, crc, cuts, committed_nanos, ..cursor }
+}
+
+/// The cursor files of one log.
+#[derive(Clone, Debug)]
+pub(super) struct CursorDir {
+    pub(super) storage: Arc<dyn Storage>,
+    pub(super) shard: ShardId,
+}
+
+impl CursorDir {
+    /// The names of the consumers, sorted.
+    pub(super) fn names(&self) -> Result<Vec<String>> {
+        let files = self.storage.list()?;
+        let names = files.iter().filter_map(|file| ConsumerFile::Cursor.parse(self.shard, file));
+        let mut names: Vec<_> = names.map(str::to_owned).collect();
+        names.sort_unstable();
+        Ok(names)
+    }
+
+    /// Every consumer with its cursor, or with the reason why that cannot be read. Fails if the
+    /// process is short of descriptors or memory, which says nothing about a file.
+    pub(super) fn read_all(&self) -> Result<Vec<(String, Result<Cursor>)>> {
+        let mut all = Vec::new();
+        for name in self.names()? {
+            match self.open(&name, Access::Read).and_then(|file| self.read(&name, &*file)) {
+                Err(error) if is_missing(&error) => {}
+                Err(error) if error.is_shortage() => return Err(error),
+                read => all.push((name, read.map(|(cursor, _)| cursor))),
+            }
+        }
+        Ok(all)
+    }
+
+    /// Makes the cursor that was read earlier durable (C3).
+    pub(super) fn sync(&self, name: &str) -> Result<()> {
+        // Windows syncs only a file that is open for writing.
+        self.open(name, if cfg!(windows) { Access::Write } else { Access::Read })?.sync()
+    }
+
+    fn open(&self, name: &str, access: Access) -> Result<Box<dyn StorageFile>> {
+        self.storage.open(&ConsumerFile::Cursor.name(self.shard, name), access)
+    }
+
+    /// The current cursor, and its slot.
+    fn read(&self, name: &str, file: &dyn StorageFile) -> Result<(Cursor, usize)> {
+        let path = || self.storage.dir().join(ConsumerFile::Cursor.name(self.shard, name));
+        let mut bytes = [0; CURSOR_BYTES];
+        for _ in 0..READS_MAX {
+            let len = file.read_at(&mut bytes, 0)?;
+            match Cursor::newest(&bytes[..len]) {
+                Ok(found) => return Ok(found),
+                Err(CursorError::Damaged) => {}
+                Err(CursorError::OtherVersion(version)) => {
+                    let newest = CURSOR_VERSION;
+                    return Err(Error::UnsupportedVersion { path: path(), version, newest });
+                }
+            }
+        }
+        Err(ConsumerError::Damaged { name: name.to_owned(), path: path() }.into())
+    }
+
+    /// Locks a consumer. One that does not exist is an error unless `may_create` is set.
+    pub(super) fn lock(&self, name: &str, may_create: bool) -> Result<CursorFile> {
+        if !is_consumer_name(name) {
+            let name = name.chars().take(2 * CONSUMER_NAME_BYTES_MAX).collect();
+            return Err(ConsumerError::InvalidName { name }.into());
+        }
+        let (names, name) = (self.names()?, name.to_owned());
+        match names.contains(&name) {
+            false if !may_create => return Err(ConsumerError::NotFound { name }.into()),
+            false if names.len() >= CONSUMERS_MAX => {
+                return Err(ConsumerError::TooMany { limit: CONSUMERS_MAX }.into());
+            }
+            _ => {}
+        }
+        let in_use = |error| match error {
+            Error::Locked { pid, .. } => ConsumerError::InUse { name: name.clone(), pid }.into(),
+            error => error,
+        };
+        let lock = self.storage.lock(&ConsumerFile::Lock.name(self.shard, &name));
+        let lock = lock.map_err(in_use)?;
+        lock.sign()?;
+        let file = match self.open(&name, Access::Write) {
+            Err(error) if is_missing(&error) && may_create => None,
+            opened => Some(opened?),
+        };
+        let file_lock = file.as_ref().map(|file| file.lock()).transpose().map_err(in_use)?;
+        let (dir, file_lock) = (self.clone(), file_lock.flatten());
+        Ok(CursorFile { dir, name, file, current: None, slot: 0, file_lock, lock })
+    }
+}
+
+/// A consumer that this process has locked.
+#[derive(Debug)]
+pub(super) struct CursorFile {
+    dir: CursorDir,
+    name: String,
+    /// `None` until a new consumer's first write.
+    file: Option<Box<dyn StorageFile>>,
+    current: Option<Cursor>,
+    /// The slot that is known to be durable.
+    slot: usize,
+    file_lock: Option<Box<dyn LockGuard>>,
+    lock: Box<dyn LockGuard>,
+}
+
+impl CursorFile {
+    /// Reads the cursor; `None` for a new consumer.
+    pub(super) fn load(&mut self) -> Result<Option<Cursor>> {
+        let Some(file) = &self.file else { return Ok(None) };
+        // A killed owner may have left the file or its name unsynced.
+        file.sync()?;
+        self.dir.storage.sync_dir()?;
+        let (cursor, slot) = self.dir.read(&self.name, &**file)?;
+        (self.current, self.slot) = (Some(cursor), slot);
+        Ok(self.current)
+    }
+
+    /// The cursor that was last loaded or written.
+    pub(super) fn current(&self) -> Cursor {
+        self.current.unwrap_or_default()
+    }
+
+    /// Durably stores `cursor`. After an error, the file has this cursor or the previous one.
+    pub(super) fn write(&mut self, cursor: Cursor) -> Result<()> {
+        let cursor = Cursor { generation: self.current().generation.saturating_add(1), ..cursor };
+        let Some(file) = &self.file else { return self.create(cursor) };
+        let (bytes, slot) = (cursor.encode(), 1 - self.slot);
+        file.write_at(&bytes, (slot * CURSOR_SLOT_DISTANCE) as u64)?;
+        if !mutated("consumer_commit_unsynced") {
+            file.sync()?;
+        }
+        (self.current, self.slot) = (Some(cursor), slot);
+        // The cursor is durable without its copy.
+        let _copied = file.write_at(&bytes, ((1 - slot) * CURSOR_SLOT_DISTANCE) as u64);
+        Ok(())
+    }
+
+    fn create(&mut self, cursor: Cursor) -> Result<()> {
+        let CursorDir { storage, shard } = &self.dir;
+        let temp = ConsumerFile::Temp.name(*shard, &self.name);
+        let name = ConsumerFile::Cursor.name(*shard, &self.name);
+        self.remove_if_present(&temp)?;
+        let write = |file: Box<dyn StorageFile>| {
+            file.write_at(&cursor.encode_file(), 0)?;
+            file.sync().map(|()| file)
+        };
+        let mut file = storage.open(&temp, Access::Create).and_then(write).map_err(|error| {
+            // Best effort: the next attempt removes it otherwise.
+            let _removed = storage.remove(&temp);
+            error.or_no_space(storage.dir().join(&name), CURSOR_BYTES as u64)
+        })?;
+        self.file_lock = file.lock()?;
+        storage.rename(&temp, &name)?;
+        if !mutated("consumer_name_unsynced") {
+            storage.sync_dir()?;
+        }
+        file.set_name(&name);
+        (self.file, self.current) = (Some(file), Some(cursor));
+        Ok(())
+    }
+
+    /// Durably removes the consumer.
+    pub(super) fn remove(self) -> Result<()> {
+        self.remove_if_present(&ConsumerFile::Cursor.name(self.dir.shard, &self.name))?;
+        self.dir.storage.sync_dir()?;
+        let CursorFile { dir, name, lock, .. } = self;
+        // Windows cannot remove a locked file. Elsewhere the lock is held until the file is gone.
+        let _held = (!cfg!(windows)).then_some(lock);
+        // A leftover lock file is harmless.
+        let _removed = dir.storage.remove(&ConsumerFile::Lock.name(dir.shard, &name));
+        Ok(())
+    }
+
+    fn remove_if_present(&self, file: &str) -> Result<()> {
+        match self.dir.storage.remove(file) {
+            Err(error) if is_missing(&error) => Ok(()),
+            removed => removed,
+        }
+    }
+}

@@ -1,0 +1,66 @@
+//! Exports each consumer's lag. The writer's process does this, so the gauges keep moving when a
+//! consumer is dead.
+
+use std::collections::BTreeMap;
+
+use ::metrics::{describe_gauge, gauge};
+
+use crate::engine::Log;
+use crate::engine::consumer::registry::ConsumerInfo;
+use crate::engine::consumer::view::View;
+use crate::engine::metrics::export::CONSUMER_GAUGES;
+use crate::error::{Error, Result};
+use crate::format::Cursor;
+use crate::wakers::run_foreign;
+
+/// The result of comparing a cursor with the log, and the log's cut count at that time.
+type Checked = (Cursor, u64, Result<()>);
+
+/// The consumer gauges of one log.
+#[derive(Default)]
+pub(crate) struct ConsumerGauges {
+    /// The consumers of the last report.
+    reported: BTreeMap<String, Option<Checked>>,
+}
+
+impl ConsumerGauges {
+    /// Reads the cursors and sets the gauges. Those of a removed consumer become 0.
+    pub(crate) fn report(&mut self, log: &Log) {
+        let Ok(listed) = log.consumers().list_checking(|view, name, it| self.check(view, name, it))
+        else {
+            return;
+        };
+        let set = |name: &str, values: [u64; 3]| {
+            let (dir, shard) = (log.dir().display().to_string(), log.options().shard.to_string());
+            let labels = [("log", dir), ("shard", shard), ("consumer", name.to_owned())];
+            for ((gauge, meaning), value) in CONSUMER_GAUGES.into_iter().zip(values) {
+                describe_gauge!(gauge, meaning);
+                gauge!(gauge, &labels).set(value as f64);
+            }
+        };
+        let is_removed = |name: &String, _: &mut _| !listed.iter().any(|it| it.name == *name);
+        run_foreign(|| {
+            self.reported.extract_if(.., is_removed).for_each(|(name, _)| set(&name, [0; 3]));
+            for ConsumerInfo { name, lag_records, lag_bytes, error, .. } in &listed {
+                self.reported.entry(name.clone()).or_default();
+                set(name, [*lag_records, *lag_bytes, u64::from(error.is_some())]);
+            }
+        });
+    }
+
+    /// Like [`View::check`], but reads the consumer's record only if the result may have changed.
+    fn check(&mut self, view: &View, name: Option<&str>, cursor: &Cursor) -> Result<()> {
+        let last = self.reported.entry(name.unwrap_or_default().to_owned()).or_default();
+        let (cuts, is_live) = (view.state.cuts.count(), cursor.seq >= view.state.first_seq);
+        match last {
+            Some((before, count, checked))
+                if is_live
+                    && (*before, *count) == (*cursor, cuts)
+                    && !matches!(checked, Err(Error::Io { .. })) =>
+            {
+                checked.clone()
+            }
+            _ => last.insert((*cursor, cuts, view.check(name, cursor))).2.clone(),
+        }
+    }
+}

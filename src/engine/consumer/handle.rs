@@ -1,0 +1,262 @@
+//! [`Consumer`]: a tail with a durable cursor.
+//!
+//! Threading: one owner; any thread may stop it. An async commit writes on a helper thread.
+
+use std::fmt;
+use std::future::poll_fn;
+use std::sync::Arc;
+use std::task::{Context, Poll};
+use std::time::Duration;
+
+use crate::engine::consumer::cursor_file::{CursorFile, moved, position_of};
+use crate::engine::consumer::view::{View, kept_seq};
+use crate::engine::helper_thread::on_helper_thread;
+use crate::engine::position::Position;
+use crate::engine::read::tail::TailStopper;
+use crate::engine::record::Record;
+use crate::error::{Error, Result};
+use crate::format::Cursor;
+use crate::kind::Kind;
+use crate::seq::Seq;
+use crate::sync::plain::Mutex;
+use crate::wakers::may_block;
+
+/// A named, durable cursor: reads records in order as they become durable, and remembers how far
+/// they were processed. See the [manual](crate::manual::consumers).
+///
+/// The consumer resumes after its last [`commit`](Self::commit), so each record is delivered at
+/// least once. While the consumer is within its [limits](crate::ConsumerOptions), no record after
+/// that commit is freed, even if the consumer is not open. Dropping it commits nothing.
+///
+/// A consumer reads like a [`Tail`](crate::Tail): `next` blocks, and the consumer ends when it is
+/// stopped, after an error, or when a log of this process is closed and all its records were
+/// returned. It can still commit after it has ended.
+///
+/// ```
+/// use ringwal::Log;
+///
+/// let dir = tempfile::tempdir()?;
+/// let log = Log::open(dir.path().join("log"))?;
+/// log.append("one")?;
+/// log.append("two")?;
+/// let mut billing = log.consumer("billing")?;
+/// let record = billing.next().expect("a record")?;
+/// billing.commit(record.position())?;
+/// drop(billing);
+/// assert_eq!(log.consumer("billing")?.next().expect("a record")?.data(), b"two");
+/// # Ok::<(), Box<dyn std::error::Error>>(())
+/// ```
+#[doc(alias("cursor", "subscription", "slot"))]
+pub struct Consumer {
+    name: String,
+    view: View,
+    file: Arc<Mutex<CursorFile>>,
+    /// The cursor as of the last completed commit, readable while a helper thread has the file.
+    committed: Cursor,
+    /// The batch time of the last record that was returned.
+    time_nanos: u64,
+    /// The log's cut count before any uncommitted record was read.
+    cuts: u64,
+}
+
+impl Consumer {
+    pub(super) fn new(name: &str, view: View, file: CursorFile) -> Consumer {
+        let (name, committed) = (name.to_owned(), file.current());
+        let file = Arc::new(Mutex::new(file));
+        Consumer {
+            name,
+            view,
+            file,
+            committed,
+            time_nanos: committed.time_nanos,
+            cuts: committed.cuts,
+        }
+    }
+
+    /// The consumer's name.
+    pub fn name(&self) -> &str {
+        &self.name
+    }
+
+    /// The last committed position. For a new consumer, it is the position before its start.
+    pub fn committed(&self) -> Position {
+        position_of(&self.committed)
+    }
+
+    /// The sequence number of the next record.
+    pub fn next_seq(&self) -> Seq {
+        self.view.tail.next_seq()
+    }
+
+    /// See [`Tail::written_seq`](crate::Tail::written_seq).
+    pub fn written_seq(&self) -> Seq {
+        self.view.tail.written_seq()
+    }
+
+    /// The kind of the log, if it is known.
+    pub fn kind(&self) -> Option<Kind> {
+        self.view.tail.kind()
+    }
+
+    /// Returns a handle that ends the consumer from any thread.
+    pub fn stopper(&self) -> TailStopper {
+        self.view.tail.stopper()
+    }
+
+    /// Whether the consumer has ended: no record follows.
+    pub fn is_over(&self) -> bool {
+        self.view.tail.is_over()
+    }
+
+    /// Returns the next record, or `None` if `timeout` expires or the consumer has ended
+    /// ([`is_over`](Self::is_over)). With a timeout of zero, the call does not wait.
+    ///
+    /// # Errors
+    ///
+    /// [`ConsumerError::Lost`](crate::ConsumerError::Lost) if the next record was freed, and
+    /// [`Error::Diverged`] if `truncate_after` removed a record that was returned. Otherwise as
+    /// [`Tail::next_timeout`](crate::Tail::next_timeout).
+    pub fn next_timeout(&mut self, timeout: Duration) -> Result<Option<Record>> {
+        let read = self.view.tail.next_timeout(timeout);
+        self.deliver(read)
+    }
+
+    /// Waits for the next record, on any runtime; `None` if the consumer has ended. The future may
+    /// be dropped at any time without losing a record. Like a tail, it reads the log's files on the
+    /// calling thread.
+    ///
+    /// # Errors
+    ///
+    /// As [`next_timeout`](Self::next_timeout).
+    pub async fn next_async(&mut self) -> Result<Option<Record>> {
+        poll_fn(|context| self.poll(context)).await
+    }
+
+    /// Waits for the next batch: the records that were written and synced together, which share
+    /// one time. The result is never empty, and never splits an atomic [`Batch`](crate::Batch)
+    /// unless the consumer stood inside it or `truncate_after` cut it. `None` if the consumer has
+    /// ended.
+    ///
+    /// # Errors
+    ///
+    /// As [`next_timeout`](Self::next_timeout).
+    pub fn next_batch(&mut self) -> Result<Option<Vec<Record>>> {
+        self.next_batch_timeout(Duration::MAX)
+    }
+
+    /// Like [`next_batch`](Self::next_batch), but also returns `None` if `timeout` expires.
+    ///
+    /// # Errors
+    ///
+    /// As [`next_timeout`](Self::next_timeout).
+    pub fn next_batch_timeout(&mut self, timeout: Duration) -> Result<Option<Vec<Record>>> {
+        Ok(self.next_timeout(timeout)?.map(|first| self.view.tail.batch_from(first)))
+    }
+
+    /// The async version of [`next_batch`](Self::next_batch). It cancels like
+    /// [`next_async`](Self::next_async).
+    ///
+    /// # Errors
+    ///
+    /// As [`next_timeout`](Self::next_timeout).
+    pub async fn next_batch_async(&mut self) -> Result<Option<Vec<Record>>> {
+        Ok(self.next_async().await?.map(|first| self.view.tail.batch_from(first)))
+    }
+
+    fn poll(&mut self, context: &Context<'_>) -> Poll<Result<Option<Record>>> {
+        self.view.tail.poll(context).map(|read| self.deliver(read.transpose()))
+    }
+
+    /// Notes a record that is returned, or explains a truncation.
+    #[inline]
+    fn deliver(&mut self, read: Result<Option<Record>>) -> Result<Option<Record>> {
+        match &read {
+            Ok(Some(record)) => self.time_nanos = record.time_nanos(),
+            Err(Error::Truncated { seq, .. }) => {
+                let (seq, time_nanos) = (seq.prev().get(), self.time_nanos);
+                let returned = Cursor { seq, time_nanos, cuts: self.cuts, ..self.committed };
+                return Err(self.view.explain(Some(&self.name), &returned)?);
+            }
+            _ => {}
+        }
+        read
+    }
+
+    /// Durably records that every record up to `position` is processed, which allows the log to
+    /// free them. A commit costs one sync, so commit once for many records.
+    ///
+    /// # Errors
+    ///
+    /// [`Error::OutOfRange`] if the position is before the last commit or was not returned yet, and
+    /// [`Error::Diverged`] if `truncate_after` has removed its record; these change nothing. After
+    /// [`Error::Io`], the consumer has this position or the previous one, and may commit again.
+    pub fn commit(&mut self, position: Position) -> Result<()> {
+        may_block()?;
+        let cursor = self.prepare(position)?;
+        self.committed = store(&mut self.file.lock(), cursor)?;
+        Ok(())
+    }
+
+    /// The async version of [`commit`](Self::commit), for any runtime. If the future is dropped
+    /// early, the position may or may not be stored, but it never replaces a later one.
+    ///
+    /// # Errors
+    ///
+    /// As [`commit`](Self::commit).
+    pub async fn commit_async(&mut self, position: Position) -> Result<()> {
+        let (cursor, file) = (self.prepare(position)?, Arc::clone(&self.file));
+        let write = move |_: &dyn Fn() -> bool| Some(store(&mut file.lock(), cursor));
+        let dir = self.view.tail.dir().to_path_buf();
+        self.committed = on_helper_thread(dir, write).await?;
+        Ok(())
+    }
+
+    /// The cursor for a commit at `position`.
+    fn prepare(&mut self, position: Position) -> Result<Cursor> {
+        self.view.tail.require_own_process()?;
+        let (seq, min, max) = (position.seq, self.committed().seq, self.next_seq().prev());
+        if seq < min || seq > max {
+            return Err(Error::OutOfRange { op: "commit", seq, min, max });
+        }
+        let state = self.view.current_state()?;
+        let cursor = moved(self.committed, position, self.cuts);
+        if kept_seq(&cursor, &state) < seq {
+            // The record may have been read before those cuts. If it is in the log, it was read
+            // after them, and so were all later records.
+            self.view.check(Some(&self.name), &cursor)?;
+            let passed = state.cuts.iter().filter(|cut| cut.seq < seq.get());
+            self.cuts = passed.map(|cut| cut.count).fold(self.cuts, u64::max);
+        }
+        Ok(Cursor { cuts: state.cuts.count(), ..cursor })
+    }
+}
+
+/// Writes `cursor` unless the file has a later one. Returns the cursor that the file then has.
+fn store(file: &mut CursorFile, cursor: Cursor) -> Result<Cursor> {
+    if cursor.seq >= file.current().seq {
+        file.write(cursor)?;
+    }
+    Ok(file.current())
+}
+
+impl Iterator for Consumer {
+    type Item = Result<Record>;
+
+    /// Blocks until there is another record. Returns `None` when the consumer has ended.
+    fn next(&mut self) -> Option<Result<Record>> {
+        let read = self.view.tail.next().transpose();
+        self.deliver(read).transpose()
+    }
+}
+
+impl std::iter::FusedIterator for Consumer {}
+
+impl fmt::Debug for Consumer {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Consumer")
+            .field("name", &self.name)
+            .field("committed", &self.committed())
+            .field("tail", &self.view.tail)
+            .finish_non_exhaustive()
+    }
+}

@@ -1,0 +1,162 @@
+//! Decides which segments a truncation must keep for consumers: C2, C3, C5 and C6.
+
+use std::fs::{File, TryLockError};
+use std::time::Duration;
+
+use crate::clock::Clock;
+use crate::engine::consumer::cursor_file::position_of;
+use crate::engine::consumer::options::ConsumerOptions;
+use crate::engine::consumer::view::{Origin, View, bytes_after, kept_seq};
+use crate::engine::read::tail::{Span, TailFrom};
+use crate::error::Result;
+use crate::format::Cursor;
+use crate::io::Storage;
+use crate::mutation::mutated;
+use crate::seq::Seq;
+
+/// The number of attempts to lock the directory, a millisecond apart. Another program may lock it
+/// too, so neither side waits longer. Without the lock, a new consumer can be lost at once.
+const TRUNCATION_TRIES_MAX: u32 = 20;
+const CONSUMER_TRIES_MAX: u32 = 2000;
+
+/// Why a caller asks what the consumers release.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Intent {
+    Estimate,
+    /// The answer must still hold after a power loss (C3).
+    Free,
+}
+
+/// How many of the oldest segments the consumers release.
+#[derive(Debug)]
+pub(crate) struct Released {
+    pub(crate) segments: usize,
+    /// A consumer that needs the next segment, if any segment is held.
+    pub(crate) held_by: Option<String>,
+}
+
+impl Released {
+    fn limit(&mut self, segments: usize, name: &str) {
+        if segments < self.segments && !mutated("consumer_holds_nothing") {
+            (self.segments, self.held_by) = (segments, Some(name.to_owned()));
+        }
+    }
+}
+
+/// Which of `oldest`, the first segments of the log, no consumer needs.
+pub(super) fn released(origin: &Origin, oldest: &[Span], intent: Intent) -> Result<Released> {
+    let mut released = Released { segments: oldest.len(), held_by: None };
+    let cursors = if oldest.is_empty() { Vec::new() } else { origin.dir.read_all()? };
+    if cursors.is_empty() {
+        return Ok(released);
+    }
+    let view = origin.view(TailFrom::First)?;
+    let spans = view.tail.spans()?;
+    let mut relied_on = Vec::new();
+    for (name, cursor) in &cursors {
+        let Ok(cursor) = cursor else {
+            released.limit(released_by_unreadable(oldest), name);
+            continue;
+        };
+        if let Some(kept) = holds_after(cursor, &view, &spans) {
+            released.limit(oldest.partition_point(|span| span.last_seq <= kept), name);
+            relied_on.push(name);
+        }
+    }
+    for name in relied_on
+        .into_iter()
+        .filter(|_| intent == Intent::Free && !mutated("consumer_trusted_unsynced"))
+    {
+        if released.segments > 0 && origin.dir.sync(name).is_err() {
+            released.limit(released_by_unreadable(oldest), name);
+        }
+    }
+    // C5: if a consumer's record is the last one to go, nobody can compare it later.
+    while let Some(last) = oldest[..released.segments].last() {
+        let has_diverged = |(_, cursor): &&(String, Result<Cursor>)| {
+            cursor.as_ref().map(position_of).is_ok_and(|position| {
+                let is_last = position.seq == last.last_seq && position.is_identified();
+                is_last && !view.contains(position).unwrap_or(false)
+            })
+        };
+        let Some((name, _)) = cursors.iter().find(has_diverged) else { break };
+        (released.segments, released.held_by) = (released.segments - 1, Some(name.clone()));
+    }
+    Ok(released)
+}
+
+/// The record after which the consumer holds all others; `None` if it is lost or over a limit.
+fn holds_after(cursor: &Cursor, view: &View, spans: &[Span]) -> Option<Seq> {
+    let kept = kept_seq(cursor, &view.state);
+    let is_lost = cursor.seq.saturating_add(1) < view.state.first_seq;
+    let now_nanos = Clock::start().now_nanos();
+    let is_long_ago = |nanos: u64| now_nanos.saturating_sub(nanos) > cursor.idle_nanos_max;
+    let is_idle = || {
+        let next = || view.tail.record_at(kept.next().max(Seq::new(view.state.first_seq)));
+        is_long_ago(cursor.committed_nanos)
+            && next().ok().flatten().is_some_and(|record| is_long_ago(record.time_nanos()))
+    };
+    let is_over = bytes_after(kept, spans) > cursor.lag_bytes_max || is_idle();
+    (!is_lost && (!is_over || mutated("consumer_holds_for_ever"))).then_some(kept)
+}
+
+/// A consumer whose cursor cannot be read may need any record. It keeps the newest of the segments
+/// that would be freed, up to the default limit.
+fn released_by_unreadable(oldest: &[Span]) -> usize {
+    let mut bytes = 0;
+    let exceeds = |span: &Span| {
+        bytes += span.bytes;
+        bytes > ConsumerOptions::LAG_BYTES_DEFAULT
+    };
+    oldest.iter().rposition(exceeds).map_or(0, |at| at + 1)
+}
+
+/// An advisory lock on the log's directory, on Unix. A truncation holds it shared from before it
+/// reads the cursors until it has written `state` (C6).
+pub(crate) struct DirLock<'s>(Option<&'s File>);
+
+impl<'s> DirLock<'s> {
+    pub(crate) fn for_truncation(storage: &'s dyn Storage) -> DirLock<'s> {
+        DirLock::take(storage, File::try_lock_shared, TRUNCATION_TRIES_MAX)
+    }
+
+    /// Waits for the truncation that a log on another `Storage` has in progress.
+    pub(super) fn wait_for_truncation(storage: &dyn Storage) {
+        drop(DirLock::take(storage, File::try_lock, CONSUMER_TRIES_MAX));
+    }
+
+    fn take(
+        storage: &'s dyn Storage,
+        try_lock: fn(&File) -> Result<(), TryLockError>,
+        tries: u32,
+    ) -> DirLock<'s> {
+        for dir in storage.dir_file().into_iter().cycle().take(tries as usize) {
+            match try_lock(dir) {
+                Ok(()) => return DirLock(Some(dir)),
+                Err(TryLockError::WouldBlock) => std::thread::sleep(Duration::from_millis(1)),
+                // The file system has no such locks.
+                Err(TryLockError::Error(_)) => break,
+            }
+        }
+        DirLock(None)
+    }
+}
+
+impl Drop for DirLock<'_> {
+    fn drop(&mut self) {
+        // If unlocking fails, closing the directory releases the lock.
+        let _unlocked = self.0.map(File::unlock);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_unreadable_cursor_holds_at_most_the_default_limit() {
+        let bytes = ConsumerOptions::LAG_BYTES_DEFAULT / 4;
+        let spans = [Span { first_seq: Seq::FIRST, last_seq: Seq::FIRST, bytes }; 7];
+        assert_eq!([1, 4, 5, 7].map(|len| released_by_unreadable(&spans[..len])), [0, 0, 1, 3]);
+    }
+}

@@ -1,0 +1,31 @@
+//! Named consumers: durable cursors that keep their uncommitted records from being freed.
+//!
+//! | file | job |
+//! |---|---|
+//! | `registry` | opens, lists, resets and removes the consumers of a log |
+//! | `handle` | an open consumer: reads and commits |
+//! | `hold` | decides which segments a truncation must keep |
+//! | `view` | compares a cursor with the log |
+//! | `cursor_file` | reads, locks and writes cursor files |
+//! | `options` | the start and the limits of a consumer |
+//! | `gauges` | exports each consumer's lag |
+//!
+//! - C1 Only the process that holds a consumer's lock writes its cursor file. The log's writer only
+//!   reads it, so the limits apply when the consumer is dead.
+//! - C2 A truncation keeps every record after the position of a consumer that is within its limits.
+//!   After a cut, it keeps every record after the cut as well.
+//! - C3 A truncation syncs a cursor file before it relies on the position in it.
+//! - C4 "Lost" is not stored. A consumer is lost if the record after its position was freed.
+//! - C5 A consumer resumes only after its position was compared with the record in the log. A
+//!   truncation that frees exactly up to that record makes the comparison instead.
+//! - C6 After a cursor is created or moved back, its owner waits for the truncation in progress,
+//!   which may not have seen it, and then checks the position again.
+
+mod cursor_file;
+#[cfg(feature = "metrics")]
+pub(crate) mod gauges;
+pub(crate) mod handle;
+pub(crate) mod hold;
+pub(crate) mod options;
+pub(crate) mod registry;
+mod view;

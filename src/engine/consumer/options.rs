@@ -1,0 +1,80 @@
+//! Where a new consumer starts, and how far a consumer may fall behind.
+
+use std::time::Duration;
+
+use crate::engine::read::tail::TailFrom;
+use crate::format::Cursor;
+
+/// The stored form of "no limit".
+pub(super) const UNLIMITED: u64 = u64::MAX;
+
+/// Options for [`Consumers::open_with`](crate::Consumers::open_with).
+///
+/// The limits are stored with the consumer, and a limit that is not set here keeps its stored
+/// value. A consumer that exceeds either limit no longer keeps records from being freed.
+///
+/// ```
+/// use ringwal::{ConsumerOptions, Log, TailFrom};
+///
+/// let dir = tempfile::tempdir()?;
+/// let log = Log::open(dir.path().join("log"))?;
+/// log.append("old")?;
+/// let options = ConsumerOptions::new().start(TailFrom::END).lag_bytes_max(Some(8 << 30));
+/// assert_eq!(log.consumers().open_with("mailer", options)?.next_seq().get(), 2);
+/// # Ok::<(), Box<dyn std::error::Error>>(())
+/// ```
+#[derive(Clone, Copy, Debug, Default)]
+#[must_use = "options do nothing until a consumer is opened with them"]
+pub struct ConsumerOptions {
+    start: Option<TailFrom>,
+    lag_bytes_max: Option<u64>,
+    idle_nanos_max: Option<u64>,
+}
+
+impl ConsumerOptions {
+    /// The lag limit of a new consumer: 1 GiB.
+    pub const LAG_BYTES_DEFAULT: u64 = 1 << 30;
+    /// The idle limit of a new consumer: seven days.
+    pub const IDLE_DEFAULT: Duration = Duration::from_hours(7 * 24);
+
+    /// The default options.
+    pub fn new() -> ConsumerOptions {
+        ConsumerOptions::default()
+    }
+
+    /// Where the consumer starts if it is new; at the first retained record by default.
+    pub fn start(self, from: impl Into<TailFrom>) -> ConsumerOptions {
+        ConsumerOptions { start: Some(from.into()), ..self }
+    }
+
+    /// The most bytes of the log that may follow the committed position. With `None`, a dead
+    /// consumer can fill the disk.
+    pub fn lag_bytes_max(self, bytes: Option<u64>) -> ConsumerOptions {
+        ConsumerOptions { lag_bytes_max: Some(bytes.unwrap_or(UNLIMITED)), ..self }
+    }
+
+    /// The longest time without a commit while a record waits for the consumer; `None` for no
+    /// limit. A consumer that has committed every record is never idle.
+    pub fn idle_max(self, time: Option<Duration>) -> ConsumerOptions {
+        let nanos = time.and_then(|time| u64::try_from(time.as_nanos()).ok());
+        ConsumerOptions { idle_nanos_max: Some(nanos.unwrap_or(UNLIMITED)), ..self }
+    }
+
+    pub(super) fn start_or_first(&self) -> TailFrom {
+        self.start.unwrap_or(TailFrom::First)
+    }
+
+    /// Returns `stored`, or the defaults, with the limits that are set.
+    pub(super) fn applied_to(&self, stored: Option<Cursor>) -> Cursor {
+        let cursor = stored.unwrap_or(Cursor {
+            lag_bytes_max: ConsumerOptions::LAG_BYTES_DEFAULT,
+            idle_nanos_max: ConsumerOptions::IDLE_DEFAULT.as_nanos() as u64,
+            ..Cursor::default()
+        });
+        Cursor {
+            lag_bytes_max: self.lag_bytes_max.unwrap_or(cursor.lag_bytes_max),
+            idle_nanos_max: self.idle_nanos_max.unwrap_or(cursor.idle_nanos_max),
+            ..cursor
+        }
+    }
+}

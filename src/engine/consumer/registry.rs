@@ -1,0 +1,315 @@
+//! [`Consumers`]: opens, lists, resets and removes the consumers of a log.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use crate::engine::Log;
+use crate::engine::consumer::cursor_file::{CursorDir, CursorFile, moved, position_of};
+use crate::engine::consumer::handle::Consumer;
+use crate::engine::consumer::hold::{self, DirLock, Intent, Released};
+use crate::engine::consumer::options::{ConsumerOptions, UNLIMITED};
+use crate::engine::consumer::view::{Origin, View, bytes_after, kept_seq};
+use crate::engine::options::Builder;
+use crate::engine::position::Position;
+use crate::engine::read::tail::{Span, Tail, TailFrom};
+use crate::error::{ConsumerError, Error, Result};
+use crate::format::Cursor;
+use crate::io::{StdStorage, Storage};
+use crate::replication::ShardId;
+use crate::seq::Seq;
+use crate::wakers::may_block;
+
+/// The most attempts to place a cursor at the first record while truncations free that record.
+const PLACEMENTS_MAX: usize = 8;
+
+/// The named consumers of one log; see the [manual](crate::manual::consumers).
+///
+/// [`Log::consumers`] returns them for an open log, and keeps that log open. [`Builder::consumers`]
+/// returns them for a log that is closed, or open in another process. All methods block.
+///
+/// ```
+/// use ringwal::{Log, TailFrom};
+///
+/// let dir = tempfile::tempdir()?;
+/// let log = Log::open(dir.path().join("log"))?;
+/// let consumers = log.consumers();
+/// drop(consumers.open("billing")?);
+/// log.append("one")?;
+/// assert_eq!(consumers.list()?[0].lag_records, 1);
+/// consumers.reset("billing", TailFrom::END)?;
+/// assert_eq!(consumers.list()?[0].lag_records, 0);
+/// consumers.remove("billing")?;
+/// # Ok::<(), Box<dyn std::error::Error>>(())
+/// ```
+#[derive(Clone, Debug)]
+pub struct Consumers(Origin);
+
+/// The state of a consumer, as [`Consumers::list`] reports it.
+///
+/// ```
+/// let dir = tempfile::tempdir()?;
+/// let log = ringwal::Log::open(dir.path().join("log"))?;
+/// log.consumer("billing")?;
+/// let billing = &log.consumers().list()?[0];
+/// assert!(billing.error.is_none() && billing.lag_bytes_max == Some(1 << 30));
+/// # Ok::<(), Box<dyn std::error::Error>>(())
+/// ```
+#[derive(Clone, Debug)]
+#[non_exhaustive]
+pub struct ConsumerInfo {
+    /// The consumer's name.
+    pub name: String,
+    /// The committed position; `None` if the cursor file cannot be read. The lag is then that of
+    /// the whole log, and the limits are the defaults.
+    pub committed: Option<Position>,
+    /// When the consumer was last committed, created or reset, in nanoseconds since the Unix epoch.
+    pub committed_nanos: Option<u64>,
+    /// The number of records written after the position, including those that were freed.
+    pub lag_records: u64,
+    /// The bytes of the log after the position. The part in the position's segment is an estimate.
+    pub lag_bytes: u64,
+    /// See [`ConsumerOptions::lag_bytes_max`].
+    pub lag_bytes_max: Option<u64>,
+    /// See [`ConsumerOptions::idle_max`].
+    pub idle_max: Option<Duration>,
+    /// Why the consumer cannot resume: it is lost or has diverged, or its cursor cannot be read.
+    pub error: Option<Error>,
+}
+
+impl Consumers {
+    /// The consumers of a log that is read through its files.
+    pub(crate) fn of_files(storage: Arc<dyn Storage>, shard: ShardId) -> Consumers {
+        Consumers(Origin { dir: CursorDir { storage, shard }, log: None })
+    }
+
+    /// Opens a consumer after its committed position, or durably creates it at the first retained
+    /// record. A name has 1 to 64 of the characters `a-z`, `0-9`, `-`, `_` and `.`, and starts with
+    /// a letter or a digit. A log can have 256 consumers.
+    ///
+    /// # Errors
+    ///
+    /// [`Error::Consumer`] if the name is invalid, or if the consumer is in use, lost or damaged.
+    /// [`Error::Diverged`] if the log was rewound or restored to before the committed position.
+    /// [`Error::UnsupportedVersion`] for the cursor file of a newer version. [`Error::NoSpace`],
+    /// and the errors of [`Log::tail`] and [`Builder::tail`].
+    pub fn open(&self, name: &str) -> Result<Consumer> {
+        self.open_with(name, ConsumerOptions::new())
+    }
+
+    /// Like [`open`](Self::open), with a start for a new consumer, and limits.
+    ///
+    /// # Errors
+    ///
+    /// As [`open`](Self::open). [`Error::Truncated`] or [`Error::OutOfRange`] if a new consumer
+    /// would start before the first record, or more than one after the last.
+    pub fn open_with(&self, name: &str, options: ConsumerOptions) -> Result<Consumer> {
+        may_block()?;
+        // First, so that no lock file is created in a directory that is not a log.
+        self.require_log()?;
+        let mut file = self.0.dir.lock(name, true)?;
+        if file.load()?.is_none() {
+            let placed = self.place(&mut file, options.applied_to(None), options.start_or_first());
+            if let Err(error) = placed {
+                let _removed = file.remove();
+                return Err(error);
+            }
+        }
+        let stored = file.current();
+        let view = self.resume(Some(name), &stored)?;
+        let cursor = Cursor { cuts: view.state.cuts.count(), ..options.applied_to(Some(stored)) };
+        if cursor != stored {
+            file.write(cursor)?;
+        }
+        Ok(Consumer::new(name, view, file))
+    }
+
+    /// Durably moves a consumer that is not open, forwards or backwards, so that it continues at
+    /// `to`. This repairs one that is lost, diverged or damaged. A damaged one gets the default
+    /// limits. Returns the sequence number of its next record.
+    ///
+    /// # Errors
+    ///
+    /// [`ConsumerError::NotFound`]; otherwise as [`open_with`](Self::open_with).
+    pub fn reset(&self, name: &str, to: impl Into<TailFrom>) -> Result<Seq> {
+        may_block()?;
+        self.require_log()?;
+        let mut file = self.0.dir.lock(name, false)?;
+        let stored = match file.load() {
+            Err(Error::Consumer(ConsumerError::Damaged { .. })) => None,
+            loaded => loaded?,
+        };
+        self.place(&mut file, ConsumerOptions::new().applied_to(stored), to.into())?;
+        Ok(Seq::new(file.current().seq).next())
+    }
+
+    /// Durably removes a consumer that is not open. The next truncation may free its records.
+    ///
+    /// # Errors
+    ///
+    /// [`ConsumerError::NotFound`], [`ConsumerError::InUse`], [`Error::Io`].
+    pub fn remove(&self, name: &str) -> Result<()> {
+        may_block()?;
+        self.require_log()?;
+        self.0.dir.lock(name, false)?.remove()
+    }
+
+    /// All consumers, open or not, sorted by name. Takes no lock and changes nothing.
+    ///
+    /// # Errors
+    ///
+    /// As [`Log::tail`] and [`Builder::tail`].
+    pub fn list(&self) -> Result<Vec<ConsumerInfo>> {
+        self.list_checking(View::check)
+    }
+
+    /// Like [`list`](Self::list), with the caller's check of each cursor.
+    pub(super) fn list_checking(
+        &self,
+        mut check: impl FnMut(&View, Option<&str>, &Cursor) -> Result<()>,
+    ) -> Result<Vec<ConsumerInfo>> {
+        self.require_log()?;
+        // Before the view, so that no cursor is ahead of it.
+        let cursors = self.0.dir.read_all()?;
+        if cursors.is_empty() {
+            return Ok(Vec::new());
+        }
+        let view = self.0.view(TailFrom::First)?;
+        let spans = view.tail.spans()?;
+        let info = |(name, read): (String, Result<Cursor>)| {
+            let stored = read.as_ref().ok().copied();
+            let error = read.and_then(|cursor| check(&view, Some(&name), &cursor)).err();
+            let whole_log = Seq::new(view.state.first_seq).prev();
+            let kept = stored.map_or(whole_log, |cursor| kept_seq(&cursor, &view.state));
+            let limits = ConsumerOptions::new().applied_to(stored);
+            let finite = |limit: u64| Some(limit).filter(|&limit| limit != UNLIMITED);
+            ConsumerInfo {
+                name,
+                committed: stored.as_ref().map(position_of),
+                committed_nanos: stored.map(|cursor| cursor.committed_nanos),
+                lag_records: view.tail.written_seq().get().saturating_sub(kept.get()),
+                lag_bytes: bytes_after(kept, &spans),
+                lag_bytes_max: finite(limits.lag_bytes_max),
+                idle_max: finite(limits.idle_nanos_max).map(Duration::from_nanos),
+                error,
+            }
+        };
+        let mut listed: Vec<_> = cursors.into_iter().map(info).collect();
+        if listed.iter().any(|info| info.error.is_some()) {
+            // A consumer that has moved on since its cursor was read only looks lost.
+            let again = self.0.dir.read_all()?;
+            for (info, (name, cursor)) in listed.iter_mut().zip(again) {
+                if info.name == name
+                    && cursor.is_ok_and(|it| Some(position_of(&it)) != info.committed)
+                {
+                    info.error = None;
+                }
+            }
+        }
+        Ok(listed)
+    }
+
+    fn require_log(&self) -> Result<()> {
+        match &self.0.log {
+            Some(log) => log.check(),
+            None => Tail::require_state(&*self.0.dir.storage, self.0.dir.shard),
+        }
+    }
+
+    /// Stores `cursor` with the position before `from` (C6).
+    fn place(&self, file: &mut CursorFile, cursor: Cursor, from: TailFrom) -> Result<()> {
+        for _ in 0..PLACEMENTS_MAX {
+            let view = self.0.view(from)?;
+            file.write(moved(cursor, view.start()?, view.state.cuts.count()))?;
+            match &self.0.log {
+                Some(log) => drop(log.inner.state()),
+                None => DirLock::wait_for_truncation(&*self.0.dir.storage),
+            }
+            if view.current_state()?.first_seq <= view.tail.next_seq().get() {
+                break;
+            }
+        }
+        Ok(())
+    }
+
+    /// A view whose tail continues after `cursor`.
+    fn resume(&self, name: Option<&str>, cursor: &Cursor) -> Result<View> {
+        let mut view = self.0.view(TailFrom::First)?;
+        view.check(name, cursor)?;
+        view.tail.seek(Seq::new(cursor.seq).next());
+        Ok(view)
+    }
+
+    fn tail_after(&self, position: Position) -> Result<Tail> {
+        // No cut has a higher count, so only the record itself is compared.
+        Ok(self.resume(None, &moved(Cursor::default(), position, u64::MAX))?.tail)
+    }
+
+    /// Which of `oldest`, the first segments of the log, no consumer needs.
+    pub(crate) fn released(&self, oldest: &[Span], intent: Intent) -> Result<Released> {
+        hold::released(&self.0, oldest, intent)
+    }
+
+    /// Fails if a consumer needs a record before `seq`.
+    pub(crate) fn require_released(&self, seq: Seq, intent: Intent) -> Result<()> {
+        let all = Span { first_seq: Seq::FIRST, last_seq: seq.prev(), bytes: 0 };
+        let held_by = self.released(&[all], intent)?.held_by;
+        held_by.map_or(Ok(()), |name| Err(ConsumerError::Behind { name }.into()))
+    }
+}
+
+impl Log {
+    /// Opens the [`Consumer`] with this name, or creates it at the first retained record.
+    ///
+    /// # Errors
+    ///
+    /// As [`Consumers::open`].
+    pub fn consumer(&self, name: &str) -> Result<Consumer> {
+        self.consumers().open(name)
+    }
+
+    /// The log's named consumers.
+    pub fn consumers(&self) -> Consumers {
+        let (storage, shard) = (Arc::clone(&self.inner.storage), self.options().shard);
+        Consumers(Origin { dir: CursorDir { storage, shard }, log: Some(self.clone()) })
+    }
+
+    /// Like [`tail`](Self::tail), starting after a [`Position`] that the caller has stored. Unlike
+    /// a consumer, the tail keeps no record from being freed. If the record at `position` was
+    /// freed and the next one was not, the two histories cannot be compared, and the call succeeds.
+    ///
+    /// # Errors
+    ///
+    /// [`Error::Diverged`] if the log has another record at that position, or ends before it.
+    /// Otherwise as [`tail`](Self::tail).
+    pub fn tail_after(&self, position: Position) -> Result<Tail> {
+        self.require_own_process()?;
+        self.consumers().tail_after(position)
+    }
+}
+
+impl Builder {
+    /// Like [`Log::consumer`], for a log that is closed or that another process writes. The
+    /// consumer sees records when a [`tail`](Self::tail) would. It needs write access to the
+    /// directory. Of the builder's options, only the shard applies.
+    ///
+    /// # Errors
+    ///
+    /// As [`Consumers::open`].
+    pub fn consumer(self, name: &str) -> Result<Consumer> {
+        self.consumers().open(name)
+    }
+
+    /// The named consumers of a log that is closed or that another process writes.
+    pub fn consumers(self) -> Consumers {
+        Consumers::of_files(Arc::new(StdStorage::new(&self.options.dir)), self.options.shard)
+    }
+
+    /// Like [`Log::tail_after`], for a log that is closed or that another process writes.
+    ///
+    /// # Errors
+    ///
+    /// As [`Log::tail_after`] and [`tail`](Self::tail).
+    pub fn tail_after(self, position: Position) -> Result<Tail> {
+        self.consumers().tail_after(position)
+    }
+}

@@ -1,0 +1,167 @@
+//! The upkeep thread: applies retention, and exports the lag of consumers. A log has one if it has
+//! a retention limit, or if the `metrics` feature is on.
+//!
+//! 1. Under a byte limit, each new spare closes the committer's gate and wakes this thread, which
+//!    makes room for the next spare and opens the gate. So the limit holds even if this thread is
+//!    slow. The gate also opens if a checkpoint, a consumer or an error prevents freeing.
+//! 2. The thread has its own [`Log`], which neither keeps the user's log open nor closes it.
+//! 3. The thread has ended before the log's lock is released.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::thread::{self, JoinHandle};
+use std::time::{Duration, Instant};
+
+use crate::engine::Log;
+use crate::engine::commit::spare_gate::SpareGate;
+#[cfg(feature = "metrics")]
+use crate::engine::consumer::gauges::ConsumerGauges;
+use crate::engine::log::{OpenLog, Running};
+use crate::engine::maintenance::retention::Ages;
+use crate::error::{Error, Result};
+use crate::io::LockGuard;
+use crate::mutation::mutated;
+
+/// The time between two rounds.
+const INTERVAL: Duration = Duration::from_secs(1);
+/// The same while the gate stays closed until a segment is sealed.
+const SEAL_POLL: Duration = Duration::from_millis(1);
+
+impl Log {
+    /// Applies retention to a log that was just opened, and starts its upkeep thread.
+    pub(crate) fn with_upkeep(self) -> Result<Log> {
+        let retention = self.options().retention;
+        if !retention.has_limit() && !cfg!(feature = "metrics") || cfg!(ringwal_model) {
+            return Ok(self);
+        }
+        let mut upkeep = Upkeep {
+            log: self.second_handle(),
+            ages: Ages::new(),
+            #[cfg(feature = "metrics")]
+            gauges: ConsumerGauges::default(),
+            report_at: Instant::now(),
+        };
+        let pause = upkeep.round();
+        self.check().map_err(|error| error.root_cause().clone())?;
+        let is_stopped = Arc::new(AtomicBool::new(false));
+        let theirs = Arc::clone(&is_stopped);
+        let thread = thread::Builder::new().name("ringwal-upkeep".to_owned());
+        let thread = thread.spawn(move || upkeep.run(pause, &theirs));
+        let thread = thread.map_err(|error| Error::io("start a thread for", self.dir(), error))?;
+        if retention.bytes.is_some() && !mutated("retention_without_backpressure") {
+            self.shared().committer().spare_gate.keeper = Some(thread.thread().clone());
+        }
+        let mut running = self.inner.running.lock();
+        let lock = running.lock.take();
+        running.lock = Some(Box::new(StopFirst { is_stopped, thread: Some(thread), _lock: lock }));
+        drop(running);
+        Ok(self)
+    }
+
+    /// Invariant 2. Closing does nothing to a log that has no lock.
+    fn second_handle(&self) -> Log {
+        let open = &*self.inner;
+        let mut inner = OpenLog::new(
+            Arc::clone(&open.shared),
+            open.options.clone(),
+            Arc::clone(&open.storage),
+            open.backend.clone(),
+            open.recovery.clone(),
+            Arc::clone(&open.state),
+            Running { thread: None, lock: None },
+        );
+        inner.files = Arc::clone(&open.files);
+        Log { inner: Arc::new(inner) }
+    }
+}
+
+struct Upkeep {
+    log: Log,
+    ages: Ages,
+    #[cfg(feature = "metrics")]
+    gauges: ConsumerGauges,
+    report_at: Instant,
+}
+
+impl Upkeep {
+    fn run(&mut self, mut pause: Duration, is_stopped: &AtomicBool) {
+        loop {
+            // A wait inside the round may have consumed the wake-up, so check both reasons first.
+            if !is_stopped.load(Ordering::Acquire) && (pause == SEAL_POLL || !self.is_awaited()) {
+                thread::park_timeout(pause);
+            }
+            if is_stopped.load(Ordering::Acquire) || self.log.check().is_err() {
+                return;
+            }
+            pause = self.round();
+        }
+    }
+
+    fn is_awaited(&self) -> bool {
+        self.log.options().retention.bytes.is_some()
+            && self.log.shared().committer().spare_gate.is_closed
+    }
+
+    /// Returns the time until the next round.
+    fn round(&mut self) -> Duration {
+        let is_due = Instant::now() >= self.report_at;
+        if is_due {
+            self.report_at = Instant::now() + INTERVAL;
+        }
+        let waits_for_seal = self.log.options().retention.has_limit() && self.retain();
+        #[cfg(feature = "metrics")]
+        if is_due {
+            self.gauges.report(&self.log);
+        }
+        if waits_for_seal { SEAL_POLL } else { INTERVAL }
+    }
+
+    /// Applies retention and opens the gate. Returns true if the gate must wait for a seal.
+    fn retain(&mut self) -> bool {
+        let shared = self.log.shared();
+        // Read first: the round accounts only for the spares that exist when it begins.
+        let (is_closed, is_busy) = {
+            let committer = shared.committer();
+            (committer.spare_gate.is_closed, committer.is_busy() || !shared.queue().is_empty())
+        };
+        // An error has poisoned the log, or has changed nothing. The next round tries again.
+        let needs_seal = self.log.retain(&mut self.ages).is_ok_and(|it| it.needs_seal);
+        if is_closed && !(needs_seal && is_busy) {
+            shared.committer().spare_gate.is_closed = false;
+            shared.wake_ring();
+        }
+        is_closed && needs_seal && is_busy
+    }
+}
+
+impl Drop for Upkeep {
+    fn drop(&mut self) {
+        if thread::panicking() {
+            // Without this thread the gate would never open again.
+            self.log.shared().committer().spare_gate = SpareGate::default();
+            self.log.shared().panicked("the upkeep thread");
+        }
+    }
+}
+
+/// Wraps the log's lock: invariant 3.
+#[derive(Debug)]
+struct StopFirst {
+    is_stopped: Arc<AtomicBool>,
+    thread: Option<JoinHandle<()>>,
+    _lock: Option<Box<dyn LockGuard>>,
+}
+
+impl LockGuard for StopFirst {}
+
+impl Drop for StopFirst {
+    fn drop(&mut self) {
+        self.is_stopped.store(true, Ordering::Release);
+        // A waker that the thread runs may drop the last handle.
+        let thread = self.thread.take().filter(|it| it.thread().id() != thread::current().id());
+        if let Some(thread) = thread {
+            thread.thread().unpark();
+            let _panicked = thread.join();
+        }
+    }
+}

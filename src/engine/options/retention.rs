@@ -1,0 +1,88 @@
+//! [`Retention`]: the limits on the size and the age of a log.
+
+use std::time::Duration;
+
+use crate::error::{Error, Result};
+use crate::kind::Kind;
+
+/// The byte limit holds this many segments besides the spares.
+const SEGMENTS_PER_LIMIT: u64 = 15;
+
+/// Limits on the size and the age of a log, for [`Builder::retention`](crate::Builder::retention).
+/// See the [manual](crate::manual::retention).
+///
+/// A background thread frees the oldest segments that exceed either limit. It keeps the records
+/// that a [`Consumer`](crate::Consumer) needs. It also keeps those after the last checkpoint, so
+/// **a log without checkpoints needs [`beyond_checkpoint`](Self::beyond_checkpoint)**.
+///
+/// ```
+/// use std::time::Duration;
+/// use ringwal::{Log, Retention, Seq};
+///
+/// let dir = tempfile::tempdir()?;
+/// let retention = Retention::new().bytes(1 << 20).age(Duration::from_hours(24));
+/// let log = Log::builder(dir.path()).retention(retention.beyond_checkpoint(true)).open()?;
+/// for _ in 0..40 {
+///     log.append([7; 50_000])?;
+/// }
+/// assert!(log.first_seq() > Seq::new(20));
+/// # Ok::<(), Box<dyn std::error::Error>>(())
+/// ```
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[must_use = "a retention does nothing until a log is opened with it"]
+pub struct Retention {
+    pub(crate) bytes: Option<u64>,
+    pub(crate) age: Option<Duration>,
+    pub(crate) beyond_checkpoint: bool,
+}
+
+impl Retention {
+    /// The smallest byte limit: 1 MiB.
+    pub const BYTES_MIN: u64 = 1 << 20;
+
+    /// No limits.
+    pub fn new() -> Retention {
+        Retention::default()
+    }
+
+    /// Limits the size of all the log's files, including spares and recycled files; at least
+    /// [`BYTES_MIN`](Self::BYTES_MIN). The segment size is reduced to a sixteenth of the limit if
+    /// it is larger, and further with more than one spare. Appends wait if they outrun the thread
+    /// that frees segments.
+    pub fn bytes(self, bytes: u64) -> Retention {
+        Retention { bytes: Some(bytes), ..self }
+    }
+
+    /// Frees a segment once its last batch is this old, even if the log is idle. The active segment
+    /// is sealed when its first batch is an eighth of this age, or one second if that is more.
+    pub fn age(self, age: Duration) -> Retention {
+        Retention { age: Some(age), ..self }
+    }
+
+    /// Also frees records that no checkpoint covers; false by default.
+    pub fn beyond_checkpoint(self, beyond_checkpoint: bool) -> Retention {
+        Retention { beyond_checkpoint, ..self }
+    }
+
+    pub(crate) fn has_limit(&self) -> bool {
+        self.bytes.is_some() || self.age.is_some()
+    }
+
+    /// The largest segment size that honours the byte limit.
+    pub(crate) fn segment_bytes_max(&self, spares: usize) -> Option<u64> {
+        let segments = SEGMENTS_PER_LIMIT + spares.max(1) as u64;
+        self.bytes.map(|bytes| bytes / segments / 4096 * 4096)
+    }
+
+    pub(crate) fn validate(&self, kind: Option<Kind>) -> Result<()> {
+        let invalid = |value, expected| Err(Error::Option { name: "retention", value, expected });
+        if let Some(bytes) = self.bytes.filter(|&bytes| bytes < Retention::BYTES_MIN) {
+            return invalid(format!("{bytes} bytes"), format!("at least {}", Retention::BYTES_MIN));
+        }
+        if self.has_limit() && !matches!(kind, Some(Kind::Raw | Kind::Events)) {
+            let expected = "none: only raw and event logs can drop their oldest records".to_owned();
+            return invalid("set".to_owned(), expected);
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,73 @@
+//! What consumers need from a tail besides its next record: batches, records by number, and the
+//! sizes of the segments.
+
+use std::path::Path;
+
+use crate::engine::read::tail::Tail;
+use crate::engine::read::tail::proof::watch_state;
+use crate::engine::read::tail::source::{Source, Span};
+use crate::engine::record::Record;
+use crate::error::{Error, Result};
+use crate::io::Storage;
+use crate::replication::ShardId;
+use crate::seq::Seq;
+
+impl Tail {
+    /// Fails as [`of_files`](Self::of_files) does if the log has no valid `state`.
+    pub(crate) fn require_state(storage: &dyn Storage, shard: ShardId) -> Result<()> {
+        watch_state(storage, shard).map(drop)
+    }
+
+    /// Fails in a child of the process that opened the log.
+    pub(crate) fn require_own_process(&self) -> Result<()> {
+        match &self.source {
+            Source::InProcess { shared, .. } => shared.require_own_process(),
+            Source::Files { .. } => Ok(()),
+        }
+    }
+
+    pub(crate) fn dir(&self) -> &Path {
+        self.reader.dir()
+    }
+
+    /// Moves a tail that has not returned a record yet.
+    pub(crate) fn seek(&mut self, seq: Seq) {
+        self.reader.seek(seq);
+    }
+
+    /// Returns `first`, the record that the tail has just returned, and the rest of its batch.
+    pub(crate) fn batch_from(&mut self, first: Record) -> Vec<Record> {
+        let rest = self.reader.left_in_batch();
+        let mut batch = Vec::with_capacity(rest + 1);
+        batch.push(first);
+        for _ in 0..rest {
+            let next = self.next_seq();
+            let Some(Ok(record)) = self.reader.next() else {
+                // A cut has removed the rest. The next read deals with it.
+                self.reader.seek(next);
+                break;
+            };
+            batch.push(record);
+        }
+        batch
+    }
+
+    /// Reads a record that is written, even if it is not known to be durable. `None` if the log
+    /// does not have it. The tail does not move.
+    pub(crate) fn record_at(&self, seq: Seq) -> Result<Option<Record>> {
+        if seq < self.source.first_seq() || seq > self.written_seq() {
+            return Ok(None);
+        }
+        let mut reader = self.source.reader(seq);
+        reader.extend(None, seq);
+        match reader.next() {
+            Some(Err(Error::Truncated { .. })) => Ok(None),
+            read => read.transpose(),
+        }
+    }
+
+    /// The live segments, oldest first.
+    pub(crate) fn spans(&self) -> Result<Vec<Span>> {
+        self.source.spans()
+    }
+}

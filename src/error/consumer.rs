@@ -1,0 +1,113 @@
+//! The errors of named consumers.
+
+use std::fmt;
+use std::path::PathBuf;
+
+use crate::seq::Seq;
+
+/// The longest name of a consumer, in bytes.
+pub(crate) const CONSUMER_NAME_BYTES_MAX: usize = 64;
+
+/// Why an operation on a [`Consumer`](crate::Consumer) failed; see
+/// [`Error::Consumer`](crate::Error::Consumer). None of these errors changes anything.
+///
+/// ```
+/// use ringwal::{ConsumerError, Error, Log};
+///
+/// let dir = tempfile::tempdir()?;
+/// let log = Log::open(dir.path().join("log"))?;
+/// let _first = log.consumer("billing")?;
+/// let second = log.consumer("billing");
+/// assert!(matches!(second, Err(Error::Consumer(ConsumerError::InUse { .. }))));
+/// # Ok::<(), Box<dyn std::error::Error>>(())
+/// ```
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum ConsumerError {
+    /// Records were freed before the consumer committed them. The consumer must be
+    /// [reset](crate::Consumers::reset).
+    Lost {
+        /// The consumer.
+        name: String,
+        /// The first missed record. If the log was also rewound and no longer knows how far, this
+        /// is the first record that it ever had.
+        first_seq: Seq,
+        /// The last missed record.
+        last_seq: Seq,
+    },
+    /// The consumer is open, in this process or in another one.
+    InUse {
+        /// The consumer.
+        name: String,
+        /// The process that has it open, if that is known.
+        pid: Option<u32>,
+    },
+    /// Both slots of the consumer's cursor file are damaged. The consumer must be
+    /// [reset](crate::Consumers::reset).
+    Damaged {
+        /// The consumer.
+        name: String,
+        /// The cursor file.
+        path: PathBuf,
+    },
+    /// The operation would remove records that the consumer still needs.
+    Behind {
+        /// The consumer.
+        name: String,
+    },
+    /// No consumer has this name.
+    NotFound {
+        /// The name that was given.
+        name: String,
+    },
+    /// The name is not allowed; see [`Consumers::open`](crate::Consumers::open).
+    InvalidName {
+        /// The name that was given, shortened if it is long.
+        name: String,
+    },
+    /// The log already has the maximum number of consumers.
+    TooMany {
+        /// That number.
+        limit: usize,
+    },
+}
+
+impl fmt::Display for ConsumerError {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            ConsumerError::Lost { name, first_seq, last_seq } => write!(
+                f,
+                "consumer {name} missed records {first_seq} to {last_seq}, which are no longer in \
+                 the log; reset the consumer to continue without them"
+            ),
+            ConsumerError::InUse { name, pid: Some(pid) } => {
+                write!(f, "consumer {name} is in use by process {pid}; close it there first")
+            }
+            ConsumerError::InUse { name, pid: None } => {
+                write!(f, "consumer {name} is in use; close it first")
+            }
+            ConsumerError::Damaged { name, path } => write!(
+                f,
+                "the cursor file {} is damaged; reset consumer {name} to the record at which it \
+                 should continue",
+                path.display()
+            ),
+            ConsumerError::Behind { name } => write!(
+                f,
+                "consumer {name} still needs records that this would remove; wait until it has \
+                 committed them, or reset or remove it"
+            ),
+            ConsumerError::NotFound { name } => {
+                write!(f, "there is no consumer {name}; list the consumers to see their names")
+            }
+            ConsumerError::InvalidName { name } => write!(
+                f,
+                "{name:?} is not a consumer name; use 1 to {CONSUMER_NAME_BYTES_MAX} of the \
+                 characters a-z, 0-9, '-', '_' and '.', starting with a letter or a digit"
+            ),
+            ConsumerError::TooMany { limit } => {
+                write!(f, "the log has {limit} consumers, which is the limit; remove one first")
+            }
+        }
+    }
+}
