@@ -3,6 +3,7 @@
 //! Each variant has the operation, the path or the option, and the cause. Messages are in lower
 //! case, and name the cause and the next step.
 
+mod consumer;
 mod corruption;
 
 use std::fmt;
@@ -10,6 +11,8 @@ use std::io;
 use std::path::PathBuf;
 use std::sync::Arc;
 
+pub(crate) use consumer::CONSUMER_NAME_BYTES_MAX;
+pub use consumer::ConsumerError;
 pub use corruption::{Corruption, CorruptionKind, Witness};
 
 use crate::kind::{Kind, LABEL_BYTES, ShowLabel};
@@ -49,6 +52,19 @@ pub enum Error {
     Closed,
     /// Acknowledged data is damaged or missing.
     Corrupt(Corruption),
+    /// A named consumer cannot be used, or prevents the operation.
+    Consumer(ConsumerError),
+    /// The log no longer has the record of a [`Position`](crate::Position), because the log was
+    /// rewound or restored from a backup.
+    Diverged {
+        /// The consumer that has the position, if any.
+        consumer: Option<String>,
+        /// The sequence number of the position.
+        seq: Seq,
+        /// The last record that both histories share. If the histories differ before the first
+        /// retained record, this may be the record before that one.
+        last_common: Seq,
+    },
     /// The file to import is damaged. Nothing was imported.
     Import {
         /// The file.
@@ -309,6 +325,17 @@ impl fmt::Display for Error {
         match self {
             Error::Closed => write!(f, "the log is closed; reopen it to continue"),
             Error::Corrupt(corruption) => corruption.fmt(f),
+            Error::Consumer(error) => error.fmt(f),
+            Error::Diverged { consumer, seq, last_common } => write!(
+                f,
+                "the log was rewound or restored after record {seq} was read, and the histories \
+                 differ from record {next} on; undo the effects of records {next} to {seq}, then \
+                 {} record {next}",
+                consumer
+                    .as_ref()
+                    .map_or("resume at".into(), |it| format!("reset consumer {it} to")),
+                next = last_common.next(),
+            ),
             Error::Io { op, path, source } => {
                 write!(f, "{op} failed on {}: {source}", path.display())
             }
@@ -441,6 +468,12 @@ impl fmt::Display for Error {
                 write!(f, "a value of {bytes} bytes is over the limit of {limit}; split it")
             }
         }
+    }
+}
+
+impl From<ConsumerError> for Error {
+    fn from(error: ConsumerError) -> Error {
+        Error::Consumer(error)
     }
 }
 

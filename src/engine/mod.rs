@@ -6,7 +6,9 @@
 //! |---|---|
 //! | `sim`, `open` | open a log, on a simulated disk or a real one |
 //! | `copy/` | write a new log: backup, salvage, rebuild |
-//! | `maintenance/` | checkpoint, truncate, rotate, restart, statistics |
+//! | `maintenance/` | checkpoint, truncate, rotate, restart, retention, statistics |
+//! | `consumer/` | named consumers, and the segments that they hold |
+//! | `position`, `helper_thread` | the identity of a record; blocking calls for async callers |
 //! | `read/` | readers, replay and tails |
 //! | `append/` | accept records, apply backpressure, wait for durability |
 //! | `dir/` | create and check directories |
@@ -20,14 +22,17 @@
 pub(crate) mod append;
 mod catalog;
 pub(crate) mod commit;
+pub(crate) mod consumer;
 pub(crate) mod copy;
 pub(crate) mod dir;
+mod helper_thread;
 mod log;
 pub(crate) mod maintenance;
 pub(crate) mod manifest;
 pub(crate) mod metrics;
 mod open;
 pub(crate) mod options;
+pub(crate) mod position;
 pub(crate) mod read;
 pub(crate) mod record;
 pub(crate) mod recovery;

@@ -90,7 +90,7 @@ impl Builder {
         replay: &mut OnStep<'_>,
         make_queue: impl FnOnce(Arc<dyn Storage>, &QueueOptions, &str) -> Queue + Send + 'static,
     ) -> Result<Log> {
-        let options = self.options;
+        let options = self.options.fit_retention();
         let (lock, recovered, sparse_index) = lock_and_recover(&options, &*storage, replay)?;
         let Recovered { state, segments, next_seq, report, .. } = recovered;
         let Some(state) = state else { return Err(Error::Closed) };
@@ -114,7 +114,7 @@ impl Builder {
         tell_opened(&inner.options.dir, &inner.recovery, &inner.backend);
         #[cfg(feature = "metrics")]
         inner.shared.report();
-        Ok(Log { inner: Arc::new(inner) })
+        Log { inner: Arc::new(inner) }.with_upkeep()
     }
 
     /// Opens the log on a simulated disk, without a thread.
@@ -122,7 +122,7 @@ impl Builder {
     pub(crate) fn open_stepped(mut self, disk: &SimDisk, replay: &mut OnStep<'_>) -> Result<Log> {
         self.options.validate()?;
         self.options.dir = disk.dir().to_path_buf();
-        let options = self.options;
+        let options = self.options.fit_retention();
         let storage: Arc<dyn Storage> = Arc::new(disk.clone());
         let (lock, recovered, sparse_index) = lock_and_recover(&options, &*storage, replay)?;
         let Recovered { state, segments, next_seq, report, .. } = recovered;

@@ -1,5 +1,6 @@
 //! The options of a log, and their builder.
 
+pub(crate) mod retention;
 pub(crate) mod setters;
 
 use std::path::PathBuf;
@@ -8,6 +9,7 @@ use std::time::Duration;
 #[cfg(doc)]
 use crate::engine::Log;
 use crate::engine::manifest::identity::Identity;
+use crate::engine::options::retention::Retention;
 use crate::engine::recovery::RecoveryPolicy;
 use crate::error::{Error, Result};
 use crate::format::{HEADER_SIZE, RECORD_HEAD_SIZE};
@@ -87,6 +89,7 @@ pub(crate) struct LogOptions {
     pub(crate) shard: ShardId,
     pub(crate) policy: RecoveryPolicy,
     pub(crate) identity: Identity,
+    pub(crate) retention: Retention,
 }
 
 impl LogOptions {
@@ -120,7 +123,22 @@ impl LogOptions {
                 expected: "none, or 10 ms to 1 h".to_owned(),
             });
         }
-        Ok(())
+        self.retention.validate(self.identity.kind)
+    }
+
+    /// Shrinks the segments, and the pool of recycled files, to fit retention's byte limit.
+    pub(crate) fn fit_retention(mut self) -> LogOptions {
+        if let Some(bytes) = self.retention.segment_bytes_max(self.spare_segments) {
+            self.segment_bytes = self.segment_bytes.min(bytes);
+            self.recycle_segments = self.recycle_segments.min(1);
+        }
+        self
+    }
+
+    /// Whether a freed segment of `bytes` may be recycled. Retention counts a recycled file as one
+    /// segment.
+    pub(crate) fn may_recycle(&self, bytes: u64) -> bool {
+        self.retention.bytes.is_none() || bytes <= self.segment_bytes
     }
 }
 
@@ -184,6 +202,7 @@ impl Builder {
                 shard: ShardId::SINGLE,
                 policy: RecoveryPolicy::Strict,
                 identity: Identity { kind: Some(Kind::Raw), label: None },
+                retention: Retention::new(),
             },
         }
     }
@@ -226,6 +245,13 @@ impl Builder {
     /// [`read_only`](Self::read_only) reader holds open is deleted instead.
     pub fn recycle_segments(mut self, count: usize) -> Builder {
         self.options.recycle_segments = count;
+        self
+    }
+
+    /// Frees old segments automatically, by the size of the log and by age; off by default. Only
+    /// raw and event logs accept it.
+    pub fn retention(mut self, retention: Retention) -> Builder {
+        self.options.retention = retention;
         self
     }
 

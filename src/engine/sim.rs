@@ -10,6 +10,7 @@ use std::sync::Arc;
 
 use crate::engine::Log;
 use crate::engine::commit::stepped::Stepped;
+use crate::engine::consumer::registry::Consumers;
 use crate::engine::copy::backup::BackupReport;
 use crate::engine::copy::salvage::Salvage;
 use crate::engine::options::Builder;
@@ -99,6 +100,11 @@ impl Builder {
     /// As [`tail`](Builder::tail).
     pub fn tail_sim(self, disk: &SimDisk, from: impl Into<TailFrom>) -> Result<Tail> {
         Tail::of_files(Arc::new(disk.clone()), self.options.shard, from.into())
+    }
+
+    /// [`consumers`](Builder::consumers) on a simulated disk. Poll them with a zero timeout.
+    pub fn consumers_sim(self, disk: &SimDisk) -> Consumers {
+        Consumers::of_files(Arc::new(disk.clone()), self.options.shard)
     }
 
     /// [`verify`](Builder::verify) on a simulated disk.

@@ -209,6 +209,11 @@ impl Walk {
         Walk { seq: header.first_seq, at: 0, left: header.records }
     }
 
+    /// The number of records that follow.
+    pub(crate) fn left(&self) -> u32 {
+        self.left
+    }
+
     /// The next record of the batch whose frame begins with `frame`.
     pub(crate) fn next<'a>(&mut self, frame: &'a [u8]) -> Option<RecordView<'a>> {
         self.next_in(frame.get(HEADER_SIZE..)?)

@@ -48,7 +48,8 @@
 //!
 //! Parsing yields an unverified [`BatchHeader`]. Only a [`VerifiedBatch`] gives access to records.
 //!
-//! The `state` file has two slots that are written alternately; see [`State`].
+//! The `state` file has two slots that are written alternately; see [`State`]. The cursor
+//! file of a consumer has its own version; `src/format/cursor.rs` specifies it.
 //!
 //! The decoding API is stable: [`decode`] with its types, [`State`] and [`newest`]. So is
 //! [`encode_stand_alone`], for a batch outside a log. The low-level encoders are public only with
@@ -60,6 +61,7 @@
 )]
 
 mod batch;
+mod cursor;
 mod cuts;
 mod record;
 mod state;
@@ -86,6 +88,7 @@ pub(crate) use {
 };
 
 pub(crate) use batch::{HeadDigest, PlaceKey, Walk, decode_digested, log_of};
+pub(crate) use cursor::{CURSOR_BYTES, CURSOR_SLOT_DISTANCE, CURSOR_VERSION, Cursor, CursorError};
 
 /// The first bytes of every batch.
 pub const MAGIC: [u8; 4] = *b"RWAL";

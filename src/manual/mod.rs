@@ -26,6 +26,7 @@ pages! {
     benchmarking: "benchmarking.md",
     command: "command.md",
     compaction: "compaction.md",
+    consumers: "consumers.md",
     damage: "damage.md",
     // Its example needs the feature.
     #[cfg(any(not(doctest), feature = "datawal"))]
@@ -40,6 +41,7 @@ pages! {
     promises: "promises.md",
     recovery: "recovery.md",
     replication: "replication.md",
+    retention: "retention.md",
     salvage: "salvage.md",
     soak: "soak.md",
     streams: "streams.md",

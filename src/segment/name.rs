@@ -6,6 +6,7 @@
 //! spare        spare-00000000000000000003.tmp  s00007-spare-00000000000000000003.tmp
 //! state, lock  state, lock                     s00007-state, s00007-lock
 //! lost         lost-{first}-{last}-{count}.bin s00007-lost-{first}-{last}-{count}.bin
+//! consumer     consumer-{name}.cursor          s00007-consumer-{name}.cursor
 //! ```
 //!
 //! 1. No name of one shard parses as a name of another.
@@ -13,6 +14,7 @@
 //! 3. The name of a spare never parses as that of a segment: only a rename turns one into the
 //!    other.
 
+use crate::error::CONSUMER_NAME_BYTES_MAX;
 use crate::replication::ShardId;
 
 /// The name of the segment that begins with record `first_seq`.
@@ -110,6 +112,50 @@ pub(crate) fn lost_temp_name(shard: ShardId) -> String {
     format!("{}lost.tmp", prefix(shard))
 }
 
+/// The files of a named consumer.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum ConsumerFile {
+    Cursor,
+    Lock,
+    /// A new cursor file.
+    Temp,
+}
+
+impl ConsumerFile {
+    fn ending(self) -> &'static str {
+        match self {
+            ConsumerFile::Cursor => ".cursor",
+            ConsumerFile::Lock => ".lock",
+            ConsumerFile::Temp => ".tmp",
+        }
+    }
+
+    pub(crate) fn name(self, shard: ShardId, consumer: &str) -> String {
+        format!("{}consumer-{consumer}{}", prefix(shard), self.ending())
+    }
+
+    /// The consumer that owns the file `name`; `None` if it is no such file of this shard.
+    pub(crate) fn parse(self, shard: ShardId, name: &str) -> Option<&str> {
+        let consumer = own_part(shard, name.strip_suffix(self.ending())?)?;
+        consumer.strip_prefix("consumer-").filter(|consumer| is_consumer_name(consumer))
+    }
+}
+
+/// Whether a consumer may have this name. Some file systems ignore case, so capitals are excluded.
+pub(crate) fn is_consumer_name(name: &str) -> bool {
+    name.len() <= CONSUMER_NAME_BYTES_MAX
+        && name.starts_with(|first: char| first.is_ascii_alphanumeric())
+        && name.bytes().all(|byte| matches!(byte, b'a'..=b'z' | b'0'..=b'9' | b'-' | b'_' | b'.'))
+}
+
+/// Whether `name` is a file of this shard other than a segment or a spare.
+pub(crate) fn is_auxiliary(shard: ShardId, name: &str) -> bool {
+    let of_consumers = [ConsumerFile::Cursor, ConsumerFile::Lock, ConsumerFile::Temp];
+    [state_name, state_temp_name, lock_name, lost_temp_name].iter().any(|own| own(shard) == name)
+        || LostName::parse(shard, name).is_some()
+        || of_consumers.iter().any(|file| file.parse(shard, name).is_some())
+}
+
 /// Whether a log of any shard, or the file system, may have created a file with this name.
 pub(crate) fn is_expected(name: &str) -> bool {
     let shard = match name.strip_prefix('s').and_then(|rest| rest.split_once('-')) {
@@ -117,9 +163,7 @@ pub(crate) fn is_expected(name: &str) -> bool {
         None => ShardId::SINGLE,
     };
     name == "lost+found"
-        || [state_name(shard), state_temp_name(shard), lock_name(shard)].iter().any(|n| n == name)
-        || name == lost_temp_name(shard)
-        || LostName::parse(shard, name).is_some()
+        || is_auxiliary(shard, name)
         || is_spare(shard, name)
         || parse_segment(shard, name).is_some()
 }

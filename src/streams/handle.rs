@@ -255,6 +255,21 @@ impl Streams {
         self.open.log.backend()
     }
 
+    /// Opens or creates a named consumer of the underlying log. It returns the changes of all
+    /// streams, and the copies that compaction makes; [`Step`](crate::streams::Step) decodes them.
+    ///
+    /// # Errors
+    ///
+    /// As [`Consumers::open`](crate::Consumers::open).
+    pub fn consumer(&self, name: &str) -> Result<crate::Consumer> {
+        self.open.log.consumer(name)
+    }
+
+    /// The named consumers of the underlying log.
+    pub fn consumers(&self) -> crate::Consumers {
+        self.open.log.consumers()
+    }
+
     /// The report of the recovery at open.
     pub fn recovery(&self) -> &Recovery {
         self.open.log.recovery()

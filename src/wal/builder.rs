@@ -76,6 +76,8 @@ impl WalBuilder {
         recovery(policy: RecoveryPolicy);
         /// Selects one of several logs in the directory; [`ShardId::SINGLE`] by default.
         shard(shard: ShardId);
+        /// Frees old segments automatically, by the size of the log and by age.
+        retention(retention: crate::Retention);
     }
 
     fn engine(self, set: impl FnOnce(Builder) -> Builder) -> WalBuilder {

@@ -274,6 +274,21 @@ impl WalHandle {
         self.window.as_ref().map_or(0, DedupWindow::len)
     }
 
+    /// Opens or creates a named consumer of the underlying log. Each record is one event;
+    /// [`EventRecord`](crate::wal::format::EventRecord) decodes it.
+    ///
+    /// # Errors
+    ///
+    /// As [`Consumers::open`](crate::Consumers::open).
+    pub fn consumer(&self, name: &str) -> Result<crate::Consumer> {
+        self.log.consumer(name)
+    }
+
+    /// The named consumers of the underlying log.
+    pub fn consumers(&self) -> crate::Consumers {
+        self.log.consumers()
+    }
+
     /// The directory of the engine's log: `<dir>/wal`.
     pub fn log_dir(&self) -> &Path {
         self.log.dir()

@@ -64,6 +64,7 @@ use crate::engine::commit::policy::Taker;
 use crate::engine::commit::queue::Next;
 use crate::engine::commit::queue::batch::{Finished, QueuedBatch};
 use crate::engine::commit::shared_state::SharedState;
+use crate::engine::commit::spare_gate::SpareGate;
 use crate::engine::commit::sparse_index::{BatchPlace, PlaceStep};
 use crate::engine::metrics::slow::TypicalLatency;
 use crate::error::Error;
@@ -239,6 +240,7 @@ pub(crate) struct Committer {
     notifications: Notifications,
     /// Selects batches for the sparse index.
     place_step: PlaceStep,
+    pub(crate) spare_gate: SpareGate,
 }
 
 impl Committer {
@@ -265,6 +267,7 @@ impl Committer {
             wake_for_watermark: false,
             notifications: Notifications::default(),
             place_step: PlaceStep::default(),
+            spare_gate: SpareGate::default(),
         }
     }
 

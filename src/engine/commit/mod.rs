@@ -23,6 +23,7 @@
 //! | [`backoff`] | exponential backoff for optimizations that may not pay off; pure |
 //! | [`shared_state`] | the state that any thread may lock, and the lock order |
 //! | [`sparse_index`], [`batch_cache`], [`truncations`] | state kept for readers |
+//! | [`spare_gate`] | holds back spares for retention |
 //! | `queue/spares`, `committer/spares` | when and how the next segment is prepared |
 //!
 //! The pure parts use no clock, file or thread, so tests run them deterministically.
@@ -50,6 +51,7 @@ pub(crate) mod policy;
 pub(crate) mod queue;
 pub(crate) mod ring_thread;
 pub(crate) mod shared_state;
+pub(crate) mod spare_gate;
 pub(crate) mod sparse_index;
 #[cfg(any(test, feature = "sim"))]
 pub(crate) mod stepped;

@@ -88,6 +88,8 @@ impl OpenLog {
         // A ticket may keep this log in memory. On Windows a removed file can keep its name while
         // it is open, and the next open of the log would find it.
         self.files.retain(|_| false);
+        // Releasing the lock joins the upkeep thread, which may be waiting for `state`.
+        drop(state);
         drop(lock);
         #[cfg(feature = "metrics")]
         self.shared.report();

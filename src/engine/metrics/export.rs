@@ -103,6 +103,14 @@ pub(crate) const GAUGES: [Named<u64>; 6] = [
     named("ringwal_spares", "Spare segments that are ready.", |r| r.spares),
 ];
 
+/// These gauges also have the label `consumer`. The upkeep thread sets them.
+#[cfg(any(test, feature = "metrics"))]
+pub(crate) const CONSUMER_GAUGES: [(&str, &str); 3] = [
+    ("ringwal_consumer_lag_records", "Records after the consumer's committed position."),
+    ("ringwal_consumer_lag_bytes", "Bytes of the log after the consumer's committed position."),
+    ("ringwal_consumer_lost", "1 if the consumer cannot resume until it is reset, else 0."),
+];
+
 /// Each factor converts the recorded unit to the exported one.
 pub(crate) const HISTOGRAMS: [(Named<(u64, u64)>, f64); 6] = [
     (
@@ -285,7 +293,7 @@ mod tests {
         let counters = COUNTERS.iter().map(|it| (it.name, it.meaning));
         let gauges = GAUGES.iter().map(|it| (it.name, it.meaning));
         let histograms = HISTOGRAMS.iter().map(|(it, _)| (it.name, it.meaning));
-        let all = counters.chain(gauges).chain(histograms);
+        let all = counters.chain(gauges).chain(CONSUMER_GAUGES).chain(histograms);
         let expected: Vec<_> =
             all.map(|(name, meaning)| format!("| `{name}` | {meaning} |")).collect();
         assert_eq!(listed, expected);

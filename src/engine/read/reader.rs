@@ -187,6 +187,15 @@ impl Reader {
         self.files.read(&self.segments, record_ref)
     }
 
+    /// How many more records the batch of the last returned record yields.
+    pub(super) fn left_in_batch(&self) -> usize {
+        let Some(CurrentSegment { last_seq, batch: Some(batch), .. }) = &self.current else {
+            return 0;
+        };
+        let valid = self.end.min(*last_seq).next().get().saturating_sub(self.next.get());
+        valid.min(batch.walk.left().into()) as usize
+    }
+
     /// The next record, if the current batch has it.
     fn next_of_batch(&mut self) -> Option<Record> {
         let current = self.current.as_mut()?;

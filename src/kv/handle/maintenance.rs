@@ -130,6 +130,21 @@ impl DataWal {
         self.store.log.backend()
     }
 
+    /// Opens or creates a named consumer of the underlying log. It returns every write, and the
+    /// copies that compaction makes; [`KvRecord::parse`](crate::kv::KvRecord::parse) decodes them.
+    ///
+    /// # Errors
+    ///
+    /// As [`Consumers::open`](crate::Consumers::open).
+    pub fn consumer(&self, name: &str) -> Result<crate::Consumer> {
+        self.store.log.consumer(name)
+    }
+
+    /// The named consumers of the underlying log.
+    pub fn consumers(&self) -> crate::Consumers {
+        self.store.log.consumers()
+    }
+
     /// The report of the recovery at open.
     pub fn recovery(&self) -> &Recovery {
         self.store.log.recovery()

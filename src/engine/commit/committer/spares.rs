@@ -7,6 +7,7 @@
 //! 2. No spare is prepared ahead of need during an install. The segment's first record is waiting
 //!    for that install, and both operations use the file system's journal. A blocked append still
 //!    gets its spare.
+//! 3. If retention limits the log's size, each spare closes the gate for the next one.
 
 use std::sync::Arc;
 
@@ -26,14 +27,24 @@ impl Committer {
     /// The size of the spare to prepare now, if any.
     pub(super) fn spare_request(&self, queue: &mut WriteQueue) -> Option<u64> {
         // The disk space of a deleted spare is for its replacement.
-        if self.replacement.is_some() {
+        if self.replacement.is_some() || self.spare_gate.is_closed {
             return None;
         }
         queue.spare_request(self.may_prepare_ahead(queue))
     }
 
     pub(super) fn wants_spare(&self, queue: &WriteQueue) -> bool {
-        queue.wants_spare(self.may_prepare_ahead(queue))
+        !self.spare_gate.is_closed && queue.wants_spare(self.may_prepare_ahead(queue))
+    }
+
+    /// The disk space of the spares and of the segments that are not sealed yet. A segment that is
+    /// being sealed counts as at least `segment_bytes`.
+    pub(crate) fn unsealed_bytes(&self, segment_bytes: u64) -> u64 {
+        let sealing = self.ops.iter().map(|(_, op)| match op {
+            InFlightOp::Seal { bytes, .. } => segment_bytes.max(*bytes),
+            _ => 0,
+        });
+        self.files.values().map(|file| file.bytes).chain(sealing).sum()
     }
 
     fn may_prepare_ahead(&self, queue: &WriteQueue) -> bool {
@@ -43,6 +54,7 @@ impl Committer {
     /// Starts preparing a spare of `asked` bytes. The file is rounded up to whole units, but the
     /// queue uses only `asked` bytes, so that tiny segment sizes are honoured.
     pub(super) fn prepare(&mut self, shared: &SharedState, asked: u64) {
+        self.spare_gate.close();
         self.next_file += 1;
         let file = self.next_file;
         let name = spare_name(self.config.shard, file);

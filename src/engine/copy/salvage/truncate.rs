@@ -10,6 +10,8 @@
 
 use std::sync::Arc;
 
+use crate::engine::consumer::hold::{DirLock, Intent};
+use crate::engine::consumer::registry::Consumers;
 use crate::engine::copy::rebuild::Frame;
 use crate::engine::copy::salvage::Salvage;
 use crate::engine::copy::salvage::plan::Run;
@@ -34,17 +36,23 @@ impl Builder {
     /// # Errors
     ///
     /// [`Error::Corrupt`] if other records or the `state` file are damaged, [`Error::OutOfRange`],
-    /// [`Error::Locked`] and [`Error::NoSpace`] delete nothing. After [`Error::Io`], call it again.
+    /// [`Error::Locked`], [`Error::NoSpace`], and [`Error::Consumer`] if a consumer needs the
+    /// records, delete nothing. After [`Error::Io`], call it again.
     pub fn truncate_damaged(self, seq: Seq) -> Result<Truncated> {
         let (storage, shard) = (Arc::new(StdStorage::new(&self.options.dir)), self.options.shard);
         let lock = storage.lock(&lock_name(shard))?;
         let state = StateFile::open(&*storage, shard, &storage.list()?, true)?;
         lock.sign()?;
         let found = self.salvage_on(Arc::clone(&storage) as _)?;
+        let _announced = DirLock::for_truncation(&*storage);
         let freed = found.freed_before(seq)?;
         let StateOnDisk::Valid(mut file) = state else { return Err(found.damage()) };
         file.require_generations()?;
         let first_seq = freed.first_seq.get();
+        if first_seq > file.current().first_seq {
+            let consumers = Consumers::of_files(Arc::clone(&storage) as _, shard);
+            consumers.require_released(freed.first_seq, Intent::Free)?;
+        }
         found.rewrite_from(first_seq, &*storage)?;
         let mut state = State { first_seq, ..file.current().clone() };
         state.last_seq = state.last_seq.max(first_seq - 1);
@@ -94,7 +102,11 @@ impl Salvage {
             || self.runs.iter().any(|run| run.segment == start.get() && run.damaged.is_some());
         let rewrites = last_damaged < seq && (is_damaged || seq == self.next_seq);
         let first_seq = if rewrites { seq } else { start }.max(Seq::new(state.first_seq));
-        let mut freed = Truncated { segments: 0, bytes: 0, first_seq };
+        if first_seq.get() > state.first_seq {
+            Consumers::of_files(Arc::clone(&self.storage), shard)
+                .require_released(first_seq, Intent::Estimate)?;
+        }
+        let mut freed = Truncated { segments: 0, bytes: 0, first_seq, held_segments: 0 };
         for (_, name) in files.iter().filter(|(first, _)| *first < first_seq.get()) {
             freed.segments += 1;
             freed.bytes += self.storage.open(name, Access::Read)?.bytes()?;
