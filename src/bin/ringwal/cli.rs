@@ -7,6 +7,7 @@ use clap::{CommandFactory, Parser, Subcommand};
 use crate::commands::append::AppendArgs;
 use crate::commands::backup::BackupArgs;
 use crate::commands::checkpoint::CheckpointArgs;
+use crate::commands::consumers::ConsumersArgs;
 use crate::commands::dump::DumpArgs;
 use crate::commands::export::ExportArgs;
 use crate::commands::import::ImportArgs;
@@ -19,8 +20,8 @@ use crate::commands::tail::TailArgs;
 use crate::commands::truncate::TruncateArgs;
 use crate::commands::verify::VerifyArgs;
 use crate::commands::{
-    append, backup, checkpoint, dump, export, import, inspect, recover, salvage, shell_files, stat,
-    tail, truncate, verify,
+    append, backup, checkpoint, consumers, dump, export, import, inspect, recover, salvage,
+    shell_files, stat, tail, truncate, verify,
 };
 use crate::lab::bench::BenchArgs;
 use crate::lab::probe::ProbeArgs;
@@ -43,10 +44,11 @@ Exit codes, the same for every command:
   1  Failure: a damaged log; a failing or full disk; an unavailable backend; a log in use;
      unreadable, malformed or oversized input; a write error on standard output or error; the
      reader of --acks exited; soak found a violated invariant; a signal stopped probe or bench;
-     salvage lost records, even if it created the new log.
+     salvage lost records, even if it created the new log; a consumer is in use or cannot resume.
   2  Invalid request; nothing was changed: an unknown option or a value out of range; not a log;
      a missing shard; a log of a newer version or, for append, of a kind other than raw; a
-     missing or unreadable path; a target directory that is not empty.";
+     missing or unreadable path; a target directory that is not empty; a bad or unknown consumer
+     name.";
 
 /// Write, read, inspect, repair and benchmark write-ahead logs.
 #[derive(Debug, Parser)]
@@ -62,7 +64,7 @@ pub(crate) enum Command {
     Append(AppendArgs),
     /// Print the records of a log in order (read-only).
     Dump(DumpArgs),
-    /// Print the last records of a log, and optionally follow it (read-only).
+    /// Print the last records of a log, and optionally follow it; the log is not changed.
     Tail(TailArgs),
     /// Open a log of any kind as a service would, and print the recovery report.
     Recover(RecoverArgs),
@@ -80,6 +82,8 @@ pub(crate) enum Command {
     Import(ImportArgs),
     /// Show the last checkpoint, or set one.
     Checkpoint(CheckpointArgs),
+    /// List the named consumers of a log with their lag, or create, reset or remove one.
+    Consumers(ConsumersArgs),
     /// Delete old segments. This is a dry run unless --execute is given.
     Truncate(TruncateArgs),
     /// Copy a log into a new directory, even while it is being written.
@@ -113,6 +117,7 @@ impl Command {
             Command::Export(args) => export::run(args),
             Command::Import(args) => import::run(args),
             Command::Checkpoint(args) => checkpoint::run(args),
+            Command::Consumers(args) => consumers::run(args),
             Command::Truncate(args) => truncate::run(args),
             Command::Backup(args) => backup::run(args),
             Command::Probe(args) => probe::run(args),

@@ -3,6 +3,7 @@
 pub(crate) mod append;
 pub(crate) mod backup;
 pub(crate) mod checkpoint;
+pub(crate) mod consumers;
 pub(crate) mod dump;
 pub(crate) mod export;
 pub(crate) mod import;

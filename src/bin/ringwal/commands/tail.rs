@@ -8,11 +8,13 @@ use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::time::Duration;
 
+use ringwal::format::RECORD_HEAD_SIZE;
 use ringwal::replication::ShardId;
-use ringwal::{Error, Log, Seq, Tail, TailFrom, Witness};
+use ringwal::{Consumer, Error, Log, Record, Seq, Tail, TailFrom, Witness};
 
 use crate::options::format::{Format, Framing};
 use crate::options::log_dir::{log_dir, require_log};
+use crate::options::range::parse_start;
 use crate::output::exit::{FAILED, Failure};
 use crate::output::records::print_records;
 use crate::output::stdio::{say, say_also};
@@ -24,18 +26,25 @@ const LAST: u64 = 10;
 /// a second.
 const EXPLAIN_AFTER: Duration = Duration::from_secs(2);
 
+/// A consumer that is catching up commits after this many bytes of records.
+const COMMIT_BYTES: usize = 16 << 20;
+
 const EXAMPLES: &str = "\
 Examples:
   ringwal tail /var/lib/app/log                        # the last ten records
   ringwal tail /var/lib/app/log --from end --follow    # what comes from now on
   ringwal tail /var/lib/app/log --from 4711 --format jsonl | jq .text
+  ringwal tail /var/lib/app/log --consumer audit       # what is new since the last such call
 
 Only durable records are printed. A record appears once the writer has synced it and has then
 written another batch, been idle for a second, or closed the log. A writer at `written` or `queued`
 durability syncs only to flush, rotate or close. Standard error names the records that are withheld;
 `ringwal dump` prints them.
 
-With --follow, the exit code is 1 if the log is deleted, moved, replaced or rolled back.";
+With --follow, the exit code is 1 if the log is deleted, moved, replaced or rolled back.
+
+With --consumer, records are committed once they are written to standard output, whether or not the
+next program has read them. After a crash, some may be printed again.";
 
 /// `ringwal tail`.
 #[derive(Debug, clap::Args)]
@@ -43,10 +52,14 @@ With --follow, the exit code is 1 if the log is deleted, moved, replaced or roll
 pub(crate) struct TailArgs {
     /// The log's directory, or the base directory of an event log.
     dir: PathBuf,
-    /// Start at this record, after the last checkpoint, or after the last record [default: the last
-    /// ten records; damage is reported and skipped]
-    #[arg(long, value_name = "SEQ|checkpoint|end", value_parser = parse_from)]
+    /// Start at this record, at the first one, after the last checkpoint, or after the last record
+    /// [default: the last ten records; damage is reported and skipped]
+    #[arg(long, value_name = "SEQ|first|checkpoint|end", value_parser = parse_start)]
     from: Option<TailFrom>,
+    /// Print the records that this consumer has not committed, and commit them. A missing consumer
+    /// is created at the first record.
+    #[arg(long, value_name = "NAME", conflicts_with = "from")]
+    consumer: Option<String>,
     /// Keep running, and print each new record once it is durable.
     #[arg(long, short)]
     follow: bool,
@@ -62,14 +75,61 @@ pub(crate) struct TailArgs {
     shard: u16,
 }
 
-fn parse_from(text: &str) -> Result<TailFrom, String> {
-    match text {
-        "checkpoint" => Ok(TailFrom::Checkpoint),
-        "end" => Ok(TailFrom::END),
-        number => match number.parse() {
-            Ok(seq) if seq > 0 => Ok(TailFrom::Seq(Seq::new(seq))),
-            _ => Err("it is neither a sequence number from 1 on, nor checkpoint, nor end".into()),
-        },
+/// A tail or a consumer.
+enum Source {
+    Tail(Box<Tail>),
+    Consumer(Box<Consumer>),
+}
+
+/// Calls a method that both sources have.
+macro_rules! either {
+    ($source:expr, $($call:tt)*) => {
+        match $source {
+            Source::Tail(tail) => tail.$($call)*,
+            Source::Consumer(consumer) => consumer.$($call)*,
+        }
+    };
+}
+
+impl Source {
+    fn next_seq(&self) -> Seq {
+        either!(self, next_seq())
+    }
+
+    fn written_seq(&self) -> Seq {
+        either!(self, written_seq())
+    }
+
+    fn next_within(&mut self, timeout: Duration) -> Option<ringwal::Result<Record>> {
+        either!(self, next_timeout(timeout)).transpose()
+    }
+
+    /// Prints `first` and the available records. A consumer commits them once they are flushed.
+    /// Returns whether standard output still has a reader.
+    fn print_available(
+        &mut self,
+        mut first: Option<ringwal::Result<Record>>,
+        print: impl Fn(&mut dyn Iterator<Item = ringwal::Result<Record>>) -> Result<bool, Failure>,
+    ) -> Result<bool, Failure> {
+        loop {
+            let (mut last, mut bytes) = (None, 0);
+            let mut chunk = from_fn(|| {
+                let next = || self.next_within(Duration::ZERO);
+                let next = (bytes < COMMIT_BYTES).then(|| first.take().or_else(next))??;
+                last = next.as_ref().ok().cloned();
+                bytes += last.as_ref().map_or(0, |it| RECORD_HEAD_SIZE + it.data().len());
+                Some(next)
+            });
+            if !print(&mut chunk)? {
+                return Ok(false);
+            }
+            if let (Source::Consumer(consumer), Some(last)) = (&mut *self, last) {
+                consumer.commit(last.position())?;
+            }
+            if bytes < COMMIT_BYTES {
+                return Ok(true);
+            }
+        }
     }
 }
 
@@ -77,7 +137,12 @@ pub(crate) fn run(args: &TailArgs) -> Result<ExitCode, Failure> {
     let dir = log_dir(&args.dir);
     let shard = ShardId::new(args.shard);
     require_log(&dir, shard)?;
-    let begin = |from| Log::builder(&dir).shard(shard).tail(from);
+    if let Some(name) = &args.consumer {
+        let consumer = Log::builder(&dir).shard(shard).consumer(name)?;
+        print_tail(args, &dir, &mut Source::Consumer(Box::new(consumer)))?;
+        return Ok(ExitCode::SUCCESS);
+    }
+    let begin = |from| Log::builder(&dir).shard(shard).tail(from).map(Box::new).map(Source::Tail);
     let Some(from) = args.from else { return last_records(args, &dir, begin) };
     print_tail(args, &dir, &mut begin(from)?)?;
     Ok(ExitCode::SUCCESS)
@@ -88,7 +153,7 @@ pub(crate) fn run(args: &TailArgs) -> Result<ExitCode, Failure> {
 fn last_records(
     args: &TailArgs,
     dir: &Path,
-    begin: impl Fn(TailFrom) -> ringwal::Result<Tail>,
+    begin: impl Fn(TailFrom) -> ringwal::Result<Source>,
 ) -> Result<ExitCode, Failure> {
     let mut is_passed = false;
     let mut tail = begin(TailFrom::Last(LAST))?;
@@ -119,18 +184,17 @@ fn last_records(
 
 /// Prints the available records, and with `--follow` all later ones. Explains on standard error why
 /// records are withheld, or why there are none.
-fn print_tail(args: &TailArgs, dir: &Path, tail: &mut Tail) -> Result<(), Failure> {
-    let format = Format::chosen(args.format, args.framing, tail.kind());
+fn print_tail(args: &TailArgs, dir: &Path, tail: &mut Source) -> Result<(), Failure> {
+    let format = Format::chosen(args.format, args.framing, either!(&*tail, kind()));
     let framing = args.framing.unwrap_or(Framing::Lines);
     let start = tail.next_seq();
     let (mut first, mut has_explained) = (None, None);
     loop {
-        let available = first.take().into_iter().chain(from_fn(|| next_there(tail)));
-        if !print_records(available, dir, format, framing)? {
+        if !tail.print_available(first.take(), |it| print_records(it, dir, format, framing))? {
             return Ok(());
         }
         if args.follow {
-            first = tail.next_timeout(EXPLAIN_AFTER).transpose();
+            first = tail.next_within(EXPLAIN_AFTER);
         }
         // Each reason is given once, so a long run does not fill standard error.
         let reason = Silence::of(tail, start).filter(|_| first.is_none());
@@ -138,7 +202,7 @@ fn print_tail(args: &TailArgs, dir: &Path, tail: &mut Tail) -> Result<(), Failur
             say_also(format_args!("ringwal: {}", reason.explain(args, tail)));
             has_explained = Some(reason);
         }
-        if !args.follow || first.is_none() && tail.is_over() {
+        if !args.follow || first.is_none() && either!(&*tail, is_over()) {
             return Ok(());
         }
     }
@@ -154,14 +218,14 @@ enum Silence {
 }
 
 impl Silence {
-    fn of(tail: &Tail, start: Seq) -> Option<Silence> {
+    fn of(tail: &Source, start: Seq) -> Option<Silence> {
         match tail.next_seq() {
             next if next <= tail.written_seq() => Some(Silence::NotDurable),
             next => (next == start).then_some(Silence::NoRecords),
         }
     }
 
-    fn explain(self, args: &TailArgs, tail: &Tail) -> String {
+    fn explain(self, args: &TailArgs, tail: &Source) -> String {
         let (next, last) = (tail.next_seq(), tail.written_seq());
         if self == Silence::NotDurable {
             let records = match next == last {
@@ -176,13 +240,9 @@ impl Silence {
             );
         }
         let action = if args.follow { "waiting for" } else { "nothing to print from" };
-        match last == Seq::NONE || args.from.is_none() {
+        match last == Seq::NONE || args.from.is_none() && args.consumer.is_none() {
             true => format!("{action} record {next}: the log has no records"),
             false => format!("{action} record {next}: the log ends at record {last}"),
         }
     }
-}
-
-fn next_there(tail: &mut Tail) -> Option<ringwal::Result<ringwal::Record>> {
-    tail.next_timeout(Duration::ZERO).transpose()
 }

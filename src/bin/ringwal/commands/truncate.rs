@@ -2,13 +2,17 @@
 
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
+use std::time::{Duration, SystemTime};
 
 use indicatif::BinaryBytes;
 use ringwal::replication::ShardId;
-use ringwal::{Error, Log, Seq, Truncated};
+use ringwal::{Error, Log, LogStats, SegmentStats, Seq, Truncated};
 use serde_json::json;
 
-use crate::options::log_dir::{knows_what_it_needs, log_dir, require_log, writer_of};
+use crate::options::log_dir::{
+    auxiliary_bytes, knows_what_it_needs, log_dir, require_log, writer_of,
+};
+use crate::options::retention::RetentionArgs;
 use crate::output::damage::hint_if_covered;
 use crate::output::exit::Failure;
 use crate::output::json::exact;
@@ -16,16 +20,19 @@ use crate::output::reading::verified;
 use crate::output::stdio::{print, say};
 use crate::util::text::count;
 
+const LIMITS: [&str; 2] = ["retain_bytes", "retain_age"];
+
 /// `ringwal truncate`.
 #[derive(Debug, clap::Args)]
 #[command(after_help = "\
 Examples:
   ringwal truncate /srv/log --before 4711              # dry run: show what this would delete
   ringwal truncate /srv/log --before 4711 --execute    # delete it permanently
+  ringwal truncate /srv/log --retain-age 30d --retain-bytes 100GiB
 
 Only whole segments are deleted, so some records before SEQ may stay. Records after the last
-checkpoint are deleted only with --beyond-checkpoint. A log that is in use is refused; its service
-must truncate it (Log::truncate_before).
+checkpoint are deleted only with --beyond-checkpoint. Records that a consumer needs are kept. A log
+that is in use is refused; its service must truncate it (Log::truncate_before, Retention).
 
 Both forms read the whole log. Damage is an error unless it is before SEQ or covered by the
 checkpoint. Damage before SEQ is always removed, if necessary by rewriting one segment.")]
@@ -33,14 +40,14 @@ pub(crate) struct TruncateArgs {
     /// The log's directory. For an event log, the directory that contains `wal/`.
     pub(crate) dir: PathBuf,
     /// The first record to keep.
-    #[arg(long, value_name = "SEQ")]
-    pub(crate) before: u64,
+    #[arg(long, value_name = "SEQ", required_unless_present_any = LIMITS,
+          conflicts_with_all = LIMITS)]
+    pub(crate) before: Option<u64>,
+    #[command(flatten)]
+    pub(crate) retention: RetentionArgs,
     /// Delete the segments. Without this option, the command is a dry run.
     #[arg(long)]
     pub(crate) execute: bool,
-    /// Also delete records that no checkpoint covers.
-    #[arg(long)]
-    pub(crate) beyond_checkpoint: bool,
     /// Print one JSON object.
     #[arg(long)]
     pub(crate) json: bool,
@@ -50,8 +57,7 @@ pub(crate) struct TruncateArgs {
 }
 
 pub(crate) fn run(args: &TruncateArgs) -> Result<ExitCode, Failure> {
-    let (dir, shard, before) =
-        (log_dir(&args.dir), ShardId::new(args.shard), Seq::new(args.before));
+    let (dir, shard) = (log_dir(&args.dir), ShardId::new(args.shard));
     require_log(&dir, shard)?;
     let stats = Log::builder(&dir).shard(shard).stats()?;
     if let Some(kind) = stats.kind.filter(|kind| knows_what_it_needs(*kind)) {
@@ -62,7 +68,12 @@ pub(crate) fn run(args: &TruncateArgs) -> Result<ExitCode, Failure> {
         )));
     }
     let covered = stats.checkpoint.as_ref().map_or(Seq::NONE, |last| last.seq);
-    if before > covered.next() && !args.beyond_checkpoint {
+    let max = if args.retention.beyond_checkpoint { Seq::new(u64::MAX) } else { covered.next() };
+    let before = match args.before {
+        Some(before) => Seq::new(before),
+        None => retained_from(&args.retention, &stats, auxiliary_bytes(&dir, shard), max)?,
+    };
+    if before > max {
         return Err(Failure::Request(match &stats.checkpoint {
             Some(_) => format!(
                 "the last checkpoint covers the records up to {covered}: name at most {}, or add \
@@ -79,7 +90,7 @@ pub(crate) fn run(args: &TruncateArgs) -> Result<ExitCode, Failure> {
     // Opening verifies the log as well, but the check of `before` needs complete statistics.
     let verifies = writer.is_none() && !(args.execute && stats.missing().is_empty());
     if verifies && verified(&dir, shard)?.corruption.is_some() {
-        return truncate_damaged(args, &dir);
+        return truncate_damaged(args, &dir, before);
     }
     if before > stats.last_seq.next() {
         let last = stats.last_seq;
@@ -90,7 +101,7 @@ pub(crate) fn run(args: &TruncateArgs) -> Result<ExitCode, Failure> {
         return report(args, &stats.freed_before(before), writer);
     }
     let log = match Log::builder(&dir).shard(shard).kind(None).open() {
-        Err(Error::Corrupt(_)) => return truncate_damaged(args, &dir),
+        Err(Error::Corrupt(_)) => return truncate_damaged(args, &dir, before),
         opened => opened?,
     };
     let freed = log.truncate_before(before)?;
@@ -98,9 +109,46 @@ pub(crate) fn run(args: &TruncateArgs) -> Result<ExitCode, Failure> {
     report(args, &freed, None)
 }
 
+/// The first record to keep within the limits, but no later than `max`.
+fn retained_from(
+    limits: &RetentionArgs,
+    stats: &LogStats,
+    other_bytes: u64,
+    max: Seq,
+) -> Result<Seq, Failure> {
+    let size = |segment: &SegmentStats| segment.bytes.next_multiple_of(4096);
+    let bytes_max = limits.retain_bytes.unwrap_or(u64::MAX);
+    let newest = stats.segments.iter().rfind(|segment| segment.records > 0);
+    if let Some(newest) = newest.filter(|newest| other_bytes + size(newest) > bytes_max) {
+        return Err(Failure::Request(format!(
+            "with only its newest segment the log has {}, so --retain-bytes would delete every \
+             record: raise it, or use --before {}",
+            BinaryBytes(other_bytes + size(newest)),
+            stats.last_seq.next()
+        )));
+    }
+    let now = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default();
+    let mut total = other_bytes + stats.segments.iter().map(size).sum::<u64>();
+    let mut first_kept = stats.first_seq;
+    for segment in &stats.segments {
+        let age = now.saturating_sub(Duration::from_nanos(segment.last_time_nanos));
+        if total <= bytes_max && limits.retain_age.is_none_or(|limit| age < limit) {
+            break;
+        }
+        (total, first_kept) = (total - size(segment), segment.last_seq.next());
+    }
+    if stats.segments.iter().any(|it| it.last_seq >= max && it.last_seq < first_kept) {
+        say(format_args!(
+            "ringwal: no checkpoint covers the records from {max} on, so they stay; add \
+             --beyond-checkpoint if nobody needs them"
+        ))?;
+    }
+    Ok(first_kept.min(max))
+}
+
 /// Truncates a log that does not open, if the damage is in records that nobody needs.
-fn truncate_damaged(args: &TruncateArgs, dir: &Path) -> Result<ExitCode, Failure> {
-    let (shard, before) = (ShardId::new(args.shard), Seq::new(args.before));
+fn truncate_damaged(args: &TruncateArgs, dir: &Path, before: Seq) -> Result<ExitCode, Failure> {
+    let shard = ShardId::new(args.shard);
     let log = Log::builder(dir).shard(shard);
     if !args.execute {
         return report(args, &log.salvage()?.freed_before(before)?, None);
@@ -132,11 +180,20 @@ fn report(
 }
 
 fn show(freed: &Truncated) -> String {
+    let held = match freed.held_segments {
+        0 if freed.segments == 0 => {
+            return "nothing: no whole segment is before that record\n".to_owned();
+        }
+        0 => String::new(),
+        held => {
+            format!("consumers hold {}; see `ringwal consumers`\n", count(held as u64, "segment"))
+        }
+    };
     if freed.segments == 0 {
-        return "nothing: no whole segment is before that record\n".to_owned();
+        return format!("nothing: {held}");
     }
     let (segments, bytes) = (count(freed.segments as u64, "segment"), BinaryBytes(freed.bytes));
-    format!("{segments}, {bytes}; the log then starts at record {}\n", freed.first_seq)
+    format!("{segments}, {bytes}; the log then starts at record {}\n{held}", freed.first_seq)
 }
 
 fn to_json(freed: &Truncated, is_done: bool, writer: Option<u32>) -> String {
@@ -145,6 +202,7 @@ fn to_json(freed: &Truncated, is_done: bool, writer: Option<u32>) -> String {
         "segments": freed.segments,
         "bytes": freed.bytes,
         "first_seq": freed.first_seq.get(),
+        "held_segments": freed.held_segments,
         "writer_pid": writer,
     });
     format!("{}\n", exact(value))

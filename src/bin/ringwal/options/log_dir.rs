@@ -101,6 +101,16 @@ pub(crate) fn segment_bytes(dir: &Path, shard: ShardId) -> u64 {
     files.filter_map(|path| Some(fs::metadata(path).ok()?.len())).sum()
 }
 
+/// Returns the disk space of a shard's files other than its segments and spares.
+pub(crate) fn auxiliary_bytes(dir: &Path, shard: ShardId) -> u64 {
+    let starts = ["state", "lock", "lost-", "consumer-"].map(|start| prefix(shard) + start);
+    let is_own = |entry: &fs::DirEntry| {
+        starts.iter().any(|start| entry.file_name().to_string_lossy().starts_with(start))
+    };
+    let files = fs::read_dir(dir).into_iter().flatten().flatten().filter(is_own);
+    files.filter_map(|file| Some(file.metadata().ok()?.len().next_multiple_of(4096))).sum()
+}
+
 pub(crate) fn state_path(dir: &Path, shard: ShardId) -> PathBuf {
     dir.join(prefix(shard) + "state")
 }

@@ -5,3 +5,4 @@ pub(crate) mod format;
 pub(crate) mod log_dir;
 pub(crate) mod parse;
 pub(crate) mod range;
+pub(crate) mod retention;

@@ -2,7 +2,7 @@
 
 use std::ops::RangeInclusive;
 
-use ringwal::{Builder, Reader, Record, Result, Seq};
+use ringwal::{Builder, Reader, Record, Result, Seq, TailFrom};
 
 use crate::options::parse::parse_time;
 
@@ -85,5 +85,21 @@ impl RangeArgs {
             }
         })?;
         Ok(ranges)
+    }
+}
+
+/// Parses where a tail or a consumer starts.
+pub(crate) fn parse_start(text: &str) -> Result<TailFrom, String> {
+    match text {
+        "first" => Ok(TailFrom::First),
+        "checkpoint" => Ok(TailFrom::Checkpoint),
+        "end" => Ok(TailFrom::END),
+        number => match number.parse() {
+            Ok(seq) if seq > 0 => Ok(TailFrom::Seq(Seq::new(seq))),
+            _ => {
+                Err("it is neither a sequence number from 1 on, nor first, nor checkpoint, nor end"
+                    .into())
+            }
+        },
     }
 }

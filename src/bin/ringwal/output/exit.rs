@@ -12,7 +12,7 @@ use std::fmt;
 use std::io;
 use std::path::PathBuf;
 
-use ringwal::Error;
+use ringwal::{ConsumerError, Error};
 
 use crate::util::system::{Limit, errno, has_errno, soft_limit};
 
@@ -97,6 +97,11 @@ impl fmt::Display for Failure {
 pub(crate) fn code_of(error: &Error) -> u8 {
     match error.root_cause() {
         Error::Option { .. }
+        | Error::Consumer(
+            ConsumerError::InvalidName { .. }
+            | ConsumerError::NotFound { .. }
+            | ConsumerError::TooMany { .. },
+        )
         | Error::NotALog { .. }
         | Error::NotEmpty { .. }
         | Error::OtherKind { .. }
@@ -133,6 +138,10 @@ fn code_of_path(error: &io::Error) -> u8 {
 fn fmt_error(error: &Error, f: &mut fmt::Formatter<'_>) -> fmt::Result {
     match error {
         Error::Option { name, .. } => write!(f, "{error} ({})", flag(name)),
+        Error::Consumer(ConsumerError::Lost { name, .. } | ConsumerError::Damaged { name, .. })
+        | Error::Diverged { consumer: Some(name), .. } => {
+            write!(f, "{error} (ringwal consumers DIR --reset {name} --from SEQ|first)")
+        }
         Error::Import { .. } => write!(f, "{error} (--up-to-damage imports the records before it)"),
         Error::RecordTooLarge { .. } => {
             let option = "record_bytes_max";

@@ -51,7 +51,7 @@ pub(crate) fn report_left_out(
     if log != dir {
         report_other_files(dir, |name| name != "wal")?;
     }
-    let mut has_old_losses = false;
+    let (mut has_old_losses, mut has_consumers) = (false, false);
     report_other_files(&log, |name| {
         let prefix = name.strip_prefix('s').and_then(|rest| rest.split_once('-'));
         let prefix = prefix.filter(|(digits, _)| digits.parse::<u16>().is_ok());
@@ -64,10 +64,17 @@ pub(crate) fn report_left_out(
             has_old_losses = true;
             return false;
         }
+        if name.starts_with("consumer-") {
+            has_consumers |= name.ends_with(".cursor");
+            return false;
+        }
         let is_temporary =
             matches!(name, "lock" | "state.tmp" | "lost.tmp") || is("spare-", ".tmp");
         !(is_temporary || copies_losses && is("lost-", ".bin"))
     })?;
+    if has_consumers {
+        say("left out: the consumers; to keep their positions, copy consumer-*.cursor")?;
+    }
     if has_old_losses {
         say("left out: the bytes of acknowledged losses (*.seen)")?;
     }

@@ -6,6 +6,7 @@ use std::path::PathBuf;
 use crate::options::engine::EngineArgs;
 use crate::options::format::Framing;
 use crate::options::parse::{parse_size, parse_threads};
+use crate::options::retention::RetentionArgs;
 
 /// `ringwal append`.
 #[derive(Debug, clap::Args)]
@@ -13,6 +14,7 @@ use crate::options::parse::{parse_size, parse_threads};
 Examples:
   ringwal append /srv/log < lines.txt
   ringwal append /srv/log --generate 100000 --threads 8
+  ringwal append /srv/log --retain-bytes 1GiB --retain-age 7d --beyond-checkpoint < lines.txt
 
 Each line is stored byte for byte without its newline: a carriage return stays in the record, \
 and a blank line is an empty record. A record over --record-bytes-max stops the command with exit \
@@ -47,6 +49,8 @@ pub(crate) struct AppendArgs {
     pub(crate) acks: bool,
     #[command(flatten)]
     pub(crate) engine: EngineArgs,
+    #[command(flatten)]
+    pub(crate) retention: RetentionArgs,
 }
 
 const GENERATED_BYTES_MAX: usize = 1 << 30;

@@ -38,7 +38,15 @@ pub(crate) fn run(args: &AppendArgs) -> Result<ExitCode, Failure> {
     }
     let stop = Stop::new();
     stop_on_signals(&stop).map_err(|error| Failure::Setup("signal handlers", error))?;
-    let log = args.engine.builder(&existing_or(&args.dir)).open()?;
+    let builder = args.engine.builder(&existing_or(&args.dir));
+    let log = builder.retention(args.retention.retention()).open()?;
+    let needs_checkpoint = args.retention.has_limit() && !args.retention.beyond_checkpoint;
+    if needs_checkpoint && log.last_checkpoint().is_none() {
+        say_also(
+            "ringwal: the log has no checkpoint, so retention deletes nothing; add \
+             --beyond-checkpoint if nobody needs the old records",
+        );
+    }
     // Report what recovery discarded before appending anything.
     let found = log.recovery();
     let reported = match found.verdict {

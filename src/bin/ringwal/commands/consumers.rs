@@ -1,0 +1,149 @@
+//! `ringwal consumers`: lists, creates, resets and removes the named consumers of a log.
+
+use std::fmt::Write;
+use std::path::PathBuf;
+use std::process::ExitCode;
+use std::time::Duration;
+
+use indicatif::{BinaryBytes, HumanDuration};
+use ringwal::replication::ShardId;
+use ringwal::{ConsumerError, ConsumerInfo, ConsumerOptions, Error, Log, TailFrom};
+use serde_json::{Value, json};
+
+use crate::options::log_dir::{log_dir, require_log};
+use crate::options::parse::parse_bytes;
+use crate::options::range::parse_start;
+use crate::options::retention::parse_age;
+use crate::output::exit::{FAILED, Failure};
+use crate::output::json::exact;
+use crate::output::stdio::print;
+use crate::util::text::count;
+use crate::util::time;
+
+/// `ringwal consumers`.
+#[derive(Debug, clap::Args)]
+#[command(group = clap::ArgGroup::new("places").args(["set", "reset"]), after_help = "\
+Examples:
+  ringwal consumers /srv/log                                      # each consumer and its lag
+  ringwal consumers /srv/log --set billing --lag-bytes-max 8GiB   # create it, or change a limit
+  ringwal consumers /srv/log --reset billing --from first
+  ringwal consumers /srv/log --remove billing
+
+The log may be in use, but a consumer that is to be changed may not. After a change, the command \
+prints that consumer. Without one, the exit code is 1 if any consumer cannot resume.")]
+pub(crate) struct ConsumersArgs {
+    /// The log's directory, or the base directory of an event log.
+    dir: PathBuf,
+    /// Create this consumer if it is missing, and store the given limits.
+    #[arg(long, value_name = "NAME")]
+    set: Option<String>,
+    /// Move this consumer, forwards or backwards. This repairs a lost, diverged or damaged one.
+    #[arg(long, value_name = "NAME", requires = "from")]
+    reset: Option<String>,
+    /// Remove this consumer, so that its records can be freed.
+    #[arg(long, value_name = "NAME", conflicts_with = "places")]
+    remove: Option<String>,
+    /// The next record of the consumer that is reset or created [default for --set: first]
+    #[arg(long, value_name = "SEQ|first|checkpoint|end", value_parser = parse_start,
+          requires = "places")]
+    from: Option<TailFrom>,
+    /// The most bytes of the log that are kept for the consumer [default for a new one: 1GiB]
+    #[arg(long, value_name = "BYTES|none", value_parser = parse_lag, requires = "set",
+          conflicts_with_all = ["reset", "remove"])]
+    lag_bytes_max: Option<Limit<u64>>,
+    /// How long a record is kept for a consumer that commits nothing [default for a new one: 7d]
+    #[arg(long, value_name = "DURATION|none", value_parser = parse_idle, requires = "set",
+          conflicts_with_all = ["reset", "remove"])]
+    idle_max: Option<Limit<Duration>>,
+    /// Print one JSON object.
+    #[arg(long)]
+    json: bool,
+    /// The shard, if the directory holds several logs.
+    #[arg(long, value_name = "N", default_value_t = 0)]
+    shard: u16,
+}
+
+/// A limit, or none.
+#[derive(Clone, Copy, Debug)]
+struct Limit<T>(Option<T>);
+
+fn parse_lag(text: &str) -> Result<Limit<u64>, String> {
+    (text != "none").then(|| parse_bytes(text)).transpose().map(Limit)
+}
+
+fn parse_idle(text: &str) -> Result<Limit<Duration>, String> {
+    (text != "none").then(|| parse_age(text)).transpose().map(Limit)
+}
+
+pub(crate) fn run(args: &ConsumersArgs) -> Result<ExitCode, Failure> {
+    let (dir, shard) = (log_dir(&args.dir), ShardId::new(args.shard));
+    require_log(&dir, shard)?;
+    let consumers = Log::builder(&dir).shard(shard).consumers();
+    let from = args.from.unwrap_or(TailFrom::First);
+    if let Some(name) = &args.set {
+        let options = ConsumerOptions::new().start(from);
+        let options = args.lag_bytes_max.map_or(options, |it| options.lag_bytes_max(it.0));
+        consumers.open_with(name, args.idle_max.map_or(options, |it| options.idle_max(it.0)))?;
+    } else if let Some(name) = &args.reset {
+        consumers.reset(name, from)?;
+    } else if let Some(name) = &args.remove {
+        consumers.remove(name)?;
+    }
+    let changed = args.set.as_ref().or(args.reset.as_ref()).or(args.remove.as_ref());
+    let mut listed = consumers.list()?;
+    listed.retain(|info| changed.is_none_or(|name| *name == info.name));
+    print(match &args.remove {
+        _ if args.json => {
+            let listed: Vec<_> = listed.iter().map(to_json).collect();
+            format!("{}\n", exact(json!({ "consumers": listed })))
+        }
+        Some(name) => format!("removed consumer {name}\n"),
+        None if listed.is_empty() => "the log has no consumers\n".to_owned(),
+        None => listed.iter().map(show).collect::<Vec<_>>().join("\n"),
+    })?;
+    let has_failed = listed.iter().any(|info| info.error.is_some());
+    Ok(if has_failed { ExitCode::from(FAILED) } else { ExitCode::SUCCESS })
+}
+
+fn status(info: &ConsumerInfo) -> &'static str {
+    match info.error {
+        None => "ok",
+        Some(Error::Consumer(ConsumerError::Lost { .. })) => "lost",
+        Some(Error::Diverged { .. }) => "diverged",
+        Some(Error::Consumer(ConsumerError::Damaged { .. })) => "damaged",
+        Some(_) => "unreadable",
+    }
+}
+
+fn show(info: &ConsumerInfo) -> String {
+    let mut text = format!("consumer:  {}\nstatus:    {}", info.name, status(info));
+    let _infallible = match &info.error {
+        Some(error) => writeln!(text, ": {error}"),
+        None => writeln!(text),
+    };
+    let (Some(position), Some(nanos)) = (info.committed, info.committed_nanos) else { return text };
+    let lag_max = info.lag_bytes_max.map_or("none".to_owned(), |it| BinaryBytes(it).to_string());
+    let idle_max = info.idle_max.map_or("none".to_owned(), |it| HumanDuration(it).to_string());
+    format!(
+        "{text}next:      record {}, since {}\nlag:       {}, {}\nlimits:    lag {lag_max}, idle \
+         {idle_max}\n",
+        position.seq().next(),
+        time::show(nanos),
+        count(info.lag_records, "record"),
+        BinaryBytes(info.lag_bytes),
+    )
+}
+
+fn to_json(info: &ConsumerInfo) -> Value {
+    json!({
+        "name": info.name,
+        "status": status(info),
+        "error": info.error.as_ref().map(Error::to_string),
+        "committed_seq": info.committed.map(|position| position.seq().get()),
+        "committed_nanos": info.committed_nanos,
+        "lag_records": info.lag_records,
+        "lag_bytes": info.lag_bytes,
+        "lag_bytes_max": info.lag_bytes_max,
+        "idle_seconds_max": info.idle_max.map(|idle| idle.as_secs_f64()),
+    })
+}
