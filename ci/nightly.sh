@@ -12,6 +12,7 @@ declare -A commands=(
     [damage]="scripts/damage-table.sh"
     [interface]="scripts/interface.sh --complete"
     [kills]="scripts/kill-cycles.sh 3000"
+    [spool]="env RINGWAL_SPOOL_KILLS=2000 cargo test --locked --example spool"
     [handover]="env RINGWAL_SHUTTLE_ITERATIONS=100000 ci/handover.sh"
     [raft]="ci/raft.sh 600"
     [soak]="ci/soak.sh 30m"

@@ -4,6 +4,7 @@
 
 mod bench;
 mod command;
+mod consumers;
 mod crash;
 mod damage_reports;
 mod events;

@@ -5,11 +5,13 @@
 mod api;
 mod backup;
 mod bad_input;
+mod consumers;
 mod damage_reports;
 mod edge_cases;
 mod idle_watermark;
 mod kind;
 mod model;
 mod replay;
+mod retention;
 mod segment_waits;
 mod tasks;

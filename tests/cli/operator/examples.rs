@@ -235,6 +235,9 @@ fn make_logs(root: &Path, example: &str) {
     } else {
         raw_log(&log, 9);
     }
+    if example.contains("--reset") || example.contains("--remove") {
+        assert_exit(&run(&["consumers", "--set", "billing"], &log), 0);
+    }
     if example.contains("truncate") {
         assert_exit(&run(&["checkpoint", "--set", "8"], &log), 0);
     }

@@ -49,6 +49,18 @@ fn assert_owned_by_service(path: &Path) {
     }
 }
 
+#[test]
+fn the_files_of_a_consumer_that_root_creates_belong_to_the_owner_of_the_log() {
+    let (_parent, dir) = new_dir();
+    raw_log(&dir, 1);
+    if give_to_service(&dir, "the_files_of_a_consumer_that_root_creates") {
+        chmod(&dir.join("state"), 0o640);
+        assert_exit(&run(&["tail", "--consumer", "audit"], &dir), 0);
+        assert_owned_by_service(&dir);
+        assert_eq!(mode(&dir.join("consumer-audit.cursor")), 0o640);
+    }
+}
+
 /// Every way to copy a key-value log to a directory.
 const COPIES: [fn(&Path, &Path); 4] = [
     |dir, new| drop(run(&["backup", new.to_str().unwrap()], dir)),

@@ -98,3 +98,17 @@ pub fn snapshot(dir: &Path) -> Vec<(String, Vec<u8>)> {
         .map(|name| (name.clone(), std::fs::read(dir.join(name)).unwrap()))
         .collect()
 }
+
+/// The size of all files in a directory, which may be changing. The result is from a moment at
+/// which no file was created, renamed or removed.
+pub fn disk_bytes(dir: &Path) -> u64 {
+    loop {
+        let names = files(dir);
+        let sizes = names.iter().map(|name| std::fs::metadata(dir.join(name)).map(|it| it.len()));
+        if let Ok(bytes) = sizes.sum::<std::io::Result<u64>>()
+            && files(dir) == names
+        {
+            return bytes;
+        }
+    }
+}

@@ -1,0 +1,85 @@
+//! A disk spool in front of an unreliable downstream.
+//!
+//! ```sh
+//! seq 1000 | cargo run --example spool -- produce /tmp/spool
+//! cargo run --example spool -- forward /tmp/spool /tmp/delivered.txt
+//! ```
+//!
+//! The producer stores each line of its input, and prints it once it is durable. The forwarder
+//! sends the lines downstream, and commits them once they have arrived. Either process may be
+//! killed at any time: every line that the producer printed arrives at least once.
+
+use std::fs::OpenOptions;
+use std::io::{self, Write};
+use std::path::Path;
+use std::time::Duration;
+
+use ringwal::{ConsumerOptions, Log, Record, Retention};
+
+type Outcome = Result<(), Box<dyn std::error::Error>>;
+
+const CONSUMER: &str = "downstream";
+/// The spool's size while the forwarder keeps up.
+const RETAINED_BYTES: u64 = 1 << 20;
+/// The largest backlog. Beyond it, the oldest lines are dropped, and the forwarder says so.
+const BACKLOG_BYTES: u64 = 4 << 30;
+
+fn produce(dir: &Path) -> Outcome {
+    let retention = Retention::new().bytes(RETAINED_BYTES).beyond_checkpoint(true);
+    let log = Log::builder(dir).retention(retention).open()?;
+    // Create the consumer before the first append, so that retention keeps every line for it.
+    if log.consumers().list()?.is_empty() {
+        let options = ConsumerOptions::new().lag_bytes_max(Some(BACKLOG_BYTES));
+        log.consumers().open_with(CONSUMER, options)?;
+    }
+    for line in io::stdin().lines() {
+        let line = line?;
+        log.append(&line)?;
+        writeln!(io::stdout(), "{line}")?;
+    }
+    Ok(log.close()?)
+}
+
+fn forward(dir: &Path, target: &Path) -> Outcome {
+    let mut consumer = Log::builder(dir).consumer(CONSUMER)?;
+    while let Some(mut records) = consumer.next_batch()? {
+        // Add what is already waiting, so that one request and one commit cover many lines.
+        while records.len() < 100
+            && let Some(batch) = consumer.next_batch_timeout(Duration::ZERO)?
+        {
+            records.extend(batch);
+        }
+        let mut pause = Duration::from_millis(1);
+        while let Err(error) = send(target, &records) {
+            eprintln!("downstream: {error}; trying again in {pause:?}");
+            std::thread::sleep(pause);
+            pause = (2 * pause).min(Duration::from_secs(5));
+        }
+        consumer.commit(records[records.len() - 1].position())?;
+    }
+    Ok(())
+}
+
+/// Stands for a network service: appends the lines to a file, and fails one request in four.
+fn send(target: &Path, records: &[Record]) -> io::Result<()> {
+    if getrandom::u32().unwrap_or(1).is_multiple_of(4) {
+        return Err(io::ErrorKind::ConnectionReset.into());
+    }
+    // The newline comes first, so that a request that was cut short cannot spoil the next one.
+    let request: Vec<u8> = records.iter().flat_map(|it| [b"\n", it.data()].concat()).collect();
+    let mut file = OpenOptions::new().create(true).append(true).open(target)?;
+    file.write_all(&request)?;
+    file.sync_data()
+}
+
+fn main() -> Outcome {
+    match &std::env::args_os().skip(1).collect::<Vec<_>>()[..] {
+        [role, dir] if role == "produce" => produce(dir.as_ref()),
+        [role, dir, target] if role == "forward" => forward(dir.as_ref(), target.as_ref()),
+        _ => Err("usage: spool produce DIR | spool forward DIR TARGET".into()),
+    }
+}
+
+#[cfg(test)]
+#[path = "spool/tests.rs"]
+mod tests;

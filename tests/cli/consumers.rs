@@ -1,0 +1,114 @@
+//! `consumers`, `tail --consumer`, and the retention options of `append` and `truncate`.
+
+use std::io::{BufRead, Read};
+use std::path::Path;
+use std::process::Output;
+
+use serde_json::Value;
+
+use crate::command::{Writer, assert_exit, damage_most, new_dir, run, run_with, stderr};
+
+/// Runs a command that must exit with `code`.
+#[track_caller]
+fn expect(code: i32, line: &str, dir: &Path) -> Output {
+    let output = run(&line.split(' ').collect::<Vec<_>>(), dir);
+    assert_exit(&output, code);
+    output
+}
+
+#[track_caller]
+fn json(code: i32, line: &str, dir: &Path) -> Value {
+    serde_json::from_slice(&expect(code, &format!("{line} --json"), dir).stdout).unwrap()
+}
+
+/// Appends lines, in a segment of their own.
+fn append(lines: &str, dir: &Path) {
+    assert_exit(&run_with(&["append"], dir, lines.as_bytes()), 0);
+}
+
+#[test]
+fn tail_prints_each_record_once_and_truncate_waits_for_it() {
+    let (_parent, dir) = new_dir();
+    append("one\ntwo\n", &dir);
+    assert_eq!(expect(0, "tail --consumer audit", &dir).stdout, b"one\ntwo\n");
+    append("three\n", &dir);
+    for line in ["", " --execute"].map(|it| format!("truncate --before 4 --beyond-checkpoint{it}"))
+    {
+        let freed = json(0, &line, &dir);
+        assert_eq!((&freed["first_seq"], &freed["held_segments"]), (&3.into(), &1.into()));
+    }
+    assert_eq!(json(0, "consumers", &dir)["consumers"][0]["lag_records"], 1);
+
+    let mut follower = Writer::start(&["tail", "--consumer", "audit", "--follow"], &dir);
+    assert_eq!(follower.stdout.by_ref().lines().next().unwrap().unwrap(), "three");
+    for line in ["tail --consumer audit", "consumers --remove audit"] {
+        let said = stderr(&expect(1, line, &dir));
+        assert!(said.contains("consumer audit is in use"), "{said}");
+        assert!(cfg!(windows) || said.contains(&follower.child.id().to_string()), "{said}");
+    }
+    while json(0, "consumers", &dir)["consumers"][0]["committed_seq"] != 3 {}
+    follower.child.kill().unwrap();
+    follower.end();
+    assert_eq!(expect(0, "tail --consumer audit", &dir).stdout, b"");
+    let backup = run(&["backup", dir.with_extension("copy").to_str().unwrap()], &dir);
+    assert!(stderr(&backup).contains("left out: the consumers"), "{}", stderr(&backup));
+    expect(0, "consumers --remove audit", &dir);
+    assert_eq!(expect(0, "consumers", &dir).stdout, b"the log has no consumers\n");
+}
+
+#[test]
+fn a_lost_consumer_fails_until_it_is_reset() {
+    let (_parent, dir) = new_dir();
+    append("one\n", &dir);
+    let set = json(0, "consumers --set audit --lag-bytes-max 0 --idle-max none", &dir);
+    let manual = include_str!("../../docs/command.md");
+    let fields = set["consumers"][0].as_object().unwrap();
+    assert!(
+        fields.keys().all(|field| manual.contains(field)) && fields["idle_seconds_max"].is_null()
+    );
+    append("two\n", &dir);
+    expect(0, "truncate --before 2 --beyond-checkpoint --execute", &dir);
+    let said = stderr(&expect(1, "tail --consumer audit", &dir));
+    assert!(said.contains("missed records 1 to 1") && said.contains("--reset audit"), "{said}");
+    assert_eq!(json(1, "consumers", &dir)["consumers"][0]["status"], "lost");
+    for bad in ["--set ../x", "--reset audit", "--reset typo --from end", "--reset audit --from 9"]
+    {
+        expect(2, &format!("consumers {bad}"), &dir);
+    }
+    assert!(!stderr(&expect(2, "tail --consumer \x1b[2J", &dir)).contains('\x1b'));
+    expect(0, "consumers --reset audit --from first", &dir);
+    assert_eq!(expect(0, "tail --consumer audit", &dir).stdout, b"two\n");
+}
+
+#[test]
+fn truncating_a_damaged_log_waits_for_its_consumers_too() {
+    let (_parent, dir) = new_dir();
+    ["one", "two", "three"].iter().for_each(|line| append(&line.repeat(50), &dir));
+    expect(0, "consumers --set audit", &dir);
+    damage_most(&dir, 4096);
+    let truncate = "truncate --before 3 --beyond-checkpoint --execute";
+    assert!(stderr(&expect(1, truncate, &dir)).contains("consumer audit still needs"));
+    expect(0, "consumers --reset audit --from 3", &dir);
+    expect(0, truncate, &dir);
+    assert_eq!(expect(0, "tail --consumer audit", &dir).stdout.len(), 251);
+}
+
+#[test]
+fn append_and_truncate_apply_retention_up_to_the_checkpoint() {
+    let (_parent, dir) = new_dir();
+    let append = "append --generate 300 --size 10000 --retain-bytes";
+    expect(2, &format!("{append} 1000"), &dir);
+    assert!(stderr(&expect(0, &format!("{append} 1MiB"), &dir)).contains("no checkpoint"));
+    assert_eq!(json(0, "truncate --retain-age 0 --execute", &dir)["segments"], 0);
+    assert_eq!(json(0, "truncate --retain-age 1h --beyond-checkpoint", &dir)["segments"], 0);
+    expect(0, "checkpoint --set 300", &dir);
+    expect(0, "truncate --retain-bytes 2MiB --execute", &dir);
+    assert!((1_900_000..=2 << 20).contains(&support::disk_bytes(&dir)));
+    expect(0, &format!("{append} 1MiB --beyond-checkpoint"), &dir);
+    assert!(support::disk_bytes(&dir) <= 1 << 20);
+    let emptied = json(0, "truncate --retain-age 0 --beyond-checkpoint --execute", &dir);
+    assert_eq!(emptied["first_seq"], 601);
+    expect(0, "append --generate 1 --size 2MiB", &dir);
+    let said = stderr(&expect(2, "truncate --retain-bytes 1MiB --beyond-checkpoint", &dir));
+    assert!(said.contains("would delete every record"), "{said}");
+}

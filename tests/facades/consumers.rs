@@ -1,0 +1,86 @@
+//! Consumers of the event log, the key-value store and streams.
+
+use std::time::{Duration, Instant};
+
+use ringwal::kv::{DataWal, KvRecord};
+use ringwal::streams::Streams;
+use ringwal::wal::{SignalEvent, WalConfig, WalHandle};
+use ringwal::{BackendKind, ConsumerOptions, Consumers, Durability, Record, Retention};
+use support::disk_bytes;
+
+const SEGMENT_BYTES: u64 = 32 << 10;
+const WRITES: usize = 200;
+
+/// Overwrites one value many times beside a consumer that reads nothing, and one that is over its
+/// limit. Then the first catches up, and the idle log shrinks. Returns the records that it read.
+fn outlive_compaction(
+    dir: &std::path::Path,
+    consumers: &Consumers,
+    write: impl Fn(u8),
+) -> Vec<Record> {
+    let mut slow = consumers.open("slow").unwrap();
+    let limit = ConsumerOptions::new().lag_bytes_max(Some(SEGMENT_BYTES));
+    drop(consumers.open_with("dead", limit).unwrap());
+    (0..WRITES).for_each(|n| write(n as u8));
+    assert!(disk_bytes(dir) > 4000 * WRITES as u64);
+    let records: Vec<_> =
+        std::iter::from_fn(|| slow.next_timeout(Duration::ZERO).unwrap()).collect();
+    slow.commit(records.last().unwrap().position()).unwrap();
+    let deadline = Instant::now() + Duration::from_secs(600);
+    while disk_bytes(dir) > 15 * SEGMENT_BYTES {
+        assert!(Instant::now() < deadline, "the compactor does not notice the commit");
+        std::thread::sleep(Duration::from_millis(20));
+    }
+    let has_failed = consumers.list().unwrap().into_iter().map(|info| info.error.is_some());
+    assert!(has_failed.eq([true, false]));
+    records
+}
+
+#[test]
+fn compaction_of_a_store_frees_nothing_that_a_consumer_needs_and_blocks_no_writer() {
+    let dir = tempfile::tempdir().unwrap();
+    let builder =
+        DataWal::builder(dir.path()).backend(BackendKind::Std).segment_bytes(SEGMENT_BYTES);
+    let store = builder.compact_above_percent(Some(50)).open().unwrap();
+    let put = |n| store.at(Durability::Synced).put("key", [n; 4000]).unwrap();
+    let records = outlive_compaction(dir.path(), &store.consumers(), put);
+    let value = |record: &Record| KvRecord::parse(record.data()).unwrap().value.unwrap()[0];
+    let mut values: Vec<_> = records.iter().map(value).collect();
+    // A copy repeats the current value.
+    values.dedup();
+    assert!(values.into_iter().eq(0..WRITES as u8));
+}
+
+#[test]
+fn compaction_of_streams_frees_nothing_that_a_consumer_needs_and_blocks_no_writer() {
+    let dir = tempfile::tempdir().unwrap();
+    let builder = Streams::builder(dir.path()).backend(BackendKind::Std);
+    let streams = builder.segment_bytes(SEGMENT_BYTES).open().unwrap();
+    let stream = streams.stream("orders").unwrap();
+    let replace = |n| stream.truncate_before(stream.append([n; 4000]).unwrap()).unwrap();
+    let records = outlive_compaction(dir.path(), &streams.consumers(), replace);
+    assert!(records.len() >= 2 * WRITES - 1 && records[0].seq().get() == 1);
+}
+
+#[test]
+fn retention_of_an_event_log_stops_at_its_consumer() {
+    let dir = tempfile::tempdir().unwrap();
+    let open = || {
+        let config = WalConfig { dir: dir.path().to_path_buf(), ..WalConfig::default() };
+        let retention = Retention::new().age(Duration::ZERO).beyond_checkpoint(true);
+        WalHandle::builder(config).retention(retention).open().unwrap().0
+    };
+    for entity_id in 1..=3 {
+        let wal = open();
+        let mut consumer = wal.consumer("first-only").unwrap();
+        wal.append(SignalEvent { entity_id, signal_type: 0, weight: 1.0, timestamp_nanos: 5 })
+            .unwrap();
+        let record = consumer.next().unwrap().unwrap();
+        if entity_id == 1 {
+            consumer.commit(record.position()).unwrap();
+        }
+    }
+    let wal = open();
+    let segments = ringwal::wal::segment::list_segments(wal.log_dir()).unwrap();
+    assert!(segments.iter().map(|(first_seq, _)| *first_seq).eq([2, 3]));
+}

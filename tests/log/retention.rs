@@ -1,0 +1,106 @@
+//! Retention on a real disk, with its background thread.
+
+use std::path::Path;
+use std::time::{Duration, Instant};
+
+use ringwal::{BackendKind, Durability, Error, Kind, Log, Retention, Seq};
+use support::disk_bytes;
+
+const LIMIT: u64 = Retention::BYTES_MIN;
+
+/// Waits for the background thread. Only a hang reaches the deadline.
+fn wait_until(is_done: impl Fn() -> bool) {
+    let deadline = Instant::now() + Duration::from_secs(600);
+    while !is_done() {
+        assert!(Instant::now() < deadline);
+        std::thread::sleep(Duration::from_millis(10));
+    }
+}
+
+fn open(dir: &Path, retention: Retention) -> Log {
+    Log::builder(dir).backend(BackendKind::Std).retention(retention).open().unwrap()
+}
+
+#[test]
+fn the_byte_limit_holds_while_appends_run_at_full_speed() {
+    for (backend, spares) in [(BackendKind::Auto, 1), (BackendKind::Std, 0), (BackendKind::Std, 4)]
+    {
+        let dir = tempfile::tempdir().unwrap();
+        let retention = Retention::new().bytes(LIMIT).beyond_checkpoint(true);
+        let builder = Log::builder(dir.path()).backend(backend).spare_segments(spares);
+        let log = builder.retention(retention).durability(Durability::Queued).open().unwrap();
+        std::thread::scope(|scope| {
+            let writer = scope.spawn(|| (0..4000).for_each(|_| _ = log.append([7; 1000]).unwrap()));
+            while !writer.is_finished() {
+                let bytes = disk_bytes(dir.path());
+                assert!(bytes <= LIMIT, "{bytes} bytes with {backend:?} and {spares} spares");
+                std::thread::sleep(Duration::from_millis(1));
+            }
+        });
+        log.flush().unwrap();
+        assert!(support::contents(&log).len() > 400, "the limit is mostly used for records");
+        // The thread has ended and the lock is free when the last handle is dropped.
+        drop(log);
+        assert_eq!(Log::open(dir.path()).unwrap().durable_seq(), Seq::new(4000));
+    }
+}
+
+#[test]
+fn appends_wait_while_retention_cannot_run() {
+    let dir = tempfile::tempdir().unwrap();
+    let log = open(dir.path(), Retention::new().bytes(LIMIT).beyond_checkpoint(true));
+    std::thread::scope(|scope| {
+        let writer = scope.spawn(|| (0..60).for_each(|_| _ = log.append([7; 50_000]).unwrap()));
+        while !writer.is_finished() {
+            // Each call keeps retention out for the time of a sync.
+            log.save_vote("").unwrap();
+            assert!(disk_bytes(dir.path()) <= LIMIT);
+        }
+    });
+}
+
+#[test]
+fn the_checkpoint_and_a_consumer_keep_records_beyond_the_limit_and_block_no_append() {
+    let dir = tempfile::tempdir().unwrap();
+    let log = open(dir.path(), Retention::new().bytes(LIMIT));
+    let mut consumer = log.consumer("slow").unwrap();
+    (0..40).for_each(|_| _ = log.append([7; 50_000]).unwrap());
+    assert_eq!(log.apply_retention().unwrap().first_seq, Seq::FIRST);
+    log.checkpoint(Seq::new(10), "").unwrap();
+    assert_eq!(log.apply_retention().unwrap().held_segments, 10);
+    let last = consumer.nth(39).unwrap().unwrap();
+    consumer.commit(last.position()).unwrap();
+    assert_eq!(log.apply_retention().unwrap().first_seq, Seq::new(11));
+    log.checkpoint(Seq::new(40), "").unwrap();
+    wait_until(|| disk_bytes(dir.path()) <= LIMIT);
+}
+
+#[test]
+fn an_idle_log_drops_its_records_by_the_times_of_their_batches() {
+    let parent = tempfile::tempdir().unwrap();
+    let (dir, hour) = (parent.path().join("log"), Duration::from_hours(1));
+    let now = std::time::UNIX_EPOCH.elapsed().unwrap();
+    let mut rebuild = Log::builder(&dir).segment_bytes(4096).rebuild(Seq::FIRST).unwrap();
+    for hours in [5, 4, 2, 1] {
+        rebuild.push((now - hours * hour).as_nanos() as u64, [[7; 4000]]).unwrap();
+    }
+    rebuild.finish().unwrap();
+    let retention = Retention::new().beyond_checkpoint(true);
+    assert_eq!(open(&dir, retention.age(3 * hour)).first_seq(), Seq::new(3));
+    let log = open(&dir, retention.age(Duration::from_millis(100)));
+    log.append("in the active segment").unwrap();
+    wait_until(|| log.first_seq() == Seq::new(6));
+    assert_eq!(log.append("the next record").unwrap(), Seq::new(6));
+}
+
+#[test]
+fn a_limit_that_cannot_be_honoured_is_refused_before_the_log_is_created() {
+    let parent = tempfile::tempdir().unwrap();
+    let builder = Log::builder(parent.path().join("log"));
+    let of_a_store =
+        builder.clone().kind(Some(Kind::Streams)).retention(Retention::new().bytes(LIMIT));
+    for builder in [builder.retention(Retention::new().bytes(LIMIT - 1)), of_a_store] {
+        assert!(matches!(builder.open(), Err(Error::Option { name: "retention", .. })));
+    }
+    assert!(support::files(parent.path()).is_empty());
+}
