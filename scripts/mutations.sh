@@ -83,6 +83,7 @@ suites_of() {
         consumers)
             suite simulation consumers::
             suite log consumers:: retention::
+            suite lib upkeep::
             ;;
         datawal) suite facades datawal:: ;;
         streams) for target in lib facades simulation; do suite "$target" streams::; done ;;

@@ -73,19 +73,18 @@ fn a_task_reads_whole_batches_and_commits_after_the_log_is_closed() {
     let dir = tempfile::tempdir().unwrap();
     let log = builder(dir.path()).open().unwrap();
     let mut consumer = log.consumer("task").unwrap();
-    let task = std::thread::spawn(move || {
-        block_on(async {
-            let (mut sizes, mut ends) = (Vec::new(), Vec::new());
-            while let Some(batch) = consumer.next_batch_async().await.unwrap() {
-                sizes.push(batch.len());
-                ends.push(batch[batch.len() - 1].position());
-            }
-            poll_and_drop(consumer.commit_async(ends[0]), 1);
-            consumer.commit_async(ends[1]).await.unwrap();
-            assert!(matches!(consumer.commit(ends[0]), Err(Error::OutOfRange { .. })));
-            sizes
-        })
-    });
+    let task = async move {
+        let (mut sizes, mut ends) = (Vec::new(), Vec::new());
+        while let Some(batch) = consumer.next_batch_async().await.unwrap() {
+            sizes.push(batch.len());
+            ends.push(batch[batch.len() - 1].position());
+        }
+        poll_and_drop(consumer.commit_async(ends[0]), 1);
+        consumer.commit_async(ends[1]).await.unwrap();
+        assert!(matches!(consumer.commit(ends[0]), Err(Error::OutOfRange { .. })));
+        sizes
+    };
+    let task = std::thread::spawn(|| block_on(task));
     for size in [3, 1, 2] {
         let mut batch = Batch::new();
         (0..size).for_each(|n| _ = batch.push([n]).unwrap());

@@ -46,20 +46,6 @@ fn the_byte_limit_holds_while_appends_run_at_full_speed() {
 }
 
 #[test]
-fn appends_wait_while_retention_cannot_run() {
-    let dir = tempfile::tempdir().unwrap();
-    let log = open(dir.path(), Retention::new().bytes(LIMIT).beyond_checkpoint(true));
-    std::thread::scope(|scope| {
-        let writer = scope.spawn(|| (0..60).for_each(|_| _ = log.append([7; 50_000]).unwrap()));
-        while !writer.is_finished() {
-            // Each call keeps retention out for the time of a sync.
-            log.save_vote("").unwrap();
-            assert!(disk_bytes(dir.path()) <= LIMIT);
-        }
-    });
-}
-
-#[test]
 fn the_checkpoint_and_a_consumer_keep_records_beyond_the_limit_and_block_no_append() {
     let dir = tempfile::tempdir().unwrap();
     let log = open(dir.path(), Retention::new().bytes(LIMIT));

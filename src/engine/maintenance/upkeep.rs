@@ -165,3 +165,34 @@ impl Drop for StopFirst {
         }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::{BackendKind, Retention};
+
+    #[test]
+    fn appends_wait_while_retention_cannot_run() {
+        let dir = tempfile::tempdir().unwrap();
+        let retention = Retention::new().bytes(Retention::BYTES_MIN).beyond_checkpoint(true);
+        let log = Log::builder(dir.path()).backend(BackendKind::Std).retention(retention);
+        let log = log.open().unwrap();
+        let state = log.inner.state();
+        thread::scope(|scope| {
+            let writer = scope.spawn(|| (0..30).map(|_| log.append([7; 50_000]).unwrap()).last());
+            let is_held_back = || {
+                let committer = log.shared().committer();
+                committer.spare_gate.is_closed
+                    && !committer.is_busy()
+                    && !log.shared().queue().wait_list.is_empty()
+            };
+            while !is_held_back() && !writer.is_finished() {
+                thread::sleep(SEAL_POLL);
+            }
+            let appended = log.appended_seq().get();
+            drop(state);
+            assert!(appended * 50_000 < Retention::BYTES_MIN, "{appended} records");
+            assert_eq!(writer.join().unwrap().map(|seq| seq.get()), Some(30));
+        });
+    }
+}
