@@ -48,7 +48,8 @@
 //!
 //! Parsing yields an unverified [`BatchHeader`]. Only a [`VerifiedBatch`] gives access to records.
 //!
-//! The `state` file has two slots that are written alternately; see [`State`].
+//! The `state` file has two slots that are written alternately; see [`State`]. The cursor
+//! file of a consumer has its own version; `src/format/cursor.rs` specifies it.
 //!
 //! A log that was created in format 1 keeps its old segments; `format/v1.rs` specifies them.
 //!
@@ -62,6 +63,7 @@
 )]
 
 mod batch;
+mod cursor;
 mod cuts;
 mod record;
 mod state;
@@ -92,6 +94,7 @@ pub(crate) use {
 };
 
 pub(crate) use batch::{HeadDigest, PlaceKey, Walk, decode_digested, log_of};
+pub(crate) use cursor::{CURSOR_BYTES, CURSOR_SLOT_DISTANCE, CURSOR_VERSION, Cursor, CursorError};
 pub(crate) use state::{UPGRADED_VERSION, slot_distance};
 
 /// The first bytes of every batch.

@@ -5,6 +5,7 @@
 mod api;
 mod backup;
 mod bad_input;
+mod consumers;
 mod damage_reports;
 mod edge_cases;
 mod fast_open;
@@ -12,6 +13,7 @@ mod idle_watermark;
 mod kind;
 mod model;
 mod replay;
+mod retention;
 mod segment_waits;
 mod strategy;
 mod tasks;

@@ -6,3 +6,4 @@ pub(crate) mod log_dir;
 pub(crate) mod old_kind;
 pub(crate) mod parse;
 pub(crate) mod range;
+pub(crate) mod retention;

@@ -43,7 +43,14 @@ pub(crate) fn run(args: &AppendArgs) -> Result<ExitCode, Failure> {
     if let Some(found) = old_kind(&path, ringwal::replication::ShardId::new(args.engine.shard)) {
         return Err(ringwal::Error::OtherKind { path, found, wanted: ringwal::Kind::Raw }.into());
     }
-    let log = args.engine.builder(&path).open()?;
+    let log = args.engine.builder(&path).retention(args.retention.retention()).open()?;
+    let needs_checkpoint = args.retention.has_limit() && !args.retention.beyond_checkpoint;
+    if needs_checkpoint && log.last_checkpoint().is_none() {
+        say_also(
+            "ringwal: the log has no checkpoint, so retention deletes nothing; add \
+             --beyond-checkpoint if nobody needs the old records",
+        );
+    }
     // Report what recovery discarded before appending anything.
     let found = log.recovery();
     let reported = match found.verdict {
