@@ -43,6 +43,16 @@ impl Log {
         self.on_a_thread(truncate).await
     }
 
+    /// The async version of [`truncate_before`](Self::truncate_before). If the future is dropped
+    /// early, the segments may or may not be freed.
+    ///
+    /// # Errors
+    ///
+    /// As [`truncate_before`](Self::truncate_before).
+    pub async fn truncate_before_async(&self, seq: Seq) -> Result<Truncated> {
+        self.on_a_thread(move |log, file| log.truncate_before_in(file, seq)).await
+    }
+
     /// The async version of [`save_vote`](Self::save_vote). It cancels like
     /// [`checkpoint_async`](Self::checkpoint_async).
     ///

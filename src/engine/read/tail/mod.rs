@@ -99,9 +99,9 @@ impl From<Seq> for TailFrom {
 /// Follows a log: an iterator over its records, in order, each as soon as it is durable.
 ///
 /// `next` blocks until there is another record; [`next_timeout`](Self::next_timeout) limits the
-/// wait. With the feature `stream`, a tail is a `futures_core::Stream`. It ends when it is stopped
-/// ([`stopper`](Self::stopper)), after an error, or when a log of this process is closed and all
-/// its records were returned.
+/// wait. Tasks call [`next_async`](Self::next_async). With the feature `stream`, a tail is also a
+/// `futures_core::Stream`. It ends when it is stopped ([`stopper`](Self::stopper)), after an error,
+/// or when a log of this process is closed and all its records were returned.
 ///
 /// [`Log::tail`] follows a log that is open in this process, [`Builder::tail`] one that another
 /// process writes.
@@ -204,6 +204,30 @@ impl Tail {
     /// the process that opened the log.
     pub fn next_timeout(&mut self, timeout: Duration) -> Result<Option<Record>> {
         self.next_until(now().checked_add(timeout))
+    }
+
+    /// Waits for the next record without blocking a thread, in any runtime. Returns `None` when the
+    /// tail has ended. Dropping the future loses no record. Once a record is durable, the call
+    /// reads it with a blocking read.
+    ///
+    /// Use this in place of `next().await`, which does not compile, because `next` is also a method
+    /// of [`Iterator`].
+    ///
+    /// ```
+    /// async fn ship(log: &ringwal::Log) -> ringwal::Result<()> {
+    ///     let mut tail = log.tail(ringwal::TailFrom::First)?;
+    ///     while let Some(record) = tail.next_async().await? {
+    ///         println!("{}: {} bytes", record.seq(), record.data().len());
+    ///     }
+    ///     Ok(())
+    /// }
+    /// ```
+    ///
+    /// # Errors
+    ///
+    /// As [`next_timeout`](Self::next_timeout).
+    pub async fn next_async(&mut self) -> Result<Option<Record>> {
+        std::future::poll_fn(|context| self.poll(context)).await.transpose()
     }
 
     fn next_until(&mut self, deadline: Option<Instant>) -> Result<Option<Record>> {
