@@ -7,6 +7,7 @@ use std::sync::Arc;
 use crate::compaction::Pin;
 use crate::streams::record::Step;
 use crate::streams::shared::{Shared, StreamCell};
+use crate::streams::state::Bounds;
 use crate::{Error, Record, Result, Slot};
 
 /// A record that was read from a stream.
@@ -103,17 +104,15 @@ impl Shared {
 
 fn find(stream: &StreamCell, index: u64) -> Result<Slot> {
     let state = stream.state();
-    if let Some(slot) = state.slot(index) {
-        return Ok(slot);
-    }
-    let (bounds, name) = (state.bounds(), || stream.id.to_string());
+    state.slot(index).ok_or_else(|| not_found(stream, state.bounds(), index))
+}
+
+fn not_found(stream: &StreamCell, bounds: &Bounds, index: u64) -> Error {
+    let name = stream.id.to_string();
     match index < bounds.first {
-        true => {
-            let first_index = bounds.first;
-            Err(Error::IndexTruncated { stream: name(), index, first_index })
-        }
-        false if !bounds.exists() => Err(stream.no_stream()),
-        false => Err(Error::IndexAhead { stream: name(), index, next_index: bounds.next }),
+        true => Error::IndexTruncated { stream: name, index, first_index: bounds.first },
+        false if !bounds.exists() => stream.no_stream(),
+        false => Error::IndexAhead { stream: name, index, next_index: bounds.next },
     }
 }
 
@@ -135,18 +134,25 @@ impl Entries {
         shared: &Arc<Shared>,
         stream: &Arc<StreamCell>,
         range: impl RangeBounds<u64>,
+        is_strict: bool,
     ) -> Result<Entries> {
         shared.log.require_own_process()?;
         // Pin first, so that the segments of the slots listed next cannot be removed.
         let pin = shared.retired.pin();
-        let (next, slots) = {
-            let state = stream.state();
-            let (first, next) = clip(&range, state.bounds().first, state.bounds().next);
-            (first, state.slots(first, next).copied().collect::<Vec<_>>())
-        };
+        let state = stream.state();
+        let bounds = state.bounds();
+        let (next, end) = clip(&range, bounds.first, bounds.next);
+        let missing = start_of(&range).filter(|&start| is_strict && start != next);
+        let missing = missing.map(|index| not_found(stream, bounds, index));
+        let end = if missing.is_some() { next } else { end };
+        let slots: Vec<_> = state.slots(next, end).copied().collect();
+        drop(state);
         shared.check_usable()?;
-        let (shared, stream) = (Arc::clone(shared), Arc::clone(stream));
         pin.must_not_wait(slots.is_empty());
+        if let Some(error) = missing {
+            return Err(error);
+        }
+        let (shared, stream) = (Arc::clone(shared), Arc::clone(stream));
         let pin = Some(pin).filter(|_| !slots.is_empty());
         Ok(Entries { shared, stream, next, slots: slots.into_iter(), pin })
     }
@@ -163,19 +169,22 @@ impl Entries {
     }
 }
 
+fn start_of(range: &impl RangeBounds<u64>) -> Option<u64> {
+    match range.start_bound() {
+        Bound::Included(&start) => Some(start),
+        Bound::Excluded(&before) => Some(before.saturating_add(1)),
+        Bound::Unbounded => None,
+    }
+}
+
 /// Intersects a range with `first..next`.
 fn clip(range: &impl RangeBounds<u64>, first: u64, next: u64) -> (u64, u64) {
-    let start = match range.start_bound() {
-        Bound::Included(&start) => start,
-        Bound::Excluded(&before) => before.saturating_add(1),
-        Bound::Unbounded => first,
-    };
     let end = match range.end_bound() {
         Bound::Included(&last) => last.saturating_add(1),
         Bound::Excluded(&end) => end,
         Bound::Unbounded => next,
     };
-    let start = start.clamp(first, next);
+    let start = start_of(range).unwrap_or(first).clamp(first, next);
     (start, end.clamp(start, next))
 }
 

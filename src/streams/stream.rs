@@ -122,11 +122,40 @@ impl Stream {
     /// Iterates over a snapshot of the stream's records within `range`. Later appends and
     /// truncations are not visible. The snapshot takes 20 bytes of memory per record.
     ///
+    /// Indexes that the stream does not have are skipped. To resume at a known index, use
+    /// [`entries_strict`](Self::entries_strict).
+    ///
     /// # Errors
     ///
     /// [`Error::Closed`] or [`Error::Poisoned`]. The items fail as [`read`](Self::read).
     pub fn entries(&self, range: impl RangeBounds<u64>) -> Result<Entries> {
-        Entries::new(self.open.shared(), &self.cell, range)
+        Entries::new(self.open.shared(), &self.cell, range, false)
+    }
+
+    /// Like [`entries`](Self::entries), but fails instead of starting at another index than the one
+    /// requested. The start may be the next index to be appended, and the end may lie beyond it.
+    ///
+    /// ```
+    /// use ringwal::Error;
+    ///
+    /// let dir = tempfile::tempdir()?;
+    /// let orders = ringwal::streams::Streams::open(dir.path().join("log"))?.stream("orders")?;
+    /// for order in ["a", "b", "c", "d"] {
+    ///     orders.append(order)?;
+    /// }
+    /// orders.truncate_before(3)?;
+    /// assert_eq!(orders.entries(2..)?.count(), 1);
+    /// assert!(matches!(orders.entries_strict(2..), Err(Error::IndexTruncated { .. })));
+    /// # Ok::<(), Box<dyn std::error::Error>>(())
+    /// ```
+    ///
+    /// # Errors
+    ///
+    /// [`Error::IndexTruncated`] if the start was truncated. If it lies beyond the next index,
+    /// [`Error::IndexAhead`], or [`Error::NoStream`] if the stream does not exist. Otherwise as
+    /// `entries`.
+    pub fn entries_strict(&self, range: impl RangeBounds<u64>) -> Result<Entries> {
+        Entries::new(self.open.shared(), &self.cell, range, true)
     }
 
     /// The range from the first index to the next one to be appended. It is empty if there are no
@@ -202,6 +231,21 @@ impl Stream {
     /// [`Error::Option`] for an index above 2⁶³-1; otherwise as [`submit`](Self::submit).
     pub fn truncate_before(&self, index: u64) -> Result<()> {
         self.truncate(&truncation_before(index)?)
+    }
+
+    /// The async form of [`truncate_before`](Self::truncate_before). It blocks no thread under
+    /// backpressure. A future that is dropped before it resolves changes nothing.
+    ///
+    /// # Errors
+    ///
+    /// As [`truncate_before`](Self::truncate_before).
+    pub async fn truncate_before_async(&self, index: u64) -> Result<()> {
+        let change = &truncation_before(index)?;
+        if index > self.range()?.start {
+            let writes = [Write { stream: &self.cell, change }];
+            drop(self.open.submit_async(&writes, self.durability).await?);
+        }
+        Ok(())
     }
 
     /// Deletes the stream with its records and metadata. A later append creates a new stream at

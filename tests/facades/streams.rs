@@ -12,6 +12,37 @@ fn open(dir: &std::path::Path) -> Streams {
 }
 
 #[test]
+fn strict_entries_start_at_the_requested_index_or_fail() {
+    use std::ops::Bound::{Excluded, Included, Unbounded};
+    use support::executor::block_on;
+
+    let dir = tempfile::tempdir().unwrap();
+    let streams = open(dir.path());
+    let stream = streams.stream("orders").unwrap();
+    let indexes = |start| -> ringwal::Result<Vec<u64>> {
+        stream.entries_strict((start, Excluded(99)))?.map(|entry| Ok(entry?.index())).collect()
+    };
+    assert!(indexes(Included(0)).unwrap().is_empty());
+    assert!(matches!(indexes(Included(1)), Err(Error::NoStream { .. })));
+    (0..5).for_each(|index| assert_eq!(stream.append("record").unwrap(), index));
+    block_on(stream.truncate_before_async(3)).unwrap();
+    block_on(stream.truncate_before_async(1)).unwrap();
+    assert!(matches!(block_on(stream.truncate_before_async(u64::MAX)), Err(Error::Option { .. })));
+
+    for start in [Included(3), Excluded(2), Unbounded] {
+        assert_eq!(indexes(start).unwrap(), [3, 4]);
+    }
+    assert!(indexes(Included(5)).unwrap().is_empty());
+    let truncated = indexes(Included(2));
+    assert!(matches!(truncated, Err(Error::IndexTruncated { index: 2, first_index: 3, .. })));
+    assert!(matches!(indexes(Excluded(5)), Err(Error::IndexAhead { index: 6, next_index: 5, .. })));
+    assert_eq!(stream.entries(2..).unwrap().count(), 2);
+    streams.close().unwrap();
+    assert!(matches!(indexes(Included(2)), Err(Error::Closed)));
+    assert_eq!(open(dir.path()).stream("orders").unwrap().range().unwrap(), 3..5);
+}
+
+#[test]
 fn each_bad_request_has_an_error_of_its_own_and_changes_nothing() {
     let dir = tempfile::tempdir().unwrap();
     let streams = open(dir.path());
