@@ -97,10 +97,13 @@ pub(crate) const COUNTERS: [Named<u64>; 20] = [
     named("ringwal_failures_total", "Failures that poisoned the log.", |r| u64::from(r.failed)),
 ];
 
-pub(crate) const GAUGES: [Named<u64>; 6] = [
+pub(crate) const GAUGES: [Named<u64>; 7] = [
     named("ringwal_appended_seq", "The last assigned sequence number.", |r| r.appended),
     named("ringwal_written_seq", "The last record that survives a process crash.", |r| r.written),
     named("ringwal_durable_seq", "The last record that survives a power loss.", |r| r.durable),
+    named("ringwal_poisoned", "1 from a failure until the log is reopened, else 0.", |r| {
+        u64::from(r.failed)
+    }),
     named("ringwal_in_flight_batches", "Batches in flight.", |r| r.in_flight),
     named("ringwal_queued_bytes", "Bytes of batch buffers in use.", |r| r.queued_bytes),
     named("ringwal_spares", "Spare segments that are ready.", |r| r.spares),
@@ -159,6 +162,21 @@ pub(crate) const HISTOGRAMS: [(Named<(u64, u64)>, f64); 6] = [
         1e-6,
     ),
 ];
+
+/// The watchdog thread sets this gauge, so it changes while the committer hangs.
+pub(crate) const STALL_GAUGE: (&str, &str) =
+    ("ringwal_stalled_seconds", "Age of the oldest disk operation during a stall, else 0.");
+
+/// Registers [`STALL_GAUGE`] for one log.
+#[cfg(feature = "metrics")]
+pub(crate) fn stall_gauge(
+    dir: &std::path::Path,
+    shard: crate::replication::ShardId,
+) -> ::metrics::Gauge {
+    let (name, meaning) = STALL_GAUGE;
+    ::metrics::describe_gauge!(name, ::metrics::Unit::Seconds, meaning);
+    ::metrics::gauge!(name, "log" => dir.display().to_string(), "shard" => shard.get().to_string())
+}
 
 fn totals(histogram: &Histogram) -> (u64, u64) {
     (histogram.count(), histogram.sum())
@@ -297,8 +315,10 @@ mod tests {
         let gauges = GAUGES.iter().map(|it| (it.name, it.meaning));
         let histograms = HISTOGRAMS.iter().map(|(it, _)| (it.name, it.meaning));
         let all = counters.chain(gauges).chain(CONSUMER_GAUGES).chain(histograms);
-        let expected: Vec<_> =
-            all.map(|(name, meaning)| format!("| `{name}` | {meaning} |")).collect();
+        let expected: Vec<_> = all
+            .chain([STALL_GAUGE])
+            .map(|(name, meaning)| format!("| `{name}` | {meaning} |"))
+            .collect();
         assert_eq!(listed, expected);
         assert!(COUNTERS.iter().all(|it| it.name.ends_with("_total")));
     }

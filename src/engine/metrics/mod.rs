@@ -3,6 +3,7 @@
 //! | file | job |
 //! |---|---|
 //! | `slow` | detects slow commits and records their context |
+//! | `stall` | detects a write or sync that hangs |
 //! | `export` | metric names, and the `metrics` feature |
 //! | `trace` | events, and the `tracing` feature |
 
@@ -13,6 +14,7 @@
 )]
 pub(crate) mod export;
 pub(crate) mod slow;
+pub(crate) mod stall;
 pub(crate) mod trace;
 
 use std::time::Duration;

@@ -6,6 +6,7 @@
 //! [`Notifications`]: crate::engine::commit::notifications::Notifications
 
 use std::path::Path;
+use std::time::Duration;
 
 use crate::engine::metrics::SlowCommit;
 use crate::engine::recovery::Recovery;
@@ -38,7 +39,7 @@ pub(crate) enum Event {
 mod events {
     use tracing::{debug, error, info, warn};
 
-    use super::{Backend, Error, Event, Path, Recovery};
+    use super::{Backend, Duration, Error, Event, Path, Recovery};
     use crate::engine::recovery::Verdict;
 
     impl Event {
@@ -91,11 +92,21 @@ mod events {
     pub(crate) fn trace_failure(dir: &Path, cause: &Error) {
         error!(log = %dir.display(), %cause, "the log has failed; reopen it to append again");
     }
+
+    pub(crate) fn trace_stall(dir: &Path, operation: &str, duration: Duration) {
+        let (log, stalled_millis) = (dir.display(), duration.as_millis() as u64);
+        warn!(%log, operation, stalled_millis, "the disk is stalled");
+    }
+
+    pub(crate) fn trace_stall_end(dir: &Path, duration: Duration) {
+        let (log, stalled_millis) = (dir.display(), duration.as_millis() as u64);
+        info!(%log, stalled_millis, "the stall has ended");
+    }
 }
 
 #[cfg(not(feature = "tracing"))]
 mod events {
-    use super::{Backend, Error, Event, Path, Recovery};
+    use super::{Backend, Duration, Error, Event, Path, Recovery};
 
     impl Event {
         pub(crate) fn emit(self, _dir: &Path) {}
@@ -104,6 +115,10 @@ mod events {
     pub(crate) fn tell_opened(_dir: &Path, _recovery: &Recovery, _backend: &Backend) {}
 
     pub(crate) fn trace_failure(_dir: &Path, _cause: &Error) {}
+
+    pub(crate) fn trace_stall(_dir: &Path, _operation: &str, _duration: Duration) {}
+
+    pub(crate) fn trace_stall_end(_dir: &Path, _duration: Duration) {}
 }
 
-pub(crate) use events::{tell_opened, trace_failure};
+pub(crate) use events::{tell_opened, trace_failure, trace_stall, trace_stall_end};

@@ -1,0 +1,144 @@
+use crossbeam_channel::{Receiver, unbounded};
+
+use super::*;
+use crate::io::{BackendKind, Blocks, Strategy};
+use crate::{Builder, Durability, Log, Seq};
+
+const SHORT: Duration = Duration::from_millis(10);
+
+fn set_gate(activity: &Activity, closed_for: Option<&'static str>) {
+    *activity.gate.closed_for.lock() = closed_for;
+    activity.gate.opened.notify_all();
+}
+
+fn wait_until(condition: impl Fn() -> bool) {
+    while !condition() {
+        thread::park_timeout(Duration::from_millis(1));
+    }
+}
+
+fn open(builder: Builder) -> (Log, Arc<Activity>, Receiver<Stall>) {
+    let (sender, stalls) = unbounded();
+    let log =
+        builder.on_stall(SHORT, move |stall| drop(sender.send(stall.clone()))).open().unwrap();
+    let activity = log.inner.activity.clone().unwrap();
+    (log, activity, stalls)
+}
+
+#[test]
+fn each_kind_of_operation_is_reported_while_it_hangs_and_the_log_continues() {
+    type Call = fn(&Log) -> Result<()>;
+    let fill: Call = |log| (0..9).try_for_each(|_| log.append([0; 8000]).map(drop));
+    let cases: [(&str, Call); 10] = [
+        ("commit", |log| log.append("a leader").map(drop)),
+        ("commit", |log| log.submit("the ring thread")?.wait().map(drop)),
+        ("sync", |log| log.at(Durability::Written).append("x").and_then(|_| log.flush()).map(drop)),
+        ("write", |log| log.checkpoint(Seq::FIRST, "")),
+        ("sync", |log| log.save_vote("term 7")),
+        ("rotation", |log| log.rotate()),
+        ("rename", fill),
+        ("preallocation", fill),
+        ("directory sync", fill),
+        ("removal", |log| log.truncate_before(log.durable_seq()).map(drop)),
+    ];
+    for backend in [BackendKind::Auto, BackendKind::Std] {
+        let dir = tempfile::tempdir().unwrap();
+        let builder = Log::builder(dir.path()).backend(backend).segment_bytes(32_768);
+        let builder = builder.strategy(Some(Strategy::WriteThenSync)).recycle_segments(0);
+        let (log, activity, stalls) = open(builder.preallocate(Some(Blocks::Written)));
+        log.append("first").unwrap();
+        for (operation, call) in cases {
+            set_gate(&activity, Some(operation));
+            thread::scope(|scope| {
+                let caller = scope.spawn(|| call(&log));
+                let is_held = || {
+                    let state = activity.state.lock();
+                    state.running.iter().any(|(_, it)| it.1 == operation && it.0.elapsed() > SHORT)
+                };
+                wait_until(is_held);
+                assert!(log.stalled_for() > SHORT, "{operation}");
+                // A busy machine may cause further reports, so do not count them.
+                let stall = stalls.recv().unwrap();
+                assert!(stall.duration >= SHORT && stall.dir == dir.path(), "{stall}");
+                set_gate(&activity, None);
+                caller.join().unwrap().unwrap();
+            });
+            // The watchdog sleeps once it has seen the stall end, and the log is idle.
+            wait_until(|| activity.state.lock().is_asleep);
+            stalls.try_iter().for_each(drop);
+        }
+        assert!(log.metrics().inline_batches > 0);
+        log.close().unwrap();
+        assert_eq!(log.stalled_for(), Duration::ZERO);
+    }
+}
+
+#[test]
+fn a_close_that_hangs_is_reported() {
+    let dir = tempfile::tempdir().unwrap();
+    let (log, activity, stalls) = open(Log::builder(dir.path()).backend(BackendKind::Std));
+    wait_until(|| activity.state.lock().is_asleep);
+    stalls.try_iter().for_each(drop);
+    set_gate(&activity, Some("write"));
+    let closer = thread::spawn(move || drop(log));
+    assert!(stalls.recv().unwrap().to_string().contains("has not returned"));
+    set_gate(&activity, None);
+    closer.join().unwrap();
+    // The callback is dropped, and its thread ends.
+    assert!(stalls.iter().all(|stall| stall.duration >= SHORT));
+}
+
+fn alarm(options: StallOptions) -> Alarm {
+    Alarm::new(Path::new("log"), ShardId::SINGLE, options)
+}
+
+#[test]
+fn a_stall_is_reported_once_and_the_next_check_is_never_late() {
+    let ms = Duration::from_millis;
+    let (sender, stalls) = unbounded();
+    let callback = move |stall: &Stall| sender.send(stall.duration).unwrap();
+    let mut alarm = alarm(StallOptions::new(ms(5000), Box::new(callback)));
+    // The age of the oldest operation, the gauge, and the time until the next check.
+    for (age, shown, pause) in [
+        (0, 0, 1000),
+        (700, 0, 300),
+        (1000, 1000, 100),
+        (4970, 4970, 30),
+        (5000, 5000, 100),
+        (9000, 9000, 100),
+        (20, 0, 980),
+        (6000, 6000, 100),
+    ] {
+        assert_eq!((alarm.update(Some((ms(age), "sync"))), alarm.shown), (ms(pause), ms(shown)));
+    }
+    drop(alarm);
+    assert_eq!(stalls.iter().collect::<Vec<_>>(), [ms(5000), ms(6000)]);
+}
+
+#[test]
+fn a_callback_that_blocks_or_panics_does_not_stop_the_watchdog() {
+    let ((sender, calls), (release, released)) = (unbounded(), unbounded::<()>());
+    let callback = move |_: &Stall| {
+        sender.send(()).unwrap();
+        let _closed = released.recv();
+        std::panic::resume_unwind(Box::new("on purpose"));
+    };
+    let mut alarm = alarm(StallOptions::new(SHORT, Box::new(callback)));
+    alarm.update(Some((SHORT, "sync")));
+    calls.recv().unwrap();
+    for _ in 0..3 * REPORTS_MAX {
+        alarm.update(None);
+        alarm.update(Some((SHORT, "sync")));
+    }
+    drop((alarm, release));
+    assert_eq!(calls.iter().count(), REPORTS_MAX);
+}
+
+#[test]
+fn a_threshold_out_of_range_is_rejected() {
+    let dir = tempfile::tempdir().unwrap();
+    for threshold in [Duration::ZERO, Duration::MAX] {
+        let error = Log::builder(dir.path()).on_stall(threshold, |_| ()).open().unwrap_err();
+        assert!(error.to_string().contains("10 ms to 1 h"), "{error}");
+    }
+}
