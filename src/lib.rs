@@ -109,6 +109,7 @@ pub(crate) use engine::dir::target_dir;
 pub use engine::maintenance::stats::{LogStats, SegmentStats};
 pub use engine::maintenance::truncate::{Segment, Truncated};
 pub use engine::manifest::checkpoint::Checkpoint;
+pub use engine::metrics::stall::Stall;
 pub use engine::metrics::{Histogram, Metrics, SlowCommit};
 pub(crate) use engine::options::between;
 pub use engine::options::retention::Retention;

@@ -6,6 +6,7 @@ use std::fmt;
 use std::panic::{RefUnwindSafe, UnwindSafe};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::time::Duration;
 
 use crate::engine::catalog::file_cache::FileCache;
 use crate::engine::commit::committer::Shared;
@@ -15,6 +16,7 @@ use crate::engine::commit::stepped::Stepped;
 use crate::engine::manifest::checkpoint::Checkpoint;
 use crate::engine::manifest::state_file::StateFile;
 use crate::engine::metrics::Metrics;
+use crate::engine::metrics::stall::Activity;
 use crate::engine::options::{Builder, Durability, LogOptions};
 use crate::engine::recovery::Recovery;
 use crate::error::Result;
@@ -99,6 +101,14 @@ impl Log {
         drop(queue);
         let metrics = self.shared().metrics().clone();
         Metrics { queued_bytes, in_flight, ..metrics }
+    }
+
+    /// How long the oldest unfinished write, sync or other change of the log's files has been
+    /// running, or zero if there is none. This never waits for the disk, so a health check can call
+    /// it. See [Stalls](crate::manual::monitoring#stalls).
+    pub fn stalled_for(&self) -> Duration {
+        let activity = self.inner.activity.as_ref().filter(|_| !self.shared().is_forked());
+        activity.map_or(Duration::ZERO, |activity| activity.stalled_for())
     }
 
     /// The I/O backend, why it was chosen, and which features the system refused.
@@ -197,6 +207,8 @@ pub(crate) struct OpenLog {
     /// A copy of the vote in `state`, likewise.
     pub(crate) last_vote: Mutex<Vec<u8>>,
     pub(crate) running: Mutex<Running>,
+    /// `None` on a simulated disk.
+    pub(crate) activity: Option<Arc<Activity>>,
     /// Replaces the ring thread on a simulated disk.
     #[cfg(any(test, feature = "sim"))]
     pub(crate) stepped: Option<Stepped>,
@@ -235,6 +247,7 @@ impl OpenLog {
             last_checkpoint,
             last_vote,
             running: Mutex::new(running),
+            activity: None,
             #[cfg(any(test, feature = "sim"))]
             stepped: None,
         }

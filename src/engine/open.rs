@@ -22,6 +22,8 @@ use crate::engine::dir::log_dir::make_dir;
 use crate::engine::log::{OpenLog, Running};
 use crate::engine::manifest::identity::Mode;
 use crate::engine::manifest::state_file::StateFile;
+use crate::engine::metrics::stall::watched::{WatchedQueue, watched_storage};
+use crate::engine::metrics::stall::{Activity, Watchdog};
 use crate::engine::metrics::trace::tell_opened;
 use crate::engine::options::{Builder, LogOptions};
 use crate::engine::read::reader::Reader;
@@ -91,13 +93,16 @@ impl Builder {
         make_queue: impl FnOnce(Arc<dyn Storage>, &QueueOptions, &str) -> Queue + Send + 'static,
     ) -> Result<Log> {
         let options = self.options.fit_retention();
+        let watchdog = Watchdog::start(&options.dir, options.shard, &options.stall)?;
+        let activity = Arc::clone(&watchdog.activity);
+        let storage = watched_storage(storage, &activity);
         let (lock, recovered, sparse_index) = lock_and_recover(&options, &*storage, replay)?;
         let Recovered { state, segments, next_seq, report, .. } = recovered;
         let Some(state) = state else { return Err(Error::Closed) };
         let resume = Resume::of(state, segments, next_seq, sparse_index);
         let state = Arc::clone(&resume.state);
 
-        let (started, thread) = start(&options, &storage, make_queue, resume)?;
+        let (started, thread) = start(&options, &storage, &activity, make_queue, resume)?;
         let (shared, backend) = match started.recv() {
             Ok(Ok(started)) => started,
             Ok(Err(error)) => {
@@ -109,8 +114,9 @@ impl Builder {
                 return Err(Error::io("start the ring thread", &options.dir, source));
             }
         };
-        let running = Running { thread: Some(thread), lock: Some(lock) };
-        let inner = OpenLog::new(shared, options, storage, backend, report, state, running);
+        let running = Running { thread: Some(thread), lock: Some(watchdog.until(lock)) };
+        let mut inner = OpenLog::new(shared, options, storage, backend, report, state, running);
+        inner.activity = Some(activity);
         tell_opened(&inner.options.dir, &inner.recovery, &inner.backend);
         #[cfg(feature = "metrics")]
         inner.shared.report();
@@ -252,11 +258,12 @@ impl Resume {
 fn start(
     options: &LogOptions,
     storage: &Arc<dyn Storage>,
+    activity: &Arc<Activity>,
     make_queue: impl FnOnce(Arc<dyn Storage>, &QueueOptions, &str) -> Queue + Send + 'static,
     resume: Resume,
 ) -> Result<(Receiver<Started>, JoinHandle<()>)> {
     let queue_options = queue_options(options);
-    let (options, storage) = (options.clone(), Arc::clone(storage));
+    let (options, storage, activity) = (options.clone(), Arc::clone(storage), Arc::clone(activity));
     let probe = name::spare_name(options.shard, PROBE_SPARE);
     let (answer, started) = bounded(1);
     let run = move || {
@@ -264,6 +271,7 @@ fn start(
             Ok(opened) => opened,
             Err(error) => return drop(answer.send(Err(error))),
         };
+        let queue = WatchedQueue::new(queue, activity);
         let (shared, mut ring_thread) = assemble(&options, queue, &backend, resume, true);
         if let Err(error) = ring_thread.prepare_first() {
             return drop(answer.send(Err(error)));

@@ -10,6 +10,7 @@ use crate::clock::Clock;
 #[cfg(doc)]
 use crate::engine::Log;
 use crate::engine::manifest::identity::Identity;
+use crate::engine::metrics::stall::{Stall, StallOptions};
 use crate::engine::options::retention::Retention;
 use crate::engine::recovery::{RecoveryPolicy, Skip};
 use crate::error::{Error, Result};
@@ -76,6 +77,7 @@ pub(crate) struct LogOptions {
     pub(crate) batch_records: usize,
     pub(crate) batch_delay: Duration,
     pub(crate) note_after: Option<Duration>,
+    pub(crate) stall: StallOptions,
     pub(crate) queue_bytes: usize,
     pub(crate) queue_depth: usize,
     pub(crate) gather: bool,
@@ -112,6 +114,7 @@ impl LogOptions {
         between("queue_depth", self.queue_depth as u64, (1, 128))?;
         between("queue_bytes", self.queue_bytes as u64, (self.batch_bytes as u64, 64 * GIB))?;
         between("record_bytes_max", self.record_bytes_max as u64, (1, RECORD_BYTES_LIMIT))?;
+        self.stall.validate()?;
         if self.batch_delay > Duration::from_secs(1) {
             return Err(Error::Option {
                 name: "batch_delay",
@@ -192,6 +195,7 @@ impl Builder {
                 batch_records: 65_536,
                 batch_delay: Duration::ZERO,
                 note_after: Some(Duration::from_secs(1)),
+                stall: StallOptions::DEFAULT,
                 queue_bytes: 16 * MIB as usize,
                 queue_depth: 4,
                 gather: true,
@@ -289,6 +293,21 @@ impl Builder {
     #[doc(alias = "watermark_interval")]
     pub fn note_after(mut self, pause: Option<Duration>) -> Builder {
         self.options.note_after = pause;
+        self
+    }
+
+    /// Calls `callback` once per stall: when a write, sync or other change of the log's files has
+    /// not returned for `threshold`, 10 ms to 1 h. The threshold also applies to the tracing event;
+    /// it is one second by default. See [Stalls](crate::manual::monitoring#stalls).
+    ///
+    /// The callback runs on a thread of its own while the disk still hangs. It may block, and a
+    /// panic in it does not affect the log.
+    pub fn on_stall(
+        mut self,
+        threshold: Duration,
+        callback: impl Fn(&Stall) + Send + Sync + 'static,
+    ) -> Builder {
+        self.options.stall = StallOptions::new(threshold, Box::new(callback));
         self
     }
 

@@ -250,6 +250,12 @@ impl Streams {
         self.open.log.metrics()
     }
 
+    /// The age of the oldest unfinished disk operation; see
+    /// [`Log::stalled_for`](crate::Log::stalled_for).
+    pub fn stalled_for(&self) -> std::time::Duration {
+        self.open.log.stalled_for()
+    }
+
     /// The I/O backend in use, and why it was chosen.
     pub fn backend(&self) -> &Backend {
         self.open.log.backend()

@@ -188,13 +188,27 @@ impl WalHandle {
     /// [`Error::OutOfRange`] when `seq` is beyond the next event; otherwise as
     /// [`append`](Self::append).
     pub fn truncate_before(&self, seq: u64) -> Result<Truncated> {
+        self.log.truncate_before(self.truncation_point(seq)?)
+    }
+
+    /// [`truncate_before`](Self::truncate_before) without blocking a thread, in any runtime.
+    ///
+    /// # Errors
+    ///
+    /// As [`truncate_before`](Self::truncate_before).
+    pub async fn truncate_before_async(&self, seq: u64) -> Result<Truncated> {
+        self.log.truncate_before_async(self.truncation_point(seq)?).await
+    }
+
+    /// Checks `seq`, and limits it to the first event after the checkpoint.
+    fn truncation_point(&self, seq: u64) -> Result<Seq> {
         let (seq, max) = (Seq::new(seq), self.log.durable_seq().next());
         if seq > max {
             let min = Seq::FIRST;
             return Err(Error::OutOfRange { op: "truncate_before", seq, min, max });
         }
         let checkpoint = self.log.last_checkpoint().map_or(Seq::NONE, |last| last.seq);
-        self.log.truncate_before(seq.min(checkpoint.next()))
+        Ok(seq.min(checkpoint.next()))
     }
 
     /// Like [`truncate_before`](Self::truncate_before), but also frees events after the checkpoint,
@@ -302,5 +316,11 @@ impl WalHandle {
     /// The metrics of the engine since the log was opened.
     pub fn metrics(&self) -> Metrics {
         self.log.metrics()
+    }
+
+    /// The age of the oldest unfinished disk operation; see
+    /// [`Log::stalled_for`](crate::Log::stalled_for).
+    pub fn stalled_for(&self) -> std::time::Duration {
+        self.log.stalled_for()
     }
 }

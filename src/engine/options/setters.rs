@@ -42,6 +42,15 @@ macro_rules! engine_setters {
             /// An application-defined label.
             label(label: [u8; $crate::LABEL_BYTES]);
         }
+
+        /// Reports a disk that hangs. See [`Builder::on_stall`](crate::Builder::on_stall).
+        pub fn on_stall(
+            self,
+            threshold: std::time::Duration,
+            callback: impl Fn(&$crate::Stall) + Send + Sync + 'static,
+        ) -> Self {
+            self.engine(|engine| engine.on_stall(threshold, callback))
+        }
     };
 }
 
