@@ -275,14 +275,15 @@ fn no_json_field_of_bench_or_probe_is_gone() {
 #[test]
 #[cfg(feature = "metrics")]
 fn no_metric_or_label_is_gone() {
-    let recorder = metrics_exporter_prometheus::PrometheusBuilder::new().build_recorder();
+    // The ring thread registers the metrics, so the recorder must be the global one.
+    let recorder =
+        metrics_exporter_prometheus::PrometheusBuilder::new().install_recorder().unwrap();
     let dir = memory_dir();
-    let open = || Log::builder(dir.path()).backend(BackendKind::Std).open().unwrap();
-    let log = metrics::with_local_recorder(&recorder, open);
+    let log = Log::builder(dir.path()).backend(BackendKind::Std).open().unwrap();
     log.append("one").unwrap();
     log.close().unwrap();
     let mut facts = Facts::new();
-    for line in recorder.handle().render().lines() {
+    for line in recorder.render().lines() {
         if let Some((name, kind)) = line.strip_prefix("# TYPE ").and_then(|it| it.split_once(' ')) {
             facts.insert(format!("{name}: {}", kind.replace("summary", "histogram")));
         } else if let Some((name, labels)) = line.split_once('{') {

@@ -19,6 +19,7 @@ use support::{subprocess, uring_runs};
 
 mod descriptors;
 mod directory;
+mod frozen;
 mod full_store;
 mod large_blocks;
 mod many;

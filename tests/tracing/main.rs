@@ -4,8 +4,10 @@
 
 use std::fmt::Write;
 use std::sync::{Arc, Mutex};
+use std::time::Duration;
 
-use ringwal::{Log, SimDisk, SimFault};
+use ringwal::io::{Completion, IoQueue, Op, Wake};
+use ringwal::{Log, Result, SimDisk, SimFault};
 use tracing::field::{Field, Visit};
 use tracing::span::{Attributes, Id, Record};
 use tracing::{Event, Metadata, Subscriber};
@@ -47,6 +49,12 @@ impl Subscriber for Lines {
 }
 
 impl Lines {
+    fn wait_for(&self, what: &str) {
+        while !self.0.lock().unwrap().iter().any(|line| line.contains(what)) {
+            std::thread::park_timeout(Duration::from_millis(1));
+        }
+    }
+
     /// Asserts that such an event was emitted, with the `log` field.
     #[track_caller]
     fn expect(&self, level: &str, what: &str) {
@@ -84,4 +92,37 @@ fn a_log_emits_its_events() {
     disk.fail_from(0, SimFault::Errno(5));
     assert!((0..9).any(|_| log.append([1; 5000]).is_err()), "the disk fails");
     lines.expect("ERROR", "the log has failed");
+
+    // The queue accepts the first write only once the stall has been reported.
+    lines.0.lock().unwrap().clear();
+    let (builder, theirs) = (Log::builder(dir.path()), lines.clone());
+    let builder = builder.inline(false).on_stall(Duration::from_millis(10), |_| ());
+    let log = builder.open_wrapped(|queue| Box::new(Hanging(queue, theirs))).unwrap();
+    log.append("late").unwrap();
+    lines.wait_for("the stall has ended");
+    lines.expect("WARN", "the disk is stalled");
+    lines.expect("INFO", "the stall has ended");
+}
+
+struct Hanging(Box<dyn IoQueue>, Lines);
+
+impl IoQueue for Hanging {
+    fn submit(&mut self, token: u64, op: Op) {
+        if matches!(op, Op::Write { .. }) {
+            self.1.wait_for("stalled_millis");
+        }
+        self.0.submit(token, op);
+    }
+
+    fn wait(&mut self, timeout: Option<Duration>, done: &mut Vec<Completion>) -> Result<()> {
+        self.0.wait(timeout, done)
+    }
+
+    fn in_flight(&self) -> usize {
+        self.0.in_flight()
+    }
+
+    fn waker(&self) -> Arc<dyn Wake> {
+        self.0.waker()
+    }
 }

@@ -55,6 +55,7 @@ pub fn run(test: &str, parent: &TempDir, make: Option<&str>, variables: &[(&str,
     }
     let is_done = output.status.success() && out.contains("test result: ok. 1 passed");
     assert!(is_done, "{test}, {variables:?}: {err}{out}");
+    err.lines().filter(|line| line.starts_with("MEASURED ")).for_each(|line| println!("{line}"));
     for reason in err.lines().filter_map(|line| line.strip_prefix("SKIPPED ")) {
         crate::skipped!("{reason}");
     }
