@@ -9,6 +9,7 @@ seed=$(date +%s)
 declare -A commands=(
     [properties]="env PROPTEST_RNG_SEED=$seed ci/test.sh"
     [simulation]="env RINGWAL_SIM_SECONDS=600 cargo test --locked --release --features sim --test simulation"
+    [alerts]="scripts/alerts.sh"
     [damage]="scripts/damage-table.sh"
     [interface]="scripts/interface.sh --complete"
     [kills]="scripts/kill-cycles.sh 3000"

@@ -70,6 +70,8 @@ fn what_prometheus_scrapes_is_what_the_log_says_and_the_dashboard_uses_it() {
         ("ringwal_spares_prepared_total", metrics.spares_prepared),
         ("ringwal_slow_commits_total", metrics.slow_batches),
         ("ringwal_failures_total", 0),
+        ("ringwal_poisoned", 0),
+        ("ringwal_stalled_seconds", 0),
         ("ringwal_durable_seq", 201),
         ("ringwal_written_seq", 201),
         ("ringwal_appended_seq", 201),
@@ -106,6 +108,7 @@ fn units_of(query: &str) -> &'static [&'static str] {
         _ if query.starts_with("60 * rate(") => &["opm"],
         _ if is_rate && query.contains("_bytes_total") => &["Bps"],
         _ if is_rate => &["ops"],
+        _ if query.contains("_seconds{") => &["s"],
         _ if query.contains("_bytes{") => &["bytes"],
         _ => &["none", "short"],
     }
@@ -165,6 +168,7 @@ fn every_way_to_poison_a_log_counts_as_one_failure_and_leaves_nothing_in_flight(
             let value = |name: &str| values(&recorder.handle().render(), "sim")[name];
             if is_poisoned {
                 assert_eq!(value("ringwal_failures_total"), 1.0, "{name}, call {nth}");
+                assert_eq!(value("ringwal_poisoned"), 1.0, "{name}, call {nth}");
             }
             while log.step() {}
             assert_eq!(value("ringwal_appended_seq"), log.appended_seq().get() as f64, "{name}");

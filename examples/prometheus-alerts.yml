@@ -1,0 +1,47 @@
+# Alert rules for ringwal's metrics. List this file under `rule_files` in prometheus.yml.
+groups:
+  - name: ringwal
+    rules:
+      - alert: RingwalStalled
+        # The gauge is a duration already, so the rule needs no `for`.
+        expr: ringwal_stalled_seconds > 10
+        labels:
+          severity: critical
+        annotations:
+          summary: "The disk of {{ $labels.log }} has hung for {{ $value | humanizeDuration }}."
+          description: Appends are waiting. Check the disk, or move the work to another machine.
+
+      - alert: RingwalFailed
+        # The counter catches a log that was reopened between two scrapes.
+        expr: ringwal_poisoned == 1 or increase(ringwal_failures_total[10m]) > 0
+        labels:
+          severity: critical
+        annotations:
+          summary: "An I/O error has poisoned {{ $labels.log }}."
+          description: Every append returns the cause. Fix it, and reopen the log.
+
+      - alert: RingwalDiskFull
+        expr: increase(ringwal_spares_refused_total[5m]) > 0
+        labels:
+          severity: critical
+        annotations:
+          summary: "{{ $labels.log }} cannot create a segment."
+          description: Free disk space, or raise the limit on open files. Appends then resume.
+
+      - alert: RingwalConsumerLagging
+        expr: ringwal_consumer_lag_bytes > 2 ^ 30 unless ringwal_consumer_lost == 1
+        for: 10m
+        labels:
+          severity: warning
+        annotations:
+          summary: >-
+            Consumer {{ $labels.consumer }} is {{ $value | humanize1024 }}B behind {{ $labels.log }}.
+          description: It loses records if it exceeds its limit. Check that it is running.
+
+      - alert: RingwalConsumerLost
+        expr: ringwal_consumer_lost == 1
+        labels:
+          severity: critical
+        annotations:
+          summary: "Consumer {{ $labels.consumer }} cannot resume reading {{ $labels.log }}."
+          description: Run `ringwal consumers` to see what it missed, and to reset it.

@@ -1,0 +1,87 @@
+# Unit tests of the alert rules, for `promtool test rules`. scripts/alerts.sh runs them.
+rule_files: [../../examples/prometheus-alerts.yml]
+evaluation_interval: 1m
+
+tests:
+  - name: a short stall is ignored, and a long one fires until it ends
+    interval: 1m
+    input_series:
+      - { series: 'ringwal_stalled_seconds{log="/a"}', values: 0 4 64 0 }
+    alert_rule_test:
+      - { eval_time: 1m, alertname: RingwalStalled }
+      - eval_time: 2m
+        alertname: RingwalStalled
+        exp_alerts:
+          - exp_labels: { log: /a, severity: critical }
+            exp_annotations:
+              summary: The disk of /a has hung for 1m 4s.
+              description: Appends are waiting. Check the disk, or move the work to another machine.
+      - { eval_time: 3m, alertname: RingwalStalled }
+
+  - name: a failure fires until the log is reopened, and for ten minutes at least
+    interval: 1m
+    input_series:
+      # It failed before the first scrape, and is reopened after half an hour.
+      - { series: 'ringwal_failures_total{log="/a"}', values: 1+0x60 }
+      - { series: 'ringwal_poisoned{log="/a"}', values: 1+0x30 0+0x29 }
+      # It fails and is reopened between two scrapes.
+      - { series: 'ringwal_failures_total{log="/b"}', values: 0+0x39 1+0x20 }
+      - { series: 'ringwal_poisoned{log="/b"}', values: 0+0x60 }
+    alert_rule_test:
+      - eval_time: 30m
+        alertname: RingwalFailed
+        exp_alerts:
+          - exp_labels: { log: /a, severity: critical }
+            exp_annotations:
+              summary: An I/O error has poisoned /a.
+              description: Every append returns the cause. Fix it, and reopen the log.
+      - { eval_time: 35m, alertname: RingwalFailed }
+      - eval_time: 45m
+        alertname: RingwalFailed
+        exp_alerts:
+          - exp_labels: { log: /b, severity: critical }
+            exp_annotations:
+              summary: An I/O error has poisoned /b.
+              description: Every append returns the cause. Fix it, and reopen the log.
+      - { eval_time: 55m, alertname: RingwalFailed }
+
+  - name: a full disk fires while spares are refused
+    interval: 1m
+    input_series:
+      - { series: 'ringwal_spares_refused_total{log="/a"}', values: 0+0x4 1+3x5 16+0x10 }
+    alert_rule_test:
+      - { eval_time: 4m, alertname: RingwalDiskFull }
+      - eval_time: 5m
+        alertname: RingwalDiskFull
+        exp_alerts:
+          - exp_labels: { log: /a, severity: critical }
+            exp_annotations:
+              summary: /a cannot create a segment.
+              description: Free disk space, or raise the limit on open files. Appends then resume.
+      - { eval_time: 20m, alertname: RingwalDiskFull }
+
+  - name: lasting lag fires, and gives way to the alert for a lost consumer
+    interval: 1m
+    input_series:
+      - { series: 'ringwal_consumer_lag_bytes{log="/a",consumer="slow"}', values: 2147483648+0x30 }
+      - { series: 'ringwal_consumer_lost{log="/a",consumer="slow"}', values: 0+0x19 1+0x10 }
+      - { series: 'ringwal_consumer_lag_bytes{log="/a",consumer="busy"}', values: 2e9+0x5 9+0x24 }
+      - { series: 'ringwal_consumer_lost{log="/a",consumer="busy"}', values: 0+0x30 }
+    alert_rule_test:
+      - { eval_time: 5m, alertname: RingwalConsumerLagging }
+      - eval_time: 15m
+        alertname: RingwalConsumerLagging
+        exp_alerts:
+          - exp_labels: { log: /a, consumer: slow, severity: warning }
+            exp_annotations:
+              summary: Consumer slow is 2GiB behind /a.
+              description: It loses records if it exceeds its limit. Check that it is running.
+      - { eval_time: 15m, alertname: RingwalConsumerLost }
+      - { eval_time: 20m, alertname: RingwalConsumerLagging }
+      - eval_time: 20m
+        alertname: RingwalConsumerLost
+        exp_alerts:
+          - exp_labels: { log: /a, consumer: slow, severity: critical }
+            exp_annotations:
+              summary: Consumer slow cannot resume reading /a.
+              description: Run `ringwal consumers` to see what it missed, and to reset it.
