@@ -1,5 +1,6 @@
 //! Exports a log's metrics to Prometheus. The service appends records and serves `/metrics`.
-//! `examples/prometheus-dashboard.json` is a matching Grafana dashboard.
+//! `examples/prometheus-dashboard.json` is a matching Grafana dashboard, and
+//! `examples/prometheus-alerts.yml` has alert rules.
 //!
 //! Run `cargo run --release --features metrics --example prometheus`, and then `curl
 //! http://127.0.0.1:9184/metrics`.
@@ -13,7 +14,7 @@ use std::net::{TcpListener, TcpStream};
 use std::time::Duration;
 
 use metrics_exporter_prometheus::{Matcher, PrometheusBuilder, PrometheusHandle};
-use ringwal::Log;
+use ringwal::{Consumer, Log};
 
 /// Latency buckets in seconds, from a fast drive's flush to a stall.
 const SECONDS: [f64; 12] =
@@ -31,6 +32,9 @@ const CLIENT_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Records between two checkpoints.
 const CHECKPOINT_EVERY: u64 = 10_000;
+
+/// Records between two commits of the consumer.
+const COMMIT_EVERY: u64 = 1000;
 
 /// Installs the recorder. Call this first: a log reports to the recorder that is installed when the
 /// log is opened.
@@ -88,10 +92,22 @@ fn append_requests(log: &Log) -> ringwal::Result<Infallible> {
     }
 }
 
+/// Simulates a downstream system. It commits its position rarely, so that it has some lag to show.
+fn forward(mut consumer: Consumer) -> ringwal::Result<()> {
+    while let Some(record) = consumer.next().transpose()? {
+        if record.seq().get().is_multiple_of(COMMIT_EVERY) {
+            consumer.commit(record.position())?;
+        }
+    }
+    Ok(())
+}
+
 fn main() -> Result<(), Box<dyn Error>> {
     let recorder = install()?;
     let dir = std::env::temp_dir().join(format!("ringwal-prometheus-{}", std::process::id()));
     let log = Log::open(&dir)?;
+    let consumer = log.consumer("billing")?;
+    std::thread::spawn(|| forward(consumer).inspect_err(|error| eprintln!("billing: {error}")));
     std::thread::spawn(move || {
         let Err(error) = append_requests(&log);
         eprintln!("appends have stopped: {error}");

@@ -51,6 +51,7 @@ fn what_prometheus_scrapes_is_what_the_log_says_and_the_dashboard_uses_it() {
     });
     log.at(Durability::Written).append("last").unwrap();
     log.checkpoint(Seq::new(100), "").unwrap();
+    drop(log.consumer("billing").unwrap());
     log.close().unwrap();
 
     let (scraped, metrics) = (scrape(&recorder), log.metrics());
@@ -90,14 +91,15 @@ fn what_prometheus_scrapes_is_what_the_log_says_and_the_dashboard_uses_it() {
     let seconds = metrics.commit_micros.sum() as f64 / 1e6;
     assert!((found["ringwal_commit_seconds_sum"] - seconds).abs() < 1e-6);
 
-    assert_dashboard_shows(&scraped);
-
     // Counters continue after the log is reopened.
     let log = Log::open(&dir).unwrap();
     log.append("again").unwrap();
     log.close().unwrap();
     let records = values(&scrape(&recorder), dir.to_str().unwrap())["ringwal_records_total"];
     assert_eq!(records, metrics.records as f64 + 1.0);
+
+    // Opening has also exported the lag of the consumer.
+    assert_dashboard_shows(&scrape(&recorder));
 }
 
 /// The Grafana units that fit a query's result.

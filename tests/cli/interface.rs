@@ -279,9 +279,13 @@ fn no_metric_or_label_is_gone() {
     let recorder =
         metrics_exporter_prometheus::PrometheusBuilder::new().install_recorder().unwrap();
     let dir = memory_dir();
-    let log = Log::builder(dir.path()).backend(BackendKind::Std).open().unwrap();
-    log.append("one").unwrap();
-    log.close().unwrap();
+    // The second open exports the gauges of the consumer.
+    for _ in 0..2 {
+        let log = Log::builder(dir.path()).backend(BackendKind::Std).open().unwrap();
+        log.append("one").unwrap();
+        drop(log.consumer("billing").unwrap());
+        log.close().unwrap();
+    }
     let mut facts = Facts::new();
     for line in recorder.render().lines() {
         if let Some((name, kind)) = line.strip_prefix("# TYPE ").and_then(|it| it.split_once(' ')) {
