@@ -133,7 +133,9 @@ impl<'s> DirLock<'s> {
         for dir in storage.dir_file().into_iter().cycle().take(tries as usize) {
             match try_lock(dir) {
                 Ok(()) => return DirLock(Some(dir)),
-                Err(TryLockError::WouldBlock) => std::thread::sleep(Duration::from_millis(1)),
+                Err(TryLockError::WouldBlock) => {
+                    std::thread::park_timeout(Duration::from_millis(1))
+                }
                 // The file system has no such locks.
                 Err(TryLockError::Error(_)) => break,
             }
