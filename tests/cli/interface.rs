@@ -105,7 +105,7 @@ fn add_arguments(command: &str, help: &str, facts: &mut Facts) {
         for (label, fact) in [("possible values", "value"), ("default", "default"), ("env", "env")]
         {
             let Some((_, rest)) = text.split_once(&format!("[{label}: ")) else { continue };
-            let items = rest.split([']', '=']).next().unwrap();
+            let items = rest.split([']', '=', ';']).next().unwrap();
             // A default that is described in words may be reworded.
             if fact == "value" || !items.contains(' ') {
                 facts.extend(items.split(", ").map(|it| format!("{command} {name}: {fact} {it}")));
