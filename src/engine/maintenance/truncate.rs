@@ -205,7 +205,7 @@ impl Log {
     ///
     /// # Errors
     ///
-    /// As [`checkpoint`](Self::checkpoint).
+    /// As [`checkpoint`](Self::checkpoint) and [`truncate_before`](Self::truncate_before).
     pub fn checkpoint_and_truncate(
         &self,
         seq: Seq,

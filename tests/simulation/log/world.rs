@@ -393,10 +393,11 @@ impl World {
         self.log.clone().ok_or_else(|| "no log".to_owned())
     }
 
-    /// Whether a write of `state` was refused for lack of disk space, which changes nothing.
+    /// Whether a call failed and changed nothing: the disk was too full for a write of `state`, or
+    /// a truncation could not list the consumers.
     pub(crate) fn is_refused(&self, error: &Error) -> Result<bool, Broken> {
-        let is_refused = matches!(error, Error::NoSpace { .. });
-        ensure!(self.faulty || !is_refused, "NoSpace without a cause: {error}");
+        let is_refused = matches!(error, Error::NoSpace { .. } | Error::Io { op: "list", .. });
+        ensure!(self.faulty || !is_refused, "refused without a cause: {error}");
         if is_refused {
             self.check_cause(error)?;
         }
