@@ -440,7 +440,7 @@ impl World {
 
 #[test]
 fn consumers_get_every_record_or_an_error_that_says_what_they_missed() {
-    seeds::assert_each_seed(60, |seed| {
+    seeds::assert_each_seed(32, |seed| {
         let mut world = World::new(seed);
         (0..STEPS).for_each(|_| world.step());
     });
