@@ -202,8 +202,10 @@ fn catch_up(mib: u64) -> Outcome<()> {
 
 fn main() -> Outcome<()> {
     let mib = std::env::var("RINGWAL_BENCH_MIB").map_or(Ok(512), |mib| mib.parse())?;
-    if !(16..=65_536).contains(&mib) {
-        return Err("RINGWAL_BENCH_MIB must be 16 to 65536".into());
+    if !(16..=900).contains(&mib) {
+        return Err(
+            "RINGWAL_BENCH_MIB must be 16 to 900, to stay within the consumers' limit".into()
+        );
     }
     append_throughput(mib)?;
     disk_use(mib)?;
