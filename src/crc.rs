@@ -1,7 +1,7 @@
 //! CRC-32C, with a fast path for x86-64.
 //!
-//! The checksum is a large part of an append's CPU time. The `crc32c` crate is tuned for long input,
-//! and is much slower than this code for records of up to 16 KiB. Both give the same result.
+//! The checksum is a large part of an append's CPU time. The `crc32c` crate is tuned for long
+//! input, and is much slower than this code for records of up to 16 KiB. Both give the same result.
 
 #![allow(unsafe_code)]
 

@@ -147,6 +147,9 @@ fn golden_logs_of_every_kind_open_through_their_own_interface() {
         let items = [("copied", "old"), ("empty", ""), ("new", "1"), ("replaced", "7")];
         let items = items.map(|(key, value)| (Vec::from(key), Vec::from(value)));
         assert_eq!(DataWal::open_read_only(&dir).unwrap().len(), 3);
+        if format == 1 {
+            Log::open(&dir).unwrap().close().unwrap();
+        }
         for _ in 0..2 {
             let store = DataWal::open(&dir).unwrap();
             store.put("new", "1").unwrap();

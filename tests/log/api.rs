@@ -59,7 +59,7 @@ fn a_lone_appender_writes_its_own_batches_unless_told_not_to() {
         // Through the page cache, not every file system has the strategy that was asked for.
         let runs = log.backend().strategy;
         assert!(!log.backend().direct_io || variant.strategy.is_none_or(|asked| asked == runs));
-        let inline = runs != Strategy::LinkedFsync && variant.depth < 4;
+        let inline = variant.strategy != Some(Strategy::LinkedFsync) && variant.depth < 4;
         // The first one waits for its segment's name as well, and the ring thread may be about.
         assert_eq!((1..=19).contains(&metrics.inline_batches), inline, "{variant:?} {metrics:?}");
         assert_eq!((metrics.batches, metrics.records, metrics.in_flight), (20, 20, 0));

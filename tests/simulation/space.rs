@@ -121,6 +121,11 @@ impl World {
     }
 
     fn assert_bounded(&self) {
+        // After an inline commit, the last segment may still be waiting to be trimmed.
+        while match &self.store {
+            Store::Kv(store) => store.step(),
+            Store::Streams(streams) => streams.step(),
+        } {}
         let (bytes, live) = (self.log_bytes(), self.live_bytes());
         assert!(bytes <= live * 17 / 8 + 4 * SEGMENT_BYTES, "{bytes} bytes for {live} live ones");
     }

@@ -54,7 +54,7 @@ pub(crate) struct Admission<'a> {
 enum AdmissionMode<'a> {
     /// Waits in FIFO order.
     Wait,
-    /// Fails with [`Error::QueueFull`] instead of waiting. With an id, it has that waiter's priority.
+    /// Fails with [`Error::QueueFull`] instead of waiting. An id gives it that waiter's rank.
     Now(Option<u64>),
     Permit(Permit<'a>),
 }

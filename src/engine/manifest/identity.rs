@@ -55,7 +55,9 @@ impl Identity {
     /// Fills in the kind and label that `state` lacks. `state` must have passed the check.
     pub(crate) fn completed(&self, state: &State) -> State {
         let mut state = state.clone();
-        state.kind = state.kind.or(self.kind);
+        // Programs for the first release could open any log as a raw one.
+        let was_v1 = state.cuts.v1_before() > 0;
+        state.kind = state.kind.or(self.kind.filter(|&kind| kind != Kind::Raw || !was_v1));
         if state.label == NO_LABEL {
             state.label = self.label.unwrap_or(NO_LABEL);
         }

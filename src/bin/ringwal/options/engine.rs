@@ -272,7 +272,8 @@ pub(crate) mod tests {
     fn the_defaults_in_the_help_are_the_engines() {
         let builder = |args: &[&str]| format!("{:?}", parse(args).builder("log".as_ref()));
         let command = EngineOnly::command();
-        for arg in command.get_arguments().filter(|arg| arg.get_default_values().is_empty()) {
+        let takes_value = command.get_arguments().filter(|arg| arg.get_action().takes_values());
+        for arg in takes_value.filter(|arg| arg.get_default_values().is_empty()) {
             let (flag, help) = (arg.get_long().unwrap(), arg.get_help().unwrap().to_string());
             let (_, default) = help.trim_end_matches(']').split_once("[default: ").expect(flag);
             assert_eq!(builder(&[&format!("--{flag}"), default]), builder(&[]), "{flag}");
