@@ -137,6 +137,8 @@ try() {
     mapfile -t lines <<<"${suites[$2]}"
     for line in "${lines[@]}"; do
         IFS=$'\t' read -ra words <<<"$line"
+        # Parts share suites, and one run without a mutation is enough.
+        [ "$1" != none ] || [ -z "${seconds_max[${words[*]}]:-}" ] || continue
         run_suite "$1" "${words[@]}"
         [ -n "${ALL:-}" ] || [ ${#caught[@]} -eq 0 ] || return 0
     done
