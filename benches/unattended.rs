@@ -119,10 +119,10 @@ fn disk_use(mib: u64) -> Outcome<()> {
         let (start, mut peak) = (Instant::now(), 0);
         let last = std::thread::scope(|scope| {
             let writer = scope.spawn(|| ingest(&log, bytes));
-            while !writer.is_finished() {
+            support::poll_until(|| {
                 peak = peak.max(support::disk_bytes(dir.path()));
-                std::thread::sleep(Duration::from_millis(1));
-            }
+                writer.is_finished()
+            });
             writer.join().expect("the writer does not panic")
         })?;
         let rate = (bytes / MIB) as f64 / start.elapsed().as_secs_f64();

@@ -40,6 +40,7 @@ fn produce(dir: &Path) -> Outcome {
     Ok(log.close()?)
 }
 
+#[allow(clippy::disallowed_methods, reason = "it pauses before it retries")]
 fn forward(dir: &Path, target: &Path) -> Outcome {
     let mut consumer = Log::builder(dir).consumer(CONSUMER)?;
     while let Some(mut records) = consumer.next_batch()? {

@@ -6,7 +6,6 @@ use std::collections::BTreeSet;
 use std::io::{BufRead, BufReader, Lines, Write};
 use std::path::Path;
 use std::process::{Child, ChildStdout, Command, Stdio};
-use std::time::{Duration, Instant};
 
 use ringwal::Log;
 use support::rng::Rng;
@@ -82,12 +81,10 @@ fn every_acknowledged_line_arrives_although_both_sides_are_killed() {
     acknowledged.extend(std::iter::from_fn(|| producer.acknowledged()));
     assert!(producer.0.wait().unwrap().success());
     let mut forwarder = forwarder.unwrap_or_else(|| Side::start("forward", dir.path()));
-    let deadline = Instant::now() + Duration::from_secs(600);
-    while Log::builder(&spool).consumers().list().unwrap()[0].lag_records > 0 {
+    support::poll_until(|| {
         forwarder.assert_running();
-        assert!(Instant::now() < deadline, "the forwarder hangs");
-        std::thread::sleep(Duration::from_millis(10));
-    }
+        Log::builder(&spool).consumers().list().unwrap()[0].lag_records == 0
+    });
     let delivered = std::fs::read_to_string(target).unwrap();
     let delivered: BTreeSet<_> = delivered.lines().map(str::to_owned).collect();
     assert_eq!(acknowledged.difference(&delivered).next(), None);

@@ -1,12 +1,12 @@
 //! Consumers of the event log, the key-value store and streams.
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use ringwal::kv::{DataWal, KvRecord};
 use ringwal::streams::Streams;
 use ringwal::wal::{SignalEvent, WalConfig, WalHandle};
 use ringwal::{BackendKind, ConsumerOptions, Consumers, Durability, Record, Retention};
-use support::disk_bytes;
+use support::{disk_bytes, poll_until};
 
 const SEGMENT_BYTES: u64 = 32 << 10;
 const WRITES: usize = 200;
@@ -26,11 +26,7 @@ fn outlive_compaction(
     let records: Vec<_> =
         std::iter::from_fn(|| slow.next_timeout(Duration::ZERO).unwrap()).collect();
     slow.commit(records.last().unwrap().position()).unwrap();
-    let deadline = Instant::now() + Duration::from_secs(600);
-    while disk_bytes(dir) > 15 * SEGMENT_BYTES {
-        assert!(Instant::now() < deadline, "the compactor does not notice the commit");
-        std::thread::sleep(Duration::from_millis(20));
-    }
+    poll_until(|| disk_bytes(dir) <= 15 * SEGMENT_BYTES);
     let has_failed = consumers.list().unwrap().into_iter().map(|info| info.error.is_some());
     assert!(has_failed.eq([true, false]));
     records

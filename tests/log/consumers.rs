@@ -236,11 +236,7 @@ fn the_gauges_follow_a_dead_consumer_that_another_handle_created() {
                 (format!("ringwal_consumer_{gauge}{{"), format!("\"dead\"}} {value}"));
             recorder.render().lines().any(|it| it.starts_with(&start) && it.ends_with(&end))
         };
-        let deadline = std::time::Instant::now() + Duration::from_secs(600);
-        while !expected.iter().all(has) {
-            assert!(std::time::Instant::now() < deadline, "{}", recorder.render());
-            std::thread::sleep(Duration::from_millis(20));
-        }
+        support::poll_until(|| expected.iter().all(has));
     };
     let log = builder(&dir).open().unwrap();
     let options = ConsumerOptions::new().lag_bytes_max(Some(10_000));

@@ -1,21 +1,12 @@
 //! Retention on a real disk, with its background thread.
 
 use std::path::Path;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use ringwal::{BackendKind, Durability, Error, Kind, Log, Retention, Seq};
-use support::disk_bytes;
+use support::{disk_bytes, poll_until};
 
 const LIMIT: u64 = Retention::BYTES_MIN;
-
-/// Waits for the background thread. Only a hang reaches the deadline.
-fn wait_until(is_done: impl Fn() -> bool) {
-    let deadline = Instant::now() + Duration::from_secs(600);
-    while !is_done() {
-        assert!(Instant::now() < deadline);
-        std::thread::sleep(Duration::from_millis(10));
-    }
-}
 
 fn open(dir: &Path, retention: Retention) -> Log {
     Log::builder(dir).backend(BackendKind::Std).retention(retention).open().unwrap()
@@ -31,11 +22,11 @@ fn the_byte_limit_holds_while_appends_run_at_full_speed() {
         let log = builder.retention(retention).durability(Durability::Queued).open().unwrap();
         std::thread::scope(|scope| {
             let writer = scope.spawn(|| (0..4000).for_each(|_| _ = log.append([7; 1000]).unwrap()));
-            while !writer.is_finished() {
+            poll_until(|| {
                 let bytes = disk_bytes(dir.path());
                 assert!(bytes <= LIMIT, "{bytes} bytes with {backend:?} and {spares} spares");
-                std::thread::sleep(Duration::from_millis(1));
-            }
+                writer.is_finished()
+            });
         });
         log.flush().unwrap();
         assert!(support::contents(&log).len() > 400, "the limit is mostly used for records");
@@ -58,7 +49,7 @@ fn the_checkpoint_and_a_consumer_keep_records_beyond_the_limit_and_block_no_appe
     consumer.commit(last.position()).unwrap();
     assert_eq!(log.apply_retention().unwrap().first_seq, Seq::new(11));
     log.checkpoint(Seq::new(40), "").unwrap();
-    wait_until(|| disk_bytes(dir.path()) <= LIMIT);
+    poll_until(|| disk_bytes(dir.path()) <= LIMIT);
 }
 
 #[test]
@@ -75,7 +66,7 @@ fn an_idle_log_drops_its_records_by_the_times_of_their_batches() {
     assert_eq!(open(&dir, retention.age(3 * hour)).first_seq(), Seq::new(3));
     let log = open(&dir, retention.age(Duration::from_millis(100)));
     log.append("in the active segment").unwrap();
-    wait_until(|| log.first_seq() == Seq::new(6));
+    poll_until(|| log.first_seq() == Seq::new(6));
     assert_eq!(log.append("the next record").unwrap(), Seq::new(6));
 }
 

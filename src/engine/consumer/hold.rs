@@ -125,6 +125,7 @@ impl<'s> DirLock<'s> {
         drop(DirLock::take(storage, File::try_lock, CONSUMER_TRIES_MAX));
     }
 
+    #[allow(clippy::disallowed_methods, reason = "a file lock has no wait with a timeout")]
     fn take(
         storage: &'s dyn Storage,
         try_lock: fn(&File) -> Result<(), TryLockError>,

@@ -179,7 +179,7 @@ mod tests {
         let log = log.open().unwrap();
         let state = log.inner.state();
         thread::scope(|scope| {
-            let writer = scope.spawn(|| (0..30).map(|_| log.append([7; 50_000]).unwrap()).last());
+            let writer = scope.spawn(|| (0..30).map(|_| log.append([7; 50_000]).unwrap()).max());
             let is_held_back = || {
                 let committer = log.shared().committer();
                 committer.spare_gate.is_closed
@@ -187,7 +187,7 @@ mod tests {
                     && !log.shared().queue().wait_list.is_empty()
             };
             while !is_held_back() && !writer.is_finished() {
-                thread::sleep(SEAL_POLL);
+                thread::park_timeout(SEAL_POLL);
             }
             let appended = log.appended_seq().get();
             drop(state);

@@ -114,3 +114,14 @@ pub fn disk_bytes(dir: &Path) -> u64 {
         }
     }
 }
+
+/// Polls for an event that nothing signals, such as a change of files by a background thread. Only
+/// a hang reaches the deadline.
+#[track_caller]
+pub fn poll_until(mut is_done: impl FnMut() -> bool) {
+    let started = std::time::Instant::now();
+    while !is_done() {
+        assert!(started.elapsed().as_secs() < 600, "the event did not happen");
+        std::thread::park_timeout(std::time::Duration::from_millis(2));
+    }
+}
