@@ -1,6 +1,6 @@
 //! The cost of consumers and retention. Prints three results, each from interleaved rounds:
 //!
-//! 1. append throughput with two idle consumers and retention, relative to a plain log;
+//! 1. append throughput with two idle consumers, retention and `on_stall`, relative to a plain log;
 //! 2. the peak size of a log under full-speed ingest, relative to its limit;
 //! 3. the rate of a consumer that catches up, relative to reading the log without one.
 //!
@@ -75,6 +75,7 @@ fn append_rate(log: &Log, threads: usize, time: Duration) -> Outcome<f64> {
 /// The smallest limit that keeps the default segment size, so that both logs have the same.
 fn unattended(builder: Builder) -> Builder {
     let retention = Retention::new().bytes(512 * MIB).age(Duration::from_hours(24));
+    let builder = builder.on_stall(Duration::from_secs(1), |_| eprintln!("the disk stalled"));
     builder.retention(retention.beyond_checkpoint(true))
 }
 
