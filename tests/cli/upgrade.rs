@@ -89,7 +89,10 @@ fn an_old_store_or_event_log_is_recognized_by_its_records() {
         ),
         ("events", "an event log", &[&["append"]]),
     ] {
-        let (_parent, dir) = copy_of(1, name);
+        let (parent, dir) = copy_of(1, name);
+        let salvaged = parent.path().join("salvaged");
+        assert_exit(&run(&["salvage", "--to", salvaged.to_str().unwrap()], &dir), 0);
+        assert_eq!(json(&["verify"], &salvaged, 0)["kind"], name);
         // `recover` upgrades the log, but leaves its kind to the program that owns it.
         for _ in 0..2 {
             for args in refused {
@@ -102,4 +105,13 @@ fn an_old_store_or_event_log_is_recognized_by_its_records() {
             assert_exit(&run(&["recover"], &dir), 0);
         }
     }
+}
+
+#[test]
+fn an_old_store_that_starts_with_damage_is_not_truncated() {
+    let (_parent, dir) = copy_of(1, "kv");
+    edit(&segment(&dir, 10), |bytes| bytes[70..74].copy_from_slice(b"XXXX"));
+    let output = run(&["truncate", "--before", "14", "--beyond-checkpoint", "--execute"], &dir);
+    assert_exit(&output, 2);
+    assert!(stderr(&output).contains("a key-value log"), "{}", stderr(&output));
 }

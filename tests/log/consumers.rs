@@ -140,8 +140,9 @@ fn a_log_restored_from_a_backup_says_where_the_histories_differ() {
             assert!(error.to_string().contains("differ from record 4 on"), "{error}");
         }
     }
-    assert_eq!(free_all(&restored), 5, "the record that shows the difference stays");
-    assert!(matches!(restored.consumer("billing"), Err(Error::Diverged { .. })));
+    assert_eq!(free_all(&restored), 4, "the records that it has never seen stay");
+    let error = restored.consumer("billing").unwrap_err();
+    assert!(error.to_string().contains("differ from record 4 on"), "{error}");
 }
 
 #[test]

@@ -6,7 +6,7 @@ use std::time::Duration;
 use crate::clock::Clock;
 use crate::engine::consumer::cursor_file::position_of;
 use crate::engine::consumer::options::ConsumerOptions;
-use crate::engine::consumer::view::{Origin, View, bytes_after, kept_seq};
+use crate::engine::consumer::view::{Origin, View, bytes_after};
 use crate::engine::read::tail::{Span, TailFrom};
 use crate::error::Result;
 use crate::format::Cursor;
@@ -87,7 +87,7 @@ pub(super) fn released(origin: &Origin, oldest: &[Span], intent: Intent) -> Resu
 
 /// The record after which the consumer holds all others; `None` if it is lost or over a limit.
 fn holds_after(cursor: &Cursor, view: &View, spans: &[Span]) -> Option<Seq> {
-    let kept = kept_seq(cursor, &view.state);
+    let kept = view.last_common(cursor);
     let is_lost = cursor.seq.saturating_add(1) < view.state.first_seq;
     let now_nanos = Clock::start().now_nanos();
     let is_long_ago = |nanos: u64| now_nanos.saturating_sub(nanos) > cursor.idle_nanos_max;

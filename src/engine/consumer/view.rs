@@ -81,6 +81,18 @@ impl View {
             .is_some_and(|it| it.position() == position || mutated("consumer_compares_numbers")))
     }
 
+    /// The last record that `cursor` has in common with the log. Unlike [`kept_seq`], this also
+    /// notices a log that was restored from a backup, if the records can be read.
+    pub(super) fn last_common(&self, cursor: &Cursor) -> Seq {
+        let (kept, position) = (kept_seq(cursor, &self.state), position_of(cursor));
+        let first_seq = Seq::new(self.state.first_seq);
+        let is_comparable = kept == position.seq && position.is_identified() && kept >= first_seq;
+        match is_comparable && matches!(self.contains(position), Ok(false)) {
+            true => self.last_common_by_time(position, first_seq).unwrap_or(kept),
+            false => kept,
+        }
+    }
+
     /// The position before the tail's next record.
     pub(super) fn start(&self) -> Result<Position> {
         let (seq, max) = (self.tail.next_seq(), self.tail.written_seq().next());

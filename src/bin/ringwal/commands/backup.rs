@@ -13,7 +13,7 @@ use ringwal::wal::{WalConfig, WalHandle};
 use crate::options::log_dir::{log_dir, require_log};
 use crate::output::damage::with_covered_hint;
 use crate::output::exit::Failure;
-use crate::output::losses::report_left_out;
+use crate::output::losses::{CopyKind, report_left_out};
 use crate::output::new_dir;
 use crate::output::stdio::say;
 
@@ -53,6 +53,6 @@ pub(crate) fn run(args: &BackupArgs) -> Result<ExitCode, Failure> {
         WalHandle::builder(config).shard(shard).backup_to(&args.newdir)
     };
     say(with_covered_hint(report.map_err(Failure::from), &args.dir, shard)?)?;
-    report_left_out(&args.dir, shard, true)?;
+    report_left_out(&args.dir, shard, CopyKind::Backup)?;
     Ok(ExitCode::SUCCESS)
 }

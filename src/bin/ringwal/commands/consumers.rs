@@ -16,7 +16,7 @@ use crate::options::range::parse_start;
 use crate::options::retention::parse_age;
 use crate::output::exit::{FAILED, Failure};
 use crate::output::json::exact;
-use crate::output::stdio::print;
+use crate::output::stdio::{print, say};
 use crate::util::text::count;
 use crate::util::time;
 
@@ -81,6 +81,9 @@ pub(crate) fn run(args: &ConsumersArgs) -> Result<ExitCode, Failure> {
     let consumers = Log::builder(&dir).shard(shard).consumers();
     let from = args.from.unwrap_or(TailFrom::First);
     if let Some(name) = &args.set {
+        if args.from.is_some() && consumers.list()?.iter().any(|info| info.name == *name) {
+            say(format_args!("ringwal: {name} exists, so --from has no effect; use --reset"))?;
+        }
         let options = ConsumerOptions::new().start(from);
         let options = args.lag_bytes_max.map_or(options, |it| options.lag_bytes_max(it.0));
         consumers.open_with(name, args.idle_max.map_or(options, |it| options.idle_max(it.0)))?;

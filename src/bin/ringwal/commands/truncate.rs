@@ -184,7 +184,7 @@ fn report(
 fn show(freed: &Truncated) -> String {
     let held = match freed.held_segments {
         0 if freed.segments == 0 => {
-            return "nothing: no whole segment is before that record\n".to_owned();
+            return "nothing: no whole segment is before the first record to keep\n".to_owned();
         }
         0 => String::new(),
         held => {

@@ -25,13 +25,24 @@ pub(crate) fn read_state(dir: &Path, shard: ShardId) -> Option<State> {
 pub(crate) fn old_kind(dir: &Path, shard: ShardId) -> Option<Kind> {
     read_state(dir, shard).filter(|state| state.kind.is_none() && state.cuts.v1_before() > 0)?;
     let (mut is_kv, mut is_events, mut is_empty) = (true, dir.ends_with("wal"), true);
-    for record in Log::builder(dir).shard(shard).read_only().ok()?.map_while(Result::ok) {
-        is_kv &= KvRecord::parse(record.data()).is_some();
-        is_events &= record.data().len() == EVENT_SIZE;
+    let mut see = |record: &[u8]| {
+        is_kv &= KvRecord::parse(record).is_some();
+        is_events &= record.len() == EVENT_SIZE;
         is_empty = false;
-        if !is_kv && !is_events {
-            break;
-        }
+        is_kv || is_events
+    };
+    let log = Log::builder(dir).shard(shard);
+    let mut records =
+        log.clone().read_only().into_iter().flatten().map_while(Result::ok).peekable();
+    if records.peek().is_none() {
+        // The log may start with damage.
+        let found = log.salvage().ok()?;
+        let mut see_all = |_, record: &[u8]| {
+            see(record);
+            Ok(())
+        };
+        found.for_each_record(&mut see_all).ok()?;
     }
+    records.all(|record| see(record.data()));
     is_kv.then_some(Kind::Kv).or(is_events.then_some(Kind::Events)).filter(|_| !is_empty)
 }

@@ -40,13 +40,17 @@ pub(crate) fn acknowledge(log: &Log) -> Result<(), Failure> {
     }
 }
 
-/// Reports the other shards and the other files in `dir`, which a copy of `shard` leaves out. Only
-/// a backup `copies_losses`: the files of unacknowledged losses.
-pub(crate) fn report_left_out(
-    dir: &Path,
-    shard: ShardId,
-    copies_losses: bool,
-) -> Result<(), Failure> {
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum CopyKind {
+    /// It includes the files of unacknowledged losses.
+    Backup,
+    Export,
+    /// It may renumber records.
+    Salvage,
+}
+
+/// Reports the other shards and the other files in `dir`, which a copy of `shard` leaves out.
+pub(crate) fn report_left_out(dir: &Path, shard: ShardId, copy: CopyKind) -> Result<(), Failure> {
     let log = log_dir(dir);
     if log != dir {
         report_other_files(dir, |name| name != "wal")?;
@@ -70,10 +74,16 @@ pub(crate) fn report_left_out(
         }
         let is_temporary =
             matches!(name, "lock" | "state.tmp" | "lost.tmp") || is("spare-", ".tmp");
-        !(is_temporary || copies_losses && is("lost-", ".bin"))
+        !(is_temporary || copy == CopyKind::Backup && is("lost-", ".bin"))
     })?;
     if has_consumers {
-        say("left out: the consumers; to keep their positions, copy consumer-*.cursor")?;
+        say(match copy {
+            CopyKind::Salvage => {
+                "left out: the consumers; create each at its new sequence number with `ringwal \
+                 consumers --set NAME --from SEQ`"
+            }
+            _ => "left out: the consumers; to keep their positions, copy *consumer-*.cursor",
+        })?;
     }
     if has_old_losses {
         say("left out: the bytes of acknowledged losses (*.seen)")?;

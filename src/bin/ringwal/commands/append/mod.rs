@@ -51,8 +51,12 @@ pub(crate) fn run(args: &AppendArgs) -> Result<ExitCode, Failure> {
              --beyond-checkpoint if nobody needs the old records",
         );
     }
-    // Report what recovery discarded before appending anything.
+    // Report what recovery and retention discarded before appending anything.
     let found = log.recovery();
+    if log.first_seq() > found.first_seq {
+        let (first, last) = (found.first_seq, log.first_seq().prev());
+        say_also(format_args!("ringwal: retention deleted records {first} to {last} at open"));
+    }
     let reported = match found.verdict {
         Verdict::Clean | Verdict::Stale => tell_losses(found),
         _ => say(found),

@@ -16,7 +16,7 @@ use crate::commands::salvage::report::{NextStep, Outcome, Report, to_json};
 use crate::options::log_dir::{knows_what_it_needs, log_dir, require_log};
 use crate::options::old_kind::old_kind;
 use crate::output::exit::{FAILED, Failure};
-use crate::output::losses::{report_left_out, tell_losses};
+use crate::output::losses::{CopyKind, report_left_out, tell_losses};
 use crate::output::new_dir;
 use crate::output::stdio::print;
 use crate::util::text::count;
@@ -76,15 +76,16 @@ pub(crate) fn run(args: &SalvageArgs) -> Result<ExitCode, Failure> {
         Some(target) => new_dir::begin(target)?,
         None => {}
     }
-    let found = if dir == args.dir {
+    let mut found = if dir == args.dir {
         Log::builder(&dir).shard(shard).salvage()?
     } else {
         let config = WalConfig { dir: args.dir.clone(), ..WalConfig::default() };
         WalHandle::builder(config).shard(shard).salvage()?
     };
+    found.recovery.kind = found.recovery.kind.or_else(|| old_kind(&dir, shard));
     let kind = kind_of(&found)?;
     if args.up_to_damage
-        && let Some(kind) = found.recovery.kind.or_else(|| old_kind(&dir, shard))
+        && let Some(kind) = found.recovery.kind
         && knows_what_it_needs(kind)
         && let (Some(lost), Some(last)) = (found.lost.first(), found.islands.last())
         && lost.first_seq < last.first_seq
@@ -119,7 +120,7 @@ pub(crate) fn run(args: &SalvageArgs) -> Result<ExitCode, Failure> {
         false => print(NextStep { outcome: &outcome, dir: &args.dir, target })?,
     }
     tell_losses(&outcome.found.recovery)?;
-    report_left_out(&args.dir, shard, false)?;
+    report_left_out(&args.dir, shard, CopyKind::Salvage)?;
     if is_refused {
         let most = args.max_loss.unwrap_or_default();
         return Err(Failure::Loss(format!(
