@@ -61,7 +61,7 @@ impl Wakers {
     /// Wakes all tasks in registration order. The caller must hold no lock.
     pub(crate) fn wake(&mut self) {
         for waker in self.slots.drain(..).flatten() {
-            run_foreign(|| waker.wake());
+            run_callback(|| waker.wake());
         }
     }
 }
@@ -97,7 +97,7 @@ fn slot_of(key: Key) -> usize {
 }
 
 /// Runs user code on a thread of the log. The caller must hold no lock.
-pub(crate) fn run_foreign(code: impl FnOnce()) {
+pub(crate) fn run_callback(code: impl FnOnce()) {
     let _runs = WakerMark::set();
     let _panicked = catch_unwind(AssertUnwindSafe(code));
 }

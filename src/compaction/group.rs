@@ -8,19 +8,20 @@ const GROUP_RECORDS: usize = 4096;
 
 /// The remaining capacity of the group that is being collected.
 #[derive(Debug, Default)]
-pub(crate) struct GroupRoom {
+pub(crate) struct GroupCapacity {
     bytes: u64,
     records: usize,
 }
 
-impl GroupRoom {
+impl GroupCapacity {
     /// Starts a group with a first record of any size. The group must fit in the active segment: a
     /// batch that does not fit wastes the rest of it, and on a full disk that would exhaust the
     /// reserved segments.
-    pub(crate) fn after(first: &Slot, log: &Log) -> GroupRoom {
-        let in_segment = log.segment_room().checked_sub(first.record_bytes()).unwrap_or(u64::MAX);
+    pub(crate) fn after(first: &Slot, log: &Log) -> GroupCapacity {
+        let in_segment =
+            log.segment_free_bytes().checked_sub(first.record_bytes()).unwrap_or(u64::MAX);
         let bytes = GROUP_BYTES.saturating_sub(first.record_bytes()).min(in_segment);
-        GroupRoom { bytes, records: GROUP_RECORDS - 1 }
+        GroupCapacity { bytes, records: GROUP_RECORDS - 1 }
     }
 
     /// Adds a record if it fits.

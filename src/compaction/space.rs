@@ -215,7 +215,7 @@ impl Space {
     /// of a run must fit in space that is already allocated. Dead segments at the start form a run
     /// of their own, because the next copy may need their space.
     pub(crate) fn run_len(&self, segments: &[Segment], live: impl Fn(&Segment) -> u64) -> usize {
-        let allocated = self.log.segment_room().max(self.log.reserved().1 / 2);
+        let allocated = self.log.segment_free_bytes().max(self.log.reserved().1 / 2);
         let live_max = match segments.first().map_or(0, &live) {
             0 => 0,
             first => GROUP_BYTES.min(self.segment_bytes).min(allocated).max(first),

@@ -10,7 +10,7 @@ use std::task::{Poll, Waker};
 
 use crate::error::{Error, Result};
 use crate::sync::{Mutex, thread};
-use crate::wakers::run_foreign;
+use crate::wakers::run_callback;
 
 /// The result of the helper thread, and the waker of its future.
 struct Call<T> {
@@ -36,7 +36,7 @@ pub(crate) async fn on_helper_thread<T: Send + 'static>(
         call.outcome = outcome;
         let waker = call.waker.take();
         drop(call);
-        run_foreign(|| waker.into_iter().for_each(Waker::wake));
+        run_callback(|| waker.into_iter().for_each(Waker::wake));
     };
     let started = thread::Builder::new().name("ringwal-note".to_owned()).spawn(run);
     started.map_err(|source: io::Error| Error::io("start a thread", dir, source))?;

@@ -24,7 +24,7 @@ use crate::engine::manifest::identity::Mode;
 use crate::engine::manifest::state_file::StateFile;
 use crate::engine::metrics::stall::watched::{WatchedQueue, watched_storage};
 use crate::engine::metrics::stall::{Activity, Watchdog};
-use crate::engine::metrics::trace::tell_opened;
+use crate::engine::metrics::trace::trace_opened;
 use crate::engine::options::{Builder, LogOptions};
 use crate::engine::read::reader::Reader;
 use crate::engine::read::replay::{self, OnStep};
@@ -117,7 +117,7 @@ impl Builder {
         let running = Running { thread: Some(thread), lock: Some(watchdog.until(lock)) };
         let mut inner = OpenLog::new(shared, options, storage, backend, report, state, running);
         inner.activity = Some(activity);
-        tell_opened(&inner.options.dir, &inner.recovery, &inner.backend);
+        trace_opened(&inner.options.dir, &inner.recovery, &inner.backend);
         #[cfg(feature = "metrics")]
         inner.shared.report();
         Log { inner: Arc::new(inner) }.with_upkeep()

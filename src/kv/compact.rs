@@ -31,7 +31,7 @@ mod damage;
 use std::ops::AddAssign;
 use std::sync::atomic::Ordering;
 
-use crate::compaction::{Compact, GroupRoom, Pressure, Space};
+use crate::compaction::{Compact, GroupCapacity, Pressure, Space};
 use crate::kv::compact::damage::Damaged;
 use crate::kv::copy::CopyStats;
 use crate::kv::index::{KeyHash, Newest};
@@ -97,7 +97,7 @@ impl AddAssign for Compacted {
 #[derive(Default)]
 struct Group {
     records: Vec<(KeyHash, Slot, Vec<u8>)>,
-    room: GroupRoom,
+    capacity: GroupCapacity,
 }
 
 /// Totals of the records that were read.
@@ -306,9 +306,9 @@ impl Store {
         group: &mut Group,
         copies: &mut Copies,
     ) -> Result<()> {
-        if !group.room.take(&slot) {
+        if !group.capacity.take(&slot) {
             self.copy(group, copies)?;
-            group.room = GroupRoom::after(&slot, &self.log);
+            group.capacity = GroupCapacity::after(&slot, &self.log);
         }
         // Owned bytes: a shared window would keep many dead records in memory for a few live ones.
         group.records.push((hash, slot, data));

@@ -24,7 +24,7 @@ use std::ops::RangeInclusive;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use crate::compaction::{Compact, GroupRoom, Pressure, Space};
+use crate::compaction::{Compact, GroupCapacity, Pressure, Space};
 use crate::mutation::mutated;
 use crate::streams::damaged::DamagedEntry;
 use crate::streams::shared::{Shared, StreamCell};
@@ -148,7 +148,7 @@ impl Shared {
         done: &mut Compacted,
     ) -> Result<Vec<(Found, Corruption)>> {
         let (mut copies, mut damaged) = (Copies::default(), Vec::new());
-        let (mut group, mut room) = (Vec::new(), GroupRoom::default());
+        let (mut group, mut capacity) = (Vec::new(), GroupCapacity::default());
         for next in records {
             if self.is_closing() {
                 return Err(Error::Closed);
@@ -156,9 +156,9 @@ impl Shared {
             match self.log.read(next.slot.place()) {
                 Err(Error::Corrupt(damage)) => damaged.push((next, damage)),
                 read => {
-                    if !room.take(&next.slot) {
+                    if !capacity.take(&next.slot) {
                         self.copy(std::mem::take(&mut group), &mut copies, done)?;
-                        room = GroupRoom::after(&next.slot, &self.log);
+                        capacity = GroupCapacity::after(&next.slot, &self.log);
                     }
                     group.push((next, read?));
                 }

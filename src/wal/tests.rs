@@ -157,9 +157,9 @@ fn a_permit_takes_its_events_where_nobody_else_has_room_and_always_gives_the_roo
     let events: Vec<_> = (0..131).map(event).collect();
     let permit = || block_on(wal.reserve(130)).unwrap();
     assert!(matches!(permit().submit(&events), Err(Error::RecordTooLarge { .. })));
-    let room = permit();
+    let reserved = permit();
     assert!(matches!(wal.try_submit(&events), Err(Error::QueueFull)));
-    assert_eq!(room.submit(&events[..130]).unwrap()[129].wait().unwrap(), 130);
+    assert_eq!(reserved.submit(&events[..130]).unwrap()[129].wait().unwrap(), 130);
     assert!(permit().submit(event(0)).unwrap().is_duplicate());
     assert_eq!(permit().submit(&events).unwrap()[130].wait().unwrap(), 131);
     assert!(matches!(block_on(wal.reserve(usize::MAX)), Err(Error::RecordTooLarge { .. })));

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 #[cfg(doc)]
 use crate::Error;
-use crate::wakers::run_foreign;
+use crate::wakers::run_callback;
 use crate::{Commit, Result};
 
 /// The sequence number that stands for a duplicate.
@@ -90,7 +90,7 @@ impl EventCommit {
         let seq = self.seq;
         match &self.commit {
             Some(commit) => commit.on_done(move |done| callback(done.map(|_| seq))),
-            None => run_foreign(|| callback(Ok(seq))),
+            None => run_callback(|| callback(Ok(seq))),
         }
     }
 

@@ -406,8 +406,8 @@ impl Log {
 
     /// The largest payload, including record headers, that one more batch in the active segment
     /// could have.
-    pub(crate) fn segment_room(&self) -> u64 {
-        self.shared().queue().segment_room()
+    pub(crate) fn segment_free_bytes(&self) -> u64 {
+        self.shared().queue().segment_free_bytes()
     }
 
     /// The number and the size, including headers, of the records that were appended to a sealed

@@ -16,7 +16,7 @@ use crate::engine::record::{CutEpoch, RecordRef};
 use crate::error::Result;
 use crate::seq::Seq;
 use crate::sync::now;
-use crate::wakers::{Key, run_foreign};
+use crate::wakers::{Key, run_callback};
 
 /// The ticket of an append: it has the sequence number at once, and completes when the record is
 /// acknowledged.
@@ -151,7 +151,7 @@ impl Commit {
     pub fn on_done(&self, callback: impl FnOnce(Result<Seq>) + Send + 'static) {
         let seq = self.seq();
         match self.stage {
-            None => run_foreign(|| callback(Ok(seq))),
+            None => run_callback(|| callback(Ok(seq))),
             Some(stage) => {
                 let callback = move |outcome: Result<()>| callback(outcome.map(|()| seq));
                 self.latch.on_reached(stage, Box::new(callback));

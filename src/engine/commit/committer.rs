@@ -71,7 +71,7 @@ use crate::io::{Blocks, FileId, Op, Strategy};
 use crate::mutation::mutated;
 use crate::replication::ShardId;
 use crate::sync::{Rank, Ranked, RankedGuard, now};
-use crate::wakers::run_foreign;
+use crate::wakers::run_callback;
 
 #[derive(Clone, Debug)]
 pub(crate) struct Config {
@@ -182,7 +182,7 @@ impl Shared {
         if notifications.wake_waiters {
             self.notify_capacity(self.queue());
         }
-        notifications.stalled.into_iter().for_each(|waker| run_foreign(|| waker.wake()));
+        notifications.stalled.into_iter().for_each(|waker| run_callback(|| waker.wake()));
         if let Some((cause, latches)) = notifications.failure {
             self.poison(&cause);
             for latch in latches {
@@ -190,7 +190,7 @@ impl Shared {
             }
         }
         for event in notifications.events {
-            run_foreign(|| event.emit(&self.dir));
+            run_callback(|| event.emit(&self.dir));
         }
         drop(notifications.evicted);
         #[cfg(feature = "metrics")]

@@ -37,7 +37,7 @@ use crate::mutation::mutated;
 use crate::sync::atomic::{AtomicU32, Ordering};
 use crate::sync::{Futex, Mutex, MutexGuard, now};
 use crate::sys;
-use crate::wakers::{Key, SlotPool, Wakers, may_block, run_foreign};
+use crate::wakers::{Key, SlotPool, Wakers, may_block, run_callback};
 
 /// The progress of a latch's batch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -284,7 +284,7 @@ impl Latch {
                 Err(error) => Err(error),
             }
         };
-        run_foreign(|| callback(outcome));
+        run_callback(|| callback(outcome));
     }
 
     fn waiting(&self) -> MutexGuard<'_, [Waiting; 2]> {
@@ -327,7 +327,7 @@ impl Latch {
                 self.wake_tasks(wakers);
                 for callback in callbacks {
                     let outcome = self.check(stage).map(drop);
-                    run_foreign(|| callback(outcome));
+                    run_callback(|| callback(outcome));
                 }
             }
         }

@@ -278,7 +278,7 @@ impl WriteQueue {
     }
 
     /// The largest payload that one more batch in the active segment could have.
-    pub(crate) fn segment_room(&self) -> u64 {
+    pub(crate) fn segment_free_bytes(&self) -> u64 {
         let begins = |active| self.next_offset(active) + HEADER_SIZE as u64;
         self.active.as_ref().map_or(0, |active| active.size.saturating_sub(begins(active)))
     }

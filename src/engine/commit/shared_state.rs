@@ -31,7 +31,7 @@ use crate::sync::channel::Sender;
 use crate::sync::plain::RwLock;
 use crate::sync::{CachePadded, Rank, Ranked, RankedGuard, thread};
 use crate::sys;
-use crate::wakers::{run_foreign, waker_of};
+use crate::wakers::{run_callback, waker_of};
 
 pub(crate) struct SharedState {
     pub(crate) dir: PathBuf,
@@ -222,7 +222,7 @@ impl SharedState {
             })
         };
         let mut is_stale = false;
-        run_foreign(|| is_stale = self.exporter.report(read));
+        run_callback(|| is_stale = self.exporter.report(read));
         if is_stale {
             // The ring thread's next round reports the newer values.
             self.wake_ring();
@@ -240,7 +240,7 @@ impl SharedState {
         }
         self.watermarks.fail(cause);
         if is_first {
-            run_foreign(|| trace_failure(&self.dir, cause));
+            run_callback(|| trace_failure(&self.dir, cause));
             // An idle log has no further round that would report the failure.
             #[cfg(feature = "metrics")]
             self.report();
@@ -286,6 +286,6 @@ impl SharedState {
 /// The caller must hold no lock.
 fn wake(wakers: impl IntoIterator<Item = Waker>) {
     for waker in wakers {
-        run_foreign(|| waker.wake());
+        run_callback(|| waker.wake());
     }
 }

@@ -1,4 +1,4 @@
-//! Holds back the next spare until retention has made room for it.
+//! Holds back the next spare until retention has freed disk space for it.
 
 use std::thread::Thread;
 

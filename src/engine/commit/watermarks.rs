@@ -12,7 +12,7 @@ use crate::error::Error;
 use crate::mutation::mutated;
 use crate::sync::Mutex;
 use crate::sync::atomic::{AtomicU64, Ordering};
-use crate::wakers::run_foreign;
+use crate::wakers::run_callback;
 
 #[derive(Debug, Default)]
 pub(crate) struct Watermarks {
@@ -87,7 +87,7 @@ impl Watermarks {
         let reached: Vec<_> = followers.extract_if(.., |(seq, _)| *seq <= durable).collect();
         drop(followers);
         for (_, waker) in reached {
-            run_foreign(|| waker.wake());
+            run_callback(|| waker.wake());
         }
     }
 

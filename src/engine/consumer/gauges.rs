@@ -11,7 +11,7 @@ use crate::engine::consumer::view::View;
 use crate::engine::metrics::export::CONSUMER_GAUGES;
 use crate::error::{Error, Result};
 use crate::format::Cursor;
-use crate::wakers::run_foreign;
+use crate::wakers::run_callback;
 
 /// The result of comparing a cursor with the log, and the log's cut count at that time.
 type Checked = (Cursor, u64, Result<()>);
@@ -39,7 +39,7 @@ impl ConsumerGauges {
             }
         };
         let is_removed = |name: &String, _: &mut _| !listed.iter().any(|it| it.name == *name);
-        run_foreign(|| {
+        run_callback(|| {
             self.reported.extract_if(.., is_removed).for_each(|(name, _)| set(&name, [0; 3]));
             for ConsumerInfo { name, lag_records, lag_bytes, error, .. } in &listed {
                 self.reported.entry(name.clone()).or_default();

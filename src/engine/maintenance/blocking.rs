@@ -90,7 +90,7 @@ mod tests {
     use super::*;
     use crate::error::Error;
     use crate::io::BackendKind;
-    use crate::wakers::{block_on, poll_once, run_foreign};
+    use crate::wakers::{block_on, poll_once, run_callback};
 
     #[test]
     fn a_call_that_panics_leaves_nobody_waiting() {
@@ -126,7 +126,7 @@ mod tests {
         let locked = state.lock();
         let (done, is_done) = std::sync::mpsc::channel();
         let dropper = std::thread::spawn(move || {
-            run_foreign(|| drop(log));
+            run_callback(|| drop(log));
             done.send(()).unwrap();
         });
         let outcome = is_done.recv_timeout(std::time::Duration::from_secs(30));

@@ -1,7 +1,7 @@
 //! Applies a log's [`Retention`](crate::Retention): frees the segments that exceed its limits.
 //!
-//! 1. The byte limit counts every file of the log, and room for the next spare. A recycled file
-//!    takes that room.
+//! 1. The byte limit counts every file of the log, and space for the next spare. A recycled file
+//!    takes that space.
 //! 2. A segment expires by the time of its last batch. File times change when files are copied.
 //! 3. The segments are chosen and freed under the `state` lock, so no cut can come in between.
 

@@ -309,7 +309,7 @@ impl Log {
         storage.sync_dir()?;
         // T3: only now may the ring thread reuse the files.
         self.shared().recycled().extend(recycled);
-        self.shared().queue().room_came_back();
+        self.shared().queue().space_freed();
         Ok(())
     }
 

@@ -2,7 +2,7 @@
 //! a retention limit, or if the `metrics` feature is on.
 //!
 //! 1. Under a byte limit, each new spare closes the committer's gate and wakes this thread, which
-//!    makes room for the next spare and opens the gate. So the limit holds even if this thread is
+//!    frees space for the next spare and opens the gate. So the limit holds even if this thread is
 //!    slow. The gate also opens if a checkpoint, a consumer or an error prevents freeing.
 //! 2. The thread has its own [`Log`], which neither keeps the user's log open nor closes it.
 //! 3. The thread has ended before the log's lock is released.

@@ -326,7 +326,7 @@ impl Reporter {
         match &self.0 {
             Some(sender) => drop(sender.try_send(Box::new(report))),
             // At the thread limit, a report that may block is better than none.
-            None => crate::wakers::run_foreign(report),
+            None => crate::wakers::run_callback(report),
         }
     }
 }

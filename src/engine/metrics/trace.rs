@@ -71,7 +71,7 @@ mod events {
         }
     }
 
-    pub(crate) fn tell_opened(dir: &Path, recovery: &Recovery, backend: &Backend) {
+    pub(crate) fn trace_opened(dir: &Path, recovery: &Recovery, backend: &Backend) {
         let (log, verdict) = (dir.display(), recovery.verdict);
         let (first_seq, last_seq) = (recovery.first_seq.get(), recovery.last_seq.get());
         if verdict == Verdict::Corrupt || !recovery.losses.is_empty() {
@@ -112,7 +112,7 @@ mod events {
         pub(crate) fn emit(self, _dir: &Path) {}
     }
 
-    pub(crate) fn tell_opened(_dir: &Path, _recovery: &Recovery, _backend: &Backend) {}
+    pub(crate) fn trace_opened(_dir: &Path, _recovery: &Recovery, _backend: &Backend) {}
 
     pub(crate) fn trace_failure(_dir: &Path, _cause: &Error) {}
 
@@ -121,4 +121,4 @@ mod events {
     pub(crate) fn trace_stall_end(_dir: &Path, _duration: Duration) {}
 }
 
-pub(crate) use events::{tell_opened, trace_failure, trace_stall, trace_stall_end};
+pub(crate) use events::{trace_failure, trace_opened, trace_stall, trace_stall_end};

@@ -295,7 +295,7 @@ impl SimDisk {
     }
 
     /// Fails if growing the file to `end` would exceed the disk's capacity.
-    fn check_room(&self, state: &DiskState, inode: usize, end: usize, name: &str) -> Result<()> {
+    fn check_space(&self, state: &DiskState, inode: usize, end: usize, name: &str) -> Result<()> {
         let grown = end.saturating_sub(state.inodes[inode].seen.len()) as u64;
         match state.capacity_bytes {
             Some(capacity) if grown > 0 && state.used_bytes() + grown > capacity => {

@@ -259,7 +259,7 @@ impl SimDisk {
     ) -> Result<()> {
         match self.call("write", &open.name, Call::QueueWrite) {
             Ok(mut state) => {
-                if let Err(full) = self.check_room(&state, open.inode, end, &open.name) {
+                if let Err(full) = self.check_space(&state, open.inode, end, &open.name) {
                     state.inodes[open.inode].lose(id);
                     return Err(full);
                 }

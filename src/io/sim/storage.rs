@@ -200,7 +200,7 @@ impl SimFile {
         let is_write = matches!(change, Change::Write { .. });
         match self.disk.call(op, &self.name, if is_write { Call::Write } else { Call::Other }) {
             Ok(mut state) => {
-                self.disk.check_room(&state, self.inode, end, &self.name)?;
+                self.disk.check_space(&state, self.inode, end, &self.name)?;
                 let now = state.tick();
                 state.inodes[self.inode].change(now, now, change);
                 Ok(())

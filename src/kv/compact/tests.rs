@@ -14,7 +14,7 @@ fn group_of(store: &Store, key: &str) -> Group {
     let hash = store.index.hash(key.as_bytes());
     let slot = store.index.get(hash).unwrap();
     let data = store.log.read(slot.place()).unwrap().into_data();
-    Group { room: GroupRoom::default(), records: vec![(hash, slot, data)] }
+    Group { capacity: GroupCapacity::default(), records: vec![(hash, slot, data)] }
 }
 
 fn place_of(store: &Store, key: &str) -> Option<RecordRef> {

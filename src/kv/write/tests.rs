@@ -15,7 +15,7 @@ use crate::wakers::{block_on, poll_once};
 use crate::{BackendKind, Error};
 
 /// A permit of this size takes the whole queue of a narrow store.
-const ALL_ROOM: usize = 3500;
+const WHOLE_CAPACITY: usize = 3500;
 
 /// A store whose queue holds one block.
 fn narrow(dir: &Path, backend: BackendKind) -> DataWal {
@@ -101,7 +101,7 @@ fn many_tasks_on_one_thread_with_next_to_no_room_get_on_beside_threads_and_compa
 fn nobody_waits_for_a_task_that_waits_for_room() {
     on_backends(|open| {
         let store = open();
-        let permit = block_on(store.store().log.reserve(ALL_ROOM)).unwrap();
+        let permit = block_on(store.store().log.reserve(WHOLE_CAPACITY)).unwrap();
         let mut first = Box::pin(store.put_async("k", "1"));
         assert!(poll_once(&mut first).is_pending());
         std::thread::scope(|scope| {
@@ -278,8 +278,8 @@ fn put_of(key: &str, value: &str) -> WriteBatch {
 fn a_batch_is_submitted_where_there_is_room_and_needs_nobody_to_wait() {
     on_backends(|open| {
         let store = open();
-        let batch = put_of("a", &"0".repeat(ALL_ROOM));
-        let permit = block_on(store.store().log.reserve(ALL_ROOM)).unwrap();
+        let batch = put_of("a", &"0".repeat(WHOLE_CAPACITY));
+        let permit = block_on(store.store().log.reserve(WHOLE_CAPACITY)).unwrap();
         assert!(matches!(store.try_submit(&batch), Err(Error::QueueFull)));
         assert!(store.keys().unwrap().is_empty());
         drop(permit);
@@ -297,7 +297,7 @@ fn a_batch_is_submitted_where_there_is_room_and_needs_nobody_to_wait() {
 fn a_task_gets_a_ticket_when_there_is_room_and_writes_nothing_if_it_gives_up_before() {
     on_backends(|open| {
         let (store, batches) = (open(), [put_of("a", "1"), put_of("b", "2")]);
-        let permit = block_on(store.store().log.reserve(ALL_ROOM)).unwrap();
+        let permit = block_on(store.store().log.reserve(WHOLE_CAPACITY)).unwrap();
         let [mut first, mut second] = batches.each_ref().map(|it| Box::pin(store.submit_async(it)));
         assert!(poll_once(&mut first).is_pending() && poll_once(&mut second).is_pending());
         drop((first, permit));
@@ -325,7 +325,7 @@ fn who_must_not_block_does_not_wait_for_a_snapshot() {
         let (store, batch, mut in_callback) = (open(), put_of("a", "1"), None);
         let _stopped = store.store().write_gate.stop(&store.store().log);
         assert!(matches!(store.try_submit(&batch), Err(Error::QueueFull)));
-        crate::wakers::run_foreign(|| in_callback = Some(store.submit(&batch)));
+        crate::wakers::run_callback(|| in_callback = Some(store.submit(&batch)));
         assert!(matches!(in_callback, Some(Err(Error::InWaker))));
     });
 }

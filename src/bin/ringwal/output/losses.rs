@@ -15,7 +15,7 @@ use crate::output::stdio::say;
 const LISTED_MAX: usize = 8;
 
 /// Reports the unacknowledged losses, for commands that do not print the recovery report.
-pub(crate) fn tell_losses(found: &Recovery) -> Result<(), Failure> {
+pub(crate) fn report_losses(found: &Recovery) -> Result<(), Failure> {
     for loss in &found.losses {
         say(format_args!("lost:     not acknowledged: {loss}"))?;
     }

@@ -13,7 +13,7 @@ use ringwal::{Error, Log, Reader, Record, Recovery, Verdict};
 use crate::options::log_dir::{log_dir, require_log, segment_bytes};
 use crate::options::range::RangeArgs;
 use crate::output::exit::Failure;
-use crate::output::losses::tell_losses;
+use crate::output::losses::report_losses;
 use crate::output::progress::Progress;
 use crate::output::records::print_each;
 use crate::output::stdio::{print, say_also};
@@ -48,7 +48,7 @@ impl Reading {
         show: impl FnMut(&mut dyn Write, &Record) -> Result<io::Result<()>, Failure>,
     ) -> Result<ExitCode, Failure> {
         let found = self.reader.recovery();
-        let reported = found.map_or(Ok(()), tell_losses);
+        let reported = found.map_or(Ok(()), report_losses);
         let damage = found.filter(|found| found.verdict == Verdict::Corrupt);
         let damage = damage.and_then(|found| found.corruption.clone());
         let log = Log::builder(&self.dir).shard(self.shard);

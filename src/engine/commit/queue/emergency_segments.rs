@@ -91,7 +91,7 @@ impl WriteQueue {
 
     /// Files were removed, so a failed allocation may now succeed. Little disk space may be free,
     /// so segment sizes start small again.
-    pub(crate) fn room_came_back(&mut self) {
+    pub(crate) fn space_freed(&mut self) {
         if self.limits.reserve.segments > 0 && self.last_spare_error.take().is_some() {
             self.grown_bytes = 0;
         }

@@ -119,7 +119,7 @@ impl WriteQueue {
     /// Whether half of the capacity is free, and the active segment fits another full batch.
     pub(crate) fn has_ample_capacity(&self) -> bool {
         self.queued_bytes() + self.permits.bytes() <= self.limits.queue_bytes / 2
-            && self.segment_room() >= self.limits.batch_bytes as u64
+            && self.segment_free_bytes() >= self.limits.batch_bytes as u64
     }
 
     /// The last assigned sequence number, or 0.

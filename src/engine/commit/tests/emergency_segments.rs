@@ -95,6 +95,6 @@ fn a_failed_emergency_segment_is_not_retried_automatically() {
     assert!(matches!(push_for(&mut queue, Purpose::Keep, 8), Err(Blocked::Segment)));
     refuse(&mut queue);
     assert!(queue.spare_request(true).is_none());
-    queue.room_came_back();
+    queue.space_freed();
     assert!(queue.spare_request(true).is_some());
 }

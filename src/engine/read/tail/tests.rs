@@ -8,7 +8,7 @@ use super::*;
 use crate::engine::options::Durability;
 use crate::io::BackendKind;
 use crate::segment::name::segment_filename;
-use crate::wakers::run_foreign;
+use crate::wakers::run_callback;
 
 #[cfg(unix)]
 mod replaced;
@@ -292,7 +292,7 @@ fn a_tail_ends_with_a_log_whose_last_handle_a_callback_dropped() {
     while shared.watermarks.following() == 0 {
         std::thread::yield_now();
     }
-    run_foreign(|| drop(log));
+    run_callback(|| drop(log));
     assert_eq!(ended.recv_timeout(LONG), Ok(1));
     follower.join().unwrap();
 }

@@ -19,7 +19,7 @@ use crate::mutation::mutated;
 use crate::replication::ShardId;
 use crate::segment::name::is_spare;
 use crate::sync::plain::Mutex;
-use crate::wakers::run_foreign;
+use crate::wakers::run_callback;
 
 /// The polling interval where file change notifications are unavailable.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
@@ -65,7 +65,7 @@ impl Sleeper {
         self.was_notified.store(true, Ordering::Release);
         let waker = self.waker.lock().take();
         if let Some(waker) = waker {
-            run_foreign(|| waker.wake());
+            run_callback(|| waker.wake());
         }
     }
 }

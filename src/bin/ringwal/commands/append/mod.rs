@@ -23,7 +23,7 @@ use crate::commands::append::worker::{AppendRun, Tally};
 use crate::options::log_dir::existing_or;
 use crate::options::old_kind::old_kind;
 use crate::output::exit::Failure;
-use crate::output::losses::tell_losses;
+use crate::output::losses::report_losses;
 use crate::output::progress::Progress;
 use crate::output::stdio::{say, say_also, stdin};
 use crate::util::signal::{Stop, stop_on_signals};
@@ -58,7 +58,7 @@ pub(crate) fn run(args: &AppendArgs) -> Result<ExitCode, Failure> {
         say_also(format_args!("ringwal: retention deleted records {first} to {last} at open"));
     }
     let reported = match found.verdict {
-        Verdict::Clean | Verdict::Stale => tell_losses(found),
+        Verdict::Clean | Verdict::Stale => report_losses(found),
         _ => say(found),
     };
     let progress = Progress::new(args.generate, args.acks);

@@ -16,7 +16,7 @@ use crate::commands::salvage::report::{NextStep, Outcome, Report, to_json};
 use crate::options::log_dir::{knows_what_it_needs, log_dir, require_log};
 use crate::options::old_kind::old_kind;
 use crate::output::exit::{FAILED, Failure};
-use crate::output::losses::{CopyKind, report_left_out, tell_losses};
+use crate::output::losses::{CopyKind, report_left_out, report_losses};
 use crate::output::new_dir;
 use crate::output::stdio::print;
 use crate::util::text::count;
@@ -119,7 +119,7 @@ pub(crate) fn run(args: &SalvageArgs) -> Result<ExitCode, Failure> {
         true => print(to_json(&outcome, target))?,
         false => print(NextStep { outcome: &outcome, dir: &args.dir, target })?,
     }
-    tell_losses(&outcome.found.recovery)?;
+    report_losses(&outcome.found.recovery)?;
     report_left_out(&args.dir, shard, CopyKind::Salvage)?;
     if is_refused {
         let most = args.max_loss.unwrap_or_default();
