@@ -328,6 +328,15 @@ fn a_later_stand_alone_batch_is_found_at_any_byte() {
 }
 
 #[test]
+fn a_stand_alone_batch_in_a_salted_segment_is_not_a_later_batch() {
+    let forged = encode_stand_alone([record(9).as_slice()], 9, 0, 0).unwrap();
+    let segment = SegmentBytes::new(1, 77).batch(1).bytes(&[0x77; UNIT]).bytes(&forged);
+    let mut scanner = scanner(&segment.bytes, 1);
+    let (_, stop) = scan(&mut scanner);
+    assert!(scanner.later_witness(&stop).unwrap().is_none());
+}
+
+#[test]
 fn the_segments_of_the_corpus_are_classified_for_ever() {
     use StopKind::{Blank, Damaged, EndOfFile, OtherVersion, Stale};
     let corpus = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/corpus");
