@@ -110,7 +110,7 @@ fn an_old_store_or_event_log_is_recognized_by_its_records() {
 #[test]
 fn an_old_store_that_starts_with_damage_is_not_truncated() {
     let (_parent, dir) = copy_of(1, "kv");
-    edit(&segment(&dir, 10), |bytes| bytes[70..74].copy_from_slice(b"XXXX"));
+    edit(&segment(&dir, 10), |bytes| bytes[70..74].copy_from_slice(b"????"));
     let output = run(&["truncate", "--before", "14", "--beyond-checkpoint", "--execute"], &dir);
     assert_exit(&output, 2);
     assert!(stderr(&output).contains("a key-value log"), "{}", stderr(&output));

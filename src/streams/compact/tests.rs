@@ -268,3 +268,16 @@ fn an_emptied_log_takes_appends_where_no_whole_segment_fits_beside_the_reserve()
         streams.compact().unwrap();
     }
 }
+
+#[test]
+fn a_record_that_is_deleted_after_it_was_chosen_is_not_copied() {
+    let streams = open(&SimDisk::new(7));
+    let (stream, open) = (streams.stream(1).unwrap(), &streams.open);
+    stream.append("removed").unwrap();
+    let chosen = open.live_in(&(Seq::FIRST..=Seq::FIRST));
+    assert!(!chosen.is_empty());
+    stream.delete().unwrap();
+    let last = open.log.appended_seq();
+    open.copy_all(chosen.into_iter(), &mut Compacted::default()).unwrap();
+    assert_eq!(open.log.appended_seq(), last);
+}
