@@ -95,7 +95,7 @@ fn a_failing_disk_ends_it_with_the_cause_and_no_false_acknowledgement() {
             let output = command.stdin(Stdio::null()).output().unwrap();
             assert_exit(&output, 1);
             let said = stderr(&output);
-            let causes = ["too large", "no room", "bytes were written"];
+            let causes = ["too large", "not enough disk space", "bytes were written"];
             assert!(causes.iter().any(|cause| said.contains(cause)), "{backend}: {said}");
             let acked = parse_digests(&output.stdout);
             assert!(acked.len() < 10_000, "{backend}: the limit was not felt");

@@ -42,8 +42,8 @@ async fn a_node_with_a_damaged_log_does_not_start() {
 }
 
 #[test]
-fn a_node_without_room_stops() {
+fn a_node_without_disk_space_stops() {
     let dir = tempfile::tempdir().unwrap();
     // No file may be longer than 64 KiB, as on a disk that is full.
-    require_stop(&run_node(dir.path(), "trap '' XFSZ; ulimit -f 128;"), "no room");
+    require_stop(&run_node(dir.path(), "trap '' XFSZ; ulimit -f 128;"), "not enough disk space");
 }
