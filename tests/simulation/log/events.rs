@@ -351,7 +351,8 @@ impl Events {
                 self.model.first = first;
             }
             Ok(_) => {}
-            Err(Error::NoSpace { .. }) if self.faulty => {}
+            // These errors change nothing.
+            Err(Error::NoSpace { .. } | Error::Io { op: "list", .. }) if self.faulty => {}
             Err(error) => {
                 self.model.maybe_first = self.model.maybe_first.or(Some(seq));
                 self.expect_failure("truncate", &error)?;
