@@ -5,6 +5,7 @@
 
 mod consumer;
 mod corruption;
+mod replication;
 
 use std::fmt;
 use std::io;
@@ -14,6 +15,7 @@ use std::sync::Arc;
 pub(crate) use consumer::CONSUMER_NAME_BYTES_MAX;
 pub use consumer::ConsumerError;
 pub use corruption::{Corruption, CorruptionKind, Witness};
+pub use replication::ReplicationError;
 
 use crate::kind::{Kind, LABEL_BYTES, ShowLabel};
 use crate::seq::Seq;
@@ -272,6 +274,8 @@ pub enum Error {
         /// What was refused, with the errno and advice.
         reason: String,
     },
+    /// A copy of a log cannot be read, written or continued.
+    Replication(ReplicationError),
 }
 
 impl Error {
@@ -326,6 +330,7 @@ impl fmt::Display for Error {
             Error::Closed => write!(f, "the log is closed; reopen it to continue"),
             Error::Corrupt(corruption) => corruption.fmt(f),
             Error::Consumer(error) => error.fmt(f),
+            Error::Replication(error) => error.fmt(f),
             Error::Diverged { consumer, seq, last_common } => write!(
                 f,
                 "the log was rewound or restored after record {seq} was read, and the histories \
@@ -474,6 +479,12 @@ impl fmt::Display for Error {
 impl From<ConsumerError> for Error {
     fn from(error: ConsumerError) -> Error {
         Error::Consumer(error)
+    }
+}
+
+impl From<ReplicationError> for Error {
+    fn from(error: ReplicationError) -> Error {
+        Error::Replication(error)
     }
 }
 

@@ -78,6 +78,7 @@ mod kind;
 mod mutation;
 mod segment;
 mod seq;
+mod shard;
 mod sync;
 mod sys;
 mod wakers;
@@ -122,13 +123,16 @@ pub(crate) use engine::read::slot::Slot;
 pub use engine::read::tail::{Tail, TailFrom, TailStopper};
 pub use engine::record::{Record, RecordRef};
 pub use engine::recovery::{Loss, Recovery, RecoveryPolicy, Verdict};
-pub use error::{ConsumerError, Corruption, CorruptionKind, Error, Result, Witness};
+pub use error::{
+    ConsumerError, Corruption, CorruptionKind, Error, ReplicationError, Result, Witness,
+};
 #[cfg(feature = "datawal")]
 pub(crate) use io::FileLock;
 pub use io::{Backend, BackendKind, Blocks, Refusal, Strategy};
 #[cfg(any(test, feature = "sim"))]
 pub use io::{SimDisk, SimFault};
 pub use kind::{Kind, LABEL_BYTES};
+pub(crate) use segment::name::EVENTS_DIR;
 pub use seq::Seq;
 pub(crate) use sys::open_file;
 

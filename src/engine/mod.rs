@@ -6,9 +6,10 @@
 //! |---|---|
 //! | `scrub`, `try_replay` | verify at a limited rate; replay with the caller's error type |
 //! | `sim`, `open` | open a log, on a simulated disk or a real one |
-//! | `copy/` | write a new log: backup, salvage, rebuild |
+//! | `copy/` | write a new log: backup, salvage, rebuild, replica |
 //! | `maintenance/` | checkpoint, truncate, rotate, restart, retention, statistics |
-//! | `consumer/` | named consumers, and the segments that they hold |
+//! | `consumer/` | named consumers and feeds, and the segments that they hold |
+//! | `batches` | batches outside their log |
 //! | `position`, `helper_thread` | the identity of a record; blocking calls for async callers |
 //! | `read/` | readers, replay and tails |
 //! | `append/` | accept records, apply backpressure, wait for durability |
@@ -21,6 +22,7 @@
 //! | `manifest/` | the `state` file |
 
 pub(crate) mod append;
+pub(crate) mod batches;
 mod catalog;
 pub(crate) mod commit;
 pub(crate) mod consumer;

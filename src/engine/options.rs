@@ -17,7 +17,7 @@ use crate::error::{Error, Result};
 use crate::format::{HEADER_SIZE, RECORD_HEAD_SIZE};
 use crate::io::{BackendKind, Blocks, Strategy};
 use crate::kind::{Kind, LABEL_BYTES, NO_LABEL};
-use crate::replication::ShardId;
+use crate::shard::ShardId;
 
 /// The failures that an acknowledged record survives.
 ///
@@ -211,7 +211,7 @@ impl Builder {
                 fast_open: false,
                 skip: Skip::Nothing,
                 policy: RecoveryPolicy::Strict,
-                identity: Identity { kind: Some(Kind::Raw), label: None },
+                identity: Identity { kind: Some(Kind::Raw), ..Identity::default() },
                 retention: Retention::new(),
             },
         }

@@ -12,6 +12,7 @@ use crate::engine::Log;
 use crate::engine::commit::stepped::Stepped;
 use crate::engine::consumer::registry::Consumers;
 use crate::engine::copy::backup::BackupReport;
+use crate::engine::copy::replica::Replica;
 use crate::engine::copy::salvage::Salvage;
 use crate::engine::options::Builder;
 use crate::engine::read::replay::{OnRecord, Replayed, Restore, after_checkpoint, records_only};
@@ -106,6 +107,15 @@ impl Builder {
     /// [`consumers`](Builder::consumers) on a simulated disk. Poll them with a zero timeout.
     pub fn consumers_sim(self, disk: &SimDisk) -> Consumers {
         Consumers::of_files(Arc::new(disk.clone()), self.options.shard)
+    }
+
+    /// [`replica`](Builder::replica) on a simulated disk.
+    ///
+    /// # Errors
+    ///
+    /// As [`replica`](Builder::replica).
+    pub fn replica_sim(self, disk: &SimDisk) -> Result<Replica> {
+        Replica::open(self, Arc::new(disk.clone()), false)
     }
 
     /// [`verify`](Builder::verify) on a simulated disk.

@@ -262,11 +262,23 @@ pub fn encode_stand_alone<'a>(
     time_nanos: u64,
     shard: u16,
 ) -> Result<Vec<u8>, BatchError> {
-    let (mut frame, mut heads) = (vec![0; HEADER_SIZE], Vec::new());
+    let mut frame = Vec::new();
+    append_stand_alone(&mut frame, records, (first_seq, time_nanos, shard)).map(|()| frame)
+}
+
+/// Like [`encode_stand_alone`], at the end of `frame`.
+pub(crate) fn append_stand_alone<'a>(
+    frame: &mut Vec<u8>,
+    records: impl IntoIterator<Item = &'a [u8]>,
+    (first_seq, time_nanos, shard): (u64, u64, u16),
+) -> Result<(), BatchError> {
+    let (start, mut heads) = (frame.len(), Vec::new());
+    let payload_at = start + HEADER_SIZE;
+    frame.resize(payload_at, 0);
     let mut count: u32 = 0;
     for bytes in records {
         let end = frame.len() + RECORD_HEAD_SIZE + bytes.len();
-        if u32::try_from(end - HEADER_SIZE).is_err() {
+        if u32::try_from(end - payload_at).is_err() {
             return Err(BatchError::Length);
         }
         let head = RecordHead::of(bytes).to_bytes();
@@ -276,7 +288,7 @@ pub fn encode_stand_alone<'a>(
         // A record takes at least 8 bytes of a payload below 2^32, so the count cannot overflow.
         count += 1;
     }
-    let payload_bytes = u32::try_from(frame.len() - HEADER_SIZE).map_err(|_| BatchError::Length)?;
+    let payload_bytes = u32::try_from(frame.len() - payload_at).map_err(|_| BatchError::Length)?;
     let header = BatchHeader {
         unit_log2: 0,
         shard,
@@ -288,8 +300,8 @@ pub fn encode_stand_alone<'a>(
         payload_bytes,
     };
     header.check()?;
-    seal(&mut frame, None, &header, &heads);
-    Ok(frame)
+    seal(&mut frame[start..], None, &header, &heads);
+    Ok(())
 }
 
 /// Converts a length below 2^33; a platform that can hold the batch has a `usize` for it.

@@ -93,7 +93,7 @@ pub(crate) use {
     state::{SLOT_DISTANCE, STATE_BYTES, slot_of, state_file},
 };
 
-pub(crate) use batch::{HeadDigest, PlaceKey, Walk, decode_digested, log_of};
+pub(crate) use batch::{HeadDigest, PlaceKey, Walk, append_stand_alone, decode_digested, log_of};
 pub(crate) use cursor::{CURSOR_BYTES, CURSOR_SLOT_DISTANCE, CURSOR_VERSION, Cursor, CursorError};
 pub(crate) use state::{UPGRADED_VERSION, slot_distance};
 

@@ -7,6 +7,7 @@
 //! state, lock  state, lock                     s00007-state, s00007-lock
 //! lost         lost-{first}-{last}-{count}.bin s00007-lost-{first}-{last}-{count}.bin
 //! consumer     consumer-{name}.cursor          s00007-consumer-{name}.cursor
+//! replica      replica, replica.incomplete     s00007-replica, s00007-replica.incomplete
 //! ```
 //!
 //! 1. No name of one shard parses as a name of another.
@@ -15,7 +16,10 @@
 //!    other.
 
 use crate::error::CONSUMER_NAME_BYTES_MAX;
-use crate::replication::ShardId;
+use crate::shard::ShardId;
+
+/// The subdirectory in which an event log keeps its files.
+pub(crate) const EVENTS_DIR: &str = "wal";
 
 /// The name of the segment that begins with record `first_seq`.
 pub(crate) fn segment_filename(shard: ShardId, first_seq: u64) -> String {
@@ -58,6 +62,16 @@ pub(crate) fn state_temp_name(shard: ShardId) -> String {
 /// The name of a shard's lock file.
 pub(crate) fn lock_name(shard: ShardId) -> String {
     format!("{}lock", prefix(shard))
+}
+
+/// The name of the file that marks a replica.
+pub(crate) fn replica_name(shard: ShardId) -> String {
+    format!("{}replica", prefix(shard))
+}
+
+/// The name of the file that marks an incomplete replica.
+pub(crate) fn incomplete_name(shard: ShardId) -> String {
+    format!("{}replica.incomplete", prefix(shard))
 }
 
 /// The name of a shard's spare number `number`.
@@ -151,7 +165,9 @@ pub(crate) fn is_consumer_name(name: &str) -> bool {
 /// Whether `name` is a file of this shard other than a segment or a spare.
 pub(crate) fn is_auxiliary(shard: ShardId, name: &str) -> bool {
     let of_consumers = [ConsumerFile::Cursor, ConsumerFile::Lock, ConsumerFile::Temp];
-    [state_name, state_temp_name, lock_name, lost_temp_name].iter().any(|own| own(shard) == name)
+    let fixed =
+        [state_name, state_temp_name, lock_name, lost_temp_name, replica_name, incomplete_name];
+    fixed.iter().any(|own| own(shard) == name)
         || LostName::parse(shard, name).is_some()
         || of_consumers.iter().any(|file| file.parse(shard, name).is_some())
 }

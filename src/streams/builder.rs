@@ -6,7 +6,7 @@ use std::time::Duration;
 #[cfg(doc)]
 use crate::Error;
 use crate::compaction::Mode;
-use crate::replication::ShardId;
+use crate::shard::ShardId;
 use crate::streams::Streams;
 use crate::streams::shared::{Shared, StreamsOptions};
 use crate::{

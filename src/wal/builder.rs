@@ -4,7 +4,7 @@ use std::path::Path;
 
 #[cfg(any(test, feature = "sim"))]
 use crate::SimDisk;
-use crate::replication::ShardId;
+use crate::shard::ShardId;
 use crate::wal::dedup::{DedupWindow, ENTRIES_DEFAULT, ENTRIES_MAX};
 use crate::wal::format::{EVENT_BATCH_BYTES, EVENT_SIZE};
 use crate::wal::replay::EventReplay;

@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use crate::replication::ShardId;
+use crate::shard::ShardId;
 use crate::{Checkpoint, Result};
 
 /// Reads checkpoints. [`WalHandle::checkpoint`](crate::wal::WalHandle::checkpoint) alternates

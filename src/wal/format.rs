@@ -16,7 +16,7 @@
 use std::path::Path;
 
 use crate::format::{BatchError, encode_stand_alone};
-use crate::replication::ShardId;
+use crate::shard::ShardId;
 use crate::wal::SignalEvent;
 use crate::{Error, Record, Result, Seq};
 

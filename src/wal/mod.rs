@@ -135,7 +135,7 @@ impl Default for WalConfig {
 }
 
 /// The subdirectory that holds the engine's log.
-pub(crate) const LOG_DIR: &str = "wal";
+pub(crate) const LOG_DIR: &str = crate::EVENTS_DIR;
 
 impl WalConfig {
     /// The directory of the engine's log.

@@ -5,7 +5,7 @@ use std::path::Path;
 
 #[cfg(doc)]
 use crate::Error;
-use crate::replication::ShardId;
+use crate::shard::ShardId;
 use crate::wal::SignalEvent;
 use crate::wal::format::{EventRecord, event_bytes};
 use crate::{Kind, Log, Recovery, RecoveryPolicy, Result};

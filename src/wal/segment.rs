@@ -2,8 +2,8 @@
 
 use std::path::{Path, PathBuf};
 
-use crate::replication::ShardId;
 use crate::segment::name;
+use crate::shard::ShardId;
 use crate::{Error, Result};
 
 /// The name of the segment whose first record is `first_seq`.

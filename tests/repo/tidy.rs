@@ -27,8 +27,8 @@ const LAYERS: [&[&str]; 7] = [
         "filesystem",
         "kind",
         "mutation",
-        "replication",
         "seq",
+        "shard",
         "sync",
         "sys",
         "wakers",
@@ -38,12 +38,12 @@ const LAYERS: [&[&str]; 7] = [
     &["segment"],
     &["compaction", "engine"],
     &["datawal", "kv", "streams", "wal"],
-    &["compat"],
+    &["compat", "replication"],
 ];
 /// The layer of the facades: they use what the crate root exports, and these modules.
 const FACADE_LAYER: usize = 5;
 const FACADE_MAY_USE: [&str; 9] =
-    ["buf", "clock", "compaction", "error", "format", "mutation", "replication", "sync", "wakers"];
+    ["buf", "clock", "compaction", "error", "format", "mutation", "shard", "sync", "wakers"];
 /// Exceptions: a facade, and another module that it may use.
 const FACADE_EXCEPTIONS: [(&str, &str); 2] = [
     // It re-exports segment names, which the engine does not export.

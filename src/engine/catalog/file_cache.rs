@@ -21,10 +21,10 @@ use crate::error::{Corruption, CorruptionKind, Error, Result, Witness};
 use crate::format::{RECORD_HEAD_SIZE, RecordHead};
 use crate::io::{Access, Storage, StorageFile};
 use crate::mutation::mutated;
-use crate::replication::ShardId;
 use crate::segment::reader::{Origin, Scan, SegmentScanner};
 use crate::segment::window::Slice;
 use crate::seq::Seq;
+use crate::shard::ShardId;
 use crate::sync::plain::RwLock;
 
 /// How many segments an open log keeps open for readers.

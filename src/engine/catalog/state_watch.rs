@@ -14,9 +14,9 @@ use crate::engine::recovery::list;
 use crate::error::Result;
 use crate::format::{SLOT_BYTES, SLOT_DISTANCE, STATE_BYTES, State, newest};
 use crate::io::{Access, Storage, StorageFile};
-use crate::replication::ShardId;
 use crate::segment::name::state_name;
 use crate::seq::Seq;
+use crate::shard::ShardId;
 use crate::sync::plain::Mutex;
 
 /// The `state` of a log that another process may be writing.

@@ -69,7 +69,7 @@ use crate::error::Error;
 use crate::format::{self, BatchHeader, HEADER_SIZE, Place, RECORD_HEAD_SIZE};
 use crate::io::{Blocks, FileId, Op, Strategy};
 use crate::mutation::mutated;
-use crate::replication::ShardId;
+use crate::shard::ShardId;
 use crate::sync::{Rank, Ranked, RankedGuard, now};
 use crate::wakers::run_callback;
 

@@ -26,7 +26,7 @@ use crate::engine::recovery::SegmentInfo;
 use crate::error::{Error, Result};
 use crate::io::Wake;
 use crate::mutation::mutated;
-use crate::replication::ShardId;
+use crate::shard::ShardId;
 use crate::sync::channel::Sender;
 use crate::sync::plain::RwLock;
 use crate::sync::{CachePadded, Rank, Ranked, RankedGuard, thread};

@@ -16,9 +16,9 @@ use crate::error::{CONSUMER_NAME_BYTES_MAX, ConsumerError, Error, Result};
 use crate::format::{CURSOR_BYTES, CURSOR_SLOT_DISTANCE, CURSOR_VERSION, Cursor, CursorError};
 use crate::io::{Access, LockGuard, Storage, StorageFile};
 use crate::mutation::mutated;
-use crate::replication::ShardId;
 use crate::segment::name::{ConsumerFile, is_consumer_name};
 use crate::seq::Seq;
+use crate::shard::ShardId;
 
 /// The most consumers of one log. Each truncation reads all their cursors.
 const CONSUMERS_MAX: usize = 256;
@@ -66,6 +66,17 @@ impl CursorDir {
             }
         }
         Ok(all)
+    }
+
+    /// The cursor of one consumer, if it exists.
+    pub(super) fn cursor(&self, name: &str) -> Result<Option<Cursor>> {
+        if !is_consumer_name(name) {
+            return Ok(None);
+        }
+        match self.open(name, Access::Read).and_then(|file| self.read(name, &*file)) {
+            Err(error) if is_missing(&error) => Ok(None),
+            read => read.map(|(cursor, _)| Some(cursor)),
+        }
     }
 
     /// Makes the cursor that was read earlier durable (C3).

@@ -4,6 +4,7 @@
 //! |---|---|
 //! | `registry` | opens, lists, resets and removes the consumers of a log |
 //! | `handle` | an open consumer: reads and commits |
+//! | `feed` | a consumer for a copy of the log: batches and retention points |
 //! | `hold` | decides which segments a truncation must keep |
 //! | `view` | compares a cursor with the log |
 //! | `cursor_file` | reads, locks and writes cursor files |
@@ -22,6 +23,7 @@
 //!   which may not have seen it, and then checks the position again.
 
 mod cursor_file;
+pub(crate) mod feed;
 #[cfg(feature = "metrics")]
 pub(crate) mod gauges;
 pub(crate) mod handle;

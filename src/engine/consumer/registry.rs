@@ -15,8 +15,8 @@ use crate::engine::read::tail::{Span, Tail, TailFrom};
 use crate::error::{ConsumerError, Error, Result};
 use crate::format::Cursor;
 use crate::io::{StdStorage, Storage};
-use crate::replication::ShardId;
 use crate::seq::Seq;
+use crate::shard::ShardId;
 use crate::wakers::may_block;
 
 /// The most attempts to place a cursor at the first record while truncations free that record.
@@ -42,7 +42,7 @@ const PLACEMENTS_MAX: usize = 8;
 /// # Ok::<(), Box<dyn std::error::Error>>(())
 /// ```
 #[derive(Clone, Debug)]
-pub struct Consumers(Origin);
+pub struct Consumers(pub(super) Origin);
 
 /// The state of a consumer, as [`Consumers::list`] reports it.
 ///
@@ -208,7 +208,7 @@ impl Consumers {
         Ok(listed)
     }
 
-    fn require_log(&self) -> Result<()> {
+    pub(super) fn require_log(&self) -> Result<()> {
         match &self.0.log {
             Some(log) => log.check(),
             None => Tail::require_state(&*self.0.dir.storage, self.0.dir.shard),
@@ -216,19 +216,29 @@ impl Consumers {
     }
 
     /// Stores `cursor` with the position before `from` (C6).
-    fn place(&self, file: &mut CursorFile, cursor: Cursor, from: TailFrom) -> Result<()> {
+    pub(super) fn place(
+        &self,
+        file: &mut CursorFile,
+        cursor: Cursor,
+        from: TailFrom,
+    ) -> Result<()> {
         for _ in 0..PLACEMENTS_MAX {
             let view = self.0.view(from)?;
             file.write(moved(cursor, view.start()?, view.state.cuts.count()))?;
-            match &self.0.log {
-                Some(log) => drop(log.inner.state()),
-                None => DirLock::wait_for_truncation(&*self.0.dir.storage),
-            }
+            self.wait_for_truncation();
             if view.current_state()?.first_seq <= view.tail.next_seq().get() {
                 break;
             }
         }
         Ok(())
+    }
+
+    /// Waits for the truncation in progress, which may not have seen a new cursor (C6).
+    pub(super) fn wait_for_truncation(&self) {
+        match &self.0.log {
+            Some(log) => drop(log.inner.state()),
+            None => DirLock::wait_for_truncation(&*self.0.dir.storage),
+        }
     }
 
     /// A view whose tail continues after `cursor`.

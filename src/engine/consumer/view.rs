@@ -21,6 +21,15 @@ pub(super) struct Origin {
 }
 
 impl Origin {
+    /// The log's current `state`.
+    pub(super) fn state(&self) -> Result<State> {
+        match StateWatch::open(&*self.dir.storage, self.dir.shard) {
+            Ok(Some(watch)) => Ok(watch.state()?.0),
+            // A view has the better error.
+            _ => Ok(self.view(TailFrom::First)?.state),
+        }
+    }
+
     /// A view whose tail starts at `from`.
     pub(super) fn view(&self, from: TailFrom) -> Result<View> {
         let CursorDir { storage, shard } = &self.dir;

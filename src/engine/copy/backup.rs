@@ -34,10 +34,10 @@ use crate::error::{Corruption, CorruptionKind, Error, Result, Witness};
 use crate::format::{HEADER_SIZE, State};
 use crate::io::{Access, StdStorage, Storage};
 use crate::mutation::mutated;
-use crate::replication::ShardId;
 use crate::segment::name::{LostName, parse_segment, state_name};
 use crate::segment::reader::{Origin, Scan, SegmentScanner};
 use crate::seq::Seq;
+use crate::shard::ShardId;
 use crate::wakers::may_block;
 
 /// The size of one read or write.

@@ -10,4 +10,5 @@
 pub(crate) mod backup;
 mod new_log;
 pub(crate) mod rebuild;
+pub(crate) mod replica;
 pub(crate) mod salvage;

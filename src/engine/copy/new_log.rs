@@ -17,8 +17,8 @@ use crate::error::{Error, Result};
 use crate::format::{State, state_file};
 use crate::io::{Access, StdStorage, Storage};
 use crate::mutation::mutated;
-use crate::replication::ShardId;
 use crate::segment::name::state_name;
+use crate::shard::ShardId;
 
 /// The directory of a new log, under its temporary name.
 #[derive(Debug)]

@@ -19,9 +19,9 @@ use crate::format::{
     self, BatchHeader, CutHistory, HEADER_SIZE, Place, RECORD_HEAD_SIZE, RecordHead, State, seal,
 };
 use crate::io::{Access, Storage, StorageFile};
-use crate::replication::ShardId;
 use crate::segment::name::segment_filename;
 use crate::seq::Seq;
+use crate::shard::ShardId;
 
 /// A bulk loader: writes a new log from records that already have sequence numbers and times, as in
 /// an import or a partial copy.
@@ -177,10 +177,7 @@ impl Rebuild {
         let name = self.name_of(self.next_seq);
         let file = self.storage.open(&name, Access::Create);
         let file = file.map_err(|error| error.or_no_space(self.storage.dir().join(&name), 0))?;
-        let mut salt = [0; 8];
-        fill_random(&mut salt, &*self.storage)?;
-        let salt = u64::from_le_bytes(salt).max(CutHistory::SALT_MIN);
-        let salt = CutHistory::mark(self.state.cuts.count(), salt);
+        let salt = new_salt(&self.state, &*self.storage)?;
         Ok(OpenSegment { file, first_seq: self.next_seq, salt, bytes: 0 })
     }
 
@@ -324,6 +321,13 @@ impl Frame {
 
 /// The largest batch, in bytes. Its lengths are stored in 32 bits.
 const BATCH_BYTES_MAX: u64 = u32::MAX as u64;
+
+/// The salt of a new segment.
+pub(super) fn new_salt(state: &State, storage: &dyn Storage) -> Result<u64> {
+    let mut salt = [0; 8];
+    fill_random(&mut salt, storage)?;
+    Ok(CutHistory::mark(state.cuts.count(), u64::from_le_bytes(salt).max(CutHistory::SALT_MIN)))
+}
 
 fn fill_random(bytes: &mut [u8], storage: &dyn Storage) -> Result<()> {
     getrandom::fill(bytes).map_err(|error| {

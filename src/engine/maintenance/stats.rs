@@ -26,10 +26,10 @@ use crate::error::{Corruption, CorruptionKind, Error, Result, Witness};
 use crate::format::{BatchHeader, State};
 use crate::io::{Access, StdStorage, Storage};
 use crate::kind::Kind;
-use crate::replication::ShardId;
 use crate::segment::headers::Headers;
 use crate::segment::name::{count_truncated, is_spare, segments_among, state_name};
 use crate::seq::Seq;
+use crate::shard::ShardId;
 
 /// A callback that gets the header of each batch, with its file and its offset.
 type OnHeader<'f> = dyn FnMut(&Path, u64, &BatchHeader) + 'f;

@@ -4,13 +4,16 @@
 //! 2. A log without a kind or label adopts those of its first writer. That applies to a new log, a
 //!    directory of stand-alone batches, and a `state` that has none.
 //! 3. A log of any kind may be opened read-only as raw records, as tools do.
+//! 4. Only its own writer may change a replica, or read an incomplete one.
 
 use std::path::Path;
 
-use crate::error::{Error, Result};
+use crate::error::{Error, ReplicationError, Result};
 use crate::format::State;
 use crate::kind::{Kind, LABEL_BYTES, NO_LABEL};
 use crate::mutation::mutated;
+use crate::segment::name::{incomplete_name, replica_name};
+use crate::shard::ShardId;
 
 /// Whether recovery may change files.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -31,9 +34,31 @@ pub(crate) struct Identity {
     pub(crate) kind: Option<Kind>,
     /// The user's label; `None` accepts any.
     pub(crate) label: Option<[u8; LABEL_BYTES]>,
+    /// Whether the caller is the writer of a replica.
+    pub(crate) is_replica: bool,
 }
 
 impl Identity {
+    /// Fails if `names`, the files in `dir`, mark a replica that the caller may not use.
+    pub(crate) fn check_replica(
+        &self,
+        dir: &Path,
+        shard: ShardId,
+        names: &[String],
+        mode: Mode,
+    ) -> Result<()> {
+        let path = dir.to_path_buf();
+        if self.is_replica {
+            Ok(())
+        } else if names.contains(&incomplete_name(shard)) {
+            Err(ReplicationError::Incomplete { path }.into())
+        } else if mode == Mode::Repair && names.contains(&replica_name(shard)) {
+            Err(ReplicationError::IsReplica { path }.into())
+        } else {
+            Ok(())
+        }
+    }
+
     /// Fails if the log in `dir` has another kind or label.
     pub(crate) fn check(&self, dir: &Path, state: &State, mode: Mode) -> Result<()> {
         let reads_raw = mode != Mode::Repair && self.kind == Some(Kind::Raw);

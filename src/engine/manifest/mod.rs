@@ -9,3 +9,4 @@
 pub(crate) mod checkpoint;
 pub(crate) mod identity;
 pub(crate) mod state_file;
+pub(crate) mod summary;

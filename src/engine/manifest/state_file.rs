@@ -23,9 +23,9 @@ use crate::format::{
 };
 use crate::io::{Access, LockGuard, Storage, StorageFile};
 use crate::mutation::mutated;
-use crate::replication::ShardId;
 use crate::segment::name::{state_name, state_temp_name};
 use crate::segment::reader::Origin;
+use crate::shard::ShardId;
 
 /// Generations held in reserve: more than any change, its recovery and the following close need.
 const GENERATIONS_KEPT: u64 = 64;
@@ -120,12 +120,6 @@ impl StateFile {
         first_seq: u64,
         identity: &Identity,
     ) -> Result<StateFile> {
-        let (name, temp) = (state_name(shard), state_temp_name(shard));
-        let names = storage.list()?;
-        if names.contains(&temp) {
-            let _no_other_creator = lock(&*storage.open(&temp, Access::Write)?)?;
-            storage.remove(&temp)?;
-        }
         let mut log_id = [0; 16];
         getrandom::fill(&mut log_id).map_err(|error| {
             Error::io("get random bytes", storage.dir(), io::Error::other(error.to_string()))
@@ -137,7 +131,18 @@ impl StateFile {
         let mut state =
             State { generation: 1, adopted, ..State::new(log_id, shard.get(), first_seq) };
         state.cuts.set_v1_before(origin.map_or(0, |origin| origin.v1_before));
-        let current = identity.completed(&state);
+        StateFile::create_with(storage, identity.completed(&state))
+    }
+
+    /// Like [`create`](Self::create), with the given content.
+    pub(crate) fn create_with(storage: &dyn Storage, current: State) -> Result<StateFile> {
+        let shard = ShardId(current.shard);
+        let (name, temp) = (state_name(shard), state_temp_name(shard));
+        let names = storage.list()?;
+        if names.contains(&temp) {
+            let _no_other_creator = lock(&*storage.open(&temp, Access::Write)?)?;
+            storage.remove(&temp)?;
+        }
         let mut file = storage.open(&temp, Access::Create).map_err(|error| match error {
             Error::Io { source, .. } if source.kind() == io::ErrorKind::AlreadyExists => {
                 Error::Locked { path: storage.dir().join(&temp), pid: None }

@@ -169,10 +169,7 @@ pub(crate) const STALL_GAUGE: (&str, &str) =
 
 /// Registers [`STALL_GAUGE`] for one log.
 #[cfg(feature = "metrics")]
-pub(crate) fn stall_gauge(
-    dir: &std::path::Path,
-    shard: crate::replication::ShardId,
-) -> ::metrics::Gauge {
+pub(crate) fn stall_gauge(dir: &std::path::Path, shard: crate::shard::ShardId) -> ::metrics::Gauge {
     let (name, meaning) = STALL_GAUGE;
     ::metrics::describe_gauge!(name, ::metrics::Unit::Seconds, meaning);
     ::metrics::gauge!(name, "log" => dir.display().to_string(), "shard" => shard.get().to_string())
@@ -194,7 +191,7 @@ mod facade {
     use ::metrics::{gauge, histogram};
 
     use super::{COUNTERS, GAUGES, HISTOGRAMS, Numbers};
-    use crate::replication::ShardId;
+    use crate::shard::ShardId;
     use crate::sync::plain::Mutex;
 
     /// Reports the metrics of one log.

@@ -30,7 +30,7 @@ use crate::engine::metrics::export::stall_gauge;
 use crate::engine::metrics::trace::{trace_stall, trace_stall_end};
 use crate::error::{Error, Result};
 use crate::io::LockGuard;
-use crate::replication::ShardId;
+use crate::shard::ShardId;
 use crate::sync::plain::{Condvar, Mutex};
 
 /// The default threshold. The gauge shows a stall after this time even if the threshold is higher.

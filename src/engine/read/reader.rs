@@ -29,10 +29,10 @@ use crate::engine::recovery::{Recovered, Recovery, Verdict};
 use crate::error::{Corruption, Error, Result};
 use crate::format::{RECORD_HEAD_SIZE, Walk};
 use crate::mutation::mutated;
-use crate::replication::ShardId;
 use crate::segment::name::segment_filename;
 use crate::segment::reader::{Scan, SegmentScanner};
 use crate::seq::Seq;
+use crate::shard::ShardId;
 
 /// An iterator over records, in order.
 ///

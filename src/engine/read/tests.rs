@@ -10,9 +10,9 @@ use crate::engine::recovery::{Recovery, RecoveryPolicy, Verdict};
 use crate::error::Result;
 use crate::format::SLOT_DISTANCE;
 use crate::io::{Access, SimDisk, Storage, StorageFile};
-use crate::replication::ShardId;
 use crate::segment::name::segment_filename;
 use crate::seq::Seq;
+use crate::shard::ShardId;
 use crate::sync::plain::Mutex;
 
 /// A point in a reader's execution.

@@ -10,7 +10,7 @@ use crate::engine::recovery::recovered::list;
 use crate::engine::recovery::scan::known;
 use crate::error::{Error, Result};
 use crate::io::StdStorage;
-use crate::replication::ShardId;
+use crate::shard::ShardId;
 
 impl Checkpoint {
     /// Returns the last checkpoint of the log in `dir`, if it has one. Reads no records and takes

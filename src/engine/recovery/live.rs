@@ -12,9 +12,9 @@ use crate::error::{Corruption, CorruptionKind, Error, Result};
 use crate::format::State;
 use crate::io::Storage;
 use crate::mutation::mutated;
-use crate::replication::ShardId;
 use crate::segment::name::state_name;
 use crate::seq::Seq;
+use crate::shard::ShardId;
 
 /// Maximum number of attempts to get a consistent view of a log.
 pub(super) const TRIES_MAX: u32 = 100;

@@ -18,9 +18,9 @@ use std::path::{Path, PathBuf};
 use crate::error::{Error, Result};
 use crate::io::{Access, Storage, StorageFile};
 use crate::mutation::mutated;
-use crate::replication::ShardId;
 use crate::segment::name::{LostName, lost_temp_name};
 use crate::seq::Seq;
+use crate::shard::ShardId;
 
 /// The size of one copy step.
 const CHUNK_BYTES: u64 = 1 << 20;

@@ -6,9 +6,9 @@ use super::table::SegmentsSeen;
 use crate::error::{Corruption, CorruptionKind, Result, Witness};
 use crate::format::{HEADER_SIZE, MAGIC, SALT_AT};
 use crate::io::{Access, Storage};
-use crate::replication::ShardId;
 use crate::segment::name::{segments_among, state_name};
 use crate::seq::Seq;
+use crate::shard::ShardId;
 
 /// Returns the damage for a directory without a valid `state`. Stand-alone files need no `state`,
 /// so for them this is `None`.

@@ -11,8 +11,8 @@ use crate::engine::recovery::{lost, repair};
 use crate::error::Result;
 use crate::format::{State, v1};
 use crate::io::Storage;
-use crate::replication::ShardId;
 use crate::segment::name::is_spare;
+use crate::shard::ShardId;
 
 /// Recovers a shard's log, and calls `on_batch` in order for every batch with live records.
 pub(crate) fn recover(

@@ -8,9 +8,9 @@ use crate::error::{Error, Result};
 use crate::format::{STATE_BYTES, State};
 use crate::io::{Access, Storage};
 use crate::mutation::mutated;
-use crate::replication::ShardId;
 use crate::segment::name::state_name;
 use crate::segment::reader::Origin;
+use crate::shard::ShardId;
 
 /// The changes that a scan planned.
 #[derive(Debug, Default)]

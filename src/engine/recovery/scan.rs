@@ -11,12 +11,12 @@ use crate::error::{Corruption, Error, Result};
 use crate::format::State;
 use crate::io::{Access, Storage, StorageFile};
 use crate::mutation::mutated;
-use crate::replication::ShardId;
 use crate::segment::name::{
     count_truncated, is_expected, is_spare, lost_temp_name, segments_among, state_temp_name,
 };
 use crate::segment::reader::{Origin, Scan, SegmentScanner, Stop, StopKind};
 use crate::seq::Seq;
+use crate::shard::ShardId;
 
 use super::live::read_state;
 use super::lost::{Keep, losses_among};
@@ -63,6 +63,7 @@ impl<'a> DirScan<'a> {
         mode: Mode,
         names: Vec<String>,
     ) -> Result<DirScan<'a>> {
+        identity.check_replica(storage.dir(), shard, &names, mode)?;
         let found = match mode {
             Mode::Repair => StateFile::open(storage, shard, &names, true)?,
             _ => read_state(storage, shard, &names)?,

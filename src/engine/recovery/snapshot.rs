@@ -22,8 +22,8 @@ use crate::error::{Corruption, Error, Result};
 use crate::format::{State, newest, slot_of};
 use crate::io::{Access, Storage, StorageFile};
 use crate::mutation::mutated;
-use crate::replication::ShardId;
 use crate::segment::name::{count_truncated, segments_among, state_name};
+use crate::shard::ShardId;
 use crate::sys;
 
 /// A snapshot may use one in this many of the process's descriptors.

@@ -7,9 +7,9 @@ use crate::error::{Error, Result};
 use crate::format::{Checkpoint, State, state_file};
 use crate::io::Storage;
 use crate::io::mem::{LOG_ID, Memory, SegmentBytes, record};
-use crate::replication::ShardId;
 use crate::segment::name::segment_filename;
 use crate::seq::Seq;
+use crate::shard::ShardId;
 
 mod crash;
 mod cuts;

@@ -5,9 +5,9 @@ use crate::engine::append::batch::Batch;
 use crate::error::Error;
 use crate::format::newest;
 use crate::io::{BackendKind, SimDisk, SimFault};
-use crate::replication::ShardId;
 use crate::segment::name::segment_filename;
 use crate::seq::Seq;
+use crate::shard::ShardId;
 
 fn batch(log: &Log, records: usize) {
     let mut batch = Batch::new();

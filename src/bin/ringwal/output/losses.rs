@@ -73,7 +73,7 @@ pub(crate) fn report_left_out(dir: &Path, shard: ShardId, copy: CopyKind) -> Res
             return false;
         }
         let is_temporary =
-            matches!(name, "lock" | "state.tmp" | "lost.tmp") || is("spare-", ".tmp");
+            matches!(name, "lock" | "replica" | "state.tmp" | "lost.tmp") || is("spare-", ".tmp");
         !(is_temporary || copy == CopyKind::Backup && is("lost-", ".bin"))
     })?;
     if has_consumers {

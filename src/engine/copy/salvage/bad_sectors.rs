@@ -140,8 +140,8 @@ mod tests {
     use super::*;
     use crate::engine::options::Builder;
     use crate::io::mem::{Memory, SegmentBytes};
-    use crate::replication::ShardId;
     use crate::segment::name::segment_filename;
+    use crate::shard::ShardId;
 
     /// A directory in memory, with one block that cannot be read.
     #[derive(Debug)]

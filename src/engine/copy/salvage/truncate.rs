@@ -16,6 +16,7 @@ use crate::engine::copy::rebuild::Frame;
 use crate::engine::copy::salvage::Salvage;
 use crate::engine::copy::salvage::plan::Run;
 use crate::engine::maintenance::truncate::Truncated;
+use crate::engine::manifest::identity::Mode;
 use crate::engine::manifest::state_file::{StateFile, StateOnDisk};
 use crate::engine::options::Builder;
 use crate::error::{Error, Result};
@@ -41,7 +42,9 @@ impl Builder {
     pub fn truncate_damaged(self, seq: Seq) -> Result<Truncated> {
         let (storage, shard) = (Arc::new(StdStorage::new(&self.options.dir)), self.options.shard);
         let lock = storage.lock(&lock_name(shard))?;
-        let state = StateFile::open(&*storage, shard, &storage.list()?, true)?;
+        let names = storage.list()?;
+        self.options.identity.check_replica(storage.dir(), shard, &names, Mode::Repair)?;
+        let state = StateFile::open(&*storage, shard, &names, true)?;
         lock.sign()?;
         let found = self.salvage_on(Arc::clone(&storage) as _)?;
         let _announced = DirLock::for_truncation(&*storage);

@@ -92,8 +92,8 @@ impl Salvage {
     fn new_options(&self) -> LogOptions {
         let state = self.state.as_ref();
         let label = state.map(|state| state.label).filter(|label| *label != NO_LABEL);
-        let identity =
-            Identity { kind: state.and_then(|state| state.kind).or(self.recovery.kind), label };
+        let kind = state.and_then(|state| state.kind).or(self.recovery.kind);
+        let identity = Identity { kind, label, is_replica: false };
         LogOptions { identity, ..self.options.clone() }
     }
 

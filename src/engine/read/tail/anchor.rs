@@ -10,9 +10,9 @@ use crate::error::Result;
 use crate::format::v1::parse_either;
 use crate::format::{BatchHeader, HEADER_SIZE, State};
 use crate::io::{Access, Storage, StorageFile};
-use crate::replication::ShardId;
 use crate::segment::headers::Headers;
 use crate::segment::name::segment_filename;
+use crate::shard::ShardId;
 
 /// A batch and its position.
 #[derive(Clone, Copy, Debug)]

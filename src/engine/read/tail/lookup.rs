@@ -9,8 +9,8 @@ use crate::engine::read::tail::source::{Source, Span};
 use crate::engine::record::Record;
 use crate::error::{Error, Result};
 use crate::io::Storage;
-use crate::replication::ShardId;
 use crate::seq::Seq;
+use crate::shard::ShardId;
 
 impl Tail {
     /// Fails as [`of_files`](Self::of_files) does if the log has no valid `state`.
@@ -28,6 +28,14 @@ impl Tail {
 
     pub(crate) fn dir(&self) -> &Path {
         self.reader.dir()
+    }
+
+    /// The last record that is known to be durable now.
+    pub(crate) fn durable_seq(&mut self) -> Result<Seq> {
+        match &mut self.source {
+            Source::InProcess { shared, .. } => Ok(Seq::new(shared.watermarks.durable())),
+            Source::Files { proof, .. } => proof.poll().map(|()| proof.durable()),
+        }
     }
 
     /// Moves a tail that has not returned a record yet.

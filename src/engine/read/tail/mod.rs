@@ -40,9 +40,9 @@ use crate::error::{Error, Result};
 use crate::io::{StdStorage, Storage};
 use crate::kind::Kind;
 use crate::mutation::mutated;
-use crate::replication::ShardId;
 use crate::segment::name::state_name;
 use crate::seq::Seq;
+use crate::shard::ShardId;
 use crate::sync::{now, park_timeout, thread};
 use crate::wakers::{may_block, waker_of};
 

@@ -37,10 +37,10 @@ use crate::engine::recovery::{SegmentInfo, known, list, lost_state};
 use crate::error::{Error, Result};
 use crate::format::State;
 use crate::io::{Access, Storage};
-use crate::replication::ShardId;
 use crate::segment::name::{count_truncated, segment_filename, segments_among, state_name};
 use crate::segment::reader::{Origin, Scan, SegmentScanner, StopKind};
 use crate::seq::Seq;
+use crate::shard::ShardId;
 
 /// The durable part of a log that another process writes.
 pub(super) struct Proof {

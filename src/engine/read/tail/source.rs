@@ -11,8 +11,8 @@ use crate::engine::read::tail::wakeup::DirWatcher;
 use crate::engine::recovery::SegmentInfo;
 use crate::error::{Error, Result};
 use crate::io::Storage;
-use crate::replication::ShardId;
 use crate::seq::Seq;
+use crate::shard::ShardId;
 
 pub(super) enum Source {
     /// Open in this process. The tail holds no `Log` handle, so the log can close.

@@ -16,8 +16,8 @@ use std::time::Duration;
 use crate::error::{Error, Result};
 use crate::io::{DirWatch, Storage};
 use crate::mutation::mutated;
-use crate::replication::ShardId;
 use crate::segment::name::is_spare;
+use crate::shard::ShardId;
 use crate::sync::plain::Mutex;
 use crate::wakers::run_callback;
 

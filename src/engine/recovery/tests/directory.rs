@@ -176,7 +176,7 @@ fn a_log_of_another_kind_is_refused_before_anything_is_changed() {
     let memory = log(|state| state.kind = Some(Kind::Kv), &[(1, segment(1).batch(3).bytes)]);
     memory.put("spare-0", vec![1]);
     let run_as = |kind, mode| {
-        let identity = Identity { kind: Some(kind), label: None };
+        let identity = Identity { kind: Some(kind), ..Identity::default() };
         let shown = &mut |_: RecoveredBatch<'_>| Ok(());
         recover(&memory, ShardId::SINGLE, RecoveryPolicy::Strict, &identity, mode, shown)
     };

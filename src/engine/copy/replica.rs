@@ -1,0 +1,423 @@
+//! [`Replica`]: a log that takes another log's batches, with their sequence numbers and times.
+//!
+//! A replica has the files of an ordinary log, and one empty file that marks it:
+//!
+//! | file | meaning |
+//! |---|---|
+//! | `replica` | only a `Replica` may write the log; `promote` removes the file |
+//! | `replica.incomplete` | no valid retention point has arrived, so the log may not be read either |
+//!
+//! 1. The marker is durable before `state` exists.
+//! 2. Records are durable before `state` refers to them.
+//! 3. The segment of the last record is never freed, so the replica can always be compared with
+//!    its leader.
+//! 4. After a failed write or sync, the replica accepts nothing until it is reopened.
+//!
+//! Threading: one owner.
+
+mod writer;
+
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use crate::engine::batches::Batches;
+use crate::engine::consumer::hold::{DirLock, Intent};
+use crate::engine::consumer::registry::Consumers;
+use crate::engine::copy::replica::writer::SegmentWriter;
+use crate::engine::dir::log_dir::make_dir;
+use crate::engine::manifest::identity::{Identity, Mode};
+use crate::engine::manifest::state_file::StateFile;
+use crate::engine::manifest::summary::{LogIdentity, RetentionPoint, may_be_compacted};
+use crate::engine::options::{Builder, LogOptions};
+use crate::engine::position::Position;
+use crate::engine::read::tail::Span;
+use crate::engine::recovery::{self, SegmentInfo, Skip};
+use crate::error::{Error, ReplicationError, Result};
+use crate::format::{self, State};
+use crate::io::{Access, LockGuard, StdStorage, Storage};
+use crate::kind::{Kind, NO_LABEL};
+use crate::segment::name::{
+    EVENTS_DIR, incomplete_name, lock_name, parse_segment, replica_name, segment_filename,
+    state_name,
+};
+use crate::seq::Seq;
+
+/// The writer of a replica. A [`Follower`](crate::replication::Follower) drives it from a leader;
+/// use it directly to apply a [`Feed`](crate::replication::Feed) that arrives some other way.
+///
+/// Every reader and tool reads a replica as an ordinary log. Opening it for writing fails until
+/// [`promote`](Self::promote).
+///
+/// ```
+/// use std::time::Duration;
+/// use ringwal::{ConsumerOptions, Log};
+///
+/// let dir = tempfile::tempdir()?;
+/// let log = Log::open(dir.path().join("log"))?;
+/// log.append("one")?;
+/// let mut feed = log.consumers().feed("copy", ConsumerOptions::new(), None)?;
+/// let mut replica = Log::builder(dir.path().join("copy")).replica()?;
+/// replica.create(log.consumers().identity()?, feed.position().seq().next())?;
+/// let update = feed.next(Duration::ZERO)?;
+/// update.batches.iter().try_for_each(|batches| replica.append(batches))?;
+/// update.point.iter().try_for_each(|point| replica.retain(point))?;
+/// feed.commit(replica.sync()?)?;
+/// replica.promote()?;
+/// assert_eq!(Log::open(dir.path().join("copy"))?.append("two")?.get(), 2);
+/// # Ok::<(), Box<dyn std::error::Error>>(())
+/// ```
+#[derive(Debug)]
+pub struct Replica {
+    options: LogOptions,
+    storage: Arc<dyn Storage>,
+    is_on_disk: bool,
+    /// `None` until the replica is created.
+    open: Option<Open>,
+    failure: Option<Arc<Error>>,
+    lock: Option<Box<dyn LockGuard>>,
+}
+
+#[derive(Debug)]
+struct Open {
+    state: StateFile,
+    writer: SegmentWriter,
+    is_complete: bool,
+    /// The leader's first record. Earlier segments are freed once nothing holds them.
+    retained_from: Seq,
+}
+
+impl Builder {
+    /// Opens and locks the replica in the directory. If there is none, nothing is written until
+    /// [`Replica::create`]. Only the options `shard`, `recovery` and `fast_open` apply.
+    ///
+    /// The replica of an event log is in the subdirectory `wal`, as the event log is.
+    ///
+    /// # Errors
+    ///
+    /// [`ReplicationError::NotReplica`] if the directory holds another log. Otherwise as
+    /// [`open`](Self::open).
+    pub fn replica(mut self) -> Result<Replica> {
+        let inner = self.options.dir.join(EVENTS_DIR);
+        if inner.is_dir() && !self.options.dir.join(state_name(self.options.shard)).exists() {
+            self.options.dir = inner;
+        }
+        let storage = Arc::new(StdStorage::new(&self.options.dir));
+        if self.options.dir.exists() {
+            // This only checks for foreign files.
+            make_dir(&self.options)?;
+        }
+        Replica::open(self, storage, true)
+    }
+}
+
+impl Replica {
+    pub(crate) fn open(
+        builder: Builder,
+        storage: Arc<dyn Storage>,
+        is_on_disk: bool,
+    ) -> Result<Replica> {
+        let options = builder.skipping(Skip::Everything).options;
+        let (open, failure, lock) = (None, None, None);
+        let mut replica = Replica { options, storage, is_on_disk, open, failure, lock };
+        if (!is_on_disk || replica.dir().exists()) && replica.exists()? {
+            replica.lock()?;
+            replica.load(replica.options.skip)?;
+        }
+        Ok(replica)
+    }
+
+    /// Whether the directory holds a replica. Any other log is an error.
+    fn exists(&self) -> Result<bool> {
+        let (names, shard) = (self.storage.list()?, self.options.shard);
+        let is_log =
+            |name: &String| *name == state_name(shard) || parse_segment(shard, name).is_some();
+        let is_marked =
+            names.contains(&replica_name(shard)) || names.contains(&incomplete_name(shard));
+        match names.iter().any(is_log) {
+            true if !is_marked => Err(self.not_replica()),
+            exists => Ok(exists),
+        }
+    }
+
+    fn not_replica(&self) -> Error {
+        ReplicationError::NotReplica { path: self.dir().to_path_buf() }.into()
+    }
+
+    fn lock(&mut self) -> Result<()> {
+        if self.lock.is_none() {
+            self.lock = Some(self.storage.lock(&lock_name(self.options.shard))?);
+        }
+        Ok(())
+    }
+
+    /// Recovers the log. Recovery also finishes a truncation that `state` names.
+    fn load(&mut self, skip: Skip) -> Result<()> {
+        self.open = None;
+        let (storage, shard) = (&*self.storage, self.options.shard);
+        // The replica may have been promoted before the lock was taken.
+        self.exists()?;
+        let (identity, mode) = (Identity { is_replica: true, ..Identity::default() }, Mode::Repair);
+        let (policy, on_state) = (self.options.policy, &mut |_: &State| Ok(()));
+        let found = recovery::recover_showing(
+            storage,
+            shard,
+            policy,
+            &identity,
+            (mode, skip),
+            on_state,
+            &mut |_| Ok(()),
+        )?;
+        let state = found.state.ok_or_else(|| self.not_replica())?;
+        storage.must_keep(&state_name(shard))?;
+        self.lock.iter().try_for_each(|lock| lock.sign())?;
+        let last_seq = found.next_seq.prev();
+        let last = self.consumers().position(last_seq)?.unwrap_or(Position::unidentified(last_seq));
+        let span =
+            |&SegmentInfo { first_seq, last_seq, bytes, .. }| Span { first_seq, last_seq, bytes };
+        let segments = found.segments.iter().map(span).collect();
+        let writer = SegmentWriter::new(Arc::clone(&self.storage), shard, segments, last);
+        let is_complete = !storage.list()?.contains(&incomplete_name(shard));
+        self.open = Some(Open { state, writer, is_complete, retained_from: Seq::NONE });
+        Ok(())
+    }
+
+    /// Durably creates an empty replica of the log `identity`, whose first record will be
+    /// `first_seq`. If that is not 1, the replica is incomplete until [`retain`](Self::retain).
+    ///
+    /// # Errors
+    ///
+    /// [`ReplicationError::OtherLog`] for another shard than the builder's, [`Error::NotEmpty`] if
+    /// the replica exists, [`Error::OutOfRange`], [`Error::NoSpace`], [`Error::Io`].
+    pub fn create(&mut self, identity: LogIdentity, first_seq: Seq) -> Result<()> {
+        let (shard, min, max) = (self.options.shard, Seq::FIRST, Seq::new(u64::MAX - 1));
+        if first_seq < min || first_seq > max {
+            return Err(Error::OutOfRange { op: "create", seq: first_seq, min, max });
+        } else if identity.shard != shard {
+            return Err(ReplicationError::OtherLog.into());
+        }
+        if self.is_on_disk && self.lock.is_none() {
+            if identity.kind == Some(Kind::Events) && !self.dir().ends_with(EVENTS_DIR) {
+                self.options.dir.push(EVENTS_DIR);
+            }
+            make_dir(&self.options)?;
+            self.storage = Arc::new(StdStorage::new(&self.options.dir));
+        }
+        self.guarded(|replica| {
+            replica.lock()?;
+            if replica.exists()? {
+                let path = replica.dir().to_path_buf();
+                return Err(Error::NotEmpty { path, found: state_name(shard) });
+            }
+            let (storage, markers) =
+                (&*replica.storage, [replica_name(shard), incomplete_name(shard)]);
+            for leftover in storage.list()?.iter().filter(|name| markers.contains(name)) {
+                storage.remove(leftover)?;
+            }
+            storage.open(&markers[usize::from(first_seq > min)], Access::Create)?.sync()?;
+            storage.sync_dir()?;
+            let state = State::new(identity.id, shard.get(), first_seq.get());
+            let (kind, label) = (identity.kind, identity.label);
+            drop(StateFile::create_with(storage, State { generation: 1, kind, label, ..state })?);
+            replica.load(Skip::Nothing)
+        })
+    }
+
+    /// The directory of the replica's files.
+    pub fn dir(&self) -> &Path {
+        self.storage.dir()
+    }
+
+    /// The identity of the log that this replica copies; `None` until it is created.
+    pub fn identity(&self) -> Option<LogIdentity> {
+        self.open.as_ref().map(|open| LogIdentity::of(open.state.current()))
+    }
+
+    /// The position of the last durable record; `None` until the replica is created.
+    pub fn position(&self) -> Option<Position> {
+        self.open.as_ref().map(|open| open.writer.durable)
+    }
+
+    /// Whether the replica may be read and promoted.
+    pub fn is_complete(&self) -> bool {
+        self.open.as_ref().is_some_and(|open| open.is_complete)
+    }
+
+    /// The replica's own consumers. They hold its segments, as they do in any log.
+    pub fn consumers(&self) -> Consumers {
+        Consumers::of_files(Arc::clone(&self.storage), self.options.shard)
+    }
+
+    fn opened(&self) -> Result<&Open> {
+        match &self.failure {
+            Some(failure) => Err(Error::Poisoned(Arc::clone(failure))),
+            None => self.open.as_ref().ok_or_else(|| self.not_replica()),
+        }
+    }
+
+    /// Runs a change of the files: invariant 4.
+    fn guarded<T>(&mut self, change: impl FnOnce(&mut Replica) -> Result<T>) -> Result<T> {
+        let path: PathBuf = self.dir().to_path_buf();
+        let changed = change(self).map_err(|error| error.or_no_space(path, 0));
+        changed.inspect_err(|error| self.failure = Some(Arc::new(error.clone())))
+    }
+
+    fn change<T>(
+        &mut self,
+        change: impl FnOnce(&mut Open, &dyn Storage) -> Result<T>,
+    ) -> Result<T> {
+        self.opened()?;
+        self.guarded(|replica| {
+            change(replica.open.as_mut().ok_or(Error::Closed)?, &*replica.storage)
+        })
+    }
+
+    /// Writes the next batches. They are durable after [`sync`](Self::sync).
+    ///
+    /// # Errors
+    ///
+    /// [`Error::OutOfRange`] if they do not continue the replica; this changes nothing. After
+    /// [`Error::NoSpace`] or [`Error::Io`] from any method, reopen the replica.
+    pub fn append(&mut self, batches: &Batches) -> Result<()> {
+        let (seq, next) = (batches.first_seq(), self.opened()?.writer.written.seq.next());
+        if seq != next {
+            return Err(Error::OutOfRange { op: "append", seq, min: next, max: next });
+        }
+        self.change(|open, _| open.writer.append(batches, open.state.current()))
+    }
+
+    /// Makes all appended batches durable, and returns the position of the last record.
+    ///
+    /// # Errors
+    ///
+    /// As [`append`](Self::append).
+    pub fn sync(&mut self) -> Result<Position> {
+        self.change(|open, _| open.writer.sync().map(|()| open.writer.durable))
+    }
+
+    /// Syncs, and stores the durable watermark, so that tails of the replica see its last batch.
+    /// Also frees the segments that [`retain`](Self::retain) had to keep. Call this when the
+    /// leader is idle; dropping the replica does it too.
+    ///
+    /// # Errors
+    ///
+    /// As [`append`](Self::append).
+    pub fn publish(&mut self) -> Result<()> {
+        let state = self.opened()?.state.current().clone();
+        self.store(state)
+    }
+
+    /// Takes the leader's checkpoint, and frees the segments that the leader has freed. A point
+    /// whose first record is before the replica's is ignored.
+    ///
+    /// # Errors
+    ///
+    /// [`Error::OutOfRange`] if the replica has not reached the point's `valid_from`. Otherwise as
+    /// [`append`](Self::append).
+    pub fn retain(&mut self, point: &RetentionPoint) -> Result<()> {
+        let open = self.opened()?;
+        let (mut state, max) = (open.state.current().clone(), open.writer.written.seq);
+        if point.valid_from > max {
+            return Err(Error::OutOfRange {
+                op: "retain",
+                seq: point.valid_from,
+                min: Seq::NONE,
+                max,
+            });
+        } else if point.first_seq.get() < state.first_seq {
+            return Ok(());
+        }
+        state.checkpoint = point.checkpoint.clone().map(|it| format::Checkpoint {
+            seq: it.seq.get(),
+            time_nanos: it.time_nanos,
+            payload: it.payload,
+        });
+        self.open.iter_mut().for_each(|open| open.retained_from = point.first_seq);
+        self.store(state)?;
+        let shard = self.options.shard;
+        self.change(|open, storage| {
+            if !std::mem::replace(&mut open.is_complete, true) {
+                storage.rename(&incomplete_name(shard), &replica_name(shard))?;
+                storage.sync_dir()?;
+            }
+            Ok(())
+        })
+    }
+
+    /// Takes a kind or a label that the leader has adopted since the replica was created.
+    pub(crate) fn adopt(&mut self, leader: LogIdentity) -> Result<()> {
+        let state = self.opened()?.state.current().clone();
+        let label = if state.label == NO_LABEL { leader.label } else { state.label };
+        self.store(State { kind: state.kind.or(leader.kind), label, ..state })
+    }
+
+    /// Syncs, writes `state` with the durable watermark, and frees what it can: invariants 2 and 3.
+    fn store(&mut self, mut state: State) -> Result<()> {
+        let (consumers, shard) = (self.consumers(), self.options.shard);
+        self.change(|open, storage| {
+            open.writer.sync()?;
+            let segments = &mut open.writer.segments;
+            let sealed = &segments[..segments.len().saturating_sub(1)];
+            let old = &sealed[..sealed.partition_point(|it| it.last_seq < open.retained_from)];
+            let _announced = (!old.is_empty()).then(|| DirLock::for_truncation(storage));
+            let freed = consumers.released(old, Intent::Free)?.segments;
+            if freed > 0 {
+                state.first_seq = segments[freed].first_seq.get();
+                state.cuts.forget_before(state.first_seq);
+            }
+            state.last_seq = open.writer.durable.seq.get();
+            if state != *open.state.current() {
+                storage.check_kept()?;
+                open.state.write(state)?;
+            }
+            for segment in segments.drain(..freed) {
+                storage.remove(&segment_filename(shard, segment.first_seq.get()))?;
+            }
+            if freed > 0 { storage.sync_dir() } else { Ok(()) }
+        })
+    }
+
+    /// Durably removes every record after `seq`.
+    ///
+    /// # Errors
+    ///
+    /// [`Error::OutOfRange`] if `seq` is after the last record or before the checkpoint, or if the
+    /// replica is a compacted key-value log or log of streams, whose live records may be among the
+    /// last ones. Otherwise as [`append`](Self::append).
+    pub fn rewind(&mut self, seq: Seq) -> Result<()> {
+        let max = self.sync()?.seq;
+        let mut state = self.opened()?.state.current().clone();
+        let min =
+            if may_be_compacted(&state) { max } else { RetentionPoint::of(&state).valid_from };
+        if seq < min || seq > max {
+            return Err(Error::OutOfRange { op: "rewind", seq, min, max });
+        } else if seq == max {
+            return Ok(());
+        }
+        state.cuts.add(seq.get());
+        (state.cutting, state.last_seq) = (true, seq.get());
+        self.change(|open, _| open.state.write(state))?;
+        self.guarded(|replica| replica.load(Skip::Everything))
+    }
+
+    /// Makes the replica an ordinary log, in one durable step. Returns its last record.
+    ///
+    /// # Errors
+    ///
+    /// [`ReplicationError::NotReplica`], [`ReplicationError::Incomplete`], [`Error::Io`].
+    pub fn promote(mut self) -> Result<Seq> {
+        if !self.opened()?.is_complete {
+            return Err(ReplicationError::Incomplete { path: self.dir().to_path_buf() }.into());
+        }
+        let last = self.sync()?;
+        self.storage.remove(&replica_name(self.options.shard))?;
+        self.storage.sync_dir()?;
+        Ok(last.seq)
+    }
+}
+
+impl Drop for Replica {
+    fn drop(&mut self) {
+        // Nothing that was reported as durable depends on this.
+        let _published = self.publish();
+    }
+}

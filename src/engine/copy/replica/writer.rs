@@ -1,0 +1,133 @@
+//! Writes the segments of a replica, by the rules that recovery and tails rely on.
+//!
+//! 1. A segment gets its name after its first batches, and all earlier records, are durable.
+//! 2. Each batch is padded to the unit, so no write shares a block with durable data.
+//! 3. Each batch states the durable watermark at the time it was written.
+//! 4. A writer never appends to a segment that it did not create.
+
+use std::sync::Arc;
+
+use crate::engine::batches::Batches;
+use crate::engine::copy::rebuild::new_salt;
+use crate::engine::position::Position;
+use crate::engine::read::tail::Span;
+use crate::error::Result;
+use crate::filesystem::Filesystem;
+use crate::format::{BatchHeader, HEADER_SIZE, Place, RECORD_HEAD_SIZE, State, seal};
+use crate::io::{Access, Storage, StorageFile};
+use crate::mutation::mutated;
+use crate::segment::name::{segment_filename, spare_name};
+use crate::shard::ShardId;
+
+/// Padded batches are written once they have this size.
+const WRITE_BYTES: usize = 1 << 20;
+
+#[derive(Debug)]
+pub(super) struct SegmentWriter {
+    storage: Arc<dyn Storage>,
+    shard: ShardId,
+    unit: u64,
+    /// The segments, oldest first. The last one may still have its temporary name.
+    pub(super) segments: Vec<Span>,
+    pub(super) written: Position,
+    pub(super) durable: Position,
+    active: Option<Active>,
+    buffer: Vec<u8>,
+}
+
+#[derive(Debug)]
+struct Active {
+    file: Box<dyn StorageFile>,
+    place: Place,
+    salt: u64,
+    bytes: u64,
+    is_named: bool,
+}
+
+impl SegmentWriter {
+    pub(super) fn new(
+        storage: Arc<dyn Storage>,
+        shard: ShardId,
+        segments: Vec<Span>,
+        last: Position,
+    ) -> SegmentWriter {
+        let unit = Filesystem::of(storage.dir_file()).cached_unit();
+        let (written, durable, buffer) = (last, last, Vec::new());
+        SegmentWriter { storage, shard, unit, segments, written, durable, active: None, buffer }
+    }
+
+    /// Writes batches that continue the replica, without a sync.
+    pub(super) fn append(&mut self, batches: &Batches, state: &State) -> Result<()> {
+        if batches.starts_segment() {
+            self.sync()?;
+            self.active = None;
+        }
+        let mut active = match self.active.take() {
+            Some(active) => active,
+            None => self.begin_segment(state)?,
+        };
+        let (mut frames, mut heads) = (batches.as_bytes(), Vec::new());
+        for batch in batches.iter() {
+            let header = BatchHeader {
+                unit_log2: self.unit.ilog2() as u8,
+                shard: self.shard.get(),
+                salt: active.salt,
+                durable_seq: self.durable.seq.get(),
+                ..*batch.header()
+            };
+            let frame;
+            (frame, frames) = frames.split_at(header.end_bytes() as usize);
+            heads.clear();
+            for record in batch.records() {
+                heads.extend_from_slice(&frame[record.offset as usize..][..RECORD_HEAD_SIZE]);
+            }
+            let at = self.buffer.len();
+            self.buffer.resize(at + HEADER_SIZE, 0);
+            self.buffer.extend_from_slice(&frame[HEADER_SIZE..]);
+            self.buffer.resize(at + header.frame_bytes() as usize, 0);
+            seal(&mut self.buffer[at..], Some(&active.place), &header, &heads);
+            if self.buffer.len() >= WRITE_BYTES || frames.is_empty() {
+                active.file.write_at(&self.buffer, active.bytes)?;
+                active.bytes += self.buffer.len() as u64;
+                self.buffer.clear();
+            }
+        }
+        self.buffer.shrink_to(4 * WRITE_BYTES);
+        self.written = batches.last();
+        if let Some(segment) = self.segments.last_mut() {
+            (segment.last_seq, segment.bytes) = (self.written.seq, active.bytes);
+        }
+        self.active = Some(active);
+        Ok(())
+    }
+
+    fn begin_segment(&mut self, state: &State) -> Result<Active> {
+        let first_seq = self.written.seq.next();
+        let salt = new_salt(state, &*self.storage)?;
+        let file = self.storage.open(&spare_name(self.shard, first_seq.get()), Access::Create)?;
+        self.segments.push(Span { first_seq, last_seq: self.written.seq, bytes: 0 });
+        let place = Place { log: Some(state.log_tag()), segment: first_seq.get() };
+        Ok(Active { file, place, salt, bytes: 0, is_named: false })
+    }
+
+    /// Makes every written batch durable.
+    pub(super) fn sync(&mut self) -> Result<()> {
+        let Some(active) = self.active.as_mut().filter(|_| self.written != self.durable) else {
+            return Ok(());
+        };
+        if !mutated("replica_acknowledges_unsynced") || !active.is_named {
+            active.file.sync()?;
+        }
+        if !active.is_named {
+            let name = segment_filename(self.shard, active.place.segment);
+            self.storage.rename(&spare_name(self.shard, active.place.segment), &name)?;
+            self.storage.sync_dir()?;
+            active.file.set_name(&name);
+            active.is_named = true;
+        }
+        // Records in a deleted or moved directory are not durable.
+        self.storage.check_place()?;
+        self.durable = self.written;
+        Ok(())
+    }
+}

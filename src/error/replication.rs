@@ -1,0 +1,152 @@
+//! The errors of feeds, replicas and log shipping.
+
+use std::fmt;
+use std::path::PathBuf;
+
+use crate::seq::Seq;
+
+/// Why a copy of a log cannot be read, written or continued; see
+/// [`Error::Replication`](crate::Error::Replication). None of these errors removes a record.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum ReplicationError {
+    /// The log is a replica, so it cannot be opened for writing until it is promoted.
+    IsReplica {
+        /// The log's directory.
+        path: PathBuf,
+    },
+    /// The directory holds no replica.
+    NotReplica {
+        /// The directory.
+        path: PathBuf,
+    },
+    /// The replica started after its leader's first record, and has not yet reached a point at
+    /// which its content is whole.
+    Incomplete {
+        /// The replica's directory.
+        path: PathBuf,
+    },
+    /// `truncate_after` has removed records that the copy has.
+    Rewound {
+        /// The last record that the truncation kept.
+        seq: Seq,
+    },
+    /// The log has freed records that the copy needs, or the record with which the two could be
+    /// compared.
+    Gap {
+        /// The copy's next record.
+        next_seq: Seq,
+        /// The log's first record.
+        first_seq: Seq,
+    },
+    /// The copy has records that the log lacks, and no truncation is known to have removed them.
+    Diverged {
+        /// The copy's last record.
+        seq: Seq,
+        /// The last record that both have, if one is known.
+        last_common: Option<Seq>,
+    },
+    /// The leader serves another log or shard than the one that the replica copies.
+    OtherLog,
+    /// The peer uses another version of the protocol.
+    Version {
+        /// The peer's version.
+        found: u8,
+        /// This crate's version.
+        supported: u8,
+    },
+    /// The peer sent bytes that are not a valid message.
+    Protocol {
+        /// What was wrong with them.
+        reason: String,
+    },
+    /// The connection was closed, failed or timed out. A new connection may succeed.
+    Connection {
+        /// What happened.
+        reason: String,
+    },
+    /// The leader cannot serve this follower.
+    Refused {
+        /// The leader's error, with control characters escaped.
+        reason: String,
+    },
+    /// The directory was created with another number of shards.
+    ShardCount {
+        /// The directory.
+        path: PathBuf,
+        /// The number of shards that it was created with.
+        found: u16,
+        /// The number that was asked for.
+        wanted: u16,
+    },
+}
+
+impl fmt::Display for ReplicationError {
+    #[allow(clippy::too_many_lines, reason = "one match, so that a new variant needs a message")]
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            ReplicationError::IsReplica { path } => write!(
+                f,
+                "{} is a replica; open it read-only, or stop its follower and promote it",
+                path.display()
+            ),
+            ReplicationError::NotReplica { path } => write!(
+                f,
+                "{} is not a replica, or was already promoted; a new replica needs a new or an \
+                 empty directory",
+                path.display()
+            ),
+            ReplicationError::Incomplete { path } => write!(
+                f,
+                "the replica {} is incomplete; let its follower catch up with the leader first",
+                path.display()
+            ),
+            ReplicationError::Rewound { seq } => {
+                write!(f, "the log was truncated after record {seq}; rewind the copy to it")
+            }
+            ReplicationError::Gap { next_seq, first_seq } => write!(
+                f,
+                "the replica needs record {next_seq} and the one before it, but the leader now \
+                 begins at record {first_seq}; start a new replica in an empty directory, and \
+                 raise the limits of its consumer"
+            ),
+            ReplicationError::Diverged { seq, last_common: Some(common) } => write!(
+                f,
+                "the replica has diverged from its leader: the last common record is {common}, \
+                 and the leader lacks the replica's records {} to {seq}; promote the replica to \
+                 keep them, or rewind it to record {common} to discard them",
+                common.next()
+            ),
+            ReplicationError::Diverged { seq, last_common: None } => write!(
+                f,
+                "the replica has diverged from its leader: it ends at record {seq}, and the two \
+                 have no record in common; promote the replica to keep its records, or start a \
+                 new one in an empty directory"
+            ),
+            ReplicationError::OtherLog => f.write_str(
+                "the leader serves another log than the one that this replica copies; check the \
+                 leader's directory and the shard",
+            ),
+            ReplicationError::Version { found, supported } => write!(
+                f,
+                "the peer uses version {found} of the shipping protocol, and this ringwal uses \
+                 {supported}; upgrade the older of the two"
+            ),
+            ReplicationError::Protocol { reason } => write!(
+                f,
+                "the peer does not follow the shipping protocol: {reason}; check that nothing \
+                 else, such as a login script, writes to the connection"
+            ),
+            ReplicationError::Connection { reason } => {
+                write!(f, "the connection ended: {reason}; connect again")
+            }
+            ReplicationError::Refused { reason } => write!(f, "the leader refused: {reason}"),
+            ReplicationError::ShardCount { path, found, wanted } => write!(
+                f,
+                "the shard count of {} is {found}, not {wanted}; open it with {found}, because \
+                 another count would send keys to other shards",
+                path.display()
+            ),
+        }
+    }
+}
