@@ -52,6 +52,12 @@ impl Position {
         self.seq
     }
 
+    /// The time of the record's batch, in nanoseconds since the Unix epoch; 0 for the position
+    /// before a log's first record.
+    pub fn time_nanos(&self) -> u64 {
+        self.time_nanos
+    }
+
     /// Encodes the sequence number, the time and the checksum, little-endian. The encoding is
     /// stable.
     pub fn to_bytes(self) -> [u8; Position::BYTES] {

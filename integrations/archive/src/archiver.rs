@@ -1,0 +1,429 @@
+//! [`Archiver`]: uploads a log's batches on a thread of its own.
+//!
+//! The thread has its own runtime, so the application may use any executor. The lag is computed
+//! when it is asked for, so it keeps growing if an upload hangs.
+
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::thread::JoinHandle;
+use std::time::{Duration, Instant};
+
+use ringwal::{ConsumerError, ConsumerOptions, Consumers, Seq};
+use tokio::sync::{Notify, watch};
+use tokio::time::{sleep, timeout};
+
+use crate::begin::{Source, wall_nanos};
+use crate::error::{Error, Result};
+use crate::store::Archive;
+use crate::writer::{Confirmed, Writer};
+
+/// The default name of an archiver's consumer.
+pub const DEFAULT_NAME: &str = "archive";
+
+const LAG_BYTES_DEFAULT: u64 = 16 << 30;
+const INTERVAL_MAX: Duration = Duration::from_hours(1);
+/// The thread reads the log and checks for a stop at least this often.
+const POLL: Duration = Duration::from_millis(100);
+/// The pauses between attempts double from the first value to the second.
+const BACKOFF: (Duration, Duration) = (Duration::from_millis(50), Duration::from_secs(10));
+/// A status check, or a process that was just killed, may have the consumer for a moment.
+const LOCK_TRIES: u32 = 10;
+/// The most notices that an archiver keeps. It drops later ones.
+const NOTICES_MAX: usize = 1000;
+
+/// The options of an [`Archiver`]; see [`Archive::archiver`].
+#[derive(Debug)]
+#[must_use = "a builder does nothing until it is started"]
+pub struct ArchiverBuilder {
+    archive: Archive,
+    source: Source,
+    interval: Duration,
+    take_over: bool,
+}
+
+/// A running archiver. Dropping it stops it without a last upload.
+///
+/// An archiver of a log in this process keeps that log open until the log is closed explicitly.
+#[derive(Debug)]
+pub struct Archiver {
+    consumers: Consumers,
+    shared: Arc<Shared>,
+    thread: Option<JoinHandle<()>>,
+}
+
+/// The state of an [`Archiver`].
+#[derive(Clone, Debug, Default)]
+#[non_exhaustive]
+pub struct ArchiverStatus {
+    /// The last record in the store.
+    pub archived_seq: Seq,
+    /// The number of durable records after it.
+    pub lag_records: u64,
+    /// The age of the oldest of those records.
+    pub lag: Duration,
+    /// The current timeline.
+    pub timeline: u64,
+    /// The number of entries that this archiver has uploaded since it started.
+    pub entries: u64,
+    /// Their total size.
+    pub bytes: u64,
+    /// The number of its failed attempts to upload.
+    pub failures: u64,
+    /// The number of gaps that it has recorded.
+    pub gaps: u64,
+    /// The error of the upload that is being retried.
+    pub failure: Option<Error>,
+    /// Why the archiver has stopped for good.
+    pub stopped: Option<Error>,
+    /// Its first 1,000 messages about new timelines, gaps and lost entries, oldest first.
+    pub notices: Vec<String>,
+}
+
+impl ArchiverStatus {
+    /// The status as Prometheus metrics. The feature `metrics` exports them once a second.
+    pub fn gauges(&self) -> Vec<(&'static str, f64)> {
+        vec![
+            ("ringwal_archive_running", f64::from(u8::from(self.stopped.is_none()))),
+            ("ringwal_archive_failing", f64::from(u8::from(self.failure.is_some()))),
+            ("ringwal_archive_archived_seq", self.archived_seq.get() as f64),
+            ("ringwal_archive_lag_records", self.lag_records as f64),
+            ("ringwal_archive_lag_seconds", self.lag.as_secs_f64()),
+            ("ringwal_archive_timeline", self.timeline as f64),
+            ("ringwal_archive_entries_total", self.entries as f64),
+            ("ringwal_archive_bytes_total", self.bytes as f64),
+            ("ringwal_archive_failures_total", self.failures as f64),
+            ("ringwal_archive_gaps_total", self.gaps as f64),
+        ]
+    }
+}
+
+#[derive(Debug, Default)]
+struct Shared {
+    progress: watch::Sender<Progress>,
+    requests: Mutex<Requests>,
+    /// Signals a change of `requests`.
+    requested: Notify,
+    stop: Notify,
+}
+
+#[derive(Debug, Default)]
+struct Progress {
+    is_started: bool,
+    status: ArchiverStatus,
+    confirmed: Confirmed,
+    /// The batch time of the oldest record that is not archived.
+    oldest_nanos: Option<u64>,
+}
+
+#[derive(Debug, Default)]
+struct Requests {
+    /// The records that callers are waiting for.
+    wanted: Vec<Seq>,
+    is_closing: bool,
+}
+
+impl Archive {
+    /// Returns a builder for an archiver of the log that `consumers` belongs to.
+    pub fn archiver(&self, consumers: Consumers) -> ArchiverBuilder {
+        let limits = ConsumerOptions::new().lag_bytes_max(Some(LAG_BYTES_DEFAULT));
+        let source = Source { consumers, name: DEFAULT_NAME.to_owned(), limits };
+        let (archive, interval) = (self.clone(), Duration::from_secs(1));
+        ArchiverBuilder { archive, source, interval, take_over: false }
+    }
+}
+
+impl ArchiverBuilder {
+    /// The consumer that holds records until they are archived; [`DEFAULT_NAME`] by default. Each
+    /// archive of a log needs its own.
+    pub fn name(mut self, name: &str) -> ArchiverBuilder {
+        name.clone_into(&mut self.source.name);
+        self
+    }
+
+    /// How long a record may wait for its upload, 0 to 1 hour; 1 second by default.
+    pub fn interval(self, interval: Duration) -> ArchiverBuilder {
+        ArchiverBuilder { interval, ..self }
+    }
+
+    /// The consumer's limits; 16 GiB and 7 days by default. Beyond them, the log may free records
+    /// that are not archived, which leaves a gap.
+    pub fn limits(mut self, limits: ConsumerOptions) -> ArchiverBuilder {
+        self.source.limits = limits;
+        self
+    }
+
+    /// Continues an archive that is fenced, that another log wrote, or that has records which this
+    /// log lacks. Use it for one start, after a restore.
+    pub fn take_over(self, take_over: bool) -> ArchiverBuilder {
+        ArchiverBuilder { take_over, ..self }
+    }
+
+    /// Checks the store, fences any earlier archiver, and starts uploading. From then on, the
+    /// archiver retries failed requests without limit.
+    ///
+    /// # Errors
+    ///
+    /// [`Error::Store`], [`Error::Unconditional`], [`Error::Foreign`], [`Error::Version`],
+    /// [`Error::OtherLog`], [`Error::Fenced`], [`Error::Diverged`], [`Error::Damaged`],
+    /// [`Error::Option`] and [`Error::Log`].
+    pub async fn start(self) -> Result<Archiver> {
+        if self.interval > INTERVAL_MAX {
+            return Err(Error::Option { name: "interval", expected: "at most 1 hour" });
+        }
+        let no_thread = |error| ringwal::Error::io("start a thread", "ringwal-archive", error);
+        let (consumers, shared) = (self.source.consumers.clone(), Arc::<Shared>::default());
+        let ended = Ended(Arc::clone(&shared));
+        let run = move || {
+            let mut runtime = tokio::runtime::Builder::new_multi_thread();
+            match runtime.worker_threads(1).enable_all().build() {
+                Ok(runtime) => runtime.block_on(self.run(&ended.0)),
+                Err(error) => ended.0.end(no_thread(error).into()),
+            }
+        };
+        let thread = std::thread::Builder::new().name("ringwal-archive".to_owned()).spawn(run);
+        let archiver = Archiver { consumers, shared, thread: Some(thread.map_err(no_thread)?) };
+        archiver.shared.wait(|progress| Ok(progress.is_started)).await?;
+        Ok(archiver)
+    }
+
+    async fn run(self, shared: &Arc<Shared>) {
+        #[cfg(feature = "metrics")]
+        let export = {
+            let (shared, name) = (Arc::clone(shared), self.source.name.clone());
+            move || {
+                for (metric, value) in shared.status().gauges() {
+                    metrics::gauge!(metric, "consumer" => name.clone()).set(value);
+                }
+            }
+        };
+        #[cfg(feature = "metrics")]
+        tokio::spawn({
+            let export = export.clone();
+            async move {
+                loop {
+                    export();
+                    sleep(Duration::from_secs(1)).await;
+                }
+            }
+        });
+        let work = async {
+            let writer = self.start_writer().await?;
+            Uploads { writer, shared }.run(self.interval).await
+        };
+        shared.end(tokio::select! {
+            biased;
+            () = shared.stop.notified() => Error::Stopped,
+            worked = work => worked.err().unwrap_or(Error::Stopped),
+        });
+        #[cfg(feature = "metrics")]
+        export();
+    }
+
+    async fn start_writer(&self) -> Result<Writer> {
+        let mut tries = 1..LOCK_TRIES;
+        loop {
+            match Writer::start(self.archive.clone(), self.source.clone(), self.take_over).await {
+                Err(Error::Log(ringwal::Error::Consumer(ConsumerError::InUse { .. })))
+                    if tries.next().is_some() =>
+                {
+                    sleep(POLL).await
+                }
+                started => return started,
+            }
+        }
+    }
+}
+
+/// Wakes the waiters when the thread ends, even by a panic.
+struct Ended(Arc<Shared>);
+
+impl Drop for Ended {
+    fn drop(&mut self) {
+        self.0.end(Error::Stopped);
+    }
+}
+
+impl Shared {
+    fn requests(&self) -> MutexGuard<'_, Requests> {
+        self.requests.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn end(&self, cause: Error) {
+        self.progress
+            .send_modify(|it| it.status.stopped = it.status.stopped.take().or(Some(cause)));
+    }
+
+    fn status(&self) -> ArchiverStatus {
+        let progress = self.progress.borrow();
+        let age = progress.oldest_nanos.map_or(0, |nanos| wall_nanos().saturating_sub(nanos));
+        ArchiverStatus { lag: Duration::from_nanos(age), ..progress.status.clone() }
+    }
+
+    /// Waits until `is_done`, or fails with the reason why the archiver has stopped.
+    async fn wait(&self, is_done: impl Fn(&Progress) -> Result<bool>) -> Result<()> {
+        let mut progress = self.progress.subscribe();
+        loop {
+            {
+                let seen = progress.borrow_and_update();
+                if is_done(&seen)? {
+                    return Ok(());
+                }
+                seen.status.stopped.clone().map_or(Ok(()), Err)?;
+            }
+            progress.changed().await.map_err(|_| Error::Stopped)?;
+        }
+    }
+}
+
+/// The loop of an archiver's thread.
+struct Uploads<'a> {
+    writer: Writer,
+    shared: &'a Shared,
+}
+
+impl Uploads<'_> {
+    async fn run(mut self, interval: Duration) -> Result<()> {
+        let (mut due, mut last_to_upload) = (Instant::now(), None);
+        self.publish(|_| ());
+        loop {
+            // Let a stop interrupt the loop.
+            tokio::task::yield_now().await;
+            let is_closing = self.shared.requests().is_closing;
+            let is_idle = !self.writer.has_work() && !is_closing;
+            let mut read = self.writer.read(if is_idle { POLL } else { Duration::ZERO });
+            while let Ok(true) = read {
+                read = self.writer.read(Duration::ZERO);
+            }
+            let (now, is_blocked) = (Instant::now(), self.writer.is_blocked());
+            self.publish(|_| ());
+            let is_wanted =
+                self.shared.requests().wanted.iter().any(|&seq| seq <= self.writer.read_seq());
+            if now >= due || is_blocked || is_wanted || is_closing || read.is_err() {
+                while self.writer.has_work() {
+                    due = now + interval;
+                    self.upload().await?;
+                }
+            } else if self.writer.has_work() {
+                // Sleeping costs the log less than being woken for every batch.
+                let _woken = timeout(POLL.min(due - now), self.shared.requested.notified()).await;
+            }
+            match read {
+                Err(Error::Log(ringwal::Error::Closed)) => return Ok(()),
+                read => read?,
+            };
+            if is_closing {
+                let last = *last_to_upload.get_or_insert(self.writer.end_seq);
+                let is_caught_up = self.writer.read_seq() >= self.writer.end_seq;
+                if !is_blocked || self.writer.read_seq() >= last && !is_caught_up {
+                    return Ok(());
+                }
+            }
+        }
+    }
+
+    /// Uploads one entry, with as many attempts as the store needs.
+    async fn upload(&mut self) -> Result<()> {
+        let mut pause = BACKOFF.0;
+        let bytes = loop {
+            let error = match self.writer.upload().await {
+                Err(error) if error.is_transient() => error,
+                uploaded => break uploaded?,
+            };
+            let Source { consumers, name, .. } = &self.writer.source;
+            let mut listed = consumers.list().into_iter().flatten();
+            let lag_records = listed.find(|it| it.name == *name).map_or(0, |it| it.lag_records);
+            self.publish(|it| {
+                it.status.lag_records = it.status.lag_records.max(lag_records);
+                (it.status.failure, it.status.failures) = (Some(error), it.status.failures + 1);
+            });
+            sleep(pause).await;
+            pause = (pause * 2).min(BACKOFF.1);
+        };
+        self.publish(|Progress { status, oldest_nanos, .. }| {
+            (status.entries, status.bytes) = (status.entries + 1, status.bytes + bytes as u64);
+            status.failure = None;
+            // With a backlog, the next read replaces this.
+            *oldest_nanos = oldest_nanos.filter(|_| status.lag_records > 0);
+        });
+        Ok(())
+    }
+
+    fn publish(&mut self, change: impl FnOnce(&mut Progress)) {
+        let writer = &mut self.writer;
+        self.shared.progress.send_modify(|progress| {
+            let (status, head) = (&mut progress.status, &writer.head);
+            let begins = head.timeline != status.timeline && head.number == head.timeline_entry;
+            status.gaps += u64::from(begins && head.missing_from != Seq::NONE);
+            (status.archived_seq, status.timeline) = (head.last.seq(), head.timeline);
+            status.lag_records = writer.end_seq.get().saturating_sub(head.last.seq().get());
+            status.notices.append(&mut writer.notices);
+            status.notices.truncate(NOTICES_MAX);
+            progress.oldest_nanos = writer.oldest_nanos().or(progress.oldest_nanos);
+            (progress.is_started, progress.confirmed) = (true, writer.confirmed());
+            change(progress);
+        });
+    }
+}
+
+/// A record that a caller is waiting for.
+struct Wanted<'a>(&'a Shared, Seq);
+
+impl Drop for Wanted<'_> {
+    fn drop(&mut self) {
+        let wanted = &mut self.0.requests().wanted;
+        if let Some(at) = wanted.iter().position(|&seq| seq == self.1) {
+            wanted.swap_remove(at);
+        }
+    }
+}
+
+impl Archiver {
+    /// Waits until record `seq` is in the store, and a restore would include it. The record is
+    /// uploaded as soon as it is durable, without waiting for the interval. The call has no
+    /// timeout, and its future may be dropped at any time.
+    ///
+    /// # Errors
+    ///
+    /// [`Error::NotArchived`] for a record before the current timeline's first, such as one in a
+    /// gap. Otherwise the reason why the archiver has stopped.
+    pub async fn wait_archived(&self, seq: Seq) -> Result<()> {
+        let state = self.consumers.state()?;
+        self.shared.requests().wanted.push(seq);
+        let _wanted = Wanted(&self.shared, seq);
+        self.shared.requested.notify_one();
+        self.shared.wait(|progress| progress.confirmed.covers(seq, &state)).await
+    }
+
+    /// The current status. This sends no request and never waits for one.
+    pub fn status(&self) -> ArchiverStatus {
+        self.shared.status()
+    }
+
+    /// Waits until the archiver stops for good, and returns the reason. That is
+    /// [`Error::Stopped`] if its log was closed and every record is archived.
+    pub async fn stopped(&self) -> Error {
+        self.shared.wait(|_| Ok(false)).await.err().unwrap_or(Error::Stopped)
+    }
+
+    /// Uploads every record that is durable now, and stops. The call waits for as long as the
+    /// store is unavailable; dropping its future stops the archiver at once.
+    ///
+    /// # Errors
+    ///
+    /// The error that stopped the archiver, if any did.
+    pub async fn close(self) -> Result<ArchiverStatus> {
+        self.shared.requests().is_closing = true;
+        self.shared.requested.notify_one();
+        match self.stopped().await {
+            Error::Stopped => Ok(self.status()),
+            error => Err(error),
+        }
+    }
+}
+
+impl Drop for Archiver {
+    fn drop(&mut self) {
+        self.shared.stop.notify_one();
+        // Wait until the consumer is released. The status already shows a panic as a stop.
+        let _joined = self.thread.take().map(JoinHandle::join);
+    }
+}

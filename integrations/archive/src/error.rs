@@ -1,0 +1,193 @@
+//! The error type. Each message names the cause and the next step.
+
+use std::fmt;
+
+use ringwal::Seq;
+
+/// The result of an operation on an archive.
+pub type Result<T, E = Error> = std::result::Result<T, E>;
+
+/// The most characters of a store's error that a message quotes.
+const QUOTED_MAX: usize = 400;
+
+/// Why an operation on an archive failed.
+#[derive(Clone, Debug)]
+#[non_exhaustive]
+#[allow(missing_docs, reason = "each variant explains its fields")]
+pub enum Error {
+    /// A request to the store failed or timed out. `cause` omits the queries and the user names of
+    /// URLs, and all of an XML response but its code and message, because these can hold secrets.
+    Store { op: &'static str, cause: String },
+    /// The store overwrote an object although the request forbade it.
+    Unconditional,
+    /// The prefix has no archive, or an archive without entries.
+    Empty,
+    /// The prefix has objects, such as `found`, and is not an archive.
+    Foreign { found: String },
+    /// The archive has a format version that this crate does not read.
+    Version { found: u64 },
+    /// An entry is missing or damaged.
+    Damaged { entry: u64, problem: &'static str },
+    /// The archive belongs to another log. With `is_related`, a take-over may be possible.
+    OtherLog { is_related: bool },
+    /// The archive was fenced, or another archiver has taken it over.
+    Fenced,
+    /// The archive ends at `seq` with records that the log lacks, and no truncation explains that.
+    Diverged { seq: Seq, last_common: Option<Seq> },
+    /// The record is before the start of the archiver's timeline, for example in a gap.
+    NotArchived { seq: Seq },
+    /// The timeline cannot be restored to the requested point.
+    NotRestorable { timeline: u64, reason: &'static str },
+    /// An option is out of range.
+    Option { name: &'static str, expected: &'static str },
+    /// The archiver was closed or dropped.
+    Stopped,
+    /// The log, the restored log or the standby returned an error.
+    Log(ringwal::Error),
+}
+
+impl Error {
+    /// Whether the store failed, so that the same call may succeed later.
+    pub fn is_transient(&self) -> bool {
+        matches!(self, Error::Store { .. })
+    }
+
+    /// Whether the request itself was invalid. Nothing was changed.
+    pub fn is_request(&self) -> bool {
+        use ringwal::{ConsumerError, Error as Log, ReplicationError};
+        matches!(
+            self,
+            Error::Unconditional
+                | Error::Empty
+                | Error::Foreign { .. }
+                | Error::Version { .. }
+                | Error::OtherLog { .. }
+                | Error::NotRestorable { .. }
+                | Error::Option { .. }
+                | Error::Log(
+                    Log::NotALog { .. }
+                        | Log::NotEmpty { .. }
+                        | Log::UnsupportedVersion { .. }
+                        | Log::Consumer(ConsumerError::InvalidName { .. })
+                        | Log::Replication(ReplicationError::NotReplica { .. })
+                )
+        )
+    }
+
+    pub(crate) fn store(op: &'static str, cause: impl fmt::Display) -> Error {
+        Error::Store { op, cause: without_secrets(&cause.to_string()) }
+    }
+}
+
+fn without_secrets(text: &str) -> String {
+    let element = |name: &str| {
+        let (_, rest) = text.split_once(&format!("<{name}>"))?;
+        rest.split('<').next()
+    };
+    let plain = text.split('<').next().unwrap_or_default();
+    let words = [Some(plain), element("Code"), element("Message")].into_iter().flatten();
+    let words = words.flat_map(str::split_whitespace).map(|word| match word.split_once("://") {
+        Some((scheme, rest)) => {
+            let rest = rest.split('?').next().unwrap_or_default();
+            format!("{scheme}://{}", rest.rsplit('@').next().unwrap_or_default())
+        }
+        None => word.to_owned(),
+    });
+    printable(&words.collect::<Vec<_>>().join(" "))
+}
+
+/// Shortens text from the store, and escapes its control characters.
+pub(crate) fn printable(text: &str) -> String {
+    let shown = text.chars().take(QUOTED_MAX).map(|c| match c {
+        '"' | '\'' | '\\' => c.to_string(),
+        _ => c.escape_debug().to_string(),
+    });
+    shown.collect()
+}
+
+impl fmt::Display for Error {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Error::Store { op, cause } => write!(
+                f,
+                "cannot {op} the store: {cause}; check that the store is reachable and has space, \
+                 that the bucket exists, and that the credentials are valid"
+            ),
+            Error::Unconditional => f.write_str(
+                "the store ignores conditional writes (If-None-Match), so two archivers could \
+                 overwrite each other; use a store that supports them",
+            ),
+            Error::Empty => f.write_str("nothing is archived under this prefix; check the URL"),
+            Error::Foreign { found } => write!(
+                f,
+                "the prefix is not an archive, and has objects such as \"{found}\"; check the \
+                 URL, or choose an empty prefix"
+            ),
+            Error::Version { found } => write!(
+                f,
+                "the archive has format version {found}, and this program reads version {}; \
+                 upgrade ringwal-archive",
+                crate::entry::VERSION
+            ),
+            Error::Damaged { entry, problem } => write!(
+                f,
+                "entry {entry} (object log/{entry:020}) {problem}; put the object back from a \
+                 copy, or restore the records before it with --last-entry {}, and archive the log \
+                 to a new prefix",
+                entry.saturating_sub(1)
+            ),
+            Error::OtherLog { is_related: true } => f.write_str(
+                "the archive belongs to another log; choose another prefix, or start once with \
+                 --take-over if this log was restored from the archive",
+            ),
+            Error::OtherLog { is_related: false } => f.write_str(
+                "the archive and the log have no record in common; check the URL and the \
+                 directory, or use a new prefix",
+            ),
+            Error::Fenced => f.write_str(
+                "the archive was fenced or taken over, so this log is no longer archived; stop \
+                 its service, or start once with --take-over if it is the right log",
+            ),
+            Error::Diverged { seq, last_common } => write!(
+                f,
+                "the archive ends at record {seq}, and the log lacks its records after {}; \
+                 restore the log from the archive, or start once with --take-over to continue \
+                 from the log on a new timeline",
+                last_common.map_or("an unknown point".into(), |it| format!("record {it}"))
+            ),
+            Error::NotArchived { seq } => write!(
+                f,
+                "record {seq} is before the start of the archive's timeline; check the archive's \
+                 status for a gap"
+            ),
+            Error::NotRestorable { timeline, reason } => write!(
+                f,
+                "timeline {timeline} {reason}; the archive's status lists what can be restored, \
+                 and --timeline selects an earlier timeline"
+            ),
+            Error::Option { name, expected } => write!(f, "option {name} must be {expected}"),
+            Error::Stopped => f.write_str("the archiver has stopped; start another one"),
+            Error::Log(error) => error.fmt(f),
+        }
+    }
+}
+
+impl From<ringwal::Error> for Error {
+    fn from(error: ringwal::Error) -> Error {
+        Error::Log(error)
+    }
+}
+
+impl std::error::Error for Error {}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_error_of_the_store_loses_its_secrets_and_control_characters() {
+        let text = "PUT https://me:secret@host/key?sig=secret failed\x1b: <?xml?><Error><Code>Denied\
+                    </Code><Message>No.</Message><CanonicalRequest>secret</CanonicalRequest>";
+        assert_eq!(without_secrets(text), "PUT https://host/key failed\\u{1b}: Denied No.");
+    }
+}

@@ -1,0 +1,149 @@
+//! What an archive can restore, and how far it is behind its log.
+
+use std::ops::RangeInclusive;
+use std::time::Duration;
+
+use ringwal::replication::LogIdentity;
+use ringwal::{ConsumerError, Consumers, Position, Seq};
+
+use crate::begin::wall_nanos;
+use crate::entry::{Header, Reason};
+use crate::error::{Error, Result};
+use crate::store::Archive;
+
+/// The state of an archive; see [`Archive::status`].
+#[derive(Clone, Debug)]
+#[non_exhaustive]
+pub struct Status {
+    /// The log that wrote the newest entry.
+    pub identity: LogIdentity,
+    /// The first entry that is not pruned.
+    pub first_entry: u64,
+    /// The newest entry.
+    pub last_entry: u64,
+    /// The last record of the newest timeline.
+    pub last: Position,
+    /// When the newest entry was written, in nanoseconds since the Unix epoch.
+    pub written_nanos: u64,
+    /// Whether the archive is fenced, so that no archiver writes to it.
+    pub is_fenced: bool,
+    /// The timelines that are not pruned, oldest first.
+    pub timelines: Vec<Timeline>,
+}
+
+/// One history of the log. A tail truncation, a gap or a take-over can start a new one.
+#[derive(Clone, Debug)]
+#[non_exhaustive]
+pub struct Timeline {
+    /// The number, counted from 1.
+    pub number: u64,
+    /// Why the timeline began.
+    pub reason: Reason,
+    /// The record after which its own records begin.
+    pub after: Seq,
+    /// Its last record.
+    pub last_seq: Seq,
+    /// The timeline can be restored to this record and to any later one. `None` if the archiver has
+    /// not yet uploaded a complete copy of the log.
+    pub restorable_from: Option<Seq>,
+    /// The records that the log freed before they were archived.
+    pub missing: Option<RangeInclusive<Seq>>,
+}
+
+/// An archive compared with its log; see [`Status::lag_of`].
+#[derive(Clone, Debug)]
+#[non_exhaustive]
+pub struct Lag {
+    /// Whether an archiver has the consumer open.
+    pub is_running: bool,
+    /// The number of written records after the archive's last.
+    pub records: u64,
+    /// The age of the oldest of them.
+    pub age: Duration,
+    /// Why the log does not continue the archive.
+    pub problem: Option<String>,
+}
+
+impl Archive {
+    /// Reads the archive's state from a few headers. Only [`verify`](Self::verify) finds damage in
+    /// the other entries.
+    ///
+    /// # Errors
+    ///
+    /// [`Error::Empty`], [`Error::Foreign`], [`Error::Version`], [`Error::Damaged`],
+    /// [`Error::Store`].
+    pub async fn status(&self) -> Result<Status> {
+        let (floor, last_entry) = self.open().await?;
+        let head = self.header(last_entry).await?;
+        let mut ends = vec![head.clone()];
+        while let Some(previous) = self.previous_end(&ends[ends.len() - 1], floor).await? {
+            ends.push(previous);
+        }
+        // The first record that the history still has.
+        let (mut timelines, mut oldest) = (Vec::new(), Seq::new(u64::MAX));
+        for end in ends.iter().rev() {
+            let begin = self.begin_of(end).await?;
+            oldest = match begin.number < floor {
+                true => self.header(floor).await?.after.seq().next(),
+                false if begin.is_linked() => oldest.min(begin.after.seq().next()),
+                false => begin.start_seq,
+            };
+            let is_whole = |it: &Header| Ok(it.point.iter().any(|point| point.first_seq >= oldest));
+            let whole = self.first_where(begin.number.max(floor)..=end.number, is_whole).await?;
+            let has_gap = begin.missing_from != Seq::NONE;
+            timelines.push(Timeline {
+                number: begin.timeline,
+                reason: begin.reason.unwrap_or(Reason::Resume),
+                after: begin.after.seq(),
+                last_seq: end.last.seq(),
+                restorable_from: whole.map(|header| header.last.seq()),
+                missing: has_gap.then(|| begin.missing_from..=begin.start_seq.prev()),
+            });
+        }
+        let Header { identity, last, written_nanos, .. } = head;
+        let is_fenced = head.reason == Some(Reason::Fence);
+        Ok(Status {
+            identity,
+            first_entry: floor,
+            last_entry,
+            last,
+            written_nanos,
+            is_fenced,
+            timelines,
+        })
+    }
+}
+
+impl Status {
+    /// Compares the archive with the log of `consumers`, whose archiver is the consumer `name`.
+    /// The call blocks.
+    ///
+    /// # Errors
+    ///
+    /// [`Error::Log`] if the log cannot be read.
+    pub fn lag_of(&self, consumers: &Consumers, name: &str) -> Result<Lag> {
+        let is_running = match consumers.is_open(name) {
+            Err(ringwal::Error::Consumer(ConsumerError::NotFound { .. })) => false,
+            is_open => is_open?,
+        };
+        let (seq, first_seq) = (self.last.seq(), Seq::new(consumers.state()?.first_seq));
+        let found = consumers.position(seq)?;
+        let next = consumers.position(seq.next().max(first_seq))?;
+        let info = consumers.list()?.into_iter().find(|info| info.name == name);
+        let committed = info.as_ref().and_then(|info| info.committed).map_or(seq, |it| it.seq());
+        let problem = if consumers.identity()?.id != self.identity.id {
+            Some(Error::OtherLog { is_related: true }.to_string())
+        } else if seq.next() < first_seq && committed.next() < first_seq {
+            let (first, last) = (seq.next(), first_seq.prev());
+            Some(format!("the log has freed records {first} to {last}, which are not archived"))
+        } else if seq >= first_seq && found != Some(self.last) {
+            Some(format!("the log lacks the archive's last record, {seq}"))
+        } else {
+            None
+        };
+        let end = info.map_or(0, |info| committed.get().saturating_add(info.lag_records));
+        let age = next.map_or(0, |next| wall_nanos().saturating_sub(next.time_nanos()));
+        let records = end.saturating_sub(seq.get()).max(next.is_some().into());
+        Ok(Lag { is_running, records, age: Duration::from_nanos(age), problem })
+    }
+}

@@ -1,0 +1,201 @@
+//! Single scenarios: fencing, stores that must be refused, requests, and the archiver's thread.
+
+use std::time::Duration;
+
+use object_store::ObjectStoreExt;
+use ringwal::{ConsumerOptions, Log, Seq, SimDisk};
+
+use super::faulty::Faulty;
+use crate::begin::{Source, successor};
+use crate::store::LOG;
+use crate::writer::Writer;
+use crate::{Error, Reason, Target, entry};
+
+pub(super) fn sim_log() -> Log {
+    Log::builder("sim").segment_bytes(2048).open_sim(&SimDisk::new(1)).unwrap()
+}
+
+pub(super) async fn start(store: &Faulty, log: &Log, name: &str) -> crate::Result<Writer> {
+    let source = Source {
+        consumers: log.consumers(),
+        name: name.to_owned(),
+        limits: ConsumerOptions::new(),
+    };
+    Writer::start(store.archive(), source, false).await
+}
+
+pub(super) async fn upload(writer: &mut Writer) -> crate::Result<()> {
+    while writer.read(Duration::ZERO)? || writer.has_work() {
+        if writer.has_work() {
+            writer.upload().await?;
+        }
+    }
+    Ok(())
+}
+
+/// Archives more records, frees all earlier ones, and prunes their entries.
+async fn advance_and_prune(store: &Faulty, log: &Log, writer: &mut Writer) {
+    for _ in 0..3 {
+        let seq = log.append("later").unwrap();
+        upload(writer).await.unwrap();
+        log.rotate().unwrap();
+        log.checkpoint_and_truncate(seq, "").unwrap();
+    }
+    upload(writer).await.unwrap();
+    assert!(store.direct().prune_before(u64::MAX, true, |_, _| ()).await.unwrap().entries > 0);
+}
+
+/// A second log with the same id and records.
+fn clone_of(disk: &SimDisk) -> Log {
+    Log::builder("sim").segment_bytes(2048).open_sim(&disk.fork().kill()).unwrap()
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_replaced_writer_is_refused_even_after_its_successors_entries_are_pruned() {
+    let (store, disk) = (Faulty::new(0), SimDisk::new(1));
+    let log = Log::builder("sim").segment_bytes(2048).open_sim(&disk).unwrap();
+    log.append("one").unwrap();
+    let mut old = start(&store, &log, "archive").await.unwrap();
+    upload(&mut old).await.unwrap();
+    let other = clone_of(&disk);
+    let mut new = start(&store, &other, "archive").await.unwrap();
+    advance_and_prune(&store, &other, &mut new).await;
+    log.append("lost").unwrap();
+    assert!(matches!(upload(&mut old).await, Err(Error::Fenced)));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_cloned_writer_is_refused_after_its_next_number_was_used_and_pruned() {
+    let (store, disk) = (Faulty::new(0), SimDisk::new(1));
+    let log = Log::builder("sim").segment_bytes(2048).open_sim(&disk).unwrap();
+    let other = clone_of(&disk);
+    let mut twin = start(&Faulty::new(0), &other, "archive").await.unwrap();
+    let mut writer = start(&store, &log, "archive").await.unwrap();
+    (twin.archive, twin.head) = (store.archive(), writer.head.clone());
+    advance_and_prune(&store, &log, &mut writer).await;
+    tokio::time::advance(Duration::from_hours(1)).await;
+    other.append("lost").unwrap();
+    assert!(matches!(upload(&mut twin).await, Err(Error::Fenced)));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_starter_that_pauses_at_any_request_never_takes_a_pruned_number() {
+    use futures_util::FutureExt;
+    for polls in 0..20 {
+        let (store, disk) = (Faulty::new(0), SimDisk::new(1));
+        let log = Log::builder("sim").segment_bytes(2048).open_sim(&disk).unwrap();
+        log.append("one").unwrap();
+        let mut writer = start(&store, &log, "archive").await.unwrap();
+        upload(&mut writer).await.unwrap();
+        let other = clone_of(&disk);
+        let mut starter = Box::pin(start(&store, &other, "archive"));
+        let started = store.state().entries.len();
+        if (0..polls).any(|_| (&mut starter).now_or_never().is_some())
+            || store.state().entries.len() > started
+        {
+            return assert!(polls > 5);
+        }
+        advance_and_prune(&store, &log, &mut writer).await;
+        assert!(starter.await.is_err(), "after {polls} polls");
+    }
+    panic!("the starter never wrote its entry");
+}
+
+#[tokio::test]
+async fn a_store_that_ignores_conditions_is_refused_and_left_empty() {
+    let (store, log) = (Faulty::new(0), sim_log());
+    store.state().ignores_conditions = true;
+    assert!(matches!(start(&store, &log, "archive").await, Err(Error::Unconditional)));
+    assert!(!store.direct().exists().await.unwrap() && log.consumers().list().unwrap().is_empty());
+}
+
+#[tokio::test]
+async fn startup_with_100_000_entries_takes_at_most_50_requests() {
+    let (store, log) = (Faulty::new(0), sim_log());
+    log.append("one").unwrap();
+    let mut writer = start(&store, &log, "archive").await.unwrap();
+    upload(&mut writer).await.unwrap();
+    let mut last = successor(&writer.head, None);
+    last.number = 100_000;
+    let bytes = bytes::Bytes::from(entry::encode(&mut last, &[]));
+    drop(writer);
+    let archive = store.direct();
+    for number in 3..=last.number {
+        store.memory.put(&archive.path(LOG, number), bytes.clone().into()).await.unwrap();
+    }
+    store.state().requests = 0;
+    assert_eq!(start(&store, &log, "archive").await.unwrap().head.number, 100_001);
+    let requests = store.state().requests;
+    println!("{requests} requests");
+    assert!(requests <= 50, "{requests}");
+}
+
+#[tokio::test]
+async fn an_archiver_reports_deleted_entries_and_uploads_their_records_again() {
+    let (store, log) = (Faulty::new(0), sim_log());
+    let mut writer = start(&store, &log, "archive").await.unwrap();
+    for record in ["one", "two"] {
+        log.append(record).unwrap();
+        upload(&mut writer).await.unwrap();
+    }
+    store.memory.delete(&store.direct().path(LOG, writer.head.number)).await.unwrap();
+    drop(writer);
+    let mut writer = start(&store, &log, "archive").await.unwrap();
+    assert!(writer.notices[0].contains("lacks records 2 to 2"), "{:?}", writer.notices);
+    upload(&mut writer).await.unwrap();
+    assert_eq!(store.direct().restore().plan().await.unwrap().last_seq, Seq::new(2));
+}
+
+#[tokio::test]
+async fn a_standby_follows_a_truncation_and_the_old_timeline_keeps_its_records() {
+    let (store, log) = (Faulty::new(0), sim_log());
+    let replica = Log::builder("sim").replica_sim(&SimDisk::new(2)).unwrap();
+    let (archive, mut writer) = (store.direct(), start(&store, &log, "archive").await.unwrap());
+    let mut standby = archive.standby(replica);
+    let mut times = Vec::new();
+    for record in ["one", "two", "three"] {
+        let seq = log.append(record).unwrap();
+        times.push(log.consumers().position(seq).unwrap().unwrap().time_nanos());
+        upload(&mut writer).await.unwrap();
+        assert_eq!(standby.catch_up().await.unwrap(), seq);
+    }
+    log.truncate_after(Seq::FIRST).unwrap();
+    log.append("other").unwrap();
+    upload(&mut writer).await.unwrap();
+    assert_eq!(standby.catch_up().await.unwrap(), Seq::new(2));
+    assert_eq!(standby.into_replica().position(), log.consumers().position(Seq::new(2)).unwrap());
+    assert_eq!(archive.status().await.unwrap().timelines[1].reason, Reason::Truncation);
+    for (timeline, time, last_seq) in [(1, times[2], 3), (1, times[2] - 1, 2), (2, times[2], 1)] {
+        let restore = archive.restore().timeline(timeline).to(Target::TimeNanos(time));
+        assert_eq!(restore.plan().await.unwrap().last_seq.get(), last_seq);
+    }
+}
+
+#[tokio::test]
+async fn appends_continue_while_the_store_fails_and_an_idle_log_sends_no_request() {
+    let (store, dir) = (Faulty::new(0), tempfile::tempdir().unwrap());
+    let log = Log::open(dir.path().join("log")).unwrap();
+    let builder = store.archive().archiver(log.consumers()).interval(Duration::from_millis(10));
+    let archiver = builder.start().await.unwrap();
+    archiver.wait_archived(log.append("one").unwrap()).await.unwrap();
+    let requests = store.state().requests;
+    tokio::time::sleep(Duration::from_millis(350)).await;
+    assert_eq!(store.state().requests, requests);
+
+    store.state().is_down = true;
+    let seq = log.append("two").unwrap();
+    support::poll_until(|| archiver.status().failure.is_some());
+    let status = archiver.status();
+    assert!(status.lag_records == 1 && status.lag > Duration::ZERO && status.archived_seq < seq);
+    let seq = log.append("three").unwrap();
+    store.state().is_down = false;
+    archiver.wait_archived(seq).await.unwrap();
+    assert_eq!((archiver.status().lag, archiver.status().lag_records), (Duration::ZERO, 0));
+
+    assert_eq!(store.direct().fence().await.unwrap(), seq);
+    let fenced = archiver.wait_archived(log.append("four").unwrap()).await;
+    assert!(matches!(fenced, Err(Error::Fenced)), "{fenced:?}");
+    drop(archiver);
+    let restarted = store.archive().archiver(log.consumers()).start().await;
+    assert!(matches!(restarted, Err(Error::Fenced)), "{restarted:?}");
+}

@@ -1,0 +1,213 @@
+//! A store in memory that can pause, fail, hang or lose its reply at every request.
+
+use std::collections::BTreeMap;
+use std::fmt;
+use std::sync::{Arc, Mutex, MutexGuard};
+use std::task::Poll;
+
+use futures_util::stream::{self, BoxStream};
+use futures_util::{FutureExt, StreamExt, TryStreamExt};
+use object_store::memory::InMemory;
+use object_store::path::Path;
+use object_store::{
+    CopyOptions, Error, GetOptions, GetResult, ListResult, MultipartUpload, ObjectMeta,
+    ObjectStore, PutMode, PutMultipartOptions, PutOptions, PutPayload, PutResult, Result,
+};
+use support::rng::Rng;
+
+use crate::Archive;
+use crate::entry::{self, Header};
+
+#[derive(Clone, Debug)]
+pub(super) struct Faulty {
+    pub(super) memory: Arc<InMemory>,
+    state: Arc<Mutex<State>>,
+}
+
+#[derive(Debug)]
+pub(super) struct State {
+    rng: Rng,
+    pub(super) fault_percent: u64,
+    pub(super) ignores_conditions: bool,
+    pub(super) is_down: bool,
+    /// A listing counts once for each page of 1,000 objects.
+    pub(super) requests: u64,
+    /// Writes that have failed and may still arrive.
+    late: Vec<(Path, PutPayload)>,
+    /// The first entry that was ever stored under each number.
+    pub(super) entries: BTreeMap<u64, (Header, Vec<ringwal::Position>)>,
+}
+
+/// Returns to the executor once, so that the scheduler can pause the caller here.
+pub(super) async fn pause() {
+    let mut is_paused = false;
+    std::future::poll_fn(|context| {
+        context.waker().wake_by_ref();
+        if std::mem::replace(&mut is_paused, true) { Poll::Ready(()) } else { Poll::Pending }
+    })
+    .await
+}
+
+fn failure() -> Error {
+    Error::Generic { store: "faulty", source: "injected".into() }
+}
+
+impl Faulty {
+    pub(super) fn new(seed: u64) -> Faulty {
+        let (rng, late, entries) = (Rng::new(seed), Vec::new(), BTreeMap::new());
+        let state = State {
+            rng,
+            fault_percent: 0,
+            ignores_conditions: false,
+            is_down: false,
+            requests: 0,
+            late,
+            entries,
+        };
+        Faulty { memory: Arc::default(), state: Arc::new(Mutex::new(state)) }
+    }
+
+    pub(super) fn state(&self) -> MutexGuard<'_, State> {
+        self.state.lock().unwrap()
+    }
+
+    pub(super) fn archive(&self) -> Archive {
+        Archive::new(Arc::new(self.clone()), "a")
+    }
+
+    /// The same archive, without pauses and faults.
+    pub(super) fn direct(&self) -> Archive {
+        Archive::new(self.memory.clone(), "a")
+    }
+
+    /// The kind of fault of the next request, below `kinds`.
+    async fn fault(&self, kinds: u64) -> Option<u64> {
+        pause().await;
+        let state = &mut *self.state();
+        state.requests += 1;
+        if state.is_down {
+            return Some(0);
+        }
+        state.rng.percent(state.fault_percent).then(|| state.rng.below(kinds))
+    }
+
+    async fn may_fail(&self) -> Result<()> {
+        match self.fault(4).await {
+            Some(1) => std::future::pending().await,
+            fault => fault.map_or(Ok(()), |_| Err(failure())),
+        }
+    }
+
+    fn store(&self, path: &Path, payload: PutPayload) -> Result<PutResult> {
+        let mode =
+            if self.state().ignores_conditions { PutMode::Overwrite } else { PutMode::Create };
+        let put =
+            self.memory.put_opts(path, payload.clone(), mode.into()).now_or_never().unwrap()?;
+        if let Some(number) = path.as_ref().strip_prefix("a/log/").and_then(|it| it.parse().ok()) {
+            let (header, batches) = entry::decode(number, &bytes::Bytes::from(payload)).unwrap();
+            let positions = batches.iter().flat_map(|it| it.positions()).collect();
+            self.state().entries.entry(number).or_insert((header, positions));
+        }
+        Ok(put)
+    }
+
+    pub(super) fn deliver_late_write(&self) {
+        let late = self.state().late.pop();
+        let _may_exist = late.map(|(path, payload)| self.store(&path, payload));
+    }
+
+    fn listed(
+        &self,
+        listing: impl FnOnce(&InMemory) -> BoxStream<'static, Result<ObjectMeta>> + Send + 'static,
+    ) -> BoxStream<'static, Result<ObjectMeta>> {
+        let this = self.clone();
+        let all = async move {
+            this.may_fail().await?;
+            let mut all: Vec<_> = listing(&this.memory).collect().await;
+            let state = &mut *this.state();
+            state.requests += all.len() as u64 / 1000;
+            (1..all.len()).for_each(|at| all.swap(at, state.rng.below(at as u64 + 1) as usize));
+            Ok::<_, Error>(stream::iter(all))
+        };
+        stream::once(all).try_flatten().boxed()
+    }
+}
+
+impl fmt::Display for Faulty {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("faulty")
+    }
+}
+
+#[async_trait::async_trait]
+impl ObjectStore for Faulty {
+    async fn put_opts(
+        &self,
+        path: &Path,
+        payload: PutPayload,
+        options: PutOptions,
+    ) -> Result<PutResult> {
+        assert!(matches!(options.mode, PutMode::Create), "{path} may be overwritten");
+        let put = match self.fault(5).await {
+            None => self.store(path, payload),
+            Some(0) => Err(failure()),
+            Some(1) => self.store(path, payload).and(Err(failure())),
+            Some(2) => {
+                Err(Error::AlreadyExists { path: path.to_string(), source: "conflict".into() })
+            }
+            Some(kind) => {
+                self.state().late.push((path.clone(), payload));
+                if kind == 3 { Err(failure()) } else { std::future::pending().await }
+            }
+        };
+        pause().await;
+        put
+    }
+
+    async fn get_opts(&self, path: &Path, options: GetOptions) -> Result<GetResult> {
+        self.may_fail().await?;
+        self.memory.get_opts(path, options).await
+    }
+
+    fn delete_stream(
+        &self,
+        paths: BoxStream<'static, Result<Path>>,
+    ) -> BoxStream<'static, Result<Path>> {
+        let this = self.clone();
+        let allowed = paths.and_then(move |path| {
+            let this = this.clone();
+            async move { this.may_fail().await.map(|()| path) }
+        });
+        self.memory.delete_stream(allowed.boxed())
+    }
+
+    fn list(&self, prefix: Option<&Path>) -> BoxStream<'static, Result<ObjectMeta>> {
+        let prefix = prefix.cloned();
+        self.listed(move |memory| memory.list(prefix.as_ref()))
+    }
+
+    fn list_with_offset(
+        &self,
+        prefix: Option<&Path>,
+        offset: &Path,
+    ) -> BoxStream<'static, Result<ObjectMeta>> {
+        let (prefix, offset) = (prefix.cloned(), offset.clone());
+        self.listed(move |memory| memory.list_with_offset(prefix.as_ref(), &offset))
+    }
+
+    async fn put_multipart_opts(
+        &self,
+        _: &Path,
+        _: PutMultipartOptions,
+    ) -> Result<Box<dyn MultipartUpload>> {
+        panic!("a multipart upload has no condition")
+    }
+
+    async fn list_with_delimiter(&self, _: Option<&Path>) -> Result<ListResult> {
+        panic!("the archive lists without a delimiter")
+    }
+
+    async fn copy_opts(&self, _: &Path, _: &Path, _: CopyOptions) -> Result<()> {
+        panic!("the archive copies nothing")
+    }
+}

@@ -1,0 +1,88 @@
+//! Downloads and checks every entry.
+
+use futures_util::{StreamExt, stream};
+
+use crate::entry::{self, Header};
+use crate::error::{Error, Result};
+use crate::history::{DOWNLOADS, broken_chain};
+use crate::store::{Archive, missing};
+
+const PROBLEMS_MAX: usize = 100;
+/// Verification gives up after this many consecutive missing entries.
+const MISSING_MAX: u64 = 10_000;
+
+/// The result of [`Archive::verify`].
+#[derive(Clone, Debug, Default)]
+#[non_exhaustive]
+pub struct Verified {
+    /// The number of intact entries.
+    pub entries: u64,
+    /// The number of records in them, on all timelines.
+    pub records: u64,
+    /// Their total size in the store.
+    pub bytes: u64,
+    /// The first 100 entries that are missing or damaged.
+    pub problems: Vec<Error>,
+    /// The number of all such entries.
+    pub problem_count: u64,
+}
+
+impl Verified {
+    fn add(&mut self, problem: Error) {
+        self.problem_count += 1;
+        self.problems.extend((self.problems.len() < PROBLEMS_MAX).then_some(problem));
+    }
+}
+
+impl Archive {
+    /// Checks every entry that is not pruned: its checksums, its batches, and its link to the
+    /// previous entry. `progress` receives the number of entries done and their total. The archive
+    /// alone cannot show that its newest entries were deleted; the next archiver notices that.
+    ///
+    /// # Errors
+    ///
+    /// [`Error::Empty`], [`Error::Foreign`], [`Error::Version`], [`Error::Store`]. Damage is in the
+    /// result.
+    pub async fn verify(&self, mut progress: impl FnMut(u64, u64)) -> Result<Verified> {
+        let (floor, last) = self.open().await?;
+        let download = |number| async move { (number, self.download(number).await) };
+        let mut downloads = stream::iter(floor..=last).map(download).buffered(DOWNLOADS);
+        let (mut verified, mut previous, mut last_intact) =
+            (Verified::default(), None::<Header>, floor);
+        while let Some((number, bytes)) = downloads.next().await {
+            let read = bytes.and_then(|bytes| {
+                let bytes = bytes.ok_or(missing(number))?;
+                Ok((entry::decode(number, &bytes)?.0, bytes.len()))
+            });
+            match (read, previous.take()) {
+                (Ok((header, bytes)), before) => {
+                    if before.is_some_and(|before| before.digest != header.previous_digest) {
+                        verified.add(broken_chain(number));
+                    }
+                    if number == floor {
+                        // A restore reads this entry too, and pruning keeps it.
+                        match self.begin_of(&header).await {
+                            Err(damage @ Error::Damaged { .. }) => verified.add(damage),
+                            begin => drop(begin?),
+                        }
+                    }
+                    verified.records += header.last.seq().get() - header.after.seq().get();
+                    (verified.entries, verified.bytes) =
+                        (verified.entries + 1, verified.bytes + bytes as u64);
+                    (previous, last_intact) = (Some(header), number);
+                }
+                // A concurrent prune has deleted it.
+                (Err(Error::Damaged { .. }), _) if number < self.floor().await? => {
+                    last_intact = number
+                }
+                (Err(damage @ Error::Damaged { .. }), _) => verified.add(damage),
+                (Err(error), _) => return Err(error),
+            }
+            progress(number + 1 - floor, last + 1 - floor);
+            if number - last_intact >= MISSING_MAX {
+                break;
+            }
+        }
+        Ok(verified)
+    }
+}

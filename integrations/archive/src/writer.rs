@@ -1,0 +1,229 @@
+//! Turns a log's batches into entries, one upload at a time. The caller decides when.
+//!
+//! 1. After a failed upload, the writer sends the same bytes again.
+//! 2. The consumer is committed only after the entry is in the store.
+//! 3. If the log no longer continues the feed, the writer first uploads what it has read, and then
+//!    begins a timeline.
+//! 4. A cloned machine has two writers and no begin entry between them. So after a long silence, a
+//!    writer checks that its number was not used and pruned. Pruning keeps younger entries.
+
+use std::time::{Duration, SystemTime};
+
+use bytes::Bytes;
+use ringwal::Seq;
+use ringwal::format::State;
+use ringwal::replication::{Batches, Feed, RetentionPoint};
+use tokio::time::Instant;
+
+use crate::begin::{ATTEMPTS_MAX, Source, contended, is_break, successor};
+use crate::entry::{self, ENTRY_BYTES, Header};
+use crate::error::{Error, Result};
+use crate::mutation::mutated;
+use crate::store::{Archive, LOG};
+
+/// The silence of invariant 4.
+const SILENCE: Duration = Duration::from_mins(10);
+
+/// The records that the archive can restore.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct Confirmed {
+    start_seq: Seq,
+    /// `None` until the timeline has a retention point.
+    last_seq: Option<Seq>,
+    /// The log's cut count when it last contained `last_seq`.
+    cuts: u64,
+}
+
+impl Confirmed {
+    /// Whether the record that had the number `seq` when `state` was read is confirmed.
+    pub(crate) fn covers(&self, seq: Seq, state: &State) -> Result<bool> {
+        let cut = state.cuts.lowest_since(self.cuts, state.first_seq);
+        let is_cut =
+            cut.is_some_and(|cut| cut < seq.get()) && !mutated("archive_confirms_over_a_cut");
+        if seq < self.start_seq && seq > Seq::NONE && !is_cut {
+            return Err(Error::NotArchived { seq });
+        }
+        Ok(!is_cut && self.last_seq.is_some_and(|last| seq <= last))
+    }
+}
+
+#[derive(Debug)]
+pub(crate) struct Writer {
+    pub(crate) archive: Archive,
+    pub(crate) source: Source,
+    /// The last entry that this writer has stored.
+    pub(crate) head: Header,
+    feed: Option<Feed>,
+    /// The log no longer continues the feed.
+    is_broken: bool,
+    buffer: Vec<Batches>,
+    /// A retention point that is not stored yet.
+    point: Option<RetentionPoint>,
+    /// The entry that is being uploaded.
+    pending: Option<(Header, Bytes)>,
+    /// The start of the last successful upload, by two clocks: either may stop in a paused machine.
+    heard: (Instant, SystemTime),
+    /// The log's last durable record, as of the last read.
+    pub(crate) end_seq: Seq,
+    pub(crate) notices: Vec<String>,
+}
+
+impl Writer {
+    /// Checks the store and the archive, and writes a begin entry.
+    pub(crate) async fn start(archive: Archive, source: Source, take_over: bool) -> Result<Writer> {
+        let (identity, committed) = (source.consumers.identity()?, source.committed()?);
+        let exists = archive.exists().await?;
+        let mut last = if exists { archive.bounds().await?.1 } else { 0 };
+        archive.prepare_to_write(exists).await?;
+        for _ in 0..ATTEMPTS_MAX {
+            let head = if last > 0 { Some(archive.header(last).await?) } else { None };
+            let heard = (Instant::now(), SystemTime::now());
+            let (feed, mut begin) = source.begin(&archive, head.as_ref(), take_over).await?;
+            let bytes = Bytes::from(entry::encode(&mut begin, &[]));
+            if !archive.create(&archive.path(LOG, begin.number), bytes).await? {
+                last = archive.last_after(LOG, begin.number).await?;
+                continue;
+            } else if !archive.ends_at(begin.number).await? {
+                return Err(Error::Fenced);
+            }
+            let mut notices: Vec<_> = notice_of(&begin).into_iter().collect();
+            let ends = head.filter(|head| head.identity.id == identity.id).zip(committed);
+            if let Some((head, committed)) = ends.filter(|(head, it)| it.seq() > head.last.seq()) {
+                let (first, last) = (head.last.seq().next(), committed.seq());
+                notices.push(format!(
+                    "the archive lacks records {first} to {last}, which were uploaded earlier; \
+                     those that the log still has are uploaded again"
+                ));
+            }
+            return Ok(Writer {
+                archive,
+                source,
+                end_seq: begin.last.seq(),
+                head: begin,
+                feed: Some(feed),
+                is_broken: false,
+                buffer: Vec::new(),
+                point: None,
+                pending: None,
+                heard,
+                notices,
+            });
+        }
+        Err(contended())
+    }
+
+    /// Whether [`upload`](Self::upload) has anything to do.
+    pub(crate) fn has_work(&self) -> bool {
+        !self.buffer.is_empty() || self.point.is_some() || self.pending.is_some() || self.is_broken
+    }
+
+    /// Whether the writer reads nothing more before its next upload.
+    pub(crate) fn is_blocked(&self) -> bool {
+        let bytes: usize = self.buffer.iter().map(|batches| batches.as_bytes().len() + 5).sum();
+        bytes >= ENTRY_BYTES || self.pending.is_some() || self.is_broken
+    }
+
+    /// The last record that was read.
+    pub(crate) fn read_seq(&self) -> Seq {
+        self.feed.as_ref().map_or(self.head.last, Feed::position).seq()
+    }
+
+    /// The batch time of the oldest record that is read and not uploaded.
+    pub(crate) fn oldest_nanos(&self) -> Option<u64> {
+        Some(self.buffer.first()?.iter().next()?.header().time_nanos)
+    }
+
+    pub(crate) fn confirmed(&self) -> Confirmed {
+        let feed = self.feed.as_ref().filter(|_| self.pending.is_none());
+        Confirmed {
+            start_seq: self.head.start_seq,
+            last_seq: self.head.point.as_ref().map(|_| self.head.last.seq()),
+            cuts: feed.map_or(self.head.cuts, Feed::cuts),
+        }
+    }
+
+    /// Reads one update, and waits up to `timeout` for it. Returns whether the log has more.
+    pub(crate) fn read(&mut self, timeout: Duration) -> Result<bool> {
+        let is_blocked = self.is_blocked();
+        let Some(feed) = self.feed.as_mut().filter(|_| !is_blocked) else { return Ok(false) };
+        let update = match feed.next(timeout) {
+            Err(error) if is_break(&error) => {
+                self.is_broken = true;
+                return Ok(false);
+            }
+            update => update?,
+        };
+        self.end_seq = update.end_seq;
+        self.buffer.extend(update.batches);
+        // A log that took over may retain more than the history does.
+        let newest = self.point.as_ref().or(self.head.point.as_ref());
+        let is_new = |point: &RetentionPoint| match newest {
+            Some(newest) => point.first_seq >= newest.first_seq && !point.is_same_as(newest),
+            None => point.first_seq >= self.head.start_seq,
+        };
+        self.point = update.point.filter(is_new).or(self.point.take());
+        Ok(self.read_seq() < self.end_seq)
+    }
+
+    /// Stores one entry, and returns its size. After a transient error, call it again.
+    pub(crate) async fn upload(&mut self) -> Result<usize> {
+        let (header, bytes) = match self.pending.clone() {
+            Some(pending) => pending,
+            None => {
+                let sealed = self.seal().await?;
+                self.pending.insert(sealed).clone()
+            }
+        };
+        if mutated("archive_commits_before_the_put") {
+            self.feed.iter_mut().try_for_each(|feed| feed.commit(header.last))?;
+        }
+        let (started, size) = ((Instant::now(), SystemTime::now()), bytes.len());
+        if !self.archive.create(&self.archive.path(LOG, header.number), bytes).await? {
+            return Err(Error::Fenced);
+        }
+        let silence = self.heard.0.elapsed().max(self.heard.1.elapsed().unwrap_or(SILENCE));
+        let must_list =
+            header.reason.is_some() || silence >= SILENCE && !mutated("archive_ignores_silence");
+        if must_list && !self.archive.ends_at(header.number).await? {
+            return Err(Error::Fenced);
+        }
+        self.notices.extend(notice_of(&header));
+        (self.head, self.pending, self.heard) = (header, None, started);
+        self.feed.iter_mut().try_for_each(|feed| feed.commit(self.head.last))?;
+        Ok(size)
+    }
+
+    async fn seal(&mut self) -> Result<(Header, Bytes)> {
+        let mut header = successor(&self.head, None);
+        if self.is_broken && self.buffer.is_empty() && self.point.is_none() {
+            // Release the consumer.
+            self.feed = None;
+            let (feed, begin) = self.source.begin(&self.archive, Some(&self.head), false).await?;
+            (self.end_seq, header) = (begin.last.seq(), begin);
+            (self.feed, self.is_broken) = (Some(feed), false);
+        } else if let Some(feed) = &self.feed {
+            (header.last, header.cuts) = (feed.position(), feed.cuts());
+            header.point = self.point.take().or(header.point);
+        }
+        let bytes = entry::encode(&mut header, &std::mem::take(&mut self.buffer));
+        Ok((header, bytes.into()))
+    }
+}
+
+/// What an operator should know about an entry.
+fn notice_of(entry: &Header) -> Option<String> {
+    let reason =
+        entry.reason.filter(|_| entry.number == entry.timeline_entry && entry.number > 1)?;
+    let (timeline, after) = (entry.timeline, entry.after.seq());
+    Some(match entry.missing_from {
+        Seq::NONE => format!(
+            "timeline {timeline} begins after record {after} ({}); later records stay on timeline {}",
+            reason.name(),
+            timeline - 1
+        ),
+        first => format!(
+            "gap: the log freed records {first} to {after} before they were archived; timeline \
+             {timeline} begins after them"
+        ),
+    })
+}
