@@ -1,8 +1,11 @@
 #!/usr/bin/env bash
 # Static checks: format, clippy and documentation for each set of features, the public API,
-# linters for scripts, and the files that only long runs use.
+# linters for scripts, and the files that only long runs use. `ci/check.sh full` also lints the tests
+# with fewer features, and everything for macOS.
 set -euo pipefail
 cd "$(dirname "$0")/.."
+targets=--lib
+[ "${1:-}" != full ] || targets=--all-targets
 linters=$PWD/target/linters
 PATH=$PATH:$linters/python/bin:$linters/actionlint/bin
 
@@ -55,9 +58,11 @@ for package in fuzz scripts/compare-peers scripts/datawal-import scripts/power-c
     cargo metadata --locked --format-version 1 --manifest-path "$package/Cargo.toml" >/dev/null
 done
 
-for features in "" "--all-features" "--no-default-features"; do
-    say "clippy ${features:-(default features)}"
-    cargo clippy --locked --all-targets ${features:+"$features"} -- -D warnings
+say "clippy"
+cargo clippy --locked --all-targets --all-features -- -D warnings
+for features in "" "--no-default-features"; do
+    say "clippy $targets ${features:-(default features)}"
+    cargo clippy --locked "$targets" ${features:+"$features"} -- -D warnings
 done
 
 say "the public API"
@@ -67,8 +72,9 @@ scripts/interface.sh
 other=aarch64-apple-darwin
 say "clippy for $other"
 if rustup target add "$other" 2>/dev/null; then
-    CC=true AR=true cargo clippy --locked --all-targets --all-features --target "$other" -- \
-        -D warnings
+    features=--all-features
+    [ "$targets" = --all-targets ] || features=--features=datawal
+    CC=true AR=true cargo clippy --locked "$targets" "$features" --target "$other" -- -D warnings
 else
     echo "SKIPPED clippy for $other: rustup cannot add its standard library"
 fi

@@ -9,6 +9,11 @@ seed=$(date +%s)
 declare -A commands=(
     [properties]="env PROPTEST_RNG_SEED=$seed ci/test.sh"
     [simulation]="env RINGWAL_SIM_SECONDS=600 cargo test --locked --release --features sim --test simulation"
+    [archive]="ci/archive.sh 200"
+    [archive-model]="env RINGWAL_SIM_FROM=$seed RINGWAL_SIM_SEEDS=100000 PROPTEST_RNG_SEED=$seed RINGWAL_FUZZ_CASES=5000000 cargo test --locked --release -p ringwal-archive --no-default-features --lib"
+    [check]="ci/check.sh full"
+    [features]="ci/features.sh full"
+    [shipping]="env RINGWAL_SHIPPING_KILLS=500 ci/test.sh --test cli shipping::"
     [alerts]="scripts/alerts.sh"
     [damage]="scripts/damage-table.sh"
     [interface]="scripts/interface.sh --complete"

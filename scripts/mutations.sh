@@ -6,8 +6,8 @@
 #
 # A mutation is a hook, `mutated("name")`, in the source or in a patch in scripts/mutations/. The
 # script applies all patches to a copy of the source, so one build serves every mutation. The prefix
-# of a name (kv_, streams_, datawal_, handover_, openraft_, consumer_, retention_) selects the tests
-# to run.
+# of a name (kv_, streams_, datawal_, handover_, openraft_, consumer_, retention_, replica_,
+# archive_) selects the tests to run.
 set -euo pipefail
 shopt -s inherit_errexit
 cd "$(dirname "$0")/.."
@@ -48,7 +48,7 @@ done
 
 part_of() {
     case $1 in
-        kv_* | streams_* | datawal_* | handover_* | openraft_*) echo "${1%%_*}" ;;
+        kv_* | streams_* | datawal_* | handover_* | openraft_* | replica_* | archive_*) echo "${1%%_*}" ;;
         consumer_* | retention_*) echo consumers ;;
         *) echo engine ;;
     esac
@@ -80,6 +80,8 @@ suites_of() {
             done
             ;;
         openraft) binary --profile dev -p ringwal-openraft --test suite ;;
+        archive) binary -p ringwal-archive --no-default-features --lib ;;
+        replica) for target in simulation facades; do suite "$target" shipping::; done ;;
         consumers)
             suite simulation consumers::
             suite log consumers:: retention::
