@@ -1,0 +1,10 @@
+#!/usr/bin/env bash
+# The tests of the archive, beside a real S3 server. One of them kills a writer and an archiver ten
+# times and then restores the log; `ci/archive.sh 200` kills them 200 times.
+set -euo pipefail
+cd "$(dirname "$0")/.."
+[[ $# -le 1 && ${1:-10} =~ ^[1-9][0-9]*$ ]] || { echo "usage: $0 [KILLS]" >&2 && exit 2; }
+
+# Optimizing the HTTP client would take longer than these tests do, and nothing reads debug info.
+export CARGO_PROFILE_DEV_DEBUG=${CARGO_PROFILE_DEV_DEBUG:-false} RINGWAL_ARCHIVE_KILLS=${1:-10}
+scripts/s3-server.sh cargo test --locked --profile dev -p ringwal-archive

@@ -1,0 +1,183 @@
+//! The command line.
+
+use std::path::PathBuf;
+use std::time::Duration;
+
+use ringwal_archive::DEFAULT_NAME;
+
+use crate::credentials::Source;
+use crate::shared::options::parse::{SECOND, parse_bytes, parse_duration, parse_time};
+
+const HOUR: Duration = Duration::from_hours(1);
+const CENTURY: Duration = Duration::from_hours(36_500 * 24);
+
+/// Archives a ringwal log to object storage, and restores it to any point in time.
+#[derive(Debug, clap::Parser)]
+#[command(
+    name = "ringwal-archive",
+    version,
+    after_help = "\
+Examples:
+  ringwal-archive run /srv/log s3://backups/orders
+  ringwal-archive status s3://backups/orders --log /srv/log
+  ringwal-archive restore s3://backups/orders /srv/new --to-time '2026-12-18 03:00'
+
+A URL is file:///DIRECTORY, s3://BUCKET/PREFIX, gs://BUCKET/PREFIX or az://CONTAINER/PREFIX.
+
+Exit codes:
+  0  success
+  1  the store, the archive or the log failed, or status or verify found a problem
+  2  the request is invalid, and nothing was changed"
+)]
+pub(crate) struct Args {
+    #[command(subcommand)]
+    pub(crate) command: Command,
+    /// Print JSON: one object, or one per line from `run` and `restore --follow`.
+    #[arg(long, global = true, display_order = 100)]
+    pub(crate) json: bool,
+    /// Where the credentials of a cloud store come from.
+    #[arg(long, global = true, value_name = "SOURCE", default_value = "env", display_order = 101)]
+    pub(crate) credentials: Source,
+}
+
+#[derive(Debug, clap::Subcommand)]
+pub(crate) enum Command {
+    /// Upload a log's durable records until a signal arrives. The log may be in use.
+    Run(RunArgs),
+    /// Show what can be restored, and fail on a gap, a stopped archiver or too much lag.
+    Status(StatusArgs),
+    /// Download and check every entry.
+    Verify {
+        /// The archive.
+        url: String,
+    },
+    /// Create a log from the archive.
+    Restore(RestoreArgs),
+    /// Make the running archiver stop. Afterwards only `run --take-over` can start one.
+    Fence {
+        /// The archive.
+        url: String,
+    },
+    /// Delete the entries that no restore to a recent time needs.
+    Prune(PruneArgs),
+}
+
+#[derive(Debug, clap::Args)]
+pub(crate) struct RunArgs {
+    /// The log's directory, or the base directory of an event log.
+    pub(crate) dir: PathBuf,
+    /// The archive. It is created if the prefix is empty.
+    pub(crate) url: String,
+    /// Upload the records that are durable now, and exit.
+    #[arg(long)]
+    pub(crate) once: bool,
+    /// How long records are collected for one upload, at most 1h.
+    #[arg(long, value_name = "DURATION", default_value = "1s", value_parser = parse_interval)]
+    pub(crate) interval: Duration,
+    /// The consumer that keeps records in the log until they are archived.
+    #[arg(long, default_value = DEFAULT_NAME)]
+    pub(crate) name: String,
+    /// The shard, if the directory holds several logs.
+    #[arg(long, value_name = "N", default_value_t = 0)]
+    pub(crate) shard: u16,
+    /// The most bytes that the log keeps for the archiver.
+    #[arg(long, value_name = "BYTES|none", default_value = "16GiB", value_parser = parse_lag)]
+    pub(crate) lag_bytes_max: Limit<u64>,
+    /// How long the log keeps a record for an archiver that uploads nothing.
+    #[arg(long, value_name = "DURATION|none", default_value = "7d", value_parser = parse_idle)]
+    pub(crate) idle_max: Limit<Duration>,
+    /// Continue a fenced archive, or that of the log from which this one was restored. Use it for
+    /// one start only, never in a service definition.
+    #[arg(long)]
+    pub(crate) take_over: bool,
+    /// Keep Prometheus metrics in this file, for node_exporter's textfile collector.
+    #[arg(long, value_name = "FILE")]
+    pub(crate) metrics_file: Option<PathBuf>,
+}
+
+#[derive(Debug, clap::Args)]
+pub(crate) struct StatusArgs {
+    /// The archive.
+    pub(crate) url: String,
+    /// Compare the archive with this log, and check that its archiver runs.
+    #[arg(long, value_name = "DIR")]
+    pub(crate) log: Option<PathBuf>,
+    /// The archiver's consumer.
+    #[arg(long, default_value = DEFAULT_NAME, requires = "log")]
+    pub(crate) name: String,
+    /// How long a record may wait for its upload [default with --log: 60s]. Without --log, the
+    /// greatest age of the newest entry.
+    #[arg(long, value_name = "DURATION", value_parser = parse_age)]
+    pub(crate) max_lag: Option<Duration>,
+    /// Do not fail for the gaps that start this timeline and older ones.
+    #[arg(long, value_name = "TIMELINE")]
+    pub(crate) accept_gaps: Option<u64>,
+    /// Write Prometheus metrics to this file, also if the check fails.
+    #[arg(long, value_name = "FILE")]
+    pub(crate) metrics_file: Option<PathBuf>,
+}
+
+#[derive(Debug, clap::Args)]
+pub(crate) struct RestoreArgs {
+    /// The archive.
+    pub(crate) url: String,
+    /// The new log's directory, which must be missing or empty.
+    #[arg(value_name = "NEWDIR")]
+    pub(crate) dir: PathBuf,
+    /// End with the last batch at or before this time: 2026-12-18 03:00 (UTC), @1797562800, or an
+    /// age such as 15m.
+    #[arg(long, value_name = "TIME", value_parser = parse_time, conflicts_with = "to_seq")]
+    pub(crate) to_time: Option<u64>,
+    /// End with the last batch that ends at or before this record.
+    #[arg(long, value_name = "SEQ")]
+    pub(crate) to_seq: Option<u64>,
+    /// Restore this timeline instead of the newest; `status` lists them.
+    #[arg(long, value_name = "N")]
+    pub(crate) timeline: Option<u64>,
+    /// Ignore all later entries, such as a damaged one that `verify` names.
+    #[arg(long, value_name = "N")]
+    pub(crate) last_entry: Option<u64>,
+    /// Print what would be restored, and create nothing.
+    #[arg(long)]
+    pub(crate) dry_run: bool,
+    /// Keep NEWDIR up to date as a standby until a signal arrives. `ringwal promote` makes a
+    /// standby writable.
+    #[arg(long, conflicts_with_all = ["to_time", "to_seq", "timeline", "last_entry", "dry_run"])]
+    pub(crate) follow: bool,
+}
+
+#[derive(Debug, clap::Args)]
+pub(crate) struct PruneArgs {
+    /// The archive.
+    pub(crate) url: String,
+    /// How far back a restore must remain possible, at least 1h.
+    #[arg(long, value_name = "DURATION", value_parser = parse_keep)]
+    pub(crate) keep: Duration,
+    /// Delete the entries. Without this option, the command only counts them.
+    #[arg(long)]
+    pub(crate) execute: bool,
+}
+
+/// A limit, or none.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Limit<T>(pub(crate) Option<T>);
+
+fn parse_interval(text: &str) -> Result<Duration, String> {
+    parse_duration(text, SECOND, Duration::ZERO..=HOUR)
+}
+
+fn parse_age(text: &str) -> Result<Duration, String> {
+    parse_duration(text, SECOND, Duration::ZERO..=CENTURY)
+}
+
+fn parse_keep(text: &str) -> Result<Duration, String> {
+    parse_duration(text, SECOND, HOUR..=CENTURY)
+}
+
+fn parse_lag(text: &str) -> Result<Limit<u64>, String> {
+    (text != "none").then(|| parse_bytes(text)).transpose().map(Limit)
+}
+
+fn parse_idle(text: &str) -> Result<Limit<Duration>, String> {
+    (text != "none").then(|| parse_age(text)).transpose().map(Limit)
+}

@@ -1,0 +1,83 @@
+//! The `ringwal-archive` command: archives a log to object storage, and checks and restores it.
+//!
+//! 1. Standard output carries results and standard error carries messages. Both go through
+//!    `output`, which removes secrets and escapes control characters.
+//! 2. `credentials` alone decides where a client gets its credentials.
+//! 3. The command uses only the public API of `ringwal` and `ringwal_archive`.
+
+mod cli;
+mod credentials;
+mod exit;
+mod maintain;
+mod output;
+mod restore;
+mod run;
+mod signals;
+mod status;
+mod store;
+
+/// Modules of the `ringwal` command, so that both commands parse values and escape text alike.
+#[allow(dead_code, reason = "this command needs only some of the parsers")]
+#[path = "../../../../../src/bin/ringwal"]
+mod shared {
+    pub(crate) mod options {
+        pub(crate) mod parse;
+    }
+    pub(crate) mod output {
+        pub(crate) mod escape;
+    }
+    pub(crate) mod util {
+        pub(crate) mod time;
+    }
+}
+
+use std::process::ExitCode;
+use std::time::Duration;
+
+use clap::Parser;
+
+use cli::{Args, Command};
+use exit::Failure;
+use shared::util;
+use signals::Signals;
+
+/// How long a cancelled operation may take to remove its files.
+const CLEANUP_MAX: Duration = Duration::from_secs(30);
+
+fn main() -> ExitCode {
+    let result = match Args::try_parse() {
+        Ok(args) => execute(&args),
+        Err(error) if error.use_stderr() => {
+            output::say_plain(error.to_string().trim_end());
+            return ExitCode::from(exit::USAGE);
+        }
+        Err(help) => output::print(help.to_string().trim_end()),
+    };
+    match result {
+        Ok(()) => ExitCode::SUCCESS,
+        Err(failure) => {
+            output::say(&failure.message);
+            ExitCode::from(failure.code)
+        }
+    }
+}
+
+fn execute(args: &Args) -> Result<(), Failure> {
+    let runtime =
+        tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build();
+    let runtime = runtime.map_err(|error| Failure::failed(format!("no runtime: {error}")))?;
+    let result = runtime.block_on(async {
+        let mut signals = Signals::new()?;
+        match &args.command {
+            Command::Run(run) => run::run(args, run, &mut signals).await,
+            Command::Restore(it) if it.follow => restore::follow(args, it, &mut signals).await,
+            Command::Restore(it) => signals.cancel(restore::restore(args, it)).await,
+            Command::Status(it) => signals.cancel(status::status(args, it)).await,
+            Command::Verify { url } => signals.cancel(maintain::verify(args, url)).await,
+            Command::Fence { url } => signals.cancel(maintain::fence(args, url)).await,
+            Command::Prune(it) => signals.cancel(maintain::prune(args, it)).await,
+        }
+    });
+    runtime.shutdown_timeout(CLEANUP_MAX);
+    result
+}

@@ -1,0 +1,135 @@
+//! Everything that the command prints: text, JSON, progress bars and metrics files.
+//!
+//! Text passes through [`redact`] and is escaped, because errors quote the replies of servers and
+//! the names of objects.
+
+use std::fmt::Write as _;
+use std::io::{self, ErrorKind, Write as _};
+use std::path::Path;
+use std::sync::LazyLock;
+use std::time::{Duration, SystemTime};
+
+use indicatif::{ProgressBar, ProgressFinish, ProgressStyle};
+use serde_json::Value;
+
+use crate::credentials;
+use crate::exit::Failure;
+use crate::shared::output::escape::Escaped;
+
+/// The largest integer that every JSON reader represents exactly.
+const EXACT_MAX: u64 = (1 << 53) - 1;
+
+static SECRETS: LazyLock<Vec<String>> = LazyLock::new(|| {
+    let args = std::env::args_os().map(|arg| arg.to_string_lossy().into_owned());
+    credentials::secrets(&credentials::environment(), args)
+});
+
+fn redact(text: &str) -> String {
+    SECRETS.iter().fold(text.to_owned(), |text, secret| text.replace(secret, "[redacted]"))
+}
+
+/// Makes untrusted text fit into one line of a report.
+pub(crate) fn one_line(text: impl ToString) -> String {
+    Escaped::one_line(redact(&text.to_string()).as_bytes()).to_string()
+}
+
+/// Writes a one-line message to standard error.
+pub(crate) fn say(message: &str) {
+    say_plain(&format!("ringwal-archive: {}", one_line(message)));
+}
+
+/// Writes lines to standard error. An archiver must outlive its terminal, so errors are ignored.
+pub(crate) fn say_plain(text: &str) {
+    let _ = writeln!(io::stderr(), "{}", Escaped::lines(redact(text).as_bytes()));
+}
+
+/// Writes lines to standard output.
+pub(crate) fn print(text: &str) -> Result<(), Failure> {
+    write_out(&redact(text))
+}
+
+/// Prints a result in the form that the user chose.
+pub(crate) fn report(is_json: bool, json: Value, text: &str) -> Result<(), Failure> {
+    if is_json { write_out(&clean(json).to_string()) } else { print(text) }
+}
+
+fn write_out(text: &str) -> Result<(), Failure> {
+    match writeln!(io::stdout(), "{}", Escaped::lines(text.as_bytes())) {
+        // A reader that leaves early does not change the exit code.
+        Err(error) if error.kind() != ErrorKind::BrokenPipe => {
+            Err(Failure::failed(format!("standard output: {error}")))
+        }
+        _ => Ok(()),
+    }
+}
+
+/// Redacts strings, and turns integers that some readers would round into strings.
+fn clean(value: Value) -> Value {
+    match value {
+        Value::String(text) => redact(&text).into(),
+        Value::Number(number) if number.as_u64().is_some_and(|it| it > EXACT_MAX) => {
+            number.to_string().into()
+        }
+        Value::Array(values) => values.into_iter().map(clean).collect(),
+        Value::Object(fields) => fields.into_iter().map(|(name, it)| (name, clean(it))).collect(),
+        other => other,
+    }
+}
+
+/// Formats a number with its noun, as in `1 entry` and `2 entries`.
+pub(crate) fn count(number: u64, noun: &str) -> String {
+    match noun.strip_suffix('y') {
+        _ if number == 1 => format!("1 {noun}"),
+        Some(stem) => format!("{number} {stem}ies"),
+        None => format!("{number} {noun}s"),
+    }
+}
+
+/// The time since `nanos`, or zero if that is in the future.
+pub(crate) fn age(nanos: u64) -> Duration {
+    SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default().saturating_sub(Duration::from_nanos(nanos))
+}
+
+/// A progress bar, shown only if standard error is a terminal, and removed when it is dropped.
+#[derive(Debug)]
+pub(crate) struct Progress(pub(crate) ProgressBar);
+
+impl Progress {
+    pub(crate) fn of(unit: &str) -> Progress {
+        let template = format!("{{bar:30}} {{pos}}/{{len}} {unit}, {{eta}} left");
+        let style = ProgressStyle::with_template(&template);
+        let style = style.unwrap_or_else(|_| ProgressStyle::default_bar());
+        Progress(ProgressBar::new(0).with_style(style).with_finish(ProgressFinish::AndClear))
+    }
+
+    pub(crate) fn set(&self, done: u64, total: u64) {
+        self.0.update(|state| {
+            state.set_len(total);
+            state.set_pos(done);
+        });
+    }
+}
+
+/// Replaces `path` atomically with metrics in Prometheus' text format.
+pub(crate) fn write_metrics(path: &Path, metrics: &[(&str, f64)]) -> Result<(), Failure> {
+    let mut text = String::new();
+    for (name, value) in metrics {
+        let kind = if name.ends_with("_total") { "counter" } else { "gauge" };
+        let _infallible = writeln!(text, "# TYPE {name} {kind}\n{name} {value}");
+    }
+    // The rename would replace a device or a link such as /dev/stdout.
+    if path.symlink_metadata().is_ok_and(|found| !found.is_file()) {
+        let path = path.display();
+        return Err(Failure::request(format!("--metrics-file {path} is not a regular file")));
+    }
+    let temporary = path.with_added_extension(format!("{}.tmp", std::process::id()));
+    let written = std::fs::File::create_new(&temporary).and_then(|mut file| {
+        let written = file.write_all(text.as_bytes());
+        drop(file);
+        written.and_then(|()| std::fs::rename(&temporary, path))
+    });
+    written.map_err(|error| {
+        let _ = std::fs::remove_file(&temporary);
+        Failure::of_path("write metrics to", path, &error)
+    })
+}

@@ -1,0 +1,122 @@
+//! `restore`: creates a log from an archive, or keeps a standby up to date.
+
+use std::io::ErrorKind;
+use std::path::Path;
+use std::time::Duration;
+
+use ringwal::{Kind, Log, Seq};
+use ringwal_archive::Target;
+use serde_json::json;
+
+use crate::cli::{Args, RestoreArgs};
+use crate::exit::Failure;
+use crate::output::{self, Progress, count, one_line};
+use crate::signals::Signals;
+use crate::store;
+use crate::util::time;
+
+/// How often a standby asks for new entries.
+const POLL: Duration = Duration::from_secs(1);
+
+pub(crate) async fn restore(args: &Args, options: &RestoreArgs) -> Result<(), Failure> {
+    let archive = store::open(&options.url, args.credentials)?;
+    let target = options.to_seq.map(|seq| Target::Seq(Seq::new(seq)));
+    let target = target.or(options.to_time.map(Target::TimeNanos)).unwrap_or(Target::Latest);
+    let mut restore = archive.restore().to(target);
+    if let Some(timeline) = options.timeline {
+        restore = restore.timeline(timeline);
+    }
+    if let Some(entry) = options.last_entry {
+        restore = restore.last_entry(entry);
+    }
+    let plan = restore.plan().await?;
+    let (first, last, timeline) = (plan.first_seq, plan.last_seq, plan.timeline);
+    let (entries, nanos) = (plan.entries, plan.last_time_nanos);
+    if let Some(asked) = options.to_seq.filter(|asked| *asked != last.get()) {
+        output::say(&format!("record {asked} is inside a batch, so the log ends at record {last}"));
+    }
+    if options.dry_run {
+        require_empty(&options.dir)?;
+    } else {
+        let progress = Progress::of("entries");
+        plan.run(&options.dir, |done, total| progress.set(done, total)).await?;
+    }
+    let records = last.get().saturating_sub(first.get().saturating_sub(1));
+    let json = json!({
+        "dir": options.dir.to_string_lossy(),
+        "dry_run": options.dry_run,
+        "timeline": timeline,
+        "first_seq": first.get(),
+        "last_seq": last.get(),
+        "last_time_nanos": nanos,
+        "records": records,
+        "entries": entries,
+    });
+    let range = match records {
+        0 => String::new(),
+        _ => format!(" ({first} to {last}, until {})", time::show(nanos)),
+    };
+    let text = format!(
+        "{} {}{range} of timeline {timeline} to {}",
+        if options.dry_run { "would restore" } else { "restored" },
+        count(records, "record"),
+        one_line(options.dir.display()),
+    );
+    output::report(args.json, json, &text)
+}
+
+/// Fails as a restore would if `dir` is occupied.
+fn require_empty(dir: &Path) -> Result<(), Failure> {
+    let mut entries = match std::fs::read_dir(dir) {
+        Err(error) if error.kind() == ErrorKind::NotFound => return Ok(()),
+        entries => entries.map_err(|error| Failure::of_path("restore to", dir, &error))?.flatten(),
+    };
+    if entries.next().is_some() {
+        let dir = dir.display();
+        return Err(Failure::request(format!("{dir} is not empty; choose another directory")));
+    }
+    Ok(())
+}
+
+/// Keeps a standby up to date. A signal is the normal end.
+pub(crate) async fn follow(
+    args: &Args,
+    options: &RestoreArgs,
+    signals: &mut Signals,
+) -> Result<(), Failure> {
+    let archive = store::open(&options.url, args.credentials)?;
+    let identity = signals.cancel(archive.status()).await?.identity;
+    let is_events = identity.kind == Some(Kind::Events);
+    let dir = if is_events { options.dir.join("wal") } else { options.dir.clone() };
+    if is_events && !dir.exists() {
+        require_empty(&options.dir)?;
+    }
+    let mut standby = archive.standby(Log::builder(dir).shard(identity.shard).replica()?);
+    let (mut shown, mut is_failing) = (None, false);
+    let following = async {
+        loop {
+            match standby.catch_up().await {
+                Ok(seq) => {
+                    if std::mem::take(&mut is_failing) {
+                        output::say("the store works again");
+                    }
+                    if shown.replace(seq) != Some(seq) {
+                        let json = json!({ "event": "caught_up", "last_seq": seq.get() });
+                        output::report(args.json, json, &format!("caught up to record {seq}"))?;
+                    }
+                }
+                Err(error) if error.is_transient() => {
+                    if !std::mem::replace(&mut is_failing, true) {
+                        output::say(&format!("retrying: {error}"));
+                    }
+                }
+                Err(error) => return Err(error.into()),
+            }
+            tokio::time::sleep(POLL).await;
+        }
+    };
+    tokio::select! {
+        result = following => result,
+        () = signals.next() => Ok(()),
+    }
+}

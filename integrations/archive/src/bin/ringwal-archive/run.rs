@@ -1,0 +1,191 @@
+//! `run`: keeps an archiver running and reports what happens to it.
+
+use std::time::{Duration, Instant};
+
+use indicatif::BinaryBytes;
+use ringwal::replication::ShardId;
+use ringwal::{ConsumerOptions, Seq};
+use ringwal_archive::{Archiver, ArchiverStatus, Error};
+use serde_json::json;
+use tokio::time::timeout;
+
+use crate::cli::{Args, RunArgs};
+use crate::exit::Failure;
+use crate::output::{self, Progress, count};
+use crate::signals::Signals;
+use crate::store::{self, Location};
+
+/// How often the status is reported.
+const TICK: Duration = Duration::from_secs(1);
+/// How often `--once` checks whether it is done.
+const ONCE_POLL: Duration = Duration::from_millis(10);
+/// How long the last uploads may take, and how long `--once` retries a failing store.
+const PATIENCE: Duration = Duration::from_secs(30);
+
+pub(crate) async fn run(args: &Args, run: &RunArgs, signals: &mut Signals) -> Result<(), Failure> {
+    let (archiver, end) = signals.cancel(start(args, run)).await?;
+    let mut reporter = Reporter::new(args.json, run);
+    let status = archiver.status();
+    let (url, seq, timeline) = (&run.url, status.archived_seq, status.timeline);
+    let text = format!("archiving to {url}, after record {seq} on timeline {timeline}");
+    reporter.event("started", &text, &status);
+    reporter.update(&status);
+
+    tokio::select! {
+        result = watch(&archiver, end, &mut reporter) => result?,
+        () = signals.next() => {
+            let text = "uploading the remaining records; a second signal exits at once";
+            reporter.event("closing", text, &archiver.status());
+        }
+    }
+    let before = archiver.status();
+    let closing = async {
+        match timeout(PATIENCE, archiver.close()).await {
+            Ok(closed) => Ok(closed?),
+            // Only records that were appended after the start are left.
+            Err(_) if end.is_some_and(|end| before.archived_seq >= end) => Ok(before),
+            Err(_) => Err(gave_up()),
+        }
+    };
+    let status = signals.cancel(closing).await?;
+    reporter.update(&status);
+    let text = format!(
+        "archived up to record {}; uploaded {}, {}",
+        status.archived_seq,
+        count(status.entries, "entry"),
+        BinaryBytes(status.bytes)
+    );
+    output::report(args.json, to_json("closed", &text, &status), &text)
+}
+
+fn gave_up() -> Failure {
+    Failure::failed(format!(
+        "gave up after {PATIENCE:?}; the log keeps the remaining records for the next run"
+    ))
+}
+
+/// Starts the archiver. With `--once`, also returns the log's last record.
+async fn start(args: &Args, run: &RunArgs) -> Result<(Archiver, Option<Seq>), Failure> {
+    let location = Location::parse(&run.url)?;
+    let consumers = store::consumers(&run.dir, ShardId::new(run.shard))?;
+    // Check the path, but keep the metrics of an archiver that may be running.
+    if let Some(path) = run.metrics_file.as_ref().filter(|path| !path.is_file()) {
+        output::write_metrics(path, &[("ringwal_archive_running", 0.0)])?;
+    }
+    let created = location.create()?;
+    let limits = ConsumerOptions::new().lag_bytes_max(run.lag_bytes_max.0).idle_max(run.idle_max.0);
+    let interval = if run.once { Duration::ZERO } else { run.interval };
+    let archive = location.open(args.credentials)?;
+    let builder = archive.archiver(consumers.clone()).name(&run.name).interval(interval);
+    let archiver = builder.limits(limits).take_over(run.take_over).start().await;
+    if let (Err(_), Some(dir)) = (&archiver, created) {
+        // This fails if the directory is not empty, as it should.
+        let _ = std::fs::remove_dir(dir);
+    }
+    let archiver = archiver?;
+    if !run.once {
+        return Ok((archiver, None));
+    }
+    let own = consumers.list()?.into_iter().find(|it| it.name == run.name);
+    let end = own.and_then(|it| it.committed?.seq().get().checked_add(it.lag_records));
+    Ok((archiver, Some(Seq::new(end.unwrap_or(u64::MAX)))))
+}
+
+/// Reports until the archiver stops, or has uploaded its backlog up to `end`.
+async fn watch(
+    archiver: &Archiver,
+    end: Option<Seq>,
+    reporter: &mut Reporter<'_>,
+) -> Result<(), Failure> {
+    let (first, started) = (archiver.status().archived_seq.get(), Instant::now());
+    let (progress, mut reported) = (Progress::of("records"), started);
+    loop {
+        let stopped = timeout(end.map_or(TICK, |_| ONCE_POLL), archiver.stopped()).await.ok();
+        let status = archiver.status();
+        if stopped.is_some() || reported.elapsed() >= TICK {
+            progress.0.suspend(|| reporter.update(&status));
+            reported = Instant::now();
+        }
+        if let Some(error) = stopped {
+            return Err(error.into());
+        }
+        let Some(end) = end else { continue };
+        // A truncation may have removed `end`. The lag is zero, too, until the log is first read.
+        if status.archived_seq >= end || (status.lag_records == 0 && started.elapsed() >= TICK) {
+            return Ok(());
+        }
+        if reporter.failing.is_some_and(|since| since.elapsed() > PATIENCE) {
+            return Err(gave_up());
+        }
+        let [done, total] = [status.archived_seq, end].map(|it| it.get().saturating_sub(first));
+        progress.set(done, total);
+    }
+}
+
+/// Reports each change of an archiver's status once.
+struct Reporter<'a> {
+    is_json: bool,
+    run: &'a RunArgs,
+    notices: usize,
+    /// Since when the store fails.
+    failing: Option<Instant>,
+    metrics_fail: bool,
+}
+
+impl<'a> Reporter<'a> {
+    fn new(is_json: bool, run: &'a RunArgs) -> Reporter<'a> {
+        Reporter { is_json, run, notices: 0, failing: None, metrics_fail: false }
+    }
+
+    fn update(&mut self, status: &ArchiverStatus) {
+        for notice in status.notices.iter().skip(self.notices) {
+            self.event("notice", notice, status);
+        }
+        self.notices = status.notices.len();
+        match (&status.failure, self.failing) {
+            (Some(error), None) => {
+                self.failing = Some(Instant::now());
+                self.event("failing", &format!("retrying: {error}"), status);
+            }
+            (None, Some(_)) => {
+                self.failing = None;
+                self.event("recovered", "the store works again", status);
+            }
+            _ => {}
+        }
+        // Without JSON, `main` prints the error.
+        if let Some(error) = status.stopped.as_ref().filter(|it| !matches!(it, Error::Stopped))
+            && self.is_json
+        {
+            self.event("stopped", &error.to_string(), status);
+        }
+        let Some(path) = &self.run.metrics_file else { return };
+        let written = output::write_metrics(path, &status.gauges());
+        if let (Err(failure), false) = (&written, self.metrics_fail) {
+            output::say(&failure.message);
+        }
+        self.metrics_fail = written.is_err();
+    }
+
+    /// Uploads continue if the event cannot be printed.
+    fn event(&self, event: &str, text: &str, status: &ArchiverStatus) {
+        if !self.is_json || output::report(true, to_json(event, text, status), text).is_err() {
+            output::say(text);
+        }
+    }
+}
+
+fn to_json(event: &str, message: &str, status: &ArchiverStatus) -> serde_json::Value {
+    json!({
+        "event": event,
+        "message": message,
+        "archived_seq": status.archived_seq.get(),
+        "lag_records": status.lag_records,
+        "lag_seconds": status.lag.as_secs_f64(),
+        "timeline": status.timeline,
+        "entries": status.entries,
+        "bytes": status.bytes,
+        "failures": status.failures,
+        "gaps": status.gaps,
+    })
+}

@@ -1,0 +1,56 @@
+//! SIGINT and SIGTERM, or Ctrl-C on Windows.
+
+#[cfg(unix)]
+use tokio::signal::unix::{Signal, SignalKind, signal};
+#[cfg(windows)]
+use tokio::signal::windows::{CtrlC, ctrl_c};
+
+use crate::exit::Failure;
+
+/// Receives the signals from its creation on, so they no longer end the process.
+#[derive(Debug)]
+pub(crate) struct Signals {
+    #[cfg(unix)]
+    interrupt: Signal,
+    #[cfg(unix)]
+    terminate: Signal,
+    #[cfg(windows)]
+    interrupt: CtrlC,
+}
+
+impl Signals {
+    pub(crate) fn new() -> Result<Signals, Failure> {
+        let failed = |error| Failure::failed(format!("cannot handle signals: {error}"));
+        Ok(Signals {
+            #[cfg(unix)]
+            interrupt: signal(SignalKind::interrupt()).map_err(failed)?,
+            #[cfg(unix)]
+            terminate: signal(SignalKind::terminate()).map_err(failed)?,
+            #[cfg(windows)]
+            interrupt: ctrl_c().map_err(failed)?,
+        })
+    }
+
+    /// Waits for the next signal.
+    pub(crate) async fn next(&mut self) {
+        #[cfg(unix)]
+        tokio::select! {
+            _ = self.interrupt.recv() => {}
+            _ = self.terminate.recv() => {}
+        }
+        #[cfg(windows)]
+        self.interrupt.recv().await;
+    }
+
+    /// Runs `work`, and drops it if a signal arrives first.
+    pub(crate) async fn cancel<T, E: Into<Failure>>(
+        &mut self,
+        work: impl Future<Output = Result<T, E>>,
+    ) -> Result<T, Failure> {
+        tokio::select! {
+            biased;
+            result = work => result.map_err(Into::into),
+            () = self.next() => Err(Failure::failed("a signal stopped the command before its end")),
+        }
+    }
+}

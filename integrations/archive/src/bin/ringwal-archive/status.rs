@@ -1,0 +1,172 @@
+//! `status`: what an archive can restore, and whether it is healthy.
+
+use std::time::Duration;
+
+use ringwal::Kind;
+use ringwal_archive::{Lag, Status, Timeline};
+use serde_json::{Value, json};
+
+use crate::cli::{Args, StatusArgs};
+use crate::exit::Failure;
+use crate::output::{self, count, one_line};
+use crate::store;
+use crate::util::time;
+
+const MAX_LAG_DEFAULT: Duration = Duration::from_secs(60);
+const HEALTHY: &str = "ringwal_archive_status_healthy";
+
+pub(crate) async fn status(args: &Args, options: &StatusArgs) -> Result<(), Failure> {
+    let (status, lag) = inspect(args, options).await.inspect_err(|_| {
+        // The metrics of an earlier check must not hide an unreachable archive.
+        let written =
+            options.metrics_file.as_ref().map(|it| output::write_metrics(it, &[(HEALTHY, 0.0)]));
+        if let Some(Err(failure)) = written {
+            output::say(&failure.message);
+        }
+    })?;
+    let lag = lag.as_ref();
+    let problems = problems(options, &status, lag);
+    output::report(args.json, to_json(&status, lag, &problems), &show(&status, lag, &problems))?;
+    if let Some(path) = &options.metrics_file {
+        output::write_metrics(path, &metrics(&status, lag, problems.is_empty()))?;
+    }
+    match problems.len() as u64 {
+        0 => Ok(()),
+        found => Err(Failure::failed(format!("the archive has {}", count(found, "problem")))),
+    }
+}
+
+async fn inspect(args: &Args, options: &StatusArgs) -> Result<(Status, Option<Lag>), Failure> {
+    let status = store::open(&options.url, args.credentials)?.status().await?;
+    let Some(dir) = &options.log else { return Ok((status, None)) };
+    let lag = status.lag_of(&store::consumers(dir, status.identity.shard)?, &options.name)?;
+    Ok((status, Some(lag)))
+}
+
+fn problems(options: &StatusArgs, status: &Status, lag: Option<&Lag>) -> Vec<String> {
+    let mut problems = Vec::new();
+    for timeline in &status.timelines {
+        let number = timeline.number;
+        if let Some(missing) = &timeline.missing
+            && options.accept_gaps.is_none_or(|accepted| number > accepted)
+        {
+            problems.push(format!(
+                "gap: records {} to {} were never archived; --accept-gaps {number} accepts this",
+                missing.start(),
+                missing.end()
+            ));
+        }
+    }
+    if status.is_fenced {
+        problems.push("the archive is fenced; `run --take-over` continues it".to_owned());
+    }
+    if let Some(newest) = status.timelines.last().filter(|it| it.restorable_from.is_none()) {
+        let number = newest.number;
+        problems.push(format!("timeline {number} cannot be restored yet; let the archiver run"));
+    }
+    let Some(lag) = lag else {
+        let age = output::age(status.written_nanos);
+        if let Some(max) = options.max_lag.filter(|max| age > *max) {
+            problems.push(format!("the newest entry is {age:.1?} old; --max-lag is {max:?}"));
+        }
+        return problems;
+    };
+    problems.extend(lag.problem.clone());
+    if !lag.is_running {
+        problems.push(format!("no archiver runs as consumer {}; start one", options.name));
+    }
+    let max = options.max_lag.unwrap_or(MAX_LAG_DEFAULT);
+    if lag.age > max {
+        problems.push(format!("a record has waited for {:.1?}; --max-lag is {max:?}", lag.age));
+    }
+    problems
+}
+
+fn kind(status: &Status) -> &'static str {
+    match status.identity.kind {
+        Some(Kind::Raw) => "raw",
+        Some(Kind::Events) => "events",
+        Some(Kind::Kv) => "kv",
+        Some(Kind::Streams) => "streams",
+        _ => "unknown",
+    }
+}
+
+fn log_id(status: &Status) -> String {
+    status.identity.id.iter().map(|byte| format!("{byte:02x}")).collect()
+}
+
+fn show(status: &Status, lag: Option<&Lag>, problems: &[String]) -> String {
+    let (first, last, shard) = (status.first_entry, status.last_entry, status.identity.shard);
+    let mut lines = vec![
+        format!("log:       {} ({}, shard {shard})", log_id(status), kind(status)),
+        format!("entries:   {first} to {last}, written until {}", time::show(status.written_nanos)),
+        format!("archived:  up to record {}", status.last.seq()),
+    ];
+    lines.extend(status.timelines.iter().map(|it| {
+        let range = it.restorable_from.map_or("not restorable".to_owned(), |from| {
+            format!("restorable to any record from {from} to {}", it.last_seq)
+        });
+        let (number, reason, after) = (it.number, it.reason.name(), it.after);
+        format!("timeline:  {number} ({reason}, after record {after}), {range}")
+    }));
+    lines.push(match lag {
+        Some(lag) => format!("lag:       {}, {:.1?}", count(lag.records, "record"), lag.age),
+        None => {
+            "lag:       unknown; without --log, a stopped archiver looks like an idle log".into()
+        }
+    });
+    lines.extend(problems.iter().map(|problem| format!("problem:   {}", one_line(problem))));
+    lines.push(format!("status:    {}", if problems.is_empty() { "ok" } else { "failed" }));
+    lines.join("\n")
+}
+
+fn to_json(status: &Status, lag: Option<&Lag>, problems: &[String]) -> Value {
+    let timeline = |it: &Timeline| {
+        json!({
+            "number": it.number,
+            "reason": it.reason.name(),
+            "after_seq": it.after.get(),
+            "last_seq": it.last_seq.get(),
+            "restorable_from_seq": it.restorable_from.map(|seq| seq.get()),
+            "missing": it.missing.as_ref().map(|missing| {
+                json!({ "first_seq": missing.start().get(), "last_seq": missing.end().get() })
+            }),
+        })
+    };
+    json!({
+        "ok": problems.is_empty(),
+        "problems": problems,
+        "log_id": log_id(status),
+        "kind": kind(status),
+        "shard": status.identity.shard.0,
+        "first_entry": status.first_entry,
+        "last_entry": status.last_entry,
+        "archived_seq": status.last.seq().get(),
+        "written_nanos": status.written_nanos,
+        "fenced": status.is_fenced,
+        "timelines": status.timelines.iter().map(timeline).collect::<Value>(),
+        "running": lag.map(|lag| lag.is_running),
+        "lag_records": lag.map(|lag| lag.records),
+        "lag_seconds": lag.map(|lag| lag.age.as_secs_f64()),
+    })
+}
+
+fn metrics(status: &Status, lag: Option<&Lag>, is_healthy: bool) -> Vec<(&'static str, f64)> {
+    let gaps = status.timelines.iter().filter(|it| it.missing.is_some()).count();
+    let mut metrics = vec![
+        (HEALTHY, f64::from(is_healthy)),
+        ("ringwal_archive_status_archived_seq", status.last.seq().get() as f64),
+        ("ringwal_archive_status_written_timestamp_seconds", status.written_nanos as f64 / 1e9),
+        ("ringwal_archive_status_gaps", gaps as f64),
+        ("ringwal_archive_status_fenced", f64::from(status.is_fenced)),
+    ];
+    if let Some(lag) = lag {
+        metrics.extend([
+            ("ringwal_archive_status_running", f64::from(lag.is_running)),
+            ("ringwal_archive_status_lag_records", lag.records as f64),
+            ("ringwal_archive_status_lag_seconds", lag.age.as_secs_f64()),
+        ]);
+    }
+    metrics
+}

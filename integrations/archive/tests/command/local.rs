@@ -1,0 +1,188 @@
+//! Each command on a `file://` archive.
+
+use std::fs;
+use std::time::Duration;
+
+use ringwal::kv::DataWal;
+use ringwal::wal::{SignalEvent, WalConfig, WalHandle};
+use ringwal::{Log, Seq};
+use serde_json::json;
+
+use crate::fixture::{Fixture, Running, records};
+
+#[test]
+fn a_deleted_log_is_restored_as_the_readme_shows() {
+    let it = Fixture::local();
+    it.append("log", 1..=10);
+    assert!(it.exits(0, "run log URL --once").0.contains("archived up to record 10"));
+    fs::remove_dir_all(it.path("log")).unwrap();
+    assert!(it.exits(0, "status URL").0.contains("without --log"));
+    assert!(it.exits(0, "verify URL").0.contains("10 records"));
+    assert!(it.exits(0, "restore URL log").0.contains("restored 10 records"));
+    assert_eq!(it.contents("log"), records(1..=10));
+    #[cfg(unix)]
+    {
+        use std::os::unix::fs::PermissionsExt;
+        assert_eq!(fs::metadata(it.path("archive")).unwrap().permissions().mode() & 0o777, 0o700);
+    }
+}
+
+#[test]
+fn a_restore_ends_at_the_given_record_or_time() {
+    let it = Fixture::archived();
+    let planned = it.json("restore URL new --to-seq 4 --dry-run");
+    assert_eq!((&planned["last_seq"], &planned["dry_run"]), (&json!(4), &json!(true)));
+    assert!(!it.path("new").exists());
+    it.json("restore URL new --to-seq 4");
+    assert_eq!(it.contents("new"), records(1..=4));
+
+    // A time exceeds 2^53, so it is a string.
+    let nanos = planned["last_time_nanos"].as_str().unwrap();
+    let (seconds, fraction) = nanos.split_at(nanos.len() - 9);
+    it.json(&format!("restore URL timed --to-time @{seconds}.{fraction}"));
+    assert_eq!(it.contents("timed"), records(1..=4));
+}
+
+#[test]
+fn an_event_log_is_named_by_its_base_directory() {
+    let it = Fixture::local();
+    let config = |name| WalConfig {
+        dir: it.path(name),
+        segment_size: 1 << 20,
+        batch_size: 100,
+        batch_timeout: Duration::ZERO,
+        dedup_window: Duration::from_secs(60),
+    };
+    let event = SignalEvent { entity_id: 7, signal_type: 1, weight: 0.5, timestamp_nanos: 99 };
+    let (wal, ..) = WalHandle::open(config("log")).unwrap();
+    wal.append(event).unwrap();
+    wal.shutdown().unwrap();
+    it.json("run log URL --once");
+    assert_eq!(it.json("status URL")["kind"], "events");
+    it.json("restore URL new");
+    assert_eq!(WalHandle::open(config("new")).unwrap().1, [event]);
+    Running::start(&mut it.command("restore URL standby --follow")).wait_for("record 1");
+    assert_eq!(it.contents("standby/wal").len(), 1);
+}
+
+#[test]
+fn a_key_value_store_is_restored_with_its_keys() {
+    let it = Fixture::local();
+    let store = DataWal::open(it.path("log")).unwrap();
+    store.put("apple", "green").unwrap();
+    store.close().unwrap();
+    it.json("run log URL --once");
+    it.json("restore URL new");
+    assert_eq!(DataWal::open(it.path("new")).unwrap().get("apple").unwrap().unwrap(), b"green");
+}
+
+#[test]
+fn the_runbook_moves_an_archive_to_a_new_machine() {
+    let it = Fixture::archived();
+    let mut old = Running::start(&mut it.command("run log URL --interval 0 --json"));
+    old.wait_for("started");
+    assert_eq!(it.json("fence URL")["archived_seq"], 10);
+    assert_eq!(it.json_of(1, "status URL")["fenced"], true);
+    it.append("log", 100..=100);
+    old.wait_for("\"stopped\"");
+    assert_eq!(old.child.wait().unwrap().code(), Some(1));
+
+    it.json("restore URL new");
+    it.append("new", 11..=12);
+    assert!(it.exits(2, "run new URL --once").1.contains("--take-over"));
+    assert_eq!(it.json("run new URL --once --take-over")["archived_seq"], 12);
+    assert_eq!(it.json("status URL")["ok"], true);
+    it.json("restore URL newest");
+    assert_eq!(it.contents("newest"), records(1..=12));
+}
+
+#[test]
+fn truncated_records_stay_on_the_old_timeline() {
+    let it = Fixture::archived();
+    let old = it.json("restore URL new --dry-run")["timeline"].clone();
+    Log::open(it.path("log")).unwrap().truncate_after(Seq::new(5)).unwrap();
+    it.append("log", 20..=21);
+    assert!(it.exits(0, "run log URL --once --json").0.contains("\"notice\""));
+    it.json("restore URL new");
+    assert_eq!(it.contents("new"), [records(1..=5), records(20..=21)].concat());
+    it.json(&format!("restore URL old --timeline {old}"));
+    assert_eq!(it.contents("old"), records(1..=10));
+}
+
+#[test]
+fn status_fails_for_a_stopped_archiver_and_for_lag() {
+    let it = Fixture::archived();
+    assert_eq!(it.json_of(1, "status URL --log log")["running"], false);
+    assert!(it.exits(1, "status URL --max-lag 0").0.contains("newest entry"));
+
+    let mut run = Running::start(&mut it.command("run log URL --interval 1h --json"));
+    run.wait_for("started");
+    let status = it.json("status URL --log log --max-lag 1h --metrics-file status.prom");
+    assert_eq!((&status["running"], &status["lag_records"]), (&json!(true), &json!(0)));
+    let metrics = || fs::read_to_string(it.path("status.prom")).unwrap();
+    assert!(metrics().contains("\nringwal_archive_status_healthy 1\n"));
+
+    drop(run);
+    it.append("log", 11..=12);
+    let status = it.json_of(1, "status URL --log log --max-lag 0");
+    assert_eq!(status["lag_records"], 2);
+    assert!(status["problems"].to_string().contains("--max-lag"), "{status}");
+    it.exits(2, "status URL-missing --metrics-file status.prom");
+    assert!(metrics().ends_with("\nringwal_archive_status_healthy 0\n"));
+}
+
+#[test]
+fn status_fails_for_a_gap_until_it_is_accepted() {
+    let it = Fixture::archived();
+    let log = Log::builder(it.path("log")).segment_bytes(16 << 10).open().unwrap();
+    log.consumers().remove("archive").unwrap();
+    while log.first_seq().get() < 12 {
+        let last = log.append(vec![7; 100_000]).unwrap();
+        log.checkpoint(last, "").unwrap();
+        log.truncate_before(last).unwrap();
+    }
+    let first = log.first_seq().get();
+    log.close().unwrap();
+    assert_eq!(it.json("run log URL --once")["gaps"], 1);
+    let status = it.json_of(1, "status URL");
+    let timeline = &status["timelines"][1];
+    assert_eq!(timeline["missing"], json!({ "first_seq": 11, "last_seq": first - 1 }));
+    let number = timeline["number"].as_u64().unwrap();
+    it.exits(1, &format!("status URL --accept-gaps {}", number - 1));
+    it.exits(0, &format!("status URL --accept-gaps {number}"));
+}
+
+#[test]
+fn prune_keeps_what_a_restore_needs() {
+    let it = Fixture::archived();
+    assert_eq!(it.json("prune URL --keep 30d")["executed"], false);
+    assert_eq!(it.json("prune URL --keep 1h --execute")["entries"], 0);
+    it.json("restore URL new");
+    assert_eq!(it.contents("new"), records(1..=10));
+}
+
+#[test]
+fn the_readme_lists_every_metric() {
+    let it = Fixture::archived();
+    it.json("run log URL --once --metrics-file run.prom");
+    it.exits(1, "status URL --log log --metrics-file status.prom");
+    for (file, prefix) in [("run", "ringwal_archive_"), ("status", "ringwal_archive_status_")] {
+        let text = fs::read_to_string(it.path(&format!("{file}.prom"))).unwrap();
+        assert!(text.contains(&format!("\n{prefix}archived_seq 10\n")), "{text}");
+        for line in text.lines().filter(|line| !line.starts_with('#')) {
+            let name = line.strip_prefix(prefix).unwrap().split(' ').next().unwrap();
+            assert!(include_str!("../../README.md").contains(&format!("`{name}`")), "{line}");
+        }
+    }
+}
+
+#[test]
+fn a_closed_output_does_not_change_the_exit_code() {
+    let it = Fixture::archived();
+    for (line, code) in [("--help", 0), ("run log URL --once", 0), ("status URL --log log", 1)] {
+        let (reader, writer) = std::io::pipe().unwrap();
+        drop(reader);
+        let status = it.command(line).stdout(writer.try_clone().unwrap()).stderr(writer).status();
+        assert_eq!(status.unwrap().code(), Some(code), "{line}");
+    }
+}

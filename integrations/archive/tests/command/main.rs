@@ -1,0 +1,10 @@
+//! The `ringwal-archive` command, as a process with an empty environment.
+
+mod bad_input;
+mod fixture;
+mod kill;
+mod local;
+mod s3;
+mod server;
+#[cfg(unix)]
+mod signals;
