@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, HashMap};
 
 use futures_util::FutureExt;
+use ringwal::format::State;
 use ringwal::kv::DataWal;
 use ringwal::replication::Batches;
 use ringwal::{Batch, Consumers, Durability, Kind, Log, Position, Seq, SimDisk};
@@ -33,6 +34,8 @@ pub(super) struct Machine {
     pub(super) open: Open,
     /// The records that the log retains.
     pub(super) records: BTreeMap<Seq, Position>,
+    /// The log's `state` after the last change.
+    pub(super) state: State,
     /// The last record, even if it was freed.
     last: Option<Position>,
     content: Content,
@@ -56,8 +59,14 @@ impl Machine {
             ),
             false => Open::Raw(Log::builder("sim").segment_bytes(2048).open_sim(&disk).unwrap()),
         };
-        let mut machine =
-            Machine { disk, open, records: BTreeMap::new(), last: known, content: Content::new() };
+        let mut machine = Machine {
+            disk,
+            open,
+            state: State::new([0; 16], 0, 1),
+            records: BTreeMap::new(),
+            last: known,
+            content: Content::new(),
+        };
         machine.observe(tree);
         machine.content = machine.last.map(|last| tree[&last].content.clone()).unwrap_or_default();
         machine
@@ -77,10 +86,20 @@ impl Machine {
     /// Brings the model up to date with the log.
     fn observe(&mut self, tree: &mut Tree) {
         let consumers = self.consumers();
-        let first_seq = Seq::new(consumers.state().unwrap().first_seq);
+        self.state = consumers.state().unwrap();
+        let first_seq = Seq::new(self.state.first_seq);
         self.records.retain(|seq, _| *seq >= first_seq);
         let mut seq = self.records.last_key_value().map_or(first_seq, |(seq, _)| seq.next());
-        while let Some(position) = consumers.position(seq).unwrap() {
+        let new: Vec<Position> = match &self.open {
+            Open::Raw(log) => {
+                let reader = log.at(Durability::Written).reader_from(seq).unwrap();
+                reader.map(|record| record.unwrap().position()).collect()
+            }
+            Open::Kv(_) => {
+                (seq.get()..).map_while(|it| consumers.position(Seq::new(it)).unwrap()).collect()
+            }
+        };
+        for position in new {
             let parent = self.last.filter(|last| last.seq().next() == seq);
             tree.entry(position).or_insert(Node {
                 parent,
@@ -189,21 +208,20 @@ pub(super) fn assert_restores(plan: &Plan, tree: &Tree) -> Result<Vec<Batches>> 
     Ok(all)
 }
 
-/// Restores onto a new machine, and asserts that a store has the model's content.
-pub(super) fn restored(plan: &Plan, tree: &mut Tree, rng: &mut Rng) -> Machine {
-    let (all, disk, mut identity) =
-        (assert_restores(plan, tree).unwrap(), SimDisk::new(rng.next_u64()), plan.identity);
+/// Restores onto a new disk. Asserts that a store has the model's content.
+pub(super) fn restored(plan: &Plan, tree: &Tree, rng: &mut Rng) -> SimDisk {
+    let all = assert_restores(plan, tree).unwrap();
+    let (disk, mut identity) = (SimDisk::new(rng.next_u64()), plan.identity);
     identity.id[..8].copy_from_slice(&rng.next_u64().to_le_bytes());
     let mut replica = Log::builder("sim").replica_sim(&disk).unwrap();
     replica.create(identity, plan.first_seq).unwrap();
     all.iter().for_each(|batches| replica.append(batches).unwrap());
     replica.retain(&plan.point).unwrap();
     replica.promote().unwrap();
-    let named = plan.point.checkpoint.as_ref().and_then(|it| it.payload[..].try_into().ok());
-    let machine =
-        Machine::open(disk, identity.kind == Some(Kind::Kv), tree, named.map(Position::from_bytes));
-    if let Open::Kv(store) = &machine.open {
-        assert_eq!(Content::from_iter(store.items().unwrap()), machine.content, "{plan:?}");
+    if identity.kind == Some(Kind::Kv) {
+        let content = all.last().map(|last| tree[&last.last()].content.clone()).unwrap_or_default();
+        let store = DataWal::builder("sim").segment_bytes(4096).open_sim(&disk).unwrap();
+        assert_eq!(Content::from_iter(store.items().unwrap()), content, "{plan:?}");
     }
-    machine
+    disk
 }
