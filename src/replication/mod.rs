@@ -1,7 +1,53 @@
-//! Log shipping and shards.
+//! Log shipping and shards; see the [manual](crate::manual::replication).
+//!
+//! ```text
+//! Log ─► Feed ─► WalShipper ═══ Transport ═══ Follower ─► Replica
+//! ```
+//!
+//! A [`WalShipper`] serves a log's durable batches, and a [`Follower`] writes them to a replica.
+//! Shipping is asynchronous: an append never waits for a follower. A [`ShardRouter`] spreads keys
+//! over several logs.
+//!
+//! ```
+//! use std::time::Duration;
+//! use ringwal::Log;
+//! use ringwal::replication::{Follower, InProcessTransport, WalShipper};
+//!
+//! let dir = tempfile::tempdir()?;
+//! let log = Log::open(dir.path().join("leader"))?;
+//! let seq = log.append("one")?;
+//!
+//! let shipper = WalShipper::new(log.consumers());
+//! let mut follower = Follower::open(dir.path().join("standby"), "standby")?;
+//! let (near, far) = InProcessTransport::pair();
+//! std::thread::scope(|scope| {
+//!     scope.spawn(|| shipper.serve(near));
+//!     follower.catch_up(far)
+//! })?;
+//! assert!(shipper.wait_for("standby", seq, Duration::ZERO)?);
+//!
+//! follower.promote()?;
+//! assert_eq!(Log::open(dir.path().join("standby"))?.append("two")?, seq.next());
+//! # Ok::<(), Box<dyn std::error::Error>>(())
+//! ```
+
+mod follower;
+mod protocol;
+mod router;
+mod session;
+mod shipper;
+mod stream;
+mod transport;
 
 pub use crate::engine::batches::Batches;
 pub use crate::engine::consumer::feed::{Feed, Update};
 pub use crate::engine::copy::replica::Replica;
 pub use crate::engine::manifest::summary::{LogIdentity, RetentionPoint};
 pub use crate::shard::ShardId;
+pub use follower::{Follower, Progress};
+pub use router::ShardRouter;
+#[cfg(feature = "sim")]
+pub use shipper::SimSession;
+pub use shipper::WalShipper;
+pub use stream::StreamTransport;
+pub use transport::{InProcessTransport, Transport};

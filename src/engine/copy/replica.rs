@@ -41,6 +41,7 @@ use crate::segment::name::{
     state_name,
 };
 use crate::seq::Seq;
+use crate::shard::ShardId;
 
 /// The writer of a replica. A [`Follower`](crate::replication::Follower) drives it from a leader;
 /// use it directly to apply a [`Feed`](crate::replication::Feed) that arrives some other way.
@@ -225,6 +226,10 @@ impl Replica {
     /// The directory of the replica's files.
     pub fn dir(&self) -> &Path {
         self.storage.dir()
+    }
+
+    pub(crate) fn shard(&self) -> ShardId {
+        self.options.shard
     }
 
     /// The identity of the log that this replica copies; `None` until it is created.

@@ -1,0 +1,355 @@
+//! [`Follower`]: fetches a leader's batches, and writes them to a [`Replica`].
+//!
+//! 1. It acknowledges only the replica's durable position.
+//! 2. It removes records only when the leader reports a `truncate_after`.
+//! 3. Nothing on disk changes before a whole, valid update has arrived.
+//! 4. While it is behind, it asks for the next update before it writes this one, and syncs rarely.
+//!    Once it has caught up, it syncs each update, and its next request acknowledges that.
+//!
+//! Threading: one owner.
+
+use std::ops::ControlFlow;
+use std::path::Path;
+use std::time::{Duration, Instant};
+
+use crate::engine::Log;
+use crate::engine::consumer::feed::Update;
+use crate::engine::copy::replica::Replica;
+use crate::engine::manifest::summary::LogIdentity;
+use crate::engine::position::Position;
+use crate::error::{CONSUMER_NAME_BYTES_MAX, ConsumerError, Error, ReplicationError, Result};
+use crate::replication::protocol::{
+    REPLY_BYTES_MAX, Reply, Request, TIMEOUT_DEFAULT, WAIT_MAX, violation,
+};
+use crate::replication::transport::{Transport, ended, timed_out};
+use crate::segment::name::is_consumer_name;
+use crate::seq::Seq;
+use crate::wakers::may_block;
+
+/// A follower that is behind syncs after this many bytes.
+const UNSYNCED_BYTES_MAX: usize = 64 << 20;
+/// After this long without a batch, the replica's readers are shown its last one.
+const WAIT_AFTER_BATCHES: Duration = Duration::from_millis(20);
+
+/// Keeps a replica of a log that a [`WalShipper`](crate::replication::WalShipper) serves. The
+/// [module](crate::replication) has an example.
+///
+/// The replica has the leader's sequence numbers, times, batches and checkpoint, and frees what the
+/// leader frees. A new replica starts at the leader's first retained record.
+#[derive(Debug)]
+pub struct Follower {
+    replica: Replica,
+    name: String,
+    timeout: Duration,
+}
+
+/// How far a [`Follower`] has come.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Progress {
+    /// The last record that is durable in the replica.
+    pub durable_seq: Seq,
+    /// The last record that was durable on the leader when it last replied.
+    pub leader_seq: Seq,
+}
+
+impl Progress {
+    /// The number of the leader's records that are not yet durable in the replica.
+    pub fn lag_records(&self) -> u64 {
+        self.leader_seq.get().saturating_sub(self.durable_seq.get())
+    }
+}
+
+type OnProgress<'a> = &'a mut dyn FnMut(Progress) -> ControlFlow<()>;
+
+impl Follower {
+    /// Opens and locks the replica in `dir`. A new replica is created when the leader first
+    /// answers. `name` is the follower's consumer on the leader; each follower needs its own.
+    ///
+    /// # Errors
+    ///
+    /// As [`new`](Self::new) and [`Builder::replica`](crate::Builder::replica).
+    pub fn open(dir: impl AsRef<Path>, name: &str) -> Result<Follower> {
+        Follower::new(Log::builder(dir.as_ref()).replica()?, name)
+    }
+
+    /// Like [`open`](Self::open), for a replica with options, such as a shard.
+    ///
+    /// # Errors
+    ///
+    /// [`ConsumerError::InvalidName`].
+    pub fn new(replica: Replica, name: &str) -> Result<Follower> {
+        if !is_consumer_name(name) {
+            let name = name.chars().take(2 * CONSUMER_NAME_BYTES_MAX).collect();
+            return Err(ConsumerError::InvalidName { name }.into());
+        }
+        Ok(Follower { replica, name: name.to_owned(), timeout: TIMEOUT_DEFAULT })
+    }
+
+    /// The longest time to send or receive one message; 30 seconds by default. An idle leader gets
+    /// one more second.
+    #[must_use]
+    pub fn timeout(self, timeout: Duration) -> Follower {
+        Follower { timeout, ..self }
+    }
+
+    /// The position of the replica's last durable record; `None` until the replica is created.
+    pub fn position(&self) -> Option<Position> {
+        self.replica.position()
+    }
+
+    /// The replica.
+    pub fn replica(&self) -> &Replica {
+        &self.replica
+    }
+
+    /// Returns the replica, for example to [`rewind`](Replica::rewind) it after a divergence.
+    pub fn into_replica(self) -> Replica {
+        self.replica
+    }
+
+    /// Makes the replica an ordinary log, in one durable step. Returns its last record. Stop the
+    /// leader first: nothing prevents both from accepting appends.
+    ///
+    /// # Errors
+    ///
+    /// As [`Replica::promote`].
+    pub fn promote(self) -> Result<Seq> {
+        self.replica.promote()
+    }
+
+    /// Follows the leader until `on_progress` returns `Break`. It is called after each update, and
+    /// about once a second while the leader is idle.
+    ///
+    /// # Errors
+    ///
+    /// After [`ReplicationError::Connection`], call this again with a new transport. The other
+    /// errors need an operator: [`ReplicationError::Diverged`], [`ReplicationError::Gap`],
+    /// [`ReplicationError::OtherLog`], [`ReplicationError::Refused`],
+    /// [`ReplicationError::Version`], [`ReplicationError::Protocol`], and those of
+    /// [`Replica::append`] and [`Replica::rewind`].
+    pub fn follow(
+        &mut self,
+        mut transport: impl Transport,
+        mut on_progress: impl FnMut(Progress) -> ControlFlow<()>,
+    ) -> Result<Progress> {
+        self.run(&mut transport, Some(&mut on_progress))
+    }
+
+    /// Copies at least the records that the leader knows to be durable now, and returns.
+    ///
+    /// # Errors
+    ///
+    /// As [`follow`](Self::follow).
+    pub fn catch_up(&mut self, mut transport: impl Transport) -> Result<Progress> {
+        self.run(&mut transport, None)
+    }
+
+    fn run(
+        &mut self,
+        transport: &mut dyn Transport,
+        on_progress: Option<OnProgress<'_>>,
+    ) -> Result<Progress> {
+        may_block()?;
+        let written = self.position().map(|_| self.replica.sync()).transpose()?;
+        let mut link = Link { transport, timeout: self.timeout, id: 0 };
+        let Reply::Welcome(leader) = link.call(&Request::Hello { name: self.name.clone() })? else {
+            return Err(unexpected());
+        };
+        let replica = &mut self.replica;
+        let is_other_id = replica.identity().is_some_and(|own| own.id != leader.id);
+        if leader.shard != replica.shard()
+            || is_other_id && !written.is_some_and(|it| it.is_identified())
+        {
+            return Err(ReplicationError::OtherLog.into());
+        }
+        let mut session =
+            Session { link, replica, leader, is_other_id, is_adopted: false, written, unsynced: 0 };
+        let result = session.run(on_progress);
+        // Also after an error, so that the next session continues after what has arrived.
+        let published = self.position().map_or(Ok(()), |_| self.replica.publish());
+        match (result, published) {
+            (Ok(_) | Err(Error::Replication(ReplicationError::Connection { .. })), Err(error)) => {
+                Err(error)
+            }
+            (result, _) => result,
+        }
+    }
+}
+
+fn unexpected() -> Error {
+    violation("a reply does not fit its request")
+}
+
+/// Matches replies with requests.
+struct Link<'a> {
+    transport: &'a mut dyn Transport,
+    timeout: Duration,
+    id: u64,
+}
+
+impl Link<'_> {
+    fn send(&mut self, request: &Request) -> Result<()> {
+        self.id += 1;
+        self.transport.send(request.encode(self.id), self.timeout)
+    }
+
+    /// The reply to the last request. A refusal is an error.
+    fn receive(&mut self) -> Result<Reply> {
+        let (started, timeout) = (Instant::now(), self.timeout.saturating_add(WAIT_MAX));
+        loop {
+            let left = timeout.checked_sub(started.elapsed()).ok_or_else(timed_out)?;
+            return match Reply::decode(self.transport.receive(REPLY_BYTES_MAX, left)?)? {
+                (id, _) if id != self.id => continue,
+                (_, Reply::Refused { is_retryable: true, text }) => {
+                    Err(ended(format!("the leader is not ready: {text}")))
+                }
+                (_, Reply::Refused { text: reason, .. }) => {
+                    Err(ReplicationError::Refused { reason }.into())
+                }
+                (_, reply) => Ok(reply),
+            };
+        }
+    }
+
+    fn call(&mut self, request: &Request) -> Result<Reply> {
+        self.send(request).and_then(|()| self.receive())
+    }
+}
+
+/// The follower's side of one connection, after the greeting.
+struct Session<'a> {
+    link: Link<'a>,
+    replica: &'a mut Replica,
+    leader: LogIdentity,
+    is_other_id: bool,
+    is_adopted: bool,
+    /// The last record that was received; `None` until the replica is created.
+    written: Option<Position>,
+    unsynced: usize,
+}
+
+impl Session<'_> {
+    /// Without `on_progress`, this ends once the replica has caught up.
+    fn run(&mut self, mut on_progress: Option<OnProgress<'_>>) -> Result<Progress> {
+        let (mut goal, mut is_stopping) = (Seq::new(u64::MAX), false);
+        self.fetch(Duration::ZERO)?;
+        let leader_seq = loop {
+            let (start, update) = match self.link.receive()? {
+                Reply::Update { start, update } => (start, update),
+                reply => {
+                    self.reconcile(&reply)?;
+                    self.fetch(Duration::ZERO)?;
+                    continue;
+                }
+            };
+            let last = self.accept(start, &update)?;
+            let is_idle = update.batches.is_none();
+            let is_fetching = !is_idle && last < update.end_seq && !is_stopping;
+            let sent = if is_fetching { self.fetch(Duration::ZERO) } else { Ok(()) };
+            self.write(&update, is_fetching).and(sent)?;
+            goal = goal.min(update.end_seq);
+            is_stopping = is_stopping
+                || match &mut on_progress {
+                    Some(on_progress) => on_progress(self.progress(update.end_seq)).is_break(),
+                    None => is_idle || last >= goal && self.replica.is_complete(),
+                };
+            match (is_fetching, is_stopping) {
+                (true, _) => {}
+                (false, true) => break update.end_seq,
+                (false, false) => {
+                    self.fetch(if is_idle { WAIT_MAX } else { WAIT_AFTER_BATCHES })?
+                }
+            }
+        };
+        match self.link.call(&Request::Close { durable: self.durable() })? {
+            Reply::Closed => Ok(self.progress(leader_seq)),
+            _ => Err(unexpected()),
+        }
+    }
+
+    fn durable(&self) -> Position {
+        self.replica.position().unwrap_or(Position::unidentified(Seq::NONE))
+    }
+
+    fn progress(&self, leader_seq: Seq) -> Progress {
+        Progress { durable_seq: self.durable().seq, leader_seq }
+    }
+
+    fn fetch(&mut self, wait: Duration) -> Result<()> {
+        self.link.send(&Request::Fetch { after: self.written, durable: self.durable(), wait })
+    }
+
+    /// Checks that an update continues the replica, or creates the replica for it. Returns the
+    /// last record that has now been received.
+    fn accept(&mut self, start: Seq, update: &Update) -> Result<Seq> {
+        match self.written {
+            Some(written) if written.seq.next() != start => {
+                let next = written.seq.next();
+                return Err(violation(format!("it sent record {start} in place of {next}")));
+            }
+            Some(_) if !self.is_adopted => self.replica.adopt(self.leader)?,
+            Some(_) => {}
+            None => self.replica.create(self.leader, start)?,
+        }
+        self.is_adopted = true;
+        let before = self.written.unwrap_or(self.durable());
+        Ok(self.written.insert(update.batches.as_ref().map_or(before, |it| it.last())).seq)
+    }
+
+    fn write(&mut self, update: &Update, is_behind: bool) -> Result<()> {
+        if let Some(batches) = &update.batches {
+            self.replica.append(batches)?;
+            self.unsynced += batches.as_bytes().len();
+        }
+        match &update.point {
+            Some(point) => self.replica.retain(point)?,
+            None if update.batches.is_none() => self.replica.publish()?,
+            None => {}
+        }
+        if !is_behind || self.unsynced >= UNSYNCED_BYTES_MAX {
+            self.replica.sync()?;
+            self.unsynced = 0;
+        }
+        Ok(())
+    }
+
+    /// Handles a leader that cannot continue the replica. Only a rewind is not an error.
+    fn reconcile(&mut self, reply: &Reply) -> Result<()> {
+        let last = self.written.ok_or_else(unexpected)?.seq;
+        let error = match *reply {
+            Reply::Rewound { seq } if seq < last => {
+                self.replica.rewind(seq)?;
+                self.written = self.replica.position();
+                return Ok(());
+            }
+            Reply::Gap { .. } if self.is_other_id => ReplicationError::OtherLog,
+            Reply::Gap { first_seq } => ReplicationError::Gap { next_seq: last.next(), first_seq },
+            Reply::Diverged { first_seq } => match self.last_common(first_seq)? {
+                None if self.is_other_id => ReplicationError::OtherLog,
+                last_common => ReplicationError::Diverged { seq: last, last_common },
+            },
+            _ => return Err(unexpected()),
+        };
+        // A courtesy, so that the leader does not report a lost connection.
+        let _closed = self.link.call(&Request::Close { durable: self.durable() });
+        Err(error.into())
+    }
+
+    /// Bisects for the last record that both logs have. Two histories never join again.
+    fn last_common(&mut self, leader_first: Seq) -> Result<Option<Seq>> {
+        let (mut high, own) = (self.replica.sync()?.seq.get(), self.replica.consumers());
+        let (mut low, mut common) = (own.state()?.first_seq.max(leader_first.get()), None);
+        while low <= high {
+            let seq = Seq::new(low + (high - low) / 2);
+            let Reply::Probed(theirs) = self.link.call(&Request::Probe { seq })? else {
+                return Err(unexpected());
+            };
+            match theirs.is_some() && theirs == own.position(seq)? {
+                true => (low, common) = (seq.get() + 1, Some(seq)),
+                false => high = seq.get() - 1,
+            }
+        }
+        Ok(common)
+    }
+}

@@ -1,0 +1,260 @@
+//! The messages of log shipping. The follower sends a request, and the leader sends one reply.
+//!
+//! ```text
+//! version (1) | type (1) | request id (8) | fields | CRC-32C of all that precedes it (4)
+//! ```
+//!
+//! 1. Numbers are little-endian. Every version keeps the version first and the checksum last.
+//! 2. Request ids increase. The leader ignores a request that is not the newest, and the follower
+//!    ignores a reply to another request, so a transport may repeat and delay messages.
+//! 3. Decoding checks all that a message says about itself, and allocates no more than its size.
+
+use std::time::Duration;
+
+use crate::crc;
+use crate::engine::batches::Batches;
+use crate::engine::consumer::feed::Update;
+use crate::engine::manifest::summary::{LogIdentity, RetentionPoint};
+use crate::engine::position::Position;
+use crate::error::{Error, ReplicationError, Result};
+use crate::format::PAYLOAD_MAX;
+use crate::seq::Seq;
+
+const VERSION: u8 = 1;
+const CRC_BYTES: usize = 4;
+const TEXT_BYTES_MAX: usize = 2048;
+
+pub(super) const REQUEST_BYTES_MAX: usize = 256;
+pub(super) const REPLY_BYTES_MAX: usize = Batches::BYTES_MAX + PAYLOAD_MAX + 256;
+/// The longest time for which a leader holds a request while it has no batch.
+pub(super) const WAIT_MAX: Duration = Duration::from_secs(1);
+pub(super) const TIMEOUT_DEFAULT: Duration = Duration::from_secs(30);
+
+#[derive(Debug)]
+pub(super) enum Request {
+    Hello {
+        name: String,
+    },
+    /// Asks for the batches after `after`, and acknowledges `durable`. A new replica has neither.
+    Fetch {
+        after: Option<Position>,
+        durable: Position,
+        wait: Duration,
+    },
+    /// Asks for the position of a record.
+    Probe {
+        seq: Seq,
+    },
+    Close {
+        durable: Position,
+    },
+}
+
+#[derive(Debug)]
+pub(super) enum Reply {
+    Welcome(LogIdentity),
+    /// `start` is the first record of the batches, or the next record if there are none.
+    Update {
+        start: Seq,
+        update: Update,
+    },
+    Rewound {
+        seq: Seq,
+    },
+    Diverged {
+        first_seq: Seq,
+    },
+    Gap {
+        first_seq: Seq,
+    },
+    Refused {
+        is_retryable: bool,
+        text: String,
+    },
+    Probed(Option<Position>),
+    Closed,
+}
+
+pub(super) fn violation(reason: impl Into<String>) -> Error {
+    ReplicationError::Protocol { reason: reason.into() }.into()
+}
+
+impl Request {
+    pub(super) fn encode(&self, id: u64) -> Vec<u8> {
+        match self {
+            Request::Hello { name } => seal(1, id, &[name.as_bytes()]),
+            Request::Fetch { after, durable, wait } => {
+                let wait = (wait.as_millis() as u16).to_le_bytes();
+                seal(2, id, &[&wait, &durable.to_bytes(), &optional(*after)])
+            }
+            Request::Probe { seq } => seal(3, id, &[&seq.get().to_le_bytes()]),
+            Request::Close { durable } => seal(4, id, &[&durable.to_bytes()]),
+        }
+    }
+
+    pub(super) fn decode(message: &[u8]) -> Result<(u64, Request)> {
+        let (kind, id, mut fields) = unseal(message, REQUEST_BYTES_MAX)?;
+        let request = match kind {
+            1 => Request::Hello { name: fields.text() },
+            2 => {
+                let wait = Duration::from_millis(u16::from_le_bytes(fields.array()?).into());
+                let (durable, after) = (fields.position()?, fields.optional()?);
+                Request::Fetch { after, durable, wait: wait.min(WAIT_MAX) }
+            }
+            3 => Request::Probe { seq: fields.seq()? },
+            4 => Request::Close { durable: fields.position()? },
+            _ => return Err(violation(format!("a message of type {kind} is not a request"))),
+        };
+        fields.end().map(|()| (id, request))
+    }
+}
+
+impl Reply {
+    pub(super) fn encode(&self, id: u64) -> Vec<u8> {
+        let number = |seq: &Seq| seq.get().to_le_bytes();
+        match self {
+            Reply::Welcome(identity) => seal(129, id, &[&identity.to_bytes()]),
+            Reply::Update { start, update: Update { batches, point, end_seq } } => {
+                let point = point.as_ref().map_or_else(Vec::new, RetentionPoint::to_bytes);
+                let starts = [u8::from(batches.as_ref().is_some_and(Batches::starts_segment))];
+                let batches = batches.as_ref().map_or(&[][..], Batches::as_bytes);
+                let length = (point.len() as u32).to_le_bytes();
+                seal(
+                    130,
+                    id,
+                    &[&number(start), &number(end_seq), &starts, &length, &point, batches],
+                )
+            }
+            Reply::Rewound { seq } => seal(131, id, &[&number(seq)]),
+            Reply::Diverged { first_seq } => seal(132, id, &[&number(first_seq)]),
+            Reply::Gap { first_seq } => seal(133, id, &[&number(first_seq)]),
+            Reply::Refused { is_retryable, text } => {
+                let text = &text.as_bytes()[..text.floor_char_boundary(TEXT_BYTES_MAX)];
+                seal(134, id, &[&[u8::from(*is_retryable)], text])
+            }
+            Reply::Probed(position) => seal(135, id, &[&optional(*position)]),
+            Reply::Closed => seal(136, id, &[]),
+        }
+    }
+
+    pub(super) fn decode(message: Vec<u8>) -> Result<(u64, Reply)> {
+        let (kind, id, mut fields) = unseal(&message, REPLY_BYTES_MAX)?;
+        let reply = match kind {
+            129 => Reply::Welcome(LogIdentity::from_bytes(fields.array()?)),
+            130 => return Ok((id, decode_update(message)?)),
+            131 => Reply::Rewound { seq: fields.seq()? },
+            132 => Reply::Diverged { first_seq: fields.seq()? },
+            133 => Reply::Gap { first_seq: fields.seq()? },
+            134 => Reply::Refused { is_retryable: fields.array()? != [0], text: fields.text() },
+            135 => Reply::Probed(fields.optional()?),
+            136 => Reply::Closed,
+            _ => return Err(violation(format!("a message of type {kind} is not a reply"))),
+        };
+        fields.end().map(|()| (id, reply))
+    }
+}
+
+/// Decodes an update whose checksum is valid. The batches keep the message's buffer.
+fn decode_update(mut message: Vec<u8>) -> Result<Reply> {
+    message.truncate(message.len() - CRC_BYTES);
+    let mut fields = Fields(&message);
+    let _version_type_and_id: [u8; 10] = fields.array()?;
+    let (start, end_seq, starts_segment) = (fields.seq()?, fields.seq()?, fields.array()? != [0]);
+    let length = u32::from_le_bytes(fields.array()?);
+    let bad_point = || violation("an update has an invalid retention point");
+    let point = Some(fields.take(length as usize)?).filter(|bytes| !bytes.is_empty());
+    let point = point.map(|it| RetentionPoint::from_bytes(it).ok_or_else(bad_point)).transpose()?;
+    let batches_at = message.len() - fields.0.len();
+    message.drain(..batches_at);
+    let batches = (!message.is_empty()).then(|| Batches::decode(message, starts_segment));
+    let batches =
+        batches.transpose().map_err(|error| violation(format!("a batch is invalid: {error}")))?;
+    let last = batches.as_ref().map_or(start.prev(), |it| it.last().seq);
+    let is_consistent = start >= Seq::FIRST
+        && batches.as_ref().is_none_or(|it| it.first_seq() == start)
+        && point.as_ref().is_none_or(|it| it.valid_from <= last)
+        && last <= end_seq;
+    match is_consistent {
+        true => Ok(Reply::Update { start, update: Update { batches, point, end_seq } }),
+        false => Err(violation("the sequence numbers of an update contradict each other")),
+    }
+}
+
+fn optional(position: Option<Position>) -> Vec<u8> {
+    position.map_or_else(Vec::new, |it| it.to_bytes().to_vec())
+}
+
+fn seal(kind: u8, id: u64, fields: &[&[u8]]) -> Vec<u8> {
+    let mut message = Vec::with_capacity(16 + fields.iter().map(|it| it.len()).sum::<usize>());
+    message.extend([VERSION, kind]);
+    message.extend(id.to_le_bytes());
+    fields.iter().for_each(|field| message.extend_from_slice(field));
+    message.extend(crc::append(0, &message).to_le_bytes());
+    message
+}
+
+/// Checks a message, and returns its type, its id and its fields.
+fn unseal(message: &[u8], bytes_max: usize) -> Result<(u8, u64, Fields<'_>)> {
+    check_size(message.len(), bytes_max)?;
+    let checked = message.split_last_chunk::<CRC_BYTES>();
+    let checked = checked.filter(|(body, crc)| crc::append(0, body).to_le_bytes() == **crc);
+    let mut fields = Fields(checked.ok_or_else(|| violation("a message has a wrong checksum"))?.0);
+    match fields.array()? {
+        [VERSION, kind] => Ok((kind, u64::from_le_bytes(fields.array()?), fields)),
+        [found, _] => Err(ReplicationError::Version { found, supported: VERSION }.into()),
+    }
+}
+
+pub(super) fn check_size(bytes: usize, bytes_max: usize) -> Result<()> {
+    match bytes <= bytes_max {
+        true => Ok(()),
+        false => Err(violation(format!("a message has {bytes} bytes; the limit is {bytes_max}"))),
+    }
+}
+
+/// The fields of a message that have not been read yet.
+struct Fields<'a>(&'a [u8]);
+
+impl<'a> Fields<'a> {
+    fn take(&mut self, bytes: usize) -> Result<&'a [u8]> {
+        self.0.split_off(..bytes).ok_or_else(|| violation("a message is too short"))
+    }
+
+    fn array<const N: usize>(&mut self) -> Result<[u8; N]> {
+        self.take(N).map(|bytes| std::array::from_fn(|at| bytes[at]))
+    }
+
+    fn seq(&mut self) -> Result<Seq> {
+        match u64::from_le_bytes(self.array()?) {
+            u64::MAX => Err(violation("a sequence number is out of range")),
+            number => Ok(Seq::new(number)),
+        }
+    }
+
+    fn position(&mut self) -> Result<Position> {
+        let bytes = self.array()?;
+        Fields(&bytes).seq().map(|_| Position::from_bytes(bytes))
+    }
+
+    /// A position, unless the message ends here.
+    fn optional(&mut self) -> Result<Option<Position>> {
+        (!self.0.is_empty()).then(|| self.position()).transpose()
+    }
+
+    /// The rest of the message as text that is safe to print.
+    fn text(&mut self) -> String {
+        let bytes = std::mem::take(&mut self.0);
+        let mut text = String::new();
+        for char in String::from_utf8_lossy(&bytes[..bytes.len().min(TEXT_BYTES_MAX)]).chars() {
+            match char {
+                '"' | '\'' | '\\' => text.push(char),
+                _ => text.extend(char.escape_debug()),
+            }
+        }
+        text
+    }
+
+    fn end(self) -> Result<()> {
+        if self.0.is_empty() { Ok(()) } else { Err(violation("a message is too long")) }
+    }
+}

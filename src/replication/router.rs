@@ -1,0 +1,107 @@
+//! [`ShardRouter`]: maps keys to shards, and keeps the number of shards from changing.
+
+use std::path::{Path, PathBuf};
+
+use crate::engine::Log;
+use crate::engine::options::between;
+use crate::error::{Error, ReplicationError, Result};
+use crate::kind::{LABEL_BYTES, NO_LABEL};
+use crate::segment::name::{EVENTS_DIR, state_name};
+use crate::seq::Seq;
+use crate::shard::ShardId;
+
+/// Maps a key to one of a fixed number of shards.
+///
+/// The shard of a key is the first 8 bytes of its BLAKE3 hash, read as a little-endian number,
+/// modulo the count. This mapping never changes.
+///
+/// ```
+/// use ringwal::Log;
+/// use ringwal::replication::ShardRouter;
+///
+/// let dir = tempfile::tempdir()?;
+/// let open = |shard, label| Log::builder(dir.path()).shard(shard).label(label).open();
+/// let router = ShardRouter::new(4)?;
+/// let logs = router.open(dir.path(), open)?;
+/// logs[usize::from(router.shard_of("customer-17").get())].append("paid")?;
+/// drop(logs);
+/// assert!(ShardRouter::new(8)?.open(dir.path(), open).is_err());
+/// # Ok::<(), Box<dyn std::error::Error>>(())
+/// ```
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct ShardRouter {
+    count: u16,
+}
+
+impl ShardRouter {
+    /// A router for the shards `0..count`.
+    ///
+    /// # Errors
+    ///
+    /// [`Error::Option`] if `count` is 0.
+    pub fn new(count: u16) -> Result<ShardRouter> {
+        between("shard_count", count.into(), (1, u16::MAX.into())).map(|()| ShardRouter { count })
+    }
+
+    /// The number of shards.
+    pub fn count(self) -> u16 {
+        self.count
+    }
+
+    /// The shard of a key.
+    pub fn shard_of(self, key: impl AsRef<[u8]>) -> ShardId {
+        let hash = blake3::hash(key.as_ref());
+        let number = u64::from_le_bytes(std::array::from_fn(|at| hash.as_bytes()[at]));
+        ShardId((number % u64::from(self.count)) as u16)
+    }
+
+    /// Opens or creates every shard in `dir`, and returns them in order. `open` must pass both of
+    /// its arguments to the builder: the label, such as `of-00008`, stores the count.
+    ///
+    /// # Errors
+    ///
+    /// [`ReplicationError::ShardCount`], before any shard is opened, if `dir` has another number of
+    /// shards. A log with records and no label counts as one shard. [`Error::OtherLabel`] if `open`
+    /// did not set the label. Otherwise the first error of `open`.
+    pub fn open<T>(
+        self,
+        dir: impl AsRef<Path>,
+        mut open: impl FnMut(ShardId, [u8; LABEL_BYTES]) -> Result<T>,
+    ) -> Result<Vec<T>> {
+        let (dir, text) = (dir.as_ref(), format!("of-{:05}", self.count));
+        let wanted: [u8; LABEL_BYTES] = std::array::from_fn(|at| text.as_bytes()[at]);
+        if let Some(path) = first_shard(dir)
+            && let Some(found) = stored_count(&path)?.filter(|&found| found != self.count)
+        {
+            return Err(ReplicationError::ShardCount { path, found, wanted: self.count }.into());
+        }
+        let mut shards = vec![open(ShardId::SINGLE, wanted)?];
+        if let Some(path) = first_shard(dir) {
+            let found = Log::builder(&path).consumers().identity()?.label;
+            if found != wanted {
+                return Err(Error::OtherLabel { path, found, wanted });
+            }
+        }
+        for shard in 1..self.count {
+            shards.push(open(ShardId(shard), wanted)?);
+        }
+        Ok(shards)
+    }
+}
+
+/// The directory with the `state` file of shard 0, if there is one.
+fn first_shard(dir: &Path) -> Option<PathBuf> {
+    let mut dirs = [dir.to_path_buf(), dir.join(EVENTS_DIR)].into_iter();
+    dirs.find(|dir| dir.join(state_name(ShardId::SINGLE)).exists())
+}
+
+/// The number of shards that shard 0 in `dir` was written with, if it tells.
+fn stored_count(dir: &Path) -> Result<Option<u16>> {
+    let log = Log::builder(dir).consumers();
+    let state = log.state()?;
+    if state.label == NO_LABEL {
+        let is_used = state.first_seq > 1 || log.position(Seq::FIRST)?.is_some();
+        return Ok(is_used.then_some(1));
+    }
+    Ok(str::from_utf8(&state.label).ok().and_then(|it| it.strip_prefix("of-")?.parse().ok()))
+}
