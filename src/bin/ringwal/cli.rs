@@ -10,18 +10,21 @@ use crate::commands::checkpoint::CheckpointArgs;
 use crate::commands::consumers::ConsumersArgs;
 use crate::commands::dump::DumpArgs;
 use crate::commands::export::ExportArgs;
+use crate::commands::follow::FollowArgs;
 use crate::commands::import::ImportArgs;
 use crate::commands::inspect::InspectArgs;
+use crate::commands::promote::PromoteArgs;
 use crate::commands::recover::RecoverArgs;
 use crate::commands::salvage::SalvageArgs;
 use crate::commands::shell_files::{CompletionsArgs, ManArgs};
+use crate::commands::ship::ShipArgs;
 use crate::commands::stat::StatArgs;
 use crate::commands::tail::TailArgs;
 use crate::commands::truncate::TruncateArgs;
 use crate::commands::verify::VerifyArgs;
 use crate::commands::{
-    append, backup, checkpoint, consumers, dump, export, import, inspect, recover, salvage,
-    shell_files, stat, tail, truncate, verify,
+    append, backup, checkpoint, consumers, dump, export, follow, import, inspect, promote, recover,
+    salvage, shell_files, ship, stat, tail, truncate, verify,
 };
 use crate::lab::bench::BenchArgs;
 use crate::lab::probe::ProbeArgs;
@@ -44,11 +47,13 @@ Exit codes, the same for every command:
   1  Failure: a damaged log; a failing or full disk; an unavailable backend; a log in use;
      unreadable, malformed or oversized input; a write error on standard output or error; the
      reader of --acks exited; soak found a violated invariant; a signal stopped probe or bench;
-     salvage lost records, even if it created the new log; a consumer is in use or cannot resume.
+     salvage lost records, even if it created the new log; a consumer is in use or cannot resume;
+     a replica is incomplete or cannot follow its leader; a peer refused or broke the protocol.
   2  Invalid request; nothing was changed: an unknown option or a value out of range; not a log;
      a missing shard; a log of a newer version or, for append, of a kind other than raw; a
      missing or unreadable path; a target directory that is not empty; a bad or unknown consumer
-     name.";
+     name; writing to a replica; following into or promoting a log that is not a replica; a leader
+     with another log or protocol version.";
 
 /// Write, read, inspect, repair and benchmark write-ahead logs.
 #[derive(Debug, Parser)]
@@ -88,6 +93,12 @@ pub(crate) enum Command {
     Truncate(TruncateArgs),
     /// Copy a log into a new directory, even while it is being written.
     Backup(BackupArgs),
+    /// Serve a log to `follow` on standard input and output.
+    Ship(ShipArgs),
+    /// Keep a replica of a log up to date, through a command such as ssh.
+    Follow(FollowArgs),
+    /// Make a replica an ordinary log that can be written.
+    Promote(PromoteArgs),
     /// Measure a disk for about 20 seconds, and recommend uses and settings.
     Probe(ProbeArgs),
     /// Benchmark a log against file system baselines, and verify every acknowledged record.
@@ -120,6 +131,9 @@ impl Command {
             Command::Consumers(args) => consumers::run(args),
             Command::Truncate(args) => truncate::run(args),
             Command::Backup(args) => backup::run(args),
+            Command::Ship(args) => ship::run(args),
+            Command::Follow(args) => follow::run(args),
+            Command::Promote(args) => promote::run(args),
             Command::Probe(args) => probe::run(args),
             Command::Bench(args) => bench::run(args),
             Command::Soak(args) => soak::run(args),

@@ -27,7 +27,9 @@ use crate::format::{BatchHeader, State};
 use crate::io::{Access, StdStorage, Storage};
 use crate::kind::Kind;
 use crate::segment::headers::Headers;
-use crate::segment::name::{count_truncated, is_spare, segments_among, state_name};
+use crate::segment::name::{
+    count_truncated, incomplete_name, is_spare, replica_name, segments_among, state_name,
+};
 use crate::seq::Seq;
 use crate::shard::ShardId;
 
@@ -70,6 +72,8 @@ pub struct LogStats {
     pub is_closed: bool,
     /// Whether the `state` file is missing or unreadable.
     pub is_state_lost: bool,
+    /// Whether the log is a replica that has not been promoted.
+    pub is_replica: bool,
     /// Unacknowledged losses from earlier opens.
     pub losses: Vec<Loss>,
     /// Records per batch.
@@ -157,6 +161,7 @@ impl Builder {
             checkpoint: None,
             is_closed: false,
             is_state_lost: false,
+            is_replica: false,
             losses: Vec::new(),
             batch_records: Histogram::default(),
             batch_bytes: Histogram::default(),
@@ -252,6 +257,8 @@ impl LogStats {
         };
         self.take_state(state.as_ref());
         self.losses = losses_among(storage.dir(), self.shard, &names);
+        let markers = [replica_name(self.shard), incomplete_name(self.shard)];
+        self.is_replica = markers.iter().any(|marker| names.contains(marker));
         self.spares = (0, 0);
         for name in names.iter().filter(|name| is_spare(self.shard, name)) {
             if let Some(file) = or_gone(storage.open(name, Access::Read))? {

@@ -10,10 +10,9 @@ use ringwal::replication::ShardId;
 use ringwal::{ConsumerError, ConsumerInfo, ConsumerOptions, Error, Log, TailFrom};
 use serde_json::{Value, json};
 
+use crate::options::consumer_limits::{Limit, parse_idle, parse_lag};
 use crate::options::log_dir::{log_dir, require_log};
-use crate::options::parse::parse_bytes;
 use crate::options::range::parse_start;
-use crate::options::retention::parse_age;
 use crate::output::exit::{FAILED, Failure};
 use crate::output::json::exact;
 use crate::output::stdio::{print, say};
@@ -61,18 +60,6 @@ pub(crate) struct ConsumersArgs {
     /// The shard, if the directory holds several logs.
     #[arg(long, value_name = "N", default_value_t = 0)]
     shard: u16,
-}
-
-/// A limit, or none.
-#[derive(Clone, Copy, Debug)]
-struct Limit<T>(Option<T>);
-
-fn parse_lag(text: &str) -> Result<Limit<u64>, String> {
-    (text != "none").then(|| parse_bytes(text)).transpose().map(Limit)
-}
-
-fn parse_idle(text: &str) -> Result<Limit<Duration>, String> {
-    (text != "none").then(|| parse_age(text)).transpose().map(Limit)
 }
 
 pub(crate) fn run(args: &ConsumersArgs) -> Result<ExitCode, Failure> {

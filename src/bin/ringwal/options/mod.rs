@@ -1,5 +1,6 @@
 //! Options and value parsers that several commands share.
 
+pub(crate) mod consumer_limits;
 pub(crate) mod engine;
 pub(crate) mod format;
 pub(crate) mod log_dir;

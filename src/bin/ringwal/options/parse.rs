@@ -57,6 +57,11 @@ pub(crate) fn parse_secs(text: &str) -> Result<Duration, String> {
     parse_duration(text, SECOND, Duration::from_millis(1)..=Duration::from_mins(10))
 }
 
+/// Parses the timeout of a connection.
+pub(crate) fn parse_timeout(text: &str) -> Result<Duration, String> {
+    parse_duration(text, SECOND, Duration::from_secs(1)..=Duration::from_hours(24))
+}
+
 /// Parses a duration such as `20s`, `1.5h` or `2h 30m`. A bare number is a multiple of `bare_unit`.
 pub(crate) fn parse_duration(
     text: &str,

@@ -12,7 +12,7 @@ use std::fmt;
 use std::io;
 use std::path::PathBuf;
 
-use ringwal::{ConsumerError, Error};
+use ringwal::{ConsumerError, Error, ReplicationError};
 
 use crate::util::system::{Limit, errno, has_errno, soft_limit};
 
@@ -102,6 +102,13 @@ pub(crate) fn code_of(error: &Error) -> u8 {
             | ConsumerError::NotFound { .. }
             | ConsumerError::TooMany { .. },
         )
+        | Error::Replication(
+            ReplicationError::IsReplica { .. }
+            | ReplicationError::NotReplica { .. }
+            | ReplicationError::OtherLog
+            | ReplicationError::ShardCount { .. }
+            | ReplicationError::Version { .. },
+        )
         | Error::NotALog { .. }
         | Error::NotEmpty { .. }
         | Error::OtherKind { .. }
@@ -142,6 +149,12 @@ fn fmt_error(error: &Error, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         | Error::Diverged { consumer: Some(name), .. } => {
             write!(f, "{error} (ringwal consumers DIR --reset {name} --from SEQ|first)")
         }
+        Error::Replication(ReplicationError::Diverged { last_common: Some(seq), .. }) => {
+            write!(f, "{error} (ringwal promote DIR, or ringwal follow DIR --rewind-to {seq})")
+        }
+        Error::Replication(
+            ReplicationError::Diverged { .. } | ReplicationError::IsReplica { .. },
+        ) => write!(f, "{error} (ringwal promote DIR)"),
         Error::Import { .. } => write!(f, "{error} (--up-to-damage imports the records before it)"),
         Error::RecordTooLarge { .. } => {
             let option = "record_bytes_max";

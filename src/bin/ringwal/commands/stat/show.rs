@@ -30,7 +30,8 @@ impl fmt::Display for Page<'_> {
         let Page { stats, writer, dir, .. } = self;
         let kind = stats.kind.map_or_else(|| "a log".to_owned(), |kind| kind.to_string());
         let open = writer.map_or_else(String::new, |pid| format!(", open in process {pid}"));
-        writeln!(f, "{}: {kind}{open}", dir.display())?;
+        let replica = if stats.is_replica { "a replica of " } else { "" };
+        writeln!(f, "{}: {replica}{kind}{open}", dir.display())?;
         self.fmt_records(f)?;
         self.fmt_state(f)?;
         self.fmt_segments(f)
@@ -104,12 +105,16 @@ impl Page<'_> {
                 f,
                 "closed:     unknown, the state file is missing or damaged: ringwal verify {dir}"
             )?,
+            _ if stats.is_replica => {}
             (_, true, _) => writeln!(f, "closed:     cleanly")?,
             (_, _, Some(_)) => writeln!(f, "closed:     no, it is in use")?,
             _ => writeln!(f, "closed:     not cleanly; the next open will recover it")?,
         }
         for loss in &stats.losses {
             writeln!(f, "lost:       not acknowledged: {loss}")?;
+        }
+        if stats.is_replica {
+            return writeln!(f, "to free:    nothing; a replica frees what its leader frees");
         }
         if stats.kind.is_some_and(knows_what_it_needs) {
             return writeln!(f, "to free:    unknown; only the owning program knows what is live");
@@ -197,6 +202,7 @@ pub(super) fn to_json(stats: &LogStats, writer: Option<u32>) -> String {
             json!({ "seq": last.seq.get(), "time_nanos": last.time_nanos })
         }),
         "closed": stats.is_closed,
+        "replica": stats.is_replica,
         "state_lost": stats.is_state_lost,
         "losses": stats.losses.len(),
         "spares": stats.spares.0,

@@ -1,0 +1,194 @@
+//! `ringwal follow`: keeps a replica up to date from a command that runs `ringwal ship`.
+//!
+//! Only a lost connection is retried. Every child process is ended and reaped before the next one
+//! starts.
+
+use std::ffi::OsString;
+use std::ops::ControlFlow;
+use std::path::PathBuf;
+use std::process::{Child, Command, ExitCode, ExitStatus, Stdio};
+use std::time::{Duration, Instant};
+
+use crossbeam_channel::{Receiver, RecvTimeoutError, select};
+use ringwal::replication::{Follower, Progress, ShardId, StreamTransport};
+use ringwal::{Error, Log, ReplicationError, Seq};
+use serde_json::json;
+
+use crate::options::log_dir::{log_dir, require_log};
+use crate::options::parse::parse_timeout;
+use crate::output::exit::{Failure, USAGE};
+use crate::output::json::exact;
+use crate::output::stdio::{print, say};
+use crate::util::signal::{Stop, stop_on_signals};
+use crate::util::text::count;
+
+const BACKOFF_MIN: Duration = Duration::from_millis(100);
+const BACKOFF_MAX: Duration = Duration::from_secs(10);
+const REPORT_INTERVAL: Duration = Duration::from_secs(1);
+/// The time that a session gets to end after a signal, and a child to exit after its session.
+const GRACE: Duration = Duration::from_secs(2);
+/// The exit codes of a bad request, and of a shell that cannot run or find the command.
+const HOPELESS: [i32; 3] = [USAGE as i32, 126, 127];
+
+/// `ringwal follow`.
+#[derive(Debug, clap::Args)]
+#[command(after_help = "\
+Examples:
+  ringwal follow /srv/standby --name standby -- ssh db1 ringwal ship /srv/log
+  ringwal follow /mnt/copy --name copy --once -- ringwal ship /srv/log
+  ringwal follow /srv/standby --rewind-to 1200    # discard records after a divergence
+
+COMMAND runs without a shell. If the connection is lost, it runs again after 0.1 to 10 seconds. \
+The position and the lag are printed when they change, at most once a second. SIGINT and SIGTERM \
+stop the follower with exit code 0.
+
+The replica can be read like any log. It can be written after `ringwal promote`.")]
+pub(crate) struct FollowArgs {
+    /// The replica's directory. For a new replica, it must be missing or empty.
+    dir: PathBuf,
+    /// The follower's consumer on the leader. Each follower needs its own.
+    #[arg(long, value_name = "NAME", required_unless_present = "rewind_to")]
+    name: Option<String>,
+    /// Exit after catching up, and do not reconnect.
+    #[arg(long)]
+    once: bool,
+    /// Remove the replica's records after SEQ, and exit.
+    #[arg(long, value_name = "SEQ", conflicts_with_all = ["command", "once"])]
+    rewind_to: Option<u64>,
+    /// The longest time for one message, 1s to 24h. A bare number is in seconds.
+    #[arg(long, value_name = "DURATION", default_value = "30s", value_parser = parse_timeout)]
+    timeout: Duration,
+    /// Print one JSON object per report.
+    #[arg(long)]
+    json: bool,
+    /// The shard, if the directory holds several logs. Give `ship` the same one.
+    #[arg(long, value_name = "N", default_value_t = 0)]
+    shard: u16,
+    /// The command that runs `ringwal ship`, and its arguments.
+    #[arg(last = true, required_unless_present = "rewind_to")]
+    command: Vec<OsString>,
+}
+
+pub(crate) fn run(args: &FollowArgs) -> Result<ExitCode, Failure> {
+    if let Some(seq) = args.rewind_to {
+        return rewind(args, Seq::new(seq));
+    }
+    let stop = Stop::new();
+    stop_on_signals(&stop).map_err(|error| Failure::Setup("signals", error))?;
+    let replica = Log::builder(&args.dir).shard(ShardId::new(args.shard)).replica()?;
+    let name = args.name.as_deref().unwrap_or_default();
+    let mut follower = Follower::new(replica, name)?.timeout(args.timeout);
+    let (mut report, mut backoff) = (Report { json: args.json, last: None }, BACKOFF_MIN);
+    loop {
+        let mut printed = Ok(());
+        let (result, status) = connected(&args.command, &stop, |transport| match args.once {
+            true => follower.catch_up(transport),
+            false => follower.follow(transport, |progress| {
+                (printed, backoff) = (report.show(progress, REPORT_INTERVAL), BACKOFF_MIN);
+                let is_over = stop.is_stopped() || printed.is_err();
+                if is_over { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
+            }),
+        })?;
+        printed?;
+        let reason = match result {
+            Ok(progress) => {
+                return report.show(progress, Duration::ZERO).map(|()| ExitCode::SUCCESS);
+            }
+            Err(Error::Replication(ReplicationError::Connection { reason })) => reason,
+            Err(error) => return Err(error.into()),
+        };
+        match (stop.reason(), status.and_then(|status| status.code())) {
+            (Some(signal), _) if args.once => return Err(Failure::Stopped(signal)),
+            (Some(_), _) => return Ok(ExitCode::SUCCESS),
+            (_, Some(code)) if HOPELESS.contains(&code) => {
+                let program = args.command[0].display();
+                return Err(Failure::Request(format!(
+                    "{program} exited with code {code}; check the command after --"
+                )));
+            }
+            _ if args.once => {
+                return Err(Error::from(ReplicationError::Connection { reason }).into());
+            }
+            _ => say(format_args!("ringwal: connection lost: {reason}; next try in {backoff:?}"))?,
+        }
+        if stop.receiver().recv_timeout(backoff) == Err(RecvTimeoutError::Disconnected) {
+            return Ok(ExitCode::SUCCESS);
+        }
+        backoff = BACKOFF_MAX.min(2 * backoff);
+    }
+}
+
+fn rewind(args: &FollowArgs, seq: Seq) -> Result<ExitCode, Failure> {
+    let (dir, shard) = (log_dir(&args.dir), ShardId::new(args.shard));
+    require_log(&dir, shard)?;
+    let mut replica = Log::builder(&dir).shard(shard).replica()?;
+    let removed = replica.sync()?.seq().get().saturating_sub(seq.get());
+    replica.rewind(seq)?;
+    print(match args.json {
+        true => format!("{}\n", exact(json!({ "durable_seq": seq.get(), "removed": removed }))),
+        false => format!("removed {}; the replica ends at {seq}\n", count(removed, "record")),
+    })?;
+    Ok(ExitCode::SUCCESS)
+}
+
+/// Runs `session` on the streams of a new child process. Returns its result and the child's status.
+fn connected(
+    command: &[OsString],
+    stop: &Stop,
+    session: impl FnOnce(StreamTransport) -> ringwal::Result<Progress>,
+) -> Result<(ringwal::Result<Progress>, Option<ExitStatus>), Failure> {
+    let mut builder = Command::new(&command[0]);
+    let spawned = builder.args(&command[1..]).stdin(Stdio::piped()).stdout(Stdio::piped()).spawn();
+    let mut child = spawned.map_err(|error| Failure::Raw(command[0].clone().into(), error))?;
+    let pipes = child.stdout.take().zip(child.stdin.take()).expect("both streams are piped");
+    let (running, ended) = crossbeam_channel::bounded::<()>(0);
+    std::thread::scope(|scope| {
+        let watcher = std::thread::Builder::new().name("child".to_owned());
+        let watcher = watcher.spawn_scoped(scope, || reap(&mut child, stop, &ended));
+        let watcher = watcher.map_err(|error| Failure::Setup("a thread", error))?;
+        let result = StreamTransport::from_halves(pipes.0, pipes.1).and_then(session);
+        drop(running);
+        Ok((result, watcher.join().ok().flatten()))
+    })
+}
+
+/// Waits for the end of the session or a signal, and then ends the child. Killing the child also
+/// ends a session that is waiting for it.
+fn reap(child: &mut Child, stop: &Stop, ended: &Receiver<()>) -> Option<ExitStatus> {
+    select! {
+        recv(ended) -> _ => {}
+        recv(stop.receiver()) -> _ => {}
+    }
+    let started = Instant::now();
+    while matches!(child.try_wait(), Ok(None)) && started.elapsed() < GRACE {
+        // The standard library cannot wait for a child with a timeout.
+        std::thread::park_timeout(Duration::from_millis(2));
+    }
+    // This fails only if the child is gone.
+    let _killed = child.kill();
+    child.wait().ok()
+}
+
+/// Prints the follower's progress.
+struct Report {
+    json: bool,
+    last: Option<(Progress, Instant)>,
+}
+
+impl Report {
+    /// Prints `progress` if it is new, and the last report is at least `interval` old.
+    fn show(&mut self, progress: Progress, interval: Duration) -> Result<(), Failure> {
+        if self.last.is_some_and(|(last, at)| last == progress || at.elapsed() < interval) {
+            return Ok(());
+        }
+        self.last = Some((progress, Instant::now()));
+        let (durable, leader) = (progress.durable_seq.get(), progress.leader_seq.get());
+        let lag = progress.lag_records();
+        print(if self.json {
+            let value = json!({ "durable_seq": durable, "leader_seq": leader, "lag_records": lag });
+            format!("{}\n", exact(value))
+        } else {
+            format!("durable up to {durable}, leader at {leader}, lag {}\n", count(lag, "record"))
+        })
+    }
+}

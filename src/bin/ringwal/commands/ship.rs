@@ -1,0 +1,78 @@
+//! `ringwal ship`: serves a log to one follower on standard input and output.
+
+use std::io::{self, Read, Write};
+use std::path::PathBuf;
+use std::process::ExitCode;
+use std::time::Duration;
+
+use ringwal::replication::{ShardId, StreamTransport, WalShipper};
+use ringwal::{ConsumerOptions, Log};
+
+use crate::options::consumer_limits::{Limit, parse_idle, parse_lag};
+use crate::options::log_dir::log_dir;
+use crate::options::parse::parse_timeout;
+use crate::output::exit::Failure;
+use crate::output::stdio::{stdin, stdout, stdout_is_terminal};
+
+/// `ringwal ship`.
+#[derive(Debug, clap::Args)]
+#[command(after_help = "\
+Example, on the standby:
+  ringwal follow /srv/standby --name standby -- ssh db1 ringwal ship /srv/log
+
+ship is started by `ringwal follow`, and ends with it. The log may be in use. The follower is a \
+named consumer, so ship needs write access to DIR, and the log keeps the records that the follower \
+still needs, up to the limits.")]
+pub(crate) struct ShipArgs {
+    /// The log's directory, or the base directory of an event log.
+    dir: PathBuf,
+    /// The most bytes of the log that are kept for the follower [default for a new one: 1GiB]
+    #[arg(long, value_name = "BYTES|none", value_parser = parse_lag)]
+    lag_bytes_max: Option<Limit<u64>>,
+    /// How long a record is kept for a follower that is away [default for a new one: 7d]
+    #[arg(long, value_name = "DURATION|none", value_parser = parse_idle)]
+    idle_max: Option<Limit<Duration>>,
+    /// The longest time for one message, 1s to 24h. A bare number is in seconds.
+    #[arg(long, value_name = "DURATION", default_value = "30s", value_parser = parse_timeout)]
+    timeout: Duration,
+    /// The shard, if the directory holds several logs.
+    #[arg(long, value_name = "N", default_value_t = 0)]
+    shard: u16,
+}
+
+pub(crate) fn run(args: &ShipArgs) -> Result<ExitCode, Failure> {
+    if stdout_is_terminal() {
+        return Err(Failure::Request(
+            "ship writes a binary protocol, and standard output is a terminal; let `ringwal \
+             follow` start it, and do not give ssh the option -t"
+                .to_owned(),
+        ));
+    }
+    let options = ConsumerOptions::new();
+    let options = args.lag_bytes_max.map_or(options, |it| options.lag_bytes_max(it.0));
+    let options = args.idle_max.map_or(options, |it| options.idle_max(it.0));
+    // The session checks that this is a log, so that the follower learns if it is not.
+    let consumers = Log::builder(log_dir(&args.dir)).shard(ShardId::new(args.shard)).consumers();
+    let shipper = WalShipper::new(consumers).options(options).timeout(args.timeout);
+    shipper.serve(StreamTransport::new(StandardStreams)?)?;
+    Ok(ExitCode::SUCCESS)
+}
+
+/// Standard input and output as one stream that another thread can own.
+struct StandardStreams;
+
+impl Read for StandardStreams {
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        stdin().read(buffer)
+    }
+}
+
+impl Write for StandardStreams {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        stdout().write(bytes)
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        stdout().flush()
+    }
+}
