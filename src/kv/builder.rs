@@ -111,6 +111,8 @@ impl DataWalBuilder {
         batch_delay(delay: std::time::Duration);
         /// How recovery treats damage to acknowledged data; [`RecoveryPolicy::Strict`] by default.
         recovery(policy: RecoveryPolicy);
+        /// The shard, if the directory holds several stores.
+        shard(shard: crate::shard::ShardId);
     }
 
     /// Whether deleting a key that does not exist still writes a record; false by default.
