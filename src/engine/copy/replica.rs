@@ -5,7 +5,7 @@
 //! | file | meaning |
 //! |---|---|
 //! | `replica` | only a `Replica` may write the log; `promote` removes the file |
-//! | `replica.incomplete` | no valid retention point has arrived, so the log may not be read either |
+//! | `replica.incomplete` | no valid retention point has arrived, so the log cannot be opened |
 //!
 //! 1. The marker is durable before `state` exists.
 //! 2. Records are durable before `state` refers to them.

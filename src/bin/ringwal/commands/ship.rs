@@ -9,7 +9,7 @@ use ringwal::replication::{ShardId, StreamTransport, WalShipper};
 use ringwal::{ConsumerOptions, Log};
 
 use crate::options::consumer_limits::{Limit, parse_idle, parse_lag};
-use crate::options::log_dir::log_dir;
+use crate::options::log_dir::{log_dir, require_log};
 use crate::options::parse::parse_timeout;
 use crate::output::exit::Failure;
 use crate::output::stdio::{stdin, stdout, stdout_is_terminal};
@@ -51,10 +51,12 @@ pub(crate) fn run(args: &ShipArgs) -> Result<ExitCode, Failure> {
     let options = ConsumerOptions::new();
     let options = args.lag_bytes_max.map_or(options, |it| options.lag_bytes_max(it.0));
     let options = args.idle_max.map_or(options, |it| options.idle_max(it.0));
-    // The session checks that this is a log, so that the follower learns if it is not.
-    let consumers = Log::builder(log_dir(&args.dir)).shard(ShardId::new(args.shard)).consumers();
+    let (dir, shard) = (log_dir(&args.dir), ShardId::new(args.shard));
+    let consumers = Log::builder(&dir).shard(shard).consumers();
     let shipper = WalShipper::new(consumers).options(options).timeout(args.timeout);
-    shipper.serve(StreamTransport::new(StandardStreams)?)?;
+    let served = shipper.serve(StreamTransport::new(StandardStreams)?);
+    // Checked after the session, which tells the follower that there is no log.
+    served.or_else(|error| require_log(&dir, shard).and(Err(error)))?;
     Ok(ExitCode::SUCCESS)
 }
 
