@@ -17,6 +17,7 @@ mod interface;
 mod operator;
 mod probe;
 mod round_trip;
+mod shipping;
 mod soak;
 #[cfg(target_os = "linux")]
 mod stdio;

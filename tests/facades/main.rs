@@ -8,4 +8,5 @@ mod datawal;
 mod events;
 mod first_release;
 mod kv;
+mod shipping;
 mod streams;

@@ -106,8 +106,10 @@ fn assert_holds(name: &str) {
         target(bytes);
     }
     let asked = std::env::var("RINGWAL_FUZZ_CASES").ok().and_then(|cases| cases.parse().ok());
+    // Each case of this target starts a thread and a log.
+    let cases = if name == "shipping" { CASES / 8 } else { CASES };
     let config =
-        Config { cases: asked.unwrap_or(CASES), failure_persistence: None, ..Config::default() };
+        Config { cases: asked.unwrap_or(cases), failure_persistence: None, ..Config::default() };
     let mutations = prop::collection::vec(mutation(), 1..6);
     let cases = (any::<Index>(), any::<Index>(), 0..2_u8, mutations);
     let outcome = TestRunner::new(config).run(&cases, |(seed, other, how, mutations)| {
@@ -145,6 +147,11 @@ fn recovery_of_any_directory_shows_only_valid_records_and_shows_them_again() {
 #[test]
 fn the_reader_of_events_takes_any_directory() {
     assert_holds("events");
+}
+
+#[test]
+fn no_peer_changes_a_leader_or_damages_a_replica() {
+    assert_holds("shipping");
 }
 
 #[test]

@@ -8,6 +8,7 @@ mod forged;
 mod kv;
 mod log;
 mod seeds;
+mod shipping;
 mod space;
 mod streams;
 mod upgrade;

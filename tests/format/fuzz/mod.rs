@@ -2,4 +2,5 @@
 //! `fuzz_corpus` runs the same targets on a stable compiler.
 
 pub mod files;
+pub mod shipping;
 pub mod targets;

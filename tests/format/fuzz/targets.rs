@@ -24,12 +24,13 @@ pub type Target = (&'static str, fn(&[u8]));
 
 /// All of them.
 #[allow(dead_code, reason = "the fuzzer has one binary for each")]
-pub const TARGETS: [Target; 5] = [
+pub const TARGETS: [Target; 6] = [
     ("batch", batch),
     ("segment", segment),
     ("state", state),
     ("directory", directory),
     ("events", events),
+    ("shipping", super::shipping::shipping),
 ];
 
 fn split(input: &[u8], sign: fn(&mut [u8])) -> Option<(u8, Vec<u8>)> {

@@ -3,11 +3,15 @@
 
 use std::fs;
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 
 use ringwal::format::{State, state_file};
+use ringwal::replication::{SimSession, Transport, WalShipper};
 use ringwal::wal::format::{EventRecord, encode_batch};
+use ringwal::{Seq, SimDisk};
 
 use crate::fuzz::files::{LOG_ID, SEGMENT, gathered, pack};
+use crate::fuzz::shipping::{follower, leader};
 
 /// The inputs to begin with, with their names.
 pub(crate) fn seeds(target: &str) -> Vec<(String, Vec<u8>)> {
@@ -28,6 +32,7 @@ pub(crate) fn seeds(target: &str) -> Vec<(String, Vec<u8>)> {
         "state" => with_how("state_"),
         "directory" => directories(),
         "events" => event_logs(),
+        "shipping" => sessions(),
         other => unreachable!("no target {other}"),
     }
 }
@@ -90,4 +95,41 @@ fn event_logs() -> Vec<(String, Vec<u8>)> {
     ];
     let named = inputs.into_iter().map(|(name, input)| (name.to_owned(), input));
     named.chain(directories()).collect()
+}
+
+/// Connects a follower to a leader, and records the frames in both directions.
+struct Recorder {
+    session: SimSession,
+    reply: Vec<u8>,
+    requests: Vec<u8>,
+    replies: Vec<u8>,
+}
+
+impl Transport for Recorder {
+    fn send(&mut self, request: Vec<u8>, _: Duration) -> ringwal::Result<()> {
+        let frame = |it: &[u8]| [b"\x89RWS", &(it.len() as u32).to_le_bytes(), it].concat();
+        self.reply = self.session.reply(&request).unwrap();
+        self.requests.extend(frame(&request));
+        self.replies.extend(frame(&self.reply));
+        Ok(())
+    }
+
+    fn receive(&mut self, _: usize, _: Duration) -> ringwal::Result<Vec<u8>> {
+        Ok(self.reply.clone())
+    }
+}
+
+/// Both sides of a session with a whole log, and with a truncated one.
+fn sessions() -> Vec<(String, Vec<u8>)> {
+    let session = |first: u64| {
+        let log = leader();
+        log.truncate_before(Seq::new(first)).unwrap();
+        let (reply, requests, replies) = Default::default();
+        let session = WalShipper::new(log.consumers()).session_sim();
+        let mut recorder = Recorder { session, reply, requests, replies };
+        follower(&SimDisk::new(0)).catch_up(&mut recorder).unwrap();
+        [(1, recorder.replies), (3, recorder.requests)]
+            .map(|(how, frames)| (format!("from-{first}-{how}"), [vec![how], frames].concat()))
+    };
+    [1, 3].into_iter().flat_map(session).collect()
 }

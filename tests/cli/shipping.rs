@@ -1,0 +1,172 @@
+//! `ship`, `follow` and `promote`.
+//!
+//! `RINGWAL_SHIPPING_KILLS` sets how often the processes are killed. `RINGWAL_SHIPPING_VIA` is a
+//! command that runs `ringwal ship` on this machine, such as `ssh localhost`.
+
+use std::collections::BTreeMap;
+use std::io::{BufRead, Read};
+use std::path::Path;
+use std::process::{Command, Output};
+use std::time::Duration;
+
+use ringwal::replication::WalShipper;
+use ringwal::{Log, Seq};
+use serde_json::Value;
+use support::rng::Rng;
+
+use crate::command::{Writer, assert_exit, new_dir, parse_digests, ringwal, run, run_with, stderr};
+
+const PROGRAM: &str = env!("CARGO_BIN_EXE_ringwal");
+
+/// `follow` with a `ship` of `leader`, which `prefix` starts.
+fn follow_via(replica: &Path, options: &[&str], prefix: &[&str], leader: &Path) -> Command {
+    let mut command = ringwal(&["follow", "--name", "standby"], replica);
+    let via = std::env::var("RINGWAL_SHIPPING_VIA").unwrap_or_default();
+    command.args(options).arg("--").args(prefix).args(via.split_whitespace());
+    command.args([PROGRAM, "ship"]).arg(leader);
+    command
+}
+
+fn once(replica: &Path, leader: &Path) -> Output {
+    follow_via(replica, &["--once"], &[], leader).output().unwrap()
+}
+
+#[track_caller]
+fn assert_says(output: &Output, code: i32, text: &str) {
+    assert_exit(output, code);
+    let said = stderr(output) + &String::from_utf8_lossy(&output.stdout);
+    assert!(said.contains(text), "{said}");
+}
+
+fn append(lines: &str, dir: &Path) {
+    assert_exit(&run_with(&["append"], dir, lines.as_bytes()), 0);
+}
+
+/// Kills a process, and returns the whole lines that it had printed.
+fn kill(mut process: Writer) -> Vec<u8> {
+    process.child.kill().unwrap();
+    process.child.wait().unwrap();
+    let mut printed = Vec::new();
+    process.stdout.read_to_end(&mut printed).unwrap();
+    printed.truncate(printed.iter().rposition(|&byte| byte == b'\n').map_or(0, |at| at + 1));
+    printed
+}
+
+#[test]
+fn a_promoted_follower_has_what_it_acknowledged_although_both_sides_are_killed() {
+    let kills = std::env::var("RINGWAL_SHIPPING_KILLS").map_or(4, |it| it.parse().unwrap());
+    let (mut rng, (_parent, leader)) = (Rng::new(46), new_dir());
+    let replica = leader.with_extension("replica");
+    append("", &leader);
+    let args = "append --acks --generate 100000000 --size 200 --threads 4 --window 16 \
+                --segment-bytes 1MiB";
+    let start_writer = || Writer::start(&args.split(' ').collect::<Vec<_>>(), &leader);
+    let start_follower = || Writer::spawn(follow_via(&replica, &["--json"], &[], &leader));
+    let (mut writer, mut follower) = (start_writer(), start_follower());
+    let shipper = WalShipper::new(Log::builder(&leader).consumers());
+    let (mut acked, mut shipped) = (BTreeMap::new(), Seq::NONE);
+    for _ in 0..kills {
+        acked.extend(parse_digests(&writer.read_acks(rng.between(200, 3000) as usize)));
+        // The follower makes progress, and the writer runs on until its output is full.
+        assert!(shipper.wait_for("standby", shipped.next(), Duration::from_secs(120)).unwrap());
+        acked.extend(parse_digests(&writer.read_acks(rng.below(1000) as usize)));
+        let victims = rng.between(1, 3);
+        if victims & 1 != 0 {
+            kill(follower);
+            follower = start_follower();
+        }
+        if victims & 2 != 0 {
+            acked.extend(parse_digests(&kill(writer)));
+            writer = start_writer();
+        }
+        shipped = shipper.position("standby").unwrap().unwrap();
+        // Ensure that the next round has a record to wait for.
+        while acked.last_key_value().is_none_or(|(last, _)| *last <= shipped.get() + 200) {
+            acked.extend(parse_digests(&writer.read_acks(200)));
+        }
+    }
+    acked.extend(parse_digests(&kill(writer)));
+    let reports = kill(follower);
+    let report = |line: std::io::Result<String>| serde_json::from_str::<Value>(&line.unwrap());
+    let reported = reports.lines().map(|line| report(line).unwrap()["durable_seq"].as_u64());
+    let shipped = reported.max().flatten().max(shipper.position("standby").unwrap().map(Seq::get));
+
+    assert_exit(&run(&["promote"], &replica), 0);
+    let recovered = |dir| parse_digests(&run(&["recover", "--format", "digest"], dir).stdout);
+    let (ours, theirs) = (recovered(&replica), recovered(&leader));
+    assert!(
+        ours.len() as u64 >= shipped.unwrap() && ours.iter().eq(theirs.iter().take(ours.len()))
+    );
+    assert!(acked.range(..=ours.len() as u64).all(|(seq, digest)| ours[seq] == *digest));
+    append("promoted\n", &replica);
+}
+
+#[test]
+fn a_replica_is_read_like_any_log_and_written_only_after_promote() {
+    let (_parent, leader) = new_dir();
+    let replica = leader.with_extension("replica");
+    append("one\ntwo\n", &leader);
+    assert_says(&once(&replica, &leader), 0, "durable up to 2, leader at 2, lag 0 records");
+    assert_eq!(run(&["dump"], &replica).stdout, b"one\ntwo\n");
+    assert_exit(&run(&["verify"], &replica), 0);
+    assert_says(&run(&["stat"], &replica), 0, "a replica of");
+    assert_says(&run(&["consumers"], &leader), 0, "record 3");
+    for args in [&["append"][..], &["recover"], &["checkpoint", "--set", "1"]] {
+        assert_says(&run(args, &replica), 2, "ringwal promote");
+    }
+    assert_says(&run(&["promote"], &leader), 2, "not a replica");
+    assert_says(&run(&["promote", "--json"], &replica), 0, r#"{"last_seq":2}"#);
+    append("three\n", &replica);
+    assert_says(&once(&replica, &leader), 2, "already promoted");
+}
+
+#[test]
+fn a_restored_leader_stops_the_follower_until_it_is_rewound() {
+    let (_parent, leader) = new_dir();
+    let (replica, backup) = (leader.with_extension("replica"), leader.with_extension("backup"));
+    append("one\n", &leader);
+    assert_exit(&run(&["backup", backup.to_str().unwrap()], &leader), 0);
+    append("two\nthree\n", &leader);
+    assert_exit(&once(&replica, &leader), 0);
+    append("other\n", &backup);
+    let stopped = follow_via(&replica, &[], &[], &backup).output().unwrap();
+    assert_says(&stopped, 1, "--rewind-to 1");
+    assert_eq!(run(&["dump"], &replica).stdout, b"one\ntwo\nthree\n");
+    assert_exit(&run(&["follow", "--rewind-to", "4"], &replica), 2);
+    assert_says(&run(&["follow", "--rewind-to", "1"], &replica), 0, "removed 2 records");
+    assert_exit(&once(&replica, &backup), 0);
+    assert_eq!(run(&["dump"], &replica).stdout, b"one\nother\n");
+}
+
+#[test]
+#[cfg(unix)]
+fn follow_gives_up_on_what_a_retry_cannot_repair() {
+    let (_parent, leader) = new_dir();
+    let replica = leader.with_extension("replica");
+    for (prefix, code, text) in [
+        (&[][..], 1, "the leader refused"),
+        (&["sh", "-c", "echo Welcome; exec \"$@\"", "sh"], 1, "begin with \"Welcome"),
+        (&["sh", "-c", "exit 127"], 2, "exited with code 127"),
+        (&["/no/such/program"], 2, "/no/such/program"),
+    ] {
+        assert_says(&follow_via(&replica, &[], prefix, &leader).output().unwrap(), code, text);
+    }
+    assert!(!replica.exists() && !leader.exists());
+}
+
+#[test]
+#[cfg(unix)]
+fn follow_reconnects_and_stops_cleanly_on_a_signal() {
+    let (parent, leader) = new_dir();
+    let (replica, flag) = (leader.with_extension("replica"), parent.path().join("tried"));
+    append("one\n", &leader);
+    let script = "test -e \"$0\" && exec \"$@\"; touch \"$0\"; exit 255";
+    let prefix = ["sh", "-c", script, flag.to_str().unwrap()];
+    let mut follower = Writer::spawn(follow_via(&replica, &["--json"], &prefix, &leader));
+    let report: Value = serde_json::from_slice(&follower.read_acks(1)).unwrap();
+    assert_eq!((&report["durable_seq"], &report["lag_records"]), (&1.into(), &0.into()));
+    assert_says(&run(&["promote"], &replica), 1, &follower.child.id().to_string());
+    follower.signal(libc::SIGTERM);
+    assert_says(&follower.child.wait_with_output().unwrap(), 0, "connection lost");
+    assert!(!Log::builder(&leader).consumers().is_open("standby").unwrap());
+}
