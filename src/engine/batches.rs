@@ -46,7 +46,8 @@ impl Batches {
             rest = &rest[header.end_bytes() as usize..];
         }
         let (first_seq, batch) = ends.ok_or(BatchError::Count)?;
-        let last = positions_in(batch).last().ok_or(BatchError::Count)?;
+        let last = batch.records().last().ok_or(BatchError::Count)?;
+        let last = position_in(batch, last.seq, last.bytes);
         Ok(Batches { bytes, first_seq, last, starts_segment })
     }
 
@@ -104,7 +105,8 @@ impl Batches {
 
     /// The position of every record, in order.
     pub fn positions(&self) -> impl Iterator<Item = Position> {
-        self.iter().flat_map(positions_in)
+        self.iter()
+            .flat_map(|batch| batch.records().map(move |it| position_in(batch, it.seq, it.bytes)))
     }
 
     /// Keeps only the records in `range`, which may split a batch. `None` if no record is left.
@@ -124,13 +126,9 @@ impl Batches {
     }
 }
 
-fn positions_in(batch: VerifiedBatch<'_>) -> impl Iterator<Item = Position> {
+fn position_in(batch: VerifiedBatch<'_>, seq: u64, record: &[u8]) -> Position {
     let time_nanos = batch.header().time_nanos;
-    batch.records().map(move |record| Position {
-        seq: Seq::new(record.seq),
-        time_nanos,
-        crc: RecordHead::of(record.bytes).crc,
-    })
+    Position { seq: Seq::new(seq), time_nanos, crc: RecordHead::of(record).crc }
 }
 
 impl fmt::Debug for Batches {
