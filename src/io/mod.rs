@@ -306,6 +306,12 @@ pub trait StorageFile: Send + Sync + fmt::Debug {
 
     /// Asks the operating system to evict the file from the page cache. Only a hint.
     fn drop_cache(&self) {}
+
+    /// Asks the operating system to start writing a range to the disk, so that the next sync is
+    /// shorter. Only a hint: it makes nothing durable.
+    fn start_writeback(&self, offset: u64, bytes: u64) {
+        let _unused = (offset, bytes);
+    }
 }
 
 /// An asynchronous I/O queue. The module documentation lists its guarantees.

@@ -52,6 +52,14 @@ pub(crate) fn drop_cache(file: &File) {
     let _hint = unsafe { libc::posix_fadvise(file.as_raw_fd(), 0, 0, libc::POSIX_FADV_DONTNEED) };
 }
 
+/// Starts the writeback of a range. The call does not wait, so it leaves any error to the next
+/// sync.
+pub(crate) fn start_writeback(file: &File, offset: u64, bytes: u64) {
+    let (fd, flags) = (file.as_raw_fd(), libc::SYNC_FILE_RANGE_WRITE);
+    // SAFETY: the call takes only numbers, and the descriptor is open.
+    let _hint = unsafe { libc::sync_file_range(fd, offset as _, bytes as _, flags) };
+}
+
 /// Syncs the whole file system of `file`.
 pub(crate) fn sync_file_system(file: &File) -> std::io::Result<()> {
     // SAFETY: the call takes only a number, and the descriptor is open.

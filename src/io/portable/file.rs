@@ -268,6 +268,11 @@ impl StorageFile for StdFile {
         #[cfg(target_os = "linux")]
         sys::drop_cache(&self.file);
     }
+
+    #[cfg(target_os = "linux")]
+    fn start_writeback(&self, offset: u64, bytes: u64) {
+        sys::start_writeback(&self.file, offset, bytes);
+    }
 }
 
 /// The first `bytes` of `zeros`, or all of them.

@@ -88,6 +88,10 @@ impl SegmentWriter {
             seal(&mut self.buffer[at..], Some(&active.place), &header, &heads);
             if self.buffer.len() >= WRITE_BYTES || frames.is_empty() {
                 active.file.write_at(&self.buffer, active.bytes)?;
+                if self.buffer.len() >= WRITE_BYTES {
+                    // The disk works while the next batches arrive.
+                    active.file.start_writeback(active.bytes, self.buffer.len() as u64);
+                }
                 active.bytes += self.buffer.len() as u64;
                 self.buffer.clear();
             }

@@ -172,6 +172,10 @@ impl StorageFile for Watched<Box<dyn StorageFile>> {
     fn drop_cache(&self) {
         self.inner.drop_cache();
     }
+
+    fn start_writeback(&self, offset: u64, bytes: u64) {
+        self.inner.start_writeback(offset, bytes);
+    }
 }
 
 impl CommitFile for Watched<Arc<dyn CommitFile>> {
