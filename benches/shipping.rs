@@ -171,7 +171,10 @@ fn append_rate(time: Duration, has_follower: bool) -> Outcome<f64> {
         let (_resume, mut in_flight, mut last) = (resume, VecDeque::new(), 0);
         if has_follower {
             scope.spawn(|| shipper.serve(near));
-            let stop = move |_| ControlFlow::Break(stopped.recv().unwrap_or_default());
+            let stop = move |_| {
+                let _resumed = stopped.recv();
+                ControlFlow::Break(())
+            };
             scope.spawn(|| follower.follow(far, stop));
             assert!(shipper.wait_for("standby", Seq::NONE, LONG)?);
         }

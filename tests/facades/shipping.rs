@@ -89,6 +89,26 @@ fn a_replica_has_the_numbers_times_batches_and_checkpoint_and_frees_what_the_lea
 }
 
 #[test]
+fn a_follower_catches_up_on_more_than_one_update_and_on_a_larger_record() {
+    let (_parent, leader, replica) = dirs();
+    let log = Log::open(leader).unwrap();
+    for (byte, mib) in [(1, 1), (2, 1), (3, 5), (4, 1)] {
+        log.append(vec![byte; mib << 20]).unwrap();
+    }
+    let (requests, replies) = (io::pipe().unwrap(), io::pipe().unwrap());
+    let near = StreamTransport::from_halves(requests.0, replies.1).unwrap();
+    let far = StreamTransport::from_halves(replies.0, requests.1).unwrap();
+    let (shipper, mut follower) =
+        (WalShipper::new(log.consumers()), Follower::open(&replica, NAME).unwrap());
+    std::thread::scope(|scope| {
+        scope.spawn(|| shipper.serve(near).unwrap());
+        assert_eq!(follower.catch_up(far).unwrap().lag_records(), 0);
+    });
+    follower.promote().unwrap();
+    assert!(contents(&Log::open(replica).unwrap()) == contents(&log));
+}
+
+#[test]
 fn the_replica_of_a_compacted_store_can_be_read_at_once_and_written_after_promotion() {
     let (_parent, leader, replica) = dirs();
     let store = DataWal::builder(leader).segment_bytes(16 << 10).open().unwrap();

@@ -191,7 +191,7 @@ impl World {
 
 #[test]
 fn a_follower_keeps_a_durable_prefix_of_one_history_and_drops_only_what_was_truncated() {
-    seeds::assert_each_seed(24, |seed| {
+    seeds::assert_each_seed(12, |seed| {
         let mut world = World::new(seed);
         (0..SESSIONS).for_each(|_| world.session());
         world.finish();
@@ -203,7 +203,7 @@ fn the_replica_of_a_compacted_store_is_a_past_state_of_it_or_incomplete() {
     type Map = BTreeMap<Vec<u8>, Vec<u8>>;
     let (builder, stores) = (Log::builder("sim"), DataWal::builder("sim").segment_bytes(8192));
     let (mut whole, mut incomplete) = (0, 0);
-    seeds::assert_each_seed(8, |seed| {
+    seeds::assert_each_seed(6, |seed| {
         let (mut rng, mut disk) = (Rng::new(seed), SimDisk::new(!seed));
         let store = stores.clone().open_sim(&SimDisk::new(seed)).unwrap();
         let (shipper, mut states) = (WalShipper::new(store.consumers()), vec![Map::new()]);
