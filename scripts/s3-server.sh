@@ -2,9 +2,9 @@
 # Runs a command beside a private S3 server: scripts/s3-server.sh COMMAND [ARGUMENT...]
 #
 # The server is MinIO, from the PATH or else installed from conda-forge into target/. It listens on
-# a free port of 127.0.0.1 and keeps its data in TMPDIR. The command finds it in RINGWAL_S3_ENDPOINT,
-# RINGWAL_S3_BUCKET, RINGWAL_S3_KEY and RINGWAL_S3_SECRET. If there is no server, the command runs
-# without these variables.
+# a free port of 127.0.0.1 and keeps its data in TMPDIR. The command finds it in
+# RINGWAL_S3_ENDPOINT, RINGWAL_S3_BUCKET, RINGWAL_S3_KEY and RINGWAL_S3_SECRET. If there is no
+# server, the command runs without these variables.
 set -euo pipefail
 [ $# -gt 0 ] || { echo "usage: $0 COMMAND [ARGUMENT...]" >&2 && exit 2; }
 conda=$(cd "$(dirname "$0")/.." && pwd)/target/servers/minio

@@ -2,7 +2,8 @@
 //!
 //! A client of `object_store` that has no keys asks the cloud's instance metadata address for
 //! credentials, even if it has a custom endpoint. [`settings`] therefore refuses to return settings
-//! without keys unless the user chose [`Source::Instance`]. It is pure, so its tests need no client.
+//! without keys unless the user chose [`Source::Instance`]. It is pure, so its tests build no
+//! client.
 
 use std::collections::BTreeMap;
 
