@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# The tests of the archive, beside a real S3 server. One of them kills a writer and an archiver ten
+# The lints and tests of the archive, beside a real S3 server. One of them kills a writer and an archiver ten
 # times and then restores the log; `ci/archive.sh 200` kills them 200 times.
 set -euo pipefail
 cd "$(dirname "$0")/.."
@@ -7,4 +7,7 @@ cd "$(dirname "$0")/.."
 
 # Optimizing the HTTP client would take longer than these tests do, and nothing reads debug info.
 export CARGO_PROFILE_DEV_DEBUG=${CARGO_PROFILE_DEV_DEBUG:-false} RINGWAL_ARCHIVE_KILLS=${1:-10}
-scripts/s3-server.sh cargo test --locked --profile dev -p ringwal-archive
+package=(--locked --all-features -p ringwal-archive)
+scripts/s3-server.sh cargo test --profile dev "${package[@]}"
+# Here and not in ci/check.sh, because this reuses the C code that the tests have built.
+cargo clippy --all-targets --no-deps "${package[@]}" -- -D warnings

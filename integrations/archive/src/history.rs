@@ -55,6 +55,19 @@ impl Archive {
         if is_begin { Ok(entry.clone()) } else { self.header(entry.timeline_entry).await }
     }
 
+    /// Fails if `entry` does not follow the entry before it, as far as that one can be read. This
+    /// finds a valid entry of another archive.
+    pub(crate) async fn require_chained(&self, entry: &Header) -> Result<()> {
+        match self.header(entry.number - 1).await {
+            Ok(before) if before.digest == entry.previous_digest => Ok(()),
+            Err(Error::Damaged { .. }) => Ok(()),
+            Err(error) => Err(error),
+            // A writer that was paused may have left an entry below the floor.
+            Ok(_) if entry.number <= self.floor().await? => Ok(()),
+            Ok(_) => Err(broken_chain(entry.number)),
+        }
+    }
+
     /// The first entry for which `is_past` holds, given that it then holds for all later ones.
     /// Unreadable entries are skipped, so that damage fails only what needs them.
     pub(crate) async fn first_where(
@@ -119,6 +132,9 @@ impl Archive {
                     Some(previous) => header.after == previous,
                     None => header.after.seq() < from,
                 };
+                if digest.is_none() {
+                    self.require_chained(&header).await?;
+                }
                 if !continues || digest.is_some_and(|digest| digest != header.previous_digest) {
                     return Err(broken_chain(number));
                 }

@@ -112,6 +112,7 @@ impl Restore {
             });
         }
         let mut end = archive.header(last.min(self.last_entry)).await?;
+        archive.require_chained(&end).await?;
         let timeline = self.timeline.unwrap_or(end.timeline);
         let plan = async {
             let unknown = Error::NotRestorable { timeline, reason: "does not exist or was pruned" };
@@ -187,7 +188,9 @@ async fn end_at_time(history: &History, time: u64) -> Result<End> {
                 .unwrap_or(history.too_early()));
         }
         let end = end_in(history, at, &entry, |_, time_nanos| time_nanos <= time).await?;
-        if end.0 < span.limit {
+        if end.0 < span.begin.start_seq {
+            break;
+        } else if end.0 < span.limit {
             return Ok(end);
         }
     }

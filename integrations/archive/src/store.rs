@@ -212,6 +212,12 @@ impl Archive {
         }
     }
 
+    /// Fails if the archive was deleted, or its disk unmounted. A write would start a useless one.
+    pub(crate) async fn require_format(&self) -> Result<()> {
+        let found = request("read from", 0, self.store.head(&self.format_path())).await?;
+        found.map(drop).ok_or_else(|| Error::store("write to", "the archive has disappeared"))
+    }
+
     /// Creates `format` unless it `exists`, and checks that the store refuses to create it again.
     pub(crate) async fn prepare_to_write(&self, exists: bool) -> Result<()> {
         let (path, bytes) =

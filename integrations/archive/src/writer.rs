@@ -23,6 +23,8 @@ use crate::store::{Archive, LOG};
 
 /// The silence of invariant 4.
 const SILENCE: Duration = Duration::from_mins(10);
+/// An upload first checks that the archive still exists, unless one did so within this time.
+const CHECK_AFTER: Duration = Duration::from_millis(500);
 
 /// The records that the archive can restore.
 #[derive(Clone, Copy, Debug, Default)]
@@ -63,6 +65,8 @@ pub(crate) struct Writer {
     pending: Option<(Header, Bytes)>,
     /// The start of the last successful upload, by two clocks: either may stop in a paused machine.
     heard: (Instant, SystemTime),
+    /// When the archive was last seen to exist.
+    checked: Instant,
     /// The log's last durable record, as of the last read.
     pub(crate) end_seq: Seq,
     pub(crate) notices: Vec<String>,
@@ -106,6 +110,7 @@ impl Writer {
                 point: None,
                 pending: None,
                 heard,
+                checked: heard.0,
                 notices,
             });
         }
@@ -178,6 +183,10 @@ impl Writer {
             self.feed.iter_mut().try_for_each(|feed| feed.commit(header.last))?;
         }
         let (started, size) = ((Instant::now(), SystemTime::now()), bytes.len());
+        if self.checked.elapsed() >= CHECK_AFTER {
+            self.archive.require_format().await?;
+            self.checked = Instant::now();
+        }
         if !self.archive.create(&self.archive.path(LOG, header.number), bytes).await? {
             return Err(Error::Fenced);
         }

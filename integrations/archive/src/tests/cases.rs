@@ -109,6 +109,36 @@ async fn a_store_that_ignores_conditions_is_refused_and_left_empty() {
     assert!(!store.direct().exists().await.unwrap() && log.consumers().list().unwrap().is_empty());
 }
 
+#[tokio::test(start_paused = true)]
+async fn a_writer_confirms_nothing_after_its_archive_has_disappeared() {
+    let (store, log) = (Faulty::new(0), sim_log());
+    let mut writer = start(&store, &log, "archive").await.unwrap();
+    store.memory.delete(&"a/format".into()).await.unwrap();
+    tokio::time::advance(Duration::from_secs(1)).await;
+    log.append("one").unwrap();
+    assert!(upload(&mut writer).await.unwrap_err().is_transient());
+    assert_eq!(store.state().entries.len(), 1);
+}
+
+#[tokio::test]
+async fn an_entry_of_another_archive_is_never_restored() {
+    let stores = [Faulty::new(0), Faulty::new(0)];
+    for store in &stores {
+        let log = sim_log();
+        let mut writer = start(store, &log, "archive").await.unwrap();
+        for record in ["one", "two"] {
+            log.append(record).unwrap();
+            upload(&mut writer).await.unwrap();
+        }
+    }
+    let (archive, foreign) = (stores[0].direct(), stores[1].direct().download(2).await.unwrap());
+    stores[0].memory.put(&archive.path(LOG, 2), foreign.unwrap().into()).await.unwrap();
+    for entry in [3, 2] {
+        let planned = archive.restore().last_entry(entry).plan().await;
+        assert!(matches!(planned, Err(Error::Damaged { .. })), "{planned:?}");
+    }
+}
+
 #[tokio::test]
 async fn startup_with_100_000_entries_takes_at_most_50_requests() {
     let (store, log) = (Faulty::new(0), sim_log());
@@ -165,6 +195,8 @@ async fn a_standby_follows_a_truncation_and_the_old_timeline_keeps_its_records()
     assert_eq!(standby.catch_up().await.unwrap(), Seq::new(2));
     assert_eq!(standby.into_replica().position(), log.consumers().position(Seq::new(2)).unwrap());
     assert_eq!(archive.status().await.unwrap().timelines[1].reason, Reason::Truncation);
+    let too_early = archive.restore().to(Target::TimeNanos(times[0] - 1)).plan().await;
+    assert!(matches!(too_early, Err(Error::NotRestorable { .. })), "{too_early:?}");
     for (timeline, time, last_seq) in [(1, times[2], 3), (1, times[2] - 1, 2), (2, times[2], 1)] {
         let restore = archive.restore().timeline(timeline).to(Target::TimeNanos(time));
         assert_eq!(restore.plan().await.unwrap().last_seq.get(), last_seq);

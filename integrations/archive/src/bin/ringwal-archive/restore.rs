@@ -2,10 +2,11 @@
 
 use std::io::ErrorKind;
 use std::path::Path;
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 
+use ringwal::ReplicationError::Diverged;
 use ringwal::{Kind, Log, Seq};
-use ringwal_archive::Target;
+use ringwal_archive::{Error, Target};
 use serde_json::json;
 
 use crate::cli::{Args, RestoreArgs};
@@ -35,6 +36,10 @@ pub(crate) async fn restore(args: &Args, options: &RestoreArgs) -> Result<(), Fa
     if let Some(asked) = options.to_seq.filter(|asked| *asked != last.get()) {
         output::say(&format!("record {asked} is inside a batch, so the log ends at record {last}"));
     }
+    let parent = options.dir.parent().filter(|parent| *parent != Path::new(""));
+    if let Some(Err(error)) = parent.map(std::fs::metadata) {
+        return Err(Failure::of_path("restore to", &options.dir, &error));
+    }
     if options.dry_run {
         require_empty(&options.dir)?;
     } else {
@@ -54,7 +59,11 @@ pub(crate) async fn restore(args: &Args, options: &RestoreArgs) -> Result<(), Fa
     });
     let range = match records {
         0 => String::new(),
-        _ => format!(" ({first} to {last}, until {})", time::show(nanos)),
+        // With all digits, so that --to-time selects the same batch again.
+        _ => {
+            let time = time::rfc3339(SystemTime::UNIX_EPOCH + Duration::from_nanos(nanos), 9);
+            format!(" ({first} to {last}, until {time})")
+        }
     };
     let text = format!(
         "{} {}{range} of timeline {timeline} to {}",
@@ -110,7 +119,12 @@ pub(crate) async fn follow(
                         output::say(&format!("retrying: {error}"));
                     }
                 }
-                Err(error) => return Err(error.into()),
+                Err(error) => {
+                    if let Error::Log(ringwal::Error::Replication(Diverged { .. })) = error {
+                        output::say("`ringwal follow DIR --rewind-to SEQ` rewinds a standby");
+                    }
+                    return Err(error.into());
+                }
             }
             tokio::time::sleep(POLL).await;
         }

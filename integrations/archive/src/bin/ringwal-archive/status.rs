@@ -105,7 +105,7 @@ fn show(status: &Status, lag: Option<&Lag>, problems: &[String]) -> String {
     ];
     lines.extend(status.timelines.iter().map(|it| {
         let range = it.restorable_from.map_or("not restorable".to_owned(), |from| {
-            format!("restorable to any record from {from} to {}", it.last_seq)
+            format!("restores can end at records {from} to {} at least", it.last_seq)
         });
         let (number, reason, after) = (it.number, it.reason.name(), it.after);
         format!("timeline:  {number} ({reason}, after record {after}), {range}")
