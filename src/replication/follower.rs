@@ -153,7 +153,9 @@ impl Follower {
         may_block()?;
         let written = self.position().map(|_| self.replica.sync()).transpose()?;
         let mut link = Link { transport, timeout: self.timeout, id: 0 };
-        let Reply::Welcome(leader) = link.call(&Request::Hello { name: self.name.clone() })? else {
+        let is_known = written.is_some() && self.replica.is_named(&self.name)?;
+        let hello = Request::Hello { name: self.name.clone(), is_known };
+        let Reply::Welcome(leader) = link.call(&hello)? else {
             return Err(unexpected());
         };
         let replica = &mut self.replica;
@@ -163,8 +165,17 @@ impl Follower {
         {
             return Err(ReplicationError::OtherLog.into());
         }
-        let mut session =
-            Session { link, replica, leader, is_other_id, is_adopted: false, written, unsynced: 0 };
+        let new_name = (!is_known).then_some(self.name.as_str());
+        let mut session = Session {
+            link,
+            replica,
+            leader,
+            new_name,
+            is_other_id,
+            is_adopted: false,
+            written,
+            unsynced: 0,
+        };
         let result = session.run(on_progress);
         // Also after an error, so that the next session continues after what has arrived.
         let published = self.position().map_or(Ok(()), |_| self.replica.publish());
@@ -222,6 +233,8 @@ struct Session<'a> {
     link: Link<'a>,
     replica: &'a mut Replica,
     leader: LogIdentity,
+    /// The consumer's name, until the replica has stored it.
+    new_name: Option<&'a str>,
     is_other_id: bool,
     is_adopted: bool,
     /// The last record that was received; `None` until the replica is created.
@@ -293,6 +306,7 @@ impl Session<'_> {
             None => self.replica.create(self.leader, start)?,
         }
         self.is_adopted = true;
+        self.new_name.take().map_or(Ok(()), |name| self.replica.set_name(name))?;
         let before = self.written.unwrap_or(self.durable());
         Ok(self.written.insert(update.batches.as_ref().map_or(before, |it| it.last())).seq)
     }

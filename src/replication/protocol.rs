@@ -34,6 +34,8 @@ pub(super) const TIMEOUT_DEFAULT: Duration = Duration::from_secs(30);
 pub(super) enum Request {
     Hello {
         name: String,
+        /// Whether the replica has used this name before.
+        is_known: bool,
     },
     /// Asks for the batches after `after`, and acknowledges `durable`. A new replica has neither.
     Fetch {
@@ -82,7 +84,9 @@ pub(super) fn violation(reason: impl Into<String>) -> Error {
 impl Request {
     pub(super) fn encode(&self, id: u64) -> Vec<u8> {
         match self {
-            Request::Hello { name } => seal(1, id, &[name.as_bytes()]),
+            Request::Hello { name, is_known } => {
+                seal(1, id, &[&[u8::from(*is_known)], name.as_bytes()])
+            }
             Request::Fetch { after, durable, wait } => {
                 let wait = (wait.as_millis() as u16).to_le_bytes();
                 seal(2, id, &[&wait, &durable.to_bytes(), &optional(*after)])
@@ -95,7 +99,7 @@ impl Request {
     pub(super) fn decode(message: &[u8]) -> Result<(u64, Request)> {
         let (kind, id, mut fields) = unseal(message, REQUEST_BYTES_MAX)?;
         let request = match kind {
-            1 => Request::Hello { name: fields.text() },
+            1 => Request::Hello { is_known: fields.array()? == [1], name: fields.text() },
             2 => {
                 let wait = Duration::from_millis(u16::from_le_bytes(fields.array()?).into());
                 let (durable, after) = (fields.position()?, fields.optional()?);

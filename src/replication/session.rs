@@ -50,6 +50,7 @@ pub(super) struct Session {
     options: ConsumerOptions,
     acks: Arc<Acks>,
     name: Option<String>,
+    is_name_known: bool,
     last_id: u64,
     /// The feed, and the last acknowledged position.
     open: Option<(Feed, Position)>,
@@ -57,7 +58,15 @@ pub(super) struct Session {
 
 impl Session {
     pub(super) fn new(consumers: Consumers, options: ConsumerOptions, acks: Arc<Acks>) -> Session {
-        Session { consumers, options, acks, name: None, last_id: 0, open: None }
+        Session {
+            consumers,
+            options,
+            acks,
+            name: None,
+            is_name_known: false,
+            last_id: 0,
+            open: None,
+        }
     }
 
     /// Handles one message, and waits at most `wait_max` for a batch.
@@ -91,8 +100,8 @@ impl Session {
 
     fn answer(&mut self, request: Request, wait_max: Duration) -> Result<Reply> {
         match (request, self.name.clone()) {
-            (Request::Hello { name }, None) => {
-                self.name = Some(name);
+            (Request::Hello { name, is_known }, None) => {
+                (self.name, self.is_name_known) = (Some(name), is_known);
                 self.consumers.identity().map(Reply::Welcome)
             }
             (Request::Hello { .. }, Some(_)) | (_, None) => {
@@ -118,10 +127,10 @@ impl Session {
         wait: Duration,
     ) -> Result<Reply> {
         if self.open.is_none() {
-            match after {
-                None => self.require_unused(name)?,
-                Some(after) if after == durable => {}
-                Some(_) => return Err(violation("it starts from a position that is not durable")),
+            if after.is_some_and(|after| after != durable) {
+                return Err(violation("it starts from a position that is not durable"));
+            } else if after.is_none() || !self.is_name_known {
+                self.require_unused(name, after)?;
             }
             let feed = self.consumers.feed(name, self.options, after)?;
             let start = feed.position();
@@ -138,13 +147,14 @@ impl Session {
         Ok(Reply::Update { start: last.next(), update: feed.next(wait)? })
     }
 
-    /// Fails if starting a new replica would move a consumer that may be someone else's.
-    fn require_unused(&self, name: &str) -> Result<()> {
+    /// Fails if the replica, which ends at `after`, would move a consumer that may be another's.
+    fn require_unused(&self, name: &str, after: Option<Position>) -> Result<()> {
         match self.consumers.cursor(name)? {
+            Some(cursor) if after.is_some_and(|after| after.seq.get() == cursor.seq) => Ok(()),
             Some(cursor) if cursor.seq >= self.consumers.state()?.first_seq => {
                 let reason = format!(
-                    "the replica is new, but consumer {name} is already at record {}; remove that \
-                     consumer, or choose another name",
+                    "this replica has not used the name {name}, and that consumer is already at \
+                     record {}; remove the consumer, or choose another name",
                     cursor.seq
                 );
                 Err(ReplicationError::Refused { reason }.into())

@@ -181,6 +181,27 @@ fn the_leader_can_wait_for_a_follower_and_appends_while_it_is_stuck() {
 }
 
 #[test]
+fn a_replica_remembers_its_name_and_cannot_move_another_consumer() {
+    let (_parent, leader, replica) = dirs();
+    let log = Log::open(&leader).unwrap();
+    let mut billing = log.consumer("billing").unwrap();
+    log.append("one").unwrap();
+    let first = billing.next().unwrap().unwrap().position();
+    billing.commit(first).unwrap();
+    drop(billing);
+    log.append("two").unwrap();
+    replicate(log.consumers(), &replica).unwrap();
+    let mut marker = [&[1], NAME.as_bytes()].concat();
+    marker.resize(65, 0);
+    assert_eq!(std::fs::read(replica.join("replica")).unwrap(), marker);
+
+    let as_name = |name| catch_up(&mut Follower::open(&replica, name)?, log.consumers());
+    assert_fails(as_name("billing"), "has not used the name billing");
+    assert_eq!(log.consumer("billing").unwrap().committed(), first);
+    assert_eq!(as_name("unused").unwrap().durable_seq.get(), 2);
+}
+
+#[test]
 fn a_wrong_log_or_shard_or_a_taken_name_changes_nothing() {
     let (parent, leader, replica) = dirs();
     let (log, other) = (Log::open(&leader).unwrap(), parent.path().join("other"));
@@ -197,7 +218,7 @@ fn a_wrong_log_or_shard_or_a_taken_name_changes_nothing() {
     assert_fails(replicate(log.consumers(), &other), "is not a replica");
     assert!([snapshot(&replica), snapshot(&other)] == before);
     let new = parent.path().join("new");
-    assert_fails(replicate(log.consumers(), &new), "remove that consumer");
+    assert_fails(replicate(log.consumers(), &new), "remove the consumer");
     assert_fails(replicate(Log::builder(parent.path()).consumers(), &new), "the leader refused");
     assert!(!new.exists());
 }

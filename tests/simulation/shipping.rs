@@ -143,7 +143,7 @@ impl World {
             }
             // The cursor is from a backup, or the replica's checkpoint is from a lost history.
             Err(Error::Replication(ReplicationError::Refused { reason })) => {
-                assert!(leader.was_restored && reason.contains("remove that"), "{reason}");
+                assert!(leader.was_restored && reason.contains("remove the consumer"), "{reason}");
             }
             Err(Error::OutOfRange { op: "rewind", .. }) => assert!(leader.was_restored),
             Err(other) => panic!("{other}"),

@@ -1,11 +1,14 @@
 //! [`Replica`]: a log that takes another log's batches, with their sequence numbers and times.
 //!
-//! A replica has the files of an ordinary log, and one empty file that marks it:
+//! A replica has the files of an ordinary log, and one file that marks it:
 //!
 //! | file | meaning |
 //! |---|---|
 //! | `replica` | only a `Replica` may write the log; `promote` removes the file |
 //! | `replica.incomplete` | no valid retention point has arrived, so the log cannot be opened |
+//!
+//! The marker is empty, or has a version byte, 1, and the name under which the replica last
+//! followed a leader, padded with zeros to 64 bytes. Any other content means that there is no name.
 //!
 //! 1. The marker is durable before `state` exists.
 //! 2. Records are durable before `state` refers to them.
@@ -32,9 +35,9 @@ use crate::engine::options::{Builder, LogOptions};
 use crate::engine::position::Position;
 use crate::engine::read::tail::Span;
 use crate::engine::recovery::{self, SegmentInfo, Skip};
-use crate::error::{Error, ReplicationError, Result};
-use crate::format::{self, State};
-use crate::io::{Access, LockGuard, StdStorage, Storage};
+use crate::error::{CONSUMER_NAME_BYTES_MAX, Error, ReplicationError, Result};
+use crate::format::{self, STATE_BYTES, State};
+use crate::io::{Access, LockGuard, StdStorage, Storage, StorageFile};
 use crate::kind::{Kind, NO_LABEL};
 use crate::segment::name::{
     EVENTS_DIR, incomplete_name, lock_name, parse_segment, replica_name, segment_filename,
@@ -262,7 +265,7 @@ impl Replica {
     /// Runs a change of the files: invariant 4.
     fn guarded<T>(&mut self, change: impl FnOnce(&mut Replica) -> Result<T>) -> Result<T> {
         let path: PathBuf = self.dir().to_path_buf();
-        let changed = change(self).map_err(|error| error.or_no_space(path, 0));
+        let changed = change(self).map_err(|error| error.or_no_space(path, STATE_BYTES as u64));
         changed.inspect_err(|error| self.failure = Some(Arc::new(error.clone())))
     }
 
@@ -287,7 +290,11 @@ impl Replica {
         if seq != next {
             return Err(Error::OutOfRange { op: "append", seq, min: next, max: next });
         }
-        self.change(|open, _| open.writer.append(batches, open.state.current()))
+        let (path, bytes) = (self.dir().to_path_buf(), batches.as_bytes().len() as u64);
+        self.change(|open, _| {
+            let appended = open.writer.append(batches, open.state.current());
+            appended.map_err(|error| error.or_no_space(path, bytes))
+        })
     }
 
     /// Makes all appended batches durable, and returns the position of the last record.
@@ -355,6 +362,26 @@ impl Replica {
         self.store(State { kind: state.kind.or(leader.kind), label, ..state })
     }
 
+    fn marker(&self, access: Access) -> Result<Box<dyn StorageFile>> {
+        let name = if self.opened()?.is_complete { replica_name } else { incomplete_name };
+        self.storage.open(&name(self.options.shard), access)
+    }
+
+    /// Whether the replica last followed a leader as the consumer `name`.
+    pub(crate) fn is_named(&self, name: &str) -> Result<bool> {
+        let mut stored = [0; 1 + CONSUMER_NAME_BYTES_MAX];
+        self.marker(Access::Read)?.read_at(&mut stored, 0)?;
+        Ok(stored == *marker_bytes(name))
+    }
+
+    /// Durably stores the name of the replica's consumer.
+    pub(crate) fn set_name(&mut self, name: &str) -> Result<()> {
+        self.guarded(|replica| {
+            let marker = replica.marker(Access::Write)?;
+            marker.write_at(&marker_bytes(name), 0).and_then(|()| marker.sync())
+        })
+    }
+
     /// Syncs, writes `state` with the durable watermark, and frees what it can: invariants 2 and 3.
     fn store(&mut self, mut state: State) -> Result<()> {
         let (consumers, shard) = (self.consumers(), self.options.shard);
@@ -418,6 +445,12 @@ impl Replica {
         self.storage.sync_dir()?;
         Ok(last.seq)
     }
+}
+
+fn marker_bytes(name: &str) -> Vec<u8> {
+    let mut bytes = [&[1], name.as_bytes()].concat();
+    bytes.resize(1 + CONSUMER_NAME_BYTES_MAX, 0);
+    bytes
 }
 
 impl Drop for Replica {

@@ -1,18 +1,18 @@
 //! `ringwal ship`: serves a log to one follower on standard input and output.
 
 use std::io::{self, Read, Write};
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::time::Duration;
 
 use ringwal::replication::{ShardId, StreamTransport, WalShipper};
-use ringwal::{ConsumerOptions, Log};
+use ringwal::{ConsumerOptions, Log, TailFrom};
 
 use crate::options::consumer_limits::{Limit, parse_idle, parse_lag};
-use crate::options::log_dir::{log_dir, require_log};
+use crate::options::log_dir::{log_dir, require_log, writer_of};
 use crate::options::parse::parse_timeout;
 use crate::output::exit::Failure;
-use crate::output::stdio::{stdin, stdout, stdout_is_terminal};
+use crate::output::stdio::{say_also, stdin, stdout, stdout_is_terminal};
 
 /// `ringwal ship`.
 #[derive(Debug, clap::Args)]
@@ -54,10 +54,27 @@ pub(crate) fn run(args: &ShipArgs) -> Result<ExitCode, Failure> {
     let (dir, shard) = (log_dir(&args.dir), ShardId::new(args.shard));
     let consumers = Log::builder(&dir).shard(shard).consumers();
     let shipper = WalShipper::new(consumers).options(options).timeout(args.timeout);
+    warn_of_withheld_records(&dir, shard);
     let served = shipper.serve(StreamTransport::new(StandardStreams)?);
     // Checked after the session, which tells the follower that there is no log.
     served.or_else(|error| require_log(&dir, shard).and(Err(error)))?;
     Ok(ExitCode::SUCCESS)
+}
+
+/// A killed writer leaves records that nothing proves durable, although it may have acknowledged
+/// them. Without this warning, the follower would only report that it has no lag.
+fn warn_of_withheld_records(dir: &Path, shard: ShardId) {
+    if let Ok(tail) = Log::builder(dir).shard(shard).tail(TailFrom::END)
+        && tail.next_seq() <= tail.written_seq()
+        && writer_of(dir, shard).is_none()
+    {
+        say_also(format_args!(
+            "ringwal: the leader was not closed, so its records {} to {} are withheld; before you \
+             promote, run `ringwal recover` on the leader and follow once more",
+            tail.next_seq(),
+            tail.written_seq()
+        ));
+    }
 }
 
 /// Standard input and output as one stream that another thread can own.
