@@ -180,8 +180,10 @@ fn paste(example: &str) -> Output {
     }
     make_logs(root.path(), example);
     std::os::unix::fs::symlink(env!("CARGO_BIN_EXE_ringwal"), at("bin/ringwal")).unwrap();
-    for stand_in in ["protoc", "my-decoder", "man"] {
-        fs::write(at("bin").join(stand_in), "#!/bin/sh\ncat > /dev/null\n").unwrap();
+    for stand_in in ["protoc", "my-decoder", "man", "ssh"] {
+        // The stand-in for ssh ignores the host, and runs the command here.
+        let script = if stand_in == "ssh" { "shift; exec \"$@\"" } else { "cat > /dev/null" };
+        fs::write(at("bin").join(stand_in), format!("#!/bin/sh\n{script}\n")).unwrap();
         let mode = std::os::unix::fs::PermissionsExt::from_mode(0o755);
         fs::set_permissions(at("bin").join(stand_in), mode).unwrap();
     }
@@ -190,7 +192,7 @@ fn paste(example: &str) -> Output {
         line = line.replace(&format!(" {dir}"), &format!(" {}{dir}", root.path().display()));
     }
     let path = format!("{}:{}", at("bin").display(), std::env::var("PATH").unwrap());
-    let is_endless = example.contains("--follow") || example.contains("--watch");
+    let is_endless = ["--follow", "--watch", "-- ssh"].iter().any(|it| example.contains(it));
     // bash understands the zsh array of one example, and reports a failure anywhere in a pipeline.
     let (shell, setup) = match has("bash") {
         true => ("bash", "set -o pipefail; fpath=(. .);"),
@@ -237,6 +239,11 @@ fn make_logs(root: &Path, example: &str) {
     }
     if example.contains("--reset") || example.contains("--remove") {
         assert_exit(&run(&["consumers", "--set", "billing"], &log), 0);
+    }
+    if example.contains("promote") || example.contains("--rewind-to") {
+        let ship = [env!("CARGO_BIN_EXE_ringwal"), "ship", log.to_str().unwrap()];
+        let follow = [&["follow", "--name", "standby", "--once", "--"][..], &ship].concat();
+        assert_exit(&run(&follow, &root.join("srv/standby")), 0);
     }
     if example.contains("truncate") {
         assert_exit(&run(&["checkpoint", "--set", "8"], &log), 0);

@@ -35,8 +35,8 @@ const HOPELESS: [i32; 3] = [USAGE as i32, 126, 127];
 #[command(after_help = "\
 Examples:
   ringwal follow /srv/standby --name standby -- ssh db1 ringwal ship /srv/log
-  ringwal follow /mnt/copy --name copy --once -- ringwal ship /srv/log
-  ringwal follow /srv/standby --rewind-to 1200    # discard records after a divergence
+  ringwal follow /backup/copy --name copy --once -- ringwal ship /srv/log
+  ringwal follow /srv/standby --rewind-to 4711    # discard records after a divergence
 
 COMMAND runs without a shell. If the connection is lost, it runs again after 0.1 to 10 seconds. \
 The position and the lag are printed when they change, at most once a second. SIGINT and SIGTERM \

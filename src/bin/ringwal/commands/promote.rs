@@ -15,6 +15,9 @@ use crate::output::stdio::print;
 /// `ringwal promote`.
 #[derive(Debug, clap::Args)]
 #[command(after_help = "\
+Example:
+  ringwal promote /srv/standby
+
 Stop the leader and `ringwal follow` first. Nothing prevents the old leader and the promoted \
 replica from both accepting appends. Promotion is one durable step, and cannot be undone.")]
 pub(crate) struct PromoteArgs {
