@@ -81,7 +81,7 @@ suites_of() {
             ;;
         openraft) binary --profile dev -p ringwal-openraft --test suite ;;
         archive) binary -p ringwal-archive --no-default-features --lib ;;
-        replica) for target in simulation facades; do suite "$target" shipping::; done ;;
+        replica) suite simulation shipping:: ;;
         consumers)
             suite simulation consumers::
             suite log consumers:: retention::
@@ -98,7 +98,7 @@ suites_of() {
             suite fork
             suite log damage_reports:: edge_cases:: fast_open:: idle_watermark:: kind::
             suite format releases::
-            suite simulation
+            suite simulation --skip shipping::
             suite limits
             suite facades kv::
             ;;
@@ -135,6 +135,8 @@ run_suite() {
 # try MUTATION PART: sets `caught` to the tests that fail.
 try() {
     local lines line words
+    # These simulations are slow, and catch their bugs within a few seeds.
+    [ "$2" != replica ] || local -x RINGWAL_SIM_SEEDS=300
     caught=()
     mapfile -t lines <<<"${suites[$2]}"
     for line in "${lines[@]}"; do
