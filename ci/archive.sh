@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
-# The lints and tests of the archive, beside a real S3 server. One of them kills a writer and an archiver ten
-# times and then restores the log; `ci/archive.sh 200` kills them 200 times.
+# The lints and tests of the archive, with a real S3 server. One test kills a writer and an archiver
+# ten times and then restores the log; `ci/archive.sh 200` kills them 200 times.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 [[ $# -le 1 && ${1:-10} =~ ^[1-9][0-9]*$ ]] || { echo "usage: $0 [KILLS]" >&2 && exit 2; }

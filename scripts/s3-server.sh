@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Runs a command beside a private S3 server: scripts/s3-server.sh COMMAND [ARGUMENT...]
+# Runs a command with a private S3 server: scripts/s3-server.sh COMMAND [ARGUMENT...]
 #
 # The server is MinIO, from the PATH or else installed from conda-forge into target/. It listens on
 # a free port of 127.0.0.1 and keeps its data in TMPDIR. The command finds it in

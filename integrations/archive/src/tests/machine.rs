@@ -88,7 +88,10 @@ impl Machine {
         let consumers = self.consumers();
         self.state = consumers.state().unwrap();
         let first_seq = Seq::new(self.state.first_seq);
-        self.records.retain(|seq, _| *seq >= first_seq);
+        // `restart_at` syncs records and frees them in one call.
+        for (_, freed) in self.records.extract_if(..first_seq, |_, _| true) {
+            tree.get_mut(&freed).unwrap().is_durable = true;
+        }
         let mut seq = self.records.last_key_value().map_or(first_seq, |(seq, _)| seq.next());
         let new: Vec<Position> = match &self.open {
             Open::Raw(log) => {

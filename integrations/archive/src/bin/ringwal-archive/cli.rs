@@ -112,7 +112,7 @@ pub(crate) struct StatusArgs {
     /// Do not fail for the gaps that start this timeline and older ones.
     #[arg(long, value_name = "TIMELINE")]
     pub(crate) accept_gaps: Option<u64>,
-    /// Write Prometheus metrics to this file, also if the check fails.
+    /// Write Prometheus metrics to this file, even if the check fails.
     #[arg(long, value_name = "FILE")]
     pub(crate) metrics_file: Option<PathBuf>,
 }
