@@ -134,7 +134,8 @@ impl Session {
             }
             let feed = self.consumers.feed(name, self.options, after)?;
             let start = feed.position();
-            self.open = Some((feed, start));
+            // A rewind opens the feed again in the same session.
+            (self.open, self.is_name_known) = (Some((feed, start)), true);
         }
         if after.is_some() {
             self.acknowledge(name, durable)?;

@@ -29,7 +29,14 @@ fn the_byte_limit_holds_while_appends_run_at_full_speed() {
             });
         });
         log.flush().unwrap();
-        assert!(support::contents(&log).len() > 400, "the limit is mostly used for records");
+        // Retention may still free a segment while it is being read.
+        let records = loop {
+            match log.reader().and_then(|reader| reader.collect::<Result<Vec<_>, _>>()) {
+                Err(Error::Truncated { .. }) => {}
+                read => break read.unwrap(),
+            }
+        };
+        assert!(records.len() > 400, "the limit is mostly used for records");
         // The thread has ended and the lock is free when the last handle is dropped.
         drop(log);
         assert_eq!(Log::open(dir.path()).unwrap().durable_seq(), Seq::new(4000));
