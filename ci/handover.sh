@@ -2,7 +2,7 @@
 # The hand-over between appenders and the ring thread, under model checkers: each protocol under all
 # schedules of two or three threads (loom), and random lives of a whole log under random schedules
 # (shuttle). RINGWAL_SHUTTLE_ITERATIONS=100000 runs more of the latter. A failing schedule is kept in
-# a file, and the command that repeats it is printed.
+# a file, and the command that repeats it is printed. `ci/handover.sh loom` runs only the former.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 target="${CARGO_TARGET_DIR:-target}"
@@ -19,6 +19,7 @@ run_tests() {
 
 printf '\n== %s\n' "all schedules of a few threads"
 run_tests loom
+[ "${1:-}" != loom ] || exit 0
 printf '\n== %s\n' "many schedules of a whole log"
 if ! run_tests shuttle; then
     newest=$(find "$target/model/debug/deps" -name 'schedule*.txt' -printf '%T@ %p\n' |
