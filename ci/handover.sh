@@ -2,7 +2,7 @@
 # The hand-over between appenders and the ring thread, under model checkers: each protocol under all
 # schedules of two or three threads (loom), and random lives of a whole log under random schedules
 # (shuttle). RINGWAL_SHUTTLE_ITERATIONS=100000 runs more of the latter. A failing schedule is kept in
-# a file, and the command that repeats it is printed. `ci/handover.sh loom` runs only the former.
+# a file, and the command that repeats it is printed. `ci/handover.sh loom` runs only loom.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 target="${CARGO_TARGET_DIR:-target}"
