@@ -4,6 +4,7 @@ use std::fs;
 use std::time::Duration;
 
 use ringwal::kv::DataWal;
+use ringwal::streams::Streams;
 use ringwal::wal::{SignalEvent, WalConfig, WalHandle};
 use ringwal::{Log, Seq};
 use serde_json::json;
@@ -74,6 +75,18 @@ fn a_key_value_store_is_restored_with_its_keys() {
     it.json("run log URL --once");
     it.json("restore URL new");
     assert_eq!(DataWal::open(it.path("new")).unwrap().get("apple").unwrap().unwrap(), b"green");
+}
+
+#[test]
+fn streams_are_restored_with_their_entries() {
+    let it = Fixture::local();
+    let streams = Streams::open(it.path("log")).unwrap();
+    let index = streams.stream("orders").unwrap().append("one").unwrap();
+    streams.close().unwrap();
+    it.json("run log URL --once");
+    it.json("restore URL new");
+    let restored = Streams::open(it.path("new")).unwrap();
+    assert_eq!(restored.find("orders").unwrap().range().unwrap(), index..index + 1);
 }
 
 #[test]
