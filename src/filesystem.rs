@@ -45,6 +45,16 @@ pub(crate) fn has_mandatory_locks(dir: &File) -> bool {
     platform::is_smb(dir)
 }
 
+/// The free disk space that a rename needs if the directory must grow. ext4 adds up to four blocks
+/// to the directory; XFS reserves space for the worst case in advance.
+#[cfg(target_os = "linux")]
+pub(crate) fn rename_bytes(file: &File) -> u64 {
+    match platform::magic_and_block_bytes(file) {
+        Some((platform::XFS, block_bytes)) => 128 * block_bytes.max(4096),
+        _ => 16 << 10,
+    }
+}
+
 /// The limits of the unit. A larger block size is a preferred transfer size, and is ignored.
 const CACHED_UNITS: std::ops::RangeInclusive<u64> = 4096..=64 << 10;
 
@@ -76,7 +86,7 @@ mod platform {
         clippy::useless_conversion,
         reason = "the types differ between C libraries"
     )]
-    fn magic_and_block_bytes(dir: &File) -> Option<(u32, u64)> {
+    pub(super) fn magic_and_block_bytes(dir: &File) -> Option<(u32, u64)> {
         let found = statfs(dir)?;
         Some((found.f_type as u32, u64::try_from(found.f_bsize).unwrap_or(0)))
     }
@@ -150,12 +160,13 @@ mod platform {
     }
 
     const NINE_P: u32 = 0x0102_1997;
+    pub(super) const XFS: u32 = 0x5846_5342;
     const CIFS: u32 = 0xff53_4d42;
     const SMB2: u32 = 0xfe53_4d42;
 
     const KNOWN: &[(u32, &str, Class)] = &[
         (0xef53, "ext4", Class::Journaling),
-        (0x5846_5342, "xfs", Class::Journaling),
+        (XFS, "xfs", Class::Journaling),
         (0xf2f5_2010, "f2fs", Class::Journaling),
         (0x3153_464a, "jfs", Class::Journaling),
         (0x9123_683e, "btrfs", Class::CopyOnWrite),

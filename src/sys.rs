@@ -19,8 +19,8 @@ mod tests;
 
 #[cfg(target_os = "linux")]
 pub(crate) use linux::{
-    DirEvent, dir_events, drop_cache, next_data, reserve, start_writeback, sync_file_system,
-    unwatch_dir, watch_dir,
+    DirEvent, dir_events, drop_cache, next_data, reserve, reserve_past_end, start_writeback,
+    sync_file_system, unwatch_dir, watch_dir,
 };
 #[cfg(all(target_os = "linux", any(ringwal_uring, test)))]
 pub(crate) use linux::{direct_alignment, eventfd, write_durably};

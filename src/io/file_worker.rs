@@ -8,6 +8,8 @@
 //!    first. The I/O queue's thread is woken after the outcome is sent.
 //! 2. Each thread runs its jobs in FIFO order.
 //! 3. A failed prepare leaves no file.
+//! 4. An install whose new name does not fit on the disk is repeated with the storage's headroom.
+//!    Each prepare allocates the headroom first.
 //!
 //! Threading: the I/O queue's thread owns and polls the worker. Dropping it cancels the
 //! preallocation, lets the metadata thread finish its jobs, and joins both threads.
@@ -23,6 +25,7 @@ use crossbeam_channel::{Receiver, Sender, unbounded};
 use crate::error::{Error, Result};
 use crate::io::{Access, Blocks, FileId, FileOp, Storage, StorageFile, Wake};
 use crate::mutation::mutated;
+use crate::sync::plain::Mutex;
 
 /// Opens a file with the flags that the backend needs for commits.
 pub(crate) type Opener<F> = Box<dyn Fn(&str) -> Result<F> + Send>;
@@ -88,6 +91,7 @@ impl<F: Send + 'static> FileWorker<F> {
             wake: wake.clone(),
             outcomes: outcome_sender.clone(),
             stop: file_worker.stop.clone(),
+            allocating: Arc::default(),
         };
         let metadata = WorkerThread {
             storage: storage.clone(),
@@ -95,6 +99,7 @@ impl<F: Send + 'static> FileWorker<F> {
             wake: wake.clone(),
             outcomes: outcome_sender,
             stop: file_worker.stop.clone(),
+            allocating: preallocator.allocating.clone(),
         };
         file_worker.preallocator = Some(file_worker.spawn("ringwal-preallocator", preallocator)?);
         file_worker.metadata = Some(file_worker.spawn("ringwal-metadata", metadata)?);
@@ -147,6 +152,9 @@ struct WorkerThread<F> {
     wake: Arc<dyn Wake>,
     outcomes: Sender<Outcome<F>>,
     stop: Arc<AtomicBool>,
+    /// Excludes a prepare from a repeated install. Even a prepare that fails takes all free blocks
+    /// for a moment.
+    allocating: Arc<Mutex<()>>,
 }
 
 impl<F> WorkerThread<F> {
@@ -169,7 +177,25 @@ impl<F> WorkerThread<F> {
 
     fn execute(&self, op: FileOp, closed: Option<Arc<dyn Shorten>>) -> Result<Done<F>> {
         let open = self.open.as_ref().map(|open| open as &OpenBy<'_, F>);
-        execute(&*self.storage, open, &self.stop, (op, closed))
+        let run = |op, closed| execute(&*self.storage, open, &self.stop, (op, closed));
+        match op {
+            FileOp::Prepare { .. } => {
+                let _allocating = self.allocating.lock();
+                self.storage.hold_headroom(true);
+                run(op, closed)
+            }
+            FileOp::Install { .. } => match run(op.clone(), None) {
+                Err(error @ Error::Io { op: "rename", .. }) if error.is_shortage() => {
+                    let _allocating = self.allocating.lock();
+                    self.storage.hold_headroom(false);
+                    // ext4 reuses freed blocks only after a journal commit.
+                    self.storage.sync_dir()?;
+                    run(op, None)
+                }
+                installed => installed,
+            },
+            _ => run(op, closed),
+        }
     }
 }
 
@@ -250,7 +276,13 @@ fn prepare<F>(
     let made = |error| NotPrepared { error, made: true };
     let file = match reuse {
         Some(retired) => {
-            storage.rename(retired, name).map_err(not_made)?;
+            if let Err(error) = storage.rename(retired, name) {
+                if error.is_shortage() {
+                    // The committer counts on the file's disk space for the next spare.
+                    let _leftover = storage.remove(retired);
+                }
+                return Err(not_made(error));
+            }
             storage.open(name, Access::Write).map_err(made)?
         }
         None => storage.open(name, Access::Create).map_err(not_made)?,

@@ -151,9 +151,15 @@ pub trait Storage: Send + Sync + fmt::Debug {
     }
 
     /// [`rename`](Self::rename) for a file that is to be overwritten. Returns false, and changes
-    /// nothing, if a reader may have [pinned](StorageFile::pin) it.
+    /// nothing, if a reader may have [pinned](StorageFile::pin) it or the new name does not fit.
     fn recycle(&self, from: &str, to: &str) -> Result<bool> {
         self.rename(from, to).map(|()| true)
+    }
+
+    /// Allocates or frees the headroom: a few disk blocks with which the directory can grow on a
+    /// full disk. Does nothing if the storage is not locked, or if the system refuses.
+    fn hold_headroom(&self, hold: bool) {
+        let _not_asked = hold;
     }
 
     /// Removes a file. Durable only after [`sync_dir`](Self::sync_dir).

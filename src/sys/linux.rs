@@ -92,6 +92,16 @@ pub(crate) fn reserve(file: &File, bytes: u64) -> std::io::Result<bool> {
     Ok(false)
 }
 
+/// Allocates the first `bytes` of `file` without changing its length.
+pub(crate) fn reserve_past_end(file: &File, bytes: u64) -> std::io::Result<()> {
+    let end = libc::off64_t::try_from(bytes).map_err(std::io::Error::other)?;
+    // SAFETY: the call takes only numbers, and the descriptor is open.
+    match unsafe { libc::fallocate64(file.as_raw_fd(), libc::FALLOC_FL_KEEP_SIZE, 0, end) } {
+        0 => Ok(()),
+        _ => Err(std::io::Error::last_os_error()),
+    }
+}
+
 /// The offset of the next data in `file` at or after `from`; `None` if the rest is a hole. If
 /// the file system does not report holes, everything is data. Moves the file position, which
 /// nothing uses.

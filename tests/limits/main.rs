@@ -25,6 +25,7 @@ mod large_blocks;
 mod many;
 mod mounts;
 mod process;
+mod renames;
 mod resource;
 mod state_writes;
 

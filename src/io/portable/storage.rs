@@ -9,7 +9,7 @@
 use std::fs::{File, TryLockError};
 use std::io;
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 
 use crate::error::{Error, Result};
 #[cfg(target_os = "linux")]
@@ -25,7 +25,6 @@ use crate::io::portable::fs::{FileLock, OpenMode, read_at, write_all_at};
 use crate::io::portable::inotify::Inotify;
 use crate::io::{Access, LockGuard, Storage, StorageFile};
 use crate::mutation::mutated;
-#[cfg(unix)]
 use crate::sync::plain::Mutex;
 
 /// A directory of the file system.
@@ -35,6 +34,8 @@ pub struct StdStorage {
     /// The files that must keep their names; see [`Storage::must_keep`].
     #[cfg(unix)]
     kept: Mutex<Vec<(String, FileIdentity)>>,
+    /// The oldest lock that is held, which is the log's. The headroom is past its file's end.
+    first_lock: Mutex<Weak<FileLock>>,
 }
 
 impl StdStorage {
@@ -46,6 +47,7 @@ impl StdStorage {
             dir: Arc::new(Dir::new(dir.into())),
             #[cfg(unix)]
             kept: Mutex::default(),
+            first_lock: Mutex::default(),
         }
     }
 
@@ -156,7 +158,21 @@ impl Storage for StdStorage {
         // Hold the lock during the rename, so that a reader that pins the file later sees the new
         // name.
         let _lock = FileLock::held(file);
-        self.rename(from, to).map(|()| true)
+        match self.rename(from, to) {
+            Err(error) if error.is_shortage() => Ok(false),
+            renamed => renamed.map(|()| true),
+        }
+    }
+
+    #[cfg(target_os = "linux")]
+    fn hold_headroom(&self, hold: bool) {
+        let Some(lock) = self.first_lock.lock().upgrade() else { return };
+        let file = lock.file();
+        let _best_effort = if hold {
+            crate::sys::reserve_past_end(file, crate::filesystem::rename_bytes(file))
+        } else {
+            file.metadata().and_then(|found| file.set_len(found.len()))
+        };
     }
 
     fn remove(&self, name: &str) -> Result<()> {
@@ -203,10 +219,14 @@ impl Storage for StdStorage {
             }
             Err(TryLockError::Error(source)) => return Err(Error::io("lock", path, source)),
         }
-        let lock = LockFile { lock: FileLock::held(file), path, is_new: bytes == 0 };
+        let lock = LockFile { lock: Arc::new(FileLock::held(file)), path, is_new: bytes == 0 };
         if !lock.is_new {
             // Write it now, or the file would name the previous process during recovery.
             lock.write_pid()?;
+        }
+        let mut first = self.first_lock.lock();
+        if first.strong_count() == 0 {
+            *first = Arc::downgrade(&lock.lock);
         }
         Ok(Box::new(lock))
     }
@@ -215,7 +235,7 @@ impl Storage for StdStorage {
 /// A locked file that contains the holder's process id.
 #[derive(Debug)]
 struct LockFile {
-    lock: FileLock,
+    lock: Arc<FileLock>,
     path: PathBuf,
     is_new: bool,
 }

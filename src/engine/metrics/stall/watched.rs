@@ -91,6 +91,10 @@ impl Storage for Watched<Arc<dyn Storage>> {
         self.run("rename", |storage| storage.recycle(from, to))
     }
 
+    fn hold_headroom(&self, hold: bool) {
+        self.run("preallocation", |storage| storage.hold_headroom(hold));
+    }
+
     fn remove(&self, name: &str) -> Result<()> {
         self.run("removal", |storage| storage.remove(name))
     }
