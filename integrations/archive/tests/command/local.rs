@@ -140,7 +140,8 @@ fn status_fails_for_a_stopped_archiver_and_for_lag() {
     let status = it.json_of(1, "status URL --log log --max-lag 0");
     assert_eq!(status["lag_records"], 2);
     assert!(status["problems"].to_string().contains("--max-lag"), "{status}");
-    it.exits(2, "status URL-missing --metrics-file status.prom");
+    let status = it.json_of(2, "status URL-missing --metrics-file status.prom");
+    assert!(status["ok"] == false && status["problems"][0].is_string(), "{status}");
     assert!(metrics().ends_with("\nringwal_archive_status_healthy 0\n"));
 }
 

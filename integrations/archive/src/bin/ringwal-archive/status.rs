@@ -16,14 +16,8 @@ const MAX_LAG_DEFAULT: Duration = Duration::from_secs(60);
 const HEALTHY: &str = "ringwal_archive_status_healthy";
 
 pub(crate) async fn status(args: &Args, options: &StatusArgs) -> Result<(), Failure> {
-    let (status, lag) = inspect(args, options).await.inspect_err(|_| {
-        // The metrics of an earlier check must not hide an unreachable archive.
-        let written =
-            options.metrics_file.as_ref().map(|it| output::write_metrics(it, &[(HEALTHY, 0.0)]));
-        if let Some(Err(failure)) = written {
-            output::say(&failure.message);
-        }
-    })?;
+    let inspected = inspect(args, options).await;
+    let (status, lag) = inspected.inspect_err(|cause| report_unreadable(args, options, cause))?;
     let lag = lag.as_ref();
     let problems = problems(options, &status, lag);
     output::report(args.json, to_json(&status, lag, &problems), &show(&status, lag, &problems))?;
@@ -33,6 +27,17 @@ pub(crate) async fn status(args: &Args, options: &StatusArgs) -> Result<(), Fail
     match problems.len() as u64 {
         0 => Ok(()),
         found => Err(Failure::failed(format!("the archive has {}", count(found, "problem")))),
+    }
+}
+
+/// Tells monitoring that the check failed. The metrics of an earlier check must not hide that.
+fn report_unreadable(args: &Args, options: &StatusArgs, cause: &Failure) {
+    let json = json!({ "ok": false, "problems": [cause.message] });
+    let printed = args.json.then(|| output::report(true, json, ""));
+    let written =
+        options.metrics_file.as_ref().map(|it| output::write_metrics(it, &[(HEALTHY, 0.0)]));
+    for failure in [printed, written].into_iter().flatten().filter_map(Result::err) {
+        output::say(&failure.message);
     }
 }
 
