@@ -121,6 +121,18 @@ fn a_replica_is_read_like_any_log_and_written_only_after_promote() {
 }
 
 #[test]
+fn stat_shows_that_a_replica_is_incomplete() {
+    let (_parent, leader) = new_dir();
+    let identity = Log::open(&leader).unwrap().consumers().identity().unwrap();
+    let replica = leader.with_extension("replica");
+    Log::builder(&replica).replica().unwrap().create(identity, Seq::new(5)).unwrap();
+    assert_says(&run(&["stat"], &replica), 0, "an incomplete replica of");
+    let stat: Value = serde_json::from_slice(&run(&["stat", "--json"], &replica).stdout).unwrap();
+    assert!(stat["replica"] == true && stat["incomplete"] == true, "{stat}");
+    assert_says(&run(&["promote"], &replica), 1, "is incomplete");
+}
+
+#[test]
 fn a_restored_leader_stops_the_follower_until_it_is_rewound() {
     let (_parent, leader) = new_dir();
     let (replica, backup) = (leader.with_extension("replica"), leader.with_extension("backup"));

@@ -74,6 +74,8 @@ pub struct LogStats {
     pub is_state_lost: bool,
     /// Whether the log is a replica that has not been promoted.
     pub is_replica: bool,
+    /// Whether the log is a replica that lacks live records, and so cannot be promoted yet.
+    pub is_incomplete: bool,
     /// Unacknowledged losses from earlier opens.
     pub losses: Vec<Loss>,
     /// Records per batch.
@@ -162,6 +164,7 @@ impl Builder {
             is_closed: false,
             is_state_lost: false,
             is_replica: false,
+            is_incomplete: false,
             losses: Vec::new(),
             batch_records: Histogram::default(),
             batch_bytes: Histogram::default(),
@@ -257,8 +260,8 @@ impl LogStats {
         };
         self.take_state(state.as_ref());
         self.losses = losses_among(storage.dir(), self.shard, &names);
-        let markers = [replica_name(self.shard), incomplete_name(self.shard)];
-        self.is_replica = markers.iter().any(|marker| names.contains(marker));
+        self.is_incomplete = names.contains(&incomplete_name(self.shard));
+        self.is_replica = self.is_incomplete || names.contains(&replica_name(self.shard));
         self.spares = (0, 0);
         for name in names.iter().filter(|name| is_spare(self.shard, name)) {
             if let Some(file) = or_gone(storage.open(name, Access::Read))? {

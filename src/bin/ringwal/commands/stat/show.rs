@@ -30,7 +30,11 @@ impl fmt::Display for Page<'_> {
         let Page { stats, writer, dir, .. } = self;
         let kind = stats.kind.map_or_else(|| "a log".to_owned(), |kind| kind.to_string());
         let open = writer.map_or_else(String::new, |pid| format!(", open in process {pid}"));
-        let replica = if stats.is_replica { "a replica of " } else { "" };
+        let replica = match (stats.is_replica, stats.is_incomplete) {
+            (_, true) => "an incomplete replica of ",
+            (true, false) => "a replica of ",
+            (false, false) => "",
+        };
         writeln!(f, "{}: {replica}{kind}{open}", dir.display())?;
         self.fmt_records(f)?;
         self.fmt_state(f)?;
@@ -203,6 +207,7 @@ pub(super) fn to_json(stats: &LogStats, writer: Option<u32>) -> String {
         }),
         "closed": stats.is_closed,
         "replica": stats.is_replica,
+        "incomplete": stats.is_incomplete,
         "state_lost": stats.is_state_lost,
         "losses": stats.losses.len(),
         "spares": stats.spares.0,
