@@ -53,7 +53,11 @@ fn compaction_of_streams_frees_nothing_that_a_consumer_needs_and_blocks_no_write
     let builder = Streams::builder(dir.path()).backend(BackendKind::Std);
     let streams = builder.segment_bytes(SEGMENT_BYTES).open().unwrap();
     let stream = streams.stream("orders").unwrap();
-    let replace = |n| stream.truncate_before(stream.append([n; 4000]).unwrap()).unwrap();
+    let replace = |n| {
+        stream.truncate_before(stream.append([n; 4000]).unwrap()).unwrap();
+        // A truncation returns before it is durable, and a consumer reads only durable records.
+        streams.flush().unwrap();
+    };
     let records = outlive_compaction(dir.path(), &streams.consumers(), replace);
     assert!(records.len() >= 2 * WRITES - 1 && records[0].seq().get() == 1);
 }
