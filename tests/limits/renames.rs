@@ -57,11 +57,7 @@ fn fill_disk_and_directory(dir: &Path) -> Vec<PathBuf> {
         file.file_name().to_string_lossy().starts_with("spare-")
             && file.metadata().is_ok_and(|found| found.len() >= SEGMENT_BYTES)
     };
-    let began = Instant::now();
-    while !fs::read_dir(dir).unwrap().any(is_spare) {
-        assert!(began.elapsed() < Duration::from_secs(60), "no spare was prepared");
-        std::thread::sleep(Duration::from_millis(5));
-    }
+    support::poll_until(|| fs::read_dir(dir).unwrap().any(is_spare));
     fs::File::open(dir).unwrap().sync_all().unwrap();
     let filler = fill(dir);
     // Links need no inode. A large directory sorts names into blocks by hash, so try many.
