@@ -9,7 +9,7 @@
 //! 2. Each thread runs its jobs in FIFO order.
 //! 3. A failed prepare leaves no file.
 //! 4. An install whose new name does not fit on the disk is repeated with the storage's headroom.
-//!    Each prepare allocates the headroom first.
+//!    It takes back what is left, and each prepare allocates the rest first.
 //!
 //! Threading: the I/O queue's thread owns and polls the worker. Dropping it cancels the
 //! preallocation, lets the metadata thread finish its jobs, and joins both threads.
@@ -190,7 +190,7 @@ impl<F> WorkerThread<F> {
                     self.storage.hold_headroom(false);
                     // ext4 reuses freed blocks only after a journal commit.
                     self.storage.sync_dir()?;
-                    run(op, None)
+                    run(op, None).inspect(|_| self.storage.hold_headroom(true))
                 }
                 installed => installed,
             },

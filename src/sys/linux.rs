@@ -92,11 +92,12 @@ pub(crate) fn reserve(file: &File, bytes: u64) -> std::io::Result<bool> {
     Ok(false)
 }
 
-/// Allocates the first `bytes` of `file` without changing its length.
-pub(crate) fn reserve_past_end(file: &File, bytes: u64) -> std::io::Result<()> {
-    let end = libc::off64_t::try_from(bytes).map_err(std::io::Error::other)?;
+/// Allocates `bytes` at `offset` without changing the length of `file`.
+pub(crate) fn reserve_past_end(file: &File, offset: u64, bytes: u64) -> std::io::Result<()> {
+    let number = |it| libc::off64_t::try_from(it).map_err(std::io::Error::other);
+    let (offset, bytes) = (number(offset)?, number(bytes)?);
     // SAFETY: the call takes only numbers, and the descriptor is open.
-    match unsafe { libc::fallocate64(file.as_raw_fd(), libc::FALLOC_FL_KEEP_SIZE, 0, end) } {
+    match unsafe { libc::fallocate64(file.as_raw_fd(), libc::FALLOC_FL_KEEP_SIZE, offset, bytes) } {
         0 => Ok(()),
         _ => Err(std::io::Error::last_os_error()),
     }

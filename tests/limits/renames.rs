@@ -1,5 +1,7 @@
 //! Renames on a full disk. A new name may need another block for the directory.
 
+use std::os::unix::fs::MetadataExt;
+
 use super::*;
 
 #[test]
@@ -16,13 +18,16 @@ fn on_a_full_xfs_a_spare_is_installed_in_a_directory_that_must_grow() {
 
 fn install(dir: &Path, backend: BackendKind) {
     let log = builder(dir, backend).open().unwrap();
+    let headroom = || dir.join("lock").metadata().unwrap().blocks();
     // The second round needs the headroom that the log has allocated again.
     for _ in 0..2 {
         append(&log, 1);
         // Seal first, because that frees blocks.
         log.rotate().unwrap();
         let crowd = fill_disk_and_directory(dir);
+        let held = headroom();
         append(&log, 1);
+        assert!(headroom() > held / 2, "{} of {held} sectors are left", headroom());
         let error = append_until_refused(&log);
         assert!(matches!(error, Error::NoSpace { .. }), "{error}");
         crowd.iter().for_each(|path| make_room(path));

@@ -169,7 +169,11 @@ impl Storage for StdStorage {
         let Some(lock) = self.first_lock.lock().upgrade() else { return };
         let file = lock.file();
         let _best_effort = if hold {
-            crate::sys::reserve_past_end(file, crate::filesystem::rename_bytes(file))
+            let reserve = |offset, bytes| crate::sys::reserve_past_end(file, offset, bytes);
+            let (all, parts) = (crate::filesystem::rename_bytes(file), 16);
+            // XFS allocates nothing unless the whole request fits.
+            reserve(0, all)
+                .or_else(|_| (0..parts).try_for_each(|n| reserve(n * all / parts, all / parts)))
         } else {
             file.metadata().and_then(|found| file.set_len(found.len()))
         };
