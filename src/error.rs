@@ -342,7 +342,9 @@ impl fmt::Display for Error {
                 next = last_common.next(),
             ),
             Error::Io { op, path, source } => {
-                write!(f, "{op} failed on {}: {source}", path.display())
+                let is_full = source.kind() == io::ErrorKind::StorageFull;
+                let advice = if is_full { "; free some disk space" } else { "" };
+                write!(f, "{op} failed on {}: {source}{advice}", path.display())
             }
             Error::Forked { path } => write!(
                 f,
@@ -373,9 +375,10 @@ impl fmt::Display for Error {
             ),
             Error::NoSpace { path, bytes, source } => write!(
                 f,
-                "not enough disk space for {}, {bytes} bytes: {source}; nothing is lost, so free \
-                 some space and retry",
-                path.display()
+                "not enough disk space for {}{}: {source}; nothing is lost, so free some space \
+                 and retry",
+                path.display(),
+                if *bytes == 0 { String::new() } else { format!(", {bytes} bytes") }
             ),
             Error::NotALog { path, reason } => {
                 write!(f, "{} is not a log: {reason}; nothing was changed", path.display())
