@@ -129,13 +129,15 @@ impl fmt::Display for Error {
                  upgrade ringwal-archive",
                 crate::entry::VERSION
             ),
-            Error::Damaged { entry, problem } => write!(
-                f,
-                "entry {entry} (object log/{entry:020}) {problem}; put the object back from a \
-                 copy, or restore the records before it with --last-entry {}, and archive the log \
-                 to a new prefix",
-                entry.saturating_sub(1)
-            ),
+            Error::Damaged { entry, problem } => {
+                let (object, before) = (format!("log/{entry:020}"), entry.saturating_sub(1));
+                write!(f, "entry {entry} (object {object}) {problem}; ")?;
+                f.write_str("put the object back from a copy, or ")?;
+                if before > 0 {
+                    write!(f, "restore the records before it with --last-entry {before}, and ")?;
+                }
+                f.write_str("archive the log to a new prefix")
+            }
             Error::OtherLog { is_related: true } => f.write_str(
                 "the archive belongs to another log; choose another prefix, or start once with \
                  --take-over if this log was restored from the archive",

@@ -146,6 +146,14 @@ fn status_fails_for_a_stopped_archiver_and_for_lag() {
 }
 
 #[test]
+fn status_fails_for_an_archive_without_records() {
+    let it = Fixture::archived();
+    drop(Log::open(it.path("empty")).unwrap());
+    it.exits(0, "run empty URL-empty --once");
+    assert!(it.exits(1, "status URL-empty").0.contains("no record is archived"));
+}
+
+#[test]
 fn status_fails_for_a_gap_until_it_is_accepted() {
     let it = Fixture::archived();
     let log = Log::builder(it.path("log")).segment_bytes(16 << 10).open().unwrap();

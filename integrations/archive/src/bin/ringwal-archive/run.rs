@@ -27,7 +27,7 @@ pub(crate) async fn run(args: &Args, run: &RunArgs, signals: &mut Signals) -> Re
     let mut reporter = Reporter::new(args.json, run);
     let status = archiver.status();
     let (url, seq, timeline) = (&run.url, status.archived_seq, status.timeline);
-    let text = format!("archiving to {url}, after record {seq} on timeline {timeline}");
+    let text = format!("archiving to {url} on timeline {timeline}; the archive ends at {seq}");
     reporter.event("started", &text, &status);
     reporter.update(&status);
 

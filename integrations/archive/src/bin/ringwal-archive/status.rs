@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use ringwal::Kind;
+use ringwal::{Kind, Seq};
 use ringwal_archive::{Lag, Status, Timeline};
 use serde_json::{Value, json};
 
@@ -70,6 +70,9 @@ fn problems(options: &StatusArgs, status: &Status, lag: Option<&Lag>) -> Vec<Str
         problems.push(format!("timeline {number} cannot be restored yet; let the archiver run"));
     }
     let Some(lag) = lag else {
+        if status.last.seq() == Seq::NONE {
+            problems.push("no record is archived; use --log to accept an empty log".to_owned());
+        }
         let age = output::age(status.written_nanos);
         if let Some(max) = options.max_lag.filter(|max| age > *max) {
             problems.push(format!("the newest entry is {age:.1?} old; --max-lag is {max:?}"));
