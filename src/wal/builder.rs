@@ -124,6 +124,7 @@ impl WalBuilder {
     ///
     /// As [`WalHandle::open`].
     pub fn open(self) -> Result<Opened> {
+        self.check_place()?;
         self.open_by(|engine, replay| engine.open_replaying_records(replay))
     }
 
@@ -195,6 +196,22 @@ impl WalBuilder {
         let mut replay = EventReplay::new(self.config.log_dir(), window);
         let log = open(engine, &mut |record| replay.take(record))?;
         Ok(WalHandle::from_replay(log, replay))
+    }
+
+    /// Refuses to start an empty log beside one that belongs in the subdirectory. A log of format
+    /// 1 does not state its kind, so its replicas and restores lack that subdirectory.
+    fn check_place(&self) -> Result<()> {
+        let outer = || Log::builder(&self.config.dir).shard(self.engine.options.shard).consumers();
+        let may_be_events = |kind| matches!(kind, None | Some(Kind::Events));
+        if self.config.log_dir().exists() || !outer().state().is_ok_and(|it| may_be_events(it.kind))
+        {
+            return Ok(());
+        }
+        let reason = format!(
+            "an event log keeps its files in the subdirectory `{LOG_DIR}`; move the files of this \
+             directory there, or open its parent"
+        );
+        Err(Error::NotALog { path: self.config.dir.clone(), reason })
     }
 
     fn validate(&self) -> Result<()> {

@@ -340,3 +340,17 @@ fn shards_open_only_with_the_count_that_created_them() {
     Log::open(&plain).unwrap().append("one").unwrap();
     assert_fails(router.open(&plain, unlabelled), "is 1, not 2");
 }
+
+#[test]
+fn an_event_log_does_not_start_empty_beside_the_copy_of_a_format_1_log() {
+    let (_golden, leader) = support::releases::copy_of(1, "events");
+    let (parent, _, replica) = dirs();
+    replicate(Log::builder(leader.join("wal")).consumers(), &replica).unwrap();
+    promote(&replica).unwrap();
+    let open = |dir: &Path| WalHandle::open(WalConfig { dir: dir.into(), ..WalConfig::default() });
+    let error = open(&replica).map(drop).unwrap_err();
+    assert!(error.to_string().contains("subdirectory `wal`"), "{error}");
+    std::fs::rename(&replica, parent.path().join("wal")).unwrap();
+    let events = open(parent.path()).unwrap().1;
+    assert!(!events.is_empty() && events == open(&leader).unwrap().1);
+}
