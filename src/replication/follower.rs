@@ -3,7 +3,7 @@
 //! 1. It acknowledges only the replica's durable position.
 //! 2. It removes records only when the leader reports a `truncate_after`.
 //! 3. Nothing on disk changes before a whole, valid update has arrived.
-//! 4. While it is behind, it asks for the next update before it writes this one, and syncs rarely.
+//! 4. While it lags, it asks for the next update before it writes this one, and syncs rarely.
 //!    Once it has caught up, it syncs each update, and its next request acknowledges that.
 //!
 //! Threading: one owner.
@@ -26,7 +26,7 @@ use crate::segment::name::is_consumer_name;
 use crate::seq::Seq;
 use crate::wakers::may_block;
 
-/// A follower that is behind syncs after this many bytes.
+/// A lagging follower syncs after this many bytes.
 const UNSYNCED_BYTES_MAX: usize = 64 << 20;
 /// After this long without a batch, the replica's readers are shown its last one.
 const WAIT_AFTER_BATCHES: Duration = Duration::from_millis(20);

@@ -95,7 +95,7 @@ fn first_shard(dir: &Path) -> Option<PathBuf> {
     dirs.find(|dir| dir.join(state_name(ShardId::SINGLE)).exists())
 }
 
-/// The number of shards that shard 0 in `dir` was written with, if it tells.
+/// The number of shards that shard 0 in `dir` was written with, if its label has one.
 fn stored_count(dir: &Path) -> Result<Option<u16>> {
     let log = Log::builder(dir).consumers();
     let state = log.state()?;

@@ -2,7 +2,7 @@
 //!
 //! 1. Nothing on disk changes before the log has accepted the follower's position.
 //! 2. An acknowledgement counts at once, in memory. The cursor follows later, but always before
-//!    the follower is told to rewind: if that reply is lost, the cursor proves the truncation.
+//!    the leader requests a rewind: if that reply is lost, the cursor proves the truncation.
 //! 3. A session holds no lock that an append needs.
 
 use std::collections::HashMap;

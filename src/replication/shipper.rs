@@ -1,4 +1,4 @@
-//! [`WalShipper`]: serves a log to its followers, and tells how far each has come.
+//! [`WalShipper`]: serves a log to its followers, and reports their positions.
 //!
 //! Threading: each call of `serve` runs one session on the caller's thread.
 
@@ -25,7 +25,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(20);
 /// what the followers have acknowledged. The [module](crate::replication) has an example.
 ///
 /// Each follower is a [named consumer](crate::manual::consumers), so the log keeps the records that
-/// it still needs, up to the consumer's limits. Appends never wait for a follower. Whoever can
+/// it still needs, up to the consumer's limits. Appends never wait for a follower. A peer that can
 /// connect can read the whole log and create consumers.
 #[derive(Clone, Debug)]
 pub struct WalShipper {
@@ -67,7 +67,7 @@ impl WalShipper {
     /// [`ReplicationError::Protocol`], [`ReplicationError::Version`].
     /// [`ReplicationError::Refused`] for a new replica with the name of a consumer that has already
     /// read records. [`Error::Closed`](crate::Error::Closed) once the log is closed and all its
-    /// records were sent. Otherwise as [`Consumers::open`]. The follower is told the error.
+    /// records were sent. Otherwise as [`Consumers::open`]. The follower receives the error.
     pub fn serve(&self, mut transport: impl Transport) -> Result<()> {
         may_block()?;
         let mut session = self.session();

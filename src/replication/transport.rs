@@ -9,7 +9,7 @@ use crate::replication::protocol::check_size;
 
 /// One end of a connection that carries whole messages.
 ///
-/// The two ends take turns: after sending a message, an end receives one before it sends again.
+/// The two ends alternate: after sending a message, an end receives one before it sends again.
 /// A transport may lose, repeat or delay messages. A lost message ends the session with a timeout,
 /// and the follower continues on a new connection. A transport is not used again after an error.
 ///

@@ -198,8 +198,8 @@ impl WalBuilder {
         Ok(WalHandle::from_replay(log, replay))
     }
 
-    /// Refuses to start an empty log beside one that belongs in the subdirectory. A log of format
-    /// 1 does not state its kind, so its replicas and restores lack that subdirectory.
+    /// Refuses to start an empty log if the directory itself holds an event log. A log of format 1
+    /// does not state its kind, so its replicas and restores lack the subdirectory.
     fn check_place(&self) -> Result<()> {
         let outer = || Log::builder(&self.config.dir).shard(self.engine.options.shard).consumers();
         let may_be_events = |kind| matches!(kind, None | Some(Kind::Events));

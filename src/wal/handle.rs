@@ -51,7 +51,8 @@ impl WalHandle {
     /// # Errors
     ///
     /// [`Error::Option`] naming the field that is out of its range; [`Error::Locked`] while
-    /// another handle has it open; [`Error::NotALog`] when a record is not an event; otherwise as
+    /// another handle has it open; [`Error::NotALog`] when a record is not an event, or when
+    /// `config.dir` itself holds the files of an event log or of a format 1 log; otherwise as
     /// [`Builder::open`](crate::Builder::open).
     pub fn open(config: WalConfig) -> Result<Opened> {
         WalHandle::builder(config).open()

@@ -49,7 +49,7 @@ pub(crate) fn successor(head: &Header, reason: Option<Reason>) -> Header {
         number: head.number + 1,
         previous_begin: head.newest_begin(),
         written_nanos: head.written_nanos.max(wall_nanos()),
-        // Without randomness, the wall clock still tells two archivers apart.
+        // Without randomness, the wall clock still distinguishes two archivers.
         nonce: getrandom::u64().unwrap_or_else(|_| wall_nanos()),
         after: head.last,
         previous_digest: head.digest,

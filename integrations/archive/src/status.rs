@@ -1,4 +1,4 @@
-//! What an archive can restore, and how far it is behind its log.
+//! What an archive can restore, and how far it lags its log.
 
 use std::ops::RangeInclusive;
 use std::time::Duration;

@@ -1,6 +1,6 @@
 //! Kills writers and archivers, deletes the log, and compares the restored log with the lost one.
 //!
-//! Cycles alternate between an archiver inside the writer and `ringwal-archive run` beside it.
+//! Cycles alternate between an archiver inside the writer and a separate `ringwal-archive run`.
 //! After every fifth kill and after the last, the machine is lost and the runbook is followed.
 //! `RINGWAL_ARCHIVE_KILLS` sets the number of cycles.
 
@@ -16,7 +16,7 @@ use crate::fixture::{Fixture, Running};
 use crate::server::Server;
 
 const TEST: &str = "kill::a_restore_has_every_record_that_was_confirmed_before_a_kill";
-/// Makes the test act as the writer: `CYCLE inside|beside TAKE_OVER PREFIX`.
+/// Makes the test act as the writer: `CYCLE inside|outside TAKE_OVER PREFIX`.
 const WRITER: &str = "RINGWAL_ARCHIVE_WRITER";
 const CONFIRMED: &str = "confirmed ";
 
@@ -55,7 +55,7 @@ impl History {
         let mut rng = Rng::of_step(1, cycle);
         let is_inside = cycle.is_multiple_of(2);
         let [program, args @ ..] = support::subprocess::program(TEST);
-        let place = if is_inside { "inside" } else { "beside" };
+        let place = if is_inside { "inside" } else { "outside" };
         let role = format!("{cycle} {place} {} {}", self.take_over, self.it.prefix);
         let mut command = server.process(program);
         command.args(args).env(WRITER, role).current_dir(self.it.path("")).stdin(Stdio::piped());
@@ -145,7 +145,7 @@ fn write(server: &Server, role: &str) {
             std::thread::park_timeout(Duration::from_millis(1));
         }
     });
-    if place == "beside" {
+    if place == "outside" {
         return appender.join().unwrap();
     }
     tokio::runtime::Runtime::new().unwrap().block_on(async {

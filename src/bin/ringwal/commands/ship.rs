@@ -56,7 +56,7 @@ pub(crate) fn run(args: &ShipArgs) -> Result<ExitCode, Failure> {
     let shipper = WalShipper::new(consumers).options(options).timeout(args.timeout);
     warn_of_withheld_records(&dir, shard);
     let served = shipper.serve(StreamTransport::new(StandardStreams)?);
-    // Checked after the session, which tells the follower that there is no log.
+    // Checked after the session, which notifies the follower that there is no log.
     served.or_else(|error| require_log(&dir, shard).and(Err(error)))?;
     Ok(ExitCode::SUCCESS)
 }

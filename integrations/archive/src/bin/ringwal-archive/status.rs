@@ -30,7 +30,7 @@ pub(crate) async fn status(args: &Args, options: &StatusArgs) -> Result<(), Fail
     }
 }
 
-/// Tells monitoring that the check failed. The metrics of an earlier check must not hide that.
+/// Reports a failed check to monitoring. The metrics of an earlier check must not hide that.
 fn report_unreadable(args: &Args, options: &StatusArgs, cause: &Failure) {
     let json = json!({ "ok": false, "problems": [cause.message] });
     let printed = args.json.then(|| output::report(true, json, ""));
