@@ -1,43 +1,77 @@
 #!/usr/bin/env bash
 # Builds the earlier releases from their commits, and uses them. Needs the git history.
 #
-#   scripts/releases.sh golden   writes the golden directories that tests/releases lacks
-#   scripts/releases.sh check    kills each release while it appends, then upgrades, extends and
-#                                verifies its log with the current command; tests the lock both ways
+#   scripts/releases.sh golden           writes the golden directories that tests/releases lacks
+#   scripts/releases.sh check [PART...]  runs these parts, or all of them:
+#       1, 2, 3   kills that release while it appends, then upgrades, extends and verifies its log
+#                 with the current command; tests the lock both ways
+#       mixed     runs the third release together with the current commands: followers, consumers,
+#                 writers and the archive
 #
-# RELEASES_DIR keeps the builds (default: target/releases). RINGWAL names the current command, which
-# is built otherwise. KILLS is the number of kills of each release (default: 20).
+# RELEASES_DIR keeps the builds (default: target/releases). RELEASED names a directory with the
+# third release's ringwal and ringwal-archive, and RINGWAL and RINGWAL_ARCHIVE name the current
+# commands; all are built otherwise. KILLS is the number of kills of each release (default: 20).
 set -euo pipefail
 cd "$(dirname "$0")/.."
 work=$(realpath -m "${RELEASES_DIR:-target/releases}")
-# The commit of each format.
-commits=([1]=5a835a48 [2]=a52bf6c)
+# The commit of each release. The first writes format 1, and the others format 2.
+commits=([1]=5a835a48 [2]=a52bf6c [3]=3816483e)
+export CARGO_PROFILE_DEV_DEBUG=0
 
 fail() {
     echo "releases.sh: $*" >&2
     exit 1
 }
 
-# build FORMAT BINARY: builds a binary of that format's release as $work/BINARY-rFORMAT.
-build() {
-    local source=$work/r$1
-    if [ ! -d "$source" ]; then
-        mkdir -p "$source"
-        git archive "${commits[$1]}" | tar -x -C "$source"
+# source_of RELEASE: prints the directory of its source.
+source_of() {
+    if [ ! -d "$work/r$1" ]; then
+        mkdir -p "$work/r$1"
+        git archive "${commits[$1]}" | tar -x -C "$work/r$1"
     fi
+    echo "$work/r$1"
+}
+
+# build RELEASE BINARY: builds a binary of that release as $work/BINARY-rRELEASE.
+build() {
+    local source package=ringwal
+    source=$(source_of "$1")
+    if [ "$1" = 3 ] && [ -n "${RELEASED:-}" ]; then
+        cp "$RELEASED/$2" "$work/$2-r3"
+        return
+    fi
+    [ "$2" != ringwal-archive ] || package=$2
     cp scripts/releases/golden.rs "$source/src/bin/"
-    CARGO_PROFILE_DEV_DEBUG=0 CARGO_INCREMENTAL=0 cargo rustc --quiet --locked --features cli \
+    CARGO_INCREMENTAL=0 cargo rustc --quiet --locked --features cli --package "$package" \
         --manifest-path "$source/Cargo.toml" --target-dir "$work/target" --bin "$2" -- --cfg "format_$1"
     cp "$work/target/debug/$2" "$work/$2-r$1"
 }
 
+# program NAME SOURCE: builds scripts/releases/NAME.rs as $work/NAME, with the library in SOURCE.
+program() {
+    CARGO_INCREMENTAL=0 cargo build --quiet --locked --lib --no-default-features \
+        --manifest-path "$2/Cargo.toml" --target-dir "$work/target"
+    rustc --edition 2024 -o "$work/$1" -L "$work/target/debug/deps" \
+        --extern "ringwal=$work/target/debug/libringwal.rlib" "scripts/releases/$1.rs"
+}
+
 golden() {
     local target=tests/releases/format-$1
+    [ "$1" != 3 ] || target=tests/releases/copies
     [ ! -e "$target" ] || return 0
-    build "$1" golden
-    "$work/golden-r$1" "$target"
+    if [ "$1" = 3 ]; then
+        program copies "$(source_of 3)"
+        build 3 ringwal-archive
+        mkdir "$target"
+        cp -r tests/releases/format-1/sharded "$target/upgraded"
+        rm "$target"/upgraded/s00007-*
+        "$work/copies" "$target" "$work/ringwal-archive-r3"
+    else
+        build "$1" golden
+        "$work/golden-r$1" "$target"
+    fi
     # A lock file holds only a process id, and a spare of zeros says nothing.
-    find "$target" \( -name '*lock' -o -name 'spare-0*' \) -delete
+    find "$target" \( -name '*lock' -o -name '*spare-0*' \) -delete
 }
 
 # hold COMMAND DIR ARGUMENT...: starts a writer, and returns once it has acknowledged a record.
@@ -84,31 +118,139 @@ check() {
         "$RINGWAL" verify "$log" >/dev/null
         "$RINGWAL" dump "$log" --format digest | sort >"$scratch/after"
         missing=$(sort -u "$scratch/acked" "$scratch/before" | comm -23 - "$scratch/after" | wc -l)
-        [ "$missing" = 0 ] || fail "format $1: $missing records are missing or changed"
+        [ "$missing" = 0 ] || fail "release $1: $missing records are missing or changed"
         if [ "$1" = 1 ]; then
             refuses 'version 3' "$old" append "$log"
         else
             "$old" dump "$log" --format digest | sort | cmp - "$scratch/after"
         fi
     done
-    echo "format $1: $round killed logs were extended, and no record was lost"
+    echo "release $1: $round killed logs were extended, and no record was lost"
+}
+
+# append COMMAND LOG COUNT: appends records that no other call appends.
+append() {
+    appended=$((appended + $3))
+    seq $((appended - $3 + 1)) "$appended" | "$1" append "$2" 2>/dev/null
+}
+
+# same LOG COPY: both have the same records.
+same() {
+    cmp <("$RINGWAL" dump "$1" --format digest) <("$RINGWAL" dump "$2" --format digest) ||
+        fail "$2 differs from $1"
+}
+
+# follow FOLLOWER SHIPPER LOG: brings LOG-copy up to date.
+follow() {
+    "$1" follow "$3-copy" --name copy --once -- "$2" ship "$3" >/dev/null
+}
+
+# shipping FOLLOWER SHIPPER LOG: follows a log, and then truncates it after record 15.
+shipping() {
+    for _ in 1 2; do
+        append "$2" "$3" 10
+        follow "$@"
+        same "$3" "$3-copy"
+    done
+    cp -r "$3-copy" "$3-before"
+    "$work/cut" "$3" 15
+    append "$2" "$3" 10
+}
+
+mixed_shipping() {
+    local old=$1 log=$scratch/new-leader
+    shipping "$old" "$RINGWAL" "$log"
+    follow "$old" "$RINGWAL" "$log"
+    same "$log" "$log-copy"
+    # The follower is upgraded, and then downgraded again.
+    for follower in "$RINGWAL" "$old"; do
+        append "$RINGWAL" "$log" 10
+        follow "$follower" "$RINGWAL" "$log"
+        same "$log" "$log-copy"
+    done
+
+    # The third release cannot prove a truncation, so the follower waits for the operator.
+    log=$scratch/old-leader
+    shipping "$RINGWAL" "$old" "$log"
+    refuses 'rewind-to 15' follow "$RINGWAL" "$old" "$log"
+    same "$log-before" "$log-copy"
+    "$RINGWAL" follow "$log-copy" --rewind-to 15 >/dev/null
+    # The leader is upgraded, and then downgraded again.
+    for leader in "$old" "$RINGWAL" "$old"; do
+        append "$leader" "$log" 10
+        follow "$RINGWAL" "$leader" "$log"
+        same "$log" "$log-copy"
+    done
+    "$old" promote "$log-copy" >/dev/null
+    append "$RINGWAL" "$log-copy" 1
+    echo "mixed: each version follows the other"
+}
+
+# The versions take turns as the writer and the consumer, while a follower stays current.
+mixed_writers() {
+    local old=$1 log=$scratch/turns command
+    for command in "$RINGWAL" "$old" "$RINGWAL" "$RINGWAL" "$old" "$old" "$RINGWAL"; do
+        append "$command" "$log" 10
+        "$command" tail "$log" --consumer audit >>"$scratch/consumed"
+        follow "$RINGWAL" "$RINGWAL" "$log"
+        "$old" verify "$log" >/dev/null
+    done
+    same "$log" "$log-copy"
+    "$RINGWAL" dump "$log" | cmp - "$scratch/consumed" || fail "the consumer skipped or repeated"
+    echo "mixed: each version continues the other's log and consumer"
+}
+
+mixed_archive() {
+    local old=$1 log=$scratch/archived url=file://$scratch/archive round=0 archiver restorer
+    for archiver in "$old" "$RINGWAL_ARCHIVE" "$RINGWAL_ARCHIVE" "$old" "$RINGWAL_ARCHIVE"; do
+        round=$((round + 1))
+        [ "$round" != 3 ] || "$work/cut" "$log" 15
+        append "$RINGWAL" "$log" 10
+        "$archiver" run "$log" "$url" --once >/dev/null
+        for restorer in "$old" "$RINGWAL_ARCHIVE"; do
+            "$restorer" verify "$url" >/dev/null
+            "$restorer" restore "$url" "$log-restored" >/dev/null
+            same "$log" "$log-restored"
+            rm -r "$log-restored"
+        done
+    done
+    echo "mixed: each version continues and restores the other's archive"
+}
+
+mixed() {
+    local appended=0
+    [ -x "$work/ringwal-r3" ] || build 3 ringwal
+    [ -x "$work/ringwal-archive-r3" ] || build 3 ringwal-archive
+    if [ -z "${RINGWAL_ARCHIVE:-}" ]; then
+        cargo build --quiet --locked --package ringwal-archive
+        RINGWAL_ARCHIVE=${CARGO_TARGET_DIR:-target}/debug/ringwal-archive
+    fi
+    program cut .
+    mixed_writers "$work/ringwal-r3"
+    mixed_shipping "$work/ringwal-r3"
+    mixed_archive "$work/ringwal-archive-r3"
 }
 
 case ${1:-} in
     golden)
-        for format in "${!commits[@]}"; do golden "$format"; done
+        for release in "${!commits[@]}"; do golden "$release"; done
         ;;
     check)
+        shift
+        [ $# -gt 0 ] || set -- "${!commits[@]}" mixed
+        for part in "$@"; do [[ $part =~ ^([123]|mixed)$ ]] || fail "there is no part '$part'"; done
         if [ -z "${RINGWAL:-}" ]; then
             cargo build --quiet --locked --features cli
             RINGWAL=${CARGO_TARGET_DIR:-target}/debug/ringwal
         fi
         scratch=$(mktemp -d) writer=""
         trap '[ -z "$writer" ] || kill -KILL "$writer"; rm -rf "$scratch"' EXIT
-        for format in "${!commits[@]}"; do check "$format"; done
+        for part in "$@"; do
+            if [ "$part" = mixed ]; then mixed; else check "$part"; fi
+        done
         ;;
     *)
-        echo "usage: $0 golden|check" >&2
+        echo "usage: $0 golden | check [1|2|3|mixed]..." >&2
         exit 2
         ;;
 esac

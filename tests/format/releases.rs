@@ -1,5 +1,6 @@
 //! Logs that the earlier releases wrote: they open, keep their contents, and can be extended.
 
+mod copies;
 mod damaged;
 
 use std::fmt::Write;

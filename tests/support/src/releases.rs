@@ -19,13 +19,23 @@ pub fn copy_of(format: u8, name: &str) -> (TempDir, PathBuf) {
     (parent, dir)
 }
 
+/// A copy of the third release's logs, replicas and archive whose names start with one of `names`.
+pub fn copies(names: &[&str]) -> TempDir {
+    let (all, root) = (golden(2, "../copies"), tempfile::tempdir().unwrap());
+    let is_wanted = |file: &String| names.iter().any(|name| file.starts_with(name));
+    for file in crate::files(&all).into_iter().filter(is_wanted) {
+        copy(&all.join(&file), &root.path().join(file));
+    }
+    root
+}
+
 fn copy(from: &Path, to: &Path) {
+    if from.is_file() {
+        return fs::write(to, fs::read(from).unwrap()).unwrap();
+    }
     fs::create_dir(to).unwrap();
     for entry in fs::read_dir(from).unwrap().map(Result::unwrap) {
-        match entry.path().is_dir() {
-            true => copy(&entry.path(), &to.join(entry.file_name())),
-            false => drop(fs::copy(entry.path(), to.join(entry.file_name())).unwrap()),
-        }
+        copy(&entry.path(), &to.join(entry.file_name()));
     }
 }
 

@@ -1,0 +1,73 @@
+//! The archive, its log and its standby as the first release of this package wrote them.
+//!
+//! The log was cut after record 3, so the archive has two timelines. The standby ends at record 5,
+//! the archive at 6 and the log at 7.
+
+use std::path::Path;
+use std::sync::Arc;
+
+use object_store::local::LocalFileSystem;
+use ringwal::{Log, Seq};
+use support::releases::copies;
+
+use crate::{Archive, Reason};
+
+fn archive(root: &Path) -> Archive {
+    Archive::new(Arc::new(LocalFileSystem::new_with_prefix(root).unwrap()), "archive")
+}
+
+/// The numbers in the text of a log's records.
+fn numbers(dir: &Path) -> Vec<u64> {
+    let records = Log::builder(dir).read_only().unwrap().map(|it| it.unwrap().into_data());
+    records.map(|data| str::from_utf8(&data[7..]).unwrap().parse().unwrap()).collect()
+}
+
+async fn restored(archive: &Archive, timeline: u64) -> Vec<u64> {
+    let parent = tempfile::tempdir().unwrap();
+    let (dir, plan) = (parent.path().join("log"), archive.restore().timeline(timeline).plan());
+    plan.await.unwrap().run(&dir, |_, _| ()).await.unwrap();
+    Log::open(&dir).unwrap().close().unwrap();
+    numbers(&dir)
+}
+
+#[tokio::test]
+async fn a_released_archive_is_restored_followed_and_continued() {
+    let root = copies(&["archive", "standby"]);
+    let (archive, dir) = (archive(root.path()), root.path().join("standby"));
+    let mut standby = archive.standby(Log::builder(&dir).replica().unwrap());
+    assert_eq!(restored(&archive, 2).await, [1, 2, 3, 6, 7, 8]);
+    assert_eq!(standby.catch_up().await.unwrap(), Seq::new(6));
+
+    let log = Log::open(root.path().join("archived")).unwrap();
+    let archiver = archive.archiver(log.consumers()).start().await.unwrap();
+    archiver.wait_archived(log.append("record 10").unwrap()).await.unwrap();
+    assert_eq!(standby.catch_up().await.unwrap(), Seq::new(8));
+    assert_eq!(numbers(&dir), [1, 2, 3, 6, 7, 8, 9, 10]);
+
+    log.truncate_after(Seq::new(5)).unwrap();
+    archiver.wait_archived(log.append("record 11").unwrap()).await.unwrap();
+    archiver.close().await.unwrap();
+    assert_eq!(standby.catch_up().await.unwrap(), Seq::new(6));
+    assert_eq!(numbers(&dir), [1, 2, 3, 6, 7, 11]);
+
+    let timelines = archive.status().await.unwrap().timelines;
+    let reasons: Vec<_> = timelines.iter().map(|timeline| timeline.reason).collect();
+    assert_eq!(reasons, [Reason::First, Reason::Truncation, Reason::Truncation]);
+    assert_eq!(archive.verify(|_, _| ()).await.unwrap().problem_count, 0);
+    assert_eq!(restored(&archive, 1).await, [1, 2, 3, 4, 5]);
+    assert_eq!(restored(&archive, 2).await, [1, 2, 3, 6, 7, 8, 9, 10]);
+    assert_eq!(restored(&archive, 3).await, numbers(&dir));
+}
+
+#[tokio::test]
+async fn a_released_archive_is_continued_from_the_files_of_its_closed_log() {
+    let root = copies(&["archive", "standby"]);
+    let (archive, log) = (archive(root.path()), Log::builder(root.path().join("archived")));
+    let archiver = archive.archiver(log.consumers()).start().await.unwrap();
+    assert_eq!(archiver.close().await.unwrap().timeline, 2);
+    for name in ["standby", "new"] {
+        let dir = root.path().join(name);
+        archive.standby(Log::builder(&dir).replica().unwrap()).catch_up().await.unwrap();
+        assert_eq!(numbers(&dir), [1, 2, 3, 6, 7, 8, 9]);
+    }
+}
