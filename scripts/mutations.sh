@@ -81,11 +81,15 @@ suites_of() {
             ;;
         openraft) binary --profile dev -p ringwal-openraft --test suite ;;
         archive) binary -p ringwal-archive --no-default-features --lib ;;
-        replica) suite simulation shipping:: ;;
+        replica)
+            suites_of archive
+            suite simulation shipping::
+            ;;
         consumers)
             suite simulation consumers::
             suite log consumers:: retention::
             suite lib upkeep::
+            suites_of archive
             ;;
         datawal) suite facades datawal:: ;;
         streams) for target in lib facades simulation; do suite "$target" streams::; done ;;
@@ -135,8 +139,6 @@ run_suite() {
 # try MUTATION PART: sets `caught` to the tests that fail.
 try() {
     local lines line words
-    # These simulations are slow, and catch their bugs within a few seeds.
-    [ "$2" != replica ] || local -x RINGWAL_SIM_SEEDS=300
     caught=()
     mapfile -t lines <<<"${suites[$2]}"
     for line in "${lines[@]}"; do

@@ -11,7 +11,8 @@ use std::sync::Arc;
 use crate::engine::Log;
 use crate::engine::commit::stepped::Stepped;
 use crate::engine::consumer::registry::Consumers;
-use crate::engine::copy::backup::BackupReport;
+use crate::engine::copy::backup::{BackupReport, copy_on};
+use crate::engine::copy::rebuild::Rebuild;
 use crate::engine::copy::replica::Replica;
 use crate::engine::copy::salvage::Salvage;
 use crate::engine::options::Builder;
@@ -20,7 +21,8 @@ use crate::engine::read::tail::{Tail, TailFrom};
 use crate::engine::record::RecordRef;
 use crate::engine::recovery::{Recovery, Skip};
 use crate::error::Result;
-use crate::io::{IoQueue, SimDisk, open_queue};
+use crate::io::{IoQueue, SimDisk, Storage, open_queue};
+use crate::seq::Seq;
 
 impl Builder {
     /// Opens the log on a simulated disk, or creates it there. The log's directory is ignored.
@@ -134,6 +136,20 @@ impl Builder {
     /// As [`salvage`](Builder::salvage).
     pub fn salvage_sim(self, disk: &SimDisk) -> Result<Salvage> {
         self.salvage_on(Arc::new(disk.clone()))
+    }
+
+    /// [`backup_to`](Builder::backup_to) from one simulated disk to an empty one. Unstable.
+    #[doc(hidden)]
+    pub fn backup_sim(self, disk: &SimDisk, target: &SimDisk) -> Result<BackupReport> {
+        target.sync_parent()?;
+        copy_on(Arc::new(disk.clone()), self.options.shard, target)
+    }
+
+    /// [`rebuild`](Builder::rebuild) on an empty simulated disk. Unstable.
+    #[doc(hidden)]
+    pub fn rebuild_sim(self, first_seq: Seq, disk: &SimDisk) -> Result<Rebuild> {
+        disk.sync_parent()?;
+        Rebuild::new(Box::new(disk.clone()), &self.options, first_seq)
     }
 }
 

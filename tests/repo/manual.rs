@@ -27,7 +27,8 @@ fn quoted(text: &str) -> Vec<String> {
 /// The names of all tests.
 fn tests() -> BTreeSet<String> {
     let mut names = BTreeSet::new();
-    let mut dirs = vec![root().join("src"), root().join("tests"), root().join("examples")];
+    let dirs = ["src", "tests", "examples", "integrations/archive/src"];
+    let mut dirs = Vec::from(dirs.map(|dir| root().join(dir)));
     while let Some(dir) = dirs.pop() {
         for entry in fs::read_dir(dir).unwrap() {
             let path = entry.unwrap().path();

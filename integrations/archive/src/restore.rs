@@ -4,7 +4,7 @@ use std::path::Path;
 
 use ringwal::replication::{Batches, LogIdentity, RetentionPoint};
 use ringwal::wal::{WalConfig, WalHandle};
-use ringwal::{BackupReport, Kind, Log, Seq};
+use ringwal::{BackupReport, Kind, Log, Rebuild, Seq};
 
 use crate::entry::Header;
 use crate::error::{Error, Result};
@@ -247,16 +247,24 @@ impl Plan {
     pub async fn run(
         &self,
         dir: impl AsRef<Path>,
-        mut progress: impl FnMut(u64, u64),
+        progress: impl FnMut(u64, u64),
     ) -> Result<BackupReport> {
         let (dir, LogIdentity { shard, kind, label, .. }) =
             (dir.as_ref().to_owned(), self.identity);
-        let mut log = if kind == Some(Kind::Events) {
+        let log = if kind == Some(Kind::Events) {
             let builder = WalHandle::builder(WalConfig { dir, ..WalConfig::default() });
             builder.shard(shard).label(label).rebuild(self.first_seq)?
         } else {
             Log::builder(dir).kind(kind).shard(shard).label(label).rebuild(self.first_seq)?
         };
+        self.write(log, progress).await
+    }
+
+    pub(crate) async fn write(
+        &self,
+        mut log: Rebuild,
+        mut progress: impl FnMut(u64, u64),
+    ) -> Result<BackupReport> {
         let mut done = 0;
         self.read(|batches| {
             for batch in batches.iter().flat_map(Batches::iter) {

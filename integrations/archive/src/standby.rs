@@ -20,7 +20,7 @@ const LIST_EVERY: Duration = Duration::from_mins(1);
 #[derive(Debug)]
 pub struct Standby {
     archive: Archive,
-    replica: Replica,
+    pub(crate) replica: Replica,
     /// The last entry that the replica has, and when an entry or a listing last arrived.
     head: Option<(Header, Instant)>,
 }

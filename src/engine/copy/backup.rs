@@ -227,6 +227,16 @@ fn back_up(source: &BackupSource<'_>, target: &Path, inner: Option<&str>) -> Res
     Ok(BackupReport { elapsed: start.elapsed(), ..report })
 }
 
+/// Copies the files of a log onto a simulated disk.
+#[cfg(feature = "sim")]
+pub(crate) fn copy_on(
+    storage: Arc<dyn Storage>,
+    shard: ShardId,
+    copy: &dyn Storage,
+) -> Result<BackupReport> {
+    copy_log(&BackupSource { storage, shard, log: None }, copy)
+}
+
 /// Copies a log into an empty directory, and reads it back.
 fn copy_log(source: &BackupSource<'_>, copy: &dyn Storage) -> Result<BackupReport> {
     let mut copier = Copier { source, copy, copied: BTreeMap::new(), suspect: None };

@@ -3,6 +3,5 @@
 mod cases;
 mod faulty;
 mod format;
-mod machine;
 mod released;
 mod simulation;

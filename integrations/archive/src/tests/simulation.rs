@@ -1,334 +1,223 @@
-//! Random histories of two machines, their archivers, a pruner, a standby and a faulty store.
+//! Random histories of three machines that change roles, with consumers, an archive and a standby.
 //!
-//! The scheduler polls each task by hand, so a task can be paused or killed at any request.
-//! `RINGWAL_SIM_SEEDS=n` runs `n` histories, starting at seed `RINGWAL_SIM_FROM`.
+//! Everything runs on one thread. The model is a tree of all records, and an operator follows the
+//! advice of every error. Each history enables only some kinds of [`Faults`], so that an error which
+//! none of them explains is a failure too. A failure names the invariant that is broken:
+//!
+//! 1. Every log, replica and restore is part of one path of the tree, and has only durable records.
+//! 2. A copy drops a record from its end only if `truncate_after` removed that very record, or the
+//!    operator asked.
+//! 3. `last_common` is never too high, and is exact unless a history was lost.
+//! 4. A consumer gets every record of the surviving path, or an error that names it.
+//! 5. A confirmed record is durable in that follower or archive, and neither accepts a source that
+//!    it knows to be superseded.
+//! 6. The lag is 0 only if the copy has every written record.
+//! 7. Age retention frees no record that is younger than the limit.
+//! 8. A copy that is within its limits, and whose source was only cut, needs no operator. Once the
+//!    faults stop, every copy catches up.
+//!
+//! `RINGWAL_SIM_SEEDS=n` runs `n` histories, starting at seed `RINGWAL_SIM_FROM`. A single history
+//! prints its steps.
 
-use std::cell::Cell;
+// tree       the model
+// machine    a disk and its role; reboots, and compares the disk with the model
+// writing    what a writer does, and what happens to its files
+// following  followers, confirmations, promotion and demotion
+// consuming  consumers, and a tail that stores its own position
+// archiving  archivers, the pruner and the standby
+// restoring  restores, and what the archive promises about them
+
+/// Prints a step of a history that is replayed.
+macro_rules! note {
+    ($world:expr, $($text:tt)*) => {
+        if $world.is_verbose {
+            println!($($text)*);
+        }
+    };
+}
+
+mod archiving;
+mod consuming;
+mod following;
+mod machine;
+mod restoring;
+mod tree;
+mod writing;
+
 use std::panic::{AssertUnwindSafe, catch_unwind};
-use std::pin::Pin;
-use std::rc::Rc;
 use std::time::Duration;
 
-use futures_util::FutureExt;
-use ringwal::{ConsumerOptions, Log, Position, Seq, SimDisk};
+use ringwal::replication::ShardId;
 use support::rng::Rng;
 
-use super::faulty::{Faulty, pause};
-use super::machine::{Machine, Open, Tree, assert_restores, restored};
-use crate::begin::Source;
-use crate::writer::{Confirmed, Writer};
-use crate::{Error, Plan, Restore, Result, Standby, Target};
+use archiving::Archiving;
+use consuming::Applications;
+use machine::Machine;
+use tree::Tree;
+use writing::Image;
 
-const STEPS: u64 = 70;
+const SEEDS_DEFAULT: u64 = 200;
+const STEPS: u64 = 60;
+/// The machines before this one are leaders or followers. This one follows the archive.
+const STANDBY: usize = 3;
 
-type Task = Pin<Box<dyn Future<Output = Result<()>>>>;
+/// What may go wrong in a history.
+#[derive(Clone, Copy, Debug)]
+struct Faults {
+    /// The chance, in percent, that the power fails during or after a call.
+    power: u64,
+    /// Messages are lost, repeated and delayed.
+    wire: bool,
+    /// `truncate_after`.
+    cuts: bool,
+    /// Consumers exceed their limits, and `restart_at` skips records.
+    limits: bool,
+    /// Logs are damaged, copied, and replaced by older copies.
+    losses: bool,
+    /// Replicas are promoted, and the archive is fenced.
+    failovers: bool,
+    /// The file of a log's history is damaged.
+    forgets: bool,
+}
+
+impl Faults {
+    /// Whether two machines can have different records without a `truncate_after`.
+    fn may_fork(self) -> bool {
+        self.losses || self.failovers || self.forgets
+    }
+
+    /// Whether a log can lack the records that a copy needs next.
+    fn may_leave_gaps(self) -> bool {
+        self.limits || self.may_fork()
+    }
+}
 
 struct World {
     rng: Rng,
-    store: Faulty,
-    tree: Tree,
+    is_verbose: bool,
+    faults: Faults,
     is_kv: bool,
-    /// One log, whose consumer has no limit: nothing may stop its archiver or leave a gap.
-    is_calm: bool,
-    machines: Vec<Machine>,
-    /// The archivers of the two machines, then a prune or a fence.
-    tasks: [Option<Task>; 3],
-    confirmed: [Rc<Cell<Confirmed>>; 2],
-    standby: Standby,
-    /// The entries from this one on must stay restorable.
-    kept_from: u64,
-}
-
-fn now<T>(future: impl Future<Output = T>) -> T {
-    future.now_or_never().expect("the store in memory never waits")
+    /// The log frees records that no checkpoint covers.
+    has_retention: bool,
+    shard: ShardId,
+    tree: Tree,
+    machines: [Machine; STANDBY + 1],
+    /// The machine that the operator regards as the leader. Any other writer is a stray.
+    leader: usize,
+    /// Backups and file copies.
+    images: Vec<Image>,
+    applications: Applications,
+    archiving: Archiving,
 }
 
 impl World {
-    fn new(seed: u64) -> World {
-        let (mut rng, store, mut tree) = (Rng::new(seed), Faulty::new(!seed), Tree::new());
-        let (is_kv, is_calm) = (rng.percent(35), rng.percent(30));
-        store.state().fault_percent = rng.pick(&[0, 3, 10]);
-        let machines = vec![Machine::open(SimDisk::new(seed), is_kv, &mut tree, None)];
-        let replica = Log::builder("sim").replica_sim(&SimDisk::new(seed)).unwrap();
-        let (standby, tasks, confirmed) =
-            (store.direct().standby(replica), [None, None, None], Default::default());
-        World {
-            rng,
-            store,
-            tree,
-            is_kv,
-            is_calm,
-            machines,
-            tasks,
-            confirmed,
-            standby,
-            kept_from: 1,
-        }
-    }
-
-    fn source(&mut self, at: usize) -> Source {
-        let limit = (!self.is_calm && self.rng.percent(40)).then_some(0);
-        let consumers = match self.rng.percent(25) {
-            true => Log::builder("sim").consumers_sim(&self.machines[at].disk),
-            false => self.machines[at].consumers(),
+    fn new(seed: u64, is_verbose: bool) -> World {
+        let mut rng = Rng::new(seed);
+        let faults = Faults {
+            power: rng.pick(&[0, 3, 10]),
+            wire: rng.percent(50),
+            cuts: rng.percent(80),
+            limits: rng.percent(35),
+            losses: rng.percent(50),
+            failovers: rng.percent(50),
+            forgets: rng.percent(10),
         };
-        Source {
-            consumers,
-            name: "archive".to_owned(),
-            limits: ConsumerOptions::new().lag_bytes_max(limit),
-        }
+        let mut world = World {
+            is_verbose,
+            faults,
+            is_kv: rng.percent(25),
+            has_retention: rng.percent(30),
+            shard: ShardId::new(rng.pick(&[0, 0, 3])),
+            tree: Tree::new(),
+            machines: std::array::from_fn(|_| Machine::new(rng.next_u64())),
+            leader: 0,
+            images: Vec::new(),
+            applications: Applications::default(),
+            archiving: Archiving::new(!seed, rng.pick(&[0, 0, 3, 10])),
+            rng,
+        };
+        note!(world, "{faults:?}, store: {}, retention: {}", world.is_kv, world.has_retention);
+        world.create_log();
+        (1..=STANDBY).for_each(|at| world.boot(at));
+        world
     }
 
-    fn start_archiver(&mut self, at: usize) {
-        self.kill(at);
-        let (source, take_over) = (self.source(at), !self.is_calm && self.rng.percent(40));
-        let (store, confirmed, mut rng) =
-            (self.store.clone(), self.confirmed[at].clone(), Rng::new(self.rng.next_u64()));
-        self.tasks[at] = Some(Box::pin(async move {
-            let mut writer = Writer::start(store.archive(), source, take_over).await?;
-            loop {
-                let stored = store.state().entries.get(&writer.head.number).map(|it| it.0.digest);
-                assert_eq!(stored, Some(writer.head.digest), "two writers share an entry number");
-                confirmed.set(writer.confirmed());
-                pause().await;
-                writer.read(Duration::ZERO)?;
-                if writer.has_work() && rng.percent(60) {
-                    let uploaded = writer.upload().await;
-                    uploaded.or_else(|error| error.is_transient().then_some(0).ok_or(error))?;
-                }
-            }
-        }));
+    /// Usually the leader, and sometimes a stray.
+    fn some_writer(&mut self) -> usize {
+        let at = self.rng.below(2 * STANDBY as u64) as usize;
+        if at < STANDBY && self.machines[at].is_writer() { at } else { self.leader }
     }
 
-    fn kill(&mut self, at: usize) {
-        self.tasks[at] = None;
-        self.confirmed[at].take();
-    }
-
-    fn poll(&mut self, at: usize) {
-        for _ in 0..self.rng.pick(&[1, 3, 10, 30]) {
-            let Some(task) = &mut self.tasks[at] else { return };
-            let Some(ended) = task.now_or_never() else { continue };
-            self.tasks[at] = None;
-            match ended {
-                Ok(()) | Err(Error::Store { .. } | Error::Empty) => {}
-                Err(Error::Fenced | Error::Diverged { .. } | Error::OtherLog { .. })
-                    if !self.is_calm => {}
-                // The task was paused while a prune passed it.
-                Err(Error::Damaged { entry, .. }) if entry < self.kept_from => {}
-                // The log freed the record that the task had just compared.
-                Err(Error::Log(ringwal::Error::Replication(_))) if !self.is_calm => {}
-                Err(error) => panic!("task {at}: {error}"),
-            }
-        }
+    /// A follower or a stray.
+    fn some_other(&mut self) -> usize {
+        (self.leader + self.rng.between(1, 2) as usize) % STANDBY
     }
 
     async fn step(&mut self) {
-        let at = self.rng.below(self.machines.len() as u64) as usize;
-        let (machine, rng, tree) = (&mut self.machines[at], &mut self.rng, &mut self.tree);
-        match rng.below(100) {
-            0..32 => machine.write(rng, tree),
-            32..41 => machine.free(rng, tree),
-            41..45 => machine.cut(rng, tree, false),
-            45 if !self.is_calm => machine.cut(rng, tree, true),
-            46..48 => {
-                let (disk, last) = (machine.disk.crash(), machine.last());
-                self.kill(at);
-                self.machines[at] = Machine::open(disk, self.is_kv, &mut self.tree, last);
+        let (writer, other, faults) = (self.some_writer(), self.some_other(), self.faults);
+        match self.rng.below(100) {
+            0..32 => self.write(writer),
+            32..46 if !self.machines[other].is_writer() => self.follow(other, writer),
+            32..36 => self.demote(other),
+            46..57 => self.consume(),
+            57..59 => {
+                let at = self.rng.below(STANDBY as u64 + 1) as usize;
+                self.reboot(at);
             }
-            48..52 if !self.is_calm => self.replace_second_machine(),
-            52..55 => self.start_archiver(at),
-            55..59 => self.start_prune().await,
-            59 if !self.is_calm && self.tasks[2].is_none() => {
-                let archive = self.store.archive();
-                self.tasks[2] = Some(Box::pin(async move { archive.fence().await.map(drop) }));
-            }
-            60..63 => self.store.deliver_late_write(),
-            63..66 => tokio::time::advance(Duration::from_mins(1)).await,
-            66..68 => self.follow(),
-            68..74 => self.poll(2),
-            _ if self.tasks[at].is_none() => self.start_archiver(at),
-            _ => self.poll(at),
-        }
-        self.assert_confirmed_is_stored(at);
-    }
-
-    /// Replaces the second machine with a copy of the first one's disk, or with a restore.
-    fn replace_second_machine(&mut self) {
-        let (first, plan) = (&self.machines[0], now(self.store.direct().restore().plan()));
-        let machine = match plan {
-            Ok(plan) if self.rng.percent(50) => {
-                let disk = restored(&plan, &self.tree, &mut self.rng);
-                let named = plan.point.checkpoint.and_then(|it| it.payload.try_into().ok());
-                Machine::open(disk, self.is_kv, &mut self.tree, named.map(Position::from_bytes))
-            }
-            _ => Machine::open(first.disk.fork().kill(), self.is_kv, &mut self.tree, first.last()),
-        };
-        self.kill(1);
-        self.machines.truncate(1);
-        self.machines.push(machine);
-    }
-
-    async fn start_prune(&mut self) {
-        let last = self.store.state().entries.len() as u64;
-        let number = self.rng.between(last.saturating_sub(3), last);
-        let Some(nanos) = self.store.state().entries.get(&number).map(|it| it.0.written_nanos)
-        else {
-            return;
-        };
-        self.kept_from = self.kept_from.max(number);
-        // A prune deletes nothing that is younger than this.
-        tokio::time::advance(Duration::from_hours(1)).await;
-        let archive = self.store.archive();
-        self.tasks[2] =
-            Some(Box::pin(
-                async move { archive.prune_before(nanos, true, |_, _| ()).await.map(drop) },
-            ));
-        self.poll(2);
-    }
-
-    fn follow(&mut self) {
-        match now(self.standby.catch_up()) {
-            Ok(_) | Err(Error::Empty | Error::OtherLog { .. }) => {}
-            Err(Error::Log(ringwal::Error::Replication(_))) => {}
-            Err(error) => panic!("the standby: {error}"),
+            59..62 if faults.losses => self.save_image(writer),
+            62..65 if faults.losses => self.restore_image(other),
+            65 if faults.losses => self.restore_from_archive(other),
+            66 if faults.losses => self.damage(writer),
+            67..70 if faults.failovers => self.fail_over(other),
+            70 if faults.forgets => self.damage_history(),
+            71..75 => self.follow_archive(),
+            75..80 => self.maintain_archive().await,
+            80 => tokio::time::advance(Duration::from_mins(1)).await,
+            81..100 => self.run_archiver(writer),
+            _ => self.write(writer),
         }
     }
 
-    fn assert_confirmed_is_stored(&self, at: usize) {
-        let (machine, confirmed) = (&self.machines[at], self.confirmed[at].get());
-        let mut records = machine.records.values().rev();
-        let newest = records.find(|it| confirmed.covers(it.seq(), &machine.state).unwrap_or(false));
-        let is_stored = |it| self.store.state().entries.values().any(|entry| entry.1.contains(it));
-        assert!(newest.is_none_or(is_stored), "{newest:?} is confirmed and was never stored");
-    }
-
-    #[track_caller]
-    fn assert_restorable(&mut self, restore: Restore) -> Plan {
-        let plan = now(restore.clone().plan()).unwrap_or_else(|it| panic!("{it}: {restore:?}"));
-        // A store that begins at record 1 has every key.
-        if self.is_kv && plan.first_seq > Seq::FIRST {
-            restored(&plan, &self.tree, &mut self.rng);
-        } else {
-            assert_restores(&plan, &self.tree).unwrap();
+    /// Ends the faults, and checks that every copy reaches the leader.
+    async fn finish(mut self) {
+        note!(self, "the faults end");
+        (self.faults.power, self.faults.wire) = (0, false);
+        self.flush(self.leader);
+        // Half of the archives are checked as their last archiver left them.
+        if self.rng.percent(50) {
+            self.assert_archive_catches_up();
         }
-        plan
-    }
-
-    /// With a healthy store, an archiver catches up, and a restore has what its log has.
-    async fn assert_catches_up(&mut self) {
-        self.tasks = [None, None, None];
-        self.store.state().fault_percent = 0;
-        let at = self.machines.len() - 1;
-        let source = Source { consumers: self.machines[at].consumers(), ..self.source(at) };
-        let mut writer = match Writer::start(self.store.archive(), source, !self.is_calm).await {
-            Err(Error::OtherLog { is_related: false }) if !self.is_calm => return,
-            started => started.unwrap(),
-        };
-        while writer.read(Duration::ZERO).unwrap() || writer.has_work() {
-            if writer.has_work() {
-                writer.upload().await.unwrap();
-            }
-        }
-        let (plan, machine) =
-            (self.assert_restorable(self.store.direct().restore()), &self.machines[at]);
-        let records: Vec<Position> = assert_restores(&plan, &self.tree)
-            .unwrap()
-            .iter()
-            .flat_map(|it| it.positions())
-            .collect();
-        let durable =
-            if let Open::Raw(log) = &machine.open { log.durable_seq() } else { Seq::new(u64::MAX) };
-        let mut wanted =
-            machine.records.range(..=durable).filter(|(seq, _)| **seq >= plan.first_seq);
-        assert!(wanted.all(|(_, it)| records.contains(it)), "{plan:?}");
-        assert!(
-            records
-                .last()
-                .is_none_or(|last| Some(*last) == machine.records.get(&last.seq()).copied()
-                    || machine.records.is_empty())
-        );
-    }
-
-    /// Everything that `status` and `prune` promise can be restored, and no gap is hidden.
-    fn assert_archive_is_honest(&mut self) {
-        let archive = self.store.direct();
-        let Ok(status) = now(archive.status()) else {
-            return assert!(self.store.state().entries.is_empty());
-        };
-        let entries = self.store.state().entries.clone();
-        assert_eq!(status.last_entry, entries.len() as u64);
-        assert_eq!(now(archive.verify(|_, _| ())).unwrap().problem_count, 0);
-        assert!(entries.values().flat_map(|it| &it.1).all(|it| self.tree[it].is_durable));
-        for ((before, _), (entry, _)) in entries.values().zip(entries.values().skip(1)) {
-            let (lacks, missing) = (before.last.seq().next(), entry.missing_from);
-            let is_recorded = missing != Seq::NONE && missing <= lacks;
-            assert!(entry.after.seq() < lacks || is_recorded, "a hidden gap: {entry:?}");
-            assert!(missing == Seq::NONE || !self.is_calm, "a needless gap: {entry:?}");
-        }
-        for timeline in &status.timelines {
-            let Some(from) = timeline.restorable_from else { continue };
-            let restore = archive.restore().timeline(timeline.number);
-            let seq = Seq::new(self.rng.between(from.get(), timeline.last_seq.get()));
-            let plan = self.assert_restorable(restore.clone().to(Target::Seq(seq)));
-            assert!(
-                plan.last_seq <= seq && seq.get() - plan.last_seq.get() <= 8,
-                "{seq}: {plan:?}"
-            );
-            // Any other point is restored whole, or refused.
-            let other = Seq::new(self.rng.between(1, timeline.last_seq.get()));
-            for target in [Target::Seq(other), Target::TimeNanos(plan.last_time_nanos)] {
-                match now(restore.clone().to(target).plan()) {
-                    Err(Error::NotRestorable { .. }) => {}
-                    _ => drop(self.assert_restorable(restore.clone().to(target))),
-                }
-            }
-        }
-        for number in [self.kept_from, self.rng.between(self.kept_from, status.last_entry)] {
-            if entries[&number].0.point.is_some() {
-                let plan = self.assert_restorable(archive.restore().last_entry(number));
-                assert_eq!(plan.last_seq, entries[&number].0.last.seq());
-            }
-        }
-    }
-
-    /// The standby holds consecutive records of one history.
-    fn assert_standby_is_a_prefix(mut self) {
-        self.follow();
-        let replica = self.standby.into_replica();
-        let Some(last) = replica.position() else { return };
-        let log = replica.consumers();
-        let numbers = log.state().unwrap().first_seq..=last.seq().get();
-        let positions: Vec<_> =
-            numbers.map(|it| log.position(Seq::new(it)).unwrap().unwrap()).collect();
-        assert!(positions.windows(2).all(|it| self.tree[&it[1]].parent == Some(it[0])));
+        self.assert_archive_is_honest();
+        self.assert_consumers_catch_up();
+        let follower = self.some_other();
+        self.assert_follower_catches_up(follower);
+        (0..=STANDBY).for_each(|at| self.assert_one_path(at));
     }
 }
 
 #[test]
 fn random_histories_lose_mix_and_hide_nothing() {
     let number = |name| std::env::var(name).ok().map(|it| it.parse::<u64>().unwrap());
-    let (from, count) =
-        (number("RINGWAL_SIM_FROM").unwrap_or(0), number("RINGWAL_SIM_SEEDS").unwrap_or(200));
-    let mut failed = Vec::new();
-    for seed in from..from + count {
+    let from = number("RINGWAL_SIM_FROM").unwrap_or(0);
+    let count = number("RINGWAL_SIM_SEEDS").unwrap_or(SEEDS_DEFAULT);
+    let fails = |&seed: &u64| {
         let mut runtime = tokio::runtime::Builder::new_current_thread();
         let runtime = runtime.enable_time().start_paused(true).build().unwrap();
         let history = tokio::task::unconstrained(async {
-            let mut world = World::new(seed);
+            let mut world = World::new(seed, count == 1);
             for _ in 0..STEPS {
                 world.step().await;
             }
-            if seed % 2 == 0 {
-                world.assert_catches_up().await;
-            }
-            world.assert_archive_is_honest();
-            world.assert_standby_is_a_prefix();
+            world.finish().await;
         });
-        if catch_unwind(AssertUnwindSafe(|| runtime.block_on(history))).is_err() {
-            failed.push(seed);
-            assert!(failed.len() < 5, "replay each of {failed:?} with RINGWAL_SIM_FROM");
-        }
-    }
-    assert!(failed.is_empty(), "replay each of {failed:?} with RINGWAL_SIM_FROM");
+        catch_unwind(AssertUnwindSafe(|| runtime.block_on(history))).is_err()
+    };
+    let failures_max = number("RINGWAL_SIM_FAILURES").unwrap_or(1) as usize;
+    let failed = (from..from + count).filter(fails).take(failures_max).inspect(|seed| {
+        println!(
+            "replay with: RINGWAL_SIM_FROM={seed} RINGWAL_SIM_SEEDS=1 cargo test -p \
+             ringwal-archive --no-default-features --lib random_histories"
+        );
+    });
+    assert_eq!(failed.count(), 0);
 }

@@ -5,9 +5,10 @@ use std::time::Duration;
 
 use ringwal::replication::Transport;
 use ringwal::{ReplicationError, Result};
-use support::rng::Rng;
 
-pub(super) struct Wire<L> {
+use crate::rng::Rng;
+
+pub struct Wire<L> {
     rng: Rng,
     /// The chance of each kind of fault, in percent.
     faults: u64,
@@ -22,13 +23,13 @@ pub(super) struct Wire<L> {
 }
 
 impl<L: FnMut(&[u8]) -> Option<Vec<u8>>> Wire<L> {
-    pub(super) fn new(seed: u64, faults: u64, requests_left: u64, leader: L) -> Wire<L> {
+    pub fn new(seed: u64, faults: u64, requests_left: u64, leader: L) -> Wire<L> {
         let (requests, replies, inbox) = Default::default();
         let rng = Rng::new(seed);
         Wire { rng, faults, requests_left, leader, requests, replies, inbox, delayed: None }
     }
 
-    pub(super) fn perfect(leader: L) -> Wire<L> {
+    pub fn perfect(leader: L) -> Wire<L> {
         Wire::new(0, 0, 10_000, leader)
     }
 

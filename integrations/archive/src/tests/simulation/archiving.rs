@@ -1,0 +1,319 @@
+//! Archivers, the maintenance of their archive, and the standby.
+//!
+//! The scheduler polls each task by hand, so a task can be paused or killed at any request.
+
+use std::cell::RefCell;
+use std::collections::{BTreeMap, BTreeSet};
+use std::pin::Pin;
+use std::rc::Rc;
+use std::time::Duration;
+
+use futures_util::FutureExt;
+use ringwal::{ReplicationError, Seq};
+use support::rng::Rng;
+
+use super::machine::{Machine, Role};
+use super::tree::{Fact, Knowledge};
+use super::{STANDBY, World};
+use crate::begin::Source;
+use crate::tests::faulty::{Faulty, pause};
+use crate::writer::{Confirmed, Writer};
+use crate::{Error, Result};
+
+type Task = Pin<Box<dyn Future<Output = Result<()>>>>;
+
+pub(super) struct Archiving {
+    pub(super) store: Faulty,
+    /// A prune or a fence.
+    chore: Option<Task>,
+    /// The entries from this one on must stay restorable.
+    pub(super) kept_from: u64,
+    /// The leader's archiver has stopped with the advice to take over.
+    needs_take_over: bool,
+    /// Everything that an archiver's log may have known.
+    pub(super) may_know: BTreeSet<Fact>,
+    /// The facts that the archive may have accepted with the operator's consent.
+    accepted: BTreeSet<Fact>,
+    /// What the log knew, for each begin entry that its archiver saw succeed.
+    begun: BTreeMap<u64, Knowledge>,
+}
+
+impl Archiving {
+    pub(super) fn new(seed: u64, fault_percent: u64) -> Archiving {
+        let store = Faulty::new(seed);
+        store.state().fault_percent = fault_percent;
+        let (may_know, accepted, begun) = Default::default();
+        let (chore, kept_from, needs_take_over) = (None, 1, false);
+        Archiving { store, chore, kept_from, needs_take_over, may_know, accepted, begun }
+    }
+}
+
+pub(super) struct Archiver {
+    task: Task,
+    report: Rc<RefCell<Report>>,
+}
+
+#[derive(Default)]
+struct Report {
+    confirmed: Confirmed,
+    /// The begin entries that are not checked yet, and whether each was allowed to take over.
+    begun: Vec<(u64, bool)>,
+    /// The archiver has uploaded all that it could read, and the archive ends at this record.
+    idle_at: Option<Seq>,
+}
+
+pub(super) fn now<T>(future: impl Future<Output = T>) -> T {
+    future.now_or_never().expect("the store in memory never waits")
+}
+
+/// The loop of an archiver, which pauses after each step.
+async fn archive(
+    (store, source, mut take_over): (Faulty, Source, bool),
+    report: Rc<RefCell<Report>>,
+    mut rng: Rng,
+) -> Result<()> {
+    let mut writer = Writer::start(store.archive(), source, take_over).await?;
+    let mut reported = 0;
+    loop {
+        let head = &writer.head;
+        let stored = store.state().entries.get(&head.number).map(|it| it.0.digest);
+        assert_eq!(stored, Some(head.digest), "1: two archivers share an entry number");
+        if head.reason.is_some() && std::mem::replace(&mut reported, head.number) != head.number {
+            report.borrow_mut().begun.push((head.number, std::mem::take(&mut take_over)));
+        }
+        report.borrow_mut().confirmed = writer.confirmed();
+        pause().await;
+        let has_more = writer.read(Duration::ZERO)? || writer.has_work();
+        report.borrow_mut().idle_at = (!has_more).then(|| writer.head.last.seq());
+        if writer.has_work() && rng.percent(60) {
+            let uploaded = writer.upload().await;
+            uploaded.or_else(|error| error.is_transient().then_some(0).ok_or(error))?;
+        }
+    }
+}
+
+impl World {
+    pub(super) fn run_archiver(&mut self, at: usize) {
+        if self.service(at).archiver.is_none() || self.rng.percent(10) {
+            let is_advised = at == self.leader && self.archiving.needs_take_over;
+            let take_over = is_advised || self.faults.may_fork() && self.rng.percent(10);
+            let (consumers, limits) = (self.consumers(at), self.limits());
+            let source = Source { consumers, name: "archive".to_owned(), limits };
+            self.start_archiver(at, source, take_over);
+        }
+        let polls = self.rng.pick(&[3, 10, 30, 60]);
+        self.poll_archiver(at, polls);
+    }
+
+    fn start_archiver(&mut self, at: usize, source: Source, take_over: bool) {
+        note!(self, "{} starts an archiver; takes over: {take_over}", self.show(at));
+        self.service(at).archiver = None;
+        let (archiving, knows) = (&mut self.archiving, &self.machines[at].knows);
+        archiving.may_know.extend(&knows.maybe);
+        if take_over || archiving.store.state().entries.is_empty() {
+            archiving.accepted.extend(&knows.maybe);
+        }
+        archiving.needs_take_over &= at != self.leader;
+        let (report, rng) = (Rc::default(), Rng::new(self.rng.next_u64()));
+        let task = archive((archiving.store.clone(), source, take_over), Rc::clone(&report), rng);
+        self.service(at).archiver = Some(Archiver { task: Box::pin(task), report });
+    }
+
+    /// Returns the archive's last record if the archiver has become idle.
+    fn poll_archiver(&mut self, at: usize, polls: u64) -> Option<Seq> {
+        let report = Rc::clone(&self.service(at).archiver.as_ref()?.report);
+        report.borrow_mut().idle_at = None;
+        let ended = self.run(at, |world| {
+            let task = &mut world.service(at).archiver.as_mut()?.task;
+            let mut polls = (0..polls).take_while(|_| report.borrow().idle_at.is_none());
+            let ended = polls.find_map(|_| task.now_or_never());
+            for (number, take_over) in std::mem::take(&mut report.borrow_mut().begun) {
+                world.check_begin(at, number, take_over);
+            }
+            ended
+        });
+        if let Some(ended) = ended.flatten() {
+            note!(self, "  the archiver of {} ends: {ended:?}", self.show(at));
+            self.service(at).archiver = None;
+            self.advise_archiver(at, ended.unwrap_err());
+        } else if self.service(at).archiver.is_some() {
+            self.assert_confirmed_is_stored(at, &report.borrow().confirmed);
+        }
+        note!(self, "  the archiver of {} is idle at {:?}", self.show(at), report.borrow().idle_at);
+        report.borrow().idle_at
+    }
+
+    fn advise_archiver(&mut self, at: usize, error: Error) {
+        match error {
+            Error::Store { .. } => {}
+            // The task was paused while a prune passed it.
+            Error::Damaged { entry, .. } if entry < self.archiving.kept_from => {}
+            // The log freed or cut the record that the task had just compared.
+            Error::Log(ringwal::Error::Replication(_)) if self.faults.may_leave_gaps() => {}
+            // An entry of the archiver's predecessor has arrived late.
+            Error::Fenced if !self.faults.may_fork() => panic!("8: a lone archiver is fenced"),
+            Error::Fenced | Error::Diverged { .. } | Error::OtherLog { .. } => {
+                assert!(
+                    self.faults.may_fork(),
+                    "8: an archiver stops although its log was only cut"
+                );
+                self.archiving.needs_take_over |= at == self.leader;
+            }
+            error => panic!("an archiver: {error}"),
+        }
+    }
+
+    /// Checks a begin entry that the archiver of machine `at` has just written.
+    fn check_begin(&mut self, at: usize, number: u64, take_over: bool) {
+        let (Machine { tip, knows, .. }, tree) = (&self.machines[at], &self.tree);
+        let Archiving { store, accepted, begun, .. } = &mut self.archiving;
+        begun.insert(number, knows.clone());
+        let entries = &store.state().entries;
+        let begin = &entries[&number].0;
+        note!(self, "  entry {number}: {:?} after {}", begin.reason, begin.after.seq());
+        let Some((previous, _)) = entries.get(&(number - 1)).filter(|_| !take_over) else { return };
+        let is_new = |fact: &Fact| matches!(fact, Fact::Handover(_)) && !accepted.contains(fact);
+        assert!(!knows.sure.iter().any(is_new), "5: a backup or a restore takes over the archive");
+        assert!(
+            begun.get(&previous.newest_begin()).is_none_or(|it| !it.surely_supersedes(knows)),
+            "5: the archive accepts a superseded leader"
+        );
+        if let Some(last) = tree.find(previous.last).filter(|_| begin.missing_from == Seq::NONE) {
+            let dropped = tree.lacking(last, previous.start_seq.get(), *tip);
+            assert!(
+                dropped.iter().all(|&id| tree[id].is_cut),
+                "2: a timeline drops records that no truncation removed"
+            );
+        }
+    }
+
+    fn assert_confirmed_is_stored(&mut self, at: usize, confirmed: &Confirmed) {
+        let state = self.service(at).open.consumers().state().unwrap();
+        let retained = self.tree.path(self.machines[at].tip).map(|id| &self.tree[id]);
+        let mut retained = retained.take_while(|it| it.seq >= state.first_seq);
+        let newest =
+            retained.find(|it| confirmed.covers(Seq::new(it.seq), &state).unwrap_or(false));
+        let entries = &self.archiving.store.state().entries;
+        let is_stored = |it| entries.values().any(|entry| entry.1.contains(&it));
+        assert!(
+            newest.and_then(|it| it.position).is_none_or(is_stored),
+            "5: the archive lacks a confirmed record"
+        );
+    }
+
+    /// Starts or continues a task that works on the archive beside its archivers.
+    pub(super) async fn maintain_archive(&mut self) {
+        let archive = self.archiving.store.archive();
+        match self.rng.below(10) {
+            0..4 => self.start_prune().await,
+            4 if self.faults.failovers => {
+                note!(self, "a fence starts");
+                self.archiving.chore =
+                    Some(Box::pin(async move { archive.fence().await.map(drop) }));
+            }
+            5 | 6 => self.archiving.store.deliver_late_write(),
+            _ => {}
+        }
+        let Some(task) = &mut self.archiving.chore else { return };
+        let polls = self.rng.pick(&[3, 10, 30, 100]);
+        let Some(ended) = (0..polls).find_map(|_| task.now_or_never()) else { return };
+        self.archiving.chore = None;
+        match ended {
+            Ok(()) | Err(Error::Store { .. } | Error::Empty) => {}
+            Err(Error::Damaged { entry, .. }) if entry < self.archiving.kept_from => {}
+            Err(error) => panic!("the maintenance of the archive: {error}"),
+        }
+    }
+
+    async fn start_prune(&mut self) {
+        let Archiving { store, kept_from, chore, .. } = &mut self.archiving;
+        let last = store.state().entries.len() as u64;
+        let number = self.rng.between(last.saturating_sub(3), last);
+        let Some(nanos) = store.state().entries.get(&number).map(|it| it.0.written_nanos) else {
+            return;
+        };
+        note!(self, "a prune up to entry {number} starts");
+        *kept_from = number.max(*kept_from);
+        // A prune deletes nothing that is younger than this.
+        tokio::time::advance(Duration::from_hours(1)).await;
+        let archive = store.archive();
+        *chore =
+            Some(Box::pin(
+                async move { archive.prune_before(nanos, true, |_, _| ()).await.map(drop) },
+            ));
+    }
+
+    pub(super) fn follow_archive(&mut self) {
+        let before = self.is_verbose.then(|| self.show(STANDBY)).unwrap_or_default();
+        let outcome = self.run(STANDBY, |world| {
+            let Role::Standby(standby) = &mut world.machines[STANDBY].role else { unreachable!() };
+            now(standby.catch_up())
+        });
+        note!(self, "the standby goes from {before} to {}: {outcome:?}", self.show(STANDBY));
+        let Some(Err(error)) = outcome else { return };
+        let (Machine { tip, first, .. }, faults) = (&self.machines[STANDBY], self.faults);
+        let end = self.archiving.store.state().entries.values().next_back().map(|it| it.0.clone());
+        let mut rewind_to = None;
+        match error {
+            Error::Empty => return,
+            Error::Log(ringwal::Error::Replication(ReplicationError::Diverged {
+                last_common,
+                ..
+            })) => {
+                assert!(faults.may_fork(), "8: a standby stops although its log was only cut");
+                if let Some(end) = self.tree.find(end.unwrap().last)
+                    && self.tree[*tip].seq >= *first
+                {
+                    let common = self.tree.common(*tip, end);
+                    self.assert_last_common(last_common, common, u64::MAX);
+                }
+                rewind_to = last_common;
+            }
+            Error::Log(ringwal::Error::Replication(ReplicationError::Gap { .. }))
+            | Error::NotRestorable { .. } => {
+                // A truncation can begin a timeline that inherits nothing.
+                let is_pruned = self.archiving.kept_from > 1;
+                assert!(faults.may_leave_gaps() || is_pruned || faults.cuts, "8: a standby's gap");
+            }
+            Error::Log(ringwal::Error::OutOfRange { op: "rewind", .. }) if faults.may_fork() => {}
+            Error::OtherLog { .. } if faults.losses => {}
+            error => panic!("the standby: {error}"),
+        }
+        if !rewind_to.is_some_and(|seq| self.rewind(STANDBY, seq)) {
+            self.wipe(STANDBY);
+        }
+    }
+
+    /// With a healthy store, the archive, a restore and the standby have what the leader has.
+    pub(super) fn assert_archive_catches_up(&mut self) {
+        let leader = self.leader;
+        for machine in &mut self.machines {
+            if let Role::Writer(service) = &mut machine.role {
+                service.archiver = None;
+            }
+        }
+        (self.archiving.chore, self.archiving.store.state().fault_percent) = (None, 0);
+        let archived = [false, true].into_iter().find_map(|take_over| {
+            let (consumers, limits) = (self.service(leader).open.consumers(), self.limits());
+            let source = Source { consumers, name: "archive".to_owned(), limits };
+            self.start_archiver(leader, source, take_over);
+            self.poll_archiver(leader, 10_000)
+        });
+        let Machine { tip, first, .. } = self.machines[leader];
+        let last = self.tree[tip].seq;
+        assert!(archived.is_some(), "8: a log cannot continue its archive");
+        assert_eq!(archived, Some(Seq::new(last)), "6: an idle archiver is behind");
+        let (plan, end) = self.assert_restorable(self.archiving.store.direct().restore());
+        assert_eq!(plan.last_seq.get(), last, "8: a restore stays behind");
+        assert!(end == Some(tip) || end.is_none() && last < first, "1: a restore of another path");
+        for _ in 0..3 {
+            self.follow_archive();
+            let standby = self.machines[STANDBY].tip;
+            // A standby that is only ahead waits.
+            if self.tree.has(standby, tip) || last < first {
+                return;
+            }
+        }
+        panic!("8: the standby never catches up");
+    }
+}

@@ -1,0 +1,413 @@
+//! Followers, what their leaders confirm, and changes of roles.
+
+use std::cell::Cell;
+use std::ops::ControlFlow;
+use std::pin::Pin;
+use std::time::Duration;
+
+use futures_util::FutureExt;
+use ringwal::replication::{Follower, Progress};
+use ringwal::{ConsumerError, Error, ReplicationError, Result, Seq};
+use support::wire::Wire;
+
+use super::machine::{Machine, Open, Role};
+use super::tree::{Fact, Id};
+use super::{STANDBY, World};
+
+const NAMES: [&str; STANDBY] = ["m0", "m1", "m2"];
+
+/// One connection of a follower.
+struct Session {
+    at: usize,
+    source: usize,
+    /// The chance of each fault of the wire, in percent.
+    faults: u64,
+    /// The source changes its log, and may reboot, between two requests.
+    is_busy: bool,
+    /// The number of updates after which the follower stops; `None` to catch up.
+    updates_max: Option<u64>,
+    updates: Cell<u64>,
+}
+
+/// A task that waits until a follower has a record.
+pub(super) struct Wait {
+    follower: usize,
+    record: Id,
+    future: Pin<Box<dyn Future<Output = Result<()>>>>,
+}
+
+impl World {
+    pub(super) fn follow(&mut self, at: usize, source: usize) {
+        let session = Session {
+            at,
+            source,
+            faults: if self.faults.wire { self.rng.pick(&[0, 2, 6]) } else { 0 },
+            is_busy: self.rng.percent(30),
+            updates_max: self.rng.percent(50).then(|| self.rng.between(1, 5)),
+            updates: Cell::new(0),
+        };
+        self.connect(&session);
+    }
+
+    /// Runs a session, and lets the operator deal with its error. Returns whether there was none.
+    fn connect(&mut self, session: &Session) -> bool {
+        let Session { at, source, is_busy, .. } = *session;
+        note!(self, "{} follows {}; busy: {is_busy}", self.show(at), self.show(source));
+        let (told, mut confirmed) = (self.machines[source].knows.clone(), Vec::new());
+        let old_tip = self.machines[at].tip;
+        if self.machines[at].source.filter(|old| *old == source).is_none() {
+            self.machines[at].source = None;
+            self.service(source).waits.retain(|wait| wait.follower != at);
+        }
+        let service = self.service(source);
+        service.session = Some(service.shipper.session_sim());
+        let outcome = self.run(at, |world| world.exchange(session, &mut confirmed));
+        let ended = self.service(source).session.take().filter(|_| self.rng.percent(80));
+        ended.into_iter().for_each(|mut ended| ended.commit().unwrap());
+        note!(self, "  {} and {}: {outcome:?}", self.show(at), self.show(source));
+
+        confirmed.extend(self.ended_waits(at, source));
+        let (machine, tree) = (&mut self.machines[at], &self.tree);
+        let was_held = |&id: &Id| {
+            // The follower may have received a record and dropped it again in one session.
+            tree.has(machine.tip, id) || tree[id].is_cut && (is_busy || tree.has(old_tip, id))
+        };
+        assert!(confirmed.iter().all(was_held), "5: a follower lacks a confirmed record");
+        let is_complete = machine.replica().is_some_and(|replica| replica.is_complete());
+        assert!(confirmed.is_empty() || is_complete, "5: an incomplete follower confirms");
+
+        let may_be_superseded = machine.knows.may_supersede(&told);
+        if session.updates.get() > 0 {
+            assert!(!machine.knows.surely_supersedes(&told), "5: a superseded leader is followed");
+            (machine.knows, machine.source) = (told, Some(source));
+        } else if is_busy || !matches!(&outcome, Some(Err(error)) if is_refusal(error)) {
+            machine.knows.blur(&told);
+        }
+        if is_busy {
+            let later = self.machines[source].knows.maybe.clone();
+            self.machines[at].knows.maybe.extend(later);
+        }
+        if self.machines[at].source.is_some() {
+            self.assert_nothing_more_is_confirmed(at, source);
+        }
+        match outcome {
+            Some(Ok(_)) => return true,
+            None => {}
+            Some(Err(Error::Replication(ReplicationError::Connection { .. })))
+                if is_busy || session.faults > 0 => {}
+            // The source may have changed since. The next quiet session meets the error again.
+            Some(Err(error)) if is_busy && is_refusal(&error) => {}
+            Some(Err(error)) => self.advise_follower(at, source, error, may_be_superseded),
+        }
+        false
+    }
+
+    /// The follower's part of a session. Collects the records that the source confirms meanwhile.
+    fn exchange(&mut self, session: &Session, confirmed: &mut Vec<Id>) -> Result<Progress> {
+        let Session { at, source, faults, ref updates, .. } = *session;
+        let role = std::mem::replace(&mut self.machines[at].role, Role::Off);
+        let Role::Follower(replica) = role else { panic!("no follower") };
+        let mut follower = Follower::new(*replica, NAMES[at]).unwrap();
+        let written = if session.is_busy { 0 } else { self.tree[self.machines[source].tip].seq };
+        let wire = Wire::new(self.rng.next_u64(), faults, 100, |request: &[u8]| {
+            let reply = self.reply(session, request);
+            let is_in_touch = updates.get() > 0 || self.machines[at].source == Some(source);
+            if is_in_touch && self.rng.percent(40) {
+                let Machine { tip, first, .. } = self.machines[source];
+                let last = self.tree[tip].seq;
+                let seq = self.rng.between(first.max(last.saturating_sub(4)), last);
+                confirmed.extend(self.confirmed(at, source, seq));
+            }
+            reply
+        });
+        let outcome = follower.follow(wire, |progress| {
+            assert!(
+                progress.lag_records() > 0 || progress.durable_seq.get() >= written,
+                "6: a follower that is behind has no lag"
+            );
+            updates.set(updates.get() + 1);
+            let is_done = match session.updates_max {
+                Some(max) => updates.get() >= max,
+                None => progress.durable_seq >= progress.leader_seq || updates.get() > 40,
+            };
+            if is_done { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
+        });
+        self.machines[at].role = Role::Follower(Box::new(follower.into_replica()));
+        outcome
+    }
+
+    fn reply(&mut self, session: &Session, request: &[u8]) -> Option<Vec<u8>> {
+        let commits = self.rng.percent(30);
+        let reply = |world: &mut World| {
+            let open = world.service(session.source).session.as_mut()?;
+            let reply = open.reply(request);
+            let committed = if commits { open.commit() } else { Ok(()) };
+            assert!(committed.is_ok() || world.machines[session.source].disk.is_off());
+            reply
+        };
+        if !session.is_busy {
+            return reply(self);
+        } else if self.rng.percent(50) {
+            self.write(session.source);
+        }
+        self.run(session.source, reply).flatten()
+    }
+
+    /// The source's record `seq`, if the source confirms that follower `at` has it.
+    fn confirmed(&mut self, at: usize, source: usize, seq: u64) -> Option<Id> {
+        let Machine { tip, first, .. } = self.machines[source];
+        if !(first..=self.tree[tip].seq).contains(&seq) {
+            return None;
+        }
+        let (shipper, record) = (self.service(source).shipper.clone(), self.tree.at(tip, seq));
+        let (name, seq) = (NAMES[at], Seq::new(seq));
+        if self.rng.percent(50) {
+            return is_confirmed(shipper.wait_for(name, seq, Duration::ZERO)).then_some(record);
+        }
+        let mut future = Box::pin(async move { shipper.wait_for_async(name, seq).await });
+        let outcome = (&mut future).now_or_never();
+        if outcome.is_none() {
+            self.service(source).waits.push(Wait { follower: at, record, future });
+        }
+        is_confirmed(outcome?.map(|()| true)).then_some(record)
+    }
+
+    /// The records that earlier waits for follower `at` have confirmed since they began.
+    fn ended_waits(&mut self, at: usize, source: usize) -> Vec<Id> {
+        let mut confirmed = Vec::new();
+        self.service(source).waits.retain_mut(|Wait { follower, record, future }| {
+            let Some(outcome) = (*follower == at).then(|| future.now_or_never()).flatten() else {
+                return true;
+            };
+            confirmed.extend(is_confirmed(outcome.map(|()| true)).then_some(*record));
+            false
+        });
+        confirmed
+    }
+
+    fn assert_nothing_more_is_confirmed(&mut self, at: usize, source: usize) {
+        let common = self.tree.common(self.machines[at].tip, self.machines[source].tip);
+        let lacked = (common + 1).max(self.machines[source].first);
+        let confirmed = self.confirmed(at, source, lacked);
+        assert!(confirmed.is_none(), "5: a record that the follower never had is confirmed");
+    }
+
+    /// Checks that an error is justified, and does what it tells the operator to do.
+    fn advise_follower(&mut self, at: usize, source: usize, error: Error, may_be_superseded: bool) {
+        let (copy, log, faults) = (&self.machines[at], &self.machines[source], self.faults);
+        let common = self.tree.common(copy.tip, log.tip);
+        let is_empty = self.tree[copy.tip].seq < copy.first;
+        let mut rewind_to = None;
+        match error {
+            Error::Replication(ReplicationError::Diverged { last_common, .. }) => {
+                let lacking = self.tree.lacking(copy.tip, 1, log.tip);
+                let is_cut = lacking.iter().all(|&id| log.knows.sure.contains(&Fact::Cut(id)));
+                assert!(
+                    !is_cut || faults.forgets || is_empty && faults.may_fork(),
+                    "8: a follower stops although its leader was only cut"
+                );
+                if !is_empty {
+                    self.assert_last_common(last_common, common, copy.first.max(log.first));
+                }
+                rewind_to = last_common;
+            }
+            Error::Replication(ReplicationError::Superseded { last_common }) => {
+                assert!(
+                    may_be_superseded,
+                    "8: a follower refuses a leader that knows every promotion"
+                );
+                if !is_empty {
+                    self.assert_last_common(last_common, common, copy.first.max(log.first));
+                }
+                rewind_to = last_common;
+            }
+            Error::Replication(ReplicationError::Gap { .. }) => {
+                let lacking = self.tree.lacking(copy.tip, copy.first, log.tip);
+                assert!(
+                    lacking.iter().all(|&id| self.tree[id].is_cut) || faults.forgets,
+                    "2: the advice for a gap discards records that no truncation removed"
+                );
+                assert!(faults.may_leave_gaps(), "8: a follower within its limits has a gap");
+                assert!(
+                    common + 1 < log.first || is_empty || faults.forgets,
+                    "8: a follower has a gap although its leader has the next record"
+                );
+            }
+            // The replica is new, and the consumer is that of the one before it.
+            Error::Replication(ReplicationError::Refused { reason }) => {
+                assert!(reason.contains("remove the consumer"), "{reason}");
+                return self.consumers(source).remove(NAMES[at]).unwrap();
+            }
+            // The replica's checkpoint, or its last compaction, is on another path.
+            Error::OutOfRange { op: "rewind", .. } if faults.may_fork() => {}
+            // A restore has another id.
+            Error::Replication(ReplicationError::OtherLog) if faults.losses => {}
+            error => panic!("a follower: {error}"),
+        }
+        // Nobody discards records for the sake of a stray.
+        if source == self.leader && !rewind_to.is_some_and(|seq| self.rewind(at, seq)) {
+            self.wipe(at);
+            match self.consumers(source).remove(NAMES[at]) {
+                Err(Error::Consumer(ConsumerError::NotFound { .. })) => {}
+                removed => removed.unwrap(),
+            }
+        }
+    }
+
+    /// `first` is the first number that both sides retain. Without a history, they can compare no
+    /// earlier record.
+    pub(super) fn assert_last_common(&self, found: Option<Seq>, common: u64, first: u64) {
+        let found = found.map(Seq::get);
+        assert!(found <= Some(common), "3: a copy's last_common is too high");
+        let is_exact = found == Some(common) || found.is_none() && common < first;
+        assert!(is_exact || self.faults.forgets, "3: a copy's last_common is too low");
+    }
+
+    /// The operator removes a replica's records after `seq`. Returns false if that is refused.
+    pub(super) fn rewind(&mut self, at: usize, seq: Seq) -> bool {
+        note!(self, "  {} is rewound to {seq}", self.show(at));
+        let machine = &mut self.machines[at];
+        (machine.tip, machine.source) = (self.tree.at(machine.tip, seq.get()), None);
+        machine.knows.sure.clear();
+        match self.run(at, |world| world.machines[at].replica().unwrap().rewind(seq)) {
+            Some(Err(Error::OutOfRange { .. })) => false,
+            rewound => rewound.transpose().map(|_| true).unwrap(),
+        }
+    }
+
+    /// Promotes follower `at`, or the standby in its place. The old leader may keep running.
+    pub(super) fn fail_over(&mut self, at: usize) {
+        let copy = if self.rng.percent(20) { STANDBY } else { at };
+        let machine = &mut self.machines[copy];
+        let has_records = self.tree[machine.tip].seq >= machine.first;
+        if !has_records || !machine.replica().is_some_and(|replica| replica.is_complete()) {
+            return;
+        }
+        let old = self.leader;
+        if copy == at && self.rng.percent(40) {
+            // A planned switchover.
+            self.flush(old);
+            self.catch_up(at, old);
+            if self.machines[at].tip != self.machines[old].tip {
+                return;
+            }
+        } else if copy == STANDBY {
+            let mut standby = std::mem::replace(&mut self.machines[STANDBY], Machine::new(0));
+            standby.stop(false);
+            standby.knows.maybe.extend(&self.archiving.may_know);
+            self.wipe(STANDBY);
+            self.replace(at, standby);
+        }
+        self.promote(at);
+        if self.machines[at].is_writer() {
+            self.service(old).readers = [None, None];
+            self.leader = at;
+            if self.rng.percent(50) {
+                self.demote(old);
+            }
+        }
+    }
+
+    fn promote(&mut self, at: usize) {
+        note!(self, "{} is promoted", self.show(at));
+        let (promotion, last) = (Fact::Promotion(self.rng.next_u64()), self.machines[at].tip);
+        self.machines[at].knows.maybe.insert(promotion);
+        (self.machines[at].durable, self.machines[at].source) = (self.tree[last].seq, None);
+        // After a power cut, the operator usually tries again.
+        while let Role::Follower(_) = self.machines[at].role {
+            let promoted = self.run(at, |world| {
+                let role = std::mem::replace(&mut world.machines[at].role, Role::Off);
+                let Role::Follower(replica) = role else { unreachable!() };
+                replica.promote()
+            });
+            match promoted {
+                Some(Err(Error::Replication(ReplicationError::Incomplete { .. }))) => break,
+                Some(promoted) => assert_eq!(promoted.unwrap().get(), self.tree[last].seq),
+                None if self.rng.percent(30) => break,
+                None => {}
+            }
+        }
+        if matches!(self.machines[at].role, Role::Off) {
+            self.boot(at);
+        }
+        if self.machines[at].is_writer() {
+            self.machines[at].knows.add(promotion);
+            self.assert_one_path(at);
+        }
+    }
+
+    /// Makes a stray a follower.
+    pub(super) fn demote(&mut self, at: usize) {
+        note!(self, "{} is demoted", self.show(at));
+        if self.rng.percent(10) {
+            return self.wipe(at);
+        }
+        while self.machines[at].is_writer() {
+            if let Open::Raw(log) = &self.service(at).open {
+                // Recovery must find no record that the model has not seen.
+                while log.step() {}
+            }
+            self.observe(at);
+            self.may_be_durable(self.machines[at].tip);
+            let (builder, machine) = (self.builder(), &mut self.machines[at]);
+            machine.stop(self.rng.percent(30));
+            machine.tip = self.tree.at(machine.tip, machine.durable);
+            let disk = machine.disk.clone();
+            self.run(at, |_| builder.demote_sim(&disk).map(drop)).transpose().unwrap();
+            if matches!(self.machines[at].role, Role::Off) {
+                self.boot(at);
+            }
+        }
+        self.disconnect_followers_of(at);
+    }
+
+    fn catch_up(&mut self, at: usize, source: usize) -> bool {
+        let updates = Cell::new(0);
+        self.connect(&Session { at, source, faults: 0, is_busy: false, updates_max: None, updates })
+    }
+
+    pub(super) fn assert_follower_catches_up(&mut self, at: usize) {
+        let leader = self.leader;
+        if self.machines[at].is_writer() {
+            self.demote(at);
+        }
+        // Only this proves to a shipper in another process that the last batch is durable.
+        self.service(leader).open.close();
+        self.machines[leader].stop(false);
+        self.boot(leader);
+        assert!((0..5).any(|_| self.catch_up(at, leader)), "8: a follower never catches up");
+        let Machine { tip, first, .. } = self.machines[leader];
+        let last = self.tree[tip].seq;
+        if last >= first {
+            assert_eq!(self.machines[at].tip, tip, "8: a follower stays behind");
+            assert!(self.confirmed(at, leader, last).is_some(), "8: nothing is confirmed");
+        }
+        let replica = self.machines[at].replica().unwrap();
+        assert!(replica.is_complete(), "8: a follower stays incomplete");
+        let own = replica.consumers().state().unwrap();
+        if !self.faults.may_fork() {
+            let log = self.consumers(leader).state().unwrap();
+            assert!(own.checkpoint == log.checkpoint && own.first_seq <= log.first_seq);
+        }
+    }
+}
+
+fn is_confirmed(outcome: Result<bool>) -> bool {
+    match outcome {
+        Err(Error::Truncated { .. } | Error::Replication(ReplicationError::Superseded { .. })) => {
+            false
+        }
+        outcome => outcome.unwrap(),
+    }
+}
+
+/// Whether the error needs an operator.
+fn is_refusal(error: &Error) -> bool {
+    match error {
+        Error::Replication(error) => !matches!(
+            error,
+            ReplicationError::Connection { .. } | ReplicationError::Protocol { .. }
+        ),
+        error => matches!(error, Error::OutOfRange { op: "rewind", .. }),
+    }
+}

@@ -1,0 +1,358 @@
+//! A machine: a simulated disk, the process that runs on it, and the records that it should have.
+
+use std::rc::Rc;
+use std::time::Duration;
+
+use ringwal::kv::DataWal;
+use ringwal::replication::{Replica, SimSession, WalShipper};
+use ringwal::{
+    Builder, ConsumerOptions, Consumers, Error, Log, RecoveryPolicy, ReplicationError, Result,
+    Retention, Seq, SimDisk, SimFault, TailFrom,
+};
+
+use super::archiving::Archiver;
+use super::consuming::Reader;
+use super::following::Wait;
+use super::tree::{Content, Id, Knowledge, ROOT};
+use super::{STANDBY, World};
+use crate::Standby;
+
+/// Room for a few batches.
+const SEGMENT_BYTES: u64 = 2048;
+
+pub(super) struct Machine {
+    pub(super) disk: SimDisk,
+    pub(super) role: Role,
+    /// The last record, even if it was freed; the root for a replica that has received none.
+    pub(super) tip: Id,
+    /// The number of the first retained record.
+    pub(super) first: u64,
+    /// The number up to which a writer's records must survive a power cut.
+    pub(super) durable: u64,
+    /// A store's content after the write in progress.
+    pub(super) content: Content,
+    pub(super) knows: Knowledge,
+    /// The writer that knows this follower's position, unless something has invalidated that.
+    pub(super) source: Option<usize>,
+}
+
+pub(super) enum Role {
+    Off,
+    Writer(Box<Service>),
+    Follower(Box<Replica>),
+    Standby(Box<Standby>),
+}
+
+/// Everything that ends when a writer's machine reboots.
+pub(super) struct Service {
+    pub(super) open: Open,
+    pub(super) shipper: WalShipper,
+    pub(super) session: Option<SimSession>,
+    pub(super) waits: Vec<Wait>,
+    pub(super) archiver: Option<Archiver>,
+    pub(super) readers: [Option<Reader>; 2],
+}
+
+pub(super) enum Open {
+    Raw(Log),
+    Kv(Rc<DataWal>),
+}
+
+impl Open {
+    pub(super) fn consumers(&self) -> Consumers {
+        match self {
+            Open::Raw(log) => log.consumers(),
+            Open::Kv(store) => store.consumers(),
+        }
+    }
+
+    pub(super) fn close(&self) {
+        match self {
+            Open::Raw(log) => log.close().unwrap(),
+            Open::Kv(store) => store.close().unwrap(),
+        }
+    }
+
+    /// The last record that recovery found.
+    pub(super) fn recovered_seq(&self) -> u64 {
+        match self {
+            Open::Raw(log) => log.recovery().last_seq.get(),
+            Open::Kv(store) => store.recovery().last_seq.get(),
+        }
+    }
+}
+
+pub(super) fn content_of(store: &DataWal) -> Content {
+    let mut content = Content::default();
+    for (key, value) in store.items().unwrap() {
+        content[usize::from(key[0])] = u64::from_le_bytes(value.try_into().unwrap());
+    }
+    content
+}
+
+impl Machine {
+    pub(super) fn new(seed: u64) -> Machine {
+        Machine::on(SimDisk::new(seed), ROOT, Knowledge::default())
+    }
+
+    /// A machine that is off, and whose log should end at `tip`, or earlier.
+    pub(super) fn on(disk: SimDisk, tip: Id, knows: Knowledge) -> Machine {
+        let (role, content) = (Role::Off, Content::default());
+        Machine { disk, role, tip, first: 1, durable: 0, content, knows, source: None }
+    }
+
+    pub(super) fn is_writer(&self) -> bool {
+        matches!(self.role, Role::Writer(_))
+    }
+
+    pub(super) fn replica(&mut self) -> Option<&mut Replica> {
+        match &mut self.role {
+            Role::Follower(replica) => Some(replica),
+            Role::Standby(standby) => Some(&mut standby.replica),
+            Role::Off | Role::Writer(_) => None,
+        }
+    }
+
+    /// Ends the process, which does nothing more to the files.
+    pub(super) fn stop(&mut self, cuts_power: bool) {
+        self.disk = if cuts_power { self.disk.crash() } else { self.disk.kill() };
+        self.role = Role::Off;
+    }
+}
+
+impl World {
+    pub(super) fn builder(&self) -> Builder {
+        Log::builder("sim").shard(self.shard).segment_bytes(SEGMENT_BYTES)
+    }
+
+    #[track_caller]
+    pub(super) fn service(&mut self, at: usize) -> &mut Service {
+        let Role::Writer(service) = &mut self.machines[at].role else { panic!("no writer") };
+        service
+    }
+
+    /// A writer's consumers, in its own process or in another one.
+    pub(super) fn consumers(&mut self, at: usize) -> Consumers {
+        match self.rng.percent(30) {
+            true => self.builder().consumers_sim(&self.machines[at].disk),
+            false => self.service(at).open.consumers(),
+        }
+    }
+
+    /// Limits that a consumer either never exceeds, or exceeds with any lag.
+    pub(super) fn limits(&mut self) -> ConsumerOptions {
+        let bytes = (self.faults.limits && self.rng.percent(50)).then_some(0);
+        ConsumerOptions::new().lag_bytes_max(bytes).idle_max(None)
+    }
+
+    pub(super) fn open(&self, disk: &SimDisk, policy: RecoveryPolicy) -> Result<Open> {
+        if self.is_kv {
+            let builder = DataWal::builder("sim").shard(self.shard).recovery(policy);
+            let builder = builder.segment_bytes(2 * SEGMENT_BYTES).reserve_segments(0);
+            return builder.open_sim(disk).map(Rc::new).map(Open::Kv);
+        }
+        let mut builder = self.builder().recovery(policy);
+        if self.has_retention {
+            builder =
+                builder.retention(Retention::new().age(Duration::ZERO).beyond_checkpoint(true));
+        }
+        builder.open_sim(disk).map(Open::Raw)
+    }
+
+    pub(super) fn create_log(&mut self) {
+        let open = self.open(&self.machines[0].disk, RecoveryPolicy::Strict).unwrap();
+        self.serve(0, open);
+    }
+
+    /// Runs `call`, sometimes with a power cut or a kill during or after it, and brings the model up
+    /// to date. Returns `None` if the power failed during the call.
+    pub(super) fn run<T>(&mut self, at: usize, call: impl FnOnce(&mut World) -> T) -> Option<T> {
+        let is_dying = self.arm(at);
+        let outcome = Some(call(self)).filter(|_| !self.machines[at].disk.is_off());
+        if outcome.is_some() {
+            self.machines[at].disk.heal();
+            self.observe(at);
+        }
+        if is_dying {
+            self.reboot(at);
+        }
+        outcome
+    }
+
+    fn arm(&mut self, at: usize) -> bool {
+        let is_dying = self.rng.percent(self.faults.power);
+        if is_dying {
+            let calls = self.rng.pick(&[8, 30, 100]);
+            self.machines[at].disk.fail_at(self.rng.below(calls), SimFault::PowerCut);
+        }
+        is_dying
+    }
+
+    pub(super) fn reboot(&mut self, at: usize) {
+        let is_off = self.machines[at].disk.is_off();
+        let cuts_power = is_off || self.rng.percent(60);
+        note!(self, "  {at} reboots; power cut: {cuts_power}, during the call: {is_off}");
+        self.machines[at].stop(cuts_power);
+        self.boot(at);
+    }
+
+    /// Starts the process that the files call for. The power may fail during its recovery.
+    pub(super) fn boot(&mut self, at: usize) {
+        self.arm(at);
+        let disk = self.machines[at].disk.clone();
+        let (replica, open) = match self.builder().replica_sim(&disk) {
+            Err(Error::Replication(ReplicationError::NotReplica { .. })) => {
+                (None, Some(self.open(&disk, RecoveryPolicy::Strict)))
+            }
+            replica => (Some(replica), None),
+        };
+        if disk.is_off() {
+            return self.reboot(at);
+        }
+        disk.heal();
+        if let Some(open) = open {
+            return self.serve(at, open.unwrap());
+        }
+        let replica = replica.unwrap().unwrap();
+        self.machines[at].role = match at {
+            STANDBY => Role::Standby(Box::new(self.archiving.store.direct().standby(replica))),
+            _ => Role::Follower(Box::new(replica)),
+        };
+        self.observe(at);
+    }
+
+    /// Compares a log that was just opened with the model, and starts to serve it.
+    fn serve(&mut self, at: usize, open: Open) {
+        let (machine, last) = (&mut self.machines[at], open.recovered_seq());
+        assert!(last >= machine.durable, "1: a log lost durable records");
+        machine.tip = self.tree.at(machine.tip, last);
+        let shipper = WalShipper::new(match self.rng.percent(30) {
+            true => self.builder().consumers_sim(&self.machines[at].disk),
+            false => open.consumers(),
+        });
+        let (shipper, readers) = (shipper.options(self.limits()), [None, None]);
+        let service =
+            Service { open, shipper, session: None, waits: Vec::new(), archiver: None, readers };
+        self.machines[at].role = Role::Writer(Box::new(service));
+        self.observe(at);
+        self.note_durable(at, last);
+        let machine = &mut self.machines[at];
+        let (tip, Role::Writer(service)) = (machine.tip, &machine.role) else { unreachable!() };
+        machine.content = self.tree[tip].content;
+        match &service.open {
+            Open::Kv(store) => assert_eq!(content_of(store), machine.content, "1: a store differs"),
+            Open::Raw(log) => self.tree.assert_covers(tip, log.last_checkpoint().as_ref()),
+        }
+        if last >= machine.first {
+            let found = service.open.consumers().position(Seq::new(last)).unwrap();
+            assert_eq!(found, self.tree[tip].position, "1: a log ends on another path");
+        }
+    }
+
+    pub(super) fn note_durable(&mut self, at: usize, seq: u64) {
+        let machine = &mut self.machines[at];
+        machine.durable = seq;
+        self.may_be_durable(self.tree.at(self.machines[at].tip, seq));
+    }
+
+    pub(super) fn may_be_durable(&mut self, mut id: Id) {
+        while id != ROOT && !std::mem::replace(&mut self.tree[id].is_durable, true) {
+            id = self.tree[id].parent;
+        }
+    }
+
+    pub(super) fn observe(&mut self, at: usize) {
+        if self.machines[at].is_writer() { self.observe_writer(at) } else { self.observe_copy(at) }
+    }
+
+    /// Adds a writer's new records to the tree.
+    fn observe_writer(&mut self, at: usize) {
+        let (machine, tree) = (&mut self.machines[at], &mut self.tree);
+        let Role::Writer(service) = &machine.role else { return };
+        let consumers = service.open.consumers();
+        let log = if let Open::Raw(log) = &service.open { Some(log) } else { None };
+        let first =
+            log.map_or_else(|| consumers.state().unwrap().first_seq, |it| it.first_seq().get());
+        let written = log.map_or(u64::MAX, |log| log.written_seq().get());
+        (machine.first, machine.tip) = (first, tree.at(machine.tip, written));
+        for seq in tree[machine.tip].seq + 1..=written {
+            let position = consumers.position(Seq::new(seq)).unwrap();
+            if position.is_none() && seq >= first {
+                break;
+            }
+            machine.tip = tree.child(machine.tip, position, machine.content);
+        }
+        match log.map(|log| log.durable_seq().get()) {
+            Some(durable) => self.note_durable(at, durable),
+            // A store does not show its durable watermark.
+            None => self.may_be_durable(self.machines[at].tip),
+        }
+    }
+
+    /// Checks how a replica has changed.
+    fn observe_copy(&mut self, at: usize) {
+        let (machine, tree) = (&mut self.machines[at], &self.tree);
+        let (old_tip, old_first) = (machine.tip, machine.first);
+        let Some(replica) = machine.replica() else { return };
+        let Some(last) = replica.position() else {
+            return assert_eq!(old_tip, ROOT, "2: a replica has vanished");
+        };
+        machine.first = replica.consumers().state().unwrap().first_seq;
+        machine.tip = match last.seq().get() < machine.first {
+            true => tree.at(old_tip, last.seq().get()),
+            false => tree.copied(last),
+        };
+        let dropped = tree.lacking(old_tip, old_first, machine.tip);
+        assert!(
+            dropped.iter().all(|&id| tree[id].is_cut),
+            "2: a {} dropped records that no truncation removed",
+            if at == STANDBY { "standby" } else { "follower" }
+        );
+        if !dropped.is_empty() {
+            self.assert_one_path(at);
+        }
+    }
+
+    /// Reads all durable records of a machine.
+    pub(super) fn assert_one_path(&mut self, at: usize) {
+        let builder = self.builder();
+        let machine = &mut self.machines[at];
+        if let Some(replica) = machine.replica() {
+            // After a failed write, a replica shows its records only when it is opened again.
+            if replica.position().is_none() || replica.publish().is_err() {
+                return;
+            }
+        }
+        let mut tail = builder.tail_sim(&machine.disk, TailFrom::First).unwrap();
+        let records = std::iter::from_fn(|| tail.next_timeout(Duration::ZERO).unwrap());
+        let last = self.tree.assert_path(records.map(|record| record.position()));
+        assert!(last.is_none_or(|last| self.tree.has(machine.tip, last)), "1: another path");
+    }
+
+    /// Replaces a machine and its disk.
+    pub(super) fn replace(&mut self, at: usize, machine: Machine) {
+        self.machines[at].stop(false);
+        self.machines[at] = machine;
+        self.disconnect_followers_of(at);
+        self.boot(at);
+    }
+
+    pub(super) fn disconnect_followers_of(&mut self, at: usize) {
+        for machine in &mut self.machines {
+            machine.source.take_if(|source| *source == at);
+        }
+    }
+
+    /// Starts a new replica on an empty disk.
+    pub(super) fn wipe(&mut self, at: usize) {
+        note!(self, "  {at} starts with an empty disk");
+        let machine = Machine::new(self.rng.next_u64());
+        self.replace(at, machine);
+    }
+
+    /// A machine's records, for the steps of a replayed history.
+    pub(super) fn show(&self, at: usize) -> String {
+        let Machine { first, tip, .. } = self.machines[at];
+        format!("{at} [{first}..={} #{tip}]", self.tree[tip].seq)
+    }
+}
