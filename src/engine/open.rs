@@ -20,6 +20,7 @@ use crate::engine::commit::sparse_index::{BatchPlace, PlaceStep, SparseIndex};
 use crate::engine::commit::stepped::Stepped;
 use crate::engine::dir::log_dir::make_dir;
 use crate::engine::log::{OpenLog, Running};
+use crate::engine::manifest::history_file::{self, new_epoch};
 use crate::engine::manifest::identity::Mode;
 use crate::engine::manifest::state_file::StateFile;
 use crate::engine::metrics::stall::watched::{WatchedQueue, watched_storage};
@@ -31,7 +32,7 @@ use crate::engine::read::replay::{self, OnStep};
 use crate::engine::recovery::live::retry_until_stable;
 use crate::engine::recovery::{self, Recovered, RecoveredBatch, Recovery, Skip};
 use crate::error::{Error, Result};
-use crate::format::State;
+use crate::format::{EpochReason, State};
 use crate::io::{
     Backend, Blocks, IoQueue, LockGuard, QueueOptions, StdStorage, Storage, Strategy, open_queue,
     require_set_up,
@@ -373,12 +374,20 @@ fn lock_and_recover(
     let on_state = &mut |state: &State| replay::emit_checkpoint(&mut **replay.borrow_mut(), state);
     let sparse_index = SparseIndex::new(options.segment_bytes);
     let mut step = PlaceStep::default();
+    let mut end_nanos = 0;
     let on_batch = &mut |batch: RecoveredBatch<'_>| {
+        end_nanos = batch.batch.header().time_nanos;
         index_batch(&sparse_index, &mut step, &batch);
         replay::emit(&mut **replay.borrow_mut(), &batch)
     };
     let mut recovered =
         recovery::recover_showing(storage, shard, policy, identity, mode, on_state, on_batch)?;
+    // Every open begins an epoch. The files may be a copy or a snapshot, which the log cannot see,
+    // and then the original goes on with other records under the same numbers.
+    let is_damaged = recovered.report.tolerated.is_some();
+    let reason = if is_damaged { EpochReason::Damage } else { EpochReason::Open };
+    let epoch = new_epoch(reason, recovered.next_seq.prev(), Some(end_nanos))?;
+    recovered.state.iter_mut().try_for_each(|file| history_file::begin(storage, file, epoch))?;
     let of_state = recovered.state.as_mut().and_then(StateFile::take_lock);
     // The lock protects nothing if `state` is replaced, so watch for that.
     storage.must_keep(&name::state_name(shard))?;

@@ -118,6 +118,15 @@ impl Builder {
         Replica::open(self, Arc::new(disk.clone()), false)
     }
 
+    /// [`demote`](Builder::demote) on a simulated disk.
+    ///
+    /// # Errors
+    ///
+    /// As [`demote`](Builder::demote).
+    pub fn demote_sim(self, disk: &SimDisk) -> Result<Replica> {
+        Replica::demote(self, Arc::new(disk.clone()), false)
+    }
+
     /// [`verify`](Builder::verify) on a simulated disk.
     ///
     /// # Errors

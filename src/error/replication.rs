@@ -46,6 +46,11 @@ pub enum ReplicationError {
         /// The last record that both have, if one is known.
         last_common: Option<Seq>,
     },
+    /// The copy knows that a replica was promoted in this log's place.
+    Superseded {
+        /// The last record that the copy and the log both have. The log's side may not know it.
+        last_common: Option<Seq>,
+    },
     /// The leader serves another log or shard than the one that the replica copies.
     OtherLog,
     /// The peer uses another version of the protocol.
@@ -122,6 +127,16 @@ impl fmt::Display for ReplicationError {
                 "the replica has diverged from its leader: it ends at record {seq}, and the two \
                  have no record in common; promote the replica to keep its records, or start a \
                  new one in an empty directory"
+            ),
+            ReplicationError::Superseded { last_common: Some(common) } => write!(
+                f,
+                "the leader is superseded: another replica was promoted in its place, and their \
+                 last common record is {common}; stop and demote the old leader, and follow the \
+                 new one, or rewind the replica to record {common} to go back to the old one"
+            ),
+            ReplicationError::Superseded { last_common: None } => f.write_str(
+                "this log is superseded: a copy of it knows that a replica was promoted in its \
+                 place; stop writing to this log, and demote it",
             ),
             ReplicationError::OtherLog => f.write_str(
                 "the leader serves another log than the one that this replica copies; check the \

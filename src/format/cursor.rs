@@ -1,7 +1,7 @@
 //! The cursor file of a named consumer. It has two slots, and the newest valid one is current.
 //!
 //! ```text
-//! | slot 0, 80 | zeros, 4016 | slot 1, 80 |
+//! | slot 0, 488 | zeros, 3608 | slot 1, 488 |
 //!
 //! slot, little-endian
 //!  at bytes
@@ -18,20 +18,75 @@
 //!  56    8  lag limit in bytes; all ones for none
 //!  64    8  idle limit in nanoseconds; all ones for none
 //!  72    8  digest: first 8 bytes of BLAKE3 over bytes 0..72
+//!  80    1  version of the extension: 1
+//!  81    1  role: 0 unknown, 1 consumer, 2 copy, 3 unconfirmed copy, 4 copy of another leader
+//!  82    1  n, at most 24
+//!  83    5  zeros
+//!  88    8  the first record that the copy was given; 0 if it is unknown
+//!  96  16n  trail, oldest first: an epoch's id, and the last record that it inherits; zeros
+//! 480    8  digest: first 8 bytes of BLAKE3 over bytes 0..480
 //! ```
+//!
+//! The first release with cursors reads and writes only the first 80 bytes. The second digest covers
+//! them too, so such a write invalidates the extension, whose fields then count as zeros.
 
+use super::history::Link;
 use super::{u32_at, u64_at};
 
 const MAGIC: [u8; 4] = *b"RWCU";
 const DIGEST_AT: usize = 72;
 const SLOT_BYTES: usize = 80;
+const EXTENSION_VERSION: u8 = 1;
+const TRAIL_AT: usize = 96;
+const LINKS_MAX: usize = 24;
+const EXTENSION_DIGEST_AT: usize = TRAIL_AT + 16 * LINKS_MAX;
 
 /// The version of the cursor format, which is independent of the log's.
 pub(crate) const CURSOR_VERSION: u8 = 1;
 /// The distance between the starts of the two slots.
 pub(crate) const CURSOR_SLOT_DISTANCE: usize = 4096;
+/// The size of a slot with its extension. It fits a sector.
+pub(crate) const CURSOR_SLOT_BYTES: usize = EXTENSION_DIGEST_AT + 8;
 /// The size of the file.
-pub(crate) const CURSOR_BYTES: usize = CURSOR_SLOT_DISTANCE + SLOT_BYTES;
+pub(crate) const CURSOR_BYTES: usize = CURSOR_SLOT_DISTANCE + CURSOR_SLOT_BYTES;
+
+/// The newest epochs of a history that contained a cursor's record.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Trail {
+    links: [Link; LINKS_MAX],
+    len: usize,
+}
+
+impl Trail {
+    pub(crate) fn of(links: &[Link]) -> Trail {
+        let mut trail = Trail { len: links.len().min(LINKS_MAX), ..Trail::default() };
+        trail.links[..trail.len].copy_from_slice(&links[links.len() - trail.len..]);
+        trail
+    }
+
+    pub(crate) fn links(&self) -> &[Link] {
+        &self.links[..self.len]
+    }
+}
+
+/// What a cursor's position stands for.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) enum Role {
+    /// The cursor is from an earlier release.
+    #[default]
+    Unknown,
+    /// The records that an application has processed.
+    Consumer,
+    /// The records that a copy durably has.
+    Copy,
+    /// The records to keep for a copy that is incomplete, or that has been seen to lack them.
+    Unconfirmed,
+    /// Like `Unconfirmed`, for a copy that knows of a promotion which superseded this log.
+    Superseded,
+}
+
+const ROLES: [Role; 5] =
+    [Role::Unknown, Role::Consumer, Role::Copy, Role::Unconfirmed, Role::Superseded];
 
 /// The contents of one slot.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -44,6 +99,9 @@ pub(crate) struct Cursor {
     pub(crate) committed_nanos: u64,
     pub(crate) lag_bytes_max: u64,
     pub(crate) idle_nanos_max: u64,
+    pub(crate) role: Role,
+    pub(crate) start_seq: u64,
+    pub(crate) trail: Trail,
 }
 
 /// Why a cursor file has no current slot.
@@ -54,8 +112,8 @@ pub(crate) enum CursorError {
 }
 
 impl Cursor {
-    pub(crate) fn encode(&self) -> [u8; SLOT_BYTES] {
-        let mut slot = [0; SLOT_BYTES];
+    pub(crate) fn encode(&self) -> [u8; CURSOR_SLOT_BYTES] {
+        let mut slot = [0; CURSOR_SLOT_BYTES];
         slot[..4].copy_from_slice(&MAGIC);
         slot[4] = CURSOR_VERSION;
         let words = [
@@ -71,8 +129,15 @@ impl Cursor {
         for (word, bytes) in words.iter().zip(slot[8..].chunks_exact_mut(8)) {
             bytes.copy_from_slice(&word.to_le_bytes());
         }
-        let digest = digest(&slot);
-        slot[DIGEST_AT..].copy_from_slice(&digest.to_le_bytes());
+        sign(&mut slot, DIGEST_AT);
+        let extension = [EXTENSION_VERSION, self.role as u8, self.trail.len as u8];
+        slot[SLOT_BYTES..][..3].copy_from_slice(&extension);
+        let links = self.trail.links().iter().flat_map(|link| [link.id, link.after]);
+        let words = [self.start_seq].into_iter().chain(links);
+        for (word, bytes) in words.zip(slot[TRAIL_AT - 8..].chunks_exact_mut(8)) {
+            bytes.copy_from_slice(&word.to_le_bytes());
+        }
+        sign(&mut slot, EXTENSION_DIGEST_AT);
         slot
     }
 
@@ -84,11 +149,12 @@ impl Cursor {
         file
     }
 
-    fn decode(bytes: &[u8]) -> Result<Cursor, CursorError> {
+    /// Decodes one slot.
+    pub(crate) fn decode(bytes: &[u8]) -> Result<Cursor, CursorError> {
         let mut slot = *bytes.first_chunk::<SLOT_BYTES>().ok_or(CursorError::Damaged)?;
         // If the digest matches with our version in place, then only the version is damaged.
         let version = std::mem::replace(&mut slot[4], CURSOR_VERSION);
-        let is_ours = u64_at(&slot, DIGEST_AT) == digest(&slot);
+        let is_ours = is_signed(&slot, DIGEST_AT);
         if slot[..4] == MAGIC && version > CURSOR_VERSION && !is_ours {
             return Err(CursorError::OtherVersion(version));
         }
@@ -104,24 +170,44 @@ impl Cursor {
             committed_nanos: u64_at(&slot, 48),
             lag_bytes_max: u64_at(&slot, 56),
             idle_nanos_max: u64_at(&slot, 64),
+            ..Cursor::decode_extension(bytes).unwrap_or_default()
         })
+    }
+
+    fn decode_extension(bytes: &[u8]) -> Option<Cursor> {
+        let slot = bytes.first_chunk::<CURSOR_SLOT_BYTES>()?;
+        let [EXTENSION_VERSION, role, len] = slot[SLOT_BYTES..][..3] else { return None };
+        let links = slot[TRAIL_AT..EXTENSION_DIGEST_AT].get(..16 * usize::from(len))?;
+        let link = |bytes: &[u8]| Link { id: u64_at(bytes, 0), after: u64_at(bytes, 8) };
+        let trail = Trail::of(&links.chunks_exact(16).map(link).collect::<Vec<_>>());
+        let (role, start_seq) = (*ROLES.get(usize::from(role))?, u64_at(slot, TRAIL_AT - 8));
+        let cursor = Cursor { role, start_seq, trail, ..Cursor::default() };
+        is_signed(slot, EXTENSION_DIGEST_AT).then_some(cursor)
     }
 
     /// The current cursor of a file, and its slot. A slot of a newer version outranks the other.
     pub(crate) fn newest(file: &[u8]) -> Result<(Cursor, usize), CursorError> {
         let second = file.get(CURSOR_SLOT_DISTANCE..).unwrap_or_default();
+        // Of two copies of one cursor, one may have a damaged extension.
+        let rank = |it: &Cursor| (it.generation, it.trail.len, it.role as u8);
         match (Cursor::decode(file), Cursor::decode(second)) {
             (Err(newer @ CursorError::OtherVersion(_)), _)
             | (_, Err(newer @ CursorError::OtherVersion(_))) => Err(newer),
-            (Ok(first), Ok(second)) if second.generation > first.generation => Ok((second, 1)),
+            (Ok(first), Ok(second)) if rank(&second) > rank(&first) => Ok((second, 1)),
             (Ok(first), _) => Ok((first, 0)),
             (Err(_), second) => second.map(|second| (second, 1)),
         }
     }
 }
 
-fn digest(slot: &[u8; SLOT_BYTES]) -> u64 {
-    u64_at(blake3::hash(&slot[..DIGEST_AT]).as_bytes(), 0)
+/// Stores at `at` the digest of the bytes before it.
+fn sign(slot: &mut [u8], at: usize) {
+    let digest = blake3::hash(&slot[..at]);
+    slot[at..][..8].copy_from_slice(&digest.as_bytes()[..8]);
+}
+
+fn is_signed(slot: &[u8], at: usize) -> bool {
+    slot[at..].starts_with(&blake3::hash(&slot[..at]).as_bytes()[..8])
 }
 
 #[cfg(test)]
@@ -130,9 +216,17 @@ mod tests {
 
     #[test]
     fn damage_to_any_byte_of_one_slot_leaves_the_other_slot_current() {
-        let cursor = Cursor { generation: 3, seq: 9, crc: 7, cuts: 1, ..Cursor::default() };
+        let plain = Cursor { generation: 3, seq: 9, crc: 7, cuts: 1, ..Cursor::default() };
+        let trail = Trail::of(&[Link { id: 5, after: 2 }; 30]);
+        let cursor = Cursor { role: Role::Copy, start_seq: 4, trail, ..plain };
         let file = cursor.encode_file();
         assert_eq!(file.len(), CURSOR_BYTES);
+        for at in SLOT_BYTES..CURSOR_SLOT_BYTES {
+            let mut damaged = file.clone();
+            damaged[at] ^= 0x42;
+            assert_eq!(Cursor::newest(&damaged), Ok((cursor, 1)), "byte {at}");
+            assert_eq!(Cursor::decode(&damaged), Ok(plain), "byte {at}");
+        }
         for at in 0..SLOT_BYTES {
             let mut damaged = file.clone();
             damaged[at] ^= 0x42;

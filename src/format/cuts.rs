@@ -58,6 +58,12 @@ pub struct CutHistory {
     cuts: Vec<Cut>,
     /// See [`v1_before`](Self::v1_before). It is part of this history because a cut lowers it.
     v1_before: u64,
+    /// The id of the log's newest epoch, or 0. This field and the next belong to `State`, which
+    /// programs construct and which therefore cannot gain a field.
+    pub(crate) epoch: u64,
+    /// A first record, and the durable watermark when it became the first. A compacted log is whole
+    /// from that watermark on. The pair says nothing once the log has another first record.
+    pub(crate) whole_from: (u64, u64),
 }
 
 impl CutHistory {
@@ -157,7 +163,7 @@ impl CutHistory {
         let ascend = |pair: &[Cut]| pair[0].seq < pair[1].seq && pair[0].count < pair[1].count;
         let holds = cuts.len() == len && cuts.windows(2).all(ascend);
         let is_valid = holds && cuts.first().is_none_or(|cut| cut.count > 0);
-        is_valid.then_some(CutHistory { cuts, v1_before: 0 })
+        is_valid.then_some(CutHistory { cuts, ..CutHistory::default() })
     }
 }
 

@@ -65,6 +65,7 @@
 mod batch;
 mod cursor;
 mod cuts;
+pub(crate) mod history;
 mod record;
 mod state;
 #[cfg(feature = "internals")]
@@ -94,7 +95,11 @@ pub(crate) use {
 };
 
 pub(crate) use batch::{HeadDigest, PlaceKey, Walk, append_stand_alone, decode_digested, log_of};
-pub(crate) use cursor::{CURSOR_BYTES, CURSOR_SLOT_DISTANCE, CURSOR_VERSION, Cursor, CursorError};
+pub(crate) use cursor::{
+    CURSOR_BYTES, CURSOR_SLOT_BYTES, CURSOR_SLOT_DISTANCE, CURSOR_VERSION, Cursor, CursorError,
+    Role, Trail,
+};
+pub(crate) use history::{Comparison, Epoch, EpochReason, History, Link};
 pub(crate) use state::{UPGRADED_VERSION, slot_distance};
 
 /// The first bytes of every batch.

@@ -24,7 +24,10 @@
 //!  79    1  zero
 //!  80    8  label: the user's bytes; zeros mean none
 //!  88   16  digest: first 16 bytes of BLAKE3 over the rest of the slot
-//! 104    n  checkpoint: payload; zeros up to 3200
+//! 104    n  checkpoint: payload; zeros up to 3176
+//! 3176    8  id of the newest epoch in the `history` file, or 0
+//! 3184    8  the first live sequence number to which the next field applies, or 0
+//! 3192    8  the durable watermark when that record became the first
 //! 3200  16n  cuts, ascending: the last record that the cut kept, the cut count; zeros to 3968
 //! 3968    n  vote: the user's bytes; zeros
 //! ```
@@ -193,6 +196,8 @@ impl State {
         slot[VOTE_LEN_AT] = self.vote.len() as u8;
         slot[VOTE_AT..VOTE_AT + self.vote.len()].copy_from_slice(&self.vote);
         slot[CUTS_LEN_AT] = self.cuts.encode(&mut slot[CUTS_AT..]);
+        let words = [self.cuts.epoch, self.cuts.whole_from.0, self.cuts.whole_from.1];
+        slot[EPOCH_AT..CUTS_AT].copy_from_slice(words.map(u64::to_le_bytes).as_flattened());
         slot[KIND_AT] = self.kind.map_or(0, Kind::to_byte);
         slot[LABEL_AT..DIGEST_AT].copy_from_slice(&self.label);
     }
@@ -259,6 +264,8 @@ fn decode_cuts(slot: &[u8; SLOT_BYTES]) -> Option<CutHistory> {
         return Some(cuts);
     }
     let mut cuts = CutHistory::decode(&slot[CUTS_AT..], slot[CUTS_LEN_AT])?;
+    cuts.epoch = u64_at(slot, EPOCH_AT);
+    cuts.whole_from = (u64_at(slot, EPOCH_AT + 8), u64_at(slot, EPOCH_AT + 16));
     if slot[VERSION_AT] == UPGRADED_VERSION {
         cuts.set_v1_before(u64_at(slot, V1_BEFORE_AT));
     }
@@ -425,6 +432,7 @@ const LABEL_AT: usize = 80;
 const DIGEST_AT: usize = LABEL_AT + LABEL_BYTES;
 const PAYLOAD_AT: usize = DIGEST_AT + DIGEST_SIZE;
 const CUTS_AT: usize = VOTE_AT - CUTS_BYTES;
+const EPOCH_AT: usize = CUTS_AT - 24;
 const VOTE_AT: usize = SLOT_BYTES - VOTE_MAX;
 const FLAG_CLEAN: u8 = 1;
 const FLAG_CUTTING: u8 = 2;
@@ -433,7 +441,7 @@ const FLAG_ADOPTED: u8 = 16;
 const FLAGS: u8 = FLAG_CLEAN | FLAG_CUTTING | FLAG_CHECKPOINT | FLAG_ADOPTED;
 
 const _: () = assert!(SLOT_BYTES <= SLOT_DISTANCE);
-const _: () = assert!(PAYLOAD_AT + PAYLOAD_MAX <= CUTS_AT, "a checkpoint and all cuts fit a slot");
+const _: () = assert!(PAYLOAD_AT + PAYLOAD_MAX <= EPOCH_AT, "a checkpoint and all cuts fit a slot");
 
 #[cfg(test)]
 mod tests;

@@ -34,6 +34,7 @@ pages! {
     durability: "durability.md",
     events: "events.md",
     getting_started: "getting-started.md",
+    history: "history.md",
     kv: "kv.md",
     measurements: "measurements.md",
     monitoring: "monitoring.md",

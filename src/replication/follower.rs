@@ -1,7 +1,8 @@
 //! [`Follower`]: fetches a leader's batches, and writes them to a [`Replica`].
 //!
 //! 1. It acknowledges only the replica's durable position.
-//! 2. It removes records only when the leader reports a `truncate_after`.
+//! 2. It removes records only when the histories prove a `truncate_after`. A leader from before
+//!    histories cannot prove one.
 //! 3. Nothing on disk changes before a whole, valid update has arrived.
 //! 4. While it lags, it asks for the next update before it writes this one, and syncs rarely.
 //!    Once it has caught up, it syncs each update, and its next request acknowledges that.
@@ -18,8 +19,9 @@ use crate::engine::copy::replica::Replica;
 use crate::engine::manifest::summary::LogIdentity;
 use crate::engine::position::Position;
 use crate::error::{CONSUMER_NAME_BYTES_MAX, ConsumerError, Error, ReplicationError, Result};
+use crate::format::{Comparison, History};
 use crate::replication::protocol::{
-    REPLY_BYTES_MAX, Reply, Request, TIMEOUT_DEFAULT, WAIT_MAX, violation,
+    EXTENDED_ID, News, REPLY_BYTES_MAX, Reply, Request, TIMEOUT_DEFAULT, WAIT_MAX, violation,
 };
 use crate::replication::transport::{Transport, ended, timed_out};
 use crate::segment::name::is_consumer_name;
@@ -51,12 +53,16 @@ pub struct Progress {
     pub durable_seq: Seq,
     /// The last record that was durable on the leader when it last replied.
     pub leader_seq: Seq,
+    /// The last record that was written on the leader then. Only durable records are shipped.
+    pub leader_written_seq: Seq,
+    /// Whether the replica [is complete](Replica::is_complete).
+    pub is_complete: bool,
 }
 
 impl Progress {
-    /// The number of the leader's records that are not yet durable in the replica.
+    /// The number of the leader's written records that are not yet durable in the replica.
     pub fn lag_records(&self) -> u64 {
-        self.leader_seq.get().saturating_sub(self.durable_seq.get())
+        self.leader_seq.max(self.leader_written_seq).get().saturating_sub(self.durable_seq.get())
     }
 }
 
@@ -108,8 +114,8 @@ impl Follower {
         self.replica
     }
 
-    /// Makes the replica an ordinary log, in one durable step. Returns its last record. Stop the
-    /// leader first: nothing prevents both from accepting appends.
+    /// Makes the replica an ordinary log, and returns its last record; see [`Replica::promote`].
+    /// Stop the leader first: nothing prevents both from accepting appends.
     ///
     /// # Errors
     ///
@@ -125,6 +131,7 @@ impl Follower {
     ///
     /// After [`ReplicationError::Connection`], call this again with a new transport. The other
     /// errors need an operator: [`ReplicationError::Diverged`], [`ReplicationError::Gap`],
+    /// [`ReplicationError::Superseded`],
     /// [`ReplicationError::OtherLog`], [`ReplicationError::Refused`],
     /// [`ReplicationError::Version`], [`ReplicationError::Protocol`], and those of
     /// [`Replica::append`] and [`Replica::rewind`].
@@ -152,13 +159,15 @@ impl Follower {
     ) -> Result<Progress> {
         may_block()?;
         let written = self.position().map(|_| self.replica.sync()).transpose()?;
-        let mut link = Link { transport, timeout: self.timeout, id: 0 };
+        let mut link =
+            Link { transport, timeout: self.timeout, id: EXTENDED_ID - 1, is_waiting: false };
         let is_known = written.is_some() && self.replica.is_named(&self.name)?;
         let hello = Request::Hello { name: self.name.clone(), is_known };
-        let Reply::Welcome(leader) = link.call(&hello)? else {
+        let Reply::Welcome { identity: leader, is_extended } = link.call(&hello)? else {
             return Err(unexpected());
         };
         let replica = &mut self.replica;
+        replica.expect_history();
         let is_other_id = replica.identity().is_some_and(|own| own.id != leader.id);
         if leader.shard != replica.shard()
             || is_other_id && !written.is_some_and(|it| it.is_identified())
@@ -172,11 +181,12 @@ impl Follower {
             leader,
             new_name,
             is_other_id,
+            is_extended,
             is_adopted: false,
             written,
             unsynced: 0,
         };
-        let result = session.run(on_progress);
+        let result = session.run(on_progress).inspect_err(|error| session.take_leave(error));
         // Also after an error, so that the next session continues after what has arrived.
         let published = self.position().map_or(Ok(()), |_| self.replica.publish());
         match (result, published) {
@@ -197,11 +207,13 @@ struct Link<'a> {
     transport: &'a mut dyn Transport,
     timeout: Duration,
     id: u64,
+    /// Whether a request has yet to be answered.
+    is_waiting: bool,
 }
 
 impl Link<'_> {
     fn send(&mut self, request: &Request) -> Result<()> {
-        self.id += 1;
+        (self.id, self.is_waiting) = (self.id + 1, true);
         self.transport.send(request.encode(self.id), self.timeout)
     }
 
@@ -211,14 +223,18 @@ impl Link<'_> {
         loop {
             let left = timeout.checked_sub(started.elapsed()).ok_or_else(timed_out)?;
             return match Reply::decode(self.transport.receive(REPLY_BYTES_MAX, left)?)? {
-                (id, _) if id != self.id => continue,
+                // A refusal ends the session, and has a guessed id if the request was unreadable.
                 (_, Reply::Refused { is_retryable: true, text }) => {
                     Err(ended(format!("the leader is not ready: {text}")))
                 }
                 (_, Reply::Refused { text: reason, .. }) => {
                     Err(ReplicationError::Refused { reason }.into())
                 }
-                (_, reply) => Ok(reply),
+                (id, _) if id != self.id => continue,
+                (_, reply) => {
+                    self.is_waiting = false;
+                    Ok(reply)
+                }
             };
         }
     }
@@ -236,6 +252,8 @@ struct Session<'a> {
     /// The consumer's name, until the replica has stored it.
     new_name: Option<&'a str>,
     is_other_id: bool,
+    /// Whether the leader knows histories.
+    is_extended: bool,
     is_adopted: bool,
     /// The last record that was received; `None` until the replica is created.
     written: Option<Position>,
@@ -246,13 +264,13 @@ impl Session<'_> {
     /// Without `on_progress`, this ends once the replica has caught up.
     fn run(&mut self, mut on_progress: Option<OnProgress<'_>>) -> Result<Progress> {
         let (mut goal, mut is_stopping) = (Seq::new(u64::MAX), false);
-        self.fetch(Duration::ZERO)?;
-        let leader_seq = loop {
-            let (start, update) = match self.link.receive()? {
-                Reply::Update { start, update } => (start, update),
+        self.resume()?;
+        let update = loop {
+            let (start, update, news) = match self.link.receive()? {
+                Reply::Update { start, update, news } => (start, update, news),
                 reply => {
-                    self.reconcile(&reply)?;
-                    self.fetch(Duration::ZERO)?;
+                    self.reconcile(reply)?;
+                    self.resume()?;
                     continue;
                 }
             };
@@ -260,24 +278,41 @@ impl Session<'_> {
             let is_idle = update.batches.is_none();
             let is_fetching = !is_idle && last < update.end_seq && !is_stopping;
             let sent = if is_fetching { self.fetch(Duration::ZERO) } else { Ok(()) };
+            self.note(news, start.prev())?;
             self.write(&update, is_fetching).and(sent)?;
             goal = goal.min(update.end_seq);
             is_stopping = is_stopping
                 || match &mut on_progress {
-                    Some(on_progress) => on_progress(self.progress(update.end_seq)).is_break(),
+                    Some(on_progress) => on_progress(self.progress(&update)).is_break(),
                     None => is_idle || last >= goal && self.replica.is_complete(),
                 };
             match (is_fetching, is_stopping) {
                 (true, _) => {}
-                (false, true) => break update.end_seq,
+                (false, true) => break update,
                 (false, false) => {
                     self.fetch(if is_idle { WAIT_MAX } else { WAIT_AFTER_BATCHES })?
                 }
             }
         };
         match self.link.call(&Request::Close { durable: self.durable() })? {
-            Reply::Closed => Ok(self.progress(leader_seq)),
+            Reply::Closed => Ok(self.progress(&update)),
             _ => Err(unexpected()),
+        }
+    }
+
+    /// Ends the session after `error`, so that the leader does not report a lost connection when
+    /// the fault is here. A failure to do so changes nothing.
+    fn take_leave(&mut self, error: &Error) {
+        use ReplicationError::{Connection, Protocol, Refused, Version};
+        let is_broken = matches!(
+            error,
+            Error::Replication(
+                Connection { .. } | Protocol { .. } | Refused { .. } | Version { .. }
+            )
+        );
+        if !is_broken && (!self.link.is_waiting || self.link.receive().is_ok()) {
+            let close = Request::Close { durable: self.durable() };
+            let _closed = self.link.call(if self.is_extended { &Request::Abort } else { &close });
         }
     }
 
@@ -285,12 +320,44 @@ impl Session<'_> {
         self.replica.position().unwrap_or(Position::unidentified(Seq::NONE))
     }
 
-    fn progress(&self, leader_seq: Seq) -> Progress {
-        Progress { durable_seq: self.durable().seq, leader_seq }
+    fn progress(&self, update: &Update) -> Progress {
+        Progress {
+            durable_seq: self.durable().seq,
+            leader_seq: update.end_seq,
+            leader_written_seq: update.written_seq,
+            is_complete: self.replica.is_complete(),
+        }
+    }
+
+    fn own_history(&self) -> Result<History> {
+        self.written.map_or(Ok(History::default()), |_| self.replica.consumers().history())
+    }
+
+    /// Asks the leader to compare the replica with its log, and for the first update.
+    fn resume(&mut self) -> Result<()> {
+        let (after, durable, mut history) = (self.written, self.durable(), self.own_history()?);
+        if !self.is_extended {
+            let (own, seq) = (std::mem::take(&mut history), durable.seq);
+            if let Some(promoted) = history.superseded_after(&own, seq) {
+                return Err(
+                    ReplicationError::Superseded { last_common: Some(promoted.min(seq)) }.into()
+                );
+            }
+        }
+        self.link.send(&Request::Fetch { after, durable, wait: Duration::ZERO, history })
     }
 
     fn fetch(&mut self, wait: Duration) -> Result<()> {
-        self.link.send(&Request::Fetch { after: self.written, durable: self.durable(), wait })
+        let (after, durable, history) = (self.written, self.durable(), History::default());
+        self.link.send(&Request::Fetch { after, durable, wait, history })
+    }
+
+    /// Stores what must be durable before an update's batches and retention point. The replica ends
+    /// at `last`.
+    fn note(&mut self, news: Option<News>, last: Seq) -> Result<()> {
+        let News { history, cursors } = news.unwrap_or_default();
+        history.map_or(Ok(()), |history| self.replica.adopt_history(&history, last))?;
+        cursors.map_or(Ok(()), |cursors| self.replica.consumers().store_leader_cursors(&cursors))
     }
 
     /// Checks that an update continues the replica, or creates the replica for it. Returns the
@@ -329,24 +396,48 @@ impl Session<'_> {
     }
 
     /// Handles a leader that cannot continue the replica. Only a rewind is not an error.
-    fn reconcile(&mut self, reply: &Reply) -> Result<()> {
-        let last = self.written.ok_or_else(unexpected)?.seq;
-        let error = match *reply {
-            Reply::Rewound { seq } if seq < last => {
-                self.replica.rewind(seq)?;
+    fn reconcile(&mut self, reply: Reply) -> Result<()> {
+        let seq = self.written.ok_or_else(unexpected)?.seq;
+        let diverged = |last_common| ReplicationError::Diverged { seq, last_common };
+        let error = match reply {
+            // Such a leader also reports a cut that followed the loss of these records.
+            Reply::Rewound { seq: cut, .. } if cut < seq && !self.is_extended => {
+                match self.last_common(cut)? {
+                    None => diverged(self.last_common(Seq::FIRST)?),
+                    common => diverged(common),
+                }
+            }
+            Reply::Rewound { seq: cut, history } if cut < seq => {
+                // The log may have been cut again before it read this history, so compare anew.
+                let (history, kept) = match history.compare(seq, &self.own_history()?, seq, None) {
+                    Comparison::Cut(kept) => (history, kept),
+                    // The leader has found the proof in this follower's cursor.
+                    Comparison::Unknown => (History::default(), cut),
+                    Comparison::Diverged(common) => return Err(diverged(Some(common)).into()),
+                    Comparison::Prefix => return Err(unexpected()),
+                };
+                self.replica.adopt_history(&history, kept)?;
                 self.written = self.replica.position();
                 return Ok(());
             }
-            Reply::Gap { .. } if self.is_other_id => ReplicationError::OtherLog,
-            Reply::Gap { first_seq } => ReplicationError::Gap { next_seq: last.next(), first_seq },
-            Reply::Diverged { first_seq } => match self.last_common(first_seq)? {
+            Reply::Gap { .. } | Reply::Superseded { .. } if self.is_other_id => {
+                ReplicationError::OtherLog
+            }
+            Reply::Superseded { last_common } if last_common <= seq => {
+                ReplicationError::Superseded { last_common: Some(last_common) }
+            }
+            Reply::Gap { first_seq } => {
+                ReplicationError::Gap { next_seq: seq.next().min(first_seq), first_seq }
+            }
+            Reply::Diverged { last_common: Some(common), .. } if common < seq => {
+                diverged(Some(common))
+            }
+            Reply::Diverged { first_seq, .. } => match self.last_common(first_seq)? {
                 None if self.is_other_id => ReplicationError::OtherLog,
-                last_common => ReplicationError::Diverged { seq: last, last_common },
+                last_common => diverged(last_common),
             },
             _ => return Err(unexpected()),
         };
-        // A courtesy, so that the leader does not report a lost connection.
-        let _closed = self.link.call(&Request::Close { durable: self.durable() });
         Err(error.into())
     }
 

@@ -31,6 +31,7 @@
 //! # Ok::<(), Box<dyn std::error::Error>>(())
 //! ```
 
+mod confirm;
 mod follower;
 mod protocol;
 mod router;
@@ -43,6 +44,7 @@ pub use crate::engine::batches::Batches;
 pub use crate::engine::consumer::feed::{Feed, Update};
 pub use crate::engine::copy::replica::Replica;
 pub use crate::engine::manifest::summary::{LogIdentity, RetentionPoint};
+pub use crate::format::history::{Comparison, Epoch, EpochReason, History};
 pub use crate::shard::ShardId;
 pub use follower::{Follower, Progress};
 pub use router::ShardRouter;

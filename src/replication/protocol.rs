@@ -8,24 +8,37 @@
 //! 2. Request ids increase. The leader ignores a request that is not the newest, and the follower
 //!    ignores a reply to another request, so a transport may repeat and delay messages.
 //! 3. Decoding checks all that a message says about itself, and allocates no more than its size.
+//! 4. A peer from before histories rejects any field that it does not know, and ends the session at
+//!    another version. So a follower announces that it knows histories by greeting with request id
+//!    2, where the earlier one uses 1, and the leader confirms that in its welcome. The fields that
+//!    are marked *extended* are sent only after that.
 
 use std::time::Duration;
 
 use crate::crc;
 use crate::engine::batches::Batches;
 use crate::engine::consumer::feed::Update;
+use crate::engine::consumer::handover::Cursors;
 use crate::engine::manifest::summary::{LogIdentity, RetentionPoint};
 use crate::engine::position::Position;
 use crate::error::{Error, ReplicationError, Result};
-use crate::format::PAYLOAD_MAX;
+use crate::format::{CURSOR_SLOT_BYTES, Cursor, History};
+use crate::segment::name::is_consumer_name;
 use crate::seq::Seq;
 
 const VERSION: u8 = 1;
 const CRC_BYTES: usize = 4;
 const TEXT_BYTES_MAX: usize = 2048;
 
-pub(super) const REQUEST_BYTES_MAX: usize = 256;
-pub(super) const REPLY_BYTES_MAX: usize = Batches::BYTES_MAX + PAYLOAD_MAX + 256;
+/// The id of a greeting that asks for the extended fields.
+pub(super) const EXTENDED_ID: u64 = 2;
+pub(super) const REQUEST_BYTES_MAX: usize = 16 << 10;
+pub(super) const REPLY_BYTES_MAX: usize = Batches::BYTES_MAX + (1 << 20);
+/// The most cursors in an update: those of a replica, and those of its leaders.
+const CURSORS_MAX: usize = 1024;
+
+const _: () = assert!(History::BYTES_MAX + 256 <= REQUEST_BYTES_MAX);
+
 /// The longest time for which a leader holds a request while it has no batch.
 pub(super) const WAIT_MAX: Duration = Duration::from_secs(1);
 pub(super) const TIMEOUT_DEFAULT: Duration = Duration::from_secs(30);
@@ -42,6 +55,8 @@ pub(super) enum Request {
         after: Option<Position>,
         durable: Position,
         wait: Duration,
+        /// Extended: the replica's history, when the leader has yet to accept `after`.
+        history: History,
     },
     /// Asks for the position of a record.
     Probe {
@@ -50,21 +65,36 @@ pub(super) enum Request {
     Close {
         durable: Position,
     },
+    /// Extended: the follower has failed, and acknowledges nothing more.
+    Abort,
 }
 
 #[derive(Debug)]
 pub(super) enum Reply {
-    Welcome(LogIdentity),
+    Welcome {
+        identity: LogIdentity,
+        is_extended: bool,
+    },
     /// `start` is the first record of the batches, or the next record if there are none.
     Update {
         start: Seq,
         update: Update,
+        /// Extended.
+        news: Option<News>,
     },
     Rewound {
         seq: Seq,
+        /// Extended: a history of the leader that has the cut.
+        history: History,
     },
     Diverged {
         first_seq: Seq,
+        /// Extended.
+        last_common: Option<Seq>,
+    },
+    /// Extended.
+    Superseded {
+        last_common: Seq,
     },
     Gap {
         first_seq: Seq,
@@ -77,6 +107,13 @@ pub(super) enum Reply {
     Closed,
 }
 
+/// What has changed on the leader since its last update, besides records and retention.
+#[derive(Debug, Default)]
+pub(super) struct News {
+    pub(super) history: Option<History>,
+    pub(super) cursors: Option<Cursors>,
+}
+
 pub(super) fn violation(reason: impl Into<String>) -> Error {
     ReplicationError::Protocol { reason: reason.into() }.into()
 }
@@ -87,12 +124,13 @@ impl Request {
             Request::Hello { name, is_known } => {
                 seal(1, id, &[&[u8::from(*is_known)], name.as_bytes()])
             }
-            Request::Fetch { after, durable, wait } => {
+            Request::Fetch { after, durable, wait, history } => {
                 let wait = (wait.as_millis() as u16).to_le_bytes();
-                seal(2, id, &[&wait, &durable.to_bytes(), &optional(*after)])
+                seal(2, id, &[&wait, &durable.to_bytes(), &optional(*after), &history.to_bytes()])
             }
             Request::Probe { seq } => seal(3, id, &[&seq.get().to_le_bytes()]),
             Request::Close { durable } => seal(4, id, &[&durable.to_bytes()]),
+            Request::Abort => seal(5, id, &[]),
         }
     }
 
@@ -102,11 +140,17 @@ impl Request {
             1 => Request::Hello { is_known: fields.array()? == [1], name: fields.text() },
             2 => {
                 let wait = Duration::from_millis(u16::from_le_bytes(fields.array()?).into());
-                let (durable, after) = (fields.position()?, fields.optional()?);
-                Request::Fetch { after, durable, wait: wait.min(WAIT_MAX) }
+                let (durable, after) = (fields.position()?, fields.more(Fields::position)?);
+                Request::Fetch {
+                    after,
+                    durable,
+                    wait: wait.min(WAIT_MAX),
+                    history: fields.history()?,
+                }
             }
             3 => Request::Probe { seq: fields.seq()? },
             4 => Request::Close { durable: fields.position()? },
+            5 => Request::Abort,
             _ => return Err(violation(format!("a message of type {kind} is not a request"))),
         };
         fields.end().map(|()| (id, request))
@@ -117,20 +161,18 @@ impl Reply {
     pub(super) fn encode(&self, id: u64) -> Vec<u8> {
         let number = |seq: &Seq| seq.get().to_le_bytes();
         match self {
-            Reply::Welcome(identity) => seal(129, id, &[&identity.to_bytes()]),
-            Reply::Update { start, update: Update { batches, point, end_seq } } => {
-                let point = point.as_ref().map_or_else(Vec::new, RetentionPoint::to_bytes);
-                let starts = [u8::from(batches.as_ref().is_some_and(Batches::starts_segment))];
-                let batches = batches.as_ref().map_or(&[][..], Batches::as_bytes);
-                let length = (point.len() as u32).to_le_bytes();
-                seal(
-                    130,
-                    id,
-                    &[&number(start), &number(end_seq), &starts, &length, &point, batches],
-                )
+            Reply::Welcome { identity, is_extended } => {
+                seal(129, id, &[&identity.to_bytes(), &[1][..usize::from(*is_extended)]])
             }
-            Reply::Rewound { seq } => seal(131, id, &[&number(seq)]),
-            Reply::Diverged { first_seq } => seal(132, id, &[&number(first_seq)]),
+            Reply::Update { start, update, news } => {
+                encode_update(id, *start, update, news.as_ref())
+            }
+            Reply::Rewound { seq, history } => seal(131, id, &[&number(seq), &history.to_bytes()]),
+            Reply::Diverged { first_seq, last_common } => {
+                let last_common = last_common.as_ref().map(number);
+                seal(132, id, &[&number(first_seq), last_common.as_slice().as_flattened()])
+            }
+            Reply::Superseded { last_common } => seal(138, id, &[&number(last_common)]),
             Reply::Gap { first_seq } => seal(133, id, &[&number(first_seq)]),
             Reply::Refused { is_retryable, text } => {
                 let text = &text.as_bytes()[..text.floor_char_boundary(TEXT_BYTES_MAX)];
@@ -144,13 +186,19 @@ impl Reply {
     pub(super) fn decode(message: Vec<u8>) -> Result<(u64, Reply)> {
         let (kind, id, mut fields) = unseal(&message, REPLY_BYTES_MAX)?;
         let reply = match kind {
-            129 => Reply::Welcome(LogIdentity::from_bytes(fields.array()?)),
-            130 => return Ok((id, decode_update(message)?)),
-            131 => Reply::Rewound { seq: fields.seq()? },
-            132 => Reply::Diverged { first_seq: fields.seq()? },
+            129 => {
+                let identity = LogIdentity::from_bytes(fields.array()?);
+                Reply::Welcome { identity, is_extended: fields.more(Fields::array)? == Some([1]) }
+            }
+            130 | 137 => return Ok((id, decode_update(message, kind == 137)?)),
+            131 => Reply::Rewound { seq: fields.seq()?, history: fields.history()? },
+            132 => {
+                Reply::Diverged { first_seq: fields.seq()?, last_common: fields.more(Fields::seq)? }
+            }
+            138 => Reply::Superseded { last_common: fields.seq()? },
             133 => Reply::Gap { first_seq: fields.seq()? },
             134 => Reply::Refused { is_retryable: fields.array()? != [0], text: fields.text() },
-            135 => Reply::Probed(fields.optional()?),
+            135 => Reply::Probed(fields.more(Fields::position)?),
             136 => Reply::Closed,
             _ => return Err(violation(format!("a message of type {kind} is not a reply"))),
         };
@@ -158,8 +206,47 @@ impl Reply {
     }
 }
 
+fn encode_update(id: u64, start: Seq, update: &Update, news: Option<&News>) -> Vec<u8> {
+    let mut head = [start, update.end_seq].map(|seq| seq.get().to_le_bytes()).concat();
+    head.push(update.batches.as_ref().is_some_and(Batches::starts_segment).into());
+    let point = update.point.as_ref().map_or_else(Vec::new, RetentionPoint::to_bytes);
+    head.extend((point.len() as u32).to_le_bytes().into_iter().chain(point));
+    if let Some(News { history, cursors }) = news {
+        head.extend(update.written_seq.get().to_le_bytes());
+        for part in [history.as_ref().map(History::to_bytes), cursors.as_ref().map(encode_cursors)]
+        {
+            // 0 means unchanged, and any other number is one more than the length.
+            head.extend(part.as_ref().map_or(0, |it| it.len() as u32 + 1).to_le_bytes());
+            head.extend(part.unwrap_or_default());
+        }
+    }
+    let batches = update.batches.as_ref().map_or(&[][..], Batches::as_bytes);
+    seal(if news.is_some() { 137 } else { 130 }, id, &[&head, batches])
+}
+
+/// Each cursor is the length of its name, the name, and a slot, which is zeros if it is unreadable.
+fn encode_cursors(cursors: &Cursors) -> Vec<u8> {
+    let encode = |(name, cursor): (&String, &Option<Cursor>)| {
+        let slot = cursor.map_or([0; CURSOR_SLOT_BYTES], |it| it.encode());
+        [&[name.len() as u8], name.as_bytes(), &slot].concat()
+    };
+    cursors.iter().take(CURSORS_MAX).flat_map(encode).collect()
+}
+
+fn decode_cursors(mut fields: Fields<'_>) -> Result<Cursors> {
+    let mut cursors = Cursors::new();
+    while let Some([length]) = fields.more(Fields::array)? {
+        // The name becomes part of a file name.
+        let name = str::from_utf8(fields.take(length.into())?).ok();
+        let name = name.filter(|name| is_consumer_name(name) && cursors.len() < CURSORS_MAX);
+        let name = name.ok_or_else(|| violation("an update has invalid or too many consumers"))?;
+        cursors.insert(name.to_owned(), Cursor::decode(fields.take(CURSOR_SLOT_BYTES)?).ok());
+    }
+    Ok(cursors)
+}
+
 /// Decodes an update whose checksum is valid. The batches keep the message's buffer.
-fn decode_update(mut message: Vec<u8>) -> Result<Reply> {
+fn decode_update(mut message: Vec<u8>, is_extended: bool) -> Result<Reply> {
     message.truncate(message.len() - CRC_BYTES);
     let mut fields = Fields(&message);
     let _version_type_and_id: [u8; 10] = fields.array()?;
@@ -168,6 +255,12 @@ fn decode_update(mut message: Vec<u8>) -> Result<Reply> {
     let bad_point = || violation("an update has an invalid retention point");
     let point = Some(fields.take(length as usize)?).filter(|bytes| !bytes.is_empty());
     let point = point.map(|it| RetentionPoint::from_bytes(it).ok_or_else(bad_point)).transpose()?;
+    let (mut written_seq, mut news) = (end_seq, None);
+    if is_extended {
+        written_seq = fields.seq()?;
+        let history = fields.part()?.map(|mut part| part.history()).transpose()?;
+        news = Some(News { history, cursors: fields.part()?.map(decode_cursors).transpose()? });
+    }
     let batches_at = message.len() - fields.0.len();
     message.drain(..batches_at);
     let batches = (!message.is_empty()).then(|| Batches::decode(message, starts_segment));
@@ -177,9 +270,13 @@ fn decode_update(mut message: Vec<u8>) -> Result<Reply> {
     let is_consistent = start >= Seq::FIRST
         && batches.as_ref().is_none_or(|it| it.first_seq() == start)
         && point.as_ref().is_none_or(|it| it.valid_from <= last)
-        && last <= end_seq;
+        && (last..=written_seq).contains(&end_seq);
     match is_consistent {
-        true => Ok(Reply::Update { start, update: Update { batches, point, end_seq } }),
+        true => Ok(Reply::Update {
+            start,
+            update: Update { batches, point, end_seq, written_seq },
+            news,
+        }),
         false => Err(violation("the sequence numbers of an update contradict each other")),
     }
 }
@@ -240,9 +337,21 @@ impl<'a> Fields<'a> {
         Fields(&bytes).seq().map(|_| Position::from_bytes(bytes))
     }
 
-    /// A position, unless the message ends here.
-    fn optional(&mut self) -> Result<Option<Position>> {
-        (!self.0.is_empty()).then(|| self.position()).transpose()
+    /// The next field, unless the message ends here.
+    fn more<T>(&mut self, read: impl FnOnce(&mut Self) -> Result<T>) -> Result<Option<T>> {
+        (!self.0.is_empty()).then(|| read(self)).transpose()
+    }
+
+    /// A part of an update; `None` if it is unchanged.
+    fn part(&mut self) -> Result<Option<Fields<'a>>> {
+        let length = u32::from_le_bytes(self.array()?).checked_sub(1);
+        length.map(|length| self.take(length as usize).map(Fields)).transpose()
+    }
+
+    /// The rest of the message as a history, which may be empty.
+    fn history(&mut self) -> Result<History> {
+        let history = History::from_bytes(std::mem::take(&mut self.0));
+        history.ok_or_else(|| violation("a message has an invalid history"))
     }
 
     /// The rest of the message as text that is safe to print.

@@ -1,37 +1,27 @@
 //! The leader's side of one connection: answers requests from a [`Feed`].
 //!
-//! 1. Nothing on disk changes before the log has accepted the follower's position.
+//! 1. No cursor is created or moved before the log has accepted the follower's position.
 //! 2. An acknowledgement counts at once, in memory. The cursor follows later, but always before
-//!    the leader requests a rewind: if that reply is lost, the cursor proves the truncation.
+//!    the leader requests a rewind: if that reply is lost, the cursor proves the truncation to a
+//!    follower that has no history.
 //! 3. A session holds no lock that an append needs.
+//! 4. The other consumers' cursors are read after a retention point and are sent with it, so the
+//!    replica never frees a record that its newest copy of a cursor needs.
 
-use std::collections::HashMap;
-use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
+use crate::engine::consumer::confirmed::{Confirmed, Moment};
 use crate::engine::consumer::feed::Feed;
+use crate::engine::consumer::handover::Cursors;
 use crate::engine::consumer::options::ConsumerOptions;
 use crate::engine::consumer::registry::Consumers;
 use crate::engine::position::Position;
 use crate::error::{ConsumerError, Error, ReplicationError, Result};
-use crate::replication::protocol::{Reply, Request, violation};
+use crate::format::{History, Role};
+use crate::replication::confirm::Confirmations;
+use crate::replication::protocol::{EXTENDED_ID, News, Reply, Request, violation};
 use crate::seq::Seq;
-
-/// A follower's durable position, and the log's cut count when it had that record.
-pub(super) type Ack = (Position, u64);
-
-/// The last acknowledgement of each connected follower.
-#[derive(Debug, Default)]
-pub(super) struct Acks {
-    by_name: Mutex<HashMap<String, Ack>>,
-    pub(super) changed: Condvar,
-}
-
-impl Acks {
-    pub(super) fn lock(&self) -> MutexGuard<'_, HashMap<String, Ack>> {
-        self.by_name.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-}
 
 /// What a session does after a request.
 #[derive(Debug)]
@@ -48,24 +38,46 @@ pub(super) enum Step {
 pub(super) struct Session {
     consumers: Consumers,
     options: ConsumerOptions,
-    acks: Arc<Acks>,
+    confirmations: Arc<Confirmations>,
     name: Option<String>,
     is_name_known: bool,
+    is_extended: bool,
     last_id: u64,
-    /// The feed, and the last acknowledged position.
-    open: Option<(Feed, Position)>,
+    open: Option<Open>,
+    /// Whether the next update looks for cursors that have moved.
+    pub(super) are_cursors_due: bool,
+}
+
+/// A follower whose position the log has accepted.
+#[derive(Debug)]
+struct Open {
+    feed: Feed,
+    /// A moment at which the log contained every record that was sent.
+    valid_at: Moment,
+    /// The last acknowledged position, and whether the replica could be promoted there.
+    acked: Position,
+    is_complete: bool,
+    /// The id of the history and the cursors that were last sent.
+    sent_history: Option<u64>,
+    sent_cursors: Option<Cursors>,
 }
 
 impl Session {
-    pub(super) fn new(consumers: Consumers, options: ConsumerOptions, acks: Arc<Acks>) -> Session {
+    pub(super) fn new(
+        consumers: Consumers,
+        options: ConsumerOptions,
+        confirmations: Arc<Confirmations>,
+    ) -> Session {
         Session {
             consumers,
             options,
-            acks,
+            confirmations,
             name: None,
             is_name_known: false,
+            is_extended: false,
             last_id: 0,
             open: None,
+            are_cursors_due: false,
         }
     }
 
@@ -102,21 +114,52 @@ impl Session {
         match (request, self.name.clone()) {
             (Request::Hello { name, is_known }, None) => {
                 (self.name, self.is_name_known) = (Some(name), is_known);
-                self.consumers.identity().map(Reply::Welcome)
+                self.is_extended = self.last_id == EXTENDED_ID;
+                let (identity, is_extended) = (self.consumers.identity()?, self.is_extended);
+                Ok(Reply::Welcome { identity, is_extended })
             }
             (Request::Hello { .. }, Some(_)) | (_, None) => {
                 Err(violation("a session must begin with exactly one greeting"))
             }
-            (Request::Fetch { after, durable, wait }, Some(name)) => {
-                let fetched = self.fetch(&name, after, durable, wait.min(wait_max));
+            (Request::Fetch { after, durable, wait, history }, Some(name)) => {
+                let opened = self.open(&name, after, durable, &history);
+                let fetched =
+                    opened.and_then(|()| self.fetch(&name, after, durable, wait.min(wait_max)));
                 fetched.or_else(|error| self.explain(error))
             }
+            (Request::Abort, _) => self.release().map(|()| Reply::Closed),
             (Request::Probe { seq }, _) => self.consumers.position(seq).map(Reply::Probed),
             (Request::Close { durable }, Some(name)) => {
                 self.acknowledge(&name, durable)?;
                 self.release().map(|()| Reply::Closed)
             }
         }
+    }
+
+    /// Opens the feed, unless it is open.
+    fn open(
+        &mut self,
+        name: &str,
+        after: Option<Position>,
+        durable: Position,
+        history: &History,
+    ) -> Result<()> {
+        if self.open.is_some() {
+            return Ok(());
+        } else if after.is_some_and(|after| after != durable) {
+            return Err(violation("it starts from a position that is not durable"));
+        }
+        let (consumers, valid_at) = (&self.consumers, self.consumers.now()?);
+        let is_own = after.is_some() && self.is_name_known;
+        let feed = (if is_own { Ok(()) } else { self.require_unused(name, after) })
+            .and_then(|()| consumers.feed_with_history(name, self.options, after, history))
+            .or_else(|error| consumers.doubt(name, after, &error).and(Err(error)))?;
+        let (acked, sent_history, sent_cursors) = (feed.position(), None, None);
+        self.open =
+            Some(Open { feed, valid_at, acked, is_complete: false, sent_history, sent_cursors });
+        // A rewind opens the feed again in the same session.
+        self.is_name_known = true;
+        Ok(())
     }
 
     fn fetch(
@@ -126,71 +169,89 @@ impl Session {
         durable: Position,
         wait: Duration,
     ) -> Result<Reply> {
-        if self.open.is_none() {
-            if after.is_some_and(|after| after != durable) {
-                return Err(violation("it starts from a position that is not durable"));
-            } else if after.is_none() || !self.is_name_known {
-                self.require_unused(name, after)?;
-            }
-            let feed = self.consumers.feed(name, self.options, after)?;
-            let start = feed.position();
-            // A rewind opens the feed again in the same session.
-            (self.open, self.is_name_known) = (Some((feed, start)), true);
-        }
         if after.is_some() {
             self.acknowledge(name, durable)?;
         }
-        let (feed, _) = self.open.as_mut().ok_or(Error::Closed)?;
-        let last = feed.position().seq;
+        let open = self.open.as_mut().ok_or(Error::Closed)?;
+        let last = open.feed.position().seq;
         if after.is_some_and(|after| after.seq != last) {
             return Err(violation("it asked for records out of order"));
         }
-        Ok(Reply::Update { start: last.next(), update: feed.next(wait)? })
+        let now = self.consumers.now()?;
+        let update = open.feed.next(wait)?;
+        open.valid_at = now;
+        let (mut news, history) = (News::default(), open.feed.history());
+        if open.sent_history.replace(history.id()) != Some(history.id()) {
+            news.history = Some(history.clone());
+        }
+        let is_due = std::mem::take(&mut self.are_cursors_due) || open.sent_cursors.is_none();
+        if self.is_extended && (is_due || update.point.is_some()) {
+            let cursors = Some(self.consumers.cursors_for(name)?);
+            if cursors != open.sent_cursors {
+                (news.cursors, open.sent_cursors) = (cursors.clone(), cursors);
+            }
+        }
+        Ok(Reply::Update { start: last.next(), update, news: self.is_extended.then_some(news) })
     }
 
     /// Fails if the replica, which ends at `after`, would move a consumer that may be another's.
     fn require_unused(&self, name: &str, after: Option<Position>) -> Result<()> {
-        match self.consumers.cursor(name)? {
-            Some(cursor) if after.is_some_and(|after| after.seq.get() == cursor.seq) => Ok(()),
-            Some(cursor) if cursor.seq >= self.consumers.state()?.first_seq => {
-                let reason = format!(
-                    "this replica has not used the name {name}, and that consumer is already at \
-                     record {}; remove the consumer, or choose another name",
-                    cursor.seq
-                );
-                Err(ReplicationError::Refused { reason }.into())
-            }
-            _ => Ok(()),
-        }
+        let Some(cursor) = self.consumers.cursor(name)? else { return Ok(()) };
+        let (next_seq, first_seq) =
+            (cursor.seq.saturating_add(1), self.consumers.state()?.first_seq);
+        let is_free = match cursor.role {
+            Role::Consumer => false,
+            _ if after.is_some_and(|after| after.seq.get() == cursor.seq) => true,
+            // An earlier release did not record whose the cursor is. A lost one is nobody's.
+            Role::Unknown => next_seq < first_seq,
+            // The follower was lost, or never received a record that the log still has.
+            Role::Copy | Role::Unconfirmed | Role::Superseded => next_seq <= first_seq,
+        };
+        let reason = format!(
+            "this replica has not used the name {name}, and another consumer has it, at record \
+             {}; remove the consumer, or choose another name",
+            cursor.seq
+        );
+        if is_free { Ok(()) } else { Err(ReplicationError::Refused { reason }.into()) }
     }
 
     fn acknowledge(&mut self, name: &str, durable: Position) -> Result<()> {
-        let Some((feed, acked)) = &mut self.open else { return Ok(()) };
-        if durable.seq < acked.seq || durable.seq > feed.position().seq {
+        let Some(open) = &mut self.open else { return Ok(()) };
+        if durable.seq < open.acked.seq || durable.seq > open.feed.position().seq {
             return Err(violation(format!("it acknowledged record {} out of order", durable.seq)));
         }
-        *acked = durable;
-        self.acks.lock().insert(name.to_owned(), (durable, feed.cuts()));
-        self.acks.changed.notify_all();
+        (open.acked, open.is_complete) = (durable, open.feed.is_complete_at(durable));
+        // An incomplete replica cannot be promoted, so a record in it would not survive a failover.
+        let last_seq = if open.is_complete { durable.seq } else { Seq::NONE };
+        let confirmed = Confirmed { start_seq: open.feed.start_seq(), last_seq, at: open.valid_at };
+        self.confirmations.acknowledge(&self.consumers, name, confirmed);
         Ok(())
     }
 
     /// The reply for an error of the feed that the follower can act on.
     fn explain(&mut self, error: Error) -> Result<Reply> {
-        let reply = match error {
-            Error::Replication(ReplicationError::Rewound { seq }) => Reply::Rewound { seq },
-            Error::Replication(ReplicationError::Gap { first_seq, .. }) => Reply::Gap { first_seq },
-            Error::Replication(ReplicationError::Diverged { .. }) => {
-                Reply::Diverged { first_seq: Seq::new(self.consumers.state()?.first_seq) }
+        let Error::Replication(cause) = &error else { return Err(error) };
+        let reply = match *cause {
+            ReplicationError::Rewound { seq } => {
+                let history = self.is_extended.then(|| self.consumers.history()).transpose()?;
+                Reply::Rewound { seq, history: history.unwrap_or_default() }
             }
-            error => return Err(error),
+            ReplicationError::Gap { first_seq, .. } => Reply::Gap { first_seq },
+            ReplicationError::Diverged { last_common, .. } => Reply::Diverged {
+                first_seq: Seq::new(self.consumers.state()?.first_seq),
+                last_common: last_common.filter(|_| self.is_extended),
+            },
+            ReplicationError::Superseded { last_common: Some(last_common) } => {
+                Reply::Superseded { last_common }
+            }
+            _ => return Err(error),
         };
         self.release().map(|()| reply)
     }
 
     /// Stores the last acknowledgement in the cursor.
     pub(super) fn commit(&mut self) -> Result<()> {
-        self.open.as_mut().map_or(Ok(()), |(feed, acked)| feed.commit(*acked))
+        self.open.as_mut().map_or(Ok(()), |open| open.feed.commit_as(open.acked, open.is_complete))
     }
 
     /// Commits, and closes the feed.
@@ -203,7 +264,7 @@ impl Session {
     fn close_feed(&mut self) {
         // The entry goes first: the feed's lock keeps another session from making one.
         if let (Some(_feed), Some(name)) = (self.open.take(), &self.name) {
-            self.acks.lock().remove(name);
+            self.confirmations.disconnect(name);
         }
     }
 }

@@ -2,24 +2,27 @@
 //!
 //! Threading: each call of `serve` runs one session on the caller's thread.
 
+use std::future::poll_fn;
 use std::sync::Arc;
+use std::task::Poll;
 use std::time::{Duration, Instant};
 
 use crate::engine::consumer::options::ConsumerOptions;
 use crate::engine::consumer::registry::Consumers;
-#[cfg(doc)]
-use crate::error::ReplicationError;
 use crate::error::Result;
+#[cfg(doc)]
+use crate::error::{Error, ReplicationError};
+use crate::replication::confirm::{Confirmations, POLL_INTERVAL, Wait};
 use crate::replication::protocol::{REQUEST_BYTES_MAX, TIMEOUT_DEFAULT, WAIT_MAX};
-use crate::replication::session::{Ack, Acks, Session, Step};
+use crate::replication::session::{Session, Step};
 use crate::replication::transport::{Transport, timed_out};
 use crate::seq::Seq;
-use crate::wakers::may_block;
+use crate::wakers::{may_block, waker_of};
 
 /// While batches flow, the cursor is synced at most this often.
 const COMMIT_INTERVAL: Duration = Duration::from_millis(100);
-/// How often `wait_for` reads the cursor of a follower that another process serves.
-const POLL_INTERVAL: Duration = Duration::from_millis(20);
+/// The other consumers' cursors are sent at most this often, unless a retention point needs them.
+const CURSORS_INTERVAL: Duration = Duration::from_millis(500);
 
 /// Serves a log's durable batches to [`Follower`](crate::replication::Follower)s. Clones share
 /// what the followers have acknowledged. The [module](crate::replication) has an example.
@@ -32,7 +35,7 @@ pub struct WalShipper {
     consumers: Consumers,
     options: ConsumerOptions,
     timeout: Duration,
-    acks: Arc<Acks>,
+    confirmations: Arc<Confirmations>,
 }
 
 impl WalShipper {
@@ -40,7 +43,7 @@ impl WalShipper {
     /// [`Builder::consumers`](crate::Builder::consumers) if another process writes the log.
     pub fn new(consumers: Consumers) -> WalShipper {
         let (options, timeout) = (ConsumerOptions::new(), TIMEOUT_DEFAULT);
-        WalShipper { consumers, options, timeout, acks: Arc::default() }
+        WalShipper { consumers, options, timeout, confirmations: Arc::default() }
     }
 
     /// The limits to store with each follower's consumer. The start is ignored.
@@ -56,7 +59,7 @@ impl WalShipper {
     }
 
     fn session(&self) -> Session {
-        Session::new(self.consumers.clone(), self.options, Arc::clone(&self.acks))
+        Session::new(self.consumers.clone(), self.options, Arc::clone(&self.confirmations))
     }
 
     /// Serves one follower until it ends the session. Call this on a thread for each connection.
@@ -65,8 +68,8 @@ impl WalShipper {
     ///
     /// [`ReplicationError::Connection`] if the follower disappears or is silent for the timeout.
     /// [`ReplicationError::Protocol`], [`ReplicationError::Version`].
-    /// [`ReplicationError::Refused`] for a new replica with the name of a consumer that has already
-    /// read records. [`Error::Closed`](crate::Error::Closed) once the log is closed and all its
+    /// [`ReplicationError::Refused`] for a new replica with the name of another
+    /// consumer. [`Error::Closed`] once the log is closed and all its
     /// records were sent. Otherwise as [`Consumers::open`]. The follower receives the error.
     pub fn serve(&self, mut transport: impl Transport) -> Result<()> {
         may_block()?;
@@ -77,8 +80,11 @@ impl WalShipper {
     }
 
     fn run(&self, session: &mut Session, transport: &mut dyn Transport) -> Result<()> {
-        let (mut committed, mut replied) = (Instant::now(), Instant::now());
+        let [mut committed, mut replied, mut cursors_read] = [Instant::now(); 3];
         loop {
+            if cursors_read.elapsed() >= CURSORS_INTERVAL {
+                (session.are_cursors_due, cursors_read) = (true, Instant::now());
+            }
             let left = self.timeout.checked_sub(replied.elapsed()).ok_or_else(timed_out)?;
             match session.step(&transport.receive(REQUEST_BYTES_MAX, left)?, WAIT_MAX) {
                 Step::Ignore => {}
@@ -103,49 +109,79 @@ impl WalShipper {
     /// there is no such consumer. Records that were freed before a follower started count as
     /// acknowledged. Records that [`truncate_after`](crate::Log::truncate_after) replaced do not.
     ///
-    /// If another shipper serves the follower, the value is about 100 ms old.
+    /// The value is [`Seq::NONE`] while the replica is incomplete, after it has connected without
+    /// the records that it once acknowledged, and for a consumer that is not a follower. If another
+    /// shipper serves the follower, the value is about 100 ms old.
     ///
     /// # Errors
     ///
-    /// As [`Consumers::list`], and [`ConsumerError::Damaged`](crate::ConsumerError::Damaged).
+    /// [`ReplicationError::Superseded`] if the follower has refused this log. Otherwise as
+    /// [`Consumers::list`], and [`ConsumerError::Damaged`](crate::ConsumerError::Damaged).
     pub fn position(&self, name: &str) -> Result<Option<Seq>> {
-        let ack = self.acks.lock().get(name).copied();
-        self.position_by(name, ack)
+        let Some(it) = self.confirmations.of(&self.consumers, name)? else { return Ok(None) };
+        Ok(Some(it.last_seq.min(self.consumers.uncut_since(it.at)?)))
     }
 
-    fn position_by(&self, name: &str, ack: Option<Ack>) -> Result<Option<Seq>> {
-        match ack {
-            Some((position, cuts)) => self.consumers.kept_of(position, cuts).map(Some),
-            None => {
-                self.consumers.cursor(name)?.map(|it| self.consumers.last_common(&it)).transpose()
-            }
-        }
-    }
-
-    /// Waits until the [`position`](Self::position) of `name` is at least `seq`. Returns false if
-    /// `timeout` expires first. The follower need not exist yet.
+    /// Waits until the follower `name` durably has record `seq`, so that promoting its replica
+    /// keeps the record. Returns false if `timeout` expires first. The follower need not exist yet.
+    /// If the log is open in this process, the call makes it sync the record.
+    ///
+    /// [`Seq::NONE`] stands for every record appended so far. An event log returns it for a
+    /// duplicate, so waiting for the result of `append` also covers the original of a retried
+    /// event. For a store, wait for `Seq::NONE` after the write.
     ///
     /// # Errors
     ///
-    /// As [`position`](Self::position).
+    /// [`Error::Truncated`] if `truncate_after` removes the record, or if a raw log or an event log
+    /// freed it before the follower started. [`Error::Closed`] once the log is closed and the
+    /// follower has disconnected. Otherwise as [`position`](Self::position).
     pub fn wait_for(&self, name: &str, seq: Seq, timeout: Duration) -> Result<bool> {
         may_block()?;
-        let started = Instant::now();
+        let (started, waker) = (Instant::now(), waker_of(std::thread::current()));
+        let wait = Wait::begin(&self.confirmations, &self.consumers, name, seq)?;
         loop {
-            let ack = self.acks.lock().get(name).copied();
-            let may_suffice = ack.is_none_or(|(position, _)| position.seq >= seq);
-            if may_suffice && self.position_by(name, ack)?.is_some_and(|it| it >= seq) {
-                return Ok(true);
+            if wait.outcome(&waker).is_pending() {
+                wait.poll();
             }
-            let Some(left) = timeout.checked_sub(started.elapsed()).filter(|it| !it.is_zero())
-            else {
-                return Ok(false);
-            };
-            let acks = self.acks.lock();
-            if acks.get(name).copied() == ack {
-                drop(self.acks.changed.wait_timeout(acks, left.min(POLL_INTERVAL)));
+            match (wait.outcome(&waker), timeout.saturating_sub(started.elapsed())) {
+                (Poll::Ready(outcome), _) => return outcome.map(|()| true),
+                (Poll::Pending, Duration::ZERO) => return Ok(false),
+                (Poll::Pending, left) => std::thread::park_timeout(left.min(POLL_INTERVAL)),
             }
         }
+    }
+
+    /// The async form of [`wait_for`](Self::wait_for), for any runtime and any number of tasks. It
+    /// has no timeout: use the runtime's. Dropping the future cancels only the wait.
+    ///
+    /// ```
+    /// use ringwal::replication::WalShipper;
+    /// use ringwal::{Log, Result, Seq};
+    ///
+    /// async fn confirmed(log: &Log, shipper: &WalShipper, record: &[u8]) -> Result<Seq> {
+    ///     let seq = log.append_async(record).await?;
+    ///     shipper.wait_for_async("standby", seq).await?;
+    ///     Ok(seq)
+    /// }
+    /// ```
+    ///
+    /// # Errors
+    ///
+    /// As [`wait_for`](Self::wait_for).
+    pub async fn wait_for_async(&self, name: &str, seq: Seq) -> Result<()> {
+        let mut wait = Wait::begin(&self.confirmations, &self.consumers, name, seq)?;
+        poll_fn(|context| {
+            if self.consumers.is_simulated() {
+                wait.poll();
+                return wait.outcome(context.waker());
+            }
+            let outcome = wait.outcome(context.waker());
+            if outcome.is_pending() {
+                wait.watch()?;
+            }
+            outcome
+        })
+        .await
     }
 
     /// A session that the caller drives, for a simulation on one thread.
@@ -175,12 +211,14 @@ impl SimSession {
         }
     }
 
-    /// Stores the last acknowledgement in the cursor, as [`WalShipper::serve`] does periodically.
+    /// Stores the last acknowledgement in the cursor, and lets the next update carry the other
+    /// cursors, as [`WalShipper::serve`] does periodically.
     ///
     /// # Errors
     ///
-    /// [`Error::Io`](crate::Error::Io).
+    /// [`Error::Io`].
     pub fn commit(&mut self) -> Result<()> {
+        self.0.iter_mut().for_each(|session| session.are_cursors_due = true);
         self.0.as_mut().map_or(Ok(()), Session::commit)
     }
 }

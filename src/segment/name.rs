@@ -5,6 +5,7 @@
 //! segment      wal-00000000000000000042.seg    s00007-wal-00000000000000000042.seg
 //! spare        spare-00000000000000000003.tmp  s00007-spare-00000000000000000003.tmp
 //! state, lock  state, lock                     s00007-state, s00007-lock
+//! history      history                         s00007-history
 //! lost         lost-{first}-{last}-{count}.bin s00007-lost-{first}-{last}-{count}.bin
 //! consumer     consumer-{name}.cursor          s00007-consumer-{name}.cursor
 //! replica      replica, replica.incomplete     s00007-replica, s00007-replica.incomplete
@@ -57,6 +58,16 @@ pub(crate) fn state_name(shard: ShardId) -> String {
 /// The temporary name of a new `state` file.
 pub(crate) fn state_temp_name(shard: ShardId) -> String {
     format!("{}state.tmp", prefix(shard))
+}
+
+/// The name of a shard's `history` file.
+pub(crate) fn history_name(shard: ShardId) -> String {
+    format!("{}history", prefix(shard))
+}
+
+/// Where a file is moved that has the name of the history and is not one.
+pub(crate) fn replaced_history_name(shard: ShardId) -> String {
+    format!("{}history.replaced", prefix(shard))
 }
 
 /// The name of a shard's lock file.
@@ -126,6 +137,10 @@ pub(crate) fn lost_temp_name(shard: ShardId) -> String {
     format!("{}lost.tmp", prefix(shard))
 }
 
+fn leader_temp_name(shard: ShardId) -> String {
+    format!("{}leader.tmp", prefix(shard))
+}
+
 /// The files of a named consumer.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum ConsumerFile {
@@ -133,6 +148,8 @@ pub(crate) enum ConsumerFile {
     Lock,
     /// A new cursor file.
     Temp,
+    /// In a replica, the cursor of a consumer of its leader.
+    Leader,
 }
 
 impl ConsumerFile {
@@ -141,11 +158,21 @@ impl ConsumerFile {
             ConsumerFile::Cursor => ".cursor",
             ConsumerFile::Lock => ".lock",
             ConsumerFile::Temp => ".tmp",
+            ConsumerFile::Leader => ".leader",
         }
     }
 
     pub(crate) fn name(self, shard: ShardId, consumer: &str) -> String {
         format!("{}consumer-{consumer}{}", prefix(shard), self.ending())
+    }
+
+    /// The name under which a cursor file of this kind is created.
+    pub(crate) fn temp_name(self, shard: ShardId, consumer: &str) -> String {
+        match self {
+            // One process writes them, one at a time.
+            ConsumerFile::Leader => leader_temp_name(shard),
+            _ => ConsumerFile::Temp.name(shard, consumer),
+        }
     }
 
     /// The consumer that owns the file `name`; `None` if it is no such file of this shard.
@@ -164,9 +191,19 @@ pub(crate) fn is_consumer_name(name: &str) -> bool {
 
 /// Whether `name` is a file of this shard other than a segment or a spare.
 pub(crate) fn is_auxiliary(shard: ShardId, name: &str) -> bool {
-    let of_consumers = [ConsumerFile::Cursor, ConsumerFile::Lock, ConsumerFile::Temp];
-    let fixed =
-        [state_name, state_temp_name, lock_name, lost_temp_name, replica_name, incomplete_name];
+    let of_consumers =
+        [ConsumerFile::Cursor, ConsumerFile::Lock, ConsumerFile::Temp, ConsumerFile::Leader];
+    let fixed = [
+        state_name,
+        state_temp_name,
+        history_name,
+        replaced_history_name,
+        lock_name,
+        lost_temp_name,
+        leader_temp_name,
+        replica_name,
+        incomplete_name,
+    ];
     fixed.iter().any(|own| own(shard) == name)
         || LostName::parse(shard, name).is_some()
         || of_consumers.iter().any(|file| file.parse(shard, name).is_some())

@@ -56,7 +56,7 @@ pub struct Archiver {
 pub struct ArchiverStatus {
     /// The last record in the store.
     pub archived_seq: Seq,
-    /// The number of durable records after it.
+    /// The number of written records after it. Only durable ones can be uploaded.
     pub lag_records: u64,
     /// The age of the oldest of those records.
     pub lag: Duration,
@@ -163,8 +163,8 @@ impl ArchiverBuilder {
     /// # Errors
     ///
     /// [`Error::Store`], [`Error::Unconditional`], [`Error::Foreign`], [`Error::Version`],
-    /// [`Error::OtherLog`], [`Error::Fenced`], [`Error::Diverged`], [`Error::Damaged`],
-    /// [`Error::Option`] and [`Error::Log`].
+    /// [`Error::OtherLog`], [`Error::Fenced`], [`Error::Copy`], [`Error::Superseded`],
+    /// [`Error::Diverged`], [`Error::Damaged`], [`Error::Option`] and [`Error::Log`].
     pub async fn start(self) -> Result<Archiver> {
         if self.interval > INTERVAL_MAX {
             return Err(Error::Option { name: "interval", expected: "at most 1 hour" });
@@ -354,10 +354,11 @@ impl Uploads<'_> {
             let begins = head.timeline != status.timeline && head.number == head.timeline_entry;
             status.gaps += u64::from(begins && head.missing_from != Seq::NONE);
             (status.archived_seq, status.timeline) = (head.last.seq(), head.timeline);
-            status.lag_records = writer.end_seq.get().saturating_sub(head.last.seq().get());
+            status.lag_records = writer.written_seq.get().saturating_sub(head.last.seq().get());
             status.notices.append(&mut writer.notices);
             status.notices.truncate(NOTICES_MAX);
-            progress.oldest_nanos = writer.oldest_nanos().or(progress.oldest_nanos);
+            let oldest_nanos = writer.oldest_nanos().or(progress.oldest_nanos);
+            progress.oldest_nanos = oldest_nanos.filter(|_| status.lag_records > 0);
             (progress.is_started, progress.confirmed) = (true, writer.confirmed());
             change(progress);
         });

@@ -7,18 +7,25 @@
 //! 3. A timeline inherits records only if it keeps the previous timeline's retention point. So it
 //!    needs no entry that a concurrent prune may delete.
 //!
-//! | the archiver finds | it does |
-//! |---|---|
-//! | an empty archive | starts timeline 1 |
-//! | its log's id, and the last archived record in the log | resumes |
-//! | its id, and a tail truncation since that record | starts a timeline at the last common record |
-//! | its id, and a log that begins after that record | starts an empty timeline, and records the gap |
-//! | its id and any other difference, another id, or a fence | fails, unless it takes over |
+//! The newest begin entry has the log's history, so [`Consumers::compare`] says how the log relates
+//! to the archive. The first row that matches applies. Rows that fail start a timeline instead if
+//! the archiver takes over.
+//!
+//! | row | the archiver finds | it does |
+//! |---|---|---|
+//! | B1 | an empty archive | starts timeline 1 |
+//! | B2 | a fence, or another log's id | fails |
+//! | B3 | that the log is a backup or a restore which the archive has not followed | fails |
+//! | B4 | a promotion that the log lacks | fails |
+//! | B5 | `Prefix`, and the log has the next record | resumes |
+//! | B6 | `Diverged`; or `Unknown`, unless the log has freed all archived records | fails |
+//! | B7 | that the log has freed the record after the last common one | starts an empty timeline, and records the gap |
+//! | B8 | `Cut` | starts a timeline at the last common record |
 
 use std::time::SystemTime;
 
 use bytes::Bytes;
-use ringwal::replication::{Feed, RetentionPoint};
+use ringwal::replication::{Comparison, EpochReason, Feed, History, RetentionPoint};
 use ringwal::{ConsumerOptions, Consumers, Position, ReplicationError, Seq};
 
 use crate::entry::{self, Header, Reason};
@@ -35,6 +42,33 @@ pub(crate) struct Source {
     pub(crate) consumers: Consumers,
     pub(crate) name: String,
     pub(crate) limits: ConsumerOptions,
+}
+
+/// How a log relates to an archive that it cannot simply resume.
+struct Found {
+    /// The log's history.
+    own: History,
+    comparison: Comparison,
+    /// Whether the archive has been following this very log.
+    is_owner: bool,
+    /// Whether the log is the archived one, or was restored from it.
+    is_related: bool,
+}
+
+/// Whether the log with the history `own` was made as a copy, and the archive, which ends at
+/// `last_seq`, has followed only the original. The original may still be in use.
+pub(crate) fn is_unfollowed_copy(own: &History, archived: &History, last_seq: Seq) -> bool {
+    own.epochs().iter().any(|epoch| {
+        matches!(epoch.reason, EpochReason::Backup | EpochReason::Restore)
+            && epoch.after >= last_seq
+            && !archived.epochs().iter().any(|known| known.id == epoch.id)
+    })
+}
+
+/// Whether the timeline of `head` can become whole. Without a retention point, it must have all of
+/// the log's records.
+fn can_extend(head: &Header, log: &Consumers) -> Result<bool> {
+    Ok(head.point.is_some() || log.state()?.first_seq >= head.start_seq.get())
 }
 
 pub(crate) fn wall_nanos() -> u64 {
@@ -58,8 +92,8 @@ pub(crate) fn successor(head: &Header, reason: Option<Reason>) -> Header {
 }
 
 impl Source {
-    fn feed(&self, after: Option<Position>) -> ringwal::Result<Feed> {
-        self.consumers.feed(&self.name, self.limits, after)
+    fn feed(&self, after: Option<Position>, history: &History) -> ringwal::Result<Feed> {
+        self.consumers.feed_with_history(&self.name, self.limits, after, history)
     }
 
     pub(crate) fn committed(&self) -> Result<Option<Position>> {
@@ -74,68 +108,111 @@ impl Source {
         head: Option<&Header>,
         take_over: bool,
     ) -> Result<(Feed, Header)> {
-        let (identity, state) = (self.consumers.identity()?, self.consumers.state()?);
         let Some(head) = head else { return self.begin_empty(None, Reason::First, None) };
-        let is_owner = head.identity.id == identity.id && head.reason != Some(Reason::Fence);
+        let (identity, archived) = (self.consumers.identity()?, archive.log_history(head).await?);
+        let is_same_log = head.identity.id == identity.id;
+        let is_owner = is_same_log && head.reason != Some(Reason::Fence);
         let kinds = head.identity.kind.zip(identity.kind);
         if head.identity.shard != identity.shard || kinds.is_some_and(|(old, new)| old != new) {
             return Err(Error::OtherLog { is_related: false });
         } else if !is_owner && !take_over {
-            let is_fenced = head.identity.id == identity.id;
-            return Err(if is_fenced {
+            // B2
+            return Err(if is_same_log {
                 Error::Fenced
             } else {
                 Error::OtherLog { is_related: true }
             });
         }
-        let (first_seq, last_seq) = (Seq::new(state.first_seq), head.last.seq());
-        // Without a retention point, the history is whole only if it has all of the log's records.
-        let can_extend = head.point.is_some() || first_seq >= head.start_seq;
-        let is_comparable =
-            last_seq >= first_seq || is_owner && self.committed()? == Some(head.last);
-        let mut reason = if is_owner { Reason::Rewind } else { Reason::TakeOver };
-        match (can_extend && is_comparable).then(|| self.feed(Some(head.last))) {
-            Some(Ok(feed)) => {
-                let reason = if is_owner { Reason::Resume } else { reason };
+        // Read before the comparison, so that it contains every record that is found to be common.
+        let own = self.consumers.history()?;
+        let is_copy = is_unfollowed_copy(&own, &archived, head.last.seq());
+        let (can_extend, is_owner) = (can_extend(head, &self.consumers)?, is_owner && !is_copy);
+        if is_copy && !take_over {
+            // B3. If the copy lacks archived records, B6 has the more useful error.
+            let comparison = self.consumers.compare(&archived, head.last)?;
+            if !matches!(comparison, Comparison::Diverged(_)) {
+                return Err(Error::Copy);
+            }
+        }
+        let comparison = match self.feed(Some(head.last), &archived) {
+            // B5
+            Ok(feed) if can_extend => {
+                let reason = if is_owner { Reason::Resume } else { Reason::TakeOver };
                 let header =
                     Header { identity, cuts: feed.cuts(), ..successor(head, Some(reason)) };
                 return Ok((feed, header));
             }
-            Some(Err(ringwal::Error::Replication(ReplicationError::Rewound { .. })))
-                if is_owner =>
-            {
-                reason = Reason::Truncation;
+            Ok(_) => Comparison::Prefix,
+            Err(ringwal::Error::Replication(ReplicationError::Rewound { seq })) => {
+                Comparison::Cut(seq)
             }
-            Some(Err(error)) if !is_break(&error) => return Err(error.into()),
+            // B4
+            Err(ringwal::Error::Replication(ReplicationError::Superseded { .. })) if !take_over => {
+                return Err(Error::Superseded);
+            }
+            Err(error) if is_break(&error) => self.consumers.compare(&archived, head.last)?,
+            Err(error) => return Err(error.into()),
+        };
+        let is_related = is_same_log
+            || own
+                .origin()
+                .is_some_and(|it| Some(it) == archived.origin() || it == head.identity.id);
+        let found = Found { own, comparison, is_owner, is_related };
+        self.begin_timeline(archive, head, found, take_over).await
+    }
+
+    /// Rows B6 to B8, for a log that does not simply continue the archive.
+    async fn begin_timeline(
+        &self,
+        archive: &Archive,
+        head: &Header,
+        found: Found,
+        take_over: bool,
+    ) -> Result<(Feed, Header)> {
+        let (first_seq, last_seq) = (Seq::new(self.consumers.state()?.first_seq), head.last.seq());
+        let entries =
+            archive.history(head.clone(), archive.floor().await?, first_seq.prev()).await?;
+        let (last_common, reason) = match found.comparison {
+            Comparison::Prefix if last_seq.next() < first_seq => (Some(last_seq), Reason::Gap),
+            Comparison::Prefix if take_over => (Some(last_seq), Reason::TakeOver),
+            Comparison::Prefix => (Some(last_seq), Reason::Rewind),
+            Comparison::Cut(seq) if seq.next() < first_seq => (Some(seq), Reason::Gap),
+            Comparison::Cut(seq) => (Some(seq), Reason::Truncation),
+            Comparison::Diverged(seq) => (Some(seq), Reason::TakeOver),
+            // Whatever happened, a restore of this log needs none of the archived records.
+            Comparison::Unknown if last_seq < first_seq => (None, Reason::Gap),
+            Comparison::Unknown => {
+                let common = entries.last_common(&self.consumers).await?;
+                (common.map(|it| it.seq()), Reason::TakeOver)
+            }
+        };
+        match reason {
+            // B6. A plain restore would no longer return the records that only the archive has.
+            Reason::TakeOver if !take_over => {
+                return Err(Error::Diverged { seq: last_seq, last_common });
+            }
+            Reason::TakeOver if last_common.is_none() && !found.is_related => {
+                return Err(Error::OtherLog { is_related: false });
+            }
             _ => {}
         }
-        // The log may have freed everything up to the cut without passing it.
-        let cut = state.cuts.lowest_since(head.cuts, first_seq.prev().get()).map(Seq::new);
-        let cut = cut.filter(|&cut| is_owner && cut < last_seq);
-        let missing_from = cut.unwrap_or(last_seq).next().max(head.start_seq);
-        if last_seq < first_seq || last_seq < head.start_seq && (take_over || cut.is_some()) {
-            let reason = if is_owner { Reason::Gap } else { reason };
-            return self.begin_empty(Some(head), reason, Some(missing_from));
+        let reason = if found.is_owner { reason } else { Reason::TakeOver };
+        // Invariant 3.
+        let is_inherited = |&seq: &Seq| {
+            seq.next() >= first_seq && head.point.iter().all(|point| point.valid_from <= seq)
+        };
+        let inherited = last_common.filter(is_inherited);
+        if let Some(seq) = inherited.filter(|_| can_extend(head, &self.consumers).unwrap_or(false))
+            && let Some(common) = entries.position(seq).await?
+        {
+            // B8
+            let feed = self.feed(Some(common), &found.own)?;
+            let header = new_timeline(successor(head, Some(reason)), &feed);
+            return Ok((feed, Header { identity: self.consumers.identity()?, ..header }));
         }
-        let history = archive.history(head.clone(), archive.floor().await?, first_seq).await?;
-        let common = history.last_common(&self.consumers).await?;
-        let last_common = common.map(|common| common.seq());
-        if cut.is_none() && !take_over && last_common != Some(last_seq) {
-            return Err(Error::Diverged { seq: last_seq, last_common });
-        }
-        let reason = if cut.is_none() { Reason::TakeOver } else { reason };
-        let keeps_point =
-            |it: &Position| head.point.iter().all(|point| point.valid_from <= it.seq());
-        match common {
-            Some(common) if can_extend && keeps_point(&common) => {
-                let feed = self.feed(Some(common))?;
-                let header = new_timeline(successor(head, Some(reason)), &feed);
-                Ok((feed, Header { identity, ..header }))
-            }
-            Some(_) => self.begin_empty(Some(head), reason, None),
-            None if cut.is_some() => self.begin_empty(Some(head), reason, Some(missing_from)),
-            None => Err(Error::OtherLog { is_related: false }),
-        }
+        // B7
+        let missing_from = last_common.unwrap_or(last_seq).next().max(head.start_seq);
+        self.begin_empty(Some(head), reason, Some(missing_from))
     }
 
     /// Begins a timeline that inherits nothing, at the log's first record. The records from
@@ -146,7 +223,7 @@ impl Source {
         reason: Reason,
         missing_from: Option<Seq>,
     ) -> Result<(Feed, Header)> {
-        let (identity, feed) = (self.consumers.identity()?, self.feed(None)?);
+        let (identity, feed) = (self.consumers.identity()?, self.feed(None, &History::default())?);
         let (last, start_seq) = (feed.position(), feed.position().seq().next());
         let nothing = Header {
             reason: None,
@@ -191,11 +268,33 @@ fn new_timeline(header: Header, feed: &Feed) -> Header {
 
 /// Whether the error says that the log does not continue a position.
 pub(crate) fn is_break(error: &ringwal::Error) -> bool {
-    use ReplicationError::{Diverged, Gap, Rewound};
-    matches!(error, ringwal::Error::Replication(Rewound { .. } | Diverged { .. } | Gap { .. }))
+    use ReplicationError::{Diverged, Gap, Rewound, Superseded};
+    matches!(
+        error,
+        ringwal::Error::Replication(
+            Rewound { .. } | Diverged { .. } | Gap { .. } | Superseded { .. }
+        )
+    )
 }
 
 impl Archive {
+    /// The log's history as of `entry`. It is empty if the begin entry has none or is damaged.
+    pub(crate) async fn log_history(&self, entry: &Header) -> Result<History> {
+        let mut number = entry.newest_begin();
+        while let Some(bytes) = self.download(number).await? {
+            match entry::decode_begin(number, &bytes) {
+                // A fence is written without the log.
+                Ok((fence, _)) if fence.reason == Some(Reason::Fence) => {
+                    number = fence.previous_begin
+                }
+                Ok((_, history)) => return Ok(history),
+                Err(Error::Damaged { .. }) => break,
+                Err(error) => return Err(error),
+            }
+        }
+        Ok(History::default())
+    }
+
     /// Whether no entry follows entry `number`: invariant 2.
     pub(crate) async fn ends_at(&self, number: u64) -> Result<bool> {
         Ok(mutated("archive_begins_without_a_list")

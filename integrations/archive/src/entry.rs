@@ -1,7 +1,7 @@
 //! The bytes of an entry, format version 1. No I/O.
 //!
-//! An archive is a log of entries, numbered from 1. A *begin* entry has no body, and records that
-//! an archiver or a timeline starts. A *data* entry has batches, a new retention point, or both.
+//! An archive is a log of entries, numbered from 1. A *begin* entry has no records, and says
+//! that an archiver, a timeline or an epoch of the log starts. A *data* entry has batches, a new retention point, or both.
 //!
 //! ```text
 //! header, little-endian
@@ -35,11 +35,18 @@
 //!        4  m
 //!        1  1 if the batches start a segment, else 0
 //!        m  stand-alone batches
+//!
+//! body of a begin entry, if it has one: a skippable zstd frame
+//!        4  magic 0x184D2A50
+//!        4  m
+//!        m  the log's history, which has its own version
 //! ```
+//!
+//! To a reader that does not know histories, that frame is a compressed body without batches.
 
 use std::io::Read;
 
-use ringwal::replication::{Batches, LogIdentity, RetentionPoint};
+use ringwal::replication::{Batches, History, LogIdentity, RetentionPoint};
 use ringwal::{Position, Seq};
 
 use crate::error::{Error, Result};
@@ -53,6 +60,7 @@ pub(crate) const ENTRY_BYTES: usize = 16 << 20;
 pub(crate) const BODY_BYTES_MAX: usize = Batches::BYTES_MAX + 2 * ENTRY_BYTES;
 
 const MAGIC: [u8; 4] = *b"RWAR";
+const SKIPPABLE_MAGIC: [u8; 4] = 0x184D_2A50_u32.to_le_bytes();
 const ZSTD_LEVEL: i32 = 1;
 /// Log2 of the largest window that a compressed body may ask for.
 const ZSTD_WINDOW_LOG_MAX: u32 = 23;
@@ -63,12 +71,12 @@ const ZSTD_WINDOW_LOG_MAX: u32 = 23;
 pub enum Reason {
     /// The archive was empty.
     First,
-    /// An archiver continued where the previous one ended.
+    /// An archiver continued where the previous one ended, or its log began a new epoch.
     Resume,
     /// `truncate_after` removed archived records from the log.
     Truncation,
-    /// The log lacked archived records after tolerated damage, or after a truncation that the
-    /// archiver did not observe.
+    /// The log had earlier records than a timeline that was not complete yet. In an archive from
+    /// before histories, the log may also have lost archived records.
     Rewind,
     /// The log had freed the archive's last record. Later ones may be missing.
     Gap,
@@ -172,17 +180,29 @@ pub(crate) fn encode(header: &mut Header, batches: &[Batches]) -> Vec<u8> {
     }
     let compressed =
         zstd::bulk::compress(&plain, ZSTD_LEVEL).ok().filter(|it| it.len() < plain.len());
-    let body = compressed.as_ref().unwrap_or(&plain);
+    seal(header, compressed.as_ref().unwrap_or(&plain), compressed.is_some(), plain.len())
+}
+
+/// Encodes a begin entry with the log's history, and sets the header's digest.
+pub(crate) fn encode_begin(header: &mut Header, history: &History) -> Vec<u8> {
+    let history = history.to_bytes();
+    let frame = [&SKIPPABLE_MAGIC[..], &(history.len() as u32).to_le_bytes(), &history].concat();
+    seal(header, &frame, true, 0)
+}
+
+/// The header of begin entry `number`, and its history, which is empty if it is absent or damaged.
+pub(crate) fn decode_begin(number: u64, bytes: &[u8]) -> Result<(Header, History)> {
+    let (header, body) = decode_header(number, bytes)?;
+    let history = bytes[body.at..].strip_prefix(&SKIPPABLE_MAGIC).and_then(|it| it.get(4..));
+    Ok((header, history.and_then(History::from_bytes).unwrap_or_default()))
+}
+
+fn seal(header: &mut Header, body: &[u8], is_compressed: bool, plain_bytes: usize) -> Vec<u8> {
     let point = header.point.as_ref().map(RetentionPoint::to_bytes).unwrap_or_default();
 
     let mut bytes = Vec::with_capacity(HEADER_BYTES_MAX + body.len());
     bytes.extend(MAGIC);
-    bytes.extend([
-        VERSION,
-        header.reason.map_or(0, |it| it as u8 + 1),
-        compressed.is_some().into(),
-        0,
-    ]);
+    bytes.extend([VERSION, header.reason.map_or(0, |it| it as u8 + 1), is_compressed.into(), 0]);
     let Header {
         number, previous_begin, timeline, timeline_entry, cuts, written_nanos, nonce, ..
     } = *header;
@@ -199,7 +219,7 @@ pub(crate) fn encode(header: &mut Header, batches: &[Batches]) -> Vec<u8> {
         nonce,
     ];
     bytes.extend(numbers.into_iter().flat_map(u64::to_le_bytes));
-    bytes.extend([body.len(), plain.len()].into_iter().flat_map(|len| (len as u32).to_le_bytes()));
+    bytes.extend([body.len(), plain_bytes].into_iter().flat_map(|len| (len as u32).to_le_bytes()));
     bytes.extend([header.after, header.last].into_iter().flat_map(Position::to_bytes));
     bytes.extend(header.identity.to_bytes());
     bytes.extend(header.previous_digest);

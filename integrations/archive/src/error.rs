@@ -32,6 +32,10 @@ pub enum Error {
     OtherLog { is_related: bool },
     /// The archive was fenced, or another archiver has taken it over.
     Fenced,
+    /// The log is a backup or a restore of the one that the archive follows.
+    Copy,
+    /// The archive follows a replica that was promoted in this log's place.
+    Superseded,
     /// The archive ends at `seq` with records that the log lacks, and no truncation explains that.
     Diverged { seq: Seq, last_common: Option<Seq> },
     /// The record is before the start of the archiver's timeline, for example in a gap.
@@ -62,6 +66,7 @@ impl Error {
                 | Error::Foreign { .. }
                 | Error::Version { .. }
                 | Error::OtherLog { .. }
+                | Error::Copy
                 | Error::NotRestorable { .. }
                 | Error::Option { .. }
                 | Error::Log(
@@ -149,6 +154,14 @@ impl fmt::Display for Error {
             Error::Fenced => f.write_str(
                 "the archive was fenced or taken over, so this log is no longer archived; stop \
                  its service, or start once with --take-over if it is the right log",
+            ),
+            Error::Copy => f.write_str(
+                "this log is a backup or a restore of the one that the archive follows; choose \
+                 another prefix, or start once with --take-over if it replaces the original",
+            ),
+            Error::Superseded => f.write_str(
+                "the archive follows a replica that was promoted in this log's place; stop this \
+                 log's service and demote it, or start once with --take-over to go back to it",
             ),
             Error::Diverged { seq, last_common } => write!(
                 f,

@@ -177,6 +177,15 @@ impl History {
         Err(self.archive.header(unreadable).await.err().unwrap_or(broken_chain(unreadable)))
     }
 
+    /// The position of record `seq`; `None` if this history lacks it or cannot read it.
+    pub(crate) async fn position(&self, seq: Seq) -> Result<Option<Position>> {
+        let read = async { self.archive.entry(self.locate(seq).await?.1.number).await };
+        match read.await {
+            Err(Error::NotRestorable { .. } | Error::Damaged { .. }) => Ok(None),
+            read => Ok(read?.1.iter().flat_map(Batches::positions).find(|it| it.seq() == seq)),
+        }
+    }
+
     /// The entries that have the records `from` to `to`.
     pub(crate) async fn runs(&self, from: Seq, to: Seq) -> Result<Vec<Run>> {
         if from > to {

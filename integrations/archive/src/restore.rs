@@ -4,7 +4,7 @@ use std::path::Path;
 
 use ringwal::replication::{Batches, LogIdentity, RetentionPoint};
 use ringwal::wal::{WalConfig, WalHandle};
-use ringwal::{BackupReport, Kind, Log, Seq};
+use ringwal::{BackupReport, Kind, Log, Rebuild, Seq};
 
 use crate::entry::Header;
 use crate::error::{Error, Result};
@@ -52,6 +52,7 @@ pub struct Plan {
     /// The number of entries to download.
     pub entries: u64,
     pub(crate) point: RetentionPoint,
+    log_history: ringwal::replication::History,
     runs: Vec<Run>,
     archive: Archive,
 }
@@ -165,6 +166,7 @@ async fn plan(history: &History, target: Target) -> Result<Plan> {
                     last_time_nanos,
                     entries,
                     point,
+                    log_history: archive.log_history(&history.end).await?,
                     runs,
                     archive,
                 });
@@ -247,16 +249,26 @@ impl Plan {
     pub async fn run(
         &self,
         dir: impl AsRef<Path>,
-        mut progress: impl FnMut(u64, u64),
+        progress: impl FnMut(u64, u64),
     ) -> Result<BackupReport> {
         let (dir, LogIdentity { shard, kind, label, .. }) =
             (dir.as_ref().to_owned(), self.identity);
-        let mut log = if kind == Some(Kind::Events) {
+        let log = if kind == Some(Kind::Events) {
             let builder = WalHandle::builder(WalConfig { dir, ..WalConfig::default() });
             builder.shard(shard).label(label).rebuild(self.first_seq)?
         } else {
             Log::builder(dir).kind(kind).shard(shard).label(label).rebuild(self.first_seq)?
         };
+        self.write(log, progress).await
+    }
+
+    /// Fills and finishes a new log.
+    pub(crate) async fn write(
+        &self,
+        mut log: Rebuild,
+        mut progress: impl FnMut(u64, u64),
+    ) -> Result<BackupReport> {
+        log.restores(self.identity, self.log_history.clone());
         let mut done = 0;
         self.read(|batches| {
             for batch in batches.iter().flat_map(Batches::iter) {

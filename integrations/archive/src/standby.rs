@@ -2,11 +2,11 @@
 
 use std::time::Duration;
 
-use ringwal::replication::{Batches, Replica};
+use ringwal::replication::{Batches, Comparison, Replica};
 use ringwal::{Position, ReplicationError, Seq};
 use tokio::time::Instant;
 
-use crate::entry::{self, Header, Reason};
+use crate::entry::{self, Header};
 use crate::error::{Error, Result};
 use crate::history::History;
 use crate::store::Archive;
@@ -16,7 +16,8 @@ const LIST_EVERY: Duration = Duration::from_mins(1);
 
 /// A replica that follows the archive's newest timeline; see [`Archive::standby`].
 ///
-/// It removes records only to follow a [`Reason::Truncation`]. Any other difference is an error.
+/// It removes records only if the archived history proves that `truncate_after` removed them.
+/// Any other difference is an error.
 #[derive(Debug)]
 pub struct Standby {
     archive: Archive,
@@ -68,7 +69,7 @@ impl Standby {
                 return Ok(heard.elapsed() < LIST_EVERY);
             };
             let (entry, batches) = entry::decode(number, &bytes)?;
-            if entry.previous_digest != head.digest || entry.timeline != head.timeline {
+            if entry.previous_digest != head.digest || entry.reason.is_some() {
                 break;
             }
             apply(&mut self.replica, &entry, &batches, entry.last.seq())?;
@@ -88,7 +89,7 @@ impl Standby {
         let position = self.replica.sync()?;
         let oldest = Seq::new(self.replica.consumers().state()?.first_seq).prev();
         let history = self.archive.history(end.clone(), floor, oldest).await?;
-        if !self.align(&history, floor, position).await? {
+        if !self.align(&history, position).await? {
             return Ok(());
         }
         let next = self.replica.sync()?.seq().next();
@@ -106,39 +107,44 @@ impl Standby {
         Ok(())
     }
 
-    /// Makes the replica a prefix of `history`, or fails. Returns false if the replica is ahead.
-    async fn align(&mut self, history: &History, floor: u64, position: Position) -> Result<bool> {
-        let (log, seq, end) = (self.replica.consumers(), position.seq(), &history.end);
-        let is_same_log = log.identity()?.id == end.identity.id;
-        let oldest = self.archive.header(*history.spans[0].entries.start()).await?.after;
+    /// Makes the replica a prefix of the archive's timeline, and gives it the log's history, or
+    /// fails. Returns false if the replica is ahead.
+    async fn align(&mut self, entries: &History, position: Position) -> Result<bool> {
+        let (log, seq, end) = (self.replica.consumers(), position.seq(), entries.end.last);
+        let archived = self.archive.log_history(&entries.end).await?;
+        let is_same_log = log.identity()?.id == entries.end.identity.id;
         let is_empty = log.state()?.first_seq > seq.get();
-        if is_empty && is_same_log && (oldest.seq()..=end.last.seq()).contains(&seq) {
-            return Ok(true);
-        }
-        let common = history.last_common(&log).await?;
-        if common == Some(position) {
-            return Ok(true);
-        }
-        let (mut newer, mut cut) = (end.clone(), seq);
-        while let Some(older) = self.archive.previous_end(&newer, floor).await? {
-            let begin = self.archive.begin_of(&newer).await?;
-            if begin.reason != Some(Reason::Truncation) || !begin.is_linked() {
-                break;
+        let oldest = self.archive.header(*entries.spans[0].entries.start()).await?.after;
+        let theirs = match seq {
+            _ if is_empty => None,
+            _ if seq == end.seq() => Some(end),
+            _ if seq == oldest.seq() => Some(oldest),
+            _ => entries.position(seq).await?,
+        };
+        // The position before a timeline's first record has no time if the log had freed it.
+        let is_same = theirs.filter(|it| it.time_nanos() != 0).map(|it| it == position);
+        let (kept, last_common) = match archived.compare(end.seq(), &log.history()?, seq, is_same) {
+            Comparison::Prefix => (Some(seq), None),
+            Comparison::Cut(cut) => (Some(cut), None),
+            Comparison::Diverged(common) => (None, Some(common)),
+            Comparison::Unknown if is_empty && is_same_log && seq <= end.seq() => (Some(seq), None),
+            Comparison::Unknown => (None, entries.last_common(&log).await?.map(|it| it.seq())),
+        };
+        let gap = |seq: Seq| ReplicationError::Gap {
+            next_seq: seq.next(),
+            first_seq: oldest.seq().next(),
+        };
+        let error = match (kept, last_common) {
+            (Some(kept), _) if kept >= oldest.seq() => {
+                self.replica.adopt_history(&archived, kept)?;
+                return Ok(true);
             }
-            cut = cut.min(begin.after.seq());
-            let history = self.archive.history(older.clone(), floor, seq).await?;
-            if history.last_common(&log).await? == Some(position) {
-                return Ok(self.replica.rewind(cut).map(|()| true)?);
-            }
-            newer = older;
-        }
-        let error = match common {
-            Some(common) if common == end.last => return Ok(false),
-            None if !is_same_log => return Err(Error::OtherLog { is_related: false }),
-            None if seq <= oldest.seq() => {
-                ReplicationError::Gap { next_seq: seq.next(), first_seq: oldest.seq().next() }
-            }
-            _ => ReplicationError::Diverged { seq, last_common: common.map(|it| it.seq()) },
+            (Some(kept), _) => gap(kept),
+            // A follower has written the replica, and the archive has yet to catch up.
+            (None, Some(common)) if common == end.seq() => return Ok(false),
+            (None, None) if !is_same_log => return Err(Error::OtherLog { is_related: false }),
+            (None, None) if seq <= oldest.seq() => gap(seq),
+            (None, last_common) => ReplicationError::Diverged { seq, last_common },
         };
         Err(Error::Log(error.into()))
     }

@@ -3,10 +3,10 @@
 use std::ops::RangeInclusive;
 use std::time::Duration;
 
-use ringwal::replication::LogIdentity;
+use ringwal::replication::{Comparison, History, LogIdentity};
 use ringwal::{ConsumerError, Consumers, Position, Seq};
 
-use crate::begin::wall_nanos;
+use crate::begin::{is_unfollowed_copy, wall_nanos};
 use crate::entry::{Header, Reason};
 use crate::error::{Error, Result};
 use crate::store::Archive;
@@ -29,6 +29,7 @@ pub struct Status {
     pub is_fenced: bool,
     /// The timelines that are not pruned, oldest first.
     pub timelines: Vec<Timeline>,
+    history: History,
 }
 
 /// One history of the log. A tail truncation, a gap or a take-over can start a new one.
@@ -110,6 +111,7 @@ impl Archive {
             written_nanos,
             is_fenced,
             timelines,
+            history: self.log_history(&head).await?,
         })
     }
 }
@@ -127,19 +129,29 @@ impl Status {
             is_open => is_open?,
         };
         let (seq, first_seq) = (self.last.seq(), Seq::new(consumers.state()?.first_seq));
-        let found = consumers.position(seq)?;
         let next = consumers.position(seq.next().max(first_seq))?;
         let info = consumers.list()?.into_iter().find(|info| info.name == name);
         let committed = info.as_ref().and_then(|info| info.committed).map_or(seq, |it| it.seq());
-        let problem = if consumers.identity()?.id != self.identity.id {
-            Some(Error::OtherLog { is_related: true }.to_string())
-        } else if seq.next() < first_seq && committed.next() < first_seq {
-            let (first, last) = (seq.next(), first_seq.prev());
-            Some(format!("the log has freed records {first} to {last}, which are not archived"))
-        } else if seq >= first_seq && found != Some(self.last) {
-            Some(format!("the log lacks the archive's last record, {seq}"))
-        } else {
-            None
+        let problem = match consumers.compare(&self.history, self.last)? {
+            _ if consumers.identity()?.id != self.identity.id => {
+                Some(Error::OtherLog { is_related: true }.to_string())
+            }
+            Comparison::Diverged(common) => {
+                Some(Error::Diverged { seq, last_common: Some(common) }.to_string())
+            }
+            _ if is_unfollowed_copy(&consumers.history()?, &self.history, seq) => {
+                Some(Error::Copy.to_string())
+            }
+            // The archiver may have gone on since the archive was read.
+            _ if seq.next() < first_seq && committed.next() < first_seq => {
+                let (first, last) = (seq.next(), first_seq.prev());
+                Some(format!("the log has freed records {first} to {last}, which are not archived"))
+            }
+            Comparison::Prefix => None,
+            Comparison::Unknown if seq < first_seq => None,
+            Comparison::Cut(_) | Comparison::Unknown => {
+                Some(format!("the log lacks the archive's last record, {seq}"))
+            }
         };
         let end = info.map_or(0, |info| committed.get().saturating_add(info.lag_records));
         let age = next.map_or(0, |next| wall_nanos().saturating_sub(next.time_nanos()));

@@ -6,17 +6,18 @@
 //!    begins a timeline.
 //! 4. A cloned machine has two writers and no begin entry between them. So after a long silence, a
 //!    writer checks that its number was not used and pruned. Pruning keeps younger entries.
+//! 5. The records of a new epoch follow a begin entry with a history that contains them.
 
 use std::time::{Duration, SystemTime};
 
 use bytes::Bytes;
 use ringwal::Seq;
 use ringwal::format::State;
-use ringwal::replication::{Batches, Feed, RetentionPoint};
+use ringwal::replication::{Batches, Feed, History, RetentionPoint, Update};
 use tokio::time::Instant;
 
 use crate::begin::{ATTEMPTS_MAX, Source, contended, is_break, successor};
-use crate::entry::{self, ENTRY_BYTES, Header};
+use crate::entry::{self, ENTRY_BYTES, Header, Reason};
 use crate::error::{Error, Result};
 use crate::mutation::mutated;
 use crate::store::{Archive, LOG};
@@ -58,6 +59,9 @@ pub(crate) struct Writer {
     feed: Option<Feed>,
     /// The log no longer continues the feed.
     is_broken: bool,
+    /// The history in the last begin entry, and the first update that was read with a newer one.
+    history: History,
+    held: Option<Update>,
     buffer: Vec<Batches>,
     /// A retention point that is not stored yet.
     point: Option<RetentionPoint>,
@@ -69,6 +73,9 @@ pub(crate) struct Writer {
     checked: Instant,
     /// The log's last durable record, as of the last read.
     pub(crate) end_seq: Seq,
+    /// Its last written record, and the time of the first one that is not durable yet.
+    pub(crate) written_seq: Seq,
+    unsynced_nanos: Option<u64>,
     pub(crate) notices: Vec<String>,
 }
 
@@ -83,7 +90,7 @@ impl Writer {
             let head = if last > 0 { Some(archive.header(last).await?) } else { None };
             let heard = (Instant::now(), SystemTime::now());
             let (feed, mut begin) = source.begin(&archive, head.as_ref(), take_over).await?;
-            let bytes = Bytes::from(entry::encode(&mut begin, &[]));
+            let bytes = Bytes::from(entry::encode_begin(&mut begin, feed.history()));
             if !archive.create(&archive.path(LOG, begin.number), bytes).await? {
                 last = archive.last_after(LOG, begin.number).await?;
                 continue;
@@ -103,7 +110,11 @@ impl Writer {
                 archive,
                 source,
                 end_seq: begin.last.seq(),
+                written_seq: begin.last.seq(),
+                unsynced_nanos: None,
                 head: begin,
+                history: feed.history().clone(),
+                held: None,
                 feed: Some(feed),
                 is_broken: false,
                 buffer: Vec::new(),
@@ -119,13 +130,17 @@ impl Writer {
 
     /// Whether [`upload`](Self::upload) has anything to do.
     pub(crate) fn has_work(&self) -> bool {
-        !self.buffer.is_empty() || self.point.is_some() || self.pending.is_some() || self.is_broken
+        !self.buffer.is_empty() || self.point.is_some() || self.is_interrupted()
+    }
+
+    fn is_interrupted(&self) -> bool {
+        self.pending.is_some() || self.is_broken || self.held.is_some()
     }
 
     /// Whether the writer reads nothing more before its next upload.
     pub(crate) fn is_blocked(&self) -> bool {
         let bytes: usize = self.buffer.iter().map(|batches| batches.as_bytes().len() + 5).sum();
-        bytes >= ENTRY_BYTES || self.pending.is_some() || self.is_broken
+        bytes >= ENTRY_BYTES || self.is_interrupted()
     }
 
     /// The last record that was read.
@@ -133,9 +148,10 @@ impl Writer {
         self.feed.as_ref().map_or(self.head.last, Feed::position).seq()
     }
 
-    /// The batch time of the oldest record that is read and not uploaded.
+    /// The batch time of the oldest record that is not uploaded.
     pub(crate) fn oldest_nanos(&self) -> Option<u64> {
-        Some(self.buffer.first()?.iter().next()?.header().time_nanos)
+        let read = self.buffer.first().or_else(|| self.held.as_ref()?.batches.as_ref());
+        read.and_then(|it| Some(it.iter().next()?.header().time_nanos)).or(self.unsynced_nanos)
     }
 
     pub(crate) fn confirmed(&self) -> Confirmed {
@@ -158,7 +174,22 @@ impl Writer {
             }
             update => update?,
         };
-        self.end_seq = update.end_seq;
+        (self.end_seq, self.written_seq) = (update.end_seq, update.written_seq);
+        let next = feed.position().seq().next();
+        if update.batches.is_some() || self.written_seq < next {
+            self.unsynced_nanos = None;
+        } else if self.unsynced_nanos.is_none() {
+            self.unsynced_nanos = self.source.consumers.position(next)?.map(|it| it.time_nanos());
+        }
+        if *feed.history() != self.history {
+            self.held = Some(update);
+            return Ok(false);
+        }
+        self.take(update);
+        Ok(self.read_seq() < self.end_seq)
+    }
+
+    fn take(&mut self, update: Update) {
         self.buffer.extend(update.batches);
         // A log that took over may retain more than the history does.
         let newest = self.point.as_ref().or(self.head.point.as_ref());
@@ -167,7 +198,6 @@ impl Writer {
             None => point.first_seq >= self.head.start_seq,
         };
         self.point = update.point.filter(is_new).or(self.point.take());
-        Ok(self.read_seq() < self.end_seq)
     }
 
     /// Stores one entry, and returns its size. After a transient error, call it again.
@@ -204,17 +234,29 @@ impl Writer {
 
     async fn seal(&mut self) -> Result<(Header, Bytes)> {
         let mut header = successor(&self.head, None);
-        if self.is_broken && self.buffer.is_empty() && self.point.is_none() {
+        let is_drained = self.buffer.is_empty() && self.point.is_none();
+        if is_drained && self.is_broken {
             // Release the consumer.
             self.feed = None;
             let (feed, begin) = self.source.begin(&self.archive, Some(&self.head), false).await?;
-            (self.end_seq, header) = (begin.last.seq(), begin);
-            (self.feed, self.is_broken) = (Some(feed), false);
-        } else if let Some(feed) = &self.feed {
-            (header.last, header.cuts) = (feed.position(), feed.cuts());
+            (self.end_seq, self.written_seq) = (begin.last.seq(), begin.last.seq());
+            (self.feed, self.is_broken, header) = (Some(feed), false, begin);
+        } else if let Some(update) = self.held.take_if(|_| is_drained) {
+            // Invariant 5.
+            header.reason = Some(Reason::Resume);
+            self.take(update);
+        } else {
+            header.last = self.buffer.last().map_or(header.last, Batches::last);
             header.point = self.point.take().or(header.point);
         }
-        let bytes = entry::encode(&mut header, &std::mem::take(&mut self.buffer));
+        let feed = self.feed.as_ref().ok_or(Error::Stopped)?;
+        header.cuts = feed.cuts();
+        let bytes = if header.reason.is_some() {
+            self.history = feed.history().clone();
+            entry::encode_begin(&mut header, &self.history)
+        } else {
+            entry::encode(&mut header, &std::mem::take(&mut self.buffer))
+        };
         Ok((header, bytes.into()))
     }
 }

@@ -8,9 +8,11 @@ use crate::commands::append::AppendArgs;
 use crate::commands::backup::BackupArgs;
 use crate::commands::checkpoint::CheckpointArgs;
 use crate::commands::consumers::ConsumersArgs;
+use crate::commands::demote::DemoteArgs;
 use crate::commands::dump::DumpArgs;
 use crate::commands::export::ExportArgs;
 use crate::commands::follow::FollowArgs;
+use crate::commands::history::HistoryArgs;
 use crate::commands::import::ImportArgs;
 use crate::commands::inspect::InspectArgs;
 use crate::commands::promote::PromoteArgs;
@@ -23,8 +25,8 @@ use crate::commands::tail::TailArgs;
 use crate::commands::truncate::TruncateArgs;
 use crate::commands::verify::VerifyArgs;
 use crate::commands::{
-    append, backup, checkpoint, consumers, dump, export, follow, import, inspect, promote, recover,
-    salvage, shell_files, ship, stat, tail, truncate, verify,
+    append, backup, checkpoint, consumers, demote, dump, export, follow, history, import, inspect,
+    promote, recover, salvage, shell_files, ship, stat, tail, truncate, verify,
 };
 use crate::lab::bench::BenchArgs;
 use crate::lab::probe::ProbeArgs;
@@ -48,7 +50,8 @@ Exit codes, the same for every command:
      unreadable, malformed or oversized input; a write error on standard output or error; the
      reader of --acks exited; soak found a violated invariant; a signal stopped probe or bench;
      salvage lost records, even if it created the new log; a consumer is in use or cannot resume;
-     a replica is incomplete or cannot follow its leader; a peer refused or broke the protocol.
+     a replica is incomplete or cannot follow its leader; a peer refused or broke the protocol;
+     history found that two logs differ.
   2  Invalid request; nothing was changed: an unknown option or a value out of range; not a log;
      a missing shard; a log of a newer version or, for append, of a kind other than raw; a
      missing or unreadable path; a target directory that is not empty; a bad or unknown consumer
@@ -99,6 +102,10 @@ pub(crate) enum Command {
     Follow(FollowArgs),
     /// Make a replica an ordinary log that can be written.
     Promote(PromoteArgs),
+    /// Make a log a replica, so that it can follow the log that replaced it.
+    Demote(DemoteArgs),
+    /// Show when a log was opened, cut, restored or promoted, or compare two logs (read-only).
+    History(HistoryArgs),
     /// Measure a disk for about 20 seconds, and recommend uses and settings.
     Probe(ProbeArgs),
     /// Benchmark a log against file system baselines, and verify every acknowledged record.
@@ -134,6 +141,8 @@ impl Command {
             Command::Ship(args) => ship::run(args),
             Command::Follow(args) => follow::run(args),
             Command::Promote(args) => promote::run(args),
+            Command::Demote(args) => demote::run(args),
+            Command::History(args) => history::run(args),
             Command::Probe(args) => probe::run(args),
             Command::Bench(args) => bench::run(args),
             Command::Soak(args) => soak::run(args),

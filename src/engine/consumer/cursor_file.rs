@@ -13,7 +13,9 @@ use crate::clock::Clock;
 use crate::engine::position::Position;
 use crate::engine::recovery::snapshot::is_missing;
 use crate::error::{CONSUMER_NAME_BYTES_MAX, ConsumerError, Error, Result};
-use crate::format::{CURSOR_BYTES, CURSOR_SLOT_DISTANCE, CURSOR_VERSION, Cursor, CursorError};
+use crate::format::{
+    CURSOR_BYTES, CURSOR_SLOT_DISTANCE, CURSOR_VERSION, Cursor, CursorError, Trail,
+};
 use crate::io::{Access, LockGuard, Storage, StorageFile};
 use crate::mutation::mutated;
 use crate::segment::name::{ConsumerFile, is_consumer_name};
@@ -30,11 +32,12 @@ pub(super) fn position_of(cursor: &Cursor) -> Position {
     Position { seq: Seq::new(cursor.seq), time_nanos: cursor.time_nanos, crc: cursor.crc }
 }
 
-/// Returns `cursor` committed now at `position`, which was valid after `cuts` cuts.
-pub(super) fn moved(cursor: Cursor, position: Position, cuts: u64) -> Cursor {
+/// Returns `cursor` committed now at `position`, which was valid after `cuts` cuts, and which a
+/// history with this trail contained.
+pub(super) fn moved(cursor: Cursor, position: Position, cuts: u64, trail: Trail) -> Cursor {
     let Position { seq, time_nanos, crc } = position;
     let committed_nanos = Clock::start().now_nanos();
-    Cursor { seq: seq.get(), time_nanos, crc, cuts, committed_nanos, ..cursor }
+    Cursor { seq: seq.get(), time_nanos, crc, cuts, trail, committed_nanos, ..cursor }
 }
 
 /// The cursor files of one log.
@@ -42,13 +45,19 @@ pub(super) fn moved(cursor: Cursor, position: Position, cuts: u64) -> Cursor {
 pub(super) struct CursorDir {
     pub(super) storage: Arc<dyn Storage>,
     pub(super) shard: ShardId,
+    /// The log's own cursors, or its leader's.
+    pub(super) kind: ConsumerFile,
 }
 
 impl CursorDir {
+    pub(super) fn new(storage: Arc<dyn Storage>, shard: ShardId) -> CursorDir {
+        CursorDir { storage, shard, kind: ConsumerFile::Cursor }
+    }
+
     /// The names of the consumers, sorted.
     pub(super) fn names(&self) -> Result<Vec<String>> {
         let files = self.storage.list()?;
-        let names = files.iter().filter_map(|file| ConsumerFile::Cursor.parse(self.shard, file));
+        let names = files.iter().filter_map(|file| self.kind.parse(self.shard, file));
         let mut names: Vec<_> = names.map(str::to_owned).collect();
         names.sort_unstable();
         Ok(names)
@@ -86,12 +95,12 @@ impl CursorDir {
     }
 
     fn open(&self, name: &str, access: Access) -> Result<Box<dyn StorageFile>> {
-        self.storage.open(&ConsumerFile::Cursor.name(self.shard, name), access)
+        self.storage.open(&self.kind.name(self.shard, name), access)
     }
 
     /// The current cursor, and its slot.
     fn read(&self, name: &str, file: &dyn StorageFile) -> Result<(Cursor, usize)> {
-        let path = || self.storage.dir().join(ConsumerFile::Cursor.name(self.shard, name));
+        let path = || self.storage.dir().join(self.kind.name(self.shard, name));
         let mut bytes = [0; CURSOR_BYTES];
         for _ in 0..READS_MAX {
             let len = file.read_at(&mut bytes, 0)?;
@@ -134,7 +143,17 @@ impl CursorDir {
         };
         let file_lock = file.as_ref().map(|file| file.lock()).transpose().map_err(in_use)?;
         let (dir, file_lock) = (self.clone(), file_lock.flatten());
-        Ok(CursorFile { dir, name, file, current: None, slot: 0, file_lock, lock })
+        Ok(CursorFile { dir, name, file, current: None, slot: 0, file_lock, lock: Some(lock) })
+    }
+
+    /// Opens a cursor of the leader, which only the replica's writer uses. It need not exist.
+    pub(super) fn unlocked(&self, name: &str) -> Result<CursorFile> {
+        let file = match self.open(name, Access::Write) {
+            Err(error) if is_missing(&error) => None,
+            opened => Some(opened?),
+        };
+        let (dir, name) = (self.clone(), name.to_owned());
+        Ok(CursorFile { dir, name, file, current: None, slot: 0, file_lock: None, lock: None })
     }
 }
 
@@ -149,7 +168,7 @@ pub(super) struct CursorFile {
     /// The slot that is known to be durable.
     slot: usize,
     file_lock: Option<Box<dyn LockGuard>>,
-    lock: Box<dyn LockGuard>,
+    lock: Option<Box<dyn LockGuard>>,
 }
 
 impl CursorFile {
@@ -162,6 +181,14 @@ impl CursorFile {
         let (cursor, slot) = self.dir.read(&self.name, &**file)?;
         (self.current, self.slot) = (Some(cursor), slot);
         Ok(self.current)
+    }
+
+    /// Like [`load`](Self::load), for a caller that is about to replace a damaged cursor.
+    pub(super) fn load_or_replace(&mut self) -> Result<Option<Cursor>> {
+        match self.load() {
+            Err(Error::Consumer(ConsumerError::Damaged { .. })) => Ok(None),
+            loaded => loaded,
+        }
     }
 
     /// The cursor that was last loaded or written.
@@ -185,9 +212,8 @@ impl CursorFile {
     }
 
     fn create(&mut self, cursor: Cursor) -> Result<()> {
-        let CursorDir { storage, shard } = &self.dir;
-        let temp = ConsumerFile::Temp.name(*shard, &self.name);
-        let name = ConsumerFile::Cursor.name(*shard, &self.name);
+        let CursorDir { storage, shard, kind } = &self.dir;
+        let (temp, name) = (kind.temp_name(*shard, &self.name), kind.name(*shard, &self.name));
         self.remove_if_present(&temp)?;
         let write = |file: Box<dyn StorageFile>| {
             file.write_at(&cursor.encode_file(), 0)?;
@@ -210,9 +236,23 @@ impl CursorFile {
 
     /// Durably removes the consumer.
     pub(super) fn remove(self) -> Result<()> {
-        self.remove_if_present(&ConsumerFile::Cursor.name(self.dir.shard, &self.name))?;
+        self.remove_if_present(&self.dir.kind.name(self.dir.shard, &self.name))?;
+        self.unlock()
+    }
+
+    /// Durably turns the consumer into a cursor of the log's leader.
+    pub(super) fn give_to_leader(mut self) -> Result<()> {
+        let name = |kind: ConsumerFile| kind.name(self.dir.shard, &self.name);
+        // Windows cannot rename a locked file. The lock file still excludes other owners.
+        (self.file_lock, self.file) = (None, None);
+        self.dir.storage.rename(&name(ConsumerFile::Cursor), &name(ConsumerFile::Leader))?;
+        self.unlock()
+    }
+
+    /// Makes the removal of the cursor file durable, and removes the lock file.
+    fn unlock(self) -> Result<()> {
         self.dir.storage.sync_dir()?;
-        let CursorFile { dir, name, lock, .. } = self;
+        let CursorFile { dir, name, lock: Some(lock), .. } = self else { return Ok(()) };
         // Windows cannot remove a locked file. Elsewhere the lock is held until the file is gone.
         let _held = (!cfg!(windows)).then_some(lock);
         // A leftover lock file is harmless.

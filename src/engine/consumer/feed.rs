@@ -6,8 +6,8 @@
 //! 2. An update has whole batches of one history. What was read while the log was cut is discarded.
 //! 3. A retention point is returned only once it is valid. The feed keeps the oldest waiting point,
 //!    because a copy that is always behind would never reach the newest.
-//! 4. A feed reports [`ReplicationError::Rewound`] only if the log provably had the copy's last
-//!    record when `truncate_after` removed it. A restore or tolerated damage is a divergence.
+//! 4. A feed reports [`ReplicationError::Rewound`] only if the histories prove a cut.
+//! 5. A read error is reported after the batches that precede it.
 //!
 //! Threading: one owner.
 
@@ -18,15 +18,16 @@ use crate::engine::batches::Batches;
 use crate::engine::consumer::cursor_file::{CursorFile, moved, position_of};
 use crate::engine::consumer::options::ConsumerOptions;
 use crate::engine::consumer::registry::Consumers;
-use crate::engine::consumer::view::{Origin, View, kept_seq};
+use crate::engine::consumer::view::{Origin, View};
 use crate::engine::manifest::summary::{LogIdentity, RetentionPoint};
 use crate::engine::position::Position;
 use crate::engine::read::tail::TailFrom;
 use crate::engine::record::Record;
 use crate::error::{ConsumerError, Error, ReplicationError, Result};
-use crate::format::{Cursor, State};
+use crate::format::{Comparison, Cursor, History, Role, State};
+use crate::kind::Kind;
 use crate::mutation::mutated;
-use crate::segment::name::{LostName, incomplete_name};
+use crate::segment::name::incomplete_name;
 use crate::seq::Seq;
 use crate::wakers::may_block;
 
@@ -43,21 +44,26 @@ pub struct Update {
     pub point: Option<RetentionPoint>,
     /// The log's last record that is known to be durable.
     pub end_seq: Seq,
+    /// Its last record that is written, durable or not.
+    pub written_seq: Seq,
 }
 
 /// Reads a log's durable batches, checkpoints and truncations for a copy of the log. See
 /// [`Consumers::feed`].
 pub struct Feed {
     origin: Origin,
+    /// Its history contains `last`.
     view: View,
     file: CursorFile,
     last: Position,
-    /// The log's cut count at the last time that it was known to contain `last`.
-    cuts: u64,
     /// The first batch of the next segment, if it has been read.
     held: Option<Vec<Record>>,
     point: Option<RetentionPoint>,
     waiting_point: Option<RetentionPoint>,
+    /// The copy is complete once it has this record. `None` until a point was returned.
+    complete_at: Option<Seq>,
+    /// The error that ended the last update early.
+    failure: Option<Error>,
 }
 
 impl Consumers {
@@ -76,6 +82,24 @@ impl Consumers {
         options: ConsumerOptions,
         after: Option<Position>,
     ) -> Result<Feed> {
+        self.feed_with_history(name, options, after, &History::default())
+    }
+
+    /// Like [`feed`](Self::feed), for a copy that has stored the feed's [`history`](Feed::history).
+    /// The copy can then be compared with the log wherever its consumer is, and after the log has
+    /// freed the records in which they differ.
+    ///
+    /// # Errors
+    ///
+    /// [`ReplicationError::Superseded`] if `history` has a promotion that the log lacks. Otherwise
+    /// as [`feed`](Self::feed).
+    pub fn feed_with_history(
+        &self,
+        name: &str,
+        options: ConsumerOptions,
+        after: Option<Position>,
+        history: &History,
+    ) -> Result<Feed> {
         may_block()?;
         self.require_log()?;
         let (origin, dir) = (self.0.clone(), &self.0.dir);
@@ -85,27 +109,51 @@ impl Consumers {
         }
         if let Some(after) = after.filter(|_| matches!(dir.cursor(name), Ok(None))) {
             // Before the lock, which creates a file.
-            resume(&origin, after, None)?;
+            resume(&origin, after, history, None)?;
         }
         let mut file = dir.lock(name, true)?;
-        let stored = match file.load() {
-            // The copy's position replaces it.
-            Err(Error::Consumer(ConsumerError::Damaged { .. })) => None,
-            loaded => loaded?,
-        };
-        let cursor = options.applied_to(stored);
-        match after {
-            Some(after) => {
-                let cuts = resume(&origin, after, stored)?.state.cuts.count();
-                file.write(moved(cursor, after, cuts))?;
-                self.wait_for_truncation();
+        let stored = file.load_or_replace()?;
+        let mut cursor = Cursor { role: Role::Unconfirmed, ..options.applied_to(stored) };
+        if let Some(after) = after {
+            let view = resume(&origin, after, history, stored)?;
+            if stored.is_some_and(|it| it.role == Role::Copy && it.seq <= after.seq.get()) {
+                cursor.role = Role::Copy;
             }
-            None => self.place(&mut file, cursor, TailFrom::First)?,
+            file.write(moved(cursor, after, view.state.cuts.count(), view.trail()))?;
+            self.wait_for_truncation();
+        } else {
+            self.place(&mut file, Cursor { start_seq: 0, ..cursor }, TailFrom::First)?;
         }
-        let last = position_of(&file.current());
-        let view = resume(&origin, last, Some(file.current()))?;
-        let cuts = view.state.cuts.count();
-        Ok(Feed { origin, view, file, last, cuts, held: None, point: None, waiting_point: None })
+        let (mut cursor, last) = (file.current(), position_of(&file.current()));
+        let view = resume(&origin, last, &History::default(), Some(cursor))?;
+        // Compaction has carried the effects of a store's earlier records forward.
+        let is_compacted = matches!(view.state.kind, Some(Kind::Kv | Kind::Streams));
+        if after.is_none() && last.seq > Seq::NONE && !is_compacted {
+            cursor.start_seq = last.seq.next().get();
+            file.write(cursor)?;
+        }
+        let complete_at = (cursor.role == Role::Copy).then_some(Seq::NONE);
+        let (held, point, waiting_point, failure) = (None, None, None, None);
+        Ok(Feed { origin, view, file, last, held, point, waiting_point, complete_at, failure })
+    }
+
+    /// The log's history. It is empty if the log has none, or if its file is missing or damaged.
+    ///
+    /// # Errors
+    ///
+    /// As [`state`](Self::state).
+    pub fn history(&self) -> Result<History> {
+        self.0.history()
+    }
+
+    /// Compares the log with a copy that has the history `copy` and ends at `end`. This is
+    /// [`History::compare`], with the log's own last record and its record at that position.
+    ///
+    /// # Errors
+    ///
+    /// As [`position`](Self::position).
+    pub fn compare(&self, copy: &History, end: Position) -> Result<Comparison> {
+        self.0.view(TailFrom::First)?.compare(end, &copy.links(), None)
     }
 
     /// The log's `state` file: its identity, first record, checkpoint and tail truncations.
@@ -152,55 +200,61 @@ impl Consumers {
     pub(crate) fn cursor(&self, name: &str) -> Result<Option<Cursor>> {
         self.0.dir.cursor(name)
     }
-
-    /// The last record up to `position` that the log's cuts after the first `cuts` have left.
-    pub(crate) fn kept_of(&self, position: Position, cuts: u64) -> Result<Seq> {
-        Ok(kept_seq(&moved(Cursor::default(), position, cuts), &self.state()?))
-    }
-
-    /// The last record that `cursor` has in common with the log.
-    pub(crate) fn last_common(&self, cursor: &Cursor) -> Result<Seq> {
-        Ok(self.0.view(TailFrom::First)?.last_common(cursor))
-    }
 }
 
-/// A view whose tail continues after `after` (invariants 1 and 4). `known` is a position of the
-/// same copy that the log once contained.
-fn resume(origin: &Origin, after: Position, known: Option<Cursor>) -> Result<View> {
-    if let Some(log) = &origin.log {
-        // Wait for a cut in progress.
-        drop(log.inner.state());
-    }
-    let mut view = origin.view(TailFrom::First)?;
-    view.tail.seek(after.seq.next());
-    if after.is_identified() && view.contains(after)? {
-        return Ok(view);
-    }
-    let state = view.current_state()?;
-    let first_seq = Seq::new(state.first_seq);
-    let is_known = known.is_some_and(|known| position_of(&known) == after);
-    let kept = known.map(|known| kept_seq(&known, &state));
-    let cut = kept.filter(|&kept| known.is_some_and(|known| kept.get() < known.seq));
-    let cut = cut.filter(|cut| state.cuts.iter().any(|it| it.seq == cut.get()));
-    let was_last_freed = is_known && kept == Some(after.seq) || cut == Some(after.seq);
-    if after.seq.next() == first_seq && (was_last_freed || !after.is_identified()) {
-        return Ok(view);
-    }
-    let error = match cut.filter(|_| is_known || mutated("replica_follows_any_cut")) {
-        _ if after.seq < first_seq => {
-            ReplicationError::Gap { next_seq: after.seq.next(), first_seq }
+/// A view whose tail continues a copy that ends at `after` and has the history `copy`: invariants 1
+/// and 4. `cursor` is the copy's consumer.
+fn resume(
+    origin: &Origin,
+    after: Position,
+    copy: &History,
+    cursor: Option<Cursor>,
+) -> Result<View> {
+    // A cursor at exactly the copy's record can speak for a copy that has no history.
+    let cursor = cursor.filter(|cursor| position_of(cursor) == after);
+    // A copy without records has nothing that a cut could have replaced.
+    let cuts = (!after.is_identified()).then_some(u64::MAX);
+    let (mut view, comparison, state) = loop {
+        if let Some(log) = &origin.log {
+            // Wait for a cut in progress.
+            drop(log.inner.state());
         }
-        Some(seq) if seq < after.seq && !is_loss(origin, seq)? => ReplicationError::Rewound { seq },
-        _ => ReplicationError::Diverged { seq: after.seq, last_common: None },
+        let view = origin.view(TailFrom::First)?;
+        let comparison = match (view.compare(after, &copy.links(), cuts)?, cursor) {
+            (Comparison::Unknown, Some(it)) => {
+                view.compare(after, it.trail.links(), Some(it.cuts))?
+            }
+            (comparison, _) => comparison,
+        };
+        let state = view.current_state()?;
+        if view.is_current(&state) {
+            break (view, comparison, state);
+        }
+    };
+    let (seq, first_seq) = (after.seq, Seq::new(state.first_seq));
+    let last_common = match comparison {
+        Comparison::Prefix => Some(seq),
+        Comparison::Cut(common) | Comparison::Diverged(common) => Some(common),
+        Comparison::Unknown => None,
+    };
+    let next_seq = last_common.unwrap_or(seq).next();
+    let error = match (view.history.superseded_after(copy, seq), comparison) {
+        (Some(promoted), _) => {
+            ReplicationError::Superseded { last_common: last_common.or(Some(promoted.min(seq))) }
+        }
+        // This outranks a gap, whose advice is to discard the copy.
+        (None, Comparison::Diverged(_)) => ReplicationError::Diverged { seq, last_common },
+        (None, Comparison::Unknown) if seq >= first_seq => {
+            ReplicationError::Diverged { seq, last_common }
+        }
+        (None, Comparison::Prefix) if next_seq >= first_seq => {
+            view.tail.seek(next_seq);
+            return Ok(view);
+        }
+        (None, Comparison::Cut(seq)) if next_seq >= first_seq => ReplicationError::Rewound { seq },
+        (None, _) => ReplicationError::Gap { next_seq, first_seq },
     };
     Err(error.into())
-}
-
-/// Whether recovery has tolerated the loss of records that follow `seq`.
-fn is_loss(origin: &Origin, seq: Seq) -> Result<bool> {
-    let names = origin.dir.storage.list()?;
-    let mut losses = names.iter().filter_map(|name| LostName::parse(origin.dir.shard, name));
-    Ok(losses.any(|lost| lost.first_seq > seq.get()) && !mutated("replica_follows_a_loss"))
 }
 
 impl Feed {
@@ -212,7 +266,13 @@ impl Feed {
     /// The number of tail truncations that the log had when it last contained
     /// [`position`](Self::position).
     pub fn cuts(&self) -> u64 {
-        self.cuts
+        self.view.state.cuts.count()
+    }
+
+    /// A history of the log that contains every record returned so far. When it changes, the copy
+    /// must store it before the batches of the last update.
+    pub fn history(&self) -> &History {
+        &self.view.history
     }
 
     /// Returns what is new, and waits up to `timeout` for the first batch. A change of the
@@ -226,33 +286,51 @@ impl Feed {
     /// [`commit`](Self::commit) may be called.
     pub fn next(&mut self, timeout: Duration) -> Result<Update> {
         loop {
-            let read = self.read(timeout);
+            let read = self.failure.take().map_or_else(|| self.read(timeout), Err);
             let state = self.view.current_state()?;
-            if state.cuts.count() != self.cuts || matches!(read, Err(Error::Truncated { .. })) {
-                let known = moved(Cursor::default(), self.last, self.cuts);
-                self.view = resume(&self.origin, self.last, Some(known))?;
-                (self.cuts, self.held) = (self.view.state.cuts.count(), None);
+            if !self.view.is_current(&state) || matches!(read, Err(Error::Truncated { .. })) {
+                let known = moved(Cursor::default(), self.last, self.cuts(), self.view.trail());
+                self.view = resume(&self.origin, self.last, &History::default(), Some(known))?;
+                (self.held, self.failure) = (None, None);
                 continue;
             }
             let (batches, end_seq) = read?;
             self.last = batches.as_ref().map_or(self.last, Batches::last);
             let point = self.next_point(&state);
-            if batches.is_none() && point.is_none() && self.view.tail.is_over() {
+            if point.is_some() {
+                self.complete_at.get_or_insert(self.last.seq);
+            } else if batches.is_none() && self.view.tail.is_over() {
                 return Err(Error::Closed);
             }
-            return Ok(Update { batches, point, end_seq: end_seq.max(self.last.seq) });
+            let end_seq = end_seq.max(self.last.seq);
+            let written_seq = self.view.tail.written_seq().max(end_seq);
+            return Ok(Update { batches, point, end_seq, written_seq });
         }
     }
 
-    /// Reads the next batches of one segment, and the log's durable watermark.
-    fn read(&mut self, mut timeout: Duration) -> Result<(Option<Batches>, Seq)> {
-        let (tail, mut batches) = (&mut self.view.tail, None::<Batches>);
+    /// Reads the next batches of one segment, and the log's durable watermark: invariant 5.
+    fn read(&mut self, timeout: Duration) -> Result<(Option<Batches>, Seq)> {
+        let mut batches = None;
+        match (self.read_into(&mut batches, timeout), batches) {
+            (Ok(end_seq), batches) => Ok((batches, end_seq)),
+            (Err(error), Some(batches)) => {
+                self.failure = Some(error);
+                // The copy must not take itself for caught up.
+                let end_seq = batches.last().seq.next();
+                Ok((Some(batches), end_seq))
+            }
+            (Err(error), None) => Err(error),
+        }
+    }
+
+    fn read_into(&mut self, batches: &mut Option<Batches>, mut timeout: Duration) -> Result<Seq> {
+        let tail = &mut self.view.tail;
         while batches.as_ref().is_none_or(|it| it.as_bytes().len() < UPDATE_BYTES) {
             let batch = match self.held.take() {
                 Some(batch) => batch,
                 None => match tail.next_timeout(timeout)? {
                     Some(first) => tail.batch_from(first),
-                    None => return Ok((batches, Seq::NONE)),
+                    None => return Ok(Seq::NONE),
                 },
             };
             if batches.is_some() && batch[0].record_ref().segment() == batch[0].seq() {
@@ -262,7 +340,7 @@ impl Feed {
             batches.get_or_insert_with(|| Batches::starting_with(&batch[0])).push(&batch);
             timeout = Duration::ZERO;
         }
-        Ok((batches, tail.durable_seq()?))
+        tail.durable_seq()
     }
 
     /// The newest retention point that has become valid: invariant 3.
@@ -290,16 +368,35 @@ impl Feed {
     /// [`Error::OutOfRange`] if the position is before the last commit or was not returned yet;
     /// [`Error::Io`].
     pub fn commit(&mut self, position: Position) -> Result<()> {
+        self.commit_as(position, self.is_complete_at(position))
+    }
+
+    /// Whether a copy that has applied the updates up to `position` has had a retention point.
+    pub(crate) fn is_complete_at(&self, position: Position) -> bool {
+        self.complete_at.is_some_and(|seq| seq <= position.seq)
+    }
+
+    /// The copy never had a record before this one; see `Confirmed`.
+    pub(crate) fn start_seq(&self) -> Seq {
+        Seq::new(self.file.current().start_seq)
+    }
+
+    /// [`commit`](Self::commit), for a caller that learns later than the feed what the copy has.
+    pub(crate) fn commit_as(&mut self, position: Position, is_complete: bool) -> Result<()> {
         may_block()?;
         let stored = self.file.current();
         let (seq, min, max) = (position.seq, Seq::new(stored.seq), self.last.seq);
         if seq < min || seq > max {
             return Err(Error::OutOfRange { op: "commit", seq, min, max });
         }
-        if seq == min && stored.cuts == self.cuts {
+        let role = if is_complete { Role::Copy } else { stored.role };
+        let cursor = moved(Cursor { role, ..stored }, position, self.cuts(), self.view.trail());
+        if seq == min
+            && (stored.cuts, stored.role, stored.trail) == (cursor.cuts, role, cursor.trail)
+        {
             return Ok(());
         }
-        self.file.write(moved(stored, position, self.cuts))
+        self.file.write(cursor)
     }
 }
 

@@ -13,8 +13,8 @@ use crate::error::{Error, Result};
 use crate::format::Cursor;
 use crate::wakers::run_callback;
 
-/// The result of comparing a cursor with the log, and the log's cut count at that time.
-type Checked = (Cursor, u64, Result<()>);
+/// The result of comparing a cursor with the log, and the log's cuts and epoch at that time.
+type Checked = (Cursor, (u64, u64), Result<()>);
 
 /// The consumer gauges of one log.
 #[derive(Default)]
@@ -51,7 +51,8 @@ impl ConsumerGauges {
     /// Like [`View::check`], but reads the consumer's record only if the result may have changed.
     fn check(&mut self, view: &View, name: Option<&str>, cursor: &Cursor) -> Result<()> {
         let last = self.reported.entry(name.unwrap_or_default().to_owned()).or_default();
-        let (cuts, is_live) = (view.state.cuts.count(), cursor.seq >= view.state.first_seq);
+        let cuts = (view.state.cuts.count(), view.state.cuts.epoch);
+        let is_live = cursor.seq >= view.state.first_seq;
         match last {
             Some((before, count, checked))
                 if is_live

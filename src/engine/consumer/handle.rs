@@ -15,7 +15,7 @@ use crate::engine::position::Position;
 use crate::engine::read::tail::TailStopper;
 use crate::engine::record::Record;
 use crate::error::{Error, Result};
-use crate::format::Cursor;
+use crate::format::{Cursor, Role, Trail};
 use crate::kind::Kind;
 use crate::seq::Seq;
 use crate::sync::plain::Mutex;
@@ -53,8 +53,9 @@ pub struct Consumer {
     file: Arc<Mutex<CursorFile>>,
     /// The cursor as of the last completed commit, readable while a helper thread has the file.
     committed: Cursor,
-    /// The batch time of the last record that was returned.
-    time_nanos: u64,
+    /// The segment of the last record that was returned, and a trail for all returned records.
+    segment: Seq,
+    trail: Trail,
     /// The log's cut count before any uncommitted record was read.
     cuts: u64,
 }
@@ -68,7 +69,8 @@ impl Consumer {
             view,
             file,
             committed,
-            time_nanos: committed.time_nanos,
+            segment: Seq::NONE,
+            trail: committed.trail,
             cuts: committed.cuts,
         }
     }
@@ -171,11 +173,18 @@ impl Consumer {
     #[inline]
     fn deliver(&mut self, read: Result<Option<Record>>) -> Result<Option<Record>> {
         match &read {
-            Ok(Some(record)) => self.time_nanos = record.time_nanos(),
+            // Every epoch starts a segment.
+            Ok(Some(record)) if record.record_ref().segment() != self.segment => {
+                let trail = self.view.trail_of(record);
+                let trail = trail.inspect_err(|_| self.view.tail.seek(record.seq()))?;
+                // The old trail puts the record into an earlier epoch, which errs towards repeats.
+                (self.segment, self.trail) =
+                    (record.record_ref().segment(), trail.unwrap_or(self.trail));
+            }
             Err(Error::Truncated { seq, .. }) => {
-                let (seq, time_nanos) = (seq.prev().get(), self.time_nanos);
-                let returned = Cursor { seq, time_nanos, cuts: self.cuts, ..self.committed };
-                return Err(self.view.explain(Some(&self.name), &returned)?);
+                let position = Position::unidentified(seq.prev());
+                let returned = moved(self.committed, position, self.cuts, self.trail);
+                return Err(self.view.explain(&self.name, &returned)?);
             }
             _ => {}
         }
@@ -219,7 +228,7 @@ impl Consumer {
             return Err(Error::OutOfRange { op: "commit", seq, min, max });
         }
         let state = self.view.current_state()?;
-        let cursor = moved(self.committed, position, self.cuts);
+        let cursor = moved(self.committed, position, self.cuts, self.trail);
         if kept_seq(&cursor, &state) < seq {
             // The record may have been read before those cuts. If it is in the log, it was read
             // after them, and so were all later records.
@@ -227,7 +236,7 @@ impl Consumer {
             let passed = state.cuts.iter().filter(|cut| cut.seq < seq.get());
             self.cuts = passed.map(|cut| cut.count).fold(self.cuts, u64::max);
         }
-        Ok(Cursor { cuts: state.cuts.count(), ..cursor })
+        Ok(Cursor { cuts: state.cuts.count(), role: Role::Consumer, ..cursor })
     }
 }
 

@@ -5,6 +5,8 @@
 //! | `registry` | opens, lists, resets and removes the consumers of a log |
 //! | `handle` | an open consumer: reads and commits |
 //! | `feed` | a consumer for a copy of the log: batches and retention points |
+//! | `confirmed` | what the cursor of a copy confirms |
+//! | `handover` | moves cursors between a leader and its replica |
 //! | `hold` | decides which segments a truncation must keep |
 //! | `view` | compares a cursor with the log |
 //! | `cursor_file` | reads, locks and writes cursor files |
@@ -17,16 +19,18 @@
 //!   After a cut, it keeps every record after the cut as well.
 //! - C3 A truncation syncs a cursor file before it relies on the position in it.
 //! - C4 "Lost" is not stored. A consumer is lost if the record after its position was freed.
-//! - C5 A consumer resumes only after its position was compared with the record in the log. A
-//!   truncation that frees exactly up to that record makes the comparison instead.
+//! - C5 A consumer resumes only after its position was compared with the log's history. A cursor
+//!   may have no trail, so a truncation that frees exactly up to its record compares that first.
 //! - C6 After a cursor is created or moved back, its owner waits for the truncation in progress,
 //!   which may not have seen it, and then checks the position again.
 
+pub(crate) mod confirmed;
 mod cursor_file;
 pub(crate) mod feed;
 #[cfg(feature = "metrics")]
 pub(crate) mod gauges;
 pub(crate) mod handle;
+pub(crate) mod handover;
 pub(crate) mod hold;
 pub(crate) mod options;
 pub(crate) mod registry;

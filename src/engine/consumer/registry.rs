@@ -8,12 +8,12 @@ use crate::engine::consumer::cursor_file::{CursorDir, CursorFile, moved, positio
 use crate::engine::consumer::handle::Consumer;
 use crate::engine::consumer::hold::{self, DirLock, Intent, Released};
 use crate::engine::consumer::options::{ConsumerOptions, UNLIMITED};
-use crate::engine::consumer::view::{Origin, View, bytes_after, kept_seq};
+use crate::engine::consumer::view::{Origin, View, bytes_after};
 use crate::engine::options::Builder;
 use crate::engine::position::Position;
 use crate::engine::read::tail::{Span, Tail, TailFrom};
 use crate::error::{ConsumerError, Error, Result};
-use crate::format::Cursor;
+use crate::format::{Cursor, Role, Trail};
 use crate::io::{StdStorage, Storage};
 use crate::seq::Seq;
 use crate::shard::ShardId;
@@ -79,7 +79,7 @@ pub struct ConsumerInfo {
 impl Consumers {
     /// The consumers of a log that is read through its files.
     pub(crate) fn of_files(storage: Arc<dyn Storage>, shard: ShardId) -> Consumers {
-        Consumers(Origin { dir: CursorDir { storage, shard }, log: None })
+        Consumers(Origin { dir: CursorDir::new(storage, shard), log: None })
     }
 
     /// Opens a consumer after its committed position, or durably creates it at the first retained
@@ -108,7 +108,8 @@ impl Consumers {
         self.require_log()?;
         let mut file = self.0.dir.lock(name, true)?;
         if file.load()?.is_none() {
-            let placed = self.place(&mut file, options.applied_to(None), options.start_or_first());
+            let cursor = Cursor { role: Role::Consumer, ..options.applied_to(None) };
+            let placed = self.place(&mut file, cursor, options.start_or_first());
             if let Err(error) = placed {
                 let _removed = file.remove();
                 return Err(error);
@@ -116,7 +117,8 @@ impl Consumers {
         }
         let stored = file.current();
         let view = self.resume(Some(name), &stored)?;
-        let cursor = Cursor { cuts: view.state.cuts.count(), ..options.applied_to(Some(stored)) };
+        let (cuts, trail) = (view.state.cuts.count(), view.trail());
+        let cursor = Cursor { cuts, trail, ..options.applied_to(Some(stored)) };
         if cursor != stored {
             file.write(cursor)?;
         }
@@ -134,11 +136,10 @@ impl Consumers {
         may_block()?;
         self.require_log()?;
         let mut file = self.0.dir.lock(name, false)?;
-        let stored = match file.load() {
-            Err(Error::Consumer(ConsumerError::Damaged { .. })) => None,
-            loaded => loaded?,
-        };
-        self.place(&mut file, ConsumerOptions::new().applied_to(stored), to.into())?;
+        let cursor = ConsumerOptions::new().applied_to(file.load_or_replace()?);
+        // No copy has acknowledged the new position.
+        let role = if cursor.role == Role::Consumer { cursor.role } else { Role::Unconfirmed };
+        self.place(&mut file, Cursor { role, ..cursor }, to.into())?;
         Ok(Seq::new(file.current().seq).next())
     }
 
@@ -179,7 +180,11 @@ impl Consumers {
             let stored = read.as_ref().ok().copied();
             let error = read.and_then(|cursor| check(&view, Some(&name), &cursor)).err();
             let whole_log = Seq::new(view.state.first_seq).prev();
-            let kept = stored.map_or(whole_log, |cursor| kept_seq(&cursor, &view.state));
+            let kept = match (&error, stored) {
+                (_, None) => whole_log,
+                (None, Some(cursor)) => Seq::new(cursor.seq),
+                (Some(_), Some(cursor)) => view.last_common(&cursor),
+            };
             let limits = ConsumerOptions::new().applied_to(stored);
             let finite = |limit: u64| Some(limit).filter(|&limit| limit != UNLIMITED);
             ConsumerInfo {
@@ -224,9 +229,10 @@ impl Consumers {
     ) -> Result<()> {
         for _ in 0..PLACEMENTS_MAX {
             let view = self.0.view(from)?;
-            file.write(moved(cursor, view.start()?, view.state.cuts.count()))?;
+            file.write(moved(cursor, view.start()?, view.state.cuts.count(), view.trail()))?;
             self.wait_for_truncation();
-            if view.current_state()?.first_seq <= view.tail.next_seq().get() {
+            let state = view.current_state()?;
+            if view.is_current(&state) && state.first_seq <= view.tail.next_seq().get() {
                 break;
             }
         }
@@ -250,8 +256,9 @@ impl Consumers {
     }
 
     fn tail_after(&self, position: Position) -> Result<Tail> {
-        // No cut has a higher count, so only the record itself is compared.
-        Ok(self.resume(None, &moved(Cursor::default(), position, u64::MAX))?.tail)
+        let trail = Trail::of(&self.history()?.links_of_record(position.seq, position.time_nanos));
+        // No cut has a higher count, so a record that was freed counts as equal.
+        Ok(self.resume(None, &moved(Cursor::default(), position, u64::MAX, trail))?.tail)
     }
 
     /// Which of `oldest`, the first segments of the log, no consumer needs.
@@ -280,7 +287,7 @@ impl Log {
     /// The log's named consumers.
     pub fn consumers(&self) -> Consumers {
         let (storage, shard) = (Arc::clone(&self.inner.storage), self.options().shard);
-        Consumers(Origin { dir: CursorDir { storage, shard }, log: Some(self.clone()) })
+        Consumers(Origin { dir: CursorDir::new(storage, shard), log: Some(self.clone()) })
     }
 
     /// Like [`tail`](Self::tail), starting after a [`Position`] that the caller has stored. Unlike

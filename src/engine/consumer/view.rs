@@ -5,10 +5,12 @@ use std::sync::Arc;
 use crate::engine::Log;
 use crate::engine::catalog::state_watch::StateWatch;
 use crate::engine::consumer::cursor_file::{CursorDir, position_of};
+use crate::engine::manifest::history_file;
 use crate::engine::position::Position;
 use crate::engine::read::tail::{Span, Tail, TailFrom};
+use crate::engine::record::Record;
 use crate::error::{ConsumerError, Error, Result};
-use crate::format::{Cursor, State};
+use crate::format::{Comparison, Cursor, History, Link, State, Trail};
 use crate::mutation::mutated;
 use crate::seq::Seq;
 
@@ -30,41 +32,65 @@ impl Origin {
         }
     }
 
+    /// The log's current history.
+    pub(super) fn history(&self) -> Result<History> {
+        Ok(with_history(&self.dir, || self.state())?.1)
+    }
+
     /// A view whose tail starts at `from`.
     pub(super) fn view(&self, from: TailFrom) -> Result<View> {
-        let CursorDir { storage, shard } = &self.dir;
+        let CursorDir { storage, shard, .. } = &self.dir;
         let watch = StateWatch::open(&**storage, *shard);
-        // Read before the tail exists, so that every cut that this count lacks is a later one.
-        let state = watch.and_then(|it| it.map(|it| Ok((it.state()?.0, it))).transpose());
+        // Read before the tail exists, so that every cut that this state lacks is a later one.
+        let read =
+            |watch: Arc<StateWatch>| Ok((with_history(&self.dir, || Ok(watch.state()?.0))?, watch));
+        let state = watch.and_then(|it| it.map(read).transpose());
         // The tail has the better error for a directory that is not a log.
         let tail = match &self.log {
             Some(log) => log.tail(from)?,
             None => Tail::of_files(Arc::clone(storage), *shard, from)?,
         };
-        let Some((state, watch)) = state? else {
+        let Some(((state, history), watch)) = state? else {
             let reason = "it has no valid `state` file; open the log to repair that".to_owned();
             return Err(Error::NotALog { path: storage.dir().to_path_buf(), reason });
         };
-        Ok(View { tail, watch, state })
+        Ok(View { tail, watch, dir: self.dir.clone(), state, history })
     }
 }
 
-/// A tail, with the log's `state`. It does not keep the log open.
+/// Reads `state` and the history that it names, while the writer may replace both.
+fn with_history(dir: &CursorDir, read: impl Fn() -> Result<State>) -> Result<(State, History)> {
+    let mut state = read()?;
+    loop {
+        let history = history_file::load(&*dir.storage, &state)?;
+        if history.id() == state.cuts.epoch {
+            return Ok((state, history));
+        }
+        let before = std::mem::replace(&mut state, read()?);
+        if before.cuts.epoch == state.cuts.epoch {
+            return Ok((state, history));
+        }
+    }
+}
+
+/// A tail, with the log's `state` and history. It does not keep the log open.
 pub(super) struct View {
     pub(super) tail: Tail,
     watch: Arc<StateWatch>,
-    /// The state when the view was created.
+    dir: CursorDir,
+    /// The state and the history when the view was created.
     pub(super) state: State,
+    pub(super) history: History,
 }
 
-/// The last record that `cursor` has in common with the log, as far as the log's cuts tell. It is
-/// [`Seq::NONE`] if `state` may have forgotten a cut.
+/// The last record up to the cursor's that the log's cuts since its commit have kept. It is
+/// [`Seq::NONE`] if `state` may have forgotten a cut. A restore turns the count of cuts back, so
+/// this decides nothing that the history can decide.
 pub(super) fn kept_seq(cursor: &Cursor, state: &State) -> Seq {
     // A truncation that stopped directly after the position has compared its record (C5), so the
     // cuts that it made `state` forget were not lower.
     let is_at_start = cursor.seq.saturating_add(1) == state.first_seq;
     let cut = state.cuts.lowest_since(cursor.cuts, state.first_seq - u64::from(is_at_start));
-    let cut = cut.filter(|_| !mutated("consumer_not_lowered_by_a_cut"));
     Seq::new(cut.map_or(cursor.seq, |cut| cut.min(cursor.seq)))
 }
 
@@ -86,20 +112,80 @@ impl View {
     /// Whether the log has the record at `position`.
     pub(super) fn contains(&self, position: Position) -> Result<bool> {
         let found = self.tail.record_at(position.seq)?;
-        Ok(found
-            .is_some_and(|it| it.position() == position || mutated("consumer_compares_numbers")))
+        Ok(found.is_some_and(|it| it.position() == position))
     }
 
-    /// The last record that `cursor` has in common with the log. Unlike [`kept_seq`], this also
-    /// notices a log that was restored from a backup, if the records can be read.
-    pub(super) fn last_common(&self, cursor: &Cursor) -> Seq {
-        let (kept, position) = (kept_seq(cursor, &self.state), position_of(cursor));
-        let first_seq = Seq::new(self.state.first_seq);
-        let is_comparable = kept == position.seq && position.is_identified() && kept >= first_seq;
-        match is_comparable && matches!(self.contains(position), Ok(false)) {
-            true => self.last_common_by_time(position, first_seq).unwrap_or(kept),
-            false => kept,
+    /// Whether the log has had no cut and no new epoch since the view was created.
+    pub(super) fn is_current(&self, state: &State) -> bool {
+        let mark = |state: &State| (state.cuts.count(), state.cuts.epoch);
+        mark(state) == mark(&self.state)
+    }
+
+    pub(super) fn trail(&self) -> Trail {
+        Trail::of(&self.history.links())
+    }
+
+    /// The trail for `record`, which the tail has just returned; `None` if it was removed since.
+    pub(super) fn trail_of(&self, record: &Record) -> Result<Option<Trail>> {
+        let (state, history) = with_history(&self.dir, || self.current_state())?;
+        // The record was read before the history, and is still there after it.
+        let is_contained = self.is_current(&state) || self.contains(record.position())?;
+        Ok(is_contained.then(|| Trail::of(&history.links())))
+    }
+
+    /// Compares a copy that ends at `position` with the log. `links` are the copy's newest epochs.
+    /// `cuts` is the log's cut count at a time when it is known to have contained that record.
+    pub(super) fn compare(
+        &self,
+        position: Position,
+        links: &[Link],
+        cuts: Option<u64>,
+    ) -> Result<Comparison> {
+        let (seq, last_seq) = (position.seq, self.tail.written_seq());
+        let found = if position.is_identified() { self.tail.record_at(seq) } else { Ok(None) };
+        let is_same =
+            |it: &Record| it.position() == position || mutated("consumer_compares_numbers");
+        let is_same = found.as_ref().ok().and_then(|found| found.as_ref().map(is_same));
+        // Read after the record, so that the history explains a cut that has just removed it.
+        let mut state = self.current_state()?;
+        let compare = |history: &History| history.compare_links(last_seq, links, seq, is_same);
+        let comparison = if self.is_current(&state) {
+            compare(&self.history)
+        } else {
+            let history;
+            (state, history) = with_history(&self.dir, || self.current_state())?;
+            compare(&history)
+        };
+        // Without a shared epoch and without the record, only its consumer's cut count is left.
+        let is_gone = seq <= last_seq && (seq.get() < state.first_seq || !position.is_identified());
+        let cursor = cuts.map(|cuts| Cursor { seq: seq.get(), cuts, ..Cursor::default() });
+        let was_kept = is_gone && cursor.is_some_and(|cursor| kept_seq(&cursor, &state) == seq);
+        match (comparison, found) {
+            (Comparison::Unknown, Ok(None)) if was_kept => Ok(Comparison::Prefix),
+            (_, Ok(_)) => Ok(comparison),
+            // Damage to the copy's last record costs nothing if the histories decide.
+            (Comparison::Unknown, Err(error)) => Err(error),
+            (_, Err(Error::Corrupt(_))) => Ok(comparison),
+            (_, Err(error)) => Err(error),
         }
+    }
+
+    /// The last record that `cursor` is known to have in common with the log.
+    fn common(&self, cursor: &Cursor) -> Result<Seq> {
+        Ok(match self.compare(position_of(cursor), cursor.trail.links(), Some(cursor.cuts))? {
+            Comparison::Prefix => Seq::new(cursor.seq),
+            Comparison::Cut(seq) | Comparison::Diverged(seq) => seq,
+            Comparison::Unknown => Seq::NONE,
+        })
+    }
+
+    /// The last record that `cursor` has in common with the log; an estimate if the log cannot be
+    /// read there.
+    pub(super) fn last_common(&self, cursor: &Cursor) -> Seq {
+        if mutated("consumer_not_lowered_by_a_cut") {
+            return Seq::new(cursor.seq);
+        }
+        self.common(cursor).unwrap_or_else(|_| kept_seq(cursor, &self.state))
     }
 
     /// The position before the tail's next record.
@@ -120,50 +206,35 @@ impl View {
     /// Checks that reading can continue after `cursor` (C5). Without a consumer's `name`, missed
     /// records are an [`Error::Truncated`].
     pub(super) fn check(&self, name: Option<&str>, cursor: &Cursor) -> Result<()> {
-        let position = position_of(cursor);
-        if position.is_identified() && self.contains(position)? {
-            return Ok(());
-        }
+        let (seq, common) = (Seq::new(cursor.seq), self.common(cursor)?);
         // Read after the record, which a truncation may have freed meanwhile.
-        let state = self.current_state()?;
-        let is_comparable = position.is_identified() && cursor.seq >= state.first_seq;
-        let is_valid = !is_comparable
-            && kept_seq(cursor, &state) == position.seq
-            && position.seq <= self.tail.written_seq()
-            && (position.seq.next().get() >= state.first_seq || mutated("consumer_skips_a_gap"));
-        if is_valid { Ok(()) } else { Err(self.explain(name, cursor)?) }
+        let first_seq = Seq::new(self.current_state()?.first_seq);
+        match common == seq && (seq.next() >= first_seq || mutated("consumer_skips_a_gap")) {
+            true => Ok(()),
+            false => Err(cannot_resume(name, seq, common, first_seq)),
+        }
     }
 
-    /// Why reading cannot continue after `cursor`.
-    pub(super) fn explain(&self, name: Option<&str>, cursor: &Cursor) -> Result<Error> {
-        let state = self.current_state()?;
-        let (seq, first_seq) = (Seq::new(cursor.seq), Seq::new(state.first_seq));
-        let kept = kept_seq(cursor, &state);
-        if seq.next() < first_seq {
-            let Some(name) = name.map(str::to_owned) else {
-                return Ok(Error::Truncated { seq: seq.next(), first_seq });
-            };
-            let (first_seq, last_seq) = (kept.next(), first_seq.prev());
-            return Ok(ConsumerError::Lost { name, first_seq, last_seq }.into());
-        }
-        let by_time = self.last_common_by_time(position_of(cursor), first_seq)?;
-        // A cut at 0 also stands for one that `state` no longer remembers.
-        let last_common = if kept == Seq::NONE { by_time } else { kept.min(by_time) };
-        Ok(Error::Diverged { consumer: name.map(str::to_owned), seq, last_common })
+    /// Why the tail could not continue after `cursor`, the last record that it returned.
+    pub(super) fn explain(&self, name: &str, cursor: &Cursor) -> Result<Error> {
+        let (seq, state) = (Seq::new(cursor.seq), self.current_state()?);
+        let common = match self.compare(Position::unidentified(seq), cursor.trail.links(), None)? {
+            Comparison::Cut(common) | Comparison::Diverged(common) => common,
+            // A tail does not outlive a restore, so the count of cuts is reliable here.
+            Comparison::Prefix | Comparison::Unknown => kept_seq(cursor, &state),
+        };
+        Ok(cannot_resume(Some(name), seq, common, Seq::new(state.first_seq)))
     }
+}
 
-    /// The last record before `position` that is not newer than it. Records that were appended
-    /// after a rewind or a restore are newer.
-    fn last_common_by_time(&self, position: Position, first_seq: Seq) -> Result<Seq> {
-        let mut high = position.seq.prev().min(self.tail.written_seq()).get();
-        let mut low = first_seq.prev().get().min(high);
-        while low < high {
-            let middle = high - (high - low) / 2;
-            match self.tail.record_at(Seq::new(middle))? {
-                Some(record) if record.time_nanos() <= position.time_nanos => low = middle,
-                _ => high = middle - 1,
-            }
+/// The error for a reader that is at `seq`, and agrees with the log up to `last_common`.
+fn cannot_resume(name: Option<&str>, seq: Seq, last_common: Seq, first_seq: Seq) -> Error {
+    match name.map(str::to_owned) {
+        consumer if seq.next() >= first_seq => Error::Diverged { consumer, seq, last_common },
+        None => Error::Truncated { seq: seq.next(), first_seq },
+        Some(name) => {
+            let (first_seq, last_seq) = (last_common.next(), first_seq.prev());
+            ConsumerError::Lost { name, first_seq, last_seq }.into()
         }
-        Ok(Seq::new(low))
     }
 }

@@ -5,7 +5,7 @@
 //! 2. Each segment is copied up to the end of its last batch. Then it is reopened by name and its
 //!    first header, whose salt is unique, is compared. A changed header means that the segment was
 //!    truncated. Its copy is then valid only if the snapshot held the file open and all copied
-//!    batches verify. If all segments pass and `state` has no new cut, the copy is consistent.
+//!    batches verify. If all segments pass and `state` has no new epoch, the copy is consistent.
 //!    Otherwise the backup retries, and keeps the segments that it has copied.
 //! 3. The copy's `state` has the log's id, which keeps its batches valid, and the same first live
 //!    record, cuts and checkpoint. It also names the last record, so that damage to the end of the
@@ -25,13 +25,14 @@ use std::time::{Duration, Instant};
 
 use crate::engine::Log;
 use crate::engine::commit::truncations::CutMark;
-use crate::engine::copy::new_log::{NewDir, complete, verify};
+use crate::engine::copy::new_log::{NewDir, complete, hand_over, verify};
+use crate::engine::manifest::history_file::{self, new_epoch};
 use crate::engine::manifest::state_file::{StateFile, StateOnDisk};
 use crate::engine::options::Builder;
 use crate::engine::recovery::snapshot::{DirSnapshot, changes_all_the_time, is_missing};
 use crate::engine::recovery::{self, Loss, Recovered, SegmentInfo, known};
 use crate::error::{Corruption, CorruptionKind, Error, Result, Witness};
-use crate::format::{HEADER_SIZE, State};
+use crate::format::{EpochReason, HEADER_SIZE, History, State};
 use crate::io::{Access, StdStorage, Storage};
 use crate::mutation::mutated;
 use crate::segment::name::{LostName, parse_segment, state_name};
@@ -229,7 +230,13 @@ fn back_up(source: &BackupSource<'_>, target: &Path, inner: Option<&str>) -> Res
 
 /// Copies a log into an empty directory, and reads it back.
 fn copy_log(source: &BackupSource<'_>, copy: &dyn Storage) -> Result<BackupReport> {
-    let mut copier = Copier { source, copy, copied: BTreeMap::new(), suspect: None };
+    let mut copier = Copier {
+        source,
+        copy,
+        copied: BTreeMap::new(),
+        suspect: None,
+        history: History::default(),
+    };
     for tries in 0..TRIES_MAX {
         let held = source.log.filter(|_| tries >= TRIES_UNLOCKED);
         let _no_truncation = held.map(|(log, ..)| log.inner.state());
@@ -247,6 +254,8 @@ struct Copier<'a> {
     copied: BTreeMap<String, SegmentInfo>,
     /// The damage or the missing file that the previous snapshot had.
     suspect: Option<Suspect>,
+    /// The history at the time of the last snapshot.
+    history: History,
 }
 
 /// The file and the offset of possible damage, or a missing file.
@@ -283,6 +292,9 @@ impl Copier<'_> {
     /// Copies the segments that are not copied yet. `None` if the log was truncated meanwhile.
     fn attempt(&mut self) -> Result<Option<Recovered>> {
         let Some((snapshot, recovered)) = self.snapshot()? else { return Ok(None) };
+        if let Some(file) = &recovered.state {
+            self.history = history_file::load(&*self.source.storage, file.current())?;
+        }
         for segment in &recovered.segments {
             if self.has(segment)? {
                 continue;
@@ -377,7 +389,8 @@ impl Copier<'_> {
             StateOnDisk::Missing | StateOnDisk::Unreadable => None,
         };
         let before = recovered.state.as_ref().map(StateFile::current);
-        let cut = |state: &State| (state.log_id, state.cuts.count(), state.cutting);
+        let cut =
+            |state: &State| (state.log_id, state.cuts.epoch, state.cuts.count(), state.cutting);
         Ok(now.as_ref().map(cut) == before.map(cut))
     }
 
@@ -414,10 +427,15 @@ impl Copier<'_> {
         let (shard, report) = (self.source.shard, &recovered.report);
         debug_assert_eq!(self.copied.len(), recovered.segments.len(), "every segment is copied");
         let (first_seq, last_seq, records) = (report.first_seq, report.last_seq, report.records);
-        let state = recovered.state.as_ref().map(|file| {
+        let mut state = recovered.state.as_ref().map(|file| {
             let (last_seq, known) = (last_seq.get(), known(file.current()));
             State { generation: 1, last_seq, clean: true, cutting: false, ..known }
         });
+        if let Some(state) = &mut state {
+            let mut history = self.history.clone();
+            history.begin(new_epoch(EpochReason::Backup, last_seq, None)?, state.log_id);
+            hand_over(self.copy, state, &history)?;
+        }
         let expected = (first_seq.get(), last_seq.get(), records);
         let back = complete(self.copy, shard, state.as_ref(), expected)?;
         let (segments, bytes) = (back.segments, back.bytes);

@@ -11,10 +11,11 @@ use std::path::{Path, PathBuf};
 
 use crate::engine::dir::partial_dir::PartialDir;
 use crate::engine::dir::target_dir;
+use crate::engine::manifest::history_file;
 use crate::engine::manifest::identity::{Identity, Mode};
 use crate::engine::recovery::{self, Recovered, Recovery, RecoveryPolicy};
 use crate::error::{Error, Result};
-use crate::format::{State, state_file};
+use crate::format::{History, State, state_file};
 use crate::io::{Access, StdStorage, Storage};
 use crate::mutation::mutated;
 use crate::segment::name::state_name;
@@ -64,6 +65,14 @@ fn create_dir(dir: &Path) -> Result<()> {
 pub(crate) fn verify(storage: &dyn Storage, shard: ShardId) -> Result<Recovered> {
     let (policy, any) = (RecoveryPolicy::Strict, Identity::default());
     recovery::recover(storage, shard, policy, &any, Mode::ReadOnly, &mut |_| Ok(()))
+}
+
+/// Gives a new log its history, whose newest epoch says how the log was made.
+pub(crate) fn hand_over(storage: &dyn Storage, state: &mut State, history: &History) -> Result<()> {
+    state.cuts.epoch = history.id();
+    // An open log may go without a history. A copy without this epoch could pass for its source.
+    let no_space = |error: Error| error.or_no_space(storage.dir().to_path_buf(), 0);
+    history_file::create(storage, ShardId(state.shard), history).map_err(no_space)
 }
 
 /// Creates the `state` file of a new log, syncs all files, and reads them back. Fails unless the

@@ -12,11 +12,14 @@ use std::path::Path;
 use std::time::Instant;
 
 use crate::engine::copy::backup::BackupReport;
-use crate::engine::copy::new_log::{NewDir, complete};
+use crate::engine::copy::new_log::{NewDir, complete, hand_over};
+use crate::engine::manifest::history_file::new_epoch;
+use crate::engine::manifest::summary::LogIdentity;
 use crate::engine::options::{Builder, LogOptions};
 use crate::error::{Error, Result};
 use crate::format::{
-    self, BatchHeader, CutHistory, HEADER_SIZE, Place, RECORD_HEAD_SIZE, RecordHead, State, seal,
+    self, BatchHeader, CutHistory, EpochReason, HEADER_SIZE, History, Place, RECORD_HEAD_SIZE,
+    RecordHead, State, seal,
 };
 use crate::io::{Access, Storage, StorageFile};
 use crate::segment::name::segment_filename;
@@ -55,6 +58,10 @@ pub struct Rebuild {
     next_seq: u64,
     frame: Frame,
     start: Instant,
+    /// The batch time of the last record.
+    end_nanos: u64,
+    /// The id and the history of the log that this one restores.
+    source: Option<([u8; 16], History)>,
 }
 
 /// The segment that is being written.
@@ -115,6 +122,8 @@ impl Rebuild {
             next_seq: first_seq.get(),
             frame: Frame::default(),
             start: Instant::now(),
+            end_nanos: 0,
+            source: None,
         })
     }
 
@@ -170,6 +179,7 @@ impl Rebuild {
         written.map_err(|error| error.or_no_space(self.storage.dir().join(name), bytes))?;
         segment.bytes += bytes;
         self.next_seq += count;
+        self.end_nanos = time_nanos;
         Ok(())
     }
 
@@ -234,6 +244,13 @@ impl Rebuild {
         }
     }
 
+    /// Declares that the records are those of the log `source`, with their numbers and times. The
+    /// new log then continues that log's `history`, which may be empty, so that the followers,
+    /// consumers and archives of the old log can be compared with it.
+    pub fn restores(&mut self, source: LogIdentity, history: History) {
+        self.source = Some((source.id, history));
+    }
+
     /// Sets the checkpoint without checking it.
     pub(crate) fn set_checkpoint(&mut self, checkpoint: Option<format::Checkpoint>) {
         self.state.checkpoint = checkpoint;
@@ -250,6 +267,12 @@ impl Rebuild {
         self.state.generation = 1;
         self.state.last_seq = last_seq;
         self.state.clean = true;
+        self.state.cuts.whole_from = (first_seq, last_seq);
+        if let Some((id, mut history)) = self.source.take() {
+            let epoch = new_epoch(EpochReason::Restore, Seq::new(last_seq), Some(self.end_nanos))?;
+            history.begin(epoch, id);
+            hand_over(&*self.storage, &mut self.state, &history)?;
+        }
         let (shard, records) = (ShardId(self.state.shard), self.next_seq - first_seq);
         let expected = (first_seq, last_seq, records);
         let back = complete(&*self.storage, shard, Some(&self.state), expected)?;

@@ -18,6 +18,7 @@
 //!
 //! Threading: one owner.
 
+mod role;
 mod writer;
 
 use std::path::{Path, PathBuf};
@@ -30,13 +31,13 @@ use crate::engine::copy::replica::writer::SegmentWriter;
 use crate::engine::dir::log_dir::make_dir;
 use crate::engine::manifest::identity::{Identity, Mode};
 use crate::engine::manifest::state_file::StateFile;
-use crate::engine::manifest::summary::{LogIdentity, RetentionPoint, may_be_compacted};
+use crate::engine::manifest::summary::{LogIdentity, RetentionPoint, whole_from};
 use crate::engine::options::{Builder, LogOptions};
 use crate::engine::position::Position;
 use crate::engine::read::tail::Span;
 use crate::engine::recovery::{self, SegmentInfo, Skip};
 use crate::error::{CONSUMER_NAME_BYTES_MAX, Error, ReplicationError, Result};
-use crate::format::{self, STATE_BYTES, State};
+use crate::format::{self, History, STATE_BYTES, State};
 use crate::io::{Access, LockGuard, StdStorage, Storage, StorageFile};
 use crate::kind::{Kind, NO_LABEL};
 use crate::segment::name::{
@@ -63,6 +64,7 @@ use crate::shard::ShardId;
 /// let mut replica = Log::builder(dir.path().join("copy")).replica()?;
 /// replica.create(log.consumers().identity()?, feed.position().seq().next())?;
 /// let update = feed.next(Duration::ZERO)?;
+/// replica.adopt_history(feed.history(), replica.position().expect("created").seq())?;
 /// update.batches.iter().try_for_each(|batches| replica.append(batches))?;
 /// update.point.iter().try_for_each(|point| replica.retain(point))?;
 /// feed.commit(replica.sync()?)?;
@@ -86,8 +88,12 @@ struct Open {
     state: StateFile,
     writer: SegmentWriter,
     is_complete: bool,
-    /// The leader's first record. Earlier segments are freed once nothing holds them.
+    /// The leader's first record, and the record from which the replica may begin there. Earlier
+    /// segments are freed once nothing holds them.
     retained_from: Seq,
+    valid_from: Seq,
+    /// Whether the caller has passed the history of the batches that it appends.
+    has_history: bool,
 }
 
 impl Builder {
@@ -100,29 +106,38 @@ impl Builder {
     ///
     /// [`ReplicationError::NotReplica`] if the directory holds another log. Otherwise as
     /// [`open`](Self::open).
-    pub fn replica(mut self) -> Result<Replica> {
+    pub fn replica(self) -> Result<Replica> {
+        let builder = self.for_replica();
+        let storage = Arc::new(StdStorage::new(&builder.options.dir));
+        if builder.options.dir.exists() {
+            // This only checks for foreign files.
+            make_dir(&builder.options)?;
+        }
+        Replica::open(builder, storage, true)
+    }
+
+    /// Descends into the subdirectory of an event log, if there is one.
+    fn for_replica(mut self) -> Builder {
         let inner = self.options.dir.join(EVENTS_DIR);
         if inner.is_dir() && !self.options.dir.join(state_name(self.options.shard)).exists() {
             self.options.dir = inner;
         }
-        let storage = Arc::new(StdStorage::new(&self.options.dir));
-        if self.options.dir.exists() {
-            // This only checks for foreign files.
-            make_dir(&self.options)?;
-        }
-        Replica::open(self, storage, true)
+        self
     }
 }
 
 impl Replica {
+    fn new(builder: Builder, storage: Arc<dyn Storage>, is_on_disk: bool) -> Replica {
+        let options = builder.skipping(Skip::Everything).options;
+        Replica { options, storage, is_on_disk, open: None, failure: None, lock: None }
+    }
+
     pub(crate) fn open(
         builder: Builder,
         storage: Arc<dyn Storage>,
         is_on_disk: bool,
     ) -> Result<Replica> {
-        let options = builder.skipping(Skip::Everything).options;
-        let (open, failure, lock) = (None, None, None);
-        let mut replica = Replica { options, storage, is_on_disk, open, failure, lock };
+        let mut replica = Replica::new(builder, storage, is_on_disk);
         if (!is_on_disk || replica.dir().exists()) && replica.exists()? {
             replica.lock()?;
             replica.load(replica.options.skip)?;
@@ -132,15 +147,20 @@ impl Replica {
 
     /// Whether the directory holds a replica. Any other log is an error.
     fn exists(&self) -> Result<bool> {
-        let (names, shard) = (self.storage.list()?, self.options.shard);
-        let is_log =
-            |name: &String| *name == state_name(shard) || parse_segment(shard, name).is_some();
-        let is_marked =
-            names.contains(&replica_name(shard)) || names.contains(&incomplete_name(shard));
-        match names.iter().any(is_log) {
-            true if !is_marked => Err(self.not_replica()),
+        let names = self.storage.list()?;
+        match self.has_log(&names) {
+            true if !self.is_marked(&names) => Err(self.not_replica()),
             exists => Ok(exists),
         }
+    }
+
+    fn has_log(&self, names: &[String]) -> bool {
+        let shard = self.options.shard;
+        names.iter().any(|name| *name == state_name(shard) || parse_segment(shard, name).is_some())
+    }
+
+    fn is_marked(&self, names: &[String]) -> bool {
+        [replica_name, incomplete_name].iter().any(|name| names.contains(&name(self.options.shard)))
     }
 
     fn not_replica(&self) -> Error {
@@ -154,12 +174,16 @@ impl Replica {
         Ok(())
     }
 
-    /// Recovers the log. Recovery also finishes a truncation that `state` names.
     fn load(&mut self, skip: Skip) -> Result<()> {
         self.open = None;
-        let (storage, shard) = (&*self.storage, self.options.shard);
         // The replica may have been promoted before the lock was taken.
         self.exists()?;
+        self.recover(skip)
+    }
+
+    /// Recovers the log. Recovery also finishes a truncation that `state` names.
+    fn recover(&mut self, skip: Skip) -> Result<()> {
+        let (storage, shard) = (&*self.storage, self.options.shard);
         let (identity, mode) = (Identity { is_replica: true, ..Identity::default() }, Mode::Repair);
         let (policy, on_state) = (self.options.policy, &mut |_: &State| Ok(()));
         let found = recovery::recover_showing(
@@ -181,7 +205,9 @@ impl Replica {
         let segments = found.segments.iter().map(span).collect();
         let writer = SegmentWriter::new(Arc::clone(&self.storage), shard, segments, last);
         let is_complete = !storage.list()?.contains(&incomplete_name(shard));
-        self.open = Some(Open { state, writer, is_complete, retained_from: Seq::NONE });
+        let (retained_from, valid_from, has_history) = (Seq::NONE, Seq::NONE, false);
+        self.open =
+            Some(Open { state, writer, is_complete, retained_from, valid_from, has_history });
         Ok(())
     }
 
@@ -290,6 +316,9 @@ impl Replica {
         if seq != next {
             return Err(Error::OutOfRange { op: "append", seq, min: next, max: next });
         }
+        if !self.opened()?.has_history {
+            self.adopt_history(&History::default(), next.prev())?;
+        }
         let (path, bytes) = (self.dir().to_path_buf(), batches.as_bytes().len() as u64);
         self.change(|open, _| {
             let appended = open.writer.append(batches, open.state.current());
@@ -343,7 +372,9 @@ impl Replica {
             time_nanos: it.time_nanos,
             payload: it.payload,
         });
-        self.open.iter_mut().for_each(|open| open.retained_from = point.first_seq);
+        if let Some(open) = &mut self.open {
+            (open.retained_from, open.valid_from) = (point.first_seq, point.valid_from);
+        }
         self.store(state)?;
         let shard = self.options.shard;
         self.change(|open, storage| {
@@ -396,7 +427,12 @@ impl Replica {
                 state.first_seq = segments[freed].first_seq.get();
                 state.cuts.forget_before(state.first_seq);
             }
+            if open.retained_from > Seq::NONE && whole_from(&state).is_none() {
+                state.cuts.whole_from = (state.first_seq, open.valid_from.get());
+            }
             state.last_seq = open.writer.durable.seq.get();
+            // A demoted log was closed at an earlier record.
+            state.clean &= state.last_seq == open.state.current().last_seq;
             if state != *open.state.current() {
                 storage.check_kept()?;
                 open.state.write(state)?;
@@ -406,44 +442,6 @@ impl Replica {
             }
             if freed > 0 { storage.sync_dir() } else { Ok(()) }
         })
-    }
-
-    /// Durably removes every record after `seq`.
-    ///
-    /// # Errors
-    ///
-    /// [`Error::OutOfRange`] if `seq` is after the last record or before the checkpoint, or if the
-    /// replica is a compacted key-value log or log of streams, whose live records may be among the
-    /// last ones. Otherwise as [`append`](Self::append).
-    pub fn rewind(&mut self, seq: Seq) -> Result<()> {
-        let max = self.sync()?.seq;
-        let mut state = self.opened()?.state.current().clone();
-        let min =
-            if may_be_compacted(&state) { max } else { RetentionPoint::of(&state).valid_from };
-        if seq < min || seq > max {
-            return Err(Error::OutOfRange { op: "rewind", seq, min, max });
-        } else if seq == max {
-            return Ok(());
-        }
-        state.cuts.add(seq.get());
-        (state.cutting, state.last_seq) = (true, seq.get());
-        self.change(|open, _| open.state.write(state))?;
-        self.guarded(|replica| replica.load(Skip::Everything))
-    }
-
-    /// Makes the replica an ordinary log, in one durable step. Returns its last record.
-    ///
-    /// # Errors
-    ///
-    /// [`ReplicationError::NotReplica`], [`ReplicationError::Incomplete`], [`Error::Io`].
-    pub fn promote(mut self) -> Result<Seq> {
-        if !self.opened()?.is_complete {
-            return Err(ReplicationError::Incomplete { path: self.dir().to_path_buf() }.into());
-        }
-        let last = self.sync()?;
-        self.storage.remove(&replica_name(self.options.shard))?;
-        self.storage.sync_dir()?;
-        Ok(last.seq)
     }
 }
 

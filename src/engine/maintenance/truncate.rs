@@ -19,13 +19,14 @@ use crate::engine::Log;
 use crate::engine::catalog::segments::Segments;
 use crate::engine::commit::ring_thread::control::Control;
 use crate::engine::consumer::hold::{DirLock, Intent};
+use crate::engine::manifest::history_file::{new_epoch, stage_epoch};
 use crate::engine::manifest::state_file::StateFile;
 use crate::engine::read::reader::Reader;
 use crate::engine::read::tail::Span;
 use crate::engine::recovery::SegmentInfo;
 use crate::engine::recovery::repair::{self, RepairPlan};
 use crate::error::{Corruption, CorruptionKind, Error, Result, Witness};
-use crate::format::State;
+use crate::format::{Epoch, EpochReason, State};
 use crate::io::{Access, StorageFile};
 use crate::mutation::mutated;
 use crate::segment::name::spare_name;
@@ -274,6 +275,7 @@ impl Log {
         state.first_seq = first_seq.get();
         state.cuts.forget_before(state.first_seq);
         state.last_seq = state.last_seq.max(self.durable_seq().get());
+        state.cuts.whole_from = (state.first_seq, state.last_seq);
         state.clean = false;
         if !mutated("truncate_without_state") {
             self.write_state(file, state)?;
@@ -388,6 +390,8 @@ impl Log {
             state.cuts.add(seq.get());
             state.cutting = true;
         }
+        let epoch = Epoch { previous_end: max, ..new_epoch(EpochReason::Cut, seq, None)? };
+        stage_epoch(&*self.inner.storage, &mut state, epoch)?;
         let count = state.cuts.count();
         state.last_seq = seq.get();
         state.clean = false;

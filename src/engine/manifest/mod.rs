@@ -3,10 +3,12 @@
 //! | file | job |
 //! |---|---|
 //! | `state_file` | loads and atomically replaces the file |
+//! | `history_file` | loads and extends the history that `state` names |
 //! | `checkpoint` | the user's checkpoint |
 //! | `identity` | the log's kind and label |
 
 pub(crate) mod checkpoint;
+pub(crate) mod history_file;
 pub(crate) mod identity;
 pub(crate) mod state_file;
 pub(crate) mod summary;

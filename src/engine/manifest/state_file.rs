@@ -276,12 +276,13 @@ impl StateFile {
 }
 
 /// Whether falling back from `current` to `other` is unsafe: `other` shows a finished tail
-/// truncation as in progress, or lacks the latest one, or predates the upgrade.
+/// truncation as in progress, or lacks the latest one or the latest epoch, or predates the upgrade.
 fn is_unsafe_fallback(current: &State, other: &State) -> bool {
     let lacks_a_cut =
         other.cuts.count() != current.cuts.count() && !mutated("keep_state_before_a_cut");
     let lacks_upgrade = other.version() == v1::VERSION && current.version() != v1::VERSION;
-    lacks_upgrade || !current.cutting && (other.cutting || lacks_a_cut)
+    let lacks_an_epoch = other.cuts.epoch != current.cuts.epoch;
+    lacks_upgrade || !current.cutting && (other.cutting || lacks_a_cut || lacks_an_epoch)
 }
 
 /// Locks a `state` file, under its temporary or its final name.

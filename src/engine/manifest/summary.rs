@@ -75,7 +75,7 @@ impl RetentionPoint {
         let checkpoint = Checkpoint::of(state);
         let covered = checkpoint.as_ref().map_or(0, |it| it.seq.get()).max(state.first_seq - 1);
         // A truncation stores the durable watermark, which is after all of compaction's copies.
-        let copied = if may_be_compacted(state) { state.last_seq } else { 0 };
+        let copied = whole_from(state).unwrap_or(state.last_seq);
         let (first_seq, valid_from) = (Seq::new(state.first_seq), Seq::new(covered.max(copied)));
         RetentionPoint { first_seq, valid_from, checkpoint }
     }
@@ -114,7 +114,12 @@ impl RetentionPoint {
     }
 }
 
-/// Whether compaction may have freed records whose copies come later in the log.
-pub(crate) fn may_be_compacted(state: &State) -> bool {
-    state.first_seq > 1 && !matches!(state.kind, Some(Kind::Raw | Kind::Events))
+/// The last record that may be a copy of one that compaction has freed; `None` if that is unknown.
+pub(crate) fn whole_from(state: &State) -> Option<u64> {
+    if state.first_seq == 1 || matches!(state.kind, Some(Kind::Raw | Kind::Events)) {
+        return Some(0);
+    }
+    let (first_seq, watermark) = state.cuts.whole_from;
+    // A cut or tolerated damage may have ended the log before the watermark.
+    (first_seq == state.first_seq).then_some(watermark.min(state.last_seq))
 }

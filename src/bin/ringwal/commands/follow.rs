@@ -1,6 +1,6 @@
 //! `ringwal follow`: keeps a replica up to date from a command that runs `ringwal ship`.
 //!
-//! Only a lost connection is retried. Every child process is ended and reaped before the next one
+//! Only a lost connection and a full disk are retried. Every child process is ended and reaped before the next one
 //! starts.
 
 use std::ffi::OsString;
@@ -29,16 +29,21 @@ const REPORT_INTERVAL: Duration = Duration::from_secs(1);
 const GRACE: Duration = Duration::from_secs(2);
 /// The exit codes of a bad request, and of a shell that cannot run or find the command.
 const HOPELESS: [i32; 3] = [USAGE as i32, 126, 127];
+/// The exit code of ssh for its own errors, such as a refused login.
+const SSH_FAILED: i32 = 255;
+/// `--once` gives up on records that are not durable after this many replies without one. An idle
+/// leader replies once a second, and syncs sooner than that by default.
+const IDLE_REPLIES_MAX: u32 = 4;
 
 /// `ringwal follow`.
 #[derive(Debug, clap::Args)]
 #[command(after_help = "\
 Examples:
-  ringwal follow /srv/standby --name standby -- ssh db1 ringwal ship /srv/log
+  ringwal follow /srv/standby --name standby -- ssh -o BatchMode=yes db1 ringwal ship /srv/log
   ringwal follow /backup/copy --name copy --once -- ringwal ship /srv/log
   ringwal follow /srv/standby --rewind-to 4711    # discard records after a divergence
 
-COMMAND runs without a shell. If the connection is lost, it runs again after 0.1 to 10 seconds. \
+COMMAND runs without a shell. If the connection is lost or the disk is full, it runs again after 0.1 to 10 seconds. \
 The position and the lag are printed when they change, at most once a second. SIGINT and SIGTERM \
 stop the follower with exit code 0.
 
@@ -49,7 +54,7 @@ pub(crate) struct FollowArgs {
     /// The follower's consumer on the leader. Each follower needs its own.
     #[arg(long, value_name = "NAME", required_unless_present = "rewind_to")]
     name: Option<String>,
-    /// Exit after catching up, and do not reconnect.
+    /// Exit after catching up, and do not reconnect. Fails if the leader withholds records.
     #[arg(long)]
     once: bool,
     /// Remove the replica's records after SEQ, and exit.
@@ -75,46 +80,121 @@ pub(crate) fn run(args: &FollowArgs) -> Result<ExitCode, Failure> {
     }
     let stop = Stop::new();
     stop_on_signals(&stop).map_err(|error| Failure::Setup("signals", error))?;
-    let replica = Log::builder(&args.dir).shard(ShardId::new(args.shard)).replica()?;
-    let name = args.name.as_deref().unwrap_or_default();
-    let mut follower = Follower::new(replica, name)?.timeout(args.timeout);
+    let open = || {
+        let replica = Log::builder(&args.dir).shard(ShardId::new(args.shard)).replica()?;
+        Follower::new(replica, args.name.as_deref().unwrap_or_default())
+            .map(|follower| follower.timeout(args.timeout))
+    };
+    let mut follower = open()?;
     let (mut report, mut backoff) = (Report { json: args.json, last: None }, BACKOFF_MIN);
     loop {
-        let mut printed = Ok(());
-        let (result, status) = connected(&args.command, &stop, |transport| match args.once {
-            true => follower.catch_up(transport),
-            false => follower.follow(transport, |progress| {
-                (printed, backoff) = (report.show(progress, REPORT_INTERVAL), BACKOFF_MIN);
-                let is_over = stop.is_stopped() || printed.is_err();
+        let (mut printed, mut goal) = (Ok(()), Goal::default());
+        let (result, status) = connected(&args.command, &stop, |transport| {
+            follower.follow(transport, |progress| {
+                let is_reached = goal.is_over(progress);
+                if !args.once {
+                    (printed, backoff) = (report.show(progress, REPORT_INTERVAL), BACKOFF_MIN);
+                }
+                let is_over = stop.is_stopped() || printed.is_err() || args.once && is_reached;
                 if is_over { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
-            }),
+            })
         })?;
         printed?;
-        let reason = match result {
+        let error = match result {
             Ok(progress) => {
-                return report.show(progress, Duration::ZERO).map(|()| ExitCode::SUCCESS);
+                report.show(progress, Duration::ZERO)?;
+                return if args.once { goal.check(progress, &stop) } else { Ok(ExitCode::SUCCESS) };
             }
-            Err(Error::Replication(ReplicationError::Connection { reason })) => reason,
-            Err(error) => return Err(error.into()),
+            Err(error) => error,
         };
-        match (stop.reason(), status.and_then(|status| status.code())) {
-            (Some(signal), _) if args.once => return Err(Failure::Stopped(signal)),
-            (Some(_), _) => return Ok(ExitCode::SUCCESS),
-            (_, Some(code)) if HOPELESS.contains(&code) => {
-                let program = args.command[0].display();
-                return Err(Failure::Request(format!(
-                    "{program} exited with code {code}; check the command after --"
-                )));
-            }
-            _ if args.once => {
-                return Err(Error::from(ReplicationError::Connection { reason }).into());
-            }
-            _ => say(format_args!("ringwal: connection lost: {reason}; next try in {backoff:?}"))?,
+        let code = status.and_then(|status| status.code());
+        let Some(cause) = passing_cause(args, &stop, error.clone(), code)? else {
+            return Ok(ExitCode::SUCCESS);
+        };
+        if code == Some(SSH_FAILED) && goal.seq.is_none() {
+            // sshd blocks an address after a few failed logins in quick succession.
+            backoff = BACKOFF_MAX;
         }
+        say(format_args!("ringwal: {cause}; next try in {backoff:?}"))?;
         if stop.receiver().recv_timeout(backoff) == Err(RecvTimeoutError::Disconnected) {
             return Ok(ExitCode::SUCCESS);
         }
         backoff = BACKOFF_MAX.min(2 * backoff);
+        if matches!(error.root_cause(), Error::NoSpace { .. }) {
+            // A replica accepts nothing after a failed write, until it is reopened.
+            drop(follower);
+            follower = open()?;
+        }
+    }
+}
+
+/// What ended a session, if another is worth trying; `None` if a signal has stopped the follower.
+/// `code` is the exit code of the command.
+fn passing_cause(
+    args: &FollowArgs,
+    stop: &Stop,
+    error: Error,
+    code: Option<i32>,
+) -> Result<Option<String>, Failure> {
+    let reason = match error.root_cause() {
+        Error::Replication(ReplicationError::Connection { reason }) => reason,
+        Error::NoSpace { .. } if !args.once => return Ok(Some(Failure::from(error).to_string())),
+        _ => return Err(error.into()),
+    };
+    match (stop.reason(), code) {
+        (Some(signal), _) if args.once => Err(Failure::Stopped(signal)),
+        (Some(_), _) => Ok(None),
+        (_, Some(code)) if HOPELESS.contains(&code) => {
+            let program = args.command[0].display();
+            let text = format!("{program} exited with code {code}; check the command after --");
+            Err(Failure::Request(text))
+        }
+        _ if args.once => Err(error.into()),
+        _ => Ok(Some(format!("connection lost: {reason}"))),
+    }
+}
+
+/// What `--once` must fetch: every record that the leader had written when it first replied.
+#[derive(Default)]
+struct Goal {
+    seq: Option<Seq>,
+    /// The last progress, and the number of replies that have not changed it.
+    last: Progress,
+    idle_replies: u32,
+}
+
+impl Goal {
+    fn is_reached(&self, progress: Progress) -> bool {
+        // A cut lowers the goal.
+        let end = self.seq.map(|seq| seq.min(progress.leader_written_seq));
+        end.is_some_and(|end| progress.durable_seq >= end) && progress.is_complete
+    }
+
+    fn is_over(&mut self, progress: Progress) -> bool {
+        self.seq.get_or_insert(progress.leader_written_seq);
+        let is_idle = progress.leader_seq == self.last.leader_seq
+            && progress.leader_seq == progress.durable_seq;
+        (self.last, self.idle_replies) =
+            (progress, if is_idle { self.idle_replies + 1 } else { 0 });
+        self.is_reached(progress) || self.idle_replies >= IDLE_REPLIES_MAX
+    }
+
+    fn check(&self, progress: Progress, stop: &Stop) -> Result<ExitCode, Failure> {
+        let (first, last) = (progress.durable_seq.next(), progress.leader_written_seq);
+        match stop.reason() {
+            _ if self.is_reached(progress) => Ok(ExitCode::SUCCESS),
+            Some(signal) => Err(Failure::Stopped(signal)),
+            None if first > last => Err(Failure::Loss(
+                "the replica has caught up and is still incomplete, because its leader now begins \
+                 at an earlier record; start a new replica in an empty directory"
+                    .to_owned(),
+            )),
+            None => Err(Failure::Loss(format!(
+                "the replica lacks records {first} to {last}, which the leader has written and not \
+                 shown to be durable; flush the leader's log, or run `ringwal recover` on it if its \
+                 writer is gone, and follow once more"
+            ))),
+        }
     }
 }
 
@@ -183,12 +263,20 @@ impl Report {
         }
         self.last = Some((progress, Instant::now()));
         let (durable, leader) = (progress.durable_seq.get(), progress.leader_seq.get());
-        let lag = progress.lag_records();
+        let (lag, written) = (progress.lag_records(), progress.leader_written_seq.get());
         print(if self.json {
-            let value = json!({ "durable_seq": durable, "leader_seq": leader, "lag_records": lag });
+            let value = json!({
+                "durable_seq": durable,
+                "leader_seq": leader,
+                "leader_written_seq": written,
+                "lag_records": lag,
+                "complete": progress.is_complete,
+            });
             format!("{}\n", exact(value))
         } else {
-            format!("durable up to {durable}, leader at {leader}, lag {}\n", count(lag, "record"))
+            let (lag, note) =
+                (count(lag, "record"), if progress.is_complete { "" } else { ", incomplete" });
+            format!("durable up to {durable}, leader at {written}, lag {lag}{note}\n")
         })
     }
 }

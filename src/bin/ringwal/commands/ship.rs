@@ -18,7 +18,7 @@ use crate::output::stdio::{say_also, stdin, stdout, stdout_is_terminal};
 #[derive(Debug, clap::Args)]
 #[command(after_help = "\
 Example, on the standby:
-  ringwal follow /srv/standby --name standby -- ssh db1 ringwal ship /srv/log
+  ringwal follow /srv/standby --name standby -- ssh -o BatchMode=yes db1 ringwal ship /srv/log
 
 ship is started by `ringwal follow`, and ends with it. The log may be in use. The follower is a \
 named consumer, so ship needs write access to DIR, and the log keeps the records that the follower \
@@ -62,7 +62,7 @@ pub(crate) fn run(args: &ShipArgs) -> Result<ExitCode, Failure> {
 }
 
 /// A killed writer leaves records that nothing proves durable, although it may have acknowledged
-/// them. Without this warning, the follower would only report that it has no lag.
+/// them. The follower counts them as lag, but one of an earlier release reports none.
 fn warn_of_withheld_records(dir: &Path, shard: ShardId) {
     if let Ok(tail) = Log::builder(dir).shard(shard).tail(TailFrom::END)
         && tail.next_seq() <= tail.written_seq()

@@ -103,7 +103,8 @@ pub(crate) fn segment_bytes(dir: &Path, shard: ShardId) -> u64 {
 
 /// Returns the disk space of a shard's files other than its segments and spares.
 pub(crate) fn auxiliary_bytes(dir: &Path, shard: ShardId) -> u64 {
-    let starts = ["state", "lock", "lost-", "consumer-"].map(|start| prefix(shard) + start);
+    let starts =
+        ["state", "history", "lock", "lost-", "consumer-"].map(|start| prefix(shard) + start);
     let is_own = |entry: &fs::DirEntry| {
         starts.iter().any(|start| entry.file_name().to_string_lossy().starts_with(start))
     };

@@ -152,6 +152,10 @@ fn fmt_error(error: &Error, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         Error::Replication(ReplicationError::Diverged { last_common: Some(seq), .. }) => {
             write!(f, "{error} (ringwal promote DIR, or ringwal follow DIR --rewind-to {seq})")
         }
+        Error::Replication(ReplicationError::Superseded { last_common: Some(seq) }) => write!(
+            f,
+            "{error} (ringwal demote OLD-LEADER, or ringwal follow DIR --rewind-to {seq})"
+        ),
         Error::Replication(
             ReplicationError::Diverged { .. } | ReplicationError::IsReplica { .. },
         ) => write!(f, "{error} (ringwal promote DIR)"),

@@ -249,8 +249,13 @@ fn a_copy_reports_an_unacknowledged_loss() {
 fn a_copy_that_reads_back_otherwise_is_refused() {
     let (log, copy) = (log(), Memory::default());
     let source = BackupSource { storage: Arc::new(log), shard: SINGLE, log: None };
-    let mut copier =
-        Copier { source: &source, copy: &copy, copied: BTreeMap::new(), suspect: None };
+    let mut copier = Copier {
+        source: &source,
+        copy: &copy,
+        copied: BTreeMap::new(),
+        suspect: None,
+        history: History::default(),
+    };
     let recovered = copier.attempt().unwrap().unwrap();
     copy.edit(&segment_filename(SINGLE, 5), |bytes| bytes[64 + 8] ^= 1);
     let refused = copier.finish(&recovered).unwrap_err().to_string();

@@ -71,6 +71,9 @@ pub(crate) async fn restore(args: &Args, options: &RestoreArgs) -> Result<(), Fa
         count(records, "record"),
         one_line(options.dir.display()),
     );
+    if !options.dry_run {
+        output::say("an archive has no consumers, so each starts anew at the first record");
+    }
     output::report(args.json, json, &text)
 }
 

@@ -1,0 +1,52 @@
+//! `ringwal demote`: makes a log a replica.
+
+use std::path::PathBuf;
+use std::process::ExitCode;
+
+use ringwal::Log;
+use ringwal::replication::ShardId;
+use serde_json::json;
+
+use crate::options::log_dir::{log_dir, require_log};
+use crate::output::exit::Failure;
+use crate::output::json::exact;
+use crate::output::stdio::{print, say};
+
+/// `ringwal demote`.
+#[derive(Debug, clap::Args)]
+#[command(after_help = "\
+Example:
+  ringwal demote /srv/log
+
+Stop the log's service first. The log keeps every record, and `ringwal follow` then fetches only \
+what it lacks. If it has records that the new leader lacks, `follow` stops and names them. \
+`ringwal promote` undoes a demotion.")]
+pub(crate) struct DemoteArgs {
+    /// The log's directory, or the base directory of an event log.
+    dir: PathBuf,
+    /// Print one JSON object.
+    #[arg(long)]
+    json: bool,
+    /// The shard, if the directory holds several logs.
+    #[arg(long, value_name = "N", default_value_t = 0)]
+    shard: u16,
+}
+
+pub(crate) fn run(args: &DemoteArgs) -> Result<ExitCode, Failure> {
+    let (dir, shard) = (log_dir(&args.dir), ShardId::new(args.shard));
+    require_log(&dir, shard)?;
+    let mut replica = Log::builder(&dir).shard(shard).demote()?;
+    let last = replica.sync()?.seq();
+    for info in replica.consumers().list()? {
+        say(format_args!(
+            "ringwal: consumer {} stays with this replica, and holds its records; remove it if it \
+             moves to the new leader",
+            info.name
+        ))?;
+    }
+    print(match args.json {
+        true => format!("{}\n", exact(json!({ "last_seq": last.get() }))),
+        false => format!("{} is a replica; its last record is {last}\n", args.dir.display()),
+    })?;
+    Ok(ExitCode::SUCCESS)
+}

@@ -1,0 +1,106 @@
+//! What a copy has confirmed, according to its cursor, and whether a cut has voided that since.
+
+use crate::engine::commit::ring_thread::control::Control;
+use crate::engine::commit::truncations::CutMark;
+use crate::engine::consumer::registry::Consumers;
+use crate::engine::position::Position;
+use crate::engine::read::tail::TailFrom;
+use crate::error::{ConsumerError, Error, ReplicationError, Result};
+use crate::format::{Cursor, Role};
+use crate::seq::Seq;
+
+/// A moment in the log's sequence of cuts.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Moment {
+    InProcess(CutMark),
+    /// The cut count in `state`.
+    Stored(u64),
+}
+
+/// The records that a copy durably has, by their numbers at one moment.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Confirmed {
+    /// The copy never had an earlier record. [`Seq::NONE`] if nothing before it is missing.
+    pub(crate) start_seq: Seq,
+    pub(crate) last_seq: Seq,
+    pub(crate) at: Moment,
+}
+
+impl Consumers {
+    pub(crate) fn now(&self) -> Result<Moment> {
+        Ok(match &self.0.log {
+            Some(log) => Moment::InProcess(log.shared().truncations.mark()),
+            None => Moment::Stored(self.state()?.cuts.count()),
+        })
+    }
+
+    /// The highest record number that no cut since `moment` has reused.
+    pub(crate) fn uncut_since(&self, moment: Moment) -> Result<Seq> {
+        let cut = match (moment, &self.0.log) {
+            (Moment::InProcess(mark), Some(log)) => log.shared().truncations.left_since(mark),
+            (Moment::InProcess(_), None) => Some(0),
+            (Moment::Stored(count), _) => {
+                let state = self.state()?;
+                state.cuts.lowest_since(count, state.first_seq)
+            }
+        };
+        Ok(Seq::new(cut.unwrap_or(u64::MAX)))
+    }
+
+    /// The last record that was appended, as far as this process can know.
+    pub(crate) fn appended_seq(&self) -> Result<Seq> {
+        match &self.0.log {
+            Some(log) => Ok(log.appended_seq()),
+            None => Ok(self.0.view(TailFrom::First)?.tail.written_seq()),
+        }
+    }
+
+    /// Asks a log of this process to sync record `seq`, and does not wait.
+    pub(crate) fn request_sync(&self, seq: Seq) -> Result<()> {
+        if let Some(log) = self.0.log.as_ref().filter(|log| log.durable_seq() < seq) {
+            log.require_own_process()?;
+            log.shared().control(Control::WantDurable(seq.get()));
+        }
+        Ok(())
+    }
+
+    /// Whether the log is on a simulated disk, which only its owner's thread may use.
+    pub(crate) fn is_simulated(&self) -> bool {
+        cfg!(unix) && self.0.dir.storage.dir_file().is_none()
+    }
+
+    /// What the cursor `name` confirms; `None` if there is no such consumer.
+    pub(crate) fn confirmed(&self, name: &str) -> Result<Option<Confirmed>> {
+        self.require_log()?;
+        let (at, Some(cursor)) = (self.now()?, self.cursor(name)?) else { return Ok(None) };
+        let last_seq = match cursor.role {
+            Role::Copy | Role::Unknown => self.0.view(TailFrom::First)?.last_common(&cursor),
+            Role::Consumer | Role::Unconfirmed => Seq::NONE,
+            Role::Superseded => {
+                return Err(ReplicationError::Superseded { last_common: None }.into());
+            }
+        };
+        Ok(Some(Confirmed { start_seq: Seq::new(cursor.start_seq), last_seq, at }))
+    }
+
+    /// Records that the copy `name`, which ends at `end`, was turned away with `error`. If that
+    /// contradicts its cursor, the cursor confirms nothing until the copy continues. It still holds
+    /// its records, because another copy may have used the name by mistake.
+    pub(crate) fn doubt(&self, name: &str, end: Option<Position>, error: &Error) -> Result<()> {
+        let Ok(Some(cursor)) = self.cursor(name) else { return Ok(()) };
+        let role = match error {
+            _ if cursor.role == Role::Consumer => return Ok(()),
+            Error::Replication(ReplicationError::Superseded { .. }) => Role::Superseded,
+            _ if end.map_or(0, |end| end.seq.get()) < cursor.seq => Role::Unconfirmed,
+            _ => return Ok(()),
+        };
+        match self.0.dir.lock(name, false) {
+            // The copy that the cursor stands for is connected.
+            Err(Error::Consumer(ConsumerError::InUse { .. })) => Ok(()),
+            locked => {
+                let mut file = locked?;
+                file.load()?.map_or(Ok(()), |stored| file.write(Cursor { role, ..stored }))
+            }
+        }
+    }
+}

@@ -1,0 +1,148 @@
+//! Changes what a replica is a copy of: its history, a rewind, promotion and demotion.
+//!
+//! 1. The replica's history is its leader's, and contains every record of the replica. Batches that
+//!    arrive without a history therefore clear it.
+//! 2. A rewind and the history that explains it take effect in one write of `state`, so that the
+//!    replica's own followers never see records vanish without a reason.
+
+use std::sync::Arc;
+
+use super::Replica;
+use crate::engine::manifest::history_file::{self, new_epoch};
+use crate::engine::manifest::summary::{RetentionPoint, whole_from};
+use crate::engine::options::Builder;
+use crate::engine::recovery::{self, Skip};
+use crate::error::{Error, ReplicationError, Result};
+use crate::format::{EpochReason, History, State};
+use crate::io::{Access, StdStorage, Storage};
+use crate::segment::name::replica_name;
+use crate::seq::Seq;
+
+impl Builder {
+    /// Makes a closed log of any kind a replica, so that it can follow the log that has taken its
+    /// place. The log is recovered, and keeps all its records. A replica is left as it is.
+    ///
+    /// The log's consumers continue at the new leader. They return to this log, with their newest
+    /// positions, when it is promoted again. A consumer that is open stays.
+    ///
+    /// # Errors
+    ///
+    /// [`Error::NotALog`] if there is no log. Otherwise as [`open`](Self::open).
+    pub fn demote(self) -> Result<Replica> {
+        let builder = self.for_replica();
+        let storage = Arc::new(StdStorage::new(&builder.options.dir));
+        Replica::demote(builder, storage, true)
+    }
+}
+
+impl Replica {
+    pub(crate) fn demote(
+        builder: Builder,
+        storage: Arc<dyn Storage>,
+        is_on_disk: bool,
+    ) -> Result<Replica> {
+        let mut replica = Replica::new(builder, storage, is_on_disk);
+        if !replica.has_log(&recovery::list(&*replica.storage)?) {
+            let reason = "it has neither a segment nor a state file".to_owned();
+            return Err(Error::NotALog { path: replica.dir().to_path_buf(), reason });
+        }
+        replica.lock()?;
+        // Before the marker, so that a log that does not open stays what it was.
+        replica.recover(replica.options.skip)?;
+        if !replica.is_marked(&replica.storage.list()?) {
+            let name = replica_name(replica.options.shard);
+            replica.change(|_, storage| {
+                storage.open(&name, Access::Create)?.sync()?;
+                storage.sync_dir()
+            })?;
+            replica.consumers().give_up_cursors()?;
+        }
+        Ok(replica)
+    }
+
+    /// Durably takes the leader's `history`, and removes the records after `last_seq` in the same
+    /// step. Call this before [`append`](Self::append) whenever [`Feed::history`] has changed, and
+    /// once after opening the replica. Otherwise the replica forgets its history.
+    ///
+    /// The history must contain all records that remain. Remove records only as far as
+    /// [`History::compare`] reports a cut.
+    ///
+    /// [`Feed::history`]: crate::replication::Feed::history
+    ///
+    /// # Errors
+    ///
+    /// As [`rewind`](Self::rewind).
+    pub fn adopt_history(&mut self, history: &History, last_seq: Seq) -> Result<()> {
+        let max = self.sync()?.seq;
+        let mut state = self.opened()?.state.current().clone();
+        let is_known = whole_from(&state).is_some();
+        let min = if is_known { RetentionPoint::of(&state).valid_from.min(max) } else { max };
+        if last_seq < min || last_seq > max {
+            return Err(Error::OutOfRange { op: "rewind", seq: last_seq, min, max });
+        } else if last_seq < max {
+            state.cuts.add(last_seq.get());
+            state = State { cutting: true, clean: false, last_seq: last_seq.get(), ..state };
+        }
+        self.change(|open, storage| {
+            history_file::stage(storage, &mut state, history)?;
+            if state != *open.state.current() {
+                storage.check_kept()?;
+                open.state.write(state)?;
+            }
+            open.state.settle()
+        })?;
+        if last_seq < max {
+            self.guarded(|replica| replica.load(Skip::Everything))?;
+        }
+        self.open.iter_mut().for_each(|open| open.has_history = true);
+        Ok(())
+    }
+
+    /// Durably removes every record after `seq`. The replica also forgets any promotion at or
+    /// after that record, so it accepts the leader that the promotion superseded.
+    ///
+    /// # Errors
+    ///
+    /// [`Error::OutOfRange`] if `seq` is after the last record or before the checkpoint, or if
+    /// compaction has moved live data of a store or of streams to later records. Otherwise as
+    /// [`append`](Self::append).
+    pub fn rewind(&mut self, seq: Seq) -> Result<()> {
+        self.opened()?;
+        let mut history = self.consumers().history()?;
+        history.forget_promotions_from(seq);
+        self.adopt_history(&history, seq)?;
+        // This history says nothing about the records that come next.
+        self.expect_history();
+        Ok(())
+    }
+
+    /// Makes the next append clear the history, unless one is adopted first: invariant 1.
+    pub(crate) fn expect_history(&mut self) {
+        self.open.iter_mut().for_each(|open| open.has_history = false);
+    }
+
+    /// Makes the replica an ordinary log. Returns its last record.
+    ///
+    /// The leader's consumers become the log's own, at the positions that the follower last
+    /// received, unless the replica has a consumer of the same name. If the call is interrupted,
+    /// repeat it.
+    ///
+    /// # Errors
+    ///
+    /// [`ReplicationError::NotReplica`], [`ReplicationError::Incomplete`], [`Error::Io`].
+    pub fn promote(mut self) -> Result<Seq> {
+        if !self.opened()?.is_complete {
+            return Err(ReplicationError::Incomplete { path: self.dir().to_path_buf() }.into());
+        }
+        let (last, marker) = (self.sync()?, replica_name(self.options.shard));
+        // The marker goes last: once the log can be opened, it can free what no cursor holds.
+        self.consumers().take_over_cursors()?;
+        let epoch = new_epoch(EpochReason::Promote, last.seq, Some(last.time_nanos))?;
+        self.change(|open, storage| {
+            history_file::begin(storage, &mut open.state, epoch)?;
+            storage.remove(&marker)?;
+            storage.sync_dir()
+        })?;
+        Ok(last.seq)
+    }
+}

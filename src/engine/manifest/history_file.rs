@@ -1,0 +1,140 @@
+//! Reads and extends the `history` file, which has two slots of 16 KiB.
+//!
+//! 1. The current slot is the one whose newest epoch `state` names. A new history is synced to the
+//!    other slot before `state` names it, so an epoch and its cause take effect in one write.
+//! 2. If `state` names no slot, the history is empty, and the next epoch begins a new one. That
+//!    covers a missing or damaged file, and a writer from before histories, which clears the name.
+//! 3. A history that cannot be written is given up. It must never prevent a log from opening, and
+//!    must never claim the records of a writer that it does not list.
+
+use std::io;
+
+use crate::clock::Clock;
+use crate::engine::manifest::state_file::StateFile;
+use crate::error::{Error, Result};
+use crate::format::{Epoch, EpochReason, History, State};
+use crate::io::{Access, Storage, StorageFile};
+use crate::segment::name::{history_name, replaced_history_name};
+use crate::seq::Seq;
+use crate::shard::ShardId;
+
+const SLOT_BYTES: usize = 16 << 10;
+const FILE_BYTES: usize = 2 * SLOT_BYTES;
+
+const _: () = assert!(History::BYTES_MAX <= SLOT_BYTES);
+
+/// An epoch that begins now and inherits the records up to `after`, which is the log's last one.
+/// `end_nanos` is the time of that record's batch; without it, no batch is later than now.
+pub(crate) fn new_epoch(reason: EpochReason, after: Seq, end_nanos: Option<u64>) -> Result<Epoch> {
+    let id = getrandom::u64().map_err(|error| {
+        Error::io("get random bytes for", "an epoch", io::Error::other(error.to_string()))
+    })?;
+    let time_nanos = Clock::start().now_nanos();
+    let previous_end_nanos = end_nanos.unwrap_or(time_nanos);
+    Ok(Epoch { id: id.max(1), reason, after, previous_end: after, time_nanos, previous_end_nanos })
+}
+
+fn read(file: &dyn StorageFile) -> Result<Vec<u8>> {
+    let mut bytes = vec![0; FILE_BYTES + 1];
+    let len = file.read_at(&mut bytes, 0)?;
+    bytes.truncate(len);
+    Ok(bytes)
+}
+
+/// The slot that `state` names, and its history.
+fn current(bytes: &[u8], state: &State) -> Option<(usize, History)> {
+    let slots = bytes.chunks(SLOT_BYTES).take(2).map(History::decode).enumerate();
+    slots.filter_map(|(slot, it)| Some((slot, it?))).find(|(_, it)| it.id() == state.cuts.epoch)
+}
+
+/// The history that `state` names: invariant 2. Fails only if the process is short of descriptors
+/// or memory, which says nothing about the file.
+pub(crate) fn load(storage: &dyn Storage, state: &State) -> Result<History> {
+    if state.cuts.epoch == 0 {
+        return Ok(History::default());
+    }
+    let file = storage.open(&history_name(ShardId(state.shard)), Access::Read);
+    match file.and_then(|file| read(&*file)) {
+        Ok(bytes) => Ok(current(&bytes, state).map(|(_, it)| it).unwrap_or_default()),
+        Err(error) if error.is_shortage() => Err(error),
+        Err(_) => Ok(History::default()),
+    }
+}
+
+/// Makes `history` durable, and names it in `state`, which the caller must then write. If the file
+/// cannot be written, `state` names no history: invariant 3. Fails as [`load`] does.
+pub(crate) fn stage(storage: &dyn Storage, state: &mut State, history: &History) -> Result<()> {
+    let is_new = history.id() != 0 && history.id() != state.cuts.epoch;
+    let written = if is_new { write(storage, state, history) } else { Ok(()) };
+    state.cuts.epoch = match written.map_err(|error| error.or_no_space(storage.dir().into(), 0)) {
+        Ok(()) => history.id(),
+        Err(error) if error.is_shortage() => return Err(error),
+        Err(_) => 0,
+    };
+    Ok(())
+}
+
+/// Like [`stage`], for the current history with one more epoch.
+pub(crate) fn stage_epoch(storage: &dyn Storage, state: &mut State, epoch: Epoch) -> Result<()> {
+    let mut history = load(storage, state)?;
+    history.begin(epoch, state.log_id);
+    stage(storage, state, &history)
+}
+
+/// Writes `history` to the slot that `state` does not name.
+fn write(storage: &dyn Storage, state: &State, history: &History) -> Result<()> {
+    let shard = ShardId(state.shard);
+    let name = history_name(shard);
+    if storage.list()?.contains(&name) {
+        let file = storage.open(&name, Access::Write)?;
+        let bytes = read(&*file)?;
+        if let Some((slot, _)) = current(&bytes, state) {
+            file.write_at(&history.to_bytes(), ((1 - slot) * SLOT_BYTES) as u64)?;
+            return file.sync();
+        }
+        drop(file);
+        // Earlier releases left this name to the user.
+        match History::has_magic(&bytes) || bytes.iter().all(|&byte| byte == 0) {
+            true => storage.remove(&name)?,
+            false => storage.rename(&name, &replaced_history_name(shard))?,
+        }
+    }
+    create(storage, shard, history)
+}
+
+/// Durably creates the file, which must not exist.
+pub(crate) fn create(storage: &dyn Storage, shard: ShardId, history: &History) -> Result<()> {
+    let (name, mut encoded) = (history_name(shard), history.to_bytes());
+    // Both slots are allocated now, so that later epochs need no space.
+    encoded.resize(FILE_BYTES, 0);
+    let file = storage.open(&name, Access::Create)?;
+    if let Err(error) = file.write_at(&encoded, 0).and_then(|()| file.sync()) {
+        // Best effort: give the space back.
+        let _removed = storage.remove(&name);
+        return Err(error);
+    }
+    storage.sync_dir()
+}
+
+/// Durably begins `epoch`, before any of its records can be written.
+pub(crate) fn begin(storage: &dyn Storage, file: &mut StateFile, epoch: Epoch) -> Result<()> {
+    let mut state = file.current().clone();
+    if file.require_generations().is_ok() {
+        stage_epoch(storage, &mut state, epoch)?;
+        if state == *file.current() {
+            return Ok(());
+        }
+        match file.write(state.clone()).and_then(|()| file.settle()) {
+            Err(Error::NoSpace { .. }) => {}
+            written => return written,
+        }
+    }
+    // `state` cannot be written, as on a full disk that copies on write. Without the file it names
+    // no slot, and removing a file needs no space.
+    let name = history_name(ShardId(state.shard));
+    if storage.list()?.contains(&name) {
+        storage.remove(&name)?;
+        storage.sync_dir()?;
+    }
+    Ok(())
+}

@@ -1,0 +1,123 @@
+//! The decision table for copies: how the records that a follower, a standby, a consumer or an
+//! archive has relate to those of the log. No I/O.
+//!
+//! | row | the copy's last record | the two histories | answer |
+//! |---|---|---|---|
+//! | H1 | is in the log, or there is none | anything | `Prefix` |
+//! | H2 | is not known to be in the log | share no epoch | `Unknown` |
+//! | H3 | " | part before it, and not only by cuts of the copy's own records | `Diverged` |
+//! | H4 | " | part before it, only by such cuts | `Cut` |
+//! | H5 | differs from the log's | agree up to it | `Unknown` |
+//! | H6 | cannot be read in the log | agree up to it | `Prefix` |
+//!
+//! The first row that matches applies. H2 to H4 and H6 need no record, so they still work after
+//! the log has freed the place where the two parted.
+
+use super::{Epoch, EpochReason, History, Link};
+use crate::seq::Seq;
+
+/// How the records of a copy relate to those of a log; see [`History::compare`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Comparison {
+    /// Every record of the copy is in the log, or was when the log freed it.
+    Prefix,
+    /// The two agree up to this record, and `truncate_after` removed each later record of the copy
+    /// from the log. This is the only answer that allows the copy to remove them too.
+    Cut(Seq),
+    /// The two agree up to this record. The copy may have the only instance of its later ones.
+    Diverged(Seq),
+    /// The histories do not tell.
+    Unknown,
+}
+
+impl History {
+    /// Compares a log that has this history and ends at `last_seq` with a copy that has the history
+    /// `copy` and ends at `copy_seq`. If the record `copy_seq` can be read in both, `is_same_record`
+    /// says whether it has the same [`Position`](crate::Position).
+    pub fn compare(
+        &self,
+        last_seq: Seq,
+        copy: &History,
+        copy_seq: Seq,
+        is_same_record: Option<bool>,
+    ) -> Comparison {
+        self.compare_links(last_seq, &copy.links(), copy_seq, is_same_record)
+    }
+
+    /// [`compare`](Self::compare), given the copy's newest epochs.
+    pub(crate) fn compare_links(
+        &self,
+        last_seq: Seq,
+        copy: &[Link],
+        copy_seq: Seq,
+        is_same_record: Option<bool>,
+    ) -> Comparison {
+        // H1. Two histories never join again, so one common record proves all earlier ones.
+        if is_same_record == Some(true) || copy_seq == Seq::NONE {
+            return Comparison::Prefix;
+        }
+        // H2. One side has no history, or has dropped the epochs that they shared.
+        let Some((only_copy, only_log)) = self.after_shared(copy) else {
+            return Comparison::Unknown;
+        };
+        // The log never had the records of an epoch that only the copy knows.
+        let shared = only_copy.iter().fold(copy_seq, |seq, it| seq.min(Seq::new(it.after)));
+        let (mut common, mut is_lost) = (shared, shared < copy_seq);
+        for epoch in only_log {
+            if epoch.after < common {
+                // The log went on from an earlier record. Unless this is a cut of a log that still
+                // had all the records up to `common`, it lost them by accident: a later cut must
+                // not excuse that.
+                is_lost |= epoch.reason != EpochReason::Cut || epoch.previous_end < common;
+                common = epoch.after;
+            }
+        }
+        // A log that was restored and not yet opened, or a replica that lags, simply ends early.
+        (common, is_lost) = (common.min(last_seq), is_lost || last_seq < common);
+        match (is_lost, common < copy_seq, is_same_record) {
+            // H3
+            (true, ..) => Comparison::Diverged(common),
+            // H4
+            (false, true, _) => Comparison::Cut(common),
+            // H5. Two writers had one epoch, as when a machine is cloned with its memory.
+            (false, false, Some(_)) => Comparison::Unknown,
+            // H6
+            (false, false, None) => Comparison::Prefix,
+        }
+    }
+
+    /// The epochs that follow the newest shared one, in the copy and in this history.
+    fn after_shared<'a>(&'a self, copy: &'a [Link]) -> Option<(&'a [Link], &'a [Epoch])> {
+        copy.iter().enumerate().rev().find_map(|(theirs, link)| {
+            let ours = self.epochs.iter().rposition(|epoch| epoch.id == link.id)?;
+            Some((&copy[theirs + 1..], &self.epochs[ours + 1..]))
+        })
+    }
+
+    /// The record after which another log was promoted in this one's place, if the history of a
+    /// copy that ends at `copy_seq` says so.
+    pub(crate) fn superseded_after(&self, copy: &History, copy_seq: Seq) -> Option<Seq> {
+        let links = copy.links();
+        let only_copy = self.after_shared(&links).map(|(only_copy, _)| only_copy.len());
+        let newest = copy.epochs.iter().rev().take(only_copy.unwrap_or(usize::MAX));
+        let mut promotions = newest.filter(|epoch| epoch.reason == EpochReason::Promote);
+        // Without a shared epoch, this may be the promoted log after the loss of its history. If
+        // the copy has a record from after the promotion, comparing that record settles it.
+        promotions.find(|it| only_copy.is_some() || it.after >= copy_seq).map(|it| it.after)
+    }
+
+    /// The links for a record of which only the number and the batch time are known. They are
+    /// empty unless exactly one past epoch wrote that number at that time.
+    pub(crate) fn links_of_record(&self, seq: Seq, time_nanos: u64) -> Vec<Link> {
+        let wrote_it = |(_, pair): &(usize, &[Epoch])| {
+            let (epoch, next) = (pair[0], pair[1]);
+            (epoch.after < seq && seq <= next.previous_end)
+                && (epoch.time_nanos..=next.previous_end_nanos).contains(&time_nanos)
+        };
+        let mut writers = self.epochs.windows(2).enumerate().filter(wrote_it);
+        match (writers.next(), writers.next()) {
+            (Some((at, _)), None) => self.links()[..=at].to_vec(),
+            _ => Vec::new(),
+        }
+    }
+}
