@@ -52,6 +52,7 @@ pub struct Plan {
     /// The number of entries to download.
     pub entries: u64,
     pub(crate) point: RetentionPoint,
+    log_history: ringwal::replication::History,
     runs: Vec<Run>,
     archive: Archive,
 }
@@ -165,6 +166,7 @@ async fn plan(history: &History, target: Target) -> Result<Plan> {
                     last_time_nanos,
                     entries,
                     point,
+                    log_history: archive.log_history(&history.end).await?,
                     runs,
                     archive,
                 });
@@ -260,11 +262,13 @@ impl Plan {
         self.write(log, progress).await
     }
 
+    /// Fills and finishes a new log.
     pub(crate) async fn write(
         &self,
         mut log: Rebuild,
         mut progress: impl FnMut(u64, u64),
     ) -> Result<BackupReport> {
+        log.restores(self.identity, self.log_history.clone());
         let mut done = 0;
         self.read(|batches| {
             for batch in batches.iter().flat_map(Batches::iter) {
