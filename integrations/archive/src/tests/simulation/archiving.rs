@@ -150,9 +150,11 @@ impl World {
             Error::Damaged { entry, .. } if entry < self.archiving.kept_from => {}
             // The log freed or cut the record that the task had just compared.
             Error::Log(ringwal::Error::Replication(_)) if self.faults.may_leave_gaps() => {}
-            // An entry of the archiver's predecessor has arrived late.
-            Error::Fenced if !self.faults.may_fork() => panic!("8: a lone archiver is fenced"),
-            Error::Fenced | Error::Diverged { .. } | Error::OtherLog { .. } => {
+            Error::Fenced
+            | Error::Copy
+            | Error::Superseded
+            | Error::Diverged { .. }
+            | Error::OtherLog { .. } => {
                 assert!(
                     self.faults.may_fork(),
                     "8: an archiver stops although its log was only cut"
