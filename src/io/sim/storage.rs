@@ -207,6 +207,8 @@ impl SimFile {
             }
             // A write that fails for lack of space writes nothing.
             Err(failed) if is_write && failed.error.is_shortage() => Err(failed.error),
+            // The power was already off: invariant 2.
+            Err(failed) if failed.struck.is_none() => Err(failed.error),
             Err(mut failed) => {
                 let is_short = failed.is(SimFault::ShortWrite);
                 let state = &mut *failed.state;

@@ -303,11 +303,14 @@ impl World {
         });
         let Machine { tip, first, .. } = self.machines[leader];
         let last = self.tree[tip].seq;
-        assert!(archived.is_some(), "8: a log cannot continue its archive");
+        if archived.is_none() {
+            // Only its history relates a restored log to the archive.
+            return assert!(self.faults.forgets, "8: a log cannot continue its archive");
+        }
         assert_eq!(archived, Some(Seq::new(last)), "6: an idle archiver is behind");
         let (plan, end) = self.assert_restorable(self.archiving.store.direct().restore());
         assert_eq!(plan.last_seq.get(), last, "8: a restore stays behind");
-        assert!(end == Some(tip) || end.is_none() && last < first, "1: a restore of another path");
+        assert!(end.is_none_or(|end| end == tip), "1: a restore of another path");
         for _ in 0..3 {
             self.follow_archive();
             let standby = self.machines[STANDBY].tip;

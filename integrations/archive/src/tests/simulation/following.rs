@@ -287,8 +287,7 @@ impl World {
         if copy == at && self.rng.percent(40) {
             // A planned switchover.
             self.flush(old);
-            self.catch_up(at, old);
-            if self.machines[at].tip != self.machines[old].tip {
+            if !self.catch_up(at, old) || self.machines[at].tip != self.machines[old].tip {
                 return;
             }
         } else if copy == STANDBY {

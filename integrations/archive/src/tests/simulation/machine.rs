@@ -90,6 +90,11 @@ pub(super) fn content_of(store: &DataWal) -> Content {
     content
 }
 
+fn epochs_of(log: &Consumers) -> String {
+    let history = log.history().unwrap();
+    history.epochs().iter().map(|it| format!("{:?}({}) ", it.reason, it.after)).collect()
+}
+
 impl Machine {
     pub(super) fn new(seed: u64) -> Machine {
         Machine::on(SimDisk::new(seed), ROOT, Knowledge::default())
@@ -223,6 +228,7 @@ impl World {
 
     /// Compares a log that was just opened with the model, and starts to serve it.
     fn serve(&mut self, at: usize, open: Open) {
+        note!(self, "  {at} opens: {}", epochs_of(&open.consumers()));
         let (machine, last) = (&mut self.machines[at], open.recovered_seq());
         assert!(last >= machine.durable, "1: a log lost durable records");
         machine.tip = self.tree.at(machine.tip, last);
