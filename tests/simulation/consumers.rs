@@ -410,7 +410,7 @@ impl World {
             is_valid.then(|| u64::from_le_bytes(slot[8..16].try_into().unwrap()))
         };
         let at = if generation(&bytes[4096..]) > generation(&bytes) { 0 } else { 4096 };
-        file.write_at(&fork.content(&name).unwrap()[..80], at)?;
+        file.write_at(&fork.content(&name).unwrap()[..488], at)?;
         self.models[who].stored.push(Some(Mark::at(last.seq().get())));
         Ok(())
     }

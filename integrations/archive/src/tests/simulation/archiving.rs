@@ -190,7 +190,8 @@ impl World {
     }
 
     fn assert_confirmed_is_stored(&mut self, at: usize, confirmed: &Confirmed) {
-        let state = self.service(at).open.consumers().state().unwrap();
+        let consumers = self.service(at).open.consumers();
+        let state = consumers.state().unwrap();
         let retained = self.tree.path(self.machines[at].tip).map(|id| &self.tree[id]);
         let mut retained = retained.take_while(|it| it.seq >= state.first_seq);
         let newest =
@@ -201,6 +202,13 @@ impl World {
             newest.and_then(|it| it.position).is_none_or(is_stored),
             "5: the archive lacks a confirmed record"
         );
+        // Otherwise the cursor may be that of another log's archiver.
+        if !self.faults.may_fork() {
+            let cursor = consumers.list().unwrap().into_iter().find(|it| it.name == "archive");
+            let committed = cursor.and_then(|it| it.committed);
+            let retained = committed.filter(|it| it.seq().get() >= state.first_seq);
+            assert!(retained.is_none_or(is_stored), "5: a cursor is ahead of the archive");
+        }
     }
 
     /// Starts or continues a task that works on the archive beside its archivers.
@@ -246,7 +254,7 @@ impl World {
     }
 
     pub(super) fn follow_archive(&mut self) {
-        let before = self.is_verbose.then(|| self.show(STANDBY)).unwrap_or_default();
+        let before = self.show(STANDBY);
         let outcome = self.run(STANDBY, |world| {
             let Role::Standby(standby) = &mut world.machines[STANDBY].role else { unreachable!() };
             now(standby.catch_up())
@@ -301,7 +309,7 @@ impl World {
             self.start_archiver(leader, source, take_over);
             self.poll_archiver(leader, 10_000)
         });
-        let Machine { tip, first, .. } = self.machines[leader];
+        let tip = self.machines[leader].tip;
         let last = self.tree[tip].seq;
         if archived.is_none() {
             // Only its history relates a restored log to the archive.
@@ -315,7 +323,7 @@ impl World {
             self.follow_archive();
             let standby = self.machines[STANDBY].tip;
             // A standby that is only ahead waits.
-            if self.tree.has(standby, tip) || last < first {
+            if self.tree.has(standby, tip) || end.is_none() {
                 return;
             }
         }
