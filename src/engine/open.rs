@@ -334,6 +334,8 @@ fn assemble<Q: IoQueue>(
         // A linked pair that the user asked for applies to every batch.
         inline: options.inline
             && [options.strategy, Some(backend.strategy)] != [Some(Strategy::LinkedFsync); 2],
+        // Under a model checker a timer could hide a lost wake-up.
+        sync_after: options.sync_after.filter(|_| has_thread && !cfg!(ringwal_model)),
     };
     let (sender, controls) = unbounded();
     let mut queue = WriteQueue::new(limits, durable_seq + 1);

@@ -76,6 +76,7 @@ pub(crate) struct LogOptions {
     pub(crate) batch_bytes: usize,
     pub(crate) batch_records: usize,
     pub(crate) batch_delay: Duration,
+    pub(crate) sync_after: Option<Duration>,
     pub(crate) note_after: Option<Duration>,
     pub(crate) stall: StallOptions,
     pub(crate) queue_bytes: usize,
@@ -123,12 +124,11 @@ impl LogOptions {
             });
         }
         let bounds = Duration::from_millis(10)..=Duration::from_secs(3600);
-        if self.note_after.is_some_and(|pause| !bounds.contains(&pause)) {
-            return Err(Error::Option {
-                name: "note_after",
-                value: format!("{:?}", self.note_after),
-                expected: "none, or 10 ms to 1 h".to_owned(),
-            });
+        for (name, time) in [("sync_after", self.sync_after), ("note_after", self.note_after)] {
+            if time.is_some_and(|time| !bounds.contains(&time)) {
+                let expected = "none, or 10 ms to 1 h".to_owned();
+                return Err(Error::Option { name, value: format!("{time:?}"), expected });
+            }
         }
         self.retention.validate(self.identity.kind)
     }
@@ -194,6 +194,7 @@ impl Builder {
                 batch_bytes: MIB as usize,
                 batch_records: 65_536,
                 batch_delay: Duration::ZERO,
+                sync_after: Some(Duration::from_millis(200)),
                 note_after: Some(Duration::from_secs(1)),
                 stall: StallOptions::DEFAULT,
                 queue_bytes: 16 * MIB as usize,
@@ -283,6 +284,16 @@ impl Builder {
     /// in flight, and [`gather`](Self::gather) adds an adaptive delay.
     pub fn batch_delay(mut self, delay: Duration) -> Builder {
         self.options.batch_delay = delay;
+        self
+    }
+
+    /// How long a record with [`Durability::Written`] or [`Durability::Queued`] stays written
+    /// before the log starts a sync in the background, 10 ms to 1 h; 200 ms by default. Tails,
+    /// consumers, followers and archives see only durable records, so this bounds their lag. With
+    /// `None`, such records wait for a flush, a synced append, a new segment or the close.
+    #[doc(alias("sync_interval", "flush_interval"))]
+    pub fn sync_after(mut self, delay: Option<Duration>) -> Builder {
+        self.options.sync_after = delay;
         self
     }
 

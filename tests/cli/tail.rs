@@ -108,11 +108,13 @@ fn damage_hides_neither_the_last_records_behind_it_nor_those_before_it() {
 #[test]
 fn tail_explains_why_it_withholds_records_that_are_written_but_not_durable() {
     let (_parent, dir) = new_dir();
-    let mut writer = Writer::start(&["append", "--acks", "--durability", "written"], &dir);
+    let args = ["append", "--acks", "--durability", "written", "--sync-after", "none"];
+    let mut writer = Writer::start(&args, &dir);
     writer.send(b"1\n2\n");
     writer.read_acks(2);
     let assert_explains = |message: &str| {
-        let parts = ["records 1 to 2", "not known to be durable", "`written`", "ringwal dump"];
+        let parts =
+            ["records 1 to 2", "not known to be durable", "confirms a sync", "ringwal dump"];
         assert!(parts.iter().all(|part| message.contains(part)), "{message}");
     };
     let output = run(&["tail"], &dir);

@@ -39,7 +39,7 @@ fn every_form_of_append_stores_its_records_in_order() -> Result<()> {
     assert_eq!(log.append_with("a", Synced)?, log.durable_seq());
     let commit = log.append_commit("b")?;
     assert!(commit.is_done());
-    assert_eq!((log.written_seq(), log.durable_seq()), (seq(2), seq(1)));
+    assert_eq!((log.written_seq(), log.metrics().synced_batches), (seq(2), 1));
     assert_eq!(log.read(commit.record_ref())?.data(), b"b");
     assert_eq!(log.append_commit_with("c", Synced)?.seq(), log.durable_seq());
     assert_eq!(log.append_async_with("d", Synced)?.wait()?, log.durable_seq());

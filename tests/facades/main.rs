@@ -8,5 +8,6 @@ mod datawal;
 mod events;
 mod first_release;
 mod kv;
+mod periodic_sync;
 mod shipping;
 mod streams;

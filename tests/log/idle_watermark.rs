@@ -69,7 +69,7 @@ fn without_notes_the_last_record_of_a_killed_log_has_no_witness() {
 fn what_was_cut_off_or_is_not_durable_is_not_noted() {
     let dir = tempfile::tempdir().unwrap();
     let pause = Some(Duration::from_millis(10));
-    let log = Log::builder(dir.path()).note_after(pause).open().unwrap();
+    let log = Log::builder(dir.path()).note_after(pause).sync_after(None).open().unwrap();
     for _ in 0..4 {
         log.append("x").unwrap();
     }

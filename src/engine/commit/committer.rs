@@ -34,6 +34,7 @@ mod failure;
 mod in_flight;
 mod memory;
 mod outcome;
+mod periodic_sync;
 mod replacement;
 mod segments;
 mod shutdown;
@@ -45,7 +46,7 @@ use std::collections::HashMap;
 use std::ops::Deref;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use slab::Slab;
 
@@ -91,6 +92,8 @@ pub(crate) struct Config {
     pub(crate) durable_seq: u64,
     /// Appenders may lead.
     pub(crate) inline: bool,
+    /// See [`periodic_sync`].
+    pub(crate) sync_after: Option<Duration>,
 }
 
 /// The state that the handles of a log share with its ring thread.
@@ -233,6 +236,10 @@ pub(crate) struct Committer {
     /// The watermark in `state` is current, so the ring thread has no timer to write it. The next
     /// inline commit must wake that thread.
     pub(crate) wake_for_watermark: bool,
+    /// When the written watermark last advanced.
+    pub(crate) written_at: Instant,
+    /// See [`periodic_sync`].
+    sync_due_at: Option<Instant>,
     notifications: Notifications,
     /// Selects batches for the sparse index.
     place_step: PlaceStep,
@@ -260,6 +267,8 @@ impl Committer {
             is_full: false,
             files_made: (0, 0),
             wake_for_watermark: false,
+            written_at: now(),
+            sync_due_at: None,
             notifications: Notifications::default(),
             place_step: PlaceStep::default(),
             spare_gate: SpareGate::default(),
@@ -427,6 +436,7 @@ impl Committer {
         if let Some((written, durable)) = reached {
             self.publish(shared, written, durable, at);
         }
+        let starts_sync_timer = self.start_sync_timer(at);
         // Only the ring thread submits the outbox, and a leader would keep it from the lock for a
         // whole flush.
         let may_pass = may_pass && self.outbox.is_empty();
@@ -452,7 +462,7 @@ impl Committer {
         // The ring thread is responsible for whatever no leader was appointed for.
         let needs_ring = next.is_none() && !queue.is_empty();
         let next_is_full = needs_ring && queue.front_is_full();
-        let needs_timer = self.memory.observe(shared, queue.bursts);
+        let needs_timer = self.memory.observe(shared, queue.bursts) || starts_sync_timer;
         let needs_ring =
             needs_ring || needs_timer || !self.outbox.is_empty() || self.wants_spare(&queue);
         drop(queue);
@@ -465,6 +475,9 @@ impl Committer {
         let watermarks = &shared.watermarks;
         if (written, durable) == (watermarks.written(), watermarks.durable()) {
             return;
+        }
+        if written != watermarks.written() {
+            self.written_at = completed_at;
         }
         watermarks.publish(written, durable);
         self.notifications.completed_at = Some(completed_at);

@@ -240,6 +240,11 @@ impl Pipeline {
         self.sync_target = self.sync_target.max(seq);
     }
 
+    /// Whether some written records are not durable, and no requested sync is pending.
+    pub(crate) fn lacks_sync_request(&self) -> bool {
+        self.written_seq > self.durable_seq && self.sync_target <= self.durable_seq
+    }
+
     /// Marks the active segment as complete, so that it will be sealed.
     pub(crate) fn retire(&mut self) {
         if let Some(segment) = self.segments.back_mut() {
@@ -408,6 +413,10 @@ impl Pipeline {
             && segment.syncing_since.is_none()
             && !segment.retired;
         is_idle.then_some(segment.file)
+    }
+
+    pub(crate) fn written_seq(&self) -> u64 {
+        self.written_seq
     }
 
     pub(crate) fn durable_seq(&self) -> u64 {

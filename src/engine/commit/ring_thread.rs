@@ -21,15 +21,12 @@ use std::time::{Duration, Instant};
 use crate::engine::commit::committer::{Committer, Shared};
 use crate::engine::commit::ring_thread::control::Control;
 use crate::engine::commit::ring_thread::spin::Spin;
-use crate::engine::commit::ring_thread::watermark_writer::WatermarkWriter;
+use crate::engine::commit::ring_thread::watermark_writer::{BUSY_RETRY, WatermarkWriter};
 use crate::error::{Error, Result};
 use crate::io::{Completion, IoQueue, LockGuard};
 use crate::mutation::mutated;
 use crate::sync::channel::{Receiver, Sender, bounded};
 use crate::sync::now;
-
-/// How long a due watermark write is postponed while I/O is in flight.
-const BUSY_RETRY: Duration = Duration::from_millis(100);
 
 pub(crate) struct RingThread<Q> {
     shared: Arc<Shared>,
@@ -136,7 +133,7 @@ impl<Q: IoQueue> RingThread<Q> {
         while let Ok(control) = self.controls.try_recv() {
             self.serve(&mut committer, control);
         }
-        let not_before = committer.dispatch(&shared);
+        let not_before = earlier(committer.dispatch(&shared), committer.sync_due_at());
         let watermark_due_at = self.watermark_due_at(&mut committer);
         // Under a model checker a timer could hide a lost wake-up.
         let has_timers = self.has_thread && !cfg!(ringwal_model);
@@ -194,11 +191,10 @@ impl<Q: IoQueue> RingThread<Q> {
         if !self.has_thread || committer.is_stopping() || self.queue_lost {
             return None;
         }
-        let now = now();
-        let at = self.watermark_writer.due_at(committer.durable_seq(), now);
+        let at = self.watermark_writer.due_at(committer.durable_seq(), committer.written_at);
         committer.wake_for_watermark =
             at.is_none() && (self.watermark_writer.is_on() || mutated("wake_for_no_note"));
-        at.map(|at| if committer.is_busy() { at.max(now + BUSY_RETRY) } else { at })
+        at.map(|at| if committer.is_busy() { at.max(now() + BUSY_RETRY) } else { at })
     }
 
     /// Handles a failure of the I/O queue itself: operations in flight will never complete.

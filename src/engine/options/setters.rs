@@ -37,6 +37,8 @@ macro_rules! engine_setters {
             first_segment_bytes(bytes: u64);
             /// The minimum number of preallocated segments.
             spare_segments(count: usize);
+            /// The time after which a written record is synced in the background.
+            sync_after(delay: Option<std::time::Duration>);
             /// The idle time after which the durable watermark is stored.
             note_after(pause: Option<std::time::Duration>);
             /// An application-defined label.

@@ -391,7 +391,7 @@ impl At<'_> {
     /// use ringwal::{Durability, Log};
     ///
     /// let dir = tempfile::tempdir()?;
-    /// let log = Log::open(dir.path().join("log"))?;
+    /// let log = Log::builder(dir.path().join("log")).sync_after(None).open()?;
     /// log.append("one")?;
     /// log.at(Durability::Written).append("two")?;
     /// assert_eq!(log.reader()?.count(), 1);

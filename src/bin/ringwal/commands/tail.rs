@@ -37,9 +37,8 @@ Examples:
   ringwal tail /var/lib/app/log --consumer audit       # what is new since the last such call
 
 Only durable records are printed. A record appears once the writer has synced it and has then
-written another batch, been idle for a second, or closed the log. A writer at `written` or `queued`
-durability syncs only to flush, rotate or close. Standard error names the records that are withheld;
-`ringwal dump` prints them.
+written another batch, been idle for a second, or closed the log. By default, that takes about a
+second at most. Standard error names the records that are withheld; `ringwal dump` prints them.
 
 With --follow, the exit code is 1 if the log is deleted, moved, replaced or rolled back.
 
@@ -234,9 +233,8 @@ impl Silence {
             };
             return format!(
                 "{records} written but not known to be durable yet; `ringwal dump` prints such \
-                 records, tail waits until the writer confirms a sync. A writer at `written` or \
-                 `queued` durability syncs only to flush, rotate or close; after a crash, open the \
-                 log again"
+                 records, tail waits until the writer confirms a sync, by default within about a \
+                 second. If the writer has crashed, open the log again"
             );
         }
         let action = if args.follow { "waiting for" } else { "nothing to print from" };

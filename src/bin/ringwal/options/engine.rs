@@ -9,6 +9,7 @@ use ringwal::io::Strategy;
 use ringwal::replication::ShardId;
 use ringwal::{BackendKind, Blocks, Builder, Durability, Log, RecoveryPolicy};
 
+use crate::options::consumer_limits::{Limit, parse_idle};
 use crate::options::parse::{MICROSECOND, parse_bytes, parse_size, parse_whole};
 
 /// The engine options, for the commands that open a log for writing.
@@ -69,6 +70,10 @@ pub(crate) struct EngineArgs {
     /// When a record is acknowledged.
     #[arg(long, value_enum, default_value_t = DurabilityArg::Synced)]
     durability: DurabilityArg,
+    /// How long a record at written or queued durability waits for a background sync, or none
+    /// [default: 200ms].
+    #[arg(long, value_name = "DURATION|none", value_parser = parse_idle)]
+    sync_after: Option<Limit<Duration>>,
     /// Bypass the page cache where the file system allows it [default: true].
     #[arg(long, value_name = "BOOL", action = clap::ArgAction::Set)]
     direct_io: Option<bool>,
@@ -230,6 +235,7 @@ impl EngineArgs {
         builder = given(builder, self.batch_records, Builder::batch_records);
         let batch_delay = self.batch_delay_us.map(Duration::from_micros);
         builder = given(builder, batch_delay, Builder::batch_delay);
+        builder = given(builder, self.sync_after.map(|it| it.0), Builder::sync_after);
         builder = given(builder, self.gather, Builder::gather);
         builder = given(builder, self.inline, Builder::inline);
         builder = given(builder, self.queue_bytes, Builder::queue_bytes);

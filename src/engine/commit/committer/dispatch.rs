@@ -18,6 +18,7 @@ impl Committer {
         if self.failure.is_some() {
             return None;
         }
+        self.sync_if_due(now);
         loop {
             self.start_actions();
             let mut queue = shared.queue();

@@ -3,7 +3,7 @@
 //! Recovery proves that a batch was acknowledged by what was written after it. Nothing follows the
 //! last batch of a log that was not closed, so damage to it looks like a torn write. The ring
 //! thread therefore stores the watermark after a pause, and from then on recovery detects damage to
-//! any record up to it.
+//! any record up to it. A tail in another process needs the same proof.
 //!
 //! Each pause costs one write and one sync of one slot. While the stored watermark is current the
 //! ring thread has no timer for it, so the next inline commit wakes that thread.
@@ -19,15 +19,18 @@ use crate::engine::manifest::state_file::StateFile;
 use crate::error::Error;
 use crate::format::State;
 use crate::mutation::mutated;
-use crate::sync::Mutex;
+use crate::sync::{Mutex, now};
+
+/// How long a due write is postponed while I/O is in flight or `state` is locked.
+pub(super) const BUSY_RETRY: Duration = Duration::from_millis(100);
 
 pub(crate) struct WatermarkWriter {
     state: Arc<Mutex<StateFile>>,
     /// The length of the pause; `None` disables the writer.
     after: Option<Duration>,
     stored_seq: u64,
-    /// The last observed watermark, and when it was first observed.
-    seen: Option<(u64, Instant)>,
+    /// The earliest time for another attempt, if the last one stored nothing.
+    retry_at: Option<Instant>,
 }
 
 impl WatermarkWriter {
@@ -36,7 +39,7 @@ impl WatermarkWriter {
         after: Option<Duration>,
         stored: u64,
     ) -> WatermarkWriter {
-        WatermarkWriter { state, after, stored_seq: stored, seen: None }
+        WatermarkWriter { state, after, stored_seq: stored, retry_at: None }
     }
 
     /// Whether the ring thread must learn of newly durable records.
@@ -44,26 +47,26 @@ impl WatermarkWriter {
         self.after.is_some()
     }
 
-    /// When the write is due, or `None` if `state` already has `durable_seq`.
-    pub(crate) fn due_at(&mut self, durable_seq: u64, now: Instant) -> Option<Instant> {
+    /// When the write is due, or `None` if `state` already has `durable_seq`. The last batch was
+    /// written at `written_at`.
+    pub(crate) fn due_at(&mut self, durable_seq: u64, written_at: Instant) -> Option<Instant> {
         let after = self.after?;
         if durable_seq <= self.stored_seq {
             // A truncation may have lowered the watermark.
             self.stored_seq = self.stored_seq.min(durable_seq);
             return None;
         }
-        let (_, since) = *self.seen.insert(match self.seen {
-            Some((seq, since)) if seq == durable_seq => (seq, since),
-            _ => (durable_seq, now),
-        });
-        Some(since + after)
+        // The pause counts from the last write, not from the last sync, so that the wait for a
+        // periodic sync does not add to it. Any later write would state the watermark itself.
+        Some(written_at + after).max(self.retry_at)
     }
 
-    /// Writes the watermark. If another thread is updating `state`, skips the write: that update
-    /// stores the watermark too.
+    /// Writes the watermark, unless another thread has locked `state`.
     pub(crate) fn write(&mut self, shared: &Shared) {
-        self.seen = None;
-        let Some(mut file) = self.state.try_lock() else { return };
+        let Some(mut file) = self.state.try_lock() else {
+            self.retry_at = Some(now() + BUSY_RETRY);
+            return;
+        };
         if shared.check().is_err() || file.require_generations().is_err() {
             self.after = None;
             return;
@@ -76,7 +79,7 @@ impl WatermarkWriter {
             let written = file.write(state);
             let is_refused = matches!(written, Err(Error::NoSpace { .. }));
             if is_refused && !mutated("end_for_a_note") {
-                // Retry after the next pause.
+                self.retry_at = self.after.map(|pause| now() + pause);
                 shared.metrics().notes_refused += 1;
                 return;
             }

@@ -18,7 +18,11 @@ const LONG: Duration = Duration::from_secs(60);
 
 fn builder(dir: &Path) -> Builder {
     // Without idle watermark writes, only later writes prove a record durable.
-    Log::builder(dir).backend(BackendKind::Std).segment_bytes(8192).note_after(None)
+    Log::builder(dir)
+        .backend(BackendKind::Std)
+        .segment_bytes(8192)
+        .note_after(None)
+        .sync_after(None)
 }
 
 fn append(log: &Log, seqs: std::ops::RangeInclusive<u64>) {
