@@ -8,6 +8,7 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::task::{Context, Poll};
 use std::thread::JoinHandle;
+use std::time::{Duration, Instant};
 
 use crossbeam_channel::{Receiver, RecvTimeoutError, Sender, TrySendError, bounded};
 
@@ -22,6 +23,9 @@ use crate::{Error, Log, Result};
 /// The most compactor rounds that one refused write waits for. Other writers can keep compaction
 /// busy indefinitely while this write is too large for the disk.
 const DISK_FULL_ROUNDS_MAX: u32 = 16;
+
+/// The longest time between two rounds.
+const POLL: Duration = Duration::from_secs(1);
 
 /// Where automatic compaction runs.
 #[derive(Clone, Copy, Debug)]
@@ -271,14 +275,18 @@ impl Drop for StopGuard<'_> {
 
 fn run(store: &impl Compact, woken: &Receiver<()>, scheduler: &mut Scheduler) {
     let _guard = StopGuard(&store.space().throttle);
-    let mut deferred_until = None;
+    let mut deferred_until: Option<Instant> = None;
     loop {
-        let waited = match deferred_until {
-            Some(end) => woken.recv_deadline(end),
-            None => woken.recv().map_err(RecvTimeoutError::from),
-        };
+        // Only writers wake this thread, but work also arises without them: garbage from before the
+        // open, a seal or a delete that completes later, a consumer that commits in another
+        // process. A round that finds nothing to do reads a few counters, so poll for all of these.
+        let poll_at = Instant::now() + POLL;
+        let waited = woken.recv_deadline(deferred_until.map_or(poll_at, |end| end.min(poll_at)));
         if waited == Err(RecvTimeoutError::Disconnected) || store.is_closing() {
             return;
+        }
+        if waited.is_err() {
+            scheduler.detect_pause(store);
         }
         deferred_until = scheduler.round(store);
     }
@@ -299,7 +307,6 @@ fn block_on<T>(future: impl Future<Output = T>) -> T {
 mod tests {
     use std::sync::mpsc::channel;
     use std::task::{Wake, Waker};
-    use std::time::Duration;
 
     use super::*;
     use crate::BackendKind;

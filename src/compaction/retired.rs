@@ -69,7 +69,7 @@ impl Retired {
     }
 
     /// Whether a retired segment remains that no pin needs. A consumer may need it.
-    pub(crate) fn has_unpinned(&self) -> bool {
+    fn has_unpinned(&self) -> bool {
         let needed_from = self.segments.lock().needed_from();
         self.log.segments().get(1).is_some_and(|second| second.first_seq <= needed_from)
     }

@@ -13,9 +13,6 @@ const BACKOFF: Duration = Duration::from_secs(1);
 /// The backoff doubles this many times, to about four minutes.
 const BACKOFF_DOUBLINGS_MAX: u32 = 8;
 
-/// How often the compactor checks whether consumers have released retired segments.
-const CONSUMER_POLL: Duration = Duration::from_secs(1);
-
 /// A log that is compacted automatically.
 pub(crate) trait Compact: Send + Sync + 'static {
     fn space(&self) -> &Space;
@@ -29,6 +26,9 @@ pub(crate) trait Compact: Send + Sync + 'static {
     fn is_due(&self, pressure: Pressure) -> bool;
 
     fn compact_under(&self, pressure: Pressure) -> Result<()>;
+
+    /// Called once when writes have paused, for work that they would otherwise cause.
+    fn on_pause(&self) {}
 }
 
 /// The error of the last attempt, if it failed.
@@ -70,10 +70,13 @@ pub(super) struct Scheduler {
     is_space_low: bool,
     /// The counts of prepared and of refused spare segments at the last round.
     spares: (u64, u64),
+    /// The end of the log at the last poll, and at the last pause.
+    polled_seq: Seq,
+    paused_seq: Seq,
 }
 
 impl Scheduler {
-    /// Handles one wakeup. Returns when to call again, if a backoff or a consumer defers work.
+    /// Handles one wakeup. Returns when to call again, if a backoff defers work.
     pub(super) fn round(&mut self, store: &impl Compact) -> Option<Instant> {
         let space = store.space();
         self.is_disk_full |= space.throttle.begin_round();
@@ -91,9 +94,17 @@ impl Scheduler {
             }
         }
         space.throttle.end_round();
-        // Nothing wakes the compactor when a consumer commits.
-        let poll_at = space.retired.has_unpinned().then(|| Instant::now() + CONSUMER_POLL);
-        deferred_until.into_iter().chain(poll_at).min()
+        deferred_until
+    }
+
+    /// Called after a while without a wakeup. Tells the store if writes have paused.
+    pub(super) fn detect_pause(&mut self, store: &impl Compact) {
+        let appended_seq = store.space().log.appended_seq();
+        if std::mem::replace(&mut self.polled_seq, appended_seq) == appended_seq
+            && std::mem::replace(&mut self.paused_seq, appended_seq) != appended_seq
+        {
+            store.on_pause();
+        }
     }
 
     /// The end of the backoff, if it applies to this round.

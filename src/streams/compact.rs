@@ -112,6 +112,18 @@ impl Shared {
         Ok(done)
     }
 
+    /// Seals the active segment if it is then worth compacting.
+    fn seal_if_worthwhile(&self, pressure: Pressure) -> Result<()> {
+        let live_in = |segment| {
+            self.live_in(&(segment..=segment)).iter().map(|found| found.slot.record_bytes()).sum()
+        };
+        // The first test is optimistic, and usually saves the second one's scan of all streams.
+        if self.is_worth_sealing(pressure, |_| 0) && self.is_worth_sealing(pressure, live_in) {
+            self.log.rotate()?;
+        }
+        Ok(())
+    }
+
     /// How many of the segments one scan can cover.
     fn scan_len(&self, segments: &[Segment]) -> usize {
         let (accounts, mut sum) = (self.accounts.lock(), 0);
@@ -308,20 +320,20 @@ impl Compact for Shared {
         let pressure =
             if mutated("streams_compact_at_any_price") { Pressure::DiskFull } else { pressure };
         !self.worth_compacting(pressure).is_empty()
-            || pressure == Pressure::DiskFull && self.is_worth_sealing(|_| 0)
+            || pressure == Pressure::DiskFull && self.is_worth_sealing(pressure, |_| 0)
     }
 
     fn compact_under(&self, pressure: Pressure) -> Result<()> {
-        let live_in = |segment| {
-            self.live_in(&(segment..=segment)).iter().map(|found| found.slot.record_bytes()).sum()
-        };
-        if pressure == Pressure::DiskFull
-            && self.worth_compacting(pressure).is_empty()
-            && self.is_worth_sealing(live_in)
-        {
-            self.log.rotate()?;
+        if pressure == Pressure::DiskFull && self.worth_compacting(pressure).is_empty() {
+            self.seal_if_worthwhile(pressure)?;
         }
         self.compact(pressure).map(drop)
+    }
+
+    fn on_pause(&self) {
+        // No write will fill the active segment. A rotation fails only if the log is closed or
+        // poisoned, which every later call reports.
+        let _: Result<()> = self.seal_if_worthwhile(Pressure::Normal);
     }
 }
 

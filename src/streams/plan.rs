@@ -49,14 +49,18 @@ impl Shared {
         len
     }
 
-    /// Whether a full disk could be relieved by sealing the unsealed segments, given their live
-    /// bytes. On a disk of few segments, most garbage can be in the active one.
-    pub(crate) fn is_worth_sealing(&self, live_in: impl Fn(Seq) -> u64) -> bool {
+    /// Whether the unsealed segments would be worth compacting, given their live bytes. In a log of
+    /// few segments, most garbage can be in the active one.
+    pub(crate) fn is_worth_sealing(
+        &self,
+        pressure: Pressure,
+        live_in: impl Fn(Seq) -> u64,
+    ) -> bool {
         let mut usage = self.sealed_usage();
         let (sealed, last) = (usage.len(), usage.last().map(|(segment, _)| segment.first_seq));
         let unsealed = self.space.segments().into_iter().filter(|it| Some(it.first_seq) > last);
         usage.extend(unsealed.map(|segment| (segment, live_in(segment.first_seq))));
-        self.prefix_len(&usage, Pressure::DiskFull) > sealed
+        self.prefix_len(&usage, pressure) > sealed
     }
 
     /// Whether compaction needs these changes in order to free space: either nothing is worth

@@ -7,6 +7,7 @@ mod consumers;
 mod datawal;
 mod events;
 mod first_release;
+mod idle_compaction;
 mod kv;
 mod periodic_sync;
 mod shipping;
