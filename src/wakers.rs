@@ -9,6 +9,8 @@
 //!    wait for something that only this thread can do.
 //! 4. Each future holds the key of its waker, so a dropped future removes only its own waker.
 
+pub(crate) mod budget;
+
 use std::num::NonZeroU32;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;

@@ -5,6 +5,7 @@ use crate::kv::DataWalBuilder;
 use crate::kv::index::{KeyHash, Newest};
 use crate::kv::write::{Write, WriteOp};
 use crate::kv::{DataWal, WriteBatch, record};
+use crate::wakers::budget::cooperate;
 use crate::wakers::may_block;
 use crate::{Commit, Durability, Error, Records, Result};
 
@@ -257,6 +258,7 @@ impl At<'_> {
     pub async fn write_async(self, batch: &WriteBatch) -> Result<()> {
         self.durability.require_written()?;
         if batch.is_empty() {
+            cooperate().await;
             return self.wal.store.check_usable();
         }
         self.apply_async(&self.changes(&&batch.records, &self.ops(batch))).await.map(drop)
@@ -287,6 +289,7 @@ impl At<'_> {
     /// As [`submit`](Self::submit).
     pub async fn submit_async(self, batch: &WriteBatch) -> Result<Commit> {
         self.durability.require_written()?;
+        cooperate().await;
         let (store, ops, records) = (&*self.wal.store, self.ops(batch), &batch.records);
         let write = self.changes(&records, &ops);
         let attempt = || store.submit_async(&write);

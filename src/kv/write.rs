@@ -14,6 +14,7 @@ use crate::kv::index::{Index, IndexEntry, KeyHash, Newest, PendingWrite};
 use crate::kv::store::Store;
 use crate::kv::write_gate::GateWaiter;
 use crate::mutation::mutated;
+use crate::wakers::budget::cooperate;
 use crate::wakers::may_block;
 use crate::{Admission, Admitted, Attempted, Commit, Durability, Payload, Purpose, Queued};
 use crate::{Error, Records, Result};
@@ -137,6 +138,7 @@ impl Store {
             if write.must_sync_if_skipped() {
                 self.log.flush_async().await?;
             }
+            cooperate().await;
             return Ok(Newest::Absent);
         };
         commit.await?;

@@ -12,6 +12,7 @@ use crate::streams::open::OpenStreams;
 use crate::streams::shared::{Shared, StreamCell};
 use crate::streams::write::Write;
 use crate::streams::{Stream, StreamBatch, StreamId, StreamsBuilder, StreamsStats};
+use crate::wakers::budget::cooperate;
 use crate::{Backend, BackupReport, Commit, Durability, Error, Metrics, Recovery, Result};
 
 /// An open log of streams; see [the module](crate::streams).
@@ -78,7 +79,8 @@ impl Streams {
 
     /// Returns a handle whose changes, and those of its streams, are acknowledged at another
     /// durability. With [`Durability::Written`], a change requests no sync: it survives a process
-    /// crash, and becomes durable with the next sync. `Queued` is treated as `Written`.
+    /// crash, and becomes durable with the next sync, at the latest after
+    /// [`sync_after`](crate::Builder::sync_after). `Queued` is treated as `Written`.
     ///
     /// ```
     /// use ringwal::Durability;
@@ -149,6 +151,7 @@ impl Streams {
     ///
     /// As [`submit`](Self::submit).
     pub async fn submit_async(&self, batch: &StreamBatch) -> Result<Commit> {
+        cooperate().await;
         let streams = self.streams_of(batch)?;
         Ok(self.open.submit_async(&writes(&streams, batch), self.durability).await?.1)
     }

@@ -12,6 +12,7 @@ use crate::streams::shared::StreamCell;
 use crate::streams::state::{Bounds, Change};
 use crate::streams::write::Write;
 use crate::streams::{Entries, Entry, StreamId};
+use crate::wakers::budget::cooperate;
 use crate::{Commit, Durability, Error, Result};
 
 /// One stream of a log: records with consecutive indexes starting at 0, and user metadata.
@@ -241,6 +242,7 @@ impl Stream {
     /// As [`truncate_before`](Self::truncate_before).
     pub async fn truncate_before_async(&self, index: u64) -> Result<()> {
         let change = &truncation_before(index)?;
+        cooperate().await;
         if index > self.range()?.start {
             let writes = [Write { stream: &self.cell, change }];
             drop(self.open.submit_async(&writes, self.durability).await?);

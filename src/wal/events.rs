@@ -123,7 +123,7 @@ impl<'a> Attempt<'_, 'a> {
         if let Some(mut window) = window {
             window.appended(new, &commit);
         }
-        let ticket = EventCommit { seq: commit.seq().get(), commit: Some(commit) };
+        let ticket = EventCommit::new(commit.seq().get(), Some(commit));
         Ok(Step::Taken(ticket, Some(admitted)))
     }
 
@@ -151,7 +151,7 @@ impl<'a> Attempt<'_, 'a> {
                 batch.push(event)?;
             }
             waiting.push((tickets.len(), is_new));
-            tickets.push(EventCommit { seq: DUPLICATE, commit: None });
+            tickets.push(EventCommit::new(DUPLICATE, None));
         }
         if batch.is_empty() {
             return Ok(Step::Taken(tickets, None));
@@ -167,7 +167,7 @@ impl<'a> Attempt<'_, 'a> {
         let mut next = commit.seqs().start().get();
         for (at, is_new) in waiting {
             let seq = if is_new { next } else { DUPLICATE };
-            tickets[at] = EventCommit { seq, commit: Some(commit.clone()) };
+            tickets[at] = EventCommit::new(seq, Some(commit.clone()));
             next += u64::from(is_new);
         }
         Ok(Step::Taken(tickets, Some(admitted)))
@@ -196,6 +196,6 @@ impl<'a> Attempt<'_, 'a> {
         } else {
             self.wal.log.sync_through(seq)?
         };
-        Ok(EventCommit { seq: DUPLICATE, commit })
+        Ok(EventCommit::new(DUPLICATE, commit))
     }
 }

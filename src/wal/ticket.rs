@@ -6,6 +6,7 @@ use std::time::Duration;
 
 #[cfg(doc)]
 use crate::Error;
+use crate::wakers::budget::YieldPoint;
 use crate::wakers::run_callback;
 use crate::{Commit, Result};
 
@@ -36,9 +37,14 @@ pub struct EventCommit {
     /// The commit of the event, or of a duplicate's original. `None` if the original already has
     /// the requested durability.
     pub(super) commit: Option<Commit>,
+    yield_point: YieldPoint,
 }
 
 impl EventCommit {
+    pub(super) fn new(seq: u64, commit: Option<Commit>) -> EventCommit {
+        EventCommit { seq, commit, yield_point: YieldPoint::default() }
+    }
+
     /// The sequence number of the event, or 0 for a duplicate. It is final only once the ticket is
     /// done.
     ///
@@ -112,7 +118,7 @@ impl Future for EventCommit {
         let seq = self.seq;
         match &mut self.commit {
             Some(commit) => Pin::new(commit).poll(context).map_ok(|_| seq),
-            None => Poll::Ready(Ok(seq)),
+            None => self.yield_point.poll(context).map(|()| Ok(seq)),
         }
     }
 }

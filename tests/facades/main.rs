@@ -3,6 +3,7 @@
 #![allow(clippy::unwrap_used, reason = "test helpers may panic")]
 
 mod consumers;
+mod cooperation;
 #[cfg(feature = "datawal")]
 mod datawal;
 mod events;

@@ -12,6 +12,7 @@ use crate::engine::commit::ring_thread::control::Control;
 use crate::error::Result;
 use crate::mutation::mutated;
 use crate::seq::Seq;
+use crate::wakers::budget::YieldPoint;
 use crate::wakers::{Key, may_block};
 
 /// The record that a caller waits for.
@@ -183,11 +184,12 @@ struct Durable<'a> {
     target: Target,
     latch: Option<Arc<Latch>>,
     key: Option<Key>,
+    yield_point: YieldPoint,
 }
 
 impl Durable<'_> {
     fn new(log: &Log, target: Target) -> Durable<'_> {
-        Durable { log, target, latch: None, key: None }
+        Durable { log, target, latch: None, key: None, yield_point: YieldPoint::default() }
     }
 
     /// The latch to wait on, or `None` if there is nothing to wait for.
@@ -211,7 +213,7 @@ impl Future for Durable<'_> {
         let wait = &mut *self;
         match wait.register() {
             Ok(Some(latch)) => latch.poll(Stage::Synced, context.waker(), &mut wait.key),
-            Ok(None) => Poll::Ready(Ok(())),
+            Ok(None) => wait.yield_point.poll(context).map(Ok),
             Err(error) => Poll::Ready(Err(error)),
         }
     }
@@ -269,7 +271,7 @@ mod tests {
     #[test]
     fn a_wait_for_a_future_record_survives_a_truncation() {
         let dir = tempfile::tempdir().unwrap();
-        let log = open(&dir);
+        let log = Log::builder(dir.path()).sync_after(None).open().unwrap();
         log.append("one").unwrap();
         log.append("two").unwrap();
         let mut waits = pin!(log.wait_durable_async(Seq::new(3)));

@@ -40,6 +40,7 @@ use crate::error::{Error, Result};
 use crate::mutation::mutated;
 use crate::seq::Seq;
 use crate::sync::now;
+use crate::wakers::budget::cooperate;
 use crate::wakers::may_block;
 
 /// A view of a log whose appends use a given [`Durability`]. Created by [`Log::at`].
@@ -202,6 +203,7 @@ impl<'a> At<'a> {
     /// As [`Log::reserve`].
     pub async fn reserve(&self, bytes: usize) -> Result<Permit<'a>> {
         let payload = Permit::payload_of(bytes, self.log.options())?;
+        cooperate().await;
         let mut waiter = Waiter::new(self.log.shared());
         let acquire = |queue: &mut WriteQueue, waiter_id| queue.acquire_permit(payload, waiter_id);
         let permit_bytes = poll_fn(|context| waiter.poll(context, acquire)).await?;

@@ -5,7 +5,7 @@ use std::future::Future;
 use std::ops::RangeInclusive;
 use std::pin::Pin;
 use std::sync::Arc;
-use std::task::{Context, Poll};
+use std::task::{Context, Poll, ready};
 use std::time::{Duration, Instant};
 
 use crate::engine::commit::latch::{Latch, Outcome, Stage};
@@ -16,6 +16,7 @@ use crate::engine::record::{CutEpoch, RecordRef};
 use crate::error::Result;
 use crate::seq::Seq;
 use crate::sync::now;
+use crate::wakers::budget::YieldPoint;
 use crate::wakers::{Key, run_callback};
 
 /// The ticket of an append: it has the sequence number at once, and completes when the record is
@@ -49,6 +50,7 @@ pub struct Commit {
     cuts: u16,
     /// Identifies its waker in the latch, once it has been polled.
     key: Option<Key>,
+    yield_point: YieldPoint,
 }
 
 /// Callers hold thousands of tickets and move each several times, so keep it small.
@@ -60,7 +62,8 @@ impl Commit {
     pub(crate) fn new(placed: Placed, records: u32, bytes: u32, stage: Option<Stage>) -> Commit {
         let Placed { first_seq, latch, segment, offset, cuts, role: _ } = placed;
         let (first_seq, segment) = (Seq::new(first_seq), Seq::new(segment));
-        Commit { first_seq, segment, offset, latch, records, bytes, stage, cuts, key: None }
+        let (key, yield_point) = (None, YieldPoint::default());
+        Commit { first_seq, segment, offset, latch, records, bytes, stage, cuts, key, yield_point }
     }
 
     /// A ticket for a watermark latch. It has no record position, so it must not reach users.
@@ -178,6 +181,10 @@ impl Future for Commit {
 
     fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Result<Seq>> {
         let commit = &mut *self;
+        // A ticket that has a key has yielded already, and so will one that is pending.
+        if commit.key.is_none() && !commit.is_pending() {
+            ready!(commit.yield_point.poll(context));
+        }
         match commit.stage {
             None => Poll::Ready(Ok(commit.seq())),
             Some(stage) => {

@@ -11,6 +11,7 @@ use crate::error::{Error, Result};
 use crate::io::Storage;
 use crate::seq::Seq;
 use crate::shard::ShardId;
+use crate::wakers::budget::spend;
 
 impl Tail {
     /// Fails as [`of_files`](Self::of_files) does if the log has no valid `state`.
@@ -46,6 +47,7 @@ impl Tail {
     /// Returns `first`, the record that the tail has just returned, and the rest of its batch.
     pub(crate) fn batch_from(&mut self, first: Record) -> Vec<Record> {
         let rest = self.reader.left_in_batch();
+        spend(rest);
         let mut batch = Vec::with_capacity(rest + 1);
         batch.push(first);
         for _ in 0..rest {

@@ -28,7 +28,7 @@ mod wakeup;
 
 use std::fmt;
 use std::sync::Arc;
-use std::task::{Context, Poll, Waker};
+use std::task::{Context, Poll, Waker, ready};
 use std::time::{Duration, Instant};
 
 use crate::engine::Log;
@@ -44,12 +44,16 @@ use crate::segment::name::state_name;
 use crate::seq::Seq;
 use crate::shard::ShardId;
 use crate::sync::{now, park_timeout, thread};
+use crate::wakers::budget::{YieldPoint, spend};
 use crate::wakers::{may_block, waker_of};
 
 use proof::Proof;
 pub(crate) use source::Span;
 use source::{Polled, Source, left_in_process};
 use wakeup::{DirWatcher, Sleeper};
+
+/// Reading this many bytes counts as one more async call.
+const BYTES_PER_CALL: usize = 16 << 10;
 
 /// Where a [`Tail`] begins.
 ///
@@ -133,6 +137,7 @@ pub struct Tail {
     /// The segment of the last record that was returned.
     segment: Seq,
     is_over: bool,
+    yield_point: YieldPoint,
 }
 
 impl Tail {
@@ -140,7 +145,8 @@ impl Tail {
         let sleeper = Arc::new(Sleeper::default());
         let waker = Waker::from(Arc::clone(&sleeper));
         let reader = source.reader(next);
-        Ok(Tail { reader, source, kind, sleeper, waker, segment: Seq::NONE, is_over: false })
+        let (segment, yield_point) = (Seq::NONE, YieldPoint::default());
+        Ok(Tail { reader, source, kind, sleeper, waker, segment, is_over: false, yield_point })
     }
 
     /// Follows a log on any storage, without its lock.
@@ -171,8 +177,9 @@ impl Tail {
     ///
     /// If the tail has no record to return and this is at least [`next_seq`](Self::next_seq), the
     /// tail is waiting for those records to become durable. A writer at
-    /// [`Durability::Written`](crate::Durability::Written) syncs only when it flushes, rotates or
-    /// closes the log. For a log in another process, the value is from the tail's last poll.
+    /// [`Durability::Written`](crate::Durability::Written) syncs them after
+    /// [`sync_after`](Builder::sync_after). For a log in another process, the value is from the
+    /// tail's last poll.
     pub fn written_seq(&self) -> Seq {
         self.source.written()
     }
@@ -359,9 +366,13 @@ impl Tail {
 
     /// Polls for the next record; `None` at the end.
     pub(crate) fn poll(&mut self, context: &Context<'_>) -> Poll<Option<Result<Record>>> {
+        ready!(self.yield_point.poll(context));
         loop {
             match self.read() {
-                Ok(Some(record)) => return Poll::Ready(Some(Ok(record))),
+                Ok(Some(record)) => {
+                    spend(record.data().len() / BYTES_PER_CALL);
+                    return Poll::Ready(Some(Ok(record)));
+                }
                 Ok(None) if self.is_over() => return Poll::Ready(None),
                 Ok(None) => {}
                 Err(error) => return Poll::Ready(Some(Err(error))),
