@@ -62,7 +62,8 @@ impl ShardRouter {
     ///
     /// [`ReplicationError::ShardCount`], before any shard is opened, if `dir` has another number of
     /// shards. A log with records and no label counts as one shard. [`Error::OtherLabel`] if `open`
-    /// did not set the label. Otherwise the first error of `open`.
+    /// did not set the label. [`Error::NotALog`], before any shard is opened, if one is missing
+    /// although a later one exists or another has records. Otherwise the first error of `open`.
     pub fn open<T>(
         self,
         dir: impl AsRef<Path>,
@@ -75,6 +76,8 @@ impl ShardRouter {
         {
             return Err(ReplicationError::ShardCount { path, found, wanted: self.count }.into());
         }
+        self.require_all(dir, wanted)?;
+        self.require_all(&dir.join(EVENTS_DIR), wanted)?;
         let mut shards = vec![open(ShardId::SINGLE, wanted)?];
         if let Some(path) = first_shard(dir) {
             let found = Log::builder(&path).consumers().identity()?.label;
@@ -86,6 +89,31 @@ impl ShardRouter {
             shards.push(open(ShardId(shard), wanted)?);
         }
         Ok(shards)
+    }
+
+    /// Fails if a shard has vanished from `dir`.
+    fn require_all(self, dir: &Path, label: [u8; LABEL_BYTES]) -> Result<()> {
+        let exists = |shard: &ShardId| dir.join(state_name(*shard)).exists();
+        let shards = (0..self.count).map(ShardId);
+        let Some(missing) = shards.clone().find(|shard| !exists(shard)) else { return Ok(()) };
+        // Shards are created in order, and the caller gets none until all exist. So a crash during
+        // the creation leaves only earlier shards, without records, and that may be completed.
+        for shard in shards.filter(exists) {
+            let log = Log::builder(dir).shard(shard).consumers();
+            let state = log.state()?;
+            let is_later = shard.get() > missing.get();
+            if state.label == label
+                && (is_later || state.first_seq > 1 || log.position(Seq::FIRST)?.is_some())
+            {
+                let (count, file) = (self.count, state_name(missing));
+                let reason = format!(
+                    "shard {missing} of {count} has vanished, with its file `{file}`; restore it \
+                     from a backup or a replica"
+                );
+                return Err(Error::NotALog { path: dir.to_path_buf(), reason });
+            }
+        }
+        Ok(())
     }
 }
 

@@ -13,3 +13,4 @@ mod kv;
 mod periodic_sync;
 mod shipping;
 mod streams;
+mod vanished;

@@ -11,7 +11,6 @@ use crate::clock::Clock;
 use crate::engine::Log;
 use crate::engine::maintenance::truncate::Truncated;
 use crate::engine::recovery::SegmentInfo;
-use crate::engine::recovery::snapshot::is_missing;
 use crate::error::Result;
 use crate::io::Access;
 use crate::mutation::mutated;
@@ -126,28 +125,28 @@ impl Log {
     /// The record after the expired segments that end before `max`. Seals the active segment if it
     /// is old enough, unless older segments are waiting to be freed.
     fn expired_before(&self, ages: &mut Ages, age: Duration, max: Seq) -> Result<Seq> {
-        self.find_expired(ages, age, max)?;
+        self.find_expired(ages, age, max);
         let is_waiting = ages.expired_before > self.first_seq();
         let active = self.shared().segments().last().filter(|it| it.last_seq == Seq::NONE).cloned();
         if let Some(active) = active.filter(|it| !is_waiting && it.first_seq < max)
-            && let Some(time_nanos) = self.batch_time(&active, active.first_seq)?
+            && let Some(time_nanos) = self.batch_time(&active, active.first_seq)
             && ages.is_older(time_nanos, (age / SEALS_PER_AGE).max(SEAL_MIN))
         {
             drop(self.inner.quiesce()?);
-            self.find_expired(ages, age, max)?;
+            self.find_expired(ages, age, max);
         }
         Ok(ages.expired_before)
     }
 
     /// Advances `ages` over the expired sealed segments that end before `max`.
-    fn find_expired(&self, ages: &mut Ages, age: Duration, max: Seq) -> Result<()> {
+    fn find_expired(&self, ages: &mut Ages, age: Duration, max: Seq) {
         let from = ages.expired_before;
         for segment in self.sealed_before(max).iter().filter(|it| it.last_seq >= from) {
             let time_nanos = match ages.last {
                 Some((first_seq, time_nanos)) if first_seq == segment.first_seq => Some(time_nanos),
-                _ => self.batch_time(segment, segment.last_seq)?,
+                _ => self.batch_time(segment, segment.last_seq),
             };
-            // A segment with damaged headers expires with the next one.
+            // A segment whose headers cannot be read expires with the next one.
             let Some(time_nanos) = time_nanos else { continue };
             ages.last = Some((segment.first_seq, time_nanos));
             if !ages.is_older(time_nanos, age) {
@@ -155,15 +154,17 @@ impl Log {
             }
             ages.expired_before = segment.last_seq.next();
         }
-        Ok(())
     }
 
     /// The time of the batch that has record `seq`, if the segment's headers lead to it.
-    fn batch_time(&self, segment: &SegmentInfo, seq: Seq) -> Result<Option<u64>> {
-        let file = match self.inner.storage.open(&segment.name, Access::Read) {
-            Err(error) if is_missing(&error) => return Ok(None),
-            opened => opened?,
-        };
+    fn batch_time(&self, segment: &SegmentInfo, seq: Seq) -> Option<u64> {
+        // An error must not end the round, or one unreadable file would suspend both limits. The
+        // segment then stays until a later one expires, which proves that it has expired too.
+        self.read_batch_time(segment, seq).ok().flatten()
+    }
+
+    fn read_batch_time(&self, segment: &SegmentInfo, seq: Seq) -> Result<Option<u64>> {
+        let file = self.inner.storage.open(&segment.name, Access::Read)?;
         let mut headers = Headers::new(self.options().shard.get(), None, segment.first_seq.get());
         while let Some((_, header)) = headers.next(&*file)? {
             if header.last_seq() >= seq.get() {

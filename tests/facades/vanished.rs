@@ -1,0 +1,52 @@
+//! A file that is gone or cannot be read costs only its own records.
+
+use std::fs;
+
+use ringwal::Log;
+use ringwal::replication::ShardRouter;
+
+#[test]
+fn a_vanished_shard_is_an_error_but_an_interrupted_creation_is_completed() {
+    for gone in 0..3 {
+        let dir = tempfile::tempdir().unwrap();
+        let router = ShardRouter::new(3).unwrap();
+        let open = |shard, label| Log::builder(dir.path()).shard(shard).label(label).open();
+        let interrupted = router.open(dir.path(), |shard, label| match shard.get() {
+            2 => Err(ringwal::Error::Closed),
+            _ => open(shard, label),
+        });
+        assert!(interrupted.is_err());
+        for log in router.open(dir.path(), open).unwrap() {
+            log.append("order").unwrap();
+            log.close().unwrap();
+        }
+        let shard_of =
+            |name: &str| name.strip_prefix("s0000").map_or(0, |it| it.as_bytes()[0] - b'0');
+        for name in support::files(dir.path()).iter().filter(|name| shard_of(name) == gone) {
+            fs::remove_file(dir.path().join(name)).unwrap();
+        }
+        let before = support::snapshot(dir.path());
+        let message = router.open(dir.path(), open).unwrap_err().to_string();
+        assert!(message.contains(&format!("shard {gone} of 3 has vanished")), "{message}");
+        assert!(support::snapshot(dir.path()) == before);
+    }
+}
+
+#[cfg(unix)]
+#[test]
+fn an_unreadable_segment_does_not_suspend_the_byte_limit() {
+    use ringwal::{Retention, Seq};
+
+    let dir = tempfile::tempdir().unwrap();
+    let retention = Retention::new().bytes(Retention::BYTES_MIN).beyond_checkpoint(true);
+    let retention = retention.age(std::time::Duration::from_hours(1));
+    let log = Log::builder(dir.path()).recycle_segments(0).retention(retention).open().unwrap();
+    (0..4).for_each(|_| _ = log.append([7; 50_000]).unwrap());
+    // Even root cannot open a link to itself.
+    let name = support::files(dir.path()).into_iter().filter(|it| it.ends_with(".seg")).nth(1);
+    let path = dir.path().join(name.unwrap());
+    fs::remove_file(&path).unwrap();
+    std::os::unix::fs::symlink(&path, &path).unwrap();
+    (0..40).for_each(|_| _ = log.append([7; 50_000]).unwrap());
+    assert!(log.apply_retention().unwrap().first_seq > Seq::new(20));
+}
