@@ -49,10 +49,7 @@ pub async fn run(args: NodeArgs) -> Result<(), Failure> {
         election_timeout_max: 1200,
         snapshot_policy: SnapshotPolicy::LogsSinceLast(2000),
         max_in_snapshot_log_to_keep: 500,
-        // A leader that resumes after a restart does not know the last committed entry, and could
-        // serve stale reads.
-        enable_leader_restore: Some(false),
-        ..Config::default()
+        ..ringwal_openraft::config()
     };
     let (config, group) = (Arc::new(config.validate()?), logs.group(GROUP)?);
     let raft = Raft::new(args.id, config, Peers::default(), group, machine.clone()).await?;

@@ -1,7 +1,8 @@
 //! The log store of a Raft cluster: openraft's
 //! [`RaftLogStorage`](openraft::storage::RaftLogStorage) on [`ringwal::streams`].
 //!
-//! All groups of a node are streams of one log, so their appends and votes share each sync.
+//! All groups of a node are streams of one log, so their appends and votes share each sync. Start
+//! from [`config`] instead of openraft's default `Config`, with which replicas can diverge.
 //!
 //! ```
 //! use openraft::storage::{RaftLogReader, RaftLogStorage};
@@ -15,6 +16,8 @@
 //! let dir = tempfile::tempdir()?;
 //! let logs = RaftLogs::open(dir.path().join("raft"))?; // one for the node
 //! let mut group = logs.group::<TypeConfig>(7)?; // one for each group: give it to `Raft::new`
+//!
+//! let config = ringwal_openraft::config().validate()?; // give this to `Raft::new` too
 //!
 //! let vote = openraft::Vote::new(3, 1);
 //! group.save_vote(&vote).await?; // durable now
@@ -38,9 +41,7 @@
 //! 5. After the first failed write or sync, every call fails with that cause, and openraft stops
 //!    the node. Reopening the log recovers what is on disk.
 //!
-//! `save_committed` returns before its write, which becomes durable with the next sync. Set
-//! [`enable_leader_restore`](openraft::Config::enable_leader_restore) to `Some(false)`, because a
-//! leader that resumes with an older committed position could serve stale reads.
+//! `save_committed` returns before its write, which becomes durable with the next sync.
 //!
 //! # Requirements
 //!
@@ -57,3 +58,20 @@ mod reader;
 pub use group::GroupLog;
 pub use logs::RaftLogs;
 pub use reader::GroupReader;
+
+/// openraft's default [`Config`](openraft::Config), except that a restarted leader must win an
+/// election: `enable_leader_restore` is `Some(false)`.
+///
+/// A leader sends entries to its followers while it syncs them. If it crashes before that sync and
+/// resumes in its old term, as openraft 0.10.0-alpha.37 does by default, it gives their log ids to
+/// other entries. Followers take equal ids for equal entries, so the replicas then differ without
+/// an error. Such a leader can also serve stale reads.
+///
+/// ```
+/// let config = openraft::Config { heartbeat_interval: 100, ..ringwal_openraft::config() };
+/// assert_eq!(config.validate()?.enable_leader_restore, Some(false));
+/// # Ok::<(), Box<dyn std::error::Error>>(())
+/// ```
+pub fn config() -> openraft::Config {
+    openraft::Config { enable_leader_restore: Some(false), ..openraft::Config::default() }
+}

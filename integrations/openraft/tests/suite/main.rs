@@ -10,6 +10,7 @@ use support::{Machine, TypeConfig};
 use tempfile::TempDir;
 
 mod groups;
+mod leader_crash;
 mod power_cuts;
 mod reopened;
 mod restart;
