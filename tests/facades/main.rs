@@ -3,10 +3,14 @@
 #![allow(clippy::unwrap_used, reason = "test helpers may panic")]
 
 mod consumers;
+mod cooperation;
 #[cfg(feature = "datawal")]
 mod datawal;
 mod events;
 mod first_release;
+mod idle_compaction;
 mod kv;
+mod periodic_sync;
 mod shipping;
 mod streams;
+mod vanished;
