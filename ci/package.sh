@@ -21,6 +21,23 @@ tar -xzf "$target/package/$crate.crate" -C "$target/package"
     CARGO_TARGET_DIR=$target/oldest cargo check --locked --all-features
 )
 
+say "the archive from its packaged files"
+cargo package --locked --allow-dirty --no-verify --quiet -p ringwal -p ringwal-archive
+archive=ringwal-archive-$(cargo pkgid -p ringwal-archive | sed 's/.*[#@]//')
+# Outside the repository, so that no path can lead back into it.
+outside=$(mktemp -d)
+trap 'rm -rf "$outside"' EXIT
+for name in "$crate" "$archive"; do tar -xzf "$target/package/$name.crate" -C "$outside"; done
+ls "$outside/$archive"/LICENSE-{APACHE,MIT}
+CARGO_TARGET_DIR=$target/packaged cargo check --all-features \
+    --manifest-path "$outside/$archive/Cargo.toml" \
+    --config "patch.crates-io.ringwal.path='$outside/$crate'"
+
+say "the archive from a git URL"
+CARGO_TARGET_DIR=$target/packaged cargo install --locked --debug --root "$outside" \
+    --git "file://$PWD" --rev "$(git rev-parse HEAD)" ringwal-archive
+"$outside/bin/ringwal-archive" --version
+
 say "documentation as on docs.rs"
 features=$(sed -n '/^\[package.metadata.docs.rs\]/,/^$/ s/^features = \[\(.*\)\]/\1/p' Cargo.toml)
 RUSTDOCFLAGS="--cfg docsrs -D warnings" CARGO_TARGET_DIR=$target/docsrs \

@@ -6,20 +6,25 @@
 //!
 //! `RINGWAL_BENCH_SECONDS` (4) is the length of each run of appends, and `RINGWAL_BENCH_MIB` (1024)
 //! the size of the log that is uploaded and restored. `TMPDIR` needs six times that size.
+//! `RINGWAL_BENCH_ENTRIES` (86400) is the number of small entries in the shorter of two restores.
+//! A setting of 0 skips its part.
 
 #[path = "../tests/command/server.rs"]
 mod server;
 
+use std::io::{Read, Write};
+use std::net::{Shutdown, TcpListener, TcpStream};
 use std::path::Path;
 use std::process::Stdio;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::mpsc;
+use std::sync::{Arc, mpsc};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use futures_util::{StreamExt, stream};
 use ringwal::{Log, Seq};
-use ringwal_archive::object_store::ObjectStoreExt;
+use ringwal_archive::object_store::memory::InMemory;
+use ringwal_archive::object_store::{ObjectStore, ObjectStoreExt};
 use ringwal_archive::{Archive, Archiver};
 use support::rng::Rng;
 use tokio::runtime::Runtime;
@@ -33,18 +38,27 @@ const TRANSFER_ROUNDS: usize = 2;
 const MIB: usize = 1 << 20;
 /// The size of a record in the transferred log.
 const RECORD_BYTES: usize = 4096;
-/// The baseline moves objects of the size of a full entry, from and to memory.
+/// The baseline moves objects of the size of a full entry, from memory and to a synced file.
 const OBJECT_MIB: usize = 16;
-/// The baseline's concurrent requests. They are those of an archiver and of a restore.
+/// The baseline's concurrent requests.
 const PUTS: usize = 1;
 const GETS: usize = 4;
+const LATENCY: Duration = Duration::from_millis(50);
+
+type Part = fn(&Runtime, &Server, usize);
 
 fn main() {
     let Some(server) = Server::find("goals") else { return };
     let setting = |name, default| std::env::var(name).map_or(default, |it| it.parse().unwrap());
     let runtime = Runtime::new().unwrap();
-    appends(&runtime, &server, setting("RINGWAL_BENCH_SECONDS", 4));
-    transfers(&runtime, &server, setting("RINGWAL_BENCH_MIB", 1024).next_multiple_of(OBJECT_MIB));
+    let parts: [(Part, usize); 3] = [
+        (appends, setting("RINGWAL_BENCH_SECONDS", 4)),
+        (transfers, setting("RINGWAL_BENCH_MIB", 1024).next_multiple_of(OBJECT_MIB)),
+        (small_entries, setting("RINGWAL_BENCH_ENTRIES", 86_400)),
+    ];
+    for (part, size) in parts.into_iter().filter(|it| it.1 > 0) {
+        part(&runtime, &server, size);
+    }
 }
 
 fn goal(text: &str, is_met: bool) {
@@ -189,6 +203,7 @@ fn transfers(runtime: &Runtime, server: &Server, mib: usize) {
     log.close().unwrap();
     let (store, object) = (server.client(), Bytes::from(noise(&mut rng, OBJECT_MIB * MIB)));
     let plain = |prefix: &str, is_put: bool| {
+        let file = tempfile::tempfile_in(dir.path()).unwrap();
         let request = async |index: usize| {
             let path = format!("{prefix}/{index}").into();
             if is_put {
@@ -196,10 +211,12 @@ fn transfers(runtime: &Runtime, server: &Server, mib: usize) {
             } else {
                 let bytes = store.get(&path).await.unwrap().bytes().await.unwrap();
                 assert_eq!(bytes.len(), object.len());
+                (&file).write_all(&bytes).unwrap();
             }
         };
         let (started, limit) = (Instant::now(), if is_put { PUTS } else { GETS });
         runtime.block_on(stream::iter(0..mib / OBJECT_MIB).for_each_concurrent(limit, request));
+        file.sync_all().unwrap();
         started.elapsed().as_secs_f64()
     };
     // For the upload and the restore: the baseline's seconds, the command's, and its peak memory.
@@ -220,10 +237,75 @@ fn transfers(runtime: &Runtime, server: &Server, mib: usize) {
     }
     for (name, (baseline, seconds, peak)) in ["upload", "restore"].into_iter().zip(totals) {
         let (rate, ratio) = ((mib * TRANSFER_ROUNDS) as f64 / seconds, baseline / seconds);
-        let text = format!("{name} {rate:.0} MiB/s, {ratio:.2} of plain requests (at least 0.5)");
-        goal(&text, ratio >= 0.5);
+        let least = if name == "upload" { 0.5 } else { 0.6 };
+        let text =
+            format!("{name} {rate:.0} MiB/s, {ratio:.2} of plain requests (at least {least})");
+        goal(&text, ratio >= least);
         if !peak.is_nan() {
             goal(&format!("{name} of {mib} MiB in {peak:.0} MiB (under 256)"), peak < 256.0);
         }
     }
+}
+
+/// The server behind a proxy that delays every request. A request without a body is one read.
+fn delayed(server: &Server) -> Server {
+    let (listener, target) = (TcpListener::bind("127.0.0.1:0").unwrap(), server.address);
+    let address = listener.local_addr().unwrap();
+    let forward = |from: &TcpStream, to: &TcpStream, delay| {
+        let [mut from, mut to] = [from, to].map(|it| it.try_clone().unwrap());
+        to.set_nodelay(true).unwrap();
+        std::thread::spawn(move || {
+            let mut buffer = vec![0; 64 << 10];
+            while let Ok(count @ 1..) = from.read(&mut buffer) {
+                std::thread::park_timeout(delay);
+                let _closed = to.write_all(&buffer[..count]);
+            }
+            to.shutdown(Shutdown::Write)
+        });
+    };
+    std::thread::spawn(move || {
+        for client in listener.incoming().flatten() {
+            let server = TcpStream::connect(target).unwrap();
+            forward(&client, &server, LATENCY);
+            forward(&server, &client, Duration::ZERO);
+        }
+    });
+    Server { address, ..server.clone() }
+}
+
+/// Archives `count` records one by one, in memory for speed, and gives the server the objects that
+/// remain once the originals of packed entries are deleted.
+async fn archive_one_by_one(server: &Server, prefix: &str, count: usize) {
+    let (dir, memory) = (tempfile::tempdir().unwrap(), Arc::new(InMemory::new()));
+    let (log, archive) = (Log::open(dir.path()).unwrap(), Archive::new(memory.clone(), prefix));
+    let (archiver, mut rng) =
+        (archive.archiver(log.consumers()).start().await.unwrap(), Rng::new(1));
+    for _ in 0..count {
+        archiver.wait_archived(log.append(noise(&mut rng, 128)).unwrap()).await.unwrap();
+    }
+    archiver.close().await.unwrap();
+    archive.pack().await.unwrap();
+    let packed = (archive.status().await.unwrap().last_entry - 1) / 1024 * 1024;
+    let name = |number: u64| format!("{prefix}/log/{number:020}").into();
+    let (mut objects, store) = (memory.list(None), server.client());
+    while let Some(path) = objects.next().await.map(|it| it.unwrap().location) {
+        if !(name(2)..=name(packed)).contains(&path) {
+            let bytes = memory.get(&path).await.unwrap().bytes().await.unwrap();
+            store.put(&path, bytes.into()).await.unwrap();
+        }
+    }
+}
+
+fn small_entries(runtime: &Runtime, server: &Server, count: usize) {
+    let [(short, low), (long, high)] = [count, 10 * count].map(|count| {
+        let (dir, prefix) = (tempfile::tempdir().unwrap(), fresh_prefix("small"));
+        runtime.block_on(archive_one_by_one(server, &prefix, count));
+        let used = command(&delayed(server), dir.path(), &["restore", &server.url(&prefix), "new"]);
+        check(&dir.path().join("new"), count, 128);
+        used
+    });
+    let text = format!("{count} small entries at {LATENCY:?} in {short:.1} s, {low:.0} MiB");
+    goal(&format!("{text} (30 s for 86400)"), short <= 30.0);
+    let text = format!("ten times as many in {long:.1} s, {high:.0} MiB");
+    goal(&format!("{text} (ten times the time, under 256)"), long <= 10.0 * short && high < 256.0);
 }

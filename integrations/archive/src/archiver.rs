@@ -27,6 +27,8 @@ const POLL: Duration = Duration::from_millis(100);
 const BACKOFF: (Duration, Duration) = (Duration::from_millis(50), Duration::from_secs(10));
 /// A status check, or a process that was just killed, may have the consumer for a moment.
 const LOCK_TRIES: u32 = 10;
+/// The pause after packing has failed.
+const PACK_PAUSE: Duration = Duration::from_mins(10);
 /// The most notices that an archiver keeps. It drops later ones.
 const NOTICES_MAX: usize = 1000;
 
@@ -74,7 +76,8 @@ pub struct ArchiverStatus {
     pub failure: Option<Error>,
     /// Why the archiver has stopped for good.
     pub stopped: Option<Error>,
-    /// Its first 1,000 messages about new timelines, gaps and lost entries, oldest first.
+    /// Its first 1,000 messages about new timelines, gaps, lost entries and settings that risk a
+    /// gap, oldest first.
     pub notices: Vec<String>,
 }
 
@@ -103,6 +106,8 @@ struct Shared {
     /// Signals a change of `requests`.
     requested: Notify,
     stop: Notify,
+    /// The number of packs that the uploaded entries complete.
+    packs: watch::Sender<u64>,
 }
 
 #[derive(Debug, Default)]
@@ -158,7 +163,7 @@ impl ArchiverBuilder {
     }
 
     /// Checks the store, fences any earlier archiver, and starts uploading. From then on, the
-    /// archiver retries failed requests without limit.
+    /// archiver retries failed requests without limit, and [packs](Archive::pack) its entries.
     ///
     /// # Errors
     ///
@@ -174,7 +179,8 @@ impl ArchiverBuilder {
         let ended = Ended(Arc::clone(&shared));
         let run = move || {
             let mut runtime = tokio::runtime::Builder::new_multi_thread();
-            match runtime.worker_threads(1).enable_all().build() {
+            // Packing may occupy one worker, while the other drives the connections of uploads.
+            match runtime.worker_threads(2).max_blocking_threads(4).enable_all().build() {
                 Ok(runtime) => runtime.block_on(self.run(&ended.0)),
                 Err(error) => ended.0.end(no_thread(error).into()),
             }
@@ -189,9 +195,10 @@ impl ArchiverBuilder {
         #[cfg(feature = "metrics")]
         let export = {
             let (shared, name) = (Arc::clone(shared), self.source.name.clone());
+            let labels = [("consumer", name), ("archive", self.archive.name())];
             move || {
                 for (metric, value) in shared.status().gauges() {
-                    metrics::gauge!(metric, "consumer" => name.clone()).set(value);
+                    metrics::gauge!(metric, &labels).set(value);
                 }
             }
         };
@@ -206,7 +213,11 @@ impl ArchiverBuilder {
             }
         });
         let work = async {
-            let writer = self.start_writer().await?;
+            let mut writer = self.start_writer().await?;
+            writer.notices.extend(self.risks()?);
+            // `Uploads` repeats requests itself, so that the status shows each failure.
+            writer.archive = writer.archive.retry_for(Duration::ZERO);
+            tokio::spawn(keep_packing(self.archive.clone(), shared.packs.subscribe()));
             Uploads { writer, shared }.run(self.interval).await
         };
         shared.end(tokio::select! {
@@ -216,6 +227,21 @@ impl ArchiverBuilder {
         });
         #[cfg(feature = "metrics")]
         export();
+    }
+
+    /// The limits of the consumer that would let the log free records before they are archived.
+    fn risks(&self) -> Result<Vec<String>> {
+        let listed = self.source.consumers.list()?;
+        let Some(own) = listed.iter().find(|it| it.name == self.source.name) else {
+            return Ok(Vec::new());
+        };
+        let lag = own.lag_bytes_max.filter(|&max| own.lag_bytes > max).map(|max| {
+            format!("the backlog of {} bytes exceeds --lag-bytes-max {max}", own.lag_bytes)
+        });
+        let idle = own.idle_max.filter(|&max| max <= self.interval);
+        let idle = idle.map(|max| format!("--idle-max {max:?} is not longer than the interval"));
+        let explained = |risk| format!("{risk}, so the log may leave a gap; raise that limit");
+        Ok(lag.into_iter().chain(idle).map(explained).collect())
     }
 
     async fn start_writer(&self) -> Result<Writer> {
@@ -228,6 +254,20 @@ impl ArchiverBuilder {
                     sleep(POLL).await
                 }
                 started => return started,
+            }
+        }
+    }
+}
+
+/// Packs whenever the number of complete `packs` has grown. No failure affects the uploads.
+async fn keep_packing(archive: Archive, mut packs: watch::Receiver<u64>) {
+    let mut done = 0;
+    while let Ok(complete) = packs.wait_for(|&complete| complete > done).await.map(|it| *it) {
+        match archive.pack().await {
+            Ok(()) => done = complete,
+            Err(error) => {
+                archive.notice(format_args!("packing pauses for {PACK_PAUSE:?}: {error}"));
+                sleep(PACK_PAUSE).await;
             }
         }
     }
@@ -325,7 +365,8 @@ impl Uploads<'_> {
         let mut pause = BACKOFF.0;
         let bytes = loop {
             let error = match self.writer.upload().await {
-                Err(error) if error.is_transient() => error,
+                // An operator can grant a permission or free memory while the service keeps running.
+                Err(error @ (Error::Store { .. } | Error::Memory { .. })) => error,
                 uploaded => break uploaded?,
             };
             let Source { consumers, name, .. } = &self.writer.source;
@@ -349,6 +390,8 @@ impl Uploads<'_> {
 
     fn publish(&mut self, change: impl FnOnce(&mut Progress)) {
         let writer = &mut self.writer;
+        let complete = writer.archive.pack_of(writer.head.number) - 1;
+        self.shared.packs.send_if_modified(|packs| std::mem::replace(packs, complete) != complete);
         self.shared.progress.send_modify(|progress| {
             let (status, head) = (&mut progress.status, &writer.head);
             let begins = head.timeline != status.timeline && head.number == head.timeline_entry;

@@ -1,7 +1,8 @@
 //! The bytes of an entry, format version 1. No I/O.
 //!
-//! An archive is a log of entries, numbered from 1. A *begin* entry has no records, and says
-//! that an archiver, a timeline or an epoch of the log starts. A *data* entry has batches, a new retention point, or both.
+//! An archive is a log of entries, numbered from 1. A *begin* entry has no records, and says that
+//! an archiver, a timeline or an epoch of the log starts. A *data* entry has batches, a new
+//! retention point, or both.
 //!
 //! ```text
 //! header, little-endian
@@ -50,6 +51,7 @@ use ringwal::replication::{Batches, History, LogIdentity, RetentionPoint};
 use ringwal::{Position, Seq};
 
 use crate::error::{Error, Result};
+use crate::memory;
 
 pub(crate) const VERSION: u8 = 1;
 /// A header has at most this size.
@@ -242,6 +244,8 @@ pub(crate) fn decode(number: u64, bytes: &[u8]) -> Result<(Header, Vec<Batches>)
     } else if blake3::hash(stored) != body.hash {
         return Err(damaged("fails its checksum"));
     }
+    // The records will exist twice: decoded, and in the buffer of the log that they go to.
+    memory::require(body.plain_bytes.saturating_mul(2))?;
     let batches = decode_body(stored, &body).ok_or(damaged("has an invalid body"))?;
     let continued = |last: Position, next: &Batches| {
         (next.first_seq() == last.seq().next()).then(|| next.last())
@@ -266,8 +270,7 @@ fn decode_body(stored: &[u8], body: &Body) -> Option<Vec<Batches>> {
         let [len @ .., starts_segment @ (0 | 1)] = head else { return None };
         let len = u32::from_le_bytes(len) as usize;
         left = left.checked_sub(head.len())?.checked_sub(len)?;
-        // A stated length is trusted only as far as the bytes arrive.
-        let mut bytes = Vec::with_capacity(len.min(ENTRY_BYTES));
+        let mut bytes = Vec::with_capacity(len);
         let read = reader.by_ref().take(len as u64).read_to_end(&mut bytes).ok()?;
         all.push(Batches::decode(bytes, starts_segment == 1).ok().filter(|_| read == len)?);
     }

@@ -4,11 +4,11 @@ use std::fmt;
 
 use ringwal::Seq;
 
+use crate::cause::{classify, without_secrets};
+use crate::pack;
+
 /// The result of an operation on an archive.
 pub type Result<T, E = Error> = std::result::Result<T, E>;
-
-/// The most characters of a store's error that a message quotes.
-const QUOTED_MAX: usize = 400;
 
 /// Why an operation on an archive failed.
 #[derive(Clone, Debug)]
@@ -48,12 +48,15 @@ pub enum Error {
     Stopped,
     /// The log, the restored log or the standby returned an error.
     Log(ringwal::Error),
+    /// A limit on the process's memory leaves no room for `bytes` more.
+    Memory { bytes: u64 },
 }
 
 impl Error {
-    /// Whether the store failed, so that the same call may succeed later.
+    /// Whether the store failed for a passing reason, so that the same call may succeed later. Wrong
+    /// credentials or a missing bucket are not such a reason.
     pub fn is_transient(&self) -> bool {
-        matches!(self, Error::Store { .. })
+        matches!(self, Error::Store { cause, .. } if !classify(cause).0)
     }
 
     /// Whether the request itself was invalid. Nothing was changed.
@@ -84,40 +87,12 @@ impl Error {
     }
 }
 
-fn without_secrets(text: &str) -> String {
-    let element = |name: &str| {
-        let (_, rest) = text.split_once(&format!("<{name}>"))?;
-        rest.split('<').next()
-    };
-    let plain = text.split('<').next().unwrap_or_default();
-    let words = [Some(plain), element("Code"), element("Message")].into_iter().flatten();
-    let words = words.flat_map(str::split_whitespace).map(|word| match word.split_once("://") {
-        Some((scheme, rest)) => {
-            let rest = rest.split('?').next().unwrap_or_default();
-            format!("{scheme}://{}", rest.rsplit('@').next().unwrap_or_default())
-        }
-        None => word.to_owned(),
-    });
-    printable(&words.collect::<Vec<_>>().join(" "))
-}
-
-/// Shortens text from the store, and escapes its control characters.
-pub(crate) fn printable(text: &str) -> String {
-    let shown = text.chars().take(QUOTED_MAX).map(|c| match c {
-        '"' | '\'' | '\\' => c.to_string(),
-        _ => c.escape_debug().to_string(),
-    });
-    shown.collect()
-}
-
 impl fmt::Display for Error {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Error::Store { op, cause } => write!(
-                f,
-                "cannot {op} the store: {cause}; check that the store is reachable and has space, \
-                 that the bucket exists, and that the credentials are valid"
-            ),
+            Error::Store { op, cause } => {
+                write!(f, "cannot {op} the store: {cause}; {}", classify(cause).1)
+            }
             Error::Unconditional => f.write_str(
                 "the store ignores conditional writes (If-None-Match), so two archivers could \
                  overwrite each other; use a store that supports them",
@@ -130,19 +105,10 @@ impl fmt::Display for Error {
             ),
             Error::Version { found } => write!(
                 f,
-                "the archive has format version {found}, and this program reads version {}; \
-                 upgrade ringwal-archive",
-                crate::entry::VERSION
+                "the archive has format version {found}, which this program does not read; \
+                 upgrade ringwal-archive"
             ),
-            Error::Damaged { entry, problem } => {
-                let (object, before) = (format!("log/{entry:020}"), entry.saturating_sub(1));
-                write!(f, "entry {entry} (object {object}) {problem}; ")?;
-                f.write_str("put the object back from a copy, or ")?;
-                if before > 0 {
-                    write!(f, "restore the records before it with --last-entry {before}, and ")?;
-                }
-                f.write_str("archive the log to a new prefix")
-            }
+            Error::Damaged { entry, problem } => describe_damage(f, *entry, problem),
             Error::OtherLog { is_related: true } => f.write_str(
                 "the archive belongs to another log; choose another prefix, or start once with \
                  --take-over if this log was restored from the archive",
@@ -183,8 +149,27 @@ impl fmt::Display for Error {
             Error::Option { name, expected } => write!(f, "option {name} must be {expected}"),
             Error::Stopped => f.write_str("the archiver has stopped; start another one"),
             Error::Log(error) => error.fmt(f),
+            Error::Memory { bytes } => write!(
+                f,
+                "out of memory: {} MiB more are needed; raise the process's limit to 256 MiB plus \
+                 three times the largest record",
+                bytes.div_ceil(1 << 20)
+            ),
         }
     }
+}
+
+fn describe_damage(f: &mut fmt::Formatter<'_>, entry: u64, problem: &str) -> fmt::Result {
+    let (pack, before) = (entry.div_ceil(pack::ENTRIES), entry.saturating_sub(1));
+    write!(
+        f,
+        "entry {entry} (object log/{entry:020}, or pack/{pack:020} once packed) {problem}; "
+    )?;
+    f.write_str("put the object back from a copy, or ")?;
+    if before > 0 {
+        write!(f, "restore the records before it with --last-entry {before}, and ")?;
+    }
+    f.write_str("archive the log to a new prefix")
 }
 
 impl From<ringwal::Error> for Error {
@@ -194,15 +179,3 @@ impl From<ringwal::Error> for Error {
 }
 
 impl std::error::Error for Error {}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn an_error_of_the_store_loses_its_secrets_and_control_characters() {
-        let text = "PUT https://me:secret@host/key?sig=secret failed\x1b: <?xml?><Error><Code>Denied\
-                    </Code><Message>No.</Message><CanonicalRequest>secret</CanonicalRequest>";
-        assert_eq!(without_secrets(text), "PUT https://host/key failed\\u{1b}: Denied No.");
-    }
-}

@@ -3,22 +3,21 @@
 //! A timeline is a run of consecutive entries. It either inherits the previous timeline's history
 //! up to some record, or starts empty. Along a history, the first record of the retention point
 //! never decreases. Pruning relies on that.
+//!
+//! An unreadable entry fails only what needs its records. Every header repeats what is known about
+//! its timeline, and positions show whether a record is missing between two entries.
 
 use std::ops::RangeInclusive;
 
-use futures_util::{StreamExt, stream};
+use futures_util::StreamExt;
 use ringwal::replication::Batches;
 use ringwal::{Consumers, Position, Seq};
 
-use crate::entry::{self, Header};
+use crate::download::Dated;
+use crate::entry::Header;
 use crate::error::{Error, Result};
 use crate::mutation::mutated;
-use crate::store::{Archive, missing};
-
-/// The number of entries that are downloaded at the same time.
-pub(crate) const DOWNLOADS: usize = 4;
-/// A bisection steps over at most this many consecutive unreadable entries.
-const SKIPPED_MAX: u64 = 16;
+use crate::store::Archive;
 
 /// The unpruned entries of one timeline, of which the records up to `limit` belong to the history.
 #[derive(Clone, Debug)]
@@ -41,18 +40,58 @@ pub(crate) struct History {
 }
 
 impl Archive {
-    /// The last entry of the timeline before that of `entry`, unless there is none or it is pruned.
-    pub(crate) async fn previous_end(&self, entry: &Header, floor: u64) -> Result<Option<Header>> {
-        if entry.timeline_entry <= floor {
-            return Ok(None);
+    /// A header, unless its entry is missing or damaged.
+    pub(crate) async fn readable(&self, number: u64) -> Result<Option<Dated>> {
+        match self.dated(number).await {
+            Err(Error::Damaged { .. }) => Ok(None),
+            dated => dated.map(Some),
         }
-        self.header(entry.timeline_entry - 1).await.map(Some)
     }
 
-    /// The entry that began the timeline of `entry`.
+    /// The first of `entries` that can be read.
+    pub(crate) async fn first_readable(&self, entries: RangeInclusive<u64>) -> Result<Header> {
+        match self.header(*entries.start()).await {
+            Err(damage @ Error::Damaged { .. }) => {
+                self.first_where(entries, |_| Ok(true)).await?.ok_or(damage)
+            }
+            first => first,
+        }
+    }
+
+    /// The last of `entries` that can be read.
+    pub(crate) async fn last_readable(
+        &self,
+        entries: RangeInclusive<u64>,
+    ) -> Result<Option<Header>> {
+        let last = match entries.is_empty() {
+            true => None,
+            false => self.readable(*entries.end()).await?,
+        };
+        let last = if last.is_some() { last } else { self.bisect(entries, |_| Ok(false)).await?.0 };
+        Ok(last.map(|last| last.header))
+    }
+
+    /// The last readable entry before the timeline of `entry`, unless there is none or it is pruned.
+    pub(crate) async fn previous_end(&self, entry: &Header, floor: u64) -> Result<Option<Header>> {
+        self.last_readable(floor..=entry.timeline_entry - 1).await
+    }
+
+    /// The entry that began the timeline of `entry`. If it is lost, the next entry tells all but its
+    /// reason and its retention point.
     pub(crate) async fn begin_of(&self, entry: &Header) -> Result<Header> {
-        let is_begin = entry.number == entry.timeline_entry;
-        if is_begin { Ok(entry.clone()) } else { self.header(entry.timeline_entry).await }
+        let number = entry.timeline_entry;
+        if entry.number == number {
+            return Ok(entry.clone());
+        }
+        match self.header(number).await {
+            Err(damage @ Error::Damaged { .. }) => {
+                // No entry before the floor is read, so the timeline may as well begin there.
+                let next = (number + 1).max(self.floor().await?).min(entry.number);
+                let next = self.readable(next).await?.ok_or(damage)?.header;
+                Ok(Header { number, reason: None, last: next.after, point: None, ..next })
+            }
+            begin => begin,
+        }
     }
 
     /// Fails if `entry` does not follow the entry before it, as far as that one can be read. This
@@ -75,28 +114,39 @@ impl Archive {
         entries: RangeInclusive<u64>,
         is_past: impl Fn(&Header) -> Result<bool>,
     ) -> Result<Option<Header>> {
-        let (mut low, mut high, mut found) = (*entries.start(), entries.end() + 1, None);
+        let (_, found) = self.bisect(entries, |it| is_past(&it.header)).await?;
+        Ok(found.map(|found| found.header))
+    }
+
+    /// The readable entry before [`first_where`](Self::first_where), and that one.
+    pub(crate) async fn bisect(
+        &self,
+        entries: RangeInclusive<u64>,
+        is_past: impl Fn(&Dated) -> Result<bool>,
+    ) -> Result<(Option<Dated>, Option<Dated>)> {
+        let (mut low, mut high) = (*entries.start(), entries.end() + 1);
+        let (mut before, mut found) = (None, None);
         while low < high {
+            // A lost pack takes many entries with it, so the steps over unreadable ones double.
             let middle = low + (high - low) / 2;
-            let mut read = None;
-            for number in middle..high {
-                match self.header(number).await {
-                    Err(Error::Damaged { .. }) if number - middle < SKIPPED_MAX => continue,
-                    header => read = Some(header?),
-                }
-                break;
+            let (mut number, mut read) = (middle, self.readable(middle).await?);
+            while read.is_none() && number + 1 < high {
+                number = (number + (number - middle).max(1)).min(high - 1);
+                read = self.readable(number).await?;
             }
             match read {
-                Some(header) if !is_past(&header)? => low = header.number + 1,
-                read => (high, found) = (middle, read.or(found)),
+                Some(read) if is_past(&read)? => (high, found) = (number, Some(read)),
+                Some(read) => (low, before) = (number + 1, Some(read)),
+                None => high = middle,
             }
         }
-        Ok(found)
+        Ok((before, found))
     }
 
     /// The history that ends with `end`, back to record `oldest` if it reaches that far.
     pub(crate) async fn history(&self, end: Header, floor: u64, oldest: Seq) -> Result<History> {
         let (mut spans, mut limit, mut next) = (Vec::new(), end.last.seq(), Some(end.clone()));
+        let mut last_entry = end.number;
         while let Some(last) = next.take() {
             let begin = self.begin_of(&last).await?;
             let after = begin.after.seq();
@@ -104,9 +154,10 @@ impl Archive {
                 next = self.previous_end(&last, floor).await?;
             }
             if after < limit || spans.is_empty() {
-                let entries = begin.number.max(floor)..=last.number;
+                let entries = begin.number.max(floor)..=last_entry;
                 spans.push(Span { begin, entries, limit });
             }
+            last_entry = last.timeline_entry - 1;
             limit = limit.min(after);
         }
         spans.reverse();
@@ -123,19 +174,31 @@ impl Archive {
     ) -> Result<()> {
         let mut previous = None;
         for (entries, limit) in runs.iter().cloned() {
-            let download = |number| async move { (number, self.download(number).await) };
-            let mut downloads = stream::iter(entries).map(download).buffered(DOWNLOADS);
-            let mut digest = None;
-            while let Some((number, bytes)) = downloads.next().await {
-                let (header, batches) = entry::decode(number, &bytes?.ok_or(missing(number))?)?;
+            let (mut entries, mut digest) = (self.entries(entries), None);
+            // The first unreadable entry since the last intact one.
+            let mut damage = None;
+            while let Some((number, entry)) = entries.next().await {
+                let (header, batches, _) = match entry {
+                    Err(error @ Error::Damaged { .. }) => {
+                        damage = damage.or(Some((number, error)));
+                        continue;
+                    }
+                    entry => entry?,
+                };
                 let continues = match previous {
                     Some(previous) => header.after == previous,
                     None => header.after.seq() < from,
                 };
-                if digest.is_none() {
-                    self.require_chained(&header).await?;
+                match (damage.take(), digest) {
+                    (Some((_, error)), _) if !continues => return Err(error),
+                    (Some((lost, _)), _) => self.notice(format_args!(
+                        "entry {lost} is missing or damaged, which costs no record"
+                    )),
+                    (None, None) => self.require_chained(&header).await?,
+                    (None, Some(digest)) if digest == header.previous_digest => {}
+                    (None, Some(_)) => return Err(broken_chain(number)),
                 }
-                if !continues || digest.is_some_and(|digest| digest != header.previous_digest) {
+                if !continues {
                     return Err(broken_chain(number));
                 }
                 let batches = batches.into_iter().filter_map(|it| it.within(from..=limit));
@@ -144,6 +207,8 @@ impl Archive {
                     (batches.last().map(Batches::last).or(previous), Some(header.digest));
                 each(&header, batches)?;
             }
+            // A run ends with an entry that has records.
+            damage.map_or(Ok(()), |(_, error)| Err(error))?;
         }
         Ok(())
     }
@@ -167,12 +232,12 @@ impl History {
         let has_it = |span: &Span| span.begin.after.seq() < seq && seq <= span.limit;
         let at = self.spans.iter().position(has_it).ok_or_else(|| self.too_early())?;
         let entries = self.spans[at].entries.clone();
-        let reaches = |header: &Header| Ok(header.last.seq() >= seq);
-        let unreadable = match self.archive.first_where(entries.clone(), reaches).await? {
+        let reaches = |it: &Dated| Ok(it.header.last.seq() >= seq);
+        let (before, found) = self.archive.bisect(entries.clone(), reaches).await?;
+        let unreadable = match found.map(|found| found.header) {
             Some(header) if header.after.seq() < seq => return Ok((at, header)),
             Some(header) if header.number == *entries.start() => return Err(self.too_early()),
-            Some(header) => header.number - 1,
-            None => *entries.end(),
+            _ => before.map_or(*entries.start(), |it| it.header.number + 1).min(*entries.end()),
         };
         Err(self.archive.header(unreadable).await.err().unwrap_or(broken_chain(unreadable)))
     }

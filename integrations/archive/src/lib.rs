@@ -1,20 +1,30 @@
 #![doc = include_str!("../README.md")]
 
-// entry     the bytes of an entry, without I/O
-// store     the requests to the store, and `Archive`
+// entry, pack   the bytes of an entry and of a pack, without I/O
+// request   `Archive`, and its requests to the store, with timeouts and retries
+// store     the names of objects, and how they are created and listed
+// download  finds entries in packs or on their own, and downloads many at a time
 // history   finds entries by sequence number or time, across timelines
 // begin     decides how an archiver continues an archive; fencing
 // writer    turns a log's batches into entries
 // archiver  runs a writer on a thread of its own
-// restore, standby, status, verify, prune   the other operations
+// restore, standby, status, verify, prune, packer   the other operations
 
 mod archiver;
 mod begin;
+mod cause;
+mod clock;
+mod destination;
+mod download;
 mod entry;
 mod error;
 mod history;
+mod memory;
 mod mutation;
+mod pack;
+mod packer;
 mod prune;
+mod request;
 mod restore;
 mod standby;
 mod status;

@@ -6,6 +6,10 @@ use ringwal::replication::{Batches, LogIdentity, RetentionPoint};
 use ringwal::wal::{WalConfig, WalHandle};
 use ringwal::{BackupReport, Kind, Log, Rebuild, Seq};
 
+use crate::begin::wall_nanos;
+use crate::clock::skew;
+use crate::destination::{self, Loader};
+use crate::download::Dated;
 use crate::entry::Header;
 use crate::error::{Error, Result};
 use crate::history::{History, Run};
@@ -22,6 +26,7 @@ pub enum Target {
     Seq(Seq),
     /// Before the first batch that is later than this time, in nanoseconds since the Unix epoch.
     /// If the log's clock was set back across that time, the restore ends at one of the crossings.
+    /// A batch that the store had received a minute before this time is never later than it.
     TimeNanos(u64),
 }
 
@@ -112,18 +117,31 @@ impl Restore {
                 expected: "an entry that is not pruned",
             });
         }
-        let mut end = archive.header(last.min(self.last_entry)).await?;
+        let Dated { header: mut end, stored_nanos } =
+            archive.dated(last.min(self.last_entry)).await?;
+        if let (Target::TimeNanos(_), Some(skew)) = (self.target, skew(wall_nanos(), stored_nanos))
+        {
+            archive.notice(format_args!(
+                "this machine's clock is at least {skew:?} behind the store's; an age selects a \
+                 time that is too early, so give a date or set the clock"
+            ));
+        }
         archive.require_chained(&end).await?;
         let timeline = self.timeline.unwrap_or(end.timeline);
         let plan = async {
             let unknown = Error::NotRestorable { timeline, reason: "does not exist or was pruned" };
             while end.timeline != timeline {
                 let previous = archive.previous_end(&end, floor).await?;
+                let lost = previous.as_ref().map_or(floor, |it| it.number + 1);
+                if end.timeline - 1 == timeline && lost < end.timeline_entry {
+                    // Nothing else shows whether the last entries of a timeline had records.
+                    archive.header(lost).await?;
+                }
                 end = previous.filter(|it| it.timeline >= timeline).ok_or(unknown.clone())?;
             }
             let oldest = end.point.as_ref().filter(|_| self.target == Target::Latest);
             let oldest = oldest.map_or(Seq::NONE, |point| point.first_seq);
-            plan(&archive.history(end, floor, oldest).await?, self.target).await
+            plan(&archive.history(end, floor, oldest).await?, floor, self.target).await
         };
         match plan.await {
             Err(error) => Err(archive.unless_pruned(error, timeline).await),
@@ -132,7 +150,7 @@ impl Restore {
     }
 }
 
-async fn plan(history: &History, target: Target) -> Result<Plan> {
+async fn plan(history: &History, floor: u64, target: Target) -> Result<Plan> {
     let Header { last, identity, timeline, .. } = history.end;
     let (last_seq, last_time_nanos, points) = match target {
         Target::Seq(seq) if seq > last.seq() => {
@@ -146,8 +164,10 @@ async fn plan(history: &History, target: Target) -> Result<Plan> {
             let (at, entry) = history.locate(seq.next()).await?;
             end_in(history, at, &entry, |last_seq, _| last_seq <= seq).await?
         }
-        Target::TimeNanos(time) if time < last.time_nanos() => end_at_time(history, time).await?,
-        _ => (last.seq(), last.time_nanos(), vec![history.end.point.clone()]),
+        Target::TimeNanos(time) if time < last.time_nanos() => {
+            end_at_time(history, floor, time).await?
+        }
+        _ => latest(history, floor).await?,
     };
     let mut error = history.not_restorable("has no complete copy of the log at that point");
     let is_valid = |it: &RetentionPoint| it.valid_from <= last_seq || mutated("archive_any_point");
@@ -176,27 +196,60 @@ async fn plan(history: &History, target: Target) -> Result<Plan> {
     Err(error)
 }
 
-async fn end_at_time(history: &History, time: u64) -> Result<End> {
+async fn latest(history: &History, floor: u64) -> Result<End> {
+    let (end, mut points) = (&history.end, vec![history.end.point.clone()]);
+    if floor > 1 {
+        // If the next entry is lost, a prune may have kept only what that entry's point needs.
+        let next = history.archive.header_in_floor(floor, end.number + 1).await?;
+        let follows = |it: &Header| it.previous_digest == end.digest && it.timeline == end.timeline;
+        points.extend(next.filter(follows).map(|next| next.point));
+    }
+    Ok((end.last.seq(), end.last.time_nanos(), points))
+}
+
+async fn end_at_time(history: &History, floor: u64, time: u64) -> Result<End> {
+    // Whatever the log's clock says, a record existed before the store received it.
+    let was_stored = |it: &Dated| skew(it.stored_nanos, time).is_some();
+    let is_later = |it: &Dated| it.header.last.time_nanos() > time;
     for (at, span) in history.spans.iter().enumerate() {
-        let is_past = |it: &Header| Ok(it.last.time_nanos() > time || it.last.seq() >= span.limit);
-        let found = history.archive.first_where(span.entries.clone(), is_past).await?;
-        let Some(entry) = found else { continue };
-        if entry.after.time_nanos() > time {
+        let is_past =
+            |it: &Dated| Ok(is_later(it) && !was_stored(it) || it.header.last.seq() >= span.limit);
+        let (before, found) = history.archive.bisect(span.entries.clone(), is_past).await?;
+        let Some(found) = found else { continue };
+        let (entry, is_kept) = (&found.header, was_stored(&found));
+        let overruled = before.filter(|it| it.header.last == entry.after && is_later(it));
+        if entry.after.time_nanos() > time && overruled.is_none() && !is_kept {
             // The later batch is in an entry that is pruned or unreadable.
-            return Err(history
-                .locate(entry.after.seq())
-                .await
-                .err()
-                .unwrap_or(history.too_early()));
+            let located = history.locate(entry.after.seq()).await;
+            return Err(located.err().unwrap_or(history.too_early()));
         }
-        let end = end_in(history, at, &entry, |_, time_nanos| time_nanos <= time).await?;
+        let end = end_in(history, at, entry, |_, nanos| nanos <= time || is_kept).await?;
         if end.0 < span.begin.start_seq {
             break;
-        } else if end.0 < span.limit {
-            return Ok(end);
+        } else if end.0 < span.limit || at + 1 == history.spans.len() {
+            warn_of_clock(&history.archive, overruled.as_ref().unwrap_or(&found));
+            return if end.0 < span.limit { Ok(end) } else { latest(history, floor).await };
         }
     }
     Err(history.too_early())
+}
+
+/// Says so if the store contradicts the times of the entry at which a restore ends.
+fn warn_of_clock(archive: &Archive, Dated { header, stored_nanos }: &Dated) {
+    // A batch may wait long for its upload, but an entry goes to the store when it is written.
+    let (skew, effect) = match skew(*stored_nanos, header.last.time_nanos()) {
+        Some(skew) => (Some(skew), "ahead of the store's, so all that the store had then is kept"),
+        None => (
+            skew(header.written_nanos, *stored_nanos),
+            "behind the store's, unless the archive was copied, so later records may be included",
+        ),
+    };
+    if let Some(skew) = skew {
+        archive.notice(format_args!(
+            "at entry {}, the log's clock was {skew:?} {effect}; --to-seq needs no clock",
+            header.number
+        ));
+    }
 }
 
 /// The end before the first batch of `entry` that is not `wanted`, given its last record and time.
@@ -215,9 +268,8 @@ async fn end_in(
     let (seq, time) = end.unwrap_or((entry.after.seq(), entry.after.time_nanos()));
     // The previous entry's point is valid at every record of this one.
     let mut points = vec![entry.point.clone()];
-    if entry.number > *span.entries.start() {
-        points.push(archive.header(entry.number - 1).await?.point);
-    }
+    let before = archive.last_readable(*span.entries.start()..=entry.number - 1).await?;
+    points.extend(before.map(|before| before.point));
     if end.is_none() {
         // The log ends before this entry, whose point is from a later moment.
         points.reverse();
@@ -242,10 +294,13 @@ impl Plan {
     /// error, or dropping the future, leaves none. `progress` receives the number of entries done
     /// and their total. Disk writes block the calling task.
     ///
+    /// An empty directory that cannot be replaced, such as a mount point, receives the finished files
+    /// one by one. The log does not open before the last has arrived.
+    ///
     /// # Errors
     ///
     /// [`Error::Log`] if `dir` is not empty or cannot be written; [`Error::Damaged`],
-    /// [`Error::Store`], and [`Error::NotRestorable`] after a concurrent prune.
+    /// [`Error::Store`], [`Error::Memory`], and [`Error::NotRestorable`] after a concurrent prune.
     pub async fn run(
         &self,
         dir: impl AsRef<Path>,
@@ -253,13 +308,20 @@ impl Plan {
     ) -> Result<BackupReport> {
         let (dir, LogIdentity { shard, kind, label, .. }) =
             (dir.as_ref().to_owned(), self.identity);
-        let log = if kind == Some(Kind::Events) {
-            let builder = WalHandle::builder(WalConfig { dir, ..WalConfig::default() });
-            builder.shard(shard).label(label).rebuild(self.first_seq)?
-        } else {
-            Log::builder(dir).kind(kind).shard(shard).label(label).rebuild(self.first_seq)?
+        let rebuild = |dir| {
+            if kind == Some(Kind::Events) {
+                let builder = WalHandle::builder(WalConfig { dir, ..WalConfig::default() });
+                builder.shard(shard).label(label).rebuild(self.first_seq)
+            } else {
+                Log::builder(dir).kind(kind).shard(shard).label(label).rebuild(self.first_seq)
+            }
         };
-        self.write(log, progress).await
+        let inner = match rebuild(dir.clone()) {
+            Ok(log) => return self.write(log, progress).await,
+            Err(error) => destination::inside(&dir).ok_or(error)?,
+        };
+        let report = self.write(rebuild(inner)?, progress).await?;
+        destination::move_up(&dir).map(|()| report)
     }
 
     /// Fills and finishes a new log.
@@ -269,16 +331,15 @@ impl Plan {
         mut progress: impl FnMut(u64, u64),
     ) -> Result<BackupReport> {
         log.restores(self.identity, self.log_history.clone());
-        let mut done = 0;
+        let (mut loader, mut done) = (Loader::new(log), 0);
         self.read(|batches| {
-            for batch in batches.iter().flat_map(Batches::iter) {
-                log.push(batch.header().time_nanos, batch.records().map(|record| record.bytes))?;
-            }
+            loader.push(batches)?;
             done += 1;
             progress(done, self.entries);
             Ok(())
         })
         .await?;
+        let mut log = loader.into_log()?;
         if let Some(checkpoint) = &self.point.checkpoint {
             log.checkpoint(checkpoint.seq, checkpoint.time_nanos, &checkpoint.payload)?;
         }

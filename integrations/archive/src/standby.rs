@@ -65,10 +65,15 @@ impl Standby {
     async fn poll(&mut self) -> Result<bool> {
         while let Some((head, heard)) = &self.head {
             let number = head.number + 1;
-            let Some(bytes) = self.archive.download(number).await? else {
-                return Ok(heard.elapsed() < LIST_EVERY);
+            let bytes = self.archive.download(number).await?;
+            // After a long silence, the number may have been swept, and used by a replaced writer.
+            let is_recent = heard.elapsed() < LIST_EVERY;
+            let Some(bytes) = bytes.filter(|_| is_recent) else { return Ok(is_recent) };
+            let (entry, batches) = match entry::decode(number, &bytes) {
+                // A search finds out whether it had records.
+                Err(Error::Damaged { .. }) => break,
+                decoded => decoded?,
             };
-            let (entry, batches) = entry::decode(number, &bytes)?;
             if entry.previous_digest != head.digest || entry.reason.is_some() {
                 break;
             }
@@ -114,7 +119,7 @@ impl Standby {
         let archived = self.archive.log_history(&entries.end).await?;
         let is_same_log = log.identity()?.id == entries.end.identity.id;
         let is_empty = log.state()?.first_seq > seq.get();
-        let oldest = self.archive.header(*entries.spans[0].entries.start()).await?.after;
+        let oldest = self.archive.first_readable(entries.spans[0].entries.clone()).await?.after;
         let theirs = match seq {
             _ if is_empty => None,
             _ if seq == end.seq() => Some(end),

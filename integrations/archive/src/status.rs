@@ -7,6 +7,8 @@ use ringwal::replication::{Comparison, History, LogIdentity};
 use ringwal::{ConsumerError, Consumers, Position, Seq};
 
 use crate::begin::{is_unfollowed_copy, wall_nanos};
+use crate::clock::skew;
+use crate::download::Dated;
 use crate::entry::{Header, Reason};
 use crate::error::{Error, Result};
 use crate::store::Archive;
@@ -75,7 +77,7 @@ impl Archive {
     /// [`Error::Store`].
     pub async fn status(&self) -> Result<Status> {
         let (floor, last_entry) = self.open().await?;
-        let head = self.header(last_entry).await?;
+        let Dated { header: head, stored_nanos } = self.dated(last_entry).await?;
         let mut ends = vec![head.clone()];
         while let Some(previous) = self.previous_end(&ends[ends.len() - 1], floor).await? {
             ends.push(previous);
@@ -85,7 +87,7 @@ impl Archive {
         for end in ends.iter().rev() {
             let begin = self.begin_of(end).await?;
             oldest = match begin.number < floor {
-                true => self.header(floor).await?.after.seq().next(),
+                true => self.first_readable(floor..=last_entry).await?.after.seq().next(),
                 false if begin.is_linked() => oldest.min(begin.after.seq().next()),
                 false => begin.start_seq,
             };
@@ -102,6 +104,9 @@ impl Archive {
             });
         }
         let Header { identity, last, written_nanos, .. } = head;
+        // A clock that was once ahead would make a stopped archiver look alive until that time.
+        let written_nanos =
+            skew(stored_nanos, written_nanos).map_or(written_nanos, |_| stored_nanos);
         let is_fenced = head.reason == Some(Reason::Fence);
         Ok(Status {
             identity,

@@ -1,165 +1,114 @@
-//! [`Archive`], and every request that it sends to its store.
+//! The objects of an archive: their names, and how they are created and listed.
 //!
 //! ```text
 //! PREFIX/format        the format version
-//! PREFIX/log/NUMBER    the entries
-//! PREFIX/floor/NUMBER  empty; the data entries before NUMBER may have been deleted
+//! PREFIX/log/N         entry N
+//! PREFIX/pack/K        copies of the small entries among the K-th 1,024
+//! PREFIX/large/K/N     in a local store, the other entries among them, moved from log/
+//! PREFIX/swept/K       empty; log/ is rid of the entries of packs 1 to K
+//! PREFIX/floor/N       the data entries before N may have been deleted
+//! PREFIX/floor/N.copy  the same, in case the first is lost
+//! PREFIX/clock/N       empty; exists for a moment, to read the store's clock
 //! ```
 //!
-//! 1. Every write is create-only. "Already exists" proves nothing: the object may be absent, or be
-//!    the caller's own after a lost reply. So the caller reads it.
-//! 2. Every request has a timeout, and every download a size limit.
+//! 1. "Already exists" proves nothing: the object may be absent, or be the caller's own after a lost
+//!    reply. So the caller reads it.
+//! 2. The newest entry and all begin entries are in `log/`.
 //! 3. Nothing depends on the order of a listing.
 
-use std::sync::Arc;
-use std::time::Duration;
+use std::collections::BTreeMap;
+use std::ops::RangeInclusive;
+use std::sync::atomic::Ordering::Relaxed;
 
 use bytes::Bytes;
-use futures_util::{StreamExt, TryStreamExt};
 use object_store::path::Path;
-use object_store::{GetOptions, ObjectMeta, ObjectStore, ObjectStoreExt, PutMode};
-use ringwal::replication::Batches;
+use object_store::{ObjectMeta, PutPayload};
 
-use crate::entry::{self, BODY_BYTES_MAX, HEADER_BYTES_MAX, Header};
-use crate::error::{Error, Result, printable};
+use crate::cause::printable;
+use crate::entry::{self, HEADER_BYTES_MAX, Header};
+use crate::error::{Error, Result};
 use crate::mutation::mutated;
+pub use crate::request::Archive;
 
 const FORMAT: &str = "ringwal archive, format ";
-/// A request may take this long, plus the time for its bytes at the rate below.
-const TIMEOUT: Duration = Duration::from_secs(30);
-const BYTES_PER_SECOND_MIN: u64 = 100_000;
-/// The newest entry is bisected until so few candidates remain that one page lists them.
-const LISTED_ENTRIES: u64 = 512;
-
-/// The archive of one log: a prefix in an object store.
-///
-/// Creating the value sends no request. The async methods need a Tokio runtime with timers, except
-/// for those of an [`Archiver`](crate::Archiver), which has its own.
-#[derive(Clone)]
-pub struct Archive {
-    store: Arc<dyn ObjectStore>,
-    prefix: Path,
-}
-
-impl std::fmt::Debug for Archive {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        // A store's own `Debug` may show its credentials.
-        f.debug_struct("Archive").field("prefix", &self.prefix).finish_non_exhaustive()
-    }
-}
+/// The newest object is bisected until so few candidates remain that one page lists them.
+const LISTED_OBJECTS: u64 = 512;
+/// Larger numbers are not ours. So the last entry of any pack has a number too.
+const NUMBER_MAX: u64 = 1 << 53;
 
 /// The folders of an archive.
 pub(crate) const LOG: &str = "log";
+pub(crate) const PACK: &str = "pack";
+pub(crate) const LARGE: &str = "large";
+pub(crate) const SWEPT: &str = "swept";
 pub(crate) const FLOOR: &str = "floor";
-
-/// Runs a request with a timeout. `None` if the object does not exist.
-async fn request<T>(
-    op: &'static str,
-    bytes: u64,
-    call: impl Future<Output = object_store::Result<T>>,
-) -> Result<Option<T>> {
-    let timeout = TIMEOUT + Duration::from_secs(bytes / BYTES_PER_SECOND_MIN);
-    match tokio::time::timeout(timeout, call).await {
-        Ok(Ok(answer)) => Ok(Some(answer)),
-        Ok(Err(object_store::Error::NotFound { .. })) => Ok(None),
-        Ok(Err(error)) => Err(Error::store(op, error)),
-        Err(_) => Err(Error::store(op, format_args!("no answer within {timeout:?}"))),
-    }
-}
-
-fn no_bucket(op: &'static str) -> Error {
-    Error::store(op, "the bucket or the directory was not found")
-}
+pub(crate) const CLOCK: &str = "clock";
+const COPY: &str = ".copy";
 
 impl Archive {
-    /// The archive under `prefix` in `store`. Give each log or shard a prefix of its own.
-    pub fn new(store: Arc<dyn ObjectStore>, prefix: impl Into<Path>) -> Archive {
-        Archive { store, prefix: prefix.into() }
+    fn folder(&self, folder: &str, number: u64) -> Path {
+        let path = self.prefix.clone().join(folder);
+        if folder == LARGE { path.join(format!("{:020}", self.pack_of(number))) } else { path }
     }
 
     pub(crate) fn path(&self, folder: &str, number: u64) -> Path {
-        self.prefix.clone().join(folder).join(format!("{number:020}"))
+        self.folder(folder, number).join(format!("{number:020}"))
+    }
+
+    pub(crate) fn floor_paths(&self, number: u64) -> [Path; 2] {
+        [self.path(FLOOR, number), self.folder(FLOOR, 0).join(format!("{number:020}{COPY}"))]
     }
 
     fn format_path(&self) -> Path {
         self.prefix.clone().join("format")
     }
 
-    /// The start of an object, which has any header.
-    async fn get_start(&self, path: &Path) -> Result<Option<Bytes>> {
-        let range = 0..HEADER_BYTES_MAX as u64;
-        match request("read from", 0, self.store.get_range(path, range)).await {
-            Err(error) => match request("read from", 0, self.store.head(path)).await {
-                // No range of an empty object is valid.
-                Ok(Some(meta)) if meta.size == 0 => Ok(Some(Bytes::new())),
-                _ => Err(error),
-            },
-            read => read,
-        }
+    pub(crate) fn pack_of(&self, entry: u64) -> u64 {
+        entry.div_ceil(self.pack_entries)
     }
 
-    /// The header of an entry.
-    pub(crate) async fn header(&self, number: u64) -> Result<Header> {
-        let bytes = self.get_start(&self.path(LOG, number)).await?;
-        Header::decode(number, &bytes.ok_or(missing(number))?)
-    }
-
-    /// The bytes of an entry; `None` if it does not exist.
-    pub(crate) async fn download(&self, number: u64) -> Result<Option<Vec<u8>>> {
-        let path = self.path(LOG, number);
-        let get = self.store.get_opts(&path, GetOptions::default());
-        let Some(found) = request("read from", 0, get).await? else { return Ok(None) };
-        let (size, mut chunks) = (found.meta.size, found.into_stream());
-        let too_large = Error::Damaged { entry: number, problem: "is larger than any entry" };
-        if size > (HEADER_BYTES_MAX + BODY_BYTES_MAX) as u64 {
-            return Err(too_large);
-        }
-        let mut bytes = Vec::with_capacity((size as usize).min(2 * entry::ENTRY_BYTES));
-        let read = async {
-            while let Some(chunk) = chunks.try_next().await?.filter(|_| bytes.len() as u64 <= size)
-            {
-                bytes.extend_from_slice(&chunk);
-            }
-            Ok(bytes)
-        };
-        request("read from", size, read).await
-    }
-
-    /// An entry, verified.
-    pub(crate) async fn entry(&self, number: u64) -> Result<(Header, Vec<Batches>)> {
-        entry::decode(number, &self.download(number).await?.ok_or(missing(number))?)
-    }
-
-    /// Whether the store created the object; false if it claims to have one already.
-    async fn put_new(&self, path: &Path, bytes: Bytes) -> Result<bool> {
-        let size = bytes.len() as u64;
-        let put = async {
-            match self.store.put_opts(path, bytes.into(), PutMode::Create.into()).await {
-                Err(object_store::Error::AlreadyExists { .. }) => Ok(false),
-                put => put.map(|_| true),
-            }
-        };
-        request("write to", size, put).await?.ok_or_else(|| no_bucket("write to"))
+    pub(crate) fn entries_of(&self, pack: u64) -> RangeInclusive<u64> {
+        (pack - 1) * self.pack_entries + 1..=pack * self.pack_entries
     }
 
     /// Creates an object. Returns false if another object has its name: invariant 1. After an
     /// error, the object may exist or appear later, so retry with the same bytes.
-    pub(crate) async fn create(&self, path: &Path, bytes: Bytes) -> Result<bool> {
-        if self.put_new(path, bytes.clone()).await? || mutated("archive_believes_already_exists") {
-            return Ok(true);
+    pub(crate) async fn create(&self, path: &Path, bytes: impl Into<PutPayload>) -> Result<bool> {
+        let (bytes, mut attempts) = (bytes.into(), self.attempts());
+        let found = loop {
+            if self.put_new(path, &bytes).await? || mutated("archive_believes_already_exists") {
+                return Ok(true);
+            }
+            let found = self.get(path.clone(), HEADER_BYTES_MAX as u64).await?;
+            let lacks = || Error::store("write to", "the store refused an object that it lacks");
+            if let Some(found) = attempts.judge(found.ok_or_else(lacks)).await? {
+                break found;
+            }
+        };
+        let is_same = found.bytes.iter().eq(bytes.iter().flatten().take(HEADER_BYTES_MAX));
+        if is_same {
+            self.sync_name(&found).await?;
         }
-        match self.get_start(path).await? {
-            Some(found) => Ok(found == bytes[..bytes.len().min(HEADER_BYTES_MAX)]),
-            None => Err(Error::store("write to", "the store refused an object that it lacks")),
-        }
+        Ok(is_same)
     }
 
-    pub(crate) async fn delete(&self, paths: Vec<Path>) -> Result<()> {
-        let paths = futures_util::stream::iter(paths).map(Ok).boxed();
-        let mut deleted = self.store.delete_stream(paths);
-        // An object that is already gone gives `None`.
-        while !matches!(request("delete from", 0, deleted.try_next()).await?, Some(None)) {}
-        Ok(())
+    /// The sizes of the first objects of `folder` after number `after`, and the number after which
+    /// the listing continues. In [`LARGE`], it covers only the entries of one pack.
+    pub(crate) async fn page(
+        &self,
+        folder: &str,
+        after: u64,
+    ) -> Result<(BTreeMap<u64, u64>, Option<u64>)> {
+        let number = |path: &Path| {
+            let number = path.filename()?.trim_end_matches(COPY).parse().ok()?;
+            let is_ours = (after + 1..NUMBER_MAX).contains(&number)
+                && (*path == self.path(folder, number) || *path == self.floor_paths(number)[1]);
+            is_ours.then_some(number)
+        };
+        let (prefix, offset) = (self.folder(folder, after + 1), self.path(folder, after));
+        let (page, has_more) = self.list_page(&prefix, &offset, number).await?;
+        let next = page.keys().next_back().copied().filter(|_| has_more);
+        Ok((page, next))
     }
 
     /// Calls `each` with the number and the size of every object of `folder` after number `after`.
@@ -169,14 +118,11 @@ impl Archive {
         after: u64,
         mut each: impl FnMut(u64, u64),
     ) -> Result<()> {
-        let prefix = self.prefix.clone().join(folder);
-        let mut listing = self.store.list_with_offset(Some(&prefix), &self.path(folder, after));
-        while let Some(meta) = next_listed(&mut listing).await? {
-            let number = meta.location.filename().and_then(|name| name.parse().ok());
-            let is_ours = |&number: &u64| {
-                (after + 1..1 << 63).contains(&number) && meta.location == self.path(folder, number)
-            };
-            number.filter(is_ours).into_iter().for_each(|number| each(number, meta.size));
+        let mut next = Some(after);
+        while let Some(after) = next {
+            let page;
+            (page, next) = self.page(folder, after).await?;
+            page.into_iter().for_each(|(number, bytes)| each(number, bytes));
         }
         Ok(())
     }
@@ -184,8 +130,25 @@ impl Archive {
     /// The number of the last object of `folder`, or `after` if there is none after it.
     pub(crate) async fn last_after(&self, folder: &str, after: u64) -> Result<u64> {
         let mut last = after;
-        self.list(folder, after, |number, _| last = last.max(number)).await?;
+        self.list(folder, after, |number, _| last = number).await?;
         Ok(last)
+    }
+
+    /// [`last_after`](Self::last_after) for a folder of many consecutive numbers. The bisection only
+    /// shortens the listing, so a missing object cannot hide later ones.
+    async fn newest(&self, folder: &str, after: u64) -> Result<u64> {
+        let has = |number| async move {
+            Ok::<_, Error>(self.head(&self.path(folder, number)).await?.is_some())
+        };
+        let (mut low, mut step) = (after, LISTED_OBJECTS);
+        while step < NUMBER_MAX / 4 && has(low + step).await? {
+            (low, step) = (low + step, step * 4);
+        }
+        while step > LISTED_OBJECTS {
+            step /= 2;
+            low += if has(low + step).await? { step } else { 0 };
+        }
+        self.last_after(folder, low).await
     }
 
     /// The first entry that pruning has not given up.
@@ -193,65 +156,18 @@ impl Archive {
         self.last_after(FLOOR, 1).await
     }
 
-    /// Checks the prefix. Returns false if it is empty.
-    pub(crate) async fn exists(&self) -> Result<bool> {
-        let mut found = self.get_start(&self.format_path()).await?;
-        if found.is_none() {
-            let Some(other) = next_listed(&mut self.store.list(Some(&self.prefix))).await? else {
-                return Ok(false);
-            };
-            // Another archiver may have created the archive between the two requests.
-            let foreign = Error::Foreign { found: printable(other.location.as_ref()) };
-            found = Some(self.get_start(&self.format_path()).await?.ok_or(foreign)?);
-        }
-        let text = found.as_deref().and_then(|bytes| str::from_utf8(bytes).ok());
-        match text.and_then(|text| text.strip_prefix(FORMAT)?.trim_end().parse::<u64>().ok()) {
-            Some(found) if found == u64::from(entry::VERSION) => Ok(true),
-            Some(found) => Err(Error::Version { found }),
-            None => Err(Error::Foreign { found: printable(self.format_path().as_ref()) }),
-        }
+    /// The newest pack, or the one before that of `floor`.
+    pub(crate) async fn newest_pack(&self, floor: u64) -> Result<u64> {
+        let pack = self.newest(PACK, self.pack_of(floor) - 1).await?;
+        self.seen.pack.fetch_max(pack, Relaxed);
+        Ok(pack)
     }
 
-    /// Fails if the archive was deleted, or its disk unmounted. A write would start a useless one.
-    pub(crate) async fn require_format(&self) -> Result<()> {
-        let found = request("read from", 0, self.store.head(&self.format_path())).await?;
-        found.map(drop).ok_or_else(|| Error::store("write to", "the archive has disappeared"))
-    }
-
-    /// Creates `format` unless it `exists`, and checks that the store refuses to create it again.
-    pub(crate) async fn prepare_to_write(&self, exists: bool) -> Result<()> {
-        let (path, bytes) =
-            (self.format_path(), Bytes::from(format!("{FORMAT}{}\n", entry::VERSION)));
-        if !exists && !self.create(&path, bytes.clone()).await? {
-            return Err(Error::Foreign { found: printable(path.as_ref()) });
-        }
-        if !self.put_new(&path, bytes).await? || mutated("archive_trusts_any_store") {
-            return Ok(());
-        }
-        if !exists {
-            // Best effort: the credentials may not allow it.
-            let _deleted = self.delete(vec![path]).await;
-        }
-        Err(Error::Unconditional)
-    }
-
-    /// The floor and the number of the newest entry, which is 0 if there is none. The bisection
-    /// only shortens the listing, so a missing entry cannot hide later ones.
+    /// The floor and the number of the newest entry, which is 0 if there is none.
     pub(crate) async fn bounds(&self) -> Result<(u64, u64)> {
         let floor = self.floor().await?;
-        let has = async |number| {
-            let path = self.path(LOG, number);
-            Ok::<_, Error>(request("read from", 0, self.store.head(&path)).await?.is_some())
-        };
-        let (mut low, mut step) = (floor - 1, LISTED_ENTRIES);
-        while step < 1 << 56 && has(low + step).await? {
-            (low, step) = (low + step, step * 4);
-        }
-        while step > LISTED_ENTRIES {
-            step /= 2;
-            low += if has(low + step).await? { step } else { 0 };
-        }
-        let last = self.last_after(LOG, low).await?;
+        let packed = self.newest_pack(floor).await? * self.pack_entries;
+        let last = self.newest(LOG, packed.max(floor - 1)).await?;
         // The entry at a floor existed, so an archive with a floor is not empty.
         Ok((floor, if floor > 1 { last.max(floor) } else { last }))
     }
@@ -261,14 +177,76 @@ impl Archive {
         let bounds = if self.exists().await? { self.bounds().await? } else { (1, 0) };
         if bounds.1 == 0 { Err(Error::Empty) } else { Ok(bounds) }
     }
-}
 
-async fn next_listed(
-    listing: &mut futures_util::stream::BoxStream<'static, object_store::Result<ObjectMeta>>,
-) -> Result<Option<ObjectMeta>> {
-    request("list", 0, listing.try_next()).await?.ok_or_else(|| no_bucket("list"))
-}
+    /// Whether `format` is there and intact. Fails if it names another version.
+    async fn has_format(&self) -> Result<bool> {
+        let found = self.get(self.format_path(), HEADER_BYTES_MAX as u64).await?;
+        let text = found.as_ref().and_then(|found| str::from_utf8(&found.bytes).ok());
+        match text.and_then(|text| text.strip_prefix(FORMAT)?.trim_end().parse::<u64>().ok()) {
+            Some(found) if found > u64::from(entry::VERSION) => Err(Error::Version { found }),
+            found => Ok(found == Some(entry::VERSION.into())),
+        }
+    }
 
-pub(crate) fn missing(entry: u64) -> Error {
-    Error::Damaged { entry, problem: "is missing" }
+    /// Checks the prefix. Returns false if it is empty.
+    pub(crate) async fn exists(&self) -> Result<bool> {
+        if self.has_format().await? {
+            return Ok(true);
+        }
+        // A console creates a folder as an empty object, and people and desktops add hidden files.
+        let is_content = |meta: &ObjectMeta| {
+            let is_hidden = meta.location.filename().is_some_and(|name| name.starts_with('.'));
+            !(meta.location == self.prefix && meta.size == 0 || is_hidden)
+        };
+        let Some(other) = self.find_listed(&self.prefix, is_content).await? else {
+            return Ok(false);
+        };
+        // Another archiver may have created the archive between the two requests.
+        if self.has_format().await? {
+            return Ok(true);
+        }
+        // Every entry states its version too, so the newest can stand in for `format`.
+        let last = self.bounds().await?.1;
+        let newest = self.get(self.path(LOG, last), HEADER_BYTES_MAX as u64).await?;
+        match newest.map(|newest| Header::decode(last, &newest.bytes)) {
+            None | Some(Err(Error::Damaged { .. })) => {
+                Err(Error::Foreign { found: printable(other.location.as_ref()) })
+            }
+            Some(header) => {
+                header?;
+                self.notice("the object \"format\" is missing or damaged, which costs no record");
+                Ok(true)
+            }
+        }
+    }
+
+    /// Fails if the archive was deleted, or its disk unmounted. A write would start a useless one.
+    pub(crate) async fn require_format(&self) -> Result<()> {
+        if self.head(&self.format_path()).await?.is_some() {
+            Ok(())
+        } else if self.exists().await? {
+            self.prepare_to_write(true).await
+        } else {
+            Err(Error::store("write to", "the archive has disappeared"))
+        }
+    }
+
+    /// Creates `format` if it is missing, and checks that the store refuses to create it again.
+    pub(crate) async fn prepare_to_write(&self, exists: bool) -> Result<()> {
+        let path = self.format_path();
+        let bytes = PutPayload::from(Bytes::from(format!("{FORMAT}{}\n", entry::VERSION)));
+        if exists && !self.put_new(&path, &bytes).await? {
+            return Ok(());
+        } else if !exists && !self.create(&path, bytes.clone()).await? {
+            return Err(Error::Foreign { found: printable(path.as_ref()) });
+        }
+        if !self.put_new(&path, &bytes).await? || mutated("archive_trusts_any_store") {
+            return Ok(());
+        }
+        if !exists {
+            // Best effort: the credentials may not allow it.
+            let _deleted = self.delete([path]).await;
+        }
+        Err(Error::Unconditional)
+    }
 }

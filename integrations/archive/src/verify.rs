@@ -1,11 +1,11 @@
 //! Downloads and checks every entry.
 
-use futures_util::{StreamExt, stream};
+use futures_util::StreamExt;
 
-use crate::entry::{self, Header};
+use crate::entry::Header;
 use crate::error::{Error, Result};
-use crate::history::{DOWNLOADS, broken_chain};
-use crate::store::{Archive, missing};
+use crate::history::broken_chain;
+use crate::store::Archive;
 
 const PROBLEMS_MAX: usize = 100;
 /// Verification gives up after this many consecutive missing entries.
@@ -45,36 +45,33 @@ impl Archive {
     /// result.
     pub async fn verify(&self, mut progress: impl FnMut(u64, u64)) -> Result<Verified> {
         let (floor, last) = self.open().await?;
-        let download = |number| async move { (number, self.download(number).await) };
-        let mut downloads = stream::iter(floor..=last).map(download).buffered(DOWNLOADS);
+        let (mut entries, mut pruned_before) = (self.entries(floor..=last), floor);
         let (mut verified, mut previous, mut last_intact) =
             (Verified::default(), None::<Header>, floor);
-        while let Some((number, bytes)) = downloads.next().await {
-            let read = bytes.and_then(|bytes| {
-                let bytes = bytes.ok_or(missing(number))?;
-                Ok((entry::decode(number, &bytes)?.0, bytes.len()))
-            });
+        while let Some((number, read)) = entries.next().await {
+            // A prune deletes many entries, so the floor is read again only after the known one.
+            if matches!(read, Err(Error::Damaged { .. })) && number >= pruned_before {
+                pruned_before = self.floor().await?;
+            }
             match (read, previous.take()) {
-                (Ok((header, bytes)), before) => {
+                (Ok((header, _, bytes)), before) => {
                     if before.is_some_and(|before| before.digest != header.previous_digest) {
                         verified.add(broken_chain(number));
                     }
-                    if number == floor {
-                        // A restore reads this entry too, and pruning keeps it.
-                        match self.begin_of(&header).await {
+                    if number == floor && header.timeline_entry < floor {
+                        // Pruning keeps this entry, because it fences earlier archivers.
+                        match self.header(header.timeline_entry).await {
                             Err(damage @ Error::Damaged { .. }) => verified.add(damage),
                             begin => drop(begin?),
                         }
                     }
                     verified.records += header.last.seq().get() - header.after.seq().get();
                     (verified.entries, verified.bytes) =
-                        (verified.entries + 1, verified.bytes + bytes as u64);
+                        (verified.entries + 1, verified.bytes + bytes);
                     (previous, last_intact) = (Some(header), number);
                 }
                 // A concurrent prune has deleted it.
-                (Err(Error::Damaged { .. }), _) if number < self.floor().await? => {
-                    last_intact = number
-                }
+                (Err(Error::Damaged { .. }), _) if number < pruned_before => last_intact = number,
                 (Err(damage @ Error::Damaged { .. }), _) => verified.add(damage),
                 (Err(error), _) => return Err(error),
             }

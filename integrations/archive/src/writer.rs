@@ -5,7 +5,7 @@
 //! 3. If the log no longer continues the feed, the writer first uploads what it has read, and then
 //!    begins a timeline.
 //! 4. A cloned machine has two writers and no begin entry between them. So after a long silence, a
-//!    writer checks that its number was not used and pruned. Pruning keeps younger entries.
+//!    writer checks that its number was not used and deleted. Pruning and packing keep younger ones.
 //! 5. The records of a new epoch follow a begin entry with a history that contains them.
 
 use std::time::{Duration, SystemTime};
@@ -19,6 +19,7 @@ use tokio::time::Instant;
 use crate::begin::{ATTEMPTS_MAX, Source, contended, is_break, successor};
 use crate::entry::{self, ENTRY_BYTES, Header, Reason};
 use crate::error::{Error, Result};
+use crate::memory;
 use crate::mutation::mutated;
 use crate::store::{Archive, LOG};
 
@@ -26,6 +27,8 @@ use crate::store::{Archive, LOG};
 const SILENCE: Duration = Duration::from_mins(10);
 /// An upload first checks that the archive still exists, unless one did so within this time.
 const CHECK_AFTER: Duration = Duration::from_millis(500);
+/// The log frees what a consumer has committed, even if only one of two archives has it.
+const OWN_NAME: &str = "if two archives are in use, give each its own --name, or one will get gaps";
 
 /// The records that the archive can restore.
 #[derive(Clone, Copy, Debug, Default)]
@@ -103,8 +106,11 @@ impl Writer {
                 let (first, last) = (head.last.seq().next(), committed.seq());
                 notices.push(format!(
                     "the archive lacks records {first} to {last}, which were uploaded earlier; \
-                     those that the log still has are uploaded again"
+                     those that the log still has are uploaded again; {OWN_NAME}"
                 ));
+            } else if last == 0 && committed.is_some_and(|it| it.seq() > begin.last.seq()) {
+                let name = &source.name;
+                notices.push(format!("consumer {name} has served another archive; {OWN_NAME}"));
             }
             return Ok(Writer {
                 archive,
@@ -139,8 +145,11 @@ impl Writer {
 
     /// Whether the writer reads nothing more before its next upload.
     pub(crate) fn is_blocked(&self) -> bool {
-        let bytes: usize = self.buffer.iter().map(|batches| batches.as_bytes().len() + 5).sum();
-        bytes >= ENTRY_BYTES || self.is_interrupted()
+        self.buffered_bytes() >= ENTRY_BYTES || self.is_interrupted()
+    }
+
+    fn buffered_bytes(&self) -> usize {
+        self.buffer.iter().map(|batches| batches.as_bytes().len() + 5).sum()
     }
 
     /// The last record that was read.
@@ -233,6 +242,8 @@ impl Writer {
     }
 
     async fn seal(&mut self) -> Result<(Header, Bytes)> {
+        // Encoding makes the body, its compressed form, and the entry.
+        memory::require(self.buffered_bytes().saturating_mul(3))?;
         let mut header = successor(&self.head, None);
         let is_drained = self.buffer.is_empty() && self.point.is_none();
         if is_drained && self.is_broken {

@@ -113,7 +113,9 @@ async fn a_store_that_ignores_conditions_is_refused_and_left_empty() {
 async fn a_writer_confirms_nothing_after_its_archive_has_disappeared() {
     let (store, log) = (Faulty::new(0), sim_log());
     let mut writer = start(&store, &log, "archive").await.unwrap();
-    store.memory.delete(&"a/format".into()).await.unwrap();
+    for path in ["a/format".into(), store.direct().path(LOG, 1)] {
+        store.memory.delete(&path).await.unwrap();
+    }
     tokio::time::advance(Duration::from_secs(1)).await;
     log.append("one").unwrap();
     assert!(upload(&mut writer).await.unwrap_err().is_transient());

@@ -2,16 +2,19 @@
 
 use std::collections::BTreeMap;
 use std::fmt;
+use std::ops::Range;
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::task::Poll;
+use std::time::Duration;
 
 use futures_util::stream::{self, BoxStream};
 use futures_util::{FutureExt, StreamExt, TryStreamExt};
 use object_store::memory::InMemory;
 use object_store::path::Path;
 use object_store::{
-    CopyOptions, Error, GetOptions, GetResult, ListResult, MultipartUpload, ObjectMeta,
-    ObjectStore, PutMode, PutMultipartOptions, PutOptions, PutPayload, PutResult, Result,
+    CopyOptions, Error, GetOptions, GetResult, GetResultPayload, ListResult, MultipartUpload,
+    ObjectMeta, ObjectStore, PutMode, PutMultipartOptions, PutOptions, PutPayload, PutResult,
+    Result,
 };
 use support::rng::Rng;
 
@@ -32,6 +35,17 @@ pub(super) struct State {
     pub(super) is_down: bool,
     /// A listing counts once for each page of 1,000 objects.
     pub(super) requests: u64,
+    /// The values of `requests` at which a request fails with `failure`.
+    pub(super) outage: Range<u64>,
+    pub(super) failure: &'static str,
+    pub(super) forbids_deletes: bool,
+    /// A download breaks off after this many bytes.
+    pub(super) reply_bytes_max: Option<usize>,
+    /// The number of entries for which a pack stands.
+    pub(super) pack_entries: u64,
+    /// How far the store's clock is ahead of the machine's, and was for each object.
+    pub(super) ahead_secs: i64,
+    ahead_secs_of: BTreeMap<Path, i64>,
     /// Writes that have failed and may still arrive.
     late: Vec<(Path, PutPayload)>,
     /// The first entry that was ever stored under each number.
@@ -48,8 +62,8 @@ pub(super) async fn pause() {
     .await
 }
 
-fn failure() -> Error {
-    Error::Generic { store: "faulty", source: "injected".into() }
+fn error(text: &'static str) -> Error {
+    Error::Generic { store: "faulty", source: text.into() }
 }
 
 impl Faulty {
@@ -61,6 +75,13 @@ impl Faulty {
             ignores_conditions: false,
             is_down: false,
             requests: 0,
+            outage: 0..0,
+            failure: "injected",
+            forbids_deletes: false,
+            reply_bytes_max: None,
+            pack_entries: crate::pack::ENTRIES,
+            ahead_secs: 0,
+            ahead_secs_of: BTreeMap::new(),
             late,
             entries,
         };
@@ -71,13 +92,34 @@ impl Faulty {
         self.state.lock().unwrap()
     }
 
+    /// An archive that reports every failure at once.
     pub(super) fn archive(&self) -> Archive {
-        Archive::new(Arc::new(self.clone()), "a")
+        self.archive_in(Arc::new(self.clone())).retry_for(Duration::ZERO)
     }
 
-    /// The same archive, without pauses and faults.
+    /// The same archive, without pauses and faults, and with the machine's clock.
     pub(super) fn direct(&self) -> Archive {
-        Archive::new(self.memory.clone(), "a")
+        self.archive_in(self.memory.clone())
+    }
+
+    fn archive_in(&self, store: Arc<dyn ObjectStore>) -> Archive {
+        let mut archive = Archive::new(store, "a");
+        archive.pack_entries = self.state().pack_entries;
+        archive
+    }
+
+    /// Another store with the same objects and settings, and no faults.
+    pub(super) fn fork(&self) -> Faulty {
+        let fork = Faulty { memory: Arc::new(self.memory.fork()), ..Faulty::new(0) };
+        let (old, mut new) = (self.state(), fork.state());
+        (new.pack_entries, new.ahead_secs) = (old.pack_entries, old.ahead_secs);
+        new.ahead_secs_of = old.ahead_secs_of.clone();
+        drop(new);
+        fork
+    }
+
+    fn failure(&self) -> Error {
+        error(self.state().failure)
     }
 
     /// The kind of fault of the next request, below `kinds`.
@@ -85,7 +127,7 @@ impl Faulty {
         pause().await;
         let state = &mut *self.state();
         state.requests += 1;
-        if state.is_down {
+        if state.is_down || state.outage.contains(&state.requests) {
             return Some(0);
         }
         state.rng.percent(state.fault_percent).then(|| state.rng.below(kinds))
@@ -94,7 +136,7 @@ impl Faulty {
     async fn may_fail(&self) -> Result<()> {
         match self.fault(4).await {
             Some(1) => std::future::pending().await,
-            fault => fault.map_or(Ok(()), |_| Err(failure())),
+            fault => fault.map_or(Ok(()), |_| Err(self.failure())),
         }
     }
 
@@ -103,6 +145,8 @@ impl Faulty {
             if self.state().ignores_conditions { PutMode::Overwrite } else { PutMode::Create };
         let put =
             self.memory.put_opts(path, payload.clone(), mode.into()).now_or_never().unwrap()?;
+        let ahead_secs = self.state().ahead_secs;
+        self.state().ahead_secs_of.insert(path.clone(), ahead_secs);
         if let Some(number) = path.as_ref().strip_prefix("a/log/").and_then(|it| it.parse().ok()) {
             let (header, batches) = entry::decode(number, &bytes::Bytes::from(payload)).unwrap();
             let positions = batches.iter().flat_map(|it| it.positions()).collect();
@@ -150,14 +194,14 @@ impl ObjectStore for Faulty {
         assert!(matches!(options.mode, PutMode::Create), "{path} may be overwritten");
         let put = match self.fault(5).await {
             None => self.store(path, payload),
-            Some(0) => Err(failure()),
-            Some(1) => self.store(path, payload).and(Err(failure())),
+            Some(0) => Err(self.failure()),
+            Some(1) => self.store(path, payload).and(Err(self.failure())),
             Some(2) => {
                 Err(Error::AlreadyExists { path: path.to_string(), source: "conflict".into() })
             }
             Some(kind) => {
                 self.state().late.push((path.clone(), payload));
-                if kind == 3 { Err(failure()) } else { std::future::pending().await }
+                if kind == 3 { Err(self.failure()) } else { std::future::pending().await }
             }
         };
         pause().await;
@@ -166,7 +210,19 @@ impl ObjectStore for Faulty {
 
     async fn get_opts(&self, path: &Path, options: GetOptions) -> Result<GetResult> {
         self.may_fail().await?;
-        self.memory.get_opts(path, options).await
+        let mut found = self.memory.get_opts(path, options).await?;
+        let ahead_secs = self.state().ahead_secs_of.get(path).copied().unwrap_or(0);
+        found.meta.last_modified += Duration::from_secs(ahead_secs.max(0).unsigned_abs());
+        found.meta.last_modified -= Duration::from_secs(ahead_secs.min(0).unsigned_abs());
+        let Some(max) = self.state().reply_bytes_max else { return Ok(found) };
+        if let GetResultPayload::Stream(chunks) = found.payload {
+            let cut = chunks.map_ok(move |bytes| {
+                let broken = (bytes.len() > max).then(|| Err(error("connection reset")));
+                stream::iter([Ok(bytes.slice(..max.min(bytes.len())))].into_iter().chain(broken))
+            });
+            found.payload = GetResultPayload::Stream(cut.try_flatten().boxed());
+        }
+        Ok(found)
     }
 
     fn delete_stream(
@@ -176,7 +232,11 @@ impl ObjectStore for Faulty {
         let this = self.clone();
         let allowed = paths.and_then(move |path| {
             let this = this.clone();
-            async move { this.may_fail().await.map(|()| path) }
+            async move {
+                this.may_fail().await?;
+                let is_forbidden = this.state().forbids_deletes;
+                if is_forbidden { Err(error("status code: 403 Forbidden")) } else { Ok(path) }
+            }
         });
         self.memory.delete_stream(allowed.boxed())
     }

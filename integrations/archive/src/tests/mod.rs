@@ -1,7 +1,12 @@
 //! Tests of the protocol and the format, on simulated disks and a store in memory.
 
 mod cases;
+mod clocks;
 mod faulty;
 mod format;
+mod losses;
 mod machine;
+mod outages;
+mod packing;
+mod sample;
 mod simulation;

@@ -133,7 +133,8 @@ fn status_fails_for_a_stopped_archiver_and_for_lag() {
     let status = it.json("status URL --log log --max-lag 1h --metrics-file status.prom");
     assert_eq!((&status["running"], &status["lag_records"]), (&json!(true), &json!(0)));
     let metrics = || fs::read_to_string(it.path("status.prom")).unwrap();
-    assert!(metrics().contains("\nringwal_archive_status_healthy 1\n"));
+    let healthy = format!("\nringwal_archive_status_healthy{{archive=\"{}\"}} 1\n", it.url);
+    assert!(metrics().contains(&healthy));
 
     drop(run);
     it.append("log", 11..=12);
@@ -142,7 +143,8 @@ fn status_fails_for_a_stopped_archiver_and_for_lag() {
     assert!(status["problems"].to_string().contains("--max-lag"), "{status}");
     let status = it.json_of(2, "status URL-missing --metrics-file status.prom");
     assert!(status["ok"] == false && status["problems"][0].is_string(), "{status}");
-    assert!(metrics().ends_with("\nringwal_archive_status_healthy 0\n"));
+    let failed = format!("\nringwal_archive_status_healthy{{archive=\"{}-missing\"}} 0\n", it.url);
+    assert!(metrics().ends_with(&failed));
 }
 
 #[test]
@@ -190,9 +192,11 @@ fn the_readme_lists_every_metric() {
     it.exits(1, "status URL --log log --metrics-file status.prom");
     for (file, prefix) in [("run", "ringwal_archive_"), ("status", "ringwal_archive_status_")] {
         let text = fs::read_to_string(it.path(&format!("{file}.prom"))).unwrap();
-        assert!(text.contains(&format!("\n{prefix}archived_seq 10\n")), "{text}");
+        let label = format!("{{archive=\"{}\"}} ", it.url);
+        assert!(text.contains(&format!("\n{prefix}archived_seq{label}10\n")), "{text}");
         for line in text.lines().filter(|line| !line.starts_with('#')) {
-            let name = line.strip_prefix(prefix).unwrap().split(' ').next().unwrap();
+            let name = line.strip_prefix(prefix).unwrap().split_once(&label).unwrap().0;
+            assert!(!text.contains(&format!("# HELP {prefix}{name} \n")), "{name} has no help");
             assert!(include_str!("../../README.md").contains(&format!("`{name}`")), "{line}");
         }
     }

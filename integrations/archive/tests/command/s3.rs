@@ -1,4 +1,4 @@
-//! The command against a real S3 server.
+//! The command against a real server, and against ones that only fail.
 
 use std::io::{BufRead, BufReader, Write};
 use std::net::TcpListener;
@@ -9,7 +9,11 @@ use crate::server::Server;
 #[test]
 fn every_command_works_on_s3() {
     let Some(server) = Server::find("every_command_works_on_s3") else { return };
-    let it = Fixture::on(&server);
+    every_command_works(&server);
+}
+
+fn every_command_works(server: &Server) {
+    let it = Fixture::on(server);
     it.append("log", 1..=10);
     assert_eq!(it.json("run log URL --once")["archived_seq"], 10);
     assert_eq!(it.json("status URL")["archived_seq"], 10);
@@ -23,8 +27,10 @@ fn every_command_works_on_s3() {
 #[test]
 fn wrong_credentials_are_reported_and_not_shown() {
     let Some(server) = Server::find("wrong_credentials_are_reported_and_not_shown") else { return };
-    let wrong_secret = Server { secret: "wrong-secret".into(), ..server.clone() };
-    for server in [wrong_secret, Server { key: "wrong-key".into(), ..server }] {
+    let wrong_secret = Server { secret: "wrongSecretValue".into(), ..server.clone() };
+    // In Azure, the counterpart of the key's name is the account, which is no secret.
+    let wrong_key = (!server.is_azure()).then(|| Server { key: "wrong-key".into(), ..server });
+    for server in [wrong_secret].into_iter().chain(wrong_key) {
         let it = Fixture::on(&server);
         it.append("log", 1..=1);
         for line in ["run log URL", "status URL", "restore URL new"] {
@@ -37,27 +43,55 @@ fn wrong_credentials_are_reported_and_not_shown() {
 #[test]
 fn a_missing_bucket_is_reported() {
     let Some(server) = Server::find("a_missing_bucket_is_reported") else { return };
+    let reason = if server.is_azure() { "ContainerNotFound" } else { "NoSuchBucket" };
     let it = Fixture::on(&Server { bucket: "missing".into(), ..server });
     it.append("log", 1..=1);
     for line in ["run log URL", "status URL", "restore URL new"] {
-        it.refuses(1, line, "NoSuchBucket");
+        it.refuses(1, line, reason);
     }
 }
 
-#[test]
-fn secrets_and_control_characters_in_a_reply_are_not_printed() {
+/// A server that gives one reply to every request.
+fn replying(status: &'static str, body: &'static str) -> Server {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
-    let [bucket, key, secret] = ["bucket", "the-key", "the-secret"].map(str::to_owned);
-    let server = Server { address: listener.local_addr().unwrap(), bucket, key, secret };
+    let [bucket, key, secret, name] = ["bucket", "the-key", "the-secret", ""].map(str::to_owned);
+    let server = Server { address: listener.local_addr().unwrap(), bucket, key, secret, name };
     std::thread::spawn(move || {
         for mut stream in listener.incoming().flatten() {
             let lines = BufReader::new(&stream).lines().map_while(Result::ok);
             lines.take_while(|line| !line.is_empty()).for_each(drop);
-            let body = "\u{1b}[2J the-key the-secret";
-            let head = "HTTP/1.1 403 Forbidden\r\nConnection: close\r\nContent-Length";
-            let _ = write!(stream, "{head}: {}\r\n\r\n{body}", body.len());
+            let head = "Connection: close\r\nContent-Length";
+            let _ = write!(stream, "HTTP/1.1 {status}\r\n{head}: {}\r\n\r\n{body}", body.len());
         }
     });
+    server
+}
+
+#[test]
+fn secrets_and_control_characters_in_a_reply_are_not_printed() {
+    let server = replying("403 Forbidden", "\u{1b}[2J the-key the-secret");
     let message = Fixture::on(&server).refuses(1, "status URL", "[2J [redacted] [redacted]");
     assert!(!message.contains('\u{1b}'), "{message}");
+}
+
+#[test]
+fn an_outage_is_retried_until_the_time_limit_and_a_refusal_is_not() {
+    for (status, is_retried) in [("503 Service Unavailable", true), ("403 Forbidden", false)] {
+        let it = Fixture::on(&replying(status, ""));
+        it.append("log", 1..=1);
+        for line in ["run log URL", "restore URL new", "verify URL"] {
+            let message = it.refuses(1, &format!("{line} --retry-for 1ms"), status);
+            assert_eq!(message.contains("retrying"), is_retried, "{message}");
+        }
+    }
+}
+
+#[test]
+fn every_command_works_with_object_lock() {
+    let name = "every_command_works_with_object_lock";
+    let Some(server) = Server::find(name) else { return };
+    if server.name != "minio" {
+        return support::skipped!("{name}: only MinIO is set up with such a bucket");
+    }
+    every_command_works(&Server { bucket: format!("{}-locked", server.bucket), ..server });
 }

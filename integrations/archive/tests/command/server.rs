@@ -16,6 +16,8 @@ pub struct Server {
     pub bucket: String,
     pub key: String,
     pub secret: String,
+    /// `minio`, `seaweedfs` or `azurite`.
+    pub name: String,
 }
 
 impl Server {
@@ -25,10 +27,10 @@ impl Server {
             support::skipped!("{test}: no S3 server; run it under scripts/s3-server.sh");
             return None;
         };
-        let [bucket, key, secret] = ["BUCKET", "KEY", "SECRET"]
+        let [bucket, key, secret, name] = ["BUCKET", "KEY", "SECRET", "SERVER"]
             .map(|name| std::env::var(format!("RINGWAL_S3_{name}")).unwrap());
         let address = endpoint.strip_prefix("http://").unwrap().parse().unwrap();
-        Some(Server { address, bucket, key, secret })
+        Some(Server { address, bucket, key, secret, name })
     }
 
     fn checked_endpoint(&self) -> String {
@@ -38,7 +40,11 @@ impl Server {
     }
 
     pub fn url(&self, prefix: &str) -> String {
-        format!("s3://{}/{prefix}", self.bucket)
+        format!("{}://{}/{prefix}", if self.is_azure() { "az" } else { "s3" }, self.bucket)
+    }
+
+    pub fn is_azure(&self) -> bool {
+        self.name == "azurite"
     }
 
     pub fn client(&self) -> Arc<dyn ObjectStore> {
@@ -51,6 +57,16 @@ impl Server {
             .with_allow_http(true)
             .with_proxy_url(&endpoint)
             .with_proxy_excludes(self.address.ip().to_string());
+        #[cfg(feature = "azure")]
+        if self.is_azure() {
+            let builder = ringwal_archive::object_store::azure::MicrosoftAzureBuilder::new()
+                .with_client_options(options)
+                .with_endpoint(format!("{endpoint}/{}", self.key))
+                .with_container_name(&self.bucket)
+                .with_account(&self.key)
+                .with_access_key(&self.secret);
+            return Arc::new(builder.build().unwrap());
+        }
         let builder = AmazonS3Builder::new()
             .with_client_options(options)
             .with_endpoint(endpoint)
@@ -69,6 +85,11 @@ impl Server {
             ("AWS_ALLOW_HTTP", "true"),
             ("AWS_ACCESS_KEY_ID", &self.key),
             ("AWS_SECRET_ACCESS_KEY", &self.secret),
+            ("AZURE_STORAGE_ENDPOINT", &format!("{endpoint}/{}", self.key)),
+            ("AZURE_ALLOW_HTTP", "true"),
+            ("AZURE_STORAGE_ACCOUNT_NAME", &self.key),
+            ("AZURE_STORAGE_ACCOUNT_KEY", &self.secret),
+            ("RINGWAL_S3_SERVER", &self.name),
             ("RINGWAL_S3_ENDPOINT", &endpoint),
             ("RINGWAL_S3_BUCKET", &self.bucket),
             ("RINGWAL_S3_KEY", &self.key),

@@ -6,7 +6,7 @@ use std::time::Duration;
 use ringwal_archive::DEFAULT_NAME;
 
 use crate::credentials::Source;
-use crate::shared::options::parse::{SECOND, parse_bytes, parse_duration, parse_time};
+use crate::text::parse::{SECOND, parse_bytes, parse_duration, parse_time};
 
 const HOUR: Duration = Duration::from_hours(1);
 const CENTURY: Duration = Duration::from_hours(36_500 * 24);
@@ -38,6 +38,24 @@ pub(crate) struct Args {
     /// Where the credentials of a cloud store come from.
     #[arg(long, global = true, value_name = "SOURCE", default_value = "env", display_order = 101)]
     pub(crate) credentials: Source,
+    /// How long to retry a store that fails for a passing reason [default: none for `run` and
+    /// `restore --follow`, 30s for `run --once` and `status`, otherwise 10m].
+    #[arg(long, global = true, value_name = "DURATION|none", display_order = 102)]
+    #[arg(value_parser = parse_time_limit)]
+    retry_for: Option<Limit<Duration>>,
+}
+
+impl Args {
+    pub(crate) fn retry_for(&self) -> Duration {
+        let default = match &self.command {
+            Command::Run(RunArgs { once: false, .. })
+            | Command::Restore(RestoreArgs { follow: true, .. }) => None,
+            // A scheduler starts these again, and monitoring waits for the answer.
+            Command::Run(_) | Command::Status(_) => Some(Duration::from_secs(30)),
+            _ => Some(Duration::from_mins(10)),
+        };
+        self.retry_for.map_or(default, |limit| limit.0).unwrap_or(Duration::MAX)
+    }
 }
 
 #[derive(Debug, clap::Subcommand)]
@@ -84,13 +102,13 @@ pub(crate) struct RunArgs {
     #[arg(long, value_name = "BYTES|none", default_value = "16GiB", value_parser = parse_lag)]
     pub(crate) lag_bytes_max: Limit<u64>,
     /// How long the log keeps a record for an archiver that uploads nothing.
-    #[arg(long, value_name = "DURATION|none", default_value = "7d", value_parser = parse_idle)]
+    #[arg(long, value_name = "DURATION|none", default_value = "7d", value_parser = parse_time_limit)]
     pub(crate) idle_max: Limit<Duration>,
     /// Continue a fenced archive, or that of the log from which this one was restored. Use it for
     /// one start only, never in a service definition.
     #[arg(long)]
     pub(crate) take_over: bool,
-    /// Keep Prometheus metrics in this file, for node_exporter's textfile collector.
+    /// Keep Prometheus metrics in this file. node_exporter reads it if its name ends in .prom.
     #[arg(long, value_name = "FILE")]
     pub(crate) metrics_file: Option<PathBuf>,
 }
@@ -178,6 +196,6 @@ fn parse_lag(text: &str) -> Result<Limit<u64>, String> {
     (text != "none").then(|| parse_bytes(text)).transpose().map(Limit)
 }
 
-fn parse_idle(text: &str) -> Result<Limit<Duration>, String> {
+fn parse_time_limit(text: &str) -> Result<Limit<Duration>, String> {
     (text != "none").then(|| parse_age(text)).transpose().map(Limit)
 }

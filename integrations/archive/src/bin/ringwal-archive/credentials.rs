@@ -2,10 +2,11 @@
 //!
 //! A client of `object_store` that has no keys asks the cloud's instance metadata address for
 //! credentials, even if it has a custom endpoint. [`settings`] therefore refuses to return settings
-//! without keys unless the user chose [`Source::Instance`]. It is pure, so its tests build no
-//! client.
+//! without keys unless the user chose [`Source::Instance`]. It sends no request, so its tests
+//! build no client.
 
 use std::collections::BTreeMap;
+use std::path::Path;
 
 use url::Url;
 
@@ -83,9 +84,14 @@ const AZURE: Variables = Variables {
         &["AZURE_CLIENT_ID", "AZURE_CLIENT_SECRET", "AZURE_TENANT_ID"],
     ],
     with_keys: &[],
-    with_instance: &["AZURE_CLIENT_ID", "AZURE_TENANT_ID", "AZURE_FEDERATED_TOKEN_FILE"],
+    with_instance: &[
+        "AZURE_CLIENT_ID",
+        "AZURE_TENANT_ID",
+        "AZURE_FEDERATED_TOKEN_FILE",
+        "IDENTITY_ENDPOINT",
+    ],
     required: &["AZURE_STORAGE_ACCOUNT_NAME"],
-    optional: &[],
+    optional: &["AZURE_AUTHORITY_HOST"],
     endpoints: &["AZURE_STORAGE_ENDPOINT"],
     allow_http: "AZURE_ALLOW_HTTP",
 };
@@ -112,6 +118,7 @@ pub(crate) fn environment() -> Environment {
 /// Returns the settings of a client, or why none may be built. Errors quote no value.
 pub(crate) fn settings(
     cloud: Cloud,
+    bucket: &str,
     environment: &Environment,
     source: Source,
 ) -> Result<Settings, String> {
@@ -160,7 +167,57 @@ pub(crate) fn settings(
         }
         settings.insert(name.to_lowercase(), value.to_owned());
     }
+    match (cloud, source) {
+        (Cloud::S3, _) => complete_s3(&mut settings, bucket, environment)?,
+        (Cloud::Gcs, Source::Instance) => refuse_gcloud_login(environment)?,
+        _ => {}
+    }
     Ok(settings)
+}
+
+/// Adds what the client would leave out, and refuses what it would misread.
+fn complete_s3(settings: &mut Settings, bucket: &str, env: &Environment) -> Result<(), String> {
+    if settings.contains_key("aws_sse_kms_key_id") {
+        let kind = settings.entry("aws_server_side_encryption".into()).or_insert("aws:kms".into());
+        if !kind.starts_with("aws:kms") {
+            return Err("AWS_SSE_KMS_KEY_ID needs AWS_SERVER_SIDE_ENCRYPTION=aws:kms".into());
+        }
+    }
+    // A bucket with Object Lock refuses an upload without a checksum. The variable is the one with
+    // which Amazon's own clients turn it off, for servers that know no checksums.
+    let checksums = env.get("AWS_REQUEST_CHECKSUM_CALCULATION");
+    if !checksums.is_some_and(|it| it.trim().eq_ignore_ascii_case("when_required")) {
+        settings.insert("aws_checksum_algorithm".into(), "sha256".into());
+    }
+    // In the virtual-hosted style, the client sends the endpoint as it is, and never the bucket.
+    let is_off = |it: &String| ["0", "false", "off", "no", "n"].contains(&&*it.to_lowercase());
+    let is_virtual = !settings.get("aws_virtual_hosted_style_request").is_none_or(is_off);
+    let endpoint = S3.endpoints.iter().rev().find_map(|name| settings.get(&name.to_lowercase()));
+    let names_bucket = |url: Url| {
+        let host = url.host_str().and_then(|host| host.strip_prefix(bucket)?.strip_prefix('.'));
+        // A bucket's name may have dots, so it reaches up to the name of the service.
+        url.path() == "/" && host.is_some_and(|it| !it.contains(".s3.") && !it.contains(".s3-"))
+    };
+    if is_virtual && endpoint.is_some_and(|it| !Url::parse(it).is_ok_and(names_bucket)) {
+        return Err("with AWS_VIRTUAL_HOSTED_STYLE_REQUEST, the endpoint selects the bucket; set \
+                    it to https://BUCKET.HOST with the URL's bucket, or unset that variable"
+            .into());
+    }
+    Ok(())
+}
+
+/// The client prefers this file to the machine's identity, and has no setting against that.
+fn refuse_gcloud_login(environment: &Environment) -> Result<(), String> {
+    let (home, folder) =
+        if cfg!(windows) { ("APPDATA", "gcloud") } else { ("HOME", ".config/gcloud") };
+    let file = format!("{folder}/application_default_credentials.json");
+    if environment.get(home).is_some_and(|home| Path::new(home).join(&file).exists()) {
+        return Err(format!(
+            "the gcloud login in ${home}/{file} would replace this machine's identity; unset \
+             {home}, or name the file in GOOGLE_APPLICATION_CREDENTIALS and omit --credentials"
+        ));
+    }
+    Ok(())
 }
 
 /// Whether a URL has user information or a query. A password may contain a slash, so an `@` counts
@@ -198,6 +255,61 @@ mod tests {
         names.iter().map(|name| ((*name).to_owned(), "value".to_owned())).collect()
     }
 
+    /// The settings for `s3://bucket`, with keys and these variables.
+    fn with(pairs: &[(&str, &str)]) -> Result<Settings, String> {
+        let mut all = set(S3.keys[0]);
+        all.extend(env(pairs));
+        settings(Cloud::S3, "bucket", &all, Source::Env)
+    }
+
+    #[test]
+    fn a_key_for_encryption_is_used_or_refused() {
+        let (key, kind) = (("AWS_SSE_KMS_KEY_ID", "key"), "AWS_SERVER_SIDE_ENCRYPTION");
+        let chosen = |pairs| with(pairs).unwrap()[&kind.to_lowercase()].clone();
+        let (alone, dual) = ([key], [key, (kind, "aws:kms:dsse")]);
+        assert_eq!(
+            (chosen(&alone[..]), chosen(&dual[..])),
+            ("aws:kms".into(), "aws:kms:dsse".into())
+        );
+        assert!(with(&[key, (kind, "AES256")]).is_err());
+    }
+
+    #[test]
+    fn uploads_have_a_checksum_unless_that_is_turned_off() {
+        assert_eq!(with(&[]).unwrap()["aws_checksum_algorithm"], "sha256");
+        let off = with(&[("AWS_REQUEST_CHECKSUM_CALCULATION", "WHEN_REQUIRED")]).unwrap();
+        assert!(!off.contains_key("aws_checksum_algorithm"));
+    }
+
+    #[test]
+    fn a_virtual_host_must_name_the_bucket_of_the_url() {
+        for (name, style) in S3.endpoints.iter().zip(["true", "1", "Yes"]) {
+            let style = ("AWS_VIRTUAL_HOSTED_STYLE_REQUEST", style);
+            let with_host = |host| with(&[style, (name, &format!("https://{host}"))]);
+            for host in ["other.test", "test", "bucket2.test", "bucket.b.s3.test", "bucket.test/b"]
+            {
+                assert!(with_host(host).unwrap_err().contains("selects the bucket"), "{host}");
+            }
+            assert!(with_host("bucket.s3.test:9000").is_ok() && with(&[style]).is_ok());
+        }
+    }
+
+    #[test]
+    fn the_identity_of_the_machine_is_used_or_refused() {
+        let azure = ["AZURE_STORAGE_ACCOUNT_NAME", "AZURE_AUTHORITY_HOST", "IDENTITY_ENDPOINT"];
+        assert_eq!(settings(Cloud::Azure, "c", &set(&azure), Source::Instance).unwrap().len(), 3);
+
+        let home = tempfile::tempdir().unwrap();
+        let name = home.path().to_str().unwrap();
+        let env = env(&[("HOME", name), ("APPDATA", &format!("{name}/.config"))]);
+        assert!(settings(Cloud::Gcs, "bucket", &env, Source::Instance).is_ok());
+        let folder = home.path().join(".config/gcloud");
+        std::fs::create_dir_all(&folder).unwrap();
+        std::fs::write(folder.join("application_default_credentials.json"), "{}").unwrap();
+        let refused = settings(Cloud::Gcs, "bucket", &env, Source::Instance).unwrap_err();
+        assert!(refused.contains("gcloud login"), "{refused}");
+    }
+
     #[test]
     fn no_combination_of_variables_gives_settings_without_complete_keys() {
         for (cloud, it) in CLOUDS {
@@ -211,7 +323,7 @@ mod tests {
                 let has_keys = |has: &dyn Fn(&str) -> bool| {
                     it.keys.iter().any(|set| set.iter().all(|name| has(name)))
                 };
-                match settings(cloud, &env, Source::Env) {
+                match settings(cloud, "bucket", &env, Source::Env) {
                     Ok(found) => assert!(has_keys(&|it| found.contains_key(&it.to_lowercase()))),
                     Err(error) => {
                         assert!(!has_keys(&|name| env[name] == "value"));
@@ -225,18 +337,18 @@ mod tests {
     #[test]
     fn each_source_ignores_the_variables_of_the_other() {
         let env = set(&["AWS_ACCESS_KEY_ID", "AWS_SECRET_ACCESS_KEY", "AWS_ROLE_ARN", "AWS_OTHER"]);
-        let keys = |source| Vec::from_iter(settings(Cloud::S3, &env, source).unwrap().into_keys());
-        assert_eq!(keys(Source::Env), ["aws_access_key_id", "aws_secret_access_key"]);
-        assert_eq!(keys(Source::Instance), ["aws_role_arn"]);
+        let keys = |source| {
+            Vec::from_iter(settings(Cloud::S3, "bucket", &env, source).unwrap().into_keys())
+        };
+        assert_eq!(
+            keys(Source::Env),
+            ["aws_access_key_id", "aws_checksum_algorithm", "aws_secret_access_key"]
+        );
+        assert_eq!(keys(Source::Instance), ["aws_checksum_algorithm", "aws_role_arn"]);
     }
 
     #[test]
     fn a_bad_value_is_refused_without_being_quoted() {
-        let with = |pairs: &[(&str, &str)]| {
-            let mut all = set(S3.keys[0]);
-            all.extend(env(pairs));
-            settings(Cloud::S3, &all, Source::Env)
-        };
         for bad in ["https://a:hunter2@host", "https://host?hunter2", "hunter2", "http://hunter2"] {
             let error = with(&[("AWS_ENDPOINT_URL", bad)]).unwrap_err();
             assert!(error.contains("AWS_ENDPOINT_URL") && !error.contains("hunter2"), "{error}");

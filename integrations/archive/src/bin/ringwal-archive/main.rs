@@ -9,40 +9,29 @@ mod cli;
 mod credentials;
 mod exit;
 mod maintain;
+mod metrics;
 mod output;
 mod restore;
 mod run;
 mod signals;
 mod status;
 mod store;
-
-/// Modules of the `ringwal` command, so that both commands parse values and escape text alike.
-#[allow(dead_code, reason = "this command needs only some of the parsers")]
-#[path = "../../../../../src/bin/ringwal"]
-mod shared {
-    pub(crate) mod options {
-        pub(crate) mod parse;
-    }
-    pub(crate) mod output {
-        pub(crate) mod escape;
-    }
-    pub(crate) mod util {
-        pub(crate) mod time;
-    }
-}
+mod text;
 
 use std::process::ExitCode;
 use std::time::Duration;
 
 use clap::Parser;
+use ringwal_archive::Error;
 
 use cli::{Args, Command};
 use exit::Failure;
-use shared::util;
 use signals::Signals;
 
 /// How long a cancelled operation may take to remove its files.
 const CLEANUP_MAX: Duration = Duration::from_secs(30);
+/// The memory for the threads of any command, and for their small allocations.
+const START_BYTES: usize = 48 << 20;
 
 fn main() -> ExitCode {
     let result = match Args::try_parse() {
@@ -63,8 +52,14 @@ fn main() -> ExitCode {
 }
 
 fn execute(args: &Args) -> Result<(), Failure> {
-    let runtime =
-        tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build();
+    // The runtime panics if it cannot start its threads. Later allocations are checked as they come.
+    let mut probe = Vec::<u8>::new();
+    if probe.try_reserve_exact(START_BYTES).is_err() {
+        return Err(Error::Memory { bytes: START_BYTES as u64 }.into());
+    }
+    drop(std::hint::black_box(probe));
+    let mut runtime = tokio::runtime::Builder::new_multi_thread();
+    let runtime = runtime.worker_threads(2).max_blocking_threads(4).enable_all().build();
     let runtime = runtime.map_err(|error| Failure::failed(format!("no runtime: {error}")))?;
     let result = runtime.block_on(async {
         let mut signals = Signals::new()?;

@@ -9,7 +9,7 @@ use crate::output::{self, Progress, count, one_line};
 use crate::store;
 
 pub(crate) async fn verify(args: &Args, url: &str) -> Result<(), Failure> {
-    let archive = store::open(url, args.credentials)?;
+    let archive = store::open(url, args)?;
     let progress = Progress::of("entries");
     let found = archive.verify(|done, total| progress.set(done, total)).await?;
     drop(progress);
@@ -37,13 +37,13 @@ pub(crate) async fn verify(args: &Args, url: &str) -> Result<(), Failure> {
 }
 
 pub(crate) async fn fence(args: &Args, url: &str) -> Result<(), Failure> {
-    let seq = store::open(url, args.credentials)?.fence().await?;
+    let seq = store::open(url, args)?.fence().await?;
     let text = format!("fenced after record {seq}; only `run --take-over` can continue");
     output::report(args.json, json!({ "archived_seq": seq.get() }), &text)
 }
 
 pub(crate) async fn prune(args: &Args, options: &PruneArgs) -> Result<(), Failure> {
-    let archive = store::open(&options.url, args.credentials)?;
+    let archive = store::open(&options.url, args)?;
     let progress = Progress::of("entries");
     let show = |done, total| progress.set(done, total);
     let pruned = archive.prune(options.keep, options.execute, show).await?;

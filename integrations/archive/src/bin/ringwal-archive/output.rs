@@ -1,11 +1,9 @@
-//! Everything that the command prints: text, JSON, progress bars and metrics files.
+//! Everything that the command prints: text, JSON and progress bars.
 //!
 //! Text passes through [`redact`] and is escaped, because errors quote the replies of servers and
 //! the names of objects.
 
-use std::fmt::Write as _;
 use std::io::{self, ErrorKind, Write as _};
-use std::path::Path;
 use std::sync::LazyLock;
 use std::time::{Duration, SystemTime};
 
@@ -14,7 +12,7 @@ use serde_json::Value;
 
 use crate::credentials;
 use crate::exit::Failure;
-use crate::shared::output::escape::Escaped;
+use crate::text::escape::Escaped;
 
 /// The largest integer that every JSON reader represents exactly.
 const EXACT_MAX: u64 = (1 << 53) - 1;
@@ -108,28 +106,4 @@ impl Progress {
             state.set_pos(done);
         });
     }
-}
-
-/// Replaces `path` atomically with metrics in Prometheus' text format.
-pub(crate) fn write_metrics(path: &Path, metrics: &[(&str, f64)]) -> Result<(), Failure> {
-    let mut text = String::new();
-    for (name, value) in metrics {
-        let kind = if name.ends_with("_total") { "counter" } else { "gauge" };
-        let _infallible = writeln!(text, "# TYPE {name} {kind}\n{name} {value}");
-    }
-    // The rename would replace a device or a link such as /dev/stdout.
-    if path.symlink_metadata().is_ok_and(|found| !found.is_file()) {
-        let path = path.display();
-        return Err(Failure::request(format!("--metrics-file {path} is not a regular file")));
-    }
-    let temporary = path.with_added_extension(format!("{}.tmp", std::process::id()));
-    let written = std::fs::File::create_new(&temporary).and_then(|mut file| {
-        let written = file.write_all(text.as_bytes());
-        drop(file);
-        written.and_then(|()| std::fs::rename(&temporary, path))
-    });
-    written.map_err(|error| {
-        let _ = std::fs::remove_file(&temporary);
-        Failure::of_path("write metrics to", path, &error)
-    })
 }

@@ -14,13 +14,13 @@ use crate::exit::Failure;
 use crate::output::{self, Progress, count, one_line};
 use crate::signals::Signals;
 use crate::store;
-use crate::util::time;
+use crate::text::time;
 
 /// How often a standby asks for new entries.
 const POLL: Duration = Duration::from_secs(1);
 
 pub(crate) async fn restore(args: &Args, options: &RestoreArgs) -> Result<(), Failure> {
-    let archive = store::open(&options.url, args.credentials)?;
+    let archive = store::open(&options.url, args)?;
     let target = options.to_seq.map(|seq| Target::Seq(Seq::new(seq)));
     let target = target.or(options.to_time.map(Target::TimeNanos)).unwrap_or(Target::Latest);
     let mut restore = archive.restore().to(target);
@@ -83,7 +83,7 @@ fn require_empty(dir: &Path) -> Result<(), Failure> {
         Err(error) if error.kind() == ErrorKind::NotFound => return Ok(()),
         entries => entries.map_err(|error| Failure::of_path("restore to", dir, &error))?.flatten(),
     };
-    if entries.next().is_some() {
+    if entries.any(|entry| entry.file_name() != "lost+found") {
         let dir = dir.display();
         return Err(Failure::request(format!("{dir} is not empty; choose another directory")));
     }
@@ -96,7 +96,7 @@ pub(crate) async fn follow(
     options: &RestoreArgs,
     signals: &mut Signals,
 ) -> Result<(), Failure> {
-    let archive = store::open(&options.url, args.credentials)?;
+    let archive = store::open(&options.url, args)?;
     let identity = signals.cancel(archive.status()).await?.identity;
     let is_events = identity.kind == Some(Kind::Events);
     let dir = if is_events { options.dir.join("wal") } else { options.dir.clone() };
@@ -104,22 +104,14 @@ pub(crate) async fn follow(
         require_empty(&options.dir)?;
     }
     let mut standby = archive.standby(Log::builder(dir).shard(identity.shard).replica()?);
-    let (mut shown, mut is_failing) = (None, false);
+    let mut shown = None;
     let following = async {
         loop {
             match standby.catch_up().await {
                 Ok(seq) => {
-                    if std::mem::take(&mut is_failing) {
-                        output::say("the store works again");
-                    }
                     if shown.replace(seq) != Some(seq) {
                         let json = json!({ "event": "caught_up", "last_seq": seq.get() });
                         output::report(args.json, json, &format!("caught up to record {seq}"))?;
-                    }
-                }
-                Err(error) if error.is_transient() => {
-                    if !std::mem::replace(&mut is_failing, true) {
-                        output::say(&format!("retrying: {error}"));
                     }
                 }
                 Err(error) => {

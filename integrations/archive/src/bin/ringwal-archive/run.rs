@@ -3,14 +3,16 @@
 use std::time::{Duration, Instant};
 
 use indicatif::BinaryBytes;
+use ringwal::ConsumerError::InUse;
 use ringwal::replication::ShardId;
 use ringwal::{ConsumerOptions, Seq};
-use ringwal_archive::{Archiver, ArchiverStatus, Error};
+use ringwal_archive::{Archive, Archiver, ArchiverStatus, Error};
 use serde_json::json;
 use tokio::time::timeout;
 
 use crate::cli::{Args, RunArgs};
 use crate::exit::Failure;
+use crate::metrics;
 use crate::output::{self, Progress, count};
 use crate::signals::Signals;
 use crate::store::{self, Location};
@@ -19,11 +21,14 @@ use crate::store::{self, Location};
 const TICK: Duration = Duration::from_secs(1);
 /// How often `--once` checks whether it is done.
 const ONCE_POLL: Duration = Duration::from_millis(10);
-/// How long the last uploads may take, and how long `--once` retries a failing store.
+/// How long the last uploads may take after a signal.
 const PATIENCE: Duration = Duration::from_secs(30);
+/// How long a store that has accepted uploads may refuse them. A change of its permissions can
+/// cause that for a moment.
+const REFUSED_MAX: Duration = Duration::from_secs(5);
 
 pub(crate) async fn run(args: &Args, run: &RunArgs, signals: &mut Signals) -> Result<(), Failure> {
-    let (archiver, end) = signals.cancel(start(args, run)).await?;
+    let (archive, archiver, end) = signals.cancel(start(args, run)).await?;
     let mut reporter = Reporter::new(args.json, run);
     let status = archiver.status();
     let (url, seq, timeline) = (&run.url, status.archived_seq, status.timeline);
@@ -31,24 +36,28 @@ pub(crate) async fn run(args: &Args, run: &RunArgs, signals: &mut Signals) -> Re
     reporter.event("started", &text, &status);
     reporter.update(&status);
 
-    tokio::select! {
-        result = watch(&archiver, end, &mut reporter) => result?,
+    let is_done = tokio::select! {
+        result = watch(&archiver, end, args.retry_for(), &mut reporter) => result.map(|()| true)?,
         () = signals.next() => {
             let text = "uploading the remaining records; a second signal exits at once";
             reporter.event("closing", text, &archiver.status());
+            false
         }
-    }
+    };
     let before = archiver.status();
     let closing = async {
         match timeout(PATIENCE, archiver.close()).await {
             Ok(closed) => Ok(closed?),
             // Only records that were appended after the start are left.
             Err(_) if end.is_some_and(|end| before.archived_seq >= end) => Ok(before),
-            Err(_) => Err(gave_up()),
+            Err(_) => Err(gave_up(format_args!("gave up after {PATIENCE:?}"))),
         }
     };
     let status = signals.cancel(closing).await?;
     reporter.update(&status);
+    if is_done && let Err(failure) = signals.cancel(archive.pack()).await {
+        output::say(&format!("the next run continues packing: {}", failure.message));
+    }
     let text = format!(
         "archived up to record {}; uploaded {}, {}",
         status.archived_seq,
@@ -58,47 +67,51 @@ pub(crate) async fn run(args: &Args, run: &RunArgs, signals: &mut Signals) -> Re
     output::report(args.json, to_json("closed", &text, &status), &text)
 }
 
-fn gave_up() -> Failure {
-    Failure::failed(format!(
-        "gave up after {PATIENCE:?}; the log keeps the remaining records for the next run"
-    ))
+fn gave_up(why: impl std::fmt::Display) -> Failure {
+    Failure::failed(format!("{why}; the log keeps the remaining records for the next run"))
 }
 
 /// Starts the archiver. With `--once`, also returns the log's last record.
-async fn start(args: &Args, run: &RunArgs) -> Result<(Archiver, Option<Seq>), Failure> {
+async fn start(args: &Args, run: &RunArgs) -> Result<(Archive, Archiver, Option<Seq>), Failure> {
     let location = Location::parse(&run.url)?;
     let consumers = store::consumers(&run.dir, ShardId::new(run.shard))?;
     // Check the path, but keep the metrics of an archiver that may be running.
     if let Some(path) = run.metrics_file.as_ref().filter(|path| !path.is_file()) {
-        output::write_metrics(path, &[("ringwal_archive_running", 0.0)])?;
+        metrics::write(path, &run.url, &[("ringwal_archive_running", 0.0)])?;
     }
     let created = location.create()?;
     let limits = ConsumerOptions::new().lag_bytes_max(run.lag_bytes_max.0).idle_max(run.idle_max.0);
     let interval = if run.once { Duration::ZERO } else { run.interval };
-    let archive = location.open(args.credentials)?;
+    let archive = location.open(args)?;
     let builder = archive.archiver(consumers.clone()).name(&run.name).interval(interval);
     let archiver = builder.limits(limits).take_over(run.take_over).start().await;
     if let (Err(_), Some(dir)) = (&archiver, created) {
         // This fails if the directory is not empty, as it should.
         let _ = std::fs::remove_dir(dir);
     }
+    if let Err(error @ Error::Log(ringwal::Error::Consumer(InUse { .. }))) = &archiver {
+        return Err(Failure::failed(format!("{error}; a second archive needs its own --name")));
+    }
     let archiver = archiver?;
     if !run.once {
-        return Ok((archiver, None));
+        return Ok((archive, archiver, None));
     }
     let own = consumers.list()?.into_iter().find(|it| it.name == run.name);
     let end = own.and_then(|it| it.committed?.seq().get().checked_add(it.lag_records));
-    Ok((archiver, Some(Seq::new(end.unwrap_or(u64::MAX)))))
+    Ok((archive, archiver, Some(Seq::new(end.unwrap_or(u64::MAX)))))
 }
 
 /// Reports until the archiver stops, or has uploaded its backlog up to `end`.
 async fn watch(
     archiver: &Archiver,
     end: Option<Seq>,
+    retry_for: Duration,
     reporter: &mut Reporter<'_>,
 ) -> Result<(), Failure> {
     let (first, started) = (archiver.status().archived_seq.get(), Instant::now());
     let (progress, mut reported) = (Progress::of("records"), started);
+    // Since when uploads fail in one way, for a passing reason or not, without a success.
+    let mut failing = None::<((bool, u64), Instant)>;
     loop {
         let stopped = timeout(end.map_or(TICK, |_| ONCE_POLL), archiver.stopped()).await.ok();
         let status = archiver.status();
@@ -109,13 +122,18 @@ async fn watch(
         if let Some(error) = stopped {
             return Err(error.into());
         }
+        if let Some(error) = &status.failure {
+            let way = (error.is_transient(), status.entries);
+            let since = failing.filter(|it| it.0 == way).map_or_else(Instant::now, |it| it.1);
+            failing = Some((way, since));
+            if since.elapsed() >= retry_for.min(if way.0 { retry_for } else { REFUSED_MAX }) {
+                return Err(gave_up(error));
+            }
+        }
         let Some(end) = end else { continue };
         // A truncation may have removed `end`. The lag is zero, too, until the log is first read.
         if status.archived_seq >= end || (status.lag_records == 0 && started.elapsed() >= TICK) {
             return Ok(());
-        }
-        if reporter.failing.is_some_and(|since| since.elapsed() > PATIENCE) {
-            return Err(gave_up());
         }
         let [done, total] = [status.archived_seq, end].map(|it| it.get().saturating_sub(first));
         progress.set(done, total);
@@ -127,14 +145,13 @@ struct Reporter<'a> {
     is_json: bool,
     run: &'a RunArgs,
     notices: usize,
-    /// Since when the store fails.
-    failing: Option<Instant>,
+    is_failing: bool,
     metrics_fail: bool,
 }
 
 impl<'a> Reporter<'a> {
     fn new(is_json: bool, run: &'a RunArgs) -> Reporter<'a> {
-        Reporter { is_json, run, notices: 0, failing: None, metrics_fail: false }
+        Reporter { is_json, run, notices: 0, is_failing: false, metrics_fail: false }
     }
 
     fn update(&mut self, status: &ArchiverStatus) {
@@ -142,15 +159,9 @@ impl<'a> Reporter<'a> {
             self.event("notice", notice, status);
         }
         self.notices = status.notices.len();
-        match (&status.failure, self.failing) {
-            (Some(error), None) => {
-                self.failing = Some(Instant::now());
-                self.event("failing", &format!("retrying: {error}"), status);
-            }
-            (None, Some(_)) => {
-                self.failing = None;
-                self.event("recovered", "the store works again", status);
-            }
+        match (&status.failure, std::mem::replace(&mut self.is_failing, status.failure.is_some())) {
+            (Some(error), false) => self.event("failing", &format!("retrying: {error}"), status),
+            (None, true) => self.event("recovered", "the store works again", status),
             _ => {}
         }
         // Without JSON, `main` prints the error.
@@ -160,7 +171,7 @@ impl<'a> Reporter<'a> {
             self.event("stopped", &error.to_string(), status);
         }
         let Some(path) = &self.run.metrics_file else { return };
-        let written = output::write_metrics(path, &status.gauges());
+        let written = metrics::write(path, &self.run.url, &status.gauges());
         if let (Err(failure), false) = (&written, self.metrics_fail) {
             output::say(&failure.message);
         }

@@ -7,6 +7,14 @@ use tokio::signal::windows::{CtrlC, ctrl_c};
 
 use crate::exit::Failure;
 
+#[cfg(unix)]
+const SIGXFSZ: i32 =
+    if cfg!(any(target_arch = "mips", target_arch = "mips64", target_os = "illumos")) {
+        31
+    } else {
+        25
+    };
+
 /// Receives the signals from its creation on, so they no longer end the process.
 #[derive(Debug)]
 pub(crate) struct Signals {
@@ -21,6 +29,9 @@ pub(crate) struct Signals {
 impl Signals {
     pub(crate) fn new() -> Result<Signals, Failure> {
         let failed = |error| Failure::failed(format!("cannot handle signals: {error}"));
+        // With a handler, a write beyond the limit on a file's size fails, and is cleaned up after.
+        #[cfg(unix)]
+        drop(signal(SignalKind::from_raw(SIGXFSZ)).map_err(failed)?);
         Ok(Signals {
             #[cfg(unix)]
             interrupt: signal(SignalKind::interrupt()).map_err(failed)?,

@@ -9,8 +9,8 @@ use serde_json::{Value, json};
 use crate::cli::{Args, StatusArgs};
 use crate::exit::Failure;
 use crate::output::{self, count, one_line};
-use crate::store;
-use crate::util::time;
+use crate::text::time;
+use crate::{metrics, store};
 
 const MAX_LAG_DEFAULT: Duration = Duration::from_secs(60);
 const HEALTHY: &str = "ringwal_archive_status_healthy";
@@ -22,7 +22,7 @@ pub(crate) async fn status(args: &Args, options: &StatusArgs) -> Result<(), Fail
     let problems = problems(options, &status, lag);
     output::report(args.json, to_json(&status, lag, &problems), &show(&status, lag, &problems))?;
     if let Some(path) = &options.metrics_file {
-        output::write_metrics(path, &metrics(&status, lag, problems.is_empty()))?;
+        metrics::write(path, &options.url, &gauges(&status, lag, problems.is_empty()))?;
     }
     match problems.len() as u64 {
         0 => Ok(()),
@@ -35,14 +35,14 @@ fn report_unreadable(args: &Args, options: &StatusArgs, cause: &Failure) {
     let json = json!({ "ok": false, "problems": [cause.message] });
     let printed = args.json.then(|| output::report(true, json, ""));
     let written =
-        options.metrics_file.as_ref().map(|it| output::write_metrics(it, &[(HEALTHY, 0.0)]));
+        options.metrics_file.as_ref().map(|it| metrics::write(it, &options.url, &[(HEALTHY, 0.0)]));
     for failure in [printed, written].into_iter().flatten().filter_map(Result::err) {
         output::say(&failure.message);
     }
 }
 
 async fn inspect(args: &Args, options: &StatusArgs) -> Result<(Status, Option<Lag>), Failure> {
-    let status = store::open(&options.url, args.credentials)?.status().await?;
+    let status = store::open(&options.url, args)?.status().await?;
     let Some(dir) = &options.log else { return Ok((status, None)) };
     let lag = status.lag_of(&store::consumers(dir, status.identity.shard)?, &options.name)?;
     Ok((status, Some(lag)))
@@ -160,7 +160,7 @@ fn to_json(status: &Status, lag: Option<&Lag>, problems: &[String]) -> Value {
     })
 }
 
-fn metrics(status: &Status, lag: Option<&Lag>, is_healthy: bool) -> Vec<(&'static str, f64)> {
+fn gauges(status: &Status, lag: Option<&Lag>, is_healthy: bool) -> Vec<(&'static str, f64)> {
     let gaps = status.timelines.iter().filter(|it| it.missing.is_some()).count();
     let mut metrics = vec![
         (HEALTHY, f64::from(is_healthy)),

@@ -1,5 +1,6 @@
 //! Turns the command's arguments into an archive and a log.
 
+use std::error::Error as _;
 use std::fs;
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
@@ -13,8 +14,10 @@ use ringwal_archive::object_store::path::Path as Prefix;
 use ringwal_archive::object_store::{self, ObjectStore};
 use url::Url;
 
-use crate::credentials::{self, Cloud, Settings, Source};
+use crate::cli::Args;
+use crate::credentials::{self, Cloud, Settings};
 use crate::exit::Failure;
+use crate::output;
 
 /// S3 allows keys of 1,024 bytes, and the names of entries need some of them.
 const PREFIX_BYTES_MAX: usize = 900;
@@ -89,27 +92,43 @@ impl Location {
         }
     }
 
-    pub(crate) fn open(&self, source: Source) -> Result<Archive, Failure> {
-        let refused = |error| Failure::request(format!("cannot use the store: {error}"));
-        match self {
+    pub(crate) fn open(&self, args: &Args) -> Result<Archive, Failure> {
+        let archive = match self {
             Location::Directory(dir) => {
                 fs::read_dir(dir).map_err(|it| Failure::of_path("open the archive", dir, &it))?;
-                let store = LocalFileSystem::new_with_prefix(dir).map_err(refused)?;
-                Ok(Archive::new(Arc::new(store.with_fsync(true)), Prefix::default()))
+                let store = LocalFileSystem::new_with_prefix(dir).map_err(unusable)?;
+                let store = store.with_fsync(true).with_automatic_cleanup(true);
+                Archive::new(Arc::new(store), Prefix::default())
             }
             Location::Bucket { cloud, bucket, prefix } => {
-                let connect = connector(*cloud)?;
-                let settings = credentials::settings(*cloud, &credentials::environment(), source);
+                let (connect, environment) = (connector(*cloud)?, credentials::environment());
+                let settings =
+                    credentials::settings(*cloud, bucket, &environment, args.credentials);
                 let store = connect(bucket, settings.map_err(Failure::request)?);
-                Ok(Archive::new(store.map_err(refused)?, prefix.clone()))
+                Archive::new(store.map_err(unusable)?, prefix.clone())
             }
-        }
+        };
+        Ok(archive.retry_for(args.retry_for()).on_notice(output::say))
     }
 }
 
+/// Reports a client that cannot be built. Only the innermost error may name the cause.
+fn unusable(error: object_store::Error) -> Failure {
+    let sources = std::iter::successors(error.source(), |it| (*it).source());
+    let cause = sources.last().map(ToString::to_string).unwrap_or_default();
+    let mut message = format!("cannot use the store: {error}");
+    if !message.contains(&cause) {
+        message = format!("{message}: {cause}");
+    }
+    if cause.contains("certificates") {
+        message += "; install root certificates, or set SSL_CERT_FILE to a file of them";
+    }
+    Failure::request(message)
+}
+
 /// Opens an archive without creating anything.
-pub(crate) fn open(url: &str, source: Source) -> Result<Archive, Failure> {
-    Location::parse(url)?.open(source)
+pub(crate) fn open(url: &str, args: &Args) -> Result<Archive, Failure> {
+    Location::parse(url)?.open(args)
 }
 
 type Connect = fn(&str, Settings) -> object_store::Result<Arc<dyn ObjectStore>>;

@@ -1,0 +1,55 @@
+//! Escapes the characters with which untrusted text could control a terminal.
+
+use std::fmt;
+
+/// Displays bytes with control characters escaped, except for tabs.
+///
+/// Characters are escaped as in JSON (`\r`, `\u001b`), so JSON stays valid and keeps its value.
+/// Bytes that are not UTF-8 are shown as `\xff`. Backslashes are left alone, so escaping twice
+/// changes nothing, and the result is for reading only: it cannot be decoded.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Escaped<'a> {
+    bytes: &'a [u8],
+    keeps_newlines: bool,
+}
+
+impl<'a> Escaped<'a> {
+    /// Keeps newlines.
+    pub(crate) fn lines(bytes: &'a [u8]) -> Escaped<'a> {
+        Escaped { bytes, keeps_newlines: true }
+    }
+
+    /// Escapes newlines too, so that one record cannot look like several.
+    pub(crate) fn one_line(bytes: &'a [u8]) -> Escaped<'a> {
+        Escaped { bytes, keeps_newlines: false }
+    }
+}
+
+impl fmt::Display for Escaped<'_> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let needs_escape = |c: char| is_control(c) && !(c == '\n' && self.keeps_newlines);
+        for chunk in self.bytes.utf8_chunks() {
+            let mut rest = chunk.valid();
+            while let Some((at, control)) = rest.char_indices().find(|(_, c)| needs_escape(*c)) {
+                f.write_str(&rest[..at])?;
+                match control {
+                    '\n' | '\r' => write!(f, "{}", control.escape_default())?,
+                    _ => write!(f, "\\u{:04x}", u32::from(control))?,
+                }
+                rest = &rest[at + control.len_utf8()..];
+            }
+            write!(f, "{rest}{}", chunk.invalid().escape_ascii())?;
+        }
+        Ok(())
+    }
+}
+
+/// Returns whether `c` is a C0 or C1 control other than tab, DEL, a bidirectional control, or a
+/// Unicode line or paragraph separator.
+pub(crate) fn is_control(c: char) -> bool {
+    let is_bidi = matches!(
+        c,
+        '\u{61c}' | '\u{200e}' | '\u{200f}' | '\u{202a}'..='\u{202e}' | '\u{2066}'..='\u{2069}'
+    );
+    (c.is_control() && c != '\t') || is_bidi || matches!(c, '\u{2028}' | '\u{2029}')
+}

@@ -1,0 +1,253 @@
+//! Finds entries wherever they are, and downloads many at a time within a bound on memory.
+//!
+//! 1. An entry gets its new place before it loses its old one. So a search that ends with the new
+//!    places finds it, even while it is being packed.
+//! 2. A pack is believed before `log/`, where a replaced writer may have left other bytes under a
+//!    number that was swept. But a damaged copy gives way to an intact one.
+
+use std::ops::RangeInclusive;
+use std::sync::atomic::Ordering::Relaxed;
+use std::task::Poll;
+
+use futures_util::stream::{self, FuturesOrdered};
+use futures_util::{Stream, StreamExt};
+use ringwal::replication::Batches;
+
+use crate::entry::{self, BODY_BYTES_MAX, HEADER_BYTES_MAX, Header};
+use crate::error::{Error, Result};
+use crate::memory;
+use crate::pack::{self, Defect, Slot};
+use crate::request::{Archive, Part};
+use crate::store::{LARGE, LOG, PACK};
+
+/// The number of entries that are requested at the same time, and of packs.
+pub(crate) const REQUESTS: usize = 64;
+const PACK_REQUESTS: usize = 16;
+/// The first request for an object asks for this much. The reply tells the size of the rest.
+const START_BYTES: u64 = 128 << 10;
+/// The most bytes of entries that are downloaded ahead, and of packs, unless one is larger.
+const AHEAD_BYTES: u64 = 56 << 20;
+const PACK_AHEAD_BYTES: u64 = 24 << 20;
+/// Memory that downloading ahead leaves for decoding and writing an entry of ordinary size.
+const SPARE_BYTES: u64 = 4 * entry::ENTRY_BYTES as u64;
+const OBJECT_BYTES_MAX: u64 = (HEADER_BYTES_MAX + BODY_BYTES_MAX) as u64;
+
+/// A header, and when the store received its entry, by the store's own clock.
+#[derive(Clone, Debug)]
+pub(crate) struct Dated {
+    pub(crate) header: Header,
+    pub(crate) stored_nanos: u64,
+}
+
+/// A verified entry, and its size in the store.
+pub(crate) type Entry = (Header, Vec<Batches>, u64);
+/// An entry's or a pack's number, and its object if it exists.
+type Found = (u64, Result<Option<Part>>);
+
+pub(crate) fn missing(entry: u64) -> Error {
+    Error::Damaged { entry, problem: "is missing" }
+}
+
+fn decode(number: u64, part: Part) -> Result<Entry> {
+    if part.size() > OBJECT_BYTES_MAX {
+        return Err(Error::Damaged { entry: number, problem: "is larger than any entry" });
+    }
+    entry::decode(number, &part.bytes).map(|(header, batches)| (header, batches, part.size()))
+}
+
+/// The entry in `slot` of a pack that is downloaded, unless the pack lacks it.
+pub(crate) fn unpack(pack: &Part, slot: &Slot) -> Option<Part> {
+    let bytes = pack.bytes.get(slot.range.start as usize..slot.range.end as usize)?.to_vec();
+    let (range, stored_nanos) = (slot.range.clone(), slot.stored_nanos);
+    (!bytes.is_empty()).then(|| Part { range, bytes, stored_nanos, ..Part::default() })
+}
+
+impl Archive {
+    /// The index of a pack; empty if it is damaged.
+    pub(crate) fn index(&self, pack: u64, start: &Part) -> Result<Vec<Slot>> {
+        match pack::decode_index(self.entries_of(pack), &start.bytes) {
+            Err(Defect::Version(found)) => Err(Error::Version { found: found.into() }),
+            index => Ok(index.unwrap_or_default()),
+        }
+    }
+
+    /// The first `bytes` of an entry in one folder.
+    async fn get_in(&self, folder: &str, number: u64, bytes: u64) -> Result<Option<Part>> {
+        if folder != PACK {
+            return self.get(self.path(folder, number), bytes).await;
+        }
+        let pack = self.pack_of(number);
+        let Some(start) = self.get(self.path(PACK, pack), pack::INDEX_BYTES_MAX).await? else {
+            return Ok(None);
+        };
+        self.seen.pack.fetch_max(pack, Relaxed);
+        let slot =
+            self.index(pack, &start)?.into_iter().nth(((number - 1) % self.pack_entries) as _);
+        let Some(Slot { range, stored_nanos }) = slot.filter(|slot| !slot.range.is_empty()) else {
+            return Ok(None);
+        };
+        let part = self.fill(Part { range, bytes: Vec::new(), ..start }, bytes).await?;
+        Ok(part.map(|part| Part { stored_nanos, ..part }))
+    }
+
+    /// The folders to search for an entry, in order: invariants 1 and 2.
+    fn folders_of(&self, number: u64) -> &'static [&'static str] {
+        match (self.pack_of(number) <= self.seen.pack.load(Relaxed), self.is_local()) {
+            _ if number == 0 => &[],
+            (false, _) => &[LOG, PACK, LARGE],
+            (true, false) => &[PACK, LOG, LARGE],
+            (true, true) => &[PACK, LARGE, LOG, LARGE],
+        }
+    }
+
+    /// Applies `check` to the first `bytes` of each copy of an entry, until one is not damaged.
+    async fn search<T>(
+        &self,
+        folders: &[&str],
+        (number, bytes): (u64, u64),
+        check: impl Fn(Part) -> Result<T>,
+    ) -> Result<T> {
+        let mut damage = None;
+        for folder in folders {
+            let Some(mut part) = self.get_in(folder, number, bytes.min(START_BYTES)).await? else {
+                continue;
+            };
+            if part.size() <= OBJECT_BYTES_MAX {
+                let Some(filled) = self.fill(part, bytes).await? else { continue };
+                part = filled;
+            }
+            match check(part) {
+                Err(error @ Error::Damaged { .. }) => damage = damage.or(Some(error)),
+                checked => return checked,
+            }
+        }
+        Err(damage.unwrap_or(missing(number)))
+    }
+
+    pub(crate) async fn dated(&self, number: u64) -> Result<Dated> {
+        let decode = |Part { bytes, stored_nanos, .. }| {
+            Header::decode(number, &bytes).map(|header| Dated { header, stored_nanos })
+        };
+        self.search(self.folders_of(number), (number, HEADER_BYTES_MAX as u64), decode).await
+    }
+
+    /// The header of an entry.
+    pub(crate) async fn header(&self, number: u64) -> Result<Header> {
+        Ok(self.dated(number).await?.header)
+    }
+
+    /// An entry, verified.
+    pub(crate) async fn entry(&self, number: u64) -> Result<(Header, Vec<Batches>)> {
+        let (header, batches, _) = self.any_intact(number).await?;
+        Ok((header, batches))
+    }
+
+    async fn any_intact(&self, number: u64) -> Result<Entry> {
+        self.search(self.folders_of(number), (number, u64::MAX), |it| decode(number, it)).await
+    }
+
+    /// The bytes of an entry that is too new to be swept; `None` if it does not exist.
+    pub(crate) async fn download(&self, number: u64) -> Result<Option<Vec<u8>>> {
+        let Some(start) = self.get(self.path(LOG, number), START_BYTES).await? else {
+            return Ok(None);
+        };
+        Ok(self.fill(start, OBJECT_BYTES_MAX).await?.map(|part| part.bytes))
+    }
+
+    /// The given entries in order, each verified or with its damage.
+    pub(crate) fn entries(
+        &self,
+        numbers: RangeInclusive<u64>,
+    ) -> impl Stream<Item = (u64, Result<Entry>)> + Send + Unpin + '_ {
+        let packs = stream::iter(self.pack_of(*numbers.start())..=self.pack_of(*numbers.end()));
+        let packs = packs.map(move |pack| async move {
+            let is_known = pack <= self.seen.pack.load(Relaxed);
+            let path = self.path(PACK, pack);
+            (pack, if is_known { self.get(path, START_BYTES).await } else { Ok(None) })
+        });
+        let packs = self.completed(packs.buffered(PACK_REQUESTS), PACK_AHEAD_BYTES);
+        let unpacked = packs.flat_map(move |(pack, found)| {
+            let found = found
+                .and_then(|part| part.map(|part| Ok((self.index(pack, &part)?, part))).transpose());
+            let numbers = numbers.clone();
+            let wanted =
+                self.entries_of(pack).enumerate().filter(move |it| numbers.contains(&it.1));
+            stream::iter(wanted.map(move |(at, number)| {
+                let found = found.as_ref().map_err(Error::clone).map(Option::as_ref);
+                let copy = |(slots, part): &(Vec<Slot>, Part)| unpack(part, slots.get(at)?);
+                (number, found.map(|found| found.map(copy)))
+            }))
+        });
+        let starts = unpacked.map(move |(number, copy)| async move {
+            let folders = self.folders_of(number);
+            let folders = match copy {
+                Err(error) => return (number, Err(error)),
+                Ok(Some(Some(copy))) => return (number, Ok(Some(copy))),
+                // The pack was read, and lacks the entry.
+                Ok(Some(None)) => &folders[1..],
+                Ok(None) => folders,
+            };
+            match self.search(folders, (number, START_BYTES), Ok).await {
+                Err(Error::Damaged { .. }) => (number, Err(missing(number))),
+                found => (number, found.map(Some)),
+            }
+        });
+        let parts = self.completed(starts.buffered(REQUESTS), AHEAD_BYTES);
+        Box::pin(parts.then(move |(number, part)| async move {
+            let entry = match part.map(|part| part.map(|part| decode(number, part))) {
+                // The entry has moved during its download, or this copy is damaged.
+                Ok(None | Some(Err(Error::Damaged { .. }))) => self.any_intact(number).await,
+                Ok(Some(entry)) => entry,
+                Err(error) => Err(error),
+            };
+            (number, entry)
+        }))
+    }
+
+    /// Downloads the rest of each object, for as many at a time as fit into `bytes_max` and into the
+    /// memory that is left.
+    fn completed<'a>(
+        &'a self,
+        starts: impl Stream<Item = Found> + Send + 'a,
+        bytes_max: u64,
+    ) -> impl Stream<Item = Found> + Send + 'a {
+        let (mut starts, mut running) = (starts.boxed().fuse(), FuturesOrdered::new());
+        let (mut next, mut held) = (None::<Found>, 0);
+        stream::poll_fn(move |context| {
+            while running.len() < REQUESTS {
+                if next.is_none()
+                    && let Poll::Ready(start) = starts.poll_next_unpin(context)
+                {
+                    next = start;
+                }
+                let Some((_, start)) = &next else { break };
+                let size = start.iter().flatten().map(Part::size).sum::<u64>();
+                let fits = || {
+                    let all = held + size;
+                    all <= bytes_max
+                        && (size <= START_BYTES
+                            || memory::require((all + SPARE_BYTES) as _).is_ok())
+                };
+                let Some((number, start)) = next.take_if(|_| running.is_empty() || fits()) else {
+                    break;
+                };
+                held += size;
+                running.push_back(async move {
+                    let part = match start {
+                        Ok(Some(part)) if size <= OBJECT_BYTES_MAX => self.fill(part, size).await,
+                        start => start,
+                    };
+                    (size, (number, part))
+                });
+            }
+            match running.poll_next_unpin(context) {
+                Poll::Ready(Some((size, found))) => {
+                    held -= size;
+                    Poll::Ready(Some(found))
+                }
+                Poll::Ready(None) if starts.is_done() => Poll::Ready(None),
+                _ => Poll::Pending,
+            }
+        })
+    }
+}

@@ -1,0 +1,102 @@
+//! Machines whose clocks contradict the store's. The tests move the store's clock instead.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use object_store::ObjectStoreExt;
+use ringwal::Seq;
+
+use super::faulty::Faulty;
+use super::sample::{HOUR_SECS, Sample, listen, objects, records_of};
+use crate::store::LOG;
+use crate::{Target, entry};
+
+const DAY_SECS: i64 = 24 * HOUR_SECS;
+const KEEP: Duration = Duration::from_hours(24);
+
+/// An archive whose first records are freed, with the given ages by each of the two clocks.
+async fn aged(archiver_secs: i64, store_secs: i64) -> Sample {
+    let store = Faulty::new(0);
+    store.state().ahead_secs = -store_secs;
+    let mut it = Sample::on(store).await;
+    it.add(6).await;
+    it.log.rotate().unwrap();
+    it.add(2).await;
+    it.free(6).await;
+    let (archive, mut digest) = (it.store.direct(), [0; 32]);
+    for number in 1..=it.writer.head.number {
+        let (mut header, batches) = archive.entry(number).await.unwrap();
+        header.written_nanos =
+            header.written_nanos.strict_sub_signed(archiver_secs * 1_000_000_000);
+        header.previous_digest = digest;
+        let bytes = Bytes::from(entry::encode(&mut header, &batches));
+        it.store.memory.put(&archive.path(LOG, number), bytes.into()).await.unwrap();
+        digest = header.digest;
+    }
+    it.store.state().ahead_secs = 0;
+    it
+}
+
+#[tokio::test]
+async fn a_prune_deletes_only_what_all_three_clocks_show_to_be_old() {
+    let old = 2 * DAY_SECS;
+    for (archiver_secs, store_secs, pruner_ahead_secs, warning) in [
+        (old, old, 0, None),
+        (old, 0, 0, Some("the archiver's clock")),
+        (-old, old, 0, Some("the archiver's clock")),
+        // Nothing is old, and the clock of the machine that prunes is ahead of the other two.
+        (old, old, old, Some("this machine's clock")),
+    ] {
+        for is_packed in [false, true] {
+            let it = aged(archiver_secs, store_secs).await;
+            it.store.state().ahead_secs = -pruner_ahead_secs;
+            let (archive, notices) = listen(it.store.archive());
+            if is_packed {
+                archive.pack().await.unwrap();
+            }
+            let pruned = archive.prune(KEEP, true, |_, _| ()).await.unwrap();
+            assert_eq!(pruned.entries > 0, warning.is_none(), "{pruned:?}");
+            assert!(
+                warning.map_or(notices().is_empty(), |it| notices().contains(it)),
+                "{}",
+                notices()
+            );
+            assert!(objects(&it.store, "clock").await.is_empty());
+        }
+    }
+}
+
+/// The last record of a restore to the time of record 2, and the notices.
+async fn restore_to_second(it: &Sample) -> (u64, String) {
+    let time = it.log.consumers().position(Seq::new(2)).unwrap().unwrap().time_nanos();
+    let (archive, notices) = listen(it.store.archive());
+    let records = records_of(archive.restore().to(Target::TimeNanos(time))).await.unwrap();
+    (records.last().unwrap().0, notices())
+}
+
+#[tokio::test]
+async fn a_restore_to_a_time_keeps_what_the_store_had_by_then_and_warns() {
+    for (ahead_secs, last_seq, warning) in [
+        ([0, 0], 2, ""),
+        ([-HOUR_SECS, 0], 4, "ahead of the store's"),
+        ([-HOUR_SECS, -HOUR_SECS], 6, "ahead of the store's"),
+        ([HOUR_SECS, 0], 2, "s behind the store's, unless"),
+        ([0, HOUR_SECS], 2, "this machine's clock is at least"),
+    ] {
+        let mut it = Sample::empty().await;
+        for (ahead_secs, count) in ahead_secs.into_iter().zip([4, 2]) {
+            it.store.state().ahead_secs = ahead_secs;
+            it.add(count).await;
+        }
+        let (found, notices) = restore_to_second(&it).await;
+        assert_eq!((found, notices.is_empty()), (last_seq, warning.is_empty()), "{notices}");
+        assert!(notices.contains(warning), "{notices}");
+    }
+}
+
+#[tokio::test]
+async fn a_clock_that_was_ahead_does_not_make_an_archive_look_fresh() {
+    let written_nanos =
+        aged(-DAY_SECS, 0).await.store.archive().status().await.unwrap().written_nanos;
+    assert!(written_nanos <= crate::begin::wall_nanos());
+}

@@ -1,0 +1,57 @@
+//! Directories as operators create them, risky settings, and limits on memory and disk.
+
+use std::fs;
+use std::process::Command;
+
+use ringwal::Log;
+
+use crate::fixture::{Fixture, PROGRAM, records};
+
+#[test]
+fn the_top_of_a_new_file_system_can_hold_an_archive_or_a_restored_log() {
+    let it = Fixture::local();
+    it.append("log", 1..=10);
+    for dir in ["archive/lost+found", "new/lost+found"] {
+        fs::create_dir_all(it.path(dir)).unwrap();
+    }
+    fs::write(it.path("archive/.keep"), "").unwrap();
+    it.json("run log URL --once");
+    it.json("restore URL new --dry-run");
+    it.json("restore URL new");
+    assert_eq!(it.contents("new"), records(1..=10));
+    // What a crash leaves while the files are moved into place.
+    for name in support::files(&it.path("new")).iter().filter(|name| name.ends_with(".seg")) {
+        fs::remove_file(it.path("new").join(name)).unwrap();
+    }
+    assert!(Log::open(it.path("new")).is_err());
+}
+
+#[test]
+fn settings_that_would_leave_a_gap_are_reported_at_the_start() {
+    let it = Fixture::archived();
+    assert!(it.exits(0, "run log URL-second --once").1.contains("its own --name"));
+    assert!(!it.exits(0, "run log URL-third --once --name third").1.contains("gap"));
+    it.append("log", 11..=20);
+    let (_, said) = it.exits(0, "run log URL --once --lag-bytes-max 1 --idle-max 0");
+    assert!(said.contains("exceeds --lag-bytes-max") && said.contains("--idle-max"), "{said}");
+}
+
+#[test]
+fn a_limit_on_memory_or_on_files_gives_an_error_and_leaves_nothing() {
+    let it = Fixture::local();
+    let log = Log::builder(it.path("log")).record_bytes_max(48 << 20).open().unwrap();
+    log.append(vec![7; 48 << 20]).unwrap();
+    log.close().unwrap();
+    it.json("run log URL --once");
+    for (limit, reason) in
+        [("-d 30000", "out of memory"), ("-d 90000", "out of memory"), ("-f 1000", "too large")]
+    {
+        let script = format!("ulimit {limit} && exec \"$0\" restore \"$1\" new");
+        let mut command = Command::new("sh");
+        command.args(["-c", &script, PROGRAM, &it.url]).current_dir(it.path(""));
+        let output = command.output().unwrap();
+        let said = String::from_utf8_lossy(&output.stderr);
+        assert!(output.status.code() == Some(1) && said.contains(reason), "{limit}: {said}");
+        assert_eq!(support::files(&it.path("")), ["archive", "log"]);
+    }
+}
