@@ -10,6 +10,8 @@ declare -A commands=(
     [properties]="env PROPTEST_RNG_SEED=$seed ci/test.sh"
     [simulation]="env RINGWAL_SIM_SECONDS=600 cargo test --locked --release --features sim --test simulation"
     [archive]="ci/archive.sh 200"
+    [archive-seaweedfs]="ci/archive.sh --seaweedfs"
+    [archive-azurite]="ci/archive.sh --azurite"
     [archive-model]="env RINGWAL_SIM_FROM=$seed RINGWAL_SIM_SEEDS=100000 PROPTEST_RNG_SEED=$seed RINGWAL_FUZZ_CASES=5000000 cargo test --locked --release -p ringwal-archive --no-default-features --lib"
     [check]="ci/check.sh full"
     [features]="ci/features.sh full"

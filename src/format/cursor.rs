@@ -7,7 +7,8 @@
 //!  at bytes
 //!   0    4  magic RWCU
 //!   4    1  version of the cursor format
-//!   5    3  zeros
+//!   5    1  1 if the extension, from byte 80 on, follows
+//!   6    2  zeros
 //!   8    8  generation
 //!  16    8  position: sequence number
 //!  24    8  position: time of the record's batch; 0 if the record is unknown
@@ -27,8 +28,8 @@
 //! 480    8  digest: first 8 bytes of BLAKE3 over bytes 0..480
 //! ```
 //!
-//! The first release with cursors reads and writes only the first 80 bytes. The second digest covers
-//! them too, so such a write invalidates the extension, whose fields then count as zeros.
+//! The first release with cursors reads and writes only the first 80 bytes. It ignores byte 5 and
+//! clears it, and the extension's fields then count as zeros.
 
 use super::history::Link;
 use super::{u32_at, u64_at};
@@ -115,7 +116,7 @@ impl Cursor {
     pub(crate) fn encode(&self) -> [u8; CURSOR_SLOT_BYTES] {
         let mut slot = [0; CURSOR_SLOT_BYTES];
         slot[..4].copy_from_slice(&MAGIC);
-        slot[4] = CURSOR_VERSION;
+        slot[4..6].copy_from_slice(&[CURSOR_VERSION, 1]);
         let words = [
             self.generation,
             self.seq,
@@ -161,6 +162,10 @@ impl Cursor {
         if slot[..4] != MAGIC || version != CURSOR_VERSION || !is_ours {
             return Err(CursorError::Damaged);
         }
+        let extension = match slot[5] {
+            0 => Cursor::default(),
+            _ => Cursor::decode_extension(bytes).ok_or(CursorError::Damaged)?,
+        };
         Ok(Cursor {
             generation: u64_at(&slot, 8),
             seq: u64_at(&slot, 16),
@@ -170,7 +175,7 @@ impl Cursor {
             committed_nanos: u64_at(&slot, 48),
             lag_bytes_max: u64_at(&slot, 56),
             idle_nanos_max: u64_at(&slot, 64),
-            ..Cursor::decode_extension(bytes).unwrap_or_default()
+            ..extension
         })
     }
 
@@ -188,12 +193,10 @@ impl Cursor {
     /// The current cursor of a file, and its slot. A slot of a newer version outranks the other.
     pub(crate) fn newest(file: &[u8]) -> Result<(Cursor, usize), CursorError> {
         let second = file.get(CURSOR_SLOT_DISTANCE..).unwrap_or_default();
-        // Of two copies of one cursor, one may have a damaged extension.
-        let rank = |it: &Cursor| (it.generation, it.trail.len, it.role as u8);
         match (Cursor::decode(file), Cursor::decode(second)) {
             (Err(newer @ CursorError::OtherVersion(_)), _)
             | (_, Err(newer @ CursorError::OtherVersion(_))) => Err(newer),
-            (Ok(first), Ok(second)) if rank(&second) > rank(&first) => Ok((second, 1)),
+            (Ok(first), Ok(second)) if second.generation > first.generation => Ok((second, 1)),
             (Ok(first), _) => Ok((first, 0)),
             (Err(_), second) => second.map(|second| (second, 1)),
         }
@@ -221,13 +224,7 @@ mod tests {
         let cursor = Cursor { role: Role::Copy, start_seq: 4, trail, ..plain };
         let file = cursor.encode_file();
         assert_eq!(file.len(), CURSOR_BYTES);
-        for at in SLOT_BYTES..CURSOR_SLOT_BYTES {
-            let mut damaged = file.clone();
-            damaged[at] ^= 0x42;
-            assert_eq!(Cursor::newest(&damaged), Ok((cursor, 1)), "byte {at}");
-            assert_eq!(Cursor::decode(&damaged), Ok(plain), "byte {at}");
-        }
-        for at in 0..SLOT_BYTES {
+        for at in 0..CURSOR_SLOT_BYTES {
             let mut damaged = file.clone();
             damaged[at] ^= 0x42;
             assert_eq!(Cursor::newest(&damaged), Ok((cursor, 1)), "byte {at}");

@@ -21,7 +21,8 @@ use crate::engine::position::Position;
 use crate::error::{CONSUMER_NAME_BYTES_MAX, ConsumerError, Error, ReplicationError, Result};
 use crate::format::{Comparison, History};
 use crate::replication::protocol::{
-    EXTENDED_ID, News, REPLY_BYTES_MAX, Reply, Request, TIMEOUT_DEFAULT, WAIT_MAX, violation,
+    EXTENDED_ID, News, REPLY_BYTES_MAX, Reply, Request, Standing, TIMEOUT_DEFAULT, WAIT_MAX,
+    violation,
 };
 use crate::replication::transport::{Transport, ended, timed_out};
 use crate::segment::name::is_consumer_name;
@@ -335,21 +336,24 @@ impl Session<'_> {
 
     /// Asks the leader to compare the replica with its log, and for the first update.
     fn resume(&mut self) -> Result<()> {
-        let (after, durable, mut history) = (self.written, self.durable(), self.own_history()?);
+        let (after, durable, history) = (self.written, self.durable(), self.own_history()?);
+        let mut replica = None;
         if !self.is_extended {
-            let (own, seq) = (std::mem::take(&mut history), durable.seq);
-            if let Some(promoted) = history.superseded_after(&own, seq) {
-                return Err(
-                    ReplicationError::Superseded { last_common: Some(promoted.min(seq)) }.into()
-                );
+            if let Some(promoted) = History::default().superseded_after(&history, durable.seq) {
+                let last_common = Some(promoted.min(durable.seq));
+                return Err(ReplicationError::Superseded { last_common }.into());
             }
+        } else if after.is_some() {
+            let first_seq = Seq::new(self.replica.consumers().state()?.first_seq);
+            replica =
+                Some(Standing { first_seq, is_complete: self.replica.is_complete(), history });
         }
-        self.link.send(&Request::Fetch { after, durable, wait: Duration::ZERO, history })
+        self.link.send(&Request::Fetch { after, durable, wait: Duration::ZERO, replica })
     }
 
     fn fetch(&mut self, wait: Duration) -> Result<()> {
-        let (after, durable, history) = (self.written, self.durable(), History::default());
-        self.link.send(&Request::Fetch { after, durable, wait, history })
+        let (after, durable) = (self.written, self.durable());
+        self.link.send(&Request::Fetch { after, durable, wait, replica: None })
     }
 
     /// Stores what must be durable before an update's batches and retention point. The replica ends

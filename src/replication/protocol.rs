@@ -55,8 +55,8 @@ pub(super) enum Request {
         after: Option<Position>,
         durable: Position,
         wait: Duration,
-        /// Extended: the replica's history, when the leader has yet to accept `after`.
-        history: History,
+        /// Extended, when the leader has yet to accept `after`.
+        replica: Option<Standing>,
     },
     /// Asks for the position of a record.
     Probe {
@@ -107,6 +107,26 @@ pub(super) enum Reply {
     Closed,
 }
 
+/// What a leader must know about a replica besides its last record.
+#[derive(Debug)]
+pub(super) struct Standing {
+    pub(super) first_seq: Seq,
+    pub(super) is_complete: bool,
+    pub(super) history: History,
+}
+
+impl Standing {
+    fn encode(&self) -> Vec<u8> {
+        let first_seq = self.first_seq.get().to_le_bytes();
+        [&first_seq[..], &[self.is_complete.into()], &self.history.to_bytes()].concat()
+    }
+
+    fn decode(fields: &mut Fields<'_>) -> Result<Standing> {
+        let (first_seq, is_complete) = (fields.seq()?, fields.array()? == [1]);
+        Ok(Standing { first_seq, is_complete, history: fields.history()? })
+    }
+}
+
 /// What has changed on the leader since its last update, besides records and retention.
 #[derive(Debug, Default)]
 pub(super) struct News {
@@ -124,9 +144,10 @@ impl Request {
             Request::Hello { name, is_known } => {
                 seal(1, id, &[&[u8::from(*is_known)], name.as_bytes()])
             }
-            Request::Fetch { after, durable, wait, history } => {
+            Request::Fetch { after, durable, wait, replica } => {
+                let replica = replica.as_ref().map_or_else(Vec::new, Standing::encode);
                 let wait = (wait.as_millis() as u16).to_le_bytes();
-                seal(2, id, &[&wait, &durable.to_bytes(), &optional(*after), &history.to_bytes()])
+                seal(2, id, &[&wait, &durable.to_bytes(), &optional(*after), &replica])
             }
             Request::Probe { seq } => seal(3, id, &[&seq.get().to_le_bytes()]),
             Request::Close { durable } => seal(4, id, &[&durable.to_bytes()]),
@@ -145,7 +166,7 @@ impl Request {
                     after,
                     durable,
                     wait: wait.min(WAIT_MAX),
-                    history: fields.history()?,
+                    replica: fields.more(Standing::decode)?,
                 }
             }
             3 => Request::Probe { seq: fields.seq()? },

@@ -18,9 +18,9 @@ use crate::engine::consumer::options::ConsumerOptions;
 use crate::engine::consumer::registry::Consumers;
 use crate::engine::position::Position;
 use crate::error::{ConsumerError, Error, ReplicationError, Result};
-use crate::format::{History, Role};
+use crate::format::Role;
 use crate::replication::confirm::Confirmations;
-use crate::replication::protocol::{EXTENDED_ID, News, Reply, Request, violation};
+use crate::replication::protocol::{EXTENDED_ID, News, Reply, Request, Standing, violation};
 use crate::seq::Seq;
 
 /// What a session does after a request.
@@ -121,8 +121,8 @@ impl Session {
             (Request::Hello { .. }, Some(_)) | (_, None) => {
                 Err(violation("a session must begin with exactly one greeting"))
             }
-            (Request::Fetch { after, durable, wait, history }, Some(name)) => {
-                let opened = self.open(&name, after, durable, &history);
+            (Request::Fetch { after, durable, wait, replica }, Some(name)) => {
+                let opened = self.open(&name, after, durable, replica.as_ref());
                 let fetched =
                     opened.and_then(|()| self.fetch(&name, after, durable, wait.min(wait_max)));
                 fetched.or_else(|error| self.explain(error))
@@ -142,7 +142,7 @@ impl Session {
         name: &str,
         after: Option<Position>,
         durable: Position,
-        history: &History,
+        replica: Option<&Standing>,
     ) -> Result<()> {
         if self.open.is_some() {
             return Ok(());
@@ -151,9 +151,11 @@ impl Session {
         }
         let (consumers, valid_at) = (&self.consumers, self.consumers.now()?);
         let is_own = after.is_some() && self.is_name_known;
-        let feed = (if is_own { Ok(()) } else { self.require_unused(name, after) })
+        let history = &replica.map(|it| it.history.clone()).unwrap_or_default();
+        let mut feed = (if is_own { Ok(()) } else { self.require_unused(name, after) })
             .and_then(|()| consumers.feed_with_history(name, self.options, after, history))
             .or_else(|error| consumers.doubt(name, after, &error).and(Err(error)))?;
+        replica.inspect(|it| feed.copy_begins_at(it.first_seq, it.is_complete));
         let (acked, sent_history, sent_cursors) = (feed.position(), None, None);
         self.open =
             Some(Open { feed, valid_at, acked, is_complete: false, sent_history, sent_cursors });

@@ -170,6 +170,7 @@ impl WalShipper {
     /// As [`wait_for`](Self::wait_for).
     pub async fn wait_for_async(&self, name: &str, seq: Seq) -> Result<()> {
         let mut wait = Wait::begin(&self.confirmations, &self.consumers, name, seq)?;
+        crate::wakers::budget::cooperate().await;
         poll_fn(|context| {
             if self.consumers.is_simulated() {
                 wait.poll();

@@ -30,9 +30,9 @@ fn the_golden_cursor_resumes_and_equals_what_this_version_writes() {
     let second = consumer.nth(1).unwrap().unwrap();
     consumer.commit(second.position()).unwrap();
     drop(consumer);
-    // Only the time of the commit differs, and therefore the digest.
+    // Only the extension, its flag and the time of the commit differ, and therefore the digest.
     let fixed = |file: &[u8]| {
-        let is_fixed = |(at, _): &(usize, _)| !matches!(at % 4096, 48..56 | 72..80);
+        let is_fixed = |(at, _): &(usize, _)| !matches!(at % 4096, 5 | 48..56 | 72..488);
         file.iter().copied().enumerate().filter(is_fixed).collect::<Vec<_>>()
     };
     assert_eq!(fixed(&fs::read(&path).unwrap()), fixed(GOLDEN));

@@ -140,6 +140,11 @@ fn what_counts_in_a_state_file_is_read_again() {
 }
 
 #[test]
+fn what_decodes_as_a_history_encodes_to_the_same_bytes() {
+    assert_holds("history");
+}
+
+#[test]
 fn recovery_of_any_directory_shows_only_valid_records_and_shows_them_again() {
     assert_holds("directory");
 }

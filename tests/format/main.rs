@@ -9,4 +9,5 @@ mod fuzz;
 #[cfg(feature = "sim")]
 mod fuzz_corpus;
 mod golden;
+mod history;
 mod releases;

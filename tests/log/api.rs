@@ -255,7 +255,7 @@ fn a_clean_close_leaves_trimmed_segments_and_nothing_else() {
                 let bytes = std::fs::read(dir.path().join(&name)).unwrap();
                 assert_eq!(bytes.len() % 4096, 64 + 8 + 3000, "{name} ends with its last batch");
             } else {
-                assert!(["lock", "state"].contains(&name.as_str()), "{name}");
+                assert!(["history", "lock", "state"].contains(&name.as_str()), "{name}");
             }
         }
     }
@@ -265,7 +265,7 @@ fn a_clean_close_leaves_trimmed_segments_and_nothing_else() {
 fn an_open_without_appends_leaves_no_segment() {
     let dir = tempfile::tempdir().unwrap();
     Log::open(dir.path()).unwrap().close().unwrap();
-    assert_eq!(files(dir.path()), ["lock", "state"]);
+    assert_eq!(files(dir.path()), ["history", "lock", "state"]);
 }
 
 #[test]

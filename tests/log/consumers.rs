@@ -135,10 +135,11 @@ fn a_log_restored_from_a_backup_says_where_the_histories_differ() {
     // First the log is too short. Then it has equal bytes under the same numbers.
     for count in [0, 2] {
         append(&restored, count);
-        let by_position = builder(&copy).tail_after(position).unwrap_err();
-        for error in [restored.consumer("billing").unwrap_err(), by_position] {
-            assert!(error.to_string().contains("differ from record 4 on"), "{error}");
-        }
+        let error = restored.consumer("billing").unwrap_err();
+        assert!(error.to_string().contains("differ from record 4 on"), "{error}");
+        // A position alone does not say which of the log's pasts it is from.
+        let error = builder(&copy).tail_after(position).unwrap_err();
+        assert!(error.to_string().contains("differ from record 1 on"), "{error}");
     }
     assert_eq!(free_all(&restored), 4, "the records that it has never seen stay");
     let error = restored.consumer("billing").unwrap_err();

@@ -58,10 +58,12 @@ struct Found {
 /// Whether the log with the history `own` was made as a copy, and the archive, which ends at
 /// `last_seq`, has followed only the original. The original may still be in use.
 pub(crate) fn is_unfollowed_copy(own: &History, archived: &History, last_seq: Seq) -> bool {
-    own.epochs().iter().any(|epoch| {
+    let is_archived = |id| archived.epochs().iter().any(|known| known.id == id);
+    let shared = own.epochs().iter().rposition(|epoch| is_archived(epoch.id));
+    own.epochs()[shared.map_or(0, |at| at + 1)..].iter().any(|epoch| {
+        // Without a shared epoch, only records from after the copy show that it was followed.
         matches!(epoch.reason, EpochReason::Backup | EpochReason::Restore)
-            && epoch.after >= last_seq
-            && !archived.epochs().iter().any(|known| known.id == epoch.id)
+            && (shared.is_some() || epoch.after >= last_seq)
     })
 }
 
@@ -108,7 +110,27 @@ impl Source {
         head: Option<&Header>,
         take_over: bool,
     ) -> Result<(Feed, Header)> {
-        let Some(head) = head else { return self.begin_empty(None, Reason::First, None) };
+        let mut attempts = 1..ATTEMPTS_MAX;
+        loop {
+            let begun = match head {
+                Some(head) => self.begin_after(archive, head, take_over).await,
+                None => self.begin_empty(None, Reason::First, None),
+            };
+            match begun {
+                // The log was truncated again while the archive was read.
+                Err(Error::Log(error)) if is_break(&error) && attempts.next().is_some() => {}
+                begun => return begun,
+            }
+        }
+    }
+
+    /// Rows B2 to B5.
+    async fn begin_after(
+        &self,
+        archive: &Archive,
+        head: &Header,
+        take_over: bool,
+    ) -> Result<(Feed, Header)> {
         let (identity, archived) = (self.consumers.identity()?, archive.log_history(head).await?);
         let is_same_log = head.identity.id == identity.id;
         let is_owner = is_same_log && head.reason != Some(Reason::Fence);

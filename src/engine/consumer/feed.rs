@@ -62,6 +62,10 @@ pub struct Feed {
     waiting_point: Option<RetentionPoint>,
     /// The copy is complete once it has this record. `None` until a point was returned.
     complete_at: Option<Seq>,
+    /// The copy's first record, if it has said so. It ignores a point that begins earlier.
+    copy_first_seq: Seq,
+    /// The copy never had a record before this one; see `Confirmed`.
+    start_seq: Seq,
     /// The error that ended the last update early.
     failure: Option<Error>,
 }
@@ -134,7 +138,20 @@ impl Consumers {
         }
         let complete_at = (cursor.role == Role::Copy).then_some(Seq::NONE);
         let (held, point, waiting_point, failure) = (None, None, None, None);
-        Ok(Feed { origin, view, file, last, held, point, waiting_point, complete_at, failure })
+        let (copy_first_seq, start_seq) = (Seq::NONE, Seq::new(cursor.start_seq));
+        Ok(Feed {
+            copy_first_seq,
+            start_seq,
+            origin,
+            view,
+            file,
+            last,
+            held,
+            point,
+            waiting_point,
+            complete_at,
+            failure,
+        })
     }
 
     /// The log's history. It is empty if the log has none, or if its file is missing or damaged.
@@ -239,20 +256,19 @@ fn resume(
     };
     let next_seq = last_common.unwrap_or(seq).next();
     let error = match (view.history.superseded_after(copy, seq), comparison) {
-        (Some(promoted), _) => {
-            ReplicationError::Superseded { last_common: last_common.or(Some(promoted.min(seq))) }
-        }
+        // Without a known common record, the rows below refuse the log as well.
+        (Some(_), _) if last_common.is_some() => ReplicationError::Superseded { last_common },
         // This outranks a gap, whose advice is to discard the copy.
-        (None, Comparison::Diverged(_)) => ReplicationError::Diverged { seq, last_common },
-        (None, Comparison::Unknown) if seq >= first_seq => {
+        (_, Comparison::Diverged(_)) => ReplicationError::Diverged { seq, last_common },
+        (_, Comparison::Unknown) if seq >= first_seq => {
             ReplicationError::Diverged { seq, last_common }
         }
-        (None, Comparison::Prefix) if next_seq >= first_seq => {
+        (_, Comparison::Prefix) if next_seq >= first_seq => {
             view.tail.seek(next_seq);
             return Ok(view);
         }
-        (None, Comparison::Cut(seq)) if next_seq >= first_seq => ReplicationError::Rewound { seq },
-        (None, _) => ReplicationError::Gap { next_seq, first_seq },
+        (_, Comparison::Cut(seq)) if next_seq >= first_seq => ReplicationError::Rewound { seq },
+        _ => ReplicationError::Gap { next_seq, first_seq },
     };
     Err(error.into())
 }
@@ -297,9 +313,9 @@ impl Feed {
             let (batches, end_seq) = read?;
             self.last = batches.as_ref().map_or(self.last, Batches::last);
             let point = self.next_point(&state);
-            if point.is_some() {
+            if point.as_ref().is_some_and(|point| point.first_seq >= self.copy_first_seq) {
                 self.complete_at.get_or_insert(self.last.seq);
-            } else if batches.is_none() && self.view.tail.is_over() {
+            } else if point.is_none() && batches.is_none() && self.view.tail.is_over() {
                 return Err(Error::Closed);
             }
             let end_seq = end_seq.max(self.last.seq);
@@ -376,9 +392,17 @@ impl Feed {
         self.complete_at.is_some_and(|seq| seq <= position.seq)
     }
 
-    /// The copy never had a record before this one; see `Confirmed`.
     pub(crate) fn start_seq(&self) -> Seq {
-        Seq::new(self.file.current().start_seq)
+        self.start_seq
+    }
+
+    /// Takes the copy's word for where it begins and whether it is complete. The cursor cannot know
+    /// that if the copy began under another leader.
+    pub(crate) fn copy_begins_at(&mut self, first_seq: Seq, is_complete: bool) {
+        (self.copy_first_seq, self.complete_at) = (first_seq, is_complete.then_some(Seq::NONE));
+        if first_seq.get() > self.view.state.first_seq {
+            self.start_seq = self.start_seq.max(first_seq);
+        }
     }
 
     /// [`commit`](Self::commit), for a caller that learns later than the feed what the copy has.
@@ -389,11 +413,14 @@ impl Feed {
         if seq < min || seq > max {
             return Err(Error::OutOfRange { op: "commit", seq, min, max });
         }
-        let role = if is_complete { Role::Copy } else { stored.role };
-        let cursor = moved(Cursor { role, ..stored }, position, self.cuts(), self.view.trail());
-        if seq == min
-            && (stored.cuts, stored.role, stored.trail) == (cursor.cuts, role, cursor.trail)
-        {
+        let role = match (is_complete, self.complete_at) {
+            (true, _) => Role::Copy,
+            (false, Some(_)) => stored.role,
+            (false, None) => Role::Unconfirmed,
+        };
+        let cursor = Cursor { role, start_seq: self.start_seq.get(), ..stored };
+        let cursor = moved(cursor, position, self.cuts(), self.view.trail());
+        if seq == min && stored == (Cursor { committed_nanos: stored.committed_nanos, ..cursor }) {
             return Ok(());
         }
         self.file.write(cursor)

@@ -121,9 +121,7 @@ pub(crate) fn begin(storage: &dyn Storage, file: &mut StateFile, epoch: Epoch) -
     let mut state = file.current().clone();
     if file.require_generations().is_ok() {
         stage_epoch(storage, &mut state, epoch)?;
-        if state == *file.current() {
-            return Ok(());
-        }
+        // Even if it is unchanged: that tells a disk that has failed from a file that is bad.
         match file.write(state.clone()).and_then(|()| file.settle()) {
             Err(Error::NoSpace { .. }) => {}
             written => return written,

@@ -102,10 +102,10 @@ fn a_truncation_says_that_covered_damage_remains_and_refuses_any_other() {
     assert!(stderr(&done).contains("--before 15 --execute"), "{}", stderr(&done));
 
     flip_bit_in(&dir, b"record 15", 0);
-    // Without the lock file, which comes first.
-    let before = support::snapshot(&dir).split_off(1);
+    // Without `history` and the lock file, which come first.
+    let before = support::snapshot(&dir).split_off(2);
     assert_exit(&run(&["truncate", "--before", "15", "--execute"], &dir), 1);
-    assert_eq!(support::snapshot(&dir).split_off(1), before);
+    assert_eq!(support::snapshot(&dir).split_off(2), before);
     let all = ["truncate", "--before", "21", "--execute", "--beyond-checkpoint"];
     assert_exit(&run(&all, &dir), 0);
     assert_log(&dir, 21, 20);

@@ -24,14 +24,31 @@ pub type Target = (&'static str, fn(&[u8]));
 
 /// All of them.
 #[allow(dead_code, reason = "the fuzzer has one binary for each")]
-pub const TARGETS: [Target; 6] = [
+pub const TARGETS: [Target; 7] = [
     ("batch", batch),
     ("segment", segment),
     ("state", state),
+    ("history", history),
     ("directory", directory),
     ("events", events),
     ("shipping", super::shipping::shipping),
 ];
+
+/// What decodes as a history encodes to the same bytes, and contains itself.
+pub fn history(input: &[u8]) {
+    use ringwal::replication::{Comparison, History};
+    let sign = |bytes: &mut [u8]| {
+        if let Some((signed, digest)) = bytes.split_last_chunk_mut::<16>() {
+            digest.copy_from_slice(&blake3::hash(signed).as_bytes()[..16]);
+        }
+    };
+    let Some((_, bytes)) = split(input, sign) else { return };
+    let Some(history) = History::from_bytes(&bytes) else { return };
+    assert!(history.to_bytes() == bytes && history.epochs().len() <= 256);
+    for epoch in history.epochs() {
+        assert_eq!(history.compare(epoch.after, &history, epoch.after, None), Comparison::Prefix);
+    }
+}
 
 fn split(input: &[u8], sign: fn(&mut [u8])) -> Option<(u8, Vec<u8>)> {
     let (&how, bytes) = input.split_first()?;

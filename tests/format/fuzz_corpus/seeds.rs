@@ -30,6 +30,9 @@ pub(crate) fn seeds(target: &str) -> Vec<(String, Vec<u8>)> {
         "batch" => with_how("batch_"),
         "segment" => with_how("segment_"),
         "state" => with_how("state_"),
+        "history" => [0, 1]
+            .map(|how| (format!("golden-{how}"), [&[how], crate::history::GOLDEN].concat()))
+            .into(),
         "directory" => directories(),
         "events" => event_logs(),
         "shipping" => sessions(),

@@ -164,7 +164,8 @@ fn compactions_that_copy_nearly_everything_do_not_eat_up_the_reserve() {
     const BATCH_KEYS: usize = 135;
     let disk = SimDisk::new(1);
     disk.set_unit(4096);
-    disk.set_capacity(Some(2 << 20));
+    // The file `history` has 32 KiB.
+    disk.set_capacity(Some((2 << 20) + (32 << 10)));
     let store = DataWal::builder("sim").segment_bytes(64 << 10).open_sim(&disk).unwrap();
     for first in (0..).step_by(BATCH_KEYS) {
         let mut batch = WriteBatch::new();

@@ -212,7 +212,9 @@ impl World {
         log.close().map_err(|error| format!("afterwards: {error}"))?;
         drop(log);
         self.check_released()?;
-        let ours = |name: &String| name == "state" || name == "lock" || name.ends_with(".seg");
+        let ours = |name: &String| {
+            ["state", "history", "lock"].contains(&name.as_str()) || name.ends_with(".seg")
+        };
         let left: Vec<_> = self.disk.names().into_iter().filter(|name| !ours(name)).collect();
         ensure!(left.is_empty(), "left behind: {left:?}");
         Ok(())

@@ -12,8 +12,7 @@
 //! 5. A confirmed record is durable in that follower or archive, and neither accepts a source that
 //!    it knows to be superseded.
 //! 6. The lag is 0 only if the copy has every written record.
-//! 7. Age retention frees no record that is younger than the limit.
-//! 8. A copy that is within its limits, and whose source was only cut, needs no operator. Once the
+//! 7. A copy that is within its limits, and whose source was only cut, needs no operator. Once the
 //!    faults stop, every copy catches up.
 //!
 //! `RINGWAL_SIM_SEEDS=n` runs `n` histories, starting at seed `RINGWAL_SIM_FROM`. A single history

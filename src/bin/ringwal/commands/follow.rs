@@ -1,7 +1,7 @@
 //! `ringwal follow`: keeps a replica up to date from a command that runs `ringwal ship`.
 //!
-//! Only a lost connection and a full disk are retried. Every child process is ended and reaped before the next one
-//! starts.
+//! Only a lost connection and a full disk are retried. Every child process is ended and reaped
+//! before the next one starts.
 
 use std::ffi::OsString;
 use std::ops::ControlFlow;
@@ -43,7 +43,8 @@ Examples:
   ringwal follow /backup/copy --name copy --once -- ringwal ship /srv/log
   ringwal follow /srv/standby --rewind-to 4711    # discard records after a divergence
 
-COMMAND runs without a shell. If the connection is lost or the disk is full, it runs again after 0.1 to 10 seconds. \
+COMMAND runs without a shell. If the connection is lost or the disk is full, it runs again \
+after 0.1 to 10 seconds. \
 The position and the lag are printed when they change, at most once a second. SIGINT and SIGTERM \
 stop the follower with exit code 0.
 
@@ -191,8 +192,8 @@ impl Goal {
             )),
             None => Err(Failure::Loss(format!(
                 "the replica lacks records {first} to {last}, which the leader has written and not \
-                 shown to be durable; flush the leader's log, or run `ringwal recover` on it if its \
-                 writer is gone, and follow once more"
+                 shown to be durable; flush the leader's log, or run `ringwal recover` on it if \
+                 its writer is gone, and follow once more"
             ))),
         }
     }

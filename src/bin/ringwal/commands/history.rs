@@ -155,8 +155,8 @@ fn with_ends(log: &Side) -> impl Iterator<Item = (&Epoch, Seq)> {
 
 fn show(log: &Side) -> String {
     if log.history.epochs().is_empty() {
-        return "the log has no history; one begins when it is next opened for writing, or when its \
-                follower next reaches a leader that has one\n"
+        return "the log has no history; one begins when it is next opened for writing, or when \
+                its follower next reaches a leader that has one\n"
             .to_owned();
     }
     let mut text = format!("{:<24}  {:<7}  {:<16}  records\n", "time", "reason", "epoch");

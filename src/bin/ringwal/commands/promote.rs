@@ -19,8 +19,8 @@ Example:
   ringwal promote /srv/standby
 
 Stop the leader and `ringwal follow` first. Nothing prevents the old leader and the promoted \
-replica from both accepting appends. Followers and archives that have seen the new leader refuse the \
-old one, and `ringwal demote` makes that a replica.
+replica from both accepting appends. Followers and archives that have seen the new leader \
+refuse the old one, and `ringwal demote` makes that a replica.
 
 The leader's consumers continue at the positions that `follow` last received.")]
 pub(crate) struct PromoteArgs {

@@ -61,7 +61,7 @@ pub(crate) fn report_left_out(dir: &Path, shard: ShardId, copy: CopyKind) -> Res
         let prefix = prefix.filter(|(digits, _)| digits.parse::<u16>().is_ok());
         let name = prefix.map_or(name, |(_, rest)| rest);
         let is = |start, end| name.starts_with(start) && name.ends_with(end);
-        if name == "state" || is("wal-", ".seg") {
+        if matches!(name, "state" | "history" | "leader.tmp") || is("wal-", ".seg") {
             return false;
         }
         if is("lost-", ".seen") {
