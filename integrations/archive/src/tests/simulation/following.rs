@@ -165,7 +165,8 @@ impl World {
             return is_confirmed(shipper.wait_for(name, seq, Duration::ZERO)).then_some(record);
         }
         let mut future = Box::pin(async move { shipper.wait_for_async(name, seq).await });
-        let outcome = (&mut future).now_or_never();
+        // The first poll may only yield to other tasks.
+        let outcome = (0..2).find_map(|_| (&mut future).now_or_never());
         if outcome.is_none() {
             self.service(source).waits.push(Wait { follower: at, record, future });
         }
