@@ -182,3 +182,31 @@ fn follow_reconnects_and_stops_cleanly_on_a_signal() {
     assert_says(&follower.child.wait_with_output().unwrap(), 0, "connection lost");
     assert!(!Log::builder(&leader).consumers().is_open("standby").unwrap());
 }
+
+#[test]
+fn the_two_sides_swap_roles_and_an_old_leader_that_is_ahead_keeps_its_records() {
+    let (_parent, first) = new_dir();
+    let second = first.with_extension("second");
+    let compare = || ringwal(&["history"], &first).arg(&second).output().unwrap();
+    append("one\n", &first);
+    assert_exit(&run(&["tail", "--consumer", "billing"], &first), 0);
+    append("two\n", &first);
+    assert_exit(&once(&second, &first), 0);
+    assert_says(&run(&["promote"], &second), 0, "billing continues at record 2");
+    assert_says(&run(&["demote"], &first), 0, "its last record is 2");
+    append("three\n", &second);
+    assert_says(&compare(), 0, "is a prefix of");
+    assert_says(&once(&first, &second), 0, "durable up to 3");
+
+    append("lost\n", &second);
+    assert_says(&run(&["promote"], &first), 0, "billing continues at record 2");
+    append("four\n", &first);
+    assert_exit(&run(&["demote"], &second), 0);
+    assert_says(&once(&second, &first), 1, "--rewind-to 3");
+    assert_says(&compare(), 1, "differ after record 3");
+    assert_says(&run(&["dump"], &second), 0, "lost");
+    assert_exit(&run(&["follow", "--rewind-to", "3"], &second), 0);
+    assert_exit(&once(&second, &first), 0);
+    assert_says(&compare(), 0, "both end at record 4");
+    assert_says(&run(&["history", "--json"], &second), 0, r#""reason":"promote""#);
+}
