@@ -31,9 +31,9 @@ pub enum Comparison {
 }
 
 impl History {
-    /// Compares a log that has this history and ends at `last_seq` with a copy that has the history
-    /// `copy` and ends at `copy_seq`. If the record `copy_seq` can be read in both, `is_same_record`
-    /// says whether it has the same [`Position`](crate::Position).
+    /// Compares a log that has this history and ends at `last_seq` with a copy that has the
+    /// history `copy` and ends at `copy_seq`. If the record `copy_seq` can be read in both,
+    /// `is_same_record` says whether it has the same [`Position`](crate::Position).
     pub fn compare(
         &self,
         last_seq: Seq,

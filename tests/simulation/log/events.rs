@@ -391,10 +391,11 @@ impl Events {
 
 /// The outcome of a ticket, if there is one yet.
 fn answer(mut ticket: EventCommit) -> Option<ringwal::Result<u64>> {
-    match Pin::new(&mut ticket).poll(&mut Context::from_waker(Waker::noop())) {
+    // The first poll may only yield to other tasks.
+    (0..2).find_map(|_| match Pin::new(&mut ticket).poll(&mut Context::from_waker(Waker::noop())) {
         Poll::Ready(answer) => Some(answer),
         Poll::Pending => None,
-    }
+    })
 }
 
 /// Callers of every kind, with a fault at the n-th call: all of them get its cause, and every event

@@ -212,9 +212,9 @@ impl World {
         log.close().map_err(|error| format!("afterwards: {error}"))?;
         drop(log);
         self.check_released()?;
-        let ours = |name: &String| {
-            ["state", "history", "lock"].contains(&name.as_str()) || name.ends_with(".seg")
-        };
+        // A torn `history` cannot be told from a user's file of that name, so it is moved aside.
+        let fixed = ["state", "history", "history.replaced", "lock"];
+        let ours = |name: &String| fixed.contains(&name.as_str()) || name.ends_with(".seg");
         let left: Vec<_> = self.disk.names().into_iter().filter(|name| !ours(name)).collect();
         ensure!(left.is_empty(), "left behind: {left:?}");
         Ok(())

@@ -188,5 +188,6 @@ fn epochs_json(log: &Side) -> Value {
             "end_seq": end.max(epoch.after).get(),
         })
     };
-    json!({ "last_seq": log.last.seq().get(), "epochs": with_ends(log).map(epoch).collect::<Vec<_>>() })
+    let epochs: Vec<_> = with_ends(log).map(epoch).collect();
+    json!({ "last_seq": log.last.seq().get(), "epochs": epochs })
 }
