@@ -17,6 +17,8 @@ use crate::replication::protocol::{REQUEST_BYTES_MAX, TIMEOUT_DEFAULT, WAIT_MAX}
 use crate::replication::session::{Session, Step};
 use crate::replication::transport::{Transport, timed_out};
 use crate::seq::Seq;
+use crate::sync::{park_timeout, thread};
+use crate::wakers::budget::cooperate;
 use crate::wakers::{may_block, waker_of};
 
 /// While batches flow, the cursor is synced at most this often.
@@ -137,7 +139,7 @@ impl WalShipper {
     /// follower has disconnected. Otherwise as [`position`](Self::position).
     pub fn wait_for(&self, name: &str, seq: Seq, timeout: Duration) -> Result<bool> {
         may_block()?;
-        let (started, waker) = (Instant::now(), waker_of(std::thread::current()));
+        let (started, waker) = (Instant::now(), waker_of(thread::current()));
         let wait = Wait::begin(&self.confirmations, &self.consumers, name, seq)?;
         loop {
             if wait.outcome(&waker).is_pending() {
@@ -146,7 +148,7 @@ impl WalShipper {
             match (wait.outcome(&waker), timeout.saturating_sub(started.elapsed())) {
                 (Poll::Ready(outcome), _) => return outcome.map(|()| true),
                 (Poll::Pending, Duration::ZERO) => return Ok(false),
-                (Poll::Pending, left) => std::thread::park_timeout(left.min(POLL_INTERVAL)),
+                (Poll::Pending, left) => park_timeout(left.min(POLL_INTERVAL)),
             }
         }
     }
@@ -170,7 +172,7 @@ impl WalShipper {
     /// As [`wait_for`](Self::wait_for).
     pub async fn wait_for_async(&self, name: &str, seq: Seq) -> Result<()> {
         let mut wait = Wait::begin(&self.confirmations, &self.consumers, name, seq)?;
-        crate::wakers::budget::cooperate().await;
+        cooperate().await;
         poll_fn(|context| {
             if self.consumers.is_simulated() {
                 wait.poll();

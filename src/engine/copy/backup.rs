@@ -229,7 +229,7 @@ fn back_up(source: &BackupSource<'_>, target: &Path, inner: Option<&str>) -> Res
 }
 
 /// Copies the files of a log onto a simulated disk.
-#[cfg(feature = "sim")]
+#[cfg(any(test, feature = "sim"))]
 pub(crate) fn copy_on(
     storage: Arc<dyn Storage>,
     shard: ShardId,
