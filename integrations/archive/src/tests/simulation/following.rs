@@ -380,7 +380,10 @@ impl World {
         let last = self.tree[tip].seq;
         if last >= first {
             assert_eq!(self.machines[at].tip, tip, "8: a follower stays behind");
-            assert!(self.confirmed(at, leader, last).is_some(), "8: nothing is confirmed");
+            // A replica that was rewound to before its first record has none to confirm.
+            let is_empty = self.machines[at].first > last;
+            let is_confirmed = self.confirmed(at, leader, last).is_some();
+            assert!(is_confirmed || is_empty, "8: nothing is confirmed");
         }
         let replica = self.machines[at].replica().unwrap();
         assert!(replica.is_complete(), "8: a follower stays incomplete");
