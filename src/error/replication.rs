@@ -26,6 +26,14 @@ pub enum ReplicationError {
         /// The replica's directory.
         path: PathBuf,
     },
+    /// An incomplete replica began under another leader, after the first record of this one. It
+    /// lacks records that this leader still needs, and cannot fetch them.
+    LateStart {
+        /// The replica's first record.
+        start_seq: Seq,
+        /// The log's first record.
+        first_seq: Seq,
+    },
     /// `truncate_after` has removed records that the copy has.
     Rewound {
         /// The last record that the truncation kept.
@@ -105,6 +113,12 @@ impl fmt::Display for ReplicationError {
                 f,
                 "the replica {} is incomplete; let its follower catch up with the leader first",
                 path.display()
+            ),
+            ReplicationError::LateStart { start_seq, first_seq } => write!(
+                f,
+                "the replica cannot become complete: it begins at record {start_seq}, and the log \
+                 that it now follows begins at record {first_seq}; start a new replica in an empty \
+                 directory"
             ),
             ReplicationError::Rewound { seq } => {
                 write!(f, "the log was truncated after record {seq}; rewind the copy to it")

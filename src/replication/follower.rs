@@ -132,7 +132,7 @@ impl Follower {
     ///
     /// After [`ReplicationError::Connection`], call this again with a new transport. The other
     /// errors need an operator: [`ReplicationError::Diverged`], [`ReplicationError::Gap`],
-    /// [`ReplicationError::Superseded`],
+    /// [`ReplicationError::Superseded`], [`ReplicationError::LateStart`],
     /// [`ReplicationError::OtherLog`], [`ReplicationError::Refused`],
     /// [`ReplicationError::Version`], [`ReplicationError::Protocol`], and those of
     /// [`Replica::append`] and [`Replica::rewind`].
@@ -164,14 +164,14 @@ impl Follower {
             Link { transport, timeout: self.timeout, id: EXTENDED_ID - 1, is_waiting: false };
         let is_known = written.is_some() && self.replica.is_named(&self.name)?;
         let hello = Request::Hello { name: self.name.clone(), is_known };
-        let Reply::Welcome { identity: leader, is_extended } = link.call(&hello)? else {
+        let Reply::Welcome { identity: leader, is_extended, origin } = link.call(&hello)? else {
             return Err(unexpected());
         };
         let replica = &mut self.replica;
         replica.expect_history();
-        let is_other_id = replica.identity().is_some_and(|own| own.id != leader.id);
+        let is_foreign = is_foreign(replica, leader, origin)?;
         if leader.shard != replica.shard()
-            || is_other_id && !written.is_some_and(|it| it.is_identified())
+            || is_foreign && !written.is_some_and(|it| it.is_identified())
         {
             return Err(ReplicationError::OtherLog.into());
         }
@@ -181,7 +181,7 @@ impl Follower {
             replica,
             leader,
             new_name,
-            is_other_id,
+            is_foreign,
             is_extended,
             is_adopted: false,
             written,
@@ -197,6 +197,14 @@ impl Follower {
             (result, _) => result,
         }
     }
+}
+
+/// Whether neither the ids nor the origins of the two histories relate the replica to its leader.
+/// A log that was restored from an archive has a new id, and keeps its origin.
+fn is_foreign(replica: &Replica, leader: LogIdentity, origin: Option<[u8; 16]>) -> Result<bool> {
+    let Some(own) = replica.identity().filter(|own| own.id != leader.id) else { return Ok(false) };
+    let mut own = replica.consumers().history()?.origin().into_iter().chain([own.id]);
+    Ok(!own.any(|id| id == leader.id || Some(id) == origin))
 }
 
 fn unexpected() -> Error {
@@ -252,7 +260,8 @@ struct Session<'a> {
     leader: LogIdentity,
     /// The consumer's name, until the replica has stored it.
     new_name: Option<&'a str>,
-    is_other_id: bool,
+    /// Whether only a common record can show that the replica is a copy of this leader.
+    is_foreign: bool,
     /// Whether the leader knows histories.
     is_extended: bool,
     is_adopted: bool,
@@ -388,7 +397,15 @@ impl Session<'_> {
             self.unsynced += batches.as_bytes().len();
         }
         match &update.point {
-            Some(point) => self.replica.retain(point)?,
+            Some(point) => {
+                self.replica.retain(point)?;
+                // The replica has ignored the point, and would wait for a later one in silence.
+                if !self.replica.is_complete() {
+                    let start_seq = Seq::new(self.replica.consumers().state()?.first_seq);
+                    let first_seq = point.first_seq;
+                    return Err(ReplicationError::LateStart { start_seq, first_seq }.into());
+                }
+            }
             None if update.batches.is_none() => self.replica.publish()?,
             None => {}
         }
@@ -424,9 +441,7 @@ impl Session<'_> {
                 self.written = self.replica.position();
                 return Ok(());
             }
-            Reply::Gap { .. } | Reply::Superseded { .. } if self.is_other_id => {
-                ReplicationError::OtherLog
-            }
+            Reply::Gap { .. } if self.is_foreign => ReplicationError::OtherLog,
             Reply::Superseded { last_common } if last_common <= seq => {
                 ReplicationError::Superseded { last_common: Some(last_common) }
             }
@@ -437,7 +452,7 @@ impl Session<'_> {
                 diverged(Some(common))
             }
             Reply::Diverged { first_seq, .. } => match self.last_common(first_seq)? {
-                None if self.is_other_id => ReplicationError::OtherLog,
+                None if self.is_foreign => ReplicationError::OtherLog,
                 last_common => diverged(last_common),
             },
             _ => return Err(unexpected()),

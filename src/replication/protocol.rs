@@ -74,6 +74,8 @@ pub(super) enum Reply {
     Welcome {
         identity: LogIdentity,
         is_extended: bool,
+        /// Extended: the origin of the leader's history, if it has one.
+        origin: Option<[u8; 16]>,
     },
     /// `start` is the first record of the batches, or the next record if there are none.
     Update {
@@ -182,8 +184,13 @@ impl Reply {
     pub(super) fn encode(&self, id: u64) -> Vec<u8> {
         let number = |seq: &Seq| seq.get().to_le_bytes();
         match self {
-            Reply::Welcome { identity, is_extended } => {
-                seal(129, id, &[&identity.to_bytes(), &[1][..usize::from(*is_extended)]])
+            Reply::Welcome { identity, is_extended, origin } => {
+                let is_extended = &[1][..usize::from(*is_extended)];
+                seal(
+                    129,
+                    id,
+                    &[&identity.to_bytes(), is_extended, origin.as_slice().as_flattened()],
+                )
             }
             Reply::Update { start, update, news } => {
                 encode_update(id, *start, update, news.as_ref())
@@ -209,7 +216,8 @@ impl Reply {
         let reply = match kind {
             129 => {
                 let identity = LogIdentity::from_bytes(fields.array()?);
-                Reply::Welcome { identity, is_extended: fields.more(Fields::array)? == Some([1]) }
+                let is_extended = fields.more(Fields::array)? == Some([1]);
+                Reply::Welcome { identity, is_extended, origin: fields.more(Fields::array)? }
             }
             130 | 137 => return Ok((id, decode_update(message, kind == 137)?)),
             131 => Reply::Rewound { seq: fields.seq()?, history: fields.history()? },

@@ -116,7 +116,8 @@ impl Session {
                 (self.name, self.is_name_known) = (Some(name), is_known);
                 self.is_extended = self.last_id == EXTENDED_ID;
                 let (identity, is_extended) = (self.consumers.identity()?, self.is_extended);
-                Ok(Reply::Welcome { identity, is_extended })
+                let origin = if is_extended { self.consumers.history()?.origin() } else { None };
+                Ok(Reply::Welcome { identity, is_extended, origin })
             }
             (Request::Hello { .. }, Some(_)) | (_, None) => {
                 Err(violation("a session must begin with exactly one greeting"))

@@ -4,8 +4,9 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use ringwal::io::Storage;
 use ringwal::kv::DataWal;
-use ringwal::replication::{Follower, Progress, WalShipper};
+use ringwal::replication::{EpochReason, Follower, Progress, WalShipper};
 use ringwal::{
     Builder, Durability, Error, Log, RecoveryPolicy, ReplicationError, Result, Seq, SimDisk,
     SimFault,
@@ -139,4 +140,57 @@ fn a_follower_keeps_what_its_leader_lost_to_damage() {
     }
     let log = Log::builder("sim").recovery(RecoveryPolicy::TolerateTail).open_sim(&disk).unwrap();
     assert_diverges(&mut follower, &log, 4);
+}
+
+#[test]
+fn a_promotion_that_the_history_cannot_record_fails_and_changes_nothing() {
+    let (builder, disk) = (Log::builder("sim"), SimDisk::new(2));
+    let log = builder.clone().open_sim(&SimDisk::new(1)).unwrap();
+    log.append("one").unwrap();
+    drop(log.consumer("billing").unwrap());
+    catch_up(&mut follower_on(&builder, &disk), &WalShipper::new(log.consumers())).unwrap();
+    disk.remove("history").unwrap();
+    let (follower, names) = (follower_on(&builder, &disk), disk.names());
+    disk.set_capacity(Some(0));
+    let refused = follower.promote();
+    assert!(matches!(refused, Err(Error::NoSpace { .. })), "{refused:?}");
+    assert_eq!(disk.names(), names);
+    disk.set_capacity(None);
+    follower_on(&builder, &disk).promote().unwrap();
+    let history = builder.consumers_sim(&disk).history().unwrap();
+    assert_eq!(history.epochs()[0].reason, EpochReason::Promote);
+}
+
+#[test]
+fn an_incomplete_replica_that_begins_after_its_new_leader_stops() {
+    let (_, old, whole, _) = pair(5);
+    old.consumers().remove(NAME).unwrap();
+    old.rotate().unwrap();
+    old.truncate_before(Seq::new(6)).unwrap();
+    // The follower dies before it has applied the first update.
+    let mut replica = Log::builder("sim").replica_sim(&SimDisk::new(3)).unwrap();
+    replica.create(old.consumers().identity().unwrap(), Seq::new(6)).unwrap();
+    let mut late = Follower::new(replica, "late").unwrap();
+    let error = catch_up(&mut late, &WalShipper::new(whole.replica().consumers())).unwrap_err();
+    let expected = ReplicationError::LateStart { start_seq: Seq::new(6), first_seq: Seq::FIRST };
+    assert!(matches!(&error, Error::Replication(found) if *found == expected), "{error}");
+    assert!(catch_up(&mut late, &WalShipper::new(old.consumers())).unwrap().is_complete);
+}
+
+#[test]
+fn a_repeated_demotion_finishes_an_interrupted_one() {
+    let (builder, (disk, log, ..)) = (Log::builder("sim"), pair(1));
+    log.close().unwrap();
+    for calls in 0.. {
+        let disk = disk.fork().kill();
+        disk.fail_at(calls, SimFault::PowerCut);
+        let is_done = builder.clone().demote_sim(&disk).is_ok() && !disk.is_off();
+        let disk = disk.crash();
+        disk.heal();
+        let replica = builder.clone().demote_sim(&disk).unwrap();
+        assert!(replica.consumers().list().unwrap().is_empty(), "after {calls} calls");
+        if is_done {
+            break;
+        }
+    }
 }

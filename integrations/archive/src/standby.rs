@@ -50,14 +50,22 @@ impl Standby {
     ///
     /// # Errors
     ///
-    /// [`Error::Log`] with [`ReplicationError::Diverged`] or [`ReplicationError::Gap`] if the
-    /// archive cannot continue the replica. Otherwise as [`Restore::plan`](crate::Restore::plan).
+    /// [`Error::Log`] with [`ReplicationError::Diverged`], [`ReplicationError::Gap`],
+    /// [`ReplicationError::Superseded`] or [`ReplicationError::LateStart`] if the archive cannot
+    /// continue the replica. Otherwise as [`Restore::plan`](crate::Restore::plan).
     pub async fn catch_up(&mut self) -> Result<Seq> {
         if !self.poll().await? {
             self.head = None;
             self.search().await?;
         }
         self.replica.publish()?;
+        let point = self.head.as_ref().and_then(|(head, _)| head.point.as_ref());
+        if let Some(point) = point.filter(|_| !self.replica.is_complete()) {
+            // The replica has ignored the point, and would wait for a later one in silence.
+            let start_seq = Seq::new(self.replica.consumers().state()?.first_seq);
+            let error = ReplicationError::LateStart { start_seq, first_seq: point.first_seq };
+            return Err(Error::Log(error.into()));
+        }
         Ok(self.replica.sync()?.seq())
     }
 
@@ -117,7 +125,11 @@ impl Standby {
     async fn align(&mut self, entries: &History, position: Position) -> Result<bool> {
         let (log, seq, end) = (self.replica.consumers(), position.seq(), entries.end.last);
         let archived = self.archive.log_history(&entries.end).await?;
-        let is_same_log = log.identity()?.id == entries.end.identity.id;
+        let (own, id) = (log.history()?, log.identity()?.id);
+        let is_same_log = id == entries.end.identity.id;
+        // A log that was restored from an archive has a new id, and keeps its origin.
+        let is_theirs = |id| id == entries.end.identity.id || Some(id) == archived.origin();
+        let is_related = is_theirs(id) || own.origin().is_some_and(is_theirs);
         let is_empty = log.state()?.first_seq > seq.get();
         let oldest = self.archive.first_readable(entries.spans[0].entries.clone()).await?.after;
         let theirs = match seq {
@@ -128,7 +140,7 @@ impl Standby {
         };
         // The position before a timeline's first record has no time if the log had freed it.
         let is_same = theirs.filter(|it| it.time_nanos() != 0).map(|it| it == position);
-        let (kept, last_common) = match archived.compare(end.seq(), &log.history()?, seq, is_same) {
+        let (kept, last_common) = match archived.compare(end.seq(), &own, seq, is_same) {
             Comparison::Prefix => (Some(seq), None),
             Comparison::Cut(cut) => (Some(cut), None),
             Comparison::Diverged(common) => (None, Some(common)),
@@ -139,7 +151,12 @@ impl Standby {
             next_seq: seq.next(),
             first_seq: oldest.seq().next(),
         };
+        let is_superseded = archived.superseded_after(&own, seq).is_some();
         let error = match (kept, last_common) {
+            // Without a known common record, the arms below refuse the archive as well.
+            (Some(common), _) | (_, Some(common)) if is_superseded => {
+                ReplicationError::Superseded { last_common: Some(common) }
+            }
             (Some(kept), _) if kept >= oldest.seq() => {
                 self.replica.adopt_history(&archived, kept)?;
                 return Ok(true);
@@ -147,7 +164,7 @@ impl Standby {
             (Some(kept), _) => gap(kept),
             // A follower has written the replica, and the archive has yet to catch up.
             (None, Some(common)) if common == end.seq() => return Ok(false),
-            (None, None) if !is_same_log => return Err(Error::OtherLog { is_related: false }),
+            (None, None) if !is_related => return Err(Error::OtherLog { is_related: false }),
             (None, None) if seq <= oldest.seq() => gap(seq),
             (None, last_common) => ReplicationError::Diverged { seq, last_common },
         };

@@ -116,6 +116,18 @@ pub(crate) fn create(storage: &dyn Storage, shard: ShardId, history: &History) -
     storage.sync_dir()
 }
 
+/// Like [`begin`], for an epoch that must not be given up. After an error for lack of space, the
+/// history is unchanged.
+pub(crate) fn require(storage: &dyn Storage, file: &mut StateFile, epoch: Epoch) -> Result<()> {
+    let mut state = file.current().clone();
+    let mut history = load(storage, &state)?;
+    history.begin(epoch, state.log_id);
+    let no_space = |error: Error| error.or_no_space(storage.dir().into(), FILE_BYTES as u64);
+    write(storage, &state, &history).map_err(no_space)?;
+    state.cuts.epoch = history.id();
+    file.write(state).and_then(|()| file.settle())
+}
+
 /// Durably begins `epoch`, before any of its records can be written.
 pub(crate) fn begin(storage: &dyn Storage, file: &mut StateFile, epoch: Epoch) -> Result<()> {
     let mut state = file.current().clone();

@@ -94,9 +94,9 @@ impl History {
         })
     }
 
-    /// The record after which another log was promoted in this one's place, if the history of a
-    /// copy that ends at `copy_seq` says so.
-    pub(crate) fn superseded_after(&self, copy: &History, copy_seq: Seq) -> Option<Seq> {
+    /// The record after which another log was promoted in the place of the one with this history,
+    /// if the history of a copy that ends at `copy_seq` says so. The copy must then not follow it.
+    pub fn superseded_after(&self, copy: &History, copy_seq: Seq) -> Option<Seq> {
         let links = copy.links();
         let only_copy = self.after_shared(&links).map(|(only_copy, _)| only_copy.len());
         let newest = copy.epochs.iter().rev().take(only_copy.unwrap_or(usize::MAX));

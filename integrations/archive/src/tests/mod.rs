@@ -2,6 +2,7 @@
 
 mod cases;
 mod clocks;
+mod failovers;
 mod faulty;
 mod format;
 mod losses;

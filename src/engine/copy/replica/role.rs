@@ -20,7 +20,8 @@ use crate::seq::Seq;
 
 impl Builder {
     /// Makes a closed log of any kind a replica, so that it can follow the log that has taken its
-    /// place. The log is recovered, and keeps all its records. A replica is left as it is.
+    /// place. The log is recovered, and keeps all its records. If the call is interrupted, repeat
+    /// it. A replica that has followed a leader is left as it is.
     ///
     /// The log's consumers continue at the new leader. They return to this log, with their newest
     /// positions, when it is promoted again. A consumer that is open stays.
@@ -55,6 +56,10 @@ impl Replica {
                 storage.open(&name, Access::Create)?.sync()?;
                 storage.sync_dir()
             })?;
+        }
+        // The marker goes first, because a log frees what no cursor holds. It is empty until the
+        // replica follows, so a repeated call finishes the work.
+        if replica.marker(Access::Read)?.bytes()? == 0 {
             replica.consumers().give_up_cursors()?;
         }
         Ok(replica)
@@ -130,16 +135,19 @@ impl Replica {
     /// # Errors
     ///
     /// [`ReplicationError::NotReplica`], [`ReplicationError::Incomplete`], [`Error::Io`].
+    /// [`Error::NoSpace`] if the history cannot record the promotion; the log stays a replica.
     pub fn promote(mut self) -> Result<Seq> {
         if !self.opened()?.is_complete {
             return Err(ReplicationError::Incomplete { path: self.dir().to_path_buf() }.into());
         }
         let (last, marker) = (self.sync()?, replica_name(self.options.shard));
+        let epoch = new_epoch(EpochReason::Promote, last.seq, Some(last.time_nanos))?;
+        // Without this epoch, no copy would refuse the old leader. It is the only step that needs
+        // disk space, so it goes first.
+        self.change(|open, storage| history_file::require(storage, &mut open.state, epoch))?;
         // The marker goes last: once the log can be opened, it can free what no cursor holds.
         self.consumers().take_over_cursors()?;
-        let epoch = new_epoch(EpochReason::Promote, last.seq, Some(last.time_nanos))?;
-        self.change(|open, storage| {
-            history_file::begin(storage, &mut open.state, epoch)?;
+        self.change(|_, storage| {
             storage.remove(&marker)?;
             storage.sync_dir()
         })?;

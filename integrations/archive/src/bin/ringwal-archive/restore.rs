@@ -4,7 +4,7 @@ use std::io::ErrorKind;
 use std::path::Path;
 use std::time::{Duration, SystemTime};
 
-use ringwal::ReplicationError::Diverged;
+use ringwal::ReplicationError::{Diverged, Superseded};
 use ringwal::{Kind, Log, Seq};
 use ringwal_archive::{Error, Target};
 use serde_json::json;
@@ -115,7 +115,10 @@ pub(crate) async fn follow(
                     }
                 }
                 Err(error) => {
-                    if let Error::Log(ringwal::Error::Replication(Diverged { .. })) = error {
+                    if let Error::Log(ringwal::Error::Replication(
+                        Diverged { .. } | Superseded { .. },
+                    )) = error
+                    {
                         output::say("`ringwal follow DIR --rewind-to SEQ` rewinds a standby");
                     }
                     return Err(error.into());

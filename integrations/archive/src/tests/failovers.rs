@@ -1,0 +1,75 @@
+//! Standbys and followers whose log was promoted or restored.
+
+use ringwal::replication::{Follower, Replica, WalShipper};
+use ringwal::{Log, ReplicationError, Seq, SimDisk};
+use support::wire::Wire;
+
+use super::cases::{sim_log, start, upload};
+use super::faulty::Faulty;
+use crate::{Error, Standby};
+
+fn replica_on(disk: &SimDisk) -> Replica {
+    Log::builder("sim").replica_sim(disk).unwrap()
+}
+
+fn follow(log: &Log, disk: &SimDisk, name: &str) -> ringwal::Result<()> {
+    let mut session = WalShipper::new(log.consumers()).session_sim();
+    let mut follower = Follower::new(replica_on(disk), name)?;
+    follower.catch_up(Wire::perfect(|request| session.reply(request))).map(drop)
+}
+
+async fn archive_of(log: &Log) -> Faulty {
+    let store = Faulty::new(0);
+    upload(&mut start(&store, log, "archive").await.unwrap()).await.unwrap();
+    store
+}
+
+async fn refusal_of(standby: &mut Standby) -> ReplicationError {
+    match standby.catch_up().await {
+        Err(Error::Log(ringwal::Error::Replication(error))) => error,
+        other => panic!("{other:?}"),
+    }
+}
+
+#[tokio::test]
+async fn a_standby_refuses_the_archive_of_a_superseded_leader_until_it_is_rewound() {
+    let (old, promoted, disk) = (sim_log(), SimDisk::new(2), SimDisk::new(3));
+    old.append("common").unwrap();
+    follow(&old, &promoted, "new").unwrap();
+    replica_on(&promoted).promote().unwrap();
+    follow(&Log::builder("sim").open_sim(&promoted).unwrap(), &disk, "standby").unwrap();
+    old.append("stray").unwrap();
+    let archive = archive_of(&old).await.direct();
+    let mut standby = archive.standby(replica_on(&disk));
+    let last_common = Some(Seq::FIRST);
+    assert_eq!(refusal_of(&mut standby).await, ReplicationError::Superseded { last_common });
+    standby.replica.rewind(Seq::FIRST).unwrap();
+    assert_eq!(standby.catch_up().await.unwrap(), Seq::new(2));
+}
+
+#[tokio::test]
+async fn an_incomplete_standby_that_begins_after_its_archive_stops() {
+    let (log, mut replica) = (sim_log(), replica_on(&SimDisk::new(2)));
+    let start_seq = log.append("one").unwrap().next();
+    replica.create(log.consumers().identity().unwrap(), start_seq).unwrap();
+    let mut standby = archive_of(&log).await.direct().standby(replica);
+    let expected = ReplicationError::LateStart { start_seq, first_seq: Seq::FIRST };
+    assert_eq!(refusal_of(&mut standby).await, expected);
+}
+
+#[tokio::test]
+async fn a_follower_that_a_restored_log_has_left_behind_reports_a_gap() {
+    let (log, replica, disk) = (sim_log(), SimDisk::new(2), SimDisk::new(3));
+    log.append("one").unwrap();
+    follow(&log, &replica, "standby").unwrap();
+    let plan = archive_of(&log).await.direct().restore().plan().await.unwrap();
+    let rebuild = Log::builder("sim").rebuild_sim(plan.first_seq, &disk).unwrap();
+    plan.write(rebuild, |_, _| ()).await.unwrap();
+    let (restored, other) = (Log::builder("sim").open_sim(&disk).unwrap(), sim_log());
+    let gap = ReplicationError::Gap { next_seq: Seq::new(2), first_seq: Seq::new(9) };
+    for (log, expected) in [(restored, gap), (other, ReplicationError::OtherLog)] {
+        log.restart_at(Seq::new(9), "").unwrap();
+        let error = follow(&log, &replica, "standby").unwrap_err();
+        assert!(matches!(&error, ringwal::Error::Replication(it) if *it == expected), "{error}");
+    }
+}
