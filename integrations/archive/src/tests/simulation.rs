@@ -12,7 +12,7 @@
 //! 5. A confirmed record is durable in that follower or archive, and neither accepts a source that
 //!    it knows to be superseded.
 //! 6. The lag is 0 only if the copy has every written record.
-//! 7. A copy that is within its limits, and whose source was only cut, needs no operator. Once the
+//! 8. A copy that is within its limits, and whose source was only cut, needs no operator. Once the
 //!    faults stop, every copy catches up.
 //!
 //! `RINGWAL_SIM_SEEDS=n` runs `n` histories, starting at seed `RINGWAL_SIM_FROM`. A single history
@@ -23,7 +23,8 @@
 // writing    what a writer does, and what happens to its files
 // following  followers, confirmations, promotion and demotion
 // consuming  consumers, and a tail that stores its own position
-// archiving  archivers, the pruner and the standby
+// archiving  archivers, and the pruner and the packer beside them
+// standby    the replica that follows the archive
 // restoring  restores, and what the archive promises about them
 
 /// Prints a step of a history that is replayed.
@@ -40,9 +41,11 @@ mod consuming;
 mod following;
 mod machine;
 mod restoring;
+mod standby;
 mod tree;
 mod writing;
 
+use std::collections::BTreeMap;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::time::Duration;
 
@@ -59,6 +62,41 @@ const SEEDS_DEFAULT: u64 = 200;
 const STEPS: u64 = 60;
 /// The machines before this one are leaders or followers. This one follows the archive.
 const STANDBY: usize = 3;
+
+/// What must happen in a default run, so that no invariant holds only because nothing tests it.
+const EXPECTED: [Event; 8] = [
+    Event::Confirmed,
+    Event::ConfirmedLater,
+    Event::Promoted,
+    Event::Demoted,
+    Event::Rejoined,
+    Event::FollowedFollower,
+    Event::Superseded,
+    Event::Swept,
+];
+
+/// An outcome that a run counts and prints.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+enum Event {
+    /// A wait for a follower succeeded at once.
+    Confirmed,
+    /// A waiting task was confirmed by a later acknowledgement.
+    ConfirmedLater,
+    Promoted,
+    Demoted,
+    /// A demoted log received an update without being wiped.
+    Rejoined,
+    /// A follower received an update from another follower.
+    FollowedFollower,
+    /// A follower or a standby refused a superseded source.
+    Superseded,
+    /// A follower or a standby could never have become complete.
+    LateStart,
+    /// An archive ended with entries that only a pack has.
+    Swept,
+}
+
+type Counts = BTreeMap<Event, u64>;
 
 /// What may go wrong in a history.
 #[derive(Clone, Copy, Debug)]
@@ -77,6 +115,8 @@ struct Faults {
     failovers: bool,
     /// The file of a log's history is damaged.
     forgets: bool,
+    /// Followers sometimes follow each other, so the leader's cursors do not cover them.
+    chains: bool,
 }
 
 impl Faults {
@@ -107,6 +147,7 @@ struct World {
     images: Vec<Image>,
     applications: Applications,
     archiving: Archiving,
+    counts: Counts,
 }
 
 impl World {
@@ -120,6 +161,7 @@ impl World {
             losses: rng.percent(50),
             failovers: rng.percent(50),
             forgets: rng.percent(10),
+            chains: rng.percent(30),
         };
         let mut world = World {
             is_verbose,
@@ -132,13 +174,18 @@ impl World {
             leader: 0,
             images: Vec::new(),
             applications: Applications::default(),
-            archiving: Archiving::new(!seed, rng.pick(&[0, 0, 3, 10])),
+            archiving: Archiving::new(!seed, rng.pick(&[0, 0, 3, 10]), rng.pick(&[2, 4, 1024])),
+            counts: Counts::new(),
             rng,
         };
         note!(world, "{faults:?}, store: {}, retention: {}", world.is_kv, world.has_retention);
         world.create_log();
         (1..=STANDBY).for_each(|at| world.boot(at));
         world
+    }
+
+    fn count(&mut self, event: Event) {
+        *self.counts.entry(event).or_default() += 1;
     }
 
     /// Usually the leader, and sometimes a stray.
@@ -152,11 +199,21 @@ impl World {
         (self.leader + self.rng.between(1, 2) as usize) % STANDBY
     }
 
+    /// Usually the machine that is neither `at` nor the leader, if it has a log.
+    fn some_source(&mut self, at: usize) -> usize {
+        let third = STANDBY - at - self.leader;
+        let is_new = self.machines[third].replica().is_some_and(|it| it.position().is_none());
+        if is_new || self.rng.percent(40) { self.leader } else { third }
+    }
+
     async fn step(&mut self) {
         let (writer, other, faults) = (self.some_writer(), self.some_other(), self.faults);
         match self.rng.below(100) {
             0..32 => self.write(writer),
-            32..46 if !self.machines[other].is_writer() => self.follow(other, writer),
+            32..46 if !self.machines[other].is_writer() => {
+                let source = if faults.chains { self.some_source(other) } else { writer };
+                self.follow(other, source);
+            }
             32..36 => self.demote(other),
             46..57 => self.consume(),
             57..59 => {
@@ -171,14 +228,15 @@ impl World {
             70 if faults.forgets => self.damage_history(),
             71..75 => self.follow_archive(),
             75..80 => self.maintain_archive().await,
-            80 => tokio::time::advance(Duration::from_mins(1)).await,
+            80 => self.pass(Duration::from_mins(1)).await,
+            81..85 if self.archiving.packs() => self.run_packer().await,
             81..100 => self.run_archiver(writer),
             _ => self.write(writer),
         }
     }
 
     /// Ends the faults, and checks that every copy reaches the leader.
-    async fn finish(mut self) {
+    async fn finish(mut self) -> Counts {
         note!(self, "the faults end");
         (self.faults.power, self.faults.wire) = (0, false);
         self.flush(self.leader);
@@ -191,6 +249,7 @@ impl World {
         let follower = self.some_other();
         self.assert_follower_catches_up(follower);
         (0..=STANDBY).for_each(|at| self.assert_one_path(at));
+        self.counts
     }
 }
 
@@ -199,6 +258,7 @@ fn random_histories_lose_mix_and_hide_nothing() {
     let number = |name| std::env::var(name).ok().map(|it| it.parse::<u64>().unwrap());
     let from = number("RINGWAL_SIM_FROM").unwrap_or(0);
     let count = number("RINGWAL_SIM_SEEDS").unwrap_or(SEEDS_DEFAULT);
+    let mut counts = Counts::new();
     let fails = |&seed: &u64| {
         let mut runtime = tokio::runtime::Builder::new_current_thread();
         let runtime = runtime.enable_time().start_paused(true).build().unwrap();
@@ -207,9 +267,11 @@ fn random_histories_lose_mix_and_hide_nothing() {
             for _ in 0..STEPS {
                 world.step().await;
             }
-            world.finish().await;
+            world.finish().await
         });
-        catch_unwind(AssertUnwindSafe(|| runtime.block_on(history))).is_err()
+        let outcome = catch_unwind(AssertUnwindSafe(|| runtime.block_on(history)));
+        outcome.iter().flatten().for_each(|(&event, n)| *counts.entry(event).or_default() += n);
+        outcome.is_err()
     };
     let failures_max = number("RINGWAL_SIM_FAILURES").unwrap_or(1) as usize;
     let failed = (from..from + count).filter(fails).take(failures_max).inspect(|seed| {
@@ -218,5 +280,8 @@ fn random_histories_lose_mix_and_hide_nothing() {
              ringwal-archive --no-default-features --lib random_histories"
         );
     });
-    assert_eq!(failed.count(), 0);
+    let failures = failed.count();
+    println!("{counts:?}");
+    assert_eq!(failures, 0);
+    assert!(count < SEEDS_DEFAULT || EXPECTED.iter().all(|event| counts.contains_key(event)));
 }

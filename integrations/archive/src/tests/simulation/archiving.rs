@@ -1,4 +1,4 @@
-//! Archivers, the maintenance of their archive, and the standby.
+//! Archivers, and the maintenance of their archive.
 //!
 //! The scheduler polls each task by hand, so a task can be paused or killed at any request.
 
@@ -9,7 +9,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use futures_util::FutureExt;
-use ringwal::{ReplicationError, Seq};
+use ringwal::Seq;
 use support::rng::Rng;
 
 use super::machine::{Machine, Role};
@@ -17,6 +17,7 @@ use super::tree::{Fact, Knowledge};
 use super::{STANDBY, World};
 use crate::begin::Source;
 use crate::tests::faulty::{Faulty, pause};
+use crate::tests::sample::HOUR_SECS;
 use crate::writer::{Confirmed, Writer};
 use crate::{Error, Result};
 
@@ -26,6 +27,7 @@ pub(super) struct Archiving {
     pub(super) store: Faulty,
     /// A prune or a fence.
     chore: Option<Task>,
+    packer: Option<Task>,
     /// The entries from this one on must stay restorable.
     pub(super) kept_from: u64,
     /// The leader's archiver has stopped with the advice to take over.
@@ -35,16 +37,24 @@ pub(super) struct Archiving {
     /// The facts that the archive may have accepted with the operator's consent.
     accepted: BTreeSet<Fact>,
     /// What the log knew, for each begin entry that its archiver saw succeed.
-    begun: BTreeMap<u64, Knowledge>,
+    pub(super) begun: BTreeMap<u64, Knowledge>,
 }
 
 impl Archiving {
-    pub(super) fn new(seed: u64, fault_percent: u64) -> Archiving {
+    pub(super) fn new(seed: u64, fault_percent: u64, pack_entries: u64) -> Archiving {
         let store = Faulty::new(seed);
         store.state().fault_percent = fault_percent;
+        store.state().pack_entries = pack_entries;
+        // The store's clock catches up as time passes, and never keeps a prune from deleting.
+        store.state().ahead_secs = -1000 * HOUR_SECS;
         let (may_know, accepted, begun) = Default::default();
-        let (chore, kept_from, needs_take_over) = (None, 1, false);
-        Archiving { store, chore, kept_from, needs_take_over, may_know, accepted, begun }
+        let (chore, packer, kept_from, needs_take_over) = (None, None, 1, false);
+        Archiving { store, chore, packer, kept_from, needs_take_over, may_know, accepted, begun }
+    }
+
+    /// Whether a history has enough entries for a pack.
+    pub(super) fn packs(&self) -> bool {
+        self.store.state().pack_entries < crate::pack::ENTRIES
     }
 }
 
@@ -224,19 +234,42 @@ impl World {
             5 | 6 => self.archiving.store.deliver_late_write(),
             _ => {}
         }
-        let Some(task) = &mut self.archiving.chore else { return };
-        let polls = self.rng.pick(&[3, 10, 30, 100]);
-        let Some(ended) = (0..polls).find_map(|_| task.now_or_never()) else { return };
-        self.archiving.chore = None;
-        match ended {
-            Ok(()) | Err(Error::Store { .. } | Error::Empty) => {}
-            Err(Error::Damaged { entry, .. }) if entry < self.archiving.kept_from => {}
-            Err(error) => panic!("the maintenance of the archive: {error}"),
+        let chore = self.archiving.chore.take();
+        self.archiving.chore = chore.and_then(|task| self.poll_task(task));
+    }
+
+    /// Continues the packer, or kills it and starts another.
+    pub(super) async fn run_packer(&mut self) {
+        let archive = self.archiving.store.archive();
+        let paused = self.archiving.packer.take().filter(|_| self.rng.percent(85));
+        note!(self, "the packer runs; continues: {}", paused.is_some());
+        let task = paused.unwrap_or_else(|| Box::pin(async move { archive.pack().await }));
+        self.archiving.packer = self.poll_task(task);
+        if self.rng.percent(50) {
+            // A sweep deletes nothing that is less than an hour older than the newest entry.
+            self.pass(Duration::from_mins(61)).await;
         }
     }
 
+    /// Returns the task unless it has ended.
+    fn poll_task(&mut self, mut task: Task) -> Option<Task> {
+        let polls = self.rng.pick(&[3, 10, 30, 100]);
+        match (0..polls).find_map(|_| (&mut task).now_or_never()) {
+            None => Some(task),
+            Some(Ok(()) | Err(Error::Store { .. } | Error::Empty)) => None,
+            Some(Err(Error::Damaged { entry, .. })) if entry < self.archiving.kept_from => None,
+            Some(Err(error)) => panic!("the maintenance of the archive: {error}"),
+        }
+    }
+
+    /// Lets time pass for the archive's tasks and for its store.
+    pub(super) async fn pass(&mut self, time: Duration) {
+        self.archiving.store.state().ahead_secs += time.as_secs().cast_signed();
+        tokio::time::advance(time).await;
+    }
+
     async fn start_prune(&mut self) {
-        let Archiving { store, kept_from, chore, .. } = &mut self.archiving;
+        let Archiving { store, kept_from, .. } = &mut self.archiving;
         let last = store.state().entries.len() as u64;
         let number = self.rng.between(last.saturating_sub(3), last);
         let Some(nanos) = store.state().entries.get(&number).map(|it| it.0.written_nanos) else {
@@ -245,53 +278,12 @@ impl World {
         note!(self, "a prune up to entry {number} starts");
         *kept_from = number.max(*kept_from);
         // A prune deletes nothing that is younger than this.
-        tokio::time::advance(Duration::from_hours(1)).await;
         let archive = store.archive();
-        *chore =
+        self.pass(Duration::from_hours(1)).await;
+        self.archiving.chore =
             Some(Box::pin(
                 async move { archive.prune_before(nanos, true, |_, _| ()).await.map(drop) },
             ));
-    }
-
-    pub(super) fn follow_archive(&mut self) {
-        let before = self.show(STANDBY);
-        let outcome = self.run(STANDBY, |world| {
-            let Role::Standby(standby) = &mut world.machines[STANDBY].role else { unreachable!() };
-            now(standby.catch_up())
-        });
-        note!(self, "the standby goes from {before} to {}: {outcome:?}", self.show(STANDBY));
-        let Some(Err(error)) = outcome else { return };
-        let (Machine { tip, first, .. }, faults) = (&self.machines[STANDBY], self.faults);
-        let end = self.archiving.store.state().entries.values().next_back().map(|it| it.0.clone());
-        let mut rewind_to = None;
-        match error {
-            Error::Empty => return,
-            Error::Log(ringwal::Error::Replication(ReplicationError::Diverged {
-                last_common,
-                ..
-            })) => {
-                assert!(faults.may_fork(), "8: a standby stops although its log was only cut");
-                if let Some(end) = self.tree.find(end.unwrap().last)
-                    && self.tree[*tip].seq >= *first
-                {
-                    let common = self.tree.common(*tip, end);
-                    self.assert_last_common(last_common, common, u64::MAX);
-                }
-                rewind_to = last_common;
-            }
-            Error::Log(ringwal::Error::Replication(ReplicationError::Gap { .. }))
-            | Error::NotRestorable { .. } => {
-                // A truncation can begin a timeline that inherits nothing.
-                let is_pruned = self.archiving.kept_from > 1;
-                assert!(faults.may_leave_gaps() || is_pruned || faults.cuts, "8: a standby's gap");
-            }
-            Error::Log(ringwal::Error::OutOfRange { op: "rewind", .. }) if faults.may_fork() => {}
-            Error::OtherLog { .. } if faults.losses => {}
-            error => panic!("the standby: {error}"),
-        }
-        if !rewind_to.is_some_and(|seq| self.rewind(STANDBY, seq)) {
-            self.wipe(STANDBY);
-        }
     }
 
     /// With a healthy store, the archive, a restore and the standby have what the leader has.
@@ -302,7 +294,8 @@ impl World {
                 service.archiver = None;
             }
         }
-        (self.archiving.chore, self.archiving.store.state().fault_percent) = (None, 0);
+        (self.archiving.chore, self.archiving.packer) = (None, None);
+        self.archiving.store.state().fault_percent = 0;
         let archived = [false, true].into_iter().find_map(|take_over| {
             let (consumers, limits) = (self.service(leader).open.consumers(), self.limits());
             let source = Source { consumers, name: "archive".to_owned(), limits };
@@ -324,6 +317,8 @@ impl World {
             let standby = self.machines[STANDBY].tip;
             // A standby that is only ahead waits.
             if self.tree.has(standby, tip) || end.is_none() {
+                let is_complete = self.machines[STANDBY].replica().unwrap().is_complete();
+                assert!(is_complete || standby != tip || end.is_none(), "8: an incomplete standby");
                 return;
             }
         }

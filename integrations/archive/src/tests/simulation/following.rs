@@ -12,7 +12,7 @@ use support::wire::Wire;
 
 use super::machine::{Machine, Open, Role};
 use super::tree::{Fact, Id};
-use super::{STANDBY, World};
+use super::{Event, STANDBY, World};
 
 const NAMES: [&str; STANDBY] = ["m0", "m1", "m2"];
 
@@ -22,7 +22,7 @@ struct Session {
     source: usize,
     /// The chance of each fault of the wire, in percent.
     faults: u64,
-    /// The source changes its log, and may reboot, between two requests.
+    /// The source writes or follows, and may reboot, between two requests.
     is_busy: bool,
     /// The number of updates after which the follower stops; `None` to catch up.
     updates_max: Option<u64>,
@@ -53,19 +53,26 @@ impl World {
     fn connect(&mut self, session: &Session) -> bool {
         let Session { at, source, is_busy, .. } = *session;
         note!(self, "{} follows {}; busy: {is_busy}", self.show(at), self.show(source));
-        let (told, mut confirmed) = (self.machines[source].knows.clone(), Vec::new());
+        let (mut told, mut confirmed) = (self.machines[source].knows.clone(), Vec::new());
         let old_tip = self.machines[at].tip;
         if self.machines[at].source.filter(|old| *old == source).is_none() {
             self.machines[at].source = None;
-            self.service(source).waits.retain(|wait| wait.follower != at);
+            self.shipping(source).waits.retain(|wait| wait.follower != at);
         }
-        let service = self.service(source);
-        service.session = Some(service.shipper.session_sim());
+        let is_ready = self.machines[source].replica().is_none_or(|it| it.is_complete());
+        let shipping = self.shipping(source);
+        shipping.session = Some(shipping.shipper.session_sim());
         let outcome = self.run(at, |world| world.exchange(session, &mut confirmed));
-        let ended = self.service(source).session.take().filter(|_| self.rng.percent(80));
+        let ended = self.shipping(source).session.take().filter(|_| self.rng.percent(80));
         ended.into_iter().for_each(|mut ended| ended.commit().unwrap());
         note!(self, "  {} and {}: {outcome:?}", self.show(at), self.show(source));
 
+        if is_busy {
+            told.blur(&self.machines[source].knows);
+        }
+        if session.updates.get() > 0 {
+            self.count_update(at, source);
+        }
         confirmed.extend(self.ended_waits(at, source));
         let (machine, tree) = (&mut self.machines[at], &self.tree);
         let was_held = |&id: &Id| {
@@ -83,10 +90,6 @@ impl World {
         } else if is_busy || !matches!(&outcome, Some(Err(error)) if is_refusal(error)) {
             machine.knows.blur(&told);
         }
-        if is_busy {
-            let later = self.machines[source].knows.maybe.clone();
-            self.machines[at].knows.maybe.extend(later);
-        }
         if self.machines[at].source.is_some() {
             self.assert_nothing_more_is_confirmed(at, source);
         }
@@ -94,12 +97,21 @@ impl World {
             Some(Ok(_)) => return true,
             None => {}
             Some(Err(Error::Replication(ReplicationError::Connection { .. })))
-                if is_busy || session.faults > 0 => {}
+                if is_busy || session.faults > 0 || !is_ready => {}
             // The source may have changed since. The next quiet session meets the error again.
             Some(Err(error)) if is_busy && is_refusal(&error) => {}
             Some(Err(error)) => self.advise_follower(at, source, error, may_be_superseded),
         }
         false
+    }
+
+    fn count_update(&mut self, at: usize, source: usize) {
+        if std::mem::take(&mut self.machines[at].is_demoted) {
+            self.count(Event::Rejoined);
+        }
+        if !self.machines[source].is_writer() {
+            self.count(Event::FollowedFollower);
+        }
     }
 
     /// The follower's part of a session. Collects the records that the source confirms meanwhile.
@@ -139,7 +151,7 @@ impl World {
     fn reply(&mut self, session: &Session, request: &[u8]) -> Option<Vec<u8>> {
         let commits = self.rng.percent(30);
         let reply = |world: &mut World| {
-            let open = world.service(session.source).session.as_mut()?;
+            let open = world.shipping(session.source).session.as_mut()?;
             let reply = open.reply(request);
             let committed = if commits { open.commit() } else { Ok(()) };
             assert!(committed.is_ok() || world.machines[session.source].disk.is_off());
@@ -147,6 +159,11 @@ impl World {
         };
         if !session.is_busy {
             return reply(self);
+        } else if !self.machines[session.source].is_writer() {
+            if self.rng.percent(30) {
+                self.write(self.leader);
+                self.follow(session.source, self.leader);
+            }
         } else if self.rng.percent(50) {
             self.write(session.source);
         }
@@ -159,30 +176,33 @@ impl World {
         if !(first..=self.tree[tip].seq).contains(&seq) {
             return None;
         }
-        let (shipper, record) = (self.service(source).shipper.clone(), self.tree.at(tip, seq));
+        let (shipper, record) = (self.shipping(source).shipper.clone(), self.tree.at(tip, seq));
         let (name, seq) = (NAMES[at], Seq::new(seq));
         if self.rng.percent(50) {
-            return is_confirmed(shipper.wait_for(name, seq, Duration::ZERO)).then_some(record);
+            let is_confirmed = is_confirmed(shipper.wait_for(name, seq, Duration::ZERO));
+            return is_confirmed.then_some(record).inspect(|_| self.count(Event::Confirmed));
         }
         let mut future = Box::pin(async move { shipper.wait_for_async(name, seq).await });
         // The first poll may only yield to other tasks.
         let outcome = (0..2).find_map(|_| (&mut future).now_or_never());
         if outcome.is_none() {
-            self.service(source).waits.push(Wait { follower: at, record, future });
+            self.shipping(source).waits.push(Wait { follower: at, record, future });
         }
-        is_confirmed(outcome?.map(|()| true)).then_some(record)
+        let is_confirmed = is_confirmed(outcome?.map(|()| true));
+        is_confirmed.then_some(record).inspect(|_| self.count(Event::Confirmed))
     }
 
     /// The records that earlier waits for follower `at` have confirmed since they began.
     fn ended_waits(&mut self, at: usize, source: usize) -> Vec<Id> {
         let mut confirmed = Vec::new();
-        self.service(source).waits.retain_mut(|Wait { follower, record, future }| {
+        self.shipping(source).waits.retain_mut(|Wait { follower, record, future }| {
             let Some(outcome) = (*follower == at).then(|| future.now_or_never()).flatten() else {
                 return true;
             };
             confirmed.extend(is_confirmed(outcome.map(|()| true)).then_some(*record));
             false
         });
+        confirmed.iter().for_each(|_| self.count(Event::ConfirmedLater));
         confirmed
     }
 
@@ -198,6 +218,8 @@ impl World {
         let (copy, log, faults) = (&self.machines[at], &self.machines[source], self.faults);
         let common = self.tree.common(copy.tip, log.tip);
         let is_empty = self.tree[copy.tip].seq < copy.first;
+        // The model does not know on which path a replica begins until it has a record.
+        let is_comparable = !is_empty && self.tree[log.tip].seq + 1 >= log.first;
         let mut rewind_to = None;
         match error {
             Error::Replication(ReplicationError::Diverged { last_common, .. }) => {
@@ -207,7 +229,7 @@ impl World {
                     !is_cut || faults.forgets || is_empty && faults.may_fork(),
                     "8: a follower stops although its leader was only cut"
                 );
-                if !is_empty {
+                if is_comparable {
                     self.assert_last_common(last_common, common, copy.first.max(log.first));
                 }
                 rewind_to = last_common;
@@ -217,10 +239,16 @@ impl World {
                     may_be_superseded,
                     "8: a follower refuses a leader that knows every promotion"
                 );
-                if !is_empty {
+                if is_comparable {
                     self.assert_last_common(last_common, common, copy.first.max(log.first));
                 }
                 rewind_to = last_common;
+                self.count(Event::Superseded);
+            }
+            Error::Replication(ReplicationError::LateStart { .. }) => {
+                assert!(copy.first > log.first, "8: a follower stops before it is complete");
+                assert!(self.tree.has(log.tip, copy.tip) || is_empty, "2: a restart loses records");
+                self.count(Event::LateStart);
             }
             Error::Replication(ReplicationError::Gap { .. }) => {
                 let lacking = self.tree.lacking(copy.tip, copy.first, log.tip);
@@ -228,7 +256,8 @@ impl World {
                     lacking.iter().all(|&id| self.tree[id].is_cut) || faults.forgets,
                     "2: the advice for a gap discards records that no truncation removed"
                 );
-                assert!(faults.may_leave_gaps(), "8: a follower within its limits has a gap");
+                let may_lack = faults.may_leave_gaps() || faults.chains;
+                assert!(may_lack, "8: a follower within its limits has a gap");
                 assert!(
                     common + 1 < log.first || is_empty || faults.forgets,
                     "8: a follower has a gap although its leader has the next record"
@@ -241,8 +270,9 @@ impl World {
             }
             // The replica's checkpoint, or its last compaction, is on another path.
             Error::OutOfRange { op: "rewind", .. } if faults.may_fork() => {}
-            // A restore has another id.
-            Error::Replication(ReplicationError::OtherLog) if faults.losses => {}
+            // A restore has another id, so only the histories relate it to the replica.
+            Error::Replication(ReplicationError::OtherLog)
+                if faults.losses && (faults.forgets || is_empty) => {}
             error => panic!("a follower: {error}"),
         }
         // Nobody discards records for the sake of a stray.
@@ -332,6 +362,7 @@ impl World {
         }
         if self.machines[at].is_writer() {
             self.machines[at].knows.add(promotion);
+            self.count(Event::Promoted);
             self.assert_one_path(at);
         }
     }
@@ -359,6 +390,8 @@ impl World {
             }
         }
         self.disconnect_followers_of(at);
+        self.machines[at].is_demoted = true;
+        self.count(Event::Demoted);
     }
 
     fn catch_up(&mut self, at: usize, source: usize) -> bool {

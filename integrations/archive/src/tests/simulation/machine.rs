@@ -32,8 +32,18 @@ pub(super) struct Machine {
     /// A store's content after the write in progress.
     pub(super) content: Content,
     pub(super) knows: Knowledge,
-    /// The writer that knows this follower's position, unless something has invalidated that.
+    /// The machine that knows this follower's position, unless something has invalidated that.
     pub(super) source: Option<usize>,
+    /// The log was demoted, and has not followed yet.
+    pub(super) is_demoted: bool,
+    /// A replica gets this when another one first follows it.
+    pub(super) shipping: Option<Shipping>,
+}
+
+pub(super) struct Shipping {
+    pub(super) shipper: WalShipper,
+    pub(super) session: Option<SimSession>,
+    pub(super) waits: Vec<Wait>,
 }
 
 pub(super) enum Role {
@@ -46,9 +56,6 @@ pub(super) enum Role {
 /// Everything that ends when a writer's machine reboots.
 pub(super) struct Service {
     pub(super) open: Open,
-    pub(super) shipper: WalShipper,
-    pub(super) session: Option<SimSession>,
-    pub(super) waits: Vec<Wait>,
     pub(super) archiver: Option<Archiver>,
     pub(super) readers: [Option<Reader>; 2],
 }
@@ -103,7 +110,8 @@ impl Machine {
     /// A machine that is off, and whose log should end at `tip`, or earlier.
     pub(super) fn on(disk: SimDisk, tip: Id, knows: Knowledge) -> Machine {
         let (role, content) = (Role::Off, Content::default());
-        Machine { disk, role, tip, first: 1, durable: 0, content, knows, source: None }
+        let (first, durable, source, is_demoted, shipping) = (1, 0, None, false, None);
+        Machine { disk, role, tip, first, durable, content, knows, source, is_demoted, shipping }
     }
 
     pub(super) fn is_writer(&self) -> bool {
@@ -121,7 +129,7 @@ impl Machine {
     /// Ends the process, which does nothing more to the files.
     pub(super) fn stop(&mut self, cuts_power: bool) {
         self.disk = if cuts_power { self.disk.crash() } else { self.disk.kill() };
-        self.role = Role::Off;
+        (self.shipping, self.role) = (None, Role::Off);
     }
 }
 
@@ -136,9 +144,17 @@ impl World {
         service
     }
 
-    /// A writer's consumers, in its own process or in another one.
+    pub(super) fn shipping(&mut self, at: usize) -> &mut Shipping {
+        if self.machines[at].shipping.is_none() {
+            let shipper = WalShipper::new(self.consumers(at)).options(self.limits());
+            self.machines[at].shipping = Some(Shipping { shipper, session: None, waits: vec![] });
+        }
+        self.machines[at].shipping.as_mut().unwrap()
+    }
+
+    /// A machine's consumers, in its writer's process or in another one.
     pub(super) fn consumers(&mut self, at: usize) -> Consumers {
-        match self.rng.percent(30) {
+        match !self.machines[at].is_writer() || self.rng.percent(30) {
             true => self.builder().consumers_sim(&self.machines[at].disk),
             false => self.service(at).open.consumers(),
         }
@@ -232,14 +248,8 @@ impl World {
         let (machine, last) = (&mut self.machines[at], open.recovered_seq());
         assert!(last >= machine.durable, "1: a log lost durable records");
         machine.tip = self.tree.at(machine.tip, last);
-        let shipper = WalShipper::new(match self.rng.percent(30) {
-            true => self.builder().consumers_sim(&self.machines[at].disk),
-            false => open.consumers(),
-        });
-        let (shipper, readers) = (shipper.options(self.limits()), [None, None]);
-        let service =
-            Service { open, shipper, session: None, waits: Vec::new(), archiver: None, readers };
-        self.machines[at].role = Role::Writer(Box::new(service));
+        let service = Service { open, archiver: None, readers: [None, None] };
+        (machine.role, machine.shipping) = (Role::Writer(Box::new(service)), None);
         self.observe(at);
         self.note_durable(at, last);
         let machine = &mut self.machines[at];

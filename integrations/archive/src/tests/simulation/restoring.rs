@@ -3,10 +3,12 @@
 use ringwal::replication::Batches;
 use ringwal::{Position, RecoveryPolicy, Seq, SimDisk};
 
-use super::World;
 use super::archiving::now;
 use super::machine::{Machine, Open, content_of};
 use super::tree::{Fact, Id, Knowledge};
+use super::{Event, World};
+use crate::store::SWEPT;
+use crate::tests::sample::objects;
 use crate::{Error, Plan, Restore, Target};
 
 impl World {
@@ -75,6 +77,9 @@ impl World {
         let (archive, kept_from) = (self.archiving.store.direct(), self.archiving.kept_from);
         let entries = self.archiving.store.state().entries.clone();
         let Ok(status) = now(archive.status()) else { return assert!(entries.is_empty()) };
+        if !now(objects(&self.archiving.store, SWEPT)).is_empty() {
+            self.count(Event::Swept);
+        }
         assert_eq!(status.last_entry, entries.len() as u64);
         assert_eq!(now(archive.verify(|_, _| ())).unwrap().problem_count, 0);
         for (_, positions) in entries.values() {
