@@ -29,13 +29,13 @@ groups:
           description: Free disk space, or raise the limit on open files. Appends then resume.
 
       - alert: RingwalConsumerLagging
-        expr: ringwal_consumer_lag_bytes > 2 ^ 30 unless ringwal_consumer_lost == 1
-        for: 10m
+        expr: ringwal_consumer_limit_used_ratio > 0.75 unless ringwal_consumer_lost == 1
         labels:
           severity: warning
         annotations:
           summary: >-
-            Consumer {{ $labels.consumer }} is {{ $value | humanize1024 }}B behind {{ $labels.log }}.
+            Consumer {{ $labels.consumer }} of {{ $labels.log }} has used
+            {{ $value | humanizePercentage }} of its limit.
           description: It loses records if it exceeds its limit. Check that it is running.
 
       - alert: RingwalConsumerLost

@@ -4,8 +4,8 @@
 //! lifetimes by a day, and would pin non-decreasing timestamps there. An open log therefore reads
 //! the wall clock once, and compares it only with timestamps from earlier runs.
 //!
-//! As a result, a wall-clock error at open lasts until the log is closed. On platforms where
-//! [`Instant`] excludes suspend, the clock lags after the machine sleeps.
+//! As a result, a wall-clock error at open lasts until the log is closed, and the clock lags after
+//! the machine has been suspended. `format/history/log_time.rs` corrects ages for both.
 
 use std::time::{Duration, Instant, SystemTime};
 
@@ -16,15 +16,27 @@ pub(crate) struct Clock {
     /// Nanoseconds since the Unix epoch at its start.
     base_nanos: u64,
     start: Instant,
+    /// How far the simulated uptime was ahead at its start.
+    skipped: Duration,
+}
+
+/// The clocks of a machine at one moment.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Reading {
+    /// The time of a [`Clock`].
+    pub(crate) wall_nanos: u64,
+    /// Identifies the boot from which `uptime_nanos` counts; 0 if that is not known.
+    pub(crate) boot: u64,
+    pub(crate) uptime_nanos: u64,
 }
 
 impl Clock {
     pub(crate) fn start() -> Clock {
-        Clock::start_at(wall_nanos())
-    }
-
-    pub(crate) fn start_at(base_nanos: u64) -> Clock {
-        Clock { base_nanos, start: now() }
+        let since_epoch = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH);
+        let SimClock { wall_seconds, uptime: skipped, .. } = SimClock::get();
+        let error = wall_seconds.saturating_mul(1_000_000_000);
+        let wall_nanos = nanos(since_epoch.unwrap_or_default() + skipped);
+        Clock { base_nanos: wall_nanos.saturating_add_signed(error), start: now(), skipped }
     }
 
     /// Nanoseconds since the Unix epoch.
@@ -34,44 +46,76 @@ impl Clock {
 
     /// The time at an instant; an instant before the start counts as the start.
     pub(crate) fn nanos_at(&self, instant: Instant) -> u64 {
-        self.base_nanos.saturating_add(nanos(instant.saturating_duration_since(self.start)))
+        let skipped = SimClock::get().uptime.saturating_sub(self.skipped);
+        let elapsed = instant.saturating_duration_since(self.start) + skipped;
+        self.base_nanos.saturating_add(nanos(elapsed))
+    }
+
+    pub(crate) fn reading(&self) -> Reading {
+        let (sim, (boot, uptime_nanos)) = (SimClock::get(), crate::sys::uptime().unwrap_or((0, 0)));
+        let uptime_nanos = uptime_nanos.saturating_add(nanos(sim.uptime));
+        Reading { wall_nanos: self.now_nanos(), boot: sim.boot.unwrap_or(boot), uptime_nanos }
     }
 }
 
-fn nanos(duration: Duration) -> u64 {
+pub(crate) fn nanos(duration: Duration) -> u64 {
     u64::try_from(duration.as_nanos()).unwrap_or(u64::MAX)
 }
 
-/// The wall clock in nanoseconds since the Unix epoch; 0 if it is set to a time before that.
-fn wall_nanos() -> u64 {
-    let wall = SystemTime::now();
-    #[cfg(test)]
-    let wall = wall + tests::AHEAD.get();
-    wall.duration_since(SystemTime::UNIX_EPOCH).map_or(0, nanos)
+/// How the clocks that one thread sees differ from the machine's, for simulations.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[allow(unreachable_pub, reason = "it is public with the features `sim` and `internals`")]
+pub struct SimClock {
+    /// The time that has been skipped. It advances both clocks, and must not decrease.
+    pub uptime: Duration,
+    /// The error of the wall clock.
+    pub wall_seconds: i64,
+    /// Replaces the id of the boot. 0 stands for a system that has none.
+    pub boot: Option<u64>,
+}
+
+#[cfg(any(test, feature = "sim"))]
+std::thread_local! {
+    static SIMULATED: std::cell::Cell<SimClock> = std::cell::Cell::default();
+}
+
+impl SimClock {
+    fn get() -> SimClock {
+        #[cfg(any(test, feature = "sim"))]
+        return SIMULATED.get();
+        #[cfg(not(any(test, feature = "sim")))]
+        SimClock::default()
+    }
+
+    /// Applies to the calling thread from now on.
+    #[cfg(any(test, all(feature = "sim", feature = "internals")))]
+    #[allow(unreachable_pub, reason = "as for the type")]
+    pub fn set(self) {
+        SIMULATED.set(self);
+    }
 }
 
 #[cfg(test)]
-pub(crate) mod tests {
-    use std::cell::Cell;
-
+mod tests {
     use super::*;
-
-    thread_local! {
-        /// How far the wall clock of this thread is ahead.
-        pub(crate) static AHEAD: Cell<Duration> = const { Cell::new(Duration::ZERO) };
-    }
 
     #[test]
     fn a_clock_reads_the_wall_clock_once_and_then_only_runs() {
         let clock = Clock::start();
         let right = clock.now_nanos();
-        AHEAD.set(Duration::from_secs(86_400));
-        let ahead = Clock::start();
-        AHEAD.set(Duration::ZERO);
+        SimClock { wall_seconds: 86_400, ..SimClock::default() }.set();
         assert!(right <= clock.now_nanos() && clock.now_nanos() < right + 3_600_000_000_000);
-        assert!(ahead.now_nanos() >= right + 86_000_000_000_000);
+        assert!(Clock::start().now_nanos() >= right + 86_000_000_000_000);
         let start = clock.start;
         assert_eq!(clock.nanos_at(start + Duration::from_nanos(7)), clock.base_nanos + 7);
-        assert_eq!(Clock::start_at(u64::MAX).now_nanos(), u64::MAX);
+        assert_eq!(Clock { base_nanos: u64::MAX, ..clock }.now_nanos(), u64::MAX);
+    }
+
+    #[cfg(any(target_os = "linux", target_os = "macos"))]
+    #[test]
+    fn two_readings_have_the_same_boot_and_a_growing_uptime() {
+        let [first, second] = [(); 2].map(|()| Clock::start().reading());
+        assert!(first.boot != 0 && first.boot == second.boot);
+        assert!(0 < first.uptime_nanos && first.uptime_nanos <= second.uptime_nanos);
     }
 }

@@ -16,6 +16,7 @@ mod linux;
 mod streams;
 #[cfg(test)]
 mod tests;
+mod uptime;
 
 #[cfg(target_os = "linux")]
 pub(crate) use linux::{
@@ -28,6 +29,7 @@ pub(crate) use linux::{direct_alignment, eventfd, write_durably};
 #[allow(unused_imports, reason = "the models of threads bring their own futex")]
 pub(crate) use linux::{futex_wait, futex_wake};
 pub(crate) use streams::{fill_standard_streams, open_file};
+pub(crate) use uptime::uptime;
 
 /// The number of forks since an ancestor first called [`watch_forks`]. A log records this value
 /// when it opens, to detect use in a child process.

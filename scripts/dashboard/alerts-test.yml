@@ -60,21 +60,20 @@ tests:
               description: Free disk space, or raise the limit on open files. Appends then resume.
       - { eval_time: 20m, alertname: RingwalDiskFull }
 
-  - name: lasting lag fires, and gives way to the alert for a lost consumer
+  - name: lag fires before the limit, and stops when the consumer is lost
     interval: 1m
     input_series:
-      - { series: 'ringwal_consumer_lag_bytes{log="/a",consumer="slow"}', values: 2147483648+0x30 }
+      - series: 'ringwal_consumer_limit_used_ratio{log="/a",consumer="slow"}'
+        values: 0.7+0x14 0.8+0x15
       - { series: 'ringwal_consumer_lost{log="/a",consumer="slow"}', values: 0+0x19 1+0x10 }
-      - { series: 'ringwal_consumer_lag_bytes{log="/a",consumer="busy"}', values: 2e9+0x5 9+0x24 }
-      - { series: 'ringwal_consumer_lost{log="/a",consumer="busy"}', values: 0+0x30 }
     alert_rule_test:
-      - { eval_time: 5m, alertname: RingwalConsumerLagging }
+      - { eval_time: 14m, alertname: RingwalConsumerLagging }
       - eval_time: 15m
         alertname: RingwalConsumerLagging
         exp_alerts:
           - exp_labels: { log: /a, consumer: slow, severity: warning }
             exp_annotations:
-              summary: Consumer slow is 2GiB behind /a.
+              summary: Consumer slow of /a has used 80% of its limit.
               description: It loses records if it exceeds its limit. Check that it is running.
       - { eval_time: 15m, alertname: RingwalConsumerLost }
       - { eval_time: 20m, alertname: RingwalConsumerLagging }

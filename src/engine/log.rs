@@ -14,6 +14,7 @@ use crate::engine::commit::queue::WriteQueue;
 #[cfg(any(test, feature = "sim"))]
 use crate::engine::commit::stepped::Stepped;
 use crate::engine::manifest::checkpoint::Checkpoint;
+use crate::engine::manifest::log_clock::LogClock;
 use crate::engine::manifest::state_file::StateFile;
 use crate::engine::metrics::Metrics;
 use crate::engine::metrics::stall::Activity;
@@ -202,6 +203,7 @@ pub(crate) struct OpenLog {
     pub(crate) recovery: Recovery,
     /// This lock also serializes truncation, rotation, checkpoints and closing.
     pub(super) state: Arc<Mutex<StateFile>>,
+    pub(crate) clock: Arc<LogClock>,
     /// A copy of the checkpoint in `state`, so that reading it does not wait for that lock.
     pub(crate) last_checkpoint: Mutex<Option<Checkpoint>>,
     /// A copy of the vote in `state`, likewise.
@@ -227,7 +229,7 @@ impl OpenLog {
         storage: Arc<dyn Storage>,
         backend: Backend,
         mut recovery: Recovery,
-        state: Arc<Mutex<StateFile>>,
+        (state, clock): (Arc<Mutex<StateFile>>, Arc<LogClock>),
         running: Running,
     ) -> OpenLog {
         let origin = Origin::of(lock(&state).current());
@@ -244,6 +246,7 @@ impl OpenLog {
             backend,
             recovery,
             state,
+            clock,
             last_checkpoint,
             last_vote,
             running: Mutex::new(running),

@@ -7,6 +7,7 @@
 use std::cell::RefCell;
 use std::sync::Arc;
 
+use crate::clock::Clock;
 use crate::engine::Log;
 use crate::engine::commit::committer::{Committer, Config, Shared};
 use crate::engine::commit::queue::WriteQueue;
@@ -22,6 +23,7 @@ use crate::engine::dir::log_dir::make_dir;
 use crate::engine::log::{OpenLog, Running};
 use crate::engine::manifest::history_file::{self, new_epoch};
 use crate::engine::manifest::identity::Mode;
+use crate::engine::manifest::log_clock::LogClock;
 use crate::engine::manifest::state_file::StateFile;
 use crate::engine::metrics::stall::watched::{WatchedQueue, watched_storage};
 use crate::engine::metrics::stall::{Activity, Watchdog};
@@ -32,7 +34,7 @@ use crate::engine::read::replay::{self, OnStep};
 use crate::engine::recovery::live::retry_until_stable;
 use crate::engine::recovery::{self, Recovered, RecoveredBatch, Recovery, Skip};
 use crate::error::{Error, Result};
-use crate::format::{EpochReason, State};
+use crate::format::{Epoch, EpochReason, State};
 use crate::io::{
     Backend, Blocks, IoQueue, LockGuard, QueueOptions, StdStorage, Storage, Strategy, open_queue,
     require_set_up,
@@ -40,7 +42,6 @@ use crate::io::{
 #[cfg(any(test, feature = "sim"))]
 use crate::io::{SimDisk, SimQueue};
 use crate::segment::name;
-use crate::seq::Seq;
 use crate::sync::Mutex;
 use crate::sync::channel::{Receiver, bounded, unbounded};
 use crate::sync::thread::{self, JoinHandle};
@@ -97,10 +98,7 @@ impl Builder {
         let watchdog = Watchdog::start(&options.dir, options.shard, &options.stall)?;
         let activity = Arc::clone(&watchdog.activity);
         let storage = watched_storage(storage, &activity);
-        let (lock, recovered, sparse_index) = lock_and_recover(&options, &*storage, replay)?;
-        let Recovered { state, segments, next_seq, report, .. } = recovered;
-        let Some(state) = state else { return Err(Error::Closed) };
-        let resume = Resume::of(state, segments, next_seq, sparse_index);
+        let (lock, resume, report, clock) = lock_and_recover(&options, &*storage, replay)?;
         let state = Arc::clone(&resume.state);
 
         let (started, thread) = start(&options, &storage, &activity, make_queue, resume)?;
@@ -116,7 +114,8 @@ impl Builder {
             }
         };
         let running = Running { thread: Some(thread), lock: Some(watchdog.until(lock)) };
-        let mut inner = OpenLog::new(shared, options, storage, backend, report, state, running);
+        let mut inner =
+            OpenLog::new(shared, options, storage, backend, report, (state, clock), running);
         inner.activity = Some(activity);
         trace_opened(&inner.options.dir, &inner.recovery, &inner.backend);
         #[cfg(feature = "metrics")]
@@ -131,16 +130,14 @@ impl Builder {
         self.options.dir = disk.dir().to_path_buf();
         let options = self.options.fit_retention();
         let storage: Arc<dyn Storage> = Arc::new(disk.clone());
-        let (lock, recovered, sparse_index) = lock_and_recover(&options, &*storage, replay)?;
-        let Recovered { state, segments, next_seq, report, .. } = recovered;
-        let Some(state) = state else { return Err(Error::Closed) };
+        let (lock, resume, report, clock) = lock_and_recover(&options, &*storage, replay)?;
         let (queue, backend) = SimQueue::new(disk, &queue_options(&options));
         let sleep = queue.sleep();
-        let resume = Resume::of(state, segments, next_seq, sparse_index);
         let state = Arc::clone(&resume.state);
         let (shared, ring_thread) = assemble(&options, queue, &backend, resume, false);
         let running = Running { thread: None, lock: Some(lock) };
-        let mut inner = OpenLog::new(shared, options, storage, backend, report, state, running);
+        let mut inner =
+            OpenLog::new(shared, options, storage, backend, report, (state, clock), running);
         inner.stepped = Some(Stepped::new(ring_thread, sleep));
         Ok(Log { inner: Arc::new(inner) })
     }
@@ -238,21 +235,7 @@ struct Resume {
     segments: Vec<recovery::SegmentInfo>,
     sparse_index: SparseIndex,
     durable_seq: u64,
-}
-
-impl Resume {
-    fn of(
-        state: StateFile,
-        segments: Vec<recovery::SegmentInfo>,
-        next_seq: Seq,
-        sparse_index: SparseIndex,
-    ) -> Resume {
-        let (log_tag, noted_seq) = (state.current().log_tag(), state.current().last_seq);
-        let cuts = state.current().cuts.count();
-        let state = Arc::new(Mutex::new(state));
-        let durable_seq = next_seq.get() - 1;
-        Resume { state, log_tag, cuts, noted_seq, segments, sparse_index, durable_seq }
-    }
+    clock: Clock,
 }
 
 /// Starts the ring thread. Once it has its queue, it sends the state that it shares with handles.
@@ -296,7 +279,8 @@ fn assemble<Q: IoQueue>(
     resume: Resume,
     has_thread: bool,
 ) -> (Arc<Shared>, RingThread<Q>) {
-    let Resume { state, log_tag, cuts, noted_seq, segments, sparse_index, durable_seq } = resume;
+    let Resume { state, log_tag, cuts, noted_seq, segments, sparse_index, durable_seq, clock } =
+        resume;
     let notes = WatermarkWriter::new(state, options.note_after, noted_seq);
     let limits = Limits {
         unit: backend.unit_bytes,
@@ -343,7 +327,8 @@ fn assemble<Q: IoQueue>(
     queue.set_home(&options.dir);
     let wake = io.waker();
     let dir = options.dir.clone();
-    let committer = Committer::new(config);
+    let mut committer = Committer::new(config);
+    committer.clock = clock;
     let shared = SharedState::new(dir, options.shard, queue, segments, sparse_index, sender, wake);
     let shared = Arc::new(Shared::new(shared, committer));
     shared.metrics().strategy = Some(backend.strategy);
@@ -365,7 +350,7 @@ fn lock_and_recover(
     options: &LogOptions,
     storage: &dyn Storage,
     replay: &mut OnStep<'_>,
-) -> Result<(Box<dyn LockGuard>, Recovered, SparseIndex)> {
+) -> Result<(Box<dyn LockGuard>, Resume, Recovery, Arc<LogClock>)> {
     let lock_name = name::lock_name(options.shard);
     let lock = storage
         .lock(&lock_name)
@@ -376,25 +361,39 @@ fn lock_and_recover(
     let on_state = &mut |state: &State| replay::emit_checkpoint(&mut **replay.borrow_mut(), state);
     let sparse_index = SparseIndex::new(options.segment_bytes);
     let mut step = PlaceStep::default();
-    let mut end_nanos = 0;
+    let mut end_nanos = None;
     let on_batch = &mut |batch: RecoveredBatch<'_>| {
-        end_nanos = batch.batch.header().time_nanos;
+        end_nanos = Some(batch.batch.header().time_nanos);
         index_batch(&sparse_index, &mut step, &batch);
         replay::emit(&mut **replay.borrow_mut(), &batch)
     };
-    let mut recovered =
+    let Recovered { state, segments, next_seq, report, .. } =
         recovery::recover_showing(storage, shard, policy, identity, mode, on_state, on_batch)?;
+    let Some(mut state) = state else { return Err(Error::Closed) };
     // Every open begins an epoch. The files may be a copy or a snapshot, which the log cannot see,
     // and then the original goes on with other records under the same numbers.
-    let is_damaged = recovered.report.tolerated.is_some();
-    let reason = if is_damaged { EpochReason::Damage } else { EpochReason::Open };
-    let epoch = new_epoch(reason, recovered.next_seq.prev(), Some(end_nanos))?;
-    recovered.state.iter_mut().try_for_each(|file| history_file::begin(storage, file, epoch))?;
-    let of_state = recovered.state.as_mut().and_then(StateFile::take_lock);
+    let reason = if report.tolerated.is_some() { EpochReason::Damage } else { EpochReason::Open };
+    let (last_seq, history) = (next_seq.prev(), history_file::load(storage, state.current())?);
+    let clock = LogClock::start(&history, (last_seq, end_nanos), options.retention.age);
+    let epoch = new_epoch(reason, last_seq, end_nanos.or(Some(0)))?;
+    let epoch = Epoch { time_nanos: clock.clock.now_nanos(), ..epoch };
+    let time = clock.time(state.current().first_seq);
+    history_file::begin(storage, &mut state, (epoch, Some(time)))?;
+    let locks = Box::new(Locks { _of_state: state.take_lock(), of_name: lock });
     // The lock protects nothing if `state` is replaced, so watch for that.
     storage.must_keep(&name::state_name(shard))?;
-    lock.sign()?;
-    Ok((Box::new(Locks { _of_state: of_state, _of_name: lock }), recovered, sparse_index))
+    locks.of_name.sign()?;
+    let resume = Resume {
+        log_tag: state.current().log_tag(),
+        cuts: state.current().cuts.count(),
+        noted_seq: state.current().last_seq,
+        state: Arc::new(Mutex::new(state)),
+        segments,
+        sparse_index,
+        durable_seq: last_seq.get(),
+        clock: clock.clock,
+    };
+    Ok((locks, resume, report, Arc::new(clock)))
 }
 
 /// Adds a batch to the sparse index, unless its first record is not part of the log.
@@ -413,7 +412,7 @@ fn index_batch(sparse_index: &SparseIndex, step: &mut PlaceStep, batch: &Recover
 #[derive(Debug)]
 struct Locks {
     _of_state: Option<Box<dyn LockGuard>>,
-    _of_name: Box<dyn LockGuard>,
+    of_name: Box<dyn LockGuard>,
 }
 
 impl LockGuard for Locks {}

@@ -394,12 +394,13 @@ fn a_panic_in_an_inline_commit_ends_the_log_and_hangs_no_thread() {
 
 #[test]
 fn a_wall_clock_that_was_a_day_ahead_for_a_moment_does_not_show_in_the_times_of_batches() {
-    use crate::clock::tests::AHEAD;
+    let set_ahead =
+        |wall_seconds| crate::clock::SimClock { wall_seconds, ..Default::default() }.set();
     const HOUR_NANOS: u64 = 3_600_000_000_000;
     let disk = SimDisk::new(1);
     let log = Log::builder("sim").open_sim(&disk).unwrap();
-    for ahead in [Duration::ZERO, Duration::from_secs(86_400), Duration::ZERO] {
-        AHEAD.set(ahead);
+    for ahead in [0, 86_400, 0] {
+        set_ahead(ahead);
         log.append("one").unwrap();
     }
     let times = |log: &Log| -> Vec<u64> {
@@ -409,9 +410,9 @@ fn a_wall_clock_that_was_a_day_ahead_for_a_moment_does_not_show_in_the_times_of_
     assert!(seen.is_sorted() && seen[2] < seen[0] + HOUR_NANOS, "{seen:?}");
     log.close().unwrap();
     // After reopening, the clock begins with the wall clock again.
-    AHEAD.set(Duration::from_secs(86_400));
+    set_ahead(86_400);
     let log = Log::builder("sim").open_sim(&disk).unwrap();
-    AHEAD.set(Duration::ZERO);
+    set_ahead(0);
     log.append("while the clock is ahead").unwrap();
     assert!(times(&log)[3] > seen[2] + 23 * HOUR_NANOS);
     log.close().unwrap();

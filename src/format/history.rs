@@ -5,10 +5,11 @@
 //!  at bytes                               at bytes
 //!   0    4  magic RWHI                     0    8  id; never 0
 //!   4    1  version                        8    8  the last record that it inherits
-//!   5    1  zero                          16    8  the log's last record before the event
+//!   5    1  m, 0 to 32                    16    8  the log's last record before the event
 //!   6    2  n, 1 to 256                   24    8  no record before the event is newer than this
 //!   8   16  origin                        32    8  time of the event
 //!  24  41n  epochs, oldest first          40    1  reason, counted from 1
+//!           log time with m periods (`log_time`); nothing if m is 0
 //!       16  first bytes of BLAKE3 over all that precedes them
 //! ```
 //!
@@ -18,8 +19,11 @@
 //! 3. A cut adds an epoch and removes none. Only the oldest are dropped, when there are too many.
 
 mod compare;
+mod log_time;
 
 pub use compare::Comparison;
+pub(crate) use log_time::LogTime;
+use log_time::PERIODS_MAX;
 
 use super::{DIGEST_SIZE, array_at, u16_at, u64_at};
 use crate::seq::Seq;
@@ -113,11 +117,12 @@ pub(crate) struct Link {
 pub struct History {
     origin: [u8; 16],
     epochs: Vec<Epoch>,
+    pub(crate) time: LogTime,
 }
 
 impl History {
     /// A bound on the encoded size.
-    pub(crate) const BYTES_MAX: usize = HEADER_BYTES + EPOCHS_MAX * EPOCH_BYTES + DIGEST_SIZE;
+    pub(crate) const BYTES_MAX: usize = signed_bytes(EPOCHS_MAX, PERIODS_MAX) + DIGEST_SIZE;
 
     /// The epochs, in the order in which they began.
     pub fn epochs(&self) -> &[Epoch] {
@@ -152,6 +157,7 @@ impl History {
             self.epochs.remove(0);
         }
         self.epochs.push(epoch);
+        self.time.end_at(epoch.after);
     }
 
     /// Drops the promotions that own no record up to `seq`, and the epochs that followed them.
@@ -166,13 +172,15 @@ impl History {
     pub fn to_bytes(&self) -> Vec<u8> {
         let Some(origin) = self.origin() else { return Vec::new() };
         let count = (self.epochs.len() as u16).to_le_bytes();
-        let mut bytes = [&MAGIC[..], &[VERSION, 0], &count, &origin].concat();
+        let periods = self.time.period_count() as u8;
+        let mut bytes = [&MAGIC[..], &[VERSION, periods], &count, &origin].concat();
         for it in &self.epochs {
             let (after, end) = (it.after.get(), it.previous_end.get());
             let words = [it.id, after, end, it.previous_end_nanos, it.time_nanos];
             bytes.extend(words.into_iter().flat_map(u64::to_le_bytes));
             bytes.push(it.reason as u8 + 1);
         }
+        self.time.encode(&mut bytes);
         bytes.extend(digest(&bytes));
         bytes
     }
@@ -186,7 +194,7 @@ impl History {
     }
 
     fn encoded_bytes(&self) -> usize {
-        HEADER_BYTES + self.epochs.len() * EPOCH_BYTES + DIGEST_SIZE
+        signed_bytes(self.epochs.len(), self.time.period_count()) + DIGEST_SIZE
     }
 
     /// Whether `bytes` begin like a history, of any version.
@@ -197,15 +205,20 @@ impl History {
     /// Decodes the history with which `bytes` begin.
     pub(crate) fn decode(bytes: &[u8]) -> Option<History> {
         let header = bytes.first_chunk::<HEADER_BYTES>()?;
-        let count = usize::from(u16_at(header, 6));
-        let is_ours = History::has_magic(header) && header[4..6] == [VERSION, 0];
-        let (signed, rest) = bytes.split_at_checked(HEADER_BYTES + count * EPOCH_BYTES)?;
+        let (count, periods) = (usize::from(u16_at(header, 6)), usize::from(header[5]));
+        let is_ours = History::has_magic(header) && header[4] == VERSION && periods <= PERIODS_MAX;
+        let (signed, rest) = bytes.split_at_checked(signed_bytes(count, periods))?;
         if !is_ours || !(1..=EPOCHS_MAX).contains(&count) || !rest.starts_with(&digest(signed)) {
             return None;
         }
-        let epochs = signed[HEADER_BYTES..].chunks_exact(EPOCH_BYTES).map(decode_epoch);
-        Some(History { origin: array_at(header, 8), epochs: epochs.collect::<Option<_>>()? })
+        let (epochs, time) = signed[HEADER_BYTES..].split_at(count * EPOCH_BYTES);
+        let epochs = epochs.chunks_exact(EPOCH_BYTES).map(decode_epoch).collect::<Option<_>>()?;
+        Some(History { origin: array_at(header, 8), epochs, time: LogTime::decode(time) })
     }
+}
+
+const fn signed_bytes(epochs: usize, periods: usize) -> usize {
+    HEADER_BYTES + epochs * EPOCH_BYTES + LogTime::encoded_bytes(periods)
 }
 
 fn decode_epoch(bytes: &[u8]) -> Option<Epoch> {

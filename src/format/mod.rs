@@ -99,7 +99,7 @@ pub(crate) use cursor::{
     CURSOR_BYTES, CURSOR_SLOT_BYTES, CURSOR_SLOT_DISTANCE, CURSOR_VERSION, Cursor, CursorError,
     Role, Trail,
 };
-pub(crate) use history::{Comparison, Epoch, EpochReason, History, Link};
+pub(crate) use history::{Comparison, Epoch, EpochReason, History, Link, LogTime};
 pub(crate) use state::{UPGRADED_VERSION, slot_distance};
 
 /// The first bytes of every batch.

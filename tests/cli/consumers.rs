@@ -81,6 +81,53 @@ fn a_lost_consumer_fails_until_it_is_reset() {
 }
 
 #[test]
+fn the_status_and_the_writer_warn_before_a_consumer_is_lost() {
+    let (_parent, dir) = new_dir();
+    append("one\n", &dir);
+    expect(0, "consumers --set audit --lag-bytes-max 1MiB", &dir);
+    for (kib, status) in [(500, "ok"), (400, "near_limit"), (200, "over_limit")] {
+        let line = format!("append --generate 1 --size {kib}KiB --retain-bytes 1GiB");
+        let said = stderr(&expect(0, &line, &dir));
+        assert_eq!(said.contains("consumer audit"), status != "ok", "{said}");
+        let audit = &json(0, "consumers", &dir)["consumers"][0];
+        assert_eq!(audit["status"], status);
+        assert_eq!(audit["limit_used"], audit["lag_bytes"].as_f64().unwrap() / 1_048_576.0);
+    }
+    std::fs::write(dir.join("consumer-audit.cursor"), "no cursor").unwrap();
+    let said = stderr(&expect(0, "append --generate 1 --retain-bytes 1MiB", &dir));
+    assert!(said.contains("consumer-audit.cursor") && said.contains("up to 1 GiB"), "{said}");
+}
+
+/// The kernel calls files under `/proc` regular, but cannot sync them.
+#[cfg(target_os = "linux")]
+#[test]
+fn tail_commits_only_after_its_output_file_is_synced() {
+    let (_parent, dir) = new_dir();
+    append("one\n", &dir);
+    let tail_to = |path: &Path| {
+        let file = std::fs::File::create(path).unwrap();
+        let mut tail = crate::command::ringwal(&["tail", "--consumer", "audit"], &dir);
+        let is_success = tail.stdout(file).output().unwrap().status.success();
+        (is_success, json(0, "consumers", &dir)["consumers"][0]["committed_seq"].as_u64())
+    };
+    assert_eq!(tail_to(Path::new("/proc/thread-self/comm")), (false, Some(0)));
+    assert_eq!(tail_to(&dir.with_extension("out")), (true, Some(1)));
+}
+
+#[test]
+fn reading_an_incomplete_replica_gives_a_warning() {
+    let (_parent, dir) = new_dir();
+    append("one\n", &dir);
+    expect(0, "demote", &dir);
+    assert!(!stderr(&expect(0, "tail", &dir)).contains("incomplete"));
+    std::fs::rename(dir.join("replica"), dir.join("replica.incomplete")).unwrap();
+    for line in ["tail", "tail --consumer audit", "dump"] {
+        let said = stderr(&expect(0, line, &dir));
+        assert!(said.contains("is an incomplete replica"), "{line}: {said}");
+    }
+}
+
+#[test]
 fn truncating_a_damaged_log_waits_for_its_consumers_too() {
     let (_parent, dir) = new_dir();
     ["one", "two", "three"].iter().for_each(|line| append(&line.repeat(50), &dir));

@@ -1,12 +1,16 @@
 //! The golden history, and a log whose `history` file is missing or bad.
 
 use std::fs;
+use std::time::Duration;
 
-use ringwal::Log;
 use ringwal::replication::{EpochReason, History};
+use ringwal::{Log, Seq};
 
 /// The history of a backup of a log with three records.
 pub(crate) const GOLDEN: &[u8] = include_bytes!("golden_histories/v1.history");
+
+/// The history of a log whose clock was set forward by 30 days between its two records.
+pub(crate) const GOLDEN_PERIODS: &[u8] = include_bytes!("golden_histories/v1-periods.history");
 
 fn epochs(history: &History) -> Vec<(EpochReason, u64)> {
     history.epochs().iter().map(|it| (it.reason, it.after.get())).collect()
@@ -17,6 +21,15 @@ fn the_golden_history_decodes_and_encodes_unchanged() {
     let history = History::from_bytes(GOLDEN).unwrap();
     assert_eq!(epochs(&history), [(EpochReason::Open, 0), (EpochReason::Backup, 3)]);
     assert_eq!(history.to_bytes(), GOLDEN);
+}
+
+#[test]
+fn the_golden_history_with_periods_corrects_the_age_of_a_record() {
+    let history = History::from_bytes(GOLDEN_PERIODS).unwrap();
+    assert_eq!(history.to_bytes(), GOLDEN_PERIODS);
+    let first = history.age_of(Seq::new(1), 1_795_841_503_853_616_527);
+    let second = history.age_of(Seq::new(2), 1_798_433_503_986_027_912);
+    assert!(first.abs_diff(second) < Duration::from_hours(1), "{first:?}, {second:?}");
 }
 
 #[test]

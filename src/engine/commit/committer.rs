@@ -226,7 +226,7 @@ pub(crate) struct Committer {
     failure: Option<Arc<Error>>,
     stopping: bool,
     /// The source of batch timestamps; monotonic while the log is open.
-    clock: Clock,
+    pub(crate) clock: Clock,
     typical_latency: TypicalLatency,
     pub(crate) memory: MemoryTimers,
     /// The last spare failed for lack of disk space.

@@ -30,20 +30,21 @@ impl ConsumerGauges {
         else {
             return;
         };
-        let set = |name: &str, values: [u64; 3]| {
+        let set = |name: &str, values: [f64; 4]| {
             let (dir, shard) = (log.dir().display().to_string(), log.options().shard.to_string());
             let labels = [("log", dir), ("shard", shard), ("consumer", name.to_owned())];
             for ((gauge, meaning), value) in CONSUMER_GAUGES.into_iter().zip(values) {
                 describe_gauge!(gauge, meaning);
-                gauge!(gauge, &labels).set(value as f64);
+                gauge!(gauge, &labels).set(value);
             }
         };
         let is_removed = |name: &String, _: &mut _| !listed.iter().any(|it| it.name == *name);
         run_callback(|| {
-            self.reported.extract_if(.., is_removed).for_each(|(name, _)| set(&name, [0; 3]));
-            for ConsumerInfo { name, lag_records, lag_bytes, error, .. } in &listed {
+            self.reported.extract_if(.., is_removed).for_each(|(name, _)| set(&name, [0.0; 4]));
+            for ConsumerInfo { name, lag_records, lag_bytes, limit_used, error, .. } in &listed {
                 self.reported.entry(name.clone()).or_default();
-                set(name, [*lag_records, *lag_bytes, u64::from(error.is_some())]);
+                let is_lost = f64::from(error.is_some());
+                set(name, [*lag_records as f64, *lag_bytes as f64, *limit_used, is_lost]);
             }
         });
     }

@@ -3,10 +3,9 @@
 use std::fs::{File, TryLockError};
 use std::time::Duration;
 
-use crate::clock::Clock;
 use crate::engine::consumer::cursor_file::position_of;
 use crate::engine::consumer::options::ConsumerOptions;
-use crate::engine::consumer::view::{Origin, View, bytes_after};
+use crate::engine::consumer::view::{Origin, View};
 use crate::engine::read::tail::{Span, TailFrom};
 use crate::error::Result;
 use crate::format::Cursor;
@@ -89,14 +88,7 @@ pub(super) fn released(origin: &Origin, oldest: &[Span], intent: Intent) -> Resu
 fn holds_after(cursor: &Cursor, view: &View, spans: &[Span]) -> Option<Seq> {
     let kept = view.last_common(cursor);
     let is_lost = cursor.seq.saturating_add(1) < view.state.first_seq;
-    let now_nanos = Clock::start().now_nanos();
-    let is_long_ago = |nanos: u64| now_nanos.saturating_sub(nanos) > cursor.idle_nanos_max;
-    let is_idle = || {
-        let next = || view.tail.record_at(kept.next().max(Seq::new(view.state.first_seq)));
-        is_long_ago(cursor.committed_nanos)
-            && next().ok().flatten().is_some_and(|record| is_long_ago(record.time_nanos()))
-    };
-    let is_over = bytes_after(kept, spans) > cursor.lag_bytes_max || is_idle();
+    let is_over = view.limit_used(cursor, kept, spans) > 1.0;
     (!is_lost && (!is_over || mutated("consumer_holds_for_ever"))).then_some(kept)
 }
 

@@ -72,6 +72,9 @@ pub struct ConsumerInfo {
     pub lag_bytes_max: Option<u64>,
     /// See [`ConsumerOptions::idle_max`].
     pub idle_max: Option<Duration>,
+    /// How much of the nearer of these two limits the consumer has used. Above 1, the log no longer
+    /// keeps its records, and the next truncation may free them.
+    pub limit_used: f64,
     /// Why the consumer cannot resume: it is lost or has diverged, or its cursor cannot be read.
     pub error: Option<Error>,
 }
@@ -186,6 +189,8 @@ impl Consumers {
                 (Some(_), Some(cursor)) => view.last_common(&cursor),
             };
             let limits = ConsumerOptions::new().applied_to(stored);
+            // Without a cursor, only the limit on the lag applies.
+            let applied = stored.unwrap_or(Cursor { idle_nanos_max: UNLIMITED, ..limits });
             let finite = |limit: u64| Some(limit).filter(|&limit| limit != UNLIMITED);
             ConsumerInfo {
                 name,
@@ -195,6 +200,7 @@ impl Consumers {
                 lag_bytes: bytes_after(kept, &spans),
                 lag_bytes_max: finite(limits.lag_bytes_max),
                 idle_max: finite(limits.idle_nanos_max).map(Duration::from_nanos),
+                limit_used: view.limit_used(&applied, kept, &spans),
                 error,
             }
         };
@@ -213,6 +219,11 @@ impl Consumers {
         Ok(listed)
     }
 
+    /// Why a cursor file cannot be read, if there is such a file.
+    pub(crate) fn first_unreadable(&self) -> Option<Error> {
+        self.0.dir.read_all().ok()?.into_iter().find_map(|(_, cursor)| cursor.err())
+    }
+
     pub(super) fn require_log(&self) -> Result<()> {
         match &self.0.log {
             Some(log) => log.check(),
@@ -229,7 +240,12 @@ impl Consumers {
     ) -> Result<()> {
         for _ in 0..PLACEMENTS_MAX {
             let view = self.0.view(from)?;
-            file.write(moved(cursor, view.start()?, view.state.cuts.count(), view.trail()))?;
+            let position = view.start()?;
+            // A power cut must not keep the cursor and lose the record that it names.
+            if let Some(log) = self.0.log.as_ref().filter(|log| position.seq > log.durable_seq()) {
+                log.flush()?;
+            }
+            file.write(moved(cursor, position, view.state.cuts.count(), view.trail()))?;
             self.wait_for_truncation();
             let state = view.current_state()?;
             if view.is_current(&state) && state.first_seq <= view.tail.next_seq().get() {

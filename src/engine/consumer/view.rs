@@ -2,10 +2,13 @@
 
 use std::sync::Arc;
 
+use crate::clock::{Clock, nanos};
 use crate::engine::Log;
 use crate::engine::catalog::state_watch::StateWatch;
 use crate::engine::consumer::cursor_file::{CursorDir, position_of};
+use crate::engine::consumer::options::UNLIMITED;
 use crate::engine::manifest::history_file;
+use crate::engine::manifest::log_clock::LogClock;
 use crate::engine::position::Position;
 use crate::engine::read::tail::{Span, Tail, TailFrom};
 use crate::engine::record::Record;
@@ -54,7 +57,8 @@ impl Origin {
             let reason = "it has no valid `state` file; open the log to repair that".to_owned();
             return Err(Error::NotALog { path: storage.dir().to_path_buf(), reason });
         };
-        Ok(View { tail, watch, dir: self.dir.clone(), state, history })
+        let clock = self.log.as_ref().map(|log| Arc::clone(&log.inner.clock));
+        Ok(View { tail, watch, dir: self.dir.clone(), clock, state, history })
     }
 }
 
@@ -78,6 +82,8 @@ pub(super) struct View {
     pub(super) tail: Tail,
     watch: Arc<StateWatch>,
     dir: CursorDir,
+    /// The writer's clock, if the log is open in this process.
+    clock: Option<Arc<LogClock>>,
     /// The state and the history when the view was created.
     pub(super) state: State,
     pub(super) history: History,
@@ -186,6 +192,39 @@ impl View {
             return Seq::new(cursor.seq);
         }
         self.common(cursor).unwrap_or_else(|_| kept_seq(cursor, &self.state))
+    }
+
+    /// The larger of the shares of its two limits that `cursor` uses. It needs the records after
+    /// `kept`.
+    pub(super) fn limit_used(&self, cursor: &Cursor, kept: Seq, spans: &[Span]) -> f64 {
+        let share = |used: u64, limit: u64| match limit {
+            UNLIMITED => 0.0,
+            0 => 2.0 * used as f64,
+            _ => used as f64 / limit as f64,
+        };
+        let of_lag = share(bytes_after(kept, spans), cursor.lag_bytes_max);
+        // A commit has a wall-clock time, and one in the future must not hold records for ever.
+        // That time alone frees nothing, because the next record must be as old in log time.
+        let since_commit = Clock::start().now_nanos().abs_diff(cursor.committed_nanos);
+        if share(since_commit, cursor.idle_nanos_max) <= of_lag {
+            return of_lag;
+        }
+        let waited = self.nanos_since_record(kept.next(), spans).min(since_commit);
+        share(waited, cursor.idle_nanos_max).max(of_lag)
+    }
+
+    /// The age of the oldest record from `seq` on; 0 if there is none.
+    fn nanos_since_record(&self, seq: Seq, spans: &[Span]) -> u64 {
+        // A record that cannot be read is at least as old as a later one.
+        let later = spans.iter().map(|span| span.first_seq).filter(|&first| first > seq);
+        let read = |seq| self.tail.record_at(seq).ok().flatten();
+        let Some(record) = std::iter::once(seq).chain(later).find_map(read) else { return 0 };
+        let clock = self.clock.clone().unwrap_or_else(|| {
+            let last_seq = self.tail.written_seq();
+            let last = (last_seq, read(last_seq).map(|it| it.time_nanos()));
+            Arc::new(LogClock::start(&self.history, last, None))
+        });
+        nanos(clock.age(record.seq(), record.time_nanos()))
     }
 
     /// The position before the tail's next record.

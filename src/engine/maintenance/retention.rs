@@ -2,12 +2,11 @@
 //!
 //! 1. The byte limit counts every file of the log, and space for the next spare. A recycled file
 //!    takes that space.
-//! 2. A segment expires by the time of its last batch. File times change when files are copied.
+//! 2. A segment expires by the log time of its last batch. File times change when files are copied.
 //! 3. The segments are chosen and freed under the `state` lock, so no cut can come in between.
 
 use std::time::Duration;
 
-use crate::clock::Clock;
 use crate::engine::Log;
 use crate::engine::maintenance::truncate::Truncated;
 use crate::engine::recovery::SegmentInfo;
@@ -25,25 +24,15 @@ const BLOCK_BYTES: u64 = 4096;
 const SEALS_PER_AGE: u32 = 8;
 const SEAL_MIN: Duration = Duration::from_secs(1);
 
-/// Tells the age of segments.
+/// What earlier rounds found out about the age of segments.
+#[derive(Default)]
 pub(super) struct Ages {
-    clock: Clock,
     /// The log's cut count when the other fields were set. A cut invalidates them.
     cuts: u64,
     /// The segments before this record have expired, but a consumer may still hold them.
     expired_before: Seq,
     /// The first record and the time of the segment that was examined last.
     last: Option<(Seq, u64)>,
-}
-
-impl Ages {
-    pub(super) fn new() -> Ages {
-        Ages { clock: Clock::start(), cuts: 0, expired_before: Seq::NONE, last: None }
-    }
-
-    fn is_older(&self, time_nanos: u64, age: Duration) -> bool {
-        u128::from(self.clock.now_nanos().saturating_sub(time_nanos)) >= age.as_nanos()
-    }
 }
 
 /// The outcome of one round of retention.
@@ -64,7 +53,7 @@ impl Log {
     pub fn apply_retention(&self) -> Result<Truncated> {
         self.require_own_process()?;
         may_block()?;
-        self.retain(&mut Ages::new()).map(|retained| retained.freed)
+        self.retain(&mut Ages::default()).map(|retained| retained.freed)
     }
 
     pub(super) fn retain(&self, ages: &mut Ages) -> Result<Retained> {
@@ -77,7 +66,7 @@ impl Log {
         let max = if is_unbounded { Seq::new(u64::MAX) } else { checkpoint.next() };
         let cuts = file.current().cuts.count();
         if cuts != ages.cuts {
-            *ages = Ages { clock: ages.clock, cuts, ..Ages::new() };
+            *ages = Ages { cuts, ..Ages::default() };
         }
         let by_age = match retention.age {
             Some(age) => self.expired_before(ages, age, max)?,
@@ -89,6 +78,10 @@ impl Log {
         };
         let seq = by_age.max(by_bytes).min(max).min(self.durable_seq().next());
         let freed = self.truncate_before_in(&mut file, seq)?;
+        if retention.age.is_some() && freed.first_seq <= self.appended_seq() {
+            // Without the note, records only stay longer.
+            let _noted = self.inner.clock.note(&*self.inner.storage, file.current());
+        }
         Ok(Retained { freed, needs_seal: is_over && freed.first_seq >= by_bytes })
     }
 
@@ -130,7 +123,8 @@ impl Log {
         let active = self.shared().segments().last().filter(|it| it.last_seq == Seq::NONE).cloned();
         if let Some(active) = active.filter(|it| !is_waiting && it.first_seq < max)
             && let Some(time_nanos) = self.batch_time(&active, active.first_seq)
-            && ages.is_older(time_nanos, (age / SEALS_PER_AGE).max(SEAL_MIN))
+            && self.inner.clock.age(active.first_seq, time_nanos)
+                >= (age / SEALS_PER_AGE).max(SEAL_MIN)
         {
             drop(self.inner.quiesce()?);
             self.find_expired(ages, age, max);
@@ -149,7 +143,7 @@ impl Log {
             // A segment whose headers cannot be read expires with the next one.
             let Some(time_nanos) = time_nanos else { continue };
             ages.last = Some((segment.first_seq, time_nanos));
-            if !ages.is_older(time_nanos, age) {
+            if self.inner.clock.age(segment.last_seq, time_nanos) < age {
                 break;
             }
             ages.expired_before = segment.last_seq.next();

@@ -390,8 +390,11 @@ impl Log {
             state.cuts.add(seq.get());
             state.cutting = true;
         }
-        let epoch = Epoch { previous_end: max, ..new_epoch(EpochReason::Cut, seq, None)? };
-        stage_epoch(&*self.inner.storage, &mut state, epoch)?;
+        let clock = &self.inner.clock;
+        let (time_nanos, time) = (clock.clock.now_nanos(), clock.time(state.first_seq));
+        let epoch = new_epoch(EpochReason::Cut, seq, Some(time_nanos))?;
+        let epoch = Epoch { previous_end: max, time_nanos, ..epoch };
+        stage_epoch(&*self.inner.storage, &mut state, (epoch, Some(time)))?;
         let count = state.cuts.count();
         state.last_seq = seq.get();
         state.clean = false;
@@ -403,6 +406,7 @@ impl Log {
             shared.truncations.cancel(before);
         }
         written?;
+        clock.cut(seq);
         debug_assert!(file.current().cutting || mutated("forget_cut"), "T2");
         drop(planned.to_trim);
         let storage = &*self.inner.storage;

@@ -17,10 +17,12 @@ use crate::engine::commit::spare_gate::SpareGate;
 #[cfg(feature = "metrics")]
 use crate::engine::consumer::gauges::ConsumerGauges;
 use crate::engine::log::{OpenLog, Running};
-use crate::engine::maintenance::retention::Ages;
+use crate::engine::maintenance::retention::{Ages, Retained};
+use crate::engine::metrics::trace::trace_retention_obstacle;
 use crate::error::{Error, Result};
 use crate::io::LockGuard;
 use crate::mutation::mutated;
+use crate::wakers::run_callback;
 
 /// The time between two rounds.
 const INTERVAL: Duration = Duration::from_secs(1);
@@ -36,10 +38,11 @@ impl Log {
         }
         let mut upkeep = Upkeep {
             log: self.second_handle(),
-            ages: Ages::new(),
+            ages: Ages::default(),
             #[cfg(feature = "metrics")]
             gauges: ConsumerGauges::default(),
             report_at: Instant::now(),
+            obstacle: None,
         };
         let pause = upkeep.round();
         self.check().map_err(|error| error.root_cause().clone())?;
@@ -67,7 +70,7 @@ impl Log {
             Arc::clone(&open.storage),
             open.backend.clone(),
             open.recovery.clone(),
-            Arc::clone(&open.state),
+            (Arc::clone(&open.state), Arc::clone(&open.clock)),
             Running { thread: None, lock: None },
         );
         inner.files = Arc::clone(&open.files);
@@ -81,6 +84,8 @@ struct Upkeep {
     #[cfg(feature = "metrics")]
     gauges: ConsumerGauges,
     report_at: Instant,
+    /// The last error that was traced.
+    obstacle: Option<String>,
 }
 
 impl Upkeep {
@@ -108,7 +113,7 @@ impl Upkeep {
         if is_due {
             self.report_at = Instant::now() + INTERVAL;
         }
-        let waits_for_seal = self.log.options().retention.has_limit() && self.retain();
+        let waits_for_seal = self.log.options().retention.has_limit() && self.retain(is_due);
         #[cfg(feature = "metrics")]
         if is_due {
             self.gauges.report(&self.log);
@@ -117,7 +122,7 @@ impl Upkeep {
     }
 
     /// Applies retention and opens the gate. Returns true if the gate must wait for a seal.
-    fn retain(&mut self) -> bool {
+    fn retain(&mut self, is_due: bool) -> bool {
         let shared = self.log.shared();
         // Read first: the round accounts only for the spares that exist when it begins.
         let (is_closed, is_busy) = {
@@ -125,12 +130,28 @@ impl Upkeep {
             (committer.spare_gate.is_closed, committer.is_busy() || !shared.queue().is_empty())
         };
         // An error has poisoned the log, or has changed nothing. The next round tries again.
-        let needs_seal = self.log.retain(&mut self.ages).is_ok_and(|it| it.needs_seal);
+        let retained = self.log.retain(&mut self.ages);
+        let needs_seal = retained.as_ref().is_ok_and(|it| it.needs_seal);
         if is_closed && !(needs_seal && is_busy) {
             shared.committer().spare_gate.is_closed = false;
             shared.wake_ring();
         }
+        if is_due && cfg!(feature = "tracing") && self.log.check().is_ok() {
+            self.trace_obstacle(retained);
+        }
         is_closed && needs_seal && is_busy
+    }
+
+    /// Nobody sees the result of a round, so this reports once why the limits may not hold.
+    fn trace_obstacle(&mut self, retained: Result<Retained>) {
+        let cause = match retained {
+            Ok(it) if it.freed.held_segments > 0 => self.log.consumers().first_unreadable(),
+            retained => retained.err(),
+        };
+        let before = std::mem::replace(&mut self.obstacle, cause.map(|it| it.to_string()));
+        if let Some(cause) = self.obstacle.as_ref().filter(|_| self.obstacle != before) {
+            run_callback(|| trace_retention_obstacle(self.log.dir(), cause));
+        }
     }
 }
 

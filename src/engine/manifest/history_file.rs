@@ -12,7 +12,7 @@ use std::io;
 use crate::clock::Clock;
 use crate::engine::manifest::state_file::StateFile;
 use crate::error::{Error, Result};
-use crate::format::{Epoch, EpochReason, History, State};
+use crate::format::{Epoch, EpochReason, History, LogTime, State};
 use crate::io::{Access, Storage, StorageFile};
 use crate::segment::name::{history_name, replaced_history_name};
 use crate::seq::Seq;
@@ -44,7 +44,10 @@ fn read(file: &dyn StorageFile) -> Result<Vec<u8>> {
 /// The slot that `state` names, and its history.
 fn current(bytes: &[u8], state: &State) -> Option<(usize, History)> {
     let slots = bytes.chunks(SLOT_BYTES).take(2).map(History::decode).enumerate();
-    slots.filter_map(|(slot, it)| Some((slot, it?))).find(|(_, it)| it.id() == state.cuts.epoch)
+    let named =
+        slots.filter_map(|(slot, it)| Some((slot, it.filter(|it| it.id() == state.cuts.epoch)?)));
+    // After `note_time`, both slots have the same epochs.
+    named.max_by_key(|(_, it)| it.time.noted.wall_nanos)
 }
 
 /// The history that `state` names: invariant 2. Fails only if the process is short of descriptors
@@ -74,11 +77,23 @@ pub(crate) fn stage(storage: &dyn Storage, state: &mut State, history: &History)
     Ok(())
 }
 
-/// Like [`stage`], for the current history with one more epoch.
-pub(crate) fn stage_epoch(storage: &dyn Storage, state: &mut State, epoch: Epoch) -> Result<()> {
+/// Like [`stage`], for the current history with one more epoch, and with the writer's log time.
+pub(crate) fn stage_epoch(
+    storage: &dyn Storage,
+    state: &mut State,
+    (epoch, time): (Epoch, Option<LogTime>),
+) -> Result<()> {
     let mut history = load(storage, state)?;
+    history.time = time.unwrap_or(history.time);
     history.begin(epoch, state.log_id);
     stage(storage, state, &history)
+}
+
+/// Durably replaces the log time of the current history, if there is one.
+pub(crate) fn note_time(storage: &dyn Storage, state: &State, time: LogTime) -> Result<()> {
+    let mut history = load(storage, state)?;
+    history.time = time;
+    if history.id() == 0 { Ok(()) } else { write(storage, state, &history) }
 }
 
 /// Writes `history` to the slot that `state` does not name.
@@ -117,7 +132,11 @@ pub(crate) fn create(storage: &dyn Storage, shard: ShardId, history: &History) -
 }
 
 /// Durably begins `epoch`, before any of its records can be written.
-pub(crate) fn begin(storage: &dyn Storage, file: &mut StateFile, epoch: Epoch) -> Result<()> {
+pub(crate) fn begin(
+    storage: &dyn Storage,
+    file: &mut StateFile,
+    epoch: (Epoch, Option<LogTime>),
+) -> Result<()> {
     let mut state = file.current().clone();
     if file.require_generations().is_ok() {
         stage_epoch(storage, &mut state, epoch)?;

@@ -10,5 +10,6 @@
 pub(crate) mod checkpoint;
 pub(crate) mod history_file;
 pub(crate) mod identity;
+pub(crate) mod log_clock;
 pub(crate) mod state_file;
 pub(crate) mod summary;

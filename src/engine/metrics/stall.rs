@@ -9,6 +9,7 @@
 //!    on the stalled disk without delaying the other, or the gauge.
 //! 3. The watchdog wakes once per threshold while the log is busy, and never while it is idle.
 //! 4. A stall does not poison the log, because the operation may still succeed.
+//! 5. Time during which the process was stopped does not count towards a stall.
 
 #[cfg(test)]
 #[cfg(not(ringwal_model))]
@@ -37,6 +38,8 @@ use crate::sync::plain::{Condvar, Mutex};
 const THRESHOLD: Duration = Duration::from_secs(1);
 /// How often the gauge is updated during a stall.
 const REFRESH: Duration = Duration::from_millis(100);
+/// A watchdog that wakes later than this was stopped with its process.
+const LATE: Duration = Duration::from_millis(100);
 /// How many reports may wait for a blocked callback or subscriber. Further ones are dropped.
 const REPORTS_MAX: usize = 16;
 
@@ -105,7 +108,10 @@ pub(crate) struct Activity {
 
 #[derive(Debug, Default)]
 struct State {
-    running: Slab<(Instant, &'static str)>,
+    /// When each operation began, its kind, and whether a stop has been deducted from it.
+    running: Slab<(Instant, &'static str, bool)>,
+    /// When the watchdog last looked, and the time after which it should look again.
+    look: Option<(Instant, Duration)>,
     /// An operation has begun since the watchdog last looked.
     is_busy: bool,
     /// The watchdog waits without a timeout.
@@ -114,9 +120,18 @@ struct State {
 }
 
 impl State {
-    fn oldest(&self) -> Option<(Duration, &'static str)> {
-        let (since, operation) = self.running.iter().map(|(_, it)| it).min_by_key(|it| it.0)?;
-        Some((since.elapsed(), operation))
+    fn oldest(&mut self, now: Instant) -> Option<(Duration, &'static str)> {
+        // After SIGSTOP or a frozen container, an operation that finished long ago still looks
+        // pending until its thread runs again, and a callback may abort the process for that. The
+        // stop may have begun at any time since the last look, so none of that time counts. Each
+        // operation is excused only once, or an overloaded machine would hide a real stall.
+        if let Some((at, _)) = self.look.take_if(|(at, pause)| now - *at > *pause + LATE) {
+            for (_, (since, _, is_excused)) in self.running.iter_mut().filter(|(_, it)| !it.2) {
+                (*since, *is_excused) = ((*since + (now - at)).min(now), true);
+            }
+        }
+        let (since, operation, _) = self.running.iter().map(|(_, it)| it).min_by_key(|it| it.0)?;
+        Some((now - *since, operation))
     }
 }
 
@@ -131,9 +146,12 @@ impl Activity {
     fn begin(self: &Arc<Self>, operation: &'static str) -> Operation {
         let since = Instant::now();
         let mut state = self.state.lock();
-        let key = state.running.insert((since, operation));
+        let key = state.running.insert((since, operation, false));
         state.is_busy = true;
         let must_wake = std::mem::take(&mut state.is_asleep);
+        if must_wake {
+            state.look = Some((since, Duration::ZERO));
+        }
         drop(state);
         if must_wake {
             self.wakeup.notify_one();
@@ -145,7 +163,7 @@ impl Activity {
 
     /// The age of the oldest operation, or zero.
     pub(crate) fn stalled_for(&self) -> Duration {
-        self.state.lock().oldest().map_or(Duration::ZERO, |(age, _)| age)
+        self.state.lock().oldest(Instant::now()).map_or(Duration::ZERO, |(age, _)| age)
     }
 }
 
@@ -252,8 +270,9 @@ impl Alarm {
     fn watch(&mut self, activity: &Activity) {
         loop {
             let mut state = activity.state.lock();
-            let (oldest, was_busy) = (state.oldest(), std::mem::take(&mut state.is_busy));
             let looked_at = Instant::now();
+            let (oldest, was_busy) = (state.oldest(looked_at), std::mem::take(&mut state.is_busy));
+            state.look = Some((looked_at, Duration::ZERO));
             drop(state);
             let pause = self.update(oldest);
             let mut state = activity.state.lock();
@@ -261,6 +280,7 @@ impl Alarm {
                 break;
             }
             state.is_asleep = oldest.is_none() && !was_busy && !state.is_busy;
+            state.look = (!state.is_asleep).then_some((looked_at, pause));
             drop(match state.is_asleep {
                 true => activity.wakeup.wait(state),
                 false => {

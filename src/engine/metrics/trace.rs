@@ -93,6 +93,10 @@ mod events {
         error!(log = %dir.display(), %cause, "the log has failed; reopen it to append again");
     }
 
+    pub(crate) fn trace_retention_obstacle(dir: &Path, cause: &str) {
+        warn!(log = %dir.display(), cause, "the log may exceed its retention limits");
+    }
+
     pub(crate) fn trace_stall(dir: &Path, operation: &str, duration: Duration) {
         let (log, stalled_millis) = (dir.display(), duration.as_millis() as u64);
         warn!(%log, operation, stalled_millis, "the disk is stalled");
@@ -116,9 +120,13 @@ mod events {
 
     pub(crate) fn trace_failure(_dir: &Path, _cause: &Error) {}
 
+    pub(crate) fn trace_retention_obstacle(_dir: &Path, _cause: &str) {}
+
     pub(crate) fn trace_stall(_dir: &Path, _operation: &str, _duration: Duration) {}
 
     pub(crate) fn trace_stall_end(_dir: &Path, _duration: Duration) {}
 }
 
-pub(crate) use events::{trace_failure, trace_opened, trace_stall, trace_stall_end};
+pub(crate) use events::{
+    trace_failure, trace_opened, trace_retention_obstacle, trace_stall, trace_stall_end,
+};

@@ -71,7 +71,8 @@ fn a_crash_loop_adds_one_epoch_and_only_the_newest_epochs_are_kept() {
         log.begin(id, EpochReason::Open, log.records.len());
     }
     let bytes = log.history.to_bytes();
-    assert_eq!((log.history.epochs()[0].id, bytes.len()), (544, History::BYTES_MAX));
+    let bytes_max = History::BYTES_MAX - LogTime::encoded_bytes(PERIODS_MAX);
+    assert_eq!((log.history.epochs()[0].id, bytes.len()), (544, bytes_max));
     assert_eq!(History::from_bytes(&bytes), Some(log.history));
 }
 

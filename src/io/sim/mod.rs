@@ -54,6 +54,8 @@ use fault::{Call, Struck};
 use rng::Rng;
 use state::DiskState;
 
+#[cfg(feature = "internals")]
+pub use crate::clock::SimClock;
 pub use fault::SimFault;
 pub(crate) use queue::{SimQueue, SimWake};
 

@@ -71,17 +71,13 @@ fn a_window_of_so_many_entries_holds_so_many() {
 }
 
 #[test]
-fn a_clock_runs_by_itself_and_keeps_a_wrong_time_to_its_own_life() {
+fn a_time_in_the_future_lasts_no_longer_than_the_window() {
     const DAY: u64 = 24 * 3600 * 1_000_000_000;
     let right = Clock::start();
-    let ahead = Clock::start_at(right.now_nanos() + DAY);
     let window = window(1_000_000_000, 10);
     // A restored timestamp one day ahead is clamped to now, so it expires after one second.
-    window.restore(&event(1), ahead.now_nanos(), right.now_nanos());
+    window.restore(&event(1), right.now_nanos() + DAY, right.now_nanos());
     assert!(window.remember(&event(1), right.now_nanos() + 2_000_000_000));
-    // The wall clock is not read after the start.
-    let (before, after) = (ahead.now_nanos(), ahead.now_nanos());
-    assert!(before <= after && after - before < DAY);
 }
 
 #[test]

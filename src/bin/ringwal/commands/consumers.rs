@@ -7,12 +7,13 @@ use std::time::Duration;
 
 use indicatif::{BinaryBytes, HumanDuration};
 use ringwal::replication::ShardId;
-use ringwal::{ConsumerError, ConsumerInfo, ConsumerOptions, Error, Log, TailFrom};
+use ringwal::{ConsumerInfo, ConsumerOptions, Error, Log, TailFrom};
 use serde_json::{Value, json};
 
 use crate::options::consumer_limits::{Limit, parse_idle, parse_lag};
 use crate::options::log_dir::{log_dir, require_log};
 use crate::options::range::parse_start;
+use crate::output::consumers::{problem, status};
 use crate::output::exit::{FAILED, Failure};
 use crate::output::json::exact;
 use crate::output::stdio::{print, say};
@@ -95,20 +96,10 @@ pub(crate) fn run(args: &ConsumersArgs) -> Result<ExitCode, Failure> {
     Ok(if has_failed { ExitCode::from(FAILED) } else { ExitCode::SUCCESS })
 }
 
-fn status(info: &ConsumerInfo) -> &'static str {
-    match info.error {
-        None => "ok",
-        Some(Error::Consumer(ConsumerError::Lost { .. })) => "lost",
-        Some(Error::Diverged { .. }) => "diverged",
-        Some(Error::Consumer(ConsumerError::Damaged { .. })) => "damaged",
-        Some(_) => "unreadable",
-    }
-}
-
 fn show(info: &ConsumerInfo) -> String {
     let mut text = format!("consumer:  {}\nstatus:    {}", info.name, status(info));
-    let _infallible = match &info.error {
-        Some(error) => writeln!(text, ": {error}"),
+    let _infallible = match problem(info) {
+        Some(problem) => writeln!(text, ": {problem}"),
         None => writeln!(text),
     };
     let (Some(position), Some(nanos)) = (info.committed, info.committed_nanos) else { return text };
@@ -134,6 +125,7 @@ fn to_json(info: &ConsumerInfo) -> Value {
         "lag_records": info.lag_records,
         "lag_bytes": info.lag_bytes,
         "lag_bytes_max": info.lag_bytes_max,
+        "limit_used": info.limit_used,
         "idle_seconds_max": info.idle_max.map(|idle| idle.as_secs_f64()),
     })
 }

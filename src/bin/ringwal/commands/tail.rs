@@ -16,8 +16,9 @@ use crate::options::format::{Format, Framing};
 use crate::options::log_dir::{log_dir, require_log};
 use crate::options::range::parse_start;
 use crate::output::exit::{FAILED, Failure};
+use crate::output::reading::warn_if_incomplete;
 use crate::output::records::print_records;
-use crate::output::stdio::{say, say_also};
+use crate::output::stdio::{say, say_also, sync_stdout};
 
 /// The number of records printed without `--from`.
 const LAST: u64 = 10;
@@ -42,8 +43,9 @@ second at most. Standard error names the records that are withheld; `ringwal dum
 
 With --follow, the exit code is 1 if the log is deleted, moved, replaced or rolled back.
 
-With --consumer, records are committed once they are written to standard output, whether or not the
-next program has read them. After a crash, some may be printed again.";
+With --consumer, records are committed once they are written to standard output. A file is synced
+first; a pipe cannot tell whether the next program has read them. After a crash, some may be printed
+again.";
 
 /// `ringwal tail`.
 #[derive(Debug, clap::Args)]
@@ -123,6 +125,7 @@ impl Source {
                 return Ok(false);
             }
             if let (Source::Consumer(consumer), Some(last)) = (&mut *self, last) {
+                sync_stdout()?;
                 consumer.commit(last.position())?;
             }
             if bytes < COMMIT_BYTES {
@@ -136,6 +139,7 @@ pub(crate) fn run(args: &TailArgs) -> Result<ExitCode, Failure> {
     let dir = log_dir(&args.dir);
     let shard = ShardId::new(args.shard);
     require_log(&dir, shard)?;
+    warn_if_incomplete(&dir, shard)?;
     if let Some(name) = &args.consumer {
         let consumer = Log::builder(&dir).shard(shard).consumer(name)?;
         print_tail(args, &dir, &mut Source::Consumer(Box::new(consumer)))?;

@@ -2,10 +2,9 @@
 
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
-use std::time::{Duration, SystemTime};
 
 use indicatif::BinaryBytes;
-use ringwal::replication::ShardId;
+use ringwal::replication::{History, ShardId};
 use ringwal::{Error, Log, LogStats, SegmentStats, Seq, Truncated};
 use serde_json::json;
 
@@ -73,7 +72,10 @@ pub(crate) fn run(args: &TruncateArgs) -> Result<ExitCode, Failure> {
     let max = if args.retention.beyond_checkpoint { Seq::new(u64::MAX) } else { covered.next() };
     let before = match args.before {
         Some(before) => Seq::new(before),
-        None => retained_from(&args.retention, &stats, auxiliary_bytes(&dir, shard), max)?,
+        None => {
+            let history = Log::builder(&dir).shard(shard).consumers().history().unwrap_or_default();
+            retained_from(&args.retention, (&stats, &history), auxiliary_bytes(&dir, shard), max)?
+        }
     };
     if before > max {
         return Err(Failure::Request(match &stats.checkpoint {
@@ -114,7 +116,7 @@ pub(crate) fn run(args: &TruncateArgs) -> Result<ExitCode, Failure> {
 /// The first record to keep within the limits, but no later than `max`.
 fn retained_from(
     limits: &RetentionArgs,
-    stats: &LogStats,
+    (stats, history): (&LogStats, &History),
     other_bytes: u64,
     max: Seq,
 ) -> Result<Seq, Failure> {
@@ -129,11 +131,10 @@ fn retained_from(
             stats.last_seq.next()
         )));
     }
-    let now = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default();
     let mut total = other_bytes + stats.segments.iter().map(size).sum::<u64>();
     let mut first_kept = stats.first_seq;
     for segment in &stats.segments {
-        let age = now.saturating_sub(Duration::from_nanos(segment.last_time_nanos));
+        let age = history.age_of(segment.last_seq, segment.last_time_nanos);
         if total <= bytes_max && limits.retain_age.is_none_or(|limit| age < limit) {
             break;
         }

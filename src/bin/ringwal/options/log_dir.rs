@@ -86,6 +86,11 @@ pub(crate) fn writer_of(dir: &Path, shard: ShardId) -> Option<u32> {
     ["state", "lock"].iter().find_map(|name| holder(&dir.join(prefix(shard) + name)))
 }
 
+/// Whether the shard is a replica that still lacks records from before its first one.
+pub(crate) fn is_incomplete_replica(dir: &Path, shard: ShardId) -> bool {
+    dir.join(prefix(shard) + "replica.incomplete").exists()
+}
+
 /// Returns the segment files of a shard, keyed by the first sequence number in their names.
 pub(crate) fn segment_files(dir: &Path, shard: ShardId) -> BTreeMap<u64, PathBuf> {
     let entries = fs::read_dir(dir).into_iter().flatten().flatten();

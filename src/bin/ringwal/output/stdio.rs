@@ -69,6 +69,17 @@ pub(crate) fn print_to_reader(text: impl fmt::Display) -> Result<bool, Failure> 
     unless_closed(stdout().write_all(text.as_bytes())).map_err(Failure::Output)
 }
 
+/// Makes standard output durable if it is a regular file.
+pub(crate) fn sync_stdout() -> Result<(), Failure> {
+    #[cfg(unix)]
+    let handle = std::os::fd::AsFd::as_fd(&io::stdout()).try_clone_to_owned();
+    #[cfg(windows)]
+    let handle = std::os::windows::io::AsHandle::as_handle(&io::stdout()).try_clone_to_owned();
+    let file = std::fs::File::from(handle.map_err(Failure::Output)?);
+    let is_file = file.metadata().is_ok_and(|it| it.is_file());
+    if is_file { file.sync_all().map_err(Failure::Output) } else { Ok(()) }
+}
+
 /// Prints a message line to standard error.
 ///
 /// # Errors

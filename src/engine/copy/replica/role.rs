@@ -139,7 +139,7 @@ impl Replica {
         self.consumers().take_over_cursors()?;
         let epoch = new_epoch(EpochReason::Promote, last.seq, Some(last.time_nanos))?;
         self.change(|open, storage| {
-            history_file::begin(storage, &mut open.state, epoch)?;
+            history_file::begin(storage, &mut open.state, (epoch, None))?;
             storage.remove(&marker)?;
             storage.sync_dir()
         })?;

@@ -26,6 +26,18 @@ fn open(builder: Builder) -> (Log, Arc<Activity>, Receiver<Stall>) {
 }
 
 #[test]
+fn the_time_for_which_the_process_was_stopped_is_deducted_once() {
+    let (start, seconds) = (Instant::now(), Duration::from_secs);
+    let mut state = State::default();
+    state.running.insert((start, "sync", false));
+    state.look = Some((start + seconds(2), seconds(1)));
+    assert_eq!(state.oldest(start + seconds(3)), Some((seconds(3), "sync")));
+    assert_eq!(state.oldest(start + seconds(60)), Some((seconds(2), "sync")));
+    state.look = Some((start + seconds(60), seconds(1)));
+    assert_eq!(state.oldest(start + seconds(70)), Some((seconds(12), "sync")));
+}
+
+#[test]
 fn each_kind_of_operation_is_reported_while_it_hangs_and_the_log_continues() {
     type Call = fn(&Log) -> Result<()>;
     let fill: Call = |log| (0..9).try_for_each(|_| log.append([0; 8000]).map(drop));
@@ -56,7 +68,7 @@ fn each_kind_of_operation_is_reported_while_it_hangs_and_the_log_continues() {
                     state.running.iter().any(|(_, it)| it.1 == operation && it.0.elapsed() > SHORT)
                 };
                 wait_until(is_held);
-                assert!(log.stalled_for() > SHORT, "{operation}");
+                wait_until(|| log.stalled_for() > SHORT);
                 // A busy machine may cause further reports, so do not count them.
                 let stall = stalls.recv().unwrap();
                 assert!(stall.duration >= SHORT && stall.dir == dir.path(), "{stall}");

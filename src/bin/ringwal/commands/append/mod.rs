@@ -9,12 +9,13 @@ mod input;
 mod summary;
 mod worker;
 
+use std::collections::BTreeSet;
 use std::process::ExitCode;
 use std::thread;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use crossbeam_channel::{Receiver, bounded};
-use ringwal::{Error, Verdict};
+use ringwal::{Error, Log, Verdict};
 
 use crate::commands::append::generate::generate_records;
 use crate::commands::append::input::{CHUNKS_PER_WORKER, Message, read_records};
@@ -22,6 +23,7 @@ use crate::commands::append::summary::Summary;
 use crate::commands::append::worker::{AppendRun, Tally};
 use crate::options::log_dir::existing_or;
 use crate::options::old_kind::old_kind;
+use crate::output::consumers::warn_of_consumers;
 use crate::output::exit::Failure;
 use crate::output::losses::report_losses;
 use crate::output::progress::Progress;
@@ -29,6 +31,8 @@ use crate::output::stdio::{say, say_also, stdin};
 use crate::util::signal::{Stop, stop_on_signals};
 
 pub(crate) use args::AppendArgs;
+
+const WATCH_EVERY: Duration = Duration::from_secs(5);
 
 pub(crate) fn run(args: &AppendArgs) -> Result<ExitCode, Failure> {
     if args.acks && !args.engine.is_written() {
@@ -71,7 +75,10 @@ pub(crate) fn run(args: &AppendArgs) -> Result<ExitCode, Failure> {
         acks: args.acks,
     };
     let start = Instant::now();
-    let (tally, appended) = append_all(&run_state, args.threads.get());
+    let (tally, appended) = match args.retention.has_limit() {
+        true => watching_consumers(&log, || append_all(&run_state, args.threads.get()))?,
+        false => append_all(&run_state, args.threads.get()),
+    };
     let flushed = log.flush();
     let elapsed = start.elapsed();
     let closed = log.close();
@@ -86,6 +93,25 @@ pub(crate) fn run(args: &AppendArgs) -> Result<ExitCode, Failure> {
     reported?;
     said?;
     Ok(ExitCode::SUCCESS)
+}
+
+/// Runs `work`, and warns of the log's consumers before, during and after it.
+fn watching_consumers<T>(log: &Log, work: impl FnOnce() -> T) -> Result<T, Failure> {
+    let (running, ended) = bounded::<()>(0);
+    let watch = move || {
+        let mut said = BTreeSet::new();
+        warn_of_consumers(log, &mut said);
+        while ended.recv_timeout(WATCH_EVERY).is_err_and(|error| error.is_timeout()) {
+            warn_of_consumers(log, &mut said);
+        }
+        warn_of_consumers(log, &mut said);
+    };
+    thread::scope(move |scope| {
+        let _running = running;
+        let watcher = thread::Builder::new().name("consumers".into()).spawn_scoped(scope, watch);
+        watcher.map_err(|error| Failure::Setup("cannot start a thread", error))?;
+        Ok(work())
+    })
 }
 
 /// Starts the input thread. It ends when the receivers are gone, or with the process.

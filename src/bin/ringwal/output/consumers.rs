@@ -1,0 +1,50 @@
+//! The status of a consumer in words.
+
+use std::collections::BTreeSet;
+
+use ringwal::{ConsumerError, ConsumerInfo, Error, Log};
+
+use crate::output::stdio::say_also;
+
+/// A consumer that has used more of a limit than this is near it. The sample alert agrees.
+const NEAR_LIMIT: f64 = 0.75;
+
+pub(crate) fn status(info: &ConsumerInfo) -> &'static str {
+    match info.error {
+        None if info.limit_used > 1.0 => "over_limit",
+        None if info.limit_used > NEAR_LIMIT => "near_limit",
+        None => "ok",
+        Some(Error::Consumer(ConsumerError::Lost { .. })) => "lost",
+        Some(Error::Diverged { .. }) => "diverged",
+        Some(Error::Consumer(ConsumerError::Damaged { .. })) => "damaged",
+        Some(_) => "unreadable",
+    }
+}
+
+/// The cause and the next step, unless the status is `ok`.
+pub(crate) fn problem(info: &ConsumerInfo) -> Option<String> {
+    let risk = match &info.error {
+        Some(error) => return Some(error.to_string()),
+        None if info.limit_used > 1.0 => "the next truncation may free its records".to_owned(),
+        None if info.limit_used > NEAR_LIMIT => {
+            format!("it has used {:.0} % of a limit", 100.0 * info.limit_used)
+        }
+        None => return None,
+    };
+    Some(format!("{risk}; run it, or raise the limit with `ringwal consumers --set`"))
+}
+
+/// Warns of each consumer that retention may cut off, or that may hold too much. `said` has the
+/// names and statuses of earlier warnings, which are not repeated.
+pub(crate) fn warn_of_consumers(log: &Log, said: &mut BTreeSet<(String, &'static str)>) {
+    for info in log.consumers().list().unwrap_or_default() {
+        let Some(problem) = problem(&info) else { continue };
+        if said.insert((info.name.clone(), status(&info))) {
+            let held = match info.committed {
+                None => "; the log keeps up to 1 GiB for it, beyond the retention limits",
+                Some(_) => "",
+            };
+            say_also(format_args!("ringwal: warning: consumer {}: {problem}{held}", info.name));
+        }
+    }
+}

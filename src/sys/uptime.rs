@@ -1,0 +1,44 @@
+//! The machine's monotonic clock, in a form that two processes can compare.
+
+/// An id of the current boot, and the nanoseconds since it; `None` if the system does not say.
+/// Like [`Instant`](std::time::Instant), the clock stops while the machine is suspended.
+#[cfg(any(target_os = "linux", target_os = "macos"))]
+pub(crate) fn uptime() -> Option<(u64, u64)> {
+    static BOOT: std::sync::OnceLock<u64> = std::sync::OnceLock::new();
+    #[cfg(target_os = "linux")]
+    const CLOCK: libc::clockid_t = libc::CLOCK_MONOTONIC;
+    #[cfg(target_os = "macos")]
+    const CLOCK: libc::clockid_t = libc::CLOCK_UPTIME_RAW;
+
+    // A failure is not cached, because it may be a lack of descriptors.
+    if BOOT.get().is_none() {
+        let hash = blake3::hash(&boot_uuid().filter(|uuid| !uuid.is_empty())?);
+        let _raced = BOOT.set(u64::from_le_bytes(*hash.as_bytes().first_chunk()?));
+    }
+    let mut time = std::mem::MaybeUninit::<libc::timespec>::uninit();
+    // SAFETY: the pointer is valid for a write of one `timespec`.
+    (unsafe { libc::clock_gettime(CLOCK, time.as_mut_ptr()) } == 0).then_some(())?;
+    // SAFETY: the call succeeded, so it filled the value.
+    let time = unsafe { time.assume_init() };
+    let (seconds, nanos) = (u64::try_from(time.tv_sec).ok()?, u64::try_from(time.tv_nsec).ok()?);
+    Some((*BOOT.get()?, seconds.checked_mul(1_000_000_000)?.checked_add(nanos)?))
+}
+
+#[cfg(not(any(target_os = "linux", target_os = "macos")))]
+pub(crate) fn uptime() -> Option<(u64, u64)> {
+    None
+}
+
+#[cfg(target_os = "linux")]
+fn boot_uuid() -> Option<Vec<u8>> {
+    std::fs::read("/proc/sys/kernel/random/boot_id").ok()
+}
+
+#[cfg(target_os = "macos")]
+fn boot_uuid() -> Option<Vec<u8>> {
+    let (name, mut uuid, mut len) = (c"kern.bootsessionuuid", [0_u8; 64], 64);
+    let (old, new) = (uuid.as_mut_ptr().cast(), std::ptr::null_mut());
+    // SAFETY: the name ends in a zero byte, `old` is valid for `len` bytes, and nothing is set.
+    let code = unsafe { libc::sysctlbyname(name.as_ptr(), old, &mut len, new, 0) };
+    uuid.get(..len).filter(|_| code == 0).map(<[u8]>::to_vec)
+}
