@@ -78,6 +78,9 @@ fn a_lost_consumer_fails_until_it_is_reset() {
     assert!(!stderr(&expect(2, "tail --consumer \x1b[2J", &dir)).contains('\x1b'));
     expect(0, "consumers --reset audit --from first", &dir);
     assert_eq!(expect(0, "tail --consumer audit", &dir).stdout, b"two\n");
+    std::fs::remove_file(dir.join("consumer-audit.cursor")).unwrap();
+    let said = stderr(&expect(0, "tail --consumer audit", &dir));
+    assert!(said.contains("created consumer audit; the log begins at record 2"), "{said}");
 }
 
 #[test]

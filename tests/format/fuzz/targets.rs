@@ -47,6 +47,7 @@ pub fn history(input: &[u8]) {
     assert!(history.to_bytes() == bytes && history.epochs().len() <= 256);
     for epoch in history.epochs() {
         assert_eq!(history.compare(epoch.after, &history, epoch.after, None), Comparison::Prefix);
+        history.age_of(epoch.after, epoch.time_nanos);
     }
 }
 

@@ -12,6 +12,7 @@ use ringwal::{Seq, SimDisk};
 
 use crate::fuzz::files::{LOG_ID, SEGMENT, gathered, pack};
 use crate::fuzz::shipping::{follower, leader};
+use crate::history::{GOLDEN, GOLDEN_PERIODS};
 
 /// The inputs to begin with, with their names.
 pub(crate) fn seeds(target: &str) -> Vec<(String, Vec<u8>)> {
@@ -30,9 +31,12 @@ pub(crate) fn seeds(target: &str) -> Vec<(String, Vec<u8>)> {
         "batch" => with_how("batch_"),
         "segment" => with_how("segment_"),
         "state" => with_how("state_"),
-        "history" => [0, 1]
-            .map(|how| (format!("golden-{how}"), [&[how], crate::history::GOLDEN].concat()))
-            .into(),
+        "history" => [("golden", GOLDEN), ("periods", GOLDEN_PERIODS)]
+            .into_iter()
+            .flat_map(|(name, it)| {
+                [0, 1].map(|how| (format!("{name}-{how}"), [&[how], it].concat()))
+            })
+            .collect(),
         "directory" => directories(),
         "events" => event_logs(),
         "shipping" => sessions(),

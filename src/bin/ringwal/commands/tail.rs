@@ -141,7 +141,14 @@ pub(crate) fn run(args: &TailArgs) -> Result<ExitCode, Failure> {
     require_log(&dir, shard)?;
     warn_if_incomplete(&dir, shard)?;
     if let Some(name) = &args.consumer {
-        let consumer = Log::builder(&dir).shard(shard).consumer(name)?;
+        let consumers = Log::builder(&dir).shard(shard).consumers();
+        let is_new = consumers.list()?.iter().all(|info| info.name != *name);
+        let consumer = consumers.open(name)?;
+        // A mistyped name or a deleted cursor must not look like a consumer that missed nothing.
+        if is_new && consumer.next_seq() > Seq::FIRST {
+            let next = consumer.next_seq();
+            say(format_args!("ringwal: created consumer {name}; the log begins at record {next}"))?;
+        }
         print_tail(args, &dir, &mut Source::Consumer(Box::new(consumer)))?;
         return Ok(ExitCode::SUCCESS);
     }
