@@ -12,6 +12,8 @@
 //! 5. A confirmed record is durable in that follower or archive, and neither accepts a source that
 //!    it knows to be superseded.
 //! 6. The lag is 0 only if the copy has every written record.
+//! 7. The age limit frees no younger record, except by an eighth for each reboot or move after which
+//!    the wall clock may be wrong. It keeps no record for ever.
 //! 8. A copy that is within its limits, and whose source was only cut, needs no operator. Once the
 //!    faults stop, every copy catches up.
 //!
@@ -21,6 +23,7 @@
 // tree       the model
 // machine    a disk and its role; reboots, and compares the disk with the model
 // writing    what a writer does, and what happens to its files
+// clocks     time, wrong wall clocks and the age limit
 // following  followers, confirmations, promotion and demotion
 // consuming  consumers, and a tail that stores its own position
 // archiving  archivers, and the pruner and the packer beside them
@@ -37,6 +40,7 @@ macro_rules! note {
 }
 
 mod archiving;
+mod clocks;
 mod consuming;
 mod following;
 mod machine;
@@ -53,6 +57,7 @@ use ringwal::replication::ShardId;
 use support::rng::Rng;
 
 use archiving::Archiving;
+use clocks::Time;
 use consuming::Applications;
 use machine::Machine;
 use tree::Tree;
@@ -64,7 +69,7 @@ const STEPS: u64 = 60;
 const STANDBY: usize = 3;
 
 /// What must happen in a default run, so that no invariant holds only because nothing tests it.
-const EXPECTED: [Event; 8] = [
+const EXPECTED: [Event; 10] = [
     Event::Confirmed,
     Event::ConfirmedLater,
     Event::Promoted,
@@ -73,6 +78,8 @@ const EXPECTED: [Event; 8] = [
     Event::FollowedFollower,
     Event::Superseded,
     Event::Swept,
+    Event::ClockSet,
+    Event::Expired,
 ];
 
 /// An outcome that a run counts and prints.
@@ -94,6 +101,9 @@ enum Event {
     LateStart,
     /// An archive ended with entries that only a pack has.
     Swept,
+    ClockSet,
+    /// An age limit above zero freed records, and their ages were checked.
+    Expired,
 }
 
 type Counts = BTreeMap<Event, u64>;
@@ -117,6 +127,8 @@ struct Faults {
     forgets: bool,
     /// Followers sometimes follow each other, so the leader's cursors do not cover them.
     chains: bool,
+    /// Days pass, and wall clocks are set forwards and backwards.
+    clocks: bool,
 }
 
 impl Faults {
@@ -147,6 +159,7 @@ struct World {
     images: Vec<Image>,
     applications: Applications,
     archiving: Archiving,
+    time: Time,
     counts: Counts,
 }
 
@@ -162,12 +175,13 @@ impl World {
             failovers: rng.percent(50),
             forgets: rng.percent(10),
             chains: rng.percent(30),
+            clocks: rng.percent(40),
         };
         let mut world = World {
             is_verbose,
             faults,
             is_kv: rng.percent(25),
-            has_retention: rng.percent(30),
+            has_retention: rng.percent(if faults.clocks { 60 } else { 30 }),
             shard: ShardId::new(rng.pick(&[0, 0, 3])),
             tree: Tree::new(),
             machines: std::array::from_fn(|_| Machine::new(rng.next_u64())),
@@ -175,6 +189,7 @@ impl World {
             images: Vec::new(),
             applications: Applications::default(),
             archiving: Archiving::new(!seed, rng.pick(&[0, 0, 3, 10]), rng.pick(&[2, 4, 1024])),
+            time: Time::default(),
             counts: Counts::new(),
             rng,
         };
@@ -208,6 +223,10 @@ impl World {
 
     async fn step(&mut self) {
         let (writer, other, faults) = (self.some_writer(), self.some_other(), self.faults);
+        if faults.clocks && self.rng.percent(20) {
+            let at = if self.rng.percent(70) { writer } else { other };
+            self.disturb_clock(at);
+        }
         match self.rng.below(100) {
             0..32 => self.write(writer),
             32..46 if !self.machines[other].is_writer() => {
@@ -249,6 +268,9 @@ impl World {
         let follower = self.some_other();
         self.assert_follower_catches_up(follower);
         (0..=STANDBY).for_each(|at| self.assert_one_path(at));
+        if self.faults.clocks && self.has_retention {
+            self.assert_records_expire();
+        }
         self.counts
     }
 }

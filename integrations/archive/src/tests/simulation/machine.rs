@@ -11,6 +11,7 @@ use ringwal::{
 };
 
 use super::archiving::Archiver;
+use super::clocks::{AGE, Clock, Moment};
 use super::consuming::Reader;
 use super::following::Wait;
 use super::tree::{Content, Id, Knowledge, ROOT};
@@ -31,6 +32,9 @@ pub(super) struct Machine {
     pub(super) durable: u64,
     /// A store's content after the write in progress.
     pub(super) content: Content,
+    /// When the oldest record that the tree lacks was appended.
+    pub(super) appended: Moment,
+    pub(super) clock: Clock,
     pub(super) knows: Knowledge,
     /// The machine that knows this follower's position, unless something has invalidated that.
     pub(super) source: Option<usize>,
@@ -109,9 +113,22 @@ impl Machine {
 
     /// A machine that is off, and whose log should end at `tip`, or earlier.
     pub(super) fn on(disk: SimDisk, tip: Id, knows: Knowledge) -> Machine {
-        let (role, content) = (Role::Off, Content::default());
+        let (role, (content, appended, clock)) = (Role::Off, Default::default());
         let (first, durable, source, is_demoted, shipping) = (1, 0, None, false, None);
-        Machine { disk, role, tip, first, durable, content, knows, source, is_demoted, shipping }
+        Machine {
+            disk,
+            role,
+            tip,
+            first,
+            durable,
+            content,
+            appended,
+            clock,
+            knows,
+            source,
+            is_demoted,
+            shipping,
+        }
     }
 
     pub(super) fn is_writer(&self) -> bool {
@@ -130,6 +147,9 @@ impl Machine {
     pub(super) fn stop(&mut self, cuts_power: bool) {
         self.disk = if cuts_power { self.disk.crash() } else { self.disk.kill() };
         (self.shipping, self.role) = (None, Role::Off);
+        if cuts_power {
+            self.clock.boot = 0;
+        }
     }
 }
 
@@ -174,13 +194,15 @@ impl World {
         }
         let mut builder = self.builder().recovery(policy);
         if self.has_retention {
-            builder =
-                builder.retention(Retention::new().age(Duration::ZERO).beyond_checkpoint(true));
+            let age = if self.faults.clocks { AGE } else { Duration::ZERO };
+            builder = builder.retention(Retention::new().age(age).beyond_checkpoint(true));
         }
         builder.open_sim(disk).map(Open::Raw)
     }
 
     pub(super) fn create_log(&mut self) {
+        self.power_on(0);
+        self.note_open(0);
         let open = self.open(&self.machines[0].disk, RecoveryPolicy::Strict).unwrap();
         self.serve(0, open);
     }
@@ -188,7 +210,8 @@ impl World {
     /// Runs `call`, sometimes with a power cut or a kill during or after it, and brings the model up
     /// to date. Returns `None` if the power failed during the call.
     pub(super) fn run<T>(&mut self, at: usize, call: impl FnOnce(&mut World) -> T) -> Option<T> {
-        let is_dying = self.arm(at);
+        let (is_dying, outer) = (self.arm(at), self.time.shown);
+        self.show_clock(at);
         let outcome = Some(call(self)).filter(|_| !self.machines[at].disk.is_off());
         if outcome.is_some() {
             self.machines[at].disk.heal();
@@ -197,6 +220,7 @@ impl World {
         if is_dying {
             self.reboot(at);
         }
+        self.show_clock(outer);
         outcome
     }
 
@@ -214,15 +238,27 @@ impl World {
         let cuts_power = is_off || self.rng.percent(60);
         note!(self, "  {at} reboots; power cut: {cuts_power}, during the call: {is_off}");
         self.machines[at].stop(cuts_power);
+        if self.faults.clocks && self.rng.percent(30) {
+            self.disturb_clock(at);
+        }
         self.boot(at);
+    }
+
+    fn power_on(&mut self, at: usize) {
+        if self.machines[at].clock.boot == 0 {
+            self.machines[at].clock.boot = self.rng.next_u64() | 1;
+        }
+        self.show_clock(at);
     }
 
     /// Starts the process that the files call for. The power may fail during its recovery.
     pub(super) fn boot(&mut self, at: usize) {
+        self.power_on(at);
         self.arm(at);
         let disk = self.machines[at].disk.clone();
         let (replica, open) = match self.builder().replica_sim(&disk) {
             Err(Error::Replication(ReplicationError::NotReplica { .. })) => {
+                self.note_open(at);
                 (None, Some(self.open(&disk, RecoveryPolicy::Strict)))
             }
             replica => (Some(replica), None),
@@ -235,6 +271,7 @@ impl World {
             return self.serve(at, open.unwrap());
         }
         let replica = replica.unwrap().unwrap();
+        self.machines[at].clock.opened = None;
         self.machines[at].role = match at {
             STANDBY => Role::Standby(Box::new(self.archiving.store.direct().standby(replica))),
             _ => Role::Follower(Box::new(replica)),
@@ -296,7 +333,7 @@ impl World {
             if position.is_none() && seq >= first {
                 break;
             }
-            machine.tip = tree.child(machine.tip, position, machine.content);
+            machine.tip = tree.child(machine.tip, position, (machine.content, machine.appended));
         }
         match log.map(|log| log.durable_seq().get()) {
             Some(durable) => self.note_durable(at, durable),
@@ -346,7 +383,8 @@ impl World {
     }
 
     /// Replaces a machine and its disk.
-    pub(super) fn replace(&mut self, at: usize, machine: Machine) {
+    pub(super) fn replace(&mut self, at: usize, mut machine: Machine) {
+        machine.clock.error_seconds = self.machines[at].clock.error_seconds;
         self.machines[at].stop(false);
         self.machines[at] = machine;
         self.disconnect_followers_of(at);

@@ -5,6 +5,8 @@ use std::ops::{Index, IndexMut};
 
 use ringwal::{Checkpoint, Position};
 
+use super::clocks::Moment;
+
 /// A record, as its index in the [`Tree`].
 pub(super) type Id = usize;
 /// The value of each key of a store; 0 if the key is absent.
@@ -25,6 +27,8 @@ pub(super) struct Node {
     pub(super) is_cut: bool,
     /// A store's content after this record.
     pub(super) content: Content,
+    /// The record was not written before this moment.
+    pub(super) written: Moment,
 }
 
 pub(super) struct Tree {
@@ -38,14 +42,19 @@ impl Tree {
     }
 
     /// The record after `parent`, which is added unless it is known.
-    pub(super) fn child(&mut self, parent: Id, position: Option<Position>, content: Content) -> Id {
+    pub(super) fn child(
+        &mut self,
+        parent: Id,
+        position: Option<Position>,
+        (content, written): (Content, Moment),
+    ) -> Id {
         if let Some(known) = position.and_then(|it| self.find(it)) {
             assert_eq!(self[known].parent, parent, "1: a log mixes two paths");
             return known;
         }
         let (id, seq) = (self.nodes.len(), self[parent].seq + 1);
         self.ids.extend(position.map(|it| (it, id)));
-        self.nodes.push(Node { seq, parent, position, content, ..Node::default() });
+        self.nodes.push(Node { seq, parent, position, content, written, ..Node::default() });
         id
     }
 

@@ -36,8 +36,11 @@ impl World {
                 match choice {
                     0..13 if self.faults.cuts => self.cut(at, &log),
                     13 if self.faults.limits => self.run(at, |world| world.restart(&log)),
+                    14..24 if self.has_retention => self.expire(at, &log),
+                    // Unlike the other ways to free records, the age limit needs time.
+                    24..32 if self.has_retention && self.faults.clocks => self.expire(at, &log),
                     14..34 => self.run(at, |world| world.free(at, &log)),
-                    _ => self.run(at, |world| world.append(&log)),
+                    _ => self.run(at, |world| world.append(at, &log)),
                 }
             }
         };
@@ -62,7 +65,10 @@ impl World {
         Ok(())
     }
 
-    fn append(&mut self, log: &Log) -> Result<()> {
+    fn append(&mut self, at: usize, log: &Log) -> Result<()> {
+        if log.appended_seq().get() == self.tree[self.machines[at].tip].seq {
+            self.machines[at].appended = self.time.now;
+        }
         let mut batch = Batch::new();
         for _ in 0..self.rng.between(1, 3) {
             batch.push(self.rng.next_u64().to_le_bytes())?;
@@ -85,16 +91,14 @@ impl World {
         self.note_durable(at, self.tree[self.machines[at].tip].seq);
     }
 
-    /// Frees records by age, or up to a new checkpoint whose payload names its record.
+    /// Frees records, without retention up to a new checkpoint whose payload names its record.
     fn free(&mut self, at: usize, log: &Log) -> Result<()> {
         let Machine { tip, durable, .. } = self.machines[at];
         let seq = self.rng.between(checkpoint_of(log).max(durable.saturating_sub(8)), durable);
         if self.rng.percent(30) {
             log.rotate()?;
         }
-        if self.has_retention && self.rng.percent(50) {
-            return log.apply_retention().map(drop);
-        } else if self.has_retention {
+        if self.has_retention {
             return log.truncate_before(Seq::new(seq + 1)).map(drop);
         }
         let Some(position) = self.tree[self.tree.at(tip, seq)].position else { return Ok(()) };
@@ -172,6 +176,7 @@ impl World {
             let Some(byte) = bytes.get(offset as usize) else { return };
             disk.damage(&name, offset, &[!byte]);
         }
+        self.show_clock(at);
         // Damage before a valid batch, or to the copies of a compaction, needs a salvage.
         let open = match self.open(&disk, RecoveryPolicy::TolerateTail) {
             Err(Error::Corrupt(_)) => return,
