@@ -22,8 +22,8 @@ mod compare;
 mod log_time;
 
 pub use compare::Comparison;
-pub(crate) use log_time::LogTime;
 use log_time::PERIODS_MAX;
+pub(crate) use log_time::{LogTime, elapsed};
 
 use super::{DIGEST_SIZE, array_at, u16_at, u64_at};
 use crate::seq::Seq;

@@ -50,3 +50,25 @@ fn an_unreadable_segment_does_not_suspend_the_byte_limit() {
     (0..40).for_each(|_| _ = log.append([7; 50_000]).unwrap());
     assert!(log.apply_retention().unwrap().first_seq > Seq::new(20));
 }
+
+#[cfg(unix)]
+#[test]
+fn a_vanished_cursor_fails_the_commit_and_a_vanished_log_is_not_created_again() {
+    let dir = tempfile::tempdir().unwrap();
+    let log = Log::open(dir.path()).unwrap();
+    let mut consumer = log.consumer("audit").unwrap();
+    log.append("order").unwrap();
+    let position = consumer.next().unwrap().unwrap().position();
+    fs::remove_file(dir.path().join("consumer-audit.cursor")).unwrap();
+    let message = consumer.commit(position).unwrap_err().to_string();
+    assert!(message.contains("consumer-audit.cursor"), "{message}");
+    drop((consumer, log));
+
+    for name in support::files(dir.path()).iter().filter(|name| *name != "history") {
+        fs::remove_file(dir.path().join(name)).unwrap();
+    }
+    let message = Log::open(dir.path()).unwrap_err().to_string();
+    assert!(message.contains("have vanished"), "{message}");
+    fs::remove_file(dir.path().join("history")).unwrap();
+    Log::open(dir.path()).unwrap();
+}

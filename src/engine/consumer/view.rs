@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use crate::clock::{Clock, nanos};
+use crate::clock::nanos;
 use crate::engine::Log;
 use crate::engine::catalog::state_watch::StateWatch;
 use crate::engine::consumer::cursor_file::{CursorDir, position_of};
@@ -203,28 +203,24 @@ impl View {
             _ => used as f64 / limit as f64,
         };
         let of_lag = share(bytes_after(kept, spans), cursor.lag_bytes_max);
-        // A commit has a wall-clock time, and one in the future must not hold records for ever.
-        // That time alone frees nothing, because the next record must be as old in log time.
-        let since_commit = Clock::start().now_nanos().abs_diff(cursor.committed_nanos);
-        if share(since_commit, cursor.idle_nanos_max) <= of_lag {
+        if cursor.idle_nanos_max == UNLIMITED || kept >= self.tail.written_seq() {
             return of_lag;
         }
-        let waited = self.nanos_since_record(kept.next(), spans).min(since_commit);
-        share(waited, cursor.idle_nanos_max).max(of_lag)
-    }
-
-    /// The age of the oldest record from `seq` on; 0 if there is none.
-    fn nanos_since_record(&self, seq: Seq, spans: &[Span]) -> u64 {
-        // A record that cannot be read is at least as old as a later one.
-        let later = spans.iter().map(|span| span.first_seq).filter(|&first| first > seq);
         let read = |seq| self.tail.record_at(seq).ok().flatten();
-        let Some(record) = std::iter::once(seq).chain(later).find_map(read) else { return 0 };
         let clock = self.clock.clone().unwrap_or_else(|| {
             let last_seq = self.tail.written_seq();
             let last = (last_seq, read(last_seq).map(|it| it.time_nanos()));
             Arc::new(LogClock::start(&self.history, last, None))
         });
-        nanos(clock.age(record.seq(), record.time_nanos()))
+        let since_commit = clock.since(cursor.committed_nanos);
+        if share(since_commit, cursor.idle_nanos_max) <= of_lag {
+            return of_lag;
+        }
+        // A record that cannot be read is at least as old as a later one.
+        let later = spans.iter().map(|span| span.first_seq).filter(|&first| first > kept.next());
+        let next = std::iter::once(kept.next()).chain(later).find_map(read);
+        let waited = next.map_or(0, |it| nanos(clock.age(it.seq(), it.time_nanos())));
+        share(waited.min(since_commit), cursor.idle_nanos_max).max(of_lag)
     }
 
     /// The position before the tail's next record.

@@ -5,6 +5,7 @@ use std::time::Duration;
 use crate::clock::{Clock, nanos};
 use crate::engine::manifest::history_file;
 use crate::error::Result;
+use crate::format::history::elapsed;
 use crate::format::{History, LogTime, State};
 use crate::io::Storage;
 use crate::seq::Seq;
@@ -45,6 +46,15 @@ impl LogClock {
         self.time.lock().age((seq, time_nanos), self.clock.now_nanos())
     }
 
+    /// The nanoseconds since some process read `time_nanos` from the wall clock, which may have been
+    /// set since then. In doubt this is too little, but a time in the future of every known clock
+    /// counts as long ago.
+    pub(crate) fn since(&self, time_nanos: u64) -> u64 {
+        let by_periods = self.time.lock().since(time_nanos, self.clock.now_nanos());
+        let by_wall = elapsed(time_nanos, Clock::start().now_nanos());
+        by_periods.into_iter().chain(by_wall).min().unwrap_or(u64::MAX)
+    }
+
     /// The log time to store with a history, for a log that begins at `first_seq`.
     pub(crate) fn time(&self, first_seq: u64) -> LogTime {
         let mut time = self.time.lock();
@@ -72,8 +82,8 @@ impl LogClock {
 
 impl History {
     /// The age of the log's record `seq`, whose batch has `time_nanos`, corrected for the errors of
-    /// the wall clock that the log has [recorded](crate::manual::retention). If the machine has
-    /// rebooted since the log was last open, the wall clock is trusted for the time since then.
+    /// the wall clock that the log has [recorded](crate::manual::retention). The wall clock is
+    /// trusted if the history is empty, and for the time across a reboot since the last open.
     pub fn age_of(&self, seq: Seq, time_nanos: u64) -> Duration {
         let (now, mut time) = (Clock::start().reading(), self.time.clone());
         if time.gap_max().is_some() {

@@ -7,7 +7,7 @@
 //!    held during I/O or user code.
 //! 2. The callback and the tracing subscriber each run on a thread of their own. Either may block
 //!    on the stalled disk without delaying the other, or the gauge.
-//! 3. The watchdog wakes once per threshold while the log is busy, and never while it is idle.
+//! 3. The watchdog wakes twice per threshold while the log is busy, and never while it is idle.
 //! 4. A stall does not poison the log, because the operation may still succeed.
 //! 5. Time during which the process was stopped does not count towards a stall.
 
@@ -38,8 +38,6 @@ use crate::sync::plain::{Condvar, Mutex};
 const THRESHOLD: Duration = Duration::from_secs(1);
 /// How often the gauge is updated during a stall.
 const REFRESH: Duration = Duration::from_millis(100);
-/// A watchdog that wakes later than this was stopped with its process.
-const LATE: Duration = Duration::from_millis(100);
 /// How many reports may wait for a blocked callback or subscriber. Further ones are dropped.
 const REPORTS_MAX: usize = 16;
 
@@ -112,6 +110,8 @@ struct State {
     running: Slab<(Instant, &'static str, bool)>,
     /// When the watchdog last looked, and the time after which it should look again.
     look: Option<(Instant, Duration)>,
+    /// A watchdog that wakes later than this was stopped with its process.
+    delay_max: Duration,
     /// An operation has begun since the watchdog last looked.
     is_busy: bool,
     /// The watchdog waits without a timeout.
@@ -125,7 +125,8 @@ impl State {
         // pending until its thread runs again, and a callback may abort the process for that. The
         // stop may have begun at any time since the last look, so none of that time counts. Each
         // operation is excused only once, or an overloaded machine would hide a real stall.
-        if let Some((at, _)) = self.look.take_if(|(at, pause)| now - *at > *pause + LATE) {
+        if let Some((at, _)) = self.look.take_if(|(at, pause)| now - *at > *pause + self.delay_max)
+        {
             for (_, (since, _, is_excused)) in self.running.iter_mut().filter(|(_, it)| !it.2) {
                 (*since, *is_excused) = ((*since + (now - at)).min(now), true);
             }
@@ -268,13 +269,16 @@ impl Alarm {
     }
 
     fn watch(&mut self, activity: &Activity) {
+        // With these two, every stop that is as long as the threshold makes the watchdog late.
+        let pause_max = self.options.threshold.min(THRESHOLD) / 2;
+        activity.state.lock().delay_max = pause_max / 2;
         loop {
             let mut state = activity.state.lock();
             let looked_at = Instant::now();
             let (oldest, was_busy) = (state.oldest(looked_at), std::mem::take(&mut state.is_busy));
             state.look = Some((looked_at, Duration::ZERO));
             drop(state);
-            let pause = self.update(oldest);
+            let pause = self.update(oldest).min(pause_max);
             let mut state = activity.state.lock();
             if state.is_stopped {
                 break;

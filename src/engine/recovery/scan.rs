@@ -12,7 +12,8 @@ use crate::format::State;
 use crate::io::{Access, Storage, StorageFile};
 use crate::mutation::mutated;
 use crate::segment::name::{
-    count_truncated, is_expected, is_spare, lost_temp_name, segments_among, state_temp_name,
+    count_truncated, history_name, is_expected, is_spare, lost_temp_name, segments_among,
+    state_temp_name,
 };
 use crate::segment::reader::{Origin, Scan, SegmentScanner, Stop, StopKind};
 use crate::seq::Seq;
@@ -77,6 +78,7 @@ impl<'a> DirScan<'a> {
             }
         }
         let foreign = names.iter().find(|name| !is_expected(name)).cloned();
+        let has_history = names.contains(&history_name(shard));
         let temps = [state_temp_name(shard), lost_temp_name(shard)];
         let is_left = |name: &&String| is_spare(shard, name) || temps.contains(name);
         let left: Vec<_> = names.iter().filter(is_left).cloned().collect();
@@ -96,6 +98,16 @@ impl<'a> DirScan<'a> {
             report: Recovery { losses, ..Recovery::default() },
         };
         scan.classify_dir(found, foreign)?;
+        // The history is written after `state`, so it proves that a log was here.
+        let is_new = scan.plan.create_state.is_some() && scan.segments.is_empty();
+        if is_new && has_history && mode == Mode::Repair && scan.report.tolerated.is_none() {
+            let reason = format!(
+                "its `state` file and its segments have vanished; restore the log, or remove {} \
+                 to begin a new one",
+                history_name(shard)
+            );
+            return Err(Error::NotALog { path: storage.dir().to_path_buf(), reason });
+        }
         scan.leave_out_truncated();
         Ok(scan)
     }

@@ -27,6 +27,12 @@ pub(super) const PERIODS_MAX: usize = 32;
 /// A smaller disagreement of the clocks begins no period.
 const TOLERANCE_NANOS: u64 = 1_000_000_000;
 
+/// The time between two readings of one clock; `None` if the first is clearly the later one.
+pub(crate) fn elapsed(from_nanos: u64, to_nanos: u64) -> Option<u64> {
+    (from_nanos < to_nanos.saturating_add(TOLERANCE_NANOS))
+        .then(|| to_nanos.saturating_sub(from_nanos))
+}
+
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 struct Period {
     after: u64,
@@ -48,6 +54,14 @@ impl LogTime {
     /// period shows `now_nanos`.
     pub(crate) fn age(&self, (seq, time_nanos): (Seq, u64), now_nanos: u64) -> Duration {
         Duration::from_nanos(self.current(now_nanos).saturating_sub(self.of(seq, time_nanos)))
+    }
+
+    /// The time since a wall clock showed `time_nanos`. That may have been the clock of any period,
+    /// so this is the shortest possible time; `None` if it is in the future of all of them.
+    pub(crate) fn since(&self, time_nanos: u64, now_nanos: u64) -> Option<u64> {
+        let now = self.current(now_nanos);
+        let times = self.periods.iter().map(|it| time_nanos.saturating_add_signed(it.offset_nanos));
+        times.filter_map(|time| elapsed(time, now)).min()
     }
 
     fn current(&self, wall_nanos: u64) -> u64 {
@@ -73,11 +87,17 @@ impl LogTime {
     pub(crate) fn resume(&mut self, now: Reading, last: (Seq, Option<u64>), gap_max: Duration) {
         let noted = (!self.periods.is_empty()).then(|| self.current(self.noted.wall_nanos));
         let by_wall = self.current(now.wall_nanos);
-        let known = noted.max(last.1.map(|time| self.of(last.0, time))).unwrap_or(by_wall);
+        let written = last.1.map(|time| self.of(last.0, time));
+        let known = match noted {
+            Some(noted) => noted.max(written.unwrap_or(0)),
+            // Nothing vouches for the last batch's clock. If it was ahead, following it would age
+            // all earlier records.
+            None => written.unwrap_or(by_wall).min(by_wall),
+        };
         let is_same_boot = now.boot != 0 && now.boot == self.noted.boot;
-        let elapsed = now.uptime_nanos.checked_sub(self.noted.uptime_nanos);
-        let by_uptime = noted.zip(elapsed).filter(|_| is_same_boot);
-        let start_nanos = match by_uptime.map(|(at, elapsed)| at.saturating_add(elapsed)) {
+        let passed = now.uptime_nanos.checked_sub(self.noted.uptime_nanos);
+        let by_uptime = noted.zip(passed).filter(|_| is_same_boot);
+        let start_nanos = match by_uptime.map(|(at, passed)| at.saturating_add(passed)) {
             // The wall clock was set back, so only the uptime says anything.
             Some(by_uptime) if by_wall < known => by_uptime.max(known),
             // Clones of a virtual machine share a boot id, so both clocks must agree.

@@ -2,8 +2,9 @@
 
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
+use std::time::{Duration, UNIX_EPOCH};
 
-use indicatif::BinaryBytes;
+use indicatif::{BinaryBytes, HumanDuration};
 use ringwal::replication::{History, ShardId};
 use ringwal::{Error, Log, LogStats, SegmentStats, Seq, Truncated};
 use serde_json::json;
@@ -136,6 +137,18 @@ fn retained_from(
     for segment in &stats.segments {
         let age = history.age_of(segment.last_seq, segment.last_time_nanos);
         if total <= bytes_max && limits.retain_age.is_none_or(|limit| age < limit) {
+            let by_wall = UNIX_EPOCH + Duration::from_nanos(segment.last_time_nanos);
+            let is_disputed = |wall: Duration| {
+                wall > age + Duration::from_secs(2) && limits.retain_age <= Some(wall)
+            };
+            if limits.retain_age.is_some() && by_wall.elapsed().is_ok_and(is_disputed) {
+                say(format_args!(
+                    "ringwal: the records from {first_kept} on stay: the wall clock says that some \
+                     are older than the limit, but the log can confirm only {}; use --before to \
+                     delete them",
+                    HumanDuration(age)
+                ))?;
+            }
             break;
         }
         (total, first_kept) = (total - size(segment), segment.last_seq.next());

@@ -144,3 +144,38 @@ fn a_consumer_is_idle_after_its_limit_whichever_way_the_clock_is_set() {
         }
     }
 }
+
+#[test]
+fn a_consumer_that_has_just_committed_is_not_idle_whichever_way_the_clock_is_set() {
+    for (error_days, restarts) in [(-30, false), (-30, true), (30, false), (30, true)] {
+        let mut machine = Machine::new(0);
+        let open = |it: &Machine| Log::builder("sim").open_sim(&it.disk).unwrap();
+        let mut log = open(&machine);
+        let mut consumer = log.consumer("busy").unwrap();
+        (0..2).for_each(|_| write_segment(&log));
+        machine.pass(200);
+        let position = consumer.next().unwrap().unwrap().position();
+        consumer.commit(position).unwrap();
+        drop(consumer);
+        machine.set_error(error_days);
+        if restarts {
+            drop(log);
+            log = open(&machine);
+        }
+        assert_eq!(log.truncate_before(Seq::new(3)).unwrap().first_seq, Seq::new(2));
+    }
+}
+
+#[test]
+fn without_a_history_a_last_batch_from_the_future_ages_no_record() {
+    let mut machine = Machine::new(0);
+    write_segment(&machine.open());
+    machine.set_error(30);
+    write_segment(&machine.open());
+    crate::io::Storage::remove(&machine.disk, "history").unwrap();
+    machine.set_error(0);
+    let log = machine.open();
+    assert_eq!(retained(&log), 1);
+    machine.pass(169);
+    assert_eq!(retained(&log), 3);
+}
