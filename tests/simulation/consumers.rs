@@ -445,3 +445,22 @@ fn consumers_get_every_record_or_an_error_that_says_what_they_missed() {
         (0..STEPS).for_each(|_| world.step());
     });
 }
+
+#[test]
+fn a_consumer_continues_after_cuts_that_kept_its_records_and_were_forgotten() {
+    let (builder, disk) = (Log::builder("sim"), SimDisk::new(1));
+    let log = builder.clone().open_sim(&disk).unwrap();
+    let read = log.append("read").unwrap();
+    log.rotate().unwrap();
+    log.append("cut").unwrap();
+    let mut consumer = builder.consumers_sim(&disk).open("a").unwrap();
+    let record = consumer.next_timeout(Duration::ZERO).unwrap().unwrap();
+    consumer.commit(record.position()).unwrap();
+    log.truncate_after(read).unwrap();
+    assert_eq!(log.truncate_before(read.next()).unwrap().first_seq, read.next());
+    log.append("cut again").unwrap();
+    log.truncate_after(read).unwrap();
+    log.append("kept").unwrap();
+    log.close().unwrap();
+    assert_eq!(consumer.next_timeout(Duration::ZERO).unwrap().unwrap().data(), b"kept");
+}

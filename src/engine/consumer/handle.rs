@@ -5,7 +5,7 @@
 use std::fmt;
 use std::future::poll_fn;
 use std::sync::Arc;
-use std::task::{Context, Poll};
+use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
 use crate::engine::consumer::cursor_file::{CursorFile, moved, position_of};
@@ -119,7 +119,10 @@ impl Consumer {
     /// [`Error::Diverged`] if `truncate_after` removed a record that was returned. Otherwise as
     /// [`Tail::next_timeout`](crate::Tail::next_timeout).
     pub fn next_timeout(&mut self, timeout: Duration) -> Result<Option<Record>> {
-        let read = self.view.tail.next_timeout(timeout);
+        let mut read = self.view.tail.next_timeout(timeout);
+        if self.resumes(&read) {
+            read = self.view.tail.next_timeout(timeout);
+        }
         self.deliver(read)
     }
 
@@ -166,7 +169,17 @@ impl Consumer {
     }
 
     fn poll(&mut self, context: &Context<'_>) -> Poll<Result<Option<Record>>> {
-        self.view.tail.poll(context).map(|read| self.deliver(read.transpose()))
+        let mut read = ready!(self.view.tail.poll(context)).transpose();
+        if self.resumes(&read) {
+            read = ready!(self.view.tail.poll(context)).transpose();
+        }
+        Poll::Ready(self.deliver(read))
+    }
+
+    /// Whether `read` is a false report of a cut, after which the tail continues.
+    #[inline]
+    fn resumes(&mut self, read: &Result<Option<Record>>) -> bool {
+        matches!(read, Err(Error::Truncated { .. })) && self.view.resume(self.trail)
     }
 
     /// Notes a record that is returned, or explains a truncation.
@@ -253,7 +266,10 @@ impl Iterator for Consumer {
 
     /// Blocks until there is another record. Returns `None` when the consumer has ended.
     fn next(&mut self) -> Option<Result<Record>> {
-        let read = self.view.tail.next().transpose();
+        let mut read = self.view.tail.next().transpose();
+        if self.resumes(&read) {
+            read = self.view.tail.next().transpose();
+        }
         self.deliver(read).transpose()
     }
 }

@@ -254,6 +254,14 @@ impl View {
         }
     }
 
+    /// Continues a tail that has reported a cut, if the history shows that the cut kept all returned
+    /// records. `state` forgets cuts below the first record, so a tail alone must assume the worst.
+    pub(super) fn resume(&mut self, trail: Trail) -> bool {
+        let last = Position::unidentified(self.tail.next_seq().prev());
+        let comparison = self.compare(last, trail.links(), None);
+        matches!(comparison, Ok(Comparison::Prefix)) && self.tail.resume()
+    }
+
     /// Why the tail could not continue after `cursor`, the last record that it returned.
     pub(super) fn explain(&self, name: &str, cursor: &Cursor) -> Result<Error> {
         let (seq, state) = (Seq::new(cursor.seq), self.current_state()?);

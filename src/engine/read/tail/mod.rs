@@ -334,6 +334,13 @@ impl Tail {
         Ok(())
     }
 
+    /// Continues after [`Error::Truncated`], for a caller that has since proved that the returned
+    /// records are in the log. Returns false if the log was cut or freed again.
+    pub(crate) fn resume(&mut self) -> bool {
+        self.is_over = self.restart(self.next_seq()).is_err();
+        !self.is_over
+    }
+
     /// Registers `waker` for new records. Returns true if the caller must poll again instead of
     /// waiting.
     fn sleep(&mut self, waker: &Waker) -> Result<bool> {
