@@ -219,7 +219,8 @@ impl World {
         let common = self.tree.common(copy.tip, log.tip);
         let is_empty = self.tree[copy.tip].seq < copy.first;
         // The model does not know on which path a replica begins until it has a record.
-        let is_comparable = !is_empty && self.tree[log.tip].seq + 1 >= log.first;
+        let is_placed = self.tree[log.tip].seq + 1 >= log.first;
+        let is_comparable = is_placed && !is_empty;
         let mut rewind_to = None;
         match error {
             Error::Replication(ReplicationError::Diverged { last_common, .. }) => {
@@ -253,7 +254,7 @@ impl World {
             Error::Replication(ReplicationError::Gap { .. }) => {
                 let lacking = self.tree.lacking(copy.tip, copy.first, log.tip);
                 assert!(
-                    lacking.iter().all(|&id| self.tree[id].is_cut) || faults.forgets,
+                    lacking.iter().all(|&id| self.tree[id].is_cut) || faults.forgets || !is_placed,
                     "2: the advice for a gap discards records that no truncation removed"
                 );
                 let may_lack = faults.may_leave_gaps() || faults.chains;
