@@ -15,7 +15,7 @@ declare -A commands=(
     [archive-model]="env RINGWAL_SIM_FROM=$seed RINGWAL_SIM_SEEDS=100000 PROPTEST_RNG_SEED=$seed RINGWAL_FUZZ_CASES=5000000 cargo test --locked --release -p ringwal-archive --no-default-features --lib"
     [check]="ci/check.sh full"
     [features]="ci/features.sh full"
-    [shipping]="env RINGWAL_SHIPPING_KILLS=500 ci/test.sh --test cli shipping::"
+    [shipping]="env RINGWAL_SHIPPING_KILLS=500 RINGWAL_SHIPPING_SWAPS=100 ci/test.sh --test cli shipping::"
     [alerts]="scripts/alerts.sh"
     [damage]="scripts/damage-table.sh"
     [interface]="scripts/interface.sh --complete"

@@ -18,6 +18,7 @@ use slab::Slab;
 use crate::engine::consumer::confirmed::{Confirmed, Moment};
 use crate::engine::consumer::registry::Consumers;
 use crate::error::{Error, Result};
+use crate::replication::protocol::check_name;
 use crate::seq::Seq;
 use crate::wakers::run_callback;
 
@@ -176,6 +177,7 @@ impl<'a> Wait<'a> {
         name: &'a str,
         seq: Seq,
     ) -> Result<Wait<'a>> {
+        check_name(name)?;
         let since = log.now()?;
         // An event log returns 0 for a duplicate. Its original is among the records so far.
         let seq = if seq == Seq::NONE { log.appended_seq()? } else { seq };

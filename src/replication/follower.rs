@@ -11,21 +11,22 @@
 
 use std::ops::ControlFlow;
 use std::path::Path;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use crate::engine::Log;
 use crate::engine::consumer::feed::Update;
 use crate::engine::copy::replica::Replica;
-use crate::engine::manifest::summary::LogIdentity;
+use crate::engine::manifest::summary::{LogIdentity, RetentionPoint};
 use crate::engine::position::Position;
-use crate::error::{CONSUMER_NAME_BYTES_MAX, ConsumerError, Error, ReplicationError, Result};
+#[cfg(doc)]
+use crate::error::ConsumerError;
+use crate::error::{Error, ReplicationError, Result};
 use crate::format::{Comparison, History};
 use crate::replication::protocol::{
     EXTENDED_ID, News, REPLY_BYTES_MAX, Reply, Request, Standing, TIMEOUT_DEFAULT, WAIT_MAX,
-    violation,
+    check_name, violation,
 };
-use crate::replication::transport::{Transport, ended, timed_out};
-use crate::segment::name::is_consumer_name;
+use crate::replication::transport::{Patience, Transport, ended};
 use crate::seq::Seq;
 use crate::wakers::may_block;
 
@@ -86,10 +87,7 @@ impl Follower {
     ///
     /// [`ConsumerError::InvalidName`].
     pub fn new(replica: Replica, name: &str) -> Result<Follower> {
-        if !is_consumer_name(name) {
-            let name = name.chars().take(2 * CONSUMER_NAME_BYTES_MAX).collect();
-            return Err(ConsumerError::InvalidName { name }.into());
-        }
+        check_name(name)?;
         Ok(Follower { replica, name: name.to_owned(), timeout: TIMEOUT_DEFAULT })
     }
 
@@ -130,9 +128,9 @@ impl Follower {
     ///
     /// # Errors
     ///
-    /// After [`ReplicationError::Connection`], call this again with a new transport. The other
-    /// errors need an operator: [`ReplicationError::Diverged`], [`ReplicationError::Gap`],
-    /// [`ReplicationError::Superseded`],
+    /// After [`ReplicationError::Connection`], call this again with a new transport. After
+    /// [`Error::NoSpace`], open the follower again first. The other errors need an operator:
+    /// [`ReplicationError::Diverged`], [`ReplicationError::Gap`], [`ReplicationError::Superseded`],
     /// [`ReplicationError::OtherLog`], [`ReplicationError::Refused`],
     /// [`ReplicationError::Version`], [`ReplicationError::Protocol`], and those of
     /// [`Replica::append`] and [`Replica::rewind`].
@@ -164,17 +162,15 @@ impl Follower {
             Link { transport, timeout: self.timeout, id: EXTENDED_ID - 1, is_waiting: false };
         let is_known = written.is_some() && self.replica.is_named(&self.name)?;
         let hello = Request::Hello { name: self.name.clone(), is_known };
-        let Reply::Welcome { identity: leader, is_extended } = link.call(&hello)? else {
+        let Reply::Welcome { identity: leader, is_extended, is_private } = link.call(&hello)?
+        else {
             return Err(unexpected());
         };
         let replica = &mut self.replica;
         replica.expect_history();
         let is_other_id = replica.identity().is_some_and(|own| own.id != leader.id);
-        if leader.shard != replica.shard()
-            || is_other_id && !written.is_some_and(|it| it.is_identified())
-        {
-            return Err(ReplicationError::OtherLog.into());
-        }
+        let is_other_log = leader.shard != replica.shard()
+            || is_other_id && !written.is_some_and(|it| it.is_identified());
         let new_name = (!is_known).then_some(self.name.as_str());
         let mut session = Session {
             link,
@@ -183,11 +179,17 @@ impl Follower {
             new_name,
             is_other_id,
             is_extended,
+            is_private,
             is_adopted: false,
+            unstored: None,
             written,
             unsynced: 0,
         };
-        let result = session.run(on_progress).inspect_err(|error| session.take_leave(error));
+        let result = match is_other_log {
+            true => Err(ReplicationError::OtherLog.into()),
+            false => session.run(on_progress),
+        };
+        let result = result.inspect_err(|error| session.take_leave(error));
         // Also after an error, so that the next session continues after what has arrived.
         let published = self.position().map_or(Ok(()), |_| self.replica.publish());
         match (result, published) {
@@ -220,10 +222,9 @@ impl Link<'_> {
 
     /// The reply to the last request. A refusal is an error.
     fn receive(&mut self) -> Result<Reply> {
-        let (started, timeout) = (Instant::now(), self.timeout.saturating_add(WAIT_MAX));
+        let mut patience = Patience::new(self.timeout.saturating_add(WAIT_MAX));
         loop {
-            let left = timeout.checked_sub(started.elapsed()).ok_or_else(timed_out)?;
-            return match Reply::decode(self.transport.receive(REPLY_BYTES_MAX, left)?)? {
+            return match Reply::decode(self.transport.receive(REPLY_BYTES_MAX, patience.left)?)? {
                 // A refusal ends the session, and has a guessed id if the request was unreadable.
                 (_, Reply::Refused { is_retryable: true, text }) => {
                     Err(ended(format!("the leader is not ready: {text}")))
@@ -231,7 +232,10 @@ impl Link<'_> {
                 (_, Reply::Refused { text: reason, .. }) => {
                     Err(ReplicationError::Refused { reason }.into())
                 }
-                (id, _) if id != self.id => continue,
+                (id, _) if id != self.id => {
+                    patience.spend()?;
+                    continue;
+                }
                 (_, reply) => {
                     self.is_waiting = false;
                     Ok(reply)
@@ -255,7 +259,10 @@ struct Session<'a> {
     is_other_id: bool,
     /// Whether the leader knows histories.
     is_extended: bool,
+    is_private: bool,
     is_adopted: bool,
+    /// The leader's history, while the replica's disk refuses it.
+    unstored: Option<History>,
     /// The last record that was received; `None` until the replica is created.
     written: Option<Position>,
     unsynced: usize,
@@ -279,7 +286,7 @@ impl Session<'_> {
             let is_idle = update.batches.is_none();
             let is_fetching = !is_idle && last < update.end_seq && !is_stopping;
             let sent = if is_fetching { self.fetch(Duration::ZERO) } else { Ok(()) };
-            self.note(news, start.prev())?;
+            self.prepare(news, update.point.as_ref(), start.prev())?;
             self.write(&update, is_fetching).and(sent)?;
             goal = goal.min(update.end_seq);
             is_stopping = is_stopping
@@ -344,9 +351,9 @@ impl Session<'_> {
                 return Err(ReplicationError::Superseded { last_common }.into());
             }
         } else if after.is_some() {
-            let first_seq = Seq::new(self.replica.consumers().state()?.first_seq);
-            replica =
-                Some(Standing { first_seq, is_complete: self.replica.is_complete(), history });
+            let (own, is_complete) = (self.replica.consumers(), self.replica.is_complete());
+            let first_seq = Seq::new(own.state()?.first_seq);
+            replica = Some(Standing { first_seq, is_complete, lock_id: own.lock_id(), history });
         }
         self.link.send(&Request::Fetch { after, durable, wait: Duration::ZERO, replica })
     }
@@ -356,12 +363,29 @@ impl Session<'_> {
         self.link.send(&Request::Fetch { after, durable, wait, replica: None })
     }
 
-    /// Stores what must be durable before an update's batches and retention point. The replica ends
-    /// at `last`.
-    fn note(&mut self, news: Option<News>, last: Seq) -> Result<()> {
+    /// Stores what must be durable before an update's batches. The replica ends at `last`.
+    fn prepare(
+        &mut self,
+        news: Option<News>,
+        point: Option<&RetentionPoint>,
+        last: Seq,
+    ) -> Result<()> {
         let News { history, cursors } = news.unwrap_or_default();
-        history.map_or(Ok(()), |history| self.replica.adopt_history(&history, last))?;
-        cursors.map_or(Ok(()), |cursors| self.replica.consumers().store_leader_cursors(&cursors))
+        if let Some(history) = history.or(self.unstored.take()) {
+            self.replica.adopt_history(&history, last)?;
+            self.unstored = Some(history).filter(|it| !self.replica.has_stored(it));
+        }
+        let stored =
+            cursors.map_or(Ok(()), |it| self.replica.consumers().store_leader_cursors(&it));
+        // On a full disk, only a retention point makes room, so it must not wait for anything that
+        // needs room: the batches, the name, or the cursor of a new consumer.
+        if let Some(point) = point.filter(|it| it.valid_from <= last && self.replica.is_complete())
+            && matches!(stored, Ok(()) | Err(Error::NoSpace { .. }))
+        {
+            self.replica.retain(point)?;
+        }
+        stored.map_err(|error| error.or_no_space(self.replica.dir().to_path_buf(), 0))?;
+        self.new_name.take().map_or(Ok(()), |name| self.replica.set_name(name))
     }
 
     /// Checks that an update continues the replica, or creates the replica for it. Returns the
@@ -374,10 +398,9 @@ impl Session<'_> {
             }
             Some(_) if !self.is_adopted => self.replica.adopt(self.leader)?,
             Some(_) => {}
-            None => self.replica.create(self.leader, start)?,
+            None => self.replica.create_as(self.leader, start, self.is_private)?,
         }
         self.is_adopted = true;
-        self.new_name.take().map_or(Ok(()), |name| self.replica.set_name(name))?;
         let before = self.written.unwrap_or(self.durable());
         Ok(self.written.insert(update.batches.as_ref().map_or(before, |it| it.last())).seq)
     }

@@ -21,7 +21,7 @@ use crate::engine::consumer::feed::Update;
 use crate::engine::consumer::handover::Cursors;
 use crate::engine::manifest::summary::{LogIdentity, RetentionPoint};
 use crate::engine::position::Position;
-use crate::error::{Error, ReplicationError, Result};
+use crate::error::{CONSUMER_NAME_BYTES_MAX, ConsumerError, Error, ReplicationError, Result};
 use crate::format::{CURSOR_SLOT_BYTES, Cursor, History};
 use crate::segment::name::is_consumer_name;
 use crate::seq::Seq;
@@ -74,6 +74,8 @@ pub(super) enum Reply {
     Welcome {
         identity: LogIdentity,
         is_extended: bool,
+        /// Extended: some users of the leader's machine cannot read the log.
+        is_private: bool,
     },
     /// `start` is the first record of the batches, or the next record if there are none.
     Update {
@@ -112,18 +114,21 @@ pub(super) enum Reply {
 pub(super) struct Standing {
     pub(super) first_seq: Seq,
     pub(super) is_complete: bool,
+    /// Identifies the replica's lock file; 0 if that is not possible.
+    pub(super) lock_id: u64,
     pub(super) history: History,
 }
 
 impl Standing {
     fn encode(&self) -> Vec<u8> {
-        let first_seq = self.first_seq.get().to_le_bytes();
-        [&first_seq[..], &[self.is_complete.into()], &self.history.to_bytes()].concat()
+        let [first_seq, lock_id] = [self.first_seq.get(), self.lock_id].map(u64::to_le_bytes);
+        [&first_seq[..], &[self.is_complete.into()], &lock_id, &self.history.to_bytes()].concat()
     }
 
     fn decode(fields: &mut Fields<'_>) -> Result<Standing> {
         let (first_seq, is_complete) = (fields.seq()?, fields.array()? == [1]);
-        Ok(Standing { first_seq, is_complete, history: fields.history()? })
+        let lock_id = u64::from_le_bytes(fields.array()?);
+        Ok(Standing { first_seq, is_complete, lock_id, history: fields.history()? })
     }
 }
 
@@ -136,6 +141,15 @@ pub(super) struct News {
 
 pub(super) fn violation(reason: impl Into<String>) -> Error {
     ReplicationError::Protocol { reason: reason.into() }.into()
+}
+
+/// Fails unless a follower can have this name.
+pub(super) fn check_name(name: &str) -> Result<()> {
+    if is_consumer_name(name) {
+        return Ok(());
+    }
+    let name = name.chars().take(2 * CONSUMER_NAME_BYTES_MAX).collect();
+    Err(ConsumerError::InvalidName { name }.into())
 }
 
 impl Request {
@@ -182,8 +196,9 @@ impl Reply {
     pub(super) fn encode(&self, id: u64) -> Vec<u8> {
         let number = |seq: &Seq| seq.get().to_le_bytes();
         match self {
-            Reply::Welcome { identity, is_extended } => {
-                seal(129, id, &[&identity.to_bytes(), &[1][..usize::from(*is_extended)]])
+            Reply::Welcome { identity, is_extended, is_private } => {
+                let extended = [1, u8::from(*is_private)];
+                seal(129, id, &[&identity.to_bytes(), if *is_extended { &extended } else { &[] }])
             }
             Reply::Update { start, update, news } => {
                 encode_update(id, *start, update, news.as_ref())
@@ -209,7 +224,9 @@ impl Reply {
         let reply = match kind {
             129 => {
                 let identity = LogIdentity::from_bytes(fields.array()?);
-                Reply::Welcome { identity, is_extended: fields.more(Fields::array)? == Some([1]) }
+                let [is_extended, is_private] =
+                    fields.more(Fields::array)?.unwrap_or([0; 2]).map(|byte| byte == 1);
+                Reply::Welcome { identity, is_extended, is_private }
             }
             130 | 137 => return Ok((id, decode_update(message, kind == 137)?)),
             131 => Reply::Rewound { seq: fields.seq()?, history: fields.history()? },

@@ -116,7 +116,11 @@ impl Session {
                 (self.name, self.is_name_known) = (Some(name), is_known);
                 self.is_extended = self.last_id == EXTENDED_ID;
                 let (identity, is_extended) = (self.consumers.identity()?, self.is_extended);
-                Ok(Reply::Welcome { identity, is_extended })
+                Ok(Reply::Welcome {
+                    identity,
+                    is_extended,
+                    is_private: self.consumers.is_private(),
+                })
             }
             (Request::Hello { .. }, Some(_)) | (_, None) => {
                 Err(violation("a session must begin with exactly one greeting"))
@@ -148,6 +152,12 @@ impl Session {
             return Ok(());
         } else if after.is_some_and(|after| after != durable) {
             return Err(violation("it starts from a position that is not durable"));
+        } else if replica
+            .is_some_and(|it| it.lock_id != 0 && it.lock_id == self.consumers.lock_id())
+        {
+            // Both machines tend to use one path, so a wrong host name would report no lag.
+            let reason = "the replica is following itself; check the leader's host and directory";
+            return Err(ReplicationError::Refused { reason: reason.to_owned() }.into());
         }
         let (consumers, valid_at) = (&self.consumers, self.consumers.now()?);
         let is_own = after.is_some() && self.is_name_known;

@@ -15,7 +15,7 @@ use crate::error::{Error, ReplicationError};
 use crate::replication::confirm::{Confirmations, POLL_INTERVAL, Wait};
 use crate::replication::protocol::{REQUEST_BYTES_MAX, TIMEOUT_DEFAULT, WAIT_MAX};
 use crate::replication::session::{Session, Step};
-use crate::replication::transport::{Transport, timed_out};
+use crate::replication::transport::{Patience, Transport};
 use crate::seq::Seq;
 use crate::sync::{park_timeout, thread};
 use crate::wakers::budget::cooperate;
@@ -82,14 +82,14 @@ impl WalShipper {
     }
 
     fn run(&self, session: &mut Session, transport: &mut dyn Transport) -> Result<()> {
-        let [mut committed, mut replied, mut cursors_read] = [Instant::now(); 3];
+        let [mut committed, mut cursors_read] = [Instant::now(); 2];
+        let mut patience = Patience::new(self.timeout);
         loop {
             if cursors_read.elapsed() >= CURSORS_INTERVAL {
                 (session.are_cursors_due, cursors_read) = (true, Instant::now());
             }
-            let left = self.timeout.checked_sub(replied.elapsed()).ok_or_else(timed_out)?;
-            match session.step(&transport.receive(REQUEST_BYTES_MAX, left)?, WAIT_MAX) {
-                Step::Ignore => {}
+            match session.step(&transport.receive(REQUEST_BYTES_MAX, patience.left)?, WAIT_MAX) {
+                Step::Ignore => patience.spend()?,
                 Step::Reply(reply, is_idle) => {
                     transport.send(reply, self.timeout)?;
                     // After the reply, so that this sync overlaps the follower's.
@@ -97,7 +97,7 @@ impl WalShipper {
                         session.commit()?;
                         committed = Instant::now();
                     }
-                    replied = Instant::now();
+                    patience = Patience::new(self.timeout);
                 }
                 Step::End(reply, result) => {
                     let sent = transport.send(reply, self.timeout);
@@ -136,7 +136,8 @@ impl WalShipper {
     ///
     /// [`Error::Truncated`] if `truncate_after` removes the record, or if a raw log or an event log
     /// freed it before the follower started. [`Error::Closed`] once the log is closed and the
-    /// follower has disconnected. Otherwise as [`position`](Self::position).
+    /// follower has disconnected. [`ConsumerError::InvalidName`](crate::ConsumerError::InvalidName)
+    /// if no follower can have this name. Otherwise as [`position`](Self::position).
     pub fn wait_for(&self, name: &str, seq: Seq, timeout: Duration) -> Result<bool> {
         may_block()?;
         let (started, waker) = (Instant::now(), waker_of(thread::current()));

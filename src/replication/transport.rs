@@ -1,6 +1,6 @@
 //! [`Transport`]: carries messages between a leader and a follower.
 
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use crossbeam_channel::{Receiver, RecvTimeoutError, SendTimeoutError, Sender};
 
@@ -12,6 +12,9 @@ use crate::replication::protocol::check_size;
 /// The two ends alternate: after sending a message, an end receives one before it sends again.
 /// A transport may lose, repeat or delay messages. A lost message ends the session with a timeout,
 /// and the follower continues on a new connection. A transport is not used again after an error.
+///
+/// Time during which the process did not run should not count toward a timeout. The transports of
+/// this crate count at most an eighth of the timeout for each such pause.
 ///
 /// The protocol has checksums, but no authentication or encryption. Those belong here.
 pub trait Transport {
@@ -49,16 +52,42 @@ pub(super) fn closed() -> Error {
     ended("the peer closed it")
 }
 
-pub(super) fn timed_out() -> Error {
-    ended("the peer did not respond within the timeout")
+/// What is left of a timeout.
+pub(super) struct Patience {
+    pub(super) left: Duration,
+    /// The longest wait, and the most that one wait counts for.
+    slice: Duration,
+    since: Instant,
+}
+
+impl Patience {
+    pub(super) fn new(timeout: Duration) -> Patience {
+        let slice = (timeout / 8).max(Duration::from_nanos(1));
+        Patience { left: timeout, slice, since: Instant::now() }
+    }
+
+    /// Counts the time since the last call, and fails once none is left.
+    pub(super) fn spend(&mut self) -> Result<()> {
+        // The clock runs on while the process is stopped or its virtual machine is paused, and so
+        // does the peer. Its reply is then already waiting, for a thread that was stopped as well.
+        let waited = std::mem::replace(&mut self.since, Instant::now()).elapsed();
+        self.left = self.left.saturating_sub(waited.min(self.slice));
+        match self.left {
+            Duration::ZERO => Err(ended("the peer did not respond within the timeout")),
+            _ => Ok(()),
+        }
+    }
 }
 
 /// Waits for the next item of a channel that stands for a connection.
 pub(super) fn next_of<T>(channel: &Receiver<T>, timeout: Duration) -> Result<T> {
-    channel.recv_timeout(timeout).map_err(|error| match error {
-        RecvTimeoutError::Timeout => timed_out(),
-        RecvTimeoutError::Disconnected => closed(),
-    })
+    let mut patience = Patience::new(timeout);
+    loop {
+        match channel.recv_timeout(patience.slice.min(patience.left)) {
+            Err(RecvTimeoutError::Timeout) => patience.spend()?,
+            received => return received.map_err(|_| closed()),
+        }
+    }
 }
 
 /// A [`Transport`] between two threads. Dropping one end closes the connection. The
@@ -79,15 +108,34 @@ impl InProcessTransport {
 }
 
 impl Transport for InProcessTransport {
-    fn send(&mut self, message: Vec<u8>, timeout: Duration) -> Result<()> {
-        self.outgoing.send_timeout(message, timeout).map_err(|error| match error {
-            SendTimeoutError::Timeout(_) => timed_out(),
-            SendTimeoutError::Disconnected(_) => closed(),
-        })
+    fn send(&mut self, mut message: Vec<u8>, timeout: Duration) -> Result<()> {
+        let mut patience = Patience::new(timeout);
+        loop {
+            match self.outgoing.send_timeout(message, patience.slice.min(patience.left)) {
+                Err(SendTimeoutError::Timeout(unsent)) => message = unsent,
+                sent => return sent.map_err(|_| closed()),
+            }
+            patience.spend()?;
+        }
     }
 
     fn receive(&mut self, bytes_max: usize, timeout: Duration) -> Result<Vec<u8>> {
         let message = next_of(&self.incoming, timeout)?;
         check_size(message.len(), bytes_max).map(|()| message)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_pause_of_any_length_costs_an_eighth_of_the_timeout() {
+        let mut patience = Patience::new(Duration::from_millis(8));
+        let mut pause = || {
+            patience.since -= Duration::from_secs(1);
+            patience.spend().is_ok()
+        };
+        assert_eq!((0..20).take_while(|_| pause()).count(), 7);
     }
 }

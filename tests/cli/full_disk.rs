@@ -9,7 +9,7 @@ use crate::command::{BACKENDS, assert_exit, stderr};
 
 /// Runs a shell script with `$D` a fresh 12 MiB file system and `$R` the command; `None` where
 /// that is not allowed.
-fn on_a_small_disk(test: &str, script: &str, backend: &str) -> Option<Output> {
+pub(crate) fn on_a_small_disk(test: &str, script: &str, backend: &str) -> Option<Output> {
     let dir = tempfile::tempdir().unwrap();
     let unshare = |script: &str| {
         let script = format!("mount -t tmpfs -o size=12m none \"$D\" || exit 99\n{script}");

@@ -1,7 +1,17 @@
-//! `ship`, `follow` and `promote`.
+//! `ship`, `follow`, `promote`, `demote` and `history`.
 //!
 //! `RINGWAL_SHIPPING_KILLS` sets how often the processes are killed. `RINGWAL_SHIPPING_VIA` is a
 //! command that runs `ringwal ship` on this machine, such as `ssh localhost`.
+
+#[cfg(target_os = "linux")]
+mod full_disk;
+mod kinds;
+#[cfg(unix)]
+mod manual;
+#[cfg(unix)]
+mod permissions;
+#[cfg(unix)]
+mod swaps;
 
 use std::collections::BTreeMap;
 use std::io::{BufRead, Read};
@@ -40,6 +50,14 @@ fn assert_says(output: &Output, code: i32, text: &str) {
 
 fn append(lines: &str, dir: &Path) {
     assert_exit(&run_with(&["append"], dir, lines.as_bytes()), 0);
+}
+
+/// Reads the messages of a process up to the first line that contains `text`, and returns that.
+#[cfg(unix)]
+fn message_with(process: &mut Writer, text: &str) -> String {
+    // One byte at a time, so that a later call finds the rest.
+    let mut lines = std::io::BufReader::with_capacity(1, process.child.stderr.as_mut().unwrap());
+    (&mut lines).lines().map(Result::unwrap).find(|line| line.contains(text)).expect(text)
 }
 
 /// Kills a process, and returns the whole lines that it had printed.
@@ -144,10 +162,13 @@ fn a_restored_leader_stops_the_follower_until_it_is_rewound() {
     let stopped = follow_via(&replica, &[], &[], &backup).output().unwrap();
     assert_says(&stopped, 1, "--rewind-to 1");
     assert_eq!(run(&["dump"], &replica).stdout, b"one\ntwo\nthree\n");
-    assert_exit(&run(&["follow", "--rewind-to", "4"], &replica), 2);
+    assert_says(&run(&["follow", "--rewind-to", "4"], &replica), 2, "ends at record 3");
     assert_says(&run(&["follow", "--rewind-to", "1"], &replica), 0, "removed 2 records");
     assert_exit(&once(&replica, &backup), 0);
     assert_eq!(run(&["dump"], &replica).stdout, b"one\nother\n");
+    assert_exit(&run(&["checkpoint", "--set", "2"], &backup), 0);
+    assert_exit(&once(&replica, &backup), 0);
+    assert_says(&run(&["follow", "--rewind-to", "1"], &replica), 2, "start a new replica");
 }
 
 #[test]
@@ -172,7 +193,7 @@ fn follow_reconnects_and_stops_cleanly_on_a_signal() {
     let (parent, leader) = new_dir();
     let (replica, flag) = (leader.with_extension("replica"), parent.path().join("tried"));
     append("one\n", &leader);
-    let script = "test -e \"$0\" && exec \"$@\"; touch \"$0\"; exit 255";
+    let script = "test -e \"$0\" && exec \"$@\"; touch \"$0\"; exit 1";
     let prefix = ["sh", "-c", script, flag.to_str().unwrap()];
     let mut follower = Writer::spawn(follow_via(&replica, &["--json"], &prefix, &leader));
     let report: Value = serde_json::from_slice(&follower.read_acks(1)).unwrap();
@@ -209,4 +230,76 @@ fn the_two_sides_swap_roles_and_an_old_leader_that_is_ahead_keeps_its_records() 
     assert_exit(&once(&second, &first), 0);
     assert_says(&compare(), 0, "both end at record 4");
     assert_says(&run(&["history", "--json"], &second), 0, r#""reason":"promote""#);
+}
+
+#[test]
+#[cfg(unix)]
+fn a_refused_login_is_named_and_retried_after_the_longest_delay() {
+    let (parent, replica) = new_dir();
+    // The only `ssh` on the path is a shell, which runs the script `leader` as its first argument.
+    std::os::unix::fs::symlink("/bin/sh", parent.path().join("ssh")).unwrap();
+    std::fs::write(parent.path().join("leader"), "echo Permission denied >&2; exit 255").unwrap();
+    let mut command = ringwal(&["follow", "--name", "standby", "--", "ssh", "leader"], &replica);
+    command.env("PATH", parent.path()).current_dir(parent.path());
+    let mut follower = Writer::spawn(command);
+    message_with(&mut follower, "Permission denied");
+    let said = message_with(&mut follower, "next try");
+    assert!(said.ends_with("code 255, as after a failed login; next try in 10s"), "{said}");
+    follower.signal(libc::SIGTERM);
+    assert!(follower.end().success() && !replica.exists());
+}
+
+#[test]
+#[cfg(unix)]
+fn a_follower_that_was_stopped_does_not_blame_its_leader() {
+    let (_parent, leader) = new_dir();
+    let replica = leader.with_extension("replica");
+    append("one\n", &leader);
+    let mut command = follow_via(&replica, &["--timeout", "1s"], &[], &leader);
+    command.args(["--timeout", "3s"]);
+    let mut follower = Writer::spawn(command);
+    follower.read_acks(1);
+    // The leader's timeout is the longer one, so the follower's has passed as well.
+    follower.signal(libc::SIGSTOP);
+    message_with(&mut follower, "did not respond");
+    append("two\n", &leader);
+    follower.signal(libc::SIGCONT);
+    let said = message_with(&mut follower, "next try");
+    assert!(said.contains("closed it, after this process did not run for"), "{said}");
+    while !follower.read_acks(1).starts_with(b"durable up to 2,") {}
+    kill(follower);
+}
+
+#[test]
+#[cfg(unix)]
+fn a_replica_that_follows_itself_is_refused_but_may_lead_another() {
+    let (_parent, leader) = new_dir();
+    let (replica, second) = (leader.with_extension("replica"), leader.with_extension("second"));
+    append("one\n", &leader);
+    assert_exit(&once(&replica, &leader), 0);
+    assert_says(&once(&replica, &replica), 1, "following itself");
+    assert_says(&run(&["consumers"], &replica), 0, "no consumers");
+    for _ in 0..2 {
+        assert_says(&once(&second, &replica), 0, "durable up to 1");
+    }
+}
+
+#[test]
+fn a_replica_gets_a_lost_history_back_and_promote_says_if_it_cannot_store_one() {
+    let (_parent, leader) = new_dir();
+    let replica = leader.with_extension("replica");
+    append("one\n", &leader);
+    assert_exit(&once(&replica, &leader), 0);
+    let (file, epochs) = (replica.join("history"), run(&["history"], &leader).stdout);
+    for content in [None, Some(vec![]), Some(vec![0x55; 32 << 10])] {
+        std::fs::remove_file(&file).unwrap();
+        content.into_iter().for_each(|bytes| std::fs::write(&file, bytes).unwrap());
+        assert_says(&run(&["history"], &replica), 0, "missing, damaged");
+        assert_exit(&once(&replica, &leader), 0);
+        assert_eq!(run(&["history"], &replica).stdout, epochs);
+    }
+    std::fs::remove_file(&file).unwrap();
+    std::fs::create_dir(&file).unwrap();
+    assert_exit(&once(&replica, &leader), 0);
+    assert_says(&run(&["promote"], &replica), 0, "will not refuse the old leader");
 }

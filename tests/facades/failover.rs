@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use ringwal::replication::{Follower, InProcessTransport, Progress, WalShipper};
 use ringwal::wal::{SignalEvent, WalConfig, WalHandle};
-use ringwal::{ConsumerOptions, Error, Log, ReplicationError, Result, Seq};
+use ringwal::{ConsumerError, ConsumerOptions, Error, Log, ReplicationError, Result, Seq};
 use support::contents;
 use support::executor::{poll_and_drop, run_all};
 
@@ -168,4 +168,66 @@ fn thousands_of_tasks_wait_for_a_follower_of_this_shipper_or_of_another() {
         assert!(matches!(late[..], [Err(Error::Closed)]), "{late:?}");
         assert_eq!(follower.promote().unwrap().get(), 2000);
     }
+}
+
+#[test]
+fn a_wait_for_a_name_that_no_follower_can_have_fails_at_once() {
+    let parent = tempfile::tempdir().unwrap();
+    let shipper = WalShipper::new(Log::open(parent.path()).unwrap().consumers());
+    let waited = run_all([shipper.wait_for_async("Standby", Seq::NONE)]);
+    let is_invalid =
+        matches!(waited[..], [Err(Error::Consumer(ConsumerError::InvalidName { .. }))]);
+    assert!(is_invalid, "{waited:?}");
+}
+
+#[test]
+#[cfg(unix)]
+fn a_follower_stops_and_confirms_no_more_once_its_segment_or_directory_is_gone() {
+    for (is_idle, is_segment) in [(true, true), (true, false), (false, true), (false, false)] {
+        let parent = tempfile::tempdir().unwrap();
+        let (log, replica) =
+            (Log::open(parent.path().join("log")).unwrap(), parent.path().join("copy"));
+        fill(&log, "one", 1);
+        let (shipper, (near, far)) = (WalShipper::new(log.consumers()), InProcessTransport::pair());
+        let (mut follower, mut updates) = (Follower::open(&replica, NAME).unwrap(), 0);
+        let remove = |_| {
+            updates += 1;
+            match is_segment {
+                _ if updates > 1 => return ControlFlow::Break(()),
+                true => std::fs::remove_file(support::releases::segment(&replica, 1)).unwrap(),
+                false => std::fs::remove_dir_all(&replica).unwrap(),
+            }
+            fill(&log, "two", u64::from(!is_idle));
+            ControlFlow::Continue(())
+        };
+        let followed = std::thread::scope(|scope| {
+            scope.spawn(|| shipper.serve(near));
+            follower.follow(far, remove)
+        });
+        assert!(matches!(followed, Err(Error::Io { .. })), "{followed:?}");
+        assert_eq!((updates, shipper.position(NAME).unwrap()), (1, Some(Seq::FIRST)));
+    }
+}
+
+#[test]
+fn a_follower_stores_the_history_as_soon_as_its_disk_takes_it() {
+    let parent = tempfile::tempdir().unwrap();
+    let (log, replica) =
+        (Log::open(parent.path().join("log")).unwrap(), parent.path().join("copy"));
+    fill(&log, "one", 1);
+    replicate(&log, &replica).unwrap();
+    let file = replica.join("history");
+    std::fs::remove_file(&file).and_then(|()| std::fs::create_dir(&file)).unwrap();
+    let (mut follower, (near, far)) =
+        (Follower::open(&replica, NAME).unwrap(), InProcessTransport::pair());
+    let repair = |_| match std::fs::remove_dir(&file) {
+        Ok(()) => ControlFlow::Continue(fill(&log, "two", 1)),
+        Err(_) => ControlFlow::Break(()),
+    };
+    std::thread::scope(|scope| {
+        scope.spawn(|| WalShipper::new(log.consumers()).serve(near));
+        follower.follow(far, repair).unwrap();
+    });
+    let stored = follower.replica().consumers().history().unwrap();
+    assert_eq!(stored, log.consumers().history().unwrap());
 }

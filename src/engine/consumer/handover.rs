@@ -30,12 +30,14 @@ impl Consumers {
     }
 
     /// Durably replaces the leader's cursors. One that the leader cannot read keeps its position.
+    /// After [`Error::NoSpace`], only cursors that had no file yet are missing.
     pub(crate) fn store_leader_cursors(&self, cursors: &Cursors) -> Result<()> {
         let (dir, cuts) = (self.of_leader(), self.state()?.cuts.count());
         for name in dir.names()?.iter().filter(|name| !cursors.contains_key(*name)) {
             dir.unlocked(name)?.remove()?;
         }
         let stored: BTreeMap<_, _> = dir.read_all()?.into_iter().collect();
+        let mut created = Ok(());
         for (name, cursor) in cursors {
             let Some(cursor) = *cursor else { continue };
             let old = stored.get(name).and_then(|read| read.as_ref().ok());
@@ -45,10 +47,13 @@ impl Consumers {
             if old.is_none_or(|old| *old != local(old)) {
                 let mut file = dir.unlocked(name)?;
                 file.load_or_replace()?;
-                file.write(Cursor { cuts, ..cursor })?;
+                match file.write(Cursor { cuts, ..cursor }) {
+                    Err(error @ Error::NoSpace { .. }) => created = Err(error),
+                    written => written?,
+                }
             }
         }
-        Ok(())
+        created
     }
 
     /// Makes the leader's consumers this log's own, unless it has one of the same name.

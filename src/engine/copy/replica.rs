@@ -18,6 +18,8 @@
 //!
 //! Threading: one owner.
 
+#[cfg(unix)]
+mod access;
 mod role;
 mod writer;
 
@@ -139,8 +141,7 @@ impl Replica {
     ) -> Result<Replica> {
         let mut replica = Replica::new(builder, storage, is_on_disk);
         if (!is_on_disk || replica.dir().exists()) && replica.exists()? {
-            replica.lock()?;
-            replica.load(replica.options.skip)?;
+            replica.guarded(|it| it.lock().and_then(|()| it.load(it.options.skip)))?;
         }
         Ok(replica)
     }
@@ -219,6 +220,16 @@ impl Replica {
     /// [`ReplicationError::OtherLog`] for another shard than the builder's, [`Error::NotEmpty`] if
     /// the replica exists, [`Error::OutOfRange`], [`Error::NoSpace`], [`Error::Io`].
     pub fn create(&mut self, identity: LogIdentity, first_seq: Seq) -> Result<()> {
+        self.create_as(identity, first_seq, false)
+    }
+
+    /// Like [`create`](Self::create). With `is_private`, other users cannot enter the directory.
+    pub(crate) fn create_as(
+        &mut self,
+        identity: LogIdentity,
+        first_seq: Seq,
+        is_private: bool,
+    ) -> Result<()> {
         let (shard, min, max) = (self.options.shard, Seq::FIRST, Seq::new(u64::MAX - 1));
         if first_seq < min || first_seq > max {
             return Err(Error::OutOfRange { op: "create", seq: first_seq, min, max });
@@ -226,11 +237,7 @@ impl Replica {
             return Err(ReplicationError::OtherLog.into());
         }
         if self.is_on_disk && self.lock.is_none() {
-            if identity.kind == Some(Kind::Events) && !self.dir().ends_with(EVENTS_DIR) {
-                self.options.dir.push(EVENTS_DIR);
-            }
-            make_dir(&self.options)?;
-            self.storage = Arc::new(StdStorage::new(&self.options.dir));
+            self.make_dirs(identity.kind, is_private)?;
         }
         self.guarded(|replica| {
             replica.lock()?;
@@ -250,6 +257,27 @@ impl Replica {
             drop(StateFile::create_with(storage, State { generation: 1, kind, label, ..state })?);
             replica.load(Skip::Nothing)
         })
+    }
+
+    #[cfg_attr(not(unix), allow(unused_variables, reason = "only Unix has owners and modes"))]
+    fn make_dirs(&mut self, kind: Option<Kind>, is_private: bool) -> Result<()> {
+        let (given, mut options) = (self.options.dir.clone(), self.options.clone());
+        let is_new = !given.exists();
+        if kind == Some(Kind::Events) && !given.ends_with(EVENTS_DIR) {
+            options.dir.push(EVENTS_DIR);
+        }
+        make_dir(&options)?;
+        #[cfg(unix)]
+        {
+            if is_private {
+                access::make_private(&given, is_new)?;
+            }
+            if kind == Some(Kind::Events) {
+                access::inherit_owner(&options.dir)?;
+            }
+        }
+        (self.storage, self.options) = (Arc::new(StdStorage::new(&options.dir)), options);
+        Ok(())
     }
 
     /// The directory of the replica's files.
@@ -386,9 +414,16 @@ impl Replica {
         })
     }
 
+    /// Whether `history` is the replica's. A disk that refuses it is not an error.
+    pub(crate) fn has_stored(&self, history: &History) -> bool {
+        self.open.as_ref().is_some_and(|open| open.state.current().cuts.epoch == history.id())
+    }
+
     /// Takes a kind or a label that the leader has adopted since the replica was created.
     pub(crate) fn adopt(&mut self, leader: LogIdentity) -> Result<()> {
-        let state = self.opened()?.state.current().clone();
+        let mut state = self.opened()?.state.current().clone();
+        // If the file is lost, `state` must stop naming it, or the leader's would pass for stored.
+        state.cuts.epoch = self.consumers().history()?.id();
         let label = if state.label == NO_LABEL { leader.label } else { state.label };
         self.store(State { kind: state.kind.or(leader.kind), label, ..state })
     }
@@ -418,6 +453,8 @@ impl Replica {
         let (consumers, shard) = (self.consumers(), self.options.shard);
         self.change(|open, storage| {
             open.writer.sync()?;
+            // An idle follower must not go on confirming the records of a replica that is gone.
+            storage.check_place()?;
             let segments = &mut open.writer.segments;
             let sealed = &segments[..segments.len().saturating_sub(1)];
             let old = &sealed[..sealed.partition_point(|it| it.last_seq < open.retained_from)];

@@ -10,6 +10,7 @@ use serde_json::json;
 use crate::options::log_dir::{log_dir, require_log};
 use crate::output::exit::Failure;
 use crate::output::json::exact;
+use crate::output::losses::report_other_shards;
 use crate::output::stdio::{print, say};
 
 /// `ringwal demote`.
@@ -43,6 +44,9 @@ pub(crate) fn run(args: &DemoteArgs) -> Result<ExitCode, Failure> {
              moves to the new leader",
             info.name
         ))?;
+    }
+    if shard == ShardId::SINGLE {
+        report_other_shards(&dir, shard, "demote")?;
     }
     print(match args.json {
         true => format!("{}\n", exact(json!({ "last_seq": last.get() }))),

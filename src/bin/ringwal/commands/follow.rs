@@ -6,7 +6,7 @@
 use std::ffi::OsString;
 use std::ops::ControlFlow;
 use std::path::PathBuf;
-use std::process::{Child, Command, ExitCode, ExitStatus, Stdio};
+use std::process::{Child, Command, ExitCode, Stdio};
 use std::time::{Duration, Instant};
 
 use crossbeam_channel::{Receiver, RecvTimeoutError, select};
@@ -24,6 +24,12 @@ use crate::util::text::count;
 
 const BACKOFF_MIN: Duration = Duration::from_millis(100);
 const BACKOFF_MAX: Duration = Duration::from_secs(10);
+/// A session that has worked for this long resets the backoff.
+const WORKED_MIN: Duration = Duration::from_secs(1);
+/// The interval at which the process checks that it is running. Three are shorter than any timeout.
+const TICK: Duration = Duration::from_millis(250);
+/// A pause explains a lost connection for this many ticks.
+const PAUSE_TICKS_MAX: u32 = 20;
 const REPORT_INTERVAL: Duration = Duration::from_secs(1);
 /// The time that a session gets to end after a signal, and a child to exit after its session.
 const GRACE: Duration = Duration::from_secs(2);
@@ -86,72 +92,121 @@ pub(crate) fn run(args: &FollowArgs) -> Result<ExitCode, Failure> {
         Follower::new(replica, args.name.as_deref().unwrap_or_default())
             .map(|follower| follower.timeout(args.timeout))
     };
-    let mut follower = open()?;
-    let (mut report, mut backoff) = (Report { json: args.json, last: None }, BACKOFF_MIN);
+    let (mut report, mut delay) = (Report { json: args.json, last: None }, Duration::ZERO);
+    let mut opened = open();
     loop {
-        let (mut printed, mut goal) = (Ok(()), Goal::default());
-        let (result, status) = connected(&args.command, &stop, |transport| {
-            follower.follow(transport, |progress| {
-                let is_reached = goal.is_over(progress);
-                if !args.once {
-                    (printed, backoff) = (report.show(progress, REPORT_INTERVAL), BACKOFF_MIN);
-                }
-                let is_over = stop.is_stopped() || printed.is_err() || args.once && is_reached;
-                if is_over { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
-            })
-        })?;
-        printed?;
-        let error = match result {
-            Ok(progress) => {
-                report.show(progress, Duration::ZERO)?;
-                return if args.once { goal.check(progress, &stop) } else { Ok(ExitCode::SUCCESS) };
-            }
-            Err(error) => error,
+        let (error, attempt) = match &mut opened {
+            Err(error) => (error.clone(), Attempt::default()),
+            Ok(follower) => match follow(args, follower, &stop, &mut report)? {
+                ControlFlow::Break(code) => return Ok(code),
+                ControlFlow::Continue(failed) => failed,
+            },
         };
-        let code = status.and_then(|status| status.code());
-        let Some(cause) = passing_cause(args, &stop, error.clone(), code)? else {
+        let Some(cause) = passing_cause(args, &stop, error.clone(), &attempt)? else {
             return Ok(ExitCode::SUCCESS);
         };
-        if code == Some(SSH_FAILED) && goal.seq.is_none() {
-            // sshd blocks an address after a few failed logins in quick succession.
-            backoff = BACKOFF_MAX;
-        }
-        say(format_args!("ringwal: {cause}; next try in {backoff:?}"))?;
-        if stop.receiver().recv_timeout(backoff) == Err(RecvTimeoutError::Disconnected) {
-            return Ok(ExitCode::SUCCESS);
-        }
-        backoff = BACKOFF_MAX.min(2 * backoff);
         if matches!(error.root_cause(), Error::NoSpace { .. }) {
-            // A replica accepts nothing after a failed write, until it is reopened.
-            drop(follower);
-            follower = open()?;
+            // A replica accepts nothing after a failed write, until it is reopened. That also
+            // frees the space that the failed write took.
+            drop(opened);
+            opened = open();
+        }
+        delay = attempt.next_delay(delay);
+        say(format_args!("ringwal: {cause}; next try in {delay:?}"))?;
+        if stop.receiver().recv_timeout(delay) == Err(RecvTimeoutError::Disconnected) {
+            return Ok(ExitCode::SUCCESS);
+        }
+        opened = opened.or_else(|_| open());
+    }
+}
+
+/// How a session went, apart from its error.
+#[derive(Default)]
+struct Attempt {
+    /// The time for which the session worked; `None` if no update arrived.
+    worked: Option<Duration>,
+    /// The exit code of the command.
+    code: Option<i32>,
+    /// The length of a pause of this process, shortly before the end.
+    pause: Option<Duration>,
+}
+
+impl Attempt {
+    fn is_login_failure(&self) -> bool {
+        self.code == Some(SSH_FAILED) && self.worked.is_none()
+    }
+
+    /// The time until the next attempt, if `last` was waited before this one.
+    fn next_delay(&self, last: Duration) -> Duration {
+        match self.worked {
+            // sshd blocks an address after a few failed logins in quick succession.
+            _ if self.is_login_failure() => BACKOFF_MAX,
+            // An update alone is not enough: the same fault may follow the first one each time.
+            Some(worked) if worked >= WORKED_MIN => BACKOFF_MIN,
+            _ => (2 * last).clamp(BACKOFF_MIN, BACKOFF_MAX),
         }
     }
 }
 
+/// Runs one session. Returns the exit code if the follower is done.
+fn follow(
+    args: &FollowArgs,
+    follower: &mut Follower,
+    stop: &Stop,
+    report: &mut Report,
+) -> Result<ControlFlow<ExitCode, (Error, Attempt)>, Failure> {
+    let (mut printed, mut goal, mut first, mut worked) = (Ok(()), Goal::default(), None, None);
+    let (result, attempt) = connected(&args.command, stop, |transport| {
+        follower.follow(transport, |progress| {
+            worked = Some(first.get_or_insert_with(Instant::now).elapsed());
+            let is_reached = goal.is_over(progress);
+            if !args.once && printed.is_ok() {
+                printed = report.show(progress, REPORT_INTERVAL);
+            }
+            let is_over = stop.is_stopped() || printed.is_err() || args.once && is_reached;
+            if is_over { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
+        })
+    })?;
+    printed?;
+    match result {
+        Ok(progress) => {
+            report.show(progress, Duration::ZERO)?;
+            let code = if args.once { goal.check(progress, stop)? } else { ExitCode::SUCCESS };
+            Ok(ControlFlow::Break(code))
+        }
+        Err(error) => Ok(ControlFlow::Continue((error, Attempt { worked, ..attempt }))),
+    }
+}
+
 /// What ended a session, if another is worth trying; `None` if a signal has stopped the follower.
-/// `code` is the exit code of the command.
 fn passing_cause(
     args: &FollowArgs,
     stop: &Stop,
     error: Error,
-    code: Option<i32>,
+    attempt: &Attempt,
 ) -> Result<Option<String>, Failure> {
     let reason = match error.root_cause() {
         Error::Replication(ReplicationError::Connection { reason }) => reason,
         Error::NoSpace { .. } if !args.once => return Ok(Some(Failure::from(error).to_string())),
         _ => return Err(error.into()),
     };
-    match (stop.reason(), code) {
-        (Some(signal), _) if args.once => Err(Failure::Stopped(signal)),
-        (Some(_), _) => Ok(None),
-        (_, Some(code)) if HOPELESS.contains(&code) => {
-            let program = args.command[0].display();
+    let program = args.command[0].display();
+    let reason = match (stop.reason(), attempt.code, attempt.pause) {
+        (Some(signal), ..) if args.once => return Err(Failure::Stopped(signal)),
+        (Some(_), ..) => return Ok(None),
+        (_, Some(code), _) if HOPELESS.contains(&code) => {
             let text = format!("{program} exited with code {code}; check the command after --");
-            Err(Failure::Request(text))
+            return Err(Failure::Request(text));
         }
-        _ if args.once => Err(error.into()),
-        _ => Ok(Some(format!("connection lost: {reason}"))),
+        _ if attempt.is_login_failure() => {
+            format!("{program} exited with code {SSH_FAILED}, as after a failed login")
+        }
+        (.., Some(pause)) => format!("{reason}, after this process did not run for {pause:.1?}"),
+        _ => reason.clone(),
+    };
+    match args.once {
+        true => Err(Error::from(ReplicationError::Connection { reason }).into()),
+        false => Ok(Some(format!("connection lost: {reason}"))),
     }
 }
 
@@ -204,7 +259,17 @@ fn rewind(args: &FollowArgs, seq: Seq) -> Result<ExitCode, Failure> {
     require_log(&dir, shard)?;
     let mut replica = Log::builder(&dir).shard(shard).replica()?;
     let removed = replica.sync()?.seq().get().saturating_sub(seq.get());
-    replica.rewind(seq)?;
+    replica.rewind(seq).map_err(|error| match error {
+        Error::OutOfRange { max, .. } if seq > max => Failure::Request(format!(
+            "the replica ends at record {max}, before {seq}; give the last record to keep"
+        )),
+        Error::OutOfRange { min, .. } => Failure::Request(format!(
+            "the replica cannot be rewound to before record {min}, because a checkpoint, a \
+             truncation or a compaction depends on the records up to there; start a new replica \
+             in an empty directory"
+        )),
+        error => error.into(),
+    })?;
     print(match args.json {
         true => format!("{}\n", exact(json!({ "durable_seq": seq.get(), "removed": removed }))),
         false => format!("removed {}; the replica ends at {seq}\n", count(removed, "record")),
@@ -212,12 +277,12 @@ fn rewind(args: &FollowArgs, seq: Seq) -> Result<ExitCode, Failure> {
     Ok(ExitCode::SUCCESS)
 }
 
-/// Runs `session` on the streams of a new child process. Returns its result and the child's status.
+/// Runs `session` on the streams of a new child process. Returns its result and how it ended.
 fn connected(
     command: &[OsString],
     stop: &Stop,
     session: impl FnOnce(StreamTransport) -> ringwal::Result<Progress>,
-) -> Result<(ringwal::Result<Progress>, Option<ExitStatus>), Failure> {
+) -> Result<(ringwal::Result<Progress>, Attempt), Failure> {
     let mut builder = Command::new(&command[0]);
     let spawned = builder.args(&command[1..]).stdin(Stdio::piped()).stdout(Stdio::piped()).spawn();
     let mut child = spawned.map_err(|error| Failure::Raw(command[0].clone().into(), error))?;
@@ -229,25 +294,38 @@ fn connected(
         let watcher = watcher.map_err(|error| Failure::Setup("a thread", error))?;
         let result = StreamTransport::from_halves(pipes.0, pipes.1).and_then(session);
         drop(running);
-        Ok((result, watcher.join().ok().flatten()))
+        Ok((result, watcher.join().unwrap_or_default()))
     })
 }
 
 /// Waits for the end of the session or a signal, and then ends the child. Killing the child also
 /// ends a session that is waiting for it.
-fn reap(child: &mut Child, stop: &Stop, ended: &Receiver<()>) -> Option<ExitStatus> {
-    select! {
-        recv(ended) -> _ => {}
-        recv(stop.receiver()) -> _ => {}
+fn reap(child: &mut Child, stop: &Stop, ended: &Receiver<()>) -> Attempt {
+    let (mut pause, mut ticks_since, mut is_over) = (None, 0, false);
+    while !is_over {
+        let started = Instant::now();
+        is_over = select! {
+            recv(ended) -> _ => true,
+            recv(stop.receiver()) -> _ => true,
+            default(TICK) => false,
+        };
+        // The leader gives up on a follower that is stopped, which then finds only a closed pipe.
+        match started.elapsed() {
+            waited if waited >= 3 * TICK => (pause, ticks_since) = (Some(waited), 0),
+            _ if ticks_since < PAUSE_TICKS_MAX => ticks_since += 1,
+            _ => pause = None,
+        }
     }
-    let started = Instant::now();
-    while matches!(child.try_wait(), Ok(None)) && started.elapsed() < GRACE {
-        // The standard library cannot wait for a child with a timeout.
-        std::thread::park_timeout(Duration::from_millis(2));
+    // The standard library cannot wait for a child with a timeout. Counting the polls leaves out
+    // the time during which neither process ran.
+    let poll = Duration::from_millis(2);
+    for _ in 0..GRACE.as_millis() / poll.as_millis() {
+        let Ok(None) = child.try_wait() else { break };
+        std::thread::park_timeout(poll);
     }
     // This fails only if the child is gone.
     let _killed = child.kill();
-    child.wait().ok()
+    Attempt { code: child.wait().ok().and_then(|status| status.code()), pause, worked: None }
 }
 
 /// Prints the follower's progress.
@@ -279,5 +357,22 @@ impl Report {
                 (count(lag, "record"), if progress.is_complete { "" } else { ", incomplete" });
             format!("durable up to {durable}, leader at {written}, lag {lag}{note}\n")
         })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_delay_doubles_until_a_session_has_worked_for_a_while() {
+        let delays = |code, worked| {
+            let attempt = Attempt { code: Some(code), worked, pause: None };
+            [0, 100, 6400].map(|last| attempt.next_delay(Duration::from_millis(last)).as_millis())
+        };
+        assert_eq!(delays(1, None), [100, 200, 10_000]);
+        assert_eq!(delays(SSH_FAILED, Some(Duration::ZERO)), [100, 200, 10_000]);
+        assert_eq!(delays(SSH_FAILED, Some(WORKED_MIN)), [100; 3]);
+        assert_eq!(delays(SSH_FAILED, None), [10_000; 3]);
     }
 }

@@ -11,6 +11,7 @@ use serde_json::{Value, json};
 use crate::options::log_dir::{log_dir, require_log};
 use crate::output::exit::{FAILED, Failure};
 use crate::output::json::exact;
+use crate::output::losses::report_other_shards;
 use crate::output::stdio::print;
 use crate::util::text::count;
 use crate::util::time;
@@ -72,6 +73,9 @@ impl Side {
 pub(crate) fn run(args: &HistoryArgs) -> Result<ExitCode, Failure> {
     let shard = ShardId::new(args.shard);
     let log = Side::read(&args.dir, shard)?;
+    if shard == ShardId::SINGLE {
+        report_other_shards(&log_dir(&args.dir), shard, "check")?;
+    }
     let Some(other_dir) = &args.other else {
         print(if args.json { format!("{}\n", exact(epochs_json(&log))) } else { show(&log) })?;
         return Ok(ExitCode::SUCCESS);
@@ -155,8 +159,9 @@ fn with_ends(log: &Side) -> impl Iterator<Item = (&Epoch, Seq)> {
 
 fn show(log: &Side) -> String {
     if log.history.epochs().is_empty() {
-        return "the log has no history; one begins when it is next opened for writing, or when \
-                its follower next reaches a leader that has one\n"
+        return "the log has no history: its file is missing, damaged or unreadable, or an earlier \
+                release wrote the log; a new one begins when the log is next opened for writing, \
+                or when its follower next reaches a leader that has one\n"
             .to_owned();
     }
     let mut text = format!("{:<24}  {:<7}  {:<16}  records\n", "time", "reason", "epoch");

@@ -3,13 +3,14 @@
 use std::path::PathBuf;
 use std::process::ExitCode;
 
-use ringwal::replication::ShardId;
+use ringwal::replication::{EpochReason, ShardId};
 use ringwal::{Log, Seq};
 use serde_json::json;
 
 use crate::options::log_dir::{log_dir, require_log};
 use crate::output::exit::Failure;
 use crate::output::json::exact;
+use crate::output::losses::report_other_shards;
 use crate::output::stdio::{print, say};
 
 /// `ringwal promote`.
@@ -54,13 +55,18 @@ pub(crate) fn run(args: &PromoteArgs) -> Result<ExitCode, Failure> {
     let which =
         if listed.is_empty() { "the replica has no cursors, so every" } else { "any other" };
     say(format_args!("ringwal: {which} consumer starts anew at the first record"))?;
+    if consumers.history()?.epochs().last().is_none_or(|it| it.reason != EpochReason::Promote) {
+        say(
+            "ringwal: the file `history` could not be written, so followers and archives will not \
+             refuse the old leader; keep it stopped, and check this disk and that file",
+        )?;
+    }
+    if shard == ShardId::SINGLE {
+        report_other_shards(&dir, shard, "promote")?;
+    }
     let names: Vec<_> = listed.iter().map(|info| &info.name).collect();
     print(match args.json {
-        true => format!(
-            "{}
-",
-            exact(json!({ "last_seq": last.get(), "consumers": names }))
-        ),
+        true => format!("{}\n", exact(json!({ "last_seq": last.get(), "consumers": names }))),
         false => format!("promoted {}; its next record is {}\n", args.dir.display(), last.next()),
     })?;
     Ok(ExitCode::SUCCESS)

@@ -12,6 +12,7 @@ use crate::options::consumer_limits::{Limit, parse_idle, parse_lag};
 use crate::options::log_dir::{log_dir, require_log, writer_of};
 use crate::options::parse::parse_timeout;
 use crate::output::exit::Failure;
+use crate::output::losses::report_other_shards;
 use crate::output::stdio::{say_also, stdin, stdout, stdout_is_terminal};
 
 /// `ringwal ship`.
@@ -55,6 +56,10 @@ pub(crate) fn run(args: &ShipArgs) -> Result<ExitCode, Failure> {
     let consumers = Log::builder(&dir).shard(shard).consumers();
     let shipper = WalShipper::new(consumers).options(options).timeout(args.timeout);
     warn_of_withheld_records(&dir, shard);
+    if shard == ShardId::SINGLE {
+        // The session does not depend on standard error.
+        let _said = report_other_shards(&dir, shard, "follow");
+    }
     let served = shipper.serve(StreamTransport::new(StandardStreams)?);
     // Checked after the session, which notifies the follower that there is no log.
     served.or_else(|error| require_log(&dir, shard).and(Err(error)))?;

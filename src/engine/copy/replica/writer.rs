@@ -4,6 +4,7 @@
 //! 2. Each batch is padded to the unit, so no write shares a block with durable data.
 //! 3. Each batch states the durable watermark at the time it was written.
 //! 4. A writer never appends to a segment that it did not create.
+//! 5. A record counts as durable only while its segment and the directory still have their names.
 
 use std::sync::Arc;
 
@@ -32,6 +33,8 @@ pub(super) struct SegmentWriter {
     pub(super) written: Position,
     pub(super) durable: Position,
     active: Option<Active>,
+    /// The name of the active segment, which the storage checks.
+    kept: Option<String>,
     buffer: Vec<u8>,
 }
 
@@ -53,14 +56,15 @@ impl SegmentWriter {
     ) -> SegmentWriter {
         let unit = Filesystem::of(storage.dir_file()).cached_unit();
         let (written, durable, buffer) = (last, last, Vec::new());
-        SegmentWriter { storage, shard, unit, segments, written, durable, active: None, buffer }
+        let (active, kept) = (None, None);
+        SegmentWriter { storage, shard, unit, segments, written, durable, active, kept, buffer }
     }
 
     /// Writes batches that continue the replica, without a sync.
     pub(super) fn append(&mut self, batches: &Batches, state: &State) -> Result<()> {
         if batches.starts_segment() {
             self.sync()?;
-            self.active = None;
+            self.end_segment()?;
         }
         let mut active = match self.active.take() {
             Some(active) => active,
@@ -114,6 +118,11 @@ impl SegmentWriter {
         Ok(Active { file, place, salt, bytes: 0, is_named: false })
     }
 
+    fn end_segment(&mut self) -> Result<()> {
+        self.active = None;
+        self.kept.take().map_or(Ok(()), |name| self.storage.may_lose(&name))
+    }
+
     /// Makes every written batch durable.
     pub(super) fn sync(&mut self) -> Result<()> {
         let Some(active) = self.active.as_mut().filter(|_| self.written != self.durable) else {
@@ -128,10 +137,17 @@ impl SegmentWriter {
             self.storage.sync_dir()?;
             active.file.set_name(&name);
             active.is_named = true;
+            self.storage.must_keep(self.kept.insert(name))?;
         }
-        // Records in a deleted or moved directory are not durable.
         self.storage.check_place()?;
         self.durable = self.written;
         Ok(())
+    }
+}
+
+impl Drop for SegmentWriter {
+    fn drop(&mut self) {
+        // A rewind may remove the segment, and the storage outlives this writer.
+        let _checked = self.end_segment();
     }
 }
