@@ -1,12 +1,19 @@
-//! The cost of log shipping. Prints three results:
+//! The cost of log shipping. Arguments select cases by name; without any, all run.
 //!
-//! 1. the rate of `ringwal follow` catching up over a pipe, relative to copying and syncing the
-//!    same files, and the peak memory of `follow` and `ship`;
-//! 2. the time from an append's acknowledgement to the follower's, at 50,000 appends per second;
-//! 3. append throughput with a connected follower that has stopped, relative to none.
+//! | case | result |
+//! |---|---|
+//! | `catch-up` | the rate of `ringwal follow` over a pipe, relative to copying and syncing files |
+//! | `lag` | the time from an append's acknowledgement to the follower's, at 50,000 appends/s |
+//! | `stopped` | append throughput with a connected follower that has stopped, relative to none |
+//! | `tasks` | confirmed appends from 1,000 tasks, relative to unreplicated ones |
+//! | `latency` | the median time of one confirmed append, relative to a local one |
+//! | `puts` | `Written` puts with the periodic sync, relative to none |
+//! | `rejoin` | the bytes that a demoted log fetches if it lacks 1 MiB |
 //!
 //! Variants are interleaved, and every log is read back and checked. `RINGWAL_BENCH_MIB` sets the
-//! size of the log in 1, and scales the other runs; the default is 1024.
+//! size of the log in `catch-up` and `rejoin`, and scales the other runs; the default is 1024.
+
+mod failover;
 
 use std::collections::VecDeque;
 use std::fs::{self, File};
@@ -37,6 +44,27 @@ fn quantile(mut values: Vec<f64>, share: f64) -> f64 {
     values[((values.len() - 1) as f64 * share) as usize]
 }
 
+/// Measures each variant once per round. The order rotates, so that none always runs first.
+fn interleaved<const VARIANTS: usize>(
+    rounds: usize,
+    measure: impl Fn(usize) -> Outcome<f64>,
+) -> Outcome<Vec<[f64; VARIANTS]>> {
+    let mut results = vec![[0.0; VARIANTS]; rounds];
+    for (round, result) in results.iter_mut().enumerate() {
+        for variant in (0..VARIANTS).map(|turn| (round + turn) % VARIANTS) {
+            result[variant] = measure(variant)?;
+        }
+    }
+    Ok(results)
+}
+
+/// The median and the range of a variant's results, each relative to variant 0 in the same round.
+fn ratio<const VARIANTS: usize>(rounds: &[[f64; VARIANTS]], variant: usize) -> String {
+    let ratios: Vec<_> = rounds.iter().map(|round| round[variant] / round[0]).collect();
+    let [median, min, max] = [0.5, 0.0, 1.0].map(|share| quantile(ratios.clone(), share));
+    format!("{median:.2} ({min:.2} to {max:.2})")
+}
+
 /// A record that starts with its sequence number, for a log with one appender.
 fn numbered<const BYTES: usize>(seq: u64) -> [u8; BYTES] {
     let mut record = [7; BYTES];
@@ -52,6 +80,15 @@ fn check(dir: &Path, last: u64) -> Outcome<()> {
     }
     assert_eq!(tail.next_seq().get(), last + 1);
     Ok(())
+}
+
+/// Appends numbered records of 1 KiB, up to `last`.
+fn fill(dir: &Path, last: u64) -> Outcome<()> {
+    let log = Log::open(dir)?;
+    for seq in log.appended_seq().next().get()..=last {
+        log.at(Durability::Queued).append(numbered::<1024>(seq))?;
+    }
+    Ok(log.close()?)
 }
 
 fn copy_and_sync(from: &Path, to: &Path) -> Outcome<f64> {
@@ -95,11 +132,7 @@ fn follow(from: &Path, to: &Path, name: &str) -> Outcome<(f64, f64)> {
 
 fn catching_up(mib: u64) -> Outcome<()> {
     let (leader, last) = (new_dir()?, mib << 10);
-    let log = Log::open(leader.path())?;
-    for seq in 1..=last {
-        log.at(Durability::Queued).append(numbered::<1024>(seq))?;
-    }
-    log.close()?;
+    fill(leader.path(), last)?;
     let mut ratios = Vec::new();
     for round in 0..ROUNDS {
         let copied = copy_and_sync(leader.path(), new_dir()?.path())?;
@@ -193,20 +226,33 @@ fn append_rate(time: Duration, has_follower: bool) -> Outcome<f64> {
     check(leader.path(), last).map(|()| rate)
 }
 
+fn stopped_follower(time: Duration) -> Outcome<()> {
+    let rates = interleaved(THROUGHPUT_ROUNDS, |variant| append_rate(time, variant == 1))?;
+    for [alone, followed] in &rates {
+        println!("  alone {alone:.0}/s, with a stopped follower {followed:.0}/s");
+    }
+    println!("throughput with a stopped follower, relative to none: {}", ratio(&rates, 1));
+    Ok(())
+}
+
 fn main() -> Outcome<()> {
     let mib = std::env::var("RINGWAL_BENCH_MIB").map_or(Ok(1024), |it| it.parse::<u64>())?.max(1);
     let scaled = |seconds: f64| Duration::from_secs_f64(seconds * mib as f64 / 1024.0);
-    catching_up(mib)?;
-    lag(scaled(10.0))?;
-    let mut ratios = Vec::new();
-    for round in 0..THROUGHPUT_ROUNDS {
-        let mut rates = [0.0; 2];
-        for variant in [round % 2, 1 - round % 2] {
-            rates[variant] = append_rate(scaled(1.0), variant == 1)?;
-        }
-        println!("  alone {:.0}/s, with a stopped follower {:.0}/s", rates[0], rates[1]);
-        ratios.push(rates[1] / rates[0]);
+    let cases: [(&str, &dyn Fn() -> Outcome<()>); 7] = [
+        ("catch-up", &|| catching_up(mib)),
+        ("lag", &|| lag(scaled(10.0))),
+        ("stopped", &|| stopped_follower(scaled(1.0))),
+        ("tasks", &|| failover::tasks(scaled(1.0))),
+        ("latency", &|| failover::latency(scaled(0.5))),
+        ("puts", &|| failover::puts(scaled(1.0))),
+        ("rejoin", &|| failover::rejoin(mib)),
+    ];
+    // Cargo passes `--bench`.
+    let wanted: Vec<_> = std::env::args().skip(1).filter(|it| !it.starts_with('-')).collect();
+    let names = cases.map(|(name, _)| name);
+    if let Some(unknown) = wanted.iter().find(|it| !names.contains(&it.as_str())) {
+        return Err(format!("there is no case {unknown}; choose from {}", names.join(", ")).into());
     }
-    println!("throughput with a stopped follower: {:.2} of none", quantile(ratios, 0.5));
-    Ok(())
+    let is_wanted = |name: &str| wanted.is_empty() || wanted.iter().any(|it| it == name);
+    cases.iter().filter(|(name, _)| is_wanted(name)).try_for_each(|(_, run)| run())
 }
