@@ -92,7 +92,7 @@ fn task_rate(log: &Log, shipper: Option<&WalShipper>, time: Duration) -> Outcome
                 }
                 acknowledged.push((seq, number));
             }
-            ringwal::Result::Ok(acknowledged)
+            Ok::<_, ringwal::Error>(acknowledged)
         })
     };
     let tasks: Vec<_> = (0..TASKS).map(task).collect();
