@@ -76,6 +76,8 @@ pub(super) enum Reply {
         is_extended: bool,
         /// Extended: some users of the leader's machine cannot read the log.
         is_private: bool,
+        /// Extended: the origin of the leader's history, if it has one.
+        origin: Option<[u8; 16]>,
     },
     /// `start` is the first record of the batches, or the next record if there are none.
     Update {
@@ -196,9 +198,10 @@ impl Reply {
     pub(super) fn encode(&self, id: u64) -> Vec<u8> {
         let number = |seq: &Seq| seq.get().to_le_bytes();
         match self {
-            Reply::Welcome { identity, is_extended, is_private } => {
-                let extended = [1, u8::from(*is_private)];
-                seal(129, id, &[&identity.to_bytes(), if *is_extended { &extended } else { &[] }])
+            Reply::Welcome { identity, is_extended, is_private, origin } => {
+                let flags = [1, u8::from(*is_private)];
+                let flags = if *is_extended { &flags[..] } else { &[] };
+                seal(129, id, &[&identity.to_bytes(), flags, origin.as_slice().as_flattened()])
             }
             Reply::Update { start, update, news } => {
                 encode_update(id, *start, update, news.as_ref())
@@ -226,7 +229,8 @@ impl Reply {
                 let identity = LogIdentity::from_bytes(fields.array()?);
                 let [is_extended, is_private] =
                     fields.more(Fields::array)?.unwrap_or([0; 2]).map(|byte| byte == 1);
-                Reply::Welcome { identity, is_extended, is_private }
+                let origin = fields.more(Fields::array)?;
+                Reply::Welcome { identity, is_extended, is_private, origin }
             }
             130 | 137 => return Ok((id, decode_update(message, kind == 137)?)),
             131 => Reply::Rewound { seq: fields.seq()?, history: fields.history()? },

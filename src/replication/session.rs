@@ -116,11 +116,9 @@ impl Session {
                 (self.name, self.is_name_known) = (Some(name), is_known);
                 self.is_extended = self.last_id == EXTENDED_ID;
                 let (identity, is_extended) = (self.consumers.identity()?, self.is_extended);
-                Ok(Reply::Welcome {
-                    identity,
-                    is_extended,
-                    is_private: self.consumers.is_private(),
-                })
+                let origin = if is_extended { self.consumers.history()?.origin() } else { None };
+                let is_private = self.consumers.is_private();
+                Ok(Reply::Welcome { identity, is_extended, is_private, origin })
             }
             (Request::Hello { .. }, Some(_)) | (_, None) => {
                 Err(violation("a session must begin with exactly one greeting"))

@@ -285,7 +285,7 @@ fn a_replica_that_follows_itself_is_refused_but_may_lead_another() {
 }
 
 #[test]
-fn a_replica_gets_a_lost_history_back_and_promote_says_if_it_cannot_store_one() {
+fn a_replica_gets_a_lost_history_back_and_is_not_promoted_without_one() {
     let (_parent, leader) = new_dir();
     let replica = leader.with_extension("replica");
     append("one\n", &leader);
@@ -301,5 +301,8 @@ fn a_replica_gets_a_lost_history_back_and_promote_says_if_it_cannot_store_one() 
     std::fs::remove_file(&file).unwrap();
     std::fs::create_dir(&file).unwrap();
     assert_exit(&once(&replica, &leader), 0);
-    assert_says(&run(&["promote"], &replica), 0, "will not refuse the old leader");
+    let refused = run(&["promote"], &replica);
+    assert!(!refused.status.success() && stderr(&refused).contains("history"), "{refused:?}");
+    std::fs::remove_dir(&file).unwrap();
+    assert_exit(&run(&["promote"], &replica), 0);
 }

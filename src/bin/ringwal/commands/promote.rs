@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 use std::process::ExitCode;
 
-use ringwal::replication::{EpochReason, ShardId};
+use ringwal::replication::ShardId;
 use ringwal::{Log, Seq};
 use serde_json::json;
 
@@ -55,12 +55,6 @@ pub(crate) fn run(args: &PromoteArgs) -> Result<ExitCode, Failure> {
     let which =
         if listed.is_empty() { "the replica has no cursors, so every" } else { "any other" };
     say(format_args!("ringwal: {which} consumer starts anew at the first record"))?;
-    if consumers.history()?.epochs().last().is_none_or(|it| it.reason != EpochReason::Promote) {
-        say(
-            "ringwal: the file `history` could not be written, so followers and archives will not \
-             refuse the old leader; keep it stopped, and check this disk and that file",
-        )?;
-    }
     if shard == ShardId::SINGLE {
         report_other_shards(&dir, shard, "promote")?;
     }
