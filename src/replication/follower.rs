@@ -131,9 +131,9 @@ impl Follower {
     /// After [`ReplicationError::Connection`], call this again with a new transport. After
     /// [`Error::NoSpace`], open the follower again first. The other errors need an operator:
     /// [`ReplicationError::Diverged`], [`ReplicationError::Gap`], [`ReplicationError::Superseded`],
-    /// [`ReplicationError::LateStart`], [`ReplicationError::OtherLog`], [`ReplicationError::Refused`],
-    /// [`ReplicationError::Version`], [`ReplicationError::Protocol`], and those of
-    /// [`Replica::append`] and [`Replica::rewind`].
+    /// [`ReplicationError::LateStart`], [`ReplicationError::OtherLog`],
+    /// [`ReplicationError::Refused`], [`ReplicationError::Version`],
+    /// [`ReplicationError::Protocol`], and those of [`Replica::append`] and [`Replica::rewind`].
     pub fn follow(
         &mut self,
         mut transport: impl Transport,

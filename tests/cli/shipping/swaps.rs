@@ -2,7 +2,7 @@
 //!
 //! The service, its follower and its consumer are processes. The service appends from threads and
 //! tasks, prints each record that the follower has confirmed, and frees all that it may. In half of
-//! the rounds it serves the follower itself, through named pipes; in the others `ringwal ship` does.
+//! the rounds it serves the follower itself, through named pipes. Otherwise `ringwal ship` does.
 
 use std::collections::BTreeMap;
 use std::fs::File;
