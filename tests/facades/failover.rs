@@ -221,7 +221,10 @@ fn a_follower_stores_the_history_as_soon_as_its_disk_takes_it() {
     let (mut follower, (near, far)) =
         (Follower::open(&replica, NAME).unwrap(), InProcessTransport::pair());
     let repair = |_| match std::fs::remove_dir(&file) {
-        Ok(()) => ControlFlow::Continue(fill(&log, "two", 1)),
+        Ok(()) => {
+            fill(&log, "two", 1);
+            ControlFlow::Continue(())
+        }
         Err(_) => ControlFlow::Break(()),
     };
     std::thread::scope(|scope| {
