@@ -10,6 +10,7 @@ use serde_json::json;
 use crate::options::log_dir::{log_dir, require_log};
 use crate::output::exit::Failure;
 use crate::output::json::exact;
+use crate::output::losses::report_other_shards;
 use crate::output::stdio::{print, say};
 
 /// `ringwal promote`.
@@ -54,13 +55,12 @@ pub(crate) fn run(args: &PromoteArgs) -> Result<ExitCode, Failure> {
     let which =
         if listed.is_empty() { "the replica has no cursors, so every" } else { "any other" };
     say(format_args!("ringwal: {which} consumer starts anew at the first record"))?;
+    if shard == ShardId::SINGLE {
+        report_other_shards(&dir, shard, "promote")?;
+    }
     let names: Vec<_> = listed.iter().map(|info| &info.name).collect();
     print(match args.json {
-        true => format!(
-            "{}
-",
-            exact(json!({ "last_seq": last.get(), "consumers": names }))
-        ),
+        true => format!("{}\n", exact(json!({ "last_seq": last.get(), "consumers": names }))),
         false => format!("promoted {}; its next record is {}\n", args.dir.display(), last.next()),
     })?;
     Ok(ExitCode::SUCCESS)
