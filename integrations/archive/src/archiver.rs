@@ -62,6 +62,8 @@ pub struct ArchiverStatus {
     pub lag_records: u64,
     /// The age of the oldest of those records.
     pub lag: Duration,
+    /// How many of them cannot be uploaded yet, because the log has not shown them to be durable.
+    pub unsynced_records: u64,
     /// The current timeline.
     pub timeline: u64,
     /// The number of entries that this archiver has uploaded since it started.
@@ -398,6 +400,7 @@ impl Uploads<'_> {
             status.gaps += u64::from(begins && head.missing_from != Seq::NONE);
             (status.archived_seq, status.timeline) = (head.last.seq(), head.timeline);
             status.lag_records = writer.written_seq.get().saturating_sub(head.last.seq().get());
+            status.unsynced_records = writer.unsynced_records;
             status.notices.append(&mut writer.notices);
             status.notices.truncate(NOTICES_MAX);
             let oldest_nanos = writer.oldest_nanos().or(progress.oldest_nanos);
@@ -449,7 +452,8 @@ impl Archiver {
     }
 
     /// Uploads every record that is durable now, and stops. The call waits for as long as the
-    /// store is unavailable; dropping its future stops the archiver at once.
+    /// store is unavailable; dropping its future stops the archiver at once. The returned status
+    /// counts the records that are left.
     ///
     /// # Errors
     ///

@@ -9,7 +9,7 @@ const WORD_MAX: usize = 150;
 
 /// Whether a failure is permanent, the next step, and the phrases that identify it. The first
 /// match counts.
-const KINDS: [(bool, &str, &[&str]); 9] = [
+const KINDS: [(bool, &str, &[&str]); 10] = [
     (
         true,
         "the object is in cold storage; bring the prefix back to a class that can be read at \
@@ -61,9 +61,11 @@ const KINDS: [(bool, &str, &[&str]); 9] = [
             "File too large",
         ],
     ),
+    (false, "mount its disk again, or archive the log to a new prefix", &[GONE]),
     (false, "free space on the archive's disk", &["No space left", "quota exceeded"]),
 ];
 const UNKNOWN: &str = "check that the store is reachable and has space";
+pub(crate) const GONE: &str = "the archive has disappeared";
 pub(crate) const NO_BUCKET: &str = "the bucket or the directory was not found";
 
 /// Whether a failure is permanent, and the next step.

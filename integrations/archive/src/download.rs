@@ -3,7 +3,7 @@
 //! 1. An entry gets its new place before it loses its old one. So a search that ends with the new
 //!    places finds it, even while it is being packed.
 //! 2. A pack is believed before `log/`, where a replaced writer may have left other bytes under a
-//!    number that was swept. But a damaged copy gives way to an intact one.
+//!    number that was swept. But an intact copy is preferred to a damaged one.
 
 use std::ops::RangeInclusive;
 use std::sync::atomic::Ordering::Relaxed;
@@ -23,7 +23,7 @@ use crate::store::{LARGE, LOG, PACK};
 /// The number of entries that are requested at the same time, and of packs.
 pub(crate) const REQUESTS: usize = 64;
 const PACK_REQUESTS: usize = 16;
-/// The first request for an object asks for this much. The reply tells the size of the rest.
+/// The first request for an object asks for this much. The reply states the size of the rest.
 const START_BYTES: u64 = 128 << 10;
 /// The most bytes of entries that are downloaded ahead, and of packs, unless one is larger.
 const AHEAD_BYTES: u64 = 56 << 20;

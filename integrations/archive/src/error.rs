@@ -48,7 +48,7 @@ pub enum Error {
     Stopped,
     /// The log, the restored log or the standby returned an error.
     Log(ringwal::Error),
-    /// A limit on the process's memory leaves no room for `bytes` more.
+    /// A limit on the process's memory prevents the allocation of `bytes` more.
     Memory { bytes: u64 },
 }
 
@@ -161,10 +161,8 @@ impl fmt::Display for Error {
 
 fn describe_damage(f: &mut fmt::Formatter<'_>, entry: u64, problem: &str) -> fmt::Result {
     let (pack, before) = (entry.div_ceil(pack::ENTRIES), entry.saturating_sub(1));
-    write!(
-        f,
-        "entry {entry} (object log/{entry:020}, or pack/{pack:020} once packed) {problem}; "
-    )?;
+    write!(f, "entry {entry} (object log/{entry:020}, or once packed ")?;
+    write!(f, "pack/{pack:020} or in large/) {problem}; ")?;
     f.write_str("put the object back from a copy, or ")?;
     if before > 0 {
         write!(f, "restore the records before it with --last-entry {before}, and ")?;

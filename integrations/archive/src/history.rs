@@ -76,7 +76,7 @@ impl Archive {
         self.last_readable(floor..=entry.timeline_entry - 1).await
     }
 
-    /// The entry that began the timeline of `entry`. If it is lost, the next entry tells all but its
+    /// The entry that began the timeline of `entry`. If it is lost, the next entry has all but its
     /// reason and its retention point.
     pub(crate) async fn begin_of(&self, entry: &Header) -> Result<Header> {
         let number = entry.timeline_entry;

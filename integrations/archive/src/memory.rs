@@ -20,11 +20,14 @@ fn read(path: impl AsRef<Path>) -> Option<String> {
     std::fs::read_to_string(path).ok()
 }
 
-/// The lowest limit of the group that `groups` names and of its parents, with cgroup v2.
+/// The lowest limit of the group that `groups` names and of its parents, with cgroup v1 or v2.
 fn group_limit(root: &Path, groups: &str) -> Option<usize> {
-    let group = Path::new(groups.lines().find_map(|line| line.strip_prefix("0::/"))?);
-    let limit = |group| read(root.join(group).join("memory.max"))?.trim().parse().ok();
-    group.ancestors().filter_map(limit).min()
+    let (group, root, file) = match groups.split_once(":memory:/") {
+        Some((_, rest)) => (rest.lines().next(), root.join("memory"), "memory.limit_in_bytes"),
+        None => (groups.lines().find_map(|it| it.strip_prefix("0::/")), root.into(), "memory.max"),
+    };
+    let limit = |group| read(root.join(group).join(file))?.trim().parse().ok();
+    Path::new(group.unwrap_or_default()).ancestors().filter_map(limit).min()
 }
 
 fn used_bytes() -> Option<usize> {
@@ -59,6 +62,10 @@ mod tests {
         }
         assert_eq!(group_limit(root.path(), "1:cpu:/\n0::/a/b\n"), Some(500));
         assert_eq!(group_limit(root.path(), "0::/\n"), Some(900));
-        assert_eq!(group_limit(root.path(), "1:cpu:/\n"), None);
+        assert_eq!(group_limit(root.path(), "4:memory:/a\n0::/\n"), None);
+        // A container sees its own group at the root.
+        std::fs::create_dir(root.path().join("memory")).unwrap();
+        std::fs::write(root.path().join("memory/memory.limit_in_bytes"), "300\n").unwrap();
+        assert_eq!(group_limit(root.path(), "4:memory:/docker/a\n0::/\n"), Some(300));
     }
 }

@@ -8,6 +8,7 @@
 //!    check: invariant 4 of `writer`.
 //! 4. Begin entries stay in `log/`, because they fence earlier archivers.
 
+use std::ops::RangeInclusive;
 use std::sync::atomic::Ordering::Relaxed;
 
 use bytes::Bytes;
@@ -42,12 +43,17 @@ impl Archive {
         if complete < first {
             return Ok(());
         }
-        let packed = self.newest_pack(floor).await?;
-        for pack in packed + 1..=complete {
+        let mut markers = Vec::new();
+        self.list(SWEPT, 0, |pack, _| markers.push(pack)).await?;
+        let unswept = markers.last().map_or(1, |swept| swept + 1).max(first);
+        // A pack that was lost after its sweep is not made again. It would be empty, and would take
+        // the name under which an operator puts the real one back.
+        for pack in unswept.max(self.newest_pack(floor).await? + 1)..=complete {
             self.make_pack(pack).await?;
         }
         let newest = self.dated(last).await?.stored_nanos;
-        match self.sweep(floor, complete, newest.saturating_sub(SWEEP_AFTER_NANOS)).await {
+        let nanos = newest.saturating_sub(SWEEP_AFTER_NANOS);
+        match self.sweep(unswept..=complete, markers, floor, nanos).await {
             Err(error @ Error::Store { op: "delete from", .. }) if !error.is_transient() => {
                 if !self.seen.keeps_originals.swap(true, Relaxed) {
                     self.notice(format_args!("packed entries are stored twice: {error}"));
@@ -91,12 +97,16 @@ impl Archive {
         Ok(())
     }
 
-    /// Sweeps the packs up to `last` whose entries the store received before the time `nanos`.
-    async fn sweep(&self, floor: u64, last: u64, nanos: u64) -> Result<()> {
-        let mut markers = Vec::new();
-        self.list(SWEPT, 0, |pack, _| markers.push(pack)).await?;
-        let first = markers.last().map_or(1, |swept| swept + 1).max(self.pack_of(floor));
-        for pack in first..=last {
+    /// Sweeps those of `packs` whose entries the store received before the time `nanos`, and
+    /// replaces the `markers` of earlier sweeps.
+    async fn sweep(
+        &self,
+        packs: RangeInclusive<u64>,
+        mut markers: Vec<u64>,
+        floor: u64,
+        nanos: u64,
+    ) -> Result<()> {
+        for pack in packs {
             let Some(start) = self.get(self.path(PACK, pack), pack::INDEX_BYTES_MAX).await? else {
                 continue;
             };

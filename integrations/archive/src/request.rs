@@ -156,6 +156,7 @@ impl Archive {
     ///
     /// Build a cloud client with `ClientOptions::with_timeout_disabled`. The archive times its
     /// requests itself, and the client's limit of 30 s would fail every large upload on a slow link.
+    /// Build a `LocalFileSystem` with `with_fsync(true)`, or a power cut can lose confirmed records.
     pub fn new(store: Arc<dyn ObjectStore>, prefix: impl Into<Path>) -> Archive {
         Archive {
             store,
@@ -181,7 +182,7 @@ impl Archive {
         Archive { notices: Arc::new(notices), ..self }
     }
 
-    /// The store and the prefix, to tell the archives of one process apart.
+    /// The store and the prefix, which distinguish the archives of one process.
     #[cfg(feature = "metrics")]
     pub(crate) fn name(&self) -> String {
         format!("{}/{}", crate::cause::without_secrets(&self.store.to_string()), self.prefix)

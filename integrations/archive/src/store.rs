@@ -5,7 +5,7 @@
 //! PREFIX/log/N         entry N
 //! PREFIX/pack/K        copies of the small entries among the K-th 1,024
 //! PREFIX/large/K/N     in a local store, the other entries among them, moved from log/
-//! PREFIX/swept/K       empty; log/ is rid of the entries of packs 1 to K
+//! PREFIX/swept/K       empty; the originals of packs 1 to K are deleted
 //! PREFIX/floor/N       the data entries before N may have been deleted
 //! PREFIX/floor/N.copy  the same, in case the first is lost
 //! PREFIX/clock/N       empty; exists for a moment, to read the store's clock
@@ -24,7 +24,7 @@ use bytes::Bytes;
 use object_store::path::Path;
 use object_store::{ObjectMeta, PutPayload};
 
-use crate::cause::printable;
+use crate::cause::{GONE, printable};
 use crate::entry::{self, HEADER_BYTES_MAX, Header};
 use crate::error::{Error, Result};
 use crate::mutation::mutated;
@@ -214,7 +214,7 @@ impl Archive {
             }
             Some(header) => {
                 header?;
-                self.notice("the object \"format\" is missing or damaged, which costs no record");
+                self.notice("the object \"format\" is missing or damaged; it holds no record");
                 Ok(true)
             }
         }
@@ -222,19 +222,43 @@ impl Archive {
 
     /// Fails if the archive was deleted, or its disk unmounted. A write would start a useless one.
     pub(crate) async fn require_format(&self) -> Result<()> {
-        if self.head(&self.format_path()).await?.is_some() {
-            Ok(())
-        } else if self.exists().await? {
-            self.prepare_to_write(true).await
-        } else {
-            Err(Error::store("write to", "the archive has disappeared"))
+        match self.get(self.format_path(), 1).await? {
+            Some(_) => Ok(()),
+            None => self.prepare_to_write(true).await,
         }
+    }
+
+    /// Fails unless an archive that lacks `format` has the entry that began its timeline. Newer
+    /// entries prove nothing, because an upload may have created them after the rest was deleted.
+    async fn require_remains(&self) -> Result<()> {
+        let newest = self.readable(self.bounds().await?.1).await?;
+        match newest {
+            Some(it) if self.head(&self.path(LOG, it.header.timeline_entry)).await?.is_some() => {
+                Ok(())
+            }
+            _ => Err(Error::store("write to", GONE)),
+        }
+    }
+
+    /// Makes the name of a local entry durable, with those of its folder and of all earlier entries.
+    /// A process that was killed may have created them without a sync.
+    pub(crate) async fn sync_entry(&self, number: u64) -> Result<()> {
+        if self.is_local()
+            && let Some(found) = self.get(self.path(LOG, number), 1).await?
+        {
+            self.sync_name(&found).await?;
+        }
+        Ok(())
     }
 
     /// Creates `format` if it is missing, and checks that the store refuses to create it again.
     pub(crate) async fn prepare_to_write(&self, exists: bool) -> Result<()> {
         let path = self.format_path();
         let bytes = PutPayload::from(Bytes::from(format!("{FORMAT}{}\n", entry::VERSION)));
+        if exists && self.head(&path).await?.is_none() {
+            self.require_remains().await?;
+            self.notice("the object \"format\" is missing, and is created again");
+        }
         if exists && !self.put_new(&path, &bytes).await? {
             return Ok(());
         } else if !exists && !self.create(&path, bytes.clone()).await? {

@@ -1,7 +1,7 @@
 //! Turns a log's batches into entries, one upload at a time. The caller decides when.
 //!
 //! 1. After a failed upload, the writer sends the same bytes again.
-//! 2. The consumer is committed only after the entry is in the store.
+//! 2. The consumer is committed only after the entry is durable in the store.
 //! 3. If the log no longer continues the feed, the writer first uploads what it has read, and then
 //!    begins a timeline.
 //! 4. A cloned machine has two writers and no begin entry between them. So after a long silence, a
@@ -26,6 +26,7 @@ use crate::store::{Archive, LOG};
 /// The silence of invariant 4.
 const SILENCE: Duration = Duration::from_mins(10);
 /// An upload first checks that the archive still exists, unless one did so within this time.
+/// In a directory, where that is cheap, every upload checks before and after.
 const CHECK_AFTER: Duration = Duration::from_millis(500);
 /// The log frees what a consumer has committed, even if only one of two archives has it.
 const OWN_NAME: &str = "if two archives are in use, give each its own --name, or one will get gaps";
@@ -66,6 +67,8 @@ pub(crate) struct Writer {
     history: History,
     held: Option<Update>,
     buffer: Vec<Batches>,
+    /// Whether a limit on memory keeps the buffer from growing.
+    lacks_memory: bool,
     /// A retention point that is not stored yet.
     point: Option<RetentionPoint>,
     /// The entry that is being uploaded.
@@ -76,9 +79,12 @@ pub(crate) struct Writer {
     checked: Instant,
     /// The log's last durable record, as of the last read.
     pub(crate) end_seq: Seq,
-    /// Its last written record, and the time of the first one that is not durable yet.
+    /// Its last written record.
     pub(crate) written_seq: Seq,
-    unsynced_nanos: Option<u64>,
+    /// The number of written records that the last read found not to be durable.
+    pub(crate) unsynced_records: u64,
+    /// The time of the first record that is written and not read yet.
+    unread_nanos: Option<u64>,
     pub(crate) notices: Vec<String>,
 }
 
@@ -89,8 +95,14 @@ impl Writer {
         let exists = archive.exists().await?;
         let mut last = if exists { archive.bounds().await?.1 } else { 0 };
         archive.prepare_to_write(exists).await?;
+        if !exists {
+            // The reply shows whether the store is a directory.
+            archive.require_format().await?;
+        }
         for _ in 0..ATTEMPTS_MAX {
             let head = if last > 0 { Some(archive.header(last).await?) } else { None };
+            // Invariant 2: opening the feed moves the consumer to the head.
+            archive.sync_entry(last).await?;
             let heard = (Instant::now(), SystemTime::now());
             let (feed, mut begin) = source.begin(&archive, head.as_ref(), take_over).await?;
             let bytes = Bytes::from(entry::encode_begin(&mut begin, feed.history()));
@@ -99,6 +111,10 @@ impl Writer {
                 continue;
             } else if !archive.ends_at(begin.number).await? {
                 return Err(Error::Fenced);
+            }
+            if last == 0 {
+                // Another process may have created the folder.
+                archive.sync_entry(begin.number).await?;
             }
             let mut notices: Vec<_> = notice_of(&begin).into_iter().collect();
             let ends = head.filter(|head| head.identity.id == identity.id).zip(committed);
@@ -112,26 +128,41 @@ impl Writer {
                 let name = &source.name;
                 notices.push(format!("consumer {name} has served another archive; {OWN_NAME}"));
             }
-            return Ok(Writer {
+            let mut writer = Writer {
                 archive,
                 source,
                 end_seq: begin.last.seq(),
                 written_seq: begin.last.seq(),
-                unsynced_nanos: None,
+                unsynced_records: 0,
+                unread_nanos: None,
                 head: begin,
                 history: feed.history().clone(),
                 held: None,
                 feed: Some(feed),
                 is_broken: false,
                 buffer: Vec::new(),
+                lacks_memory: false,
                 point: None,
                 pending: None,
                 heard,
                 checked: heard.0,
                 notices,
-            });
+            };
+            return writer.measure_backlog().map(|()| writer);
         }
         Err(contended())
+    }
+
+    /// Finds the lag of a new feed. Its first read may take long, and the lag is not 0 until then.
+    fn measure_backlog(&mut self) -> Result<()> {
+        let (Source { consumers, name, .. }, seq) = (&self.source, self.read_seq());
+        let own = consumers.list()?.into_iter().find(|it| it.name == *name);
+        let lag_records = own.map_or(0, |it| it.lag_records);
+        // The read reports an error, after the records that precede it.
+        let next = consumers.position(seq.next()).ok().flatten();
+        (self.end_seq, self.written_seq) = (seq, Seq::new(seq.get().saturating_add(lag_records)));
+        (self.unsynced_records, self.unread_nanos) = (0, next.map(|it| it.time_nanos()));
+        Ok(())
     }
 
     /// Whether [`upload`](Self::upload) has anything to do.
@@ -145,7 +176,7 @@ impl Writer {
 
     /// Whether the writer reads nothing more before its next upload.
     pub(crate) fn is_blocked(&self) -> bool {
-        self.buffered_bytes() >= ENTRY_BYTES || self.is_interrupted()
+        self.buffered_bytes() >= ENTRY_BYTES || self.lacks_memory || self.is_interrupted()
     }
 
     fn buffered_bytes(&self) -> usize {
@@ -160,7 +191,7 @@ impl Writer {
     /// The batch time of the oldest record that is not uploaded.
     pub(crate) fn oldest_nanos(&self) -> Option<u64> {
         let read = self.buffer.first().or_else(|| self.held.as_ref()?.batches.as_ref());
-        read.and_then(|it| Some(it.iter().next()?.header().time_nanos)).or(self.unsynced_nanos)
+        read.and_then(|it| Some(it.iter().next()?.header().time_nanos)).or(self.unread_nanos)
     }
 
     pub(crate) fn confirmed(&self) -> Confirmed {
@@ -184,18 +215,23 @@ impl Writer {
             update => update?,
         };
         (self.end_seq, self.written_seq) = (update.end_seq, update.written_seq);
+        self.unsynced_records = self.written_seq.get() - self.end_seq.get();
         let next = feed.position().seq().next();
         if update.batches.is_some() || self.written_seq < next {
-            self.unsynced_nanos = None;
-        } else if self.unsynced_nanos.is_none() {
-            self.unsynced_nanos = self.source.consumers.position(next)?.map(|it| it.time_nanos());
+            self.unread_nanos = None;
+        } else if self.unread_nanos.is_none() {
+            self.unread_nanos = self.source.consumers.position(next)?.map(|it| it.time_nanos());
         }
         if *feed.history() != self.history {
             self.held = Some(update);
             return Ok(false);
         }
         self.take(update);
-        Ok(self.read_seq() < self.end_seq)
+        let has_more = self.read_seq() < self.end_seq;
+        // The log aborts if it cannot allocate, so a smaller entry goes out before that happens.
+        self.lacks_memory |=
+            has_more && memory::require(self.buffered_bytes().saturating_mul(4)).is_err();
+        Ok(has_more)
     }
 
     fn take(&mut self, update: Update) {
@@ -222,12 +258,16 @@ impl Writer {
             self.feed.iter_mut().try_for_each(|feed| feed.commit(header.last))?;
         }
         let (started, size) = ((Instant::now(), SystemTime::now()), bytes.len());
-        if self.checked.elapsed() >= CHECK_AFTER {
+        if self.checked.elapsed() >= CHECK_AFTER || self.archive.is_local() {
             self.archive.require_format().await?;
             self.checked = Instant::now();
         }
         if !self.archive.create(&self.archive.path(LOG, header.number), bytes).await? {
             return Err(Error::Fenced);
+        }
+        if self.archive.is_local() {
+            // The write creates missing directories, such as those of a disk that was unmounted.
+            self.archive.require_format().await?;
         }
         let silence = self.heard.0.elapsed().max(self.heard.1.elapsed().unwrap_or(SILENCE));
         let must_list =
@@ -250,15 +290,15 @@ impl Writer {
             // Release the consumer.
             self.feed = None;
             let (feed, begin) = self.source.begin(&self.archive, Some(&self.head), false).await?;
-            (self.end_seq, self.written_seq) = (begin.last.seq(), begin.last.seq());
             (self.feed, self.is_broken, header) = (Some(feed), false, begin);
+            self.measure_backlog()?;
         } else if let Some(update) = self.held.take_if(|_| is_drained) {
             // Invariant 5.
             header.reason = Some(Reason::Resume);
             self.take(update);
         } else {
             header.last = self.buffer.last().map_or(header.last, Batches::last);
-            header.point = self.point.take().or(header.point);
+            (header.point, self.lacks_memory) = (self.point.take().or(header.point), false);
         }
         let feed = self.feed.as_ref().ok_or(Error::Stopped)?;
         header.cuts = feed.cuts();

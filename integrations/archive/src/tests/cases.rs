@@ -1,15 +1,18 @@
 //! Single scenarios: fencing, stores that must be refused, requests, and the archiver's thread.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use object_store::ObjectStoreExt;
+use object_store::local::LocalFileSystem;
 use ringwal::{ConsumerOptions, Log, Seq, SimDisk};
 
 use super::faulty::Faulty;
+use super::sample::{objects, records_of};
 use crate::begin::{Source, successor};
 use crate::store::LOG;
 use crate::writer::Writer;
-use crate::{Error, Reason, Target, entry};
+use crate::{Archive, Error, Reason, Target, entry};
 
 pub(super) fn sim_log() -> Log {
     Log::builder("sim").segment_bytes(2048).open_sim(&SimDisk::new(1)).unwrap()
@@ -120,6 +123,53 @@ async fn a_writer_confirms_nothing_after_its_archive_has_disappeared() {
     log.append("one").unwrap();
     assert!(upload(&mut writer).await.unwrap_err().is_transient());
     assert_eq!(store.state().entries.len(), 1);
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_entry_that_was_written_after_the_archive_disappeared_does_not_revive_it() {
+    let (store, log) = (Faulty::new(0), sim_log());
+    let mut writer = start(&store, &log, "archive").await.unwrap();
+    log.append("one").unwrap();
+    upload(&mut writer).await.unwrap();
+    store.direct().delete(objects(&store, "").await).await.unwrap();
+    log.append("before the next check").unwrap();
+    upload(&mut writer).await.unwrap();
+    tokio::time::advance(Duration::from_secs(1)).await;
+    log.append("after it").unwrap();
+    let errors = [
+        upload(&mut writer).await.unwrap_err(),
+        start(&store, &log, "other").await.unwrap_err(),
+        store.direct().fence().await.unwrap_err(),
+    ];
+    assert!(errors.iter().all(|it| it.to_string().contains("has disappeared")), "{errors:?}");
+    assert_eq!(objects(&store, "").await.len(), 1);
+}
+
+#[tokio::test]
+async fn a_directory_that_is_gone_gets_no_entry_and_is_continued_when_it_returns() {
+    let (root, log) = (tempfile::tempdir().unwrap(), sim_log());
+    let (dir, away) = (root.path().join("a"), root.path().join("away"));
+    let store = LocalFileSystem::new_with_prefix(root.path()).unwrap();
+    let archive = Archive::new(Arc::new(store), "a").retry_for(Duration::ZERO);
+    let source =
+        Source { consumers: log.consumers(), name: "a".into(), limits: ConsumerOptions::new() };
+    let mut writer = Writer::start(archive.clone(), source.clone(), false).await.unwrap();
+    log.append("one").unwrap();
+    std::fs::rename(&dir, &away).unwrap();
+    assert!(upload(&mut writer).await.unwrap_err().is_transient() && !dir.exists());
+    assert_eq!(source.committed().unwrap().unwrap().seq(), Seq::NONE);
+    std::fs::rename(&away, &dir).unwrap();
+    upload(&mut writer).await.unwrap();
+    assert_eq!(records_of(archive.restore()).await.unwrap(), [(1, b"one".to_vec())]);
+}
+
+#[tokio::test]
+async fn a_backlog_counts_as_lag_before_it_is_read() {
+    let (store, log) = (Faulty::new(0), sim_log());
+    let first = log.consumers().position(log.append("one").unwrap()).unwrap().unwrap();
+    let last = log.append("two").unwrap();
+    let writer = start(&store, &log, "archive").await.unwrap();
+    assert_eq!((writer.written_seq, writer.oldest_nanos()), (last, Some(first.time_nanos())));
 }
 
 #[tokio::test]

@@ -9,4 +9,5 @@ mod outages;
 mod packing;
 mod released;
 mod sample;
+mod schedules;
 mod simulation;

@@ -9,7 +9,6 @@ use futures_util::FutureExt;
 use object_store::ObjectStoreExt;
 use object_store::local::LocalFileSystem;
 use ringwal::{Log, Seq};
-use support::rng::Rng;
 
 use super::cases::{sim_log, start, upload};
 use super::faulty::Faulty;
@@ -90,30 +89,6 @@ async fn a_crash_or_another_process_at_any_step_of_packing_loses_nothing() {
     tokio::task::unconstrained(run).await;
 }
 
-#[tokio::test(start_paused = true)]
-async fn random_schedules_of_packing_pruning_and_restoring_lose_nothing() {
-    let number = |name| std::env::var(name).ok().map(|it| it.parse::<u64>().unwrap());
-    let from = number("RINGWAL_SIM_FROM").unwrap_or(0);
-    let it = Sample::new().await;
-    let expected = it.retained();
-    for seed in from..from + number("RINGWAL_SIM_SEEDS").map_or(40, |seeds| seeds / 5) {
-        println!("RINGWAL_SIM_FROM={seed}");
-        let (mut rng, store) = (Rng::new(seed), it.store.fork());
-        let names = ["pack", "pack", "prune", "restore", "verify"];
-        let mut tasks: Vec<_> = names.iter().map(|name| task(name, &store, &expected)).collect();
-        while !tasks.is_empty() {
-            let at = rng.below(tasks.len() as u64) as usize;
-            let mut task = tokio::task::unconstrained(&mut tasks[at]);
-            match (0..rng.pick(&[1, 5, 40])).find_map(|_| (&mut task).now_or_never()) {
-                Some(ended) => drop((ended.unwrap(), tasks.remove(at))),
-                None if rng.percent(2) => drop(tasks.remove(at)),
-                None => {}
-            }
-        }
-        assert_whole(&store, &expected).await;
-    }
-}
-
 #[tokio::test]
 async fn originals_stay_for_an_hour_and_a_prune_deletes_whole_packs() {
     let mut it = Sample::empty().await;
@@ -163,6 +138,21 @@ async fn no_original_is_deleted_for_a_damaged_copy() {
     archive.pack().await.unwrap();
     assert_eq!(objects(&it.store, LOG).await, [1, 4, 5, 6].map(|it| archive.path(LOG, it)));
     assert!(records_of(archive.restore()).await.unwrap() == it.records);
+}
+
+#[tokio::test]
+async fn a_lost_pack_is_made_again_only_if_its_originals_exist() {
+    for is_swept in [false, true] {
+        let mut it = Sample::empty().await;
+        it.add(4).await;
+        it.store.state().ahead_secs += if is_swept { 2 * HOUR_SECS } else { 0 };
+        it.add(1).await;
+        let archive = it.store.archive();
+        archive.pack().await.unwrap();
+        archive.delete([archive.path(PACK, 1)]).await.unwrap();
+        archive.pack().await.unwrap();
+        assert_eq!(objects(&it.store, PACK).await.is_empty(), is_swept);
+    }
 }
 
 #[tokio::test(start_paused = true)]

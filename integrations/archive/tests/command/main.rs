@@ -1,7 +1,10 @@
 //! The `ringwal-archive` command, as a process with an empty environment.
 
+mod api;
 mod bad_input;
+mod copies;
 mod fixture;
+mod interface;
 mod kill;
 mod local;
 mod package;
@@ -11,3 +14,4 @@ mod server;
 mod signals;
 #[cfg(target_os = "linux")]
 mod surroundings;
+mod unsynced;

@@ -46,12 +46,33 @@ fn a_limit_on_memory_or_on_files_gives_an_error_and_leaves_nothing() {
     for (limit, reason) in
         [("-d 30000", "out of memory"), ("-d 90000", "out of memory"), ("-f 1000", "too large")]
     {
-        let script = format!("ulimit {limit} && exec \"$0\" restore \"$1\" new");
-        let mut command = Command::new("sh");
-        command.args(["-c", &script, PROGRAM, &it.url]).current_dir(it.path(""));
-        let output = command.output().unwrap();
-        let said = String::from_utf8_lossy(&output.stderr);
-        assert!(output.status.code() == Some(1) && said.contains(reason), "{limit}: {said}");
+        let (code, said) = limited(&it, limit, "restore \"$1\" new");
+        assert!(code == Some(1) && said.contains(reason), "{limit}: {said}");
         assert_eq!(support::files(&it.path("")), ["archive", "log"]);
     }
+}
+
+#[test]
+fn an_archiver_with_little_memory_makes_smaller_entries_or_gives_an_error() {
+    let it = Fixture::local();
+    let log = Log::open(it.path("log")).unwrap();
+    for _ in 0..20 {
+        log.append(vec![7; 1 << 20]).unwrap();
+    }
+    log.close().unwrap();
+    let run = |limit| limited(&it, limit, "run log \"$1\" --once --retry-for 0");
+    let (code, said) = run("-d 53000");
+    assert!(code == Some(0) || code == Some(1) && said.contains("out of memory"), "{said}");
+    let (code, said) = run("-d 90000");
+    assert_eq!(code, Some(0), "{said}");
+    assert_eq!(it.json("verify URL")["records"], 20);
+}
+
+/// The exit code and the messages of the command under a `ulimit`. `$1` is the archive's URL.
+fn limited(it: &Fixture, limit: &str, line: &str) -> (Option<i32>, String) {
+    let script = format!("ulimit {limit} && exec \"$0\" {line}");
+    let mut command = Command::new("/bin/sh");
+    command.args(["-c", &script, PROGRAM, &it.url]).current_dir(it.path("")).env_clear();
+    let output = command.output().unwrap();
+    (output.status.code(), String::from_utf8_lossy(&output.stderr).into())
 }

@@ -86,7 +86,7 @@ pub(crate) struct RunArgs {
     pub(crate) dir: PathBuf,
     /// The archive. It is created if the prefix is empty.
     pub(crate) url: String,
-    /// Upload the records that are durable now, and exit.
+    /// Upload the records that are written now, and exit. Fails if some do not become durable.
     #[arg(long)]
     pub(crate) once: bool,
     /// How long records are collected for one upload, at most 1h.

@@ -26,13 +26,15 @@ const PATIENCE: Duration = Duration::from_secs(30);
 /// How long a store that has accepted uploads may refuse them. A change of its permissions can
 /// cause that for a moment.
 const REFUSED_MAX: Duration = Duration::from_secs(5);
+/// How long `--once` waits for written records to become durable. By default, that takes a second.
+const UNSYNCED_MAX: Duration = Duration::from_secs(5);
 
 pub(crate) async fn run(args: &Args, run: &RunArgs, signals: &mut Signals) -> Result<(), Failure> {
     let (archive, archiver, end) = signals.cancel(start(args, run)).await?;
     let mut reporter = Reporter::new(args.json, run);
     let status = archiver.status();
     let (url, seq, timeline) = (&run.url, status.archived_seq, status.timeline);
-    let text = format!("archiving to {url} on timeline {timeline}; the archive ends at {seq}");
+    let text = format!("archiving to {url} on timeline {timeline}, after record {seq}");
     reporter.event("started", &text, &status);
     reporter.update(&status);
 
@@ -50,7 +52,10 @@ pub(crate) async fn run(args: &Args, run: &RunArgs, signals: &mut Signals) -> Re
             Ok(closed) => Ok(closed?),
             // Only records that were appended after the start are left.
             Err(_) if end.is_some_and(|end| before.archived_seq >= end) => Ok(before),
-            Err(_) => Err(gave_up(format_args!("gave up after {PATIENCE:?}"))),
+            Err(_) => {
+                let cause = before.failure.map(|it| format!(": {it}")).unwrap_or_default();
+                Err(gave_up(format_args!("gave up after {PATIENCE:?}{cause}")))
+            }
         }
     };
     let status = signals.cancel(closing).await?;
@@ -58,20 +63,33 @@ pub(crate) async fn run(args: &Args, run: &RunArgs, signals: &mut Signals) -> Re
     if is_done && let Err(failure) = signals.cancel(archive.pack()).await {
         output::say(&format!("the next run continues packing: {}", failure.message));
     }
-    let text = format!(
+    let mut text = format!(
         "archived up to record {}; uploaded {}, {}",
         status.archived_seq,
         count(status.entries, "entry"),
         BinaryBytes(status.bytes)
     );
-    output::report(args.json, to_json("closed", &text, &status), &text)
+    if status.lag_records > 0 {
+        text += &format!("; {} not archived yet", count(status.lag_records, "record"));
+    }
+    output::report(args.json, to_json("closed", &text, &status), &text)?;
+    match end {
+        Some(end) if status.archived_seq < end && status.lag_records > 0 => {
+            Err(Failure::failed(format!(
+                "the records after {} are written, but not known to be durable; flush the log and \
+                 run again, or if its writer has crashed, first run `ringwal recover`",
+                status.archived_seq
+            )))
+        }
+        _ => Ok(()),
+    }
 }
 
 fn gave_up(why: impl std::fmt::Display) -> Failure {
     Failure::failed(format!("{why}; the log keeps the remaining records for the next run"))
 }
 
-/// Starts the archiver. With `--once`, also returns the log's last record.
+/// Starts the archiver. With `--once`, also returns the log's last written record.
 async fn start(args: &Args, run: &RunArgs) -> Result<(Archive, Archiver, Option<Seq>), Failure> {
     let location = Location::parse(&run.url)?;
     let consumers = store::consumers(&run.dir, ShardId::new(run.shard))?;
@@ -83,7 +101,7 @@ async fn start(args: &Args, run: &RunArgs) -> Result<(Archive, Archiver, Option<
     let limits = ConsumerOptions::new().lag_bytes_max(run.lag_bytes_max.0).idle_max(run.idle_max.0);
     let interval = if run.once { Duration::ZERO } else { run.interval };
     let archive = location.open(args)?;
-    let builder = archive.archiver(consumers.clone()).name(&run.name).interval(interval);
+    let builder = archive.archiver(consumers).name(&run.name).interval(interval);
     let archiver = builder.limits(limits).take_over(run.take_over).start().await;
     if let (Err(_), Some(dir)) = (&archiver, created) {
         // This fails if the directory is not empty, as it should.
@@ -93,15 +111,12 @@ async fn start(args: &Args, run: &RunArgs) -> Result<(Archive, Archiver, Option<
         return Err(Failure::failed(format!("{error}; a second archive needs its own --name")));
     }
     let archiver = archiver?;
-    if !run.once {
-        return Ok((archive, archiver, None));
-    }
-    let own = consumers.list()?.into_iter().find(|it| it.name == run.name);
-    let end = own.and_then(|it| it.committed?.seq().get().checked_add(it.lag_records));
-    Ok((archive, archiver, Some(Seq::new(end.unwrap_or(u64::MAX)))))
+    let ArchiverStatus { archived_seq, lag_records, .. } = archiver.status();
+    let end = run.once.then(|| Seq::new(archived_seq.get().saturating_add(lag_records)));
+    Ok((archive, archiver, end))
 }
 
-/// Reports until the archiver stops, or has uploaded its backlog up to `end`.
+/// Reports until the archiver stops, or has uploaded what it can of its backlog up to `end`.
 async fn watch(
     archiver: &Archiver,
     end: Option<Seq>,
@@ -131,8 +146,10 @@ async fn watch(
             }
         }
         let Some(end) = end else { continue };
-        // A truncation may have removed `end`. The lag is zero, too, until the log is first read.
-        if status.archived_seq >= end || (status.lag_records == 0 && started.elapsed() >= TICK) {
+        // A truncation may have removed `end`, and a writer that has crashed never syncs it.
+        let is_withheld =
+            status.unsynced_records == status.lag_records && started.elapsed() >= UNSYNCED_MAX;
+        if status.archived_seq >= end || status.lag_records == 0 || is_withheld {
             return Ok(());
         }
         let [done, total] = [status.archived_seq, end].map(|it| it.get().saturating_sub(first));

@@ -119,6 +119,7 @@ fn show(status: &Status, lag: Option<&Lag>, problems: &[String]) -> String {
         format!("timeline:  {number} ({reason}, after record {after}), {range}")
     }));
     lines.push(match lag {
+        Some(lag) if lag.records == 0 => "lag:       0 records".into(),
         Some(lag) => format!("lag:       {}, {:.1?}", count(lag.records, "record"), lag.age),
         None => {
             "lag:       unknown; without --log, a stopped archiver looks like an idle log".into()

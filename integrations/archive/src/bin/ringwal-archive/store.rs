@@ -76,9 +76,15 @@ impl Location {
     pub(crate) fn create(&self) -> Result<Option<&Path>, Failure> {
         let Location::Directory(dir) = self else { return Ok(None) };
         #[cfg(unix)]
-        let created = std::os::unix::fs::DirBuilderExt::mode(&mut fs::DirBuilder::new(), 0o700)
-            .create(dir)
-            .and_then(|()| fs::File::open(dir.join(".."))?.sync_all());
+        let created =
+            std::os::unix::fs::DirBuilderExt::mode(&mut fs::DirBuilder::new(), 0o700).create(dir);
+        #[cfg(unix)]
+        let created = {
+            // Whatever made an existing directory may not have synced its name, but the parent of
+            // such a directory need not be readable.
+            let synced = fs::File::open(dir.join("..")).and_then(|parent| parent.sync_all());
+            created.and(synced)
+        };
         #[cfg(not(unix))]
         let created = fs::create_dir(dir);
         match created {
