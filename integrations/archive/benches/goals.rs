@@ -247,7 +247,7 @@ fn transfers(runtime: &Runtime, server: &Server, mib: usize) {
     }
 }
 
-/// The server behind a proxy that delays every request. A request without a body is one read.
+/// The server, reached through a proxy that delays every request. A request without a body is one read.
 fn delayed(server: &Server) -> Server {
     let (listener, target) = (TcpListener::bind("127.0.0.1:0").unwrap(), server.address);
     let address = listener.local_addr().unwrap();

@@ -27,7 +27,7 @@ const POLL: Duration = Duration::from_millis(100);
 const BACKOFF: (Duration, Duration) = (Duration::from_millis(50), Duration::from_secs(10));
 /// A status check, or a process that was just killed, may have the consumer for a moment.
 const LOCK_TRIES: u32 = 10;
-/// The pause after packing has failed.
+/// How long packing retries a request, and how long it pauses after a failure.
 const PACK_PAUSE: Duration = Duration::from_mins(10);
 /// The most notices that an archiver keeps. It drops later ones.
 const NOTICES_MAX: usize = 1000;
@@ -262,8 +262,9 @@ impl ArchiverBuilder {
 }
 
 /// Packs whenever the number of complete `packs` has grown. No failure affects the uploads.
-async fn keep_packing(archive: Archive, mut packs: watch::Receiver<u64>) {
-    let mut done = 0;
+pub(crate) async fn keep_packing(archive: Archive, mut packs: watch::Receiver<u64>) {
+    // A refusal to delete may look like a passing failure, and must not hold up later packs.
+    let (archive, mut done) = (archive.retry_for(PACK_PAUSE), 0);
     while let Ok(complete) = packs.wait_for(|&complete| complete > done).await.map(|it| *it) {
         match archive.pack().await {
             Ok(()) => done = complete,

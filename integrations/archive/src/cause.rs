@@ -36,7 +36,15 @@ const KINDS: [(bool, &str, &[&str]); 10] = [
         true,
         "check that the credentials are valid, and that they and the bucket's rules allow the \
          request; reading needs the permission to list too",
-        &["code: 401", "code: 403", " AccessDenied", " ExpiredToken", " InvalidToken"],
+        // Azure answers 409 for a blob in a batch of deletes that an immutability policy protects.
+        &[
+            "code: 401",
+            "code: 403",
+            "(code: 409)",
+            " AccessDenied",
+            " ExpiredToken",
+            " InvalidToken",
+        ],
     ),
     (true, "check the bucket's name in the URL, and the endpoint", &["code: 404", NO_BUCKET]),
     (

@@ -74,13 +74,24 @@ impl Drop for Loader {
 
 /// Where to make the log for `dir` if `dir` is vacant but cannot be replaced: a mount point, or a
 /// directory whose parent belongs to another user. The log removes its own `.partial` leftovers.
-pub(crate) fn inside(dir: &Path) -> Option<PathBuf> {
-    let is_spare = |entry: io::Result<fs::DirEntry>| {
-        let name =
-            entry.map(|it| it.file_name().to_string_lossy().into_owned()).unwrap_or_default();
-        name == "lost+found" || name.starts_with(INNER) && name.ends_with(".partial")
-    };
-    fs::read_dir(dir).ok()?.all(is_spare).then(|| dir.join(INNER))
+/// `refusal` is why the log could not be made in `dir` itself.
+pub(crate) fn inside(dir: &Path, refusal: ringwal::Error) -> ringwal::Result<PathBuf> {
+    let other = fs::read_dir(dir).and_then(|entries| {
+        let name = |entry: fs::DirEntry| entry.file_name().to_string_lossy().into_owned();
+        entries
+            .map(|entry| entry.map(name))
+            .find(|it| !it.as_deref().is_ok_and(is_spare))
+            .transpose()
+    });
+    match other {
+        Ok(None) => Ok(dir.join(INNER)),
+        Ok(Some(found)) => Err(ringwal::Error::NotEmpty { path: dir.into(), found }),
+        Err(_) => Err(refusal),
+    }
+}
+
+fn is_spare(name: &str) -> bool {
+    name == "lost+found" || name.starts_with(INNER) && name.ends_with(".partial")
 }
 
 /// Moves a finished log from the place that [`inside`] chose up into `dir`.

@@ -318,7 +318,7 @@ impl Plan {
         };
         let inner = match rebuild(dir.clone()) {
             Ok(log) => return self.write(log, progress).await,
-            Err(error) => destination::inside(&dir).ok_or(error)?,
+            Err(error) => destination::inside(&dir, error)?,
         };
         let report = self.write(rebuild(inner)?, progress).await?;
         destination::move_up(&dir).map(|()| report)

@@ -38,7 +38,9 @@ pub(super) struct State {
     /// The values of `requests` at which a request fails with `failure`.
     pub(super) outage: Range<u64>,
     pub(super) failure: &'static str,
+    /// Whether every delete fails with `refusal`.
     pub(super) forbids_deletes: bool,
+    pub(super) refusal: &'static str,
     /// A download breaks off after this many bytes.
     pub(super) reply_bytes_max: Option<usize>,
     /// The number of entries for which a pack stands.
@@ -78,6 +80,7 @@ impl Faulty {
             outage: 0..0,
             failure: "injected",
             forbids_deletes: false,
+            refusal: "status code: 403 Forbidden",
             reply_bytes_max: None,
             pack_entries: crate::pack::ENTRIES,
             ahead_secs: 0,
@@ -234,8 +237,8 @@ impl ObjectStore for Faulty {
             let this = this.clone();
             async move {
                 this.may_fail().await?;
-                let is_forbidden = this.state().forbids_deletes;
-                if is_forbidden { Err(error("status code: 403 Forbidden")) } else { Ok(path) }
+                let state = this.state();
+                if state.forbids_deletes { Err(error(state.refusal)) } else { Ok(path) }
             }
         });
         self.memory.delete_stream(allowed.boxed())

@@ -82,6 +82,7 @@ async fn the_time_limit_ends_an_outage_and_a_refusal_ends_at_once() {
                 "credentials",
             ),
             ("status code: 403 Forbidden: <Code>InvalidObjectState</Code>", Duration::ZERO, "cold"),
+            ("Bulk delete request failed for key a: Conflict (code: 409)", Duration::ZERO, "rules"),
             ("invalid peer certificate: UnknownIssuer", Duration::ZERO, "SSL_CERT_FILE"),
             ("Operation not permitted (os error 1)", Duration::ZERO, "hard links"),
         ] {

@@ -13,6 +13,7 @@ use ringwal::{Log, Seq};
 use super::cases::{sim_log, start, upload};
 use super::faulty::Faulty;
 use super::sample::{HOUR_SECS, PACK_ENTRIES, Records, Sample, listen, objects, records_of};
+use crate::archiver::keep_packing;
 use crate::pack::{self, Defect};
 use crate::store::{LOG, PACK};
 use crate::{Archive, Error, Result, Target, entry};
@@ -121,6 +122,22 @@ async fn packing_works_where_deletes_are_forbidden_and_says_so_once() {
     assert_eq!(notices().matches("stored twice").count(), 1, "{}", notices());
     assert_eq!(objects(&it.store, LOG).await, entries);
     assert_eq!(objects(&it.store, PACK).await.len(), (entries.len() - 1) / PACK_ENTRIES as usize);
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_unknown_refusal_to_delete_does_not_stop_later_packs() {
+    let mut it = Sample::new().await;
+    it.store.state().forbids_deletes = true;
+    it.store.state().refusal = "the vault is sealed";
+    let (packs, changes) = tokio::sync::watch::channel(1);
+    tokio::spawn(keep_packing(it.store.archive().retry_for(Duration::MAX), changes));
+    for _ in 0..2 {
+        it.add(PACK_ENTRIES).await;
+        packs.send_modify(|packs| *packs += 1);
+        tokio::time::sleep(Duration::from_mins(25)).await;
+        let complete = (it.writer.head.number - 1) / PACK_ENTRIES;
+        assert_eq!(objects(&it.store, PACK).await.len() as u64, complete);
+    }
 }
 
 #[tokio::test]

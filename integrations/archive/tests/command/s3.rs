@@ -2,6 +2,14 @@
 
 use std::io::{BufRead, BufReader, Write};
 use std::net::TcpListener;
+use std::sync::Arc;
+
+use futures_util::{StreamExt, TryStreamExt, stream};
+use ringwal::Log;
+use ringwal_archive::Archive;
+use ringwal_archive::object_store::memory::InMemory;
+use ringwal_archive::object_store::path::Path;
+use ringwal_archive::object_store::{ObjectStore, ObjectStoreExt};
 
 use crate::fixture::{Fixture, records};
 use crate::server::Server;
@@ -22,6 +30,41 @@ fn every_command_works(server: &Server) {
     assert_eq!(it.json("fence URL")["archived_seq"], 10);
     it.json("restore URL new");
     assert_eq!(it.contents("new"), records(1..=10));
+}
+
+async fn listed(store: &dyn ObjectStore, prefix: &str) -> Vec<Path> {
+    store.list(Some(&prefix.into())).map_ok(|it| it.location).try_collect().await.unwrap()
+}
+
+#[tokio::test]
+async fn entries_are_packed_on_s3_and_restored_from_their_pack() {
+    const TEST: &str = "entries_are_packed_on_s3_and_restored_from_their_pack";
+    let Some(server) = Server::find(TEST) else { return };
+    let (it, store, memory) = (Fixture::on(&server), server.client(), Arc::new(InMemory::new()));
+    let log = Log::open(it.path("log")).unwrap();
+    let archiver = Archive::new(memory.clone(), &*it.prefix).archiver(log.consumers());
+    let archiver = archiver.start().await.unwrap();
+    for record in records(1..=1023) {
+        archiver.wait_archived(log.append(record).unwrap()).await.unwrap();
+    }
+    drop((archiver, log));
+    let copy = async |path: Path| {
+        let bytes = memory.get(&path).await.unwrap().bytes().await.unwrap();
+        store.put(&path, bytes.into()).await.unwrap();
+    };
+    stream::iter(listed(&*memory, &it.prefix).await).for_each_concurrent(16, copy).await;
+
+    // The begin entry of this run completes the pack. A sweep would have to wait for an hour.
+    it.json("run log URL --once");
+    let name = |number| Ok(format!("{}/log/{number:020}", it.prefix).into());
+    let originals = stream::iter(Vec::from_iter((2..=1024).map(name))).boxed();
+    store.delete_stream(originals).try_collect::<Vec<_>>().await.unwrap();
+    assert_eq!(it.json("verify URL")["records"], 1023);
+    it.json("restore URL new --to-seq 1000");
+    assert_eq!(it.contents("new"), records(1..=1000));
+    // The command can delete too.
+    it.json("prune URL --keep 1h --execute");
+    assert_eq!(listed(&*store, &format!("{}/clock", it.prefix)).await, []);
 }
 
 #[test]

@@ -24,6 +24,10 @@ fn the_top_of_a_new_file_system_can_hold_an_archive_or_a_restored_log() {
         fs::remove_file(it.path("new").join(name)).unwrap();
     }
     assert!(Log::open(it.path("new")).is_err());
+    // The error names what the crash left, and not the directory that belongs there.
+    fs::create_dir_all(it.path("again/lost+found")).unwrap();
+    fs::create_dir(it.path("again/ringwal-restore")).unwrap();
+    it.refuses(2, "restore URL again", "contains \"ringwal-restore\"");
 }
 
 #[test]
