@@ -27,7 +27,7 @@ const POLL: Duration = Duration::from_millis(100);
 const BACKOFF: (Duration, Duration) = (Duration::from_millis(50), Duration::from_secs(10));
 /// A status check, or a process that was just killed, may have the consumer for a moment.
 const LOCK_TRIES: u32 = 10;
-/// The pause after packing has failed.
+/// How long packing retries a request, and how long it pauses after a failure.
 const PACK_PAUSE: Duration = Duration::from_mins(10);
 /// The most notices that an archiver keeps. It drops later ones.
 const NOTICES_MAX: usize = 1000;
@@ -62,6 +62,8 @@ pub struct ArchiverStatus {
     pub lag_records: u64,
     /// The age of the oldest of those records.
     pub lag: Duration,
+    /// How many of them cannot be uploaded yet, because the log has not shown them to be durable.
+    pub unsynced_records: u64,
     /// The current timeline.
     pub timeline: u64,
     /// The number of entries that this archiver has uploaded since it started.
@@ -260,8 +262,9 @@ impl ArchiverBuilder {
 }
 
 /// Packs whenever the number of complete `packs` has grown. No failure affects the uploads.
-async fn keep_packing(archive: Archive, mut packs: watch::Receiver<u64>) {
-    let mut done = 0;
+pub(crate) async fn keep_packing(archive: Archive, mut packs: watch::Receiver<u64>) {
+    // A refusal to delete may look like a passing failure, and must not hold up later packs.
+    let (archive, mut done) = (archive.retry_for(PACK_PAUSE), 0);
     while let Ok(complete) = packs.wait_for(|&complete| complete > done).await.map(|it| *it) {
         match archive.pack().await {
             Ok(()) => done = complete,
@@ -398,6 +401,7 @@ impl Uploads<'_> {
             status.gaps += u64::from(begins && head.missing_from != Seq::NONE);
             (status.archived_seq, status.timeline) = (head.last.seq(), head.timeline);
             status.lag_records = writer.written_seq.get().saturating_sub(head.last.seq().get());
+            status.unsynced_records = writer.unsynced_records;
             status.notices.append(&mut writer.notices);
             status.notices.truncate(NOTICES_MAX);
             let oldest_nanos = writer.oldest_nanos().or(progress.oldest_nanos);
@@ -449,7 +453,8 @@ impl Archiver {
     }
 
     /// Uploads every record that is durable now, and stops. The call waits for as long as the
-    /// store is unavailable; dropping its future stops the archiver at once.
+    /// store is unavailable; dropping its future stops the archiver at once. The returned status
+    /// counts the records that are left.
     ///
     /// # Errors
     ///
