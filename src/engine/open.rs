@@ -374,7 +374,7 @@ fn lock_and_recover(
     let (identity, mode) = (&options.identity, (Mode::Repair, options.skip));
     let replay = RefCell::new(replay);
     let on_state = &mut |state: &State| replay::emit_checkpoint(&mut **replay.borrow_mut(), state);
-    let sparse_index = SparseIndex::new(options.segment_bytes);
+    let sparse_index = SparseIndex::new(options.segment_bytes, options.index_bytes);
     let mut step = PlaceStep::default();
     let mut end_nanos = 0;
     let on_batch = &mut |batch: RecoveredBatch<'_>| {

@@ -92,6 +92,7 @@ pub(crate) struct LogOptions {
     pub(crate) preallocate: Option<Blocks>,
     pub(crate) shard: ShardId,
     pub(crate) fast_open: bool,
+    pub(crate) index_bytes: usize,
     /// What this open skips, given `fast_open` and the records that it replays.
     pub(crate) skip: Skip,
     pub(crate) policy: RecoveryPolicy,
@@ -115,6 +116,7 @@ impl LogOptions {
         between("queue_depth", self.queue_depth as u64, (1, 128))?;
         between("queue_bytes", self.queue_bytes as u64, (self.batch_bytes as u64, 64 * GIB))?;
         between("record_bytes_max", self.record_bytes_max as u64, (1, RECORD_BYTES_LIMIT))?;
+        between("index_bytes", self.index_bytes as u64, (0, 64 * GIB))?;
         self.stall.validate()?;
         if self.batch_delay > Duration::from_secs(1) {
             return Err(Error::Option {
@@ -210,6 +212,7 @@ impl Builder {
                 preallocate: None,
                 shard: ShardId::SINGLE,
                 fast_open: false,
+                index_bytes: 16 * MIB as usize,
                 skip: Skip::Nothing,
                 policy: RecoveryPolicy::Strict,
                 identity: Identity { kind: Some(Kind::Raw), ..Identity::default() },
@@ -445,6 +448,13 @@ impl Builder {
     #[doc(alias("lazy", "fast_restart"))]
     pub fn fast_open(mut self, fast: bool) -> Builder {
         self.options.fast_open = fast;
+        self
+    }
+
+    /// The memory limit of the index that [`Log::get`] fills, 0 to 64 GiB; 16 MiB by default. A log
+    /// that never calls `get` uses none of it. See [Reads](crate::manual::tuning#reads).
+    pub fn index_bytes(mut self, bytes: usize) -> Builder {
+        self.options.index_bytes = bytes;
         self
     }
 

@@ -105,9 +105,9 @@ impl RecordRef {
 /// A record that was read and verified.
 ///
 /// A record and its clones share the buffer that the record was read into, and keep it alive. The
-/// buffer is 1 MiB (less at the end of a segment) plus the batch that spans its start, and up to
-/// twice that after large batches. To keep a few records out of many, call
-/// [`into_data`](Self::into_data). A record read by its position has its own buffer.
+/// buffer is up to 1 MiB plus the batch that spans its start, and up to twice that after large
+/// batches. To keep a few records out of many, call [`into_data`](Self::into_data). A record read
+/// by its position or its number has its own buffer.
 ///
 /// ```
 /// let dir = tempfile::tempdir()?;
@@ -126,11 +126,13 @@ pub struct Record {
 
 impl Record {
     /// The sequence number.
+    #[inline]
     pub fn seq(&self) -> Seq {
         self.record_ref.seq
     }
 
     /// The payload.
+    #[inline]
     pub fn data(&self) -> &[u8] {
         &self.data
     }

@@ -11,11 +11,12 @@ mod heads;
 mod place;
 
 use super::{DIGEST_AT, DIGEST_SIZE, HEADER_SIZE, RECORD_HEAD_SIZE, RecordHead, VERSION};
+use crate::crc;
 pub use crate::format::batch::error::BatchError;
 pub use crate::format::batch::header::BatchHeader;
-pub(crate) use crate::format::batch::heads::HeadDigest;
 pub use crate::format::batch::heads::digest;
-use crate::format::batch::heads::{Heads, is_filled};
+pub(crate) use crate::format::batch::heads::{HeadDigest, Heads, LONG_RUN_BYTES};
+use crate::format::batch::heads::{digest_of_payload, is_filled};
 pub use crate::format::batch::place::Place;
 pub(crate) use crate::format::batch::place::{PlaceKey, log_of};
 use crate::mutation::mutated;
@@ -111,15 +112,8 @@ pub(super) fn decode_keyed(
         return Err(BatchError::Short { needed });
     }
     let payload = &bytes[HEADER_SIZE..to_index(needed)];
-    let mut digest = HeadDigest::new(key, &bytes[..DIGEST_AT]);
-    let mut walk = Heads::new(payload, header.records);
-    for (head, _) in &mut walk {
-        digest.push(&head);
-    }
-    if !walk.is_exact() {
-        return Err(BatchError::Length);
-    }
-    if digest.finish() != stated {
+    let digest = digest_of_payload(key, &bytes[..DIGEST_AT], Heads::new(payload, header.records));
+    if digest.ok_or(BatchError::Length)? != stated {
         return Err(BatchError::Digest);
     }
     check_records(&header, payload)?;
@@ -138,12 +132,12 @@ pub(crate) fn decode_digested(bytes: &[u8], header: &BatchHeader) -> Result<(), 
 }
 
 fn check_records(header: &BatchHeader, payload: &[u8]) -> Result<(), BatchError> {
-    for (index, (head, body)) in (0..).zip(Heads::new(payload, header.records)) {
-        if !RecordHead::from_bytes(head).matches(body) {
-            return Err(BatchError::Record { index });
-        }
+    let records = Heads::new(payload, header.records);
+    match crc::first_mismatch(records.map(|(head, body)| (RecordHead::from_bytes(head).crc, body)))
+    {
+        Some(index) if !mutated("skip_record_crc") => Err(BatchError::Record { index }),
+        _ => Ok(()),
     }
-    Ok(())
 }
 
 /// A fully verified batch.
@@ -172,6 +166,11 @@ impl<'a> VerifiedBatch<'a> {
     /// The header.
     pub fn header(&self) -> &BatchHeader {
         &self.header
+    }
+
+    /// The records with their headers.
+    pub(crate) fn payload(&self) -> &'a [u8] {
+        self.payload
     }
 
     /// The records, in order.
@@ -226,10 +225,12 @@ impl Walk {
     }
 
     /// The next record of the batch whose frame begins with `frame`.
+    #[inline]
     pub(crate) fn next<'a>(&mut self, frame: &'a [u8]) -> Option<RecordView<'a>> {
         self.next_in(frame.get(HEADER_SIZE..)?)
     }
 
+    #[inline]
     fn next_in<'a>(&mut self, payload: &'a [u8]) -> Option<RecordView<'a>> {
         let mut heads = Heads { payload, at: self.at, left: self.left };
         let (_, bytes) = heads.next()?;

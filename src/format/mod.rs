@@ -94,7 +94,9 @@ pub(crate) use {
     state::{SLOT_DISTANCE, STATE_BYTES, slot_of, state_file},
 };
 
-pub(crate) use batch::{HeadDigest, PlaceKey, Walk, append_stand_alone, decode_digested, log_of};
+pub(crate) use batch::{
+    HeadDigest, Heads, LONG_RUN_BYTES, PlaceKey, Walk, append_stand_alone, decode_digested, log_of,
+};
 pub(crate) use cursor::{
     CURSOR_BYTES, CURSOR_SLOT_BYTES, CURSOR_SLOT_DISTANCE, CURSOR_VERSION, Cursor, CursorError,
     Role, Trail,

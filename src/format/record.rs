@@ -2,7 +2,7 @@
 //!
 //! The CRC also covers the length, so a record can be read and verified alone.
 
-use super::{RECORD_HEAD_SIZE, u32_at};
+use super::RECORD_HEAD_SIZE;
 use crate::crc;
 use crate::mutation::mutated;
 
@@ -49,8 +49,10 @@ impl RecordHead {
     }
 
     /// Decodes a header.
+    #[inline]
     pub fn from_bytes(bytes: [u8; RECORD_HEAD_SIZE]) -> RecordHead {
-        RecordHead { len: u32_at(&bytes, 0), crc: u32_at(&bytes, 4) }
+        let both = u64::from_le_bytes(bytes);
+        RecordHead { len: both as u32, crc: (both >> 32) as u32 }
     }
 
     /// Whether length and checksum match these bytes.

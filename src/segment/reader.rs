@@ -27,9 +27,9 @@ use std::sync::Arc;
 use crate::error::Result;
 use crate::format::v1::{self, decode_either, is_v1, parse_either};
 use crate::format::{
-    BatchError, BatchHeader, CutHistory, DIGEST_AT, DIGEST_SIZE, HEADER_SIZE, HeadDigest, Place,
-    PlaceKey, RECORD_HEAD_SIZE, RecordHead, Records, State, VERSION, VERSION_AT, VerifiedBatch,
-    decode_digested, log_of,
+    BatchError, BatchHeader, CutHistory, DIGEST_AT, DIGEST_SIZE, HEADER_SIZE, HeadDigest,
+    LONG_RUN_BYTES, Place, PlaceKey, RECORD_HEAD_SIZE, RecordHead, Records, State, VERSION,
+    VERSION_AT, VerifiedBatch, decode_digested, log_of,
 };
 use crate::io::StorageFile;
 use crate::mutation::mutated;
@@ -40,6 +40,9 @@ pub(crate) use search::{Candidate, Search};
 /// A scan skips holes only if at least this much of the file remains. Less takes under a second to
 /// read.
 const HOLES_FROM_BYTES: u64 = 256 << 20;
+
+/// A reader reads a batch of this size by itself.
+const LARGE_BATCH_BYTES: usize = 64 << 10;
 
 /// Comparing with this block is several times faster than testing each byte.
 static BLANK: [u8; 4096] = [0; 4096];
@@ -84,6 +87,8 @@ pub(crate) struct SegmentScanner {
     expected_seq: u64,
     /// After this many zeros, the rest of the file is assumed to be blank.
     blank_bytes: u64,
+    /// For a reader, the size of the next read; `None` to read whole windows.
+    read_bytes: Option<usize>,
     window: Window,
 }
 
@@ -124,6 +129,11 @@ impl<'a> ScannedBatch<'a> {
     /// The offset of the frame in the file.
     pub(crate) fn offset(&self) -> u64 {
         self.offset
+    }
+
+    /// The records with their headers.
+    pub(crate) fn payload(&self) -> &'a [u8] {
+        self.batch.payload()
     }
 
     /// The records, in order.
@@ -194,6 +204,7 @@ impl SegmentScanner {
             offset: 0,
             expected_seq: first_seq,
             blank_bytes: u64::MAX,
+            read_bytes: None,
             window: Window::default(),
         })
     }
@@ -218,6 +229,12 @@ impl SegmentScanner {
     /// Stops reading after `blank_bytes` of zeros, and treats the rest of the file as blank.
     pub(crate) fn looking_ahead(self, blank_bytes: u64) -> SegmentScanner {
         SegmentScanner { blank_bytes, ..self }
+    }
+
+    /// Fits the reads to the batches, for a file in the page cache: they start at `first_bytes` and
+    /// double, and the read of a large batch ends with the next header.
+    pub(crate) fn reading_by_batch(self, first_bytes: usize) -> SegmentScanner {
+        SegmentScanner { read_bytes: Some(first_bytes), ..self }
     }
 
     /// Whether `salt` can belong to this segment, and not to a removed one with the same name.
@@ -276,11 +293,13 @@ impl SegmentScanner {
     }
 
     /// The bytes in memory from `at` on. The current batch stays in memory until the next call.
+    #[inline]
     pub(crate) fn after(&self, at: u64) -> &[u8] {
         self.window.after(at)
     }
 
     /// A slice of `len` bytes at `at`, which keeps them in memory.
+    #[inline]
     pub(crate) fn slice(&self, at: u64, len: usize) -> Option<Slice> {
         self.window.slice(at, len)
     }
@@ -413,7 +432,14 @@ impl SegmentScanner {
             self.load(at, len)?;
             return Ok(decode_digested(self.window.after(at), &header).map(|()| header));
         }
-        self.load(at, len)?;
+        if self.read_bytes.is_some() && len >= LARGE_BATCH_BYTES {
+            // A whole window would end in the middle of the next batch, whose first part would then
+            // have to be moved. It would also push this batch out of the processor's cache.
+            let with_next_header = left.min(header.frame_bytes() + HEADER_SIZE as u64);
+            self.window.load(&*self.file, at, len, with_next_header)?;
+        } else {
+            self.load(at, len)?;
+        }
         let bytes = self.window.after(at);
         let place = self.place();
         let found = decode_either(&bytes[..bytes.len().min(len)], Some(&place));
@@ -463,7 +489,7 @@ impl SegmentScanner {
             Ok(key) => key,
             Err(error) => return Ok(Err(error)),
         };
-        let mut digest = HeadDigest::new(key, &bytes[..DIGEST_AT]);
+        let mut digest = HeadDigest::<LONG_RUN_BYTES>::new(key, &bytes[..DIGEST_AT]);
         let end = at + header.end_bytes();
         let mut head_at = at + HEADER_SIZE as u64;
         for _ in 0..header.records {
@@ -483,7 +509,11 @@ impl SegmentScanner {
     }
 
     fn load(&mut self, at: u64, len: usize) -> Result<()> {
-        let left = self.file_bytes.saturating_sub(at);
+        let (mut left, held) = (self.file_bytes.saturating_sub(at), self.window.after(at).len());
+        if let Some(read_bytes) = self.read_bytes.as_mut().filter(|_| held < len) {
+            left = left.min((held + *read_bytes) as u64);
+            *read_bytes = WINDOW_BYTES.min(2 * *read_bytes);
+        }
         self.window.load(&*self.file, at, len, left)
     }
 

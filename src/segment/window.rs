@@ -6,7 +6,7 @@
 //! ```
 //!
 //! 1. If a batch crosses the end of the window, its bytes move to the front, and the next chunk is
-//!    read after them. So a scan reads every byte once, in chunks of [`WINDOW_BYTES`].
+//!    read after them. So a scan reads every byte once, in chunks of up to [`WINDOW_BYTES`].
 //! 2. A slice shares the window's buffer, which is then immutable. While a slice is alive, the
 //!    window allocates a new buffer for the next chunk; otherwise it reuses its own. So a scan
 //!    whose slices are dropped does not allocate.
@@ -22,7 +22,7 @@ use std::sync::Arc;
 use crate::error::Result;
 use crate::io::StorageFile;
 
-/// The size of one read.
+/// The size of one read, unless a batch is larger.
 pub(crate) const WINDOW_BYTES: usize = 1 << 20;
 
 /// A part of a file in memory.
@@ -35,7 +35,7 @@ pub(crate) struct Window {
 
 impl Window {
     /// Makes the window hold `len` bytes from `at` on, or fewer if the file ends. `left` is the
-    /// number of bytes from `at` to the end of the file.
+    /// most that it should hold from `at` on, such as the rest of the file.
     pub(crate) fn load(
         &mut self,
         file: &dyn StorageFile,
@@ -82,12 +82,14 @@ impl Window {
     }
 
     /// The bytes in the window from `at` on.
+    #[inline]
     pub(crate) fn after(&self, at: u64) -> &[u8] {
         let skip = at.checked_sub(self.start).and_then(|skip| usize::try_from(skip).ok());
         skip.and_then(|skip| self.bytes.get(skip..)).unwrap_or(&[])
     }
 
     /// A shared slice of the `len` bytes at `at`, if the window holds them.
+    #[inline]
     pub(crate) fn slice(&self, at: u64, len: usize) -> Option<Slice> {
         let at = usize::try_from(at.checked_sub(self.start)?).ok()?;
         let is_held = at.checked_add(len).is_some_and(|end| end <= self.bytes.len());
@@ -146,6 +148,7 @@ impl Slice {
 impl Deref for Slice {
     type Target = [u8];
 
+    #[inline]
     fn deref(&self) -> &[u8] {
         &self.bytes[self.at..self.at + self.len]
     }

@@ -9,6 +9,7 @@ mod consumers;
 mod damage_reports;
 mod edge_cases;
 mod fast_open;
+mod get;
 mod idle_watermark;
 mod kind;
 mod model;

@@ -33,12 +33,17 @@ const FILES_MAX: usize = 64;
 /// A longer read first checks the length of the file.
 const LONG_BYTES: u64 = 1 << 20;
 
+/// Bytes, and the segment and the file that they are from.
+type Read = (Vec<u8>, SegmentInfo, Option<Arc<dyn StorageFile>>);
+
 /// The open segments, by their first record.
 pub(crate) struct FileCache {
     pub(crate) storage: Arc<dyn Storage>,
     pub(crate) origin: Origin,
     /// Recovery did not read the segments before this record.
     unverified_before: Seq,
+    /// The first segment may start with records before this one, which `state` marks as truncated.
+    pub(crate) truncated_before: Seq,
     shard: ShardId,
     open: RwLock<Vec<(Seq, Arc<dyn StorageFile>)>>,
     /// The number of calls to `retain`, to detect a truncation during an open.
@@ -49,12 +54,14 @@ impl FileCache {
     /// An empty cache: it opens segments on demand, and keeps the last [`FILES_MAX`].
     pub(crate) fn new(storage: Arc<dyn Storage>, shard: ShardId, origin: Origin) -> FileCache {
         let (open, releases) = (RwLock::default(), AtomicU64::new(0));
-        FileCache { storage, origin, unverified_before: Seq::NONE, shard, open, releases }
+        let (unverified_before, truncated_before) = (Seq::NONE, Seq::NONE);
+        FileCache { storage, origin, unverified_before, truncated_before, shard, open, releases }
     }
 
-    /// Notes which segments `recovery` skipped.
+    /// Notes which segments `recovery` skipped, and where the log begins.
     pub(crate) fn after(self, recovery: &Recovery) -> FileCache {
-        FileCache { unverified_before: recovery.unverified_before.unwrap_or(Seq::NONE), ..self }
+        let unverified_before = recovery.unverified_before.unwrap_or(Seq::NONE);
+        FileCache { unverified_before, truncated_before: recovery.first_seq, ..self }
     }
 
     /// The sealed segment that should contain `seq`, if recovery skipped it.
@@ -157,8 +164,9 @@ impl FileCache {
         read_bytes(&*file, offset, u64::from(record_ref.bytes))
     }
 
-    /// Reads and verifies one record of `segments`.
-    pub(crate) fn read(&self, segments: &Segments, record_ref: RecordRef) -> Result<Record> {
+    /// Reads the bytes at a position, from the record header on, and checks that its record is
+    /// still live. It does not verify them.
+    pub(crate) fn read_live(&self, segments: &Segments, record_ref: RecordRef) -> Result<Read> {
         let seq = record_ref.seq;
         let gone = || Error::Truncated { seq, first_seq: segments.first_seq() };
         let mark = segments.mark();
@@ -198,7 +206,13 @@ impl FileCache {
         if !is_still_live {
             return Err(gone());
         }
-        let data = read?;
+        Ok((read?, segment, file))
+    }
+
+    /// Reads and verifies one record of `segments`.
+    pub(crate) fn read(&self, segments: &Segments, record_ref: RecordRef) -> Result<Record> {
+        let seq = record_ref.seq;
+        let (data, segment, file) = self.read_live(segments, record_ref)?;
         if is_record(&data, record_ref.bytes) {
             let data = Slice::after(data, RECORD_HEAD_SIZE);
             return Ok(Record { data, record_ref, time_nanos: 0 });

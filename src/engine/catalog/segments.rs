@@ -4,7 +4,6 @@ use std::sync::Arc;
 
 use crate::engine::catalog::state_watch::{StateWatch, Truncation};
 use crate::engine::commit::committer::Shared;
-use crate::engine::commit::sparse_index::BatchPlace;
 use crate::engine::commit::truncations::CutMark;
 use crate::engine::recovery::SegmentInfo;
 use crate::error::Result;
@@ -47,6 +46,7 @@ impl Segments {
     }
 
     /// The last record that survives all tail truncations since `mark`.
+    #[inline]
     pub(crate) fn left_since(&self, mark: CutMark) -> Seq {
         let left = match self {
             Segments::Fixed(..) => None,
@@ -79,14 +79,6 @@ impl Segments {
         match self {
             Segments::Fixed(_, Some(watch)) => watch.state().ok().map(|(state, _)| state),
             _ => None,
-        }
-    }
-
-    /// The batch in `segment` from which to scan for `seq`, if it is indexed.
-    pub(crate) fn place(&self, segment: Seq, seq: Seq) -> Option<BatchPlace> {
-        match self {
-            Segments::Fixed(..) => None,
-            Segments::Live(shared) => shared.sparse_index.before(segment.get(), seq.get()),
         }
     }
 

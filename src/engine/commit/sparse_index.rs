@@ -1,23 +1,30 @@
-//! A sparse index of batch offsets, so that a reader can start in the middle of a segment.
+//! A sparse index from sequence numbers to offsets, in two levels.
 //!
 //! ```text
 //! segment  |b|b|b|b|b|b|b|b|b|b|b|b|b|b|b|b|..
-//! entries          ^         ^         ^          one every `step` bytes
+//! entries          ^         ^         ^          one every `step` bytes, to start a reader
+//! details              ^^      ^                  the batches that `get` has read
 //! ```
 //!
-//! 1. Recovery indexes the batches that it scans, and the committer those that it writes. Readers
-//!    look up only durable records, so the batch that they find is durable too.
-//! 2. An entry is only a hint. The batch there is verified like any other, and must have the
-//!    entry's sequence number and the segment's salt.
-//! 3. A tail truncation removes its entries before the next record is numbered.
-//! 4. Memory is bounded: when the index is full, every other entry is dropped and the step doubles.
+//! 1. Recovery adds entries for the batches that it scans, and the committer for those that it
+//!    writes. Only `get` adds details, so a log that never calls it has none.
+//! 2. Both are only hints. The batch at an entry is verified like any other, and must have the
+//!    entry's sequence number and the segment's salt. A detail has its own checksums (`runs`).
+//! 3. A tail truncation removes its entries and details before the next record is numbered.
+//! 4. Memory is bounded: when a level is full, every other item is dropped and its step doubles.
 //!
-//! Threading: any thread. The lock is a leaf.
+//! Threading: any thread. Each level has its own lock, so that the committer never waits while the
+//! details are thinned. Only the lock of the list of cuts is taken under one.
+
+mod details;
+mod runs;
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
+use crate::engine::commit::sparse_index::details::Details;
+pub(crate) use crate::engine::commit::sparse_index::details::{Detail, Located};
 use crate::mutation::mutated;
-use crate::sync::plain::Mutex;
+use crate::sync::plain::{Mutex, RwLock};
 
 /// 128 KiB of entries.
 const ENTRIES_MAX: usize = 4096;
@@ -42,12 +49,15 @@ pub(crate) struct BatchPlace {
 pub(crate) struct SparseIndex {
     step: AtomicU64,
     entries: Mutex<Vec<BatchPlace>>,
+    details: RwLock<Details>,
 }
 
 impl SparseIndex {
-    pub(crate) fn new(segment_bytes: u64) -> SparseIndex {
+    /// An empty index, whose details may use `details_bytes` of memory.
+    pub(crate) fn new(segment_bytes: u64, details_bytes: usize) -> SparseIndex {
         let step = (segment_bytes / ENTRIES_PER_SEGMENT).clamp(STEP_BYTES_MIN, STEP_BYTES_MAX);
-        SparseIndex { step: AtomicU64::new(step), entries: Mutex::default() }
+        let details = RwLock::new(Details::new(details_bytes));
+        SparseIndex { step: AtomicU64::new(step), entries: Mutex::default(), details }
     }
 
     /// The minimum distance between two entries, in bytes.
@@ -70,23 +80,65 @@ impl SparseIndex {
         }
     }
 
-    /// The last entry of `segment` that starts at or before `seq`.
+    /// The last known batch of `segment` that starts at or before `seq`.
     pub(crate) fn before(&self, segment: u64, seq: u64) -> Option<BatchPlace> {
+        let places = [self.entry_before(seq), self.detail_before(seq)].into_iter().flatten();
+        places.filter(|place| place.segment == segment).max_by_key(|place| place.first_seq)
+    }
+
+    fn entry_before(&self, seq: u64) -> Option<BatchPlace> {
         let entries = self.entries.lock();
         let at = entries.partition_point(|place| place.first_seq <= seq).checked_sub(1)?;
-        Some(entries[at]).filter(|place| place.segment == segment)
+        Some(entries[at])
+    }
+
+    fn detail_before(&self, seq: u64) -> Option<BatchPlace> {
+        let details = self.details.read();
+        let &Detail { first_seq, last_seq, segment, offset, end, salt, .. } =
+            details.before(seq)?;
+        let (first_seq, offset) =
+            if seq <= last_seq { (first_seq, offset) } else { (last_seq + 1, end) };
+        Some(BatchPlace { first_seq, segment, offset, salt })
+    }
+
+    /// Where record `seq` is, if the details have its batch.
+    pub(crate) fn locate(&self, seq: u64) -> Option<Located> {
+        self.details.read().before(seq)?.locate(seq)
+    }
+
+    /// The length of the runs in a new detail.
+    pub(crate) fn run_bytes(&self) -> usize {
+        self.details.read().run_bytes
+    }
+
+    /// Adds a detail, unless a cut has removed one of its records. `left` returns the last record
+    /// that survives the cuts since before the batch was read.
+    pub(crate) fn add(&self, detail: Detail, left: impl FnOnce() -> u64) {
+        // A cut is counted before it calls `forget_after`. So under the lock, either `left` knows
+        // of the cut, or `forget_after` is still to come.
+        let mut details = self.details.write();
+        if detail.last_seq <= left() {
+            details.insert(detail);
+        }
+    }
+
+    #[cfg(test)]
+    pub(crate) fn details_bytes(&self) -> usize {
+        self.details.read().bytes
     }
 
     /// Removes the entries of records after `seq`.
     pub(crate) fn forget_after(&self, seq: u64) {
         if !mutated("remember_places_after_a_cut") {
             self.entries.lock().retain(|place| place.first_seq <= seq);
+            self.details.write().retain(|detail| detail.last_seq <= seq);
         }
     }
 
     /// Removes the entries of segments before the one that starts at `first_seq`.
     pub(crate) fn forget_before(&self, first_seq: u64) {
         self.entries.lock().retain(|place| place.segment >= first_seq);
+        self.details.write().retain(|detail| detail.segment >= first_seq);
     }
 }
 
@@ -125,7 +177,7 @@ mod tests {
 
     #[test]
     fn a_record_is_found_from_a_batch_of_its_segment_at_most_a_step_away() {
-        let (sparse_index, mut step) = (SparseIndex::new(1 << 17), PlaceStep::default());
+        let (sparse_index, mut step) = (SparseIndex::new(1 << 17, 0), PlaceStep::default());
         assert_eq!(sparse_index.step(), 1024);
         see(&sparse_index, &mut step, 1, 256);
         see(&sparse_index, &mut step, 257, 256);
@@ -143,7 +195,7 @@ mod tests {
 
     #[test]
     fn memory_is_bounded_however_long_the_log_is() {
-        let (sparse_index, mut step) = (SparseIndex::new(128), PlaceStep::default());
+        let (sparse_index, mut step) = (SparseIndex::new(128, 0), PlaceStep::default());
         see(&sparse_index, &mut step, 1, 100_000);
         assert!(sparse_index.entries.lock().len() <= ENTRIES_MAX);
         for seq in (1..=100_000).step_by(997) {

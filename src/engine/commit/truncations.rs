@@ -83,10 +83,16 @@ impl Truncations {
     }
 
     /// The last record that survived all cuts since `mark`; `None` if there were none.
+    #[inline]
     pub(crate) fn left_since(&self, mark: CutMark) -> Option<u64> {
         if self.count.load(Ordering::Acquire) == mark.count {
             return mark.limit;
         }
+        self.lowest_since(mark)
+    }
+
+    #[cold]
+    fn lowest_since(&self, mark: CutMark) -> Option<u64> {
         let list = self.list();
         let since = list.cuts.iter().find(|(count, _)| *count > mark.count).map(|&(_, left)| left);
         since.into_iter().chain(mark.limit).min()

@@ -1,12 +1,14 @@
 //! Reads records from disk while the log is appended to and truncated.
 //!
 //! - `reader`, `missing`: the record iterator, and its errors for missing records.
+//! - `get`: reads one record by its sequence number.
 //! - `replay`: callbacks during recovery; opening a log read-only.
 //! - `tail/`: follows a log of this process or of another one.
 //! - `appended`: reads a record that may not be written yet.
 //! - `slot`: a record's position in 20 bytes.
 
 mod appended;
+mod get;
 mod missing;
 pub(crate) mod reader;
 pub(crate) mod replay;

@@ -22,15 +22,17 @@ use crate::engine::append::At;
 use crate::engine::catalog::file_cache::FileCache;
 use crate::engine::catalog::segments::Segments;
 use crate::engine::catalog::state_watch::{StateWatch, Truncation};
+use crate::engine::commit::sparse_index::SparseIndex;
 use crate::engine::commit::truncations::CutMark;
-use crate::engine::options::Durability;
+use crate::engine::options::{Durability, LogOptions};
 use crate::engine::record::{CutEpoch, Record, RecordRef};
 use crate::engine::recovery::{Recovered, Recovery, Verdict};
 use crate::error::{Corruption, Error, Result};
 use crate::format::{RECORD_HEAD_SIZE, Walk};
 use crate::mutation::mutated;
 use crate::segment::name::segment_filename;
-use crate::segment::reader::{Scan, SegmentScanner};
+use crate::segment::reader::{Scan, ScannedBatch, SegmentScanner};
+use crate::segment::window::WINDOW_BYTES;
 use crate::seq::Seq;
 use crate::shard::ShardId;
 
@@ -39,7 +41,7 @@ use crate::shard::ShardId;
 /// If the log was opened read-only and is damaged, the last item is the [`Error::Corrupt`] that
 /// [`recovery`](Reader::recovery) reports, so a caller that reads to the end cannot miss it.
 ///
-/// The reader buffers 1 MiB of the log, plus the batch that spans the start of that range. It
+/// The reader buffers up to 1 MiB of the log, plus the batch that spans the start of that range. It
 /// reuses the buffer once all records in it are dropped; see [`Record`] if you keep records.
 ///
 /// ```
@@ -67,6 +69,10 @@ pub struct Reader {
     current: Option<CurrentSegment>,
     failed: bool,
     recovery: Option<Box<Recovery>>,
+    /// The index of a read-only log. An open log has its own.
+    own_index: Option<Arc<SparseIndex>>,
+    /// The size of the first read in a segment.
+    first_read_bytes: usize,
 }
 
 /// The segment being read.
@@ -90,7 +96,7 @@ impl Reader {
     /// A reader over a log that is not open, or open in another process.
     pub(crate) fn of_segments(
         files: FileCache,
-        shard: ShardId,
+        options: &LogOptions,
         watch: Option<Arc<StateWatch>>,
         recovered: Recovered,
     ) -> Reader {
@@ -100,8 +106,14 @@ impl Reader {
         let next = segments.first().map_or(end.next(), |first| first.first_seq.max(first_seq));
         let segments = Segments::Fixed(segments.into(), watch);
         let recovery = Some(Box::new(recovery));
-        let mark = CutMark::default();
-        Reader { recovery, ..Reader::new(Arc::new(files), shard, segments, next, end, mark) }
+        let (mark, shard) = (CutMark::default(), options.shard);
+        let own_index =
+            Some(Arc::new(SparseIndex::new(options.segment_bytes, options.index_bytes)));
+        Reader {
+            recovery,
+            own_index,
+            ..Reader::new(Arc::new(files), shard, segments, next, end, mark)
+        }
     }
 
     pub(super) fn new(
@@ -125,6 +137,22 @@ impl Reader {
             current,
             failed,
             recovery,
+            own_index: None,
+            first_read_bytes: WINDOW_BYTES,
+        }
+    }
+
+    /// Another reader of the same records, which starts at `seq`.
+    pub(super) fn fork(&self, seq: Seq, first_read_bytes: usize) -> Reader {
+        let (files, segments) = (Arc::clone(&self.files), self.segments.clone());
+        let reader = Reader::new(files, self.shard, segments, seq, self.end, self.mark);
+        Reader { own_index: self.own_index.clone(), first_read_bytes, ..reader }
+    }
+
+    pub(super) fn index(&self) -> Option<&SparseIndex> {
+        match &self.segments {
+            Segments::Fixed(..) => self.own_index.as_deref(),
+            Segments::Live(shared) => Some(&shared.sparse_index),
         }
     }
 
@@ -196,30 +224,56 @@ impl Reader {
         valid.min(batch.walk.left().into()) as usize
     }
 
-    /// The next record, if the current batch has it.
+    /// The next record, if the current batch has it and no cut has removed it.
+    #[inline]
     fn next_of_batch(&mut self) -> Option<Record> {
-        let current = self.current.as_mut()?;
-        let CurrentBatch { offset, time_nanos, epoch, walk } = current.batch.as_mut()?;
-        let until = current.last_seq.min(self.end);
-        while let Some(view) = walk.next(current.scanner.after(*offset)) {
-            let seq = Seq::new(view.seq);
-            if seq < self.next || seq > until {
-                continue;
-            }
-            debug_assert_eq!(seq, self.next, "records come in order");
-            let (offset, bytes) = (*offset + u64::from(view.offset), view.bytes.len());
-            let data = current.scanner.slice(offset + RECORD_HEAD_SIZE as u64, bytes)?;
-            let (segment, bytes) = (current.segment, bytes as u32);
-            self.next = seq.next();
-            let record_ref = RecordRef { seq, segment, offset, bytes, epoch: *epoch };
-            return Some(Record { data, record_ref, time_nanos: *time_nanos });
+        let CurrentSegment { segment, last_seq, scanner, batch } = self.current.as_mut()?;
+        let CurrentBatch { offset, time_nanos, epoch, walk } = batch.as_mut()?;
+        // The batch was read before this check, and a cut is registered before it changes any file.
+        let left = self.segments.left_since(self.mark).min(self.left_elsewhere);
+        let seq = self.next;
+        if seq > self.end.min(*last_seq) || seq > left && !mutated("read_over_a_cut") {
+            return None;
         }
-        current.batch = None;
-        None
+        let frame = scanner.after(*offset);
+        let view = std::iter::from_fn(|| walk.next(frame)).find(|view| view.seq >= seq.get())?;
+        debug_assert_eq!(view.seq, seq.get(), "records come in order");
+        let (offset, bytes) = (*offset + u64::from(view.offset), view.bytes.len());
+        let data = scanner.slice(offset + RECORD_HEAD_SIZE as u64, bytes)?;
+        self.next = seq.next();
+        let (segment, bytes) = (*segment, bytes as u32);
+        let record_ref = RecordRef { seq, segment, offset, bytes, epoch: *epoch };
+        Some(Record { data, record_ref, time_nanos: *time_nanos })
+    }
+
+    /// Loads another batch. Returns false at the end.
+    #[inline(never)]
+    fn advance(&mut self) -> Result<bool> {
+        if self.failed {
+            return Ok(false);
+        }
+        let result = if self.next > self.end {
+            self.damage().map_or(Ok(false), Err)
+        } else if self.left_in_batch() > 0 {
+            // Only a cut stops a reader inside a batch. Asking again would not do: a cut can be
+            // cancelled, and loading the next batch would then skip the rest of this one.
+            Err(self.truncated())
+        } else {
+            self.load(|_, _| ()).map(|()| true)
+        };
+        if !matches!(result, Ok(true)) {
+            (self.failed, self.current) = (true, None);
+        }
+        result
     }
 
     /// Loads the next batch, from the current segment or from the one that has the next record.
-    fn load(&mut self) -> Result<()> {
+    /// `on_batch` also gets the first and the last record of the segment.
+    pub(super) fn load(
+        &mut self,
+        on_batch: impl FnOnce(&ScannedBatch<'_>, (Seq, Seq)),
+    ) -> Result<()> {
+        self.check_cut()?;
         let current = match self.current.take() {
             Some(current) if self.next <= current.last_seq => current,
             _ => self.enter()?,
@@ -234,6 +288,7 @@ impl Reader {
                 current.batch = Some(CurrentBatch { offset, time_nanos, epoch, walk });
                 // Another process may have cut off records that were just read.
                 self.left_elsewhere = self.segments.left_elsewhere()?;
+                on_batch(&batch, (segment, current.last_seq));
                 return Ok(());
             }
             Scan::End(stop) => stop,
@@ -268,8 +323,9 @@ impl Reader {
             return Err(Error::Truncated { seq: self.next, first_seq });
         }
         let scanner = SegmentScanner::new(file, shard, origin, first_seq.get())?;
-        let scanner = scanner.with_cut_count(segment.cuts);
-        let scanner = match self.segments.place(first_seq, self.next) {
+        let scanner = scanner.with_cut_count(segment.cuts).reading_by_batch(self.first_read_bytes);
+        let place = self.index().and_then(|index| index.before(first_seq.get(), self.next.get()));
+        let scanner = match place {
             Some(place) => scanner.beginning_at(place.offset, place.first_seq, place.salt),
             None => scanner,
         };
@@ -277,7 +333,7 @@ impl Reader {
     }
 
     /// The damage after the last record, if a read-only open found any.
-    fn damage(&self) -> Option<Error> {
+    pub(super) fn damage(&self) -> Option<Error> {
         let found = self.recovery.as_deref()?;
         let is_damaged = found.verdict == Verdict::Corrupt && !mutated("end_at_damage");
         found.corruption.clone().filter(|_| is_damaged).map(Error::Corrupt)
@@ -322,7 +378,7 @@ impl Reader {
     }
 
     /// The first live record, or the next sequence number if the log is empty.
-    fn first_seq(&self) -> Seq {
+    pub(super) fn first_seq(&self) -> Seq {
         match &self.segments {
             Segments::Fixed(segments, _) if segments.is_empty() => self.end.next(),
             segments => segments.first_seq(),
@@ -337,30 +393,17 @@ impl Reader {
 impl Iterator for Reader {
     type Item = Result<Record>;
 
+    // Inlined, so that the caller gets the record in registers instead of through memory.
+    #[inline]
     fn next(&mut self) -> Option<Result<Record>> {
         loop {
-            if self.failed {
-                return None;
-            }
-            if self.next > self.end {
-                self.failed = true;
-                return self.damage().map(Err);
-            }
-            let before = self.next;
             if let Some(record) = self.next_of_batch() {
-                // Check after the read: a cut is registered before it changes any file.
-                let left = self.segments.left_since(self.mark).min(self.left_elsewhere);
-                if record.seq() <= left || mutated("read_over_a_cut") {
-                    return Some(Ok(record));
-                }
-                self.next = before;
-                self.current = None;
-                self.failed = true;
-                return Some(Err(self.truncated()));
+                return Some(Ok(record));
             }
-            if let Err(error) = self.check_cut().and_then(|()| self.load()) {
-                self.failed = true;
-                return Some(Err(error));
+            match self.advance() {
+                Ok(true) => {}
+                Ok(false) => return None,
+                Err(error) => return Some(Err(error)),
             }
         }
     }

@@ -283,8 +283,8 @@ impl Builder {
         let on_batch: &mut OnBatch<'_> = &mut |batch| emit(replay, &batch);
         let (identity, mode) = (&self.options.identity, Mode::ReadOnly);
         let recovered = recovery::recover(&*storage, shard, policy, identity, mode, on_batch)?;
-        let files = FileCache::new(storage, shard, recovered.origin);
-        Ok(Reader::of_segments(files, shard, watch, recovered))
+        let files = FileCache::new(storage, shard, recovered.origin).after(&recovered.report);
+        Ok(Reader::of_segments(files, &self.options, watch, recovered))
     }
 
     /// Like [`read_only_replaying`](Self::read_only_replaying), but damage goes into the reader's
@@ -337,6 +337,6 @@ impl Builder {
             Ok(((recovered, watch), damage))
         })?;
         let files = FileCache::new(storage, shard, recovered.origin).after(&recovered.report);
-        Ok(Reader::of_segments(files, shard, watch, recovered))
+        Ok(Reader::of_segments(files, &self.options, watch, recovered))
     }
 }

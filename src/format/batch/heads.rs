@@ -30,19 +30,19 @@ pub(super) fn is_filled(header: &BatchHeader, heads: &[u8]) -> bool {
 
 /// Iterates over the record headers of an untrusted payload, up to the first that does not fit.
 #[derive(Clone, Debug)]
-pub(super) struct Heads<'a> {
+pub(crate) struct Heads<'a> {
     pub(super) payload: &'a [u8],
     pub(super) at: usize,
     pub(super) left: u32,
 }
 
 impl<'a> Heads<'a> {
-    pub(super) fn new(payload: &'a [u8], records: u32) -> Heads<'a> {
+    pub(crate) fn new(payload: &'a [u8], records: u32) -> Heads<'a> {
         Heads { payload, at: 0, left: records }
     }
 
     /// After the walk: whether the records filled the payload exactly.
-    pub(super) fn is_exact(&self) -> bool {
+    fn is_exact(&self) -> bool {
         self.left == 0 && self.at == self.payload.len()
     }
 }
@@ -50,6 +50,7 @@ impl<'a> Heads<'a> {
 impl<'a> Iterator for Heads<'a> {
     type Item = ([u8; RECORD_HEAD_SIZE], &'a [u8]);
 
+    #[inline]
     fn next(&mut self) -> Option<Self::Item> {
         if self.left == 0 {
             return None;
@@ -64,40 +65,69 @@ impl<'a> Iterator for Heads<'a> {
     }
 }
 
-/// An incremental digest. It buffers record headers, because one hasher call for each would cost
-/// more than the hash itself.
+/// The digest of a batch whose header begins with these 48 bytes; `None` unless the records
+/// fill the payload exactly.
+pub(super) fn digest_of_payload(
+    key: Option<PlaceKey>,
+    header: &[u8],
+    mut heads: Heads<'_>,
+) -> Option<[u8; DIGEST_SIZE]> {
+    fn of<const BYTES: usize>(
+        key: Option<PlaceKey>,
+        header: &[u8],
+        heads: &mut Heads<'_>,
+    ) -> [u8; DIGEST_SIZE] {
+        let mut digest = HeadDigest::<BYTES>::new(key, header);
+        heads.for_each(|(head, _)| digest.push(&head));
+        digest.finish()
+    }
+    // Zeroing the long buffer would take longer than hashing a few records.
+    let digest = match heads.left as usize <= blake3::CHUNK_LEN / RECORD_HEAD_SIZE {
+        true => of::<{ blake3::CHUNK_LEN }>(key, header, &mut heads),
+        false => of::<LONG_RUN_BYTES>(key, header, &mut heads),
+    };
+    heads.is_exact().then_some(digest)
+}
+
+/// An incremental digest, which hashes `BYTES` at a time.
+///
+/// BLAKE3 hashes chunks of 1 KiB in parallel, but only if one call has several, and starts at a
+/// multiple of their total size. So the batch header goes through the buffer too.
 #[derive(Debug)]
-pub(crate) struct HeadDigest {
+pub(crate) struct HeadDigest<const BYTES: usize> {
     key: Option<PlaceKey>,
     hasher: blake3::Hasher,
-    run: [u8; HEAD_RUN_BYTES],
+    run: [u8; BYTES],
     used: usize,
 }
 
-impl HeadDigest {
+impl<const BYTES: usize> HeadDigest<BYTES> {
     /// Begins the digest of a batch whose header begins with these 48 bytes.
-    pub(crate) fn new(key: Option<PlaceKey>, header: &[u8]) -> HeadDigest {
-        let mut hasher = PlaceKey::hasher(key.as_ref());
-        hasher.update(header);
-        HeadDigest { key, hasher, run: [0; HEAD_RUN_BYTES], used: 0 }
+    #[inline]
+    pub(crate) fn new(key: Option<PlaceKey>, header: &[u8]) -> Self {
+        let hasher = PlaceKey::hasher(key.as_ref());
+        let mut digest = HeadDigest { key, hasher, run: [0; BYTES], used: header.len() };
+        digest.run[..header.len()].copy_from_slice(header);
+        digest
     }
 
     /// Adds the head of the next record.
+    #[inline]
     pub(crate) fn push(&mut self, head: &[u8; RECORD_HEAD_SIZE]) {
-        self.run[self.used..self.used + RECORD_HEAD_SIZE].copy_from_slice(head);
-        self.used += RECORD_HEAD_SIZE;
-        if self.used == self.run.len() {
+        let end = self.used + RECORD_HEAD_SIZE;
+        self.run[self.used..end].copy_from_slice(head);
+        self.used = end % BYTES;
+        if end == BYTES {
             self.hasher.update(&self.run);
-            self.used = 0;
         }
     }
 
     /// The digest of all heads.
-    pub(crate) fn finish(mut self) -> [u8; DIGEST_SIZE] {
+    pub(crate) fn finish(&mut self) -> [u8; DIGEST_SIZE] {
         self.hasher.update(&self.run[..self.used]);
         PlaceKey::digest(self.key.as_ref(), &self.hasher.finalize())
     }
 }
 
-/// The bytes of record heads that are hashed at once.
-const HEAD_RUN_BYTES: usize = 128 * RECORD_HEAD_SIZE;
+/// Enough chunks for the widest vector instructions.
+pub(crate) const LONG_RUN_BYTES: usize = 16 * blake3::CHUNK_LEN;
