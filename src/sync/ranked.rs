@@ -33,6 +33,29 @@ impl<T> Ranked<T> {
         RankedGuard { guard: self.mutex.lock(), _held: held::Held::new(self.rank) }
     }
 
+    /// Like [`lock`](Self::lock), for threads that take the lock again and again. After each failed
+    /// attempt it stays away twice as long, so that the holder gets many turns while the guarded
+    /// data is in its cache. That is unfair, so after some microseconds it waits like any other.
+    #[inline]
+    pub(crate) fn lock_with_backoff(&self) -> RankedGuard<'_, T> {
+        held::require_order(self.rank);
+        // A model checker runs no other thread during a spin.
+        if cfg!(ringwal_model) {
+            return self.lock();
+        }
+        self.try_lock().unwrap_or_else(|| self.back_off())
+    }
+
+    #[cold]
+    fn back_off(&self) -> RankedGuard<'_, T> {
+        // A longer first pause slows a lone appender, which meets only the ring thread here.
+        let attempt = |spins: u32| {
+            (0..spins).for_each(|_| std::hint::spin_loop());
+            self.try_lock()
+        };
+        [8, 16, 32, 64, 128, 256, 512].into_iter().find_map(attempt).unwrap_or_else(|| self.lock())
+    }
+
     /// `None` if another thread holds the lock. The call never waits, so it may ignore the order.
     #[inline]
     pub(crate) fn try_lock(&self) -> Option<RankedGuard<'_, T>> {

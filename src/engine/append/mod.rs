@@ -297,7 +297,7 @@ impl<'a> At<'a> {
         shared.require_own_process()?;
         if !payload.is_large(self.log.options()) {
             // Fast path: there is capacity and no waiter.
-            let pushed = self.push(&mut shared.queue(), payload, None, waits);
+            let pushed = self.push(&mut shared.queue_to_append(waits), payload, None, waits);
             if let Ok(admitted) = pushed {
                 return Ok(admitted);
             }

@@ -95,6 +95,13 @@ impl SharedState {
         self.queue.lock()
     }
 
+    /// The queue, for an appender. One that does not wait for its record comes back at once, so
+    /// several of them would move the queue between CPUs for every record.
+    #[inline]
+    pub(crate) fn queue_to_append(&self, waits: bool) -> RankedGuard<'_, WriteQueue> {
+        if waits { self.queue.lock() } else { self.queue.lock_with_backoff() }
+    }
+
     /// Unlocks the queue after a `take`, and adds the batch to the cache if there is one. The cache
     /// is locked first, so that a reader always finds the batch in one of the two.
     pub(crate) fn release(&self, queue: RankedGuard<'_, WriteQueue>, taken: &Next) {
