@@ -313,6 +313,7 @@ fn assemble<Q: IoQueue>(
         blocks: backend.blocks,
         copies_on_write: backend.copy_on_write,
         depth: options.queue_depth,
+        joins: options.joins_batches,
         one_sync: !backend.direct_io,
         durable_seq,
         // A linked pair that the user asked for applies to every batch.

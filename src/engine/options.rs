@@ -81,6 +81,8 @@ pub(crate) struct LogOptions {
     pub(crate) stall: StallOptions,
     pub(crate) queue_bytes: usize,
     pub(crate) queue_depth: usize,
+    /// The depth counts writes, not batches. False once the user has set it.
+    pub(crate) joins_batches: bool,
     pub(crate) gather: bool,
     pub(crate) hold_max: Duration,
     pub(crate) inline: bool,
@@ -201,6 +203,7 @@ impl Builder {
                 stall: StallOptions::DEFAULT,
                 queue_bytes: 16 * MIB as usize,
                 queue_depth: 4,
+                joins_batches: true,
                 gather: true,
                 hold_max: Duration::from_millis(20),
                 inline: true,
@@ -334,10 +337,12 @@ impl Builder {
         self
     }
 
-    /// The maximum number of batches in flight, 1 to 128; 4 by default. [`Strategy::WriteThenSync`]
-    /// always has one.
+    /// The maximum number of batches in flight, 1 to 128. [`Strategy::WriteThenSync`] always has one.
+    ///
+    /// By default there are 4 writes in flight, and under a backlog up to four full batches share
+    /// one linked write and sync. With any explicit depth, each batch has its own.
     pub fn queue_depth(mut self, depth: usize) -> Builder {
-        self.options.queue_depth = depth;
+        (self.options.queue_depth, self.options.joins_batches) = (depth, false);
         self
     }
 

@@ -5,6 +5,7 @@ mod cuts;
 mod deleted_spares;
 #[cfg(any(ringwal_loom, ringwal_shuttle))]
 pub(crate) mod handover;
+mod joined_writes;
 mod large_records;
 mod page_cache;
 mod spares;

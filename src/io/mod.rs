@@ -353,6 +353,12 @@ pub trait IoQueue {
     /// Submits an operation. It may start now or at the next [`wait`](Self::wait).
     fn submit(&mut self, token: u64, op: Op);
 
+    /// Like [`submit`](Self::submit), for a write that continues the one submitted just before it.
+    /// The queue may issue both as one write with one sync, and then fails both if either fails.
+    fn submit_joined(&mut self, token: u64, op: Op) {
+        self.submit(token, op);
+    }
+
     /// Starts the submitted operations, as far as possible without waiting for the disk.
     ///
     /// # Errors
@@ -393,6 +399,10 @@ pub trait IoQueue {
 impl IoQueue for Box<dyn IoQueue> {
     fn submit(&mut self, token: u64, op: Op) {
         (**self).submit(token, op);
+    }
+
+    fn submit_joined(&mut self, token: u64, op: Op) {
+        (**self).submit_joined(token, op);
     }
 
     fn start(&mut self) -> Result<()> {

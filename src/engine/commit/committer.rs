@@ -87,6 +87,8 @@ pub(crate) struct Config {
     /// The file system is copy-on-write, so writing zeros would use up the records' disk space.
     pub(crate) copies_on_write: bool,
     pub(crate) depth: usize,
+    /// Under a backlog, several batches may share one linked write and sync.
+    pub(crate) joins: bool,
     /// At most one sync per file may be in flight (P7).
     pub(crate) one_sync: bool,
     pub(crate) durable_seq: u64,
@@ -293,7 +295,7 @@ impl Committer {
             Next::Nothing => return Attempt::Taken,
             Next::NotBefore(time) => return Attempt::NotBefore(time),
         };
-        let (pending, write) = self.begin(shared, *batch, Taker::Leader);
+        let (pending, write) = self.begin(shared, *batch, Taker::Leader, false);
         let Some(commits) = self.files.get(&write.file).and_then(|file| file.commits.as_ref())
         else {
             self.submit(InFlightOp::Write(pending), write);
@@ -339,6 +341,7 @@ impl Committer {
         shared: &SharedState,
         mut batch: QueuedBatch,
         by: Taker,
+        joins: bool,
     ) -> (BatchWrite, Write) {
         let now = now();
         let header = BatchHeader {
@@ -369,6 +372,7 @@ impl Committer {
             end: offset + header.end_bytes(),
             strategy,
             is_exclusive: write_bytes > len && !mutated("zeros_beside_batches"),
+            joins,
             latch: Arc::clone(&batch.latch),
         });
         // Seal only now: if this panics, the pipeline already has the latch to fail.
@@ -396,7 +400,8 @@ impl Committer {
             len: write_bytes,
             sync: strategy.filter(|_| !mutated("skip_sync")),
         };
-        (BatchWrite { id, file: batch.file, offset, strategy, stats, heads: batch.heads }, write)
+        let (file, heads) = (batch.file, batch.heads);
+        (BatchWrite { id, file, offset, strategy, joins, stats, heads }, write)
     }
 
     /// The timestamp of a new batch, never earlier than that of the previous one.

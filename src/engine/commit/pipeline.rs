@@ -13,7 +13,8 @@
 //! - P4 A sync covers exactly the writes that completed before it was submitted.
 //! - P5 At most `depth` writes are in flight, and none starts during an *exclusive* write. A write
 //!   with zeros is exclusive because it overlaps the next batch. So is a write-then-sync: the ring
-//!   thread cannot handle completions during the sync, so the next batch may as well grow.
+//!   thread cannot handle completions during the sync, so the next batch may as well grow. A
+//!   batch that *joins* the write before it does not count towards `depth`.
 //! - P6 A segment is sealed when it is retired or has a successor, and all its batches are durable.
 //! - P7 With buffered I/O, at most one sync per file is in flight. The kernel reports a failed
 //!   writeback to only one sync of an open file, and a concurrent sync would succeed.
@@ -34,6 +35,7 @@ struct Flight {
     strategy: Option<Strategy>,
     /// P5.
     is_exclusive: bool,
+    joins: bool,
     /// A tick of the pipeline's logical clock, like `written_at`.
     submitted_at: u64,
     written_at: Option<u64>,
@@ -75,6 +77,8 @@ pub(crate) struct Submission {
     pub(crate) strategy: Option<Strategy>,
     /// The write overlaps the next batch (Z1).
     pub(crate) is_exclusive: bool,
+    /// It shares the slot of the batch before it (P5).
+    pub(crate) joins: bool,
     pub(crate) latch: Arc<Latch>,
 }
 
@@ -100,8 +104,9 @@ pub(crate) struct Pipeline {
     clock: u64,
     next_id: u64,
     writing: usize,
-    /// The exclusive writes among them.
+    /// The exclusive writes among them, and those that joined another.
     exclusive: usize,
+    joined: usize,
     flights: VecDeque<Flight>,
     segments: VecDeque<Segment>,
     written_seq: u64,
@@ -119,6 +124,7 @@ impl Pipeline {
             next_id: 0,
             writing: 0,
             exclusive: 0,
+            joined: 0,
             flights: VecDeque::new(),
             segments: VecDeque::new(),
             written_seq: durable_seq,
@@ -139,7 +145,12 @@ impl Pipeline {
 
     /// Whether another batch may be submitted now.
     pub(crate) fn has_slot(&self) -> bool {
-        self.writing < self.depth && self.exclusive == 0
+        self.writing - self.joined < self.depth && self.exclusive == 0
+    }
+
+    /// Whether a batch may join the newest one, which the caller has just submitted.
+    pub(crate) fn may_join(&self) -> bool {
+        self.exclusive == 0 && !self.one_sync
     }
 
     /// Whether an operation that syncs `file` may be submitted now (P7).
@@ -155,7 +166,7 @@ impl Pipeline {
 
     /// Registers a batch. Returns the id for [`write_done`](Self::write_done).
     pub(crate) fn submitted(&mut self, batch: Submission) -> u64 {
-        debug_assert!(self.has_slot());
+        debug_assert!(if batch.joins { self.may_join() } else { self.has_slot() });
         debug_assert!(batch.strategy.is_none() || self.may_sync(batch.file));
         let submitted_at = self.tick();
         if self.segments.back().is_none_or(|segment| segment.file != batch.file) {
@@ -176,6 +187,7 @@ impl Pipeline {
         }
         self.next_id += 1;
         self.writing += 1;
+        self.joined += usize::from(batch.joins);
         let is_exclusive = batch.is_exclusive || blocks_ring_thread(batch.strategy);
         self.exclusive += usize::from(is_exclusive);
         self.flights.push_back(Flight {
@@ -184,6 +196,7 @@ impl Pipeline {
             file: batch.file,
             strategy: batch.strategy,
             is_exclusive,
+            joins: batch.joins,
             submitted_at,
             written_at: None,
             synced: false,
@@ -198,6 +211,7 @@ impl Pipeline {
         let now = self.tick();
         let Some(flight) = self.flights.iter_mut().find(|flight| flight.id == id) else { return };
         self.writing -= 1;
+        self.joined -= usize::from(flight.joins);
         self.exclusive -= usize::from(flight.is_exclusive);
         flight.written_at = Some(now);
         flight.synced = flight.strategy.is_some();

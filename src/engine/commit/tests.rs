@@ -130,6 +130,7 @@ fn submission(seq: u64, file: u64, strategy: Option<Strategy>) -> Submission {
         end: seq * 4096,
         strategy,
         is_exclusive: false,
+        joins: false,
         latch: crate::engine::commit::latch::Latch::new(),
     }
 }

@@ -129,7 +129,23 @@ impl UringQueue {
         format!("{}; {skips} per linked batch", self.ring.flags)
     }
 
-    fn add(&mut self, token: u64, file: FileId, kind: OpKind) {
+    fn accept(&mut self, token: u64, op: Op, joins: bool) {
+        match op {
+            Op::Write { file, offset, buf, len, sync } => {
+                assert!(len <= buf.len(), "a write of {len} bytes from a buffer of {}", buf.len());
+                let len = u32::try_from(len).expect("a write is shorter than 4 GiB");
+                self.add(token, file, OpKind::Write { buf, offset, len, sync }, joins);
+            }
+            Op::Sync { file } => self.add(token, file, OpKind::Sync, false),
+            Op::File(op) => {
+                let closed = op.closes().and_then(|file| self.files.remove(&file));
+                self.file_ops += 1;
+                self.file_worker.start(token, op, closed.map(|open| open as Arc<dyn Shorten>));
+            }
+        }
+    }
+
+    fn add(&mut self, token: u64, file: FileId, mut kind: OpKind, joins: bool) {
         let Some(open) = self.files.get(&file) else {
             let result = Err(not_open(&*self.storage, file));
             let buf = match kind {
@@ -139,6 +155,11 @@ impl UringQueue {
             self.failed.push(Completion::new(token, result, buf));
             return;
         };
+        let last = self.backlog.back().and_then(|&key| self.ops.get_mut(key));
+        if let Some(last) = last.filter(|last| joins && Arc::ptr_eq(&last.file, open)) {
+            let Some(refused) = last.join(token, kind) else { return };
+            kind = refused;
+        }
         self.generation = (self.generation + 1) & GENERATION_MASK;
         let key = self.ops.insert(RingOp::new(token, open.clone(), kind, self.generation));
         self.backlog.push_back(key);
@@ -159,7 +180,7 @@ impl UringQueue {
             let Some(&key) = self.backlog.front() else { break };
             let Some(op) = self.ops.get_mut(key) else { break };
             let (chain, len) = op.entries(key, self.ring.skips_success);
-            // SAFETY: the operation in the slab owns the buffer and the file until it is finished;
+            // SAFETY: the operation in the slab owns its buffers and the file until it is finished;
             // an operation that cannot be finished is leaked.
             if !unsafe { self.ring.push(key as u64, chain.get(..len).unwrap_or(&chain)) } {
                 break;
@@ -232,9 +253,8 @@ impl UringQueue {
     }
 
     fn finish(&mut self, key: usize, done: &mut Vec<Completion>) {
-        let (token, result, buf) = self.ops.remove(key).finish();
+        done.extend(self.ops.remove(key).finish());
         self.started -= 1;
-        done.push(Completion::new(token, result, buf));
     }
 
     /// Syncs each file that has completed write-then-sync writes once, and finishes those writes.
@@ -246,13 +266,14 @@ impl UringQueue {
             written.retain(|&key| {
                 let same = self.ops.get(key).is_some_and(|op| Arc::ptr_eq(&op.file, &file));
                 if same {
-                    let (token, _, buf) = self.ops.remove(key).finish();
                     self.started -= 1;
                     let (result, synced_in) = match &synced {
                         Ok(took) => (Ok(()), *took),
                         Err(error) => (Err(error.clone()), None),
                     };
-                    done.push(Completion { synced_in, ..Completion::new(token, result, buf) });
+                    let with_sync =
+                        |write| Completion { result: result.clone(), synced_in, ..write };
+                    done.extend(self.ops.remove(key).finish().map(with_sync));
                 }
                 !same
             });
@@ -365,19 +386,11 @@ impl UringQueue {
 
 impl IoQueue for UringQueue {
     fn submit(&mut self, token: u64, op: Op) {
-        match op {
-            Op::Write { file, offset, buf, len, sync } => {
-                assert!(len <= buf.len(), "a write of {len} bytes from a buffer of {}", buf.len());
-                let len = u32::try_from(len).expect("a write is shorter than 4 GiB");
-                self.add(token, file, OpKind::Write { buf, offset, len, sync });
-            }
-            Op::Sync { file } => self.add(token, file, OpKind::Sync),
-            Op::File(op) => {
-                let closed = op.closes().and_then(|file| self.files.remove(&file));
-                self.file_ops += 1;
-                self.file_worker.start(token, op, closed.map(|open| open as Arc<dyn Shorten>));
-            }
-        }
+        self.accept(token, op, false);
+    }
+
+    fn submit_joined(&mut self, token: u64, op: Op) {
+        self.accept(token, op, true);
     }
 
     fn start(&mut self) -> Result<()> {
@@ -400,7 +413,7 @@ impl IoQueue for UringQueue {
     }
 
     fn in_flight(&self) -> usize {
-        self.ops.len() + self.failed.len() + self.file_ops
+        self.ops.iter().map(|(_, op)| op.count()).sum::<usize>() + self.failed.len() + self.file_ops
     }
 
     fn waker(&self) -> Arc<dyn Wake> {

@@ -6,6 +6,7 @@
 //! 3. The result of a chain is its first failure, never the `ECANCELED` that follows from it.
 //! 4. An operation is redone only if no part of it failed: its write was short, interrupted,
 //!    cancelled or answered with `EAGAIN`, or its sync was cancelled before it started.
+//! 5. Joined writes are one vectored write with one sync, and all get its result.
 
 use crate::sync::plain::Mutex;
 use std::fs::File;
@@ -22,7 +23,7 @@ use io_uring::{opcode, types};
 use crate::buf::AlignedBuf;
 use crate::error::{Error, Result};
 use crate::io::file_worker::Shorten;
-use crate::io::{CommitFile, Strategy, timed};
+use crate::io::{CommitFile, Completion, Strategy, timed};
 use crate::mutation::mutated;
 use crate::sys;
 
@@ -81,6 +82,10 @@ pub(super) struct RingOp {
     pub(super) token: u64,
     pub(super) file: Arc<RingFile>,
     pub(super) kind: OpKind,
+    /// The writes that continue this one, in order.
+    joined: Vec<Joined>,
+    /// The buffers of a vectored write, as the kernel reads them.
+    vectors: Vec<IoVec>,
     /// Distinguishes this use of the slot from earlier ones.
     pub(super) generation: u32,
     /// The kernel has accepted it, so completions will follow.
@@ -97,6 +102,18 @@ pub(super) enum OpKind {
     Write { buf: AlignedBuf, offset: u64, len: u32, sync: Option<Strategy> },
     Sync,
 }
+
+#[derive(Debug)]
+struct Joined {
+    token: u64,
+    buf: AlignedBuf,
+    len: u32,
+}
+
+/// The layout of `libc::iovec`, which implements `Debug` only in recent versions.
+#[derive(Debug)]
+#[repr(C)]
+struct IoVec(*const u8, usize);
 
 /// The entry of a chain that a completion belongs to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -124,6 +141,8 @@ impl RingOp {
             token,
             file,
             kind,
+            joined: Vec::new(),
+            vectors: Vec::new(),
             generation,
             submitted: false,
             write_seen: false,
@@ -132,14 +151,51 @@ impl RingOp {
         }
     }
 
+    /// Adds a write to this operation, which must not be pushed yet. Gives it back unless both are
+    /// linked writes, and it starts where this one ends.
+    pub(super) fn join(&mut self, token: u64, next: OpKind) -> Option<OpKind> {
+        const LINKED: Option<Strategy> = Some(Strategy::LinkedFsync);
+        match (&self.kind, next) {
+            (
+                OpKind::Write { offset: start, sync: LINKED, .. },
+                OpKind::Write { buf, offset, len, sync: LINKED },
+            ) if start + self.bytes() == offset => {
+                self.joined.push(Joined { token, buf, len });
+                None
+            }
+            (_, next) => Some(next),
+        }
+    }
+
+    /// The bytes to write, in file order.
+    fn pieces(&self) -> impl Iterator<Item = &[u8]> {
+        let first = match &self.kind {
+            OpKind::Write { buf, len, .. } => Some(&buf[..*len as usize]),
+            OpKind::Sync => None,
+        };
+        first.into_iter().chain(self.joined.iter().map(|it| &it.buf[..it.len as usize]))
+    }
+
+    fn bytes(&self) -> u64 {
+        self.pieces().map(|piece| piece.len() as u64).sum()
+    }
+
+    /// The number of completions that it will yield.
+    pub(super) fn count(&self) -> usize {
+        1 + self.joined.len()
+    }
+
     /// The entries of the operation in slot `key`: one, or a linked pair. They point into the
-    /// operation's buffer.
+    /// operation's heap memory.
     pub(super) fn entries(&mut self, key: usize, skips_success: bool) -> ([Entry; 2], usize) {
         let fd = types::Fd(self.file.file.as_raw_fd());
         let sync = opcode::Fsync::new(fd)
             .flags(types::FsyncFlags::DATASYNC)
             .build()
             .user_data(user_data(key, self.generation, ChainPart::Sync));
+        if !self.joined.is_empty() {
+            self.vectors = self.pieces().map(|piece| IoVec(piece.as_ptr(), piece.len())).collect();
+        }
         let OpKind::Write { buf, offset, len, sync: strategy } = &mut self.kind else {
             return ([sync.clone(), sync], 1);
         };
@@ -147,7 +203,13 @@ impl RingOp {
         if *strategy == Some(Strategy::Dsync) {
             write = write.rw_flags(libc::RWF_DSYNC);
         }
-        let write = write.build().user_data(user_data(key, self.generation, ChainPart::Write));
+        let write = match self.vectors.len() as u32 {
+            0 => write.build(),
+            count => {
+                opcode::Writev::new(fd, self.vectors.as_ptr().cast(), count).offset(*offset).build()
+            }
+        };
+        let write = write.user_data(user_data(key, self.generation, ChainPart::Write));
         if *strategy != Some(Strategy::LinkedFsync) {
             return ([write, sync], 1);
         }
@@ -165,14 +227,14 @@ impl RingOp {
         let posts_both = strategy == Some(Strategy::LinkedFsync) && !skips_success;
         match (part, &self.kind) {
             (ChainPart::Write, OpKind::Sync) => return Step::More,
-            (ChainPart::Write, &OpKind::Write { len, .. }) => {
+            (ChainPart::Write, OpKind::Write { .. }) => {
                 self.write_seen = true;
                 match res.saturating_neg() {
                     libc::ECANCELED | libc::EINTR | libc::EAGAIN => self.write_incomplete = true,
                     errno @ 1.. => self.fail("write", io::Error::from_raw_os_error(errno)),
                     _ => {
-                        self.write_incomplete =
-                            res.unsigned_abs() != len && !mutated("ignore_short_write_ring");
+                        self.write_incomplete = u64::from(res.unsigned_abs()) != self.bytes()
+                            && !mutated("ignore_short_write_ring");
                     }
                 }
                 let is_written = self.error.is_none() && !self.write_incomplete;
@@ -203,9 +265,14 @@ impl RingOp {
         // The queue syncs these writes as a group, so that a failed sync fails all of them.
         let syncs_later = self.strategy() == Some(Strategy::WriteThenSync);
         let redone = match &self.kind {
-            OpKind::Write { buf, offset, len, sync } => {
-                let sync = sync.filter(|_| !syncs_later);
-                self.file.commit(&buf[..*len as usize], *offset, sync).map(drop)
+            OpKind::Write { offset, sync, .. } => {
+                let mut at = *offset;
+                self.pieces().enumerate().try_for_each(|(nth, piece)| {
+                    let sync = sync.filter(|_| !syncs_later && nth == self.joined.len());
+                    self.file.commit(piece, at, sync)?;
+                    at += piece.len() as u64;
+                    Ok(())
+                })
             }
             OpKind::Sync => self.file.sync(),
         };
@@ -227,13 +294,16 @@ impl RingOp {
         }
     }
 
-    /// Returns the token, the result and the buffer.
-    pub(super) fn finish(self) -> (u64, Result<()>, Option<AlignedBuf>) {
+    /// The completions of the operation and of the writes that joined it.
+    pub(super) fn finish(self) -> impl Iterator<Item = Completion> {
         let buf = match self.kind {
             OpKind::Write { buf, .. } => Some(buf),
             OpKind::Sync => None,
         };
-        (self.token, self.error.map_or(Ok(()), Err), buf)
+        let result = self.error.map_or(Ok(()), Err);
+        let joined = self.joined.into_iter().map(|it| (it.token, Some(it.buf)));
+        let all = [(self.token, buf)].into_iter().chain(joined);
+        all.map(move |(token, buf)| Completion::new(token, result.clone(), buf))
     }
 }
 
@@ -265,8 +335,12 @@ mod tests {
         RingOp::new(1, file, OpKind::Write { buf, offset: 0, len: 4096, sync }, 0)
     }
 
+    fn result(op: RingOp) -> Result<()> {
+        op.finish().next().unwrap().result
+    }
+
     fn errno(op: RingOp) -> Option<i32> {
-        match op.finish().1 {
+        match result(op) {
             Err(Error::Io { source, .. }) => source.raw_os_error(),
             other => panic!("{other:?}"),
         }
@@ -311,7 +385,7 @@ mod tests {
     fn a_chain_that_skips_successes_ends_with_its_one_completion() {
         let mut good = op(Some(Strategy::LinkedFsync));
         assert_eq!(good.complete(ChainPart::Sync, 0, true), Step::Finished);
-        assert!(good.finish().1.is_ok());
+        assert!(result(good).is_ok());
         let mut bad = op(Some(Strategy::LinkedFsync));
         assert_eq!(bad.complete(ChainPart::Write, -libc::EIO, true), Step::Finished);
         assert_eq!(errno(bad), Some(libc::EIO));
@@ -326,14 +400,14 @@ mod tests {
         let mut good = op(Some(Strategy::LinkedFsync));
         assert_eq!(good.complete(ChainPart::Write, 4096, false), Step::More);
         assert_eq!(good.complete(ChainPart::Sync, 0, false), Step::Finished);
-        assert!(good.finish().1.is_ok());
+        assert!(result(good).is_ok());
     }
 
     #[test]
     fn a_sync_that_ran_without_its_write_is_no_success() {
         let mut chain = op(Some(Strategy::LinkedFsync));
         assert_eq!(chain.complete(ChainPart::Sync, 0, false), Step::Finished);
-        assert!(chain.finish().1.is_err());
+        assert!(result(chain).is_err());
     }
 
     #[test]
@@ -357,6 +431,50 @@ mod tests {
             assert_eq!(chain.complete(ChainPart::Write, write, false), Step::More);
             assert_eq!(chain.complete(ChainPart::Sync, sync, false), Step::Redo);
         }
+    }
+
+    fn filled(byte: u8, offset: u64, sync: Option<Strategy>) -> OpKind {
+        let mut buf = AlignedBuf::zeroed(8192);
+        buf.fill(byte);
+        OpKind::Write { buf, offset, len: 4096, sync }
+    }
+
+    #[test]
+    fn only_a_linked_write_that_continues_a_linked_write_joins_it() {
+        let linked = Some(Strategy::LinkedFsync);
+        for other in [None, Some(Strategy::Dsync), Some(Strategy::WriteThenSync)] {
+            assert!(op(linked).join(2, filled(2, 4096, other)).is_some());
+            assert!(op(other).join(2, filled(2, 4096, linked)).is_some());
+        }
+        let mut chain = op(linked);
+        assert!(chain.join(2, OpKind::Sync).is_some());
+        for (offset, joins) in
+            [(0, false), (8192, false), (4096, true), (4096, false), (8192, true)]
+        {
+            assert_eq!(chain.join(2, filled(2, offset, linked)).is_none(), joins, "{offset}");
+        }
+    }
+
+    #[test]
+    fn joined_writes_fail_together_and_are_redone_whole_after_a_short_write() {
+        let joined = || {
+            let mut chain = op(Some(Strategy::LinkedFsync));
+            assert!(chain.join(2, filled(2, 4096, Some(Strategy::LinkedFsync))).is_none());
+            chain
+        };
+        for part in [ChainPart::Write, ChainPart::Sync] {
+            let mut chain = joined();
+            assert_eq!(chain.complete(part, -libc::EIO, true), Step::Finished);
+            let failed = chain.finish().filter(|it| it.result.is_err() && it.buf.is_some());
+            assert!(failed.map(|it| it.token).eq([1, 2]));
+        }
+        let mut chain = joined();
+        assert_eq!(chain.complete(ChainPart::Write, 4096, true), Step::Redo);
+        assert_eq!(chain.redo(), Step::Finished);
+        let mut bytes = [9; 8192];
+        chain.file.file.read_exact_at(&mut bytes, 0).unwrap();
+        assert!(bytes[..] == [[0; 4096], [2; 4096]].concat());
+        assert_eq!(chain.finish().filter(|it| it.result.is_ok()).count(), 2);
     }
 
     #[test]

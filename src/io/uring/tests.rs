@@ -377,3 +377,26 @@ fn auto_measures_every_strategy_and_says_why_it_took_one() {
     assert_eq!(backend.measured.len(), 3);
     assert!(!backend.reason.is_empty() && !backend.ring_flags.is_empty());
 }
+
+#[test]
+fn joined_writes_are_one_chain_and_each_returns_its_own_buffer() {
+    for skips_success in [false, true] {
+        let Some((dir, mut queue)) = queue(4) else { return };
+        queue.ring.skips_success &= skips_success;
+        write(&mut queue, 1, Some(Strategy::LinkedFsync));
+        // The last one leaves a gap.
+        for token in [2, 3, 5] {
+            let (mut buf, sync) = (AlignedBuf::zeroed(8192), Some(Strategy::LinkedFsync));
+            buf.fill(token as u8);
+            let op = Op::Write { file: 1, offset: token * 4096, buf, len: 4096, sync };
+            queue.submit_joined(token, op);
+        }
+        assert_eq!((queue.backlog.len(), queue.in_flight()), (2, 4));
+        for Completion { token, result, buf, .. } in wait_for(&mut queue, 4) {
+            assert_eq!((result.is_ok(), buf.unwrap()[0]), (true, token as u8));
+        }
+        let expected = [0, 1, 2, 3, 0, 5].map(|byte| [byte; 4096]).concat();
+        assert!(std::fs::read(dir.path().join("a.seg")).unwrap() == expected);
+        assert_eq!(queue.in_flight(), 0);
+    }
+}

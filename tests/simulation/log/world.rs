@@ -221,8 +221,8 @@ impl World {
             .recycle_segments(rng.pick(&[0, 1, 4]))
             .batch_bytes(batch_bytes)
             .batch_records(rng.pick(&[1, 2, 7, 1000]))
-            .queue_bytes(batch_bytes * rng.pick(&[1, 2, 8]))
-            .queue_depth(rng.pick(&[1, 2, 4, 16]))
+            .queue_bytes(batch_bytes * rng.pick(&[1, 2, 8]));
+        let builder = support::with_depth(builder, rng.pick(&[1, 2, 4, 16]))
             .record_bytes_max(10_000)
             .recovery(rng.pick(&[RecoveryPolicy::Strict, RecoveryPolicy::TolerateTail]))
             // The default mixes linked batches with inline commits.

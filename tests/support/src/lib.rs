@@ -42,6 +42,11 @@ impl Variant {
     }
 }
 
+/// Sets the queue depth, but leaves 4 to the default, with which batches can share a write.
+pub fn with_depth(builder: Builder, depth: usize) -> Builder {
+    if depth == 4 { builder } else { builder.queue_depth(depth) }
+}
+
 /// Whether io_uring can be had here. If not, says so by the name of the test that asks.
 pub fn uring_runs(test: &str) -> bool {
     let dir = tempfile::tempdir().unwrap();

@@ -8,8 +8,20 @@ use crate::engine::commit::committer::replacement::is_deleted;
 use crate::engine::commit::policy::{RingState, Taker};
 use crate::engine::commit::queue::{Next, WriteQueue};
 use crate::engine::commit::shared_state::SharedState;
-use crate::io::{Completion, IoQueue, Op};
+use crate::io::{Completion, FileId, IoQueue, Op, Strategy};
 use crate::sync::now;
+
+/// The limits of a joined write. A quarter of the default queue lets several be in flight.
+const JOINED_BATCHES_MAX: usize = 4;
+const JOINED_BYTES_MAX: usize = 4 << 20;
+
+/// A linked write that is still in the outbox, so that more batches can join it.
+#[derive(Clone, Copy)]
+struct OpenWrite {
+    file: FileId,
+    batches: usize,
+    bytes: usize,
+}
 
 impl Committer {
     /// Starts every operation that can start. Returns when to call again: at the end of the commit
@@ -19,13 +31,15 @@ impl Committer {
             return None;
         }
         self.sync_if_due(now);
+        let mut open = None;
         loop {
             self.start_actions();
             let mut queue = shared.queue();
             self.wake_stalled_waiters(shared, &mut queue);
             let check_at = queue.wait_list.next_check();
             let request = self.spare_request(&mut queue);
-            let has_slot = self.has_slot_for_next(&queue);
+            let joined = open.filter(|&write| self.next_joins(write, &queue));
+            let has_slot = joined.is_some() || self.has_slot_for_next(&queue);
             let taken = match has_slot {
                 true => queue.take(now(), Taker::Ring),
                 false => Next::Nothing,
@@ -43,7 +57,12 @@ impl Committer {
             }
             match taken {
                 Next::Batch(batch) => {
-                    let (pending, write) = self.begin(shared, *batch, Taker::Ring);
+                    let (pending, write) =
+                        self.begin(shared, *batch, Taker::Ring, joined.is_some());
+                    let (batches, bytes) = joined.map_or((0, 0), |it| (it.batches, it.bytes));
+                    let (file, batches, bytes) = (write.file, batches + 1, bytes + write.len);
+                    open = (self.config.joins && write.sync == Some(Strategy::LinkedFsync))
+                        .then_some(OpenWrite { file, batches, bytes });
                     self.submit(InFlightOp::Write(pending), write);
                 }
                 Next::NotBefore(at) => {
@@ -71,6 +90,20 @@ impl Committer {
             && to_sync.is_none_or(|file| self.pipeline.may_sync(file))
     }
 
+    /// Whether the oldest batch can join `write`.
+    ///
+    /// Full batches queue up only if the disk is the bottleneck. A sync for each of them would then
+    /// cost bandwidth: many disks, and most virtual ones, write nothing during a flush. Larger
+    /// batches would save the same syncs, but make every reader verify more at a time.
+    fn next_joins(&self, write: OpenWrite, queue: &WriteQueue) -> bool {
+        self.pipeline.may_join()
+            && queue.front_file() == Some(write.file)
+            && queue.front_is_full()
+            && queue.front_syncs()
+            && write.batches < JOINED_BATCHES_MAX
+            && write.bytes + queue.front_bytes() <= JOINED_BYTES_MAX
+    }
+
     pub(super) fn submit(&mut self, pending: InFlightOp, op: impl Into<Op>) {
         let token = self.ops.insert(pending) as u64;
         self.outbox.push((token, op.into()));
@@ -79,7 +112,10 @@ impl Committer {
     /// Passes the outbox to the I/O queue.
     pub(crate) fn submit_outbox(&mut self, io: &mut impl IoQueue) {
         for (token, op) in self.outbox.drain(..) {
-            io.submit(token, op);
+            match self.ops.get(token as usize) {
+                Some(InFlightOp::Write(write)) if write.joins => io.submit_joined(token, op),
+                _ => io.submit(token, op),
+            }
         }
     }
 

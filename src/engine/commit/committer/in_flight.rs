@@ -65,6 +65,8 @@ pub(super) struct BatchWrite {
     pub(super) file: FileId,
     pub(super) offset: u64,
     pub(super) strategy: Option<Strategy>,
+    /// It continues the write of the batch before it.
+    pub(super) joins: bool,
     pub(super) stats: BatchStats,
     /// Its record headers; the queue reuses the vector.
     pub(super) heads: Vec<u8>,

@@ -20,6 +20,11 @@ impl WriteQueue {
         self.batches.front().is_some_and(|front| self.policy.is_full(front))
     }
 
+    /// The length of the oldest batch so far, without padding.
+    pub(crate) fn front_bytes(&self) -> usize {
+        self.batches.front().map_or(0, |batch| batch.end)
+    }
+
     pub(crate) fn active_file(&self) -> Option<FileId> {
         self.active.as_ref().map(|active| active.file)
     }

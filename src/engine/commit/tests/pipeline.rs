@@ -24,6 +24,21 @@ fn a_write_with_zeros_is_exclusive() {
 }
 
 #[test]
+fn a_joined_batch_takes_no_slot_but_keeps_leaders_away() {
+    let mut pipeline = Pipeline::new(1, 0);
+    let first = submit(&mut pipeline, 1, 1, LINKED);
+    pipeline.installed(1);
+    assert!(!pipeline.has_slot() && pipeline.may_join());
+    let second = pipeline.submitted(Submission { joins: true, ..submission(2, 1, LINKED) });
+    assert!(!pipeline.has_slot());
+    pipeline.write_done(first);
+    assert_eq!((pipeline.has_slot(), pipeline.idle_file()), (true, None));
+    assert_eq!(pipeline.advance(&mut Vec::new()), (1, 1));
+    pipeline.write_done(second);
+    assert_eq!((pipeline.has_slot(), pipeline.idle_file()), (true, Some(1)));
+}
+
+#[test]
 fn a_write_then_sync_is_exclusive() {
     let mut pipeline = Pipeline::new(4, 0);
     submit(&mut pipeline, 1, 1, None);

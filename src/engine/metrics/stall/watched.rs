@@ -200,11 +200,9 @@ impl<Q> WatchedQueue<Q> {
     pub(crate) fn new(inner: Q, activity: Arc<Activity>) -> WatchedQueue<Q> {
         WatchedQueue { inner, activity, running: Vec::new() }
     }
-}
 
-impl<Q: IoQueue> IoQueue for WatchedQueue<Q> {
-    fn submit(&mut self, token: u64, op: Op) {
-        let operation = match &op {
+    fn register(&mut self, token: u64, op: &Op) {
+        let operation = match op {
             Op::Write { .. } => Some("commit"),
             Op::Sync { .. } => Some("sync"),
             Op::File(FileOp::Install { .. } | FileOp::Seal { .. }) => Some("rotation"),
@@ -212,7 +210,18 @@ impl<Q: IoQueue> IoQueue for WatchedQueue<Q> {
             Op::File(FileOp::Prepare { .. } | FileOp::Discard { .. }) => None,
         };
         self.running.extend(operation.map(|operation| (token, self.activity.begin(operation))));
+    }
+}
+
+impl<Q: IoQueue> IoQueue for WatchedQueue<Q> {
+    fn submit(&mut self, token: u64, op: Op) {
+        self.register(token, &op);
         self.inner.submit(token, op);
+    }
+
+    fn submit_joined(&mut self, token: u64, op: Op) {
+        self.register(token, &op);
+        self.inner.submit_joined(token, op);
     }
 
     fn start(&mut self) -> Result<()> {

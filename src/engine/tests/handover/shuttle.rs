@@ -88,11 +88,15 @@ impl Run {
             .batch_records([1, 2, 65_536][roll(3) as usize])
             .batch_delay(Duration::from_micros([0, 0, 20][roll(3) as usize]))
             .queue_bytes([4096, 8192, 1 << 20][roll(3) as usize])
-            .queue_depth(1 + roll(3) as usize)
             .gather(!rarely(3))
             .inline(!rarely(3))
             .note_after((!rarely(3)).then_some(Duration::from_millis(10)))
             .strategy(strategy);
+        // With the default depth, batches can share a write.
+        let builder = match roll(4) as usize {
+            0 => builder,
+            depth => builder.queue_depth(depth),
+        };
         Run {
             disk: SimDisk::new(roll(u64::MAX)),
             builder,

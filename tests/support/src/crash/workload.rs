@@ -131,21 +131,20 @@ impl Writer<'_> {
         let kind = strategy.map_or(BackendKind::Std, |_| BackendKind::Uring);
         // The default mixes linked batches with inline commits.
         let strategy = strategy.filter(|&it| it != Strategy::LinkedFsync || rng.below(2) == 0);
-        builder_in(&self.life.dir)
+        let builder = builder_in(&self.life.dir)
             .backend(kind)
             .strategy(strategy)
             .segment_bytes(rng.pick(&[4096, 16_384, 65_536]))
             .spare_segments(rng.pick(&[0, 1, 2]))
             .recycle_segments(rng.pick(&[0, 1, 4]))
             .batch_bytes(batch_bytes)
-            .queue_bytes(batch_bytes * rng.pick(&[1, 2, 8]))
-            .queue_depth(rng.pick(&[1, 2, 4, 16]))
-            .preallocate(rng.pick(&[
-                None,
-                Some(Blocks::Written),
-                Some(Blocks::Reserved),
-                Some(Blocks::AsTheyCome),
-            ]))
+            .queue_bytes(batch_bytes * rng.pick(&[1, 2, 8]));
+        crate::with_depth(builder, rng.pick(&[1, 2, 4, 16])).preallocate(rng.pick(&[
+            None,
+            Some(Blocks::Written),
+            Some(Blocks::Reserved),
+            Some(Blocks::AsTheyCome),
+        ]))
     }
 
     /// Appends from several threads, sometimes beside something else.
