@@ -6,6 +6,7 @@
 
 /// Whether the bug of this name is switched on.
 #[cfg(not(ringwal_mutations))]
+#[inline]
 pub(crate) const fn mutated(_name: &str) -> bool {
     false
 }

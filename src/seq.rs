@@ -26,21 +26,25 @@ impl Seq {
     pub const FIRST: Seq = Seq(1);
 
     /// Wraps a number.
+    #[inline]
     pub const fn new(number: u64) -> Seq {
         Seq(number)
     }
 
     /// Returns the number.
+    #[inline]
     pub const fn get(self) -> u64 {
         self.0
     }
 
     /// The next sequence number, saturating at `u64::MAX`.
+    #[inline]
     pub const fn next(self) -> Seq {
         Seq(self.0.saturating_add(1))
     }
 
     /// The previous sequence number, saturating at [`Seq::NONE`].
+    #[inline]
     pub const fn prev(self) -> Seq {
         Seq(self.0.saturating_sub(1))
     }

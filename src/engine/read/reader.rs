@@ -225,7 +225,7 @@ impl Reader {
     }
 
     /// The next record, if the current batch has it and no cut has removed it.
-    #[inline]
+    #[inline(always)]
     fn next_of_batch(&mut self) -> Option<Record> {
         let CurrentSegment { segment, last_seq, scanner, batch } = self.current.as_mut()?;
         let CurrentBatch { offset, time_nanos, epoch, walk } = batch.as_mut()?;
@@ -394,7 +394,7 @@ impl Iterator for Reader {
     type Item = Result<Record>;
 
     // Inlined, so that the caller gets the record in registers instead of through memory.
-    #[inline]
+    #[inline(always)]
     fn next(&mut self) -> Option<Result<Record>> {
         loop {
             if let Some(record) = self.next_of_batch() {
