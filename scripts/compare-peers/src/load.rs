@@ -1,4 +1,4 @@
-//! Runs threads or tasks against one log for one time slice.
+//! Runs threads against one log for one time slice.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU8, Ordering};
@@ -7,7 +7,6 @@ use std::time::{Duration, Instant};
 
 use anyhow::Result;
 use hdrhistogram::Histogram;
-use tokio::runtime::Runtime;
 
 use crate::logs::AnyLog;
 use crate::records::{Ledger, Source};
@@ -45,7 +44,7 @@ impl Sample {
     }
 }
 
-/// One thread or task.
+/// One thread.
 struct Appender {
     source: Source,
     phase: Arc<AtomicU8>,
@@ -66,73 +65,47 @@ impl Appender {
     }
 }
 
-pub struct Load {
-    /// `None` if the appenders are threads.
-    runtime: Option<Runtime>,
+pub fn run(
+    log: &AnyLog,
+    ledger: &mut Ledger,
+    slice: Duration,
     busy_loops: usize,
-}
-
-impl Load {
-    pub fn new(is_async: bool, busy_loops: usize) -> Result<Load> {
-        Ok(Load { runtime: is_async.then(Runtime::new).transpose()?, busy_loops })
-    }
-
-    pub fn run(&self, log: &AnyLog, ledger: &mut Ledger, slice: Duration) -> Result<Sample> {
-        let phase = Arc::new(AtomicU8::new(SETTLING));
-        let appenders = ledger.acknowledged.drain(..).map(|source| {
-            let (phase, since) = (Arc::clone(&phase), Instant::now());
-            Appender { source, phase, since, micros: Vec::new() }
-        });
-        let mut sample = Sample::new();
-        let mut observe = || {
-            thread::sleep(SETTLE);
-            phase.store(MEASURING, Ordering::Relaxed);
-            let started = Instant::now();
-            thread::sleep(slice);
-            phase.store(OVER, Ordering::Relaxed);
-            sample.elapsed = started.elapsed();
-        };
-        let done: Vec<Result<Appender>> = thread::scope(|scope| {
-            for _ in 0..self.busy_loops {
-                scope.spawn(|| while phase.load(Ordering::Relaxed) != OVER {});
-            }
-            match &self.runtime {
-                Some(runtime) => {
-                    let spawn = |appender| runtime.spawn(append_async(log.clone(), appender));
-                    let tasks: Vec<_> = appenders.map(spawn).collect();
-                    observe();
-                    tasks.into_iter().map(|task| runtime.block_on(task)?).collect()
-                }
-                None => {
-                    let spawn = |appender| scope.spawn(|| append(log, appender));
-                    let threads: Vec<_> = appenders.map(spawn).collect();
-                    observe();
-                    threads.into_iter().map(|it| it.join().expect("an appender panicked")).collect()
-                }
-            }
-        });
-        for appender in done {
-            let Appender { source, micros, .. } = appender?;
-            micros.into_iter().for_each(|micros| sample.micros += u64::from(micros));
-            ledger.acknowledged.push(source);
+) -> Result<Sample> {
+    let phase = Arc::new(AtomicU8::new(SETTLING));
+    let appenders = ledger.acknowledged.drain(..).map(|source| {
+        let (phase, since) = (Arc::clone(&phase), Instant::now());
+        Appender { source, phase, since, micros: Vec::new() }
+    });
+    let mut sample = Sample::new();
+    let mut observe = || {
+        thread::sleep(SETTLE);
+        phase.store(MEASURING, Ordering::Relaxed);
+        let started = Instant::now();
+        thread::sleep(slice);
+        phase.store(OVER, Ordering::Relaxed);
+        sample.elapsed = started.elapsed();
+    };
+    let done: Vec<Result<Appender>> = thread::scope(|scope| {
+        for _ in 0..busy_loops {
+            scope.spawn(|| while phase.load(Ordering::Relaxed) != OVER {});
         }
-        Ok(sample)
+        let spawn = |appender| scope.spawn(|| append(log, appender));
+        let threads: Vec<_> = appenders.map(spawn).collect();
+        observe();
+        threads.into_iter().map(|it| it.join().expect("an appender panicked")).collect()
+    });
+    for appender in done {
+        let Appender { source, micros, .. } = appender?;
+        micros.into_iter().for_each(|micros| sample.micros += u64::from(micros));
+        ledger.acknowledged.push(source);
     }
+    Ok(sample)
 }
 
 fn append(log: &AnyLog, mut appender: Appender) -> Result<Appender> {
     let mut append = log.appender();
     loop {
         append(appender.source.record())?;
-        if !appender.acknowledged() {
-            return Ok(appender);
-        }
-    }
-}
-
-async fn append_async(log: AnyLog, mut appender: Appender) -> Result<Appender> {
-    loop {
-        log.append_async(appender.source.record()).await?;
         if !appender.acknowledged() {
             return Ok(appender);
         }

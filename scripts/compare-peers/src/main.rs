@@ -1,4 +1,4 @@
-//! Compares durable appends of ringwal, raft-engine, okaywal and a baseline log on one disk.
+//! Compares durable appends of ringwal, raft-engine and okaywal on one disk.
 //!
 //! All logs of a case are open at once and run in short time slices, in rotating order, so that a
 //! change in the disk's speed affects them equally. Every acknowledged record is read back.
@@ -15,24 +15,23 @@ use std::time::Duration;
 use anyhow::{Context, Result, bail, ensure};
 use clap::Parser;
 
-use crate::load::{Load, Sample};
+use crate::load::Sample;
 use crate::records::Ledger;
 
 const SLICES_PER_ROUND: u32 = 4;
 
 #[derive(Parser)]
-#[command(about = "Compares durable appends of ringwal, raft-engine, okaywal and a baseline log")]
+#[command(about = "Compares durable appends of ringwal, raft-engine and okaywal")]
 struct Args {
     /// A directory on the disk to measure. The largest default case needs 4 GiB.
     dir: PathBuf,
-    /// Cases of the form threads:COUNT:BYTES or tasks:COUNT:BYTES, optionally followed by a number
-    /// of busy loops, as in tasks:1000:100:2.
+    /// Cases of the form threads:COUNT:BYTES, optionally followed by a number of busy loops, as in
+    /// threads:64:100:2.
     #[arg(
         long,
         value_delimiter = ',',
         default_value = "threads:1:100,threads:16:100,\
-        threads:64:100,threads:256:100,threads:16:16384,tasks:16:100,tasks:64:100,tasks:256:100,\
-        tasks:1000:100,tasks:4000:100,tasks:1000:100:2"
+        threads:64:100,threads:256:100,threads:16:16384"
     )]
     cases: Vec<Case>,
     /// The number of rounds. The table shows their median and their range.
@@ -43,10 +42,9 @@ struct Args {
     millis: u64,
 }
 
-/// Each thread or task appends a record, waits until it is durable, and repeats.
+/// Each thread appends a record, waits until it is durable, and repeats.
 #[derive(Clone, Copy)]
 struct Case {
-    is_async: bool,
     appenders: usize,
     size: usize,
     busy_loops: usize,
@@ -59,25 +57,22 @@ impl FromStr for Case {
         let (kind, numbers) = text.split_once(':').unwrap_or_default();
         let numbers: Result<Vec<usize>, _> = numbers.split(':').map(str::parse).collect();
         let (appenders, size, busy_loops) = match (kind, numbers.as_deref()) {
-            ("threads" | "tasks", Ok(&[count, size])) => (count, size, 0),
-            ("threads" | "tasks", Ok(&[count, size, busy])) => (count, size, busy),
-            _ => bail!("expected threads:COUNT:BYTES or tasks:COUNT:BYTES"),
+            ("threads", Ok(&[count, size])) => (count, size, 0),
+            ("threads", Ok(&[count, size, busy])) => (count, size, busy),
+            _ => bail!("expected threads:COUNT:BYTES"),
         };
-        let is_async = kind == "tasks";
-        let count_max = if is_async { 16_384 } else { 1024 };
-        ensure!((1..=count_max).contains(&appenders), "expected 1 to {count_max} {kind}");
+        ensure!((1..=1024).contains(&appenders), "expected 1 to 1024 threads");
         ensure!((records::STAMP_BYTES..=65_536).contains(&size), "expected 16 to 65536 bytes");
         ensure!(busy_loops <= 256, "expected at most 256 busy loops");
-        Ok(Case { is_async, appenders, size, busy_loops })
+        Ok(Case { appenders, size, busy_loops })
     }
 }
 
 impl fmt::Display for Case {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let kind = if self.is_async { "tasks" } else { "threads" };
         let busy =
             if self.busy_loops > 0 { format!(":{}", self.busy_loops) } else { String::new() };
-        f.pad(&format!("{kind}:{}:{}{busy}", self.appenders, self.size))
+        f.pad(&format!("threads:{}:{}{busy}", self.appenders, self.size))
     }
 }
 
@@ -106,17 +101,16 @@ fn measure(args: &Args, case: Case) -> Result<Vec<Row>> {
     // The peers never reuse space, so they get enough for 400,000 appends/s or 700 MB/s.
     let bytes_per_milli = (400 * (case.size as u64 + 40)).min(700_000);
     let peer_bytes = bytes_per_milli * args.millis * u64::from(args.rounds + 1);
-    let mut logs = logs::open_all(dir.path(), case.is_async, peer_bytes)?;
+    let mut logs = logs::open_all(dir.path(), peer_bytes)?;
     let mut ledgers: Vec<_> = logs.iter().map(|_| Ledger::new(case.appenders, case.size)).collect();
     let mut rows: Vec<_> = logs.iter().map(|&(name, _)| Row { name, rounds: Vec::new() }).collect();
-    let load = Load::new(case.is_async, case.busy_loops)?;
     for round in 0..args.rounds {
         let mut samples: Vec<_> = logs.iter().map(|_| Sample::new()).collect();
         for turn in 0..SLICES_PER_ROUND {
             let first = (round + turn) as usize;
             for at in (first..first + logs.len()).map(|at| at % logs.len()) {
                 let ((name, log), ledger) = (&logs[at], &mut ledgers[at]);
-                samples[at].add(load.run(log, ledger, slice).context(*name)?);
+                samples[at].add(load::run(log, ledger, slice, case.busy_loops).context(*name)?);
                 log.recycle(ledger).context(*name)?;
             }
         }

@@ -1,7 +1,6 @@
 //! ringwal with default options, truncated between slices so that it recycles its segments.
 
 use std::path::Path;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use anyhow::Result;
@@ -9,11 +8,10 @@ use ringwal::{Log, Seq};
 
 use crate::records::Ledger;
 
-#[derive(Clone)]
 pub struct Recycling {
     pub log: Log,
     /// The last record that needs no verification any more.
-    verified: Arc<AtomicU64>,
+    verified: AtomicU64,
 }
 
 impl Recycling {
@@ -27,7 +25,7 @@ impl Recycling {
             log.flush()?;
             log.truncate_before(log.durable_seq())?;
         }
-        let verified = Arc::new(log.durable_seq().get().into());
+        let verified = log.durable_seq().get().into();
         Ok(Recycling { log, verified })
     }
 

@@ -1,0 +1,128 @@
+//! Latency and CPU time at a fixed arrival rate, which appenders that wait for each record hide.
+//!
+//! One thread submits records on schedule, and another waits for each in turn. The baseline is a
+//! channel and a writer thread, without even a checksum. Both are read back after every round.
+
+use std::cell::Cell;
+use std::fs::{self, File};
+use std::io::{Read, Seek, Write};
+use std::path::Path;
+use std::sync::mpsc::{self, Receiver, SyncSender};
+use std::thread;
+use std::time::{Duration, Instant};
+
+use ringwal::Log;
+
+use crate::records::{RECORD_BYTES, record, verify_and_free};
+use crate::rounds::{Figure, Goal, Outcome, Samples, Setup, interleave};
+
+/// A round takes one second.
+const PER_SECOND: u32 = 20_000;
+
+type Request = (Vec<u8>, SyncSender<()>);
+
+/// The CPU time of this process, including the kernel's io_uring workers, in hundredths of a second.
+fn cpu_ticks() -> Outcome<u64> {
+    let stat = fs::read_to_string("/proc/self/stat");
+    let stat = stat.map_err(|error| format!("the case paced needs Linux's /proc: {error}"))?;
+    let fields = stat.rsplit(')').next().unwrap_or_default().split_whitespace();
+    fields.skip(11).take(2).map(|ticks| Ok(ticks.parse::<u64>()?)).sum()
+}
+
+/// Returns the median latency in microseconds, and the number of CPUs in use.
+#[expect(clippy::disallowed_methods, reason = "the pause is the load; it waits for no event")]
+fn run<T: Send>(
+    submit: impl Fn(&[u8]) -> Outcome<T>,
+    wait: fn(T) -> Outcome<()>,
+) -> Outcome<[f64; 2]> {
+    let (sender, receiver) = mpsc::channel::<(Instant, T)>();
+    let (start, ticks) = (Instant::now(), cpu_ticks()?);
+    let micros = thread::scope(|scope| {
+        let latency = move |(sent, ticket): (Instant, T)| {
+            wait(ticket).map(|()| sent.elapsed().as_secs_f64() * 1e6)
+        };
+        let waiter = scope.spawn(move || receiver.into_iter().map(latency).collect::<Outcome<_>>());
+        for nth in 0..PER_SECOND {
+            let due = start + Duration::from_secs(1) * nth / PER_SECOND;
+            thread::sleep(due.saturating_duration_since(Instant::now()));
+            if sender.send((Instant::now(), submit(&record(0, nth.into()))?)).is_err() {
+                break;
+            }
+        }
+        drop(sender);
+        waiter.join().expect("the waiter does not panic")
+    })?;
+    let cpus = (cpu_ticks()? - ticks) as f64 / 100.0 / start.elapsed().as_secs_f64();
+    Ok([Samples(micros).median(), cpus])
+}
+
+/// The baseline's thread. It overwrites the file from its start.
+fn write_requests(mut file: &File, requests: Receiver<Request>) -> Outcome<()> {
+    file.rewind()?;
+    while let Ok(first) = requests.recv() {
+        let (records, waiters): (Vec<_>, Vec<_>) =
+            [first].into_iter().chain(requests.try_iter()).unzip();
+        file.write_all(&records.concat())?;
+        file.sync_data()?;
+        waiters.iter().try_for_each(|waiter| waiter.send(()))?;
+    }
+    Ok(())
+}
+
+fn run_baseline(path: &Path) -> Outcome<[f64; 2]> {
+    let mut file =
+        File::options().read(true).write(true).create(true).truncate(false).open(path)?;
+    // Small writes keep the file in small pages, so that a sync writes no more than it must.
+    for _ in 0..(PER_SECOND as usize * RECORD_BYTES).div_ceil(4096) {
+        file.write_all(&[0; 4096])?;
+    }
+    file.sync_all()?;
+    let (sender, requests) = mpsc::channel();
+    let submit = move |record: &[u8]| {
+        let (waiter, ticket) = mpsc::sync_channel(1);
+        sender.send((record.to_vec(), waiter))?;
+        Ok(ticket)
+    };
+    let figures = thread::scope(|scope| {
+        let writer = scope.spawn(|| write_requests(&file, requests));
+        let figures = run(submit, |ticket| Ok(ticket.recv()?));
+        writer.join().expect("the writer does not panic").and(figures)
+    })?;
+    file.rewind()?;
+    for nth in 0..PER_SECOND {
+        let mut found = [0; RECORD_BYTES];
+        file.read_exact(&mut found)?;
+        assert_eq!(found, record(0, nth.into()));
+    }
+    Ok(figures)
+}
+
+pub(crate) fn paced(setup: &Setup) -> Outcome<Vec<Figure>> {
+    let dir = tempfile::tempdir_in(&setup.dir)?;
+    let log = Log::open(dir.path().join("log"))?;
+    // Take the log past its growth, so that it overwrites blocks as the baseline does.
+    for _ in 0..160 {
+        log.append(vec![7; 1_000_000])?;
+        log.truncate_before(log.durable_seq())?;
+    }
+    let verified = Cell::new(log.durable_seq());
+    let run_log = |_| {
+        let figures = run(|record| Ok(log.submit(record)?), |ticket| Ok(ticket.wait().map(drop)?))?;
+        verified.set(verify_and_free(&log, verified.get(), 1, PER_SECOND.into())?);
+        Ok(figures)
+    };
+    let [own, baseline] = interleave([&run_log, &|_| run_baseline(&dir.path().join("baseline"))])?;
+    let figure = |at: usize, what: &str, goal| {
+        let [own, baseline] =
+            [&own, &baseline].map(|it| Samples(it.0.iter().map(|round| round[at]).collect()));
+        let ratio = own.over(&baseline);
+        println!(
+            "paced {what}: {ratio} of a writer thread; {:.2} and {:.2}",
+            own.median(),
+            baseline.median()
+        );
+        let name = format!("{what} at {PER_SECOND} appends/s, of a writer thread");
+        Figure::new(name, ratio.median(), Goal::AtMost(goal))
+    };
+    Ok(vec![figure(0, "p50 (µs)", 1.2), figure(1, "CPUs in use", 1.3)])
+}

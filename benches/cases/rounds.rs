@@ -1,0 +1,103 @@
+//! What all cases share: interleaved rounds, their ratios, and goals.
+
+use std::fmt;
+use std::path::PathBuf;
+use std::time::Instant;
+
+pub(crate) type Outcome<T> = Result<T, Box<dyn std::error::Error + Send + Sync>>;
+
+const ROUNDS: usize = 9;
+
+/// The settings of a run.
+pub(crate) struct Setup {
+    /// Each case makes its temporary directories here.
+    pub(crate) dir: PathBuf,
+    /// A directory in memory.
+    pub(crate) tmpfs: PathBuf,
+    /// The size of a log that is read.
+    pub(crate) log_bytes: u64,
+}
+
+/// One value for each round.
+pub(crate) struct Samples<T = f64>(pub(crate) Vec<T>);
+
+impl Samples {
+    pub(crate) fn median(&self) -> f64 {
+        let mut values = self.0.clone();
+        values.sort_by(f64::total_cmp);
+        values[values.len() / 2]
+    }
+
+    /// Divides round by round, so that a change in the machine's speed cancels out.
+    pub(crate) fn over(&self, other: &Samples) -> Samples {
+        Samples(self.0.iter().zip(&other.0).map(|(own, other)| own / other).collect())
+    }
+}
+
+impl fmt::Display for Samples {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let min = self.0.iter().copied().fold(f64::INFINITY, f64::min);
+        let max = self.0.iter().copied().fold(f64::NEG_INFINITY, f64::max);
+        write!(f, "{:.2} ({min:.2} to {max:.2})", self.median())
+    }
+}
+
+/// Runs every variant once in each round, and collects what it returns. The variants take turns to
+/// go first.
+pub(crate) fn interleave<T, const N: usize>(
+    variants: [&dyn Fn(usize) -> Outcome<T>; N],
+) -> Outcome<[Samples<T>; N]> {
+    let mut samples = [const { Samples(Vec::new()) }; N];
+    for round in 0..ROUNDS {
+        for variant in (0..N).map(|turn| (round + turn) % N) {
+            samples[variant].0.push(variants[variant](round)?);
+        }
+    }
+    Ok(samples)
+}
+
+pub(crate) fn seconds(work: impl FnOnce() -> Outcome<()>) -> Outcome<f64> {
+    let start = Instant::now();
+    work()?;
+    Ok(start.elapsed().as_secs_f64())
+}
+
+pub(crate) fn geometric_mean(values: &[f64]) -> f64 {
+    (values.iter().map(|value| value.ln()).sum::<f64>() / values.len() as f64).exp()
+}
+
+pub(crate) enum Goal {
+    AtLeast(f64),
+    AtMost(f64),
+}
+
+/// A result and its goal.
+pub(crate) struct Figure {
+    name: String,
+    value: f64,
+    goal: Goal,
+}
+
+impl Figure {
+    pub(crate) fn new(name: impl Into<String>, value: f64, goal: Goal) -> Figure {
+        Figure { name: name.into(), value, goal }
+    }
+
+    pub(crate) fn is_met(&self) -> bool {
+        match self.goal {
+            Goal::AtLeast(goal) => self.value >= goal,
+            Goal::AtMost(goal) => self.value <= goal,
+        }
+    }
+}
+
+impl fmt::Display for Figure {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let (bound, goal) = match self.goal {
+            Goal::AtLeast(goal) => ("at least", goal),
+            Goal::AtMost(goal) => ("at most", goal),
+        };
+        let verdict = if self.is_met() { "met" } else { "MISSED" };
+        write!(f, "{}: {:.2}; the goal is {bound} {goal}: {verdict}", self.name, self.value)
+    }
+}
