@@ -313,6 +313,7 @@ fn assemble<Q: IoQueue>(
         blocks: backend.blocks,
         copies_on_write: backend.copy_on_write,
         depth: options.queue_depth,
+        joins: options.joins_batches,
         one_sync: !backend.direct_io,
         durable_seq,
         // A linked pair that the user asked for applies to every batch.
@@ -359,7 +360,7 @@ fn lock_and_recover(
     let (identity, mode) = (&options.identity, (Mode::Repair, options.skip));
     let replay = RefCell::new(replay);
     let on_state = &mut |state: &State| replay::emit_checkpoint(&mut **replay.borrow_mut(), state);
-    let sparse_index = SparseIndex::new(options.segment_bytes);
+    let sparse_index = SparseIndex::new(options.segment_bytes, options.index_bytes);
     let mut step = PlaceStep::default();
     let mut end_nanos = None;
     let on_batch = &mut |batch: RecoveredBatch<'_>| {
