@@ -224,6 +224,9 @@ pub(crate) type Queue = Result<(Box<dyn IoQueue>, Backend)>;
 
 type Started = Result<(Arc<Shared>, Backend)>;
 
+/// A recovered log: its lock, where it continues, what recovery found, and its clock.
+type Opened = (Box<dyn LockGuard>, Resume, Recovery, Arc<LogClock>);
+
 /// The point from which a recovered log continues.
 struct Resume {
     state: Arc<Mutex<StateFile>>,
@@ -351,7 +354,7 @@ fn lock_and_recover(
     options: &LogOptions,
     storage: &dyn Storage,
     replay: &mut OnStep<'_>,
-) -> Result<(Box<dyn LockGuard>, Resume, Recovery, Arc<LogClock>)> {
+) -> Result<Opened> {
     let lock_name = name::lock_name(options.shard);
     let lock = storage
         .lock(&lock_name)
