@@ -177,6 +177,18 @@ fn a_bad_name_or_start_and_a_second_owner_change_nothing() {
 }
 
 #[test]
+fn a_cursor_that_names_no_record_does_not_resume_in_an_unrelated_history() {
+    let dirs = [(); 2].map(|()| tempfile::tempdir().unwrap());
+    let logs = dirs.each_ref().map(|dir| builder(dir.path()).open().unwrap());
+    logs.iter().for_each(|log| append(log, 4));
+    logs[0].truncate_before(Seq::new(3)).unwrap();
+    drop(logs[0].consumer("a").unwrap());
+    let [from, to] = dirs.each_ref().map(|dir| dir.path().join("consumer-a.cursor"));
+    fs::copy(from, to).unwrap();
+    assert!(matches!(logs[1].consumer("a"), Err(Error::Diverged { .. })));
+}
+
+#[test]
 fn a_damaged_cursor_file_keeps_every_record_until_the_consumer_is_reset() {
     let dir = tempfile::tempdir().unwrap();
     let log = builder(dir.path()).open().unwrap();

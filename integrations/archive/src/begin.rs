@@ -18,7 +18,7 @@
 //! | B3 | that the log is a backup or a restore which the archive has not followed | fails |
 //! | B4 | a promotion that the log lacks | fails |
 //! | B5 | `Prefix`, and the log has the next record | resumes |
-//! | B6 | `Diverged`; or `Unknown`, unless the log has freed all archived records | fails |
+//! | B6 | `Diverged`; or `Unknown`, unless the log has freed all archived records and no history contradicts them | fails |
 //! | B7 | that the log has freed the record after the last common one | starts an empty timeline, and records the gap |
 //! | B8 | `Cut` | starts a timeline at the last common record |
 
@@ -53,6 +53,9 @@ struct Found {
     is_owner: bool,
     /// Whether the log is the archived one, or was restored from it.
     is_related: bool,
+    /// Whether both histories say who wrote the last archived record. If they share no epoch, the
+    /// log then had another record of that number.
+    has_other_writer: bool,
 }
 
 /// Whether the log with the history `own` was made as a copy, and the archive, which ends at
@@ -179,7 +182,10 @@ impl Source {
             || own
                 .origin()
                 .is_some_and(|it| Some(it) == archived.origin() || it == head.identity.id);
-        let found = Found { own, comparison, is_owner, is_related };
+        let lists_writer =
+            |it: &History| it.epochs().first().is_some_and(|first| first.after < head.last.seq());
+        let has_other_writer = lists_writer(&own) && lists_writer(&archived);
+        let found = Found { own, comparison, is_owner, is_related, has_other_writer };
         self.begin_timeline(archive, head, found, take_over).await
     }
 
@@ -201,8 +207,10 @@ impl Source {
             Comparison::Cut(seq) if seq.next() < first_seq => (Some(seq), Reason::Gap),
             Comparison::Cut(seq) => (Some(seq), Reason::Truncation),
             Comparison::Diverged(seq) => (Some(seq), Reason::TakeOver),
-            // Whatever happened, a restore of this log needs none of the archived records.
-            Comparison::Unknown if last_seq < first_seq => (None, Reason::Gap),
+            // A restore of this log needs none of the archived records.
+            Comparison::Unknown if last_seq < first_seq && !found.has_other_writer => {
+                (None, Reason::Gap)
+            }
             Comparison::Unknown => {
                 let common = entries.last_common(&self.consumers).await?;
                 (common.map(|it| it.seq()), Reason::TakeOver)

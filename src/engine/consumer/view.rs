@@ -165,7 +165,12 @@ impl View {
         // Without a shared epoch and without the record, only its consumer's cut count is left.
         let is_gone = seq <= last_seq && (seq.get() < state.first_seq || !position.is_identified());
         let cursor = cuts.map(|cuts| Cursor { seq: seq.get(), cuts, ..Cursor::default() });
-        let was_kept = is_gone && cursor.is_some_and(|cursor| kept_seq(&cursor, &state) == seq);
+        // That excuses a history that began after the record. One that lists the record's writer
+        // and shares no epoch with the copy belongs to other records.
+        let began_later = self.history.epochs().first().is_none_or(|first| first.after >= seq);
+        let was_kept = is_gone
+            && (began_later || links.is_empty())
+            && cursor.is_some_and(|cursor| kept_seq(&cursor, &state) == seq);
         match (comparison, found) {
             (Comparison::Unknown, Ok(None)) if was_kept => Ok(Comparison::Prefix),
             (_, Ok(_)) => Ok(comparison),

@@ -100,10 +100,10 @@ impl History {
         let links = copy.links();
         let only_copy = self.after_shared(&links).map(|(only_copy, _)| only_copy.len());
         let newest = copy.epochs.iter().rev().take(only_copy.unwrap_or(usize::MAX));
-        let mut promotions = newest.filter(|epoch| epoch.reason == EpochReason::Promote);
         // Without a shared epoch, this may be the promoted log after the loss of its history. If
         // the copy has a record from after the promotion, comparing that record settles it.
-        promotions.find(|it| only_copy.is_some() || it.after >= copy_seq).map(|it| it.after)
+        let mut unsettled = newest.take_while(|it| only_copy.is_some() || it.after >= copy_seq);
+        unsettled.find(|it| it.reason == EpochReason::Promote).map(|it| it.after)
     }
 
     /// The links for a record of which only the number and the batch time are known. They are

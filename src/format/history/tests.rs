@@ -54,6 +54,16 @@ fn a_cut_does_not_excuse_an_earlier_loss() {
 }
 
 #[test]
+fn a_record_that_follows_a_promotion_and_a_cut_settles_whether_the_log_is_superseded() {
+    let (mut copy, mut log) = (Model::opened(7), Model::default());
+    copy.begin(2, EpochReason::Promote, 7);
+    copy.begin(3, EpochReason::Cut, 1);
+    log.begin(4, EpochReason::Open, 0);
+    assert_eq!(log.history.superseded_after(&copy.history, Seq::new(1)), Some(Seq::new(7)));
+    assert_eq!(log.history.superseded_after(&copy.history, Seq::new(2)), None);
+}
+
+#[test]
 fn the_record_itself_outranks_the_histories() {
     let (log, bare) = (Model::opened(5), Model { records: vec![1; 5], ..Model::default() });
     assert_eq!(log.compare(&bare, None), Comparison::Unknown);
