@@ -12,23 +12,34 @@
 #[path = "../tests/command/server.rs"]
 mod server;
 
+/// The library's private encoders, with the modules that they need.
+#[path = "../src"]
+#[allow(dead_code, unused_imports, reason = "only the encoders are used")]
+mod private {
+    pub(crate) mod cause;
+    pub(crate) mod entry;
+    pub(crate) mod error;
+    pub(crate) mod memory;
+    pub(crate) mod pack;
+}
+
 use std::io::{Read, Write};
 use std::net::{Shutdown, TcpListener, TcpStream};
 use std::path::Path;
 use std::process::Stdio;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, mpsc};
+use std::sync::mpsc;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use futures_util::{StreamExt, stream};
-use ringwal::{Log, Seq};
-use ringwal_archive::object_store::memory::InMemory;
-use ringwal_archive::object_store::{ObjectStore, ObjectStoreExt};
+use ringwal::{ConsumerOptions, Log, Seq, SimDisk};
+use ringwal_archive::object_store::ObjectStoreExt;
 use ringwal_archive::{Archive, Archiver};
 use support::rng::Rng;
 use tokio::runtime::Runtime;
 
+use private::{cause, entry, error, memory, pack};
 use server::{Server, fresh_prefix};
 
 const RATE: f64 = 50_000.0;
@@ -247,7 +258,7 @@ fn transfers(runtime: &Runtime, server: &Server, mib: usize) {
     }
 }
 
-/// The server, reached through a proxy that delays every request. A request without a body is one read.
+/// The server through a proxy that delays every request. A request without a body is one read.
 fn delayed(server: &Server) -> Server {
     let (listener, target) = (TcpListener::bind("127.0.0.1:0").unwrap(), server.address);
     let address = listener.local_addr().unwrap();
@@ -273,26 +284,39 @@ fn delayed(server: &Server) -> Server {
     Server { address, ..server.clone() }
 }
 
-/// Archives `count` records one by one, in memory for speed, and gives the server the objects that
-/// remain once the originals of packed entries are deleted.
+/// Gives the server the archive of `count` records that were uploaded one by one, as it is once the
+/// originals of packed entries are deleted. An archiver would take minutes, so this encodes them.
 async fn archive_one_by_one(server: &Server, prefix: &str, count: usize) {
-    let (dir, memory) = (tempfile::tempdir().unwrap(), Arc::new(InMemory::new()));
-    let (log, archive) = (Log::open(dir.path()).unwrap(), Archive::new(memory.clone(), prefix));
-    let (archiver, mut rng) =
-        (archive.archiver(log.consumers()).start().await.unwrap(), Rng::new(1));
+    let (store, dir) = (server.client(), tempfile::tempdir().unwrap());
+    let path = |folder: &str, number: u64| format!("{prefix}/{folder}/{number:020}").into();
+    // An archiver of an empty log writes `format` and the begin entry.
+    let empty = Log::open(dir.path()).unwrap();
+    let archiver = Archive::new(store.clone(), prefix).archiver(empty.consumers()).start();
+    drop(archiver.await.unwrap());
+    let begin = store.get(&path("log", 1)).await.unwrap().bytes().await.unwrap();
+    let (mut header, mut rng) = (entry::Header::decode(1, &begin).unwrap(), Rng::new(1));
+    (header.reason, header.previous_begin) = (None, 1);
+
+    let log = Log::builder("sim").segment_bytes(256 << 10).open_sim(&SimDisk::new(1)).unwrap();
+    let mut feed = log.consumers().feed("archive", ConsumerOptions::new(), None).unwrap();
+    let mut unpacked = vec![begin.to_vec()];
     for _ in 0..count {
-        archiver.wait_archived(log.append(noise(&mut rng, 128)).unwrap()).await.unwrap();
-    }
-    archiver.close().await.unwrap();
-    archive.pack().await.unwrap();
-    let packed = (archive.status().await.unwrap().last_entry - 1) / 1024 * 1024;
-    let name = |number: u64| format!("{prefix}/log/{number:020}").into();
-    let (mut objects, store) = (memory.list(None), server.client());
-    while let Some(path) = objects.next().await.map(|it| it.unwrap().location) {
-        if !(name(2)..=name(packed)).contains(&path) {
-            let bytes = memory.get(&path).await.unwrap().bytes().await.unwrap();
-            store.put(&path, bytes.into()).await.unwrap();
+        if header.number.is_multiple_of(pack::ENTRIES) {
+            let slots: Vec<_> = unpacked.iter().map(|it| (it.len() as u32, 0)).collect();
+            unpacked.insert(0, pack::encode_index(header.number + 1 - pack::ENTRIES, &slots));
+            let bytes = std::mem::take(&mut unpacked).concat();
+            store.put(&path("pack", header.number / pack::ENTRIES), bytes.into()).await.unwrap();
+            feed.commit(header.last).unwrap();
+            log.checkpoint_and_truncate(header.last.seq(), "").unwrap();
         }
+        log.append(noise(&mut rng, 128)).unwrap();
+        let batches = feed.next(Duration::ZERO).unwrap().batches.unwrap();
+        (header.number, header.previous_digest) = (header.number + 1, header.digest);
+        (header.after, header.last) = (header.last, batches.last());
+        unpacked.push(entry::encode(&mut header, &[batches]));
+    }
+    for (number, bytes) in (2..=header.number).rev().zip(unpacked.into_iter().rev()) {
+        store.put(&path("log", number), bytes.into()).await.unwrap();
     }
 }
 
@@ -301,6 +325,7 @@ fn small_entries(runtime: &Runtime, server: &Server, count: usize) {
         let (dir, prefix) = (tempfile::tempdir().unwrap(), fresh_prefix("small"));
         runtime.block_on(archive_one_by_one(server, &prefix, count));
         let used = command(&delayed(server), dir.path(), &["restore", &server.url(&prefix), "new"]);
+        println!("  {count} entries: {:.1} s, {:.0} MiB", used.0, used.1);
         check(&dir.path().join("new"), count, 128);
         used
     });
