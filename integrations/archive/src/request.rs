@@ -156,7 +156,7 @@ impl Archive {
     ///
     /// Build a cloud client with `ClientOptions::with_timeout_disabled`. The archive times its
     /// requests itself, and the client's limit of 30 s would fail every large upload on a slow link.
-    /// Build a `LocalFileSystem` with `with_fsync(true)`, or a power cut can lose confirmed records.
+    /// Build a `LocalFileSystem` with `with_fsync(true)`, or a power cut can lose records.
     pub fn new(store: Arc<dyn ObjectStore>, prefix: impl Into<Path>) -> Archive {
         Archive {
             store,

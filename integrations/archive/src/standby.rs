@@ -151,6 +151,10 @@ impl Standby {
             next_seq: seq.next(),
             first_seq: oldest.seq().next(),
         };
+        // If the archive continues with an epoch that the replica lacks, waiting is useless.
+        let is_own = |id| own.epochs().iter().any(|epoch| epoch.id == id);
+        let is_forked = archived.epochs().last().is_some_and(|newest| !is_own(newest.id))
+            && archived.compare(seq, &own, seq, None) == Comparison::Diverged(end.seq());
         let is_superseded = archived.superseded_after(&own, seq).is_some();
         let error = match (kept, last_common) {
             // Without a known common record, the arms below refuse the archive as well.
@@ -163,7 +167,7 @@ impl Standby {
             }
             (Some(kept), _) => gap(kept),
             // A follower has written the replica, and the archive has yet to catch up.
-            (None, Some(common)) if common == end.seq() => return Ok(false),
+            (None, Some(common)) if common == end.seq() && !is_forked => return Ok(false),
             (None, None) if !is_related => return Err(Error::OtherLog { is_related: false }),
             (None, None) if seq <= oldest.seq() => gap(seq),
             (None, last_common) => ReplicationError::Diverged { seq, last_common },

@@ -240,7 +240,7 @@ impl Archive {
         }
     }
 
-    /// Makes the name of a local entry durable, with those of its folder and of all earlier entries.
+    /// Makes the name of a local entry durable, with those of its folder and of earlier entries.
     /// A process that was killed may have created them without a sync.
     pub(crate) async fn sync_entry(&self, number: u64) -> Result<()> {
         if self.is_local()

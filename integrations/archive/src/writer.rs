@@ -28,6 +28,8 @@ const SILENCE: Duration = Duration::from_mins(10);
 /// An upload first checks that the archive still exists, unless one did so within this time.
 /// In a directory, where that is cheap, every upload checks before and after.
 const CHECK_AFTER: Duration = Duration::from_millis(500);
+/// The most that one read of ordinary records adds to the buffer.
+const READ_BYTES: usize = 4 << 20;
 /// The log frees what a consumer has committed, even if only one of two archives has it.
 const OWN_NAME: &str = "if two archives are in use, give each its own --name, or one will get gaps";
 
@@ -229,8 +231,9 @@ impl Writer {
         self.take(update);
         let has_more = self.read_seq() < self.end_seq;
         // The log aborts if it cannot allocate, so a smaller entry goes out before that happens.
-        self.lacks_memory |=
-            has_more && memory::require(self.buffered_bytes().saturating_mul(4)).is_err();
+        // The next read must fit, and so must the three copies with which it is then encoded.
+        let wanted = (self.buffered_bytes() + READ_BYTES).saturating_mul(4);
+        self.lacks_memory |= has_more && memory::require(wanted).is_err();
         Ok(has_more)
     }
 

@@ -91,7 +91,7 @@ impl Logs {
         assert_eq!(self.restored("--timeline 1"), old);
     }
 
-    /// The log has lost some of the records `old`. The archive keeps them until an operator decides.
+    /// The log has lost some of the records `old`. The archive keeps them until a take-over.
     fn assert_needs_a_decision(&self, old: &[(Seq, Vec<u8>)], last_common: u64) {
         let (_, said) = self.it.exits(1, "run log URL --once");
         assert!(said.contains(&format!("after record {last_common};")), "{said}");
@@ -160,6 +160,21 @@ fn a_cut_does_not_excuse_the_records_that_damage_took() {
             logs.cut("log", 8);
         }
         logs.assert_needs_a_decision(&old, 6);
+    }
+}
+
+#[test]
+fn a_standby_stops_when_an_earlier_restore_takes_over_and_keeps_its_records() {
+    for logs in of_each_kind() {
+        logs.add("log", "old", 1..=6);
+        logs.it.json("run log URL --once");
+        Running::start(&mut logs.it.command("restore URL standby --follow")).wait_for("record 6");
+        logs.it.json("restore URL earlier --to-seq 3");
+        logs.it.json("run earlier URL --once --take-over");
+        let mut standby = Running::start(&mut logs.it.command("restore URL standby --follow"));
+        assert!(standby.lines.next().is_none(), "the standby claims to have caught up");
+        assert_eq!(standby.child.wait().unwrap().code(), Some(1));
+        assert_eq!(logs.records("standby"), logs.records("log"));
     }
 }
 

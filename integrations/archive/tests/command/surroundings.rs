@@ -65,8 +65,9 @@ fn an_archiver_with_little_memory_makes_smaller_entries_or_gives_an_error() {
     }
     log.close().unwrap();
     let run = |limit| limited(&it, limit, "run log \"$1\" --once --retry-for 0");
-    let (code, said) = run("-d 53000");
-    assert!(code == Some(0) || code == Some(1) && said.contains("out of memory"), "{said}");
+    for (code, said) in ["-d 53000", "-d 70000"].map(run) {
+        assert!(code == Some(0) || code == Some(1) && said.contains("out of memory"), "{said}");
+    }
     let (code, said) = run("-d 90000");
     assert_eq!(code, Some(0), "{said}");
     assert_eq!(it.json("verify URL")["records"], 20);

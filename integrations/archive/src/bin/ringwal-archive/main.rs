@@ -31,7 +31,7 @@ use signals::Signals;
 /// How long a cancelled operation may take to remove its files.
 const CLEANUP_MAX: Duration = Duration::from_secs(30);
 /// The memory for the threads of any command, and for their small allocations.
-const START_BYTES: usize = 48 << 20;
+const START_BYTES: usize = 64 << 20;
 
 fn main() -> ExitCode {
     let result = match Args::try_parse() {
