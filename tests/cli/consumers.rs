@@ -124,7 +124,7 @@ fn reading_an_incomplete_replica_gives_a_warning() {
     expect(0, "demote", &dir);
     assert!(!stderr(&expect(0, "tail", &dir)).contains("incomplete"));
     std::fs::rename(dir.join("replica"), dir.join("replica.incomplete")).unwrap();
-    for line in ["tail", "tail --consumer audit", "dump"] {
+    for line in ["tail", "tail --consumer audit"] {
         let said = stderr(&expect(0, line, &dir));
         assert!(said.contains("is an incomplete replica"), "{line}: {said}");
     }

@@ -66,7 +66,9 @@ fn an_archiver_with_little_memory_makes_smaller_entries_or_gives_an_error() {
     log.close().unwrap();
     let run = |limit| limited(&it, limit, "run log \"$1\" --once --retry-for 0");
     for (code, said) in ["-d 53000", "-d 70000"].map(run) {
-        assert!(code == Some(0) || code == Some(1) && said.contains("out of memory"), "{said}");
+        // The stack of a thread counts towards the limit too.
+        let is_named = said.contains("out of memory") || said.contains("start a thread");
+        assert!(code == Some(0) || code == Some(1) && is_named, "{said}");
     }
     let (code, said) = run("-d 90000");
     assert_eq!(code, Some(0), "{said}");

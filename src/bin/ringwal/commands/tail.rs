@@ -13,10 +13,9 @@ use ringwal::replication::ShardId;
 use ringwal::{Consumer, Error, Log, Record, Seq, Tail, TailFrom, Witness};
 
 use crate::options::format::{Format, Framing};
-use crate::options::log_dir::{log_dir, require_log};
+use crate::options::log_dir::{is_incomplete_replica, log_dir, require_log};
 use crate::options::range::parse_start;
 use crate::output::exit::{FAILED, Failure};
-use crate::output::reading::warn_if_incomplete;
 use crate::output::records::print_records;
 use crate::output::stdio::{say, say_also, sync_stdout};
 
@@ -139,7 +138,13 @@ pub(crate) fn run(args: &TailArgs) -> Result<ExitCode, Failure> {
     let dir = log_dir(&args.dir);
     let shard = ShardId::new(args.shard);
     require_log(&dir, shard)?;
-    warn_if_incomplete(&dir, shard)?;
+    if is_incomplete_replica(&dir, shard) {
+        say(format_args!(
+            "ringwal: warning: {} is an incomplete replica, so it may lack keys, entries or the \
+             checkpoint of its leader; run `ringwal follow` until it has caught up",
+            dir.display()
+        ))?;
+    }
     if let Some(name) = &args.consumer {
         let consumers = Log::builder(&dir).shard(shard).consumers();
         let is_new = consumers.list()?.iter().all(|info| info.name != *name);

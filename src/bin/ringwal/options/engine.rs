@@ -27,7 +27,7 @@ pub(crate) struct EngineArgs {
     /// Open the log without reading its sealed segments. They are verified when they are read.
     #[arg(long)]
     fast_open: bool,
-    /// Maximum number of batches in flight [default: 4].
+    /// Maximum number of batches in flight [default: 4 writes, of up to 4 batches each].
     #[arg(long, value_name = "N")]
     depth: Option<usize>,
     /// Segment size [default: 32MiB].
@@ -279,6 +279,8 @@ pub(crate) mod tests {
         let builder = |args: &[&str]| format!("{:?}", parse(args).builder("log".as_ref()));
         let command = EngineOnly::command();
         let takes_value = command.get_arguments().filter(|arg| arg.get_action().takes_values());
+        // No value of `--depth` selects its default, in which batches share a write.
+        let takes_value = takes_value.filter(|arg| arg.get_long() != Some("depth"));
         for arg in takes_value.filter(|arg| arg.get_default_values().is_empty()) {
             let (flag, help) = (arg.get_long().unwrap(), arg.get_help().unwrap().to_string());
             let (_, default) = help.trim_end_matches(']').split_once("[default: ").expect(flag);

@@ -10,25 +10,13 @@ use std::process::ExitCode;
 use ringwal::replication::ShardId;
 use ringwal::{Error, Log, Reader, Record, Recovery, Verdict};
 
-use crate::options::log_dir::{is_incomplete_replica, log_dir, require_log, segment_bytes};
+use crate::options::log_dir::{log_dir, require_log, segment_bytes};
 use crate::options::range::RangeArgs;
 use crate::output::exit::Failure;
 use crate::output::losses::report_losses;
 use crate::output::progress::Progress;
 use crate::output::records::print_each;
-use crate::output::stdio::{print, say, say_also};
-
-/// Warns if the records that a command is about to read are not all that the leader has.
-pub(crate) fn warn_if_incomplete(dir: &Path, shard: ShardId) -> Result<(), Failure> {
-    if !is_incomplete_replica(dir, shard) {
-        return Ok(());
-    }
-    say(format_args!(
-        "ringwal: warning: {} is an incomplete replica, so it may lack keys, entries or the \
-         checkpoint of its leader; run `ringwal follow` until it has caught up",
-        dir.display()
-    ))
-}
+use crate::output::stdio::{print, say_also};
 
 /// A log opened read-only for printing.
 #[derive(Debug)]
@@ -43,7 +31,6 @@ impl Reading {
     pub(crate) fn open(dir: &Path, shard: u16) -> Result<Reading, Failure> {
         let (dir, shard) = (log_dir(dir), ShardId::new(shard));
         require_log(&dir, shard)?;
-        warn_if_incomplete(&dir, shard)?;
         let reader = Log::builder(&dir).shard(shard).read_only()?;
         Ok(Reading { dir, shard, reader })
     }

@@ -383,7 +383,8 @@ impl World {
             self.may_be_durable(self.machines[at].tip);
             let (builder, machine) = (self.builder(), &mut self.machines[at]);
             machine.stop(self.rng.percent(30));
-            machine.tip = self.tree.at(machine.tip, machine.durable);
+            // A store does not show its durable watermark, but what it has freed was durable.
+            machine.tip = self.tree.at(machine.tip, machine.durable.max(machine.first - 1));
             let disk = machine.disk.clone();
             self.run(at, |_| builder.demote_sim(&disk).map(drop)).transpose().unwrap();
             if matches!(self.machines[at].role, Role::Off) {
