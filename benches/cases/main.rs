@@ -6,8 +6,8 @@
 //! ```
 //!
 //! The logs are on the disk of the build directory, or in `RINGWAL_BENCH_DIR`. That of `contention`
-//! is in `/dev/shm`, or in `RINGWAL_BENCH_TMPFS`. `RINGWAL_BENCH_MIB` sets the size of the logs that
-//! `get` and `scan` read; the default is 256.
+//! is in `/dev/shm`, or in `RINGWAL_BENCH_TMPFS`. `RINGWAL_BENCH_MIB` sets the size of the logs
+//! that `get` and `scan` read; the default is 256.
 
 mod command;
 mod contention;

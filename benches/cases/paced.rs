@@ -21,7 +21,8 @@ const PER_SECOND: u32 = 20_000;
 
 type Request = (Vec<u8>, SyncSender<()>);
 
-/// The CPU time of this process, including the kernel's io_uring workers, in hundredths of a second.
+/// The CPU time of this process, including the kernel's io_uring workers, in hundredths of a
+/// second.
 fn cpu_ticks() -> Outcome<u64> {
     let stat = fs::read_to_string("/proc/self/stat");
     let stat = stat.map_err(|error| format!("the case paced needs Linux's /proc: {error}"))?;

@@ -112,6 +112,7 @@ fn units_of(query: &str) -> &'static [&'static str] {
         _ if is_rate => &["ops"],
         _ if query.contains("_seconds{") => &["s"],
         _ if query.contains("_bytes{") => &["bytes"],
+        _ if query.contains("_ratio{") => &["percentunit"],
         _ => &["none", "short"],
     }
 }

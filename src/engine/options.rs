@@ -337,7 +337,8 @@ impl Builder {
         self
     }
 
-    /// The maximum number of batches in flight, 1 to 128. [`Strategy::WriteThenSync`] always has one.
+    /// The maximum number of batches in flight, 1 to 128. [`Strategy::WriteThenSync`] always has
+    /// one.
     ///
     /// By default there are 4 writes in flight, and under a backlog up to four full batches share
     /// one linked write and sync. With any explicit depth, each batch has its own.

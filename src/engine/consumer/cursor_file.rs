@@ -208,8 +208,8 @@ impl CursorFile {
         (self.current, self.slot) = (Some(cursor), slot);
         // A write to a deleted file succeeds, but the log no longer keeps the consumer's records.
         if self.dir.open(&self.name, Access::Read).is_err_and(|error| is_missing(&error)) {
-            let why = "the file was removed while the consumer was open, so the log no longer keeps \
-                       its records; create the consumer again at its last position";
+            let why = "the file was removed while the consumer was open, so the log no longer \
+                       keeps its records; create the consumer again at its last position";
             let path = self.dir.storage.dir().join(self.dir.kind.name(self.dir.shard, &self.name));
             return Err(Error::io("commit", path, std::io::Error::other(why)));
         }

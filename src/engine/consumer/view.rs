@@ -255,8 +255,9 @@ impl View {
         }
     }
 
-    /// Continues a tail that has reported a cut, if the history shows that the cut kept all returned
-    /// records. `state` forgets cuts below the first record, so a tail alone must assume the worst.
+    /// Continues a tail that has reported a cut, if the history shows that the cut kept all
+    /// returned records. `state` forgets cuts below the first record, so a tail alone must assume
+    /// the worst.
     pub(super) fn resume(&mut self, trail: Trail) -> bool {
         let last = Position::unidentified(self.tail.next_seq().prev());
         let comparison = self.compare(last, trail.links(), None);

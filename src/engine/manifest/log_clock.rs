@@ -46,9 +46,9 @@ impl LogClock {
         self.time.lock().age((seq, time_nanos), self.clock.now_nanos())
     }
 
-    /// The nanoseconds since some process read `time_nanos` from the wall clock, which may have been
-    /// set since then. In doubt this is too little, but a time in the future of every known clock
-    /// counts as long ago.
+    /// The nanoseconds since some process read `time_nanos` from the wall clock, which may have
+    /// been set since then. In doubt this is too little, but a time in the future of every known
+    /// clock counts as long ago.
     pub(crate) fn since(&self, time_nanos: u64) -> u64 {
         let by_periods = self.time.lock().since(time_nanos, self.clock.now_nanos());
         let by_wall = elapsed(time_nanos, Clock::start().now_nanos());
