@@ -42,7 +42,7 @@ impl fmt::Display for Samples {
     }
 }
 
-/// Runs every variant once in each round, and collects what it returns. The variants take turns to
+/// Runs every variant once in each round, and collects what it returns. The variants alternate to
 /// go first.
 pub(crate) fn interleave<T, const N: usize>(
     variants: [&dyn Fn(usize) -> Outcome<T>; N],

@@ -53,7 +53,7 @@ struct Found {
     is_owner: bool,
     /// Whether the log is the archived one, or was restored from it.
     is_related: bool,
-    /// Whether both histories say who wrote the last archived record. If they share no epoch, the
+    /// Whether both histories list the last archived record's epoch. If they share no epoch, the
     /// log then had another record of that number.
     has_other_writer: bool,
 }

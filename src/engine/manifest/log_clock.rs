@@ -1,4 +1,4 @@
-//! [`LogClock`]: tells the age of a record in log time. Every limit on age uses it.
+//! [`LogClock`]: measures the age of a record in log time. Every limit on age uses it.
 
 use std::time::Duration;
 

@@ -26,7 +26,7 @@
 // clocks     time, wrong wall clocks and the age limit
 // following  followers, confirmations, promotion and demotion
 // consuming  consumers, and a tail that stores its own position
-// archiving  archivers, and the pruner and the packer beside them
+// archiving  archivers, with a concurrent pruner and packer
 // standby    the replica that follows the archive
 // restoring  restores, and what the archive promises about them
 

@@ -221,7 +221,7 @@ impl World {
         }
     }
 
-    /// Starts or continues a task that works on the archive beside its archivers.
+    /// Starts or continues a task that works on the archive while its archivers run.
     pub(super) async fn maintain_archive(&mut self) {
         let archive = self.archiving.store.archive();
         match self.rng.below(10) {

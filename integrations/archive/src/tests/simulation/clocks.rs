@@ -75,7 +75,7 @@ impl World {
         let (first, now) = (self.machines[at].first, self.time.now);
         let outcome = self.run(at, |_| log.apply_retention().map(drop));
         let machine = &self.machines[at];
-        // Only its history tells a log that its older records have wrong times.
+        // Only the history shows that a log's older records have wrong times.
         if !self.faults.clocks || self.faults.forgets || machine.first == first {
             return outcome;
         }

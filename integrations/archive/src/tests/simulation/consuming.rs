@@ -18,7 +18,7 @@ const NAMES: [&str; 2] = ["a", "b"];
 
 #[derive(Default)]
 pub(super) struct Applications {
-    /// The records that each consumer has received, or that it was told it has missed.
+    /// The records that each consumer has received, or that an error has reported as missed.
     seen: [BTreeSet<Id>; 2],
     stored: Option<Position>,
 }
@@ -110,7 +110,7 @@ impl World {
         self.applications.seen[who].extend(path.take_while(|&id| self.tree[id].seq >= first));
     }
 
-    /// Checks that an error is justified, and does what it tells the operator to do.
+    /// Checks that an error is justified, and follows its advice.
     fn advise_consumer(&mut self, who: usize, error: Error, returned: Option<Position>) {
         let (at, name, faults) = (self.leader, NAMES[who], self.faults);
         let consumers = self.consumers(at);
