@@ -49,8 +49,8 @@ lint 'ruff check --no-cache' '*.py' "${exempt[@]}"
 lint 'mypy --strict --cache-dir target/mypy' '*.py' ':!tests' ':!*/test_*.py' "${exempt[@]}"
 lint actionlint '.github/workflows/*.yml'
 
-say "the mutation patches apply"
-git apply --check scripts/mutations/*.patch
+say "each mutation matches the source exactly once"
+scripts/mutate.py check
 
 # These packages are workspaces of their own, and their scripts build them with --locked.
 for package in fuzz scripts/compare-peers scripts/datawal-import scripts/power-cuts; do

@@ -4,15 +4,14 @@
 #
 #   scripts/mutations.sh [NAME...]     without NAME, all mutations
 #
-# A mutation is a hook, `mutated("name")`, in the source or in a patch in scripts/mutations/. The
-# script applies all patches to a copy of the source, so one build serves every mutation. The prefix
-# of a name (kv_, streams_, datawal_, handover_, openraft_, consumer_, retention_, replica_,
-# archive_) selects the tests to run.
+# The bugs are listed in scripts/mutations.toml. All of them go into one copy of the source, each
+# with a switch, so one build serves every mutation. The prefix of a name (kv_, streams_, datawal_,
+# handover_, openraft_, consumer_, retention_, replica_, archive_) selects the tests to run.
 set -euo pipefail
 shopt -s inherit_errexit
 cd "$(dirname "$0")/.."
 CARGO_TARGET_DIR=$(realpath -m "${CARGO_TARGET_DIR:-target}/mutations")
-export CARGO_TARGET_DIR CARGO_INCREMENTAL=0 RUSTFLAGS="${RUSTFLAGS:-} --cfg ringwal_mutations"
+export CARGO_TARGET_DIR CARGO_INCREMENTAL=0
 export RUST_BACKTRACE=0 RUST_TEST_THREADS=${RUST_TEST_THREADS:-6}
 export PROPTEST_RNG_SEED=${PROPTEST_RNG_SEED:-1} RINGWAL_SIM_SEEDS=${RINGWAL_SIM_SEEDS:-3000}
 # Some bugs of the hand-over show in one of several thousand schedules.
@@ -26,18 +25,9 @@ chmod 755 "$scratch" # some tests switch to another user
 running=""
 trap '[ -z "$running" ] || kill "$running" 2>/dev/null; rm -rf "$scratch"' EXIT
 
-mkdir -p "$scratch/source" "$CARGO_TARGET_DIR"
-git ls-files -z --cached --others --exclude-standard |
-    tar -c --null --ignore-failed-read -T - | tar -xm -C "$scratch/source"
-(cd "$scratch/source" && git apply scripts/mutations/*.patch)
-# Keep an identical copy, so that cargo does not rebuild it.
-if ! diff -rq "$scratch/source" "$CARGO_TARGET_DIR/source" >/dev/null 2>&1; then
-    rm -rf "$CARGO_TARGET_DIR/source"
-    mv "$scratch/source" "$CARGO_TARGET_DIR/source"
-fi
+known=$(scripts/mutate.py copy "$CARGO_TARGET_DIR/source")
 cd "$CARGO_TARGET_DIR/source"
 
-known=$(grep -rhoE 'mutated\("[a-z_]+"\)' src integrations/*/src | cut -d'"' -f2 | sort -u)
 mutations=("$@")
 [ ${#mutations[@]} -gt 0 ] || mapfile -t mutations <<<"$known"
 for mutation in "${mutations[@]}"; do
@@ -75,7 +65,7 @@ suites_of() {
         handover)
             for checker in loom shuttle; do
                 path=$(CARGO_TARGET_DIR="$CARGO_TARGET_DIR/$checker" RINGWAL_MODEL=$checker \
-                    RUSTFLAGS="$RUSTFLAGS --cfg ringwal_model" binary --lib)
+                    RUSTFLAGS="${RUSTFLAGS:-} --cfg ringwal_model" binary --lib)
                 echo "$path"$'\t'handover
             done
             ;;

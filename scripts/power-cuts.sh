@@ -41,10 +41,13 @@ trap 'exit 130' INT TERM
 # Builds the program and prints its path. With `mutations`, its environment switches deliberate bugs
 # on by name.
 build() {
-    local dir=$target/${1:-}
-    [ -z "${1:-}" ] || export RUSTFLAGS="${RUSTFLAGS:-} --cfg ringwal_mutations"
+    local dir=$target/${1:-} source=.
+    if [ -n "${1:-}" ]; then
+        source=$dir/source
+        scripts/mutate.py copy "$source" >/dev/null || exit 2
+    fi
     CARGO_TARGET_DIR=$dir cargo build --quiet --release --locked \
-        --manifest-path scripts/power-cuts/Cargo.toml || exit 2
+        --manifest-path "$source/scripts/power-cuts/Cargo.toml" || exit 2
     echo "$dir/release/power-cuts"
 }
 

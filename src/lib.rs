@@ -75,7 +75,6 @@ mod filesystem;
 #[cfg(all(not(feature = "internals"), doc))]
 mod io;
 mod kind;
-mod mutation;
 mod segment;
 mod seq;
 mod shard;
@@ -116,7 +115,7 @@ pub(crate) use engine::options::between;
 pub use engine::options::retention::Retention;
 pub(crate) use engine::options::setters::engine_setters;
 pub use engine::options::{Builder, Durability};
-pub use engine::position::Position;
+pub use engine::read::position::Position;
 pub use engine::read::reader::Reader;
 pub use engine::read::replay::{Replayed, Restore};
 pub(crate) use engine::read::slot::Slot;

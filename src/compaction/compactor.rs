@@ -14,7 +14,6 @@ use crossbeam_channel::{Receiver, RecvTimeoutError, Sender, TrySendError, bounde
 
 use crate::compaction::scheduler::{Compact, Failure, LogVersion, Scheduler};
 use crate::compaction::throttle::Throttle;
-use crate::mutation::mutated;
 use crate::sync::plain::Mutex;
 use crate::sync::thread;
 use crate::wakers::{may_block, waker_of};
@@ -142,7 +141,7 @@ impl Compactor {
     #[inline(always)]
     pub(crate) fn is_throttled(&self, store: &impl Compact) -> bool {
         self.check(store);
-        store.space().throttle.is_engaged() && !mutated("kv_write_above_the_space_limit")
+        store.space().throttle.is_engaged()
     }
 
     /// Checks the space limit and wakes the compactor, if usage has changed enough since the last

@@ -5,7 +5,6 @@ use std::fmt;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use crate::mutation::mutated;
 use crate::sync::plain::Mutex;
 use crate::{Log, Result, Seq, Truncated};
 
@@ -87,7 +86,6 @@ impl Segments {
     /// The first record that is live or may still be read.
     fn needed_from(&self) -> Seq {
         let pinned = self.pins.keys().next().copied();
-        let pinned = pinned.filter(|_| !mutated("kv_forget_pins"));
         pinned.unwrap_or(self.before).min(self.before)
     }
 }

@@ -4,7 +4,6 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use crate::compaction::space::{Pressure, Space};
-use crate::mutation::mutated;
 use crate::sync::plain::Mutex;
 use crate::{Error, Result, Seq};
 
@@ -116,7 +115,7 @@ impl Scheduler {
         // Throttled writers wait for this round, and a delete may have unblocked a full disk.
         let is_urgent = space.throttle.is_engaged()
             || self.is_disk_full && futile.version != LogVersion::of(space);
-        let is_exempt = is_urgent || self.is_simulated || mutated("kv_compact_without_pause");
+        let is_exempt = is_urgent || self.is_simulated;
         let end = futile.ended + BACKOFF * (1 << futile.doublings);
         (!is_exempt && Instant::now() < end).then_some(end)
     }

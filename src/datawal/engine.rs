@@ -12,7 +12,6 @@ use crate::datawal::presence::{STATE_NAME, has_log};
 use crate::datawal::segment;
 use crate::kv::partial::sync_parent;
 use crate::kv::{KEY_BYTES_MAX, VALUE_BYTES_MAX};
-use crate::mutation::mutated;
 use crate::{BackendKind, Builder, Durability, Error, Kind, Log};
 
 /// A quarter of the key-value log's segment size: files are preallocated, datawal programs may open
@@ -85,9 +84,7 @@ pub(crate) fn refuse_unimported(dir: &Path) -> Result<()> {
         // There is nothing to hide; opening reports the error.
         Err(_) => return Ok(()),
     };
-    if let Some(&id) = files.first()
-        && !mutated("datawal_hide_old_files")
-    {
+    if let Some(&id) = files.first() {
         let reason = format!(
             "it has {}, which the crate datawal wrote; `ringwal import --from datawal {} NEWDIR` \
              moves its records to a new directory",

@@ -21,7 +21,6 @@ use crate::FileLock;
 use crate::datawal::format::{CRC_LEN, HEADER_LEN, Header, RecordType, crc_holds};
 use crate::datawal::leftover::whole_records;
 use crate::datawal::{engine, entry, segment};
-use crate::mutation::mutated;
 use crate::{BackendKind, Durability, Error, Log, PartialDir, Result};
 
 /// The lock file of the crate datawal.
@@ -172,16 +171,14 @@ fn require_outside(from: &Path, to: &Path) -> Result<()> {
         let [Ok(above), Ok(from)] = [above, from].map(std::fs::canonicalize) else { return false };
         above == from
     });
-    match inside && !mutated("datawal_import_into_the_source") {
-        true => {
-            let source = std::io::Error::new(
-                ErrorKind::InvalidFilename,
-                "it is inside the directory that is imported; name another place",
-            );
-            Err(Error::io("making a log", to, source))
-        }
-        false => Ok(()),
+    if inside {
+        let source = std::io::Error::new(
+            ErrorKind::InvalidFilename,
+            "it is inside the directory that is imported; name another place",
+        );
+        return Err(Error::io("making a log", to, source));
     }
+    Ok(())
 }
 
 /// Takes the lock of the crate datawal, without writing to its file.
@@ -229,8 +226,7 @@ fn copy(from: &Path, ids: &[u32], to: &Path, on_damage: OnDamage) -> Result<Impo
             }
         };
         let Some(SourceStop { is_torn, reason }) = stop else { continue };
-        let is_last = Some(&id) == ids.last() || mutated("datawal_tears_anywhere");
-        if is_torn && is_last {
+        if is_torn && Some(&id) == ids.last() {
             let reason = format!("{reason}, as after an interrupted write");
             imported.left_behind.push(file.rest(reason)?);
         } else if on_damage == OnDamage::Stop {
@@ -324,7 +320,7 @@ impl SourceFile {
         if self.record.len() < len {
             return Ok(torn("a record ends early"));
         }
-        if !crc_holds(&self.record) && !mutated("datawal_import_anything") {
+        if !crc_holds(&self.record) {
             return Ok(torn("the checksum of a record does not match"));
         }
         self.offset += u64::from(header.record_len());

@@ -10,7 +10,6 @@ use crate::datawal::errors::to_anyhow;
 use crate::datawal::format::{RecordType, checked_lengths};
 use crate::datawal::record::{Cursor, LoggedRecord};
 use crate::datawal::{Record, RecordIter, RecordRef, RecoveryReport};
-use crate::mutation::mutated;
 use crate::{BackendKind, Durability, Error, Log, Reader};
 
 /// A log of typed records with keys, open to one writer: see [the module](crate::datawal).
@@ -208,7 +207,7 @@ impl RecordLog {
             bail!("datawal: segment id overflow at {}; no id is left", self.cursor.segment);
         };
         let begun = self.log.at(Durability::Synced).append(entry::encode_new_segment(id));
-        let begun = begun.and_then(|_| self.check_place());
+        let begun = begun.and_then(|_| self.log.check_place());
         self.or_poison(begun, "rotate failed")?;
         self.cursor.begin_segment(id);
         Ok(())
@@ -222,7 +221,7 @@ impl RecordLog {
     /// program would find them; that poisons the handle.
     pub fn fsync(&mut self) -> Result<()> {
         self.check_poisoned()?;
-        let flushed = self.log.flush().and_then(|_| self.check_place());
+        let flushed = self.log.flush().and_then(|_| self.log.check_place());
         self.or_poison(flushed, "fsync failed").map(drop)
     }
 
@@ -263,14 +262,6 @@ impl RecordLog {
     fn read_only(&self) -> Result<Reader> {
         let reader = engine::builder(&self.dir, self.backend).read_only_of(&self.log);
         reader.map_err(to_anyhow).with_context(|| format!("datawal: read {}", self.dir.display()))
-    }
-
-    /// Checks that the log's path still leads to this log.
-    fn check_place(&self) -> crate::Result<()> {
-        match mutated("datawal_sync_what_nobody_finds") {
-            true => Ok(()),
-            false => self.log.check_place(),
-        }
     }
 
     fn check_poisoned(&self) -> Result<()> {

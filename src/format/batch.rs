@@ -19,7 +19,6 @@ pub(crate) use crate::format::batch::heads::{HeadDigest, Heads, LONG_RUN_BYTES};
 use crate::format::batch::heads::{digest_of_payload, is_filled};
 pub use crate::format::batch::place::Place;
 pub(crate) use crate::format::batch::place::{PlaceKey, log_of};
-use crate::mutation::mutated;
 
 /// Copies a record into a frame at `at`. Returns the offset of the next one.
 ///
@@ -108,7 +107,7 @@ pub(super) fn decode_keyed(
     key: Option<PlaceKey>,
 ) -> Result<VerifiedBatch<'_>, BatchError> {
     let needed = header.end_bytes();
-    if (bytes.len() as u64) < needed && !mutated("trust_length") {
+    if (bytes.len() as u64) < needed {
         return Err(BatchError::Short { needed });
     }
     let payload = &bytes[HEADER_SIZE..to_index(needed)];
@@ -133,11 +132,8 @@ pub(crate) fn decode_digested(bytes: &[u8], header: &BatchHeader) -> Result<(), 
 
 fn check_records(header: &BatchHeader, payload: &[u8]) -> Result<(), BatchError> {
     let records = Heads::new(payload, header.records);
-    match crc::first_mismatch(records.map(|(head, body)| (RecordHead::from_bytes(head).crc, body)))
-    {
-        Some(index) if !mutated("skip_record_crc") => Err(BatchError::Record { index }),
-        _ => Ok(()),
-    }
+    let bodies = records.map(|(head, body)| (RecordHead::from_bytes(head).crc, body));
+    crc::first_mismatch(bodies).map_or(Ok(()), |index| Err(BatchError::Record { index }))
 }
 
 /// A fully verified batch.

@@ -4,7 +4,6 @@
 
 use super::RECORD_HEAD_SIZE;
 use crate::crc;
-use crate::mutation::mutated;
 
 /// The 8-byte record header.
 ///
@@ -62,7 +61,7 @@ impl RecordHead {
         }
         let mut crc = RecordCrc::new(self.len);
         crc.update(bytes);
-        crc.finish() == self.crc || mutated("skip_record_crc")
+        crc.finish() == self.crc
     }
 }
 

@@ -24,7 +24,6 @@ use crossbeam_channel::{Receiver, Sender, unbounded};
 
 use crate::error::{Error, Result};
 use crate::io::{Access, Blocks, FileId, FileOp, Storage, StorageFile, Wake};
-use crate::mutation::mutated;
 use crate::sync::plain::Mutex;
 
 /// Opens a file with the flags that the backend needs for commits.
@@ -226,9 +225,7 @@ pub(crate) fn execute<F>(
         FileOp::Install { file, from, to } => {
             storage.check_place()?;
             storage.rename(&from, &to)?;
-            if !mutated("skip_directory_sync") {
-                storage.sync_dir()?;
-            }
+            storage.sync_dir()?;
             storage.must_keep(&to)?;
             Ok(Done::Installed { file, name: to })
         }

@@ -6,7 +6,6 @@ use std::time::Duration;
 
 use crate::buf::AlignedBuf;
 use crate::error::Result;
-use crate::mutation::mutated;
 
 /// The engine's id for an open file of an `IoQueue`.
 pub type FileId = u64;
@@ -186,7 +185,7 @@ impl Strategy {
 
     /// Whether the sync covers all completed writes of the file, not only its own.
     pub fn syncs_file(self) -> bool {
-        !matches!(self, Strategy::Dsync) || mutated("dsync_covers_file")
+        !matches!(self, Strategy::Dsync)
     }
 
     /// The name in command-line options and messages.

@@ -20,7 +20,6 @@ use crate::io::{
     Access, AlignedBuf, BUF_ALIGN, Backend, BackendKind, Blocks, FileId, IoQueue, Op, QueueOptions,
     Storage, Strategy,
 };
-use crate::mutation::mutated;
 use crate::sys;
 
 mod advice;
@@ -43,7 +42,7 @@ pub(super) fn uring(
     let file = match ProbeFile::new(storage, name) {
         Ok(file) => file,
         // The probe is optional, so a lack of space or descriptors does not fail the open.
-        Err(error) if error.is_shortage() && !mutated("fail_open_for_the_trial") => {
+        Err(error) if error.is_shortage() => {
             let advice = "free disk space or descriptors, then reopen the log".to_owned();
             refused.push(Refusal::new("the test file for io_uring", &io_error(error), advice));
             return Ok(without_probe(storage, options, (filesystem, blocks), refused));

@@ -39,7 +39,6 @@ use crate::kv::plan::{CompactionPlan, Goal};
 use crate::kv::record::KvRecord;
 use crate::kv::stats::Stats;
 use crate::kv::store::Store;
-use crate::mutation::mutated;
 use crate::wakers::may_block;
 use crate::{
     Attempted, Batch, Commit, Durability, Error, Payload, Result, Segment, Seq, Slot, Truncated,
@@ -140,7 +139,7 @@ impl Store {
             return Ok(done);
         };
         let stuck_at = self.stuck.lock().at;
-        if let Some(stuck_at) = stuck_at.filter(|_| !mutated("kv_rotate_in_vain")) {
+        if let Some(stuck_at) = stuck_at {
             // Get past the damage first: until then, sealing another segment frees nothing.
             self.compact_up_to(stuck_at, &plan, &mut done)?;
         }
@@ -177,7 +176,7 @@ impl Store {
             let mut scan = SegmentScan::default();
             match self.copy_in_order(segment, last_seq, &mut scan, &mut group, &mut copies) {
                 Err(Error::Corrupt(_)) if count > 0 => break,
-                Err(Error::Corrupt(_)) if !mutated("kv_stop_at_dead_damage") => {
+                Err(Error::Corrupt(_)) => {
                     self.copy(&mut group, &mut copies)?;
                     self.relocate(&mut copies)?;
                     damaged = self.copy_by_slot(segment, &mut group, &mut copies)?;
@@ -194,9 +193,7 @@ impl Store {
         }
         self.copy(&mut group, &mut copies)?;
         self.relocate(&mut copies)?;
-        if !mutated("kv_free_unsynced") {
-            self.log.flush()?;
-        }
+        self.log.flush()?;
         self.wait_for_writers();
         // The intact records are copied by now, so another attempt has nothing to write.
         self.require_none(self.still_live(damaged))?;
@@ -327,9 +324,7 @@ impl Store {
         let commit = loop {
             let mut batch = Batch::new();
             let mut shards = self.index.lock_shards(records.iter().map(|(hash, _, _)| *hash));
-            records.retain(|(hash, slot, _)| {
-                shards.newest(*hash) == Newest::Published(*slot) || mutated("kv_copy_outdated")
-            });
+            records.retain(|(hash, slot, _)| shards.newest(*hash) == Newest::Published(*slot));
             for (_, _, data) in &records {
                 batch.push(data)?;
             }

@@ -27,7 +27,6 @@ use std::ops::Deref;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use crate::Slot;
-use crate::mutation::mutated;
 
 const SHARDS: usize = 64;
 const _: () = assert!(SHARDS == u64::BITS as usize);
@@ -345,7 +344,7 @@ impl<'i> ShardGuard<'i> {
         if pending.is_empty() {
             pending.shrink_to(PENDING_KEPT);
         }
-        is_superseded && !mutated("kv_land_in_any_order")
+        is_superseded
     }
 }
 

@@ -21,7 +21,6 @@ use crate::kv::json_line::{parse_line, write_line};
 use crate::kv::partial::ExportTarget;
 use crate::kv::record::{KEY_BYTES_MAX, KvRecord, VALUE_BYTES_MAX};
 use crate::kv::{DataReader, DataWal, Snapshot, WriteBatch, sort};
-use crate::mutation::mutated;
 use crate::{Error, Result};
 
 /// The longest line of an import, in bytes: the largest key and value in base64, plus whitespace.
@@ -118,7 +117,7 @@ impl DataWal {
         };
         self.write(&batch)?;
         self.fsync()?;
-        if imported != expected && !mutated("kv_import_what_changed") {
+        if imported != expected {
             return Err(refused(changed));
         }
         Ok(imported.lines)

@@ -9,7 +9,6 @@ use crate::kv::index::Index;
 use crate::kv::snapshot::{SnapshotSource, get};
 use crate::kv::store::{new_secret, replay};
 use crate::kv::{CopyStats, Items, Snapshot, Stats};
-use crate::mutation::mutated;
 use crate::{Error, Reader, Recovery, Result, Verdict};
 
 /// A read-only view of a key-value log, as it was when the reader was opened.
@@ -64,7 +63,6 @@ impl DataReader {
         index.finish_replay();
         if let Some(Recovery { verdict: Verdict::Corrupt, corruption: Some(corruption), .. }) =
             reader.recovery()
-            && !mutated("open_a_damaged_store")
         {
             return Err(Error::Corrupt(corruption.clone()));
         }

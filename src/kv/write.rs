@@ -13,7 +13,6 @@ use std::task::{Context, Poll};
 use crate::kv::index::{Index, IndexEntry, KeyHash, Newest, PendingWrite};
 use crate::kv::store::Store;
 use crate::kv::write_gate::GateWaiter;
-use crate::mutation::mutated;
 use crate::wakers::budget::cooperate;
 use crate::wakers::may_block;
 use crate::{Admission, Admitted, Attempted, Commit, Durability, Payload, Purpose, Queued};
@@ -202,12 +201,10 @@ impl Store {
         submitted.add(seq, pending);
         // From here on, a snapshot waits for the write in `submitted`.
         drop(entered);
-        if !mutated("kv_publish_by_readers_alone") {
-            commit.on_done(move |outcome| match outcome {
-                Ok(_) => submitted.publish_through(seq),
-                Err(_) => submitted.forget(seq),
-            });
-        }
+        commit.on_done(move |outcome| match outcome {
+            Ok(_) => submitted.publish_through(seq),
+            Err(_) => submitted.forget(seq),
+        });
         commit
     }
 
@@ -261,7 +258,7 @@ impl<R> Write<'_, R> {
     /// Whether a skipped delete must sync, because the earlier delete of the key may not be durable
     /// yet.
     fn must_sync_if_skipped(&self) -> bool {
-        self.durability == Durability::Synced && !mutated("kv_nothing_unsynced")
+        self.durability == Durability::Synced
     }
 }
 

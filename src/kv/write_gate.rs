@@ -12,7 +12,6 @@ use std::sync::Arc;
 use std::task::{Poll, Waker};
 
 use crate::kv::pending_writes::PendingWrites;
-use crate::mutation::mutated;
 use crate::wakers::{Key, Wakers};
 use crate::{Admission, Durability, Log, Result};
 
@@ -43,8 +42,7 @@ pub(crate) struct GateWaiter {
 impl Tasks {
     /// The key of a task, unless it was woken since.
     fn key_of(&self, waits: GateWaiter) -> Option<Key> {
-        let is_current = waits.opening == self.openings || mutated("kv_wait_with_an_old_key");
-        Some(waits.key).filter(|_| is_current)
+        (waits.opening == self.openings).then_some(waits.key)
     }
 }
 
@@ -97,9 +95,7 @@ impl WriteGate {
     /// Publishes every acknowledged write. Call this before reading the index.
     pub(crate) fn catch_up(&self, log: &Log) -> Result<()> {
         log.require_own_process()?;
-        if !mutated("kv_read_without_catching_up") {
-            self.submitted.iter().for_each(|submitted| submitted.catch_up(log));
-        }
+        self.submitted.iter().for_each(|submitted| submitted.catch_up(log));
         Ok(())
     }
 

@@ -17,7 +17,7 @@ use crate::engine::Log;
 use crate::engine::consumer::feed::Update;
 use crate::engine::copy::replica::Replica;
 use crate::engine::manifest::summary::{LogIdentity, RetentionPoint};
-use crate::engine::position::Position;
+use crate::engine::read::position::Position;
 #[cfg(doc)]
 use crate::error::ConsumerError;
 use crate::error::{Error, ReplicationError, Result};

@@ -40,10 +40,10 @@ mod shipper;
 mod stream;
 mod transport;
 
-pub use crate::engine::batches::Batches;
 pub use crate::engine::consumer::feed::{Feed, Update};
 pub use crate::engine::copy::replica::Replica;
 pub use crate::engine::manifest::summary::{LogIdentity, RetentionPoint};
+pub use crate::engine::read::batches::Batches;
 pub use crate::format::history::{Comparison, Epoch, EpochReason, History};
 pub use crate::shard::ShardId;
 pub use follower::{Follower, Progress};

@@ -16,11 +16,11 @@
 use std::time::Duration;
 
 use crate::crc;
-use crate::engine::batches::Batches;
 use crate::engine::consumer::feed::Update;
 use crate::engine::consumer::handover::Cursors;
 use crate::engine::manifest::summary::{LogIdentity, RetentionPoint};
-use crate::engine::position::Position;
+use crate::engine::read::batches::Batches;
+use crate::engine::read::position::Position;
 use crate::error::{CONSUMER_NAME_BYTES_MAX, ConsumerError, Error, ReplicationError, Result};
 use crate::format::{CURSOR_SLOT_BYTES, Cursor, History};
 use crate::segment::name::is_consumer_name;

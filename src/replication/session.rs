@@ -16,7 +16,7 @@ use crate::engine::consumer::feed::Feed;
 use crate::engine::consumer::handover::Cursors;
 use crate::engine::consumer::options::ConsumerOptions;
 use crate::engine::consumer::registry::Consumers;
-use crate::engine::position::Position;
+use crate::engine::read::position::Position;
 use crate::error::{ConsumerError, Error, ReplicationError, Result};
 use crate::format::Role;
 use crate::replication::confirm::Confirmations;

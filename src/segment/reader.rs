@@ -32,7 +32,6 @@ use crate::format::{
     VERSION_AT, VerifiedBatch, decode_digested, log_of,
 };
 use crate::io::StorageFile;
-use crate::mutation::mutated;
 use crate::segment::window::{Slice, WINDOW_BYTES, Window};
 
 pub(crate) use search::{Candidate, Search};
@@ -242,13 +241,13 @@ impl SegmentScanner {
     fn is_current_salt(&self, salt: u64) -> bool {
         let is_other =
             salt != 0 && self.cut_count.is_some_and(|cut_count| cut_count != salt as u16);
-        self.cuts.allow(self.segment, salt) && !is_other || mutated("trust_former_lives")
+        self.cuts.allow(self.segment, salt) && !is_other
     }
 
     /// Whether the segment may have format 1.
     fn may_be_v1(&self) -> bool {
         let is_old = self.segment < self.origin.v1_before;
-        is_old && self.cut_count.is_none_or(|count| count == 0) || mutated("trust_v1_anywhere")
+        is_old && self.cut_count.is_none_or(|count| count == 0)
     }
 
     /// The digest key of the segment's batches.
@@ -313,7 +312,7 @@ impl SegmentScanner {
             self.file_bytes = self.file.bytes()?;
         }
         let found = match self.examine(is_new)? {
-            Err(_) if !is_new && !mutated("end_in_old_bytes") => {
+            Err(_) if !is_new => {
                 self.window.forget();
                 self.file_bytes = self.file.bytes()?;
                 self.examine(true)?
@@ -353,16 +352,14 @@ impl SegmentScanner {
             Ok(header) => header,
             Err(_) if !is_new => return Ok(Err(StopKind::Blank)),
             // A segment has a single version, so at any other offset this is user data.
-            Err(BatchError::OtherVersion(version))
-                if self.offset == 0 || mutated("newer_version_anywhere") =>
-            {
+            Err(BatchError::OtherVersion(version)) if self.offset == 0 => {
                 return Ok(Err(StopKind::OtherVersion(version)));
             }
             Err(BatchError::Blank | BatchError::Short { .. }) => {
                 let blank = self.is_blank_from(self.offset)?;
                 return Ok(Err(if blank { StopKind::Blank } else { StopKind::Damaged }));
             }
-            Err(BatchError::OtherLog) if self.offset == 0 && !mutated("cut_other_logs") => {
+            Err(BatchError::OtherLog) if self.offset == 0 => {
                 let found = self.verify_of_any_log(0)?;
                 let kind = found.map_or(StopKind::Damaged, |h| StopKind::OtherLog(h.last_seq()));
                 return Ok(Err(kind));
@@ -372,11 +369,10 @@ impl SegmentScanner {
         };
         let is_v1 = is_v1(self.window.after(self.offset));
         let is_anybodys = header.salt == 0 && !self.origin.stand_alone && !is_v1;
-        if header.shard != self.shard || is_anybodys && !mutated("take_any_stand_alone") {
+        if header.shard != self.shard || is_anybodys {
             return Ok(Err(StopKind::Damaged));
         }
-        let again = header.first_seq < self.expected_seq && !mutated("accept_lower_sequence");
-        if again {
+        if header.first_seq < self.expected_seq {
             return Ok(Err(StopKind::Stale));
         }
         if is_v1 && !self.may_be_v1() {

@@ -25,7 +25,6 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use crate::compaction::{Compact, GroupCapacity, Pressure, Space};
-use crate::mutation::mutated;
 use crate::streams::damaged::DamagedEntry;
 use crate::streams::shared::{Shared, StreamCell};
 use crate::streams::state::LiveStep;
@@ -203,9 +202,7 @@ impl Shared {
     /// Step 3. No live record is in these segments or in earlier ones.
     fn retire(&self, run: &[Segment], done: &mut Compacted) -> Result<()> {
         let Some(last_seq) = run.last().and_then(|last| last.last_seq) else { return Ok(()) };
-        if !mutated("streams_free_unsynced") {
-            self.log.flush()?;
-        }
+        self.log.flush()?;
         self.accounts.lock().forget_before(last_seq.next());
         done.add_freed(self.space.retire(run)?);
         Ok(())
@@ -224,9 +221,7 @@ impl Shared {
                 resume_at = stream.state().records_in(segments, from, LOCKED_RECORDS, visit);
             }
             let beginning = stream.state().beginning();
-            if let Some(slot) = beginning.filter(|slot| segments.contains(&slot.segment()))
-                && !mutated("streams_free_the_beginning")
-            {
+            if let Some(slot) = beginning.filter(|slot| segments.contains(&slot.segment())) {
                 add(LiveStep::Beginning, slot);
             }
         }
@@ -246,10 +241,7 @@ impl Shared {
             let mut streams: Vec<Arc<StreamCell>> =
                 group.iter().map(|(found, _)| Arc::clone(&found.stream)).collect();
             let locked = LockedStreams::of(&mut streams);
-            group.retain(|(found, _)| {
-                locked.state(&found.stream).is_at(found.step, found.slot)
-                    || mutated("streams_copy_what_is_dead")
-            });
+            group.retain(|(found, _)| locked.state(&found.stream).is_at(found.step, found.slot));
             let mut batch = Batch::new();
             for (_, record) in &group {
                 batch.push(record.data())?;
@@ -290,7 +282,7 @@ impl Shared {
         self.log.wait_for(&last)?;
         for (found, copy) in copies.moves.drain(..) {
             let mut state = found.stream.state();
-            if state.is_at(found.step, found.slot) && !mutated("streams_relocate_nothing") {
+            if state.is_at(found.step, found.slot) {
                 state.relocate(found.step, copy);
                 let mut accounts = self.accounts.lock();
                 accounts.adopted.add(&copy);
@@ -317,8 +309,6 @@ impl Compact for Shared {
     }
 
     fn is_due(&self, pressure: Pressure) -> bool {
-        let pressure =
-            if mutated("streams_compact_at_any_price") { Pressure::DiskFull } else { pressure };
         !self.worth_compacting(pressure).is_empty()
             || pressure == Pressure::DiskFull && self.is_worth_sealing(pressure, |_| 0)
     }

@@ -5,7 +5,6 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use crate::compaction::{Compactor, Mode, is_disk_full};
-use crate::mutation::mutated;
 use crate::streams::shared::{Shared, StreamCell};
 use crate::streams::write::{Request, Write};
 use crate::wakers::may_block;
@@ -92,8 +91,7 @@ impl OpenStreams {
     fn last_resort<'w, T>(&self, request: Request<'w>, written: &Result<T>) -> Option<Request<'w>> {
         let helps = is_disk_full(written)
             && request.purpose == Purpose::Delete
-            && self.lets_compaction_go_further(request.writes)
-            && !mutated("streams_without_last_resort");
+            && self.lets_compaction_go_further(request.writes);
         helps.then_some(Request { purpose: Purpose::Compact, ..request })
     }
 

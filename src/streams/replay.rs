@@ -8,7 +8,6 @@ use std::collections::{BTreeMap, VecDeque};
 use std::ops::Range;
 use std::path::Path;
 
-use crate::mutation::mutated;
 use crate::streams::id::{ById, IdRef, StreamId};
 use crate::streams::record::{INDEX_MAX, Step};
 use crate::streams::state::{Bounds, StreamState};
@@ -89,14 +88,11 @@ impl Replayed {
     fn apply(&mut self, step: &Step<'_>, slot: Slot) {
         match *step {
             Step::Record { index, .. } => return self.enter(index, slot),
-            Step::Beginning { .. } if mutated("streams_replay_no_beginning") => return,
             Step::Beginning { first, .. } => {
                 self.remove_before(first);
                 self.beginning = Some(slot);
             }
-            Step::End { .. } if mutated("streams_replay_no_end") => {}
             Step::End { next } => self.remove_from(next),
-            Step::Deletion if mutated("streams_replay_no_deletion") => return,
             Step::Deletion => *self = Replayed::default(),
         }
         self.bounds.apply(step);
@@ -106,7 +102,6 @@ impl Replayed {
         if let Some((first, run)) = self.runs.range_mut(..=index).next_back() {
             let (at, len) = (distance(*first, index), run.len());
             match run.get_mut(at) {
-                Some(_) if mutated("streams_replay_keeps_the_first") => return,
                 Some(before) => return *before = slot,
                 None if at == len => return run.push_back(slot),
                 None => {}

@@ -5,7 +5,6 @@
 //! count is never too low, and at most half a share too high.
 
 use crate::Seq;
-use crate::mutation::mutated;
 
 /// The bytes that a stream has written and that may not be durable yet.
 #[derive(Debug, Default)]
@@ -38,7 +37,7 @@ impl QueuedBytes {
         if older.bytes == 0 && newer.bytes >= share / 2 {
             *older = std::mem::take(newer);
         }
-        if older.bytes + newer.bytes < share || mutated("streams_share_for_all") {
+        if older.bytes + newer.bytes < share {
             return None;
         }
         [older, newer].iter().find(|half| half.bytes > 0).map(|half| Seq::new(half.last_seq))

@@ -10,7 +10,6 @@ use std::io::IoSlice;
 use std::sync::Arc;
 use std::task::Poll;
 
-use crate::mutation::mutated;
 use crate::streams::record::{Head, Step};
 use crate::streams::shared::{Shared, StreamCell};
 use crate::streams::state::{Bounds, Change, StreamState};
@@ -44,10 +43,7 @@ impl<'w> Request<'w> {
     pub(crate) fn new(writes: &'w [Write<'w>], durability: Durability) -> Request<'w> {
         let appends = writes.iter().any(|write| matches!(write.change, Change::Append(_)));
         let frees = !appends && writes.iter().any(|write| write.change.frees());
-        let purpose = match frees && !mutated("streams_truncate_without_reserve") {
-            true => Purpose::Delete,
-            false => Purpose::Keep,
-        };
+        let purpose = if frees { Purpose::Delete } else { Purpose::Keep };
         Request { writes, durability, purpose }
     }
 

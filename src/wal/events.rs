@@ -6,7 +6,6 @@
 
 use std::collections::HashSet;
 
-use crate::mutation::mutated;
 use crate::sync::plain::MutexGuard;
 use crate::wal::dedup::{Found, WindowState};
 use crate::wal::format::EventRecord;
@@ -191,7 +190,7 @@ impl<'a> Attempt<'_, 'a> {
         let is_enough = commit.as_ref().is_some_and(|commit| commit.promises(self.durability));
         let commit = if self.wal.log.watermark(self.durability) >= seq {
             None
-        } else if is_enough || mutated("duplicate_as_durable_as_the_first") {
+        } else if is_enough {
             commit
         } else {
             self.wal.log.sync_through(seq)?

@@ -30,7 +30,6 @@ use ringwal::{ConsumerOptions, Consumers, Position, ReplicationError, Seq};
 
 use crate::entry::{self, Header, Reason};
 use crate::error::{Error, Result};
-use crate::mutation::mutated;
 use crate::store::{Archive, LOG};
 
 /// The most attempts to write a begin entry while another archiver keeps writing.
@@ -274,9 +273,8 @@ impl Source {
             digest: [0; 32],
         };
         let header = new_timeline(successor(head.unwrap_or(&nothing), Some(reason)), &feed);
-        let missing_from =
-            missing_from.filter(|&from| from < start_seq && !mutated("archive_hides_a_gap"));
-        let is_whole = start_seq == Seq::FIRST || mutated("archive_point_too_early");
+        let missing_from = missing_from.filter(|&from| from < start_seq);
+        let is_whole = start_seq == Seq::FIRST;
         let mut point = RetentionPoint::START;
         (point.first_seq, point.valid_from) = (start_seq, last.seq());
         let (point, missing_from) = (is_whole.then_some(point), missing_from.unwrap_or(Seq::NONE));
@@ -327,8 +325,7 @@ impl Archive {
 
     /// Whether no entry follows entry `number`: invariant 2.
     pub(crate) async fn ends_at(&self, number: u64) -> Result<bool> {
-        Ok(mutated("archive_begins_without_a_list")
-            || self.last_after(LOG, number).await? == number)
+        Ok(self.last_after(LOG, number).await? == number)
     }
 
     /// Stops every archiver of this archive at its next upload, and returns the last archived

@@ -16,7 +16,6 @@ use ringwal::{Consumers, Position, Seq};
 use crate::download::Dated;
 use crate::entry::Header;
 use crate::error::{Error, Result};
-use crate::mutation::mutated;
 use crate::store::Archive;
 
 /// The unpruned entries of one timeline, of which the records up to `limit` belong to the history.
@@ -270,11 +269,8 @@ impl History {
     /// The last record that this history has in common with `log`.
     pub(crate) async fn last_common(&self, log: &Consumers) -> Result<Option<Position>> {
         let first_seq = Seq::new(log.state()?.first_seq);
-        let is_common = |position: Position| {
-            let found = log.position(position.seq())?;
-            let by_number = found.is_some() && mutated("archive_compares_numbers");
-            Ok::<_, Error>(found == Some(position) || by_number)
-        };
+        let is_common =
+            |position: Position| Ok::<_, Error>(log.position(position.seq())? == Some(position));
         for span in self.spans.iter().rev() {
             let comparable = first_seq.max(span.begin.start_seq)..=span.limit;
             let is_past = |header: &Header| {

@@ -20,7 +20,6 @@ mod entry;
 mod error;
 mod history;
 mod memory;
-mod mutation;
 mod pack;
 mod packer;
 mod prune;

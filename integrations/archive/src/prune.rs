@@ -21,7 +21,6 @@ use crate::clock::{SKEW_NANOS, skew};
 use crate::download::Dated;
 use crate::entry::{self, HEADER_BYTES_MAX, Header};
 use crate::error::{Error, Result};
-use crate::mutation::mutated;
 use crate::store::{Archive, FLOOR, LARGE, LOG, PACK};
 
 /// The shortest period. It is well above the silence after which a writer checks its number.
@@ -128,7 +127,7 @@ impl Archive {
             return Ok((floor, None));
         };
         let first_seq: Seq = entry.point.as_ref().map_or(entry.start_seq, |point| point.first_seq);
-        if first_seq > entry.last.seq() || mutated("archive_prunes_by_time_alone") {
+        if first_seq > entry.last.seq() {
             return Ok((entry.number, Some(entry)));
         }
         match self.history(entry.clone(), floor, first_seq).await?.locate(first_seq).await {
@@ -152,7 +151,7 @@ impl Archive {
 
         // Each header names the begin entry before it. If a header is lost, the previous one does.
         let (mut begins, mut number) = (BTreeSet::new(), entries.end);
-        while number > entries.start.min(oldest) && !mutated("archive_prunes_begins") {
+        while number > entries.start.min(oldest) {
             number = match self.readable(number).await? {
                 Some(found) => found.header.previous_begin,
                 None => match self.readable(number - 1).await? {

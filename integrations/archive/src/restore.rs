@@ -13,7 +13,6 @@ use crate::download::Dated;
 use crate::entry::Header;
 use crate::error::{Error, Result};
 use crate::history::{History, Run};
-use crate::mutation::mutated;
 use crate::store::Archive;
 
 /// Where a restored log ends. It always ends with a whole batch.
@@ -170,7 +169,7 @@ async fn plan(history: &History, floor: u64, target: Target) -> Result<Plan> {
         _ => latest(history, floor).await?,
     };
     let mut error = history.not_restorable("has no complete copy of the log at that point");
-    let is_valid = |it: &RetentionPoint| it.valid_from <= last_seq || mutated("archive_any_point");
+    let is_valid = |it: &RetentionPoint| it.valid_from <= last_seq;
     for point in points.into_iter().flatten().filter(is_valid) {
         let (first_seq, archive) = (point.first_seq, history.archive.clone());
         match history.runs(first_seq, last_seq).await {

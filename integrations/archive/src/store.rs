@@ -27,7 +27,6 @@ use object_store::{ObjectMeta, PutPayload};
 use crate::cause::{GONE, printable};
 use crate::entry::{self, HEADER_BYTES_MAX, Header};
 use crate::error::{Error, Result};
-use crate::mutation::mutated;
 pub use crate::request::Archive;
 
 const FORMAT: &str = "ringwal archive, format ";
@@ -76,7 +75,7 @@ impl Archive {
     pub(crate) async fn create(&self, path: &Path, bytes: impl Into<PutPayload>) -> Result<bool> {
         let (bytes, mut attempts) = (bytes.into(), self.attempts());
         let found = loop {
-            if self.put_new(path, &bytes).await? || mutated("archive_believes_already_exists") {
+            if self.put_new(path, &bytes).await? {
                 return Ok(true);
             }
             let found = self.get(path.clone(), HEADER_BYTES_MAX as u64).await?;
@@ -264,7 +263,7 @@ impl Archive {
         } else if !exists && !self.create(&path, bytes.clone()).await? {
             return Err(Error::Foreign { found: printable(path.as_ref()) });
         }
-        if !self.put_new(&path, &bytes).await? || mutated("archive_trusts_any_store") {
+        if !self.put_new(&path, &bytes).await? {
             return Ok(());
         }
         if !exists {

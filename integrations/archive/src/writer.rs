@@ -20,7 +20,6 @@ use crate::begin::{ATTEMPTS_MAX, Source, contended, is_break, successor};
 use crate::entry::{self, ENTRY_BYTES, Header, Reason};
 use crate::error::{Error, Result};
 use crate::memory;
-use crate::mutation::mutated;
 use crate::store::{Archive, LOG};
 
 /// The silence of invariant 4.
@@ -47,8 +46,7 @@ impl Confirmed {
     /// Whether the record that had the number `seq` when `state` was read is confirmed.
     pub(crate) fn covers(&self, seq: Seq, state: &State) -> Result<bool> {
         let cut = state.cuts.lowest_since(self.cuts, state.first_seq);
-        let is_cut =
-            cut.is_some_and(|cut| cut < seq.get()) && !mutated("archive_confirms_over_a_cut");
+        let is_cut = cut.is_some_and(|cut| cut < seq.get());
         if seq < self.start_seq && seq > Seq::NONE && !is_cut {
             return Err(Error::NotArchived { seq });
         }
@@ -257,9 +255,6 @@ impl Writer {
                 self.pending.insert(sealed).clone()
             }
         };
-        if mutated("archive_commits_before_the_put") {
-            self.feed.iter_mut().try_for_each(|feed| feed.commit(header.last))?;
-        }
         let (started, size) = ((Instant::now(), SystemTime::now()), bytes.len());
         if self.checked.elapsed() >= CHECK_AFTER || self.archive.is_local() {
             self.archive.require_format().await?;
@@ -273,8 +268,7 @@ impl Writer {
             self.archive.require_format().await?;
         }
         let silence = self.heard.0.elapsed().max(self.heard.1.elapsed().unwrap_or(SILENCE));
-        let must_list =
-            header.reason.is_some() || silence >= SILENCE && !mutated("archive_ignores_silence");
+        let must_list = header.reason.is_some() || silence >= SILENCE;
         if must_list && !self.archive.ends_at(header.number).await? {
             return Err(Error::Fenced);
         }

@@ -16,7 +16,6 @@ use ringwal::{Commit, Durability};
 use crate::GroupReader;
 use crate::codec::{HardState, encode, io_error, refused};
 use crate::logs::Lease;
-use crate::mutation::mutated;
 
 /// The approximate size limit of a batch of entries. The log copies a batch in one piece.
 const BATCH_BYTES: usize = 256 << 10;
@@ -130,9 +129,6 @@ impl<C: RaftTypeConfig> RaftLogStorage<C> for GroupLog<C> {
         state.vote = Some(vote.clone());
         let mut batch = StreamBatch::new();
         batch.set_meta(self.id(), encode(&state)?).map_err(io_error)?;
-        if mutated("openraft_vote_unsynced") {
-            return self.submit(&batch).await.map(drop);
-        }
         self.commit(&batch).await
     }
 
@@ -169,9 +165,6 @@ impl<C: RaftTypeConfig> RaftLogStorage<C> for GroupLog<C> {
     }
 
     async fn truncate_after(&mut self, last_log_id: Option<LogIdOf<C>>) -> io::Result<()> {
-        if mutated("openraft_lose_a_truncation") {
-            return Ok(());
-        }
         let mut batch = StreamBatch::new();
         batch.truncate_after(self.id(), last_log_id.map(|last| last.index)).map_err(io_error)?;
         // openraft may next install a snapshot in a state machine with its own storage. If a crash

@@ -52,7 +52,6 @@
 mod codec;
 mod group;
 mod logs;
-mod mutation;
 mod reader;
 
 pub use group::GroupLog;

@@ -10,7 +10,6 @@ use crate::engine::append::ticket::Commit;
 use crate::engine::commit::latch::{Latch, Stage};
 use crate::engine::commit::ring_thread::control::Control;
 use crate::error::Result;
-use crate::mutation::mutated;
 use crate::seq::Seq;
 use crate::wakers::budget::YieldPoint;
 use crate::wakers::{Key, may_block};
@@ -164,7 +163,7 @@ impl Log {
         // Check after registering: if the log ends from here on, it fails this latch.
         let usable = shared.check();
         let is_truncated = matches!(target, Target::Appended(_)) && self.appended_seq() < seq;
-        if usable.is_err() || is_truncated && !mutated("flush_in_vain") {
+        if usable.is_err() || is_truncated {
             shared.watermarks.forget(&latch);
             return usable.map(|()| None);
         }
@@ -228,9 +227,7 @@ impl Drop for Durable<'_> {
         if let Some(key) = self.key {
             latch.leave(Stage::Synced, key);
         }
-        if !mutated("wait_for_ever_once_dropped") {
-            self.log.shared().watermarks.forget(&latch);
-        }
+        self.log.shared().watermarks.forget(&latch);
     }
 }
 

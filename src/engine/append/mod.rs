@@ -14,11 +14,13 @@
 //! | `ticket` | `Commit`: the sequence numbers at once, the acknowledgement later |
 //! | `waiter`, `permit` | backpressure: waiting for queue capacity, or reserving it in advance |
 //! | `admission` | appends that wait, are large, or run under the lock of another kind of log |
+//! | `helper_thread` | runs a blocking call for an async caller |
 //! | `flush` | waiting for the durable watermark |
 
 pub(crate) mod admission;
 pub(crate) mod batch;
 pub(crate) mod flush;
+pub(super) mod helper_thread;
 pub(crate) mod permit;
 pub(crate) mod records;
 pub(crate) mod ticket;
@@ -37,7 +39,6 @@ use crate::engine::commit::queue::batch::{Arrival, Blocked};
 use crate::engine::commit::queue::{Placed, WriteQueue};
 use crate::engine::options::Durability;
 use crate::error::{Error, Result};
-use crate::mutation::mutated;
 use crate::seq::Seq;
 use crate::sync::now;
 use crate::wakers::budget::cooperate;
@@ -395,9 +396,7 @@ impl Log {
     /// Called after segments were freed. If the active segment is an emergency segment, seals it to
     /// free its unused space: normal writes cannot use that space, and the replacement may need it.
     pub(crate) fn restore_reserve(&self) -> Result<()> {
-        if !self.shared().queue().writes_to_emergency_segment()
-            || mutated("keep_the_end_of_the_reserve")
-        {
+        if !self.shared().queue().writes_to_emergency_segment() {
             return Ok(());
         }
         self.rotate()?;

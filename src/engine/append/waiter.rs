@@ -6,7 +6,6 @@ use crate::engine::commit::committer::Shared;
 use crate::engine::commit::queue::WriteQueue;
 use crate::engine::commit::queue::batch::Blocked;
 use crate::error::{Error, Result};
-use crate::mutation::mutated;
 use crate::seq::Seq;
 use crate::sync::RankedGuard;
 
@@ -79,9 +78,7 @@ impl<'a> Waiter<'a> {
                         let waiter_id = *self
                             .waiter_id
                             .get_or_insert_with(|| queue.wait_list.join(self.has_permit));
-                        if !mutated("handover_ask_in_silence") {
-                            self.shared.wake_ring();
-                        }
+                        self.shared.wake_ring();
                         return Attempt::Wait(queue, waiter_id);
                     }
                     None => {

@@ -20,7 +20,6 @@ use crate::engine::recovery::{Recovery, SegmentInfo, sealed_damage};
 use crate::error::{Corruption, CorruptionKind, Error, Result, Witness};
 use crate::format::{RECORD_HEAD_SIZE, RecordHead};
 use crate::io::{Access, Storage, StorageFile};
-use crate::mutation::mutated;
 use crate::segment::reader::{Origin, Scan, SegmentScanner};
 use crate::segment::window::Slice;
 use crate::seq::Seq;
@@ -175,7 +174,7 @@ impl FileCache {
             let is_still_live = seq <= last && seq <= segments.left_since(mark);
             // After a tail truncation, another segment may start at the same sequence number.
             let epochs = segment.cuts.zip(record_ref.epoch.0);
-            let is_other = epochs.is_some_and(|(is, was)| is != was) && !mutated("trust_any_life");
+            let is_other = epochs.is_some_and(|(is, was)| is != was);
             (segment.first_seq == record_ref.segment && is_still_live && !is_other)
                 .then_some(segment)
         };
@@ -202,8 +201,7 @@ impl FileCache {
             }
         }
         // Invariant 3. A file is recycled only after its segment is gone from the list.
-        let is_still_live = find().is_some() || mutated("read_without_a_second_look");
-        if !is_still_live {
+        if find().is_none() {
             return Err(gone());
         }
         Ok((read?, segment, file))

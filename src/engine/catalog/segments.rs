@@ -8,7 +8,6 @@ use crate::engine::commit::truncations::CutMark;
 use crate::engine::recovery::SegmentInfo;
 use crate::error::Result;
 use crate::format::State;
-use crate::mutation::mutated;
 use crate::seq::Seq;
 
 /// The source of a reader's segments.
@@ -58,9 +57,7 @@ impl Segments {
     /// The truncation by another process that removed `seq`, if any.
     pub(crate) fn truncated_elsewhere(&self, seq: Seq) -> Result<Option<Truncation>> {
         match self {
-            Segments::Fixed(_, Some(watch)) if !mutated("never_look_at_state_again") => {
-                watch.truncated(seq)
-            }
+            Segments::Fixed(_, Some(watch)) => watch.truncated(seq),
             _ => Ok(None),
         }
     }
@@ -68,7 +65,7 @@ impl Segments {
     /// The last record that survives the tail truncations by another process.
     pub(crate) fn left_elsewhere(&self) -> Result<Seq> {
         let left = match self {
-            Segments::Fixed(_, Some(watch)) if !mutated("ask_at_segments_only") => watch.left()?,
+            Segments::Fixed(_, Some(watch)) => watch.left()?,
             _ => None,
         };
         Ok(Seq::new(left.unwrap_or(u64::MAX)))

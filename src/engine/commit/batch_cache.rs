@@ -15,7 +15,6 @@ use std::collections::VecDeque;
 
 use crate::engine::commit::queue::batch::QueuedBatch;
 use crate::format::HEADER_SIZE;
-use crate::mutation::mutated;
 
 const BLOCK_BYTES: usize = 64 << 10;
 
@@ -72,9 +71,7 @@ impl BatchCache {
 
     /// Evicts old batches until `bytes` more fit within the limit.
     fn evict_for(&mut self, bytes: usize, written: u64) {
-        let may_go = |batch: &mut Entry| {
-            batch.last_seq <= written || mutated("streams_forget_what_is_on_its_way")
-        };
+        let may_go = |batch: &mut Entry| batch.last_seq <= written;
         while self.held_bytes_with(bytes) > self.bytes_max
             && let Some(oldest) = self.batches.pop_front_if(may_go)
         {

@@ -69,7 +69,6 @@ use crate::engine::metrics::slow::TypicalLatency;
 use crate::error::Error;
 use crate::format::{self, BatchHeader, HEADER_SIZE, Place, RECORD_HEAD_SIZE};
 use crate::io::{Blocks, FileId, Op, Strategy};
-use crate::mutation::mutated;
 use crate::shard::ShardId;
 use crate::sync::{Rank, Ranked, RankedGuard, now};
 use crate::wakers::run_callback;
@@ -132,15 +131,13 @@ impl Shared {
         };
         match attempt {
             Attempt::Done(round) => {
-                if round.needs_ring && !mutated("handover_leave_records_behind") {
+                if round.needs_ring {
                     self.wake_ring();
                 }
                 self.notify(round.notifications);
             }
             Attempt::Taken => {}
-            Attempt::NotBefore(time) => {
-                return Some(time).filter(|_| !mutated("forget_the_time"));
-            }
+            Attempt::NotBefore(time) => return Some(time),
             Attempt::NeedsRing => {
                 self.queue().policy.give_up_lead();
                 self.wake_ring();
@@ -371,7 +368,7 @@ impl Committer {
             segment,
             end: offset + header.end_bytes(),
             strategy,
-            is_exclusive: write_bytes > len && !mutated("zeros_beside_batches"),
+            is_exclusive: write_bytes > len,
             joins,
             latch: Arc::clone(&batch.latch),
         });
@@ -393,13 +390,8 @@ impl Committer {
             padding_bytes: header.frame_bytes() - header.end_bytes(),
             zero_bytes: (write_bytes - len) as u64,
         };
-        let write = Write {
-            file: batch.file,
-            offset,
-            buf: batch.buf,
-            len: write_bytes,
-            sync: strategy.filter(|_| !mutated("skip_sync")),
-        };
+        let write =
+            Write { file: batch.file, offset, buf: batch.buf, len: write_bytes, sync: strategy };
         let (file, heads) = (batch.file, batch.heads);
         (BatchWrite { id, file, offset, strategy, joins, stats, heads }, write)
     }
@@ -417,9 +409,7 @@ impl Committer {
         let (appends, waiters) = (stats.appends, stats.waiters);
         let buf = buf.and_then(|buf| self.retain_until_installed(shared, &write, buf));
         self.finished.push(Finished { appends, waiters, took, buf, heads: write.heads });
-        if let Err(error) = end.result
-            && !mutated("ignore_failures")
-        {
+        if let Err(error) = end.result {
             return self.fail(error);
         }
         self.pipeline.write_done(id);
@@ -455,7 +445,7 @@ impl Committer {
         let mut queue = shared.queue();
         queue.policy.idle_file = idle_file;
         let frees_capacity = !self.finished.is_empty() || !released.is_empty();
-        if frees_capacity && !mutated("handover_keep_room_secret") {
+        if frees_capacity {
             self.notifications.wake_waiters |= !queue.wait_list.is_empty();
         }
         for batch in self.finished.drain(..) {

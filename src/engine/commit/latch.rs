@@ -33,7 +33,6 @@ use std::time::Instant;
 use crate::engine::commit::backlog::{Backlog, Position};
 use crate::engine::commit::yield_policy::YieldPolicy;
 use crate::error::{Error, Result};
-use crate::mutation::mutated;
 use crate::sync::atomic::{AtomicU32, Ordering};
 use crate::sync::{Futex, Mutex, MutexGuard, now};
 use crate::sys;
@@ -116,7 +115,7 @@ impl Latch {
     }
 
     fn is_forked(&self) -> bool {
-        sys::forks() != self.forks && !mutated("wait_after_fork")
+        sys::forks() != self.forks
     }
 
     fn require_own_process(&self) -> Result<()> {
@@ -194,7 +193,6 @@ impl Latch {
 
     fn take_offer(&self) -> bool {
         self.offer.swap(NO_OFFER, Ordering::SeqCst) != NO_OFFER
-            && !mutated("handover_drop_the_call")
     }
 
     /// Elects one ticket holder to wake the other threads. If each did so, they would keep waking
@@ -209,7 +207,7 @@ impl Latch {
         // L4: store the offer first.
         self.offer.store(OFFERED, Ordering::SeqCst);
         self.word.raise(LEAD_OFFERED);
-        if self.sleepers.load(Ordering::SeqCst) > 0 && !mutated("handover_call_without_waking") {
+        if self.sleepers.load(Ordering::SeqCst) > 0 {
             self.word.wake_one();
         }
     }
@@ -245,9 +243,6 @@ impl Latch {
             wakers.enter(key, waker)
         };
         drop(before);
-        if mutated("handover_register_without_a_look") {
-            return Poll::Pending;
-        }
         // The latch may have been raised between the first check and the registration.
         match self.check(stage) {
             Ok(true) => Poll::Ready(Ok(())),

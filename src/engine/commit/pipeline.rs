@@ -24,7 +24,6 @@ use std::sync::Arc;
 
 use crate::engine::commit::latch::{Latch, Stage};
 use crate::io::{FileId, Strategy};
-use crate::mutation::mutated;
 
 /// A submitted batch that is not durable yet.
 #[derive(Debug)]
@@ -135,7 +134,7 @@ impl Pipeline {
 
     /// Enables P7.
     pub(crate) fn one_sync(self, one_sync: bool) -> Pipeline {
-        Pipeline { one_sync: one_sync && !mutated("syncs_side_by_side"), ..self }
+        Pipeline { one_sync, ..self }
     }
 
     fn tick(&mut self) -> u64 {
@@ -232,11 +231,7 @@ impl Pipeline {
     /// Marks the writes that completed before `since` as synced (P4).
     fn cover(&mut self, file: FileId, since: u64) {
         for flight in &mut self.flights {
-            if flight.file == file
-                && flight
-                    .written_at
-                    .is_some_and(|at| at < since || mutated("sync_covers_later_writes"))
-            {
+            if flight.file == file && flight.written_at.is_some_and(|at| at < since) {
                 flight.synced = true;
             }
         }
@@ -270,10 +265,7 @@ impl Pipeline {
     /// the durable watermark.
     pub(crate) fn advance(&mut self, acknowledged: &mut Vec<Acknowledgement>) -> (u64, u64) {
         while let Some(flight) = self.flights.front() {
-            let synced =
-                flight.synced || mutated("acknowledge_on_write") && flight.written_at.is_some();
-            let named = self.is_installed(flight.file) || mutated("acknowledge_without_name");
-            if !synced || !named {
+            if !flight.synced || !self.is_installed(flight.file) {
                 break;
             }
             self.durable_seq = flight.last_seq;
@@ -413,8 +405,7 @@ impl Pipeline {
 
     /// Forgets the batches in flight and returns their latches.
     pub(crate) fn abandon(&mut self) -> Vec<Arc<Latch>> {
-        let latches = self.flights.drain(..).filter_map(|flight| flight.latch);
-        latches.filter(|_| !mutated("forget_waiters")).collect()
+        self.flights.drain(..).filter_map(|flight| flight.latch).collect()
     }
 
     /// The active segment's file, if it is installed, has no write or sync in flight, and no other

@@ -51,7 +51,6 @@ pub(crate) use crate::engine::commit::policy::ring::RingState;
 use crate::engine::commit::queue::batch::QueuedBatch;
 use crate::engine::commit::queue::limits::Limits;
 use crate::io::FileId;
-use crate::mutation::mutated;
 
 /// What an appender must do for its batch after it releases the queue lock.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -174,9 +173,7 @@ impl CommitPolicy {
             return Due::AfterCompletion;
         }
         let due = self.due(front, now);
-        if !mutated("handover_keep_the_claim") {
-            self.give_up_lead();
-        }
+        self.give_up_lead();
         if due == Due::Now {
             self.was_led = by == Taker::Leader;
             self.delay.taken(u64::from(front.appends), front.opened, now);
@@ -208,7 +205,7 @@ impl CommitPolicy {
     /// offer the lead, or `None` if the ring thread must take the batch.
     pub(crate) fn pass_lead(&mut self, front: &mut QueuedBatch) -> Option<Arc<Latch>> {
         // L4: one offer per batch. If that leader gave up, the ring thread takes over.
-        if front.is_lead_offered && !mutated("call_twice") {
+        if front.is_lead_offered {
             return None;
         }
         let is_delayed = !self.batch_delay.is_zero() && !front.is_closed;

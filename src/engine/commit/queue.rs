@@ -50,7 +50,6 @@ use crate::engine::commit::yield_policy::YieldTuner;
 use crate::error::Error;
 use crate::format::{HEADER_SIZE, RECORD_HEAD_SIZE};
 use crate::io::FileId;
-use crate::mutation::mutated;
 
 /// After a batch of this size, buffers are allocated in huge pages.
 const HUGE_FROM_BYTES: usize = 64 << 10;
@@ -313,9 +312,8 @@ impl WriteQueue {
         let may_take = match is_permitted {
             true => self.pool.has_min_capacity(need, reserved),
             false => {
-                let has_waiter_ahead =
-                    self.wait_list.has_waiter_ahead(waiter_id) && !mutated("overtake_who_waits");
-                !has_waiter_ahead && self.pool.has_capacity(need, reserved)
+                !self.wait_list.has_waiter_ahead(waiter_id)
+                    && self.pool.has_capacity(need, reserved)
             }
         };
         if !may_take {
@@ -448,9 +446,7 @@ impl WriteQueue {
     fn reuse_heads(&mut self, mut heads: Vec<u8>) {
         // Drop the vector of an oversized batch.
         if heads.len() <= self.limits.batch_records as usize * RECORD_HEAD_SIZE {
-            if !mutated("reuse_heads") {
-                heads.clear();
-            }
+            heads.clear();
             self.heads.push(heads);
         }
     }

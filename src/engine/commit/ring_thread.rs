@@ -24,7 +24,6 @@ use crate::engine::commit::ring_thread::spin::Spin;
 use crate::engine::commit::ring_thread::watermark_writer::{BUSY_RETRY, WatermarkWriter};
 use crate::error::{Error, Result};
 use crate::io::{Completion, IoQueue, LockGuard};
-use crate::mutation::mutated;
 use crate::sync::channel::{Receiver, Sender, bounded};
 use crate::sync::now;
 
@@ -152,7 +151,7 @@ impl<Q: IoQueue> RingThread<Q> {
         let notifications = committer.take_notifications();
         drop(committer);
         shared.notify(notifications);
-        if has_ended && !mutated("end_in_silence") {
+        if has_ended {
             // If the log was abandoned rather than closed, its followers are still waiting.
             shared.watermarks.fail(&Arc::new(Error::Closed));
         }
@@ -192,8 +191,7 @@ impl<Q: IoQueue> RingThread<Q> {
             return None;
         }
         let at = self.watermark_writer.due_at(committer.durable_seq(), committer.written_at);
-        committer.wake_for_watermark =
-            at.is_none() && (self.watermark_writer.is_on() || mutated("wake_for_no_note"));
+        committer.wake_for_watermark = at.is_none() && self.watermark_writer.is_on();
         at.map(|at| if committer.is_busy() { at.max(now() + BUSY_RETRY) } else { at })
     }
 

@@ -25,7 +25,6 @@ use crate::engine::metrics::trace::trace_failure;
 use crate::engine::recovery::SegmentInfo;
 use crate::error::{Error, Result};
 use crate::io::Wake;
-use crate::mutation::mutated;
 use crate::shard::ShardId;
 use crate::sync::channel::Sender;
 use crate::sync::plain::RwLock;
@@ -190,9 +189,7 @@ impl SharedState {
             queue.wait_list.start_stall_detector(),
         );
         drop(queue);
-        if !mutated("leave_the_line_in_silence") {
-            wake(next);
-        }
+        wake(next);
         if needs_ring {
             self.wake_ring();
         }
@@ -258,7 +255,7 @@ impl SharedState {
     /// any lock may be held for ever, and a write would go to the parent's files. So it may only
     /// read immutable state.
     pub(crate) fn is_forked(&self) -> bool {
-        sys::forks() != self.forks && !mutated("write_after_fork")
+        sys::forks() != self.forks
     }
 
     /// Fails in a forked child.

@@ -23,7 +23,6 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use crate::engine::commit::sparse_index::details::Details;
 pub(crate) use crate::engine::commit::sparse_index::details::{Detail, Located};
-use crate::mutation::mutated;
 use crate::sync::plain::{Mutex, RwLock};
 
 /// 128 KiB of entries.
@@ -129,10 +128,8 @@ impl SparseIndex {
 
     /// Removes the entries of records after `seq`.
     pub(crate) fn forget_after(&self, seq: u64) {
-        if !mutated("remember_places_after_a_cut") {
-            self.entries.lock().retain(|place| place.first_seq <= seq);
-            self.details.write().retain(|detail| detail.last_seq <= seq);
-        }
+        self.entries.lock().retain(|place| place.first_seq <= seq);
+        self.details.write().retain(|detail| detail.last_seq <= seq);
     }
 
     /// Removes the entries of segments before the one that starts at `first_seq`.

@@ -9,7 +9,6 @@ use std::task::Waker;
 
 use crate::engine::commit::latch::{Latch, Stage};
 use crate::error::Error;
-use crate::mutation::mutated;
 use crate::sync::Mutex;
 use crate::sync::atomic::{AtomicU64, Ordering};
 use crate::wakers::run_callback;
@@ -97,9 +96,7 @@ impl Watermarks {
         let mut waiters = self.waiters.lock();
         let mut reached = self.take_reached(&mut waiters);
         self.publish(seq, seq);
-        if !mutated("wait_for_what_is_skipped") {
-            reached.extend(self.take_reached(&mut waiters));
-        }
+        reached.extend(self.take_reached(&mut waiters));
         drop(waiters);
         open(reached);
         self.wake_followers(u64::MAX);
@@ -116,7 +113,7 @@ impl Watermarks {
         let latch = Latch::new();
         let mut waiters = self.waiters.lock();
         waiters.push((seq, Arc::clone(&latch)));
-        if self.durable() >= seq && !mutated("handover_wait_without_a_look") {
+        if self.durable() >= seq {
             latch.reach(Stage::Synced);
         }
         drop(waiters);

@@ -3,7 +3,7 @@
 use crate::engine::commit::ring_thread::control::Control;
 use crate::engine::commit::truncations::CutMark;
 use crate::engine::consumer::registry::Consumers;
-use crate::engine::position::Position;
+use crate::engine::read::position::Position;
 use crate::engine::read::tail::TailFrom;
 use crate::error::{ConsumerError, Error, ReplicationError, Result};
 use crate::format::{Cursor, Role};

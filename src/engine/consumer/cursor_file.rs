@@ -10,14 +10,13 @@
 use std::sync::Arc;
 
 use crate::clock::Clock;
-use crate::engine::position::Position;
+use crate::engine::read::position::Position;
 use crate::engine::recovery::snapshot::is_missing;
 use crate::error::{CONSUMER_NAME_BYTES_MAX, ConsumerError, Error, Result};
 use crate::format::{
     CURSOR_BYTES, CURSOR_SLOT_DISTANCE, CURSOR_VERSION, Cursor, CursorError, Trail,
 };
 use crate::io::{Access, LockGuard, Storage, StorageFile};
-use crate::mutation::mutated;
 use crate::segment::name::{ConsumerFile, is_consumer_name};
 use crate::seq::Seq;
 use crate::shard::ShardId;
@@ -202,9 +201,7 @@ impl CursorFile {
         let Some(file) = &self.file else { return self.create(cursor) };
         let (bytes, slot) = (cursor.encode(), 1 - self.slot);
         file.write_at(&bytes, (slot * CURSOR_SLOT_DISTANCE) as u64)?;
-        if !mutated("consumer_commit_unsynced") {
-            file.sync()?;
-        }
+        file.sync()?;
         (self.current, self.slot) = (Some(cursor), slot);
         // A write to a deleted file succeeds, but the log no longer keeps the consumer's records.
         if self.dir.open(&self.name, Access::Read).is_err_and(|error| is_missing(&error)) {
@@ -233,9 +230,7 @@ impl CursorFile {
         })?;
         self.file_lock = file.lock()?;
         storage.rename(&temp, &name)?;
-        if !mutated("consumer_name_unsynced") {
-            storage.sync_dir()?;
-        }
+        storage.sync_dir()?;
         file.set_name(&name);
         (self.file, self.current) = (Some(file), Some(cursor));
         Ok(())

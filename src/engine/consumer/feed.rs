@@ -14,19 +14,18 @@
 use std::fmt;
 use std::time::Duration;
 
-use crate::engine::batches::Batches;
 use crate::engine::consumer::cursor_file::{CursorFile, moved, position_of};
 use crate::engine::consumer::options::ConsumerOptions;
 use crate::engine::consumer::registry::Consumers;
 use crate::engine::consumer::view::{Origin, View};
 use crate::engine::manifest::summary::{LogIdentity, RetentionPoint};
-use crate::engine::position::Position;
+use crate::engine::read::batches::Batches;
+use crate::engine::read::position::Position;
 use crate::engine::read::tail::TailFrom;
 use crate::engine::record::Record;
 use crate::error::{ConsumerError, Error, ReplicationError, Result};
 use crate::format::{Comparison, Cursor, History, Role, State};
 use crate::kind::Kind;
-use crate::mutation::mutated;
 use crate::segment::name::incomplete_name;
 use crate::seq::Seq;
 use crate::wakers::may_block;
@@ -361,9 +360,7 @@ impl Feed {
 
     /// The newest retention point that has become valid: invariant 3.
     fn next_point(&mut self, state: &State) -> Option<RetentionPoint> {
-        let is_valid = |point: &mut RetentionPoint| {
-            point.valid_from <= self.last.seq || mutated("replica_point_too_early")
-        };
+        let is_valid = |point: &mut RetentionPoint| point.valid_from <= self.last.seq;
         let mut current = RetentionPoint::of(state);
         let mut valid = self.waiting_point.take_if(is_valid);
         if valid.as_ref().or(self.point.as_ref()).is_some_and(|it| it.is_same_as(&current)) {

@@ -8,10 +8,10 @@ use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
+use crate::engine::append::helper_thread::on_helper_thread;
 use crate::engine::consumer::cursor_file::{CursorFile, moved, position_of};
 use crate::engine::consumer::view::{View, kept_seq};
-use crate::engine::helper_thread::on_helper_thread;
-use crate::engine::position::Position;
+use crate::engine::read::position::Position;
 use crate::engine::read::tail::TailStopper;
 use crate::engine::record::Record;
 use crate::error::{Error, Result};

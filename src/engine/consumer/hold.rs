@@ -10,7 +10,6 @@ use crate::engine::read::tail::{Span, TailFrom};
 use crate::error::Result;
 use crate::format::Cursor;
 use crate::io::Storage;
-use crate::mutation::mutated;
 use crate::seq::Seq;
 
 /// The number of attempts to lock the directory, a millisecond apart. Another program may lock it
@@ -36,7 +35,7 @@ pub(crate) struct Released {
 
 impl Released {
     fn limit(&mut self, segments: usize, name: &str) {
-        if segments < self.segments && !mutated("consumer_holds_nothing") {
+        if segments < self.segments {
             (self.segments, self.held_by) = (segments, Some(name.to_owned()));
         }
     }
@@ -62,10 +61,7 @@ pub(super) fn released(origin: &Origin, oldest: &[Span], intent: Intent) -> Resu
             relied_on.push(name);
         }
     }
-    for name in relied_on
-        .into_iter()
-        .filter(|_| intent == Intent::Free && !mutated("consumer_trusted_unsynced"))
-    {
+    for name in relied_on.into_iter().filter(|_| intent == Intent::Free) {
         if released.segments > 0 && origin.dir.sync(name).is_err() {
             released.limit(released_by_unreadable(oldest), name);
         }
@@ -89,7 +85,7 @@ fn holds_after(cursor: &Cursor, view: &View, spans: &[Span]) -> Option<Seq> {
     let kept = view.last_common(cursor);
     let is_lost = cursor.seq.saturating_add(1) < view.state.first_seq;
     let is_over = view.limit_used(cursor, kept, spans) > 1.0;
-    (!is_lost && (!is_over || mutated("consumer_holds_for_ever"))).then_some(kept)
+    (!is_lost && !is_over).then_some(kept)
 }
 
 /// A consumer whose cursor cannot be read may need any record. It keeps the newest of the segments

@@ -10,7 +10,7 @@ use crate::engine::consumer::hold::{self, DirLock, Intent, Released};
 use crate::engine::consumer::options::{ConsumerOptions, UNLIMITED};
 use crate::engine::consumer::view::{Origin, View, bytes_after};
 use crate::engine::options::Builder;
-use crate::engine::position::Position;
+use crate::engine::read::position::Position;
 use crate::engine::read::tail::{Span, Tail, TailFrom};
 use crate::error::{ConsumerError, Error, Result};
 use crate::format::{Cursor, Role, Trail};

@@ -9,12 +9,11 @@ use crate::engine::consumer::cursor_file::{CursorDir, position_of};
 use crate::engine::consumer::options::UNLIMITED;
 use crate::engine::manifest::history_file;
 use crate::engine::manifest::log_clock::LogClock;
-use crate::engine::position::Position;
+use crate::engine::read::position::Position;
 use crate::engine::read::tail::{Span, Tail, TailFrom};
 use crate::engine::record::Record;
 use crate::error::{ConsumerError, Error, Result};
 use crate::format::{Comparison, Cursor, History, Link, State, Trail};
-use crate::mutation::mutated;
 use crate::seq::Seq;
 
 /// A log and its cursor files.
@@ -149,8 +148,7 @@ impl View {
     ) -> Result<Comparison> {
         let (seq, last_seq) = (position.seq, self.tail.written_seq());
         let found = if position.is_identified() { self.tail.record_at(seq) } else { Ok(None) };
-        let is_same =
-            |it: &Record| it.position() == position || mutated("consumer_compares_numbers");
+        let is_same = |it: &Record| it.position() == position;
         let is_same = found.as_ref().ok().and_then(|found| found.as_ref().map(is_same));
         // Read after the record, so that the history explains a cut that has just removed it.
         let mut state = self.current_state()?;
@@ -193,9 +191,6 @@ impl View {
     /// The last record that `cursor` has in common with the log; an estimate if the log cannot be
     /// read there.
     pub(super) fn last_common(&self, cursor: &Cursor) -> Seq {
-        if mutated("consumer_not_lowered_by_a_cut") {
-            return Seq::new(cursor.seq);
-        }
         self.common(cursor).unwrap_or_else(|_| kept_seq(cursor, &self.state))
     }
 
@@ -249,7 +244,7 @@ impl View {
         let (seq, common) = (Seq::new(cursor.seq), self.common(cursor)?);
         // Read after the record, which a truncation may have freed meanwhile.
         let first_seq = Seq::new(self.current_state()?.first_seq);
-        match common == seq && (seq.next() >= first_seq || mutated("consumer_skips_a_gap")) {
+        match common == seq && seq.next() >= first_seq {
             true => Ok(()),
             false => Err(cannot_resume(name, seq, common, first_seq)),
         }

@@ -34,7 +34,6 @@ use crate::engine::recovery::{self, Loss, Recovered, SegmentInfo, known};
 use crate::error::{Corruption, CorruptionKind, Error, Result, Witness};
 use crate::format::{EpochReason, HEADER_SIZE, History, State};
 use crate::io::{Access, StdStorage, Storage};
-use crate::mutation::mutated;
 use crate::segment::name::{LostName, parse_segment, state_name};
 use crate::segment::reader::{Origin, Scan, SegmentScanner};
 use crate::seq::Seq;
@@ -381,9 +380,6 @@ impl Copier<'_> {
 
     /// Whether the copy is a consistent log, despite any concurrent truncation.
     fn is_consistent(&self, snapshot: &DirSnapshot, recovered: &Recovered) -> Result<bool> {
-        if mutated("back_up_at_first_sight") {
-            return Ok(true);
-        }
         for segment in &recovered.segments {
             // A truncated segment is safe if the snapshot held its file open and the file was not
             // recycled. Recycling is possible where files cannot be pinned.

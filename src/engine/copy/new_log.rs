@@ -17,7 +17,6 @@ use crate::engine::recovery::{self, Recovered, Recovery, RecoveryPolicy};
 use crate::error::{Error, Result};
 use crate::format::{History, State, state_file};
 use crate::io::{Access, StdStorage, Storage};
-use crate::mutation::mutated;
 use crate::segment::name::state_name;
 use crate::shard::ShardId;
 
@@ -89,10 +88,8 @@ pub(crate) fn complete(
     }
     for name in storage.list()? {
         let file = storage.open(&name, Access::Write)?;
-        if !mutated("skip_backup_sync") {
-            let bytes = file.bytes()?;
-            file.sync().map_err(|e| e.or_no_space(storage.dir().join(&name), bytes))?;
-        }
+        let bytes = file.bytes()?;
+        file.sync().map_err(|e| e.or_no_space(storage.dir().join(&name), bytes))?;
         // Read it back from the device, not from the page cache.
         file.drop_cache();
     }

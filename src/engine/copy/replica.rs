@@ -26,7 +26,6 @@ mod writer;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use crate::engine::batches::Batches;
 use crate::engine::consumer::hold::{DirLock, Intent};
 use crate::engine::consumer::registry::Consumers;
 use crate::engine::copy::replica::writer::SegmentWriter;
@@ -35,7 +34,8 @@ use crate::engine::manifest::identity::{Identity, Mode};
 use crate::engine::manifest::state_file::StateFile;
 use crate::engine::manifest::summary::{LogIdentity, RetentionPoint, whole_from};
 use crate::engine::options::{Builder, LogOptions};
-use crate::engine::position::Position;
+use crate::engine::read::batches::Batches;
+use crate::engine::read::position::Position;
 use crate::engine::read::tail::Span;
 use crate::engine::recovery::{self, SegmentInfo, Skip};
 use crate::error::{CONSUMER_NAME_BYTES_MAX, Error, ReplicationError, Result};

@@ -27,7 +27,6 @@ use crate::engine::dir::target_dir;
 use crate::engine::dir::target_dir::{found, parent_of, require_empty};
 use crate::error::{Error, Result};
 use crate::io::{StdStorage, Storage};
-use crate::mutation::mutated;
 use crate::sync::plain::Mutex;
 
 /// The number in the next temporary name of this process.
@@ -199,7 +198,7 @@ fn remove_leftover(partial: &Path) -> io::Result<()> {
     }
     let mut text = Vec::new();
     (&marker).take(MARKER_TEXT.len() as u64 + 1).read_to_end(&mut text)?;
-    match text.is_empty() || text == MARKER_TEXT || mutated("kv_remove_unmarked") {
+    match text.is_empty() || text == MARKER_TEXT {
         true => remove(partial, Some(marker)),
         false => Ok(()),
     }

@@ -8,7 +8,6 @@ use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
 
 use crate::error::{Error, Result};
-use crate::mutation::mutated;
 
 /// Resolves symbolic links in `dir`. Fails unless it is missing, or is an empty directory that a
 /// rename can replace.
@@ -16,7 +15,7 @@ pub(crate) fn replaceable(dir: &Path) -> Result<PathBuf> {
     let failed = |op| move |error| Error::io(op, dir, error);
     let Some(found) = found(dir).map_err(failed("write"))? else { return Ok(dir.to_path_buf()) };
     let target = fs::canonicalize(dir).map_err(failed("find"))?;
-    if is_mount_point(&target, &found) && !mutated("datawal_copy_onto_a_mount_point") {
+    if is_mount_point(&target, &found) {
         return Err(failed("replace")(mount_point()));
     }
     require_empty(dir)?;

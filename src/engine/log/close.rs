@@ -9,7 +9,6 @@ use crate::engine::commit::queue::batch::Ended;
 use crate::engine::commit::ring_thread::control::Control;
 use crate::engine::log::OpenLog;
 use crate::error::{Error, Result};
-use crate::mutation::mutated;
 use crate::sync::channel::bounded;
 use crate::sync::thread::{self, JoinHandle};
 use crate::wakers::may_block;
@@ -37,7 +36,7 @@ impl OpenLog {
         // If a batch failed and its thread has not poisoned the queue yet, these latches would
         // never be raised. Fail them here, where no lock is held, because that runs user code.
         let cause = Arc::new(Error::Closed);
-        left.iter().filter(|_| !mutated("close_in_silence")).for_each(|latch| latch.fail(&cause));
+        left.iter().for_each(|latch| latch.fail(&cause));
         closed
     }
 

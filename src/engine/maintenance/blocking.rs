@@ -7,11 +7,10 @@
 //! write, because a later call may have completed and a vote must never go back.
 
 use crate::engine::Log;
-use crate::engine::helper_thread::on_helper_thread;
+use crate::engine::append::helper_thread::on_helper_thread;
 use crate::engine::maintenance::truncate::Truncated;
 use crate::engine::manifest::state_file::StateFile;
 use crate::error::Result;
-use crate::mutation::mutated;
 use crate::seq::Seq;
 
 impl Log {
@@ -77,7 +76,7 @@ impl Log {
         let log = self.clone();
         let run = move |is_dropped: &dyn Fn() -> bool| {
             let mut file = log.inner.state();
-            (!is_dropped() || mutated("note_for_nobody")).then(|| call(&log, &mut file))
+            (!is_dropped()).then(|| call(&log, &mut file))
         };
         on_helper_thread(self.dir().to_path_buf(), run).await
     }

@@ -7,7 +7,6 @@ use crate::engine::manifest::checkpoint::Checkpoint;
 use crate::engine::manifest::state_file::StateFile;
 use crate::error::{Error, Result};
 use crate::format::{self, State};
-use crate::mutation::mutated;
 use crate::segment::name::LostName;
 use crate::seq::Seq;
 use crate::sync::MutexGuard;
@@ -50,7 +49,7 @@ impl Log {
     pub(crate) fn write_state(&self, file: &mut StateFile, state: State) -> Result<()> {
         // A write to a deleted file would succeed, and no later open would see it.
         match self.inner.storage.check_kept().and_then(|()| file.write(state)) {
-            Err(error @ Error::NoSpace { .. }) if !mutated("end_for_a_note") => Err(error),
+            Err(error @ Error::NoSpace { .. }) => Err(error),
             written => self.shared().or_poison(written),
         }
     }

@@ -7,7 +7,6 @@ use crate::engine::Log;
 use crate::engine::commit::ring_thread::control::Control;
 use crate::engine::consumer::hold::{DirLock, Intent};
 use crate::error::{Error, Result};
-use crate::mutation::mutated;
 use crate::seq::Seq;
 use crate::sync::channel::bounded;
 use crate::wakers::may_block;
@@ -57,7 +56,7 @@ impl Log {
         let state = self.with_checkpoint(file.current(), (last, last), payload.as_ref())?;
         let all = self.shared().segments().clone();
         let _announced = DirLock::for_truncation(&*self.inner.storage);
-        if !all.is_empty() && !mutated("consumer_ignored_by_restart") {
+        if !all.is_empty() {
             self.consumers().require_released(min, Intent::Free)?;
         }
         self.free(&mut file, state, (&all, seq))?;

@@ -12,7 +12,6 @@ use crate::engine::maintenance::truncate::Truncated;
 use crate::engine::recovery::SegmentInfo;
 use crate::error::Result;
 use crate::io::Access;
-use crate::mutation::mutated;
 use crate::segment::headers::Headers;
 use crate::segment::name::is_auxiliary;
 use crate::seq::Seq;
@@ -61,9 +60,7 @@ impl Log {
         let mut file = self.inner.state();
         self.check()?;
         let checkpoint = Seq::new(file.current().checkpoint.as_ref().map_or(0, |last| last.seq));
-        let is_unbounded =
-            retention.beyond_checkpoint || mutated("retention_passes_the_checkpoint");
-        let max = if is_unbounded { Seq::new(u64::MAX) } else { checkpoint.next() };
+        let max = if retention.beyond_checkpoint { Seq::new(u64::MAX) } else { checkpoint.next() };
         let cuts = file.current().cuts.count();
         if cuts != ages.cuts {
             *ages = Ages { cuts, ..Ages::default() };
@@ -98,9 +95,7 @@ impl Log {
         }
         // Under the committer's lock, each file is either sealed or the committer's.
         let committer = self.shared().committer();
-        if !mutated("retention_forgets_spares") {
-            total += committer.unsealed_bytes(segment_bytes);
-        }
+        total += committer.unsealed_bytes(segment_bytes);
         let sizes = |it: &SegmentInfo| (it.last_seq, padded(it.bytes));
         let segments: Vec<_> = self.shared().segments().iter().map(sizes).collect();
         drop(committer);

@@ -28,7 +28,6 @@ use crate::engine::recovery::repair::{self, RepairPlan};
 use crate::error::{Corruption, CorruptionKind, Error, Result, Witness};
 use crate::format::{Epoch, EpochReason, State};
 use crate::io::{Access, StorageFile};
-use crate::mutation::mutated;
 use crate::segment::name::spare_name;
 use crate::segment::reader::{Origin, Scan, SegmentScanner};
 use crate::seq::Seq;
@@ -277,11 +276,8 @@ impl Log {
         state.last_seq = state.last_seq.max(self.durable_seq().get());
         state.cuts.whole_from = (state.first_seq, state.last_seq);
         state.clean = false;
-        if !mutated("truncate_without_state") {
-            self.write_state(file, state)?;
-        }
-        let is_stored = file.current().first_seq == first_seq.get();
-        debug_assert!(is_stored || mutated("truncate_without_state"), "T1");
+        self.write_state(file, state)?;
+        debug_assert!(file.current().first_seq == first_seq.get(), "T1");
         self.show_checkpoint(file.current());
         self.shared().segments().drain(..freed.len());
         self.shared().sparse_index.forget_before(first_seq.get());
@@ -347,9 +343,7 @@ impl Log {
             }
             last.last_seq = seq;
             plan.trim.push((last.name.clone(), last.bytes));
-            if !mutated("cut_without_a_descriptor") {
-                to_trim = Some(storage.open(&last.name, Access::Write)?);
-            }
+            to_trim = Some(storage.open(&last.name, Access::Write)?);
         }
         Ok(PlannedCut { plan, kept, to_trim })
     }
@@ -386,10 +380,8 @@ impl Log {
         }
         let planned = self.plan_cut(seq, &file)?;
         let mut state = file.current().clone();
-        if !mutated("forget_cut") {
-            state.cuts.add(seq.get());
-            state.cutting = true;
-        }
+        state.cuts.add(seq.get());
+        state.cutting = true;
         let clock = &self.inner.clock;
         let (time_nanos, time) = (clock.clock.now_nanos(), clock.time(state.first_seq));
         let epoch = new_epoch(EpochReason::Cut, seq, Some(time_nanos))?;
@@ -407,7 +399,7 @@ impl Log {
         }
         written?;
         clock.cut(seq);
-        debug_assert!(file.current().cutting || mutated("forget_cut"), "T2");
+        debug_assert!(file.current().cutting, "T2");
         drop(planned.to_trim);
         let storage = &*self.inner.storage;
         shared.or_poison(repair::carry_out(storage, &planned.plan, Some(&mut file)))?;

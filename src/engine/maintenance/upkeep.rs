@@ -21,7 +21,6 @@ use crate::engine::maintenance::retention::{Ages, Retained};
 use crate::engine::metrics::trace::trace_retention_obstacle;
 use crate::error::{Error, Result};
 use crate::io::LockGuard;
-use crate::mutation::mutated;
 use crate::wakers::run_callback;
 
 /// The time between two rounds.
@@ -51,7 +50,7 @@ impl Log {
         let thread = thread::Builder::new().name("ringwal-upkeep".to_owned());
         let thread = thread.spawn(move || upkeep.run(pause, &theirs));
         let thread = thread.map_err(|error| Error::io("start a thread for", self.dir(), error))?;
-        if retention.bytes.is_some() && !mutated("retention_without_backpressure") {
+        if retention.bytes.is_some() {
             self.shared().committer().spare_gate.keeper = Some(thread.thread().clone());
         }
         let mut running = self.inner.running.lock();

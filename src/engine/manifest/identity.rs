@@ -11,7 +11,6 @@ use std::path::Path;
 use crate::error::{Error, ReplicationError, Result};
 use crate::format::State;
 use crate::kind::{Kind, LABEL_BYTES, NO_LABEL};
-use crate::mutation::mutated;
 use crate::segment::name::{incomplete_name, replica_name};
 use crate::shard::ShardId;
 
@@ -64,7 +63,6 @@ impl Identity {
         let reads_raw = mode != Mode::Repair && self.kind == Some(Kind::Raw);
         if let (Some(wanted), Some(found), false) = (self.kind, state.kind, reads_raw)
             && wanted != found
-            && !mutated("open_any_kind")
         {
             return Err(Error::OtherKind { path: dir.to_path_buf(), found, wanted });
         }

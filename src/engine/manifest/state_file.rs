@@ -22,7 +22,6 @@ use crate::format::{
     slot_distance, slot_of, state_file, v1,
 };
 use crate::io::{Access, LockGuard, Storage, StorageFile};
-use crate::mutation::mutated;
 use crate::segment::name::{state_name, state_temp_name};
 use crate::segment::reader::Origin;
 use crate::shard::ShardId;
@@ -73,7 +72,7 @@ impl StateFile {
         }
         let access = if to_write { Access::Write } else { Access::Read };
         let file = storage.open(&name, access)?;
-        let lock = if to_write { lock(&*file)? } else { None };
+        let lock = if to_write { file.lock()? } else { None };
         if to_write {
             file.sync()?;
             file.drop_cache();
@@ -140,7 +139,7 @@ impl StateFile {
         let (name, temp) = (state_name(shard), state_temp_name(shard));
         let names = storage.list()?;
         if names.contains(&temp) {
-            let _no_other_creator = lock(&*storage.open(&temp, Access::Write)?)?;
+            let _no_other_creator = storage.open(&temp, Access::Write)?.lock()?;
             storage.remove(&temp)?;
         }
         let mut file = storage.open(&temp, Access::Create).map_err(|error| match error {
@@ -149,15 +148,13 @@ impl StateFile {
             }
             error => error,
         })?;
-        let guard = lock(&*file)?;
+        let guard = file.lock()?;
         // No other process can create `state` now, but one may already have done so.
         let _replaced = lock_unreadable(storage, shard)?;
         file.write_at(&state_file(&current, None), 0)?;
         file.sync()?;
         // Make the directory's name durable before `state` exists, so that later opens need not.
-        if !mutated("skip_parent_sync") {
-            storage.sync_parent()?;
-        }
+        storage.sync_parent()?;
         storage.rename(&temp, &name)?;
         storage.sync_dir()?;
         // Keep this handle: if locks are mandatory, no other descriptor can write to the file.
@@ -191,14 +188,11 @@ impl StateFile {
         };
         let state = State { generation, ..state };
         let slot = 1 - self.slot;
-        debug_assert!(slot != self.slot, "invariant 1");
         let at = (slot * self.distance) as u64;
         if let Err(error) = self.file.write_at(state.encode().as_slice(), at) {
             return Err(self.write_failed(error, at));
         }
-        if !mutated("skip_state_sync") {
-            self.file.sync()?;
-        }
+        self.file.sync()?;
         self.is_unsettled = is_unsafe_fallback(&state, &self.current);
         self.current = state;
         self.slot = slot;
@@ -267,27 +261,17 @@ impl StateFile {
 
     /// Durably overwrites the other slot if it must never become current.
     pub(crate) fn settle(&mut self) -> Result<()> {
-        if self.is_unsettled && !mutated("leave_torn_state") {
-            self.write(self.current.clone())
-        } else {
-            Ok(())
-        }
+        if self.is_unsettled { self.write(self.current.clone()) } else { Ok(()) }
     }
 }
 
 /// Whether falling back from `current` to `other` is unsafe: `other` shows a finished tail
 /// truncation as in progress, or lacks the latest one or the latest epoch, or predates the upgrade.
 fn is_unsafe_fallback(current: &State, other: &State) -> bool {
-    let lacks_a_cut =
-        other.cuts.count() != current.cuts.count() && !mutated("keep_state_before_a_cut");
+    let lacks_a_cut = other.cuts.count() != current.cuts.count();
     let lacks_upgrade = other.version() == v1::VERSION && current.version() != v1::VERSION;
     let lacks_an_epoch = other.cuts.epoch != current.cuts.epoch;
     lacks_upgrade || !current.cutting && (other.cutting || lacks_a_cut || lacks_an_epoch)
-}
-
-/// Locks a `state` file, under its temporary or its final name.
-fn lock(file: &dyn StorageFile) -> Result<Option<Box<dyn LockGuard>>> {
-    if mutated("leave_state_unlocked") { Ok(None) } else { file.lock() }
 }
 
 /// Locks the unreadable `state` that a new one will replace, if any. A valid one means that another
@@ -300,7 +284,7 @@ fn lock_unreadable(storage: &dyn Storage, shard: ShardId) -> Result<Option<Box<d
     match StateFile::open(storage, shard, std::slice::from_ref(&name), true)? {
         StateOnDisk::Valid(_) => Err(Error::Locked { path: storage.dir().join(name), pid: None }),
         StateOnDisk::Missing | StateOnDisk::Unreadable => {
-            lock(&*storage.open(&name, Access::Write)?)
+            storage.open(&name, Access::Write)?.lock()
         }
     }
 }

@@ -5,11 +5,14 @@
 //! - `replay`: callbacks during recovery; opening a log read-only.
 //! - `tail/`: follows a log of this process or of another one.
 //! - `appended`: reads a record that may not be written yet.
+//! - `position`, `batches`: the identity of a record, and batches outside their log.
 //! - `slot`: a record's position in 20 bytes.
 
 mod appended;
+pub(crate) mod batches;
 mod get;
 mod missing;
+pub(crate) mod position;
 pub(crate) mod reader;
 pub(crate) mod replay;
 pub(crate) mod slot;

@@ -29,7 +29,6 @@ use crate::engine::record::{CutEpoch, Record, RecordRef};
 use crate::engine::recovery::{Recovered, Recovery, Verdict};
 use crate::error::{Corruption, Error, Result};
 use crate::format::{RECORD_HEAD_SIZE, Walk};
-use crate::mutation::mutated;
 use crate::segment::name::segment_filename;
 use crate::segment::reader::{Scan, ScannedBatch, SegmentScanner};
 use crate::segment::window::WINDOW_BYTES;
@@ -232,7 +231,7 @@ impl Reader {
         // The batch was read before this check, and a cut is registered before it changes any file.
         let left = self.segments.left_since(self.mark).min(self.left_elsewhere);
         let seq = self.next;
-        if seq > self.end.min(*last_seq) || seq > left && !mutated("read_over_a_cut") {
+        if seq > self.end.min(*last_seq) || seq > left {
             return None;
         }
         let frame = scanner.after(*offset);
@@ -335,7 +334,7 @@ impl Reader {
     /// The damage after the last record, if a read-only open found any.
     pub(super) fn damage(&self) -> Option<Error> {
         let found = self.recovery.as_deref()?;
-        let is_damaged = found.verdict == Verdict::Corrupt && !mutated("end_at_damage");
+        let is_damaged = found.verdict == Verdict::Corrupt;
         found.corruption.clone().filter(|_| is_damaged).map(Error::Corrupt)
     }
 
@@ -355,7 +354,7 @@ impl Reader {
 
     /// Fails if a cut removed the next record after the reader was created.
     fn check_cut(&self) -> Result<()> {
-        if self.next > self.segments.left_since(self.mark) && !mutated("read_over_a_cut") {
+        if self.next > self.segments.left_since(self.mark) {
             return Err(self.truncated());
         }
         Ok(())

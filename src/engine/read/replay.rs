@@ -22,7 +22,6 @@ use crate::engine::recovery::{self, OnBatch, RecoveredBatch, Recovery, Skip};
 use crate::error::{Error, Result};
 use crate::format::State;
 use crate::io::{StdStorage, Storage};
-use crate::mutation::mutated;
 use crate::seq::Seq;
 
 /// A record replayed while the log opens; see
@@ -146,11 +145,7 @@ pub(crate) fn after_checkpoint<'f>(
     restore: &'f mut OnStep<'_>,
 ) -> impl FnMut(Restore<'_>) -> Result<()> + 'f {
     |step| match step {
-        Restore::Record(record)
-            if record.is_checkpointed() && !mutated("restore_what_is_covered") =>
-        {
-            Ok(())
-        }
+        Restore::Record(record) if record.is_checkpointed() => Ok(()),
         step => restore(step),
     }
 }
@@ -256,7 +251,7 @@ impl Builder {
     ) -> Result<Reader> {
         let mut reader = self.clone().read_snapshot(&mut replay)?;
         let is_healthy = reader.recovery().and_then(Recovery::damage).is_none();
-        if is_healthy || mutated("replay_up_to_damage") {
+        if is_healthy {
             return Ok(reader);
         }
         // A live writer can cause a false finding. `replay` must not see records twice, so a

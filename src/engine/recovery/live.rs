@@ -11,7 +11,6 @@ use crate::engine::manifest::state_file::{StateFile, StateOnDisk};
 use crate::error::{Corruption, CorruptionKind, Error, Result};
 use crate::format::State;
 use crate::io::Storage;
-use crate::mutation::mutated;
 use crate::segment::name::state_name;
 use crate::seq::Seq;
 use crate::shard::ShardId;
@@ -59,7 +58,7 @@ pub(crate) fn retry_until_stable<T>(
             before == suspect
                 && cuts.lowest_since(count, 0).is_none_or(|last_kept| last_kept >= affected_from)
         });
-        if is_confirmed || mutated("tell_at_first_sight") {
+        if is_confirmed {
             return result;
         }
         previous = Some((suspect, cuts.count()));

@@ -17,7 +17,6 @@ use std::path::{Path, PathBuf};
 
 use crate::error::{Error, Result};
 use crate::io::{Access, Storage, StorageFile};
-use crate::mutation::mutated;
 use crate::segment::name::{LostName, lost_temp_name};
 use crate::seq::Seq;
 use crate::shard::ShardId;
@@ -129,9 +128,6 @@ pub(crate) fn keep(storage: &dyn Storage, shard: ShardId, keep: &Keep) -> Result
 }
 
 fn create(storage: &dyn Storage, shard: ShardId, name: &str, keep: &Keep) -> Result<()> {
-    if mutated("keep_nothing_lost") {
-        return Ok(());
-    }
     let temp = lost_temp_name(shard);
     let bytes = keep.bytes.as_ref().map_or(0, |(_, from, to)| to - from);
     let created = (|| {

@@ -7,7 +7,6 @@ use crate::engine::manifest::state_file::StateFile;
 use crate::error::{Error, Result};
 use crate::format::{STATE_BYTES, State};
 use crate::io::{Access, Storage};
-use crate::mutation::mutated;
 use crate::segment::name::state_name;
 use crate::segment::reader::Origin;
 use crate::shard::ShardId;
@@ -82,13 +81,8 @@ pub(crate) fn carry_out(
         storage.remove(name)?;
     }
     // Sync even if nothing was removed: a segment's name may not be durable yet.
-    if !mutated("show_unsynced_names") {
-        storage.sync_dir()?;
-    }
+    storage.sync_dir()?;
     for (name, bytes) in &plan.trim {
-        if mutated("keep_torn_tail") {
-            continue;
-        }
         let file = storage.open(name, Access::Write)?;
         file.set_bytes(*bytes)?;
         file.sync()?;
@@ -111,7 +105,7 @@ pub(crate) fn carry_out(
 pub(crate) fn ended_at(state: &State, last_seq: u64) -> State {
     let finishes_a_cut = state.cutting && state.cuts.newest() == Some(last_seq);
     let mut state = State { cutting: false, ..state.clone() };
-    if !finishes_a_cut && !mutated("tolerate_without_a_cut") {
+    if !finishes_a_cut {
         // Record tolerated damage as an ordinary cut.
         state.cuts.add(last_seq);
     }

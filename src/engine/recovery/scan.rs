@@ -10,7 +10,6 @@ use crate::engine::manifest::state_file::{StateFile, StateOnDisk};
 use crate::error::{Corruption, Error, Result};
 use crate::format::State;
 use crate::io::{Access, Storage, StorageFile};
-use crate::mutation::mutated;
 use crate::segment::name::{
     count_truncated, history_name, is_expected, is_spare, lost_temp_name, segments_among,
     state_temp_name,
@@ -72,7 +71,7 @@ impl<'a> DirScan<'a> {
         let mut names = names;
         if let StateOnDisk::Valid(file) = &found {
             identity.check(storage.dir(), file.current(), mode)?;
-            if mode == Mode::Repair && !mutated("list_before_the_lock") {
+            if mode == Mode::Repair {
                 // Another writer may have changed the directory before `state` was locked.
                 names = list(storage)?;
             }
@@ -139,7 +138,7 @@ impl<'a> DirScan<'a> {
                 first_seq
             }
         };
-        if next_seq < first_seq || next_seq == first_seq && !mutated("show_truncated") {
+        if next_seq <= first_seq {
             // The segment has only truncated records, so nothing needs to continue it.
             let dead = self.recovered.pop().map(|segment| segment.name);
             self.plan.remove_last = self.plan.remove_last.take().or(dead);
@@ -172,7 +171,7 @@ impl<'a> DirScan<'a> {
     /// the cache, but writes of a killed process may have completed since.
     fn sync_what_was_read(&self, last: Option<&(u64, String)>) -> Result<()> {
         match last {
-            Some((_, name)) if self.mode == Mode::Repair && !mutated("show_unsynced") => {
+            Some((_, name)) if self.mode == Mode::Repair => {
                 self.storage.open(name, Access::Write)?.sync()
             }
             _ => Ok(()),
@@ -270,7 +269,7 @@ impl<'a> DirScan<'a> {
             }
             let mut tail = self.scan(*first_seq, name, next, on_batch)?;
             let is_void = next.is_none() && !tail.has_batch;
-            if is_void && !mutated("void_by_name") {
+            if is_void {
                 // The name of an empty segment cannot invalidate records of the previous one.
                 tail.voided = overlap;
             }
@@ -380,7 +379,7 @@ impl<'a> DirScan<'a> {
     ) -> Result<()> {
         tail.end = self.end_of(stop, tail.name.as_deref().unwrap_or_default())?;
         // Without `state`, an empty file is a stand-alone log without events.
-        if tail.file_bytes == 0 && self.file.is_some() && !mutated("trust_emptied") {
+        if tail.file_bytes == 0 && self.file.is_some() {
             tail.end = End::Emptied;
         }
         tail.offset = stop.offset.min(tail.file_bytes);
@@ -388,7 +387,7 @@ impl<'a> DirScan<'a> {
             tail.other_log_seq = last_seq;
         }
         let is_suspect = is_last && matches!(tail.end, End::Damaged | End::Stale);
-        if is_suspect && !mutated("skip_later_witness") {
+        if is_suspect {
             tail.later = scanner.later_witness(stop)?;
         }
         Ok(())
@@ -411,9 +410,7 @@ impl<'a> DirScan<'a> {
         }
         let file = self.storage.open(name, if is_last { Access::Write } else { Access::Read })?;
         if is_last {
-            if !mutated("show_unsynced") {
-                file.sync()?;
-            }
+            file.sync()?;
             file.drop_cache();
         }
         Ok(file.read_ahead().unwrap_or_else(|| Arc::from(file)))

@@ -15,7 +15,6 @@ use crate::engine::recovery::segment_end::checkpoint_seq;
 use crate::error::Result;
 use crate::format::State;
 use crate::io::{Access, Storage};
-use crate::mutation::mutated;
 use crate::segment::headers::Headers;
 use crate::segment::reader::{Origin, Scan, SegmentScanner};
 use crate::seq::Seq;
@@ -52,7 +51,7 @@ impl Skip {
         let most = sealed.len().saturating_sub(usize::from(is_void));
         let mut count = live[1..].partition_point(|(next, _)| next - 1 <= covered).min(most);
         // The batches of a segment are older than the first batch of the next one.
-        while let Some(before_nanos) = before_nanos.filter(|_| !mutated("skip_recent_segments"))
+        while let Some(before_nanos) = before_nanos
             && count > 0
         {
             let (first_seq, name) = &live[count];

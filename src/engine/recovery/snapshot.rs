@@ -21,7 +21,6 @@ pub(crate) use crate::engine::recovery::live::changes_all_the_time;
 use crate::error::{Corruption, Error, Result};
 use crate::format::{State, newest, slot_of};
 use crate::io::{Access, Storage, StorageFile};
-use crate::mutation::mutated;
 use crate::segment::name::{count_truncated, segments_among, state_name};
 use crate::shard::ShardId;
 use crate::sys;
@@ -65,7 +64,7 @@ pub(crate) fn look_again<T>(
             }
             Err(error) => return Err(error),
         };
-        if before.as_ref() == Some(&seen) || mutated("tell_at_first_sight") {
+        if before.as_ref() == Some(&seen) {
             return found;
         }
         before = Some(seen);
@@ -173,7 +172,6 @@ fn is_whole(begins_at: Option<u64>, state: Option<&[u8]>, since: Option<&[u8]>) 
         && state.cuts.count() == since.cuts.count()
         && !(state.cutting || since.cutting)
         && begins_at.is_some_and(|first| first <= state.first_seq)
-        && !mutated("ask_for_the_same_state")
 }
 
 fn decode(slots: Option<&[u8]>) -> Option<State> {

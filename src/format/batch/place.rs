@@ -1,7 +1,6 @@
 //! The digest key of a batch, which binds the batch to its log and segment.
 
 use crate::format::{BatchError, BatchHeader, DIGEST_SIZE, array_at};
-use crate::mutation::mutated;
 
 /// The digest key of a batch: its log and its segment.
 ///
@@ -75,7 +74,7 @@ impl PlaceKey {
         }
         let Some(place) = place else { return Err(BatchError::Digest) };
         let log = log_of(stated);
-        if place.log.is_some_and(|known| known != log) && !mutated("trust_any_log") {
+        if place.log.is_some_and(|known| known != log) {
             return Err(BatchError::OtherLog);
         }
         Ok(Some(PlaceKey::new(log, place)))

@@ -11,7 +11,6 @@ use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 
 use crate::io::{Access, LockGuard};
-use crate::mutation::mutated;
 use crate::sys;
 
 /// How to open a file. Only regular files open: symbolic links and FIFOs are rejected.
@@ -215,7 +214,7 @@ impl LockGuard for FileLock {}
 impl Drop for FileLock {
     fn drop(&mut self) {
         // In a forked child the lock is still the parent's.
-        if self.forks == sys::forks() && !mutated("leave_the_lock") {
+        if self.forks == sys::forks() {
             // If unlocking fails, closing the file releases the lock.
             let _unlocked = self.file.unlock();
         }

@@ -24,7 +24,6 @@ use crate::io::portable::fs::{FileLock, OpenMode, read_at, write_all_at};
 #[cfg(target_os = "linux")]
 use crate::io::portable::inotify::Inotify;
 use crate::io::{Access, LockGuard, Storage, StorageFile};
-use crate::mutation::mutated;
 use crate::sync::plain::Mutex;
 
 /// A directory of the file system.
@@ -54,7 +53,7 @@ impl StdStorage {
     #[cfg(unix)]
     fn check_name(&self, name: &str, file: FileIdentity) -> Result<()> {
         let found = self.dir.entry(name);
-        if found.is_ok_and(|found| found.identity == file) || mutated("forget_the_kept_names") {
+        if found.is_ok_and(|found| found.identity == file) {
             return Ok(());
         }
         let why = "the file was removed or replaced while the log was open; find the program that \
@@ -89,7 +88,6 @@ impl Storage for StdStorage {
     fn check_place(&self) -> Result<()> {
         let answer = match self.dir.is_in_place() {
             Ok(true) => return self.check_kept(),
-            Ok(false) if mutated("write_where_nobody_looks") => return Ok(()),
             Ok(false) => io::Error::other(
                 "another directory is there now; the log stopped, and its acknowledged records are \
                  in the directory that was there before",
@@ -152,7 +150,7 @@ impl Storage for StdStorage {
         // If the pin cannot be checked, let the caller remove the file, which needs no descriptor.
         let Ok((file, _)) = opened else { return Ok(false) };
         let is_pinned = matches!(file.try_lock(), Err(TryLockError::WouldBlock));
-        if is_pinned && !mutated("recycle_what_is_pinned") {
+        if is_pinned {
             return Ok(false);
         }
         // Hold the lock during the rename, so that a reader that pins the file later sees the new

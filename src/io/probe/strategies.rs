@@ -6,7 +6,6 @@ use std::time::{Duration, Instant};
 use crate::error::Result;
 use crate::filesystem::Filesystem;
 use crate::io::{Refusal, Strategy};
-use crate::mutation::mutated;
 
 /// The strategies to try: the requested one, or all. Excludes `Dsync` where it may not be durable.
 pub(super) fn wanted(
@@ -42,7 +41,7 @@ fn dsync_risk(filesystem: &Filesystem, fill: bool) -> Option<(&'static str, &'st
              so this combination is disabled on all kernels",
             "enable preallocation to use it",
         )),
-        known if DSYNC_IS_DURABLE.contains(&known) || mutated("dsync_everywhere") => None,
+        known if DSYNC_IS_DURABLE.contains(&known) => None,
         _ => Some((
             "this file system is not known to make such a write durable before it completes",
             "a linked sync is used instead",

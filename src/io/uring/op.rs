@@ -24,7 +24,6 @@ use crate::buf::AlignedBuf;
 use crate::error::{Error, Result};
 use crate::io::file_worker::Shorten;
 use crate::io::{CommitFile, Completion, Strategy, timed};
-use crate::mutation::mutated;
 use crate::sys;
 
 /// A file that is open for commits.
@@ -233,8 +232,7 @@ impl RingOp {
                     libc::ECANCELED | libc::EINTR | libc::EAGAIN => self.write_incomplete = true,
                     errno @ 1.. => self.fail("write", io::Error::from_raw_os_error(errno)),
                     _ => {
-                        self.write_incomplete = u64::from(res.unsigned_abs()) != self.bytes()
-                            && !mutated("ignore_short_write_ring");
+                        self.write_incomplete = u64::from(res.unsigned_abs()) != self.bytes();
                     }
                 }
                 let is_written = self.error.is_none() && !self.write_incomplete;

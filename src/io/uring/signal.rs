@@ -11,7 +11,6 @@ use std::thread::{self, Thread};
 use std::time::Duration;
 
 use crate::io::Wake;
-use crate::mutation::mutated;
 use crate::sync::atomic::{AtomicU32, Ordering};
 
 const AWAKE: u32 = 0;
@@ -30,7 +29,7 @@ impl Sleep {
             // A wake-up arrived first: consume it, and stay awake to do the work.
             self.0.swap(AWAKE, Ordering::AcqRel);
         }
-        asleep.is_ok() || mutated("handover_sleep_through_signal")
+        asleep.is_ok()
     }
 
     fn wake_up(&self) -> bool {

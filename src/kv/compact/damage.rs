@@ -5,7 +5,6 @@ use std::sync::Arc;
 use crate::kv::damaged::DamagedRecord;
 use crate::kv::record::KvRecord;
 use crate::kv::store::Store;
-use crate::mutation::mutated;
 use crate::{Corruption, Error, Result, Seq, Slot};
 
 /// An error message shows at most this many bytes of a key.
@@ -45,10 +44,8 @@ impl Store {
         let remedy = reported.first().map(|first| Arc::new(remedy(first, reported.len())));
         self.stuck.lock().damaged = reported;
         match damaged.into_iter().next() {
-            Some((_, first)) if !mutated("kv_free_behind_damage") => {
-                Err(Error::Corrupt(Corruption { remedy, ..first }))
-            }
-            _ => Ok(()),
+            Some((_, first)) => Err(Error::Corrupt(Corruption { remedy, ..first })),
+            None => Ok(()),
         }
     }
 

@@ -4,7 +4,6 @@
 use crate::error::Result;
 use crate::format::v1::{is_v1, parse_either};
 use crate::format::{BatchHeader, DIGEST_SIZE, HEADER_SIZE, MAGIC, log_of};
-use crate::mutation::mutated;
 use crate::segment::reader::{LaterBatch, SegmentScanner, Stop};
 
 /// Once invalid candidates add up to this multiple of the file's length, the search verifies only
@@ -111,7 +110,7 @@ impl SegmentScanner {
     /// file of stand-alone batches.
     fn is_ours(&self, header: &BatchHeader, stated: &[u8; DIGEST_SIZE]) -> bool {
         match (header.salt, self.origin.tag) {
-            (0, _) => self.salt == Some(0) || mutated("trust_stand_alone"),
+            (0, _) => self.salt == Some(0),
             (_, Some(log)) => log == log_of(stated),
             (salt, None) => self.salt.is_none_or(|known| known == salt),
         }

@@ -8,7 +8,6 @@ use crate::engine::metrics::trace::Event;
 use crate::engine::recovery::SegmentInfo;
 use crate::error::Result;
 use crate::io::{FileId, FileOp, Op};
-use crate::mutation::mutated;
 use crate::segment::name::segment_filename;
 use crate::seq::Seq;
 
@@ -53,9 +52,7 @@ impl Committer {
         pending: InFlightOp,
         result: Result<()>,
     ) {
-        if let Err(error) = result
-            && !mutated("ignore_failures")
-        {
+        if let Err(error) = result {
             return self.fail(error);
         }
         match pending {

@@ -5,7 +5,6 @@ use crate::engine::commit::committer::in_flight::InFlightOp;
 use crate::engine::commit::committer::memory::release_buffers;
 use crate::engine::commit::shared_state::SharedState;
 use crate::format::CutHistory;
-use crate::mutation::mutated;
 
 impl Committer {
     /// Requests a sync of the records up to `seq`.
@@ -67,9 +66,6 @@ impl Committer {
         release_buffers(shared);
         let spares = shared.queue().take_spares();
         for file in spares {
-            if mutated("leave_spares") {
-                continue;
-            }
             self.discard(file);
         }
     }

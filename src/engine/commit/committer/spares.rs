@@ -20,7 +20,6 @@ use crate::engine::metrics::trace::Event;
 use crate::error::{Error, Result};
 use crate::format::CutHistory;
 use crate::io::{Blocks, FileId, FileOp};
-use crate::mutation::mutated;
 use crate::segment::name::spare_name;
 
 impl Committer {
@@ -153,7 +152,7 @@ impl Committer {
 
     /// Removes a spare. After a failure it is left for recovery to remove (D2).
     pub(super) fn discard(&mut self, file: FileId) {
-        if self.failure.is_some() && !mutated("discard_after_failure") {
+        if self.failure.is_some() {
             return;
         }
         if let Some(segment) = self.files.remove(&file) {

@@ -18,14 +18,13 @@
 use crate::engine::commit::queue::WriteQueue;
 use crate::engine::commit::queue::capacity::{Purpose, ReserveLimits};
 use crate::io::FileId;
-use crate::mutation::mutated;
 
 impl WriteQueue {
     /// Takes a ready segment of at least `need` bytes, preferring a normal spare.
     pub(super) fn take_spare(&mut self, need: u64, purpose: Purpose) -> Option<(FileId, u64)> {
         let Some(at) = self.spares.iter().position(|&(_, size)| size >= need) else {
             let taken = self.emergency.take(need, purpose);
-            if purpose == Purpose::Compact && !mutated("compact_into_whole_segments") {
+            if purpose == Purpose::Compact {
                 self.emergency.compaction_needs = taken.is_none().then_some(need);
             }
             return taken;

@@ -21,7 +21,6 @@ use std::task::Waker;
 use std::time::Instant;
 
 use crate::engine::commit::queue::wait_list::stall_detector::StallDetector;
-use crate::mutation::mutated;
 
 /// Set in the ids of waiters without a permit, so that they sort last.
 const NO_PERMIT: u64 = 1 << 63;
@@ -126,10 +125,7 @@ impl WaitList {
         let is_quiet = self.notified.is_none() && self.is_empty();
         // Under a model checker the detector would hide lost wake-ups.
         let is_model = cfg!(any(ringwal_loom, ringwal_shuttle));
-        !is_quiet
-            && !is_model
-            && self.stall_detector.begin()
-            && !mutated("wait_for_who_never_comes")
+        !is_quiet && !is_model && self.stall_detector.begin()
     }
 
     pub(crate) fn is_stall_detector_on(&self) -> bool {

@@ -18,7 +18,6 @@ use crate::engine::commit::committer::Shared;
 use crate::engine::manifest::state_file::StateFile;
 use crate::error::Error;
 use crate::format::State;
-use crate::mutation::mutated;
 use crate::sync::{Mutex, now};
 
 /// How long a due write is postponed while I/O is in flight or `state` is locked.
@@ -75,10 +74,9 @@ impl WatermarkWriter {
         let durable_seq = shared.watermarks.durable();
         let last_seq = file.current().last_seq.max(durable_seq);
         let state = State { last_seq, clean: false, ..file.current().clone() };
-        if last_seq > file.current().last_seq && !mutated("forget_the_note") {
+        if last_seq > file.current().last_seq {
             let written = file.write(state);
-            let is_refused = matches!(written, Err(Error::NoSpace { .. }));
-            if is_refused && !mutated("end_for_a_note") {
+            if matches!(written, Err(Error::NoSpace { .. })) {
                 self.retry_at = self.after.map(|pause| now() + pause);
                 shared.metrics().notes_refused += 1;
                 return;

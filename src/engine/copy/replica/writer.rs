@@ -8,15 +8,14 @@
 
 use std::sync::Arc;
 
-use crate::engine::batches::Batches;
 use crate::engine::copy::rebuild::new_salt;
-use crate::engine::position::Position;
+use crate::engine::read::batches::Batches;
+use crate::engine::read::position::Position;
 use crate::engine::read::tail::Span;
 use crate::error::Result;
 use crate::filesystem::Filesystem;
 use crate::format::{BatchHeader, HEADER_SIZE, Place, RECORD_HEAD_SIZE, State, seal};
 use crate::io::{Access, Storage, StorageFile};
-use crate::mutation::mutated;
 use crate::segment::name::{segment_filename, spare_name};
 use crate::shard::ShardId;
 
@@ -128,9 +127,7 @@ impl SegmentWriter {
         let Some(active) = self.active.as_mut().filter(|_| self.written != self.durable) else {
             return Ok(());
         };
-        if !mutated("replica_acknowledges_unsynced") || !active.is_named {
-            active.file.sync()?;
-        }
+        active.file.sync()?;
         if !active.is_named {
             let name = segment_filename(self.shard, active.place.segment);
             self.storage.rename(&spare_name(self.shard, active.place.segment), &name)?;

@@ -39,7 +39,6 @@ use crate::engine::record::Record;
 use crate::error::{Error, Result};
 use crate::io::{StdStorage, Storage};
 use crate::kind::Kind;
-use crate::mutation::mutated;
 use crate::segment::name::state_name;
 use crate::seq::Seq;
 use crate::shard::ShardId;
@@ -327,7 +326,7 @@ impl Tail {
     fn restart(&mut self, next: Seq) -> Result<()> {
         let (reader, left) = self.source.restart(&self.reader, next)?;
         let first_seq = self.source.first_seq();
-        if (next.prev() > left || next < first_seq) && !mutated("follow_over_a_cut") {
+        if next.prev() > left || next < first_seq {
             return Err(Error::Truncated { seq: next, first_seq });
         }
         self.reader = reader;

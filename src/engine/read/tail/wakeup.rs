@@ -15,7 +15,6 @@ use std::time::Duration;
 
 use crate::error::{Error, Result};
 use crate::io::{DirWatch, Storage};
-use crate::mutation::mutated;
 use crate::segment::name::is_spare;
 use crate::shard::ShardId;
 use crate::sync::plain::Mutex;
@@ -41,7 +40,7 @@ impl Sleeper {
 
     /// Whether a wake-up arrived after the last poll began.
     pub(super) fn was_notified(&self) -> bool {
-        self.was_notified.load(Ordering::Acquire) && !mutated("sleep_through_a_call")
+        self.was_notified.load(Ordering::Acquire)
     }
 
     /// Registers `waker` for one wake-up.

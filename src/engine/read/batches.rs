@@ -4,7 +4,7 @@
 use std::fmt;
 use std::ops::RangeInclusive;
 
-use crate::engine::position::Position;
+use crate::engine::read::position::Position;
 use crate::engine::record::Record;
 use crate::format::{self, BatchError, BatchHeader, RecordHead, VerifiedBatch};
 use crate::seq::Seq;
