@@ -1,12 +1,14 @@
 #!/usr/bin/env bash
-# Runs every kind of test, with all features. Needs only a Rust toolchain. Arguments go to
-# `cargo test`: `ci/test.sh --test log` runs one binary, `ci/test.sh truncat` the matching tests.
+# Runs the tests of the library and the command, with all features. Needs only a Rust toolchain.
+# Arguments go to `cargo test`: `--test log` runs one binary, `truncat` the matching tests.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 
 # Many tests wait for fsync, so one thread per core would leave the CPUs idle.
 cores=$(getconf _NPROCESSORS_ONLN 2>/dev/null || echo 2)
 export RUST_TEST_THREADS=${RUST_TEST_THREADS:-$((cores + 4))}
+# On Windows, cargo cannot start a script.
+[ "${OS:-}" = Windows_NT ] || export RUSTC_WRAPPER=${RUSTC_WRAPPER-$PWD/ci/rustc-wrapper.sh}
 
 output=$(mktemp)
 trap 'rm -f "$output"' EXIT
