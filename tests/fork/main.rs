@@ -211,7 +211,9 @@ fn a_child_is_told_of_a_ticket_that_is_under_way(dir: &Path, backend: BackendKin
 
 /// The datawal crate lets a child and its parent write to the same inherited log. Here the
 /// inherited log fails in the child, but a log that the child opens itself works.
-#[cfg(feature = "datawal")]
+///
+/// On macOS, a thread parks on a dispatch semaphore, which a forked child must not use.
+#[cfg(all(feature = "datawal", not(target_os = "macos")))]
 fn a_child_opens_records_of_its_own(dir: &Path) {
     use ringwal::datawal::{DataWal, RecordLog};
 
@@ -269,6 +271,6 @@ fn a_child_process_leaves_the_logs_of_its_parent_alone() {
     }
     let dir = tempfile::tempdir().unwrap();
     a_child_leaves_events_and_keys_alone(dir.path());
-    #[cfg(feature = "datawal")]
+    #[cfg(all(feature = "datawal", not(target_os = "macos")))]
     a_child_opens_records_of_its_own(&dir.path().join("datawal"));
 }

@@ -5,11 +5,11 @@ mod truncation;
 use std::future::Future;
 use std::pin::pin;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
-use std::task::{Context, Poll, Wake, Waker};
+use std::task::{Context, Wake, Waker};
 use std::time::Duration;
 
 use ringwal::{Batch, Blocks, Durability, Error, Log, Seq, Strategy, Verdict};
+use support::executor::block_on;
 use support::{contents, files, variants};
 
 #[test]
@@ -171,31 +171,6 @@ fn tickets_can_be_waited_for_timed_out_and_dropped() {
         drop(log.submit("dropped").unwrap());
         assert_eq!(log.flush().unwrap(), Seq::new(501));
         assert_eq!(contents(&log).len(), 501);
-    }
-}
-
-struct Flag(AtomicBool, std::thread::Thread);
-
-impl Wake for Flag {
-    fn wake(self: Arc<Self>) {
-        self.0.store(true, Ordering::SeqCst);
-        self.1.unpark();
-    }
-}
-
-/// The smallest runtime there is.
-fn block_on<F: Future>(future: F) -> F::Output {
-    let flag = Arc::new(Flag(AtomicBool::new(true), std::thread::current()));
-    let waker = Waker::from(Arc::clone(&flag));
-    let mut future = pin!(future);
-    loop {
-        if flag.0.swap(false, Ordering::SeqCst) {
-            if let Poll::Ready(output) = future.as_mut().poll(&mut Context::from_waker(&waker)) {
-                return output;
-            }
-        } else {
-            std::thread::park();
-        }
     }
 }
 

@@ -336,9 +336,10 @@ fn a_copy_goes_where_a_link_leads_and_what_cannot_be_replaced_is_refused_before_
         copy(&link).unwrap();
         assert!(fs::symlink_metadata(&link).unwrap().is_symlink());
         Log::builder(&target).verify().unwrap();
-        // This is the only path that is a mount point on every system.
-        let error = copy(Path::new("/proc")).unwrap_err().to_string();
-        assert!(error.contains("/proc: it is a mount point"), "{error}");
+        if cfg!(target_os = "linux") {
+            let error = copy(Path::new("/proc")).unwrap_err().to_string();
+            assert!(error.contains("/proc: it is a mount point"), "{error}");
+        }
     }
     assert_eq!(fs::read_dir(parent.path()).unwrap().count(), 6);
 }

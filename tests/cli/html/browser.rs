@@ -38,7 +38,7 @@ fn chromium() -> Option<PathBuf> {
 /// As root, Chromium runs only without its sandbox.
 fn is_root() -> bool {
     #[cfg(unix)]
-    return std::os::unix::fs::MetadataExt::uid(&fs::metadata("/proc/self").unwrap()) == 0;
+    return Command::new("id").arg("-u").output().unwrap().stdout == b"0\n";
     #[cfg(not(unix))]
     false
 }
