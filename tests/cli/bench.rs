@@ -476,10 +476,10 @@ fn assert_interrupted(more: &[&str], file: &str) {
     let args = [&["bench", "--secs", "600"], more].concat();
     let mut writer = Writer::start(&args, parent.path());
     let scratch = parent.path().join(format!("ringwal-bench-{}", writer.child.id()));
-    while !scratch.join(file).exists() {
+    support::poll_until(|| {
         assert_eq!(writer.child.try_wait().unwrap(), None, "it ended by itself");
-        std::thread::yield_now();
-    }
+        scratch.join(file).exists()
+    });
     writer.signal(libc::SIGINT);
     assert_eq!(writer.end().code(), Some(1));
     assert_eq!(fs::read_dir(parent.path()).unwrap().count(), 0);

@@ -164,10 +164,10 @@ fn a_bench_that_is_hung_up_removes_its_directory() {
     let mut bench = command.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();
     let scratch = dir.join(format!("ringwal-bench-{}", bench.id()));
     // The measurement starts once the log exists.
-    while !scratch.join("logs/0/state").exists() {
+    support::poll_until(|| {
         assert!(bench.try_wait().unwrap().is_none(), "it ended by itself");
-        std::thread::yield_now();
-    }
+        scratch.join("logs/0/state").exists()
+    });
     for _ in 0..2 {
         let pid = bench.id().to_string();
         // The second time it may be gone already.

@@ -8,6 +8,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::thread;
+use std::time::Duration;
 
 use ringwal::kv::DataWal;
 use ringwal::wal::{SignalEvent, WalConfig, WalHandle};
@@ -23,6 +24,8 @@ const APPENDERS: u64 = 3;
 /// The number of records that a truncation keeps.
 const KEPT: u64 = 100;
 const TIDY_EVERY: u64 = 50;
+/// How often a thread looks whether it is time to tidy up.
+const POLL: Duration = Duration::from_micros(200);
 
 /// A directory in memory, if possible, because 100 copies take 1,000 syncs.
 fn new_parent() -> tempfile::TempDir {
@@ -80,7 +83,7 @@ struct Copied(BTreeMap<u64, Vec<u8>>);
 fn tidy_up(log: &Log, last: &AtomicU64) {
     let seq = log.durable_seq();
     if seq.get() < last.load(Ordering::Relaxed) + TIDY_EVERY {
-        return thread::yield_now();
+        return thread::park_timeout(POLL);
     }
     last.store(seq.get(), Ordering::Relaxed);
     log.checkpoint(seq, seq.get().to_le_bytes()).unwrap();
@@ -198,7 +201,7 @@ fn every_copy_of_a_busy_event_log_opens_with_what_was_acknowledged() {
     let tidy = || {
         let seq = wal.durable_seq();
         if seq < last.load(Ordering::Relaxed) + TIDY_EVERY {
-            return thread::yield_now();
+            return thread::park_timeout(POLL);
         }
         last.store(seq, Ordering::Relaxed);
         wal.checkpoint(seq.saturating_sub(TIDY_EVERY)).unwrap();
@@ -252,7 +255,7 @@ fn every_copy_of_a_busy_store_opens_with_what_was_acknowledged() {
     let compact = || {
         let so_far = made.load(Ordering::Relaxed);
         if so_far < last.load(Ordering::Relaxed) + TIDY_EVERY {
-            return thread::yield_now();
+            return thread::park_timeout(POLL);
         }
         last.store(so_far, Ordering::Relaxed);
         store.compact().unwrap();

@@ -2,20 +2,10 @@
 
 use std::path::Path;
 use std::thread;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use ringwal::{Durability, Error, Log, Seq, Witness};
-
-/// Only a hung thread reaches this timeout.
-const PATIENCE: Duration = Duration::from_secs(60);
-
-fn until(done: impl Fn() -> bool) {
-    let start = Instant::now();
-    while !done() {
-        assert!(start.elapsed() < PATIENCE, "it never comes");
-        thread::yield_now();
-    }
-}
+use support::poll_until;
 
 /// A copy of the log as it is now, with a flipped bit in the record `last`.
 fn damaged(dir: &Path, last: &[u8]) -> tempfile::TempDir {
@@ -48,7 +38,7 @@ fn after_a_pause_damage_to_the_last_record_is_noticed() {
         for round in 1..=3 {
             let last = format!("the last record of round {round}");
             log.append(&last).unwrap();
-            until(|| log.metrics().notes == round);
+            poll_until(|| log.metrics().notes == round);
             is_named(damaged(dir.path(), last.as_bytes()).path(), round);
         }
         log.close().unwrap();
@@ -73,7 +63,7 @@ fn what_was_cut_off_or_is_not_durable_is_not_noted() {
     for _ in 0..4 {
         log.append("x").unwrap();
     }
-    until(|| log.metrics().notes == 1);
+    poll_until(|| log.metrics().notes == 1);
     log.truncate_after(Seq::new(2)).unwrap();
     log.at(Durability::Written).append("only written").unwrap();
     let notes = log.metrics().notes;

@@ -10,9 +10,7 @@ const PLAIN: &str = "exec \"$@\"";
 
 /// Waits until something exists that a running process makes.
 fn wait_for(path: &Path) {
-    while !path.exists() {
-        std::thread::yield_now();
-    }
+    support::poll_until(|| path.exists());
 }
 
 fn open_log(dir: &Path) -> Log {
@@ -92,9 +90,7 @@ fn code_1_of_a_broken_invariant_of_a_soak() {
         let store = parent.join("ringwal-soak/store");
         wait_for(&store.join("state"));
         // Not stopped before: it may be waiting for its output to be read.
-        while segments(&store).len() < 3 {
-            std::thread::yield_now();
-        }
+        support::poll_until(|| segments(&store).len() >= 3);
         stop_with_segments(pid, &store);
         damage_most(&store, 512);
         // The comparison at the end finds it at once.

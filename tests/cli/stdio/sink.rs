@@ -122,7 +122,7 @@ fn wait_until_it_waits(pid: u32) {
                 _ => {}
             }
         }
-        thread::yield_now();
+        thread::park_timeout(std::time::Duration::from_millis(2));
     }
 }
 
