@@ -10,20 +10,64 @@ on:
 permissions:
   contents: read
 
+defaults:
+  run:
+    shell: bash
+
 jobs:
-  test:
+  # A job may run for six hours, so each step of ci/nightly.sh gets its own.
+  plan:
+    runs-on: ubuntu-latest
+    outputs:
+      commands: ${{ steps.list.outputs.commands }}
+    steps:
+      - uses: actions/checkout@v4
+      - id: list
+        run: |
+          commands=.ci/run
+          if [ "$GITHUB_EVENT_NAME" = schedule ]; then
+              commands=$(sed -n 's|^ *\[\([a-z0-9-]*\)\]=.*|ci/nightly.sh \1|p' ci/nightly.sh | grep .)
+          fi
+          echo "commands=$(jq -Rnc '[inputs]' <<<"$commands")" >>"$GITHUB_OUTPUT"
+
+  linux:
+    needs: plan
     strategy:
       fail-fast: false
       matrix:
-        include:
-          - os: ubuntu-latest
-            script: ${{ github.event_name == 'schedule' && 'ci/nightly.sh' || '.ci/run' }}
-          - { os: macos-latest, script: ci/test.sh }
-          - { os: windows-latest, script: ci/test.sh }
-    runs-on: ${{ matrix.os }}
+        command: ${{ fromJSON(needs.plan.outputs.commands) }}
+    runs-on: ubuntu-latest
     steps:
       - uses: actions/checkout@v4
-      - run: rustup toolchain install 1.95 --component clippy,rustfmt
+        with:
+          # scripts/releases.sh builds the earlier releases.
+          fetch-depth: 0
+      - run: rustup toolchain install 1.95 --profile minimal --component clippy,rustfmt
       - run: rustup default 1.95
-      - run: ${{ matrix.script }}
-        shell: bash
+      - if: contains(matrix.command, 'fuzz') || contains(matrix.command, 'sanitizers')
+        run: rustup toolchain install nightly --profile minimal --component rust-src
+      # The scripts install their servers and linters with it.
+      - uses: mamba-org/setup-micromamba@v2
+        with:
+          init-shell: none
+      - name: Install the S3 server, and fail instead of skipping it
+        if: matrix.command == '.ci/run' || contains(matrix.command, 'archive')
+        run: scripts/s3-server.sh printenv RINGWAL_S3_ENDPOINT
+      - if: ${{ !contains(matrix.command, 'power-cut') }}
+        run: ${{ matrix.command }}
+      - name: Run as root, for FUSE and loop devices
+        if: contains(matrix.command, 'power-cut')
+        run: sudo env "PATH=$PATH" "HOME=$HOME" ${{ matrix.command }}
+
+  portable:
+    strategy:
+      fail-fast: false
+      matrix:
+        os: [macos-latest, windows-latest]
+    runs-on: ${{ matrix.os }}
+    timeout-minutes: 120
+    steps:
+      - uses: actions/checkout@v4
+      - run: rustup toolchain install 1.95 --profile minimal
+      - run: rustup default 1.95
+      - run: ci/test.sh
