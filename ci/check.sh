@@ -42,7 +42,7 @@ say "format"
 cargo fmt --all --check
 
 # These files are older than the linters.
-exempt=(':!ci/cross-check.sh' ':!scripts/dashboard/check.py'
+exempt=(':!scripts/dashboard/check.py'
     ':!scripts/'{datawal-suite,file-systems,old-kernels,other-targets,power-cuts,sanitize}.sh)
 lint shellcheck '*.sh' .ci/run "${exempt[@]}"
 lint 'ruff check --no-cache' '*.py' "${exempt[@]}"

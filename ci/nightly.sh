@@ -1,35 +1,44 @@
 #!/usr/bin/env bash
 # The long runs: fresh seeds, power cuts, mutations, sanitizers and fuzzing. Together they take
-# hours. `ci/nightly.sh STEP...` runs only some.
+# hours. `ci/nightly.sh STEP...` runs only some, and PERCENT=n shortens each to n% of its length.
 # A step that this machine cannot run prints SKIPPED, and a failed step does not stop the others.
 set -euo pipefail
 cd "$(dirname "$0")/.."
-seed=$(date +%s)
+seed=$(date +%s) percent=${PERCENT:-100}
+if [[ ! $percent =~ ^[1-9][0-9]{0,3}$ ]]; then
+    echo "PERCENT must be a number from 1 to 9999" >&2
+    exit 2
+fi
+scaled() { echo $((($1 * percent + 99) / 100)); }
 
 declare -A commands=(
     [properties]="env PROPTEST_RNG_SEED=$seed ci/test.sh"
-    [simulation]="env RINGWAL_SIM_SECONDS=600 cargo test --locked --release --features sim --test simulation"
-    [archive]="ci/archive.sh 200"
+    [simulation]="env RINGWAL_SIM_SECONDS=$(scaled 600) cargo test --locked --release --features sim --test simulation"
+    [archive]="ci/archive.sh $(scaled 200)"
     [archive-seaweedfs]="ci/archive.sh --seaweedfs"
     [archive-azurite]="ci/archive.sh --azurite"
-    [archive-model]="env RINGWAL_SIM_FROM=$seed RINGWAL_SIM_SEEDS=100000 PROPTEST_RNG_SEED=$seed RINGWAL_FUZZ_CASES=5000000 cargo test --locked --release -p ringwal-archive --no-default-features --lib"
+    [archive-model]="env RINGWAL_SIM_FROM=$seed RINGWAL_SIM_SEEDS=$(scaled 100000) PROPTEST_RNG_SEED=$seed RINGWAL_FUZZ_CASES=$(scaled 5000000) cargo test --locked --release -p ringwal-archive --no-default-features --lib"
     [check]="ci/check.sh full"
     [features]="ci/features.sh full"
-    [shipping]="env RINGWAL_SHIPPING_KILLS=500 RINGWAL_SHIPPING_SWAPS=100 ci/test.sh --test cli shipping::"
+    [shipping]="env RINGWAL_SHIPPING_KILLS=$(scaled 500) RINGWAL_SHIPPING_SWAPS=$(scaled 100) ci/test.sh --test cli shipping::"
     [alerts]="scripts/alerts.sh"
     [damage]="scripts/damage-table.sh"
     [interface]="scripts/interface.sh --complete"
-    [kills]="scripts/kill-cycles.sh 3000"
+    [kills]="scripts/kill-cycles.sh $(scaled 3000)"
     [releases]="scripts/releases.sh check"
-    [spool]="env RINGWAL_SPOOL_KILLS=2000 cargo test --locked --example spool"
-    [handover]="env RINGWAL_SHUTTLE_ITERATIONS=100000 ci/handover.sh"
-    [raft]="ci/raft.sh 600"
-    [soak]="ci/soak.sh 30m"
-    [power-cuts]="scripts/power-cuts.sh"
+    [spool]="env RINGWAL_SPOOL_KILLS=$(scaled 2000) cargo test --locked --all-features --example spool"
+    [handover]="env RINGWAL_SHUTTLE_ITERATIONS=$(scaled 100000) ci/handover.sh"
+    [raft]="ci/raft.sh $(scaled 600)"
+    [soak]="ci/soak.sh $(scaled 1800)s"
+    [power-cuts]="env POINTS=$(scaled 1000) scripts/power-cuts.sh"
     [power-cut-mutations]="scripts/power-cuts.sh --prove"
     [mutations]="scripts/mutations.sh"
     [sanitizers]="scripts/sanitize.sh"
-    [fuzz]="scripts/fuzz.sh 120"
+    [fuzz]="scripts/fuzz.sh $(scaled 120)"
+    [file-systems]="scripts/file-systems.sh"
+    [old-kernels]="scripts/old-kernels.sh"
+    [other-targets]="scripts/other-targets.sh"
+    [package]="ci/package.sh"
 )
 mapfile -t all < <(printf '%s\n' "${!commands[@]}" | sort)
 [ $# -gt 0 ] || set -- "${all[@]}"

@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
 # What a user of the published package gets: it builds from its own files with the oldest versions of
-# its dependencies that Cargo.toml allows, its documentation builds as docs.rs does it, and its
-# dependencies have no known holes.
+# its dependencies that Cargo.toml allows, both commands install and run, its documentation builds as
+# docs.rs does it, and its dependencies have no known holes.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 
@@ -21,7 +21,6 @@ tar -xzf "$target/package/$crate.crate" -C "$target/package"
     CARGO_TARGET_DIR=$target/oldest cargo check --locked --all-features
 )
 
-say "the archive from its packaged files"
 cargo package --locked --allow-dirty --no-verify --quiet -p ringwal -p ringwal-archive
 archive=ringwal-archive-$(cargo pkgid -p ringwal-archive | sed 's/.*[#@]//')
 # Outside the repository, so that no path can lead back into it.
@@ -29,14 +28,32 @@ outside=$(mktemp -d)
 trap 'rm -rf "$outside"' EXIT
 for name in "$crate" "$archive"; do tar -xzf "$target/package/$name.crate" -C "$outside"; done
 ls "$outside/$archive"/LICENSE-{APACHE,MIT}
-CARGO_TARGET_DIR=$target/packaged cargo check --all-features \
-    --manifest-path "$outside/$archive/Cargo.toml" \
-    --config "patch.crates-io.ringwal.path='$outside/$crate'"
 
-say "the archive from a git URL"
-CARGO_TARGET_DIR=$target/packaged cargo install --locked --debug --root "$outside" \
-    --git "file://$PWD" --rev "$(git rev-parse HEAD)" ringwal-archive
-"$outside/bin/ringwal-archive" --version
+install() {
+    (cd "$outside" && CARGO_TARGET_DIR=$target/packaged CARGO_PROFILE_DEV_DEBUG=false \
+        CARGO_INCREMENTAL=0 cargo install --quiet --debug --force --root . "$@")
+}
+
+# Appends to a log, archives it, and compares the restored log with the input.
+use_commands() (
+    PATH=$outside/bin:$PATH
+    cd "$(mktemp -d -p "$outside")"
+    mkdir bucket
+    seq 1000 | ringwal append log
+    ringwal-archive run log "file://$PWD/bucket" --once
+    ringwal-archive restore "file://$PWD/bucket" restored
+    ringwal dump restored --format lines | cmp - <(seq 1000)
+)
+
+say "both commands from their packages"
+install --locked --path "$crate" --features cli
+install --path "$archive" --config "patch.crates-io.ringwal.path='$outside/$crate'"
+use_commands
+
+say "both commands from a git URL"
+install --locked --git "file://$PWD" --rev "$(git rev-parse HEAD)" ringwal --features cli
+install --locked --git "file://$PWD" --rev "$(git rev-parse HEAD)" ringwal-archive
+use_commands
 
 say "documentation as on docs.rs"
 features=$(sed -n '/^\[package.metadata.docs.rs\]/,/^$/ s/^features = \[\(.*\)\]/\1/p' Cargo.toml)

@@ -8,4 +8,4 @@ cd "$(dirname "$0")/.."
 export RINGWAL_KILL_CYCLES="${1:-3000}"
 export RINGWAL_KILL_SEED="${RINGWAL_KILL_SEED:-$RANDOM$RANDOM}"
 echo "seed $RINGWAL_KILL_SEED"
-exec cargo test --release --test kill -- --nocapture killed_writers
+exec cargo test --locked --all-features --test kill -- --nocapture killed_writers

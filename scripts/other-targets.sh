@@ -1,7 +1,6 @@
 #!/usr/bin/env bash
 # Builds the library and tests for targets that this machine is not, and runs them here: static
-# programs with musl, 32 bits, big-endian under QEMU, and Windows under Wine. The standard library
-# is built from its source, with the compiler of ci/debian-rustc.sh.
+# programs with musl, 32 bits, big-endian under QEMU, and Windows under Wine.
 #
 #   scripts/other-targets.sh [TARGET...]     without TARGET, all of those below
 #
@@ -14,13 +13,9 @@ targets=(x86_64-unknown-linux-musl i686-unknown-linux-gnu s390x-unknown-linux-gn
 [ $# -eq 0 ] || targets=("$@")
 read -ra tests <<<"${TESTS-lib api events kv}"
 
-if ! compiler=$(ci/debian-rustc.sh); then
-    echo "SKIPPED other targets: $compiler"
-    exit 0
-fi
-cache=$(dirname "$(dirname "$compiler")")
-export RUSTC=$compiler RUSTC_BOOTSTRAP=1 CARGO_INCREMENTAL=0 CARGO_FEATURE_PURE=1
-export CARGO_TARGET_DIR=$cache/target CARGO_PROFILE_DEV_DEBUG=0
+export CARGO_INCREMENTAL=0 CARGO_FEATURE_PURE=1 CARGO_PROFILE_DEV_DEBUG=0
+CARGO_TARGET_DIR=$(realpath -m "${CARGO_TARGET_DIR:-target}/other-targets")
+export CARGO_TARGET_DIR
 
 # Sets $linker, $runner, $flags and $level for the target $1; or fails, and $why has what it lacks.
 prepare() {
@@ -28,8 +23,7 @@ prepare() {
     features=sim,stream,tracing,metrics,datawal
     case $1 in
     x86_64-unknown-linux-musl)
-        linker=musl-gcc features+=,cli
-        needs $linker musl-tools && prepare_musl
+        linker=cc features+=,cli
         ;;
     i686-unknown-linux-gnu)
         linker=i686-linux-gnu-gcc
@@ -37,7 +31,7 @@ prepare() {
         ;;
     s390x-unknown-linux-gnu)
         needs s390x-linux-gnu-gcc gcc-s390x-linux-gnu && linker=s390x-linux-gnu-gcc
-        needs qemu-s390x-static qemu-user-static && runner=qemu-s390x-static
+        needs qemu-s390x qemu-user && runner=qemu-s390x
         level=1 # or it would take an hour
         ;;
     x86_64-pc-windows-gnu)
@@ -48,39 +42,15 @@ prepare() {
         ;;
     *) why="no linker for it is known here" ;;
     esac
+    [ -n "$why" ] || rustup target add "$1" 2>/dev/null || why="rustup cannot add it"
     [ -z "$why" ]
 }
 needs() { command -v "$1" >/dev/null || { why+=" apt-get install $2;" && false; }; }
 
-# Debian's compiler comes without musl's start files, which musl-gcc has, and without an unwinder.
-# LLVM's was built for glibc, of which it needs one function.
-prepare_musl() {
-    local unwinder=$cache/musl-unwinder packages
-    if ! packages=$(ci/debian-packages.sh libunwind libunwind-19-dev); then
-        why=$packages
-        return
-    fi
-    mkdir -p "$unwinder"
-    cp "$packages/usr/lib/llvm-19/lib/libunwind.a" "$unwinder"
-    "$linker" -O1 -c -o "$unwinder/fprintf.o" -x c - <<'C'
-#include <stdarg.h>
-#include <stdio.h>
-int __fprintf_chk(FILE *file, int flag, const char *format, ...) {
-    va_list rest;
-    va_start(rest, format);
-    int written = vfprintf(file, format, rest);
-    va_end(rest);
-    return written;
-}
-C
-    ar r "$unwinder/libunwind.a" "$unwinder/fprintf.o" 2>/dev/null
-    flags+=" -C link-self-contained=no -C relocation-model=static -L native=$unwinder"
-    flags+=" -C link-arg=-Wl,--no-dynamic-linker"
-}
-
 # Wine before 9 lacks the library from which std takes random numbers.
 prepare_wine() {
-    export WINEPREFIX=$cache/wineprefix WINEDEBUG=-all WINEDLLOVERRIDES='mscoree,mshtml='
+    export WINEPREFIX=$CARGO_TARGET_DIR/wineprefix WINEDEBUG=-all WINEDLLOVERRIDES='mscoree,mshtml='
+    mkdir -p "$WINEPREFIX"
     wine wineboot --init >/dev/null 2>&1
     local library=$WINEPREFIX/drive_c/windows/system32/bcryptprimitives.dll
     [ -e "$library" ] || "$linker" -shared -o "$library" -x c - -ladvapi32 <<'C'
@@ -99,7 +69,7 @@ run_tests() {
     name=$(tr a-z- A-Z_ <<<"$target")
     env "CARGO_TARGET_${name}_LINKER=$linker" "CARGO_TARGET_${name}_RUSTFLAGS=$flags" \
         ${runner:+"CARGO_TARGET_${name}_RUNNER=$runner"} \
-        cargo test --locked -Zbuild-std --target "$target" --no-fail-fast \
+        cargo test --locked --target "$target" --no-fail-fast \
         --config "profile.test.opt-level=$level" --config profile.test.build-override.opt-level=0 \
         --features "$features" "$@" >>"$said" 2>&1 || broken=1
 }

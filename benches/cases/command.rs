@@ -9,7 +9,7 @@ use crate::rounds::{Figure, Goal, Outcome, Samples, Setup, geometric_mean};
 
 /// Runs the command, and returns the first result in its list `key`.
 fn bench(setup: &Setup, key: &str, args: &str) -> Outcome<Value> {
-    let dir = tempfile::tempdir_in(&setup.dir)?;
+    let dir = setup.new_dir()?;
     let json = dir.path().join("results.json");
     let mut command = Command::new(env!("CARGO_BIN_EXE_ringwal"));
     command.arg("bench").arg(dir.path()).arg("--json").arg(&json).args(args.split(' '));

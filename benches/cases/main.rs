@@ -7,14 +7,17 @@
 //!
 //! The logs are on the disk of the build directory, or in `RINGWAL_BENCH_DIR`. That of `contention`
 //! is in `/dev/shm`, or in `RINGWAL_BENCH_TMPFS`. `RINGWAL_BENCH_MIB` sets the size of the logs
-//! that `get` and `scan` read; the default is 256.
+//! that are read, copied and opened; the default is 256.
 
 mod command;
 mod contention;
+mod failover;
 mod paced;
 mod reads;
 mod records;
 mod rounds;
+mod shipping;
+mod unattended;
 
 use std::env;
 use std::process::ExitCode;
@@ -24,7 +27,7 @@ use rounds::{Figure, Outcome, Setup};
 /// A case prints its details, and returns the figures that have a goal.
 type Case = fn(&Setup) -> Outcome<Vec<Figure>>;
 
-const CASES: [(&str, Case); 7] = [
+const CASES: [(&str, Case); 18] = [
     ("threads", command::threads),
     ("tasks", command::tasks),
     ("paced", paced::paced),
@@ -32,6 +35,17 @@ const CASES: [(&str, Case); 7] = [
     ("contention", contention::contention),
     ("get", reads::get),
     ("scan", reads::scan),
+    ("open", reads::open),
+    ("idle-consumers", unattended::idle_consumers),
+    ("retention", unattended::retention),
+    ("consumer", unattended::consumer),
+    ("follower", shipping::follower),
+    ("lag", shipping::lag),
+    ("stopped-follower", shipping::stopped_follower),
+    ("confirmed-tasks", failover::tasks),
+    ("confirmed-latency", failover::latency),
+    ("puts", failover::puts),
+    ("rejoin", failover::rejoin),
 ];
 
 fn main() -> Outcome<ExitCode> {
@@ -41,11 +55,12 @@ fn main() -> Outcome<ExitCode> {
     if let Some(unknown) = wanted.iter().find(|name| !names.contains(&name.as_str())) {
         return Err(format!("there is no case {unknown}; choose from {}", names.join(", ")).into());
     }
+    // A larger log would exceed the default limit of a consumer.
     let mib: u32 = match env::var("RINGWAL_BENCH_MIB") {
-        Ok(text) => text.parse().ok().filter(|mib| (1..=65_536).contains(mib)),
+        Ok(text) => text.parse().ok().filter(|mib| (16..=900).contains(mib)),
         Err(_) => Some(256),
     }
-    .ok_or("RINGWAL_BENCH_MIB: expected 1 to 65536")?;
+    .ok_or("RINGWAL_BENCH_MIB: expected 16 to 900")?;
     let dir = env::var_os("RINGWAL_BENCH_DIR").unwrap_or(env!("CARGO_TARGET_TMPDIR").into());
     let tmpfs = env::var_os("RINGWAL_BENCH_TMPFS").unwrap_or("/dev/shm".into());
     let setup = Setup { dir: dir.into(), tmpfs: tmpfs.into(), log_bytes: u64::from(mib) << 20 };

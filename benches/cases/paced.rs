@@ -99,7 +99,7 @@ fn run_baseline(path: &Path) -> Outcome<[f64; 2]> {
 }
 
 pub(crate) fn paced(setup: &Setup) -> Outcome<Vec<Figure>> {
-    let dir = tempfile::tempdir_in(&setup.dir)?;
+    let dir = setup.new_dir()?;
     let log = Log::open(dir.path().join("log"))?;
     // Take the log past its growth, so that it overwrites blocks as the baseline does.
     for _ in 0..160 {

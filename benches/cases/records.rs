@@ -1,11 +1,15 @@
-//! Small records that name their thread and their number, so that a log can be verified.
+//! Records that contain their own number, so that a log can be verified.
 
-use ringwal::{Log, Seq};
+use std::path::Path;
+use std::time::Duration;
+
+use ringwal::{Durability, Log, Record, Seq, TailFrom};
 
 use crate::rounds::Outcome;
 
 pub(crate) const RECORD_BYTES: usize = 100;
 
+/// A small record for a log with several appenders.
 pub(crate) fn record(thread: u8, nth: u64) -> [u8; RECORD_BYTES] {
     let mut record = [thread; RECORD_BYTES];
     record[1..9].copy_from_slice(&nth.to_le_bytes());
@@ -25,4 +29,32 @@ pub(crate) fn verify_and_free(log: &Log, after: Seq, threads: u8, each: u64) -> 
     assert_eq!(counts, vec![each; threads.into()]);
     log.truncate_before(log.durable_seq())?;
     Ok(log.durable_seq())
+}
+
+/// A record that starts with its sequence number, for a log with one appender.
+pub(crate) fn numbered<const BYTES: usize>(seq: u64) -> [u8; BYTES] {
+    let mut record = [7; BYTES];
+    record[..8].copy_from_slice(&seq.to_le_bytes());
+    record
+}
+
+pub(crate) fn checked(record: Record) -> Record {
+    assert_eq!(record.data()[..8], record.seq().get().to_le_bytes());
+    record
+}
+
+/// Appends numbered records of 1 KiB up to `last`, without waiting for each.
+pub(crate) fn fill(log: &Log, last: u64) -> ringwal::Result<Seq> {
+    for seq in log.appended_seq().next().get()..=last {
+        log.at(Durability::Queued).append(numbered::<1024>(seq))?;
+    }
+    log.flush()
+}
+
+/// Checks that a log has numbered records up to `last`.
+pub(crate) fn check(dir: &Path, last: u64) -> Outcome<()> {
+    let mut tail = Log::builder(dir).tail(TailFrom::First)?;
+    while tail.next_timeout(Duration::ZERO)?.map(checked).is_some() {}
+    assert_eq!(tail.next_seq().get(), last + 1);
+    Ok(())
 }

@@ -18,14 +18,24 @@ pub(crate) struct Setup {
     pub(crate) log_bytes: u64,
 }
 
+impl Setup {
+    pub(crate) fn new_dir(&self) -> Outcome<tempfile::TempDir> {
+        Ok(tempfile::tempdir_in(&self.dir)?)
+    }
+}
+
 /// One value for each round.
 pub(crate) struct Samples<T = f64>(pub(crate) Vec<T>);
 
 impl Samples {
     pub(crate) fn median(&self) -> f64 {
+        self.quantile(0.5)
+    }
+
+    pub(crate) fn quantile(&self, share: f64) -> f64 {
         let mut values = self.0.clone();
         values.sort_by(f64::total_cmp);
-        values[values.len() / 2]
+        values[((values.len() - 1) as f64 * share) as usize]
     }
 
     /// Divides round by round, so that a change in the machine's speed cancels out.
@@ -36,9 +46,8 @@ impl Samples {
 
 impl fmt::Display for Samples {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let min = self.0.iter().copied().fold(f64::INFINITY, f64::min);
-        let max = self.0.iter().copied().fold(f64::NEG_INFINITY, f64::max);
-        write!(f, "{:.2} ({min:.2} to {max:.2})", self.median())
+        let [median, min, max] = [0.5, 0.0, 1.0].map(|share| self.quantile(share));
+        write!(f, "{median:.2} ({min:.2} to {max:.2})")
     }
 }
 

@@ -3,6 +3,7 @@
 //! All logs of a case are open at once and run in short time slices, in rotating order, so that a
 //! change in the disk's speed affects them equally. Every acknowledged record is read back.
 
+mod chart;
 mod load;
 mod logs;
 mod records;
@@ -40,6 +41,9 @@ struct Args {
     /// The measured time of each log in a round, in milliseconds.
     #[arg(long, default_value = "320", value_parser = clap::value_parser!(u64).range(4..=10_000))]
     millis: u64,
+    /// Also draws the throughput as a bar chart in this file.
+    #[arg(long)]
+    svg: Option<PathBuf>,
 }
 
 /// Each thread appends a record, waits until it is durable, and repeats.
@@ -88,11 +92,15 @@ fn main() -> Result<()> {
         "{:<17} {:<11} {:>9} {:>17} {:>7} {:>7} {:>7} {:>10}",
         "case", "log", "appends/s", "range", "MiB/s", "p99-us", "ringwal", "range"
     );
+    let mut results = Vec::new();
     for &case in &args.cases {
-        print(case, &measure(&args, case).with_context(|| format!("case {case}"))?);
+        let rows = measure(&args, case).with_context(|| format!("case {case}"))?;
+        print(case, &rows);
+        results.push((case, rows));
     }
     println!("ringwal: its throughput as a multiple of that row's; all records were verified");
-    Ok(())
+    let Some(path) = &args.svg else { return Ok(()) };
+    chart::draw(path, &results).with_context(|| format!("cannot write {}", path.display()))
 }
 
 fn measure(args: &Args, case: Case) -> Result<Vec<Row>> {

@@ -10,10 +10,13 @@ use ringwal::kv::DataWal;
 use ringwal::replication::{Follower, InProcessTransport, StreamTransport, Transport, WalShipper};
 use ringwal::{Log, Seq, TailFrom};
 
-use crate::{LONG, Outcome, check, fill, follow, interleaved, new_dir, numbered, quantile, ratio};
+use crate::records::{check, fill, numbered};
+use crate::rounds::{Figure, Goal, Outcome, Samples, Setup, interleave};
+use crate::shipping::{LONG, follow};
 
 const NAME: &str = "standby";
-const ROUNDS: usize = 9;
+/// The length of one variant in one round.
+const TIME: Duration = Duration::from_millis(500);
 const TASKS: u64 = 1000;
 
 /// A result, and each acknowledged record's sequence number with the number that it was made from.
@@ -31,35 +34,32 @@ fn check_acknowledged(dir: &Path, mut acknowledged: Vec<(Seq, u64)>) -> Outcome<
     Ok(())
 }
 
-/// Runs `load` on a new log. Variant 0 has no follower. In variant 1, the follower is connected
-/// through channels, and in variant 2 through pipes, as a follower in another process is.
-fn measure(
-    variant: usize,
-    load: impl FnOnce(&Log, Option<&WalShipper>) -> Outcome<Measured>,
-) -> Outcome<f64> {
-    let (leader, replica) = (new_dir()?, new_dir()?);
+type Load = fn(&Log, Option<&WalShipper>) -> Outcome<Measured>;
+
+/// Runs `load` without a follower and with one, and returns the ratio. The follower is connected
+/// through pipes, as one in another process is.
+fn compare(setup: &Setup, name: &str, load: Load) -> Outcome<f64> {
+    let [alone, confirmed] =
+        interleave([&|_| measure(setup, load, false), &|_| measure(setup, load, true)])?;
+    let ratio = confirmed.over(&alone);
+    println!("{name}: {ratio}; {:.0} and {:.0}", confirmed.median(), alone.median());
+    Ok(ratio.median())
+}
+
+fn measure(setup: &Setup, load: Load, has_follower: bool) -> Outcome<f64> {
+    let (leader, replica) = (setup.new_dir()?, setup.new_dir()?);
     let log = Log::open(leader.path())?;
-    let (result, acknowledged) = match variant {
-        0 => load(&log, None)?,
-        1 => followed(&log, replica.path(), InProcessTransport::pair(), load)?,
-        _ => {
-            let (requests, replies) = (pipe()?, pipe()?);
-            let near = StreamTransport::from_halves(requests.0, replies.1)?;
-            let far = StreamTransport::from_halves(replies.0, requests.1)?;
-            followed(&log, replica.path(), (near, far), load)?
-        }
-    };
+    let (result, acknowledged) =
+        if has_follower { followed(&log, replica.path(), load)? } else { load(&log, None)? };
     log.close()?;
-    let holder = if variant == 0 { leader.path() } else { replica.path() };
+    let holder = if has_follower { replica.path() } else { leader.path() };
     check_acknowledged(holder, acknowledged).map(|()| result)
 }
 
-fn followed<T: Transport + Send>(
-    log: &Log,
-    replica: &Path,
-    (near, far): (T, T),
-    load: impl FnOnce(&Log, Option<&WalShipper>) -> Outcome<Measured>,
-) -> Outcome<Measured> {
+fn followed(log: &Log, replica: &Path, load: Load) -> Outcome<Measured> {
+    let (requests, replies) = (pipe()?, pipe()?);
+    let near = StreamTransport::from_halves(requests.0, replies.1)?;
+    let far = StreamTransport::from_halves(replies.0, requests.1)?;
     let (shipper, mut follower) =
         (WalShipper::new(log.consumers()), Follower::open(replica, NAME)?);
     let is_over = AtomicBool::new(false);
@@ -78,13 +78,13 @@ fn followed<T: Transport + Send>(
 }
 
 /// Appends per second. Each task waits for its record, and for the follower if there is one.
-fn task_rate(log: &Log, shipper: Option<&WalShipper>, time: Duration) -> Outcome<Measured> {
+fn task_rate(log: &Log, shipper: Option<&WalShipper>) -> Outcome<Measured> {
     let (runtime, start) = (tokio::runtime::Builder::new_multi_thread().build()?, Instant::now());
     let task = |first: u64| {
         let (log, shipper) = (log.clone(), shipper.cloned());
         runtime.spawn(async move {
             let mut acknowledged = Vec::new();
-            while start.elapsed() < time {
+            while start.elapsed() < TIME {
                 let number = first + TASKS * acknowledged.len() as u64;
                 let seq = log.append_async(&numbered::<100>(number)).await?;
                 if let Some(shipper) = &shipper {
@@ -104,46 +104,36 @@ fn task_rate(log: &Log, shipper: Option<&WalShipper>, time: Duration) -> Outcome
     Ok((acknowledged.len() as f64 / seconds, acknowledged))
 }
 
-pub(crate) fn tasks(time: Duration) -> Outcome<()> {
-    let rates = interleaved(ROUNDS, |it| measure(it, |log, to| task_rate(log, to, time)))?;
-    for [alone, channels, pipes] in &rates {
-        println!("  unreplicated {alone:.0}/s, channels {channels:.0}/s, pipes {pipes:.0}/s");
-    }
-    let [channels, pipes] = [1, 2].map(|variant| ratio(&rates, variant));
-    println!("confirmed appends of {TASKS} tasks, of unreplicated: {channels}; pipes: {pipes}");
-    Ok(())
+pub(crate) fn tasks(setup: &Setup) -> Outcome<Vec<Figure>> {
+    let name = "confirmed appends/s of 1,000 tasks, of unreplicated ones";
+    Ok(vec![Figure::new(name, compare(setup, name, task_rate)?, Goal::AtLeast(0.5))])
 }
 
 /// The median time of an append in microseconds, with the wait for the follower if there is one.
-fn median_time(log: &Log, shipper: Option<&WalShipper>, time: Duration) -> Outcome<Measured> {
+fn median_time(log: &Log, shipper: Option<&WalShipper>) -> Outcome<Measured> {
     let (start, mut times, mut acknowledged) = (Instant::now(), Vec::new(), Vec::new());
-    while times.is_empty() || start.elapsed() < time {
+    while times.is_empty() || start.elapsed() < TIME {
         let (number, begun) = (times.len() as u64, Instant::now());
         let seq = log.append(numbered::<100>(number))?;
         assert!(shipper.map_or(Ok(true), |shipper| shipper.wait_for(NAME, seq, LONG))?);
         times.push(begun.elapsed().as_secs_f64() * 1e6);
         acknowledged.push((seq, number));
     }
-    Ok((quantile(times, 0.5), acknowledged))
+    Ok((Samples(times).median(), acknowledged))
 }
 
-pub(crate) fn latency(time: Duration) -> Outcome<()> {
-    let times = interleaved(ROUNDS, |it| measure(it, |log, to| median_time(log, to, time)))?;
-    for [local, channels, pipes] in &times {
-        println!("  local {local:.0} µs, channels {channels:.0} µs, pipes {pipes:.0} µs");
-    }
-    let [channels, pipes] = [1, 2].map(|variant| ratio(&times, variant));
-    println!("p50 of a confirmed append, of a local one: {channels}; pipes: {pipes}");
-    Ok(())
+pub(crate) fn latency(setup: &Setup) -> Outcome<Vec<Figure>> {
+    let name = "median µs of a confirmed append, of a local one";
+    Ok(vec![Figure::new(name, compare(setup, name, median_time)?, Goal::AtMost(3.0))])
 }
 
 /// Puts per second from one thread, at the store's default durability, which is `Written`.
-fn put_rate(time: Duration, has_periodic_sync: bool) -> Outcome<f64> {
-    let dir = new_dir()?;
+fn put_rate(setup: &Setup, has_periodic_sync: bool) -> Outcome<f64> {
+    let dir = setup.new_dir()?;
     let builder = DataWal::builder(dir.path());
     let store = if has_periodic_sync { builder } else { builder.sync_after(None) }.open()?;
     let (start, mut puts) = (Instant::now(), 0);
-    while start.elapsed() < time {
+    while start.elapsed() < TIME {
         store.put(numbered::<16>(puts), numbered::<100>(puts))?;
         puts += 1;
     }
@@ -156,13 +146,11 @@ fn put_rate(time: Duration, has_periodic_sync: bool) -> Outcome<f64> {
     Ok(rate)
 }
 
-pub(crate) fn puts(time: Duration) -> Outcome<()> {
-    let rates = interleaved(ROUNDS, |variant| put_rate(time, variant == 1))?;
-    for [without, with] in &rates {
-        println!("  no periodic sync {without:.0}/s, with it {with:.0}/s");
-    }
-    println!("written puts with the periodic sync, of none: {}", ratio(&rates, 1));
-    Ok(())
+pub(crate) fn puts(setup: &Setup) -> Outcome<Vec<Figure>> {
+    let [without, with] = interleave([&|_| put_rate(setup, false), &|_| put_rate(setup, true)])?;
+    let (name, ratio) = ("written puts with the periodic sync, of none", with.over(&without));
+    println!("{name}: {ratio}, at {:.0}/s", with.median());
+    Ok(vec![Figure::new(name, ratio.median(), Goal::AtLeast(0.9))])
 }
 
 /// Counts the bytes that it receives.
@@ -178,22 +166,26 @@ impl Transport for Counting {
     }
 }
 
-pub(crate) fn rejoin(mib: u64) -> Outcome<()> {
-    let (old, new, last) = (new_dir()?, new_dir()?, (mib + 1) << 10);
-    fill(old.path(), mib << 10)?;
+/// The bytes that a demoted log fetches if it lacks 1 MiB.
+pub(crate) fn rejoin(setup: &Setup) -> Outcome<Vec<Figure>> {
+    let (old, new, last) = (setup.new_dir()?, setup.new_dir()?, (setup.log_bytes >> 10) + 1024);
+    fill(&Log::open(old.path())?, last - 1024)?;
     follow(old.path(), new.path(), NAME)?;
     Follower::open(new.path(), NAME)?.promote()?;
-    fill(new.path(), last)?;
+    fill(&Log::open(new.path())?, last)?;
     let shipper = WalShipper::new(Log::builder(new.path()).consumers());
-    let ((near, far), start) = (InProcessTransport::pair(), Instant::now());
+    let (near, far) = InProcessTransport::pair();
     let mut follower = Follower::new(Log::builder(old.path()).demote()?, "old-leader")?;
     let bytes = std::thread::scope(|scope| {
         scope.spawn(|| shipper.serve(near));
         let mut far = Counting(far, 0);
         follower.catch_up(&mut far).map(|_| far.1)
     })?;
-    let (fetched, seconds) = (bytes as f64 / f64::from(1 << 20), start.elapsed().as_secs_f64());
     check(old.path(), last)?;
-    println!("rejoin of {mib} MiB that lack 1 MiB: fetched {fetched:.2} MiB, in {seconds:.2} s");
-    Ok(())
+    let mib = bytes as f64 / f64::from(1 << 20);
+    Ok(vec![Figure::new(
+        "MiB that a demoted log fetches if it lacks 1 MiB",
+        mib,
+        Goal::AtMost(4.0),
+    )])
 }
