@@ -42,7 +42,7 @@ use_commands() (
     seq 1000 | ringwal append log
     ringwal-archive run log "file://$PWD/bucket" --once
     ringwal-archive restore "file://$PWD/bucket" restored
-    ringwal dump restored --format lines | cmp - <(seq 1000)
+    ringwal dump restored --format raw | cmp - <(seq 1000)
 )
 
 say "both commands from their packages"
