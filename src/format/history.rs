@@ -96,7 +96,8 @@ pub(crate) struct Link {
 }
 
 /// The newest 256 [epochs](Epoch) of a log: when it was opened, cut, restored or promoted. See the
-/// [manual](crate::manual::history). The default value is empty, and means that none is known.
+/// [manual](crate::manual::replication#history). The default value is empty, and means that none
+/// is known.
 ///
 /// ```
 /// use ringwal::replication::{Comparison, EpochReason};

@@ -1,4 +1,13 @@
-//! The manual. Begin with [`getting_started`].
+//! The manual.
+//!
+//! - **Start:** [Getting started](getting_started), [Durability](durability)
+//! - **Build:** [Async tasks](tasks), [Consumers](consumers), [Event log](events),
+//!   [Key-value store](kv), [Streams](streams), [Tuning](tuning)
+//! - **Operate:** [The command](command), [Monitoring](monitoring),
+//!   [Retention and compaction](retention), [Backup](backup), [Replication](replication),
+//!   [Recovery](recovery), [Benchmarking](benchmarking), [Upgrading](upgrading)
+//! - **Internals:** [Backends and platforms](backends), [Testing](testing),
+//!   [Measurements](measurements)
 //!
 //! These pages are the Markdown files in the repository's `docs/` directory. The
 //! [`format`](mod@crate::format) module specifies the bytes on disk.
@@ -25,29 +34,40 @@ pages! {
     backup: "backup.md",
     benchmarking: "benchmarking.md",
     command: "command.md",
-    compaction: "compaction.md",
     consumers: "consumers.md",
-    damage: "damage.md",
-    // Its example needs the feature.
-    #[cfg(any(not(doctest), feature = "datawal"))]
-    datawal: "datawal.md",
     durability: "durability.md",
     events: "events.md",
     getting_started: "getting-started.md",
-    history: "history.md",
     kv: "kv.md",
     measurements: "measurements.md",
     monitoring: "monitoring.md",
-    platforms: "platforms.md",
-    promises: "promises.md",
     recovery: "recovery.md",
     replication: "replication.md",
     retention: "retention.md",
-    salvage: "salvage.md",
-    soak: "soak.md",
     streams: "streams.md",
     tasks: "tasks.md",
     testing: "testing.md",
     tuning: "tuning.md",
+    // Its example needs the feature.
+    #[cfg(any(not(doctest), feature = "datawal"))]
     upgrading: "upgrading.md",
 }
+
+// Released paths whose subjects are sections of other pages.
+
+/// See [Compaction](retention#compaction).
+pub mod compaction {}
+/// See [Damage detection](testing#damage-detection).
+pub mod damage {}
+/// See [Migrating from datawal](upgrading#migrating-from-datawal).
+pub mod datawal {}
+/// See [History](replication#history).
+pub mod history {}
+/// See [Platforms](backends#platforms).
+pub mod platforms {}
+/// See [Promises](testing#promises).
+pub mod promises {}
+/// See [Salvage](recovery#salvage).
+pub mod salvage {}
+/// See [Soak test](benchmarking#soak-test).
+pub mod soak {}

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::fs;
 use std::path::{Path, PathBuf};
 
-const PROMISES: &str = "docs/promises.md";
+const PROMISES: &str = "docs/testing.md";
 
 fn root() -> &'static Path {
     Path::new(env!("CARGO_MANIFEST_DIR"))
@@ -13,9 +13,10 @@ fn root() -> &'static Path {
 /// The cells of each row in the table of promises, without the header.
 fn rows() -> Vec<Vec<String>> {
     let text = fs::read_to_string(root().join(PROMISES)).unwrap();
+    let section = text.split_once("\n## Promises\n").unwrap().1.split("\n#").next().unwrap();
     let cells = |line: &str| line.split('|').map(|cell| cell.trim().to_owned()).collect();
     let rows: Vec<Vec<String>> =
-        text.lines().filter(|line| line.starts_with('|')).map(cells).collect();
+        section.lines().filter(|line| line.starts_with('|')).map(cells).collect();
     rows[2..].to_vec()
 }
 
