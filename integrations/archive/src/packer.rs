@@ -37,7 +37,10 @@ impl Archive {
     ///
     /// As [`status`](Self::status).
     pub async fn pack(&self) -> Result<()> {
-        let (floor, last) = self.open().await?;
+        self.within_bounds(|floor, last| self.pack_within(floor, last)).await
+    }
+
+    async fn pack_within(&self, floor: u64, last: u64) -> Result<()> {
         // A pack is made once an entry follows it, so the newest entry is never in one.
         let (first, complete) = (self.pack_of(floor), self.pack_of(last) - 1);
         if complete < first {

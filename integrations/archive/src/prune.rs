@@ -81,8 +81,8 @@ impl Archive {
         execute: bool,
         mut progress: impl FnMut(u64, u64),
     ) -> Result<Pruned> {
-        let (old_floor, last) = self.open().await?;
-        let (floor, basis) = self.floor_for(nanos, old_floor, last).await?;
+        let (floor, basis) =
+            self.within_bounds(|old, last| self.floor_for(nanos, old, last)).await?;
         let mut floors = BTreeSet::new();
         self.list(FLOOR, 0, |number, _| floors.extend([number])).await?;
         let done_before = floors.first().copied().unwrap_or(1).min(floor);

@@ -249,8 +249,11 @@ impl Archive {
             Ok(None) => return Ok(false),
             // No range is valid in an empty object, or after the end of a truncated one.
             Err(error) if error.to_string().to_lowercase().contains(" range") => {
-                let head = timed(OP, TIMEOUT, self.store.head(&part.path)).await?;
-                (head.filter(|meta| meta.size <= from).ok_or(error)?, None)
+                match timed(OP, TIMEOUT, self.store.head(&part.path)).await? {
+                    None => return Ok(false),
+                    Some(meta) if meta.size <= from => (meta, None),
+                    Some(_) => return Err(error),
+                }
             }
             Err(error) => return Err(error),
         };

@@ -109,15 +109,16 @@ impl Restore {
     /// [`Error::NotRestorable`], [`Error::Empty`], [`Error::Foreign`], [`Error::Version`],
     /// [`Error::Damaged`], [`Error::Store`].
     pub async fn plan(self) -> Result<Plan> {
-        let (archive, (floor, last)) = (&self.archive, self.archive.open().await?);
-        if self.last_entry < floor {
-            return Err(Error::Option {
-                name: "last_entry",
-                expected: "an entry that is not pruned",
-            });
-        }
-        let Dated { header: mut end, stored_nanos } =
-            archive.dated(last.min(self.last_entry)).await?;
+        let (archive, last_entry) = (&self.archive, self.last_entry);
+        let newest = |floor, last: u64| async move {
+            if last_entry < floor {
+                let expected = "an entry that is not pruned";
+                return Err(Error::Option { name: "last_entry", expected });
+            }
+            Ok((floor, archive.dated(last.min(last_entry)).await?))
+        };
+        let (floor, Dated { header: mut end, stored_nanos }) =
+            archive.within_bounds(newest).await?;
         if let (Target::TimeNanos(_), Some(skew)) = (self.target, skew(wall_nanos(), stored_nanos))
         {
             archive.notice(format_args!(

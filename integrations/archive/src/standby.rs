@@ -93,8 +93,17 @@ impl Standby {
 
     /// Finds the replica's place in the newest timeline, and applies the rest.
     async fn search(&mut self) -> Result<()> {
-        let (floor, last) = self.archive.open().await?;
-        let end = self.archive.header(last).await?;
+        let archive = &self.archive;
+        let newest = |floor, last| async move { Ok((floor, archive.header(last).await?)) };
+        let (floor, end) = archive.within_bounds(newest).await?;
+        let timeline = end.timeline;
+        match self.advance_to(end, floor).await {
+            Err(error) => Err(self.archive.unless_pruned(error, timeline).await),
+            Ok(()) => Ok(()),
+        }
+    }
+
+    async fn advance_to(&mut self, end: Header, floor: u64) -> Result<()> {
         if self.replica.position().is_none() {
             let first_seq = end.point.as_ref().map_or(end.start_seq, |point| point.first_seq);
             self.replica.create(end.identity, first_seq)?;
@@ -112,9 +121,7 @@ impl Standby {
             reached = batches.last().map_or(reached, |it| it.last().seq());
             apply(replica, entry, &batches, reached)
         };
-        if let Err(error) = self.archive.read(&runs, next, each).await {
-            return Err(self.archive.unless_pruned(error, end.timeline).await);
-        }
+        self.archive.read(&runs, next, each).await?;
         apply(&mut self.replica, &end, &[], end.last.seq())?;
         self.head = Some((end, Instant::now()));
         Ok(())

@@ -76,7 +76,10 @@ impl Archive {
     /// [`Error::Empty`], [`Error::Foreign`], [`Error::Version`], [`Error::Damaged`],
     /// [`Error::Store`].
     pub async fn status(&self) -> Result<Status> {
-        let (floor, last_entry) = self.open().await?;
+        self.within_bounds(|floor, last_entry| self.status_within(floor, last_entry)).await
+    }
+
+    async fn status_within(&self, floor: u64, last_entry: u64) -> Result<Status> {
         let Dated { header: head, stored_nanos } = self.dated(last_entry).await?;
         let mut ends = vec![head.clone()];
         while let Some(previous) = self.previous_end(&ends[ends.len() - 1], floor).await? {

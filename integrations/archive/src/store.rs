@@ -177,6 +177,22 @@ impl Archive {
         if bounds.1 == 0 { Err(Error::Empty) } else { Ok(bounds) }
     }
 
+    /// Calls `read` with the [bounds](Self::open), and again if it misses an entry that a concurrent
+    /// prune has deleted. Each repetition has a higher floor.
+    pub(crate) async fn within_bounds<T, F: Future<Output = Result<T>>>(
+        &self,
+        read: impl Fn(u64, u64) -> F,
+    ) -> Result<T> {
+        loop {
+            let (floor, last) = self.open().await?;
+            match read(floor, last).await {
+                Err(Error::Damaged { entry, .. })
+                    if (floor..self.floor().await?).contains(&entry) => {}
+                result => return result,
+            }
+        }
+    }
+
     /// Whether `format` is there and intact. Fails if it names another version.
     async fn has_format(&self) -> Result<bool> {
         let found = self.get(self.format_path(), HEADER_BYTES_MAX as u64).await?;

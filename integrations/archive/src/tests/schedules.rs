@@ -16,6 +16,8 @@ use crate::{Error, Result};
 
 const STEPS: usize = 120;
 const TASKS_MAX: usize = 5;
+const NAMES: [&str; 9] =
+    ["pack", "pack", "pack", "prune", "prune", "restore", "status", "verify", "follow"];
 
 type Task = Pin<Box<dyn Future<Output = Result<()>>>>;
 
@@ -27,6 +29,7 @@ fn task(name: &'static str, it: &Sample, all: &Rc<RefCell<Records>>) -> Task {
         match name {
             "pack" => archive.pack().await?,
             "prune" => drop(archive.prune_before(u64::MAX, true, |_, _| ()).await?),
+            "status" => assert!(archive.status().await?.last.seq().get() >= confirmed),
             "verify" => {
                 let verified = archive.verify(|_, _| ()).await?;
                 assert_eq!(verified.problem_count, 0, "{verified:?}");
@@ -78,7 +81,7 @@ async fn simulate(seed: u64) -> bool {
             it = write(it, &mut rng).await;
             all.borrow_mut().clone_from(&it.records);
         } else if rng.below(TASKS_MAX as u64) as usize >= tasks.len() {
-            let name = rng.pick(&["pack", "pack", "pack", "prune", "restore", "verify", "follow"]);
+            let name = rng.pick(&NAMES);
             tasks.push((task(name, &it, &all), name, floor));
         } else {
             let at = rng.below(tasks.len() as u64) as usize;
@@ -88,6 +91,8 @@ async fn simulate(seed: u64) -> bool {
             it.store.state().fault_percent = 0;
             match &ended {
                 Some(Err(Error::Store { .. })) if fault_percent > 0 => {}
+                // Another task has deleted a marker between two requests. These tasks do not retry.
+                Some(Err(it)) if it.is_transient() && it.to_string().contains("that it lacks") => {}
                 // The log has freed records since the reader began, and a prune has deleted them.
                 Some(Err(Error::NotRestorable { .. })) if floor > *old_floor => {}
                 Some(Err(error)) => panic!("{name}: {error}"),
