@@ -17,8 +17,7 @@
 /// A page defines its link labels as relative paths, for code hosts. `links.md` defines the same
 /// labels as rustdoc paths. It comes first, because Markdown uses a label's first definition.
 macro_rules! pages {
-    ($($(#[$attribute:meta])* $name:ident: $file:literal,)*) => {$(
-        $(#[$attribute])*
+    ($($name:ident: $file:literal,)*) => {$(
         pub mod $name {
             #![doc = concat!(
                 include_str!("links.md"),
@@ -48,8 +47,6 @@ pages! {
     tasks: "tasks.md",
     testing: "testing.md",
     tuning: "tuning.md",
-    // Its example needs the feature.
-    #[cfg(any(not(doctest), feature = "datawal"))]
     upgrading: "upgrading.md",
 }
 
