@@ -404,6 +404,9 @@ impl fmt::Display for Error {
                 "record {seq} is not at byte {offset} of {}; use the offset that the log returned",
                 path.display()
             ),
+            Error::Truncated { seq, first_seq } if seq >= first_seq => {
+                write!(f, "record {seq} was truncated; a new reader finds what replaced it")
+            }
             Error::Truncated { seq, first_seq } => {
                 write!(f, "record {seq} was truncated; the first record is now {first_seq}")
             }
@@ -448,6 +451,11 @@ impl fmt::Display for Error {
                 path.display(),
                 ShowLabel(found),
                 ShowLabel(wanted)
+            ),
+            Error::OutOfRange { op: op @ ("get" | "read"), seq, max, .. } if seq > max => write!(
+                f,
+                "{op} of sequence number {seq}: records can be read up to {max}; wait until it is \
+                 written, and use a reader that was opened after that"
             ),
             Error::OutOfRange { op, seq, min, max } => {
                 write!(f, "{op} of sequence number {seq}: expected {min} to {max}")

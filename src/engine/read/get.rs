@@ -8,6 +8,7 @@
 //! Threading: any thread.
 
 use crate::engine::Log;
+use crate::engine::catalog::segments::Segments;
 use crate::engine::commit::sparse_index::{Detail, Located, SparseIndex};
 use crate::engine::read::reader::Reader;
 use crate::engine::record::{CutEpoch, Record, RecordRef};
@@ -44,7 +45,6 @@ impl Log {
     /// and [`Error::Corrupt`] if it is damaged, or if the scan meets damage in its segment.
     /// Otherwise as [`reader`](Self::reader).
     pub fn get(&self, seq: Seq) -> Result<Record> {
-        self.shared().check()?;
         let mark = self.shared().truncations.mark();
         self.reader_at(seq, self.written_seq(), mark).get(seq)
     }
@@ -65,8 +65,13 @@ impl Reader {
     /// # Errors
     ///
     /// As [`Log::get`]. A record after the reader's end is [`Error::OutOfRange`], or
-    /// [`Error::Corrupt`] if damage ended the log there.
+    /// [`Error::Corrupt`] if damage ended the log there. The reader of a [`Log`] fails once that
+    /// is closed.
     pub fn get(&self, seq: Seq) -> Result<Record> {
+        // A closed log learns nothing of the truncations by its next writer.
+        if let Segments::Live(shared) = &self.segments {
+            shared.check()?;
+        }
         let first_seq = self.first_seq().max(self.files.truncated_before);
         if seq < first_seq || seq > self.end {
             return Err(self.outside(seq, first_seq));

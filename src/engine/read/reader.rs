@@ -40,6 +40,9 @@ use crate::shard::ShardId;
 /// If the log was opened read-only and is damaged, the last item is the [`Error::Corrupt`] that
 /// [`recovery`](Reader::recovery) reports, so a caller that reads to the end cannot miss it.
 ///
+/// A reader that outlives its [`Log`] does not see truncations by the next writer. Use
+/// [`read_only`](crate::Builder::read_only) to read across a restart.
+///
 /// The reader buffers up to 1 MiB of the log, plus the batch that spans the start of that range. It
 /// reuses the buffer once all records in it are dropped; see [`Record`] if you keep records.
 ///

@@ -84,3 +84,15 @@ fn a_cut_in_progress_hides_its_records_and_keeps_their_batch_out_of_the_index() 
     log.shared().truncations.cancel(before);
     assert_eq!(log.get(Seq::new(21)).unwrap().seq().get(), 21);
 }
+
+#[test]
+fn the_reader_of_a_closed_log_gets_no_record_that_the_next_writer_has_cut() {
+    let disk = SimDisk::new(1);
+    let log = Log::builder("sim").open_sim(&disk).unwrap();
+    fill(&log);
+    let reader = log.reader().unwrap();
+    reader.get(Seq::new(60)).unwrap();
+    log.close().unwrap();
+    Log::builder("sim").open_sim(&disk).unwrap().truncate_after(Seq::new(55)).unwrap();
+    assert!(matches!(reader.get(Seq::new(60)), Err(Error::Closed)));
+}
