@@ -85,8 +85,7 @@ impl Retired {
 impl Segments {
     /// The first record that is live or may still be read.
     fn needed_from(&self) -> Seq {
-        let pinned = self.pins.keys().next().copied();
-        pinned.unwrap_or(self.before).min(self.before)
+        self.pins.keys().next().map_or(self.before, |&pinned| pinned.min(self.before))
     }
 }
 

@@ -115,9 +115,8 @@ impl Scheduler {
         // Throttled writers wait for this round, and a delete may have unblocked a full disk.
         let is_urgent = space.throttle.is_engaged()
             || self.is_disk_full && futile.version != LogVersion::of(space);
-        let is_exempt = is_urgent || self.is_simulated;
         let end = futile.ended + BACKOFF * (1 << futile.doublings);
-        (!is_exempt && Instant::now() < end).then_some(end)
+        (!is_urgent && !self.is_simulated && Instant::now() < end).then_some(end)
     }
 
     fn take_pressure(&mut self, space: &Space) -> Pressure {

@@ -79,11 +79,8 @@ pub(crate) fn refuse_file(dir: &Path) -> Result<()> {
 
 /// Fails if the directory holds datawal files, whose records a new empty log would hide.
 pub(crate) fn refuse_unimported(dir: &Path) -> Result<()> {
-    let files = match segment::list(dir) {
-        Ok(files) => files,
-        // There is nothing to hide; opening reports the error.
-        Err(_) => return Ok(()),
-    };
+    // If the listing fails, there is nothing to hide; opening reports the error.
+    let Ok(files) = segment::list(dir) else { return Ok(()) };
     if let Some(&id) = files.first() {
         let reason = format!(
             "it has {}, which the crate datawal wrote; `ringwal import --from datawal {} NEWDIR` \

@@ -185,7 +185,7 @@ impl Strategy {
 
     /// Whether the sync covers all completed writes of the file, not only its own.
     pub fn syncs_file(self) -> bool {
-        !matches!(self, Strategy::Dsync)
+        self != Strategy::Dsync
     }
 
     /// The name in command-line options and messages.

@@ -187,10 +187,9 @@ impl<'a> Attempt<'_, 'a> {
             // If the log has failed, the original may be lost.
             self.wal.log.check()?;
         }
-        let is_enough = commit.as_ref().is_some_and(|commit| commit.promises(self.durability));
         let commit = if self.wal.log.watermark(self.durability) >= seq {
             None
-        } else if is_enough {
+        } else if commit.as_ref().is_some_and(|commit| commit.promises(self.durability)) {
             commit
         } else {
             self.wal.log.sync_through(seq)?

@@ -273,11 +273,10 @@ impl Source {
             digest: [0; 32],
         };
         let header = new_timeline(successor(head.unwrap_or(&nothing), Some(reason)), &feed);
-        let missing_from = missing_from.filter(|&from| from < start_seq);
-        let is_whole = start_seq == Seq::FIRST;
+        let missing_from = missing_from.filter(|&from| from < start_seq).unwrap_or(Seq::NONE);
         let mut point = RetentionPoint::START;
         (point.first_seq, point.valid_from) = (start_seq, last.seq());
-        let (point, missing_from) = (is_whole.then_some(point), missing_from.unwrap_or(Seq::NONE));
+        let point = (start_seq == Seq::FIRST).then_some(point);
         Ok((feed, Header { identity, start_seq, missing_from, point, ..header }))
     }
 }

@@ -169,8 +169,7 @@ async fn plan(history: &History, floor: u64, target: Target) -> Result<Plan> {
         _ => latest(history, floor).await?,
     };
     let mut error = history.not_restorable("has no complete copy of the log at that point");
-    let is_valid = |it: &RetentionPoint| it.valid_from <= last_seq;
-    for point in points.into_iter().flatten().filter(is_valid) {
+    for point in points.into_iter().flatten().filter(|it| it.valid_from <= last_seq) {
         let (first_seq, archive) = (point.first_seq, history.archive.clone());
         match history.runs(first_seq, last_seq).await {
             Err(pruned @ Error::NotRestorable { .. }) => error = pruned,

@@ -71,9 +71,8 @@ impl BatchCache {
 
     /// Evicts old batches until `bytes` more fit within the limit.
     fn evict_for(&mut self, bytes: usize, written: u64) {
-        let may_go = |batch: &mut Entry| batch.last_seq <= written;
         while self.held_bytes_with(bytes) > self.bytes_max
-            && let Some(oldest) = self.batches.pop_front_if(may_go)
+            && let Some(oldest) = self.batches.pop_front_if(|batch| batch.last_seq <= written)
         {
             self.first_seq = oldest.last_seq + 1;
             let needed = self.batches.front().map_or(self.end, |batch| batch.position);

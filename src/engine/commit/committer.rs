@@ -345,7 +345,7 @@ impl Committer {
             unit_log2: self.config.unit.trailing_zeros() as u8,
             shard: self.config.shard.get(),
             first_seq: batch.first_seq,
-            time_nanos: self.time_nanos(now),
+            time_nanos: self.clock.nanos_at(now),
             salt: self.files.get(&batch.file).map_or(0, |file| file.salt),
             durable_seq: self.pipeline.durable_seq(),
             records: batch.records,
@@ -396,18 +396,12 @@ impl Committer {
         (BatchWrite { id, file, offset, strategy, joins, stats, heads }, write)
     }
 
-    /// The timestamp of a new batch, never earlier than that of the previous one.
-    fn time_nanos(&self, now: Instant) -> u64 {
-        self.clock.nanos_at(now)
-    }
-
     /// Records the result of a batch's write.
     fn write_completed(&mut self, shared: &SharedState, write: BatchWrite, end: WriteEnd) {
         let BatchWrite { id, strategy, stats, .. } = write;
         let took = end.at.saturating_duration_since(stats.submitted);
-        let buf = end.buf;
         let (appends, waiters) = (stats.appends, stats.waiters);
-        let buf = buf.and_then(|buf| self.retain_until_installed(shared, &write, buf));
+        let buf = end.buf.and_then(|buf| self.retain_until_installed(shared, &write, buf));
         self.finished.push(Finished { appends, waiters, took, buf, heads: write.heads });
         if let Err(error) = end.result {
             return self.fail(error);
@@ -445,9 +439,7 @@ impl Committer {
         let mut queue = shared.queue();
         queue.policy.idle_file = idle_file;
         let frees_capacity = !self.finished.is_empty() || !released.is_empty();
-        if frees_capacity {
-            self.notifications.wake_waiters |= !queue.wait_list.is_empty();
-        }
+        self.notifications.wake_waiters |= frees_capacity && !queue.wait_list.is_empty();
         for batch in self.finished.drain(..) {
             queue.finish(batch, at);
         }

@@ -309,12 +309,10 @@ impl WriteQueue {
         let (need, is_permitted) = (HEADER_SIZE + bytes, permit_bytes.is_some());
         let reserved = self.permits.bytes();
         // A permit holder skips the wait list: it waited there for the permit.
-        let may_take = match is_permitted {
-            true => self.pool.has_min_capacity(need, reserved),
-            false => {
-                !self.wait_list.has_waiter_ahead(waiter_id)
-                    && self.pool.has_capacity(need, reserved)
-            }
+        let may_take = if is_permitted {
+            self.pool.has_min_capacity(need, reserved)
+        } else {
+            !self.wait_list.has_waiter_ahead(waiter_id) && self.pool.has_capacity(need, reserved)
         };
         if !may_take {
             return Err(Blocked::Capacity);

@@ -184,10 +184,8 @@ impl SharedState {
     /// Unlocks the queue and wakes the successors of a waiter that has left.
     pub(crate) fn notify_waiter_left(&self, mut queue: RankedGuard<'_, WriteQueue>) {
         let has_ample_capacity = queue.has_ample_capacity();
-        let (next, needs_ring) = (
-            queue.wait_list.take_successors(has_ample_capacity),
-            queue.wait_list.start_stall_detector(),
-        );
+        let next = queue.wait_list.take_successors(has_ample_capacity);
+        let needs_ring = queue.wait_list.start_stall_detector();
         drop(queue);
         wake(next);
         if needs_ring {

@@ -61,8 +61,8 @@ pub(super) fn released(origin: &Origin, oldest: &[Span], intent: Intent) -> Resu
             relied_on.push(name);
         }
     }
-    for name in relied_on.into_iter().filter(|_| intent == Intent::Free) {
-        if released.segments > 0 && origin.dir.sync(name).is_err() {
+    for name in relied_on {
+        if intent == Intent::Free && released.segments > 0 && origin.dir.sync(name).is_err() {
             released.limit(released_by_unreadable(oldest), name);
         }
     }

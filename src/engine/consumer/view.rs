@@ -148,8 +148,8 @@ impl View {
     ) -> Result<Comparison> {
         let (seq, last_seq) = (position.seq, self.tail.written_seq());
         let found = if position.is_identified() { self.tail.record_at(seq) } else { Ok(None) };
-        let is_same = |it: &Record| it.position() == position;
-        let is_same = found.as_ref().ok().and_then(|found| found.as_ref().map(is_same));
+        let record = found.as_ref().ok().and_then(Option::as_ref);
+        let is_same = record.map(|it| it.position() == position);
         // Read after the record, so that the history explains a cut that has just removed it.
         let mut state = self.current_state()?;
         let compare = |history: &History| history.compare_links(last_seq, links, seq, is_same);
@@ -244,10 +244,10 @@ impl View {
         let (seq, common) = (Seq::new(cursor.seq), self.common(cursor)?);
         // Read after the record, which a truncation may have freed meanwhile.
         let first_seq = Seq::new(self.current_state()?.first_seq);
-        match common == seq && seq.next() >= first_seq {
-            true => Ok(()),
-            false => Err(cannot_resume(name, seq, common, first_seq)),
+        if common != seq || seq.next() < first_seq {
+            return Err(cannot_resume(name, seq, common, first_seq));
         }
+        Ok(())
     }
 
     /// Continues a tail that has reported a cut, if the history shows that the cut kept all

@@ -198,10 +198,7 @@ fn remove_leftover(partial: &Path) -> io::Result<()> {
     }
     let mut text = Vec::new();
     (&marker).take(MARKER_TEXT.len() as u64 + 1).read_to_end(&mut text)?;
-    match text.is_empty() || text == MARKER_TEXT {
-        true => remove(partial, Some(marker)),
-        false => Ok(()),
-    }
+    if text.is_empty() || text == MARKER_TEXT { remove(partial, Some(marker)) } else { Ok(()) }
 }
 
 /// Removes the content and the marker of a temporary directory, unlocks the marker, and removes the

@@ -61,8 +61,9 @@ impl Identity {
     /// Fails if the log in `dir` has another kind or label.
     pub(crate) fn check(&self, dir: &Path, state: &State, mode: Mode) -> Result<()> {
         let reads_raw = mode != Mode::Repair && self.kind == Some(Kind::Raw);
-        if let (Some(wanted), Some(found), false) = (self.kind, state.kind, reads_raw)
+        if let (Some(wanted), Some(found)) = (self.kind, state.kind)
             && wanted != found
+            && !reads_raw
         {
             return Err(Error::OtherKind { path: dir.to_path_buf(), found, wanted });
         }

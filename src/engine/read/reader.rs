@@ -333,9 +333,8 @@ impl Reader {
 
     /// The damage after the last record, if a read-only open found any.
     pub(super) fn damage(&self) -> Option<Error> {
-        let found = self.recovery.as_deref()?;
-        let is_damaged = found.verdict == Verdict::Corrupt;
-        found.corruption.clone().filter(|_| is_damaged).map(Error::Corrupt)
+        let found = self.recovery.as_deref().filter(|found| found.verdict == Verdict::Corrupt)?;
+        found.corruption.clone().map(Error::Corrupt)
     }
 
     /// Whether a read-only open found damage.

@@ -250,8 +250,7 @@ impl Builder {
         mut replay: impl FnMut(RecordRef, &[u8]) -> Result<()>,
     ) -> Result<Reader> {
         let mut reader = self.clone().read_snapshot(&mut replay)?;
-        let is_healthy = reader.recovery().and_then(Recovery::damage).is_none();
-        if is_healthy {
+        if reader.recovery().and_then(Recovery::damage).is_none() {
             return Ok(reader);
         }
         // A live writer can cause a false finding. `replay` must not see records twice, so a

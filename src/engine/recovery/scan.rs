@@ -268,8 +268,7 @@ impl<'a> DirScan<'a> {
                 continue;
             }
             let mut tail = self.scan(*first_seq, name, next, on_batch)?;
-            let is_void = next.is_none() && !tail.has_batch;
-            if is_void {
+            if next.is_none() && !tail.has_batch {
                 // The name of an empty segment cannot invalidate records of the previous one.
                 tail.voided = overlap;
             }
@@ -386,8 +385,7 @@ impl<'a> DirScan<'a> {
         if let StopKind::OtherLog(last_seq) = stop.kind {
             tail.other_log_seq = last_seq;
         }
-        let is_suspect = is_last && matches!(tail.end, End::Damaged | End::Stale);
-        if is_suspect {
+        if is_last && matches!(tail.end, End::Damaged | End::Stale) {
             tail.later = scanner.later_witness(stop)?;
         }
         Ok(())
