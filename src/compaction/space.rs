@@ -184,7 +184,13 @@ impl Space {
     }
 
     /// Whether to compact segments of `bytes` that hold `live` of the log's `all_live` bytes.
-    pub(crate) fn pays(&self, pressure: Pressure, bytes: u64, live: u64, all_live: u64) -> bool {
+    pub(crate) fn is_worthwhile(
+        &self,
+        pressure: Pressure,
+        bytes: u64,
+        live: u64,
+        all_live: u64,
+    ) -> bool {
         let percent = u128::from(self.garbage_percent(pressure));
         let is_enough = |garbage: u64| u128::from(garbage) * 100 >= u128::from(bytes) * percent;
         let compacted = self.compacted_bytes(live, all_live);
@@ -199,7 +205,7 @@ impl Space {
     }
 
     /// Compares the log with its limit, engages or releases the throttle, and returns whether the
-    /// limit is exceeded. Compaction [pays](Self::pays) well below the limit.
+    /// limit is exceeded. Compaction [is worthwhile](Self::is_worthwhile) well below the limit.
     pub(super) fn check_limit(&self, live: u64) -> bool {
         let live_percent = u64::from(100 - self.garbage_percent).min(50);
         let target =

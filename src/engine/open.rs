@@ -16,7 +16,7 @@ use crate::engine::commit::queue::limits::Limits;
 use crate::engine::commit::ring_thread::RingThread;
 use crate::engine::commit::ring_thread::watermark_writer::WatermarkWriter;
 use crate::engine::commit::shared_state::SharedState;
-use crate::engine::commit::sparse_index::{BatchPlace, PlaceStep, SparseIndex};
+use crate::engine::commit::sparse_index::{Sampler, SparseEntry, SparseIndex};
 #[cfg(any(test, feature = "sim"))]
 use crate::engine::commit::stepped::Stepped;
 use crate::engine::dir::log_dir::make_dir;
@@ -364,11 +364,11 @@ fn lock_and_recover(
     let replay = RefCell::new(replay);
     let on_state = &mut |state: &State| replay::emit_checkpoint(&mut **replay.borrow_mut(), state);
     let sparse_index = SparseIndex::new(options.segment_bytes, options.index_bytes);
-    let mut step = PlaceStep::default();
+    let mut sampler = Sampler::default();
     let mut end_nanos = None;
     let on_batch = &mut |batch: RecoveredBatch<'_>| {
         end_nanos = Some(batch.batch.header().time_nanos);
-        index_batch(&sparse_index, &mut step, &batch);
+        index_batch(&sparse_index, &mut sampler, &batch);
         replay::emit(&mut **replay.borrow_mut(), &batch)
     };
     let Recovered { state, segments, next_seq, report, .. } =
@@ -401,12 +401,12 @@ fn lock_and_recover(
 }
 
 /// Adds a batch to the sparse index, unless its first record is not part of the log.
-fn index_batch(sparse_index: &SparseIndex, step: &mut PlaceStep, batch: &RecoveredBatch<'_>) {
+fn index_batch(sparse_index: &SparseIndex, sampler: &mut Sampler, batch: &RecoveredBatch<'_>) {
     let header = batch.batch.header();
     let (first_seq, segment) = (header.first_seq, batch.segment.get());
     if batch.counts.contains(&first_seq) {
         let (offset, salt) = (batch.batch.offset(), header.salt);
-        step.see(sparse_index, BatchPlace { first_seq, segment, offset, salt });
+        sampler.offer(sparse_index, SparseEntry { first_seq, segment, offset, salt });
     }
 }
 

@@ -387,7 +387,7 @@ impl Compact for Store {
         // could use up their reserved segment, and a large store could never be emptied.
         let gain = bytes.saturating_sub(self.space.compacted_bytes(live, live));
         pressure == Pressure::DiskFull && gain >= self.options.segment_bytes()
-            || self.space.pays(pressure, bytes, live, live)
+            || self.space.is_worthwhile(pressure, bytes, live, live)
     }
 
     fn compact_under(&self, pressure: Pressure) -> Result<()> {

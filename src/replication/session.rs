@@ -28,8 +28,8 @@ use crate::seq::Seq;
 pub(super) enum Step {
     /// The request was repeated or overtaken.
     Ignore,
-    /// Send this, and continue. The flag says that the log had no new batch.
-    Reply(Vec<u8>, bool),
+    /// Send this, and continue. The log is idle if it had no new batch.
+    Reply { bytes: Vec<u8>, is_idle: bool },
     /// Send this, and end with this result.
     End(Vec<u8>, Result<()>),
 }
@@ -100,7 +100,7 @@ impl Session {
             Ok(reply) => {
                 let is_idle =
                     matches!(&reply, Reply::Update { update, .. } if update.batches.is_none());
-                Step::Reply(reply.encode(self.last_id), is_idle)
+                Step::Reply { bytes: reply.encode(self.last_id), is_idle }
             }
             Err(error) => {
                 // The first error is the one to report.

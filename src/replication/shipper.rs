@@ -90,8 +90,8 @@ impl WalShipper {
             }
             match session.step(&transport.receive(REQUEST_BYTES_MAX, patience.left)?, WAIT_MAX) {
                 Step::Ignore => patience.spend()?,
-                Step::Reply(reply, is_idle) => {
-                    transport.send(reply, self.timeout)?;
+                Step::Reply { bytes, is_idle } => {
+                    transport.send(bytes, self.timeout)?;
                     // After the reply, so that this sync overlaps the follower's.
                     if is_idle || committed.elapsed() >= COMMIT_INTERVAL {
                         session.commit()?;
@@ -207,7 +207,7 @@ impl SimSession {
     pub fn reply(&mut self, request: &[u8]) -> Option<Vec<u8>> {
         match self.0.as_mut()?.step(request, Duration::ZERO) {
             Step::Ignore => None,
-            Step::Reply(reply, _) => Some(reply),
+            Step::Reply { bytes, .. } => Some(bytes),
             Step::End(reply, _) => {
                 self.0 = None;
                 Some(reply)

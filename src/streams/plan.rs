@@ -42,7 +42,7 @@ impl Shared {
         for (at, (segment, live_in_segment)) in usage.iter().enumerate() {
             bytes += self.space.padded(segment.bytes);
             live += live_in_segment;
-            if self.space.pays(pressure, bytes, live, all_live) {
+            if self.space.is_worthwhile(pressure, bytes, live, all_live) {
                 len = at + 1;
             }
         }

@@ -26,6 +26,17 @@ pub struct Standby {
     head: Option<(Header, Instant)>,
 }
 
+/// How the replica's records relate to those of the archive.
+#[derive(Clone, Copy)]
+enum Overlap {
+    /// The replica keeps its records up to this one. A recorded cut removed any later ones.
+    KeepsUpTo(Seq),
+    /// They agree up to this record. The replica may have the only instance of its later ones.
+    DiffersAfter(Seq),
+    /// No common record is known.
+    Unknown,
+}
+
 impl Archive {
     /// Returns a standby that writes `replica`. A new replica starts at the newest retention point.
     pub fn standby(&self, replica: Replica) -> Standby {
@@ -123,6 +134,8 @@ impl Standby {
     /// Makes the replica a prefix of the archive's timeline, and gives it the log's history, or
     /// fails. Returns false if the replica is ahead.
     async fn align(&mut self, entries: &History, position: Position) -> Result<bool> {
+        use Overlap::{DiffersAfter, KeepsUpTo, Unknown};
+
         let (log, seq, end) = (self.replica.consumers(), position.seq(), entries.end.last);
         let archived = self.archive.log_history(&entries.end).await?;
         let (own, id) = (log.history()?, log.identity()?.id);
@@ -140,12 +153,16 @@ impl Standby {
         };
         // The position before a timeline's first record has no time if the log had freed it.
         let is_same = theirs.filter(|it| it.time_nanos() != 0).map(|it| it == position);
-        let (kept, last_common) = match archived.compare(end.seq(), &own, seq, is_same) {
-            Comparison::Prefix => (Some(seq), None),
-            Comparison::Cut(cut) => (Some(cut), None),
-            Comparison::Diverged(common) => (None, Some(common)),
-            Comparison::Unknown if is_empty && is_same_log && seq <= end.seq() => (Some(seq), None),
-            Comparison::Unknown => (None, entries.last_common(&log).await?.map(|it| it.seq())),
+        let overlap = match archived.compare(end.seq(), &own, seq, is_same) {
+            Comparison::Prefix => KeepsUpTo(seq),
+            Comparison::Cut(cut) => KeepsUpTo(cut),
+            Comparison::Diverged(common) => DiffersAfter(common),
+            // A replica without records has nothing that could differ.
+            Comparison::Unknown if is_empty && is_same_log && seq <= end.seq() => KeepsUpTo(seq),
+            // Equal records prove no cut, so they never allow the replica to remove any.
+            Comparison::Unknown => {
+                entries.last_common(&log).await?.map_or(Unknown, |it| DiffersAfter(it.seq()))
+            }
         };
         let gap = |seq: Seq| ReplicationError::Gap {
             next_seq: seq.next(),
@@ -156,21 +173,22 @@ impl Standby {
         let is_forked = archived.epochs().last().is_some_and(|newest| !is_own(newest.id))
             && archived.compare(seq, &own, seq, None) == Comparison::Diverged(end.seq());
         let is_superseded = archived.superseded_after(&own, seq).is_some();
-        let error = match (kept, last_common) {
+        let error = match overlap {
             // Without a known common record, the arms below refuse the archive as well.
-            (Some(common), _) | (_, Some(common)) if is_superseded => {
+            KeepsUpTo(common) | DiffersAfter(common) if is_superseded => {
                 ReplicationError::Superseded { last_common: Some(common) }
             }
-            (Some(kept), _) if kept >= oldest.seq() => {
+            KeepsUpTo(kept) if kept < oldest.seq() => gap(kept),
+            KeepsUpTo(kept) => {
                 self.replica.adopt_history(&archived, kept)?;
                 return Ok(true);
             }
-            (Some(kept), _) => gap(kept),
             // A follower has written the replica, and the archive has yet to catch up.
-            (None, Some(common)) if common == end.seq() && !is_forked => return Ok(false),
-            (None, None) if !is_related => return Err(Error::OtherLog { is_related: false }),
-            (None, None) if seq <= oldest.seq() => gap(seq),
-            (None, last_common) => ReplicationError::Diverged { seq, last_common },
+            DiffersAfter(common) if common == end.seq() && !is_forked => return Ok(false),
+            DiffersAfter(common) => ReplicationError::Diverged { seq, last_common: Some(common) },
+            Unknown if !is_related => return Err(Error::OtherLog { is_related: false }),
+            Unknown if seq <= oldest.seq() => gap(seq),
+            Unknown => ReplicationError::Diverged { seq, last_common: None },
         };
         Err(Error::Log(error.into()))
     }

@@ -22,11 +22,11 @@ pub(crate) struct Backlog {
 
 /// The value of [`Backlog::woken`] after a batch's tasks were counted.
 #[derive(Debug, Default)]
-pub(crate) struct Position(AtomicU64);
+pub(crate) struct BacklogMark(AtomicU64);
 
 impl Backlog {
     /// Counts the tasks of a batch, just before they are woken.
-    pub(crate) fn woken(&self, batch: &Position, tasks: u64) {
+    pub(crate) fn woken(&self, batch: &BacklogMark, tasks: u64) {
         if tasks > 0 {
             let end = self.woken.fetch_add(tasks, Ordering::Relaxed) + tasks;
             batch.0.store(end, Ordering::Relaxed);
@@ -35,7 +35,7 @@ impl Backlog {
     }
 
     /// Records a poll of one of the batch's tasks. Only the first poll writes.
-    pub(crate) fn polled(&self, batch: &Position) {
+    pub(crate) fn polled(&self, batch: &BacklogMark) {
         let end = batch.0.load(Ordering::Relaxed);
         if self.reached.load(Ordering::Relaxed) < end {
             self.reached.fetch_max(end, Ordering::Relaxed);
@@ -58,11 +58,11 @@ mod tests {
     #[test]
     fn the_backlog_counts_tasks_after_the_newest_polled_batch_and_is_reported_once() {
         for (runs, behind) in [(&[][..], 111), (&[0], 110), (&[1, 0], 100), (&[2], 0)] {
-            let (backlog, batches) = (Backlog::default(), <[Position; 3]>::default());
+            let (backlog, batches) = (Backlog::default(), <[BacklogMark; 3]>::default());
             batches.iter().zip([1, 10, 100]).for_each(|(batch, tasks)| backlog.woken(batch, tasks));
             runs.iter().for_each(|&batch: &usize| backlog.polled(&batches[batch]));
             assert_eq!(backlog.take(), behind);
-            backlog.woken(&Position::default(), 0);
+            backlog.woken(&BacklogMark::default(), 0);
             assert_eq!(backlog.take(), 0, "a batch without tasks is no news");
         }
     }

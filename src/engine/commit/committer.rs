@@ -52,10 +52,11 @@ use slab::Slab;
 
 use crate::clock::Clock;
 use crate::engine::commit::committer::in_flight::{
-    BatchStats, BatchWrite, Cost, InFlightOp, Replacement, SegmentFile, Write, WriteEnd,
+    BatchStats, BatchWrite, Cost, FileCounts, InFlightOp, Replacement, SegmentFile, WriteEnd,
+    WriteRequest,
 };
 use crate::engine::commit::committer::memory::MemoryTimers;
-use crate::engine::commit::committer::outcome::{Attempt, Round};
+use crate::engine::commit::committer::outcome::{InlineCommit, Round};
 use crate::engine::commit::latch::Stage;
 use crate::engine::commit::notifications::Notifications;
 use crate::engine::commit::pipeline::{Pipeline, Submission};
@@ -64,7 +65,7 @@ use crate::engine::commit::queue::Next;
 use crate::engine::commit::queue::batch::{Finished, QueuedBatch};
 use crate::engine::commit::shared_state::SharedState;
 use crate::engine::commit::spare_gate::SpareGate;
-use crate::engine::commit::sparse_index::{BatchPlace, PlaceStep};
+use crate::engine::commit::sparse_index::{Sampler, SparseEntry};
 use crate::engine::metrics::slow::TypicalLatency;
 use crate::error::Error;
 use crate::format::{self, BatchHeader, HEADER_SIZE, Place, RECORD_HEAD_SIZE};
@@ -126,19 +127,19 @@ impl Shared {
         let attempt = match self.committer.try_lock() {
             Some(mut committer) => committer.commit_one(self),
             // This thread's delay expired, but another leader has already taken the batch.
-            None if self.queue().policy.is_led() => Attempt::Taken,
-            None => Attempt::NeedsRing,
+            None if self.queue().policy.is_led() => InlineCommit::Taken,
+            None => InlineCommit::NeedsRing,
         };
         match attempt {
-            Attempt::Done(round) => {
+            InlineCommit::Done(round) => {
                 if round.needs_ring {
                     self.wake_ring();
                 }
                 self.notify(round.notifications);
             }
-            Attempt::Taken => {}
-            Attempt::NotBefore(time) => return Some(time),
-            Attempt::NeedsRing => {
+            InlineCommit::Taken => {}
+            InlineCommit::NotBefore(time) => return Some(time),
+            InlineCommit::NeedsRing => {
                 self.queue().policy.give_up_lead();
                 self.wake_ring();
             }
@@ -216,7 +217,7 @@ pub(crate) struct Committer {
     /// Batches that completed in this round, to be returned to the queue.
     finished: Vec<Finished>,
     /// Written batches whose segment is not installed yet; see [`replacement`].
-    retained: Vec<Write>,
+    retained: Vec<WriteRequest>,
     replacement: Option<Replacement>,
     files: HashMap<FileId, SegmentFile>,
     next_file: FileId,
@@ -230,8 +231,7 @@ pub(crate) struct Committer {
     pub(crate) memory: MemoryTimers,
     /// The last spare failed for lack of disk space.
     is_full: bool,
-    /// The numbers of installed segments and of prepared spares.
-    files_made: (u64, u64),
+    files_made: FileCounts,
     /// The watermark in `state` is current, so the ring thread has no timer to write it. The next
     /// inline commit must wake that thread.
     pub(crate) wake_for_watermark: bool,
@@ -241,7 +241,7 @@ pub(crate) struct Committer {
     sync_due_at: Option<Instant>,
     notifications: Notifications,
     /// Selects batches for the sparse index.
-    place_step: PlaceStep,
+    sampler: Sampler,
     pub(crate) spare_gate: SpareGate,
 }
 
@@ -264,39 +264,39 @@ impl Committer {
             typical_latency: TypicalLatency::default(),
             memory: MemoryTimers::default(),
             is_full: false,
-            files_made: (0, 0),
+            files_made: FileCounts::default(),
             wake_for_watermark: false,
             written_at: now(),
             sync_due_at: None,
             notifications: Notifications::default(),
-            place_step: PlaceStep::default(),
+            sampler: Sampler::default(),
             spare_gate: SpareGate::default(),
         }
     }
 
     /// Commits the due batch with blocking calls, on an appender's thread.
-    pub(crate) fn commit_one(&mut self, shared: &SharedState) -> Attempt {
+    pub(crate) fn commit_one(&mut self, shared: &SharedState) -> InlineCommit {
         if self.failure.is_some() || self.stopping {
-            return Attempt::NeedsRing;
+            return InlineCommit::NeedsRing;
         }
         let mut queue = shared.queue();
         debug_assert_eq!(queue.policy.idle_file, self.idle_file());
         // The oldest batch may have changed since this thread was appointed.
         if queue.front_file().is_some_and(|file| queue.policy.idle_file != Some(file)) {
-            return Attempt::NeedsRing;
+            return InlineCommit::NeedsRing;
         }
         let taken = queue.take(now(), Taker::Leader);
         shared.release(queue, &taken);
         let batch = match taken {
             Next::Batch(batch) => batch,
-            Next::Nothing => return Attempt::Taken,
-            Next::NotBefore(time) => return Attempt::NotBefore(time),
+            Next::Nothing => return InlineCommit::Taken,
+            Next::NotBefore(time) => return InlineCommit::NotBefore(time),
         };
         let (pending, write) = self.begin(shared, *batch, Taker::Leader, false);
         let Some(commits) = self.files.get(&write.file).and_then(|file| file.commits.as_ref())
         else {
             self.submit(InFlightOp::Write(pending), write);
-            return Attempt::NeedsRing;
+            return InlineCommit::NeedsRing;
         };
         let (result, synced_in) =
             match commits.commit(&write.buf[..write.len], write.offset, write.sync) {
@@ -311,7 +311,7 @@ impl Committer {
         );
         let mut round = self.conclude(shared, at, true);
         round.needs_ring |= std::mem::take(&mut self.wake_for_watermark);
-        Attempt::Done(round)
+        InlineCommit::Done(round)
     }
 
     /// The file that a leader may write to now.
@@ -339,7 +339,7 @@ impl Committer {
         mut batch: QueuedBatch,
         by: Taker,
         joins: bool,
-    ) -> (BatchWrite, Write) {
+    ) -> (BatchWrite, WriteRequest) {
         let now = now();
         let header = BatchHeader {
             unit_log2: self.config.unit.trailing_zeros() as u8,
@@ -353,8 +353,8 @@ impl Committer {
         };
         let place = Place { log: Some(self.config.log_tag), segment: batch.segment };
         let (first_seq, segment, offset) = (batch.first_seq, batch.segment, batch.offset);
-        let position = BatchPlace { first_seq, segment, offset, salt: header.salt };
-        self.place_step.see(&shared.sparse_index, position);
+        let entry = SparseEntry { first_seq, segment, offset, salt: header.salt };
+        self.sampler.offer(&shared.sparse_index, entry);
         let strategy = batch.sync.then(|| self.strategy(by));
         let len = header.frame_bytes() as usize;
         let write_bytes = self.files.get_mut(&batch.file).map_or(len, |file| {
@@ -390,8 +390,13 @@ impl Committer {
             padding_bytes: header.frame_bytes() - header.end_bytes(),
             zero_bytes: (write_bytes - len) as u64,
         };
-        let write =
-            Write { file: batch.file, offset, buf: batch.buf, len: write_bytes, sync: strategy };
+        let write = WriteRequest {
+            file: batch.file,
+            offset,
+            buf: batch.buf,
+            len: write_bytes,
+            sync: strategy,
+        };
         let (file, heads) = (batch.file, batch.heads);
         (BatchWrite { id, file, offset, strategy, joins, stats, heads }, write)
     }

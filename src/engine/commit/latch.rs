@@ -30,7 +30,7 @@ use std::sync::{Arc, OnceLock};
 use std::task::{Poll, Waker};
 use std::time::Instant;
 
-use crate::engine::commit::backlog::{Backlog, Position};
+use crate::engine::commit::backlog::{Backlog, BacklogMark};
 use crate::engine::commit::yield_policy::YieldPolicy;
 use crate::error::{Error, Result};
 use crate::sync::atomic::{AtomicU32, Ordering};
@@ -85,7 +85,7 @@ pub(crate) struct Latch {
     /// Indexed by stage.
     waiting: Mutex<[Waiting; 2]>,
     /// The position of its woken tasks in the backlog.
-    position: Position,
+    backlog_mark: BacklogMark,
     failure: OnceLock<Arc<Error>>,
     context: Option<Arc<LatchContext>>,
     /// The process's fork count at creation. In a forked child no thread will raise the latch, and
@@ -330,14 +330,14 @@ impl Latch {
 
     fn wake_tasks(&self, mut wakers: Wakers) {
         let Some(context) = &self.context else { return wakers.wake() };
-        context.backlog.woken(&self.position, wakers.count() as u64);
+        context.backlog.woken(&self.backlog_mark, wakers.count() as u64);
         wakers.wake();
         context.slots.give_back(wakers);
     }
 
     fn task_runs(&self) {
         if let Some(context) = &self.context {
-            context.backlog.polled(&self.position);
+            context.backlog.polled(&self.backlog_mark);
         }
     }
 

@@ -35,7 +35,7 @@ const STEP_BYTES_MAX: u64 = 256 << 10;
 
 /// The position of a batch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct BatchPlace {
+pub(crate) struct SparseEntry {
     pub(crate) first_seq: u64,
     /// The first record of its segment.
     pub(crate) segment: u64,
@@ -47,7 +47,7 @@ pub(crate) struct BatchPlace {
 #[derive(Debug)]
 pub(crate) struct SparseIndex {
     step: AtomicU64,
-    entries: Mutex<Vec<BatchPlace>>,
+    entries: Mutex<Vec<SparseEntry>>,
     details: RwLock<Details>,
 }
 
@@ -65,10 +65,10 @@ impl SparseIndex {
     }
 
     /// Adds an entry after all existing ones.
-    pub(crate) fn insert(&self, place: BatchPlace) {
+    pub(crate) fn insert(&self, entry: SparseEntry) {
         let mut entries = self.entries.lock();
-        debug_assert!(entries.last().is_none_or(|last| last.first_seq < place.first_seq));
-        entries.push(place);
+        debug_assert!(entries.last().is_none_or(|last| last.first_seq < entry.first_seq));
+        entries.push(entry);
         if entries.len() > ENTRIES_MAX {
             self.step.store(self.step() * 2, Ordering::Relaxed);
             let mut index = 0;
@@ -80,24 +80,24 @@ impl SparseIndex {
     }
 
     /// The last known batch of `segment` that starts at or before `seq`.
-    pub(crate) fn before(&self, segment: u64, seq: u64) -> Option<BatchPlace> {
+    pub(crate) fn before(&self, segment: u64, seq: u64) -> Option<SparseEntry> {
         let places = [self.entry_before(seq), self.detail_before(seq)].into_iter().flatten();
-        places.filter(|place| place.segment == segment).max_by_key(|place| place.first_seq)
+        places.filter(|entry| entry.segment == segment).max_by_key(|entry| entry.first_seq)
     }
 
-    fn entry_before(&self, seq: u64) -> Option<BatchPlace> {
+    fn entry_before(&self, seq: u64) -> Option<SparseEntry> {
         let entries = self.entries.lock();
-        let at = entries.partition_point(|place| place.first_seq <= seq).checked_sub(1)?;
+        let at = entries.partition_point(|entry| entry.first_seq <= seq).checked_sub(1)?;
         Some(entries[at])
     }
 
-    fn detail_before(&self, seq: u64) -> Option<BatchPlace> {
+    fn detail_before(&self, seq: u64) -> Option<SparseEntry> {
         let details = self.details.read();
         let &Detail { first_seq, last_seq, segment, offset, end, salt, .. } =
             details.before(seq)?;
         let (first_seq, offset) =
             if seq <= last_seq { (first_seq, offset) } else { (last_seq + 1, end) };
-        Some(BatchPlace { first_seq, segment, offset, salt })
+        Some(SparseEntry { first_seq, segment, offset, salt })
     }
 
     /// Where record `seq` is, if the details have its batch.
@@ -128,35 +128,35 @@ impl SparseIndex {
 
     /// Removes the entries of records after `seq`.
     pub(crate) fn forget_after(&self, seq: u64) {
-        self.entries.lock().retain(|place| place.first_seq <= seq);
+        self.entries.lock().retain(|entry| entry.first_seq <= seq);
         self.details.write().retain(|detail| detail.last_seq <= seq);
     }
 
     /// Removes the entries of segments before the one that starts at `first_seq`.
     pub(crate) fn forget_before(&self, first_seq: u64) {
-        self.entries.lock().retain(|place| place.segment >= first_seq);
+        self.entries.lock().retain(|entry| entry.segment >= first_seq);
         self.details.write().retain(|detail| detail.segment >= first_seq);
     }
 }
 
 /// Selects which batches of a log are indexed.
 #[derive(Debug, Default)]
-pub(crate) struct PlaceStep {
+pub(crate) struct Sampler {
     segment: u64,
     /// The lowest offset for the next entry.
     next: u64,
 }
 
-impl PlaceStep {
+impl Sampler {
     /// Indexes the batch if it is at least one step after the last entry.
-    pub(crate) fn see(&mut self, sparse_index: &SparseIndex, place: BatchPlace) {
-        if self.segment != place.segment {
+    pub(crate) fn offer(&mut self, sparse_index: &SparseIndex, entry: SparseEntry) {
+        if self.segment != entry.segment {
             // The start of a segment needs no entry.
-            *self = PlaceStep { segment: place.segment, next: sparse_index.step() };
+            *self = Sampler { segment: entry.segment, next: sparse_index.step() };
         }
-        if place.offset >= self.next {
-            self.next = place.offset + sparse_index.step();
-            sparse_index.insert(place);
+        if entry.offset >= self.next {
+            self.next = entry.offset + sparse_index.step();
+            sparse_index.insert(entry);
         }
     }
 }
@@ -165,22 +165,22 @@ impl PlaceStep {
 mod tests {
     use super::*;
 
-    fn see(sparse_index: &SparseIndex, step: &mut PlaceStep, segment: u64, batches: u64) {
+    fn offer(sparse_index: &SparseIndex, sampler: &mut Sampler, segment: u64, batches: u64) {
         for n in 0..batches {
-            let place = BatchPlace { first_seq: segment + n, segment, offset: n * 512, salt: 9 };
-            step.see(sparse_index, place);
+            let entry = SparseEntry { first_seq: segment + n, segment, offset: n * 512, salt: 9 };
+            sampler.offer(sparse_index, entry);
         }
     }
 
     #[test]
     fn a_record_is_found_from_a_batch_of_its_segment_at_most_a_step_away() {
-        let (sparse_index, mut step) = (SparseIndex::new(1 << 17, 0), PlaceStep::default());
+        let (sparse_index, mut sampler) = (SparseIndex::new(1 << 17, 0), Sampler::default());
         assert_eq!(sparse_index.step(), 1024);
-        see(&sparse_index, &mut step, 1, 256);
-        see(&sparse_index, &mut step, 257, 256);
+        offer(&sparse_index, &mut sampler, 1, 256);
+        offer(&sparse_index, &mut sampler, 257, 256);
         for seq in 1..=512 {
             let segment = if seq <= 256 { 1 } else { 257 };
-            let from = sparse_index.before(segment, seq).map_or(segment, |place| place.first_seq);
+            let from = sparse_index.before(segment, seq).map_or(segment, |entry| entry.first_seq);
             assert!(from <= seq && seq - from <= 2, "{seq}: {from}");
         }
         sparse_index.forget_after(300);
@@ -192,11 +192,11 @@ mod tests {
 
     #[test]
     fn memory_is_bounded_however_long_the_log_is() {
-        let (sparse_index, mut step) = (SparseIndex::new(128, 0), PlaceStep::default());
-        see(&sparse_index, &mut step, 1, 100_000);
+        let (sparse_index, mut sampler) = (SparseIndex::new(128, 0), Sampler::default());
+        offer(&sparse_index, &mut sampler, 1, 100_000);
         assert!(sparse_index.entries.lock().len() <= ENTRIES_MAX);
         for seq in (1..=100_000).step_by(997) {
-            let from = sparse_index.before(1, seq).map_or(1, |place| place.first_seq);
+            let from = sparse_index.before(1, seq).map_or(1, |entry| entry.first_seq);
             assert!(seq - from <= 64, "{seq}: {from}");
         }
     }

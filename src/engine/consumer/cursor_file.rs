@@ -33,7 +33,7 @@ pub(super) fn position_of(cursor: &Cursor) -> Position {
 
 /// Returns `cursor` committed now at `position`, which was valid after `cuts` cuts, and which a
 /// history with this trail contained.
-pub(super) fn moved(cursor: Cursor, position: Position, cuts: u64, trail: Trail) -> Cursor {
+pub(super) fn cursor_at(cursor: Cursor, position: Position, cuts: u64, trail: Trail) -> Cursor {
     let Position { seq, time_nanos, crc } = position;
     let committed_nanos = Clock::start().now_nanos();
     Cursor { seq: seq.get(), time_nanos, crc, cuts, trail, committed_nanos, ..cursor }

@@ -14,7 +14,7 @@
 use std::fmt;
 use std::time::Duration;
 
-use crate::engine::consumer::cursor_file::{CursorFile, moved, position_of};
+use crate::engine::consumer::cursor_file::{CursorFile, cursor_at, position_of};
 use crate::engine::consumer::options::ConsumerOptions;
 use crate::engine::consumer::registry::Consumers;
 use crate::engine::consumer::view::{Origin, View};
@@ -122,7 +122,7 @@ impl Consumers {
             if stored.is_some_and(|it| it.role == Role::Copy && it.seq <= after.seq.get()) {
                 cursor.role = Role::Copy;
             }
-            file.write(moved(cursor, after, view.state.cuts.count(), view.trail()))?;
+            file.write(cursor_at(cursor, after, view.state.cuts.count(), view.trail()))?;
             self.wait_for_truncation();
         } else {
             self.place(&mut file, Cursor { start_seq: 0, ..cursor }, TailFrom::First)?;
@@ -135,21 +135,18 @@ impl Consumers {
             cursor.start_seq = last.seq.next().get();
             file.write(cursor)?;
         }
-        let complete_at = (cursor.role == Role::Copy).then_some(Seq::NONE);
-        let (held, point, waiting_point, failure) = (None, None, None, None);
-        let (copy_first_seq, start_seq) = (Seq::NONE, Seq::new(cursor.start_seq));
         Ok(Feed {
-            copy_first_seq,
-            start_seq,
             origin,
             view,
             file,
             last,
-            held,
-            point,
-            waiting_point,
-            complete_at,
-            failure,
+            held: None,
+            point: None,
+            waiting_point: None,
+            complete_at: (cursor.role == Role::Copy).then_some(Seq::NONE),
+            copy_first_seq: Seq::NONE,
+            start_seq: Seq::new(cursor.start_seq),
+            failure: None,
         })
     }
 
@@ -304,7 +301,7 @@ impl Feed {
             let read = self.failure.take().map_or_else(|| self.read(timeout), Err);
             let state = self.view.current_state()?;
             if !self.view.is_current(&state) || matches!(read, Err(Error::Truncated { .. })) {
-                let known = moved(Cursor::default(), self.last, self.cuts(), self.view.trail());
+                let known = cursor_at(Cursor::default(), self.last, self.cuts(), self.view.trail());
                 self.view = resume(&self.origin, self.last, &History::default(), Some(known))?;
                 (self.held, self.failure) = (None, None);
                 continue;
@@ -416,7 +413,7 @@ impl Feed {
             (false, None) => Role::Unconfirmed,
         };
         let cursor = Cursor { role, start_seq: self.start_seq.get(), ..stored };
-        let cursor = moved(cursor, position, self.cuts(), self.view.trail());
+        let cursor = cursor_at(cursor, position, self.cuts(), self.view.trail());
         if seq == min && stored == (Cursor { committed_nanos: stored.committed_nanos, ..cursor }) {
             return Ok(());
         }

@@ -9,7 +9,7 @@ use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
 use crate::engine::append::helper_thread::on_helper_thread;
-use crate::engine::consumer::cursor_file::{CursorFile, moved, position_of};
+use crate::engine::consumer::cursor_file::{CursorFile, cursor_at, position_of};
 use crate::engine::consumer::view::{View, kept_seq};
 use crate::engine::read::position::Position;
 use crate::engine::read::tail::TailStopper;
@@ -196,7 +196,7 @@ impl Consumer {
             }
             Err(Error::Truncated { seq, .. }) => {
                 let position = Position::unidentified(seq.prev());
-                let returned = moved(self.committed, position, self.cuts, self.trail);
+                let returned = cursor_at(self.committed, position, self.cuts, self.trail);
                 return Err(self.view.explain(&self.name, &returned)?);
             }
             _ => {}
@@ -241,7 +241,7 @@ impl Consumer {
             return Err(Error::OutOfRange { op: "commit", seq, min, max });
         }
         let state = self.view.current_state()?;
-        let cursor = moved(self.committed, position, self.cuts, self.trail);
+        let cursor = cursor_at(self.committed, position, self.cuts, self.trail);
         if kept_seq(&cursor, &state) < seq {
             // The record may have been read before those cuts. If it is in the log, it was read
             // after them, and so were all later records.

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use crate::engine::Log;
-use crate::engine::consumer::cursor_file::{CursorDir, CursorFile, moved, position_of};
+use crate::engine::consumer::cursor_file::{CursorDir, CursorFile, cursor_at, position_of};
 use crate::engine::consumer::handle::Consumer;
 use crate::engine::consumer::hold::{self, DirLock, Intent, Released};
 use crate::engine::consumer::options::{ConsumerOptions, UNLIMITED};
@@ -245,7 +245,7 @@ impl Consumers {
             if let Some(log) = self.0.log.as_ref().filter(|log| position.seq > log.durable_seq()) {
                 log.flush()?;
             }
-            file.write(moved(cursor, position, view.state.cuts.count(), view.trail()))?;
+            file.write(cursor_at(cursor, position, view.state.cuts.count(), view.trail()))?;
             self.wait_for_truncation();
             let state = view.current_state()?;
             if view.is_current(&state) && state.first_seq <= view.tail.next_seq().get() {
@@ -274,7 +274,7 @@ impl Consumers {
     fn tail_after(&self, position: Position) -> Result<Tail> {
         let trail = Trail::of(&self.history()?.links_of_record(position.seq, position.time_nanos));
         // No cut has a higher count, so a record that was freed counts as equal.
-        Ok(self.resume(None, &moved(Cursor::default(), position, u64::MAX, trail))?.tail)
+        Ok(self.resume(None, &cursor_at(Cursor::default(), position, u64::MAX, trail))?.tail)
     }
 
     /// Which of `oldest`, the first segments of the log, no consumer needs.

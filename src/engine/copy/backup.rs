@@ -442,8 +442,8 @@ impl Copier<'_> {
             history.begin(new_epoch(EpochReason::Backup, last_seq, None)?, state.log_id);
             hand_over(self.copy, state, &history)?;
         }
-        let expected = (first_seq.get(), last_seq.get(), records);
-        let back = complete(self.copy, shard, state.as_ref(), expected)?;
+        let seqs = first_seq.get()..=last_seq.get();
+        let back = complete(self.copy, shard, state.as_ref(), seqs, records)?;
         let (segments, bytes) = (back.segments, back.bytes);
         let elapsed = Duration::ZERO;
         let losses = report.losses.clone();

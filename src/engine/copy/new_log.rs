@@ -7,6 +7,7 @@
 
 use std::fs;
 use std::io;
+use std::ops::RangeInclusive;
 use std::path::{Path, PathBuf};
 
 use crate::engine::dir::partial_dir::PartialDir;
@@ -80,7 +81,8 @@ pub(crate) fn complete(
     storage: &dyn Storage,
     shard: ShardId,
     state: Option<&State>,
-    (first_seq, last_seq, records): (u64, u64, u64),
+    seqs: RangeInclusive<u64>,
+    records: u64,
 ) -> Result<Recovery> {
     if let Some(state) = state {
         let file = storage.open(&state_name(shard), Access::Create)?;
@@ -100,11 +102,12 @@ pub(crate) fn complete(
     if let Some(damage) = back.corruption {
         return Err(failed(damage.to_string()));
     }
-    let found = (back.first_seq.get(), back.last_seq.get(), back.records);
-    if found != (first_seq, last_seq, records) {
+    if (back.first_seq.get()..=back.last_seq.get()) != seqs || back.records != records {
+        let (first, last) = seqs.into_inner();
         return Err(failed(format!(
-            "it has records {} to {}, and should have {first_seq} to {last_seq}",
-            found.0, found.1
+            "it has records {} to {}, and should have {first} to {last}",
+            back.first_seq.get(),
+            back.last_seq.get()
         )));
     }
     Ok(back)

@@ -274,8 +274,8 @@ impl Rebuild {
             hand_over(&*self.storage, &mut self.state, &history)?;
         }
         let (shard, records) = (ShardId(self.state.shard), self.next_seq - first_seq);
-        let expected = (first_seq, last_seq, records);
-        let back = complete(&*self.storage, shard, Some(&self.state), expected)?;
+        let back =
+            complete(&*self.storage, shard, Some(&self.state), first_seq..=last_seq, records)?;
         if let Some(dir) = self.dir.take() {
             dir.finish()?;
         }

@@ -3,7 +3,7 @@
 use std::time::Instant;
 
 use crate::engine::commit::committer::Committer;
-use crate::engine::commit::committer::in_flight::{InFlightOp, Write, WriteEnd};
+use crate::engine::commit::committer::in_flight::{InFlightOp, WriteEnd, WriteRequest};
 use crate::engine::commit::committer::replacement::is_deleted;
 use crate::engine::commit::policy::{RingState, Taker};
 use crate::engine::commit::queue::{Next, WriteQueue};
@@ -153,7 +153,13 @@ impl Committer {
             }
             InFlightOp::Replace => self.replacement_step_done(result, io),
             InFlightOp::Rewrite { file, offset, len } => {
-                self.retained.extend(buf.map(|buf| Write { file, offset, buf, len, sync: None }));
+                self.retained.extend(buf.map(|buf| WriteRequest {
+                    file,
+                    offset,
+                    buf,
+                    len,
+                    sync: None,
+                }));
                 result.unwrap_or_else(|error| self.fail(error));
             }
             pending => self.op_completed(shared, pending, result),

@@ -44,12 +44,12 @@ pub(super) enum InFlightOp {
 pub(super) struct Replacement {
     pub(super) file: FileId,
     pub(super) first_seq: u64,
-    pub(super) next: Step,
+    pub(super) next: ReplacementStep,
 }
 
 /// The steps of a [`Replacement`], in order.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Step {
+pub(super) enum ReplacementStep {
     Close,
     Prepare,
     Rewrite,
@@ -72,14 +72,20 @@ pub(super) struct BatchWrite {
     pub(super) heads: Vec<u8>,
 }
 
+/// The numbers of installed segments and of prepared spares.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct FileCounts {
+    pub(super) installed: u64,
+    pub(super) prepared: u64,
+}
+
 /// The measurements of a batch at submission.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct BatchStats {
     pub(super) first_seq: u64,
     pub(super) time_nanos: u64,
     pub(super) queued: Duration,
-    /// The numbers of installed segments and of prepared spares at that time.
-    pub(super) files_before: (u64, u64),
+    pub(super) files_before: FileCounts,
     pub(super) records: u64,
     pub(super) appends: u32,
     pub(super) waiters: u32,
@@ -92,7 +98,7 @@ pub(super) struct BatchStats {
 }
 
 #[derive(Debug)]
-pub(super) struct Write {
+pub(super) struct WriteRequest {
     pub(super) file: FileId,
     pub(super) offset: u64,
     pub(super) buf: AlignedBuf,
@@ -100,8 +106,8 @@ pub(super) struct Write {
     pub(super) sync: Option<Strategy>,
 }
 
-impl From<Write> for Op {
-    fn from(Write { file, offset, buf, len, sync }: Write) -> Op {
+impl From<WriteRequest> for Op {
+    fn from(WriteRequest { file, offset, buf, len, sync }: WriteRequest) -> Op {
         Op::Write { file, offset, buf, len, sync }
     }
 }

@@ -17,7 +17,7 @@ pub(crate) struct Round {
 }
 
 /// The result of an appender's attempt to lead.
-pub(crate) enum Attempt {
+pub(crate) enum InlineCommit {
     Done(Round),
     /// Another thread took the batch.
     Taken,

@@ -18,7 +18,7 @@ use std::io::ErrorKind;
 use crate::buf::{AlignedBuf, BUF_ALIGN};
 use crate::engine::commit::committer::Committer;
 use crate::engine::commit::committer::in_flight::{
-    BatchWrite, InFlightOp, Replacement, Step, Write,
+    BatchWrite, InFlightOp, Replacement, ReplacementStep, WriteRequest,
 };
 use crate::engine::commit::shared_state::SharedState;
 use crate::engine::metrics::trace::Event;
@@ -55,20 +55,21 @@ impl Committer {
             shared.queue().pool.exchange(buf, &copy);
             buf = copy;
         }
-        self.retained.push(Write { file, offset, buf, len, sync: None });
+        self.retained.push(WriteRequest { file, offset, buf, len, sync: None });
         None
     }
 
     /// Takes the retained batches that will not be rewritten: their segment is installed, or the
     /// log has failed.
-    pub(super) fn take_released(&mut self) -> Vec<Write> {
-        let is_released =
-            |write: &mut Write| self.failure.is_some() || self.pipeline.is_installed(write.file);
+    pub(super) fn take_released(&mut self) -> Vec<WriteRequest> {
+        let is_released = |write: &mut WriteRequest| {
+            self.failure.is_some() || self.pipeline.is_installed(write.file)
+        };
         self.retained.extract_if(.., is_released).collect()
     }
 
     pub(super) fn begin_replacement(&mut self, file: FileId, first_seq: u64) {
-        self.replacement = Some(Replacement { file, first_seq, next: Step::Close });
+        self.replacement = Some(Replacement { file, first_seq, next: ReplacementStep::Close });
         self.notifications.trace(|| Event::SpareDeleted);
     }
 
@@ -81,30 +82,30 @@ impl Committer {
         let Some(segment) = self.files.get_mut(&file) else { return };
         let name = spare_name(self.config.shard, file);
         let next = match next {
-            Step::Close => {
+            ReplacementStep::Close => {
                 segment.commits = None;
                 self.submit(InFlightOp::Replace, FileOp::Discard { file, name });
-                Some(Step::Prepare)
+                Some(ReplacementStep::Prepare)
             }
-            Step::Prepare => {
+            ReplacementStep::Prepare => {
                 let (bytes, blocks) = (segment.bytes, segment.blocks);
                 let prepare = FileOp::Prepare { file, name, reuse: None, bytes, blocks };
                 self.submit(InFlightOp::Replace, prepare);
-                Some(Step::Rewrite)
+                Some(ReplacementStep::Rewrite)
             }
-            Step::Rewrite => {
+            ReplacementStep::Rewrite => {
                 let writes: Vec<_> = self.retained.extract_if(.., |it| it.file == file).collect();
                 for write in writes {
-                    let Write { offset, len, .. } = write;
+                    let WriteRequest { offset, len, .. } = write;
                     self.submit(InFlightOp::Rewrite { file, offset, len }, write);
                 }
-                Some(Step::Sync)
+                Some(ReplacementStep::Sync)
             }
-            Step::Sync => {
+            ReplacementStep::Sync => {
                 self.submit(InFlightOp::Replace, Op::Sync { file });
-                Some(Step::Install)
+                Some(ReplacementStep::Install)
             }
-            Step::Install => {
+            ReplacementStep::Install => {
                 self.install(file, first_seq, name, segment_filename(self.config.shard, first_seq));
                 None
             }
@@ -115,14 +116,14 @@ impl Committer {
     /// Handles the completion of the close, the prepare or the sync.
     pub(super) fn replacement_step_done(&mut self, result: Result<()>, io: &impl IoQueue) {
         let Some(replacement) = &mut self.replacement else { return };
-        let was_prepare = replacement.next == Step::Rewrite;
+        let was_prepare = replacement.next == ReplacementStep::Rewrite;
         match (result, self.files.get_mut(&replacement.file)) {
             (Ok(()), Some(segment)) if was_prepare => {
                 segment.commits = io.commit_file(replacement.file);
             }
             (Ok(()), _) => {}
             (Err(error), _) if was_prepare && is_deleted(&error) => {
-                replacement.next = Step::Prepare;
+                replacement.next = ReplacementStep::Prepare;
             }
             (Err(error), _) => self.fail(error),
         }

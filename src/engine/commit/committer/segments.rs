@@ -67,7 +67,7 @@ impl Committer {
                 let info = SegmentInfo { first_seq, last_seq, bytes: 0, payload_bytes, name, cuts };
                 shared.segments().push(info);
                 shared.metrics().rotations += 1;
-                self.files_made.0 += 1;
+                self.files_made.installed += 1;
                 self.notifications.trace(|| Event::Rotated { first_seq: first_seq.get() });
                 self.pipeline.installed(file);
             }

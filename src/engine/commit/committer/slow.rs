@@ -41,7 +41,7 @@ impl Committer {
         }
         let is_running =
             |of: fn(&InFlightOp) -> bool| self.ops.iter().any(|(_, pending)| of(pending));
-        let (begun, prepared) = self.files_made;
+        let (before, after) = (stats.files_before, self.files_made);
         let names = |pending: &InFlightOp| {
             matches!(pending, InFlightOp::Install { .. } | InFlightOp::Seal { .. })
         };
@@ -54,8 +54,8 @@ impl Committer {
             committed: took,
             synced_in,
             strategy,
-            beside_rotation: begun > stats.files_before.0 || is_running(names),
-            beside_spare: prepared > stats.files_before.1
+            beside_rotation: after.installed > before.installed || is_running(names),
+            beside_spare: after.prepared > before.prepared
                 || is_running(|pending| matches!(pending, InFlightOp::Prepare { .. })),
             is_trial: false,
         };

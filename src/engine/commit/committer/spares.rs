@@ -75,7 +75,7 @@ impl Committer {
         let recycled = reuse.is_some();
         // An emergency segment must own its disk space, whatever `blocks` is configured.
         let is_normal = !shared.queue().prepares_emergency_segment();
-        let blocks = match (self.config.blocks, self.files_made.0) {
+        let blocks = match (self.config.blocks, self.files_made.installed) {
             (Blocks::AsTheyCome, _) if is_normal => Blocks::AsTheyCome,
             (_, 0) if is_normal && !self.config.copies_on_write => Blocks::Written,
             (Blocks::Written, 1) => Blocks::Written,
@@ -112,7 +112,7 @@ impl Committer {
                 metrics.spares_recycled += u64::from(recycled);
                 metrics.spares_reserved += u64::from(reserved);
                 drop(metrics);
-                self.files_made.1 += 1;
+                self.files_made.prepared += 1;
                 if self.stopping {
                     return self.discard(file);
                 }
