@@ -173,7 +173,7 @@ mod mark {
 }
 
 /// Runs a future on this thread.
-#[cfg(test)]
+#[cold]
 pub(crate) fn block_on<T>(future: impl Future<Output = T>) -> T {
     let waker = waker_of(crate::sync::thread::current());
     let mut future = std::pin::pin!(future);

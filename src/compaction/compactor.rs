@@ -4,9 +4,7 @@
 //! limit, and after it was refused for lack of disk space. In both it holds no lock and no place in
 //! the engine's queue, so the compactor never waits for it.
 
-use std::pin::pin;
 use std::sync::Arc;
-use std::task::{Context, Poll};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
@@ -15,8 +13,7 @@ use crossbeam_channel::{Receiver, RecvTimeoutError, Sender, TrySendError, bounde
 use crate::compaction::scheduler::{Compact, Failure, LogVersion, Scheduler};
 use crate::compaction::throttle::Throttle;
 use crate::sync::plain::Mutex;
-use crate::sync::thread;
-use crate::wakers::{may_block, waker_of};
+use crate::wakers::{block_on, may_block};
 use crate::{Error, Log, Result};
 
 /// The most compactor rounds that one refused write waits for. Other writers can keep compaction
@@ -288,17 +285,6 @@ fn run(store: &impl Compact, woken: &Receiver<()>, scheduler: &mut Scheduler) {
             scheduler.detect_pause(store);
         }
         deferred_until = scheduler.round(store);
-    }
-}
-
-#[cold]
-fn block_on<T>(future: impl Future<Output = T>) -> T {
-    let (waker, mut future) = (waker_of(thread::current()), pin!(future));
-    loop {
-        if let Poll::Ready(done) = future.as_mut().poll(&mut Context::from_waker(&waker)) {
-            return done;
-        }
-        thread::park();
     }
 }
 

@@ -5,6 +5,8 @@ use crate::{Log, Slot};
 /// The maximum size of a group. Writers of the same keys or streams wait while it is queued.
 pub(crate) const GROUP_BYTES: u64 = 256 << 10;
 const GROUP_RECORDS: usize = 4096;
+/// The most bytes of copies in flight.
+pub(crate) const COPIES_BYTES: u64 = 4 << 20;
 
 /// The remaining capacity of the group that is being collected.
 #[derive(Debug, Default)]

@@ -18,7 +18,7 @@ mod space;
 mod throttle;
 
 pub(crate) use compactor::{Compactor, Mode, is_disk_full};
-pub(crate) use group::{GROUP_BYTES, GroupCapacity};
+pub(crate) use group::{COPIES_BYTES, GROUP_BYTES, GroupCapacity};
 pub(crate) use retired::{Pin, Retired};
 pub(crate) use scheduler::Compact;
 pub(crate) use space::{Pressure, Space};

@@ -31,7 +31,7 @@ mod damage;
 use std::ops::AddAssign;
 use std::sync::atomic::Ordering;
 
-use crate::compaction::{Compact, GroupCapacity, Pressure, Space};
+use crate::compaction::{COPIES_BYTES, Compact, GroupCapacity, Pressure, Space};
 use crate::kv::compact::damage::Damaged;
 use crate::kv::copy::CopyStats;
 use crate::kv::index::{KeyHash, Newest};
@@ -43,9 +43,6 @@ use crate::wakers::may_block;
 use crate::{
     Attempted, Batch, Commit, Durability, Error, Payload, Result, Segment, Seq, Slot, Truncated,
 };
-
-/// The most bytes of copies in flight.
-const COPIES_BYTES: u64 = 4 << 20;
 
 /// The result of [`DataWal::compact`](crate::kv::DataWal::compact).
 ///
@@ -76,9 +73,8 @@ pub struct Compacted {
 
 impl From<Truncated> for Compacted {
     fn from(freed: Truncated) -> Compacted {
-        let (copied, freed_segments, freed_bytes) =
-            (CopyStats::default(), freed.segments, freed.bytes);
-        Compacted { copied, freed_segments, freed_bytes }
+        let copied = CopyStats::default();
+        Compacted { copied, freed_segments: freed.segments, freed_bytes: freed.bytes }
     }
 }
 
@@ -92,13 +88,6 @@ impl AddAssign for Compacted {
     }
 }
 
-/// Candidates for the next batch of copies.
-#[derive(Default)]
-struct Group {
-    records: Vec<(KeyHash, Slot, Vec<u8>)>,
-    capacity: GroupCapacity,
-}
-
 /// Totals of the records that were read.
 #[derive(Default)]
 struct SegmentScan {
@@ -108,9 +97,11 @@ struct SegmentScan {
     is_partial: bool,
 }
 
-/// Copies in flight.
+/// The candidates for the next batch of copies, and the copies in flight.
 #[derive(Default)]
 struct Copies {
+    group: Vec<(KeyHash, Slot, Vec<u8>)>,
+    capacity: GroupCapacity,
     /// The key, the original's sequence number, and the copy's slot.
     moves: Vec<(KeyHash, u64, Slot)>,
     bytes: u64,
@@ -168,18 +159,18 @@ impl Store {
     /// Compacts some segments with one sync, and returns how many. A segment with damage is
     /// compacted alone, so that it cannot keep the segments before it.
     fn compact_run(&self, run: &[Segment], done: &mut Compacted) -> Result<usize> {
-        let (mut group, mut copies) = (Group::default(), Copies::default());
+        let mut copies = Copies::default();
         let (mut total, mut count) = (SegmentScan::default(), 0);
         let mut damaged = Damaged::new();
         for segment in run {
             let last_seq = segment.last_seq.unwrap_or_default();
             let mut scan = SegmentScan::default();
-            match self.copy_in_order(segment, last_seq, &mut scan, &mut group, &mut copies) {
+            match self.copy_in_order(segment, last_seq, &mut scan, &mut copies) {
                 Err(Error::Corrupt(_)) if count > 0 => break,
                 Err(Error::Corrupt(_)) => {
-                    self.copy(&mut group, &mut copies)?;
+                    self.copy(&mut copies)?;
                     self.relocate(&mut copies)?;
-                    damaged = self.copy_by_slot(segment, &mut group, &mut copies)?;
+                    damaged = self.copy_by_slot(segment, &mut copies)?;
                     let first_seq = segment.first_seq.max(self.log.first_seq());
                     let records = last_seq.next().get().saturating_sub(first_seq.get());
                     (total, count) = (SegmentScan { records, is_partial: true, ..scan }, 1);
@@ -191,7 +182,7 @@ impl Store {
             total.bytes += scan.bytes;
             count += 1;
         }
-        self.copy(&mut group, &mut copies)?;
+        self.copy(&mut copies)?;
         self.relocate(&mut copies)?;
         self.log.flush()?;
         self.wait_for_writers();
@@ -215,7 +206,6 @@ impl Store {
         segment: &Segment,
         last_seq: Seq,
         scan: &mut SegmentScan,
-        group: &mut Group,
         copies: &mut Copies,
     ) -> Result<()> {
         let first_seq = segment.first_seq.max(self.log.first_seq());
@@ -234,19 +224,14 @@ impl Store {
                 // A superseded record never becomes live again, so no shard lock is needed.
                 continue;
             }
-            self.gather(hash, slot, record.into_data(), group, copies)?;
+            self.gather(hash, slot, record.into_data(), copies)?;
         }
         Ok(())
     }
 
     /// Copies the live records of a damaged segment by position, which skips any damage between
     /// them. Returns the live records that are damaged themselves.
-    fn copy_by_slot(
-        &self,
-        segment: &Segment,
-        group: &mut Group,
-        copies: &mut Copies,
-    ) -> Result<Damaged> {
+    fn copy_by_slot(&self, segment: &Segment, copies: &mut Copies) -> Result<Damaged> {
         let (mut slots, mut unsure, mut damaged) = (Vec::new(), Vec::new(), Damaged::new());
         self.index.for_each_slot(|slot| {
             if slot.place().segment() == segment.first_seq {
@@ -269,7 +254,7 @@ impl Store {
             let hash = self.index.hash(parsed.key);
             match self.index.get(hash) {
                 Some(found) if found == slot => {
-                    self.gather(hash, slot, record.into_data(), group, copies)?;
+                    self.gather(hash, slot, record.into_data(), copies)?;
                 }
                 // Either superseded since the scan, or the wrong record. Checked after the loop.
                 _ => unsure.push(slot),
@@ -295,20 +280,13 @@ impl Store {
     }
 
     /// Adds a record to the group. Copies the group first if it is full.
-    fn gather(
-        &self,
-        hash: KeyHash,
-        slot: Slot,
-        data: Vec<u8>,
-        group: &mut Group,
-        copies: &mut Copies,
-    ) -> Result<()> {
-        if !group.capacity.take(&slot) {
-            self.copy(group, copies)?;
-            group.capacity = GroupCapacity::after(&slot, &self.log);
+    fn gather(&self, hash: KeyHash, slot: Slot, data: Vec<u8>, copies: &mut Copies) -> Result<()> {
+        if !copies.capacity.take(&slot) {
+            self.copy(copies)?;
+            copies.capacity = GroupCapacity::after(&slot, &self.log);
         }
         // Owned bytes: a shared window would keep many dead records in memory for a few live ones.
-        group.records.push((hash, slot, data));
+        copies.group.push((hash, slot, data));
         Ok(())
     }
 
@@ -318,8 +296,9 @@ impl Store {
     }
 
     /// Step 1, for one group.
-    fn copy(&self, group: &mut Group, copies: &mut Copies) -> Result<()> {
-        let mut records = std::mem::take(group).records;
+    fn copy(&self, copies: &mut Copies) -> Result<()> {
+        let mut records = std::mem::take(&mut copies.group);
+        copies.capacity = GroupCapacity::default();
         let mut admission = self.log.at(Durability::Written).admission();
         let commit = loop {
             let mut batch = Batch::new();

@@ -24,7 +24,7 @@ use std::ops::RangeInclusive;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use crate::compaction::{Compact, GroupCapacity, Pressure, Space};
+use crate::compaction::{COPIES_BYTES, Compact, GroupCapacity, Pressure, Space};
 use crate::streams::damaged::DamagedEntry;
 use crate::streams::shared::{Shared, StreamCell};
 use crate::streams::state::LiveStep;
@@ -35,8 +35,6 @@ use crate::{
     Slot, Truncated,
 };
 
-/// The most bytes of copies in flight.
-const COPIES_BYTES: u64 = 4 << 20;
 /// The most live records that one scan of the streams collects, unless a single segment has more.
 const SCAN_RECORDS: u64 = 1 << 18;
 /// The most records that a scan visits before it releases the lock of their stream.

@@ -10,11 +10,11 @@ use crate::kv::record;
 use crate::{Durability, RecordRef};
 
 /// The record of a key, as compaction reads it before it locks the shard.
-fn group_of(store: &Store, key: &str) -> Group {
+fn group_of(store: &Store, key: &str) -> Copies {
     let hash = store.index.hash(key.as_bytes());
     let slot = store.index.get(hash).unwrap();
     let data = store.log.read(slot.place()).unwrap().into_data();
-    Group { capacity: GroupCapacity::default(), records: vec![(hash, slot, data)] }
+    Copies { group: vec![(hash, slot, data)], ..Copies::default() }
 }
 
 fn place_of(store: &Store, key: &str) -> Option<RecordRef> {
@@ -28,15 +28,14 @@ fn a_record_that_is_superseded_after_the_first_check_is_not_copied() {
     let store = wal.store();
     for is_put in [true, false] {
         wal.put("k", "old").unwrap();
-        let mut group = group_of(store, "k");
+        let mut copies = group_of(store, "k");
         if is_put {
             wal.put("k", "new").unwrap();
         } else {
             wal.delete("k").unwrap();
         }
         let (place, last) = (place_of(store, "k"), store.log.appended_seq());
-        let mut copies = Copies::default();
-        store.copy(&mut group, &mut copies).unwrap();
+        store.copy(&mut copies).unwrap();
         store.relocate(&mut copies).unwrap();
         assert_eq!((copies.done.records, store.log.appended_seq()), (0, last));
         assert_eq!(place_of(store, "k"), place);
@@ -49,7 +48,7 @@ fn a_record_of_a_key_with_a_pending_write_is_not_copied() {
     let wal = store(dir.path());
     let store = wal.store();
     wal.put("k", "old").unwrap();
-    let mut group = group_of(store, "k");
+    let mut copies = group_of(store, "k");
     let hash = store.index.hash(b"k");
     let bytes = record::encode(b"k", Some(b"new")).unwrap();
     let shard = store.index.lock_shards([hash]);
@@ -57,8 +56,7 @@ fn a_record_of_a_key_with_a_pending_write_is_not_copied() {
     let slot = store.log.slot_of(commit.record_ref()).unwrap();
     let pending = shard.begin(&*store.index, vec![IndexEntry { hash, slot, is_put: true }]);
 
-    let mut copies = Copies::default();
-    store.copy(&mut group, &mut copies).unwrap();
+    store.copy(&mut copies).unwrap();
     assert_eq!(copies.done.records, 0);
     commit.wait().unwrap();
     pending.publish();
@@ -71,8 +69,8 @@ fn a_copy_does_not_replace_a_put_that_came_before_it_was_written() {
     let wal = store(dir.path());
     let store = wal.store();
     wal.put("k", "old").unwrap();
-    let mut copies = Copies::default();
-    store.copy(&mut group_of(store, "k"), &mut copies).unwrap();
+    let mut copies = group_of(store, "k");
+    store.copy(&mut copies).unwrap();
     assert_eq!(copies.done.records, 1);
     wal.put("k", "new").unwrap();
     store.relocate(&mut copies).unwrap();

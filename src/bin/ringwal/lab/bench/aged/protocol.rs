@@ -9,11 +9,13 @@
 //! | `reopen` | records, bytes of files, segments; seconds to open, of recovery, to the first and \
 //! to the last record |
 //!
-//! An answer begins with `ok`. A failure is `failed CODE EVIDENCE MESSAGE` and ends the process. An
-//! unavailable figure is `-`.
+//! An answer begins with `ok`. A failure is `failed CODE EVIDENCE MESSAGE` and ends the process. The
+//! figures of an answer are a JSON array, with `null` for one that is unavailable.
 
 use std::fmt;
 use std::str::FromStr;
+
+use serde_json::json;
 
 use crate::output::exit::Failure;
 
@@ -48,15 +50,16 @@ impl FromStr for Request {
 
     fn from_str(line: &str) -> Result<Request, Failure> {
         let words: Vec<&str> = line.split_whitespace().collect();
-        let found = match words[..] {
-            ["begin", run, size] => run.parse().ok().zip(size.parse().ok()),
-            ["append", records] => return number(line, records).map(Request::Append),
-            ["usage"] => return Ok(Request::Usage),
-            ["keep", records] => return number(line, records).map(Request::Keep),
-            ["reopen"] => return Ok(Request::Reopen),
-            _ => None,
-        };
-        found.map(|(run, size)| Request::Begin { run, size }).ok_or_else(|| unexpected(line))
+        match words[..] {
+            ["begin", run, size] => {
+                Ok(Request::Begin { run: number(line, run)?, size: number(line, size)? })
+            }
+            ["append", records] => number(line, records).map(Request::Append),
+            ["usage"] => Ok(Request::Usage),
+            ["keep", records] => number(line, records).map(Request::Keep),
+            ["reopen"] => Ok(Request::Reopen),
+            _ => Err(unexpected(line)),
+        }
     }
 }
 
@@ -96,79 +99,29 @@ pub(crate) struct Opened {
     pub(crate) last: f64,
 }
 
-impl fmt::Display for Appended {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{} {} {}", self.records, self.seconds, Known(self.cpu_seconds))
-    }
-}
-
-impl FromStr for Appended {
-    type Err = Failure;
-
-    fn from_str(line: &str) -> Result<Appended, Failure> {
-        let [records, seconds, cpu] = words(line)?;
-        let cpu_seconds = known(line, cpu)?;
-        let (records, seconds) = (number(line, records)?, number(line, seconds)?);
-        Ok(Appended { records, seconds, cpu_seconds })
-    }
-}
-
-impl fmt::Display for Usage {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let (resident, descriptors) = (Known(self.resident_kib), Known(self.descriptors));
-        write!(f, "{resident} {descriptors} {} {}", self.files, self.strategy)
-    }
-}
-
-impl FromStr for Usage {
-    type Err = Failure;
-
-    fn from_str(line: &str) -> Result<Usage, Failure> {
-        let [resident, descriptors, files, strategy] = words(line)?;
-        Ok(Usage {
-            resident_kib: known(line, resident)?,
-            descriptors: known(line, descriptors)?,
-            files: number(line, files)?,
-            strategy: strategy.to_owned(),
-        })
-    }
-}
-
-impl fmt::Display for Opened {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Opened { records, file_bytes, segments, opened, recovered, first, last } = self;
-        write!(f, "{records} {file_bytes} {segments} {opened} {recovered} {first} {last}")
-    }
-}
-
-impl FromStr for Opened {
-    type Err = Failure;
-
-    fn from_str(line: &str) -> Result<Opened, Failure> {
-        let [records, file_bytes, segments, opened, recovered, first, last] = words(line)?;
-        Ok(Opened {
-            records: number(line, records)?,
-            file_bytes: number(line, file_bytes)?,
-            segments: number(line, segments)?,
-            opened: number(line, opened)?,
-            recovered: number(line, recovered)?,
-            first: number(line, first)?,
-            last: number(line, last)?,
-        })
-    }
-}
-
-/// A figure, or a dash if it is unavailable.
-struct Known<T>(Option<T>);
-
-impl<T: fmt::Display> fmt::Display for Known<T> {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match &self.0 {
-            Some(figure) => figure.fmt(f),
-            None => f.write_str("-"),
+/// Implements `Display` and `FromStr` for an answer, as a JSON array of these fields.
+macro_rules! figures {
+    ($name:ident: $($field:ident),+) => {
+        impl fmt::Display for $name {
+            fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+                write!(f, "{}", json!([$(self.$field),+]))
+            }
         }
-    }
+
+        impl FromStr for $name {
+            type Err = Failure;
+
+            fn from_str(line: &str) -> Result<$name, Failure> {
+                let ($($field),+) = serde_json::from_str(line).map_err(|_| unexpected(line))?;
+                Ok($name { $($field),+ })
+            }
+        }
+    };
 }
+
+figures!(Appended: records, seconds, cpu_seconds);
+figures!(Usage: resident_kib, descriptors, files, strategy);
+figures!(Opened: records, file_bytes, segments, opened, recovered, first, last);
 
 /// Encodes an answer as one line.
 pub(crate) fn answer(result: Result<String, &Failure>) -> String {
@@ -198,17 +151,8 @@ pub(crate) fn answered(line: &str) -> Result<&str, Failure> {
     }
 }
 
-fn words<const N: usize>(line: &str) -> Result<[&str; N], Failure> {
-    let words: Vec<&str> = line.split_whitespace().collect();
-    words.try_into().map_err(|_| unexpected(line))
-}
-
 fn number<T: FromStr>(line: &str, word: &str) -> Result<T, Failure> {
     word.parse().map_err(|_| unexpected(line))
-}
-
-fn known<T: FromStr>(line: &str, word: &str) -> Result<Option<T>, Failure> {
-    if word == "-" { Ok(None) } else { number(line, word).map(Some) }
 }
 
 fn unexpected(line: &str) -> Failure {
@@ -269,6 +213,6 @@ pub(crate) mod tests {
         for line in ["", "failed", "failed 1 maybe x", "fine"] {
             assert!(matches!(answered(line), Err(Failure::Invariant(_))), "{line}");
         }
-        assert!("1 2".parse::<Opened>().is_err() && "1 x -".parse::<Appended>().is_err());
+        assert!("[1,2]".parse::<Opened>().is_err() && "[1,true,null]".parse::<Appended>().is_err());
     }
 }
