@@ -60,6 +60,8 @@ pub use uring::UringQueue;
 mod backend;
 mod file_worker;
 #[cfg(test)]
+pub(crate) mod hooked;
+#[cfg(test)]
 pub(crate) mod mem;
 mod op;
 mod portable;

@@ -58,16 +58,7 @@ fn push(queue: &mut WriteQueue, bytes: usize) -> Result<Placed, Blocked> {
 
 fn arrive(queue: &mut WriteQueue, records: u32, bytes: usize, now: Instant) -> Role {
     let heads = &vec![7; records as usize * RECORD_HEAD_SIZE];
-    let arrival = Arrival {
-        records,
-        heads,
-        bytes,
-        sync: true,
-        waits: true,
-        waiter_id: None,
-        purpose: Purpose::Keep,
-        permit_bytes: None,
-    };
+    let arrival = Arrival { records, heads, waits: true, ..of_a_task(bytes) };
     queue.push(arrival, || now, |_| ()).unwrap().role
 }
 
@@ -94,16 +85,7 @@ fn give_back(queue: &mut WriteQueue, batch: QueuedBatch) {
 /// [`push`] by an appender on the wait list.
 fn push_as_waiter(queue: &mut WriteQueue, bytes: usize, waiter_id: u64) -> Result<Placed, Blocked> {
     let waiter_id = Some(waiter_id);
-    let arrival = Arrival {
-        records: 1,
-        heads: &[7; 8],
-        bytes,
-        sync: true,
-        waits: true,
-        waiter_id,
-        purpose: Purpose::Keep,
-        permit_bytes: None,
-    };
+    let arrival = Arrival { waits: true, waiter_id, ..of_a_task(bytes) };
     queue.push(arrival, Instant::now, |place| place.fill(7))
 }
 
@@ -195,16 +177,7 @@ fn a_batch_keeps_the_heads_of_its_records_and_none_of_an_earlier_one() {
     assert_eq!(batch.heads, [7; 3 * RECORD_HEAD_SIZE]);
     let (memory, heads) = (batch.heads.as_ptr(), [1, 2, 3, 4, 5, 6, 7, 8]);
     give_back(&mut queue, *batch);
-    let arrival = Arrival {
-        records: 1,
-        heads: &heads,
-        bytes: 8,
-        sync: true,
-        waits: false,
-        waiter_id: None,
-        purpose: Purpose::Keep,
-        permit_bytes: None,
-    };
+    let arrival = Arrival { heads: &heads, ..of_a_task(8) };
     queue.push(arrival, Instant::now, |_| ()).unwrap();
     let batch = take(&mut queue).unwrap();
     assert_eq!((&batch.heads[..], batch.heads.as_ptr()), (&heads[..], memory));
@@ -371,19 +344,7 @@ fn the_first_appender_sets_the_deadline_and_the_last_one_leads() {
 #[test]
 fn an_appender_that_does_not_wait_wakes_the_ring_thread_unless_it_has_a_timer() {
     let (mut queue, now) = inline_queue();
-    let leave = |queue: &mut WriteQueue| {
-        let arrival = Arrival {
-            records: 1,
-            heads: &[7; 8],
-            bytes: 8,
-            sync: true,
-            waits: false,
-            waiter_id: None,
-            purpose: Purpose::Keep,
-            permit_bytes: None,
-        };
-        queue.push(arrival, || now, |_| ()).unwrap().role
-    };
+    let leave = |queue: &mut WriteQueue| queue.push(of_a_task(8), || now, |_| ()).unwrap().role;
     queue.policy.ring = RingState::Asleep;
     assert_eq!(leave(&mut queue), Role::WakeRing);
     assert_eq!(leave(&mut queue), Role::Follow, "it was woken");
@@ -399,17 +360,7 @@ fn an_appender_that_does_not_wait_wakes_the_ring_thread_unless_it_has_a_timer() 
 fn a_submit_reads_no_clock_while_the_ring_thread_has_a_timer() {
     let (mut queue, now) = inline_queue();
     let leave = |queue: &mut WriteQueue, now: &dyn Fn() -> Instant| {
-        let arrival = Arrival {
-            records: 1,
-            heads: &[7; 8],
-            bytes: 8,
-            sync: true,
-            waits: false,
-            waiter_id: None,
-            purpose: Purpose::Keep,
-            permit_bytes: None,
-        };
-        queue.push(arrival, now, |_| ()).unwrap().role
+        queue.push(of_a_task(8), now, |_| ()).unwrap().role
     };
     leave(&mut queue, &|| now);
     assert!(matches!(queue.take(now, Taker::Ring), Next::Batch(_)));

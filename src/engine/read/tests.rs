@@ -1,80 +1,16 @@
 //! Lock-free readers whose storage calls are interleaved with a writer at chosen points.
 
-use std::fmt;
-use std::path::Path;
 use std::sync::Arc;
 
 use crate::engine::Log;
 use crate::engine::manifest::identity::Mode;
 use crate::engine::recovery::{Recovery, RecoveryPolicy, Verdict};
-use crate::error::Result;
 use crate::format::SLOT_DISTANCE;
-use crate::io::{Access, SimDisk, Storage, StorageFile};
+use crate::io::SimDisk;
+use crate::io::hooked::{Hook, Hooked, Point};
 use crate::segment::name::segment_filename;
 use crate::seq::Seq;
 use crate::shard::ShardId;
-use crate::sync::plain::Mutex;
-
-/// A point in a reader's execution.
-enum Point<'a> {
-    BeforeList,
-    AfterList,
-    BeforeOpen(&'a str),
-    /// The hook may alter the bytes, as a concurrent write would.
-    AfterRead(&'a str, &'a mut [u8]),
-}
-
-type Hook = Box<dyn FnMut(Point<'_>) + Send>;
-
-#[derive(Clone)]
-struct Hooked {
-    disk: SimDisk,
-    hook: Arc<Mutex<Hook>>,
-}
-
-#[derive(Debug)]
-struct HookedFile {
-    file: Box<dyn StorageFile>,
-    name: String,
-    storage: Hooked,
-}
-
-impl fmt::Debug for Hooked {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("Hooked")
-    }
-}
-
-impl Storage for Hooked {
-    fn dir(&self) -> &Path {
-        self.disk.dir()
-    }
-
-    fn list(&self) -> Result<Vec<String>> {
-        self.hook.lock()(Point::BeforeList);
-        let names = self.disk.list();
-        self.hook.lock()(Point::AfterList);
-        names
-    }
-
-    fn open(&self, name: &str, access: Access) -> Result<Box<dyn StorageFile>> {
-        self.hook.lock()(Point::BeforeOpen(name));
-        let file = self.disk.open(name, access)?;
-        Ok(Box::new(HookedFile { file, name: name.to_owned(), storage: self.clone() }))
-    }
-}
-
-impl StorageFile for HookedFile {
-    fn bytes(&self) -> Result<u64> {
-        self.file.bytes()
-    }
-
-    fn read_at(&self, buf: &mut [u8], offset: u64) -> Result<usize> {
-        let len = self.file.read_at(buf, offset)?;
-        self.storage.hook.lock()(Point::AfterRead(&self.name, &mut buf[..len]));
-        Ok(len)
-    }
-}
 
 /// Runs each lock-free reader, under each policy, on a live log with three records. Each run gets
 /// a new log and a new hook, and must report a healthy log.
@@ -86,7 +22,7 @@ fn assert_healthy(hook: impl Fn(Log) -> Hook) {
             for word in ["first", "second", "third"] {
                 log.append(word).unwrap();
             }
-            let storage = Hooked { disk, hook: Arc::new(Mutex::new(hook(log.clone()))) };
+            let storage = Hooked::new(disk, hook(log.clone()));
             let builder = Log::builder("sim").recovery(policy);
             let report: Recovery = if verifies {
                 builder.verify_on(&storage, &mut |_| ()).unwrap()

@@ -1,69 +1,10 @@
-use std::path::Path;
-
 use super::*;
 use crate::engine::Log;
+use crate::io::hooked::{Hooked, Point};
 use crate::io::{Blocks, SimDisk};
 use crate::sync::plain::Mutex;
 
 type Act = Box<dyn FnOnce() + Send>;
-
-/// A disk that runs `act` right before the first read.
-struct Hooked {
-    disk: SimDisk,
-    act: Arc<Mutex<Option<Act>>>,
-    seen: Arc<Mutex<Vec<u8>>>,
-}
-
-struct HookedFile {
-    file: Box<dyn StorageFile>,
-    act: Arc<Mutex<Option<Act>>>,
-    seen: Arc<Mutex<Vec<u8>>>,
-}
-
-impl fmt::Debug for Hooked {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("Hooked")
-    }
-}
-
-impl fmt::Debug for HookedFile {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("HookedFile")
-    }
-}
-
-impl Storage for Hooked {
-    fn dir(&self) -> &Path {
-        Storage::dir(&self.disk)
-    }
-
-    fn list(&self) -> Result<Vec<String>> {
-        self.disk.list()
-    }
-
-    fn open(&self, name: &str, access: Access) -> Result<Box<dyn StorageFile>> {
-        let file = Storage::open(&self.disk, name, access)?;
-        let (act, seen) = (Arc::clone(&self.act), Arc::clone(&self.seen));
-        Ok(Box::new(HookedFile { file, act, seen }))
-    }
-}
-
-impl StorageFile for HookedFile {
-    fn bytes(&self) -> Result<u64> {
-        self.file.bytes()
-    }
-
-    fn read_at(&self, buf: &mut [u8], offset: u64) -> Result<usize> {
-        if let Some(act) = self.act.lock().take() {
-            act();
-        }
-        // The simulated disk cannot read past the end of a file; a real one returns no bytes.
-        let is_inside = offset < self.file.bytes()?;
-        let len = if is_inside { self.file.read_at(buf, offset)? } else { 0 };
-        *self.seen.lock() = buf[..len].to_vec();
-        Ok(len)
-    }
-}
 
 fn log(disk: &SimDisk) -> Log {
     Log::builder("sim")
@@ -94,8 +35,13 @@ fn read_while(
     record_ref: RecordRef,
     act: Act,
 ) -> (Result<Record>, Vec<u8>) {
-    let (act, seen) = (Arc::new(Mutex::new(Some(act))), Arc::default());
-    let hooked = Hooked { disk: disk.clone(), act, seen: Arc::clone(&seen) };
+    let seen = Arc::new(Mutex::new(Vec::new()));
+    let (mut act, theirs) = (Some(act), Arc::clone(&seen));
+    let hooked = Hooked::new(disk.clone(), move |point| match point {
+        Point::BeforeRead => act.take().map_or((), |act| act()),
+        Point::AfterRead(_, bytes) => *theirs.lock() = bytes.to_vec(),
+        _ => {}
+    });
     let files = FileCache::new(Arc::new(hooked), ShardId::SINGLE, Origin::UNKNOWN);
     let read = files.read(&Segments::Live(Arc::clone(&log.inner.shared)), record_ref);
     let seen = seen.lock().clone();

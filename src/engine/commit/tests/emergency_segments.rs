@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Instant;
 
-use super::{give_back, limits, take};
+use super::{give_back, limits, of_a_task, take};
 use crate::engine::commit::queue::batch::{Arrival, Blocked};
 use crate::engine::commit::queue::capacity::{Purpose, ReserveLimits};
 use crate::engine::commit::queue::limits::Limits;
@@ -11,11 +11,7 @@ use crate::engine::commit::queue::{Placed, WriteQueue};
 use crate::error::Error;
 
 fn push_for(queue: &mut WriteQueue, purpose: Purpose, bytes: usize) -> Result<Placed, Blocked> {
-    let heads = &[7; 8];
-    let (sync, waits, waiter_id) = (true, false, None);
-    let permit_bytes = None;
-    let arrival =
-        Arrival { records: 1, heads, bytes, sync, waits, waiter_id, permit_bytes, purpose };
+    let arrival = Arrival { purpose, ..of_a_task(bytes) };
     let placed = queue.push(arrival, Instant::now, |place| place.fill(7));
     while let Some(fill) = take(queue) {
         give_back(queue, *fill);
@@ -65,16 +61,7 @@ fn an_emergency_segment_rejects_normal_writes_until_it_is_replaced() {
         push_for(&mut queue, purpose, 3000).unwrap();
         assert!(matches!(push_for(&mut queue, Purpose::Keep, 8), Err(Blocked::Segment)));
         // The same holds for joining an open batch.
-        let open = Arrival {
-            permit_bytes: None,
-            records: 1,
-            heads: &[7; 8],
-            bytes: 8,
-            sync: true,
-            waits: false,
-            waiter_id: None,
-            purpose,
-        };
+        let open = Arrival { purpose, ..of_a_task(8) };
         let first = queue.push(open, Instant::now, |place| place.fill(7)).unwrap();
         let keep = Arrival { purpose: Purpose::Keep, ..open };
         let refused = queue.push(keep, Instant::now, |place| place.fill(7));

@@ -83,17 +83,7 @@ fn an_expired_delay_does_not_wake_the_ring_thread_if_another_leader_took_the_bat
 fn the_lead_is_passed_only_to_a_blocked_thread_that_may_write() {
     let (mut queue, now) = after(8, 0);
     assert!(queue.pass_lead().is_none(), "nobody waits");
-    let arrival = Arrival {
-        records: 1,
-        heads: &[7; 8],
-        bytes: 8,
-        sync: true,
-        waits: false,
-        waiter_id: None,
-        purpose: Purpose::Keep,
-        permit_bytes: None,
-    };
-    queue.push(arrival, || now, |_| ()).unwrap();
+    queue.push(of_a_task(8), || now, |_| ()).unwrap();
     assert!(queue.pass_lead().is_none(), "nobody has a thread to write with");
 
     let (mut queue, _) = after(8, 1);

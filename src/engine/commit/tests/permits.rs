@@ -7,16 +7,7 @@ fn push_with(
     bytes: usize,
     permit_bytes: PermitBytes,
 ) -> Result<Placed, Blocked> {
-    let arrival = Arrival {
-        records: 1,
-        heads: &[7; 8],
-        bytes,
-        sync: true,
-        waits: false,
-        waiter_id: None,
-        purpose: Purpose::Keep,
-        permit_bytes: Some(permit_bytes),
-    };
+    let arrival = Arrival { permit_bytes: Some(permit_bytes), ..of_a_task(bytes) };
     queue.push(arrival, Instant::now, |place| place.fill(7))
 }
 

@@ -1,13 +1,14 @@
-use std::{fmt, fs};
+use std::fs;
+use std::sync::atomic::{AtomicUsize, Ordering};
 
 use super::*;
 use crate::engine::manifest::identity::{Identity, Mode};
 use crate::engine::recovery::RecoveryPolicy;
 use crate::format::state_file;
+use crate::io::hooked::{Hooked, Point};
 use crate::io::mem::Memory;
-use crate::io::{BackendKind, LockGuard, SimDisk, StorageFile};
+use crate::io::{BackendKind, SimDisk};
 use crate::segment::name::segment_filename;
-use crate::sync::plain::Mutex;
 
 const SINGLE: ShardId = ShardId::SINGLE;
 
@@ -46,43 +47,6 @@ fn files(log: &Log) -> Memory {
     memory
 }
 
-/// A directory that runs `act` when the n-th file is opened.
-struct Meddled {
-    memory: Memory,
-    left: Mutex<usize>,
-    act: Box<dyn Fn(&Memory) + Send + Sync>,
-}
-
-impl fmt::Debug for Meddled {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Meddled").finish_non_exhaustive()
-    }
-}
-
-impl Storage for Meddled {
-    fn dir(&self) -> &Path {
-        self.memory.dir()
-    }
-
-    fn list(&self) -> Result<Vec<String>> {
-        self.memory.list()
-    }
-
-    fn open(&self, name: &str, access: Access) -> Result<Box<dyn StorageFile>> {
-        assert_eq!(access, Access::Read);
-        let mut left = self.left.lock();
-        *left = left.wrapping_sub(1);
-        if *left == 0 {
-            (self.act)(&self.memory);
-        }
-        self.memory.open(name, access)
-    }
-
-    fn lock(&self, _name: &str) -> Result<Box<dyn LockGuard>> {
-        panic!("a backup takes no lock")
-    }
-}
-
 /// Copies a log, and runs `act` at the `at`-th open of a file. Returns false if there are fewer
 /// opens.
 fn copy_while(
@@ -90,12 +54,17 @@ fn copy_while(
     at: usize,
     act: impl Fn(&Memory) + Send + Sync + 'static,
 ) -> (bool, Memory, Result<BackupReport>) {
-    let (copy, act) = (Memory::default(), Box::new(act));
-    let storage = Arc::new(Meddled { memory: log.copy(), left: Mutex::new(at), act });
-    let source = BackupSource { storage: storage.clone(), shard: SINGLE, log: None };
+    let (memory, copy, opens) = (log.copy(), Memory::default(), Arc::new(AtomicUsize::new(0)));
+    let theirs = Arc::clone(&opens);
+    let storage = Hooked::new(memory.clone(), move |point| {
+        if matches!(point, Point::BeforeOpen(_)) && theirs.fetch_add(1, Ordering::Relaxed) + 1 == at
+        {
+            act(&memory);
+        }
+    });
+    let source = BackupSource { storage: Arc::new(storage), shard: SINGLE, log: None };
     let report = copy_log(&source, &copy);
-    let left = *storage.left.lock();
-    (left > usize::MAX / 2, copy, report)
+    (opens.load(Ordering::Relaxed) > at, copy, report)
 }
 
 fn edit_state(memory: &Memory, edit: impl Fn(&mut State)) {

@@ -139,52 +139,19 @@ fn is_bad_block(error: &Error) -> bool {
 mod tests {
     use super::*;
     use crate::engine::options::Builder;
+    use crate::io::hooked::Hooked;
     use crate::io::mem::{Memory, SegmentBytes};
     use crate::segment::name::segment_filename;
     use crate::shard::ShardId;
-
-    /// A directory in memory, with one block that cannot be read.
-    #[derive(Debug)]
-    struct BadMemory(Memory, u64);
-
-    #[derive(Debug)]
-    struct BadFile(Box<dyn StorageFile>, u64);
-
-    impl Storage for BadMemory {
-        fn dir(&self) -> &Path {
-            self.0.dir()
-        }
-
-        fn list(&self) -> Result<Vec<String>> {
-            self.0.list()
-        }
-
-        fn open(&self, name: &str, access: Access) -> Result<Box<dyn StorageFile>> {
-            Ok(Box::new(BadFile(self.0.open(name, access)?, self.1)))
-        }
-    }
-
-    impl StorageFile for BadFile {
-        fn bytes(&self) -> Result<u64> {
-            self.0.bytes()
-        }
-
-        fn read_at(&self, buf: &mut [u8], offset: u64) -> Result<usize> {
-            let (bad, end) = (self.1 * BLOCK_BYTES as u64, offset + buf.len() as u64);
-            if offset < bad + BLOCK_BYTES as u64 && end > bad {
-                return Err(Error::io("read", "bad", std::io::Error::from_raw_os_error(libc::EIO)));
-            }
-            self.0.read_at(buf, offset)
-        }
-    }
 
     #[test]
     fn salvage_continues_after_an_unreadable_block() {
         let bytes = SegmentBytes::new(1, 1 << 16).batch(1).batch(1).batch(1).bytes;
         let memory = Memory::default();
         memory.put(&segment_filename(ShardId::SINGLE, 1), bytes);
-        let found =
-            Builder::new("memory".into()).salvage_on(Arc::new(BadMemory(memory, 1))).unwrap();
+        let mut storage = Hooked::new(memory, |_| ());
+        storage.unreadable = BLOCK_BYTES as u64..2 * BLOCK_BYTES as u64;
+        let found = Builder::new("memory".into()).salvage_on(Arc::new(storage)).unwrap();
         assert_eq!((found.records(), found.records_lost()), (2, 1));
         assert_eq!(found.bad_blocks.len(), 1);
         assert_eq!(found.bad_blocks[0].offset, 4096);

@@ -2,6 +2,7 @@
 
 use super::*;
 use crate::format::{STATE_BYTES, state_file};
+use crate::io::hooked::{Hooked, Point};
 use crate::io::mem::Memory;
 use crate::segment::name::segment_filename;
 
@@ -29,70 +30,38 @@ fn the_oldest_segments_stay_readable_and_another_missing_one_is_named() {
     assert!(!absent.contains("open the log again"), "{absent}");
 }
 
+const SEGMENTS: u64 = 20;
+
 /// A log that is compacted concurrently: whenever a segment is opened, the log gains a segment at
-/// the end and loses one at the front.
-#[derive(Debug)]
-struct CompactedLog {
-    memory: Memory,
-    /// Whether it is also compacted at each listing.
-    at_listings: bool,
-}
-
-impl CompactedLog {
-    const SEGMENTS: u64 = 20;
-
-    fn new(at_listings: bool) -> CompactedLog {
-        let compacted = CompactedLog { memory: Memory::default(), at_listings };
-        (1..=Self::SEGMENTS).for_each(|first| compacted.put(first));
-        compacted.note(1, 1);
-        compacted
-    }
-
-    fn put(&self, first: u64) {
-        self.memory.put(&segment_filename(ShardId::SINGLE, first), vec![1]);
-    }
-
-    fn note(&self, generation: u64, first_seq: u64) {
-        let state = State { generation, ..State::new([7; 16], 0, first_seq) };
-        self.memory.put("state", state_file(&state, None));
-    }
-
-    /// Compacts one more segment.
-    fn compact_one(&self) {
-        let first = segments_among(ShardId::SINGLE, self.memory.names())[0].0;
-        self.put(first + Self::SEGMENTS);
-        self.note(first + 1, first + 1);
-        self.memory.remove(&segment_filename(ShardId::SINGLE, first)).unwrap();
-    }
-}
-
-impl Storage for CompactedLog {
-    fn dir(&self) -> &Path {
-        self.memory.dir()
-    }
-
-    fn list(&self) -> Result<Vec<String>> {
-        if self.at_listings {
-            self.compact_one();
+/// the end and loses one at the front. With `at_listings`, it also does so at each listing.
+fn compacted_log(at_listings: bool) -> Arc<dyn Storage> {
+    let (memory, name) = (Memory::default(), |first| segment_filename(ShardId::SINGLE, first));
+    let state =
+        |first| state_file(&State { generation: first, ..State::new([7; 16], 0, first) }, None);
+    (1..=SEGMENTS).for_each(|first| memory.put(&name(first), vec![1]));
+    memory.put("state", state(1));
+    let mut first = 1;
+    Arc::new(Hooked::new(memory.clone(), move |point| {
+        let compacts = match point {
+            Point::BeforeList => at_listings,
+            Point::AfterOpen(name) => name != "state",
+            _ => false,
+        };
+        if compacts {
+            memory.put(&name(first + SEGMENTS), vec![1]);
+            memory.put("state", state(first + 1));
+            memory.remove(&name(first)).unwrap();
+            first += 1;
         }
-        self.memory.list()
-    }
-
-    fn open(&self, name: &str, access: Access) -> Result<Box<dyn StorageFile>> {
-        let opened = self.memory.open(name, access);
-        if name != "state" {
-            self.compact_one();
-        }
-        opened
-    }
+    }))
 }
 
 #[test]
 fn a_writer_that_compacts_all_the_time_keeps_no_reader_from_a_whole_log() {
-    let storage: Arc<dyn Storage> = Arc::new(CompactedLog::new(false));
+    let storage = compacted_log(false);
     let snapshot = DirSnapshot::of(Arc::clone(&storage), ShardId::SINGLE).unwrap();
     let listed = segments_among(ShardId::SINGLE, snapshot.list().unwrap());
-    assert_eq!(listed.len() as u64, CompactedLog::SEGMENTS);
+    assert_eq!(listed.len() as u64, SEGMENTS);
     let mut state = vec![0; STATE_BYTES];
     snapshot.open("state", Access::Read).unwrap().read_at(&mut state, 0).unwrap();
     assert_eq!(newest(&state).unwrap().0.first_seq, listed[0].0, "of the same moment");
@@ -103,29 +72,9 @@ fn a_writer_that_compacts_all_the_time_keeps_no_reader_from_a_whole_log() {
 
 #[test]
 fn a_log_whose_front_was_removed_before_the_listing_is_not_taken_for_a_whole_one() {
-    let storage: Arc<dyn Storage> = Arc::new(CompactedLog::new(true));
+    let storage = compacted_log(true);
     let told = DirSnapshot::of(storage, ShardId::SINGLE).unwrap_err().to_string();
     assert!(told.contains("all the time; try again"), "{told}");
-}
-
-/// A log whose writer removes the files of one long truncation: one more after each listing.
-#[derive(Debug)]
-struct TruncatedLog(Memory);
-
-impl Storage for TruncatedLog {
-    fn dir(&self) -> &Path {
-        self.0.dir()
-    }
-
-    fn list(&self) -> Result<Vec<String>> {
-        let names = self.0.names();
-        self.0.remove(&segments_among(ShardId::SINGLE, names.clone())[0].1)?;
-        Ok(names)
-    }
-
-    fn open(&self, name: &str, access: Access) -> Result<Box<dyn StorageFile>> {
-        self.0.open(name, access)
-    }
 }
 
 #[test]
@@ -134,7 +83,13 @@ fn a_reader_does_not_wait_for_the_files_of_a_long_truncation_to_go() {
     let first_seq = 2 * u64::from(TRIES_MAX);
     (1..=first_seq).for_each(|first| memory.put(&segment_filename(shard, first), vec![1]));
     memory.put("state", state_file(&State::new([7; 16], 0, first_seq), None));
-    let snapshot = DirSnapshot::of(Arc::new(TruncatedLog(memory)), shard).unwrap();
+    // The writer removes one more file after each listing.
+    let storage = Hooked::new(memory.clone(), move |point| {
+        if matches!(point, Point::AfterList) {
+            memory.remove(&segments_among(shard, memory.names())[0].1).unwrap();
+        }
+    });
+    let snapshot = DirSnapshot::of(Arc::new(storage), shard).unwrap();
     assert!(snapshot.holds(&segment_filename(shard, first_seq)));
     for name in snapshot.list().unwrap() {
         snapshot.open(&name, Access::Read).expect("a salvage reads all that are listed");

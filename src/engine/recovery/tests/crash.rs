@@ -89,6 +89,18 @@ fn crashed(crash: &Crash) -> Memory {
     log(edit, &[(FIRST, crash.file())])
 }
 
+/// A log of eight records in two segments, with one bit flipped in segment `which`.
+fn with_flipped_bit(which: usize, flip: prop::sample::Index) -> Memory {
+    let segments =
+        [(1, segment(1).batch(3).batch(1).bytes), (5, segment(5).batch(2).batch(2).bytes)];
+    let memory = log(known_to(8), &segments);
+    memory.edit(&segment_filename(ShardId::SINGLE, segments[which].0), |bytes| {
+        let bit = flip.index(bytes.len() * 8);
+        bytes[bit / 8] ^= 1 << (bit % 8);
+    });
+    memory
+}
+
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(500))]
 
@@ -125,16 +137,7 @@ proptest! {
         which in 0..2_usize,
         flip in any::<prop::sample::Index>(),
     ) {
-        let segments = [
-            (1, segment(1).batch(3).batch(1).bytes),
-            (5, segment(5).batch(2).batch(2).bytes),
-        ];
-        let memory = log(known_to(8), &segments);
-        let name = segment_filename(ShardId::SINGLE, segments[which].0);
-        memory.edit(&name, |bytes| {
-            let bit = flip.index(bytes.len() * 8);
-            bytes[bit / 8] ^= 1 << (bit % 8);
-        });
+        let memory = with_flipped_bit(which, flip);
         if let Ok((seqs, recovered)) = run(&memory, RecoveryPolicy::TolerateTail, Mode::Repair) {
             prop_assert_eq!(seqs.len() < 8, recovered.report.tolerated.is_some());
         }
@@ -145,16 +148,7 @@ proptest! {
         which in 0..2_usize,
         flip in any::<prop::sample::Index>(),
     ) {
-        let segments = [
-            (1, segment(1).batch(3).batch(1).bytes),
-            (5, segment(5).batch(2).batch(2).bytes),
-        ];
-        let memory = log(known_to(8), &segments);
-        let name = segment_filename(ShardId::SINGLE, segments[which].0);
-        memory.edit(&name, |bytes| {
-            let bit = flip.index(bytes.len() * 8);
-            bytes[bit / 8] ^= 1 << (bit % 8);
-        });
+        let memory = with_flipped_bit(which, flip);
         match run(&memory, RecoveryPolicy::Strict, Mode::Repair) {
             Ok((seqs, _)) => prop_assert_eq!(seqs.len(), 8, "the bit was in the padding"),
             Err(Error::Corrupt(_)) => {}
