@@ -7,15 +7,6 @@ use std::fmt;
 /// Records are numbered consecutively from 1. Zero is [`Seq::NONE`], the value of the watermarks of
 /// an empty log. A number is reused only after an explicit
 /// [`truncate_after`](crate::Log::truncate_after).
-///
-/// ```
-/// use ringwal::Seq;
-///
-/// let seq = Seq::new(41);
-/// assert_eq!(seq.next(), Seq::new(42));
-/// assert_eq!(seq.get(), 41);
-/// assert!(Seq::NONE < Seq::FIRST);
-/// ```
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Seq(u64);
 

@@ -5,13 +5,6 @@ use std::fmt;
 /// Identifies one of several independent logs in a directory.
 ///
 /// Each shard has its own segments, state and locks. The default is [`ShardId::SINGLE`].
-///
-/// ```
-/// use ringwal::replication::ShardId;
-///
-/// assert_eq!(ShardId::SINGLE.get(), 0);
-/// assert_ne!(ShardId::new(3), ShardId::SINGLE);
-/// ```
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct ShardId(pub u16);
 

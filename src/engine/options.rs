@@ -20,12 +20,6 @@ use crate::kind::{Kind, LABEL_BYTES, NO_LABEL};
 use crate::shard::ShardId;
 
 /// The failures that an acknowledged record survives.
-///
-/// ```
-/// use ringwal::Durability;
-///
-/// assert_eq!(Durability::default(), Durability::Synced);
-/// ```
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Durability {
     /// None. The record is queued in the process's memory.

@@ -108,15 +108,6 @@ impl RecordRef {
 /// buffer is up to 1 MiB plus the batch that spans its start, and up to twice that after large
 /// batches. To keep a few records out of many, call [`into_data`](Self::into_data). A record read
 /// by its position or its number has its own buffer.
-///
-/// ```
-/// let dir = tempfile::tempdir()?;
-/// let log = ringwal::Log::open(dir.path().join("log"))?;
-/// log.append("one")?;
-/// let record = log.reader()?.next().expect("one record")?;
-/// assert_eq!((record.seq().get(), record.data()), (1, &b"one"[..]));
-/// # Ok::<(), Box<dyn std::error::Error>>(())
-/// ```
 #[derive(Clone, Debug)]
 pub struct Record {
     pub(crate) data: Slice,

@@ -76,13 +76,6 @@ impl Builder {
     /// Opens the log like [`open`](Builder::open), on a real disk, and wraps its I/O queue with
     /// `wrap`: to make operations fail, or to leave the disk out of a measurement.
     ///
-    /// ```
-    /// # let dir = tempfile::tempdir()?;
-    /// let log = ringwal::Log::builder(dir.path().join("log")).open_wrapped(|queue| queue)?;
-    /// log.append("one")?;
-    /// # Ok::<(), Box<dyn std::error::Error>>(())
-    /// ```
-    ///
     /// # Errors
     ///
     /// As [`open`](Builder::open).

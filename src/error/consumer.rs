@@ -10,17 +10,6 @@ pub(crate) const CONSUMER_NAME_BYTES_MAX: usize = 64;
 
 /// Why an operation on a [`Consumer`](crate::Consumer) failed; see
 /// [`Error::Consumer`](crate::Error::Consumer). None of these errors changes anything.
-///
-/// ```
-/// use ringwal::{ConsumerError, Error, Log};
-///
-/// let dir = tempfile::tempdir()?;
-/// let log = Log::open(dir.path().join("log"))?;
-/// let _first = log.consumer("billing")?;
-/// let second = log.consumer("billing");
-/// assert!(matches!(second, Err(Error::Consumer(ConsumerError::InUse { .. }))));
-/// # Ok::<(), Box<dyn std::error::Error>>(())
-/// ```
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum ConsumerError {

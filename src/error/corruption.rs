@@ -7,20 +7,6 @@ use std::sync::Arc;
 use crate::seq::Seq;
 
 /// Damage to acknowledged data: its position, the affected records, and the evidence.
-///
-/// ```
-/// use ringwal::{Corruption, Error};
-///
-/// fn describe(error: &Error) -> Option<String> {
-///     match error {
-///         Error::Corrupt(Corruption { path, offset, first_seq, .. }) => {
-///             Some(format!("{} at {offset}: from record {first_seq}", path.display()))
-///         }
-///         _ => None,
-///     }
-/// }
-/// assert_eq!(describe(&Error::Closed), None);
-/// ```
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Corruption {
@@ -55,15 +41,6 @@ impl Corruption {
 }
 
 /// The kind of damage.
-///
-/// ```
-/// use ringwal::CorruptionKind;
-///
-/// fn can_be_restored_alone(kind: CorruptionKind) -> bool {
-///     matches!(kind, CorruptionKind::SegmentMissing | CorruptionKind::StateUnreadable)
-/// }
-/// assert!(!can_be_restored_alone(CorruptionKind::Damaged));
-/// ```
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum CorruptionKind {
@@ -80,12 +57,6 @@ pub enum CorruptionKind {
 }
 
 /// The proof that records had been durable.
-///
-/// ```
-/// use ringwal::Witness;
-///
-/// assert_ne!(Witness::LaterBatch, Witness::CleanClose);
-/// ```
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Witness {

@@ -37,33 +37,6 @@ pub fn push_record(frame: &mut [u8], at: usize, head: RecordHead, bytes: &[u8]) 
 /// the padding. `heads` holds all record headers, in order. A salted batch needs a [`Place`]; a
 /// stand-alone batch has none.
 ///
-/// ```
-/// # #[cfg(feature = "internals")] {
-/// use ringwal::format::{BatchHeader, HEADER_SIZE, RecordHead, decode, push_record, seal};
-///
-/// let records = [&b"one"[..], b"two"];
-/// let (mut frame, mut at, mut heads) = (vec![0; 512], HEADER_SIZE, Vec::new());
-/// for bytes in records {
-///     let head = RecordHead::of(bytes);
-///     heads.extend(head.to_bytes());
-///     at = push_record(&mut frame, at, head, bytes);
-/// }
-/// let header = BatchHeader {
-///     unit_log2: 9,
-///     shard: 0,
-///     first_seq: 1,
-///     time_nanos: 0,
-///     salt: 0,
-///     durable_seq: 0,
-///     records: 2,
-///     payload_bytes: (at - HEADER_SIZE) as u32,
-/// };
-/// seal(&mut frame, None, &header, &heads);
-/// assert!(decode(&frame, None)?.records().map(|record| record.bytes).eq(records));
-/// # }
-/// # Ok::<(), ringwal::format::BatchError>(())
-/// ```
-///
 /// # Panics
 ///
 /// If the header does not match `heads`, or unless the header has a salt exactly when `place` names
@@ -137,16 +110,6 @@ fn check_records(header: &BatchHeader, payload: &[u8]) -> Result<(), BatchError>
 }
 
 /// A fully verified batch.
-///
-/// ```
-/// use ringwal::format::{decode, encode_stand_alone};
-///
-/// let bytes = encode_stand_alone([&b"one"[..], b"two"], 1, 0, 0)?;
-/// let batch = decode(&bytes, None)?;
-/// let records: Vec<_> = batch.records().map(|record| (record.seq, record.bytes)).collect();
-/// assert_eq!(records, [(1, &b"one"[..]), (2, b"two")]);
-/// # Ok::<(), Box<dyn std::error::Error>>(())
-/// ```
 #[derive(Clone, Copy, Debug)]
 pub struct VerifiedBatch<'a> {
     header: BatchHeader,

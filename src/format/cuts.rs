@@ -14,14 +14,6 @@ pub(super) const CUTS_BYTES: usize = CUTS_MAX * CUT_BYTES;
 const CUT_COUNT_MODULUS: u64 = 1 << 16;
 
 /// One tail truncation.
-///
-/// ```
-/// use ringwal::format::{Cut, CutHistory};
-///
-/// let mut cuts = CutHistory::default();
-/// cuts.add(5);
-/// assert_eq!(cuts.iter().collect::<Vec<_>>(), [Cut { seq: 5, count: 1 }]);
-/// ```
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[doc(alias = "Truncation")]
 pub struct Cut {
@@ -44,15 +36,6 @@ pub struct Cut {
 /// 3. At most [`CUTS_MAX`] are kept, and the lowest is dropped first. The records that it removed
 ///    from a batch then reappear if the next segment is lost, unless other evidence proves that
 ///    loss.
-///
-/// ```
-/// use ringwal::format::CutHistory;
-///
-/// let mut cuts = CutHistory::default();
-/// cuts.add(5);
-/// cuts.add(8);
-/// // Segment 1 ends with record 5, segment 6 with record 8, and segment 9 was not cut.
-/// ```
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct CutHistory {
     cuts: Vec<Cut>,

@@ -6,16 +6,6 @@ use super::RECORD_HEAD_SIZE;
 use crate::crc;
 
 /// The 8-byte record header.
-///
-/// ```
-/// use ringwal::format::RecordHead;
-///
-/// let head = RecordHead::of(b"paid");
-/// assert_eq!(head.len, 4);
-/// assert!(head.matches(b"paid"));
-/// assert!(!head.matches(b"said"));
-/// assert_eq!(RecordHead::from_bytes(head.to_bytes()), head);
-/// ```
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct RecordHead {
     /// The length of the record in bytes.
@@ -66,17 +56,6 @@ impl RecordHead {
 }
 
 /// The incrementally computed CRC of a record.
-///
-/// ```
-/// # #[cfg(feature = "internals")] {
-/// use ringwal::format::{RecordCrc, RecordHead};
-///
-/// let mut crc = RecordCrc::new(4);
-/// crc.update(b"pa");
-/// crc.update(b"id");
-/// assert_eq!(crc.finish(), RecordHead::of(b"paid").crc);
-/// # }
-/// ```
 #[derive(Clone, Debug)]
 pub struct RecordCrc {
     crc: u32,

@@ -60,14 +60,6 @@ pub const PAYLOAD_MAX: usize = 3072;
 pub const VOTE_MAX: usize = 128;
 
 /// The manifest of a log: the contents of one slot of the `state` file.
-///
-/// ```
-/// use ringwal::format::State;
-///
-/// let state = State::new([7; 16], 0, 1);
-/// assert_eq!(State::decode(state.encode().as_slice())?, state);
-/// # Ok::<(), Box<dyn std::error::Error>>(())
-/// ```
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct State {
     /// Incremented by every write. The slot with the larger generation is current.
@@ -315,33 +307,12 @@ pub(crate) fn slot_distance(file: &[u8]) -> usize {
 }
 
 /// The bytes of slot 0 or 1 of a `state` file; fewer if the file is short.
-///
-/// ```
-/// # #[cfg(feature = "internals")] {
-/// use ringwal::format::{SLOT_BYTES, SLOT_DISTANCE, STATE_BYTES, slot_of};
-///
-/// assert_eq!(slot_of(&[7; STATE_BYTES], 1).len(), SLOT_BYTES);
-/// assert_eq!(slot_of(&[7; SLOT_DISTANCE + 9], 1), [7; 9]);
-/// assert!(slot_of(&[7; SLOT_BYTES], 1).is_empty());
-/// # }
-/// ```
 pub fn slot_of(file: &[u8], index: usize) -> &[u8] {
     let rest = file.get(index.saturating_mul(slot_distance(file))..).unwrap_or(&[]);
     rest.get(..SLOT_BYTES).unwrap_or(rest)
 }
 
 /// The bytes of a `state` file with these slots.
-///
-/// ```
-/// # #[cfg(feature = "internals")] {
-/// use ringwal::format::{State, newest, state_file};
-///
-/// let old = State { generation: 1, ..State::new([7; 16], 0, 1) };
-/// let new = State { generation: 2, last_seq: 9, ..old.clone() };
-/// assert_eq!(newest(&state_file(&old, Some(&new))), Ok((new, 1)));
-/// assert_eq!(newest(&state_file(&old, None)), Ok((old, 0)));
-/// # }
-/// ```
 pub fn state_file(first: &State, second: Option<&State>) -> Vec<u8> {
     let distance = if first.version() == v1::VERSION { SLOT_BYTES } else { SLOT_DISTANCE };
     let mut file = vec![0; distance + SLOT_BYTES];

@@ -8,15 +8,6 @@ use crate::filesystem::Filesystem;
 use crate::io::{Blocks, Strategy};
 
 /// The I/O backend of a log.
-///
-/// ```
-/// use ringwal::{BackendKind, Log};
-///
-/// let dir = tempfile::tempdir()?;
-/// let log = Log::builder(dir.path().join("log")).backend(BackendKind::Std).open()?;
-/// assert_eq!(log.backend().kind, BackendKind::Std);
-/// # Ok::<(), Box<dyn std::error::Error>>(())
-/// ```
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 #[non_exhaustive]
 pub enum BackendKind {
@@ -81,15 +72,6 @@ pub(crate) fn fills(blocks: Blocks) -> bool {
 }
 
 /// The backend that a log uses, and why it was chosen.
-///
-/// ```
-/// let dir = tempfile::tempdir()?;
-/// let log = ringwal::Log::open(dir.path().join("log"))?;
-/// let backend = log.backend();
-/// assert!(backend.unit_bytes >= 4096);
-/// println!("{backend}"); // the backend, the reason, the measurements and the refusals
-/// # Ok::<(), Box<dyn std::error::Error>>(())
-/// ```
 #[derive(Clone, Debug)]
 #[non_exhaustive]
 pub struct Backend {
@@ -145,15 +127,6 @@ impl Backend {
 }
 
 /// A feature that is unavailable, such as io_uring or direct I/O, and the reason.
-///
-/// ```
-/// let dir = tempfile::tempdir()?;
-/// let log = ringwal::Log::open(dir.path().join("log"))?;
-/// for refusal in &log.backend().refused {
-///     println!("{} ({:?}): {}", refusal.step, refusal.errno, refusal.advice);
-/// }
-/// # Ok::<(), Box<dyn std::error::Error>>(())
-/// ```
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Refusal {

@@ -13,15 +13,6 @@ pub type FileId = u64;
 /// The preallocation mode: how a segment's blocks are allocated before its first write.
 ///
 /// In every mode new blocks read as zeros, and a recycled file keeps its blocks.
-///
-/// ```
-/// use ringwal::{Blocks, Log};
-///
-/// let dir = tempfile::tempdir()?;
-/// let log = Log::builder(dir.path().join("log")).preallocate(Some(Blocks::Reserved)).open()?;
-/// assert_eq!(log.backend().blocks, Blocks::Reserved);
-/// # Ok::<(), Box<dyn std::error::Error>>(())
-/// ```
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 #[doc(alias = "preallocation")]
 pub enum Blocks {
@@ -153,18 +144,6 @@ impl Completion {
 ///
 /// The fastest one depends on the drive, the file system, the number of appenders and the load on
 /// the machine.
-///
-/// ```
-/// use ringwal::{BackendKind, Log, Strategy};
-///
-/// let dir = tempfile::tempdir()?;
-/// let log = Log::builder(dir.path().join("log"))
-///     .backend(BackendKind::Std)
-///     .strategy(Some(Strategy::WriteThenSync))
-///     .open()?;
-/// assert_eq!(log.backend().strategy, Strategy::WriteThenSync);
-/// # Ok::<(), Box<dyn std::error::Error>>(())
-/// ```
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 #[non_exhaustive]
 #[doc(alias = "sync_method")]

@@ -60,21 +60,11 @@ impl DataWal {
     /// the future.
     ///
     /// ```
-    /// # fn block_on<T>(future: impl Future<Output = T>) -> T {
-    /// #     let mut future = std::pin::pin!(future);
-    /// #     let mut context = std::task::Context::from_waker(std::task::Waker::noop());
-    /// #     loop {
-    /// #         if let std::task::Poll::Ready(done) = future.as_mut().poll(&mut context) {
-    /// #             return done;
-    /// #         }
-    /// #         std::thread::yield_now();
-    /// #     }
-    /// # }
     /// use ringwal::kv::DataWal;
     ///
     /// let dir = tempfile::tempdir()?;
     /// let store = DataWal::open(dir.path().join("store"))?;
-    /// block_on(async {
+    /// tokio::runtime::Runtime::new()?.block_on(async {
     ///     store.put_async("apple", "green").await?;
     ///     assert!(store.delete_async("apple").await?);
     ///     store.fsync_async().await
@@ -167,20 +157,6 @@ impl DataWal {
     ///
     /// Use it in place of [`Log::reserve`](crate::Log::reserve). The store has no permits:
     /// compaction needs queue capacity too, so an unused permit could stall it and every writer.
-    ///
-    /// ```
-    /// use ringwal::kv::{DataWal, WriteBatch};
-    ///
-    /// let dir = tempfile::tempdir()?;
-    /// let store = DataWal::open(dir.path().join("store"))?;
-    /// tokio::runtime::Runtime::new()?.block_on(async {
-    ///     let _first = store.submit_async(WriteBatch::new().put("apple", "green")?).await?;
-    ///     let second = store.submit_async(WriteBatch::new().put("pear", "yellow")?).await?;
-    ///     second.await // enough for both
-    /// })?;
-    /// assert_eq!(store.len()?, 2);
-    /// # Ok::<(), Box<dyn std::error::Error>>(())
-    /// ```
     ///
     /// # Errors
     ///

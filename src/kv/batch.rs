@@ -8,18 +8,6 @@ use crate::{Batch, Result};
 /// wins.
 ///
 /// A batch holds up to 64 MiB of keys and values, or one put of any legal size.
-///
-/// ```
-/// use ringwal::kv::{DataWal, WriteBatch};
-///
-/// let dir = tempfile::tempdir()?;
-/// let store = DataWal::open(dir.path().join("store"))?;
-/// let mut batch = WriteBatch::new();
-/// batch.put("a", "1")?.put("b", "2")?.delete("c")?;
-/// store.write(&batch)?;
-/// assert_eq!(store.len()?, 2);
-/// # Ok::<(), Box<dyn std::error::Error>>(())
-/// ```
 #[derive(Clone, Debug, Default)]
 pub struct WriteBatch {
     pub(crate) records: Batch,

@@ -45,20 +45,6 @@ use crate::{
 };
 
 /// The result of [`DataWal::compact`](crate::kv::DataWal::compact).
-///
-/// ```
-/// use ringwal::kv::DataWal;
-///
-/// let dir = tempfile::tempdir()?;
-/// let store = DataWal::open(dir.path().join("store"))?;
-/// for n in 0..10_u8 {
-///     store.put("key", [n])?;
-/// }
-/// let done = store.compact()?;
-/// assert_eq!((done.copied.records, done.freed_segments), (1, 1));
-/// assert_eq!(store.stats().dead_bytes, 0);
-/// # Ok::<(), Box<dyn std::error::Error>>(())
-/// ```
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Compacted {

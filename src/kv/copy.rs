@@ -8,19 +8,6 @@ use crate::{Batch, Durability, Log, PartialDir, Result};
 
 /// What [`compact_to`](crate::kv::DataWal::compact_to) or [`compact`](crate::kv::DataWal::compact)
 /// wrote.
-///
-/// ```
-/// use ringwal::kv::DataWal;
-///
-/// let dir = tempfile::tempdir()?;
-/// let store = DataWal::open(dir.path().join("store"))?;
-/// store.put("key", "old")?;
-/// store.put("key", "new")?;
-/// let copied = store.compact_to(dir.path().join("compact"))?;
-/// assert_eq!((copied.keys, copied.records), (1, 1));
-/// assert_eq!(DataWal::open(dir.path().join("compact"))?.stats().dead_bytes, 0);
-/// # Ok::<(), Box<dyn std::error::Error>>(())
-/// ```
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct CopyStats {

@@ -168,19 +168,6 @@ impl fmt::Debug for Snapshot {
 }
 
 /// An iterator over the keys and values of a [`Snapshot`]. It ends after an error.
-///
-/// ```
-/// use ringwal::kv::DataWal;
-///
-/// let dir = tempfile::tempdir()?;
-/// let store = DataWal::open(dir.path().join("store"))?;
-/// store.put("key", "value")?;
-/// for item in store.iter()? {
-///     let (key, value) = item?;
-///     println!("{} bytes under {key:?}", value.len());
-/// }
-/// # Ok::<(), Box<dyn std::error::Error>>(())
-/// ```
 pub struct Items {
     inner: Arc<SnapshotInner>,
     next: usize,

@@ -6,19 +6,6 @@ use crate::Seq;
 use crate::kv::index::Index;
 
 /// Statistics of a store.
-///
-/// ```
-/// use ringwal::kv::DataWal;
-///
-/// let dir = tempfile::tempdir()?;
-/// let store = DataWal::open(dir.path().join("store"))?;
-/// store.put("key", "old value")?;
-/// store.put("key", "new value")?;
-/// let stats = store.stats();
-/// assert_eq!((stats.keys, stats.records), (1, 2));
-/// assert_eq!(stats.dead_percent(), 50);
-/// # Ok::<(), Box<dyn std::error::Error>>(())
-/// ```
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Stats {

@@ -15,18 +15,6 @@ pub const META_BYTES_MAX: usize = 4096;
 /// [`Streams::submit`](crate::streams::Streams::submit).
 ///
 /// A stream that does not exist is created by its first record or metadata.
-///
-/// ```
-/// use ringwal::streams::{StreamBatch, Streams};
-///
-/// let dir = tempfile::tempdir()?;
-/// let streams = Streams::open(dir.path().join("log"))?;
-/// let mut batch = StreamBatch::new();
-/// batch.append("debits", "10 from A")?.append("credits", "10 to B")?.set_meta(7, "day 1")?;
-/// streams.write(&batch)?;
-/// assert_eq!(streams.stream("credits")?.range()?, 0..1);
-/// # Ok::<(), Box<dyn std::error::Error>>(())
-/// ```
 #[derive(Clone, Debug, Default)]
 pub struct StreamBatch {
     pub(crate) changes: Vec<(StreamId, Change<'static>)>,

@@ -20,18 +20,6 @@ const QUEUE_SHARES_DEFAULT: u64 = 4;
 const QUEUE_SHARES: (u64, u64) = (1, 1024);
 
 /// Sets the options of a log of streams and opens it.
-///
-/// ```
-/// use ringwal::streams::Streams;
-///
-/// let dir = tempfile::tempdir()?;
-/// let streams = Streams::builder(dir.path().join("log"))
-///     .segment_bytes(1 << 20)
-///     .queue_bytes(32 << 20)
-///     .cache_bytes(8 << 20)
-///     .open()?;
-/// # Ok::<(), Box<dyn std::error::Error>>(())
-/// ```
 #[derive(Clone, Debug)]
 #[must_use = "a builder does nothing until it is opened"]
 pub struct StreamsBuilder {

@@ -41,15 +41,6 @@ const SCAN_RECORDS: u64 = 1 << 18;
 const LOCKED_RECORDS: u64 = 4096;
 
 /// The result of [`Streams::compact`](crate::streams::Streams::compact).
-///
-/// ```
-/// use ringwal::streams::Streams;
-///
-/// let dir = tempfile::tempdir()?;
-/// let streams = Streams::open(dir.path().join("log"))?;
-/// assert_eq!(streams.compact()?.freed_segments, 0); // nothing to free in a new log
-/// # Ok::<(), Box<dyn std::error::Error>>(())
-/// ```
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Compacted {

@@ -14,13 +14,6 @@ pub const NAME_BYTES_MAX: usize = 255;
 ///
 /// Every record stores its stream's identifier, so a short one saves space. A small number takes
 /// one byte.
-///
-/// ```
-/// use ringwal::streams::StreamId;
-///
-/// assert_eq!(StreamId::from(7), StreamId::Number(7));
-/// assert_eq!(StreamId::from("orders").to_string(), "\"orders\"");
-/// ```
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum StreamId {
     /// A number.

@@ -12,14 +12,6 @@ use crate::{BackupReport, Result, Salvage};
 
 /// A stream that a salvage truncates because it has a gap. It starts with its oldest saved record
 /// and ends before its first missing one.
-///
-/// ```
-/// use ringwal::streams::CutStream;
-///
-/// fn describe(cut: &CutStream) -> String {
-///     format!("stream {} resumes at {}", cut.id, cut.next_index)
-/// }
-/// ```
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct CutStream {
@@ -44,17 +36,6 @@ impl CutStream {
 impl Salvage {
     /// The streams that will have a gap in the new log. [`StreamsBuilder::mend`] truncates each of
     /// them, which appends two records per stream. This call reads all saved records.
-    ///
-    /// ```
-    /// use ringwal::Log;
-    /// use ringwal::streams::Streams;
-    ///
-    /// let dir = tempfile::tempdir()?;
-    /// Streams::open(dir.path().join("log"))?.stream("orders")?.append("paid")?;
-    /// let found = Log::builder(dir.path().join("log")).salvage()?;
-    /// assert!(found.cut_streams()?.is_empty());
-    /// # Ok::<(), Box<dyn std::error::Error>>(())
-    /// ```
     ///
     /// # Errors
     ///

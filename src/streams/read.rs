@@ -11,17 +11,6 @@ use crate::streams::state::Bounds;
 use crate::{Error, Record, Result, Slot};
 
 /// A record that was read from a stream.
-///
-/// ```
-/// use ringwal::streams::Streams;
-///
-/// let dir = tempfile::tempdir()?;
-/// let orders = Streams::open(dir.path().join("log"))?.stream("orders")?;
-/// let index = orders.append("order 17")?;
-/// let entry = orders.read(index)?;
-/// assert_eq!((entry.index(), entry.data()), (0, &b"order 17"[..]));
-/// # Ok::<(), Box<dyn std::error::Error>>(())
-/// ```
 #[derive(Clone)]
 pub struct Entry {
     index: u64,

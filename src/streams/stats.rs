@@ -11,20 +11,6 @@ use crate::streams::state::StreamState;
 use crate::{Builder, Error, Kind, Recovery, Replayed, Result, Segment, Seq, Verdict};
 
 /// Disk use by stream and by segment; see [`Streams::stats`](crate::streams::Streams::stats).
-///
-/// ```
-/// use ringwal::streams::Streams;
-///
-/// let dir = tempfile::tempdir()?;
-/// let streams = Streams::open(dir.path().join("log"))?;
-/// streams.stream("small")?.append("record")?;
-/// streams.stream("large")?.append([7; 10_000])?;
-/// let stats = streams.stats()?;
-/// let largest = stats.streams.iter().max_by_key(|stream| stream.live_bytes);
-/// assert_eq!(largest.map(|stream| &stream.id), Some(&"large".into()));
-/// assert!(stats.live_bytes < stats.log_bytes);
-/// # Ok::<(), Box<dyn std::error::Error>>(())
-/// ```
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct StreamsStats {

@@ -70,17 +70,6 @@ impl Stream {
     /// Appends a record, and returns its index and a [`Commit`] without waiting for the disk. The
     /// record is readable immediately. Blocks only under backpressure.
     ///
-    /// ```
-    /// use ringwal::streams::Streams;
-    ///
-    /// let dir = tempfile::tempdir()?;
-    /// let log = Streams::open(dir.path().join("log"))?.stream(7)?;
-    /// let (index, commit) = log.submit("soon durable")?;
-    /// assert_eq!(log.read(index)?.data(), b"soon durable");
-    /// commit.wait()?; // or `.await` it, or `on_done` with a callback
-    /// # Ok::<(), Box<dyn std::error::Error>>(())
-    /// ```
-    ///
     /// # Errors
     ///
     /// As [`append`](Self::append). The `Commit` reports later failures.

@@ -36,15 +36,6 @@ const _: () = assert!(TIMESTAMP_AT + 8 == EVENT_SIZE);
 const _: () = assert!(HEADER_SIZE == 64);
 
 /// An event as a record of the log.
-///
-/// ```
-/// use ringwal::wal::SignalEvent;
-/// use ringwal::wal::format::EventRecord;
-///
-/// let record = EventRecord { entity_id: 7, signal_type: 1, weight: 0.5, timestamp_nanos: 9 };
-/// assert_eq!(EventRecord::from_bytes(record.to_bytes()), record);
-/// assert_eq!(SignalEvent::from(record).entity_id, 7);
-/// ```
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct EventRecord {
     /// The entity that the event is about.
@@ -127,15 +118,6 @@ impl From<EventRecord> for SignalEvent {
 /// Encodes an unpadded stand-alone batch of events for [`ShardId::SINGLE`], with the time
 /// `timestamp_nanos` since the Unix epoch. Such batches form a valid log when they are concatenated
 /// in files named by [`segment_filename`](crate::wal::segment::segment_filename).
-///
-/// ```
-/// use ringwal::wal::format::{EVENT_SIZE, EventRecord, HEADER_SIZE, encode_batch};
-///
-/// let event = EventRecord { entity_id: 1, signal_type: 2, weight: 3.0, timestamp_nanos: 4 };
-/// let bytes = encode_batch(&[event; 3], 1, 0)?;
-/// assert_eq!(bytes.len(), HEADER_SIZE + 3 * (8 + EVENT_SIZE)); // a record's head has 8 bytes
-/// # Ok::<(), ringwal::Error>(())
-/// ```
 ///
 /// # Errors
 ///

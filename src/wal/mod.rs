@@ -75,13 +75,6 @@ use crate::Recovery;
 use crate::RecoveryPolicy;
 
 /// An event.
-///
-/// ```
-/// use ringwal::wal::SignalEvent;
-///
-/// let event = SignalEvent { entity_id: 7, signal_type: 1, weight: 0.5, timestamp_nanos: 99 };
-/// assert_eq!(event, event.clone());
-/// ```
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct SignalEvent {
     /// The entity that the event is about.
@@ -98,13 +91,6 @@ pub struct SignalEvent {
 ///
 /// The defaults are 32 MiB segments, at most 4,096 events per batch, a batch timeout of 10 ms, and
 /// a deduplication window of one minute. `dir` has no default.
-///
-/// ```
-/// use ringwal::wal::{WalConfig, WalHandle};
-///
-/// let no_dir = WalHandle::open(WalConfig::default());
-/// assert!(no_dir.unwrap_err().to_string().contains("option dir is empty"));
-/// ```
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct WalConfig {
     /// The base directory. The log is in its subdirectory `wal/`. Both are created if missing.

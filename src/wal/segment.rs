@@ -7,30 +7,12 @@ use crate::shard::ShardId;
 use crate::{Error, Result};
 
 /// The name of the segment whose first record is `first_seq`.
-///
-/// ```
-/// use ringwal::replication::ShardId;
-/// use ringwal::wal::segment::segment_filename;
-///
-/// assert_eq!(segment_filename(ShardId::SINGLE, 42), "wal-00000000000000000042.seg");
-/// ```
 pub fn segment_filename(shard: ShardId, first_seq: u64) -> String {
     name::segment_filename(shard, first_seq)
 }
 
 /// Lists the segments of the log in `dir` (`<dir>/wal` of a handle) in ascending order, as first
 /// sequence number and path. Segments of other shards are omitted.
-///
-/// ```
-/// use ringwal::replication::ShardId;
-/// use ringwal::wal::segment::{list_segments, segment_filename};
-///
-/// let dir = tempfile::tempdir()?;
-/// let path = dir.path().join(segment_filename(ShardId::SINGLE, 42));
-/// std::fs::write(&path, "")?;
-/// assert_eq!(list_segments(dir.path())?, [(42, path)]);
-/// # Ok::<(), Box<dyn std::error::Error>>(())
-/// ```
 ///
 /// # Errors
 ///

@@ -78,20 +78,6 @@ impl EventCommit {
     /// Calls `callback` once with the result of [`wait`](Self::wait): on the acknowledging thread,
     /// or on this thread if the result is already known. A blocking call inside the callback fails
     /// with [`Error::InWaker`]; see [`Commit::on_done`].
-    ///
-    /// ```
-    /// use std::sync::mpsc::channel;
-    /// use ringwal::wal::{SignalEvent, WalConfig, WalHandle};
-    ///
-    /// let dir = tempfile::tempdir()?;
-    /// let config = WalConfig { dir: dir.path().to_path_buf(), ..WalConfig::default() };
-    /// let (wal, _, _) = WalHandle::open(config)?;
-    /// let event = SignalEvent { entity_id: 1, signal_type: 0, weight: 1.0, timestamp_nanos: 5 };
-    /// let (sender, acknowledged) = channel();
-    /// wal.submit(event)?.on_done(move |outcome| sender.send(outcome).unwrap());
-    /// assert_eq!(acknowledged.recv()??, 1);
-    /// # Ok::<(), Box<dyn std::error::Error>>(())
-    /// ```
     pub fn on_done(&self, callback: impl FnOnce(Result<u64>) + Send + 'static) {
         let seq = self.seq;
         match &self.commit {

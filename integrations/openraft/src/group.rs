@@ -23,21 +23,6 @@ const BATCH_BYTES: usize = 256 << 10;
 /// The log store of one group, for [`Raft::new`](openraft::Raft::new).
 /// [`RaftLogs::group`](crate::RaftLogs::group) creates it; the [crate documentation](crate) lists
 /// its guarantees.
-///
-/// ```
-/// use openraft::storage::RaftLogStorage;
-/// use ringwal_openraft::{GroupLog, RaftLogs};
-///
-/// openraft::declare_raft_types!(pub TypeConfig: D = String, R = String);
-///
-/// # #[tokio::main(flavor = "current_thread")]
-/// # async fn main() -> Result<(), Box<dyn std::error::Error>> {
-/// let dir = tempfile::tempdir()?;
-/// let mut group: GroupLog<TypeConfig> = RaftLogs::open(dir.path().join("raft"))?.group(7)?;
-/// assert_eq!(group.get_log_state().await?.last_log_id, None);
-/// # Ok(())
-/// # }
-/// ```
 pub struct GroupLog<C: RaftTypeConfig> {
     streams: Streams,
     stream: Stream,

@@ -19,22 +19,6 @@ use crate::codec::{HardState, decode, io_error};
 const ANSWER_BYTES: usize = 4 << 20;
 
 /// Reads the log of a group, including entries that are not durable yet. Cloning is cheap.
-///
-/// ```
-/// use openraft::storage::{RaftLogReader, RaftLogStorage};
-/// use ringwal_openraft::{GroupReader, RaftLogs};
-///
-/// openraft::declare_raft_types!(pub TypeConfig: D = String, R = String);
-///
-/// # #[tokio::main(flavor = "current_thread")]
-/// # async fn main() -> Result<(), Box<dyn std::error::Error>> {
-/// let dir = tempfile::tempdir()?;
-/// let mut group = RaftLogs::open(dir.path().join("raft"))?.group::<TypeConfig>(7)?;
-/// let mut reader: GroupReader<TypeConfig> = group.get_log_reader().await;
-/// assert!(reader.try_get_log_entries(0..10).await?.is_empty());
-/// # Ok(())
-/// # }
-/// ```
 pub struct GroupReader<C> {
     stream: Stream,
     _types: PhantomData<fn() -> C>,

@@ -58,21 +58,11 @@ impl Log {
     /// before the first poll. Dropping the future cancels only the wait.
     ///
     /// ```
-    /// # fn block_on<T>(future: impl Future<Output = T>) -> T {
-    /// #     let mut future = std::pin::pin!(future);
-    /// #     let mut context = std::task::Context::from_waker(std::task::Waker::noop());
-    /// #     loop {
-    /// #         if let std::task::Poll::Ready(done) = future.as_mut().poll(&mut context) {
-    /// #             return done;
-    /// #         }
-    /// #         std::thread::yield_now();
-    /// #     }
-    /// # }
     /// use ringwal::{Durability, Log};
     ///
     /// let dir = tempfile::tempdir()?;
     /// let log = Log::open(dir.path().join("log"))?;
-    /// block_on(async {
+    /// tokio::runtime::Runtime::new()?.block_on(async {
     ///     for word in ["a", "b", "c"] {
     ///         log.at(Durability::Queued).append_async(word).await?;
     ///     }
@@ -97,25 +87,15 @@ impl Log {
     /// [`durable_seq`](Log::durable_seq) in a loop.
     ///
     /// ```
-    /// # fn block_on<T>(future: impl Future<Output = T>) -> T {
-    /// #     let mut future = std::pin::pin!(future);
-    /// #     let mut context = std::task::Context::from_waker(std::task::Waker::noop());
-    /// #     loop {
-    /// #         if let std::task::Poll::Ready(done) = future.as_mut().poll(&mut context) {
-    /// #             return done;
-    /// #         }
-    /// #         std::thread::yield_now();
-    /// #     }
-    /// # }
     /// use ringwal::{Log, Seq};
     ///
     /// let dir = tempfile::tempdir()?;
     /// let log = Log::open(dir.path().join("log"))?;
-    /// let shipper = log.clone();
+    /// let (shipper, runtime) = (log.clone(), tokio::runtime::Runtime::new()?);
     /// let shipped = std::thread::spawn(move || -> ringwal::Result<Seq> {
     ///     let mut seen = Seq::NONE;
     ///     while seen < Seq::new(3) {
-    ///         block_on(shipper.wait_durable_async(seen.next()))?;
+    ///         runtime.block_on(shipper.wait_durable_async(seen.next()))?;
     ///         seen = shipper.durable_seq(); // send the new records to a replica
     ///     }
     ///     Ok(seen)

@@ -14,21 +14,11 @@ use crate::format::RECORD_HEAD_SIZE;
 /// it.
 ///
 /// ```
-/// # fn block_on<T>(future: impl Future<Output = T>) -> T {
-/// #     let mut future = std::pin::pin!(future);
-/// #     let mut context = std::task::Context::from_waker(std::task::Waker::noop());
-/// #     loop {
-/// #         if let std::task::Poll::Ready(done) = future.as_mut().poll(&mut context) {
-/// #             return done;
-/// #         }
-/// #         std::thread::yield_now();
-/// #     }
-/// # }
 /// use ringwal::Log;
 ///
 /// let dir = tempfile::tempdir()?;
 /// let log = Log::open(dir.path().join("log"))?;
-/// let seq = block_on(async {
+/// let seq = tokio::runtime::Runtime::new()?.block_on(async {
 ///     let permit = log.reserve(64).await?; // backpressure applies here
 ///     let order = "order 17 paid"; // built after the wait
 ///     permit.submit(order)?.await

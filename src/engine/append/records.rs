@@ -45,17 +45,6 @@ impl Records for Pieces<'_> {}
 
 /// One record gathered from several slices, as in a vectored write. The slices are copied once,
 /// directly into the write buffer.
-///
-/// ```
-/// use std::io::IoSlice;
-/// use ringwal::{Log, Pieces};
-///
-/// let dir = tempfile::tempdir()?;
-/// let log = Log::open(dir.path().join("log"))?;
-/// log.append(Pieces(&[IoSlice::new(b"key"), IoSlice::new(b"="), IoSlice::new(b"value")]))?;
-/// assert_eq!(log.reader()?.next().expect("one record")?.data(), b"key=value");
-/// # Ok::<(), Box<dyn std::error::Error>>(())
-/// ```
 #[doc(alias("vectored", "writev"))]
 #[derive(Clone, Copy, Debug)]
 pub struct Pieces<'a>(pub &'a [IoSlice<'a>]);

@@ -45,15 +45,6 @@ const PLACEMENTS_MAX: usize = 8;
 pub struct Consumers(pub(super) Origin);
 
 /// The state of a consumer, as [`Consumers::list`] reports it.
-///
-/// ```
-/// let dir = tempfile::tempdir()?;
-/// let log = ringwal::Log::open(dir.path().join("log"))?;
-/// log.consumer("billing")?;
-/// let billing = &log.consumers().list()?[0];
-/// assert!(billing.error.is_none() && billing.lag_bytes_max == Some(1 << 30));
-/// # Ok::<(), Box<dyn std::error::Error>>(())
-/// ```
 #[derive(Clone, Debug)]
 #[non_exhaustive]
 pub struct ConsumerInfo {

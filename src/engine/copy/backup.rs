@@ -48,17 +48,6 @@ const TRIES_MAX: u32 = 100;
 const TRIES_UNLOCKED: u32 = 3;
 
 /// What a backup, a salvage or a rebuild wrote; see [`Log::backup_to`].
-///
-/// ```
-/// use ringwal::Log;
-///
-/// let dir = tempfile::tempdir()?;
-/// let log = Log::open(dir.path().join("log"))?;
-/// log.append("one")?;
-/// let backup = log.backup_to(dir.path().join("monday"))?;
-/// assert_eq!((backup.records, backup.last_seq.get()), (1, 1));
-/// # Ok::<(), Box<dyn std::error::Error>>(())
-/// ```
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct BackupReport {

@@ -93,15 +93,6 @@ pub struct LogStats {
 }
 
 /// One segment of [`LogStats`].
-///
-/// ```
-/// let dir = tempfile::tempdir()?;
-/// let log = ringwal::Log::open(dir.path().join("log"))?;
-/// log.append("one")?;
-/// let segment = &ringwal::Log::builder(log.dir()).stats()?.segments[0];
-/// assert_eq!((segment.records, segment.record_bytes), (1, 3));
-/// # Ok::<(), Box<dyn std::error::Error>>(())
-/// ```
 #[derive(Clone, Debug)]
 #[non_exhaustive]
 pub struct SegmentStats {

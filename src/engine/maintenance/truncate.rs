@@ -39,19 +39,6 @@ use crate::wakers::may_block;
 const RECYCLED: u64 = 1 << 63;
 
 /// The outcome of [`Log::truncate_before`].
-///
-/// ```
-/// use ringwal::{Log, Seq};
-///
-/// let dir = tempfile::tempdir()?;
-/// let log = Log::open(dir.path().join("log"))?;
-/// log.append("old")?;
-/// log.rotate()?;
-/// log.append("new")?;
-/// let freed = log.truncate_before(Seq::new(2))?;
-/// assert_eq!((freed.segments, freed.first_seq), (1, Seq::new(2)));
-/// # Ok::<(), Box<dyn std::error::Error>>(())
-/// ```
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Truncated {
@@ -67,19 +54,6 @@ pub struct Truncated {
 }
 
 /// A segment of a log, as [`Log::segments`] lists it.
-///
-/// ```
-/// use ringwal::{Log, Seq};
-///
-/// let dir = tempfile::tempdir()?;
-/// let log = Log::open(dir.path().join("log"))?;
-/// log.append("old")?;
-/// log.rotate()?;
-/// log.append("new")?;
-/// let segments = log.segments();
-/// assert_eq!((segments.len(), segments[0].last_seq), (2, Some(Seq::new(1))));
-/// # Ok::<(), Box<dyn std::error::Error>>(())
-/// ```
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Segment {

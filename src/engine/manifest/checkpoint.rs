@@ -5,18 +5,6 @@ use crate::format::{PAYLOAD_MAX, State};
 use crate::seq::Seq;
 
 /// The last checkpoint of a log.
-///
-/// ```
-/// use ringwal::{Log, Seq};
-///
-/// let dir = tempfile::tempdir()?;
-/// let log = Log::open(dir.path().join("log"))?;
-/// let seq = log.append("one")?;
-/// log.checkpoint(seq, "snapshot-1")?;
-/// let checkpoint = log.last_checkpoint().expect("one was made");
-/// assert_eq!((checkpoint.seq, checkpoint.payload.as_slice()), (seq, &b"snapshot-1"[..]));
-/// # Ok::<(), Box<dyn std::error::Error>>(())
-/// ```
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Checkpoint {

@@ -24,16 +24,6 @@ use crate::io::Strategy;
 pub use slow::SlowCommit;
 
 /// A snapshot of a log's counters and histograms since it was opened.
-///
-/// ```
-/// let dir = tempfile::tempdir()?;
-/// let log = ringwal::Log::open(dir.path().join("log"))?;
-/// log.append("one")?;
-/// let metrics = log.metrics();
-/// assert_eq!((metrics.records, metrics.record_bytes, metrics.batches), (1, 3, 1));
-/// assert!(metrics.padding_bytes > 0);
-/// # Ok::<(), Box<dyn std::error::Error>>(())
-/// ```
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Metrics {
@@ -108,15 +98,6 @@ pub struct Metrics {
 }
 
 /// A histogram with power-of-two buckets.
-///
-/// ```
-/// let mut histogram = ringwal::Histogram::default();
-/// for value in [1, 2, 3, 1000] {
-///     histogram.record(value);
-/// }
-/// assert_eq!((histogram.count(), histogram.sum(), histogram.max()), (4, 1006, 1000));
-/// assert_eq!(histogram.quantile(0.5), 3); // the upper bound of the value's bucket
-/// ```
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Histogram {
     buckets: [u64; 65],

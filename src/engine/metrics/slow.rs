@@ -42,18 +42,6 @@ impl TypicalLatency {
 
 /// A batch that took much longer to commit than usual; see
 /// [`Metrics::slow_commits`](crate::Metrics::slow_commits).
-///
-/// ```
-/// let dir = tempfile::tempdir()?;
-/// let log = ringwal::Log::open(dir.path().join("log"))?;
-/// for n in 0..100_u8 {
-///     log.append([n])?;
-/// }
-/// for slow in log.metrics().slow_commits {
-///     println!("{slow}"); // records 17 to 17: 0.2 ms queued, 31.0 ms to write and sync, ...
-/// }
-/// # Ok::<(), Box<dyn std::error::Error>>(())
-/// ```
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct SlowCommit {

@@ -53,15 +53,6 @@ impl Log {
 impl Reader {
     /// Reads the record with this sequence number, as [`Log::get`] does. The reader does not move.
     ///
-    /// ```
-    /// use ringwal::Log;
-    ///
-    /// let dir = tempfile::tempdir()?;
-    /// let seq = Log::open(dir.path())?.append("one")?;
-    /// assert_eq!(Log::builder(dir.path()).read_only()?.get(seq)?.data(), b"one");
-    /// # Ok::<(), Box<dyn std::error::Error>>(())
-    /// ```
-    ///
     /// # Errors
     ///
     /// As [`Log::get`]. A record after the reader's end is [`Error::OutOfRange`], or

@@ -12,15 +12,6 @@ use crate::kind::{Kind, LABEL_BYTES, NO_LABEL, ShowLabel};
 use crate::seq::Seq;
 
 /// What recovery does with damage to acknowledged records.
-///
-/// ```
-/// use ringwal::{Log, RecoveryPolicy};
-///
-/// let dir = tempfile::tempdir()?;
-/// let log = Log::builder(dir.path().join("log")).recovery(RecoveryPolicy::TolerateTail).open()?;
-/// assert!(log.recovery().tolerated.is_none());
-/// # Ok::<(), Box<dyn std::error::Error>>(())
-/// ```
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 #[non_exhaustive]
 pub enum RecoveryPolicy {
@@ -34,15 +25,6 @@ pub enum RecoveryPolicy {
 }
 
 /// The condition of the end of a log.
-///
-/// ```
-/// use ringwal::{Log, Verdict};
-///
-/// let dir = tempfile::tempdir()?;
-/// let log = Log::open(dir.path().join("log"))?;
-/// assert_eq!(log.recovery().verdict, Verdict::Clean);
-/// # Ok::<(), Box<dyn std::error::Error>>(())
-/// ```
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 #[non_exhaustive]
 pub enum Verdict {

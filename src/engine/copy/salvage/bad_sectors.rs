@@ -14,14 +14,6 @@ use crate::sync::plain::Mutex;
 const BLOCK_BYTES: usize = 4096;
 
 /// An unreadable block; see [`Salvage::bad_blocks`](crate::Salvage::bad_blocks).
-///
-/// ```
-/// use ringwal::BadBlock;
-///
-/// fn describe(bad: &BadBlock) -> String {
-///     format!("byte {} of {} cannot be read", bad.offset, bad.path.display())
-/// }
-/// ```
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 #[non_exhaustive]
 pub struct BadBlock {

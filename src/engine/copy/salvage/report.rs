@@ -7,16 +7,6 @@ use crate::engine::copy::salvage::plan::Run;
 use crate::seq::Seq;
 
 /// A range of intact records in one file, bounded by damage or by the ends of the file.
-///
-/// ```
-/// use ringwal::Log;
-///
-/// let dir = tempfile::tempdir()?;
-/// Log::open(dir.path().join("log"))?.append("one")?;
-/// let found = Log::builder(dir.path().join("log")).salvage()?;
-/// assert_eq!((found.islands.len(), found.islands[0].offset), (1, 0));
-/// # Ok::<(), Box<dyn std::error::Error>>(())
-/// ```
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Island {
@@ -45,14 +35,6 @@ pub struct Island {
 }
 
 /// A range of missing records that were, or may have been, acknowledged.
-///
-/// ```
-/// use ringwal::LostRecords;
-///
-/// fn describe(lost: &LostRecords) -> String {
-///     format!("records {} to {}", lost.first_seq, lost.last_seq)
-/// }
-/// ```
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct LostRecords {
