@@ -9,8 +9,8 @@
 //! | `reopen` | records, bytes of files, segments; seconds to open, of recovery, to the first and \
 //! to the last record |
 //!
-//! An answer begins with `ok`. A failure is `failed CODE EVIDENCE MESSAGE` and ends the process. The
-//! figures of an answer are a JSON array, with `null` for one that is unavailable.
+//! An answer is `ok` and its figures as a JSON array, with `null` for one that is unavailable. A
+//! failure is `failed CODE EVIDENCE MESSAGE` and ends the process.
 
 use std::fmt;
 use std::str::FromStr;
