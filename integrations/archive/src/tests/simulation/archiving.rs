@@ -316,7 +316,7 @@ impl World {
             self.follow_archive();
             let standby = self.machines[STANDBY].tip;
             // A standby that is only ahead waits.
-            if self.tree.has(standby, tip) || end.is_none() {
+            if self.tree.has(standby, tip) || end.is_none() || self.begins_after(STANDBY, tip) {
                 let is_complete = self.machines[STANDBY].replica().unwrap().is_complete();
                 assert!(is_complete || standby != tip || end.is_none(), "8: an incomplete standby");
                 return;

@@ -32,17 +32,17 @@ impl World {
             4 => self.resume_tail(),
             choice => {
                 let count = self.rng.pick(&[1, 3, 30]);
-                self.read(choice % 2, count);
+                self.read(choice % 2, count, false);
             }
         }
     }
 
     /// Reads up to `count` records, or deals with an error. Returns whether there was none.
-    fn read(&mut self, who: usize, count: u64) -> bool {
+    fn read(&mut self, who: usize, count: u64, needs_writer: bool) -> bool {
         let at = self.leader;
         let outcome = self.run(at, |world| {
-            let reader = world.service(at).readers[who].take();
-            let mut reader = reader.map_or_else(|| world.open_reader(who), Ok)?;
+            let reader = world.service(at).readers[who].take().filter(|_| !needs_writer);
+            let mut reader = reader.map_or_else(|| world.open_reader(who, needs_writer), Ok)?;
             let read = world.read_from(who, &mut reader, count);
             read.map_err(|error| (error, Some(reader.1)))?;
             world.service(at).readers[who] = Some(reader).filter(|_| world.rng.percent(40));
@@ -54,7 +54,12 @@ impl World {
         false
     }
 
-    fn open_reader(&mut self, who: usize) -> Result<Reader, (Error, Option<Position>)> {
+    /// With `needs_writer`, the consumer is never opened in another process.
+    fn open_reader(
+        &mut self,
+        who: usize,
+        needs_writer: bool,
+    ) -> Result<Reader, (Error, Option<Position>)> {
         let (at, is_limited) = (self.leader, who == 1 && self.faults.limits);
         let options = ConsumerOptions::new().lag_bytes_max(is_limited.then_some(0)).idle_max(None);
         let Machine { tip, first, ref knows, .. } = self.machines[at];
@@ -62,8 +67,8 @@ impl World {
         if !knows.sure.contains(&Fact::Cursor(who)) {
             self.excuse(who, 1, first - 1);
         }
-        let consumer =
-            self.consumers(at).open_with(NAMES[who], options).map_err(|it| (it, None))?;
+        let log = if needs_writer { self.service(at).open.consumers() } else { self.consumers(at) };
+        let consumer = log.open_with(NAMES[who], options).map_err(|it| (it, None))?;
         self.machines[at].knows.add(Fact::Cursor(who));
         let (committed, seen) = (consumer.committed(), &self.applications.seen[who]);
         note!(self, "consumer {who} of {} resumes after {}", self.show(at), committed.seq());
@@ -175,8 +180,10 @@ impl World {
     pub(super) fn assert_consumers_catch_up(&mut self) {
         let who = self.rng.below(2) as usize;
         let tip = self.machines[self.leader].tip;
-        let has_all = (0..20).any(|_| {
-            self.read(who, u64::MAX)
+        // Another process sees the last batch only after the next write or a pause of the writer,
+        // and neither happens here. So the last attempts are in the writer's process.
+        let has_all = (0..20).any(|attempt| {
+            self.read(who, u64::MAX, attempt >= 17)
                 && self.tree.path(tip).all(|id| self.applications.seen[who].contains(&id))
         });
         assert!(has_all, "8: a consumer never catches up");

@@ -224,7 +224,11 @@ impl World {
         let mut rewind_to = None;
         match error {
             Error::Replication(ReplicationError::Diverged { last_common, .. }) => {
-                let lacking = self.tree.lacking(copy.tip, 1, log.tip);
+                // Without forks, an empty replica begins after a record that the leader has freed.
+                // A source that lags may lack that record.
+                let freed = self.tree.at(self.machines[self.leader].tip, copy.first - 1);
+                let end = if is_empty && !faults.may_fork() { freed } else { copy.tip };
+                let lacking = self.tree.lacking(end, 1, log.tip);
                 let is_cut = lacking.iter().all(|&id| log.knows.sure.contains(&Fact::Cut(id)));
                 assert!(
                     !is_cut || faults.forgets || is_empty && faults.may_fork(),
@@ -413,7 +417,9 @@ impl World {
         assert!((0..5).any(|_| self.catch_up(at, leader)), "8: a follower never catches up");
         let Machine { tip, first, .. } = self.machines[leader];
         let last = self.tree[tip].seq;
-        if last >= first {
+        if last >= first && self.begins_after(at, tip) {
+            assert!(self.confirmed(at, leader, last).is_none(), "5: an empty follower confirms");
+        } else if last >= first {
             assert_eq!(self.machines[at].tip, tip, "8: a follower stays behind");
             // A replica that was rewound to before its first record has none to confirm.
             let is_empty = self.machines[at].first > last;

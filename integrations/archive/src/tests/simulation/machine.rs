@@ -175,7 +175,10 @@ impl World {
     /// A machine's consumers, in its writer's process or in another one.
     pub(super) fn consumers(&mut self, at: usize) -> Consumers {
         match !self.machines[at].is_writer() || self.rng.percent(30) {
-            true => self.builder().consumers_sim(&self.machines[at].disk),
+            true => {
+                note!(self, "  another process reads {at}");
+                self.builder().consumers_sim(&self.machines[at].disk)
+            }
             false => self.service(at).open.consumers(),
         }
     }
@@ -364,6 +367,13 @@ impl World {
         if !dropped.is_empty() {
             self.assert_one_path(at);
         }
+    }
+
+    /// Whether a replica that has never had a record begins directly after `tip`. The log can still
+    /// have that record only if it has taken the place of one that had freed it.
+    pub(super) fn begins_after(&self, at: usize, tip: Id) -> bool {
+        let copy = &self.machines[at];
+        self.faults.may_fork() && copy.tip == ROOT && copy.first == self.tree[tip].seq + 1
     }
 
     /// Reads all durable records of a machine.

@@ -35,7 +35,7 @@ impl World {
                 let log = log.clone();
                 match choice {
                     0..13 if self.faults.cuts => self.cut(at, &log),
-                    13 if self.faults.limits => self.run(at, |world| world.restart(&log)),
+                    13 if self.faults.limits => self.restart(at, &log),
                     14..24 if self.has_retention => self.expire(at, &log),
                     // Unlike the other ways to free records, the age limit needs time.
                     24..32 if self.has_retention && self.faults.clocks => self.expire(at, &log),
@@ -105,11 +105,22 @@ impl World {
         log.checkpoint_and_truncate(Seq::new(seq), position.to_bytes()).map(drop)
     }
 
-    fn restart(&mut self, log: &Log) -> Result<()> {
-        match log.restart_at(Seq::new(log.appended_seq().get() + self.rng.between(1, 3)), "") {
-            Err(Error::Consumer(ConsumerError::Behind { .. })) => Ok(()),
-            restarted => restarted,
+    fn restart(&mut self, at: usize, log: &Log) -> Option<Result<()>> {
+        // `restart_at` writes the queued records and frees them before the model can see them, but
+        // a reader that has their segment open still gets them.
+        if log.appended_seq() > log.written_seq() {
+            let outer = self.time.shown;
+            self.show_clock(at);
+            self.flush(at);
+            self.show_clock(outer);
         }
+        self.run(at, |world| {
+            let seq = Seq::new(log.appended_seq().get() + world.rng.between(1, 3));
+            match log.restart_at(seq, "") {
+                Err(Error::Consumer(ConsumerError::Behind { .. })) => Ok(()),
+                restarted => restarted,
+            }
+        })
     }
 
     fn cut(&mut self, at: usize, log: &Log) -> Option<Result<()>> {
