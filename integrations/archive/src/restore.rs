@@ -109,15 +109,16 @@ impl Restore {
     /// [`Error::NotRestorable`], [`Error::Empty`], [`Error::Foreign`], [`Error::Version`],
     /// [`Error::Damaged`], [`Error::Store`].
     pub async fn plan(self) -> Result<Plan> {
-        let (archive, (floor, last)) = (&self.archive, self.archive.open().await?);
-        if self.last_entry < floor {
-            return Err(Error::Option {
-                name: "last_entry",
-                expected: "an entry that is not pruned",
-            });
-        }
-        let Dated { header: mut end, stored_nanos } =
-            archive.dated(last.min(self.last_entry)).await?;
+        let (archive, last_entry) = (&self.archive, self.last_entry);
+        let newest = |floor, last: u64| async move {
+            if last_entry < floor {
+                let expected = "an entry that is not pruned";
+                return Err(Error::Option { name: "last_entry", expected });
+            }
+            Ok((floor, archive.dated(last.min(last_entry)).await?))
+        };
+        let (floor, Dated { header: mut end, stored_nanos }) =
+            archive.within_bounds(newest).await?;
         if let (Target::TimeNanos(_), Some(skew)) = (self.target, skew(wall_nanos(), stored_nanos))
         {
             archive.notice(format_args!(
@@ -169,8 +170,7 @@ async fn plan(history: &History, floor: u64, target: Target) -> Result<Plan> {
         _ => latest(history, floor).await?,
     };
     let mut error = history.not_restorable("has no complete copy of the log at that point");
-    let is_valid = |it: &RetentionPoint| it.valid_from <= last_seq;
-    for point in points.into_iter().flatten().filter(is_valid) {
+    for point in points.into_iter().flatten().filter(|it| it.valid_from <= last_seq) {
         let (first_seq, archive) = (point.first_seq, history.archive.clone());
         match history.runs(first_seq, last_seq).await {
             Err(pruned @ Error::NotRestorable { .. }) => error = pruned,

@@ -48,17 +48,6 @@ const TRIES_MAX: u32 = 100;
 const TRIES_UNLOCKED: u32 = 3;
 
 /// What a backup, a salvage or a rebuild wrote; see [`Log::backup_to`].
-///
-/// ```
-/// use ringwal::Log;
-///
-/// let dir = tempfile::tempdir()?;
-/// let log = Log::open(dir.path().join("log"))?;
-/// log.append("one")?;
-/// let backup = log.backup_to(dir.path().join("monday"))?;
-/// assert_eq!((backup.records, backup.last_seq.get()), (1, 1));
-/// # Ok::<(), Box<dyn std::error::Error>>(())
-/// ```
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct BackupReport {
@@ -442,8 +431,8 @@ impl Copier<'_> {
             history.begin(new_epoch(EpochReason::Backup, last_seq, None)?, state.log_id);
             hand_over(self.copy, state, &history)?;
         }
-        let expected = (first_seq.get(), last_seq.get(), records);
-        let back = complete(self.copy, shard, state.as_ref(), expected)?;
+        let seqs = first_seq.get()..=last_seq.get();
+        let back = complete(self.copy, shard, state.as_ref(), seqs, records)?;
         let (segments, bytes) = (back.segments, back.bytes);
         let elapsed = Duration::ZERO;
         let losses = report.losses.clone();

@@ -40,6 +40,9 @@ use crate::shard::ShardId;
 /// If the log was opened read-only and is damaged, the last item is the [`Error::Corrupt`] that
 /// [`recovery`](Reader::recovery) reports, so a caller that reads to the end cannot miss it.
 ///
+/// A reader that outlives its [`Log`] does not see truncations by the next writer. Use
+/// [`read_only`](crate::Builder::read_only) to read across a restart.
+///
 /// The reader buffers up to 1 MiB of the log, plus the batch that spans the start of that range. It
 /// reuses the buffer once all records in it are dropped; see [`Record`] if you keep records.
 ///
@@ -333,9 +336,8 @@ impl Reader {
 
     /// The damage after the last record, if a read-only open found any.
     pub(super) fn damage(&self) -> Option<Error> {
-        let found = self.recovery.as_deref()?;
-        let is_damaged = found.verdict == Verdict::Corrupt;
-        found.corruption.clone().filter(|_| is_damaged).map(Error::Corrupt)
+        let found = self.recovery.as_deref().filter(|found| found.verdict == Verdict::Corrupt)?;
+        found.corruption.clone().map(Error::Corrupt)
     }
 
     /// Whether a read-only open found damage.
