@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
 # Static checks: format, clippy and documentation for each set of features, the public API,
 # linters for scripts, and the files that only long runs use. `ci/check.sh full` also lints the tests
-# with fewer features, and everything for macOS.
+# with fewer features, everything for macOS, and the library and the command for Windows.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 targets=--lib
@@ -69,14 +69,19 @@ say "the public API"
 scripts/interface.sh
 
 # Nothing is linked or run, so the C code of dependencies need not be compiled.
-other=aarch64-apple-darwin
-say "clippy for $other"
-if rustup target add "$other" 2>/dev/null; then
-    features=--all-features
-    [ "$targets" = --all-targets ] || features=--features=datawal
-    CC=true AR=true cargo clippy --locked "$targets" "$features" --target "$other" -- -D warnings
+clippy_for() {
+    say "clippy for $1"
+    if rustup target add "$1" 2>/dev/null; then
+        CC=true AR=true cargo clippy --locked --target "$@" -- -D warnings
+    else
+        echo "SKIPPED clippy for $1: rustup cannot add its standard library"
+    fi
+}
+if [ "$targets" = --all-targets ]; then
+    clippy_for aarch64-apple-darwin --all-targets --all-features
+    clippy_for x86_64-pc-windows-gnu --lib --bins --all-features
 else
-    echo "SKIPPED clippy for $other: rustup cannot add its standard library"
+    clippy_for aarch64-apple-darwin --lib --features datawal
 fi
 
 say "documentation"

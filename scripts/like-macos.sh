@@ -30,9 +30,9 @@ ln -s private/var "$root/var"
 # On macOS, `sh` is bash, and the other tools lack the options of GNU.
 ln -s "$(command -v bash)" "$work/tools/sh"
 [[ $(bash --version) == *"version 3.2"* ]] || echo "SKIPPED bash 3.2: it is not first on the PATH"
-if found=$(ci/debian-packages.sh busybox busybox) && busybox=$(find "$found" -path '*/bin/busybox'); then
+if found=$(ci/debian-packages.sh busybox busybox-static); then
     for tool in awk cat cp df dirname grep head id kill mkfifo mktemp rm sed sort tar tee true; do
-        ln -s "$busybox" "$work/tools/$tool"
+        ln -s "$found/bin/busybox" "$work/tools/$tool"
     done
 else
     echo "SKIPPED tools other than GNU's: $found"

@@ -53,10 +53,13 @@ jobs:
       - name: Install the S3 server, and fail instead of skipping it
         if: matrix.command == '.ci/run' || contains(matrix.command, 'archive')
         run: scripts/s3-server.sh printenv RINGWAL_S3_ENDPOINT
-      - if: ${{ !contains(matrix.command, 'power-cut') }}
+      - name: Install the emulator
+        if: contains(matrix.command, 'old-kernels')
+        run: sudo apt-get update && sudo apt-get install -y qemu-system-x86 debian-archive-keyring
+      - if: ${{ !contains(matrix.command, 'power-cut') && !contains(matrix.command, 'file-systems') }}
         run: ${{ matrix.command }}
       - name: Run as root, for FUSE and loop devices
-        if: contains(matrix.command, 'power-cut')
+        if: contains(matrix.command, 'power-cut') || contains(matrix.command, 'file-systems')
         run: sudo env "PATH=$PATH" "HOME=$HOME" ${{ matrix.command }}
 
   portable:
