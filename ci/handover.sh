@@ -11,9 +11,11 @@ export RUST_BACKTRACE="${RUST_BACKTRACE:-0}"
 run_tests() {
     local said=$target/model-$1.txt
     mkdir -p "$target"
+    # Most of the time is spent in the model checker, so dependencies are optimized too.
     CARGO_TARGET_DIR="$target/model" RINGWAL_MODEL=$1 \
         RUSTFLAGS="${RUSTFLAGS:-} --cfg ringwal_model" \
-        cargo test --locked --lib handover 2>&1 | tee "$said" || return 1
+        cargo test --locked --config 'profile.test.package."*".opt-level=1' --lib handover 2>&1 |
+        tee "$said" || return 1
     grep -qE '^test result: ok\. [1-9]' "$said" || { echo "no test ran" >&2; return 1; }
 }
 
