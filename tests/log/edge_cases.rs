@@ -160,6 +160,8 @@ fn a_log_that_was_closed_opens_again_while_other_processes_are_started() {
     });
 }
 
+/// Other platforms read holes like data.
+#[cfg(target_os = "linux")]
 #[test]
 fn a_last_segment_that_was_grown_without_being_written_opens_at_once() {
     let dir = tempfile::tempdir().unwrap();

@@ -2,20 +2,20 @@
 
 use std::path::Path;
 use std::sync::Arc;
-use std::sync::mpsc::channel;
+use std::sync::mpsc::{Sender, channel};
 use std::thread;
 use std::time::Duration;
 
 use ringwal::{BackendKind, Blocks, Log};
 
-/// Far more than any case takes: only a thread that waits for ever reaches it.
+/// Far more than any burst takes: only a thread that waits for ever reaches it.
 const PATIENCE: Duration = Duration::from_secs(60);
 const BURSTS: usize = 200;
 const THREADS: usize = 4;
 
 /// Bursts of records that mostly need a segment of their own; a spare is prepared only when an
 /// appender waits for it, and the first one to come gets it.
-fn burst(dir: &Path, backend: BackendKind) {
+fn burst(dir: &Path, backend: BackendKind, done: &Sender<()>) {
     let builder = Log::builder(dir).backend(backend).segment_bytes(4096).spare_segments(0);
     let log = Arc::new(
         builder.queue_bytes(1 << 20).preallocate(Some(Blocks::AsTheyCome)).open().unwrap(),
@@ -33,6 +33,7 @@ fn burst(dir: &Path, backend: BackendKind) {
             })
             .collect();
         appenders.into_iter().for_each(|appender| appender.join().unwrap());
+        done.send(()).unwrap();
     }
     assert_eq!(log.durable_seq().get(), (BURSTS * THREADS * 3) as u64);
 }
@@ -46,9 +47,10 @@ fn nobody_waits_for_ever_for_a_segment() {
         let dir = parent.path().join("log");
         let (done, ended) = channel();
         thread::spawn(move || {
-            burst(&dir, backend);
+            burst(&dir, backend, &done);
             done.send(()).unwrap();
         });
-        assert!(ended.recv_timeout(PATIENCE).is_ok(), "{backend}: it waits for ever, or it failed");
+        let is_done = (0..=BURSTS).all(|_| ended.recv_timeout(PATIENCE).is_ok());
+        assert!(is_done, "{backend}: it waits for ever, or it failed");
     }
 }
