@@ -406,7 +406,8 @@ impl World {
         file.sync()?;
         let bytes = self.disk.content(&name).unwrap();
         let generation = |slot: &[u8]| {
-            let is_valid = blake3::hash(&slot[..72]).as_bytes()[..8] == slot[72..80];
+            // The last digest covers the whole slot, of which a power cut can garble just the end.
+            let is_valid = blake3::hash(&slot[..480]).as_bytes()[..8] == slot[480..488];
             is_valid.then(|| u64::from_le_bytes(slot[8..16].try_into().unwrap()))
         };
         let at = if generation(&bytes[4096..]) > generation(&bytes) { 0 } else { 4096 };
