@@ -13,11 +13,11 @@ scaled() { echo $((($1 * percent + 99) / 100)); }
 
 declare -A commands=(
     [properties]="env PROPTEST_RNG_SEED=$seed ci/test.sh"
-    [simulation]="env RINGWAL_SIM_SECONDS=$(scaled 600) cargo test --locked --release --features sim --test simulation"
+    [simulation]="env RINGWAL_SIM_SECONDS=$(scaled 600) ci/test.sh --test simulation"
     [archive]="ci/archive.sh $(scaled 200)"
     [archive-seaweedfs]="ci/archive.sh --seaweedfs"
     [archive-azurite]="ci/archive.sh --azurite"
-    [archive-model]="env RINGWAL_SIM_FROM=$seed RINGWAL_SIM_SEEDS=$(scaled 100000) PROPTEST_RNG_SEED=$seed RINGWAL_FUZZ_CASES=$(scaled 5000000) cargo test --locked --release -p ringwal-archive --no-default-features --lib"
+    [archive-model]="env RINGWAL_SIM_FROM=$seed RINGWAL_SIM_SEEDS=$(scaled 100000) PROPTEST_RNG_SEED=$seed RINGWAL_FUZZ_CASES=$(scaled 5000000) cargo test --locked -p ringwal-archive --no-default-features --lib"
     [check]="ci/check.sh full"
     [features]="ci/features.sh full"
     [shipping]="env RINGWAL_SHIPPING_KILLS=$(scaled 500) RINGWAL_SHIPPING_SWAPS=$(scaled 100) ci/test.sh --test cli shipping::"
@@ -36,6 +36,7 @@ declare -A commands=(
     [sanitizers]="scripts/sanitize.sh"
     [fuzz]="scripts/fuzz.sh $(scaled 120)"
     [file-systems]="scripts/file-systems.sh"
+    [like-macos]="scripts/like-macos.sh"
     [old-kernels]="scripts/old-kernels.sh"
     [other-targets]="scripts/other-targets.sh"
     [package]="ci/package.sh"

@@ -65,7 +65,8 @@ suites_of() {
         handover)
             for checker in loom shuttle; do
                 path=$(CARGO_TARGET_DIR="$CARGO_TARGET_DIR/$checker" RINGWAL_MODEL=$checker \
-                    RUSTFLAGS="${RUSTFLAGS:-} --cfg ringwal_model" binary --lib)
+                    RUSTFLAGS="${RUSTFLAGS:-} --cfg ringwal_model" \
+                    binary --config 'profile.test.package."*".opt-level=1' --lib)
                 echo "$path"$'\t'handover
             done
             ;;
