@@ -34,8 +34,10 @@ address() {
     local supp
     supp=$(mktemp)
     echo "leak:ringwal::io::uring::tests::" >"$supp"
-    export LSAN_OPTIONS="suppressions=$supp:print_suppressions=0:fast_unwind_on_malloc=0"
-    run address --lib -- "${tests[@]}" segment:: recovery
+    # Only the slow unwinder finds the name of the test.
+    LSAN_OPTIONS="suppressions=$supp:print_suppressions=0:fast_unwind_on_malloc=0" \
+        run address --lib -- io::uring::tests::
+    run address --lib -- "${tests[@]}" segment:: recovery --skip io::uring::tests::
     run address --test log --test facades -- api:: events::
     rm -f "$supp"
 }
