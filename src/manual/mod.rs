@@ -58,8 +58,6 @@ pub mod compaction {}
 pub mod damage {}
 /// See [Migrating from datawal](upgrading#migrating-from-datawal).
 pub mod datawal {}
-/// See [History](replication#history).
-pub mod history {}
 /// See [Platforms](backends#platforms).
 pub mod platforms {}
 /// See [Promises](testing#promises).
