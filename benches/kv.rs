@@ -14,7 +14,6 @@ use std::hint::black_box;
 use std::os::unix::fs::FileExt;
 #[cfg(windows)]
 use std::os::windows::fs::FileExt;
-use std::path::Path;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
@@ -132,22 +131,17 @@ fn fill(store: &DataWal, keys: u64) {
 fn get(criterion: &mut Criterion) {
     const KEYS: u64 = 100_000;
     let dir = new_dir();
-    let store = DataWal::builder(dir.path()).segment_bytes(64 << 20).open().expect("a new store");
+    let builder = DataWal::builder(dir.path()).segment_bytes(64 << 20);
+    let store = builder.first_segment_bytes(64 << 20).open().expect("a new store");
     fill(&store, KEYS);
     store.fsync().expect("a healthy store");
     let mut places = Vec::new();
-    let mut path = None;
     drop(Log::builder(dir.path()).read_only_replaying(|place, _| {
         places.push(place);
         Ok(())
     }));
-    for entry in dir.path().read_dir().expect("the store's directory") {
-        let entry = entry.expect("the store's directory").path();
-        if entry.extension().is_some_and(|extension| extension == "seg") && is_segment(&entry) {
-            assert!(path.replace(entry).is_none(), "all records are in one segment");
-        }
-    }
-    let path = path.expect("the store has a segment");
+    let segments = ringwal::wal::segment::list_segments(dir.path()).expect("a directory");
+    let [(_, path)] = &segments[..] else { panic!("the records are not in one segment") };
     let file = File::open(path).expect("the segment opens");
     let scattered = |n: u64| n.wrapping_mul(7919) % KEYS;
     let bare = |rounds| {
@@ -174,10 +168,6 @@ fn get(criterion: &mut Criterion) {
         start.elapsed()
     };
     by_turns(criterion, "get", 1, &[("get", &get), ("positional read", &bare)]);
-}
-
-fn is_segment(path: &Path) -> bool {
-    path.file_name().is_some_and(|name| name.to_string_lossy().starts_with("wal-"))
 }
 
 fn open(criterion: &mut Criterion) {

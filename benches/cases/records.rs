@@ -51,7 +51,7 @@ pub(crate) fn fill(log: &Log, last: u64) -> ringwal::Result<Seq> {
     log.flush()
 }
 
-/// Checks that a log has numbered records up to `last`.
+/// Checks that a closed log has numbered records up to `last`.
 pub(crate) fn check(dir: &Path, last: u64) -> Outcome<()> {
     let mut tail = Log::builder(dir).tail(TailFrom::First)?;
     while tail.next_timeout(Duration::ZERO)?.map(checked).is_some() {}

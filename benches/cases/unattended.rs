@@ -53,6 +53,7 @@ pub(crate) fn idle_consumers(setup: &Setup) -> Outcome<Vec<Figure>> {
             }
             let last = setup.log_bytes >> 10;
             let time = seconds(|| Ok(fill(&log, last).map(drop)?))?;
+            log.close()?;
             check(dir.path(), last).map(|()| last as f64 / time)
         };
         let [plain, unattended] = interleave([&|_| rate(false), &|_| rate(true)])?;
