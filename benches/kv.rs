@@ -141,8 +141,8 @@ fn get(criterion: &mut Criterion) {
         Ok(())
     }));
     let segments = ringwal::wal::segment::list_segments(dir.path()).expect("a directory");
-    let [(_, path)] = &segments[..] else { panic!("the records are not in one segment") };
-    let file = File::open(path).expect("the segment opens");
+    assert_eq!(segments.len(), 1, "all records are in one segment");
+    let file = File::open(&segments[0].1).expect("the segment opens");
     let scattered = |n: u64| n.wrapping_mul(7919) % KEYS;
     let bare = |rounds| {
         let start = Instant::now();
