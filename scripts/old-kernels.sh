@@ -44,7 +44,7 @@ if [ ${#tests[@]} -gt 0 ]; then
     echo "${tests[@]/%/::}" >"$scratch/disk/filters"
 fi
 # The libraries that they need: there are none on those machines.
-find "$scratch/disk" -type f -exec ldd {} + | grep -oP '^\t[^/]*\K/\S+' | sort -u |
+find "$scratch/disk" -type f -executable -exec ldd {} + | grep -oP '^\t[^/]*\K/\S+' | sort -u |
     xargs cp -L --parents -t "$scratch/root"
 
 # The first program of the machine; the kernel hands it `task` from its command line.

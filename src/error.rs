@@ -405,7 +405,7 @@ impl fmt::Display for Error {
                 path.display()
             ),
             Error::Truncated { seq, first_seq } if seq >= first_seq => {
-                write!(f, "record {seq} was truncated; a new reader finds what replaced it")
+                write!(f, "record {seq} was truncated; its number may belong to a newer record")
             }
             Error::Truncated { seq, first_seq } => {
                 write!(f, "record {seq} was truncated; the first record is now {first_seq}")

@@ -109,8 +109,11 @@ impl Standby {
         let (floor, end) = archive.within_bounds(newest).await?;
         let timeline = end.timeline;
         match self.advance_to(end, floor).await {
-            Err(error) => Err(self.archive.unless_pruned(error, timeline).await),
-            Ok(()) => Ok(()),
+            // The only entries read below the floor are begin entries, which no prune deletes.
+            Err(error @ Error::Damaged { entry, .. }) if entry >= floor => {
+                Err(self.archive.unless_pruned(error, timeline).await)
+            }
+            advanced => advanced,
         }
     }
 

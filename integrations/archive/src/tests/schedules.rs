@@ -124,3 +124,29 @@ async fn no_schedule_of_writing_packing_pruning_and_restoring_loses_a_record() {
     }
     assert!(swept >= seeds / 2, "only {swept} of {seeds} histories deleted an original");
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_prune_at_any_step_of_another_task_is_not_reported_as_damage() {
+    for name in ["pack", "prune", "restore", "status", "verify", "follow"] {
+        for steps in 0.. {
+            let mut it = Sample::empty().await;
+            it.add(3).await;
+            let all = Rc::new(RefCell::new(it.records.clone()));
+            let mut paused = task(name, &it, &all);
+            if let Some(ended) = (0..steps).find_map(|_| (&mut paused).now_or_never()) {
+                assert!(ended.is_ok() && steps > 1, "{name} after {steps} steps: {ended:?}");
+                break;
+            }
+            it.log.rotate().unwrap();
+            it.add(2).await;
+            it.free(it.records.len() as u64 - 1).await;
+            all.borrow_mut().clone_from(&it.records);
+            task("prune", &it, &all).await.unwrap();
+            assert!(it.store.direct().floor().await.unwrap() > 1);
+            match paused.await {
+                Err(Error::NotRestorable { .. }) if matches!(name, "restore" | "follow") => {}
+                ended => ended.unwrap_or_else(|error| panic!("{name} at step {steps}: {error}")),
+            }
+        }
+    }
+}
