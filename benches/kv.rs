@@ -140,7 +140,8 @@ fn get(criterion: &mut Criterion) {
         places.push(place);
         Ok(())
     }));
-    let segments = ringwal::wal::segment::list_segments(dir.path()).expect("a directory");
+    let segments =
+        ringwal::wal::segment::list_segments(dir.path()).expect("the store has a directory");
     assert_eq!(segments.len(), 1, "all records are in one segment");
     let file = File::open(&segments[0].1).expect("the segment opens");
     let scattered = |n: u64| n.wrapping_mul(7919) % KEYS;
