@@ -17,6 +17,14 @@ cargo test --locked --all-features --no-fail-fast "$@" 2>&1 | tee "$output" || s
 
 printf '\n== summary\n'
 grep -ao 'SKIPPED .*' "$output" | sort -u || true
+# A test that needs Linux is not compiled elsewhere, so it cannot say that it was skipped.
+[ "$(uname)" = Linux ] || find tests -name '*.rs' -exec awk '
+    /^#!\[cfg\(target_os = "linux"/ { print "SKIPPED " FILENAME ": it needs Linux" }
+    /^#\[cfg\((all\()?(target_os = "linux"|ringwal_uring)/ { linux = 1 }
+    /^#\[test\]/ { test = 1 }
+    /^#/ { next }
+    linux && (test || /^mod /) { sub(/[(;].*/, "", $2); print "SKIPPED " FILENAME ", " $2 ": it needs Linux" }
+    { linux = test = 0 }' {} +
 awk '/^test result:/ { passed += $4; failed += $6 }
     END { print passed + 0 " passed, " failed + 0 " failed" }' "$output"
 [ "$status" -eq 0 ] || echo "cargo test failed with exit code $status; see the output above"

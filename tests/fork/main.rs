@@ -273,4 +273,6 @@ fn a_child_process_leaves_the_logs_of_its_parent_alone() {
     a_child_leaves_events_and_keys_alone(dir.path());
     #[cfg(all(feature = "datawal", not(target_os = "macos")))]
     a_child_opens_records_of_its_own(&dir.path().join("datawal"));
+    #[cfg(target_os = "macos")]
+    support::skipped!("a_child_opens_records_of_its_own: a forked child cannot park a thread");
 }
