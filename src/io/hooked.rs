@@ -55,6 +55,10 @@ impl Storage for Hooked {
         self.inner.dir()
     }
 
+    fn dir_file(&self) -> Option<&std::fs::File> {
+        self.inner.dir_file()
+    }
+
     fn list(&self) -> Result<Vec<String>> {
         self.hook.lock()(Point::BeforeList);
         let names = self.inner.list();

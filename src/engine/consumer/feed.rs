@@ -123,7 +123,7 @@ impl Consumers {
                 cursor.role = Role::Copy;
             }
             file.write(cursor_at(cursor, after, view.state.cuts.count(), view.trail()))?;
-            self.wait_for_truncation();
+            drop(self.pause_truncations());
         } else {
             self.place(&mut file, Cursor { start_seq: 0, ..cursor }, TailFrom::First)?;
         }

@@ -109,8 +109,8 @@ impl<'s> DirLock<'s> {
     }
 
     /// Waits for the truncation that a log on another `Storage` has in progress.
-    pub(super) fn wait_for_truncation(storage: &dyn Storage) {
-        drop(DirLock::take(storage, File::try_lock, CONSUMER_TRIES_MAX));
+    pub(super) fn for_consumer(storage: &'s dyn Storage) -> DirLock<'s> {
+        DirLock::take(storage, File::try_lock, CONSUMER_TRIES_MAX)
     }
 
     #[allow(clippy::disallowed_methods, reason = "a file lock has no wait with a timeout")]

@@ -229,6 +229,7 @@ impl Consumers {
         cursor: Cursor,
         from: TailFrom,
     ) -> Result<()> {
+        let mut paused = None;
         for _ in 0..PLACEMENTS_MAX {
             let view = self.0.view(from)?;
             let position = view.start()?;
@@ -237,7 +238,10 @@ impl Consumers {
                 log.flush()?;
             }
             file.write(cursor_at(cursor, position, view.state.cuts.count(), view.trail()))?;
-            self.wait_for_truncation();
+            // Truncations stay paused during the next attempt. Otherwise a writer that truncates
+            // faster than this finds the first record would win every race.
+            drop(paused.take());
+            paused = Some(self.pause_truncations());
             let state = view.current_state()?;
             if view.is_current(&state) && state.first_seq <= view.tail.next_seq().get() {
                 break;
@@ -246,11 +250,12 @@ impl Consumers {
         Ok(())
     }
 
-    /// Waits for the truncation in progress, which may not have seen a new cursor (C6).
-    pub(super) fn wait_for_truncation(&self) {
+    /// Waits for the truncation in progress, which may not have seen a new cursor (C6). The next
+    /// one waits for the result to be dropped.
+    pub(super) fn pause_truncations(&self) -> impl Sized {
         match &self.0.log {
-            Some(log) => drop(log.inner.state()),
-            None => DirLock::wait_for_truncation(&*self.0.dir.storage),
+            Some(log) => (Some(log.inner.state()), None),
+            None => (None, Some(DirLock::for_consumer(&*self.0.dir.storage))),
         }
     }
 
@@ -335,5 +340,38 @@ impl Builder {
     /// As [`Log::tail_after`] and [`tail`](Self::tail).
     pub fn tail_after(self, position: Position) -> Result<Tail> {
         self.consumers().tail_after(position)
+    }
+}
+
+#[cfg(test)]
+#[cfg(unix)]
+mod tests {
+    use super::*;
+    use crate::io::hooked::{Hooked, Point};
+
+    #[test]
+    fn a_new_cursor_catches_up_with_a_writer_that_truncates_at_every_read() {
+        let dir = tempfile::tempdir().unwrap();
+        let log = Log::open(dir.path()).unwrap();
+        let mut file = log.consumers().0.dir.lock("new", true).unwrap();
+        let (writer, probe) = (log.clone(), std::fs::File::open(dir.path()).unwrap());
+        // The writer truncates whenever it need not wait for the consumer.
+        let storage = Hooked::new(StdStorage::new(dir.path()), move |point| {
+            let is_read = matches!(point, Point::AfterRead(name, _) if name.ends_with(".seg"));
+            if is_read && probe.try_lock_shared().is_ok() {
+                probe.unlock().unwrap();
+                let seq = writer.append("freed").unwrap();
+                writer.rotate().unwrap();
+                writer.append("kept").unwrap();
+                writer.truncate_before(seq.next()).unwrap();
+            }
+        });
+        let consumers = Consumers::of_files(Arc::new(storage), ShardId::SINGLE);
+        let cursor = ConsumerOptions::new().applied_to(None);
+        log.append("first").unwrap();
+        consumers.place(&mut file, cursor, TailFrom::First).unwrap();
+        drop(file);
+        assert!(log.first_seq() > Seq::FIRST, "the first attempt lost its race");
+        assert_eq!(log.consumer("new").unwrap().next_seq(), log.first_seq());
     }
 }
