@@ -243,6 +243,10 @@ impl State {
             state.vote = vote.ok_or(StateError::Field("length of the vote"))?.to_vec();
             state.kind = Kind::from_byte(slot[KIND_AT]);
             state.label = array_at(slot, LABEL_AT);
+            // No release writes this. It would be rewritten in format 1, and lose its cuts.
+            if state.version() == v1::VERSION {
+                return Err(StateError::Field("end of the segments of format 1"));
+            }
         }
         Ok(state)
     }
