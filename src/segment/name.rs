@@ -215,7 +215,10 @@ pub(crate) fn is_expected(name: &str) -> bool {
         Some((number, _)) => number.parse().map(ShardId).unwrap_or(ShardId::SINGLE),
         None => ShardId::SINGLE,
     };
+    // NFS and FUSE keep a deleted file under such a name while it is open.
+    let is_deleted = [".nfs", ".fuse_hidden"].iter().any(|start| name.starts_with(start));
     name == "lost+found"
+        || is_deleted
         || is_auxiliary(shard, name)
         || is_spare(shard, name)
         || parse_segment(shard, name).is_some()
@@ -283,7 +286,7 @@ mod tests {
 
     #[test]
     fn only_the_names_that_a_log_uses_are_expected() {
-        for name in ["state", "s00007-state.tmp", "lock", "lost+found", "s00002-lock"] {
+        for name in ["state", "s00007-state.tmp", "lock", "lost+found", "s00002-lock", ".nfs0a"] {
             assert!(is_expected(name), "{name}");
         }
         assert!(is_expected(&spare_name(ShardId(9), 1)));
