@@ -68,6 +68,7 @@ run_tests() {
     local name
     name=$(tr a-z- A-Z_ <<<"$target")
     env "CARGO_TARGET_${name}_LINKER=$linker" "CARGO_TARGET_${name}_RUSTFLAGS=$flags" \
+        "CC_${target//-/_}=$linker" \
         ${runner:+"CARGO_TARGET_${name}_RUNNER=$runner"} \
         cargo test --locked --target "$target" --no-fail-fast \
         --config "profile.test.opt-level=$level" --config profile.test.build-override.opt-level=0 \
@@ -81,7 +82,12 @@ for target in "${targets[@]}"; do
     fi
     : >"$said"
     [[ " ${tests[*]} " != *" lib "* ]] || run_tests --lib
-    [ "${tests[*]}" = lib ] || run_tests --test log --test facades -- "${tests[@]/%/::}"
+    skip=()
+    if [[ $runner == qemu-* ]]; then
+        skip=(--skip an_event_that_found_no_room_is_not_remembered)
+        echo "SKIPPED $target, ${skip[1]}: it starts itself, without the emulator"
+    fi
+    [ "${tests[*]}" = lib ] || run_tests --test log --test facades -- "${tests[@]/%/::}" "${skip[@]}"
     awk -v target="$target" '
         /^test result:/ { passed += $4; failed += $6 }
         END { print target ": " passed + 0 " tests pass, " failed + 0 " fail" }' "$said"

@@ -90,22 +90,31 @@ fn a_child_leaves_a_log_alone(dir: &Path, backend: BackendKind) {
     assert_eq!((records[0].data(), records[1].data()), (&b"one"[..], &b"two"[..]));
 }
 
-/// The result of a future that does not wait.
+/// The result of a future that does not wait. It may yield once, if the thread's budget is spent.
+#[track_caller]
 fn polled<T>(future: impl Future<Output = T>) -> T {
-    match std::pin::pin!(future).poll(&mut Context::from_waker(Waker::noop())) {
-        Poll::Ready(done) => done,
-        Poll::Pending => panic!("it waits"),
+    let mut future = std::pin::pin!(future);
+    for _ in 0..2 {
+        if let Poll::Ready(done) = future.as_mut().poll(&mut Context::from_waker(Waker::noop())) {
+            return done;
+        }
     }
+    panic!("it waits")
 }
 
 type Put = Pin<Box<dyn Future<Output = Result<(), Error>>>>;
 
-/// A put that was polled once.
-fn begun_put(store: Arc<DataWal>) -> Put {
-    let mut put: Put =
-        Box::pin(async move { store.at(Durability::Synced).put_async("plum", "blue").await });
-    let _ = put.as_mut().poll(&mut Context::from_waker(Waker::noop()));
-    put
+/// A put that was polled once, and is not complete.
+fn begun_put(store: &Arc<DataWal>) -> Put {
+    loop {
+        let store = Arc::clone(store);
+        let mut put: Put =
+            Box::pin(async move { store.at(Durability::Synced).put_async("plum", "blue").await });
+        match put.as_mut().poll(&mut Context::from_waker(Waker::noop())) {
+            Poll::Ready(done) => done.unwrap(),
+            Poll::Pending => return put,
+        }
+    }
 }
 
 fn a_child_leaves_events_and_keys_alone(dir: &Path) {
@@ -120,8 +129,8 @@ fn a_child_leaves_events_and_keys_alone(dir: &Path) {
     let mut snapshot = Some(store.snapshot().unwrap());
     // A pending future.
     let shared = Arc::new(store);
-    let mut store = Some(Arc::clone(&shared));
-    let mut under_way = Some(begun_put(shared));
+    let mut under_way = Some(begun_put(&shared));
+    let mut store = Some(shared);
     in_a_child(|| {
         let put = under_way.take().unwrap();
         let (wal, store) = (wal.take().unwrap(), store.take().unwrap());

@@ -56,9 +56,10 @@ fn a_lone_appender_writes_its_own_batches_unless_told_not_to() {
             assert_eq!(log.durable_seq(), Seq::new(n));
         }
         let metrics = log.metrics();
-        // Through the page cache, not every file system has the strategy that was asked for.
-        let runs = log.backend().strategy;
-        assert!(!log.backend().direct_io || variant.strategy.is_none_or(|asked| asked == runs));
+        // Not every file system has the strategy that was asked for.
+        let backend = log.backend();
+        let is_as_asked = variant.strategy.is_none_or(|asked| asked == backend.strategy);
+        assert!(is_as_asked || !backend.refused.is_empty(), "{variant:?} {backend}");
         let inline = variant.strategy != Some(Strategy::LinkedFsync) && variant.depth < 4;
         // The first one waits for its segment's name as well, and the ring thread may be about.
         assert_eq!((1..=19).contains(&metrics.inline_batches), inline, "{variant:?} {metrics:?}");

@@ -474,7 +474,8 @@ fn a_reader_without_the_lock_is_told_what_the_writer_truncated() {
             reader.seek(Seq::new(11));
             assert!(is_truncated(&reader.next().unwrap().unwrap_err(), 21), "{recycles}");
             match reader.read(first) {
-                Ok(record) => assert_eq!((recycles, record.data()), (0, &[0; 100][..])),
+                // Its file was deleted, not recycled, and is still open.
+                Ok(record) => assert_eq!(record.data(), [0; 100]),
                 Err(error) => assert!(is_truncated(&error, 21), "{error}"),
             }
             reader.seek(Seq::new(21));
