@@ -106,7 +106,7 @@ impl fmt::Display for ReplicationError {
             ReplicationError::NotReplica { path } => write!(
                 f,
                 "{} is not a replica, or was already promoted; a new replica needs a new or an \
-                 empty directory",
+                 empty directory, and a former leader must be demoted before it can follow",
                 path.display()
             ),
             ReplicationError::Incomplete { path } => write!(

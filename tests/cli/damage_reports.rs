@@ -135,7 +135,10 @@ fn every_command_tells_a_tolerated_loss_until_recover_acknowledges_it() {
             .collect::<Vec<_>>()
     };
     assert_eq!(tell("before"), [true; 8]);
+    let mistyped = run(&["recover"], &parent.path().join("typo"));
+    assert!(stderr(&mistyped).contains("this is a new log"), "{}", stderr(&mistyped));
     let recovered = run(&["recover", "--backend", "std"], &dir);
+    assert!(!stderr(&recovered).contains("new log"), "{}", stderr(&recovered));
     assert!(stderr(&recovered).contains("--acknowledge-loss"), "{}", stderr(&recovered));
     let acknowledged = run(&["recover", "--backend", "std", "--acknowledge-loss"], &dir);
     assert_exit(&acknowledged, 0);

@@ -77,7 +77,7 @@ impl fmt::Display for BackupReport {
         }
         writeln!(f, "segments: {segments}, bytes: {bytes}")?;
         for loss in losses {
-            writeln!(f, "lost:     not acknowledged: {loss}")?;
+            writeln!(f, "lost:     loss not acknowledged: {loss}")?;
         }
         write!(f, "took:     {:.3} s", elapsed.as_secs_f64())
     }

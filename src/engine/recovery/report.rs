@@ -138,7 +138,7 @@ impl Recovery {
             }
         }
         for loss in &self.losses {
-            writeln!(f, "lost:     not acknowledged: {loss}")?;
+            writeln!(f, "lost:     loss not acknowledged: {loss}")?;
         }
         Ok(())
     }

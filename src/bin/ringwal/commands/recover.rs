@@ -41,6 +41,7 @@ pub(crate) struct RecoverArgs {
 
 pub(crate) fn run(args: &RecoverArgs) -> Result<ExitCode, Failure> {
     let dir = log_dir(&args.dir);
+    let is_new = !dir.exists();
     // Nothing is appended, so a log of any kind is accepted.
     let log = args.engine.builder(&dir).kind(None).open().map_err(Failure::from);
     let log = with_covered_hint(log, &args.dir, ShardId::new(args.engine.shard))?;
@@ -56,6 +57,9 @@ pub(crate) fn run(args: &RecoverArgs) -> Result<ExitCode, Failure> {
     log.close()?;
     printed?;
     acknowledged?;
+    if is_new {
+        say(format_args!("created:  {} did not exist, so this is a new log", dir.display()))?;
+    }
     report_other_shards(&dir, ShardId::new(args.engine.shard), "recover")?;
     Ok(ExitCode::SUCCESS)
 }

@@ -17,7 +17,7 @@ const LISTED_MAX: usize = 8;
 /// Reports the unacknowledged losses, for commands that do not print the recovery report.
 pub(crate) fn report_losses(found: &Recovery) -> Result<(), Failure> {
     for loss in &found.losses {
-        say(format_args!("lost:     not acknowledged: {loss}"))?;
+        say(format_args!("lost:     loss not acknowledged: {loss}"))?;
     }
     hint(found)
 }

@@ -115,7 +115,7 @@ impl Page<'_> {
             _ => writeln!(f, "closed:     not cleanly; the next open will recover it")?,
         }
         for loss in &stats.losses {
-            writeln!(f, "lost:       not acknowledged: {loss}")?;
+            writeln!(f, "lost:       loss not acknowledged: {loss}")?;
         }
         if stats.is_replica {
             return writeln!(f, "to free:    nothing; a replica frees what its leader frees");
