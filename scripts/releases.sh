@@ -29,6 +29,8 @@ source_of() {
         mkdir -p "$work/r$1"
         git archive "${commits[$1]}" | tar -x -C "$work/r$1"
     fi
+    # Otherwise cargo takes the release for a member of this workspace.
+    grep -qxF '[workspace]' "$work/r$1/Cargo.toml" || printf '\n[workspace]\n' >>"$work/r$1/Cargo.toml"
     echo "$work/r$1"
 }
 
