@@ -103,6 +103,9 @@ prove() {
         if said=$(RINGWAL_MUTATION=$bug run_kind "$program" "$kind" 2>&1); then
             echo "$bug SURVIVED $kind: $said"
             survived=1
+        elif [[ $said != *power-cuts:* ]]; then
+            echo "$bug SURVIVED $kind: the run hung or crashed without a finding: $said"
+            survived=1
         else
             echo "$bug is found by $kind: $(echo "$said" | head -1)"
         fi

@@ -40,7 +40,7 @@ fn a_log_whose_state_was_removed_or_replaced_goes_no_further_than_its_segment() 
 fn a_log_whose_active_segment_was_replaced_goes_no_further_and_leaves_the_new_file_alone() {
     for (backend, closes) in BACKENDS.iter().flat_map(|&it| [(it, false), (it, true)]) {
         let dir = tempfile::tempdir().unwrap();
-        let log = Log::builder(dir.path()).backend(backend).segment_bytes(65_536).open().unwrap();
+        let log = Log::builder(dir.path()).backend(backend).segment_bytes(1 << 18).open().unwrap();
         log.append("one").unwrap();
         let path = dir.path().join(segment_filename(ShardId::SINGLE, 1));
         let (restored, kept) = (dir.path().join("restored"), dir.path().with_extension("kept"));
