@@ -230,7 +230,8 @@ impl World {
         let must_refuse = self.models[..LIMITED].iter().any(is_behind);
         match self.log.restart_at(Seq::new(end + gap as u64), "") {
             Err(Error::Consumer(ConsumerError::Behind { .. })) => {
-                assert!(self.may_hold_before(end));
+                // A cursor that cannot be read may need any record.
+                assert!(self.may_hold_before(end) || self.disk.is_off());
                 Ok(())
             }
             restarted => {
