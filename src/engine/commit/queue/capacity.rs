@@ -39,8 +39,8 @@ pub(super) struct EmergencySegments {
     pub(super) ready: Vec<(FileId, u64)>,
     /// The size of the spare in preparation, if it is an emergency segment.
     pub(super) preparing: Option<u64>,
-    /// A write is blocked until a segment of this size is ready (E3, E4).
-    pub(super) needed: Option<u64>,
+    /// Compaction is blocked until a segment of this size is ready.
+    pub(super) compaction_needs: Option<u64>,
     /// The size to request next, after a larger one failed (E3).
     pub(super) shorter: Option<u64>,
     /// The lowest write class that the active segment accepts (E2).
@@ -55,13 +55,15 @@ impl EmergencySegments {
     }
 
     pub(super) fn take(&mut self, need: u64, purpose: Purpose) -> Option<(FileId, u64)> {
-        let largest = (0..self.ready.len()).max_by_key(|&at| self.ready[at].1);
-        let may_take = |at| match purpose {
-            Purpose::Keep => false,
-            Purpose::Delete => Some(at) != largest,
-            Purpose::Compact => true,
+        let kept = match purpose {
+            Purpose::Keep => return None,
+            Purpose::Delete => 1,
+            Purpose::Compact => 0,
         };
-        let at = (0..self.ready.len()).find(|&at| may_take(at) && self.ready[at].1 >= need)?;
+        if self.ready.len() <= kept {
+            return None;
+        }
+        let at = self.ready.iter().position(|&(_, size)| size >= need)?;
         self.min_class = purpose;
         Some(self.ready.remove(at))
     }

@@ -6,7 +6,7 @@
 //! | write class | normal spares | emergency segments |
 //! |---|---|---|
 //! | normal | all | none |
-//! | delete | all | all but the largest |
+//! | delete | all | all but the last |
 //! | compaction | all | all |
 //!
 //! - E1 Missing emergency segments are prepared before normal spares.
@@ -14,7 +14,6 @@
 //!   Then it becomes a normal segment.
 //! - E3 Compaction may use any disk space that is left. The segment that it freed is smaller than
 //!   an emergency segment, so each failed allocation is retried at half the size.
-//! - E4 So may a delete that has no emergency segment, if the one for compaction is ready.
 
 use crate::engine::commit::queue::WriteQueue;
 use crate::engine::commit::queue::capacity::{Purpose, ReserveLimits};
@@ -26,25 +25,12 @@ impl WriteQueue {
         let Some(at) = self.spares.iter().position(|&(_, size)| size >= need) else {
             let taken = self.emergency.take(need, purpose);
             if purpose == Purpose::Compact {
-                self.emergency.needed = taken.is_none().then_some(need);
-            } else if purpose == Purpose::Delete && taken.is_none() && self.deletes_may_go_short() {
-                self.emergency.needed.get_or_insert(need);
+                self.emergency.compaction_needs = taken.is_none().then_some(need);
             }
             return taken;
         };
         self.emergency.min_class = Purpose::Keep;
         Some(self.spares.remove(at))
-    }
-
-    /// Whether E4 applies.
-    fn deletes_may_go_short(&self) -> bool {
-        // A compaction can gain less than the padding that it adds. The segment for deletes then no
-        // longer fits on the disk, nothing is dead, and without E4 nothing could ever be deleted.
-        // Deletes that have just filled their segment get no more: they have made garbage, and the
-        // remaining space is better left to its compaction.
-        let has_filled_one = self.active.is_some() && self.emergency.min_class == Purpose::Delete;
-        let is_whole = |&(_, size): &(FileId, u64)| size >= self.limits.reserve.bytes;
-        !has_filled_one && self.emergency.ready.iter().any(is_whole)
     }
 
     pub(super) fn has_all_emergency_segments(&self) -> bool {
@@ -61,7 +47,7 @@ impl WriteQueue {
 
     /// Accepts a prepared spare if it was requested as an emergency segment.
     pub(super) fn emergency_ready(&mut self, file: FileId, size: u64) -> bool {
-        self.emergency.needed = None;
+        self.emergency.compaction_needs = None;
         if self.emergency.preparing.take().is_none() {
             return false;
         }
@@ -75,10 +61,10 @@ impl WriteQueue {
     /// Handles a failed allocation. Returns whether a smaller one is requested instead (E3).
     pub(super) fn emergency_refused(&mut self) -> bool {
         let Some(refused) = self.emergency.preparing.take() else { return false };
-        let need = self.emergency.needed.filter(|&need| need < refused);
+        let need = self.emergency.compaction_needs.filter(|&need| need < refused);
         self.emergency.shorter = need.map(|need| need.max(refused / 2));
         // Other requests must not keep retrying the emergency segment.
-        (self.emergency.needed, self.wanted) = (need, need);
+        (self.emergency.compaction_needs, self.wanted) = (need, need);
         need.is_some()
     }
 

@@ -75,22 +75,6 @@ fn an_emergency_segment_rejects_normal_writes_until_it_is_replaced() {
 }
 
 #[test]
-fn deletes_get_a_short_segment_if_a_compaction_leaves_no_space_for_a_whole_one() {
-    let mut queue = full();
-    push_for(&mut queue, Purpose::Compact, 8).unwrap();
-    assert!(matches!(push_for(&mut queue, Purpose::Delete, 8), Err(Blocked::Segment)));
-    let whole = queue.emergency_segments();
-    refuse(&mut queue);
-    let bytes = queue.spare_request(true).unwrap();
-    assert_eq!(bytes, whole.1 / 2);
-    queue.spare_ready(4, bytes);
-    assert!(fills_up(&mut queue, Purpose::Delete) > 1);
-    assert_eq!(queue.emergency_segments(), whole, "compaction keeps its segment");
-    refuse(&mut queue);
-    assert!(queue.spare_request(true).is_none(), "and the rest of the disk");
-}
-
-#[test]
 fn a_failed_emergency_segment_is_not_retried_automatically() {
     let mut queue = full();
     push_for(&mut queue, Purpose::Delete, 8).unwrap();
