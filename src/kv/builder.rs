@@ -136,8 +136,8 @@ impl DataWalBuilder {
 
     /// The number of segments reserved for deletes and compaction, 0 to 8; 2 by default. On a full
     /// disk, puts fail with [`Error::NoSpace`], but deletes, batches of only deletes, and
-    /// [`compact`](DataWal::compact) still work. The last reserved segment is for compaction only,
-    /// so with fewer than 2, a full store refuses deletes too.
+    /// [`compact`](DataWal::compact) use these segments, [within limits]. The last one is for
+    /// compaction only, so with fewer than 2, a full store refuses deletes too.
     ///
     /// Each takes about nine eighths of [`segment_bytes`](Self::segment_bytes), from the first
     /// write until the store closes. Puts get no new segment until every used one is replaced;
@@ -146,6 +146,7 @@ impl DataWalBuilder {
     /// larger `segment_bytes`.
     ///
     /// [`Stats::reserve_segments`]: crate::kv::Stats::reserve_segments
+    /// [within limits]: crate::manual::retention#running-out-of-space
     pub fn reserve_segments(self, count: usize) -> DataWalBuilder {
         self.engine(|engine| engine.reserve_segments(count))
     }
