@@ -5,6 +5,7 @@
 
 mod consumer;
 mod corruption;
+mod machine;
 mod replication;
 
 use std::fmt;
@@ -15,6 +16,7 @@ use std::sync::Arc;
 pub(crate) use consumer::CONSUMER_NAME_BYTES_MAX;
 pub use consumer::ConsumerError;
 pub use corruption::{Corruption, CorruptionKind, Witness};
+pub use machine::MachineError;
 pub use replication::ReplicationError;
 
 use crate::kind::{Kind, LABEL_BYTES, ShowLabel};
@@ -276,6 +278,8 @@ pub enum Error {
     },
     /// A copy of a log cannot be read, written or continued.
     Replication(ReplicationError),
+    /// A state machine cannot be opened, or cannot execute a command.
+    Machine(MachineError),
 }
 
 impl Error {
@@ -331,6 +335,7 @@ impl fmt::Display for Error {
             Error::Corrupt(corruption) => corruption.fmt(f),
             Error::Consumer(error) => error.fmt(f),
             Error::Replication(error) => error.fmt(f),
+            Error::Machine(error) => error.fmt(f),
             Error::Diverged { consumer, seq, last_common } => write!(
                 f,
                 "the log was rewound or restored after record {seq} was read, and the histories \
@@ -490,6 +495,12 @@ impl fmt::Display for Error {
 impl From<ConsumerError> for Error {
     fn from(error: ConsumerError) -> Error {
         Error::Consumer(error)
+    }
+}
+
+impl From<MachineError> for Error {
+    fn from(error: MachineError) -> Error {
+        Error::Machine(error)
     }
 }
 

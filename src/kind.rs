@@ -40,13 +40,16 @@ pub enum Kind {
         /// The stored kind byte.
         u8,
     ),
+    /// The commands and snapshots of a state machine: a `machine::Durable`.
+    Machine,
 }
 
-const KINDS: [(u8, Kind, &str); 4] = [
+const KINDS: [(u8, Kind, &str); 5] = [
     (1, Kind::Raw, "a raw log"),
     (2, Kind::Events, "an event log"),
     (3, Kind::Kv, "a key-value log"),
     (4, Kind::Streams, "a log of streams"),
+    (5, Kind::Machine, "the log of a state machine"),
 ];
 
 impl Kind {
@@ -63,6 +66,11 @@ impl Kind {
         known.or((byte != 0).then_some(Kind::Unknown(byte)))
     }
 
+    /// Whether the log repeats the effects of its oldest records at its end before it frees them.
+    pub(crate) fn compacts(self) -> bool {
+        matches!(self, Kind::Kv | Kind::Streams | Kind::Machine)
+    }
+
     /// The type that opens a log of this kind, for error messages.
     pub(crate) fn opener(self) -> &'static str {
         match self {
@@ -70,6 +78,7 @@ impl Kind {
             Kind::Events => "wal::WalHandle",
             Kind::Kv => "kv::DataWal",
             Kind::Streams => "streams::Streams",
+            Kind::Machine => "machine::Durable",
             Kind::Unknown(_) => "the ringwal that wrote it",
         }
     }

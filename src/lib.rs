@@ -123,7 +123,8 @@ pub use engine::read::tail::{Tail, TailFrom, TailStopper};
 pub use engine::record::{Record, RecordRef};
 pub use engine::recovery::{Loss, Recovery, RecoveryPolicy, Verdict};
 pub use error::{
-    ConsumerError, Corruption, CorruptionKind, Error, ReplicationError, Result, Witness,
+    ConsumerError, Corruption, CorruptionKind, Error, MachineError, ReplicationError, Result,
+    Witness,
 };
 #[cfg(feature = "datawal")]
 pub(crate) use io::FileLock;

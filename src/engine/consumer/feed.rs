@@ -130,7 +130,7 @@ impl Consumers {
         let (mut cursor, last) = (file.current(), position_of(&file.current()));
         let view = resume(&origin, last, &History::default(), Some(cursor))?;
         // Compaction has carried the effects of a store's earlier records forward.
-        let is_compacted = matches!(view.state.kind, Some(Kind::Kv | Kind::Streams));
+        let is_compacted = view.state.kind.is_some_and(Kind::compacts);
         if after.is_none() && last.seq > Seq::NONE && !is_compacted {
             cursor.start_seq = last.seq.next().get();
             file.write(cursor)?;

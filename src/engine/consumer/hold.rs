@@ -5,11 +5,12 @@ use std::time::Duration;
 
 use crate::engine::consumer::cursor_file::position_of;
 use crate::engine::consumer::options::ConsumerOptions;
-use crate::engine::consumer::view::{Origin, View};
+use crate::engine::consumer::view::{Origin, View, bytes_after};
 use crate::engine::read::tail::{Span, TailFrom};
 use crate::error::Result;
 use crate::format::Cursor;
 use crate::io::Storage;
+use crate::kind::Kind;
 use crate::seq::Seq;
 
 /// The number of attempts to lock the directory, a millisecond apart. Another program may lock it
@@ -50,13 +51,15 @@ pub(super) fn released(origin: &Origin, oldest: &[Span], intent: Intent) -> Resu
     }
     let view = origin.view(TailFrom::First)?;
     let spans = view.tail.spans()?;
+    let allowance = snapshot_allowance(&view, oldest, &spans);
     let mut relied_on = Vec::new();
     for (name, cursor) in &cursors {
         let Ok(cursor) = cursor else {
             released.limit(released_by_unreadable(oldest), name);
             continue;
         };
-        if let Some(kept) = holds_after(cursor, &view, &spans) {
+        let lag_bytes_max = cursor.lag_bytes_max.saturating_add(allowance);
+        if let Some(kept) = holds_after(&Cursor { lag_bytes_max, ..*cursor }, &view, &spans) {
             released.limit(oldest.partition_point(|span| span.last_seq <= kept), name);
             relied_on.push(name);
         }
@@ -78,6 +81,18 @@ pub(super) fn released(origin: &Origin, oldest: &[Span], intent: Intent) -> Resu
         (released.segments, released.held_by) = (released.segments - 1, Some(name.clone()));
     }
     Ok(released)
+}
+
+/// The bytes by which a consumer of a state machine may exceed its lag limit.
+fn snapshot_allowance(view: &View, oldest: &[Span], spans: &[Span]) -> u64 {
+    // A snapshot can be larger than any lag limit, and the truncation follows it at once, so even a
+    // consumer that was caught up would be lost. What the truncation keeps is that snapshot. It
+    // counts twice, because the consumer may still be reading the previous one. Deriving it from
+    // the segments gives a replica's consumers the same protection.
+    match (view.state.kind, oldest.last()) {
+        (Some(Kind::Machine), Some(last)) => bytes_after(last.last_seq, spans).saturating_mul(2),
+        _ => 0,
+    }
 }
 
 /// The record after which the consumer holds all others; `None` if it is lost or over a limit.

@@ -62,7 +62,8 @@ impl Identity {
     pub(crate) fn check(&self, dir: &Path, state: &State, mode: Mode) -> Result<()> {
         let reads_raw = mode != Mode::Repair && self.kind == Some(Kind::Raw);
         if let (Some(wanted), Some(found)) = (self.kind, state.kind)
-            && wanted != found
+            // By the byte, because a program may name a kind as `Unknown` that is known by now.
+            && wanted.to_byte() != found.to_byte()
             && !reads_raw
         {
             return Err(Error::OtherKind { path: dir.to_path_buf(), found, wanted });
