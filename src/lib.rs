@@ -21,7 +21,8 @@
 //! ```
 //!
 //! [`Log`] stores byte records. Built on it are an event log with deduplication ([`wal`]), a
-//! key-value store ([`kv`]), and [`streams`], which keep many logs in one.
+//! key-value store ([`kv`]), [`streams`], which keep many logs in one, and
+//! [state machines](manual::machine), which make your own state durable.
 //!
 //! [Getting started](manual::getting_started) builds a small service. The rest of the [`manual`]
 //! covers durability, recovery and tuning, and [`format`](mod@format) specifies the files.
@@ -29,6 +30,7 @@
 //! # Features
 //!
 //! - `uring` (default): the io_uring backend, on Linux.
+//! - `machine`: `ringwal::machine`, for state machines whose commands and state serde encodes.
 //! - `stream`: implements `futures_core::Stream` for [`Tail`].
 //! - `tracing`: emits `tracing` events for opens, rotations, slow commits and failures.
 //! - `metrics`: exports counters, gauges and histograms through the `metrics` crate.
@@ -59,6 +61,8 @@ pub mod format;
 #[cfg_attr(not(feature = "internals"), doc(hidden))]
 pub mod io;
 pub mod kv;
+#[cfg(feature = "machine")]
+pub mod machine;
 pub mod manual;
 pub mod replication;
 pub mod streams;
@@ -110,6 +114,8 @@ pub use engine::maintenance::stats::{LogStats, SegmentStats};
 pub use engine::maintenance::truncate::{Segment, Truncated};
 pub use engine::manifest::checkpoint::Checkpoint;
 pub use engine::metrics::stall::Stall;
+#[cfg(feature = "machine")]
+pub(crate) use engine::metrics::trace::trace_snapshot_failure;
 pub use engine::metrics::{Histogram, Metrics, SlowCommit};
 pub(crate) use engine::options::between;
 pub use engine::options::retention::Retention;

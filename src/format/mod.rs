@@ -49,7 +49,8 @@
 //! Parsing yields an unverified [`BatchHeader`]. Only a [`VerifiedBatch`] gives access to records.
 //!
 //! The `state` file has two slots that are written alternately; see [`State`]. The cursor
-//! file of a consumer has its own version; `src/format/cursor.rs` specifies it.
+//! file of a consumer has its own version; `src/format/cursor.rs` specifies it. So have the records
+//! of a state machine, in `src/format/machine.rs`.
 //!
 //! A log that was created in format 1 keeps its old segments; `format/v1.rs` specifies them.
 //!
@@ -66,6 +67,10 @@ mod batch;
 mod cursor;
 mod cuts;
 pub(crate) mod history;
+#[cfg(all(feature = "machine", feature = "internals"))]
+pub mod machine;
+#[cfg(all(feature = "machine", not(feature = "internals")))]
+pub(crate) mod machine;
 mod record;
 mod state;
 #[cfg(feature = "internals")]

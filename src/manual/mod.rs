@@ -1,8 +1,8 @@
 //! The manual.
 //!
 //! - **Start:** [Getting started](getting_started), [Durability](durability)
-//! - **Build:** [Async tasks](tasks), [Consumers](consumers), [Event log](events),
-//!   [Key-value store](kv), [Streams](streams), [Tuning](tuning)
+//! - **Build:** [State machines](machine), [Async tasks](tasks), [Consumers](consumers),
+//!   [Event log](events), [Key-value store](kv), [Streams](streams), [Tuning](tuning)
 //! - **Operate:** [The command](command), [Monitoring](monitoring),
 //!   [Retention and compaction](retention), [Backup](backup), [Replication](replication),
 //!   [Recovery](recovery), [Benchmarking](benchmarking), [Upgrading](upgrading)
@@ -38,6 +38,7 @@ pages! {
     events: "events.md",
     getting_started: "getting-started.md",
     kv: "kv.md",
+    machine: "machine.md",
     measurements: "measurements.md",
     monitoring: "monitoring.md",
     recovery: "recovery.md",

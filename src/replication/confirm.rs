@@ -8,10 +8,11 @@
 //!
 //! Threading: any thread. `log` is locked before `table`. Wakers run with neither held.
 
+use std::cell::LazyCell;
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::task::{Poll, Waker};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use slab::Slab;
 
@@ -54,6 +55,8 @@ struct Entry {
 struct Waiting {
     seq: Seq,
     since: Moment,
+    /// After this time, the waker is called even without an outcome.
+    deadline: Option<Instant>,
     waker: Option<Waker>,
     outcome: Option<Result<()>>,
 }
@@ -87,9 +90,11 @@ fn settle<'a>(
         }
     };
     let mut wakers = Vec::new();
+    let now = LazyCell::new(Instant::now);
     for wait in waits.filter(|wait| wait.outcome.is_none()) {
         wait.outcome = is_confirmed(wait).map(|it| it.then_some(())).transpose();
-        wakers.extend(wait.waker.take_if(|_| wait.outcome.is_some()));
+        let is_over = wait.outcome.is_some() || wait.deadline.is_some_and(|it| it <= *now);
+        wakers.extend(wait.waker.take_if(|_| is_over));
     }
     wakers
 }
@@ -176,14 +181,15 @@ impl<'a> Wait<'a> {
         log: &'a Consumers,
         name: &'a str,
         seq: Seq,
+        deadline: Option<Instant>,
     ) -> Result<Wait<'a>> {
         check_name(name)?;
         let since = log.now()?;
         // An event log returns 0 for a duplicate. Its original is among the records so far.
         let seq = if seq == Seq::NONE { log.appended_seq()? } else { seq };
         log.request_sync(seq)?;
-        let (mut wait, mut table) =
-            (Waiting { seq, since, waker: None, outcome: None }, lock(&all.table));
+        let mut wait = Waiting { seq, since, deadline, waker: None, outcome: None };
+        let mut table = lock(&all.table);
         let entry = table.entry(name);
         if let Some(confirmed) = entry.connected {
             settle(log, &Ok(Some(confirmed)), [&mut wait].into_iter());

@@ -47,6 +47,8 @@ pub use crate::engine::read::batches::Batches;
 pub use crate::format::history::{Comparison, Epoch, EpochReason, History};
 pub use crate::shard::ShardId;
 pub use follower::{Follower, Progress};
+#[cfg(feature = "machine")]
+pub(crate) use protocol::check_name;
 pub use router::ShardRouter;
 #[cfg(feature = "sim")]
 pub use shipper::SimSession;

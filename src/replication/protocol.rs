@@ -146,7 +146,7 @@ pub(super) fn violation(reason: impl Into<String>) -> Error {
 }
 
 /// Fails unless a follower can have this name.
-pub(super) fn check_name(name: &str) -> Result<()> {
+pub(crate) fn check_name(name: &str) -> Result<()> {
     if is_consumer_name(name) {
         return Ok(());
     }

@@ -141,7 +141,7 @@ impl WalShipper {
     pub fn wait_for(&self, name: &str, seq: Seq, timeout: Duration) -> Result<bool> {
         may_block()?;
         let (started, waker) = (Instant::now(), waker_of(thread::current()));
-        let wait = Wait::begin(&self.confirmations, &self.consumers, name, seq)?;
+        let wait = Wait::begin(&self.confirmations, &self.consumers, name, seq, None)?;
         loop {
             if wait.outcome(&waker).is_pending() {
                 wait.poll();
@@ -172,18 +172,34 @@ impl WalShipper {
     ///
     /// As [`wait_for`](Self::wait_for).
     pub async fn wait_for_async(&self, name: &str, seq: Seq) -> Result<()> {
-        let mut wait = Wait::begin(&self.confirmations, &self.consumers, name, seq)?;
+        self.wait_until(name, seq, None).await.map(drop)
+    }
+
+    /// Like [`wait_for_async`](Self::wait_for_async), but returns false after `timeout`.
+    pub(crate) async fn wait_until(
+        &self,
+        name: &str,
+        seq: Seq,
+        timeout: Option<Duration>,
+    ) -> Result<bool> {
+        let deadline = timeout.and_then(|timeout| Instant::now().checked_add(timeout));
+        let mut wait = Wait::begin(&self.confirmations, &self.consumers, name, seq, deadline)?;
         cooperate().await;
         poll_fn(|context| {
-            if self.consumers.is_simulated() {
+            let is_simulated = self.consumers.is_simulated();
+            let is_late = deadline.is_some_and(|deadline| deadline <= Instant::now());
+            if is_simulated || is_late {
                 wait.poll();
-                return wait.outcome(context.waker());
             }
-            let outcome = wait.outcome(context.waker());
-            if outcome.is_pending() {
-                wait.watch()?;
+            match wait.outcome(context.waker()) {
+                Poll::Ready(outcome) => Poll::Ready(outcome.map(|()| true)),
+                Poll::Pending if is_late => Poll::Ready(Ok(false)),
+                Poll::Pending if is_simulated => Poll::Pending,
+                Poll::Pending => {
+                    wait.watch()?;
+                    Poll::Pending
+                }
             }
-            outcome
         })
         .await
     }

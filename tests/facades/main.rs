@@ -11,6 +11,8 @@ mod failover;
 mod first_release;
 mod idle_compaction;
 mod kv;
+#[cfg(feature = "machine")]
+mod machine;
 mod periodic_sync;
 mod shipping;
 mod streams;

@@ -36,7 +36,7 @@ const LAYERS: [&[&str]; 7] = [
     &["io"],
     &["segment"],
     &["compaction", "engine"],
-    &["datawal", "kv", "streams", "wal"],
+    &["datawal", "kv", "machine", "streams", "wal"],
     &["compat", "replication"],
 ];
 /// The layer of the facades: they use what the crate root exports, and these modules.
@@ -44,11 +44,13 @@ const FACADE_LAYER: usize = 5;
 const FACADE_MAY_USE: [&str; 8] =
     ["buf", "clock", "compaction", "error", "format", "shard", "sync", "wakers"];
 /// Exceptions: a facade, and another module that it may use.
-const FACADE_EXCEPTIONS: [(&str, &str); 2] = [
+const FACADE_EXCEPTIONS: [(&str, &str); 3] = [
     // It re-exports segment names, which the engine does not export.
     ("src/wal/segment.rs", "segment"),
     // It shares the key-value store's limits and its rename-on-completion helper.
     ("src/datawal/", "kv"),
+    // Its replies wait for a follower.
+    ("src/machine/", "replication"),
 ];
 
 /// The only files that may contain `unsafe`.

@@ -428,4 +428,18 @@ impl Log {
         self.inner.run_until(|| !commit.is_pending());
         commit.wait()
     }
+
+    /// Blocks on a future that waits for the log. This also works on a simulated disk.
+    #[cfg(feature = "machine")]
+    pub(crate) fn block_on<T>(&self, future: impl Future<Output = T>) -> T {
+        let mut future = std::pin::pin!(future);
+        crate::wakers::block_on(poll_fn(|context| {
+            let polled = future.as_mut().poll(context);
+            #[cfg(any(test, feature = "sim"))]
+            if polled.is_pending() && self.step() {
+                context.waker().wake_by_ref();
+            }
+            polled
+        }))
+    }
 }

@@ -97,6 +97,11 @@ mod events {
         warn!(log = %dir.display(), cause, "the log may exceed its retention limits");
     }
 
+    #[cfg(feature = "machine")]
+    pub(crate) fn trace_snapshot_failure(dir: &Path, cause: &Error) {
+        error!(log = %dir.display(), %cause, "a snapshot has failed, so the log keeps growing");
+    }
+
     pub(crate) fn trace_stall(dir: &Path, operation: &str, duration: Duration) {
         let (log, stalled_millis) = (dir.display(), duration.as_millis() as u64);
         warn!(%log, operation, stalled_millis, "the disk is stalled");
@@ -122,11 +127,16 @@ mod events {
 
     pub(crate) fn trace_retention_obstacle(_dir: &Path, _cause: &str) {}
 
+    #[cfg(feature = "machine")]
+    pub(crate) fn trace_snapshot_failure(_dir: &Path, _cause: &Error) {}
+
     pub(crate) fn trace_stall(_dir: &Path, _operation: &str, _duration: Duration) {}
 
     pub(crate) fn trace_stall_end(_dir: &Path, _duration: Duration) {}
 }
 
+#[cfg(feature = "machine")]
+pub(crate) use events::trace_snapshot_failure;
 pub(crate) use events::{
     trace_failure, trace_opened, trace_retention_obstacle, trace_stall, trace_stall_end,
 };

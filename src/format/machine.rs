@@ -1,0 +1,209 @@
+//! The records in the log of a state machine, and the search for its newest snapshot.
+//!
+//! ```text
+//! | command 7 | command 8 | chunk | command 9 | chunk | end | command 10 |
+//!                           \_ the state after command 8 _/
+//!
+//! every record, little-endian
+//!  at bytes
+//!   0    1  version of this format: 1
+//!   1    1  type: 1 command, 2 chunk, 3 end
+//!   2    8  a command's number, from 1; in a chunk or an end, the last command that it covers
+//!
+//! command
+//!  10    4  version of the state machine
+//!  14    n  the command
+//!
+//! chunk
+//!  10    8  offset of the bytes in the snapshot
+//!  18    n  the next bytes of the snapshot
+//!
+//! end
+//!  10    4  version of the state machine
+//!  14    8  length of the snapshot
+//!  22    4  CRC-32C of the snapshot
+//! ```
+//!
+//! A command and a snapshot are each one MessagePack value, with structs as maps and enum variants
+//! by name. A record is at most as long as the log allows, 1 GiB.
+//!
+//! Commands have numbers of their own because salvage renumbers records, and would hide a gap.
+//!
+//! A snapshot is *complete* if its chunks follow each other from offset 0, with only commands in
+//! between, and an end with their length and CRC follows. Any other chunk or end is ignored.
+
+use crate::seq::Seq;
+
+/// The version of this format, which is independent of the log's.
+pub const VERSION: u8 = 1;
+
+/// The size of a command's record without the command.
+pub const COMMAND_HEAD_BYTES: usize = 14;
+
+/// The size of a chunk's record without the snapshot's bytes.
+pub const CHUNK_HEAD_BYTES: usize = 18;
+
+const COMMAND: u8 = 1;
+const CHUNK: u8 = 2;
+const END: u8 = 3;
+const NUMBER_AT: usize = 2;
+
+/// A record in the log of a state machine.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Entry<'a> {
+    /// A command's number, or the last command that a snapshot covers.
+    pub number: u64,
+    /// The rest of the record.
+    pub body: Body<'a>,
+}
+
+/// The fields that depend on a record's type; see the [module](self).
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[allow(missing_docs, reason = "the module specifies them")]
+pub enum Body<'a> {
+    Command { version: u32, bytes: &'a [u8] },
+    Chunk { offset: u64, bytes: &'a [u8] },
+    End { version: u32, bytes: u64, crc: u32 },
+}
+
+impl<'a> Entry<'a> {
+    /// Parses a record; `None` if it is not one of this format.
+    pub fn parse(record: &'a [u8]) -> Option<Entry<'a>> {
+        let (&[VERSION, kind], mut rest) = record.split_first_chunk()? else { return None };
+        let number = u64::from_le_bytes(take(&mut rest)?);
+        let body = match kind {
+            COMMAND if number > 0 => {
+                let version = u32::from_le_bytes(take(&mut rest)?);
+                Body::Command { version, bytes: rest }
+            }
+            CHUNK => {
+                let offset = u64::from_le_bytes(take(&mut rest)?);
+                Body::Chunk { offset, bytes: rest }
+            }
+            END => {
+                let version = u32::from_le_bytes(take(&mut rest)?);
+                let bytes = u64::from_le_bytes(take(&mut rest)?);
+                let crc = u32::from_le_bytes(rest.try_into().ok()?);
+                Body::End { version, bytes, crc }
+            }
+            _ => return None,
+        };
+        // The largest number is excluded, so that every command has a successor.
+        (number < u64::MAX).then_some(Entry { number, body })
+    }
+
+    /// Appends the record to `out`.
+    pub fn encode(&self, out: &mut Vec<u8>) {
+        let kind = match self.body {
+            Body::Command { .. } => COMMAND,
+            Body::Chunk { .. } => CHUNK,
+            Body::End { .. } => END,
+        };
+        out.extend([VERSION, kind]);
+        out.extend(self.number.to_le_bytes());
+        match self.body {
+            Body::Command { version, bytes } => {
+                out.extend(version.to_le_bytes());
+                out.extend(bytes);
+            }
+            Body::Chunk { offset, bytes } => {
+                out.extend(offset.to_le_bytes());
+                out.extend(bytes);
+            }
+            Body::End { version, bytes, crc } => {
+                out.extend(version.to_le_bytes());
+                out.extend(bytes.to_le_bytes());
+                out.extend(crc.to_le_bytes());
+            }
+        }
+    }
+}
+
+/// Sets the number of an encoded record.
+pub(crate) fn set_number(record: &mut [u8], number: u64) {
+    record[NUMBER_AT..][..8].copy_from_slice(&number.to_le_bytes());
+}
+
+fn take<const N: usize>(bytes: &mut &[u8]) -> Option<[u8; N]> {
+    let (taken, rest) = bytes.split_first_chunk()?;
+    *bytes = rest;
+    Some(*taken)
+}
+
+/// A snapshot, or the part of one that has been written or read so far.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Snapshot {
+    /// The last command that it covers.
+    pub covers: u64,
+    /// The version of the state machine that wrote it.
+    pub version: u32,
+    /// Its length.
+    pub bytes: u64,
+    /// Its CRC-32C.
+    pub crc: u32,
+    /// The record of its first chunk.
+    pub first_seq: Seq,
+    /// Its last record.
+    pub last_seq: Seq,
+    /// No record before this one is needed once the snapshot is complete.
+    pub needed_from: Seq,
+}
+
+impl Snapshot {
+    /// Adds the chunk in record `seq`.
+    pub(crate) fn extend(&mut self, seq: Seq, chunk: &[u8]) {
+        if self.bytes == 0 {
+            self.first_seq = seq;
+        }
+        self.last_seq = seq;
+        self.bytes += chunk.len() as u64;
+        self.crc = crc32c::crc32c_append(self.crc, chunk);
+    }
+}
+
+/// What the records of a log say about its state, without decoding any of it.
+#[derive(Clone, Debug, Default)]
+pub struct Survey {
+    /// The newest complete snapshot.
+    pub snapshot: Option<Snapshot>,
+    /// The highest number in any record. The state needs every command up to this one.
+    pub commands: u64,
+    /// The number of the last command record.
+    last_command: u64,
+    /// The snapshot whose end has not been seen yet.
+    partial: Option<Snapshot>,
+}
+
+impl Survey {
+    /// Takes the next record of the log.
+    pub fn add(&mut self, seq: Seq, entry: Entry<'_>) {
+        let Entry { number, body } = entry;
+        self.commands = self.commands.max(number);
+        match body {
+            Body::Command { .. } => self.last_command = number,
+            Body::Chunk { offset, bytes } => {
+                if offset == 0 {
+                    // The commands that were executed between the clone and its first chunk are the
+                    // records directly before that chunk.
+                    let between = self.last_command.saturating_sub(number);
+                    let needed_from = Seq::new(seq.get().saturating_sub(between));
+                    let begun = Snapshot { covers: number, needed_from, ..Snapshot::default() };
+                    self.partial = Some(begun);
+                }
+                self.partial.take_if(|it| (it.covers, it.bytes) != (number, offset));
+                self.partial.iter_mut().for_each(|it| it.extend(seq, bytes));
+            }
+            Body::End { version, bytes, crc } => {
+                let matches = |it: &Snapshot| (it.covers, it.bytes, it.crc) == (number, bytes, crc);
+                if let Some(snapshot) = self.partial.take().filter(matches) {
+                    self.snapshot = Some(Snapshot { version, last_seq: seq, ..snapshot });
+                }
+            }
+        }
+    }
+
+    /// The last command that the newest snapshot covers; 0 if there is none.
+    pub fn covered(&self) -> u64 {
+        self.snapshot.map_or(0, |snapshot| snapshot.covers)
+    }
+}

@@ -1,0 +1,134 @@
+//! The options of a state machine.
+
+use std::fmt;
+use std::marker::PhantomData;
+use std::path::Path;
+use std::time::Duration;
+
+#[cfg(doc)]
+use crate::MachineError;
+use crate::format::machine::Survey;
+use crate::machine::chunks::CHUNK_BYTES;
+use crate::machine::replay::{parse, replay};
+use crate::machine::snapshot::Snapshots;
+use crate::machine::state::{Machine, NamedFollower};
+use crate::machine::{Durable, StateMachine};
+use crate::replication::check_name;
+use crate::shard::ShardId;
+use crate::{Builder, Kind, Log, RecordRef, RecoveryPolicy, Result, between, engine_setters};
+
+const SNAPSHOT_AFTER_BYTES_DEFAULT: u64 = 16 << 20;
+
+/// Sets the options of a state machine and opens it.
+#[must_use = "a builder does nothing until it is opened"]
+pub struct DurableBuilder<S> {
+    engine: Builder,
+    snapshot_after_bytes: u64,
+    follower: Option<NamedFollower>,
+    state: PhantomData<fn() -> S>,
+}
+
+/// A callback that gets every record while the log is opened.
+type OnRecord<'f> = &'f mut dyn FnMut(RecordRef, &[u8]) -> Result<()>;
+
+impl<S: StateMachine> DurableBuilder<S> {
+    pub(super) fn new(dir: &Path) -> DurableBuilder<S> {
+        DurableBuilder {
+            engine: Log::builder(dir).kind(Some(Kind::Machine)),
+            snapshot_after_bytes: SNAPSHOT_AFTER_BYTES_DEFAULT,
+            follower: None,
+            state: PhantomData,
+        }
+    }
+
+    engine_setters! {
+        /// The size of a segment, which is the unit in which disk space is freed.
+        segment_bytes(bytes: u64);
+        /// How many freed segment files are kept for reuse.
+        recycle_segments(count: usize);
+        /// The maximum size of an encoded command with its header of 14 bytes; at least 4 KiB.
+        record_bytes_max(bytes: usize);
+        /// The maximum number of records in a batch.
+        batch_records(count: usize);
+        /// How long a batch waits for more records.
+        batch_delay(delay: Duration);
+        /// How recovery treats damage to acknowledged data.
+        recovery(policy: RecoveryPolicy);
+        /// Selects one of several logs in the directory.
+        shard(shard: ShardId);
+    }
+
+    fn engine(self, set: impl FnOnce(Builder) -> Builder) -> Self {
+        DurableBuilder { engine: set(self.engine), ..self }
+    }
+
+    /// Starts a snapshot once commands have added this many bytes to the log, or as many as the
+    /// last snapshot has if that is more; at least 1, and 16 MiB by default. A larger value pauses
+    /// writers less often, and makes the log longer and a restart slower.
+    pub fn snapshot_after_bytes(self, bytes: u64) -> Self {
+        DurableBuilder { snapshot_after_bytes: bytes, ..self }
+    }
+
+    /// Returns replies and reads only once the follower `name` has every command that they depend
+    /// on, so that promoting its replica undoes nothing that a caller has seen. A call that waits
+    /// for longer than `timeout` fails with [`MachineError::Unconfirmed`]. Serve the follower with
+    /// [`Durable::shipper`].
+    pub fn follower(self, name: &str, timeout: Duration) -> Self {
+        let follower = NamedFollower { name: name.to_owned(), timeout };
+        DurableBuilder { follower: Some(follower), ..self }
+    }
+
+    /// Opens the state machine, or creates its log; see [`Durable::open`].
+    ///
+    /// # Errors
+    ///
+    /// As [`Durable::open`].
+    pub fn open(self) -> Result<Durable<S>> {
+        Durable::start(self.load(|engine, on_record| engine.open_replaying(on_record))?)
+    }
+
+    /// Opens the state machine on a simulated disk; see [`Builder::open_sim`]. It has no thread, so
+    /// only [`Durable::snapshot`] and [`Durable::close`] take snapshots.
+    ///
+    /// # Errors
+    ///
+    /// As [`Durable::open`].
+    #[cfg(feature = "sim")]
+    pub fn open_sim(self, disk: &crate::SimDisk) -> Result<Durable<S>> {
+        self.load(|engine, on_record| engine.open_sim_replaying(disk, on_record)).map(Durable::new)
+    }
+
+    fn load(self, open: impl FnOnce(Builder, OnRecord<'_>) -> Result<Log>) -> Result<Snapshots<S>> {
+        let options = &self.engine.options;
+        let record_bytes = (CHUNK_BYTES.0 as u64, 1 << 30);
+        between("record_bytes_max", options.record_bytes_max as u64, record_bytes)?;
+        between("snapshot_after_bytes", self.snapshot_after_bytes, (1, u64::MAX))?;
+        self.follower.iter().try_for_each(|follower| check_name(&follower.name))?;
+        let dir = options.dir.clone();
+        let mut survey = Survey::default();
+        let log = open(self.engine, &mut |at, record| {
+            survey.add(at.seq(), parse(&dir, at.seq(), record)?);
+            Ok(())
+        })?;
+        let (state, growth) = replay(&log, &survey)?;
+        let machine = Machine::new(log, self.follower, state, survey.commands, growth);
+        Ok(Snapshots::new(machine, survey.snapshot, self.snapshot_after_bytes))
+    }
+}
+
+// Derived implementations would require the traits of `S`.
+impl<S> Clone for DurableBuilder<S> {
+    fn clone(&self) -> Self {
+        DurableBuilder { engine: self.engine.clone(), follower: self.follower.clone(), ..*self }
+    }
+}
+
+impl<S> fmt::Debug for DurableBuilder<S> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("DurableBuilder")
+            .field("engine", &self.engine)
+            .field("snapshot_after_bytes", &self.snapshot_after_bytes)
+            .field("follower", &self.follower)
+            .finish()
+    }
+}

@@ -1,0 +1,277 @@
+//! [`Durable`], the handle of an open state machine.
+
+use std::fmt;
+use std::path::Path;
+use std::sync::Arc;
+use std::thread::{self, JoinHandle};
+use std::time::Duration;
+
+use crate::machine::snapshot::Snapshots;
+use crate::machine::state::{Executed, Machine};
+use crate::machine::{DurableBuilder, StateMachine};
+use crate::replication::WalShipper;
+use crate::sync::plain::Mutex;
+use crate::wakers::budget::cooperate;
+use crate::wakers::may_block;
+use crate::{Backend, BackupReport, Consumers, Error, Log, Metrics, Recovery, Result};
+#[cfg(doc)]
+use crate::{Builder, MachineError};
+
+/// A [`StateMachine`] whose state survives a crash. The [module](crate::machine) has an example.
+///
+/// The handle is cheap to clone, and any number of threads and tasks may use it. Concurrent
+/// commands share a sync. Dropping the last handle waits for a snapshot that is due, and closes the
+/// log; only [`close`](Self::close) takes a final snapshot.
+pub struct Durable<S: StateMachine> {
+    open: Arc<Open<S>>,
+}
+
+struct Open<S: StateMachine> {
+    snapshots: Arc<Snapshots<S>>,
+    /// The thread that takes snapshots. This lock also serializes closing.
+    thread: Mutex<Option<JoinHandle<()>>>,
+}
+
+impl<S: StateMachine> Durable<S> {
+    /// Opens the state machine in `dir` with default options: loads its newest snapshot, and
+    /// applies the commands after it. If there is no log, creates one for the default state.
+    ///
+    /// # Errors
+    ///
+    /// [`MachineError::Decode`], [`MachineError::Version`] or [`MachineError::Missing`] if this
+    /// program cannot rebuild the state; no record is changed. Otherwise as [`Builder::open`].
+    pub fn open(dir: impl AsRef<Path>) -> Result<Durable<S>> {
+        Durable::builder(dir).open()
+    }
+
+    /// Returns a builder to open the state machine in `dir` with other options.
+    pub fn builder(dir: impl AsRef<Path>) -> DurableBuilder<S> {
+        DurableBuilder::new(dir.as_ref())
+    }
+
+    pub(super) fn new(snapshots: Snapshots<S>) -> Durable<S> {
+        let open = Open { snapshots: Arc::new(snapshots), thread: Mutex::default() };
+        Durable { open: Arc::new(open) }
+    }
+
+    /// Like [`new`](Self::new), with a thread that takes snapshots.
+    pub(super) fn start(snapshots: Snapshots<S>) -> Result<Durable<S>> {
+        let durable = Durable::new(snapshots);
+        let snapshots = Arc::clone(&durable.open.snapshots);
+        let thread = thread::Builder::new().name("ringwal-snapshot".to_owned());
+        let thread = thread.spawn(move || snapshots.run());
+        let thread = thread.map_err(|it| Error::io("start a thread for", durable.dir(), it))?;
+        *durable.open.thread.lock() = Some(thread);
+        Ok(durable)
+    }
+
+    fn machine(&self) -> &Machine<S> {
+        &self.open.snapshots.machine
+    }
+
+    fn log(&self) -> &Log {
+        &self.machine().log
+    }
+
+    /// Applies and logs a command, and returns its reply once the command is durable, and confirmed
+    /// by the [follower](DurableBuilder::follower) if there is one. A command that `apply` refuses
+    /// is logged too, because the refusal depends on the commands before it.
+    ///
+    /// # Errors
+    ///
+    /// - [`MachineError::Encode`], [`Error::RecordTooLarge`], [`Error::NoSpace`] and
+    ///   [`Error::Closed`] change nothing.
+    /// - After [`MachineError::Panicked`] or [`Error::Poisoned`], every call fails. Close the state
+    ///   machine and open it again. A command that panicked is not in the log; one that was
+    ///   poisoned may be.
+    /// - [`MachineError::Unconfirmed`], and the errors of [`WalShipper::wait_for`]: the command is
+    ///   applied and durable here, but a failover may undo it.
+    pub fn execute(&self, command: &S::Command) -> Result<S::Reply> {
+        may_block()?;
+        let Executed { reply, mark, grown_bytes } =
+            self.log().block_on(self.machine().submit(command))?;
+        self.open.snapshots.notify(grown_bytes);
+        self.machine().wait(&mark)?;
+        Ok(reply)
+    }
+
+    /// The async form of [`execute`](Self::execute), for any runtime. `apply` runs on the thread
+    /// that polls the future.
+    ///
+    /// If the future is dropped, the command is either both applied and logged, or neither.
+    ///
+    /// # Errors
+    ///
+    /// As [`execute`](Self::execute).
+    pub async fn execute_async(&self, command: &S::Command) -> Result<S::Reply> {
+        let Executed { reply, mark, grown_bytes } = self.machine().submit(command).await?;
+        self.open.snapshots.notify(grown_bytes);
+        self.machine().wait_async(mark).await?;
+        Ok(reply)
+    }
+
+    /// Calls `read` with the state, and returns its result once every command in that state is
+    /// durable, and confirmed by the [follower](DurableBuilder::follower) if there is one.
+    ///
+    /// `read` itself runs before that wait, so it must not pass on what it sees in any other way.
+    /// Commands wait while it runs, and it must not call this state machine.
+    ///
+    /// # Errors
+    ///
+    /// As [`execute`](Self::execute), except for the errors that concern a command.
+    pub fn read<T>(&self, read: impl FnOnce(&S) -> T) -> Result<T> {
+        may_block()?;
+        let (value, mark) = self.machine().read(read)?;
+        self.machine().wait(&mark)?;
+        Ok(value)
+    }
+
+    /// The async form of [`read`](Self::read), for any runtime. Dropping the future cancels only
+    /// the wait.
+    ///
+    /// # Errors
+    ///
+    /// As [`read`](Self::read).
+    pub async fn read_async<T>(&self, read: impl FnOnce(&S) -> T) -> Result<T> {
+        cooperate().await;
+        let (value, mark) = self.machine().read(read)?;
+        self.machine().wait_async(mark).await?;
+        Ok(value)
+    }
+
+    /// Blocks until a durable snapshot covers every command so far, and frees the segments that it
+    /// makes obsolete. Snapshots are [automatic](DurableBuilder::snapshot_after_bytes), so this
+    /// call is optional.
+    ///
+    /// # Errors
+    ///
+    /// [`Error::NoSpace`] and [`MachineError::Encode`] leave the previous snapshot valid, and the
+    /// state machine usable. Otherwise as [`read`](Self::read).
+    pub fn snapshot(&self) -> Result<()> {
+        may_block()?;
+        self.machine().check()?;
+        self.open.snapshots.take()
+    }
+
+    /// Why the last snapshot failed, if it did. The log grows until one succeeds.
+    pub fn snapshot_failure(&self) -> Option<Arc<Error>> {
+        self.open.snapshots.failure()
+    }
+
+    /// Takes a snapshot if there are new commands, and releases the log, for all handles. Closing
+    /// again does nothing.
+    ///
+    /// # Errors
+    ///
+    /// As [`snapshot`](Self::snapshot). The log is released anyway, and has every command whose
+    /// reply was returned.
+    pub fn close(&self) -> Result<()> {
+        self.log().may_close()?;
+        let mut thread = self.open.thread.lock();
+        let usable = self.machine().refuse_calls();
+        if matches!(usable, Err(Error::Closed)) {
+            return Ok(());
+        }
+        stop(&self.open.snapshots, thread.take());
+        let taken = usable.and_then(|()| self.open.snapshots.take());
+        let closed = self.log().close();
+        taken.and(closed)
+    }
+
+    /// The shipper that serves this log to followers. Call [`WalShipper::serve`] on it, or on a
+    /// clone, for each connection.
+    pub fn shipper(&self) -> WalShipper {
+        self.machine().shipper.clone()
+    }
+
+    /// The named consumers of the underlying log, which include its followers and archivers.
+    pub fn consumers(&self) -> Consumers {
+        self.log().consumers()
+    }
+
+    /// Backs up the log, with its snapshot, into the new directory `target`; see
+    /// [`Log::backup_to`].
+    ///
+    /// # Errors
+    ///
+    /// As [`Log::backup_to`].
+    pub fn backup_to(&self, target: impl AsRef<Path>) -> Result<BackupReport> {
+        self.log().backup_to(target)
+    }
+
+    /// Acknowledges the losses in [`Recovery::losses`]; see [`Log::acknowledge_loss`].
+    ///
+    /// # Errors
+    ///
+    /// As [`Log::acknowledge_loss`].
+    pub fn acknowledge_loss(&self) -> Result<usize> {
+        self.log().acknowledge_loss()
+    }
+
+    /// The metrics of the engine since the log was opened.
+    pub fn metrics(&self) -> Metrics {
+        self.log().metrics()
+    }
+
+    /// The age of the oldest unfinished disk operation; see [`Log::stalled_for`].
+    pub fn stalled_for(&self) -> Duration {
+        self.log().stalled_for()
+    }
+
+    /// The I/O backend in use, and why it was chosen.
+    pub fn backend(&self) -> &Backend {
+        self.log().backend()
+    }
+
+    /// The report of the recovery at open.
+    pub fn recovery(&self) -> &Recovery {
+        self.log().recovery()
+    }
+
+    /// The log's directory.
+    pub fn dir(&self) -> &Path {
+        self.log().dir()
+    }
+
+    /// Runs one step of a log on a simulated disk; see [`Log::step`].
+    #[cfg(feature = "sim")]
+    pub fn step(&self) -> bool {
+        self.log().step()
+    }
+}
+
+/// Stops the thread that takes snapshots, and waits for it if this thread may block.
+fn stop<S: StateMachine>(snapshots: &Snapshots<S>, thread: Option<JoinHandle<()>>) {
+    let Some(thread) = thread else { return };
+    snapshots.stop();
+    thread.thread().unpark();
+    // A waker may drop the last handle on a thread that the snapshot waits for, or on the
+    // snapshot's own. That thread then closes the log when it ends.
+    if may_block().is_ok() {
+        // The thread catches the panics of the user's code, except those of `Drop`.
+        let _panicked = thread.join();
+    }
+}
+
+impl<S: StateMachine> Drop for Open<S> {
+    fn drop(&mut self) {
+        let thread = self.thread.get_mut().take();
+        match self.snapshots.machine.log.require_own_process() {
+            Ok(()) => stop(&self.snapshots, thread),
+            // The thread belongs to the parent.
+            Err(_) => std::mem::forget(thread),
+        }
+    }
+}
+
+impl<S: StateMachine> Clone for Durable<S> {
+    fn clone(&self) -> Durable<S> {
+        Durable { open: Arc::clone(&self.open) }
+    }
+}
+
+impl<S: StateMachine> fmt::Debug for Durable<S> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Durable").field("log", self.log()).finish_non_exhaustive()
+    }
+}

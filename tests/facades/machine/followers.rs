@@ -1,0 +1,117 @@
+//! State machines with a follower.
+
+use std::ops::ControlFlow;
+use std::time::Duration;
+
+use ringwal::replication::{Follower, InProcessTransport, WalShipper};
+use ringwal::{ConsumerOptions, ReplicationError};
+
+use super::*;
+
+const NAME: &str = "standby";
+
+fn catch_up(shipper: WalShipper, follower: &mut Follower) -> ringwal::Result<()> {
+    let (near, far) = InProcessTransport::pair();
+    thread::scope(|scope| {
+        scope.spawn(|| shipper.serve(near));
+        follower.catch_up(far).map(drop)
+    })
+}
+
+fn promoted(follower: Follower, dir: &Path) -> Diary {
+    follower.promote().unwrap();
+    reopened(dir)
+}
+
+#[test]
+fn no_reply_and_no_read_shows_what_the_follower_lacks() {
+    let parent = tempfile::tempdir().unwrap();
+    let builder = Durable::<Diary>::builder(parent.path().join("leader"));
+    let builder = builder.follower(NAME, Duration::from_millis(1));
+    let unconfirmed = MachineError::Unconfirmed { follower: NAME.to_owned() };
+    let diary = builder.clone().open().unwrap();
+    assert_eq!(state(&diary), Diary::default());
+    assert_eq!(machine_error(diary.execute(&"one".to_owned())), unconfirmed);
+    assert_eq!(machine_error(block_on(diary.execute_async(&String::new()))), unconfirmed);
+    assert_eq!(machine_error(diary.read(|_| ())), unconfirmed);
+    drop(diary);
+
+    let diary = builder.open().unwrap();
+    assert_eq!(machine_error(block_on(diary.read_async(|_| ()))), unconfirmed);
+    let mut follower = Follower::open(parent.path().join("replica"), NAME).unwrap();
+    catch_up(diary.shipper(), &mut follower).unwrap();
+    assert_eq!(state(&diary), Diary { lines: vec!["one".to_owned()], refused: 1 });
+
+    // The error's other advice.
+    assert_eq!(machine_error(diary.execute(&"two".to_owned())), unconfirmed);
+    diary.close().unwrap();
+    assert_eq!(reopened::<Diary>(diary.dir()).lines, ["one", "two"]);
+}
+
+#[test]
+fn a_follower_that_starts_after_a_truncation_confirms_and_takes_over() {
+    let parent = tempfile::tempdir().unwrap();
+    let [leader, replica] = ["leader", "replica"].map(|name| parent.path().join(name));
+    let diary = small::<Diary>(&leader).open().unwrap();
+    (0..5).for_each(|n| _ = write(&diary, n.to_string().repeat(100_000)));
+    diary.close().unwrap();
+
+    let diary = small::<Diary>(&leader).follower(NAME, Duration::MAX).open().unwrap();
+    assert!(diary.recovery().first_seq.get() > 1);
+    let mut follower = Follower::open(&replica, NAME).unwrap();
+    let (near, far) = InProcessTransport::pair();
+    let last = thread::scope(|scope| {
+        scope.spawn(|| diary.shipper().serve(near));
+        scope.spawn(|| follower.follow(far, |_| ControlFlow::Continue(())));
+        for n in 0..3 {
+            write(&diary, n);
+            diary.snapshot().unwrap();
+        }
+        block_on(diary.execute_async(&"last".to_owned())).unwrap();
+        let last = state(&diary);
+        diary.close().unwrap();
+        last
+    });
+    assert_eq!(promoted(follower, &replica), last);
+}
+
+#[test]
+fn a_follower_and_its_own_survive_snapshots_that_are_larger_than_their_lag_limit() {
+    let parent = tempfile::tempdir().unwrap();
+    let [leader, middle, far] = ["leader", "middle", "far"].map(|name| parent.path().join(name));
+    let limit = ConsumerOptions::new().lag_bytes_max(Some(512 << 10));
+    let diary = small::<Diary>(&leader).snapshot_after_bytes(u64::MAX).open().unwrap();
+    let mut followers = [&middle, &far].map(|dir| Follower::open(dir, NAME).unwrap());
+    let catch_up_both = |[first, second]: &mut [Follower; 2]| {
+        catch_up(diary.shipper().options(limit), first)?;
+        catch_up(WalShipper::new(Log::builder(&middle).consumers()).options(limit), second)
+    };
+    write(&diary, "x".repeat(2 << 20));
+    catch_up_both(&mut followers).unwrap();
+    for n in 0..2 {
+        write(&diary, n.to_string().repeat(100_000));
+        diary.snapshot().unwrap();
+    }
+    catch_up_both(&mut followers).unwrap();
+    let [mut first, second] = followers;
+    assert_eq!(promoted(second, &far), state(&diary));
+
+    // A follower that is gone still cannot fill the disk.
+    for n in 0..4 {
+        write(&diary, n);
+        diary.snapshot().unwrap();
+    }
+    let lost = catch_up(diary.shipper(), &mut first);
+    assert!(matches!(lost, Err(Error::Replication(ReplicationError::Gap { .. }))), "{lost:?}");
+}
+
+#[test]
+fn a_follower_that_is_down_does_not_prevent_a_snapshot() {
+    let dir = tempfile::tempdir().unwrap();
+    let diary = small::<Diary>(dir.path()).follower(NAME, Duration::ZERO).open().unwrap();
+    diary.execute(&"x".repeat(1 << 20)).unwrap_err();
+    diary.close().unwrap();
+    let diary = Durable::<Diary>::open(dir.path()).unwrap();
+    assert!(diary.recovery().first_seq.get() > 1);
+    assert_eq!(state(&diary).lines.len(), 1);
+}

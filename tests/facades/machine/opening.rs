@@ -1,0 +1,115 @@
+//! Opening a state machine whose code has changed, or whose log is not whole.
+
+use ringwal::{Kind, Seq};
+
+use super::*;
+
+/// A [`Diary`] with a new field.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+struct Later<const VERSION: u32> {
+    lines: Vec<String>,
+    #[serde(default)]
+    shouted: u64,
+}
+
+impl<const VERSION: u32> StateMachine for Later<VERSION> {
+    type Command = String;
+    type Reply = ();
+    const VERSION: u32 = VERSION;
+
+    fn apply(&mut self, line: &String) {
+        assert!(line != "new panic");
+        self.lines.push(line.to_uppercase());
+        self.shouted += 1;
+    }
+}
+
+#[test]
+fn commands_of_another_version_are_refused_until_their_version_has_closed_the_log() {
+    let dir = tempfile::tempdir().unwrap();
+    write(&Durable::open(dir.path()).unwrap(), "one");
+    let refused = machine_error(Durable::<Later<1>>::open(dir.path()));
+    assert_eq!(refused, MachineError::Version { seq: Seq::FIRST, found: 0, wanted: 1 });
+    assert!(refused.to_string().contains("open the log with version 0 and close it"));
+
+    Durable::<Diary>::open(dir.path()).unwrap().close().unwrap();
+    Durable::<Later<1>>::open(dir.path()).unwrap().execute(&"two".to_owned()).unwrap();
+    let later = reopened::<Later<1>>(dir.path());
+    assert_eq!((later.lines, later.shouted), (vec!["one".to_owned(), "TWO".to_owned()], 1));
+
+    // Neither the command nor, after a close, the snapshot opens with the earlier version.
+    for _ in 0..2 {
+        let refused = machine_error(Durable::<Diary>::open(dir.path()));
+        assert!(matches!(refused, MachineError::Version { found: 1, wanted: 0, .. }), "{refused}");
+        Durable::<Later<1>>::open(dir.path()).unwrap().close().unwrap();
+    }
+    assert_eq!(reopened::<Later<2>>(dir.path()).shouted, 1);
+}
+
+#[test]
+fn data_that_does_not_fit_the_program_is_an_error_with_its_record() {
+    let dir = tempfile::tempdir().unwrap();
+    let diary = Durable::open(dir.path()).unwrap();
+    write(&diary, "one");
+    write(&diary, "new panic");
+    drop(diary);
+    let failed_at = |error| match error {
+        MachineError::Decode { seq, .. } => seq.get(),
+        other => panic!("{other}"),
+    };
+    assert_eq!(failed_at(machine_error(Durable::<Odd>::open(dir.path()))), 1);
+    assert_eq!(failed_at(machine_error(Durable::<Later<0>>::open(dir.path()))), 2);
+    Durable::<Diary>::open(dir.path()).unwrap().close().unwrap();
+    assert_eq!(failed_at(machine_error(Durable::<Odd>::open(dir.path()))), 3);
+    assert_eq!(reopened::<Diary>(dir.path()).lines, ["one", "new panic"]);
+}
+
+#[test]
+fn a_log_that_has_lost_its_beginning_never_opens_as_another_state() {
+    for has_later_command in [false, true] {
+        let dir = tempfile::tempdir().unwrap();
+        let diary = Durable::open(dir.path()).unwrap();
+        write(&diary, "one");
+        diary.close().unwrap();
+        if has_later_command {
+            write(&Durable::open(dir.path()).unwrap(), "two");
+        }
+        let log = Log::builder(dir.path()).kind(None).open().unwrap();
+        assert_eq!(log.truncate_before(Seq::new(4)).unwrap().segments, 1);
+        drop(log);
+        let refused = machine_error(Durable::<Diary>::open(dir.path()));
+        assert_eq!(refused, MachineError::Missing { command: 1 });
+    }
+}
+
+#[test]
+fn foreign_records_and_newer_formats_are_refused() {
+    let open_with = |record: &[u8]| {
+        let dir = tempfile::tempdir().unwrap();
+        // This is how a program for an earlier release names the kind.
+        for _ in 0..2 {
+            let log = Log::builder(dir.path()).kind(Some(Kind::Unknown(5))).open().unwrap();
+            log.append(record).unwrap();
+        }
+        Durable::<Diary>::open(dir.path()).unwrap_err()
+    };
+    assert!(matches!(open_with(b"\x01\x09"), Error::Machine(MachineError::Decode { .. })));
+    assert!(matches!(open_with(b""), Error::Machine(MachineError::Decode { .. })));
+    assert!(matches!(open_with(b"\x02"), Error::UnsupportedVersion { version: 2, newest: 1, .. }));
+}
+
+#[test]
+fn bad_options_create_nothing() {
+    let parent = tempfile::tempdir().unwrap();
+    let builder = Durable::<Diary>::builder(parent.path().join("log"));
+    for (builder, text) in [
+        (builder.clone().record_bytes_max(4095), "record_bytes_max"),
+        (builder.clone().snapshot_after_bytes(0), "snapshot_after_bytes"),
+        (builder.clone().follower("Not a name", std::time::Duration::MAX), "consumer name"),
+        (builder.create_if_missing(false), "is not a log"),
+    ] {
+        let error = builder.open().unwrap_err().to_string();
+        assert!(error.contains(text), "{error}");
+    }
+    assert!(support::files(parent.path()).is_empty());
+}

@@ -1,0 +1,229 @@
+//! Snapshots: when they are taken, what they pause, and what their failure leaves.
+
+use std::pin::pin;
+use std::sync::Barrier;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::task::{Context, Waker};
+
+use support::poll_until;
+
+use super::*;
+
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+struct Sum(u64);
+
+impl StateMachine for Sum {
+    type Command = Vec<u8>;
+    type Reply = ();
+
+    fn apply(&mut self, bytes: &Vec<u8>) {
+        self.0 += bytes.len() as u64;
+    }
+}
+
+fn first_seq<S: StateMachine>(durable: &Durable<S>) -> u64 {
+    durable.consumers().state().unwrap().first_seq
+}
+
+#[test]
+fn the_log_stays_short_without_any_call_and_across_restarts_without_a_close() {
+    let dir = tempfile::tempdir().unwrap();
+    for _ in 0..40 {
+        let sum = small::<Sum>(dir.path()).open().unwrap();
+        sum.execute(&vec![1; 20_000]).unwrap();
+    }
+    let sum = small::<Sum>(dir.path()).open().unwrap();
+    assert!(sum.recovery().records < 10, "{}", sum.recovery());
+    let before = first_seq(&sum);
+    for _ in 0..40 {
+        sum.execute(&vec![1; 20_000]).unwrap();
+    }
+    poll_until(|| first_seq(&sum) > before + 20);
+    assert_eq!(state(&sum), Sum(80 * 20_000));
+}
+
+#[test]
+fn a_large_state_is_written_no_more_often_than_its_commands_pay_for() {
+    let dir = tempfile::tempdir().unwrap();
+    let diary = small::<Diary>(dir.path()).snapshot_after_bytes(1).open().unwrap();
+    write(&diary, "x".repeat(2 << 20));
+    diary.close().unwrap();
+    let last_seq = |diary: &Durable<Diary>| diary.recovery().last_seq.get();
+    let diary = small::<Diary>(dir.path()).snapshot_after_bytes(1).open().unwrap();
+    let before = last_seq(&diary);
+    (0..10).for_each(|n| _ = write(&diary, n));
+    drop(diary);
+    assert_eq!(last_seq(&Durable::open(dir.path()).unwrap()), before + 10);
+}
+
+#[test]
+fn a_snapshot_without_new_commands_writes_nothing() {
+    let dir = tempfile::tempdir().unwrap();
+    Durable::<Diary>::open(dir.path()).unwrap().close().unwrap();
+    let diary = Durable::<Diary>::open(dir.path()).unwrap();
+    write(&diary, "one");
+    diary.snapshot().unwrap();
+    diary.snapshot().unwrap();
+    diary.close().unwrap();
+    Durable::<Diary>::open(dir.path()).unwrap().close().unwrap();
+    // A command, a chunk and an end.
+    assert_eq!(Log::builder(dir.path()).verify().unwrap().last_seq.get(), 3);
+}
+
+#[test]
+fn segments_that_a_consumer_held_are_freed_once_it_has_read_them() {
+    let dir = tempfile::tempdir().unwrap();
+    let sum = small::<Sum>(dir.path()).snapshot_after_bytes(u64::MAX).open().unwrap();
+    let mut audit = sum.consumers().open("audit").unwrap();
+    for _ in 0..10 {
+        sum.execute(&vec![1; 40_000]).unwrap();
+    }
+    sum.snapshot().unwrap();
+    assert_eq!(first_seq(&sum), 1);
+    audit.commit(sum.consumers().position(10.into()).unwrap().unwrap()).unwrap();
+    poll_until(|| first_seq(&sum) > 1);
+}
+
+/// Its clone and its encoding each stop between two waits for [`GATE`].
+#[derive(Default, Deserialize)]
+struct Gated(u64);
+
+static GATE: Barrier = Barrier::new(2);
+
+fn stop_at_gate() {
+    GATE.wait();
+    GATE.wait();
+}
+
+impl Clone for Gated {
+    fn clone(&self) -> Gated {
+        stop_at_gate();
+        Gated(self.0)
+    }
+}
+
+impl Serialize for Gated {
+    fn serialize<S: serde::Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        stop_at_gate();
+        self.0.serialize(serializer)
+    }
+}
+
+impl StateMachine for Gated {
+    type Command = u64;
+    type Reply = u64;
+
+    fn apply(&mut self, digit: &u64) -> u64 {
+        self.0 = 10 * self.0 + digit;
+        self.0
+    }
+}
+
+#[test]
+fn only_writers_pause_and_only_for_the_clone() {
+    let dir = tempfile::tempdir().unwrap();
+    let gated = Durable::<Gated>::builder(dir.path()).segment_bytes(128).open().unwrap();
+    gated.execute(&1).unwrap();
+    thread::scope(|scope| {
+        let snapshot = scope.spawn(|| gated.snapshot());
+        GATE.wait();
+        let mut paused = pin!(gated.execute_async(&2));
+        for _ in 0..100 {
+            assert!(paused.as_mut().poll(&mut Context::from_waker(Waker::noop())).is_pending());
+        }
+        poll_and_drop(gated.execute_async(&9), 2);
+        assert_eq!(gated.read(|gated| gated.0).unwrap(), 1);
+        let paused = scope.spawn(|| block_on(gated.execute_async(&0)));
+        GATE.wait();
+
+        GATE.wait();
+        assert_eq!(paused.join().unwrap().unwrap(), 10);
+        assert_eq!(gated.execute(&3).unwrap(), 103);
+        GATE.wait();
+        snapshot.join().unwrap().unwrap();
+    });
+    drop(gated);
+    // The commands between the clone and its first chunk are kept, and applied once.
+    for _ in 0..2 {
+        let gated = Durable::<Gated>::open(dir.path()).unwrap();
+        assert_eq!(gated.read(|gated| gated.0).unwrap(), 103);
+    }
+}
+
+/// Its commands make it fail in one step of a snapshot, or in none.
+#[derive(Debug, Default, PartialEq, Serialize, Deserialize)]
+enum Fragile {
+    #[default]
+    Sound,
+    PanicsInClone,
+    #[serde(skip_serializing)]
+    Unwritable,
+    #[serde(skip_deserializing)]
+    Unreadable,
+}
+
+impl Clone for Fragile {
+    fn clone(&self) -> Fragile {
+        match self {
+            Fragile::Sound => Fragile::Sound,
+            Fragile::PanicsInClone => panic!("no clone"),
+            Fragile::Unwritable => Fragile::Unwritable,
+            Fragile::Unreadable => Fragile::Unreadable,
+        }
+    }
+}
+
+impl StateMachine for Fragile {
+    type Command = usize;
+    type Reply = ();
+
+    fn apply(&mut self, variant: &usize) {
+        use Fragile::{PanicsInClone, Sound, Unreadable, Unwritable};
+        *self = [Sound, PanicsInClone, Unwritable, Unreadable].into_iter().nth(*variant).unwrap();
+    }
+}
+
+#[test]
+fn a_snapshot_that_fails_is_reported_and_frees_nothing() {
+    for variant in 1..=3 {
+        let dir = tempfile::tempdir().unwrap();
+        let builder = Durable::builder(dir.path()).segment_bytes(128).snapshot_after_bytes(1);
+        let fragile: Durable<Fragile> = builder.clone().open().unwrap();
+        fragile.execute(&variant).unwrap();
+        poll_until(|| fragile.snapshot_failure().is_some());
+        assert!(matches!(machine_error(fragile.snapshot()), MachineError::Encode { .. }));
+        assert!(matches!(machine_error(fragile.close()), MachineError::Encode { .. }));
+
+        let fragile = builder.snapshot_after_bytes(u64::MAX).open().unwrap();
+        assert!(fragile.read(|it| *it != Fragile::Sound).unwrap());
+        assert!(fragile.snapshot().is_err() && fragile.snapshot_failure().is_some());
+        assert_eq!(first_seq(&fragile), 1);
+        fragile.execute(&0).unwrap();
+        fragile.snapshot().unwrap();
+        assert!(fragile.snapshot_failure().is_none());
+    }
+}
+
+#[test]
+fn every_backup_during_snapshots_has_the_commands_that_were_acknowledged_before_it() {
+    let parent = tempfile::tempdir().unwrap();
+    let diary = small::<Diary>(&parent.path().join("log")).open().unwrap();
+    let is_done = AtomicBool::new(false);
+    thread::scope(|scope| {
+        scope.spawn(|| {
+            for n in (0..2000).take_while(|_| !is_done.load(Ordering::Relaxed)) {
+                write(&diary, format!("{n:999}"));
+                diary.snapshot().unwrap();
+            }
+        });
+        for round in 0..8 {
+            let before = state(&diary);
+            let target = parent.path().join(round.to_string());
+            diary.backup_to(&target).unwrap();
+            let copy = reopened::<Diary>(&target);
+            assert!(copy.lines.starts_with(&before.lines));
+            assert!(state(&diary).lines.starts_with(&copy.lines));
+        }
+        is_done.store(true, Ordering::Relaxed);
+    });
+}
