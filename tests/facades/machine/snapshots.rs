@@ -80,7 +80,8 @@ fn segments_that_a_consumer_held_are_freed_once_it_has_read_them() {
     }
     sum.snapshot().unwrap();
     assert_eq!(first_seq(&sum), 1);
-    audit.commit(sum.consumers().position(10.into()).unwrap().unwrap()).unwrap();
+    let tenth = audit.nth(9).unwrap().unwrap();
+    audit.commit(tenth.position()).unwrap();
     poll_until(|| first_seq(&sum) > 1);
 }
 
