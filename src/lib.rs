@@ -143,6 +143,6 @@ pub use seq::Seq;
 pub(crate) use sys::open_file;
 
 /// The README's examples, run as doctests.
-#[cfg(doctest)]
+#[cfg(all(doctest, feature = "machine"))]
 #[doc = include_str!("../README.md")]
 struct Readme;

@@ -12,6 +12,7 @@
 mod command;
 mod contention;
 mod failover;
+mod machine;
 mod paced;
 mod reads;
 mod records;
@@ -27,7 +28,7 @@ use rounds::{Figure, Outcome, Setup};
 /// A case prints its details, and returns the figures that have a goal.
 type Case = fn(&Setup) -> Outcome<Vec<Figure>>;
 
-const CASES: [(&str, Case); 18] = [
+const CASES: [(&str, Case); 22] = [
     ("threads", command::threads),
     ("tasks", command::tasks),
     ("paced", paced::paced),
@@ -46,11 +47,21 @@ const CASES: [(&str, Case); 18] = [
     ("confirmed-latency", failover::latency),
     ("puts", failover::puts),
     ("rejoin", failover::rejoin),
+    ("execute", machine::execute),
+    ("snapshot", machine::snapshot),
+    ("snapshot-memory", machine::process::memory),
+    ("restart", machine::process::restart),
 ];
 
 fn main() -> Outcome<ExitCode> {
     // Cargo adds `--bench`.
     let wanted: Vec<String> = env::args().skip(1).filter(|arg| !arg.starts_with("--")).collect();
+    if let [first, step, amount, dir] = &wanted[..]
+        && first == machine::process::CHILD
+    {
+        machine::process::child(step, amount.parse()?, dir.as_ref())?;
+        return Ok(ExitCode::SUCCESS);
+    }
     let names = CASES.map(|(name, _)| name);
     if let Some(unknown) = wanted.iter().find(|name| !names.contains(&name.as_str())) {
         return Err(format!("there is no case {unknown}; choose from {}", names.join(", ")).into());

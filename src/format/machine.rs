@@ -7,10 +7,10 @@
 //! every record, little-endian
 //!  at bytes
 //!   0    1  version of this format: 1
-//!   1    1  type: 1 command, 2 chunk, 3 end
+//!   1    1  type: 1 command, 2 chunk, 3 end, 4 discarded command
 //!   2    8  a command's number, from 1; in a chunk or an end, the last command that it covers
 //!
-//! command
+//! command, or discarded command
 //!  10    4  version of the state machine
 //!  14    n  the command
 //!
@@ -27,7 +27,8 @@
 //! A command and a snapshot are each one MessagePack value, with structs as maps and enum variants
 //! by name. A record is at most as long as the log allows, 1 GiB.
 //!
-//! Commands have numbers of their own because salvage renumbers records, and would hide a gap.
+//! Commands have numbers of their own because salvage renumbers records, and would hide a gap. It
+//! marks the commands after a gap as discarded; they are never applied.
 //!
 //! A snapshot is *complete* if its chunks follow each other from offset 0, with only commands in
 //! between, and an end with their length and CRC follows. Any other chunk or end is ignored.
@@ -46,6 +47,7 @@ pub const CHUNK_HEAD_BYTES: usize = 18;
 const COMMAND: u8 = 1;
 const CHUNK: u8 = 2;
 const END: u8 = 3;
+const DISCARDED: u8 = 4;
 const NUMBER_AT: usize = 2;
 
 /// A record in the log of a state machine.
@@ -64,6 +66,7 @@ pub enum Body<'a> {
     Command { version: u32, bytes: &'a [u8] },
     Chunk { offset: u64, bytes: &'a [u8] },
     End { version: u32, bytes: u64, crc: u32 },
+    Discarded { version: u32, bytes: &'a [u8] },
 }
 
 impl<'a> Entry<'a> {
@@ -75,6 +78,10 @@ impl<'a> Entry<'a> {
             COMMAND if number > 0 => {
                 let version = u32::from_le_bytes(take(&mut rest)?);
                 Body::Command { version, bytes: rest }
+            }
+            DISCARDED => {
+                let version = u32::from_le_bytes(take(&mut rest)?);
+                Body::Discarded { version, bytes: rest }
             }
             CHUNK => {
                 let offset = u64::from_le_bytes(take(&mut rest)?);
@@ -98,11 +105,12 @@ impl<'a> Entry<'a> {
             Body::Command { .. } => COMMAND,
             Body::Chunk { .. } => CHUNK,
             Body::End { .. } => END,
+            Body::Discarded { .. } => DISCARDED,
         };
         out.extend([VERSION, kind]);
         out.extend(self.number.to_le_bytes());
         match self.body {
-            Body::Command { version, bytes } => {
+            Body::Command { version, bytes } | Body::Discarded { version, bytes } => {
                 out.extend(version.to_le_bytes());
                 out.extend(bytes);
             }
@@ -166,10 +174,11 @@ impl Snapshot {
 pub struct Survey {
     /// The newest complete snapshot.
     pub snapshot: Option<Snapshot>,
-    /// The highest number in any record. The state needs every command up to this one.
-    pub commands: u64,
-    /// The number of the last command record.
+    /// The number and the record of the last command.
     last_command: u64,
+    last_command_seq: Seq,
+    /// The last number that the commands have skipped; 0 if there is none.
+    last_skipped: u64,
     /// The snapshot whose end has not been seen yet.
     partial: Option<Snapshot>,
 }
@@ -178,15 +187,23 @@ impl Survey {
     /// Takes the next record of the log.
     pub fn add(&mut self, seq: Seq, entry: Entry<'_>) {
         let Entry { number, body } = entry;
-        self.commands = self.commands.max(number);
         match body {
-            Body::Command { .. } => self.last_command = number,
+            Body::Command { .. } => {
+                if number != self.last_command + 1 {
+                    self.last_skipped = number - 1;
+                }
+                self.last_command = number;
+                self.last_command_seq = seq;
+            }
+            Body::Discarded { .. } => {}
             Body::Chunk { offset, bytes } => {
                 if offset == 0 {
-                    // The commands that were executed between the clone and its first chunk are the
-                    // records directly before that chunk.
-                    let between = self.last_command.saturating_sub(number);
-                    let needed_from = Seq::new(seq.get().saturating_sub(between));
+                    // The commands that were executed between the clone and its first chunk are
+                    // consecutive records.
+                    let needed_from = match self.last_command.checked_sub(number + 1) {
+                        Some(more) => Seq::new(self.last_command_seq.get().saturating_sub(more)),
+                        None => seq,
+                    };
                     let begun = Snapshot { covers: number, needed_from, ..Snapshot::default() };
                     self.partial = Some(begun);
                 }
@@ -205,5 +222,16 @@ impl Survey {
     /// The last command that the newest snapshot covers; 0 if there is none.
     pub fn covered(&self) -> u64 {
         self.snapshot.map_or(0, |snapshot| snapshot.covers)
+    }
+
+    /// The last command of the state.
+    pub fn commands(&self) -> u64 {
+        self.covered().max(self.last_command)
+    }
+
+    /// Whether the snapshot and the commands after it have no gap, in a log that begins at
+    /// `first_seq`. A log that has lost all of them must not pass for a new one.
+    pub fn is_whole(&self, first_seq: Seq) -> bool {
+        self.last_skipped <= self.covered() && (self.commands() > 0 || first_seq == Seq::FIRST)
     }
 }

@@ -111,7 +111,7 @@ impl<S: StateMachine> DurableBuilder<S> {
             Ok(())
         })?;
         let (state, growth) = replay(&log, &survey)?;
-        let machine = Machine::new(log, self.follower, state, survey.commands, growth);
+        let machine = Machine::new(log, self.follower, state, survey.commands(), growth);
         Ok(Snapshots::new(machine, survey.snapshot, self.snapshot_after_bytes))
     }
 }

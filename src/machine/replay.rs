@@ -53,9 +53,7 @@ pub(super) fn replay<S: StateMachine>(log: &Log, survey: &Survey) -> Result<(S, 
         applied = number;
         growth.add(record.record_ref());
     }
-    // A log that has lost all of its records must not pass for a new one.
-    let is_emptied = survey.commands == 0 && log.first_seq() > Seq::FIRST;
-    if applied < survey.commands || is_emptied {
+    if applied != survey.commands() || !survey.is_whole(log.first_seq()) {
         return Err(MachineError::Missing { command: applied + 1 }.into());
     }
     Ok((state, growth))

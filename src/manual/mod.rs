@@ -17,7 +17,8 @@
 /// A page defines its link labels as relative paths, for code hosts. `links.md` defines the same
 /// labels as rustdoc paths. It comes first, because Markdown uses a label's first definition.
 macro_rules! pages {
-    ($($name:ident: $file:literal,)*) => {$(
+    ($($(#[$attribute:meta])* $name:ident: $file:literal,)*) => {$(
+        $(#[$attribute])*
         pub mod $name {
             #![doc = concat!(
                 include_str!("links.md"),
@@ -36,8 +37,10 @@ pages! {
     consumers: "consumers.md",
     durability: "durability.md",
     events: "events.md",
+    #[cfg(any(feature = "machine", not(doctest)))]
     getting_started: "getting-started.md",
     kv: "kv.md",
+    #[cfg(any(feature = "machine", not(doctest)))]
     machine: "machine.md",
     measurements: "measurements.md",
     monitoring: "monitoring.md",

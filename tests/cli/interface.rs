@@ -13,6 +13,7 @@ use ringwal::{BackendKind, Log};
 use serde_json::Value;
 
 use crate::command::{damage_the_middle, memory_dir, segments};
+use crate::operator::machines::machine_log;
 use crate::operator::{event_log, flip_bit_in, raw_log, stdout, store};
 
 type Facts = BTreeSet<String>;
@@ -138,6 +139,10 @@ fn make_logs(parent: &Path) {
         streams.close().unwrap();
     }
     flip_bit_in(&parent.join("damaged-streams"), b"record4", 0);
+    for name in ["machine", "damaged-machine"] {
+        machine_log(&parent.join(name));
+    }
+    flip_bit_in(&parent.join("damaged-machine"), b"order6", 0);
     fs::create_dir(parent.join("empty")).unwrap();
 }
 
@@ -193,15 +198,17 @@ const JSON_COMMANDS: [&str; 13] = [
     "tail LOG",
 ];
 
-const LOGS: [&str; 10] = [
+const LOGS: [&str; 12] = [
     "raw",
     "events",
     "kv",
     "streams",
+    "machine",
     "torn",
     "damaged",
     "damaged-kv",
     "damaged-streams",
+    "damaged-machine",
     "empty",
     "missing",
 ];

@@ -6,6 +6,7 @@ mod covered;
 mod examples;
 mod exports;
 mod large_batches;
+pub(crate) mod machines;
 mod missing;
 #[cfg(unix)]
 mod permissions;

@@ -153,7 +153,7 @@ fn a_store_is_not_cut_at_its_damage_because_the_only_copy_of_a_key_may_lie_behin
     damage_the_middle(&dir);
     let refused = run(&args, &dir);
     assert_exit(&refused, 2);
-    assert!(stderr(&refused).contains("copies old records to its end"), "{}", stderr(&refused));
+    assert!(stderr(&refused).contains("copies old data to its end"), "{}", stderr(&refused));
 }
 
 #[test]

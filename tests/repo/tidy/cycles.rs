@@ -19,10 +19,11 @@ const ROOTS: [(&str, &str); 2] =
     [("src/bin/ringwal/", "src/bin/ringwal/main.rs"), ("src/", "src/lib.rs")];
 
 /// The allowed cycles: a builder opens its handle, and the handle creates its builder.
-const PAIRS: [(&str, &str); 5] = [
+const PAIRS: [(&str, &str); 6] = [
     ("src/engine/options.rs", "src/engine/log.rs"),
     ("src/kv/builder.rs", "src/kv/handle.rs"),
     ("src/kv/builder.rs", "src/kv/reader.rs"),
+    ("src/machine/builder.rs", "src/machine/handle.rs"),
     ("src/streams/builder.rs", "src/streams/handle.rs"),
     ("src/wal/builder.rs", "src/wal/handle.rs"),
 ];

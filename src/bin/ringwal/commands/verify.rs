@@ -18,6 +18,7 @@ use crate::output::damage::{damage_to_json, hint_if_covered};
 use crate::output::exit::{FAILED, Failure};
 use crate::output::json::{cut_stream_to_json, exact, kind_name};
 use crate::output::losses::report_other_shards;
+use crate::output::machine::MachineStats;
 use crate::output::reading::verified_at;
 use crate::output::stdio::{print, say_also};
 use crate::util::text::count;
@@ -39,7 +40,7 @@ pub(crate) struct VerifyArgs {
     #[arg(long)]
     pub(crate) json: bool,
     /// Read at most this many bytes per second (64KiB or more), from the disk instead of the page
-    /// cache. In a log of streams, this checks every record but not the streams' indexes.
+    /// cache. This checks every record, but not the indexes of streams or the numbers of commands.
     #[arg(long, value_name = "BYTES", value_parser = parse_rate)]
     pub(crate) rate: Option<u64>,
     /// The shard to use, if the directory contains several logs.
@@ -72,16 +73,21 @@ pub(crate) fn run(args: &VerifyArgs) -> Result<ExitCode, Failure> {
         }
     };
     let cut = streams_with_gaps(&dir, shard, &report);
+    let has_machine = report.kind == Some(Kind::Machine) && report.verdict != Verdict::Corrupt;
+    let machine = (has_machine && args.rate.is_none()).then(|| MachineStats::of(&dir, shard));
+    let machine = machine.transpose()?;
     match (args.json, streams) {
         (true, streams) => {
             let mut json = to_json(&report);
             json["streams"] = json!(streams.map(|found| found.streams.len()));
             let cut = cut.map(|cut| cut.iter().map(cut_stream_to_json).collect::<Vec<_>>());
             json["streams_cut"] = json!(cut);
+            json["machine"] = json!(machine.as_ref().map(MachineStats::to_json));
             print(format_args!("{}\n", exact(json)))?;
         }
         (false, None) => {
             print(format_args!("{report}{}\n", Speed(&report)))?;
+            machine.iter().try_for_each(|it| print(format_args!("snapshot: {it}\n")))?;
             cut.iter().flatten().try_for_each(print_cut)?;
             if cut.is_some() {
                 print("any stream may also have lost its last records, or a truncation\n")?;
@@ -100,10 +106,8 @@ pub(crate) fn run(args: &VerifyArgs) -> Result<ExitCode, Failure> {
         hint_if_covered(damage, &args.dir, shard);
     }
     report_other_shards(&dir, shard, "verify")?;
-    Ok(match report.verdict {
-        Verdict::Corrupt => ExitCode::from(FAILED),
-        _ => ExitCode::SUCCESS,
-    })
+    let is_sound = report.verdict != Verdict::Corrupt && machine.is_none_or(|it| it.is_whole);
+    Ok(if is_sound { ExitCode::SUCCESS } else { ExitCode::from(FAILED) })
 }
 
 /// Prints which records a stream is missing.

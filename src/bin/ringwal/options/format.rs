@@ -27,6 +27,9 @@ pub(crate) enum Format {
     Kv,
     /// One JSON object per record of a log of streams: seq, stream, step, index and data.
     Streams,
+    /// One JSON object per record of a state machine: seq, type, and for a command its number,
+    /// version and content.
+    Machine,
     /// The default for a raw log: [`Format::Raw`] in lines, but escaped on a terminal.
     #[value(skip)]
     Text,
@@ -45,6 +48,7 @@ impl Format {
             (None, None, Some(Kind::Events)) => Format::Events,
             (None, None, Some(Kind::Kv)) => Format::Kv,
             (None, None, Some(Kind::Streams)) => Format::Streams,
+            (None, None, Some(Kind::Machine)) => Format::Machine,
             (None, None, _) => Format::Text,
             (None, Some(_), _) => Format::Raw,
         }

@@ -54,8 +54,13 @@ impl fmt::Display for Weight {
     }
 }
 
-const KINDS: [(Kind, &str); 4] =
-    [(Kind::Raw, "raw"), (Kind::Events, "events"), (Kind::Kv, "kv"), (Kind::Streams, "streams")];
+const KINDS: [(Kind, &str); 5] = [
+    (Kind::Raw, "raw"),
+    (Kind::Events, "events"),
+    (Kind::Kv, "kv"),
+    (Kind::Streams, "streams"),
+    (Kind::Machine, "machine"),
+];
 
 pub(crate) fn kind_name(kind: Kind) -> Option<&'static str> {
     KINDS.iter().find(|known| known.0 == kind).map(|known| known.1)

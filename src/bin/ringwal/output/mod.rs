@@ -6,6 +6,7 @@ pub(crate) mod escape;
 pub(crate) mod exit;
 pub(crate) mod json;
 pub(crate) mod losses;
+pub(crate) mod machine;
 pub(crate) mod new_dir;
 pub(crate) mod progress;
 pub(crate) mod reading;

@@ -4,6 +4,7 @@ use std::fmt;
 use std::io::{self, BufWriter, Write};
 use std::path::Path;
 
+use ringwal::format::machine::Entry;
 use ringwal::kv::KvRecord;
 use ringwal::streams::{Step, StreamId};
 use ringwal::wal::format::EventRecord;
@@ -13,6 +14,7 @@ use crate::options::format::{Format, Framing};
 use crate::output::escape::Escaped;
 use crate::output::exit::Failure;
 use crate::output::json::{Integer, Weight};
+use crate::output::machine::write_entry;
 use crate::output::stdio::{say_also, stdout, stdout_is_terminal, unless_closed};
 
 /// The first 16 hex digits of the BLAKE3 hash of a record, as acknowledgements and `--format
@@ -115,6 +117,10 @@ fn write_unescaped(
         }
         Format::Kv => write_pair(out, record.seq().get(), record.data()),
         Format::Streams => write_step(out, record.seq().get(), record.data()),
+        Format::Machine => match Entry::parse(record.data()) {
+            Some(entry) => write_entry(out, record.seq().get(), entry),
+            None => write_json(out, record.seq().get(), record.data()),
+        },
         _ => write_record(out, record, format, framing),
     })
 }
@@ -128,7 +134,7 @@ fn write_record(
     let data = record.data();
     match (format, framing) {
         (Format::Digest, _) => Digest::of(data).write_line(&mut out, record.seq()),
-        (Format::Jsonl | Format::Events | Format::Kv | Format::Streams, _) => {
+        (Format::Jsonl | Format::Events | Format::Kv | Format::Streams | Format::Machine, _) => {
             write_json(out, record.seq().get(), data)
         }
         (Format::Text, _) | (Format::Raw, Framing::Lines) => {

@@ -219,7 +219,7 @@ impl Salvage {
     /// The first record to leave out so that no part remains of the batch with record `lost`. In a
     /// log that compacts, that batch may hold the only copies of old records, so they stay.
     fn atomic_end(&self, lost: u64) -> u64 {
-        let compacts = matches!(self.recovery.kind, Some(Kind::Kv | Kind::Streams));
+        let compacts = self.recovery.kind.is_some_and(Kind::compacts);
         let before = self.runs.iter().rfind(|run| run.first_seq < lost).filter(|run| {
             !compacts && run.damaged.as_ref().is_some_and(|it| it.header.last_seq() >= lost)
         });

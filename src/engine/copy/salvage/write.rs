@@ -1,5 +1,6 @@
 //! Writes the salvaged records to a new log.
 
+use std::borrow::Cow;
 use std::path::Path;
 
 use crate::engine::copy::backup::BackupReport;
@@ -15,6 +16,9 @@ use crate::format::Checkpoint;
 use crate::io::Storage;
 use crate::kind::NO_LABEL;
 use crate::seq::Seq;
+
+/// Returns the replacement of a record, if it has one.
+type Replace<'f> = dyn Fn(&[u8]) -> Option<Vec<u8>> + 'f;
 
 impl Salvage {
     /// The number of records that can be saved.
@@ -77,16 +81,28 @@ impl Salvage {
 
     /// [`write_to`](Self::write_to) without its last step, so that the caller can add records.
     pub(crate) fn write_unfinished(&self, target: &Path) -> Result<Rebuild> {
+        self.fill(self.rebuild_in(target)?, &|_| None)
+    }
+
+    /// [`write_to`](Self::write_to), with each record for which `replace` returns another one
+    /// replaced. Unstable.
+    #[cfg(feature = "internals")]
+    #[doc(hidden)]
+    pub fn write_replacing_to(&self, target: &Path, replace: &Replace<'_>) -> Result<BackupReport> {
+        self.fill(self.rebuild_in(target)?, replace)?.finish()
+    }
+
+    fn rebuild_in(&self, target: &Path) -> Result<Rebuild> {
         let source = self.storage.real_path(".");
         let options = LogOptions { dir: target.to_path_buf(), ..self.new_options() };
-        let new = Builder { options };
-        self.fill(new.rebuild_below(self.first_seq(), Some(&source), self.inner)?)
+        Builder { options }.rebuild_below(self.first_seq(), Some(&source), self.inner)
     }
 
     /// Like [`write_to`](Self::write_to), for any storage.
     #[cfg(any(test, feature = "sim"))]
     pub(crate) fn write_on(&self, storage: Box<dyn Storage>) -> Result<BackupReport> {
-        self.fill(Rebuild::new(storage, &self.new_options(), self.first_seq())?)?.finish()
+        self.fill(Rebuild::new(storage, &self.new_options(), self.first_seq())?, &|_| None)?
+            .finish()
     }
 
     fn new_options(&self) -> LogOptions {
@@ -97,10 +113,12 @@ impl Salvage {
         LogOptions { identity, ..self.options.clone() }
     }
 
-    fn fill(&self, mut new: Rebuild) -> Result<Rebuild> {
+    fn fill(&self, mut new: Rebuild, replace: &Replace<'_>) -> Result<Rebuild> {
         for run in &self.runs {
             self.scan(run, &mut |header, records| {
-                new.push(header.time_nanos, records.map(|it| it.bytes)).map(drop)
+                let records =
+                    records.map(|it| replace(it.bytes).map_or(it.bytes.into(), Cow::Owned));
+                new.push(header.time_nanos, records).map(drop)
             })?;
         }
         if let Some(state) = &self.state {

@@ -96,6 +96,7 @@ fn kind(status: &Status) -> &'static str {
         Some(Kind::Events) => "events",
         Some(Kind::Kv) => "kv",
         Some(Kind::Streams) => "streams",
+        Some(Kind::Machine) => "machine",
         _ => "unknown",
     }
 }

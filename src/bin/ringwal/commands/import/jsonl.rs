@@ -19,6 +19,7 @@ use ringwal::{BackupReport, Error, Kind, Log, Rebuild, Seq};
 
 use crate::commands::import::line::{Content, Header, Line, Record, parse};
 use crate::output::exit::Failure;
+use crate::output::machine::MachineStats;
 use crate::output::stdio::{say, stdin};
 use crate::util::text::count;
 
@@ -269,6 +270,13 @@ impl<'a> Importer<'a> {
             return Err(Failure::Loss(format!(
                 "{} was created but does not open: {reason}. The input is only part of a log of \
                  streams; import all of it",
+                dir.display()
+            )));
+        }
+        if header.kind == Some(Kind::Machine) && !MachineStats::of(dir, shard)?.is_whole {
+            return Err(Failure::Loss(format!(
+                "{} was created but does not open, because it lacks commands. The input is only \
+                 part of a state machine's log; import all of it",
                 dir.display()
             )));
         }

@@ -2,6 +2,7 @@
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
+use ringwal::format::machine::Entry;
 use ringwal::kv::KvRecord;
 use ringwal::streams::Step;
 use ringwal::wal::format::EVENT_SIZE;
@@ -68,6 +69,7 @@ impl Record {
             Kind::Kv if !self.is_text => datawal::is_record(&self.data),
             Kind::Kv => KvRecord::parse(&self.data).is_some(),
             Kind::Streams => Step::of(&self.data).is_some(),
+            Kind::Machine => Entry::parse(&self.data).is_some(),
             _ => true,
         }
     }

@@ -1,17 +1,20 @@
 //! `ringwal salvage`: copies the intact records of a damaged log to a new log.
 
 mod effects;
+mod machine;
 mod report;
 
 use std::path::PathBuf;
 use std::process::ExitCode;
 
 use clap::ArgGroup;
+use ringwal::format::machine::Entry;
 use ringwal::replication::ShardId;
 use ringwal::wal::{WalConfig, WalHandle};
 use ringwal::{Kind, Log, Salvage};
 
 use crate::commands::salvage::effects::Effects;
+use crate::commands::salvage::machine::StateLeft;
 use crate::commands::salvage::report::{NextStep, Outcome, Report, to_json};
 use crate::options::log_dir::{knows_what_it_needs, log_dir, require_log};
 use crate::options::old_kind::old_kind;
@@ -91,7 +94,7 @@ pub(crate) fn run(args: &SalvageArgs) -> Result<ExitCode, Failure> {
         && lost.first_seq < last.first_seq
     {
         return Err(Failure::Request(format!(
-            "{} is {kind}, whose compaction copies old records to its end, so --up-to-damage would \
+            "{} is {kind}, which copies old data to its end, so --up-to-damage would \
              lose old data as well; omit that option",
             dir.display()
         )));
@@ -101,26 +104,35 @@ pub(crate) fn run(args: &SalvageArgs) -> Result<ExitCode, Failure> {
     let has_streams = kind == Some(Kind::Streams);
     let filled = if has_streams && args.fill_gaps { found.stream_gaps()? } else { Vec::new() };
     let cut = if has_streams { found.cut_streams_filling(&filled)? } else { Vec::new() };
-    let outcome = Outcome { effects: Effects::of(&found, kind)?, found, kind, filled, cut };
+    let machine = (kind == Some(Kind::Machine)).then(|| StateLeft::of(&found)).transpose()?;
+    let outcome =
+        Outcome { effects: Effects::of(&found, kind)?, found, kind, filled, cut, machine };
+    conclude(args, &outcome)
+}
+
+/// Writes the new log if it is wanted and acceptable, and reports.
+fn conclude(args: &SalvageArgs, outcome: &Outcome) -> Result<ExitCode, Failure> {
+    let Outcome { found, kind, filled, machine, .. } = outcome;
     let lost = outcome.records_lost();
+    let is_gone = machine.as_ref().is_some_and(StateLeft::is_gone);
     let is_refused = args.max_loss.is_some_and(|most| lost > most);
-    let target = args.to.as_deref().filter(|_| !args.dry_run && !is_refused);
+    let target = args.to.as_deref().filter(|_| !args.dry_run && !is_refused && !is_gone);
     if !args.json {
-        print(Report { outcome: &outcome, dir: &args.dir })?;
+        print(Report { outcome, dir: &args.dir })?;
     }
-    match target {
-        Some(target) if has_streams => {
-            _ = outcome.found.write_mended_to(target, &outcome.filled)?
-        }
-        Some(target) => _ = outcome.found.write_to(target)?,
-        None => {}
+    if let Some(target) = target {
+        match (kind, machine) {
+            (Some(Kind::Streams), _) => found.write_mended_to(target, filled)?,
+            (_, Some(left)) => found.write_replacing_to(target, &|record| left.discard(record))?,
+            _ => found.write_to(target)?,
+        };
     }
     match args.json {
-        true => print(to_json(&outcome, target))?,
-        false => print(NextStep { outcome: &outcome, dir: &args.dir, target })?,
+        true => print(to_json(outcome, target))?,
+        false => print(NextStep { outcome, dir: &args.dir, target })?,
     }
-    report_losses(&outcome.found.recovery)?;
-    report_left_out(&args.dir, shard, CopyKind::Salvage)?;
+    report_losses(&found.recovery)?;
+    report_left_out(&args.dir, ShardId::new(args.shard), CopyKind::Salvage)?;
     if is_refused {
         let most = args.max_loss.unwrap_or_default();
         return Err(Failure::Loss(format!(
@@ -128,7 +140,10 @@ pub(crate) fn run(args: &SalvageArgs) -> Result<ExitCode, Failure> {
             count(lost, "record")
         )));
     }
-    let found = &outcome.found;
+    if is_gone {
+        let message = "no state is left, so nothing was written; restore a copy of the log";
+        return Err(Failure::Loss(message.to_owned()));
+    }
     let is_whole = lost == 0 && !found.is_state_lost && found.bad_blocks.is_empty();
     Ok(if is_whole && outcome.cut.is_empty() { ExitCode::SUCCESS } else { ExitCode::from(FAILED) })
 }
@@ -138,11 +153,13 @@ fn kind_of(found: &Salvage) -> Result<Option<Kind>, Failure> {
     if found.recovery.kind.is_some() || found.lost.is_empty() || found.records() == 0 {
         return Ok(found.recovery.kind);
     }
-    let (mut is_kv, mut is_streams) = (true, true);
+    let (mut is_kv, mut is_streams, mut is_machine) = (true, true, true);
     found.for_each_record(&mut |_, bytes| {
         is_kv = is_kv && ringwal::kv::KvRecord::parse(bytes).is_some();
         is_streams = is_streams && ringwal::streams::Step::of(bytes).is_some();
+        is_machine = is_machine && Entry::parse(bytes).is_some();
         Ok(())
     })?;
-    Ok(is_streams.then_some(Kind::Streams).or(is_kv.then_some(Kind::Kv)))
+    let kinds = [(is_streams, Kind::Streams), (is_kv, Kind::Kv), (is_machine, Kind::Machine)];
+    Ok(kinds.into_iter().find_map(|(fits, kind)| fits.then_some(kind)))
 }

@@ -9,6 +9,7 @@ use ringwal::{CorruptionKind, Island, Kind, LostRecords, Salvage, Verdict};
 use serde_json::json;
 
 use crate::commands::salvage::effects::{Effects, LISTED_MAX, fmt_more};
+use crate::commands::salvage::machine::StateLeft;
 use crate::output::damage::{damage_to_json, lost_to_json};
 use crate::output::json::{cut_stream_to_json, exact, stream_to_json};
 use crate::util::text::{count, span};
@@ -22,6 +23,7 @@ pub(super) struct Outcome {
     pub(super) filled: Vec<(StreamId, Range<u64>)>,
     pub(super) cut: Vec<CutStream>,
     pub(super) effects: Effects,
+    pub(super) machine: Option<StateLeft>,
 }
 
 impl Outcome {
@@ -31,7 +33,12 @@ impl Outcome {
     }
 
     pub(super) fn records_lost(&self) -> u64 {
-        self.found.records_lost().saturating_add(self.after_gaps())
+        self.found.records_lost().saturating_add(self.after_gaps() + self.discarded())
+    }
+
+    /// The number of intact commands that a state machine loses because they follow a gap.
+    fn discarded(&self) -> u64 {
+        self.machine.as_ref().map_or(0, |left| left.discarded)
     }
 
     /// The number of saved records from damaged batches.
@@ -84,6 +91,7 @@ impl fmt::Display for Report<'_> {
         fmt_ranges(&found.lost, f)?;
         outcome.effects.fmt(f)?;
         fmt_streams(outcome, f)?;
+        outcome.machine.iter().try_for_each(|left| left.fmt(f))?;
         writeln!(f, "resumes: at record {}", outcome.next_seq())?;
         match found.lost.last().filter(|lost| lost.last_seq >= found.next_seq) {
             Some(lost) => writeln!(
@@ -102,6 +110,9 @@ fn fmt_damage(outcome: &Outcome, dir: &Path, f: &mut fmt::Formatter<'_>) -> fmt:
         return match found.recovery.verdict {
             _ if !cut.is_empty() => {
                 writeln!(f, "damage:  the files are intact, but streams lack records")
+            }
+            _ if outcome.machine.as_ref().is_some_and(|left| left.is_behind) => {
+                writeln!(f, "damage:  the files are intact, but commands are missing")
             }
             Verdict::TornTail => {
                 writeln!(f, "damage:  none; an unfinished write at the end is left out")
@@ -211,7 +222,9 @@ pub(super) struct NextStep<'a> {
 
 impl fmt::Display for NextStep<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let NextStep { outcome: Outcome { found, cut, .. }, dir, target } = self;
+        let NextStep { outcome, dir, target } = self;
+        let Outcome { found, cut, machine, .. } = outcome;
+        let is_mended = !cut.is_empty() || outcome.discarded() > 0;
         let dir = dir.display();
         match target {
             Some(target) => writeln!(
@@ -219,7 +232,8 @@ impl fmt::Display for NextStep<'_> {
                 "next:    start the service on {}, and keep {dir} until you have checked the data",
                 target.display()
             ),
-            None if found.recovery.corruption.is_none() && cut.is_empty() => Ok(()),
+            None if machine.as_ref().is_some_and(StateLeft::is_gone) => Ok(()),
+            None if found.recovery.corruption.is_none() && !is_mended => Ok(()),
             None => {
                 writeln!(f, "next:    restore a backup, or run: ringwal salvage {dir} --to NEWDIR")
             }
@@ -273,6 +287,7 @@ pub(super) fn to_json(outcome: &Outcome, target: Option<&Path>) -> String {
         "stream_steps_lost": effects.steps_to_json(),
         "streams_filled": filled,
         "streams_cut": cut.iter().map(cut_stream_to_json).collect::<Vec<_>>(),
+        "machine": outcome.machine.as_ref().map(StateLeft::to_json),
         "written_to": target.map(|target| target.display().to_string()),
     });
     format!("{}\n", exact(value))

@@ -10,11 +10,12 @@ use std::time::Duration;
 
 use ringwal::replication::ShardId;
 use ringwal::streams::StreamsStats;
-use ringwal::{Error, Log};
+use ringwal::{Error, Kind, Log};
 
 use crate::options::log_dir::{log_dir, require_log, writer_of};
 use crate::options::parse::{SECOND, parse_duration};
 use crate::output::exit::Failure;
+use crate::output::machine::MachineStats;
 use crate::output::stdio::print;
 
 /// `ringwal stat`.
@@ -27,7 +28,8 @@ Examples:
   ringwal stat /srv/log --streams        # disk use by stream
 
 stat reads only batch headers, so it is fast on a large log but does not check records; use
-`ringwal verify` for that. It takes no lock and can run while the log is being written.")]
+`ringwal verify` for that. To find the last snapshot of a state machine, it reads the whole log. It
+takes no lock and can run while the log is being written.")]
 pub(crate) struct StatArgs {
     /// The log directory. For an event log, this may also be the parent of `wal/`.
     pub(crate) dir: PathBuf,
@@ -82,14 +84,24 @@ pub(crate) fn run(args: &StatArgs) -> Result<ExitCode, Failure> {
     }
     let mut stats = Log::builder(&dir).shard(shard).stats()?;
     let writer = || writer_of(&dir, shard);
+    // A damaged log and an incomplete replica still have their other statistics.
+    let is_machine = stats.kind == Some(Kind::Machine);
+    let machine = || is_machine.then(|| MachineStats::of(&dir, shard));
     match (args.json, args.watch) {
-        (true, None) => print(show::to_json(&stats, writer()))?,
+        (true, None) => print(show::to_json(&stats, writer(), machine().and_then(Result::ok)))?,
         (true, Some(every)) => {
-            watch::each(&mut stats, every, |stats, _| show::to_json(stats, writer()))?;
+            watch::each(&mut stats, every, |stats, _| show::to_json(stats, writer(), None))?;
         }
         (false, watch) => {
             let writer = writer();
-            print(show::Page { stats: &stats, writer, dir: &args.dir, all: args.segments })?;
+            let machine = machine();
+            print(show::Page {
+                stats: &stats,
+                machine,
+                writer,
+                dir: &args.dir,
+                all: args.segments,
+            })?;
             if let Some(every) = watch {
                 print(watch::HEADINGS)?;
                 watch::each(&mut stats, every, watch::line)?;

@@ -9,6 +9,7 @@ use serde_json::{Value, json};
 
 use crate::options::log_dir::knows_what_it_needs;
 use crate::output::json::{exact, kind_name};
+use crate::output::machine::MachineStats;
 use crate::util::text::{count, shell_word, span};
 use crate::util::time;
 
@@ -18,6 +19,7 @@ const LISTED_MAX: usize = 12;
 /// The text report.
 pub(super) struct Page<'a> {
     pub(super) stats: &'a LogStats,
+    pub(super) machine: Option<ringwal::Result<MachineStats>>,
     pub(super) writer: Option<u32>,
     /// The directory as the user named it.
     pub(super) dir: &'a Path,
@@ -95,7 +97,13 @@ impl Page<'_> {
 
     fn fmt_state(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let (stats, dir) = (self.stats, shell_word(self.dir));
+        match &self.machine {
+            Some(Ok(machine)) => writeln!(f, "snapshot:   {machine}")?,
+            Some(Err(error)) => writeln!(f, "snapshot:   unknown: {error}")?,
+            None => {}
+        }
         match &stats.checkpoint {
+            None if self.machine.is_some() => {}
             Some(last) => {
                 let after = stats.last_seq.get().saturating_sub(last.seq.get());
                 let (made, after) = (time::show(last.time_nanos), HumanCount(after));
@@ -188,7 +196,11 @@ fn times(stats: &LogStats) -> (u64, u64) {
 }
 
 /// The statistics as a line of JSON.
-pub(super) fn to_json(stats: &LogStats, writer: Option<u32>) -> String {
+pub(super) fn to_json(
+    stats: &LogStats,
+    writer: Option<u32>,
+    machine: Option<MachineStats>,
+) -> String {
     let checkpoint = stats.checkpoint.as_ref();
     let (oldest, newest) = times(stats);
     let value = json!({
@@ -205,6 +217,7 @@ pub(super) fn to_json(stats: &LogStats, writer: Option<u32>) -> String {
         "checkpoint": checkpoint.map(|last| {
             json!({ "seq": last.seq.get(), "time_nanos": last.time_nanos })
         }),
+        "machine": machine.map(|machine| machine.to_json()),
         "closed": stats.is_closed,
         "replica": stats.is_replica,
         "incomplete": stats.is_incomplete,
