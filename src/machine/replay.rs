@@ -51,7 +51,10 @@ pub(super) fn replay<S: StateMachine>(log: &Log, survey: &Survey) -> Result<(S, 
             .and_then(|command| codec::catching(|| drop(state.apply(&command))))
             .map_err(|reason| MachineError::Decode { seq, reason })?;
         applied = number;
-        growth.add(record.record_ref());
+        // Between earlier commands lie the chunks, which must not make the next snapshot due.
+        if survey.snapshot.is_none_or(|snapshot| seq > snapshot.last_seq) {
+            growth.add(record.record_ref());
+        }
     }
     if applied != survey.commands() || !survey.is_whole(log.first_seq()) {
         return Err(MachineError::Missing { command: applied + 1 }.into());
