@@ -87,7 +87,7 @@ fn open(options: &Options) -> ringwal::Result<Durable<Bank>> {
 fn watch(bank: &Durable<Bank>, is_stopped: &AtomicBool) -> Outcome {
     let mut is_failing = false;
     while !is_stopped.load(Ordering::Relaxed) {
-        // A read finds a failed disk, a panic in `apply`, and a standby that was promoted.
+        // After a failed write or a panic in `apply`, every call fails, so a read finds them.
         match bank.read(|_| ()) {
             Ok(()) | Err(Error::Machine(MachineError::Unconfirmed { .. })) => {}
             Err(error) => return Err(error.into()),

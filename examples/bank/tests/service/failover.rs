@@ -132,6 +132,11 @@ impl Run {
         self.block_on(archiver.wait_archived(records::last_seq(&self.pair.leader_dir))).unwrap();
 
         load = self.disturb(twist, load);
+        // Only about one in four random moments is inside a snapshot, which is too few for a short
+        // run.
+        if self.rng.percent(50) {
+            records::wait_for_first_chunk(&self.pair.leader_dir);
+        }
         self.kill_leader(load);
         drop(archiver);
         self.pair.promote();

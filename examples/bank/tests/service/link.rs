@@ -3,13 +3,14 @@
 
 use std::io::{self, Read, Write};
 use std::net::{Ipv4Addr, Shutdown, TcpListener, TcpStream};
-use std::sync::{Arc, Mutex, Weak};
+use std::sync::{Arc, Mutex, MutexGuard, Weak};
 use std::thread;
 use std::time::Duration;
 
 pub struct Link {
     pub port: u16,
     leader_port: Arc<Mutex<Option<u16>>>,
+    stall: Arc<Mutex<()>>,
 }
 
 impl Link {
@@ -19,8 +20,19 @@ impl Link {
         let port = listener.local_addr().unwrap().port();
         let leader_port = Arc::default();
         let weak = Arc::downgrade(&leader_port);
-        thread::spawn(move || accept(&listener, &weak, delay));
-        Link { port, leader_port }
+        let stall = Arc::<Mutex<()>>::default();
+        let shared = Arc::clone(&stall);
+        let pause = move || {
+            thread::park_timeout(delay);
+            drop(shared.lock());
+        };
+        thread::spawn(move || accept(&listener, &weak, pause));
+        Link { port, leader_port, stall }
+    }
+
+    /// Passes nothing on while the result lives. Connections stay open.
+    pub fn stall(&self) -> MutexGuard<'_, ()> {
+        self.stall.lock().unwrap()
     }
 
     /// Set `None` before the leader ends, because any program may get its port afterwards.
@@ -37,7 +49,11 @@ impl Drop for Link {
     }
 }
 
-fn accept(listener: &TcpListener, leader_port: &Weak<Mutex<Option<u16>>>, delay: Duration) {
+fn accept(
+    listener: &TcpListener,
+    leader_port: &Weak<Mutex<Option<u16>>>,
+    pause: impl Fn() + Clone + Send + 'static,
+) {
     for standby in listener.incoming().map(Result::unwrap) {
         let Some(leader_port) = leader_port.upgrade() else { return };
         let port = leader_port.lock().unwrap();
@@ -46,19 +62,20 @@ fn accept(listener: &TcpListener, leader_port: &Weak<Mutex<Option<u16>>>, delay:
         for (from, to) in [(&standby, &leader), (&leader, &standby)] {
             let from = from.try_clone().unwrap();
             let to = to.try_clone().unwrap();
+            let pause = pause.clone();
             thread::spawn(move || {
-                let _ended = pass_on(&from, &to, delay);
+                let _ended = pass_on(&from, &to, pause);
                 let _shut = to.shutdown(Shutdown::Both);
             });
         }
     }
 }
 
-fn pass_on(mut from: &TcpStream, mut to: &TcpStream, delay: Duration) -> io::Result<()> {
+fn pass_on(mut from: &TcpStream, mut to: &TcpStream, pause: impl Fn()) -> io::Result<()> {
     to.set_nodelay(true)?;
     let mut buffer = [0; 4096];
     while let bytes @ 1.. = from.read(&mut buffer)? {
-        thread::park_timeout(delay);
+        pause();
         to.write_all(&buffer[..bytes])?;
     }
     Ok(())

@@ -64,7 +64,7 @@ fn a_terminated_leader_takes_a_snapshot_and_can_swap_roles() {
 }
 
 #[test]
-fn an_old_leader_that_starts_again_confirms_nothing() {
+fn an_old_leader_that_starts_again_confirms_no_command() {
     let mut pair = pair_with_a_deposit();
     pair.take_leader().kill();
     pair.promote();

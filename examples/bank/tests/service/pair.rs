@@ -14,8 +14,8 @@ pub struct Pair {
     pub standby: Option<Process>,
     pub leader_dir: PathBuf,
     pub standby_dir: PathBuf,
+    pub link: Link,
     options: &'static str,
-    link: Link,
     _scratch: TempDir,
 }
 
@@ -37,8 +37,8 @@ impl Pair {
             standby: None,
             leader_dir: scratch.path().join("a"),
             standby_dir: scratch.path().join("b"),
-            options,
             link: Link::new(delay),
+            options,
             _scratch: scratch,
         };
         run("init", &pair.leader_dir, &[]).unwrap();

@@ -1,9 +1,11 @@
 //! What a log's files say about its snapshots.
 
 use std::path::Path;
+use std::time::Duration;
 
 use ringwal::format::machine::{Body, Entry, Snapshot, Survey};
-use ringwal::{Log, Seq};
+use ringwal::{Error, Log, Seq, TailFrom};
+use support::poll_until;
 
 pub struct Records {
     pub last_seq: Seq,
@@ -47,4 +49,27 @@ impl Records {
 pub fn last_seq(dir: &Path) -> Seq {
     let consumer = Log::builder(dir).consumers().list().unwrap().remove(0);
     Seq::new(consumer.committed.unwrap().seq().get() + consumer.lag_records)
+}
+
+/// Waits until a log that is in use begins a snapshot.
+pub fn wait_for_first_chunk(dir: &Path) {
+    let from_end = || Log::builder(dir).tail(TailFrom::END).unwrap();
+    let mut tail = from_end();
+    poll_until(|| {
+        let mut has_begun = false;
+        // A tail that lags would return a snapshot that has ended, so read what has arrived.
+        for _ in 0..1000 {
+            match tail.next_timeout(Duration::ZERO) {
+                Ok(Some(record)) => match Entry::parse(record.data()).unwrap().body {
+                    Body::Chunk { offset, .. } => has_begun |= offset == 0,
+                    Body::End { .. } => has_begun = false,
+                    Body::Command { .. } => {}
+                },
+                Ok(None) => break,
+                Err(Error::Truncated { .. }) => tail = from_end(),
+                Err(error) => panic!("{error}"),
+            }
+        }
+        has_begun
+    });
 }
