@@ -96,9 +96,8 @@ impl<S: StateMachine> ChunkWriter<'_, S> {
         unconfirmed.push_back(seq);
         if unconfirmed.len() > UNCONFIRMED_CHUNKS_MAX
             && let Some(oldest) = unconfirmed.pop_front()
-            && self.machine.wait_for_follower(oldest).is_err()
+            && !self.machine.lets_follower_reach(oldest)
         {
-            // A follower that is down must not keep the log from being truncated.
             self.unconfirmed = None;
         }
         Ok(())

@@ -86,6 +86,9 @@ impl<S: StateMachine> Snapshots<S> {
         }
         let outcome = written.and_then(|snapshot| {
             progress.complete = Some(snapshot);
+            // The truncation measures lag from a follower's stored cursor, which trails its
+            // acknowledgements. With a small limit, it could free the commands that are in transit.
+            self.machine.lets_follower_reach(snapshot.needed_from.prev());
             self.truncate(progress)
         });
         self.report(outcome.as_ref().err());

@@ -22,6 +22,9 @@ use crate::sync::plain::RwLock;
 use crate::wakers::run_callback;
 use crate::{Commit, Error, Log, MachineError, RecordRef, Result, Seq};
 
+/// The longest that a snapshot waits for the follower at a time.
+const SNAPSHOT_WAIT_MAX: Duration = Duration::from_secs(5);
+
 /// The state and its log.
 pub(super) struct Machine<S> {
     pub(super) log: Log,
@@ -218,7 +221,7 @@ impl<S: StateMachine> Machine<S> {
             Mark::Recovered(seq) => *seq,
             Mark::Submitted(commit) => self.log.wait_for(commit)?,
         };
-        self.wait_for_follower(seq)
+        self.wait_for_follower(seq, Duration::MAX)
     }
 
     /// The async form of [`wait`](Self::wait).
@@ -233,9 +236,16 @@ impl<S: StateMachine> Machine<S> {
         self.confirm(follower, seq, wait.await?)
     }
 
-    pub(super) fn wait_for_follower(&self, seq: Seq) -> Result<()> {
+    /// Gives the follower some time to reach `seq`, and returns whether it did. A follower that is
+    /// down must not keep a snapshot from freeing disk space, or `close` from returning.
+    pub(super) fn lets_follower_reach(&self, seq: Seq) -> bool {
+        self.wait_for_follower(seq, SNAPSHOT_WAIT_MAX).is_ok()
+    }
+
+    fn wait_for_follower(&self, seq: Seq, timeout_max: Duration) -> Result<()> {
         let Some(follower) = self.follower_to_ask(seq) else { return Ok(()) };
-        self.confirm(follower, seq, self.shipper.wait_for(&follower.name, seq, follower.timeout)?)
+        let timeout = follower.timeout.min(timeout_max);
+        self.confirm(follower, seq, self.shipper.wait_for(&follower.name, seq, timeout)?)
     }
 
     fn follower_to_ask(&self, seq: Seq) -> Option<&NamedFollower> {

@@ -106,6 +106,31 @@ fn a_follower_and_its_own_survive_snapshots_that_are_larger_than_their_lag_limit
 }
 
 #[test]
+fn a_named_follower_that_is_connected_survives_any_lag_limit() {
+    let parent = tempfile::tempdir().unwrap();
+    let [leader, replica] = ["leader", "replica"].map(|name| parent.path().join(name));
+    let builder = small::<Diary>(&leader).segment_bytes(128).snapshot_after_bytes(u64::MAX);
+    let diary = builder.follower(NAME, Duration::from_secs(60)).open().unwrap();
+    let shipper = diary.shipper().options(ConsumerOptions::new().lag_bytes_max(Some(0)));
+    let mut follower = Follower::open(&replica, NAME).unwrap();
+    let (near, far) = InProcessTransport::pair();
+    let last = thread::scope(|scope| {
+        scope.spawn(|| shipper.serve(near));
+        scope.spawn(|| follower.follow(far, |_| ControlFlow::Continue(())));
+        write(&diary, "connected");
+        for _ in 0..5 {
+            // Refused commands keep the snapshot, and with it the allowance, small.
+            (0..10).for_each(|_| poll_and_drop(diary.execute_async(&String::new()), 1));
+            diary.snapshot().unwrap();
+        }
+        let last = diary.read(Diary::clone);
+        diary.close().unwrap();
+        last.unwrap()
+    });
+    assert_eq!(promoted(follower, &replica), last);
+}
+
+#[test]
 fn a_follower_that_is_down_does_not_prevent_a_snapshot() {
     let dir = tempfile::tempdir().unwrap();
     let diary = small::<Diary>(dir.path()).follower(NAME, Duration::ZERO).open().unwrap();
