@@ -34,6 +34,19 @@ impl StateMachine for Diary {
     }
 }
 
+/// Stays small, whatever the size of its commands.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+struct Sum(u64);
+
+impl StateMachine for Sum {
+    type Command = Vec<u8>;
+    type Reply = ();
+
+    fn apply(&mut self, bytes: &Vec<u8>) {
+        self.0 += bytes.len() as u64;
+    }
+}
+
 fn small<S: StateMachine>(dir: &Path) -> DurableBuilder<S> {
     Durable::builder(dir).segment_bytes(64 << 10).snapshot_after_bytes(64 << 10)
 }

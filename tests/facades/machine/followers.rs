@@ -109,25 +109,30 @@ fn a_follower_and_its_own_survive_snapshots_that_are_larger_than_their_lag_limit
 fn a_named_follower_that_is_connected_survives_any_lag_limit() {
     let parent = tempfile::tempdir().unwrap();
     let [leader, replica] = ["leader", "replica"].map(|name| parent.path().join(name));
-    let builder = small::<Diary>(&leader).segment_bytes(128).snapshot_after_bytes(u64::MAX);
-    let diary = builder.follower(NAME, Duration::from_secs(60)).open().unwrap();
-    let shipper = diary.shipper().options(ConsumerOptions::new().lag_bytes_max(Some(0)));
+    let builder = small::<Sum>(&leader).snapshot_after_bytes(u64::MAX);
+    let sum = builder.follower(NAME, Duration::from_secs(60)).open().unwrap();
+    let shipper = sum.shipper().options(ConsumerOptions::new().lag_bytes_max(Some(0)));
     let mut follower = Follower::open(&replica, NAME).unwrap();
     let (near, far) = InProcessTransport::pair();
-    let last = thread::scope(|scope| {
+    let slowly = |_| {
+        thread::park_timeout(Duration::from_millis(50));
+        ControlFlow::Continue(())
+    };
+    let command = vec![1; 40_000];
+    let replies = thread::scope(|scope| {
         scope.spawn(|| shipper.serve(near));
-        scope.spawn(|| follower.follow(far, |_| ControlFlow::Continue(())));
-        write(&diary, "connected");
-        for _ in 0..5 {
-            // Refused commands keep the snapshot, and with it the allowance, small.
-            (0..10).for_each(|_| poll_and_drop(diary.execute_async(&String::new()), 1));
-            diary.snapshot().unwrap();
-        }
-        let last = diary.read(Diary::clone);
-        diary.close().unwrap();
-        last.unwrap()
+        scope.spawn(|| follower.follow(far, slowly));
+        sum.execute(&command).unwrap();
+        let clients: Vec<_> = (0..8).map(|_| scope.spawn(|| sum.execute(&command))).collect();
+        support::poll_until(|| sum.metrics().records == 9);
+        sum.snapshot().unwrap();
+        let replies: Vec<_> = clients.into_iter().map(|it| it.join().unwrap()).collect();
+        sum.close().unwrap();
+        replies
     });
-    assert_eq!(promoted(follower, &replica), last);
+    replies.into_iter().for_each(Result::unwrap);
+    follower.promote().unwrap();
+    assert_eq!(reopened::<Sum>(&replica), Sum(9 * 40_000));
 }
 
 #[test]

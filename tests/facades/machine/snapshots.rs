@@ -9,18 +9,6 @@ use support::poll_until;
 
 use super::*;
 
-#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
-struct Sum(u64);
-
-impl StateMachine for Sum {
-    type Command = Vec<u8>;
-    type Reply = ();
-
-    fn apply(&mut self, bytes: &Vec<u8>) {
-        self.0 += bytes.len() as u64;
-    }
-}
-
 fn first_seq<S: StateMachine>(durable: &Durable<S>) -> u64 {
     durable.consumers().state().unwrap().first_seq
 }
