@@ -7,6 +7,8 @@ mod fast_open;
 mod forged;
 mod kv;
 mod log;
+#[cfg(feature = "machine")]
+mod machine;
 mod seeds;
 mod shipping;
 mod space;
