@@ -6,7 +6,7 @@
 set -euo pipefail
 cd "$(dirname "$0")/.."
 seconds="${1:-60}"
-targets=(batch segment state history directory events logs shipping)
+targets=(batch segment state history directory events logs machine shipping)
 [ $# -gt 1 ] && targets=("${@:2}")
 
 skip() { printf 'SKIPPED fuzz: %s\n' "$*"; exit 0; }
@@ -16,7 +16,7 @@ if ! cargo fuzz --version >/dev/null 2>&1; then
     cargo install cargo-fuzz --locked --root target/tools || skip "cargo-fuzz cannot be installed"
 fi
 
-RINGWAL_FUZZ_SEEDS="$PWD/fuzz/corpus" cargo test --quiet --features sim --test format fuzz_corpus >/dev/null
+RINGWAL_FUZZ_SEEDS="$PWD/fuzz/corpus" cargo test --quiet --features machine,sim --test format fuzz_corpus >/dev/null
 failed=0
 for target in "${targets[@]}"; do
     log="fuzz/$target.log"

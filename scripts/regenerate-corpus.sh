@@ -1,9 +1,9 @@
 #!/bin/sh
-# Writes the golden corpus in tests/corpus as this version writes it. The output is deterministic;
-# `git diff --stat tests/corpus` shows the changes. A committed file may change only together with
-# the format version.
+# Writes the golden files in tests/corpus and tests/format/golden_machines as this version writes
+# them, and lists the changes. The output is deterministic. A committed file may change only together
+# with the version of its format.
 set -eu
 cd "$(dirname "$0")/.."
 mkdir -p tests/corpus
-RINGWAL_REGENERATE_CORPUS=1 cargo test --quiet --features internals --test format -- this_version_still_writes
-git diff --stat -- tests/corpus
+RINGWAL_REGENERATE_CORPUS=1 cargo test --quiet --features internals,machine --test format -- this_version_still_writes
+git diff --stat -- tests/corpus tests/format/golden_machines

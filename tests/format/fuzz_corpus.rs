@@ -106,8 +106,13 @@ fn assert_holds(name: &str) {
         target(bytes);
     }
     let asked = std::env::var("RINGWAL_FUZZ_CASES").ok().and_then(|cases| cases.parse().ok());
-    // Each case of this target starts a thread and a log.
-    let cases = if name == "shipping" { CASES / 8 } else { CASES };
+    let cases = match name {
+        // Each case starts a thread and a log.
+        "shipping" => CASES / 8,
+        // Each case writes a log, and opens it up to three times.
+        "machine" => CASES / 2,
+        _ => CASES,
+    };
     let config =
         Config { cases: asked.unwrap_or(cases), failure_persistence: None, ..Config::default() };
     let mutations = prop::collection::vec(mutation(), 1..6);
@@ -152,6 +157,11 @@ fn recovery_of_any_directory_shows_only_valid_records_and_shows_them_again() {
 #[test]
 fn the_reader_of_events_takes_any_directory() {
     assert_holds("events");
+}
+
+#[test]
+fn a_state_machine_opens_with_the_state_that_its_records_specify_or_not_at_all() {
+    assert_holds("machine");
 }
 
 #[test]

@@ -3,11 +3,13 @@
 #![allow(clippy::unwrap_used, reason = "test helpers may panic")]
 
 mod cursor;
-#[cfg(feature = "sim")]
+#[cfg(all(feature = "machine", feature = "sim"))]
 #[allow(unreachable_pub, reason = "it is also the library of the package in fuzz/")]
 mod fuzz;
-#[cfg(feature = "sim")]
+#[cfg(all(feature = "machine", feature = "sim"))]
 mod fuzz_corpus;
 mod golden;
 mod history;
+#[cfg(feature = "machine")]
+mod machine;
 mod releases;

@@ -2,5 +2,6 @@
 //! `fuzz_corpus` runs the same targets on a stable compiler.
 
 pub mod files;
+pub mod machine;
 pub mod shipping;
 pub mod targets;

@@ -24,13 +24,14 @@ pub type Target = (&'static str, fn(&[u8]));
 
 /// All of them.
 #[allow(dead_code, reason = "the fuzzer has one binary for each")]
-pub const TARGETS: [Target; 7] = [
+pub const TARGETS: [Target; 8] = [
     ("batch", batch),
     ("segment", segment),
     ("state", state),
     ("history", history),
     ("directory", directory),
     ("events", events),
+    ("machine", super::machine::machine),
     ("shipping", super::shipping::shipping),
 ];
 

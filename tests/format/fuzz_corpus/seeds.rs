@@ -11,8 +11,10 @@ use ringwal::wal::format::{EventRecord, encode_batch};
 use ringwal::{Seq, SimDisk};
 
 use crate::fuzz::files::{LOG_ID, SEGMENT, gathered, pack};
+use crate::fuzz::machine::{Journal, Value};
 use crate::fuzz::shipping::{follower, leader};
 use crate::history::{GOLDEN, GOLDEN_PERIODS};
+use crate::machine::interleaved;
 
 /// The inputs to begin with, with their names.
 pub(crate) fn seeds(target: &str) -> Vec<(String, Vec<u8>)> {
@@ -39,6 +41,7 @@ pub(crate) fn seeds(target: &str) -> Vec<(String, Vec<u8>)> {
             .collect(),
         "directory" => directories(),
         "events" => event_logs(),
+        "machine" => machine_logs(),
         "shipping" => sessions(),
         other => unreachable!("no target {other}"),
     }
@@ -102,6 +105,25 @@ fn event_logs() -> Vec<(String, Vec<u8>)> {
     ];
     let named = inputs.into_iter().map(|(name, input)| (name.to_owned(), input));
     named.chain(directories()).collect()
+}
+
+/// A log with interleaved snapshots, which lacks more and more of its beginning or of its end.
+fn machine_logs() -> Vec<(String, Vec<u8>)> {
+    let text = Value::Text("a text that makes a snapshot longer than one chunk".to_owned());
+    let list = Value::List(vec![Value::Nothing, text.clone()]);
+    let map = Value::Map([(-1, Value::Nothing), (1000, Value::List(Vec::new()))].into());
+    let fields = Value::Fields { number: 7, next: Some(Box::new(Value::Nothing)) };
+    let values = [text, list, map, fields];
+    let records = interleaved::<Journal>(&[values.clone(), values].concat());
+    let input = |how: u8, records: &[Vec<u8>]| {
+        let framed = |it: &Vec<u8>| [&(it.len() as u16).to_le_bytes()[..], it].concat();
+        [how].into_iter().chain(records.iter().flat_map(framed)).collect()
+    };
+    let without = |count: usize| {
+        let early = (format!("without-last-{count}"), input(0, &records[..records.len() - count]));
+        [early, (format!("without-first-{count}"), input(2, &records[count..]))]
+    };
+    (0..=records.len()).flat_map(without).collect()
 }
 
 /// Connects a follower to a leader, and records the frames in both directions.
