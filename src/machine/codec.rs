@@ -4,8 +4,8 @@ use std::io::{Read, Write};
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
 use rmp_serde::Deserializer;
-use serde::Serialize;
-use serde::de::DeserializeOwned;
+use serde::de::{DeserializeOwned, IgnoredAny};
+use serde::{Deserialize, Serialize};
 
 /// The deepest nesting of a command. The state may nest twice as deep, so that it can hold one.
 const COMMAND_DEPTH_MAX: usize = 128;
@@ -18,9 +18,16 @@ pub(super) fn encode(value: &impl Serialize, out: &mut impl Write) -> Result<(),
 }
 
 pub(super) fn decode_command<C: DeserializeOwned>(bytes: &[u8]) -> Result<C, String> {
-    let mut decoder = Deserializer::from_read_ref(bytes);
-    decoder.set_max_depth(COMMAND_DEPTH_MAX);
-    catching(|| C::deserialize(&mut decoder))?.map_err(message)
+    let decoder = || {
+        let mut decoder = Deserializer::from_read_ref(bytes);
+        decoder.set_max_depth(COMMAND_DEPTH_MAX);
+        decoder
+    };
+    // The decoder counts the depth of enums only when it skips them. Each level takes two bytes.
+    if bytes.len() >= 2 * COMMAND_DEPTH_MAX {
+        IgnoredAny::deserialize(&mut decoder()).map_err(message)?;
+    }
+    catching(|| C::deserialize(&mut decoder()))?.map_err(message)
 }
 
 pub(super) fn decode_state<S: DeserializeOwned>(bytes: &mut impl Read) -> Result<S, String> {

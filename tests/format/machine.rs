@@ -13,7 +13,7 @@ use std::time::Duration;
 use ringwal::format::machine::{Body, Entry, Survey};
 use ringwal::format::{decode, encode_stand_alone};
 use ringwal::machine::{Durable, StateMachine};
-use ringwal::{Kind, Log, Seq};
+use ringwal::{Error, Kind, Log, MachineError, Seq};
 use serde::{Deserialize, Serialize};
 use tempfile::TempDir;
 
@@ -221,4 +221,37 @@ fn the_golden_log_opens_with_the_same_state_for_ever() {
     let is_end = |record: &Vec<u8>| matches!(Entry::parse(record).unwrap().body, Body::End { .. });
     let without_end: Vec<_> = records.into_iter().filter(|record| !is_end(record)).collect();
     assert_eq!(open::<Shelf>(&without_end, 0).unwrap(), expected);
+}
+
+/// Nests without any list or struct.
+#[derive(Serialize, Deserialize)]
+enum Formula {
+    True,
+    Not(Box<Formula>),
+}
+
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+struct Count(u64);
+
+impl StateMachine for Count {
+    type Command = Formula;
+    type Reply = ();
+
+    fn apply(&mut self, _: &Formula) {
+        self.0 += 1;
+    }
+}
+
+#[test]
+fn a_command_of_deeply_nested_variants_is_refused_and_does_not_overflow_the_stack() {
+    let open_nested = |depth| {
+        let bytes = [&b"\x81\xa3Not".repeat(depth)[..], b"\xa4True"].concat();
+        let body = Body::Command { version: 0, bytes: &bytes };
+        open::<Count>(&[encoded(Entry { number: 1, body })], 0)
+    };
+    assert_eq!(open_nested(120).unwrap().0, 1);
+    for depth in [200_000, 129] {
+        let refused = open_nested(depth);
+        assert!(matches!(refused, Err(Error::Machine(MachineError::Decode { .. }))), "{refused:?}");
+    }
 }
