@@ -106,14 +106,14 @@ fn assert_survives_everywhere(fault: SimFault, seed: u64) -> usize {
 
 #[test]
 fn a_power_cut_at_any_io_of_a_snapshot_a_close_or_an_open_undoes_nothing_that_was_shown() {
-    seeds::assert_each_seed(2, |seed| {
+    for seed in [0, 1] {
         assert!(assert_survives_everywhere(SimFault::PowerCut, seed) > 150);
-    });
+    }
 }
 
 #[test]
 fn an_error_at_any_io_undoes_nothing_that_was_shown_and_a_failed_write_fails_every_later_call() {
-    seeds::assert_each_seed(1, |seed| assert!(assert_survives_everywhere(EIO, seed) > 150));
+    assert!(assert_survives_everywhere(EIO, 2) > 150);
 }
 
 /// One process that meets a random fault, perhaps on a disk that is nearly full.
