@@ -20,7 +20,7 @@ export CARGO_TARGET_DIR
 # Sets $linker, $runner, $flags and $level for the target $1; or fails, and $why has what it lacks.
 prepare() {
     linker= runner= flags="-C target-feature=+crt-static" level=0 why=
-    features=sim,stream,tracing,metrics,datawal
+    features=sim,stream,tracing,metrics,datawal,machine
     case $1 in
     x86_64-unknown-linux-musl)
         linker=cc features+=,cli
