@@ -10,7 +10,7 @@ use std::net::IpAddr;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use ringwal::format::machine::{Body, Entry, Survey};
+use ringwal::format::machine::{Body, COMMAND_HEAD_BYTES, Entry, Survey};
 use ringwal::format::{decode, encode_stand_alone};
 use ringwal::machine::{Durable, StateMachine};
 use ringwal::{Error, Kind, Log, MachineError, Seq};
@@ -132,16 +132,20 @@ fn written<S: StateMachine>(commands: &[S::Command]) -> Vec<Vec<u8>> {
     records.iter().flat_map(split).collect()
 }
 
-/// A log of eight commands, with a complete and an unfinished snapshot among them.
+/// A log of eight commands, with a complete and an unfinished snapshot and a discarded command
+/// among them.
 pub(crate) fn interleaved<S: StateMachine>(commands: &[S::Command]) -> Vec<Vec<u8>> {
     let complete = written::<S>(&commands[..COVERED]).split_off(COVERED);
     let unfinished = written::<S>(&commands[..7]).split_off(7);
     let commands = written::<S>(commands);
+    let body = Body::Discarded { version: S::VERSION, bytes: &commands[0][COMMAND_HEAD_BYTES..] };
+    let discarded = [encoded(Entry { number: 9, body })];
     let parts = [
         &commands[..5],
         &complete[..1],
         &commands[5..6],
         &complete[1..],
+        &discarded,
         &commands[6..7],
         &unfinished[..1],
         &commands[7..8],
@@ -150,8 +154,9 @@ pub(crate) fn interleaved<S: StateMachine>(commands: &[S::Command]) -> Vec<Vec<u
 }
 
 /// A record of each type, with a different value in each byte of its fields.
-const ENTRIES: [(&str, Body<'static>); 3] = [
+const ENTRIES: [(&str, Body<'static>); 4] = [
     ("v1-command.record", Body::Command { version: 0x1413_1211, bytes: b"\xa3one" }),
+    ("v1-discarded.record", Body::Discarded { version: 0x1413_1211, bytes: b"\xa3one" }),
     ("v1-chunk.record", Body::Chunk { offset: 0x2827_2625_2423_2221, bytes: b"\x92\x01" }),
     (
         "v1-end.record",
@@ -211,7 +216,7 @@ fn the_golden_log_opens_with_the_same_state_for_ever() {
     for (seq, record) in (1..).zip(&records) {
         survey.add(Seq::new(seq), Entry::parse(record).unwrap());
     }
-    assert_eq!((survey.covered(), survey.commands), (COVERED as u64, 8));
+    assert_eq!((survey.covered(), survey.commands()), (COVERED as u64, 8));
     assert_eq!(survey.snapshot.unwrap().needed_from, Seq::new(COVERED as u64 + 1));
 
     let mut expected = Shelf::default();

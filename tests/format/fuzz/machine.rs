@@ -69,7 +69,7 @@ pub fn machine(input: &[u8]) {
     let mut expected = plain_replay(&entries, snapshot);
     assert_eq!(state(&journal), expected);
     // The last number has no successor.
-    if survey.commands < u64::MAX - 1 {
+    if survey.commands() < u64::MAX - 1 {
         journal.execute(&Value::Nothing).expect("a machine that has opened");
         expected.apply(&Value::Nothing);
         let killed = disk.fork();
@@ -101,7 +101,7 @@ fn sign(records: &mut [Vec<u8>]) {
     for record in records {
         let Some(mut entry) = Entry::parse(record) else { continue };
         match &mut entry.body {
-            Body::Command { .. } => {}
+            Body::Command { .. } | Body::Discarded { .. } => {}
             Body::Chunk { offset, bytes } => {
                 if *offset == 0 {
                     snapshot.clear();
@@ -127,7 +127,7 @@ fn newest_snapshot(entries: &[Entry<'_>]) -> Option<(u64, Vec<u8>)> {
         let mut chunks = Vec::new();
         for entry in entries[..at].iter().rev() {
             let (offset, chunk) = match entry.body {
-                Body::Command { .. } => continue,
+                Body::Command { .. } | Body::Discarded { .. } => continue,
                 Body::Chunk { offset, bytes } if entry.number == number => (offset, bytes),
                 Body::Chunk { .. } | Body::End { .. } => return None,
             };
@@ -149,14 +149,15 @@ fn plain_replay(entries: &[Entry<'_>], snapshot: Option<(u64, Vec<u8>)>) -> Jour
         Some((covers, bytes)) => (covers, rmp_serde::from_slice(&bytes).expect("a snapshot")),
         None => (0, Journal::default()),
     };
-    let commands: BTreeMap<_, _> = entries
+    let commands: Vec<_> = entries
         .iter()
         .filter_map(|entry| match entry.body {
             Body::Command { version, bytes } => Some((entry.number, (version, bytes))),
-            Body::Chunk { .. } | Body::End { .. } => None,
+            _ => None,
         })
         .collect();
-    let last = entries.iter().map(|entry| entry.number).max().unwrap_or(0);
+    let last = commands.last().map_or(0, |(number, _)| *number);
+    let commands = BTreeMap::from_iter(commands);
     for number in covers + 1..=last {
         let (version, bytes) = commands.get(&number).expect("no gap between the commands");
         assert_eq!(*version, Journal::VERSION);

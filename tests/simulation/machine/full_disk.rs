@@ -34,7 +34,7 @@ fn stored(disk: &SimDisk) -> Stored {
         match entry.body {
             Body::Chunk { .. } => later_chunks += 1,
             Body::End { .. } => later_chunks = 0,
-            Body::Command { .. } => {}
+            Body::Command { .. } | Body::Discarded { .. } => {}
         }
         Ok(())
     });
