@@ -16,6 +16,8 @@
 //!    the wall clock may be wrong. It keeps no record for ever.
 //! 8. A copy that is within its limits, and whose source was only cut, needs no operator. Once the
 //!    faults stop, every copy catches up.
+//! 9. A replica, backup or restore of a state machine opens with the state after its last record,
+//!    unless it is a replica that refuses promotion as incomplete.
 //!
 //! `RINGWAL_SIM_SEEDS=n` runs `n` histories, starting at seed `RINGWAL_SIM_FROM`. A single history
 //! prints its steps.
@@ -23,6 +25,7 @@
 // tree       the model
 // machine    a disk and its role; reboots, and compares the disk with the model
 // writing    what a writer does, and what happens to its files
+// snapshots  a state machine, and the state of its copies
 // clocks     time, wrong wall clocks and the age limit
 // following  followers, confirmations, promotion and demotion
 // consuming  consumers, and a tail that stores its own position
@@ -45,6 +48,7 @@ mod consuming;
 mod following;
 mod machine;
 mod restoring;
+mod snapshots;
 mod standby;
 mod tree;
 mod writing;
@@ -53,6 +57,7 @@ use std::collections::BTreeMap;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::time::Duration;
 
+use ringwal::Kind;
 use ringwal::replication::ShardId;
 use support::rng::Rng;
 
@@ -63,13 +68,13 @@ use machine::Machine;
 use tree::Tree;
 use writing::Image;
 
-const SEEDS_DEFAULT: u64 = 200;
+const SEEDS_DEFAULT: u64 = 240;
 const STEPS: u64 = 60;
 /// The machines before this one are leaders or followers. This one follows the archive.
 const STANDBY: usize = 3;
 
 /// What must happen in a default run, so that no invariant holds only because nothing tests it.
-const EXPECTED: [Event; 10] = [
+const EXPECTED: [Event; 11] = [
     Event::Confirmed,
     Event::ConfirmedLater,
     Event::Promoted,
@@ -80,6 +85,7 @@ const EXPECTED: [Event; 10] = [
     Event::Swept,
     Event::ClockSet,
     Event::Expired,
+    Event::SnapshotLoaded,
 ];
 
 /// An outcome that a run counts and prints.
@@ -104,6 +110,10 @@ enum Event {
     ClockSet,
     /// An age limit above zero freed records, and their ages were checked.
     Expired,
+    /// A copy of a state machine that lacks the first records opened with the right state.
+    SnapshotLoaded,
+    /// A replica of a state machine refused promotion.
+    SnapshotIncomplete,
 }
 
 type Counts = BTreeMap<Event, u64>;
@@ -147,7 +157,7 @@ struct World {
     rng: Rng,
     is_verbose: bool,
     faults: Faults,
-    is_kv: bool,
+    kind: Kind,
     /// The log frees records that no checkpoint covers.
     has_retention: bool,
     shard: ShardId,
@@ -180,7 +190,11 @@ impl World {
         let mut world = World {
             is_verbose,
             faults,
-            is_kv: rng.percent(25),
+            kind: match rng.below(100) {
+                0..25 => Kind::Kv,
+                25..42 => Kind::Machine,
+                _ => Kind::Raw,
+            },
             has_retention: rng.percent(if faults.clocks { 60 } else { 30 }),
             shard: ShardId::new(rng.pick(&[0, 0, 3])),
             tree: Tree::new(),
@@ -193,7 +207,7 @@ impl World {
             counts: Counts::new(),
             rng,
         };
-        note!(world, "{faults:?}, store: {}, retention: {}", world.is_kv, world.has_retention);
+        note!(world, "{faults:?}, {}, retention: {}", world.kind, world.has_retention);
         world.create_log();
         (1..=STANDBY).for_each(|at| world.boot(at));
         world

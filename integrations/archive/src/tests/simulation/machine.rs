@@ -4,16 +4,18 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use ringwal::kv::DataWal;
+use ringwal::machine::Durable;
 use ringwal::replication::{Replica, SimSession, WalShipper};
 use ringwal::{
-    Builder, ConsumerOptions, Consumers, Error, Log, RecoveryPolicy, ReplicationError, Result,
-    Retention, Seq, SimDisk, SimFault, TailFrom,
+    Builder, ConsumerOptions, Consumers, Error, Kind, Log, RecoveryPolicy, ReplicationError,
+    Result, Retention, Seq, SimDisk, SimFault, TailFrom,
 };
 
 use super::archiving::Archiver;
 use super::clocks::{AGE, Clock, Moment};
 use super::consuming::Reader;
 use super::following::Wait;
+use super::snapshots::Table;
 use super::tree::{Content, Id, Knowledge, ROOT};
 use super::{STANDBY, World};
 use crate::Standby;
@@ -30,8 +32,10 @@ pub(super) struct Machine {
     pub(super) first: u64,
     /// The number up to which a writer's records must survive a power cut.
     pub(super) durable: u64,
-    /// A store's content after the write in progress.
+    /// The content of a store or a state machine after the write in progress.
     pub(super) content: Content,
+    /// The records before this one are chunks of a snapshot, which do not change the content.
+    pub(super) content_from: u64,
     /// When the oldest record that the tree lacks was appended.
     pub(super) appended: Moment,
     pub(super) clock: Clock,
@@ -67,6 +71,7 @@ pub(super) struct Service {
 pub(super) enum Open {
     Raw(Log),
     Kv(Rc<DataWal>),
+    Machine(Durable<Table>),
 }
 
 impl Open {
@@ -74,6 +79,7 @@ impl Open {
         match self {
             Open::Raw(log) => log.consumers(),
             Open::Kv(store) => store.consumers(),
+            Open::Machine(table) => table.consumers(),
         }
     }
 
@@ -81,6 +87,7 @@ impl Open {
         match self {
             Open::Raw(log) => log.close().unwrap(),
             Open::Kv(store) => store.close().unwrap(),
+            Open::Machine(table) => table.close().unwrap(),
         }
     }
 
@@ -89,11 +96,21 @@ impl Open {
         match self {
             Open::Raw(log) => log.recovery().last_seq.get(),
             Open::Kv(store) => store.recovery().last_seq.get(),
+            Open::Machine(table) => table.recovery().last_seq.get(),
+        }
+    }
+
+    /// `None` for a raw log.
+    pub(super) fn content(&self) -> Option<Content> {
+        match self {
+            Open::Raw(_) => None,
+            Open::Kv(store) => Some(content_of(store)),
+            Open::Machine(table) => Some(table.read(|table| table.0).unwrap()),
         }
     }
 }
 
-pub(super) fn content_of(store: &DataWal) -> Content {
+fn content_of(store: &DataWal) -> Content {
     let mut content = Content::default();
     for (key, value) in store.items().unwrap() {
         content[usize::from(key[0])] = u64::from_le_bytes(value.try_into().unwrap());
@@ -122,6 +139,7 @@ impl Machine {
             first,
             durable,
             content,
+            content_from: 0,
             appended,
             clock,
             knows,
@@ -190,10 +208,14 @@ impl World {
     }
 
     pub(super) fn open(&self, disk: &SimDisk, policy: RecoveryPolicy) -> Result<Open> {
-        if self.is_kv {
+        if self.kind == Kind::Kv {
             let builder = DataWal::builder("sim").shard(self.shard).recovery(policy);
             let builder = builder.segment_bytes(2 * SEGMENT_BYTES).reserve_segments(0);
             return builder.open_sim(disk).map(Rc::new).map(Open::Kv);
+        } else if self.kind == Kind::Machine {
+            let builder = Durable::builder("sim").shard(self.shard).recovery(policy);
+            // Room for a chunk and a command.
+            return builder.segment_bytes(4 * SEGMENT_BYTES).open_sim(disk).map(Open::Machine);
         }
         let mut builder = self.builder().recovery(policy);
         if self.has_retention {
@@ -295,9 +317,10 @@ impl World {
         let machine = &mut self.machines[at];
         let (tip, Role::Writer(service)) = (machine.tip, &machine.role) else { unreachable!() };
         machine.content = self.tree[tip].content;
+        machine.content_from = 0;
         match &service.open {
-            Open::Kv(store) => assert_eq!(content_of(store), machine.content, "1: a store differs"),
             Open::Raw(log) => self.tree.assert_covers(tip, log.last_checkpoint().as_ref()),
+            open => assert_eq!(open.content(), Some(machine.content), "1: the content differs"),
         }
         if last >= machine.first {
             let found = service.open.consumers().position(Seq::new(last)).unwrap();
@@ -336,11 +359,13 @@ impl World {
             if position.is_none() && seq >= first {
                 break;
             }
-            machine.tip = tree.child(machine.tip, position, (machine.content, machine.appended));
+            let is_changed = seq >= machine.content_from;
+            let content = if is_changed { machine.content } else { tree[machine.tip].content };
+            machine.tip = tree.child(machine.tip, position, (content, machine.appended));
         }
         match log.map(|log| log.durable_seq().get()) {
             Some(durable) => self.note_durable(at, durable),
-            // A store does not show its durable watermark.
+            // Only a raw log shows its durable watermark.
             None => self.may_be_durable(self.machines[at].tip),
         }
     }
@@ -367,6 +392,7 @@ impl World {
         if !dropped.is_empty() {
             self.assert_one_path(at);
         }
+        self.assert_opens_or_is_incomplete(at);
     }
 
     /// Whether a replica that has never had a record begins directly after `tip`. The log can still

@@ -1,11 +1,11 @@
 //! Restores, and what `status`, `verify` and `prune` promise about them.
 
 use ringwal::replication::Batches;
-use ringwal::{Position, RecoveryPolicy, Seq, SimDisk};
+use ringwal::{Kind, Position, RecoveryPolicy, Seq, SimDisk};
 
 use super::archiving::now;
-use super::machine::{Machine, Open, content_of};
-use super::tree::{Fact, Id, Knowledge};
+use super::machine::Machine;
+use super::tree::{Fact, Id, Knowledge, ROOT};
 use super::{Event, World};
 use crate::store::SWEPT;
 use crate::tests::sample::objects;
@@ -27,7 +27,7 @@ impl World {
         let covered = checkpoint.map_or(Seq::NONE, |it| it.seq);
         assert!(covered <= plan.last_seq, "1: a restore ends before its checkpoint");
         assert!(
-            self.is_kv || self.has_retention || plan.first_seq <= covered.next(),
+            self.kind != Kind::Raw || self.has_retention || plan.first_seq <= covered.next(),
             "1: a restore begins after its checkpoint"
         );
         last.inspect(|&last| self.tree.assert_covers(last, checkpoint))
@@ -45,11 +45,14 @@ impl World {
         let plan = now(restore.plan()).unwrap_or_else(|it| panic!("1: a restore fails: {it}"));
         let last = self.assert_whole(&plan);
         // A store that begins at record 1 has every key.
-        if self.is_kv && plan.first_seq > Seq::FIRST {
+        if self.kind == Kind::Kv && plan.first_seq > Seq::FIRST {
             let disk = self.restored(&plan);
-            let Ok(Open::Kv(store)) = self.open(&disk, RecoveryPolicy::Strict) else { panic!() };
+            let store = self.open(&disk, RecoveryPolicy::Strict).unwrap();
             let content = last.map(|last| self.tree[last].content).unwrap_or_default();
-            assert_eq!(content_of(&store), content, "1: a restored store differs");
+            assert_eq!(store.content(), Some(content), "1: a restored store differs");
+        } else if self.kind == Kind::Machine {
+            let disk = self.restored(&plan);
+            assert_eq!(self.assert_opens(&disk, last.unwrap_or(ROOT)), plan.last_seq.get());
         }
         (plan, last)
     }

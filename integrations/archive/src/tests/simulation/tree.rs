@@ -9,7 +9,7 @@ use super::clocks::Moment;
 
 /// A record, as its index in the [`Tree`].
 pub(super) type Id = usize;
-/// The value of each key of a store; 0 if the key is absent.
+/// The value of each key of a store or a state machine; 0 if the key is absent.
 pub(super) type Content = [u64; 6];
 
 /// The record before the first.
@@ -25,7 +25,7 @@ pub(super) struct Node {
     pub(super) is_durable: bool,
     /// Some log removed it with `truncate_after`.
     pub(super) is_cut: bool,
-    /// A store's content after this record.
+    /// The content after this record.
     pub(super) content: Content,
     /// The record was not written before this moment.
     pub(super) written: Moment,

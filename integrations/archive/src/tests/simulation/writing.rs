@@ -2,9 +2,12 @@
 
 use ringwal::io::{Access, Storage};
 use ringwal::kv::DataWal;
-use ringwal::{Batch, ConsumerError, Durability, Error, Log, RecoveryPolicy, Result, Seq, SimDisk};
+use ringwal::{
+    Batch, ConsumerError, Durability, Error, Kind, Log, MachineError, RecoveryPolicy, Result, Seq,
+    SimDisk,
+};
 
-use super::machine::{Machine, Open, content_of};
+use super::machine::{Machine, Open};
 use super::tree::{Fact, Id, Knowledge};
 use super::{STANDBY, World};
 
@@ -29,6 +32,13 @@ impl World {
                 self.run(at, |world| match choice {
                     0..25 => store.compact().map(drop),
                     _ => world.put(at, &store),
+                })
+            }
+            Open::Machine(table) => {
+                let table = table.clone();
+                self.run(at, |world| match choice {
+                    0..30 => world.snapshot(at, &table),
+                    _ => world.execute(at, &table),
                 })
             }
             Open::Raw(log) => {
@@ -86,6 +96,8 @@ impl World {
         match &self.service(at).open {
             Open::Raw(log) => log.flush().map(drop).unwrap(),
             Open::Kv(store) => store.fsync().unwrap(),
+            // Each of its calls has waited for its records.
+            Open::Machine(_) => {}
         }
         self.observe(at);
         self.note_durable(at, self.tree[self.machines[at].tip].seq);
@@ -155,6 +167,10 @@ impl World {
             image.knows.add(Fact::Handover(self.rng.next_u64()));
             image.knows.forget_cursors();
         }
+        if self.kind == Kind::Machine {
+            let last = self.assert_opens(&image.disk.fork(), image.tip);
+            assert!(last >= self.machines[at].durable, "9: an image lacks a command");
+        }
         note!(self, "image {} of {}; backup: {is_backup}", self.images.len(), self.show(at));
         self.images.push(image);
     }
@@ -188,13 +204,14 @@ impl World {
             disk.damage(&name, offset, &[!byte]);
         }
         self.show_clock(at);
-        // Damage before a valid batch, or to the copies of a compaction, needs a salvage.
+        // Damage before a valid batch, to the copies of a compaction, or to the only snapshot needs a
+        // salvage.
         let open = match self.open(&disk, RecoveryPolicy::TolerateTail) {
-            Err(Error::Corrupt(_)) => return,
+            Err(Error::Corrupt(_) | Error::Machine(MachineError::Missing { .. })) => return,
             opened => opened.unwrap(),
         };
         let content = self.tree[self.tree.at(tip, open.recovered_seq())].content;
-        if !matches!(&open, Open::Kv(store) if content_of(store) != content) {
+        if self.kind != Kind::Kv || open.content() == Some(content) {
             self.replace(at, Machine::on(disk.kill(), tip, knows));
             note!(self, "damage leaves {}", self.show(at));
         }
