@@ -6,7 +6,7 @@
 #
 # The bugs are listed in scripts/mutations.toml. All of them go into one copy of the source, each
 # with a switch, so one build serves every mutation. The prefix of a name (kv_, streams_, datawal_,
-# handover_, openraft_, consumer_, retention_, replica_, archive_) selects the tests to run.
+# machine_, handover_, openraft_, consumer_, retention_, replica_, archive_) selects the tests to run.
 set -euo pipefail
 shopt -s inherit_errexit
 cd "$(dirname "$0")/.."
@@ -38,7 +38,7 @@ done
 
 part_of() {
     case $1 in
-        kv_* | streams_* | datawal_* | handover_* | openraft_* | replica_* | archive_*) echo "${1%%_*}" ;;
+        kv_* | streams_* | datawal_* | handover_* | openraft_* | replica_* | archive_* | machine_*) echo "${1%%_*}" ;;
         consumer_* | retention_*) echo consumers ;;
         *) echo engine ;;
     esac
@@ -54,7 +54,7 @@ binary() {
 suite() {
     local target=--test=$1 path
     [ "$1" != lib ] || target=--lib
-    path=$(binary --features sim,datawal "$target")
+    path=$(binary --features sim,datawal,machine "$target")
     (IFS=$'\t' && echo "$path${2:+$'\t'}${*:2}")
 }
 
@@ -83,6 +83,7 @@ suites_of() {
             suites_of archive
             ;;
         datawal) suite facades datawal:: ;;
+        machine) for target in simulation facades format; do suite "$target" machine; done ;;
         streams) for target in lib facades simulation; do suite "$target" streams::; done ;;
         kv)
             for target in lib facades simulation; do suite "$target" kv::; done
@@ -93,7 +94,7 @@ suites_of() {
             suite fork
             suite log damage_reports:: edge_cases:: fast_open:: idle_watermark:: kind::
             suite format releases::
-            suite simulation --skip shipping::
+            suite simulation --skip machine:: --skip shipping::
             suite limits
             suite facades kv::
             ;;
