@@ -19,7 +19,7 @@ use crate::engine::commit::shared_state::SharedState;
 use crate::engine::commit::sparse_index::{Sampler, SparseEntry, SparseIndex};
 #[cfg(any(test, feature = "sim"))]
 use crate::engine::commit::stepped::Stepped;
-use crate::engine::dir::log_dir::make_dir;
+use crate::engine::dir::log_dir::{make_dir, require_existing};
 use crate::engine::log::{OpenLog, Running};
 use crate::engine::manifest::history_file::{self, new_epoch};
 use crate::engine::manifest::identity::Mode;
@@ -80,6 +80,7 @@ impl Builder {
     ) -> Result<Log> {
         self.options.validate()?;
         let storage: Arc<dyn Storage> = Arc::new(StdStorage::new(&self.options.dir));
+        require_existing(&self.options, &*storage)?;
         require_set_up(&storage, self.options.backend)?;
         make_dir(&self.options)?;
         // Create the storage again, so that it opens the directory that now exists.
@@ -130,6 +131,7 @@ impl Builder {
         self.options.dir = disk.dir().to_path_buf();
         let options = self.options.fit_retention();
         let storage: Arc<dyn Storage> = Arc::new(disk.clone());
+        require_existing(&options, &*storage)?;
         let (lock, resume, report, clock) = lock_and_recover(&options, &*storage, replay)?;
         let (queue, backend) = SimQueue::new(disk, &queue_options(&options));
         let sleep = queue.sleep();

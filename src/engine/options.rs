@@ -62,6 +62,7 @@ const _: () = assert!(
 #[derive(Clone, Debug)]
 pub(crate) struct LogOptions {
     pub(crate) dir: PathBuf,
+    pub(crate) create_if_missing: bool,
     pub(crate) segment_bytes: u64,
     pub(crate) first_segment_bytes: u64,
     pub(crate) spare_segments: usize,
@@ -184,6 +185,7 @@ impl Builder {
         Builder {
             options: LogOptions {
                 dir,
+                create_if_missing: true,
                 segment_bytes: 32 * MIB,
                 first_segment_bytes: 256 * KIB,
                 spare_segments: 1,
@@ -216,6 +218,28 @@ impl Builder {
                 retention: Retention::new(),
             },
         }
+    }
+
+    /// Whether opening creates the log if it does not exist; true by default. With `false`, that is
+    /// [`Error::NotALog`] and nothing is created, so a wrong path or a missing mount cannot start a
+    /// service with no data. A log exists once it has been opened, even without records.
+    ///
+    /// It does not apply to the new copy that a backup, a rebuild or a replica creates.
+    ///
+    /// ```
+    /// use ringwal::{Error, Log};
+    ///
+    /// let dir = tempfile::tempdir()?;
+    /// let existing = Log::builder(dir.path()).create_if_missing(false);
+    /// assert!(matches!(existing.clone().open(), Err(Error::NotALog { .. })));
+    /// Log::open(dir.path())?.close()?;
+    /// existing.open()?;
+    /// # Ok::<(), Box<dyn std::error::Error>>(())
+    /// ```
+    #[doc(alias("must_exist", "open_existing"))]
+    pub fn create_if_missing(mut self, create: bool) -> Builder {
+        self.options.create_if_missing = create;
+        self
     }
 
     /// The segment size, 128 bytes to 64 GiB; 32 MiB by default. A segment holds at least one

@@ -36,8 +36,9 @@ impl StoreOptions {
         self.engine.clone()
     }
 
+    /// The engine's options for a new store in `dir`.
     pub(crate) fn engine_in(&self, dir: &Path) -> Builder {
-        let mut builder = self.engine();
+        let mut builder = self.engine().create_if_missing(true);
         builder.options.dir = dir.to_path_buf();
         builder
     }

@@ -56,7 +56,9 @@ impl ShardRouter {
     }
 
     /// Opens or creates every shard in `dir`, and returns them in order. `open` must pass both of
-    /// its arguments to the builder: the label, such as `of-00008`, stores the count.
+    /// its arguments to the builder: the label, such as `of-00008`, stores the count. If `open`
+    /// also sets [`create_if_missing`](crate::Builder::create_if_missing) to false, all shards must
+    /// exist, and none is created.
     ///
     /// # Errors
     ///

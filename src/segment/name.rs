@@ -50,6 +50,12 @@ pub(crate) fn count_truncated(segments: &[(u64, String)], first_seq: u64) -> usi
     segments.windows(2).take_while(|pair| pair[1].0 <= first_seq).count()
 }
 
+/// Whether the names in a directory include the `state` file or a segment of this shard.
+pub(crate) fn has_log(shard: ShardId, names: &[String]) -> bool {
+    let state = state_name(shard);
+    names.iter().any(|name| *name == state || parse_segment(shard, name).is_some())
+}
+
 /// The name of a shard's `state` file.
 pub(crate) fn state_name(shard: ShardId) -> String {
     format!("{}state", prefix(shard))

@@ -7,6 +7,7 @@ mod cooperation;
 #[cfg(feature = "datawal")]
 mod datawal;
 mod events;
+mod existing;
 mod failover;
 mod first_release;
 mod idle_compaction;

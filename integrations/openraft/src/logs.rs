@@ -34,7 +34,9 @@ pub struct RaftLogs {
 }
 
 impl RaftLogs {
-    /// Opens the logs in `dir`, or creates them there.
+    /// Opens the logs in `dir`, or creates them there. A node that starts empty by mistake can vote
+    /// twice, so after its first start, pass [`new`](Self::new) streams that were opened with
+    /// [`create_if_missing(false)`](ringwal::streams::StreamsBuilder::create_if_missing).
     ///
     /// # Errors
     ///

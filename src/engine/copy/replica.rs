@@ -43,8 +43,7 @@ use crate::format::{self, History, STATE_BYTES, State};
 use crate::io::{Access, LockGuard, StdStorage, Storage, StorageFile};
 use crate::kind::{Kind, NO_LABEL};
 use crate::segment::name::{
-    EVENTS_DIR, incomplete_name, lock_name, parse_segment, replica_name, segment_filename,
-    state_name,
+    EVENTS_DIR, has_log, incomplete_name, lock_name, replica_name, segment_filename, state_name,
 };
 use crate::seq::Seq;
 use crate::shard::ShardId;
@@ -149,15 +148,10 @@ impl Replica {
     /// Whether the directory holds a replica. Any other log is an error.
     fn exists(&self) -> Result<bool> {
         let names = self.storage.list()?;
-        match self.has_log(&names) {
+        match has_log(self.options.shard, &names) {
             true if !self.is_marked(&names) => Err(self.not_replica()),
             exists => Ok(exists),
         }
-    }
-
-    fn has_log(&self, names: &[String]) -> bool {
-        let shard = self.options.shard;
-        names.iter().any(|name| *name == state_name(shard) || parse_segment(shard, name).is_some())
     }
 
     fn is_marked(&self, names: &[String]) -> bool {

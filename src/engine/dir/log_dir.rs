@@ -9,10 +9,30 @@ use std::path::Path;
 
 use crate::engine::dir::target_dir::found;
 use crate::engine::options::LogOptions;
+use crate::engine::recovery;
 use crate::engine::recovery::snapshot::is_missing;
 use crate::error::{Error, Result};
 use crate::io::{Access, StdStorage, Storage};
 use crate::segment::name;
+
+/// Fails if the log does not exist and must not be created.
+pub(crate) fn require_existing(options: &LogOptions, storage: &dyn Storage) -> Result<()> {
+    if options.create_if_missing {
+        return Ok(());
+    }
+    let shard = options.shard;
+    let cause = match recovery::list(storage) {
+        Ok(names) if name::has_log(shard, &names) => return Ok(()),
+        Ok(_) => format!("it has neither the file `{}` nor a segment", name::state_name(shard)),
+        Err(Error::NotALog { reason, .. }) => reason,
+        Err(error) => return Err(error),
+    };
+    let reason = format!(
+        "{cause}; check the path and that its file system is mounted, or set \
+         create_if_missing(true) to start an empty log"
+    );
+    Err(Error::NotALog { path: storage.dir().to_path_buf(), reason })
+}
 
 /// Creates the directory durably, or checks that an existing one may hold a log.
 pub(crate) fn make_dir(options: &LogOptions) -> Result<()> {
@@ -38,7 +58,7 @@ pub(crate) fn make_dir(options: &LogOptions) -> Result<()> {
         let reason = format!("{foreign:?} in it is not a regular file");
         return Err(Error::NotALog { path: dir.clone(), reason });
     }
-    if names.iter().any(|n| *n == state || name::parse_segment(shard, n).is_some()) {
+    if name::has_log(shard, &names) {
         return Ok(());
     }
     // A new log would be created here, so there must be no foreign files.

@@ -15,6 +15,8 @@ macro_rules! engine_setters {
     ($($own:tt)*) => {
         $crate::engine_setters! { @each
             $($own)*
+            /// Whether opening creates a log that does not exist.
+            create_if_missing(create: bool);
             /// The I/O backend.
             backend(kind: $crate::BackendKind);
             /// How a batch is made durable.

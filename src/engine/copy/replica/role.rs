@@ -15,7 +15,7 @@ use crate::engine::recovery::{self, Skip};
 use crate::error::{Error, ReplicationError, Result};
 use crate::format::{EpochReason, History, State};
 use crate::io::{Access, StdStorage, Storage};
-use crate::segment::name::replica_name;
+use crate::segment::name::{has_log, replica_name};
 use crate::seq::Seq;
 
 impl Builder {
@@ -43,7 +43,7 @@ impl Replica {
         is_on_disk: bool,
     ) -> Result<Replica> {
         let mut replica = Replica::new(builder, storage, is_on_disk);
-        if !replica.has_log(&recovery::list(&*replica.storage)?) {
+        if !has_log(replica.options.shard, &recovery::list(&*replica.storage)?) {
             let reason = "it has neither a segment nor a state file".to_owned();
             return Err(Error::NotALog { path: replica.dir().to_path_buf(), reason });
         }
