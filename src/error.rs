@@ -52,6 +52,16 @@ pub enum Error {
         /// The maximum size of a batch.
         limit: u64,
     },
+    /// [`open_restoring`](crate::Builder::open_restoring) cannot restore the state, because records
+    /// that no checkpoint covers are no longer in the log. Nothing was changed.
+    CheckpointGap {
+        /// The log's directory.
+        path: PathBuf,
+        /// The first missing record; 1 if the log has no checkpoint.
+        first_seq: Seq,
+        /// The last missing record.
+        last_seq: Seq,
+    },
     /// The log was closed.
     Closed,
     /// Acknowledged data is damaged or missing.
@@ -331,6 +341,14 @@ impl fmt::Display for Error {
     #[deny(clippy::wildcard_enum_match_arm, clippy::match_wildcard_for_single_variants)]
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
+            Error::CheckpointGap { path, first_seq, last_seq } => write!(
+                f,
+                "{} lacks records {first_seq} to {last_seq}, which no checkpoint covers, so the \
+                 restored state would be wrong; use a backup or a replica that has them, or to \
+                 continue without them, open with retention(Retention::new()\
+                 .beyond_checkpoint(true)); nothing was changed",
+                path.display()
+            ),
             Error::Closed => write!(f, "the log is closed; reopen it to continue"),
             Error::Corrupt(corruption) => corruption.fmt(f),
             Error::Consumer(error) => error.fmt(f),

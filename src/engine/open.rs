@@ -364,7 +364,12 @@ fn lock_and_recover(
     let (shard, policy) = (options.shard, options.policy);
     let (identity, mode) = (&options.identity, (Mode::Repair, options.skip));
     let replay = RefCell::new(replay);
-    let on_state = &mut |state: &State| replay::emit_checkpoint(&mut **replay.borrow_mut(), state);
+    let on_state = &mut |state: &State| {
+        if options.refuses_gap {
+            replay::require_no_gap(storage.dir(), state)?;
+        }
+        replay::emit_checkpoint(&mut **replay.borrow_mut(), state)
+    };
     let sparse_index = SparseIndex::new(options.segment_bytes, options.index_bytes);
     let mut sampler = Sampler::default();
     let mut end_nanos = None;

@@ -92,6 +92,8 @@ pub(crate) struct LogOptions {
     pub(crate) index_bytes: usize,
     /// What this open skips, given `fast_open` and the records that it replays.
     pub(crate) skip: Skip,
+    /// This open needs every record that the checkpoint does not cover.
+    pub(crate) refuses_gap: bool,
     pub(crate) policy: RecoveryPolicy,
     pub(crate) identity: Identity,
     pub(crate) retention: Retention,
@@ -213,6 +215,7 @@ impl Builder {
                 fast_open: false,
                 index_bytes: 16 * MIB as usize,
                 skip: Skip::Nothing,
+                refuses_gap: false,
                 policy: RecoveryPolicy::Strict,
                 identity: Identity { kind: Some(Kind::Raw), ..Identity::default() },
                 retention: Retention::new(),
@@ -486,6 +489,13 @@ impl Builder {
     pub(crate) fn skipping(mut self, skip: Skip) -> Builder {
         self.options.skip = if self.options.fast_open { skip } else { Skip::Nothing };
         self
+    }
+
+    /// For a replay that rebuilds a state from the checkpoint and the records after it.
+    pub(crate) fn restoring(mut self) -> Builder {
+        // `state` does not say who freed a record, so the options of this open must allow the gap.
+        self.options.refuses_gap = !self.options.retention.beyond_checkpoint;
+        self.skipping(Skip::Checkpointed { before_nanos: None })
     }
 
     /// For a replay that needs the records after the checkpoint, and those of the last `window`.

@@ -69,8 +69,7 @@ impl Builder {
         disk: &SimDisk,
         mut restore: impl FnMut(Restore<'_>) -> Result<()>,
     ) -> Result<Log> {
-        self.skipping(Skip::Checkpointed { before_nanos: None })
-            .open_stepped(disk, &mut after_checkpoint(&mut restore))
+        self.restoring().open_stepped(disk, &mut after_checkpoint(&mut restore))
     }
 
     /// Opens the log like [`open`](Builder::open), on a real disk, and wraps its I/O queue with

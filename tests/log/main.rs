@@ -5,6 +5,7 @@
 mod api;
 mod backup;
 mod bad_input;
+mod checkpoint_gap;
 mod consumers;
 mod damage_reports;
 mod edge_cases;

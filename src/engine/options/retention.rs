@@ -60,6 +60,8 @@ impl Retention {
     }
 
     /// Also frees records that no checkpoint covers; false by default.
+    /// [`open_restoring`](crate::Builder::open_restoring) then accepts a log that lacks such
+    /// records, even if no limit is set.
     pub fn beyond_checkpoint(self, beyond_checkpoint: bool) -> Retention {
         Retention { beyond_checkpoint, ..self }
     }

@@ -6,6 +6,7 @@
 //! 2. Replayed records are valid only if the open succeeds, because later damage can make it fail.
 //!    If it succeeds, the log contains exactly these records.
 
+use std::path::Path;
 use std::sync::Arc;
 
 use crate::engine::Log;
@@ -18,7 +19,7 @@ use crate::engine::read::reader::Reader;
 use crate::engine::record::{CutEpoch, RecordRef};
 use crate::engine::recovery::live::retry_until_stable;
 use crate::engine::recovery::snapshot::DirSnapshot;
-use crate::engine::recovery::{self, OnBatch, RecoveredBatch, Recovery, Skip};
+use crate::engine::recovery::{self, OnBatch, RecoveredBatch, Recovery};
 use crate::error::{Error, Result};
 use crate::format::State;
 use crate::io::{StdStorage, Storage};
@@ -150,6 +151,17 @@ pub(crate) fn after_checkpoint<'f>(
     }
 }
 
+/// Fails unless the log in `dir` has every record that its checkpoint does not cover.
+pub(crate) fn require_no_gap(dir: &Path, state: &State) -> Result<()> {
+    // Without a checkpoint the state starts empty, and so depends on every record from the first.
+    let covered = Seq::new(state.checkpoint.as_ref().map_or(0, |last| last.seq));
+    let last_seq = Seq::new(state.first_seq).prev();
+    if last_seq <= covered {
+        return Ok(());
+    }
+    Err(Error::CheckpointGap { path: dir.to_path_buf(), first_seq: covered.next(), last_seq })
+}
+
 /// Passes the checkpoint of `state` to `restore`.
 pub(crate) fn emit_checkpoint(restore: &mut OnStep<'_>, state: &State) -> Result<()> {
     match Checkpoint::of(state) {
@@ -227,10 +239,12 @@ impl Builder {
     ///
     /// # Errors
     ///
-    /// As [`open`](Self::open), and any error of `restore`.
+    /// As [`open`](Self::open), and any error of `restore`. [`Error::CheckpointGap`], before
+    /// `restore` is called, if the log lacks records after the checkpoint, or has no checkpoint and
+    /// does not begin at record 1. A [`retention`](Self::retention) with
+    /// [`beyond_checkpoint`](crate::Retention::beyond_checkpoint) allows such a gap.
     pub fn open_restoring(self, mut restore: impl FnMut(Restore<'_>) -> Result<()>) -> Result<Log> {
-        self.skipping(Skip::Checkpointed { before_nanos: None })
-            .open_std(&mut after_checkpoint(&mut restore))
+        self.restoring().open_std(&mut after_checkpoint(&mut restore))
     }
 
     /// Opens the log like [`read_only`](Self::read_only), and passes every record to `replay`, in

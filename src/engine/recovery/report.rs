@@ -1,6 +1,7 @@
 //! The recovery report and the recovery policy.
 
 use std::fmt;
+use std::ops::RangeInclusive;
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -114,12 +115,20 @@ pub struct Recovery {
 }
 
 impl Recovery {
+    /// The records between the checkpoint and [`first_seq`](Self::first_seq), which a replay from
+    /// the checkpoint misses. `None` if there are none, or if the log has no checkpoint.
+    pub fn checkpoint_gap(&self) -> Option<RangeInclusive<Seq>> {
+        let covered = self.checkpoint.as_ref()?.seq;
+        let last_seq = self.first_seq.prev();
+        (covered < last_seq).then(|| covered.next()..=last_seq)
+    }
+
     /// The damage to acknowledged records, whether or not the policy tolerates it.
     pub(crate) fn damage(&self) -> Option<Corruption> {
         self.corruption.clone().or_else(|| self.tolerated.clone())
     }
 
-    /// Prints the damage and the losses.
+    /// Prints the damage, the losses and a gap after the checkpoint.
     fn fmt_damage(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         if let Some(corruption) = &self.corruption {
             writeln!(f, "damage:   {corruption}")?;
@@ -139,6 +148,9 @@ impl Recovery {
         }
         for loss in &self.losses {
             writeln!(f, "lost:     loss not acknowledged: {loss}")?;
+        }
+        if let Some((first, last)) = self.checkpoint_gap().map(RangeInclusive::into_inner) {
+            writeln!(f, "gap:      records {first} to {last} follow the checkpoint, but are gone")?;
         }
         Ok(())
     }

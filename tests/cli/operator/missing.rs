@@ -5,7 +5,7 @@ use std::fs;
 use serde_json::json;
 
 use super::{json, raw_log, stdout};
-use crate::command::{assert_exit, new_dir, run, segments, stderr};
+use crate::command::{assert_exit, new_dir, ringwal, run, segments, stderr};
 
 #[test]
 fn records_of_a_deleted_segment_are_missing_with_their_numbers_for_every_tool() {
@@ -111,4 +111,46 @@ fn without_its_state_file_a_log_is_damaged_for_those_who_need_it() {
     assert!(stdout(&run(&["stat"], &dir)).contains("checkpoint: unknown"));
     let shown = stdout(&run(&["inspect", "--damage"], &dir));
     assert!(shown.contains("lost:  no known records"), "{shown}");
+}
+
+#[test]
+fn a_gap_after_the_checkpoint_is_reported_and_is_no_failure() {
+    let (_parent, dir) = new_dir();
+    (0..3).for_each(|_| raw_log(&dir, 4));
+    assert_exit(&run(&["checkpoint", "--set", "2"], &dir), 0);
+    let gap = || json(&run(&["verify", "--json"], &dir))["checkpoint_gap"].clone();
+    assert!(gap().is_null());
+    assert_exit(&run(&["truncate", "--before", "9", "--beyond-checkpoint", "--execute"], &dir), 0);
+    assert_eq!(gap(), json!({ "first_seq": 3, "last_seq": 8 }));
+    for command in ["verify", "recover"] {
+        let done = run(&[command], &dir);
+        assert_exit(&done, 0);
+        let said = stdout(&done) + &stderr(&done);
+        assert!(said.contains("gap:      records 3 to 8"), "{said}");
+    }
+}
+
+#[test]
+fn a_replica_and_an_import_of_a_truncated_log_have_no_gap() {
+    let (_parent, dir) = new_dir();
+    (0..3).for_each(|_| raw_log(&dir, 4));
+    assert_exit(&run(&["checkpoint", "--set", "8"], &dir), 0);
+    assert_exit(&run(&["truncate", "--before", "9", "--execute"], &dir), 0);
+
+    let replica = dir.with_extension("replica");
+    let mut follow = ringwal(&["follow", "--name", "standby", "--once"], &replica);
+    follow.args(["--", env!("CARGO_BIN_EXE_ringwal"), "ship"]).arg(&dir);
+    assert_exit(&follow.output().unwrap(), 0);
+    assert_exit(&run(&["promote"], &replica), 0);
+
+    let export = dir.with_extension("jsonl");
+    let imported = dir.with_extension("imported");
+    fs::write(&export, run(&["export"], &dir).stdout).unwrap();
+    let mut import = ringwal(&["import", "--from", "jsonl"], &export);
+    assert_exit(&import.arg(&imported).output().unwrap(), 0);
+
+    for copy in [replica, imported] {
+        let log = ringwal::Log::builder(copy).open_restoring(|_| Ok(())).unwrap();
+        assert_eq!(log.first_seq().get(), 9);
+    }
 }

@@ -180,6 +180,8 @@ fn to_json(report: &Recovery) -> serde_json::Value {
         _ => "unknown",
     };
     let cut_at = report.cut_at.as_ref();
+    let gap = report.checkpoint_gap();
+    let gap = gap.map(|gap| json!({ "first_seq": gap.start().get(), "last_seq": gap.end().get() }));
     json!({
         "verdict": verdict,
         "kind": report.kind.and_then(kind_name),
@@ -197,6 +199,7 @@ fn to_json(report: &Recovery) -> serde_json::Value {
         "cut_at": cut_at.map(|(path, offset)| json!({ "path": show(path), "offset": offset })),
         "corruption": report.corruption.as_ref().map(damage_to_json),
         "losses": report.losses.iter().map(loss_to_json).collect::<Vec<_>>(),
+        "checkpoint_gap": gap,
         "state_missing": report.state_missing,
         "state_torn": report.state_torn,
         "elapsed_seconds": report.elapsed.as_secs_f64(),
