@@ -6,6 +6,7 @@
 #[cfg(target_os = "linux")]
 mod full_disk;
 mod kinds;
+mod left_out;
 #[cfg(unix)]
 mod manual;
 #[cfg(unix)]

@@ -29,6 +29,10 @@ const BACKOFF: (Duration, Duration) = (Duration::from_millis(50), Duration::from
 const LOCK_TRIES: u32 = 10;
 /// How long packing retries a request, and how long it pauses after a failure.
 const PACK_PAUSE: Duration = Duration::from_mins(10);
+/// The time between two searches for files that the archive does not get.
+const SEARCH_INTERVAL: Duration = Duration::from_secs(5);
+/// The most of those files that a notice names.
+const NAMED_FILES_MAX: usize = 8;
 /// The most notices that an archiver keeps. It drops later ones.
 const NOTICES_MAX: usize = 1000;
 
@@ -217,6 +221,7 @@ impl ArchiverBuilder {
         let work = async {
             let mut writer = self.start_writer().await?;
             writer.notices.extend(self.risks()?);
+            watch_other_files(self.archive.clone(), self.source.consumers.clone());
             // `Uploads` repeats requests itself, so that the status shows each failure.
             writer.archive = writer.archive.retry_for(Duration::ZERO);
             tokio::spawn(keep_packing(self.archive.clone(), shared.packs.subscribe()));
@@ -259,6 +264,34 @@ impl ArchiverBuilder {
             }
         }
     }
+}
+
+/// Names the files of the log's directory that are not archived, once, as soon as there are any.
+fn watch_other_files(archive: Archive, consumers: Consumers) {
+    let report = move || {
+        let paths = consumers.other_files().unwrap_or_default();
+        let named = paths.iter().take(NAMED_FILES_MAX).map(|path| format!("{path:?}"));
+        let Some(mut list) = named.reduce(|list, path| format!("{list}, {path}")) else {
+            return false;
+        };
+        if paths.len() > NAMED_FILES_MAX {
+            list += &format!(" and {} more", paths.len() - NAMED_FILES_MAX);
+        }
+        archive.notice(format_args!("left out: other files, which no restore will have: {list}"));
+        true
+    };
+    if report() {
+        return;
+    }
+    // An archiver usually starts before the service writes its first snapshot.
+    tokio::spawn(async move {
+        loop {
+            sleep(SEARCH_INTERVAL).await;
+            if report() {
+                return;
+            }
+        }
+    });
 }
 
 /// Packs whenever the number of complete `packs` has grown. No failure affects the uploads.

@@ -1,6 +1,58 @@
-//! What a leader and its follower tell each other about their directories, on Unix.
+//! What a copy of a log must know about the log's directory.
+
+use std::fs;
+use std::path::{Path, PathBuf};
 
 use crate::engine::consumer::registry::Consumers;
+#[cfg(doc)]
+use crate::error::Error;
+use crate::error::Result;
+use crate::kind::Kind;
+use crate::segment::name::{EVENTS_DIR, is_expected};
+
+impl Consumers {
+    /// The entries of the log's directory that belong to no log, such as a snapshot file, sorted.
+    /// No backup, replica or archive contains them. For an event log, those next to `wal` follow.
+    ///
+    /// ```
+    /// let dir = tempfile::tempdir()?;
+    /// let log = ringwal::Log::open(dir.path())?;
+    /// std::fs::write(dir.path().join("snapshot"), "balance 200")?;
+    /// assert_eq!(log.consumers().other_files()?, [dir.path().join("snapshot")]);
+    /// # Ok::<(), Box<dyn std::error::Error>>(())
+    /// ```
+    ///
+    /// # Errors
+    ///
+    /// [`Error::Io`] if the log's directory cannot be listed.
+    pub fn other_files(&self) -> Result<Vec<PathBuf>> {
+        let storage = &self.0.dir.storage;
+        let dir = storage.dir();
+        // `history.replaced` is a user's file that the log has renamed.
+        let is_other = |name: &String| !is_expected(name) || name.ends_with("history.replaced");
+        let names = storage.list()?.into_iter().filter(is_other);
+        let mut paths: Vec<_> = names.map(|name| dir.join(name)).collect();
+        paths.sort_unstable();
+        // A log of format 1, or one whose `state` is lost, does not say that it has events.
+        let may_be_events =
+            || matches!(self.state().ok().and_then(|it| it.kind), None | Some(Kind::Events));
+        if dir.ends_with(EVENTS_DIR) && !self.is_simulated() && may_be_events() {
+            paths.extend(next_to(dir));
+        }
+        Ok(paths)
+    }
+}
+
+/// The other entries of the directory that contains an event log's `wal`, sorted.
+fn next_to(dir: &Path) -> Vec<PathBuf> {
+    let parent = dir.parent().filter(|it| *it != Path::new("")).unwrap_or(Path::new("."));
+    // The log itself does not need the permission to list its parent.
+    let entries = fs::read_dir(parent).into_iter().flatten().flatten();
+    let is_other = |path: &PathBuf| !path.ends_with(EVENTS_DIR) && !path.ends_with("lost+found");
+    let mut paths: Vec<_> = entries.map(|entry| entry.path()).filter(is_other).collect();
+    paths.sort_unstable();
+    paths
+}
 
 #[cfg(unix)]
 impl Consumers {
@@ -8,7 +60,7 @@ impl Consumers {
     pub(crate) fn is_private(&self) -> bool {
         use crate::engine::dir::target_dir::permissions::CopyPermissions;
         // The copy is on another machine, so it shares no directory with the log but the root.
-        let (log, root) = (self.0.dir.storage.real_path("."), std::path::Path::new("/"));
+        let (log, root) = (self.0.dir.storage.real_path("."), Path::new("/"));
         !self.is_simulated()
             && CopyPermissions::new(Some(&log), root, None).export_mode() & 0o004 == 0
     }

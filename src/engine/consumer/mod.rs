@@ -6,7 +6,7 @@
 //! | `handle` | an open consumer: reads and commits |
 //! | `feed` | a consumer for a copy of the log: batches and retention points |
 //! | `confirmed` | what the cursor of a copy confirms |
-//! | `directory` | what a follower must know about the directory of a log |
+//! | `directory` | what a copy must know about the directory of a log |
 //! | `handover` | moves cursors between a leader and its replica |
 //! | `hold` | decides which segments a truncation must keep |
 //! | `view` | compares a cursor with the log |

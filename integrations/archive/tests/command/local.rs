@@ -212,3 +212,34 @@ fn a_closed_output_does_not_change_the_exit_code() {
         assert_eq!(status.unwrap().code(), Some(code), "{line}");
     }
 }
+
+#[test]
+fn run_names_the_files_that_it_does_not_archive() {
+    let it = Fixture::archived();
+    Log::builder(it.path("log")).shard(ringwal::replication::ShardId::new(3)).open().unwrap();
+    assert!(!it.exits(0, "run log URL --once").1.contains("left out"));
+    fs::write(it.path("log/snapshot"), "").unwrap();
+    for line in ["run log URL --once", "run log URL --once --json"] {
+        let (out, err) = it.exits(0, line);
+        assert!(err.contains("left out") && !out.contains("left out"), "{out}{err}");
+        assert_eq!(err.matches("snapshot").count(), 1, "{err}");
+    }
+}
+
+#[cfg(unix)]
+#[tokio::test]
+async fn an_archiver_gives_notice_of_a_file_that_appears_later() {
+    let dir = tempfile::tempdir().unwrap();
+    let log = Log::open(dir.path()).unwrap();
+    let (sender, notices) = std::sync::mpsc::channel();
+    let store = std::sync::Arc::new(object_store::memory::InMemory::new());
+    let archive = ringwal_archive::Archive::new(store, "orders");
+    let archive = archive.on_notice(move |text| drop(sender.send(text.to_owned())));
+    let archiver = archive.archiver(log.consumers()).start().await.unwrap();
+    assert!(notices.try_recv().is_err());
+    fs::write(dir.path().join("a\nb"), "").unwrap();
+    let notice = notices.recv_timeout(Duration::from_mins(10)).unwrap();
+    assert!(notice.starts_with("left out") && notice.ends_with(r#"a\nb""#), "{notice}");
+    archiver.close().await.unwrap();
+    assert!(notices.try_recv().is_err());
+}

@@ -18,6 +18,7 @@ use crate::options::log_dir::{log_dir, require_log};
 use crate::options::parse::parse_timeout;
 use crate::output::exit::{Failure, USAGE};
 use crate::output::json::exact;
+use crate::output::relay::Relay;
 use crate::output::stdio::{print, say};
 use crate::util::signal::{Stop, stop_on_signals};
 use crate::util::text::count;
@@ -93,11 +94,12 @@ pub(crate) fn run(args: &FollowArgs) -> Result<ExitCode, Failure> {
             .map(|follower| follower.timeout(args.timeout))
     };
     let (mut report, mut delay) = (Report { json: args.json, last: None }, Duration::ZERO);
+    let relay = Relay::default();
     let mut opened = open();
     loop {
         let (error, attempt) = match &mut opened {
             Err(error) => (error.clone(), Attempt::default()),
-            Ok(follower) => match follow(args, follower, &stop, &mut report)? {
+            Ok(follower) => match follow(args, follower, &stop, &relay, &mut report)? {
                 ControlFlow::Break(code) => return Ok(code),
                 ControlFlow::Continue(failed) => failed,
             },
@@ -153,10 +155,11 @@ fn follow(
     args: &FollowArgs,
     follower: &mut Follower,
     stop: &Stop,
+    relay: &Relay,
     report: &mut Report,
 ) -> Result<ControlFlow<ExitCode, (Error, Attempt)>, Failure> {
     let (mut printed, mut goal, mut first, mut worked) = (Ok(()), Goal::default(), None, None);
-    let (result, attempt) = connected(&args.command, stop, |transport| {
+    let (result, attempt) = connected(&args.command, stop, relay, |transport| {
         follower.follow(transport, |progress| {
             worked = Some(first.get_or_insert_with(Instant::now).elapsed());
             let is_reached = goal.is_over(progress);
@@ -281,10 +284,17 @@ fn rewind(args: &FollowArgs, seq: Seq) -> Result<ExitCode, Failure> {
 fn connected(
     command: &[OsString],
     stop: &Stop,
+    relay: &Relay,
     session: impl FnOnce(StreamTransport) -> ringwal::Result<Progress>,
 ) -> Result<(ringwal::Result<Progress>, Attempt), Failure> {
-    let mut builder = Command::new(&command[0]);
-    let spawned = builder.args(&command[1..]).stdin(Stdio::piped()).stdout(Stdio::piped()).spawn();
+    let (messages, stderr) = std::io::pipe().map_err(|error| Failure::Setup("a pipe", error))?;
+    let relayed = relay.start(messages).map_err(|error| Failure::Setup("a thread", error))?;
+    let spawned = Command::new(&command[0])
+        .args(&command[1..])
+        .stdin(Stdio::piped())
+        .stdout(Stdio::piped())
+        .stderr(stderr)
+        .spawn();
     let mut child = spawned.map_err(|error| Failure::Raw(command[0].clone().into(), error))?;
     let pipes = child.stdout.take().zip(child.stdin.take()).expect("both streams are piped");
     let (running, ended) = crossbeam_channel::bounded::<()>(0);
@@ -294,7 +304,11 @@ fn connected(
         let watcher = watcher.map_err(|error| Failure::Setup("a thread", error))?;
         let result = StreamTransport::from_halves(pipes.0, pipes.1).and_then(session);
         drop(running);
-        Ok((result, watcher.join().unwrap_or_default()))
+        let attempt = watcher.join().unwrap_or_default();
+        // The child's last message may explain the result. A process that it has left behind, such
+        // as a shared ssh connection, can keep the pipe open.
+        let _ended = relayed.recv_timeout(GRACE);
+        Ok((result, attempt))
     })
 }
 

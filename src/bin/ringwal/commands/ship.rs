@@ -3,6 +3,7 @@
 use std::io::{self, Read, Write};
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
+use std::thread;
 use std::time::Duration;
 
 use ringwal::replication::{ShardId, StreamTransport, WalShipper};
@@ -12,8 +13,11 @@ use crate::options::consumer_limits::{Limit, parse_idle, parse_lag};
 use crate::options::log_dir::{log_dir, require_log, writer_of};
 use crate::options::parse::parse_timeout;
 use crate::output::exit::Failure;
-use crate::output::losses::report_other_shards;
+use crate::output::losses::{other_files, report_files, report_other_shards};
 use crate::output::stdio::{say_also, stdin, stdout, stdout_is_terminal};
+
+/// The time between two searches for files that the follower does not get.
+const SEARCH_INTERVAL: Duration = Duration::from_secs(5);
 
 /// `ringwal ship`.
 #[derive(Debug, clap::Args)]
@@ -23,7 +27,8 @@ Example, on the standby:
 
 ship is started by `ringwal follow`, and ends with it. The log may be in use. The follower is a \
 named consumer, so ship needs write access to DIR, and the log keeps the records that the follower \
-still needs, up to the limits.")]
+still needs, up to the limits. Other files in DIR are not copied; ship names them on standard \
+error.")]
 pub(crate) struct ShipArgs {
     /// The log's directory, or the base directory of an event log.
     dir: PathBuf,
@@ -60,10 +65,35 @@ pub(crate) fn run(args: &ShipArgs) -> Result<ExitCode, Failure> {
         // The session does not depend on standard error.
         let _said = report_other_shards(&dir, shard, "follow");
     }
+    // Otherwise every file of a wrong directory would be named before the error.
+    if require_log(&dir, shard).is_ok() {
+        watch_other_files(args.dir.clone(), shard);
+    }
     let served = shipper.serve(StreamTransport::new(StandardStreams)?);
     // Checked after the session, which notifies the follower that there is no log.
     served.or_else(|error| require_log(&dir, shard).and(Err(error)))?;
     Ok(ExitCode::SUCCESS)
+}
+
+/// Names the files that the follower does not get, once, as soon as there are any.
+fn watch_other_files(dir: PathBuf, shard: ShardId) {
+    let report = move || {
+        let others = other_files(&dir, shard);
+        for (dir, names) in &others {
+            let _said = report_files(dir, names);
+        }
+        !others.is_empty()
+    };
+    if report() {
+        return;
+    }
+    // A standby usually starts before the service writes its first snapshot. The session does not
+    // depend on this thread, which ends with the process.
+    let _started = thread::Builder::new().name("other-files".to_owned()).spawn(move || {
+        while !report() {
+            thread::park_timeout(SEARCH_INTERVAL);
+        }
+    });
 }
 
 /// A killed writer leaves records that nothing proves durable, although it may have acknowledged

@@ -1,8 +1,8 @@
 //! Reports what a log or a copy lacks: unacknowledged losses, and files that a copy leaves out.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use ringwal::replication::ShardId;
 use ringwal::{Log, Recovery};
@@ -52,31 +52,22 @@ pub(crate) enum CopyKind {
 /// Reports the other shards and the other files in `dir`, which a copy of `shard` leaves out.
 pub(crate) fn report_left_out(dir: &Path, shard: ShardId, copy: CopyKind) -> Result<(), Failure> {
     let log = log_dir(dir);
-    if log != dir {
-        report_other_files(dir, |name| name != "wal")?;
+    let names = names_in(&log);
+    let own = |start: &'static str, end: &'static str| {
+        names.iter().filter(move |name| {
+            let prefix = name.strip_prefix('s').and_then(|rest| rest.split_once('-'));
+            let prefix = prefix.filter(|(digits, _)| digits.parse::<u16>().is_ok());
+            prefix.map_or(name.as_str(), |(_, rest)| rest).starts_with(start) && name.ends_with(end)
+        })
+    };
+    let mut others = other_files(dir, shard);
+    if copy != CopyKind::Backup {
+        others.entry(log.clone()).or_default().extend(own("lost-", ".bin").cloned());
     }
-    let (mut has_old_losses, mut has_consumers) = (false, false);
-    report_other_files(&log, |name| {
-        let prefix = name.strip_prefix('s').and_then(|rest| rest.split_once('-'));
-        let prefix = prefix.filter(|(digits, _)| digits.parse::<u16>().is_ok());
-        let name = prefix.map_or(name, |(_, rest)| rest);
-        let is = |start, end| name.starts_with(start) && name.ends_with(end);
-        if matches!(name, "state" | "history" | "leader.tmp") || is("wal-", ".seg") {
-            return false;
-        }
-        if is("lost-", ".seen") {
-            has_old_losses = true;
-            return false;
-        }
-        if name.starts_with("consumer-") {
-            has_consumers |= name.ends_with(".cursor");
-            return false;
-        }
-        let is_temporary =
-            matches!(name, "lock" | "replica" | "state.tmp" | "lost.tmp") || is("spare-", ".tmp");
-        !(is_temporary || copy == CopyKind::Backup && is("lost-", ".bin"))
-    })?;
-    if has_consumers {
+    for (dir, names) in &others {
+        report_files(dir, names)?;
+    }
+    if own("consumer-", ".cursor").next().is_some() {
         say(match copy {
             CopyKind::Salvage => {
                 "left out: the consumers; create each at its new sequence number with `ringwal \
@@ -85,7 +76,7 @@ pub(crate) fn report_left_out(dir: &Path, shard: ShardId, copy: CopyKind) -> Res
             _ => "left out: the consumers; to keep their positions, copy *consumer-*.cursor",
         })?;
     }
-    if has_old_losses {
+    if own("lost-", ".seen").next().is_some() {
         say("left out: the bytes of acknowledged losses (*.seen)")?;
     }
     report_other_shards(&log, shard, "copy")
@@ -102,15 +93,39 @@ pub(crate) fn report_other_shards(dir: &Path, shard: ShardId, verb: &str) -> Res
     }
 }
 
+/// The names of the files in `dir` and its log that belong to no log, by directory.
+pub(crate) fn other_files(dir: &Path, shard: ShardId) -> BTreeMap<PathBuf, BTreeSet<String>> {
+    let log = log_dir(dir);
+    let mut others = BTreeMap::<_, BTreeSet<_>>::new();
+    for path in Log::builder(&log).shard(shard).consumers().other_files().unwrap_or_default() {
+        let name = path.file_name().unwrap_or_default().to_string_lossy().into_owned();
+        others.entry(path.parent().unwrap_or(&log).to_path_buf()).or_default().insert(name);
+    }
+    if log != dir {
+        // The user has named this directory, whatever kind of log is in its `wal`.
+        let names = names_in(dir).into_iter().filter(|name| name != "wal");
+        others.insert(dir.to_path_buf(), names.collect());
+    }
+    others.retain(|_, names| !names.is_empty());
+    others
+}
+
 /// Reports the entries of `dir` that `is_left_out` selects.
 pub(crate) fn report_other_files(
     dir: &Path,
     mut is_left_out: impl FnMut(&str) -> bool,
 ) -> Result<(), Failure> {
+    report_files(dir, &names_in(dir).into_iter().filter(|name| is_left_out(name)).collect())
+}
+
+fn names_in(dir: &Path) -> BTreeSet<String> {
     let entries = fs::read_dir(dir).into_iter().flatten().flatten();
     let names = entries.map(|entry| entry.file_name().to_string_lossy().into_owned());
-    let names: BTreeSet<_> =
-        names.filter(|name| name != "lost+found" && is_left_out(name)).collect();
+    names.filter(|name| name != "lost+found").collect()
+}
+
+/// Reports that a copy leaves out these files of `dir`, if there are any.
+pub(crate) fn report_files(dir: &Path, names: &BTreeSet<String>) -> Result<(), Failure> {
     match list(names.iter().map(|name| format!("{name:?}"))) {
         Some(names) => say(format_args!("left out: other files in {}: {names}", dir.display())),
         None => Ok(()),

@@ -10,5 +10,6 @@ pub(crate) mod new_dir;
 pub(crate) mod progress;
 pub(crate) mod reading;
 pub(crate) mod records;
+pub(crate) mod relay;
 pub(crate) mod stdio;
 pub(crate) mod usage;
