@@ -287,13 +287,13 @@ fn connected(
     relay: &Relay,
     session: impl FnOnce(StreamTransport) -> ringwal::Result<Progress>,
 ) -> Result<(ringwal::Result<Progress>, Attempt), Failure> {
-    let (messages, stderr) = std::io::pipe().map_err(|error| Failure::Setup("a pipe", error))?;
+    let (messages, writer) = std::io::pipe().map_err(|error| Failure::Setup("a pipe", error))?;
     let relayed = relay.start(messages).map_err(|error| Failure::Setup("a thread", error))?;
     let spawned = Command::new(&command[0])
         .args(&command[1..])
         .stdin(Stdio::piped())
         .stdout(Stdio::piped())
-        .stderr(stderr)
+        .stderr(writer)
         .spawn();
     let mut child = spawned.map_err(|error| Failure::Raw(command[0].clone().into(), error))?;
     let pipes = child.stdout.take().zip(child.stdin.take()).expect("both streams are piped");
