@@ -7,37 +7,50 @@
 //!
 //! The producer stores each line of its input, and prints it once it is durable. The forwarder
 //! sends the lines downstream, and commits them once they have arrived. Either process may be
-//! killed at any time: every line that the producer printed arrives at least once.
+//! killed at any time: every line that the producer printed arrives at least once. While the
+//! spool is full, the producer waits and reads no more input.
 
 use std::fs::OpenOptions;
 use std::io::{self, Write};
 use std::path::Path;
 use std::time::Duration;
 
-use ringwal::{ConsumerOptions, Log, Record, Retention};
+use ringwal::{Error, Log, Record, Retention};
 
 type Outcome = Result<(), Box<dyn std::error::Error>>;
 
 const CONSUMER: &str = "downstream";
-/// The spool's size while the forwarder keeps up.
-const RETAINED_BYTES: u64 = 1 << 20;
-/// The largest backlog. Beyond it, the oldest lines are dropped, and the forwarder says so.
-const BACKLOG_BYTES: u64 = 4 << 30;
+/// The most disk space that the spool uses. A line that is appended by itself takes a whole block.
+const SPOOL_BYTES: u64 = if cfg!(test) { Retention::BYTES_MIN } else { 1 << 30 };
 
 fn produce(dir: &Path) -> Outcome {
-    let retention = Retention::new().bytes(RETAINED_BYTES).beyond_checkpoint(true);
+    let retention = Retention::new()
+        .bytes(SPOOL_BYTES)
+        .age(Duration::from_mins(1)) // for delivered lines only
+        .beyond_checkpoint(true)
+        .refuse_when_full(true);
     let log = Log::builder(dir).retention(retention).open()?;
-    // Create the consumer before the first append, so that retention keeps every line for it.
-    if log.consumers().list()?.is_empty() {
-        let options = ConsumerOptions::new().lag_bytes_max(Some(BACKLOG_BYTES));
-        log.consumers().open_with(CONSUMER, options)?;
-    }
     for line in io::stdin().lines() {
         let line = line?;
-        log.append(&line)?;
+        append(&log, &line)?;
         writeln!(io::stdout(), "{line}")?;
     }
     Ok(log.close()?)
+}
+
+/// Appends a line, and waits for the forwarder if the spool is full.
+#[allow(clippy::disallowed_methods, reason = "it pauses before it retries")]
+fn append(log: &Log, line: &str) -> Outcome {
+    let mut pause = Duration::from_millis(1);
+    loop {
+        match log.append(line) {
+            Ok(_) => return Ok(()),
+            Err(full @ Error::LogFull { .. }) => eprintln!("{full}; trying again in {pause:?}"),
+            Err(error) => return Err(error.into()),
+        }
+        std::thread::sleep(pause);
+        pause = (2 * pause).min(Duration::from_secs(5));
+    }
 }
 
 #[allow(clippy::disallowed_methods, reason = "it pauses before it retries")]

@@ -129,6 +129,18 @@ pub enum Error {
         /// The process that holds the lock, if the file names it.
         pid: Option<u32>,
     },
+    /// The log has reached the byte limit of a retention with
+    /// [`refuse_when_full`](crate::Retention::refuse_when_full). Nothing was written and the log is
+    /// intact. The same call succeeds once the oldest records are no longer needed, unless its own
+    /// records are too large for the limit.
+    LogFull {
+        /// The log's directory.
+        path: PathBuf,
+        /// The byte limit.
+        limit: u64,
+        /// What prevents freeing space, and the next step.
+        reason: String,
+    },
     /// There is not enough disk space for another segment, or for a new log. Nothing was written
     /// and the log is intact. The same call succeeds once space is free.
     NoSpace {
@@ -394,6 +406,12 @@ impl fmt::Display for Error {
             Error::Locked { path, pid: None } => write!(
                 f,
                 "the log is in use by another writer ({} is locked); close it there first",
+                path.display()
+            ),
+            Error::LogFull { path, limit, reason } => write!(
+                f,
+                "nothing was appended, because {} would exceed its limit of {limit} bytes: \
+                 {reason}",
                 path.display()
             ),
             Error::NoSpace { path, bytes, source } => write!(

@@ -19,8 +19,10 @@ use crate::engine::commit::shared_state::SharedState;
 use crate::engine::commit::sparse_index::{Sampler, SparseEntry, SparseIndex};
 #[cfg(any(test, feature = "sim"))]
 use crate::engine::commit::stepped::Stepped;
+use crate::engine::consumer::unlimited;
 use crate::engine::dir::log_dir::{make_dir, require_existing};
 use crate::engine::log::{OpenLog, Running};
+use crate::engine::maintenance::budget::Budget;
 use crate::engine::manifest::history_file::{self, new_epoch};
 use crate::engine::manifest::identity::Mode;
 use crate::engine::manifest::log_clock::LogClock;
@@ -241,6 +243,8 @@ struct Resume {
     sparse_index: SparseIndex,
     durable_seq: u64,
     clock: Clock,
+    /// Set if the log refuses appends at its byte limit.
+    budget: Option<Budget>,
 }
 
 /// Starts the ring thread. Once it has its queue, it sends the state that it shares with handles.
@@ -284,9 +288,8 @@ fn assemble<Q: IoQueue>(
     resume: Resume,
     has_thread: bool,
 ) -> (Arc<Shared>, RingThread<Q>) {
-    let Resume { state, log_tag, cuts, noted_seq, segments, sparse_index, durable_seq, clock } =
-        resume;
-    let notes = WatermarkWriter::new(state, options.note_after, noted_seq);
+    let Resume { state, log_tag, cuts, segments, sparse_index, durable_seq, .. } = resume;
+    let notes = WatermarkWriter::new(state, options.note_after, resume.noted_seq);
     let limits = Limits {
         unit: backend.unit_bytes,
         batch_bytes: options.batch_bytes,
@@ -334,7 +337,8 @@ fn assemble<Q: IoQueue>(
     let wake = io.waker();
     let dir = options.dir.clone();
     let mut committer = Committer::new(config);
-    committer.clock = clock;
+    committer.clock = resume.clock;
+    committer.spare_gate.quota = resume.budget.map(|it| it.quota(options, backend, &segments));
     let shared = SharedState::new(dir, options.shard, queue, segments, sparse_index, sender, wake);
     let shared = Arc::new(Shared::new(shared, committer));
     shared.metrics().strategy = Some(backend.strategy);
@@ -394,7 +398,10 @@ fn lock_and_recover(
     // The lock protects nothing if `state` is replaced, so watch for that.
     storage.must_keep(&name::state_name(shard))?;
     locks.of_name.sign()?;
+    unlimited::store(storage, options)?;
+    let refuses = options.retention.refuse_when_full;
     let resume = Resume {
+        budget: if refuses { Budget::of(options, storage)? } else { None },
         log_tag: state.current().log_tag(),
         cuts: state.current().cuts.count(),
         noted_seq: state.current().last_seq,

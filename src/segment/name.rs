@@ -9,6 +9,7 @@
 //! lost         lost-{first}-{last}-{count}.bin s00007-lost-{first}-{last}-{count}.bin
 //! consumer     consumer-{name}.cursor          s00007-consumer-{name}.cursor
 //! replica      replica, replica.incomplete     s00007-replica, s00007-replica.incomplete
+//! no limits    consumers.unlimited             s00007-consumers.unlimited
 //! ```
 //!
 //! 1. No name of one shard parses as a name of another.
@@ -89,6 +90,11 @@ pub(crate) fn replica_name(shard: ShardId) -> String {
 /// The name of the file that marks an incomplete replica.
 pub(crate) fn incomplete_name(shard: ShardId) -> String {
     format!("{}replica.incomplete", prefix(shard))
+}
+
+/// The name of the file that suspends the limits of all consumers.
+pub(crate) fn unlimited_name(shard: ShardId) -> String {
+    format!("{}consumers.unlimited", prefix(shard))
 }
 
 /// The name of a shard's spare number `number`.
@@ -209,6 +215,7 @@ pub(crate) fn is_auxiliary(shard: ShardId, name: &str) -> bool {
         leader_temp_name,
         replica_name,
         incomplete_name,
+        unlimited_name,
     ];
     fixed.iter().any(|own| own(shard) == name)
         || LostName::parse(shard, name).is_some()

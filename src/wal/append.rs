@@ -61,9 +61,9 @@ impl WalHandle {
     ///
     /// # Errors
     ///
-    /// After [`Error::NoSpace`] or [`Error::BatchTooLarge`], nothing was written and no event is
-    /// remembered. [`Error::Poisoned`] carries the log's first failure; a duplicate fails if its
-    /// original does. [`Error::InWaker`] in a waker or a callback.
+    /// After [`Error::NoSpace`], [`Error::LogFull`] or [`Error::BatchTooLarge`], nothing was
+    /// written and no event is remembered. [`Error::Poisoned`] carries the log's first failure; a
+    /// duplicate fails if its original does. [`Error::InWaker`] in a waker or a callback.
     pub fn append<E: Events>(&self, events: E) -> Result<E::Seqs> {
         self.at_its_own().append(events)
     }

@@ -162,3 +162,32 @@ fn append_and_truncate_apply_retention_up_to_the_checkpoint() {
     let said = stderr(&expect(2, "truncate --retain-bytes 1MiB --beyond-checkpoint", &dir));
     assert!(said.contains("would delete every record"), "{said}");
 }
+
+#[test]
+fn a_full_spool_stops_append_and_no_command_frees_what_its_consumer_needs() {
+    let (_parent, dir) = new_dir();
+    append("", &dir);
+    expect(0, "consumers --set audit --lag-bytes-max 0 --idle-max 0", &dir);
+    expect(2, "append --refuse-when-full", &dir);
+    let spool = "append --retain-bytes 1MiB --refuse-when-full --size 50000 --generate";
+    let said = stderr(&expect(1, &format!("{spool} 30"), &dir));
+    assert!(said.contains("or use --beyond-checkpoint"), "{said}");
+    let said = stderr(&expect(1, &format!("{spool} 30 --beyond-checkpoint"), &dir));
+    assert!(said.contains("consumer audit has not committed"), "{said}");
+    assert!(!said.contains("warning: consumer"), "{said}");
+
+    let listed = &json(0, "consumers", &dir)["consumers"][0];
+    assert!(listed["status"] == "ok" && listed["lag_bytes_max"].is_null(), "{listed}");
+    let said = stderr(&expect(0, "consumers --set audit --lag-bytes-max 1", &dir));
+    assert!(said.contains("ignores it"), "{said}");
+    expect(0, "recover", &dir);
+    for execute in ["", " --execute"] {
+        let freed = json(0, &format!("truncate --before 9 --beyond-checkpoint{execute}"), &dir);
+        assert_eq!(freed["segments"], 0);
+    }
+    let backup = run(&["backup", dir.with_extension("copy").to_str().unwrap()], &dir);
+    assert!(!stderr(&backup).contains("other files"), "{}", stderr(&backup));
+
+    expect(0, "tail --consumer audit", &dir);
+    expect(0, &format!("{spool} 5 --beyond-checkpoint"), &dir);
+}

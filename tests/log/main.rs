@@ -17,5 +17,6 @@ mod model;
 mod replay;
 mod retention;
 mod segment_waits;
+mod spool;
 mod strategy;
 mod tasks;

@@ -72,8 +72,8 @@ impl Log {
     ///
     /// # Errors
     ///
-    /// - [`Error::RecordTooLarge`], [`Error::BatchTooLarge`], [`Error::BatchEmpty`] or
-    ///   [`Error::NoSpace`]: nothing was written, and the log remains usable.
+    /// - [`Error::RecordTooLarge`], [`Error::BatchTooLarge`], [`Error::BatchEmpty`],
+    ///   [`Error::NoSpace`] or [`Error::LogFull`]: nothing was written, and the log remains usable.
     /// - [`Error::Poisoned`], with the log's first failure. Whether the records are on disk is
     ///   unknown until the log is reopened.
     /// - [`Error::Closed`].
@@ -119,7 +119,7 @@ impl Log {
     /// # Errors
     ///
     /// [`Error::RecordTooLarge`] if `bytes` exceeds the log's limit, [`Error::NoSpace`],
-    /// [`Error::Closed`], [`Error::Poisoned`] or [`Error::Forked`].
+    /// [`Error::LogFull`], [`Error::Closed`], [`Error::Poisoned`] or [`Error::Forked`].
     pub async fn reserve(&self, bytes: usize) -> Result<Permit<'_>> {
         self.at(self.durability()).reserve(bytes).await
     }

@@ -50,6 +50,7 @@ impl<'a> Waiter<'a> {
         take: &impl Fn(&mut WriteQueue, Option<u64>) -> Result<T, Blocked>,
     ) -> Attempt<'a, T> {
         loop {
+            let wanted_by_others = queue.wanted;
             match take(&mut queue, self.waiter_id) {
                 // Leave the wait list only on drop: leaving runs the next waiter's waker, and the
                 // caller may hold its own lock here.
@@ -68,7 +69,14 @@ impl<'a> Waiter<'a> {
                 Err(Blocked::Segment) => match self.errors_before {
                     Some(before) if queue.spare_errors() > before => match queue.last_spare_error()
                     {
-                        Some(why) => return Attempt::Done(Err((*why).clone())),
+                        Some(why) => {
+                            if matches!(*why, Error::LogFull { .. }) {
+                                // Requests are merged, so one that can never fit would make the
+                                // next append fail too.
+                                queue.wanted = wanted_by_others;
+                            }
+                            return Attempt::Done(Err((*why).clone()));
+                        }
                         // A `try_submit` consumed the error, so request a segment again.
                         None => self.errors_before = None,
                     },

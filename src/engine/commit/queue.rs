@@ -120,7 +120,7 @@ pub(crate) struct WriteQueue {
     /// `last_spare_error` belongs to such a request.
     error_is_on_demand: bool,
     /// An append is blocked until a segment of this size is ready.
-    wanted: Option<u64>,
+    pub(crate) wanted: Option<u64>,
     /// How many spares could not be prepared, and the latest cause.
     spare_errors: u64,
     last_spare_error: Option<Arc<Error>>,

@@ -7,6 +7,32 @@ pub(crate) struct SpareGate {
     /// The thread that opens the gate. Without one, the gate never closes.
     pub(crate) keeper: Option<Thread>,
     pub(crate) is_closed: bool,
+    /// Set if the log refuses appends at its byte limit.
+    pub(crate) quota: Option<Quota>,
+    /// The size of a requested spare that exceeds the quota. Retention tries to free that much.
+    pub(crate) unmet_bytes: Option<u64>,
+}
+
+/// The disk space that new spares may take. The committer only spends it. Retention sets it, once
+/// the files that it has freed are gone.
+#[derive(Debug)]
+pub(crate) struct Quota {
+    pub(crate) limit: u64,
+    pub(crate) free_bytes: u64,
+    /// The size of a full segment, which a recycled file has however little is asked for.
+    pub(crate) segment_bytes: u64,
+    /// A file occupies whole blocks of this size.
+    pub(crate) block_bytes: u64,
+    /// Why there is no more space, and the next step.
+    pub(crate) reason: String,
+}
+
+impl Quota {
+    /// The free bytes after a spare of `bytes`; `None` if it does not fit.
+    pub(crate) fn after(&self, bytes: u64) -> Option<u64> {
+        let bytes = bytes.max(self.segment_bytes).next_multiple_of(self.block_bytes);
+        self.free_bytes.checked_sub(bytes)
+    }
 }
 
 impl SpareGate {
@@ -15,5 +41,10 @@ impl SpareGate {
             self.is_closed = true;
             keeper.unpark();
         }
+    }
+
+    /// Whether the quota, if there is one, allows a spare of `bytes`.
+    pub(crate) fn allows(&self, bytes: u64) -> bool {
+        self.quota.as_ref().is_none_or(|quota| quota.after(bytes).is_some())
     }
 }

@@ -1,4 +1,4 @@
-//! Decides which segments a truncation must keep for consumers: C2, C3, C5 and C6.
+//! Decides which segments a truncation must keep for consumers: C2, C3 and C5 to C7.
 
 use std::fs::{File, TryLockError};
 use std::time::Duration;
@@ -52,21 +52,27 @@ pub(super) fn released(origin: &Origin, oldest: &[Span], intent: Intent) -> Resu
     let view = origin.view(TailFrom::First)?;
     let spans = view.tail.spans()?;
     let allowance = snapshot_allowance(&view, oldest, &spans);
+    let is_unlimited = origin.is_unlimited()?;
+    let by_unreadable = if is_unlimited { 0 } else { released_by_unreadable(oldest) };
     let mut relied_on = Vec::new();
     for (name, cursor) in &cursors {
         let Ok(cursor) = cursor else {
-            released.limit(released_by_unreadable(oldest), name);
+            released.limit(by_unreadable, name);
             continue;
         };
         let lag_bytes_max = cursor.lag_bytes_max.saturating_add(allowance);
-        if let Some(kept) = holds_after(&Cursor { lag_bytes_max, ..*cursor }, &view, &spans) {
+        let kept = match is_unlimited {
+            true => Some(view.last_common(cursor)),
+            false => holds_after(&Cursor { lag_bytes_max, ..*cursor }, &view, &spans),
+        };
+        if let Some(kept) = kept {
             released.limit(oldest.partition_point(|span| span.last_seq <= kept), name);
             relied_on.push(name);
         }
     }
     for name in relied_on {
         if intent == Intent::Free && released.segments > 0 && origin.dir.sync(name).is_err() {
-            released.limit(released_by_unreadable(oldest), name);
+            released.limit(by_unreadable, name);
         }
     }
     // C5: if a consumer's record is the last one to go, nobody can compare it later.
@@ -164,5 +170,16 @@ mod tests {
         let bytes = ConsumerOptions::LAG_BYTES_DEFAULT / 4;
         let spans = [Span { first_seq: Seq::FIRST, last_seq: Seq::FIRST, bytes }; 7];
         assert_eq!([1, 4, 5, 7].map(|len| released_by_unreadable(&spans[..len])), [0, 0, 1, 3]);
+    }
+
+    #[test]
+    fn an_unreadable_cursor_holds_everything_in_a_log_that_refuses_appends() {
+        let dir = tempfile::tempdir().unwrap();
+        let retention = crate::Retention::new().bytes(u64::MAX).refuse_when_full(true);
+        let log = crate::Log::builder(dir.path()).retention(retention).open().unwrap();
+        std::fs::write(dir.path().join("consumer-damaged.cursor"), "garbage").unwrap();
+        let bytes = ConsumerOptions::LAG_BYTES_DEFAULT;
+        let spans = [Span { first_seq: Seq::FIRST, last_seq: Seq::FIRST, bytes }; 3];
+        assert_eq!(log.consumers().released(&spans, Intent::Free).unwrap().segments, 0);
     }
 }

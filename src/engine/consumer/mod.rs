@@ -12,6 +12,7 @@
 //! | `view` | compares a cursor with the log |
 //! | `cursor_file` | reads, locks and writes cursor files |
 //! | `options` | the start and the limits of a consumer |
+//! | `unlimited` | suspends the limits of all consumers |
 //! | `gauges` | exports each consumer's lag |
 //!
 //! - C1 Only the process that holds a consumer's lock writes its cursor file. The log's writer only
@@ -24,6 +25,8 @@
 //!   may have no trail, so a truncation that frees exactly up to its record compares that first.
 //! - C6 After a cursor is created or moved back, its owner waits for the truncation in progress,
 //!   which may not have seen it, and then checks the position again.
+//! - C7 In a log that refuses appends when it is full, no consumer has limits, and one that is lost
+//!   or cannot be read holds every record.
 
 pub(crate) mod confirmed;
 mod cursor_file;
@@ -36,4 +39,5 @@ pub(crate) mod handover;
 pub(crate) mod hold;
 pub(crate) mod options;
 pub(crate) mod registry;
+pub(crate) mod unlimited;
 mod view;

@@ -59,7 +59,8 @@ pub struct ConsumerInfo {
     pub lag_records: u64,
     /// The bytes of the log after the position. The part in the position's segment is an estimate.
     pub lag_bytes: u64,
-    /// See [`ConsumerOptions::lag_bytes_max`].
+    /// See [`ConsumerOptions::lag_bytes_max`]. Both limits are `None` while
+    /// [`Retention::refuse_when_full`](crate::Retention::refuse_when_full) suspends them.
     pub lag_bytes_max: Option<u64>,
     /// See [`ConsumerOptions::idle_max`].
     pub idle_max: Option<Duration>,
@@ -170,6 +171,7 @@ impl Consumers {
         }
         let view = self.0.view(TailFrom::First)?;
         let spans = view.tail.spans()?;
+        let is_unlimited = self.0.is_unlimited()?;
         let info = |(name, read): (String, Result<Cursor>)| {
             let stored = read.as_ref().ok().copied();
             let error = read.and_then(|cursor| check(&view, Some(&name), &cursor)).err();
@@ -179,9 +181,14 @@ impl Consumers {
                 (None, Some(cursor)) => Seq::new(cursor.seq),
                 (Some(_), Some(cursor)) => view.last_common(&cursor),
             };
-            let limits = ConsumerOptions::new().applied_to(stored);
+            let options = match is_unlimited {
+                true => ConsumerOptions::new().lag_bytes_max(None).idle_max(None),
+                false => ConsumerOptions::new(),
+            };
+            let limits = options.applied_to(stored);
             // Without a cursor, only the limit on the lag applies.
-            let applied = stored.unwrap_or(Cursor { idle_nanos_max: UNLIMITED, ..limits });
+            let idle_nanos_max = stored.map_or(UNLIMITED, |_| limits.idle_nanos_max);
+            let applied = Cursor { idle_nanos_max, ..limits };
             let finite = |limit: u64| Some(limit).filter(|&limit| limit != UNLIMITED);
             ConsumerInfo {
                 name,
@@ -208,6 +215,11 @@ impl Consumers {
             }
         }
         Ok(listed)
+    }
+
+    /// Whether the log has a consumer.
+    pub(crate) fn exist(&self) -> Result<bool> {
+        Ok(!self.0.dir.names()?.is_empty())
     }
 
     /// Why a cursor file cannot be read, if there is such a file.

@@ -7,11 +7,13 @@
 //! | `truncate` | rotation, and truncation at both ends |
 //! | `restart` | restarts the log at a higher sequence number |
 //! | `retention` | chooses the segments that exceed the size or age limit |
+//! | `budget` | counts the log's files against the size limit |
 //! | `upkeep` | the thread that applies retention and exports the lag of consumers |
 //! | `scrub` | verifies a log from the disk, at a limited rate |
 //! | `stats` | statistics from the batch headers |
 
 mod blocking;
+pub(crate) mod budget;
 mod checkpoint;
 mod restart;
 mod retention;

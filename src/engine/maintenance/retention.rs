@@ -1,24 +1,22 @@
 //! Applies a log's [`Retention`](crate::Retention): frees the segments that exceed its limits.
 //!
-//! 1. The byte limit counts every file of the log, and space for the next spare. A recycled file
-//!    takes that space.
-//! 2. A segment expires by the log time of its last batch. File times change when files are copied.
-//! 3. The segments are chosen and freed under the `state` lock, so no cut can come in between.
+//! 1. A segment expires by the log time of its last batch. File times change when files are copied.
+//! 2. The segments are chosen and freed under the `state` lock, so no cut can come in between.
 
 use std::time::Duration;
 
 use crate::engine::Log;
-use crate::engine::maintenance::truncate::Truncated;
+use crate::engine::consumer::hold::Intent;
+use crate::engine::maintenance::budget::{Budget, NOT_APPLIED};
+use crate::engine::maintenance::truncate::{Truncated, spans};
+use crate::engine::manifest::state_file::StateFile;
 use crate::engine::recovery::SegmentInfo;
 use crate::error::Result;
 use crate::io::Access;
 use crate::segment::headers::Headers;
-use crate::segment::name::is_auxiliary;
 use crate::seq::Seq;
 use crate::wakers::may_block;
 
-/// A file occupies whole blocks of at least this size.
-const BLOCK_BYTES: u64 = 4096;
 /// The active segment is sealed after the age limit divided by this, but not before `SEAL_MIN`.
 const SEALS_PER_AGE: u32 = 8;
 const SEAL_MIN: Duration = Duration::from_secs(1);
@@ -56,11 +54,36 @@ impl Log {
     }
 
     pub(super) fn retain(&self, ages: &mut Ages) -> Result<Retained> {
-        let retention = self.options().retention;
         let mut file = self.inner.state();
+        let unmet_bytes = self.shared().committer().spare_gate.unmet_bytes;
+        let retained = self.retain_in(&mut file, ages, unmet_bytes)?;
+        // Sealing would take away the space that permits have reserved.
+        if !retained.needs_seal || unmet_bytes.is_none() || self.shared().queue().has_permits() {
+            return Ok(retained);
+        }
+        // A large active segment is in the way. Only the next segment would seal it, and that is
+        // the one which does not fit.
+        drop(self.inner.quiesce()?);
+        let mut again = self.retain_in(&mut file, ages, unmet_bytes)?;
+        again.freed.segments += retained.freed.segments;
+        again.freed.bytes += retained.freed.bytes;
+        Ok(again)
+    }
+
+    /// Frees the segments that exceed the limits, and makes room for a spare of `unmet_bytes`.
+    fn retain_in(
+        &self,
+        file: &mut StateFile,
+        ages: &mut Ages,
+        unmet_bytes: Option<u64>,
+    ) -> Result<Retained> {
+        let retention = self.options().retention;
         self.check()?;
         let checkpoint = Seq::new(file.current().checkpoint.as_ref().map_or(0, |last| last.seq));
-        let max = if retention.beyond_checkpoint { Seq::new(u64::MAX) } else { checkpoint.next() };
+        // A spool's producer may start before its consumer has been created.
+        let passes_checkpoint = retention.beyond_checkpoint
+            && (!retention.refuse_when_full || self.consumers().exist()?);
+        let max = if passes_checkpoint { Seq::new(u64::MAX) } else { checkpoint.next() };
         let cuts = file.current().cuts.count();
         if cuts != ages.cuts {
             *ages = Ages { cuts, ..Ages::default() };
@@ -69,45 +92,50 @@ impl Log {
             Some(age) => self.expired_before(ages, age, max)?,
             None => Seq::NONE,
         };
-        let (by_bytes, is_over) = match retention.bytes {
-            Some(limit) => self.excess_before(limit)?,
-            None => (Seq::NONE, false),
-        };
+        let budget = Budget::of(self.options(), &*self.inner.storage)?;
+        let (by_bytes, is_over) =
+            budget.map_or((Seq::NONE, false), |it| self.excess_before(it, unmet_bytes));
         let seq = by_age.max(by_bytes).min(max).min(self.durable_seq().next());
-        let freed = self.truncate_before_in(&mut file, seq)?;
+        let freed = self.truncate_before_in(file, seq)?;
         if retention.age.is_some() && freed.first_seq <= self.appended_seq() {
             // Without the note, records only stay longer.
             let _noted = self.inner.clock.note(&*self.inner.storage, file.current());
         }
+        if let Some(budget) = budget.filter(|_| retention.refuse_when_full) {
+            self.renew_quota(budget, self.why_full(&freed, by_bytes, unmet_bytes)?);
+        }
         Ok(Retained { freed, needs_seal: is_over && freed.first_seq >= by_bytes })
     }
 
-    /// The first record to keep within `limit`, and whether the log would still exceed it.
-    fn excess_before(&self, limit: u64) -> Result<(Seq, bool)> {
-        let block_bytes = self.backend().unit_bytes.max(BLOCK_BYTES);
-        let padded = |bytes: u64| bytes.next_multiple_of(block_bytes);
-        let (storage, segment_bytes) = (&self.inner.storage, padded(self.options().segment_bytes));
-        let mut total = segment_bytes;
-        for name in storage.list()?.iter().filter(|it| is_auxiliary(self.options().shard, it)) {
-            // A file that cannot be opened is most likely small, or gone.
-            let bytes = storage.open(name, Access::Read).and_then(|file| file.bytes());
-            total += bytes.unwrap_or(0).next_multiple_of(BLOCK_BYTES);
+    /// Why the next spare may not fit, after a round that should have freed the records before
+    /// `by_bytes`.
+    fn why_full(&self, freed: &Truncated, by_bytes: Seq, unmet: Option<u64>) -> Result<String> {
+        if freed.first_seq >= by_bytes {
+            return Ok(match unmet {
+                Some(bytes) => format!(
+                    "a segment of {bytes} bytes does not fit; append or reserve less at a time, or \
+                     raise the limit"
+                ),
+                None => NOT_APPLIED.to_owned(),
+            });
         }
-        // Under the committer's lock, each file is either sealed or the committer's.
-        let committer = self.shared().committer();
-        total += committer.unsealed_bytes(segment_bytes);
-        let sizes = |it: &SegmentInfo| (it.last_seq, padded(it.bytes));
-        let segments: Vec<_> = self.shared().segments().iter().map(sizes).collect();
-        drop(committer);
-        total += segments.iter().map(|(_, bytes)| bytes).sum::<u64>();
-        let mut first_kept = Seq::NONE;
-        for (last_seq, bytes) in segments {
-            if total <= limit || last_seq == Seq::NONE {
-                break;
+        if freed.held_segments > 0 {
+            let held = spans(&self.sealed_before(by_bytes));
+            let name = self.consumers().released(&held, Intent::Estimate)?.held_by;
+            let who = name.map_or("a consumer".to_owned(), |name| format!("consumer {name}"));
+            return Ok(format!(
+                "{who} has not committed the oldest records; retry when it has, or reset or \
+                 remove it"
+            ));
+        }
+        Ok(match self.options().retention.beyond_checkpoint {
+            true => "it has no consumer; create one, and retry when it has committed records",
+            false => {
+                "no checkpoint covers the oldest records; set a later one, or use \
+                 beyond_checkpoint if only consumers need them"
             }
-            (total, first_kept) = (total - bytes, last_seq.next());
         }
-        Ok((first_kept, total > limit))
+        .to_owned())
     }
 
     /// The record after the expired segments that end before `max`. Seals the active segment if it

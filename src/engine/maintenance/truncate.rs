@@ -73,7 +73,7 @@ impl From<&SegmentInfo> for Segment {
     }
 }
 
-fn spans(sealed: &[SegmentInfo]) -> Vec<Span> {
+pub(super) fn spans(sealed: &[SegmentInfo]) -> Vec<Span> {
     let span =
         |&SegmentInfo { first_seq, last_seq, bytes, .. }| Span { first_seq, last_seq, bytes };
     sealed.iter().map(span).collect()

@@ -4,6 +4,7 @@
 //! 1. Under a byte limit, each new spare closes the committer's gate and wakes this thread, which
 //!    frees space for the next spare and opens the gate. So the limit holds even if this thread is
 //!    slow. The gate also opens if a checkpoint, a consumer or an error prevents freeing.
+//!    A log that refuses appends when it is full then refuses the spare.
 //! 2. The thread has its own [`Log`], which neither keeps the user's log open nor closes it.
 //! 3. The thread has ended before the log's lock is released.
 
@@ -132,7 +133,12 @@ impl Upkeep {
         let retained = self.log.retain(&mut self.ages);
         let needs_seal = retained.as_ref().is_ok_and(|it| it.needs_seal);
         if is_closed && !(needs_seal && is_busy) {
-            shared.committer().spare_gate.is_closed = false;
+            let mut committer = shared.committer();
+            if let (Err(error), Some(quota)) = (&retained, &mut committer.spare_gate.quota) {
+                quota.reason = format!("retention cannot free space: {error}");
+            }
+            committer.open_gate(shared);
+            drop(committer);
             shared.wake_ring();
         }
         if is_due && cfg!(feature = "tracing") && self.log.check().is_ok() {

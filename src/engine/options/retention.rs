@@ -34,6 +34,7 @@ pub struct Retention {
     pub(crate) bytes: Option<u64>,
     pub(crate) age: Option<Duration>,
     pub(crate) beyond_checkpoint: bool,
+    pub(crate) refuse_when_full: bool,
 }
 
 impl Retention {
@@ -48,7 +49,8 @@ impl Retention {
     /// Limits the size of all the log's files, including spares and recycled files; at least
     /// [`BYTES_MIN`](Self::BYTES_MIN). The segment size is reduced to a sixteenth of the limit if
     /// it is larger, and further with more than one spare. Appends wait if they outrun the thread
-    /// that frees segments.
+    /// that frees segments. Records that must be kept can exceed the limit, unless
+    /// [`refuse_when_full`](Self::refuse_when_full) is set.
     pub fn bytes(self, bytes: u64) -> Retention {
         Retention { bytes: Some(bytes), ..self }
     }
@@ -66,6 +68,34 @@ impl Retention {
         Retention { beyond_checkpoint, ..self }
     }
 
+    /// Refuses appends with [`Error::LogFull`] instead of exceeding the [`bytes`](Self::bytes)
+    /// limit, which must be set; false by default. They succeed again once the consumers have
+    /// committed the oldest records.
+    ///
+    /// The consumers' own limits then do not apply: no record is freed before all of them have
+    /// committed it. While there is no consumer, [`beyond_checkpoint`](Self::beyond_checkpoint) has
+    /// no effect. See the [manual](crate::manual::retention#refusing-appends).
+    ///
+    /// ```
+    /// use ringwal::{Error, Log, Retention};
+    ///
+    /// let dir = tempfile::tempdir()?;
+    /// let spool = Retention::new().bytes(1 << 20).beyond_checkpoint(true).refuse_when_full(true);
+    /// let log = Log::builder(dir.path()).retention(spool).open()?;
+    /// let mut consumer = log.consumer("downstream")?;
+    /// let refused = (0..30).find_map(|_| log.append([7; 50_000]).err());
+    /// assert!(matches!(refused, Some(Error::LogFull { .. })));
+    ///
+    /// let tenth = consumer.nth(9).expect("the log is open")?;
+    /// consumer.commit(tenth.position())?;
+    /// log.append([7; 50_000])?;
+    /// # Ok::<(), Box<dyn std::error::Error>>(())
+    /// ```
+    #[doc(alias("backpressure", "spool"))]
+    pub fn refuse_when_full(self, refuse_when_full: bool) -> Retention {
+        Retention { refuse_when_full, ..self }
+    }
+
     pub(crate) fn has_limit(&self) -> bool {
         self.bytes.is_some() || self.age.is_some()
     }
@@ -80,6 +110,9 @@ impl Retention {
         let invalid = |value, expected| Err(Error::Option { name: "retention", value, expected });
         if let Some(bytes) = self.bytes.filter(|&bytes| bytes < Retention::BYTES_MIN) {
             return invalid(format!("{bytes} bytes"), format!("at least {}", Retention::BYTES_MIN));
+        }
+        if self.refuse_when_full && self.bytes.is_none() {
+            return invalid("refuse_when_full".to_owned(), "a byte limit with it".to_owned());
         }
         if self.has_limit() && !matches!(kind, Some(Kind::Raw | Kind::Events)) {
             let expected = "none: only raw and event logs can drop their oldest records".to_owned();

@@ -83,6 +83,9 @@ pub(crate) fn run(args: &ConsumersArgs) -> Result<ExitCode, Failure> {
     let changed = args.set.as_ref().or(args.reset.as_ref()).or(args.remove.as_ref());
     let mut listed = consumers.list()?;
     listed.retain(|info| changed.is_none_or(|name| *name == info.name));
+    if listed.iter().any(|info| has_suspended_limit(args, info)) {
+        say("ringwal: the limit is stored, but a log that refuses appends when full ignores it")?;
+    }
     print(match &args.remove {
         _ if args.json => {
             let listed: Vec<_> = listed.iter().map(to_json).collect();
@@ -94,6 +97,13 @@ pub(crate) fn run(args: &ConsumersArgs) -> Result<ExitCode, Failure> {
     })?;
     let has_failed = listed.iter().any(|info| info.error.is_some());
     Ok(if has_failed { ExitCode::from(FAILED) } else { ExitCode::SUCCESS })
+}
+
+/// Whether the consumer has no limit, although one was just set.
+fn has_suspended_limit(args: &ConsumersArgs, info: &ConsumerInfo) -> bool {
+    let sets_lag = args.lag_bytes_max.is_some_and(|it| it.0.is_some_and(|max| max < u64::MAX));
+    let sets_idle = args.idle_max.is_some_and(|it| it.0.is_some());
+    sets_lag && info.lag_bytes_max.is_none() || sets_idle && info.idle_max.is_none()
 }
 
 fn show(info: &ConsumerInfo) -> String {

@@ -41,6 +41,7 @@ pub(crate) fn warn_of_consumers(log: &Log, said: &mut BTreeSet<(String, &'static
         let Some(problem) = problem(&info) else { continue };
         if said.insert((info.name.clone(), status(&info))) {
             let held = match info.committed {
+                None if info.lag_bytes_max.is_none() => "; the log keeps every record for it",
                 None => "; the log keeps up to 1 GiB for it, beyond the retention limits",
                 Some(_) => "",
             };

@@ -169,6 +169,11 @@ fn fmt_error(error: &Error, f: &mut fmt::Formatter<'_>) -> fmt::Result {
             let option = "record_bytes_max";
             f.write_str(&error.to_string().replace(option, &flag(option)))
         }
+        Error::LogFull { path, limit, reason } => {
+            let option = "beyond_checkpoint";
+            let reason = reason.replace(option, &flag(option));
+            write!(f, "{}", Error::LogFull { path: path.clone(), limit: *limit, reason })
+        }
         Error::Io { source, .. } => write!(f, "{error}{}", LimitHint(source)),
         Error::NoSpace { source, .. } => write!(f, "{error}{}", LimitHint(source)),
         other => write!(f, "{other}"),

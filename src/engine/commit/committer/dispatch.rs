@@ -53,7 +53,7 @@ impl Committer {
             queue.policy.idle_file = self.idle_file();
             shared.release(queue, &taken);
             if let Some(bytes) = request {
-                self.prepare(shared, bytes);
+                self.request_spare(shared, bytes);
             }
             match taken {
                 Next::Batch(batch) => {

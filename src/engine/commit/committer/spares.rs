@@ -8,6 +8,8 @@
 //!    for that install, and both operations use the file system's journal. A blocked append still
 //!    gets its spare.
 //! 3. If retention limits the log's size, each spare closes the gate for the next one.
+//! 4. A spare that exceeds the gate's quota is refused like one on a full disk, but only after a
+//!    round of retention that began after the request. So an append sees every earlier commit.
 
 use std::sync::Arc;
 
@@ -50,9 +52,51 @@ impl Committer {
         queue.active_file().is_some_and(|file| self.pipeline.is_installed(file))
     }
 
+    /// Handles a request for a spare of `asked` bytes: invariant 4.
+    pub(super) fn request_spare(&mut self, shared: &SharedState, asked: u64) {
+        let gate = &mut self.spare_gate;
+        gate.unmet_bytes = (!gate.allows(asked)).then_some(asked);
+        if gate.unmet_bytes.is_some() && gate.keeper.is_some() {
+            gate.close();
+        } else {
+            self.prepare_within_quota(shared, asked);
+        }
+    }
+
+    /// Opens the gate after a round of retention, and answers the request that waited for it.
+    pub(crate) fn open_gate(&mut self, shared: &SharedState) {
+        self.spare_gate.is_closed = false;
+        let is_running = !self.stopping && self.failure.is_none();
+        if let Some(asked) = self.spare_gate.unmet_bytes.take().filter(|_| is_running) {
+            self.prepare_within_quota(shared, asked);
+        }
+    }
+
+    fn prepare_within_quota(&mut self, shared: &SharedState, asked: u64) {
+        if let Some(quota) = &mut self.spare_gate.quota {
+            let Some(free_bytes) = quota.after(asked) else {
+                let path = shared.dir.clone();
+                let full =
+                    Error::LogFull { path, limit: quota.limit, reason: quota.reason.clone() };
+                return self.refuse_spare(shared, full);
+            };
+            quota.free_bytes = free_bytes;
+        }
+        self.prepare(shared, asked);
+    }
+
+    /// Fails the appends that need the requested spare.
+    fn refuse_spare(&mut self, shared: &SharedState, cause: Error) {
+        if !std::mem::replace(&mut self.is_full, true) {
+            self.notifications.trace(|| Event::Full { why: cause.to_string() });
+        }
+        self.notifications.wake_waiters = true;
+        shared.queue().spare_refused(Arc::new(cause));
+    }
+
     /// Starts preparing a spare of `asked` bytes. The file is rounded up to whole units, but the
     /// queue uses only `asked` bytes, so that tiny segment sizes are honoured.
-    pub(super) fn prepare(&mut self, shared: &SharedState, asked: u64) {
+    fn prepare(&mut self, shared: &SharedState, asked: u64) {
         self.spare_gate.close();
         self.next_file += 1;
         let file = self.next_file;
@@ -141,11 +185,7 @@ impl Committer {
                     // space for a smaller spare.
                     return shared.queue().spare_abandoned();
                 }
-                let no_space = no_space(error, shared.dir.join(name), bytes);
-                if !std::mem::replace(&mut self.is_full, true) {
-                    self.notifications.trace(|| Event::Full { why: no_space.to_string() });
-                }
-                shared.queue().spare_refused(Arc::new(no_space));
+                self.refuse_spare(shared, no_space(error, shared.dir.join(name), bytes));
             }
         }
     }

@@ -40,6 +40,10 @@ impl WriteQueue {
         Ok(permit_bytes)
     }
 
+    pub(crate) fn has_permits(&self) -> bool {
+        self.permits.bytes() > 0
+    }
+
     /// Releases an unused permit.
     pub(crate) fn release_permit(&mut self, permit_bytes: PermitBytes) {
         self.permits.remove(permit_bytes);

@@ -51,6 +51,10 @@ pub(crate) struct AppendArgs {
     pub(crate) engine: EngineArgs,
     #[command(flatten)]
     pub(crate) retention: RetentionArgs,
+    /// Stop with exit code 1 instead of exceeding --retain-bytes, and never delete a record that a
+    /// consumer has not committed.
+    #[arg(long, requires = "retain_bytes")]
+    pub(crate) refuse_when_full: bool,
 }
 
 const GENERATED_BYTES_MAX: usize = 1 << 30;

@@ -47,7 +47,8 @@ pub(crate) fn run(args: &AppendArgs) -> Result<ExitCode, Failure> {
     if let Some(found) = old_kind(&path, ringwal::replication::ShardId::new(args.engine.shard)) {
         return Err(ringwal::Error::OtherKind { path, found, wanted: ringwal::Kind::Raw }.into());
     }
-    let log = args.engine.builder(&path).retention(args.retention.retention()).open()?;
+    let retention = args.retention.retention().refuse_when_full(args.refuse_when_full);
+    let log = args.engine.builder(&path).retention(retention).open()?;
     let needs_checkpoint = args.retention.has_limit() && !args.retention.beyond_checkpoint;
     if needs_checkpoint && log.last_checkpoint().is_none() {
         say_also(
