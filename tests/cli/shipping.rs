@@ -256,13 +256,16 @@ fn a_follower_that_was_stopped_does_not_blame_its_leader() {
     let (_parent, leader) = new_dir();
     let replica = leader.with_extension("replica");
     append("one\n", &leader);
-    let mut command = follow_via(&replica, &["--timeout", "1s"], &[], &leader);
+    // A stopped follower cannot pass on the leader's messages.
+    let messages = leader.with_extension("messages");
+    let to_file = ["sh", "-c", r#"exec "$@" 2>>"$0""#, messages.to_str().unwrap()];
+    let mut command = follow_via(&replica, &["--timeout", "1s"], &to_file, &leader);
     command.args(["--timeout", "3s"]);
     let mut follower = Writer::spawn(command);
     follower.read_acks(1);
     // The leader's timeout is the longer one, so the follower's has passed as well.
     follower.signal(libc::SIGSTOP);
-    message_with(&mut follower, "did not respond");
+    support::poll_until(|| std::fs::read_to_string(&messages).unwrap().contains("did not respond"));
     append("two\n", &leader);
     follower.signal(libc::SIGCONT);
     let said = message_with(&mut follower, "next try");
