@@ -68,7 +68,7 @@ command -v cargo-public-api >/dev/null ||
 facts "" >"$work/api.txt"
 facts internals >"$work/unstable.txt"
 # `sim` turns on `internals`. Its own types are recorded under their names in the crate's root.
-facts datawal,metrics,sim,stream,tracing | comm -23 - "$work/unstable.txt" |
+facts datawal,machine,metrics,sim,stream,tracing | comm -23 - "$work/unstable.txt" |
     sed -E 's/ringwal::io::(sim::)?(SimDisk|SimFault)/ringwal::\2/g' | grep -v ringwal::io:: |
     sort -u >"$work/api-features.txt"
 

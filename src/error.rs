@@ -498,6 +498,12 @@ impl fmt::Display for Error {
                 "{op} of sequence number {seq}: records can be read up to {max}; wait until it is \
                  written, and use a reader that was opened after that"
             ),
+            Error::OutOfRange { op: "rewind", seq, min, .. } if seq < min => write!(
+                f,
+                "the replica cannot be rewound to record {seq}, because its checkpoint, a \
+                 truncation, a snapshot or a compaction depends on later records; start a new \
+                 replica in an empty directory"
+            ),
             Error::OutOfRange { op, seq, min, max } => {
                 write!(f, "{op} of sequence number {seq}: expected {min} to {max}")
             }

@@ -20,7 +20,7 @@ use std::{fs, io};
 
 use clap::Parser;
 use ringwal::machine::Durable;
-use ringwal::{Error, Log, Seq};
+use ringwal::{Log, Seq};
 
 use crate::bank::Bank;
 
@@ -77,7 +77,9 @@ fn run(action: Action) -> Outcome {
             eprintln!("promoted at record {last_seq}");
         }
         Action::Demote { dir } => drop(Log::builder(dir).demote()?),
-        Action::Rewind { dir, last_common } => rewind(&dir, Seq::new(last_common))?,
+        Action::Rewind { dir, last_common } => {
+            Log::builder(dir).replica()?.rewind(Seq::new(last_common))?
+        }
         Action::Backup { dir, target } => drop(Log::builder(dir).backup_to(target)?),
     }
     Ok(())
@@ -88,17 +90,6 @@ fn init(dir: &Path) -> Outcome {
         return Err(format!("{} exists; a new bank needs a new directory", dir.display()).into());
     }
     Ok(Durable::<Bank>::open(dir)?.close()?)
-}
-
-fn rewind(dir: &Path, last_common: Seq) -> Outcome {
-    match Log::builder(dir).replica()?.rewind(last_common) {
-        Err(Error::OutOfRange { min, .. }) if last_common < min => Err(format!(
-            "a snapshot depends on the records up to {min}; start a new replica in an empty \
-             directory"
-        )
-        .into()),
-        rewound => Ok(rewound?),
-    }
 }
 
 fn prepare(stream: TcpStream) -> io::Result<TcpStream> {

@@ -159,11 +159,6 @@ fn fmt_error(error: &Error, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         Error::Replication(
             ReplicationError::Diverged { .. } | ReplicationError::IsReplica { .. },
         ) => write!(f, "{error} (ringwal promote DIR)"),
-        Error::OutOfRange { op: "rewind", seq, min, .. } if seq < min => write!(
-            f,
-            "the replica cannot be rewound to record {seq}, because its checkpoint, a truncation \
-             or a compaction depends on later records; start a new replica in an empty directory"
-        ),
         Error::Import { .. } => write!(f, "{error} (--up-to-damage imports the records before it)"),
         Error::RecordTooLarge { .. } => {
             let option = "record_bytes_max";

@@ -109,7 +109,7 @@ impl Replica {
     /// # Errors
     ///
     /// [`Error::OutOfRange`] if `seq` is after the last record or before the checkpoint, or if
-    /// compaction has moved live data of a store or of streams to later records. Otherwise as
+    /// compaction or a snapshot has moved live data to later records. Otherwise as
     /// [`append`](Self::append).
     pub fn rewind(&mut self, seq: Seq) -> Result<()> {
         self.opened()?;
