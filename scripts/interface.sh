@@ -69,7 +69,8 @@ facts "" >"$work/api.txt"
 facts internals >"$work/unstable.txt"
 # `sim` turns on `internals`. Its own types are recorded under their names in the crate's root.
 facts datawal,machine,metrics,sim,stream,tracing | comm -23 - "$work/unstable.txt" |
-    sed -E 's/ringwal::io::(sim::)?(SimDisk|SimFault)/ringwal::\2/g' | grep -v ringwal::io:: |
+    sed -E 's/ringwal::io::(sim::)?(SimDisk|SimFault)/ringwal::\2/g' |
+    grep -vE 'ringwal::(io::|format::machine)' |
     sort -u >"$work/api-features.txt"
 
 if [ "$mode" = --record ]; then

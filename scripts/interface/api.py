@@ -71,6 +71,10 @@ def plain(path: str) -> str:
 def function(declared: str, rest: str, qualifier: str = "") -> str:
     """A function that declares the lifetimes in `rest`, and the generics `declared`."""
     own = [part for part in split(declared, ", ") if part]
+    if re.search(r"::machine::\w+<S>", rest):
+        # The listing omits the bounds of a type's own parameter.
+        own = [part for part in own if part.split(":")[0] != "S"]
+        own.append("S: ringwal::machine::StateMachine")
     used = set(re.findall(r"'[a-z]\w*", declared + rest)) - {"'static"}
     bound = {part.split(":")[0] for part in own}
     bound.update(re.findall(r"'\w+", " ".join(re.findall(r"for<[^>]*>", declared + rest))))
@@ -105,6 +109,9 @@ class Api:
             exhaustive = self.exhaustive(found[2]) if is_exhaustive else ""
             return f"use {found[2]} as _; {exhaustive}"
         if found := re.match(r"pub const (\S+): (.*)", line):
+            owner, _, name = found[1].rpartition("::")
+            if owner in self.traits:
+                return f"fn check<S: {owner}>() -> {found[2]} {{ S::{name} }}"
             return f"const CHECK: {found[2]} = {found[1]};"
         if line.startswith("pub type "):
             return self.alias(line.removeprefix("pub type "))
@@ -149,6 +156,7 @@ class Api:
 
     def alias(self, text: str) -> str:
         name, _, target = text.partition(" = ")
+        name = name.partition(": ")[0]
         owner, _, member = name.rpartition("::")
         if owner in self.traits:
             return f"fn check<S: {owner}>(_: Is<S::{member}>) {{}}"
