@@ -60,7 +60,7 @@ done
 
 say "clippy"
 cargo clippy --locked --all-targets --all-features -- -D warnings
-for features in "" "--no-default-features"; do
+for features in "" "--no-default-features" "--features=machine"; do
     say "clippy $targets ${features:-(default features)}"
     cargo clippy --locked "$targets" ${features:+"$features"} -- -D warnings
 done

@@ -172,6 +172,35 @@ fn a_child_leaves_events_and_keys_alone(dir: &Path) {
     wal.shutdown().unwrap();
 }
 
+#[cfg(feature = "machine")]
+fn a_child_leaves_a_state_machine_alone(dir: &Path) {
+    use ringwal::machine::{Durable, StateMachine};
+
+    #[derive(Clone, Default, serde::Serialize, serde::Deserialize)]
+    struct Sum(u64);
+
+    impl StateMachine for Sum {
+        type Command = u64;
+        type Reply = u64;
+
+        fn apply(&mut self, step: &u64) -> u64 {
+            self.0 += step;
+            self.0
+        }
+    }
+
+    let mut sum = Some(Durable::<Sum>::open(dir.join("machine")).unwrap());
+    in_a_child(|| {
+        let sum = sum.take().unwrap();
+        is_forked(sum.execute(&1))
+            && is_forked(polled(sum.execute_async(&1)))
+            && is_forked(sum.read(|_| ()))
+            && is_forked(sum.snapshot())
+            && is_forked(sum.close())
+    });
+    assert_eq!(sum.unwrap().execute(&2).unwrap(), 2);
+}
+
 /// A thread still waits for a ticket when the process forks.
 fn a_child_is_told_of_a_ticket_that_is_under_way(dir: &Path, backend: BackendKind) {
     // No thread submits the batch before its delay for others ends.
@@ -280,6 +309,8 @@ fn a_child_process_leaves_the_logs_of_its_parent_alone() {
     }
     let dir = tempfile::tempdir().unwrap();
     a_child_leaves_events_and_keys_alone(dir.path());
+    #[cfg(feature = "machine")]
+    a_child_leaves_a_state_machine_alone(dir.path());
     #[cfg(all(feature = "datawal", not(target_os = "macos")))]
     a_child_opens_records_of_its_own(&dir.path().join("datawal"));
     #[cfg(target_os = "macos")]

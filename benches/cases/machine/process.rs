@@ -4,11 +4,12 @@ use std::io::{BufRead, BufReader};
 use std::path::Path;
 use std::process::{self, Stdio};
 use std::sync::Arc;
+use std::time::Instant;
 
 use ringwal::machine::Durable;
 
 use crate::machine::{Bank, Command, Service, TASKS, from_tasks};
-use crate::rounds::{Figure, Goal, Outcome, Setup, interleave, seconds};
+use crate::rounds::{Figure, Goal, Outcome, Setup, interleave};
 
 /// The first argument of a child process.
 pub(crate) const CHILD: &str = "machine-child";
@@ -85,10 +86,11 @@ pub(crate) fn restart(setup: &Setup) -> Outcome<Vec<Figure>> {
     }
     let open_millis = |dir: &Path, round: usize| {
         let acknowledged = in_child("deposit", dir, STEP * (round as u64 + 1))?[0];
-        let mut bank = None;
-        let time = seconds(|| Ok(bank = Some(Durable::<Bank>::open(dir)?)))?;
-        assert!(bank.expect("it was opened").total()? as f64 >= acknowledged);
-        Ok(time * 1e3)
+        let start = Instant::now();
+        let bank = Durable::<Bank>::open(dir)?;
+        let time = start.elapsed();
+        assert!(bank.total()? as f64 >= acknowledged);
+        Ok(time.as_secs_f64() * 1e3)
     };
     let [short, long] = interleave([&|round| open_millis(dirs[0].path(), round), &|round| {
         open_millis(dirs[1].path(), round)

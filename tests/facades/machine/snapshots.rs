@@ -1,9 +1,9 @@
 //! Snapshots: when they are taken, what they pause, and what their failure leaves.
 
 use std::pin::pin;
-use std::sync::Barrier;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::task::{Context, Waker};
+use std::sync::{Arc, Barrier, Mutex};
+use std::task::{Context, Wake, Waker};
 
 use support::poll_until;
 
@@ -137,6 +137,33 @@ fn only_writers_pause_and_only_for_the_clone() {
         let gated = Durable::<Gated>::open(dir.path()).unwrap();
         assert_eq!(gated.read(|gated| gated.0).unwrap(), 103);
     }
+}
+
+#[test]
+fn a_waker_may_drop_the_last_handle_while_a_snapshot_is_due() {
+    struct Dropper(Mutex<Option<Durable<Sum>>>);
+
+    impl Wake for Dropper {
+        fn wake(self: Arc<Self>) {
+            drop(self.0.lock().unwrap().take());
+        }
+    }
+
+    let dir = tempfile::tempdir().unwrap();
+    let sum = small::<Sum>(dir.path()).snapshot_after_bytes(1).open().unwrap();
+    let mut audit = sum.consumers().open("audit").unwrap();
+    let dropper = Arc::new(Dropper(Mutex::new(None)));
+    let waker = Waker::from(Arc::clone(&dropper));
+    let mut next = pin!(audit.next_async());
+    assert!(next.as_mut().poll(&mut Context::from_waker(&waker)).is_pending());
+    // The waker waits for this lock, so its handle is the last one.
+    let mut slot = dropper.0.lock().unwrap();
+    poll_and_drop(sum.execute_async(&vec![1; 7]), 2);
+    *slot = Some(sum);
+    drop(slot);
+    poll_until(|| {
+        Durable::<Sum>::open(dir.path()).map(|sum| assert_eq!(state(&sum), Sum(7))).is_ok()
+    });
 }
 
 /// Its commands make it fail in one step of a snapshot, or in none.
