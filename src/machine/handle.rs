@@ -145,8 +145,9 @@ impl<S: StateMachine> Durable<S> {
     ///
     /// # Errors
     ///
-    /// [`Error::NoSpace`] and [`MachineError::Encode`] leave the previous snapshot valid, and the
-    /// state machine usable. Otherwise as [`read`](Self::read).
+    /// [`MachineError::Encode`] and [`Error::NoSpace`] leave the previous snapshot valid. After
+    /// `NoSpace`, commands fail with it too until the snapshot is complete; it is retried in the
+    /// background. Otherwise as [`read`](Self::read).
     pub fn snapshot(&self) -> Result<()> {
         may_block()?;
         self.machine().check()?;

@@ -91,6 +91,9 @@ impl<S: StateMachine> Snapshots<S> {
             self.machine.lets_follower_reach(snapshot.needed_from.prev());
             self.truncate(progress)
         });
+        // Only a complete snapshot shrinks the log. Once a full disk has stopped one, commands
+        // would take the space that the operator frees for it, and fill the disk again.
+        self.machine.refuse_commands(outcome.clone().err().filter(|_| progress.partial.is_some()));
         self.report(outcome.as_ref().err());
         outcome
     }

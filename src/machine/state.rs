@@ -54,6 +54,8 @@ struct Applied<S> {
     growth: Growth,
     /// Why the state no longer matches the log.
     failure: Option<Error>,
+    /// Why commands are refused until further notice.
+    refusal: Option<Error>,
     is_closed: bool,
 }
 
@@ -126,6 +128,7 @@ impl<S: StateMachine> Machine<S> {
             last: Mark::Recovered(log.durable_seq()),
             growth,
             failure: None,
+            refusal: None,
             is_closed: false,
         };
         Machine {
@@ -148,6 +151,7 @@ impl<S: StateMachine> Machine<S> {
                 let mut guard = self.applied.write();
                 let applied = &mut *guard;
                 applied.check()?;
+                applied.refusal.clone().filter(|_| permit.is_ok()).map_or(Ok(()), Err)?;
                 if let Some(state) = Arc::get_mut(&mut applied.state) {
                     let permit = permit?;
                     let reply = match codec::catching(|| state.apply(&command)) {
@@ -233,7 +237,7 @@ impl<S: StateMachine> Machine<S> {
         let Some(follower) = self.follower_to_ask(seq) else { return Ok(()) };
         // Boxed, so that the future of a machine without a follower stays small.
         let wait = Box::pin(self.shipper.wait_until(&follower.name, seq, Some(follower.timeout)));
-        self.confirm(follower, seq, wait.await?)
+        self.confirm(follower, seq, wait.await)
     }
 
     /// Gives the follower some time to reach `seq`, and returns whether it did. A follower that is
@@ -245,19 +249,25 @@ impl<S: StateMachine> Machine<S> {
     fn wait_for_follower(&self, seq: Seq, timeout_max: Duration) -> Result<()> {
         let Some(follower) = self.follower_to_ask(seq) else { return Ok(()) };
         let timeout = follower.timeout.min(timeout_max);
-        self.confirm(follower, seq, self.shipper.wait_for(&follower.name, seq, timeout)?)
+        self.confirm(follower, seq, self.shipper.wait_for(&follower.name, seq, timeout))
     }
 
     fn follower_to_ask(&self, seq: Seq) -> Option<&NamedFollower> {
         self.follower.as_ref().filter(|_| seq.get() > self.confirmed_seq.load(Ordering::Relaxed))
     }
 
-    fn confirm(&self, follower: &NamedFollower, seq: Seq, is_confirmed: bool) -> Result<()> {
-        if !is_confirmed {
-            return Err(MachineError::Unconfirmed { follower: follower.name.clone() }.into());
+    fn confirm(&self, follower: &NamedFollower, seq: Seq, waited: Result<bool>) -> Result<()> {
+        match waited {
+            Ok(true) => {
+                self.confirmed_seq.fetch_max(seq.get(), Ordering::Relaxed);
+                Ok(())
+            }
+            // `Closed` would tell the caller that its command was not applied.
+            Ok(false) | Err(Error::Closed) => {
+                Err(MachineError::Unconfirmed { follower: follower.name.clone() }.into())
+            }
+            Err(error) => Err(error),
         }
-        self.confirmed_seq.fetch_max(seq.get(), Ordering::Relaxed);
-        Ok(())
     }
 
     /// Clones the state, while writers wait. Only one thread may call this at a time.
@@ -290,6 +300,11 @@ impl<S: StateMachine> Machine<S> {
 
     pub(super) fn reset_growth(&self) {
         self.applied.write().growth = Growth::default();
+    }
+
+    /// Makes commands fail with `refusal`, or accepts them again.
+    pub(super) fn refuse_commands(&self, refusal: Option<Error>) {
+        self.applied.write().refusal = refusal;
     }
 
     /// Fails if the machine or its log has failed or is closed.

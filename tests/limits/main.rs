@@ -20,6 +20,8 @@ use support::{subprocess, uring_runs};
 mod descriptors;
 mod directory;
 mod frozen;
+#[cfg(feature = "machine")]
+mod full_machine;
 mod full_store;
 mod large_blocks;
 mod many;

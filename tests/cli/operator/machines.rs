@@ -164,6 +164,24 @@ fn salvage_writes_nothing_if_no_state_is_left() {
 }
 
 #[test]
+fn salvage_recognizes_a_state_machine_without_its_state_file() {
+    for has_snapshot in [true, false] {
+        let (_parent, dir) = new_dir();
+        machine_log(&dir);
+        fs::remove_file(dir.join("state")).unwrap();
+        if !has_snapshot {
+            fs::remove_file(&segments(&dir)[0]).unwrap();
+        }
+        let (report, new) = salvage(&dir);
+        assert_eq!(stdout(&report).contains("no state is left"), !has_snapshot);
+        if has_snapshot {
+            assert_exit(&run(&["append", "--generate", "1"], &new), 2);
+            assert_eq!(placed(&new), Vec::from_iter(1..=8));
+        }
+    }
+}
+
+#[test]
 fn a_log_with_a_gap_in_its_commands_is_found_and_mended_as_its_error_advises() {
     let (parent, dir) = new_dir();
     machine_log(&dir);

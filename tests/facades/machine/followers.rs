@@ -49,6 +49,26 @@ fn no_reply_and_no_read_shows_what_the_follower_lacks() {
 }
 
 #[test]
+fn a_close_does_not_tell_a_waiting_caller_that_its_command_changed_nothing() {
+    let dir = tempfile::tempdir().unwrap();
+    let diary = Durable::<Diary>::builder(dir.path()).follower(NAME, Duration::MAX).open().unwrap();
+    let line = "applied".to_owned();
+    thread::scope(|scope| {
+        let callers = [
+            scope.spawn(|| diary.execute(&line)),
+            scope.spawn(|| block_on(diary.execute_async(&line))),
+        ];
+        support::poll_until(|| diary.metrics().records == 2);
+        diary.close().unwrap();
+        for caller in callers {
+            let error = machine_error(caller.join().unwrap());
+            assert!(matches!(error, MachineError::Unconfirmed { .. }), "{error}");
+        }
+    });
+    assert_eq!(reopened::<Diary>(dir.path()).lines.len(), 2);
+}
+
+#[test]
 fn a_follower_that_starts_after_a_truncation_confirms_and_takes_over() {
     let parent = tempfile::tempdir().unwrap();
     let [leader, replica] = ["leader", "replica"].map(|name| parent.path().join(name));

@@ -145,6 +145,7 @@ fn a_snapshot_that_a_full_disk_stops_is_continued_as_space_is_freed() {
         // Attempts that began again would use up each small amount.
         let is_complete = (0..NEEDED_BYTES / 4096).any(|_| {
             full.free(4096);
+            assert!(matches!(full.service.execute(), Err(Error::NoSpace { .. })));
             full.snapshot() || {
                 let now = stored(&full.disk);
                 assert!(now.covered > covered || now.later_chunks <= before + CHUNKS);

@@ -8,6 +8,28 @@ use serde_json::{Value, json};
 
 use crate::util::text::count;
 
+/// Whether the records of a log without `state` are those of a state machine.
+pub(super) fn has_machine_records(found: &Salvage) -> Result<bool> {
+    // A raw log that passed for a state machine could be refused for having no state. So two
+    // matching bytes are not enough: a command must be exactly one MessagePack value, and there
+    // must be a command or an end.
+    let mut all_fit = true;
+    let mut has_evidence = false;
+    found.for_each_record(&mut |_, record| {
+        match Entry::parse(record).map(|entry| entry.body) {
+            Some(Body::Command { mut bytes, .. }) => {
+                all_fit &= rmpv::decode::read_value_ref(&mut bytes).is_ok() && bytes.is_empty();
+                has_evidence = true;
+            }
+            Some(Body::End { .. }) => has_evidence = true,
+            Some(Body::Chunk { .. } | Body::Discarded { .. }) => {}
+            None => all_fit = false,
+        }
+        Ok(())
+    })?;
+    Ok(all_fit && has_evidence)
+}
+
 /// The newest complete snapshot, and the commands that follow it without a gap.
 pub(super) struct StateLeft {
     /// The last command in the snapshot; 0 if there is none.

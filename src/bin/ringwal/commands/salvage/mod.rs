@@ -8,13 +8,12 @@ use std::path::PathBuf;
 use std::process::ExitCode;
 
 use clap::ArgGroup;
-use ringwal::format::machine::Entry;
 use ringwal::replication::ShardId;
 use ringwal::wal::{WalConfig, WalHandle};
 use ringwal::{Kind, Log, Salvage};
 
 use crate::commands::salvage::effects::Effects;
-use crate::commands::salvage::machine::StateLeft;
+use crate::commands::salvage::machine::{StateLeft, has_machine_records};
 use crate::commands::salvage::report::{NextStep, Outcome, Report, to_json};
 use crate::options::log_dir::{knows_what_it_needs, log_dir, require_log};
 use crate::options::old_kind::old_kind;
@@ -86,6 +85,9 @@ pub(crate) fn run(args: &SalvageArgs) -> Result<ExitCode, Failure> {
         WalHandle::builder(config).shard(shard).salvage()?
     };
     found.recovery.kind = found.recovery.kind.or_else(|| old_kind(&dir, shard));
+    if found.recovery.kind.is_none() && found.is_state_lost && has_machine_records(&found)? {
+        found.recovery.kind = Some(Kind::Machine);
+    }
     let kind = kind_of(&found)?;
     if args.up_to_damage
         && let Some(kind) = found.recovery.kind
@@ -153,13 +155,11 @@ fn kind_of(found: &Salvage) -> Result<Option<Kind>, Failure> {
     if found.recovery.kind.is_some() || found.lost.is_empty() || found.records() == 0 {
         return Ok(found.recovery.kind);
     }
-    let (mut is_kv, mut is_streams, mut is_machine) = (true, true, true);
+    let (mut is_kv, mut is_streams) = (true, true);
     found.for_each_record(&mut |_, bytes| {
         is_kv = is_kv && ringwal::kv::KvRecord::parse(bytes).is_some();
         is_streams = is_streams && ringwal::streams::Step::of(bytes).is_some();
-        is_machine = is_machine && Entry::parse(bytes).is_some();
         Ok(())
     })?;
-    let kinds = [(is_streams, Kind::Streams), (is_kv, Kind::Kv), (is_machine, Kind::Machine)];
-    Ok(kinds.into_iter().find_map(|(fits, kind)| fits.then_some(kind)))
+    Ok(is_streams.then_some(Kind::Streams).or(is_kv.then_some(Kind::Kv)))
 }

@@ -1,0 +1,60 @@
+//! A state machine on a full disk, and the manual's way out.
+
+use std::fs;
+use std::path::Path;
+
+use ringwal::machine::{Durable, StateMachine};
+use ringwal::{BackendKind, Error};
+use serde::{Deserialize, Serialize};
+
+use crate::{EXT4, fill, make_room, run_case};
+
+const SEGMENT_BYTES: usize = 512 << 10;
+const STATE_BYTES: usize = 3 << 20;
+
+#[derive(Clone, Default, Serialize, Deserialize)]
+struct Text {
+    kept: String,
+    commands: u64,
+}
+
+impl StateMachine for Text {
+    type Command = String;
+    type Reply = ();
+
+    fn apply(&mut self, more: &String) {
+        self.kept += &more[..more.len().min(STATE_BYTES - self.kept.len())];
+        self.commands += 1;
+    }
+}
+
+#[test]
+fn on_a_full_ext4_the_space_that_the_manual_names_completes_a_snapshot_under_load() {
+    let test = "on_a_full_ext4_the_space_that_the_manual_names_completes_a_snapshot_under_load";
+    run_case(test, full_machine, Some(EXT4));
+}
+
+fn full_machine(dir: &Path, backend: BackendKind) {
+    let builder = Durable::<Text>::builder(dir).backend(backend);
+    let builder = builder.segment_bytes(SEGMENT_BYTES as u64);
+    let text = builder.clone().open().unwrap();
+    let command = "x".repeat(STATE_BYTES / 32);
+    let mut commands = 32;
+    (0..commands).for_each(|_| text.execute(&command).unwrap());
+    let ballast = dir.with_file_name("ballast");
+    fs::write(&ballast, vec![1; STATE_BYTES * 6 / 5 + SEGMENT_BYTES]).unwrap();
+    fill(dir);
+    assert!(matches!(text.snapshot(), Err(Error::NoSpace { .. })));
+    assert!(matches!(text.execute(&command), Err(Error::NoSpace { .. })));
+    assert_eq!(text.read(|text| text.commands).unwrap(), commands);
+
+    make_room(&ballast);
+    support::poll_until(|| {
+        commands += u64::from(text.execute(&command).is_ok());
+        text.snapshot_failure().is_none()
+    });
+    assert!(text.consumers().state().unwrap().first_seq > 1);
+    drop(text);
+    let found = builder.open().unwrap().read(|text| (text.kept.len(), text.commands)).unwrap();
+    assert_eq!(found, (STATE_BYTES, commands));
+}
