@@ -69,7 +69,7 @@ impl Log {
     pub(super) fn excess_before(&self, budget: Budget, unmet_bytes: Option<u64>) -> (Seq, bool) {
         let padded = |bytes: u64| padded(self.backend(), bytes);
         let segment_bytes = padded(self.options().segment_bytes);
-        // Nothing is freed for a spare that even an empty log has no room for.
+        // Nothing is freed for a spare that even an empty log has no space for.
         let ready_bytes = segment_bytes * self.options().spare_segments as u64;
         let can_fit = |bytes: &u64| bytes + ready_bytes <= budget.for_segments;
         let mut total = unmet_bytes.map(padded).filter(can_fit).unwrap_or(0).max(segment_bytes);

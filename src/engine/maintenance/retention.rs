@@ -70,7 +70,7 @@ impl Log {
         Ok(again)
     }
 
-    /// Frees the segments that exceed the limits, and makes room for a spare of `unmet_bytes`.
+    /// Frees the segments that exceed the limits, and frees space for a spare of `unmet_bytes`.
     fn retain_in(
         &self,
         file: &mut StateFile,

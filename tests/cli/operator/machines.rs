@@ -194,8 +194,12 @@ fn a_log_with_a_gap_in_its_commands_is_found_and_mended_as_its_error_advises() {
     assert_exit(&run(&["verify"], &gapped), 1);
 
     let left = json(&run(&["salvage", "--dry-run", "--json"], &gapped))["machine"].take();
-    let expected =
-        json!({"commands": 6, "snapshot_covers": 4, "commands_discarded": 1, "behind": true});
+    let expected = json!({
+        "commands": 6,
+        "snapshot_covers": 4,
+        "commands_discarded": 1,
+        "may_lack_commands": true,
+    });
     assert_eq!(left, expected);
     let (_, new) = salvage(&gapped);
     assert_exit(&run(&["verify"], &new), 0);

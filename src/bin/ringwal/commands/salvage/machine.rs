@@ -39,7 +39,7 @@ pub(super) struct StateLeft {
     /// The number of intact commands after the first gap.
     pub(super) discarded: u64,
     /// Whether the log is known, or likely, to have had later commands.
-    pub(super) is_behind: bool,
+    pub(super) may_lack_commands: bool,
 }
 
 impl StateLeft {
@@ -50,7 +50,8 @@ impl StateLeft {
             Ok(())
         })?;
         let covered = survey.covered();
-        let mut left = StateLeft { covered, commands: covered, discarded: 0, is_behind: false };
+        let mut left =
+            StateLeft { covered, commands: covered, discarded: 0, may_lack_commands: false };
         let mut last_command_seq = Seq::NONE;
         found.for_each_record(&mut |at, record| {
             if let Some(Entry { number, body: Body::Command { .. } }) = Entry::parse(record) {
@@ -61,13 +62,13 @@ impl StateLeft {
             Ok(())
         })?;
         let has_lost_end = found.lost.last().is_some_and(|it| it.last_seq > last_command_seq);
-        left.is_behind = has_lost_end || !survey.is_whole(found.recovery.first_seq);
+        left.may_lack_commands = has_lost_end || !survey.is_whole(found.recovery.first_seq);
         Ok(left)
     }
 
     /// Whether the new log would open with the default state, although the old one had another.
     pub(super) fn is_gone(&self) -> bool {
-        self.commands == 0 && self.is_behind
+        self.commands == 0 && self.may_lack_commands
     }
 
     /// The replacement of a command that follows the gap.
@@ -84,7 +85,7 @@ impl StateLeft {
             "commands": self.commands,
             "snapshot_covers": self.covered,
             "commands_discarded": self.discarded,
-            "behind": self.is_behind,
+            "may_lack_commands": self.may_lack_commands,
         })
     }
 }
@@ -97,11 +98,11 @@ impl fmt::Display for StateLeft {
                 "machine: no state is left: no complete snapshot, and no command 1"
             );
         }
-        let StateLeft { covered, commands, discarded, is_behind } = *self;
+        let StateLeft { covered, commands, discarded, may_lack_commands } = *self;
         let replayed = count(commands - covered, "command");
         let snapshot = if covered > 0 { "a snapshot and " } else { "" };
         writeln!(f, "machine: the state after command {commands}, from {snapshot}{replayed}")?;
-        match (discarded, is_behind) {
+        match (discarded, may_lack_commands) {
             (0, false) => writeln!(f, "         No command is lost."),
             (0, true) => writeln!(f, "         Later commands may be among the lost records."),
             _ => writeln!(

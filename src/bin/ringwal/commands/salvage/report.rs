@@ -111,7 +111,7 @@ fn fmt_damage(outcome: &Outcome, dir: &Path, f: &mut fmt::Formatter<'_>) -> fmt:
             _ if !cut.is_empty() => {
                 writeln!(f, "damage:  the files are intact, but streams lack records")
             }
-            _ if outcome.machine.as_ref().is_some_and(|left| left.is_behind) => {
+            _ if outcome.machine.as_ref().is_some_and(|left| left.may_lack_commands) => {
                 writeln!(f, "damage:  the files are intact, but commands are missing")
             }
             Verdict::TornTail => {
