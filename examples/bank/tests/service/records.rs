@@ -30,7 +30,7 @@ impl Records {
             last_seq = record.seq();
             survey.add(last_seq, entry);
             match entry.body {
-                Body::Command { .. } => {}
+                Body::Command { .. } | Body::Discarded { .. } => {}
                 Body::Chunk { .. } => {
                     chunk_seqs.push(last_seq);
                     unfinished_seq = last_seq;
@@ -41,7 +41,7 @@ impl Records {
         let snapshot = survey.snapshot.expect("the log has no snapshot");
         chunk_seqs.retain(|seq| (snapshot.first_seq..snapshot.last_seq).contains(seq));
         let chunks = chunk_seqs.len() as u64;
-        Records { last_seq, commands: survey.commands, snapshot, chunks, unfinished_seq }
+        Records { last_seq, commands: survey.commands(), snapshot, chunks, unfinished_seq }
     }
 }
 
@@ -63,7 +63,7 @@ pub fn wait_for_first_chunk(dir: &Path) {
                 Ok(Some(record)) => match Entry::parse(record.data()).unwrap().body {
                     Body::Chunk { offset, .. } => has_begun |= offset == 0,
                     Body::End { .. } => has_begun = false,
-                    Body::Command { .. } => {}
+                    Body::Command { .. } | Body::Discarded { .. } => {}
                 },
                 Ok(None) => break,
                 Err(Error::Truncated { .. }) => tail = from_end(),
