@@ -89,3 +89,13 @@ fn a_file_that_appears_during_a_session_is_named() {
     assert!(super::message_with(&mut follower, "left out").contains("\"snapshot\""));
     super::kill(follower);
 }
+
+#[cfg(unix)]
+#[test]
+fn follow_escapes_the_messages_of_its_command() {
+    let (_parent, replica) = crate::command::new_dir();
+    let script = r"printf 'a \033[2Jbanner\r\n' >&2; exit 2";
+    let args = ["follow", "--name", "standby", "--once", "--", "sh", "-c", script];
+    let messages = crate::command::stderr(&crate::command::run(&args, &replica));
+    assert!(messages.starts_with("a \\u001b[2Jbanner\n"), "{messages:?}");
+}

@@ -1,13 +1,13 @@
 //! Passes on the messages of the commands that `follow` starts, one for each connection.
 
 use std::collections::BTreeSet;
-use std::io::{self, BufRead, BufReader, Read, Write};
+use std::io::{self, BufRead, BufReader, Read};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::thread;
 
 use crossbeam_channel::{Receiver, bounded};
 
-use crate::output::stdio::stderr;
+use crate::output::stdio::say_also;
 
 /// A longer line is passed on in parts.
 const LINE_BYTES_MAX: u64 = 16 << 10;
@@ -34,7 +34,7 @@ impl Relay {
             {
                 if !relay.is_repeated(&line) {
                     // Keep reading after an error, or the command would block.
-                    let _written = stderr().write_all(&line);
+                    say_also(String::from_utf8_lossy(line.trim_ascii_end()));
                 }
                 line.clear();
             }
