@@ -14,7 +14,7 @@ use crate::compaction::scheduler::{Compact, Failure, LogVersion, Scheduler};
 use crate::compaction::throttle::Throttle;
 use crate::sync::plain::Mutex;
 use crate::wakers::{block_on, may_block};
-use crate::{Error, Log, Result};
+use crate::{Error, Log, Purpose, Result};
 
 /// The most compactor rounds that one refused write waits for. Other writers can keep compaction
 /// busy indefinitely while this write is too large for the disk.
@@ -52,8 +52,8 @@ pub(crate) struct Compactor {
 }
 
 /// The progress of a write that found the disk full.
-#[derive(Default)]
 struct Retry {
+    purpose: Purpose,
     rounds: u32,
     /// The last round that the write requested, and the state of the log at that time.
     requested: Option<(u64, LogVersion)>,
@@ -93,6 +93,7 @@ impl Compactor {
     pub(crate) fn write<T>(
         &self,
         store: &impl Compact,
+        purpose: Purpose,
         bytes: impl FnOnce() -> u64,
         may_wait: impl Fn() -> Result<()>,
         mut attempt: impl FnMut() -> Result<T>,
@@ -100,7 +101,7 @@ impl Compactor {
         if self.is_throttled(store) {
             block_on(self.wait_for_credit(store, bytes(), may_wait()))?;
         }
-        let mut retry = Retry::default();
+        let mut retry = Retry { purpose, rounds: 0, requested: None };
         loop {
             let written = attempt();
             if !(is_disk_full(&written)
@@ -116,6 +117,7 @@ impl Compactor {
     pub(crate) async fn write_async<T, F: Future<Output = Result<T>>>(
         &self,
         store: &impl Compact,
+        purpose: Purpose,
         bytes: impl FnOnce() -> u64,
         mut attempt: impl FnMut() -> F,
     ) -> Result<T> {
@@ -123,7 +125,7 @@ impl Compactor {
         if self.is_throttled(store) {
             Box::pin(self.wait_for_credit(store, bytes(), Ok(()))).await?;
         }
-        let mut retry = Retry::default();
+        let mut retry = Retry { purpose, rounds: 0, requested: None };
         loop {
             let written = attempt().await;
             if !(is_disk_full(&written)
@@ -197,8 +199,9 @@ impl Compactor {
             if is_unchanged || retry.rounds == DISK_FULL_ROUNDS_MAX {
                 return false;
             }
-            let round = space.throttle.report_disk_full();
-            *retry = Retry { rounds: retry.rounds + 1, requested: Some((round, version)) };
+            let round = space.throttle.report_disk_full(retry.purpose);
+            retry.rounds += 1;
+            retry.requested = Some((round, version));
             self.wake(store);
             if !waits || space.throttle.has_ended(round) {
                 return waits;
@@ -208,10 +211,10 @@ impl Compactor {
         true
     }
 
-    /// Starts a compaction as if a write had found the disk full.
+    /// Starts a compaction as if a delete had found the disk full.
     pub(crate) fn report_disk_full(&self, store: &impl Compact) {
         if self.is_running(store) {
-            store.space().throttle.report_disk_full();
+            store.space().throttle.report_disk_full(Purpose::Delete);
             self.wake(store);
         }
     }

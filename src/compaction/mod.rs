@@ -7,7 +7,7 @@
 //! | `scheduler` | when the thread compacts, and its backoff after a failure |
 //! | `space` | disk usage, the space limit, and the thresholds for compaction |
 //! | `throttle` | the writers that wait for compaction |
-//! | `group` | how many records are copied in one batch |
+//! | `group` | which records are copied in one batch |
 //! | `retired` | compacted segments, and the readers that pin them |
 
 mod compactor;
@@ -18,7 +18,8 @@ mod space;
 mod throttle;
 
 pub(crate) use compactor::{Compactor, Mode, is_disk_full};
-pub(crate) use group::{COPIES_BYTES, GROUP_BYTES, GroupCapacity};
+pub(crate) use group::{COPIES_BYTES, GROUP_BYTES, Group};
 pub(crate) use retired::{Pin, Retired};
 pub(crate) use scheduler::Compact;
-pub(crate) use space::{Pressure, Space};
+pub(crate) use space::{Pace, Space};
+pub(crate) use throttle::Pressure;

@@ -70,7 +70,10 @@ impl Retired {
     /// Whether a retired segment remains that no pin needs. A consumer may need it.
     fn has_unpinned(&self) -> bool {
         let needed_from = self.segments.lock().needed_from();
-        self.log.segments().get(1).is_some_and(|second| second.first_seq <= needed_from)
+        self.log
+            .segments_from(Seq::NONE, 2)
+            .get(1)
+            .is_some_and(|second| second.first_seq <= needed_from)
     }
 
     /// Pins the segments that are not retired yet.

@@ -3,7 +3,8 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use crate::compaction::space::{Pressure, Space};
+use crate::compaction::space::Space;
+use crate::compaction::throttle::Pressure;
 use crate::sync::plain::Mutex;
 use crate::{Error, Result, Seq};
 
@@ -54,6 +55,7 @@ impl LogVersion {
 struct Futile {
     ended: Instant,
     version: LogVersion,
+    pressure: Pressure,
     doublings: u32,
 }
 
@@ -63,8 +65,8 @@ pub(super) struct Scheduler {
     /// Compacts only if writers are throttled or space is short, and ignores the clock.
     pub(super) is_simulated: bool,
     futile: Option<Futile>,
-    /// A write was refused since the last attempt.
-    is_disk_full: bool,
+    /// The pressure from the writes that were refused since the last attempt.
+    refusals: Pressure,
     /// The last attempt to preallocate a segment failed.
     is_space_low: bool,
     /// The counts of prepared and of refused spare segments at the last round.
@@ -78,7 +80,7 @@ impl Scheduler {
     /// Handles one wakeup. Returns when to call again, if a backoff defers work.
     pub(super) fn round(&mut self, store: &impl Compact) -> Option<Instant> {
         let space = store.space();
-        self.is_disk_full |= space.throttle.begin_round();
+        self.refusals = self.refusals.max(space.throttle.begin_round());
         let is_over_limit = space.check_limit(store.live_bytes());
         let deferred_until = self.backoff_end(space, is_over_limit);
         if space.retired.can_free() {
@@ -109,12 +111,14 @@ impl Scheduler {
     /// The end of the backoff, if it applies to this round.
     fn backoff_end(&mut self, space: &Space, is_over_limit: bool) -> Option<Instant> {
         let futile = self.futile.as_mut()?;
-        if is_over_limit || self.is_disk_full {
+        let is_disk_full = self.refusals >= Pressure::DiskFull;
+        if is_over_limit || is_disk_full {
             futile.doublings = 0;
         }
         // Throttled writers wait for this round, and a delete may have unblocked a full disk.
         let is_urgent = space.throttle.is_engaged()
-            || self.is_disk_full && futile.version != LogVersion::of(space);
+            || is_disk_full
+                && (futile.version != LogVersion::of(space) || futile.pressure < self.refusals);
         let end = futile.ended + BACKOFF * (1 << futile.doublings);
         (!is_urgent && !self.is_simulated && Instant::now() < end).then_some(end)
     }
@@ -126,11 +130,8 @@ impl Scheduler {
             self.is_space_low = spares.1 > self.spares.1;
             self.spares = spares;
         }
-        match (std::mem::take(&mut self.is_disk_full), self.is_space_low) {
-            (true, _) => Pressure::DiskFull,
-            (false, true) => Pressure::LowSpace,
-            (false, false) => Pressure::Normal,
-        }
+        let of_spares = if self.is_space_low { Pressure::LowSpace } else { Pressure::Normal };
+        std::mem::take(&mut self.refusals).max(of_spares)
     }
 
     fn attempt(&mut self, store: &impl Compact, pressure: Pressure) {
@@ -148,12 +149,13 @@ impl Scheduler {
         self.futile = is_futile.then(|| Futile {
             ended: Instant::now(),
             version: LogVersion::of(space),
+            pressure,
             doublings,
         });
         let failure = outcome.err().filter(|error| !matches!(error, Error::Closed));
         *self.failure.lock() = failure.map(Arc::new);
         if space.check_limit(store.live_bytes()) && is_futile {
-            space.throttle.stall();
+            space.throttle.set_stalled(true);
         }
     }
 }
@@ -212,12 +214,12 @@ mod tests {
     fn the_backoff_doubles_until_the_disk_is_full_and_ends_when_the_log_changes() {
         let (store, mut scheduler) = (failing(), Scheduler::default());
         for n in 0..12 {
-            scheduler.attempt(&store, Pressure::Normal);
+            scheduler.attempt(&store, Pressure::DiskFull);
             let expected = BACKOFF * (1 << n.min(BACKOFF_DOUBLINGS_MAX));
             assert_eq!(round_during_backoff(&mut scheduler, &store), Some(expected));
         }
         assert!(scheduler.failure.lock().is_some());
-        store.space.throttle.report_disk_full();
+        store.space.throttle.report_disk_full(crate::Purpose::Keep);
         assert_eq!(round_during_backoff(&mut scheduler, &store), Some(BACKOFF));
         assert_eq!(store.attempts.load(Ordering::Relaxed), 12);
         store.space.log.append("a delete").unwrap();

@@ -20,29 +20,19 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use crate::compaction::group::GROUP_BYTES;
 use crate::compaction::retired::Retired;
-use crate::compaction::throttle::Throttle;
+use crate::compaction::throttle::{Pressure, Throttle};
 use crate::format::HEADER_SIZE;
 use crate::sync::plain::Mutex;
-use crate::{Log, Result, Segment, Seq, Slot, Truncated};
+use crate::{Error, Log, Result, Segment, Seq, Slot, Truncated};
 
 /// The minimum number of times that usage is checked while one segment fills.
 const CHECKS_PER_SEGMENT: u64 = 8;
 /// Throttled writers may write one byte for this many bytes of segments that are compacted.
 const COMPACTED_PER_CREDIT: u64 = 16;
-/// The maximum size of a run in segments. Throttled writers get credit only between runs.
+/// The maximum size of a run in segments.
 const RUN_SEGMENTS: u64 = 8;
 /// The percentage of garbage that justifies a compaction when disk space is short.
 const SHORTAGE_PERCENT: u8 = 10;
-
-/// How urgently disk space is needed.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Pressure {
-    Normal,
-    /// The next segment could not be preallocated, but no write has been refused yet.
-    LowSpace,
-    /// A write was refused.
-    DiskFull,
-}
 
 /// The size of the copies that one compaction wrote.
 #[derive(Clone, Copy, Debug, Default)]
@@ -141,9 +131,7 @@ impl Space {
 
     /// The segments that are not retired, oldest first.
     pub(crate) fn segments(&self) -> Vec<Segment> {
-        let (mut segments, before) = (self.log.segments(), self.retired.before());
-        segments.retain(|segment| segment.first_seq >= before);
-        segments
+        self.log.segments_from(self.retired.before(), usize::MAX)
     }
 
     /// The sealed segments that are not retired, up to the first unsealed one. Segments can be
@@ -196,8 +184,11 @@ impl Space {
         let compacted = self.compacted_bytes(live, all_live);
         let gain = bytes.saturating_sub(compacted);
         match pressure {
-            Pressure::DiskFull => gain > 0 && is_enough(gain),
-            _ => {
+            // Gaining one segment is then worth any amount of copying.
+            Pressure::DiskFull | Pressure::DeleteRefused => {
+                gain > 0 && is_enough(gain) || gain >= self.segment_bytes
+            }
+            Pressure::Normal | Pressure::LowSpace => {
                 is_enough(bytes.saturating_sub(live))
                     && gain >= self.segment_bytes.max(compacted / 16)
             }
@@ -222,9 +213,10 @@ impl Space {
     /// of their own, because the next copy may need their space.
     pub(crate) fn run_len(&self, segments: &[Segment], live: impl Fn(&Segment) -> u64) -> usize {
         let allocated = self.log.segment_free_bytes().max(self.log.reserved().1 / 2);
+        let in_segment = self.segment_bytes - HEADER_SIZE as u64;
         let live_max = match segments.first().map_or(0, &live) {
             0 => 0,
-            first => GROUP_BYTES.min(self.segment_bytes).min(allocated).max(first),
+            first => GROUP_BYTES.min(in_segment).min(allocated).max(first),
         };
         let (mut live_sum, mut bytes) = (0, 0);
         let fits = |segment: &&Segment| {
@@ -246,18 +238,61 @@ impl Space {
         outcome
     }
 
-    /// Retires a run of sealed segments whose copies are durable, and grants writers credit.
-    pub(crate) fn retire(&self, run: &[Segment]) -> Result<Truncated> {
+    /// Admits a batch of copies with `attempt`.
+    pub(crate) fn copy<T>(&self, mut attempt: impl FnMut() -> Result<T>) -> Result<T> {
+        match attempt() {
+            // The missing space may be in the active segment's file, too little for this batch.
+            Err(Error::NoSpace { .. }) => self.log.rotate().and_then(|()| attempt()),
+            admitted => admitted,
+        }
+    }
+
+    /// Begins to compact a run of `segments`.
+    pub(crate) fn pace(&self, segments: usize) -> Pace<'_> {
+        let bytes_per_credit = COMPACTED_PER_CREDIT * segments as u64;
+        Pace { space: self, bytes_per_credit, reached: (Seq::NONE, 0), granted: 0 }
+    }
+}
+
+/// The progress of a compaction through one run, and the credit that writers get for it.
+pub(crate) struct Pace<'a> {
+    space: &'a Space,
+    bytes_per_credit: u64,
+    /// The segment and the offset at the last grant.
+    reached: (Seq, u64),
+    granted: u64,
+}
+
+impl Pace<'_> {
+    /// The compaction has read up to `slot`. The caller holds no lock, because writers may wake.
+    pub(crate) fn reach(&mut self, slot: &Slot) {
+        // A segment of small records takes a second to copy. Writers get one block at a time, so
+        // that they slow down instead of stopping. Nothing is freed yet, so they get the credit of
+        // at most one segment in advance.
+        let (segment, offset) = (slot.segment(), slot.place().offset());
+        let from = if segment == self.reached.0 { self.reached.1 } else { 0 };
+        let credit = offset.saturating_sub(from) / self.bytes_per_credit;
+        if credit >= self.space.padded(1) {
+            self.reached = (segment, offset);
+            self.granted += credit;
+            self.space.throttle.grant(credit);
+        }
+    }
+
+    /// Retires the run's first segments, whose copies are durable, and grants the remaining credit.
+    pub(crate) fn retire(self, run: &[Segment]) -> Result<Truncated> {
+        let space = self.space;
         let Some(last_seq) = run.last().and_then(|last| last.last_seq) else {
-            return self.retired.free();
+            return space.retired.free();
         };
-        let freed = self.retired.retire_before(last_seq.next())?;
-        let mut appended = self.appended.lock();
+        let freed = space.retired.retire_before(last_seq.next())?;
+        let mut appended = space.appended.lock();
         *appended = appended.split_off(&last_seq.next());
         drop(appended);
-        self.request_check();
-        let bytes: u64 = run.iter().map(|segment| self.padded(segment.bytes)).sum();
-        self.throttle.grant(bytes / COMPACTED_PER_CREDIT);
+        space.request_check();
+        let bytes: u64 = run.iter().map(|segment| space.padded(segment.bytes)).sum();
+        space.throttle.set_stalled(false);
+        space.throttle.grant((bytes / COMPACTED_PER_CREDIT).saturating_sub(self.granted));
         Ok(freed)
     }
 }

@@ -3,7 +3,7 @@
 //! 1. The throttle is *engaged* while the log exceeds its space limit and compaction is able to
 //!    reduce it. A compactor that has failed or stopped never holds writers back.
 //! 2. While it is engaged, a write needs credit. Compaction grants credit in proportion to its
-//!    progress, so a writer waits for some segments to be compacted, not for a whole pass.
+//!    progress, so a writer waits until sixteen times its size is compacted, not for a whole pass.
 //! 3. The compactor works in numbered rounds, one per wakeup. A writer that found the disk full
 //!    requests a round and retries until that round has ended.
 //! 4. Every change is an event that wakes all waiters. The lock is a leaf, and is not held while a
@@ -13,9 +13,22 @@ use std::pin::Pin;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::task::{Context, Poll};
 
-use crate::Log;
 use crate::sync::plain::Mutex;
 use crate::wakers::{Key, Wakers};
+use crate::{Log, Purpose};
+
+/// How urgently disk space is needed.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Pressure {
+    #[default]
+    Normal,
+    /// The next segment could not be preallocated, but no write has been refused yet.
+    LowSpace,
+    /// A write was refused.
+    DiskFull,
+    /// A delete or a truncation was refused, so only compaction can free anything.
+    DeleteRefused,
+}
 
 #[derive(Debug, Default)]
 pub(super) struct Throttle {
@@ -32,8 +45,8 @@ struct State {
     is_stopped: bool,
     /// The bytes that may be written while the throttle is engaged. A large write overdraws it.
     credit: i64,
-    /// A write found the disk full since the last round began.
-    is_disk_full: bool,
+    /// What the writes that were refused since the last round began have reported.
+    refusals: Pressure,
     rounds_begun: u64,
     rounds_ended: u64,
     events: u64,
@@ -57,15 +70,12 @@ impl Throttle {
 
     /// Records that compaction has made progress, which is worth `credit` bytes of writes.
     pub(super) fn grant(&self, credit: u64) {
-        self.update(|state| {
-            state.is_stalled = false;
-            state.credit = state.credit.saturating_add_unsigned(credit);
-        });
+        self.update(|state| state.credit = state.credit.saturating_add_unsigned(credit));
     }
 
-    /// Releases the writers until compaction makes progress again.
-    pub(super) fn stall(&self) {
-        self.update(|state| state.is_stalled = true);
+    /// A stalled compaction does not hold writers back.
+    pub(super) fn set_stalled(&self, is_stalled: bool) {
+        self.update(|state| state.is_stalled = is_stalled);
     }
 
     /// Releases the writers permanently.
@@ -86,17 +96,20 @@ impl Throttle {
     }
 
     /// Reports a full disk. Returns the number of the round that will handle it.
-    pub(super) fn report_disk_full(&self) -> u64 {
+    pub(super) fn report_disk_full(&self, purpose: Purpose) -> u64 {
         let mut state = self.state.lock();
-        state.is_disk_full = true;
+        state.refusals = state.refusals.max(match purpose {
+            Purpose::Keep => Pressure::DiskFull,
+            Purpose::Delete | Purpose::Compact => Pressure::DeleteRefused,
+        });
         state.rounds_begun + 1
     }
 
-    /// Returns whether a write found the disk full since the previous round began.
-    pub(super) fn begin_round(&self) -> bool {
+    /// Returns the pressure from the writes that were refused since the previous round began.
+    pub(super) fn begin_round(&self) -> Pressure {
         let mut state = self.state.lock();
         state.rounds_begun += 1;
-        std::mem::take(&mut state.is_disk_full)
+        std::mem::take(&mut state.refusals)
     }
 
     pub(super) fn end_round(&self) {

@@ -1,6 +1,7 @@
 //! [`Log`], the user's handle, and the open log that its clones share.
 
 mod close;
+mod emergency;
 
 use std::fmt;
 use std::panic::{RefUnwindSafe, UnwindSafe};

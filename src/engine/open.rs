@@ -11,7 +11,6 @@ use crate::clock::Clock;
 use crate::engine::Log;
 use crate::engine::commit::committer::{Committer, Config, Shared};
 use crate::engine::commit::queue::WriteQueue;
-use crate::engine::commit::queue::capacity::ReserveLimits;
 use crate::engine::commit::queue::limits::Limits;
 use crate::engine::commit::ring_thread::RingThread;
 use crate::engine::commit::ring_thread::watermark_writer::WatermarkWriter;
@@ -38,8 +37,8 @@ use crate::engine::recovery::{self, Recovered, RecoveredBatch, Recovery, Skip};
 use crate::error::{Error, Result};
 use crate::format::{Epoch, EpochReason, State};
 use crate::io::{
-    Backend, Blocks, IoQueue, LockGuard, QueueOptions, StdStorage, Storage, Strategy, open_queue,
-    require_set_up,
+    Backend, Blocks, EmergencyFiles, IoQueue, LockGuard, QueueOptions, StdStorage, Storage,
+    Strategy, open_queue, require_set_up,
 };
 #[cfg(any(test, feature = "sim"))]
 use crate::io::{SimDisk, SimQueue};
@@ -120,6 +119,7 @@ impl Builder {
         let mut inner =
             OpenLog::new(shared, options, storage, backend, report, (state, clock), running);
         inner.activity = Some(activity);
+        inner.resume_emergency_files()?;
         trace_opened(&inner.options.dir, &inner.recovery, &inner.backend);
         #[cfg(feature = "metrics")]
         inner.shared.report();
@@ -143,6 +143,7 @@ impl Builder {
         let mut inner =
             OpenLog::new(shared, options, storage, backend, report, (state, clock), running);
         inner.stepped = Some(Stepped::new(ring_thread, sleep));
+        inner.resume_emergency_files()?;
         Ok(Log { inner: Arc::new(inner) })
     }
 
@@ -290,6 +291,7 @@ fn assemble<Q: IoQueue>(
 ) -> (Arc<Shared>, RingThread<Q>) {
     let Resume { state, log_tag, cuts, segments, sparse_index, durable_seq, .. } = resume;
     let notes = WatermarkWriter::new(state, options.note_after, resume.noted_seq);
+    let emergency = name::emergency_names(options.shard, options.reserve_segments.unwrap_or(0));
     let limits = Limits {
         unit: backend.unit_bytes,
         batch_bytes: options.batch_bytes,
@@ -302,11 +304,7 @@ fn assemble<Q: IoQueue>(
             _ => options.first_segment_bytes,
         },
         spares: options.spare_segments,
-        reserve: ReserveLimits::new(
-            options.reserve_segments,
-            options.segment_bytes,
-            backend.unit_bytes,
-        ),
+        has_emergency_segments: !emergency.is_empty(),
         queue_bytes: options.queue_bytes,
         // A simulated log has no thread, and no clock.
         gather: has_thread && options.gather,
@@ -318,6 +316,7 @@ fn assemble<Q: IoQueue>(
         cuts,
         strategy: backend.strategy,
         unit: backend.unit_bytes,
+        segment_bytes: options.segment_bytes,
         blocks: backend.blocks,
         copies_on_write: backend.copy_on_write,
         depth: options.queue_depth,
@@ -339,7 +338,9 @@ fn assemble<Q: IoQueue>(
     let mut committer = Committer::new(config);
     committer.clock = resume.clock;
     committer.spare_gate.quota = resume.budget.map(|it| it.quota(options, backend, &segments));
-    let shared = SharedState::new(dir, options.shard, queue, segments, sparse_index, sender, wake);
+    let mut shared =
+        SharedState::new(dir, options.shard, queue, segments, sparse_index, sender, wake);
+    shared.emergency = Arc::new(EmergencyFiles::new(emergency, backend.unit_bytes));
     let shared = Arc::new(Shared::new(shared, committer));
     shared.metrics().strategy = Some(backend.strategy);
     let ring_thread = RingThread::new(Arc::clone(&shared), io, controls, notes, has_thread);

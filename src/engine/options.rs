@@ -66,7 +66,8 @@ pub(crate) struct LogOptions {
     pub(crate) segment_bytes: u64,
     pub(crate) first_segment_bytes: u64,
     pub(crate) spare_segments: usize,
-    pub(crate) reserve_segments: usize,
+    /// `None` leaves the emergency segments in the directory as they are.
+    pub(crate) reserve_segments: Option<usize>,
     pub(crate) recycle_segments: usize,
     pub(crate) batch_bytes: usize,
     pub(crate) batch_records: usize,
@@ -191,7 +192,7 @@ impl Builder {
                 segment_bytes: 32 * MIB,
                 first_segment_bytes: 256 * KIB,
                 spare_segments: 1,
-                reserve_segments: 0,
+                reserve_segments: None,
                 recycle_segments: 2,
                 batch_bytes: MIB as usize,
                 batch_records: 65_536,
@@ -264,7 +265,7 @@ impl Builder {
 
     /// The number of emergency segments, which only records that free disk space may use.
     pub(crate) fn reserve_segments(mut self, count: usize) -> Builder {
-        self.options.reserve_segments = count;
+        self.options.reserve_segments = Some(count);
         self
     }
 

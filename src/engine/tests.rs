@@ -57,6 +57,8 @@ fn kind(op: &Op) -> &'static str {
         Op::File(FileOp::Install { .. }) => "install",
         Op::File(FileOp::Seal { .. }) => "seal",
         Op::File(FileOp::Discard { .. }) => "discard",
+        Op::File(FileOp::Fill { .. }) => "fill",
+        Op::File(FileOp::Rename { .. }) => "rename",
     }
 }
 

@@ -119,7 +119,7 @@ impl<F: Send + 'static> FileWorker<F> {
     /// Queues a job on its thread.
     pub(crate) fn start(&self, token: u64, op: FileOp, closed: Option<Arc<dyn Shorten>>) {
         let thread = match op {
-            FileOp::Prepare { .. } => &self.preallocator,
+            FileOp::Prepare { .. } | FileOp::Fill { .. } => &self.preallocator,
             _ => &self.metadata,
         };
         let thread = thread.as_ref().expect("the threads live as long as the file worker");
@@ -178,12 +178,12 @@ impl<F> WorkerThread<F> {
         let open = self.open.as_ref().map(|open| open as &OpenBy<'_, F>);
         let run = |op, closed| execute(&*self.storage, open, &self.stop, (op, closed));
         match op {
-            FileOp::Prepare { .. } => {
+            FileOp::Prepare { .. } | FileOp::Fill { .. } => {
                 let _allocating = self.allocating.lock();
                 self.storage.hold_headroom(true);
                 run(op, closed)
             }
-            FileOp::Install { .. } => match run(op.clone(), None) {
+            FileOp::Install { .. } | FileOp::Rename { .. } => match run(op.clone(), None) {
                 Err(error @ Error::Io { op: "rename", .. }) if error.is_shortage() => {
                     let _allocating = self.allocating.lock();
                     self.storage.hold_headroom(false);
@@ -252,6 +252,14 @@ pub(crate) fn execute<F>(
             remove_spare(storage, &name)?;
             Ok(Done::Closed)
         }
+        FileOp::Fill { files, now, next, remove } => {
+            remove.iter().try_for_each(|name| remove_spare(storage, name))?;
+            files.fill(storage, now, next).map(|()| Done::Closed)
+        }
+        FileOp::Rename { from, to } => {
+            storage.rename(&from, &to)?;
+            storage.sync_dir().map(|()| Done::Closed)
+        }
     }
 }
 
@@ -272,6 +280,7 @@ fn prepare<F>(
     let not_made = |error| NotPrepared { error, made: false };
     let made = |error| NotPrepared { error, made: true };
     let file = match reuse {
+        Some(retired) if retired == name => storage.open(name, Access::Write).map_err(made)?,
         Some(retired) => {
             if let Err(error) = storage.rename(retired, name) {
                 if error.is_shortage() {

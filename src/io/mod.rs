@@ -29,6 +29,7 @@
 // portable/     `StdStorage` and `StdQueue`, for every platform
 // uring/        `UringQueue`, for Linux; uses `unsafe`
 // file_worker   the preallocation and metadata threads of both queues
+// emergency     the files that hold disk space for deletes and compaction
 // select, probe `open_queue`: chooses the backend and strategy by trying them
 // backend       the options and the report of that choice
 // sim/          a simulated disk, for tests of power failures and I/O errors
@@ -44,6 +45,7 @@ use crate::error::{Error, Result};
 
 pub use crate::buf::{AlignedBuf, BUF_ALIGN};
 pub use backend::{Backend, BackendKind, QueueOptions, Refusal};
+pub use emergency::{Cover, EmergencyFiles};
 pub use op::{Blocks, Completion, FileId, FileOp, Op, Strategy};
 #[cfg(feature = "datawal")]
 pub(crate) use portable::FileLock;
@@ -58,6 +60,7 @@ pub(crate) use sim::{SimQueue, SimWake};
 pub use uring::UringQueue;
 
 mod backend;
+mod emergency;
 mod file_worker;
 #[cfg(test)]
 pub(crate) mod hooked;

@@ -2,10 +2,12 @@
 
 use std::fmt;
 use std::ops::Range;
+use std::sync::Arc;
 use std::time::Duration;
 
 use crate::buf::AlignedBuf;
 use crate::error::Result;
+use crate::io::emergency::{Cover, EmergencyFiles};
 
 /// The engine's id for an open file of an `IoQueue`.
 pub type FileId = u64;
@@ -100,6 +102,24 @@ pub enum FileOp {
         /// Its name.
         name: String,
     },
+    /// Sizes a log's emergency files. Fails if the disk is too full for `next`.
+    Fill {
+        /// The files.
+        files: Arc<EmergencyFiles>,
+        /// What they must cover at least.
+        now: Cover,
+        /// What they must cover with the next spare.
+        next: Cover,
+        /// Spares to remove first.
+        remove: Vec<String>,
+    },
+    /// Renames a closed file, durably.
+    Rename {
+        /// Its current name.
+        from: String,
+        /// Its new name.
+        to: String,
+    },
 }
 
 impl FileOp {
@@ -107,7 +127,10 @@ impl FileOp {
     pub(crate) fn closes(&self) -> Option<FileId> {
         match self {
             FileOp::Seal { file, .. } | FileOp::Discard { file, .. } => Some(*file),
-            FileOp::Prepare { .. } | FileOp::Install { .. } => None,
+            FileOp::Prepare { .. }
+            | FileOp::Install { .. }
+            | FileOp::Fill { .. }
+            | FileOp::Rename { .. } => None,
         }
     }
 }

@@ -269,7 +269,8 @@ impl At<'_> {
         let (store, ops, records) = (&*self.wal.store, self.ops(batch), &batch.records);
         let write = self.changes(&records, &ops);
         let attempt = || store.submit_async(&write);
-        let taken = self.wal.compactor.write_async(store, || write.bytes(), attempt).await;
+        let taken =
+            self.wal.compactor.write_async(store, write.purpose(), || write.bytes(), attempt).await;
         self.wal.check_live_bytes();
         taken?.map(|(commit, _)| commit).ok_or(Error::BatchEmpty)
     }
@@ -280,15 +281,21 @@ impl At<'_> {
         let (write, log) = (self.changes(&records, &ops), store.log.at(self.durability));
         let may_wait = || if waits { may_block() } else { Err(Error::QueueFull) };
         let attempt = || store.submit(&write, if waits { log.admission() } else { log.at_once() });
-        let commit = self.wal.compactor.write(store, || write.bytes(), may_wait, attempt);
+        let commit =
+            self.wal.compactor.write(store, write.purpose(), || write.bytes(), may_wait, attempt);
         self.wal.check_live_bytes();
         commit
     }
 
     fn apply<R: Records>(&self, write: &Write<'_, R>) -> Result<Newest> {
         let store = &*self.wal.store;
-        let newest =
-            self.wal.compactor.write(store, || write.bytes(), may_block, || store.write(write));
+        let newest = self.wal.compactor.write(
+            store,
+            write.purpose(),
+            || write.bytes(),
+            may_block,
+            || store.write(write),
+        );
         self.wal.check_live_bytes();
         newest
     }
@@ -296,7 +303,8 @@ impl At<'_> {
     async fn apply_async<R: Records>(self, write: &Write<'_, R>) -> Result<Newest> {
         let store = &*self.wal.store;
         let attempt = || store.write_async(write);
-        let newest = self.wal.compactor.write_async(store, || write.bytes(), attempt).await;
+        let newest =
+            self.wal.compactor.write_async(store, write.purpose(), || write.bytes(), attempt).await;
         self.wal.check_live_bytes();
         newest
     }

@@ -54,7 +54,7 @@ impl StoreOptions {
     fn validate(&self) -> Result<()> {
         self.durability().require_written()?;
         between("segment_bytes", self.segment_bytes(), Slot::SEGMENT_BYTES)?;
-        let reserve = self.engine.options.reserve_segments as u64;
+        let reserve = self.engine.options.reserve_segments.unwrap_or(0) as u64;
         between("reserve_segments", reserve, RESERVE_SEGMENTS)?;
         let percent = self.compact_percent.map_or(COMPACT_PERCENT.0, u64::from);
         between("compact_above_percent", percent, COMPACT_PERCENT)

@@ -31,7 +31,7 @@ mod damage;
 use std::ops::AddAssign;
 use std::sync::atomic::Ordering;
 
-use crate::compaction::{COPIES_BYTES, Compact, GroupCapacity, Pressure, Space};
+use crate::compaction::{COPIES_BYTES, Compact, Group, Pace, Pressure, Space};
 use crate::kv::compact::damage::Damaged;
 use crate::kv::copy::CopyStats;
 use crate::kv::index::{KeyHash, Newest};
@@ -86,8 +86,8 @@ struct SegmentScan {
 /// The candidates for the next batch of copies, and the copies in flight.
 #[derive(Default)]
 struct Copies {
-    group: Vec<(KeyHash, Slot, Vec<u8>)>,
-    capacity: GroupCapacity,
+    candidates: Vec<(KeyHash, Slot, Vec<u8>)>,
+    group: Group,
     /// The key, the original's sequence number, and the copy's slot.
     moves: Vec<(KeyHash, u64, Slot)>,
     bytes: u64,
@@ -145,17 +145,18 @@ impl Store {
     /// Compacts some segments with one sync, and returns how many. A segment with damage is
     /// compacted alone, so that it cannot keep the segments before it.
     fn compact_run(&self, run: &[Segment], done: &mut Compacted) -> Result<usize> {
-        let mut copies = Copies::default();
+        let (mut copies, mut pace) = (Copies::default(), self.space.pace(run.len()));
         let (mut total, mut count) = (SegmentScan::default(), 0);
         let mut damaged = Damaged::new();
         for segment in run {
             let last_seq = segment.last_seq.unwrap_or_default();
             let mut scan = SegmentScan::default();
-            match self.copy_in_order(segment, last_seq, &mut scan, &mut copies) {
+            match self.copy_in_order(segment, &mut scan, &mut copies, &mut pace) {
                 Err(Error::Corrupt(_)) if count > 0 => break,
                 Err(Error::Corrupt(_)) => {
                     self.copy(&mut copies)?;
                     self.relocate(&mut copies)?;
+                    copies.group = Group::default();
                     damaged = self.copy_by_slot(segment, &mut copies)?;
                     let first_seq = segment.first_seq.max(self.log.first_seq());
                     let records = last_seq.next().get().saturating_sub(first_seq.get());
@@ -181,7 +182,7 @@ impl Store {
             total.bytes = run[0].bytes.min(dead_bytes).max(total.bytes);
         }
         self.index.sums.remove(total.records, total.bytes);
-        let freed = self.space.retire(&run[..count])?;
+        let freed = pace.retire(&run[..count])?;
         *done += Compacted { copied: copies.done, ..Compacted::from(freed) };
         Ok(count)
     }
@@ -190,16 +191,17 @@ impl Store {
     fn copy_in_order(
         &self,
         segment: &Segment,
-        last_seq: Seq,
         scan: &mut SegmentScan,
         copies: &mut Copies,
+        pace: &mut Pace<'_>,
     ) -> Result<()> {
         let first_seq = segment.first_seq.max(self.log.first_seq());
         let mut reader = self.log.reader_from(first_seq)?;
-        while reader.next_seq() <= last_seq {
+        while Some(reader.next_seq()) <= segment.last_seq {
             let Some(record) = reader.next().transpose()? else { break };
             self.check_open()?;
             let slot = self.log.slot_of(record.record_ref())?;
+            pace.reach(&slot);
             scan.records += 1;
             scan.bytes += slot.record_bytes();
             let Some(KvRecord { key, value: Some(_) }) = KvRecord::parse(record.data()) else {
@@ -267,12 +269,11 @@ impl Store {
 
     /// Adds a record to the group. Copies the group first if it is full.
     fn gather(&self, hash: KeyHash, slot: Slot, data: Vec<u8>, copies: &mut Copies) -> Result<()> {
-        if !copies.capacity.take(&slot) {
+        if copies.group.begins_at(&slot, &self.log) {
             self.copy(copies)?;
-            copies.capacity = GroupCapacity::after(&slot, &self.log);
         }
         // Owned bytes: a shared window would keep many dead records in memory for a few live ones.
-        copies.group.push((hash, slot, data));
+        copies.candidates.push((hash, slot, data));
         Ok(())
     }
 
@@ -281,31 +282,36 @@ impl Store {
         drop(self.write_gate.stop(&self.log));
     }
 
-    /// Step 1, for one group.
-    fn copy(&self, copies: &mut Copies) -> Result<()> {
-        let mut records = std::mem::take(&mut copies.group);
-        copies.capacity = GroupCapacity::default();
+    /// Appends the records that are still live, if there are any, and drops the others.
+    fn submit_live(&self, records: &mut Vec<(KeyHash, Slot, Vec<u8>)>) -> Result<Option<Commit>> {
         let mut admission = self.log.at(Durability::Written).admission();
-        let commit = loop {
+        loop {
             let mut batch = Batch::new();
             let mut shards = self.index.lock_shards(records.iter().map(|(hash, _, _)| *hash));
             records.retain(|(hash, slot, _)| shards.newest(*hash) == Newest::Published(*slot));
-            for (_, _, data) in &records {
+            for (_, _, data) in &*records {
                 batch.push(data)?;
             }
             if batch.is_empty() {
-                return Ok(());
+                return Ok(None);
             }
             let attempted = admission.attempt(&Payload::copies(&batch)?, false)?;
             // If the copies were admitted, later writes of these keys get higher numbers. If not,
             // liveness is checked again after the wait for capacity.
             drop(shards);
             match attempted {
-                Attempted::Taken(admitted) => break admission.submit(admitted),
+                Attempted::Taken(admitted) => return Ok(Some(admission.submit(admitted))),
                 Attempted::NotYet(queued) => admission.block(queued)?,
             }
+        }
+    }
+
+    /// Step 1, for one group.
+    fn copy(&self, copies: &mut Copies) -> Result<()> {
+        let mut records = std::mem::take(&mut copies.candidates);
+        let Some(commit) = self.space.copy(|| self.submit_live(&mut records))? else {
+            return Ok(());
         };
-        drop(admission);
         let (mut place, bytes_before) = (commit.record_ref(), copies.bytes);
         for (at, (hash, from, data)) in records.iter().enumerate() {
             place = if at == 0 { place } else { place.next(data.len() as u32) };
@@ -348,16 +354,12 @@ impl Compact for Store {
 
     fn is_due(&self, pressure: Pressure) -> bool {
         let (bytes, live) = (self.space.log_bytes(), self.live_bytes());
-        // On a full disk, gaining one segment is worth any amount of copying. Otherwise deletes
-        // could use up their reserved segment, and a large store could never be emptied.
-        let gain = bytes.saturating_sub(self.space.compacted_bytes(live, live));
-        pressure == Pressure::DiskFull && gain >= self.options.segment_bytes()
-            || self.space.is_worthwhile(pressure, bytes, live, live)
+        pressure == Pressure::DeleteRefused || self.space.is_worthwhile(pressure, bytes, live, live)
     }
 
     fn compact_under(&self, pressure: Pressure) -> Result<()> {
         let garbage_percent = Some(self.space.garbage_percent(pressure));
-        self.compact(Goal { garbage_percent, is_thorough: pressure == Pressure::DiskFull })
+        self.compact(Goal { garbage_percent, is_thorough: pressure >= Pressure::DiskFull })
             .map(drop)
     }
 }

@@ -47,12 +47,16 @@ impl CompactionPlan {
     /// Returns `None` if no segment is worth compacting.
     pub(crate) fn of(store: &Store, goal: Goal) -> Option<CompactionPlan> {
         let (segments, appended) = (store.space.segments(), store.log.appended_seq());
-        let mut live: HashMap<Seq, Live> = HashMap::with_capacity(segments.len());
+        let mut live: Vec<(Seq, Live)> =
+            segments.iter().map(|segment| (segment.first_seq, Live::default())).collect();
         store.index.for_each_slot(|slot| {
-            let live = live.entry(slot.place().segment()).or_default();
-            live.records += 1;
-            live.bytes += slot.record_bytes();
+            // A segment that is missing here has begun during the scan.
+            if let Ok(at) = live.binary_search_by_key(&slot.segment(), |(segment, _)| *segment) {
+                live[at].1.records += 1;
+                live[at].1.bytes += slot.record_bytes();
+            }
         });
+        let live: HashMap<Seq, Live> = live.into_iter().collect();
         let first_seq = store.log.first_seq();
         let is_worth = |&(at, segment): &(usize, &Segment)| {
             let live = live.get(&segment.first_seq).copied().unwrap_or_default();

@@ -41,7 +41,7 @@ impl<R> Write<'_, R> {
         self.ops.iter().map(|op| u64::from(op.bytes)).sum()
     }
 
-    fn purpose(&self) -> Purpose {
+    pub(crate) fn purpose(&self) -> Purpose {
         match self.ops.iter().any(|op| op.is_put) {
             true => Purpose::Keep,
             false => Purpose::Delete,

@@ -17,6 +17,8 @@
 //! 3. The name of a spare never parses as that of a segment: only a rename turns one into the
 //!    other.
 
+use std::ops::Range;
+
 use crate::error::CONSUMER_NAME_BYTES_MAX;
 use crate::shard::ShardId;
 
@@ -104,10 +106,24 @@ pub(crate) fn spare_name(shard: ShardId, number: u64) -> String {
 
 /// Whether `name` is the name of a spare of this shard.
 pub(crate) fn is_spare(shard: ShardId, name: &str) -> bool {
-    let number = own_part(shard, name)
-        .and_then(|name| name.strip_prefix("spare-"))
-        .and_then(|name| name.strip_suffix(".tmp"));
-    number.is_some_and(|number| parse_number(number).is_some())
+    parse_spare(shard, name).is_some()
+}
+
+fn parse_spare(shard: ShardId, name: &str) -> Option<u64> {
+    parse_number(own_part(shard, name)?.strip_prefix("spare-")?.strip_suffix(".tmp")?)
+}
+
+/// The spare numbers of emergency segments. Earlier releases remove them like any other spare.
+const EMERGENCY: Range<u64> = 4_000_000_000_000_000_000..4_000_000_000_000_000_100;
+
+/// The names of the first `count` emergency segments of a shard.
+pub(crate) fn emergency_names(shard: ShardId, count: usize) -> Vec<String> {
+    EMERGENCY.take(count).map(|number| spare_name(shard, number)).collect()
+}
+
+/// Whether `name` is a spare of this shard that stays when the log is closed.
+pub(crate) fn is_emergency(shard: ShardId, name: &str) -> bool {
+    parse_spare(shard, name).is_some_and(|number| EMERGENCY.contains(&number))
 }
 
 /// The name of a file that holds records removed by tolerated damage.

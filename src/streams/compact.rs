@@ -24,7 +24,7 @@ use std::ops::RangeInclusive;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use crate::compaction::{COPIES_BYTES, Compact, GroupCapacity, Pressure, Space};
+use crate::compaction::{COPIES_BYTES, Compact, Group, Pace, Pressure, Space};
 use crate::streams::damaged::DamagedEntry;
 use crate::streams::shared::{Shared, StreamCell};
 use crate::streams::state::LiveStep;
@@ -90,12 +90,19 @@ impl Shared {
     fn compact_for(&self, pressure: Pressure) -> Result<Compacted> {
         let mut done = Compacted::default();
         done.add_freed(self.retired.free()?);
-        let mut segments = self.worth_compacting(pressure);
+        let (is_whole, appended) = (self.needs_whole_pass(pressure), self.log.appended_seq());
+        let mut segments = match is_whole {
+            true => self.log.rotate().map(|()| self.space.sealed_segments())?,
+            false => self.worth_compacting(pressure),
+        };
         while !segments.is_empty() {
             let count = self.scan_len(&segments);
             let rest = segments.split_off(count);
             self.compact_segments(&segments, &mut done)?;
             segments = rest;
+        }
+        if is_whole {
+            self.accounts.lock().compact_at = Seq::new(appended.get() + done.copied_records);
         }
         Ok(done)
     }
@@ -131,10 +138,11 @@ impl Shared {
             let (run, rest) = segments.split_at(self.space.run_len(segments, live));
             let last = run[run.len() - 1].first_seq;
             let in_run = std::iter::from_fn(|| found.next_if(|next| next.slot.segment() <= last));
-            let damaged = self.copy_all(in_run, done)?;
+            let mut pace = self.space.pace(run.len());
+            let damaged = self.copy_all(in_run, &mut pace, done)?;
             let stuck_at = damaged.first().map(|(found, _)| found.slot.segment());
             let intact = run.partition_point(|it| stuck_at.is_none_or(|at| it.first_seq < at));
-            self.retire(&run[..intact], done)?;
+            self.retire(&run[..intact], pace, done)?;
             self.require_none(damaged)?;
             segments = rest;
         }
@@ -145,26 +153,27 @@ impl Shared {
     fn copy_all(
         &self,
         records: impl Iterator<Item = Found>,
+        pace: &mut Pace<'_>,
         done: &mut Compacted,
     ) -> Result<Vec<(Found, Corruption)>> {
         let (mut copies, mut damaged) = (Copies::default(), Vec::new());
-        let (mut group, mut capacity) = (Vec::new(), GroupCapacity::default());
+        let (mut candidates, mut group) = (Vec::new(), Group::default());
         for next in records {
             if self.is_closing() {
                 return Err(Error::Closed);
             }
+            pace.reach(&next.slot);
             match self.log.read(next.slot.place()) {
                 Err(Error::Corrupt(damage)) => damaged.push((next, damage)),
                 read => {
-                    if !capacity.take(&next.slot) {
-                        self.copy(std::mem::take(&mut group), &mut copies, done)?;
-                        capacity = GroupCapacity::after(&next.slot, &self.log);
+                    if group.begins_at(&next.slot, &self.log) {
+                        self.copy(std::mem::take(&mut candidates), &mut copies, done)?;
                     }
-                    group.push((next, read?));
+                    candidates.push((next, read?));
                 }
             }
         }
-        self.copy(group, &mut copies, done)?;
+        self.copy(candidates, &mut copies, done)?;
         self.relocate(&mut copies)?;
         damaged.retain(|(found, _)| found.stream.state().is_at(found.step, found.slot));
         Ok(damaged)
@@ -189,11 +198,11 @@ impl Shared {
     }
 
     /// Step 3. No live record is in these segments or in earlier ones.
-    fn retire(&self, run: &[Segment], done: &mut Compacted) -> Result<()> {
+    fn retire(&self, run: &[Segment], pace: Pace<'_>, done: &mut Compacted) -> Result<()> {
         let Some(last_seq) = run.last().and_then(|last| last.last_seq) else { return Ok(()) };
         self.log.flush()?;
         self.accounts.lock().forget_before(last_seq.next());
-        done.add_freed(self.space.retire(run)?);
+        done.add_freed(pace.retire(run)?);
         Ok(())
     }
 
@@ -218,6 +227,32 @@ impl Shared {
         found
     }
 
+    /// Appends the records that are still live, if there are any, and drops the others.
+    fn submit_live(&self, group: &mut Vec<(Found, Record)>) -> Result<Option<Commit>> {
+        let mut admission = self.log.at(Durability::Written).admission();
+        loop {
+            let mut streams: Vec<Arc<StreamCell>> =
+                group.iter().map(|(found, _)| Arc::clone(&found.stream)).collect();
+            let locked = LockedStreams::of(&mut streams);
+            group.retain(|(found, _)| locked.state(&found.stream).is_at(found.step, found.slot));
+            let mut batch = Batch::new();
+            for (_, record) in &*group {
+                batch.push(record.data())?;
+            }
+            if batch.is_empty() {
+                return Ok(None);
+            }
+            let attempted = admission.attempt(&Payload::copies(&batch)?, false)?;
+            // If the copies were admitted, later changes to these streams follow them. If not,
+            // liveness is checked again after the wait for capacity.
+            drop(locked);
+            match attempted {
+                Attempted::Taken(admitted) => return Ok(Some(admission.submit(admitted))),
+                Attempted::NotYet(queued) => admission.block(queued)?,
+            }
+        }
+    }
+
     /// Step 1, for one group.
     fn copy(
         &self,
@@ -225,29 +260,7 @@ impl Shared {
         copies: &mut Copies,
         done: &mut Compacted,
     ) -> Result<()> {
-        let mut admission = self.log.at(Durability::Written).admission();
-        let commit = loop {
-            let mut streams: Vec<Arc<StreamCell>> =
-                group.iter().map(|(found, _)| Arc::clone(&found.stream)).collect();
-            let locked = LockedStreams::of(&mut streams);
-            group.retain(|(found, _)| locked.state(&found.stream).is_at(found.step, found.slot));
-            let mut batch = Batch::new();
-            for (_, record) in &group {
-                batch.push(record.data())?;
-            }
-            if batch.is_empty() {
-                return Ok(());
-            }
-            let attempted = admission.attempt(&Payload::copies(&batch)?, false)?;
-            // If the copies were admitted, later changes to these streams follow them. If not,
-            // liveness is checked again after the wait for capacity.
-            drop(locked);
-            match attempted {
-                Attempted::Taken(admitted) => break admission.submit(admitted),
-                Attempted::NotYet(queued) => admission.block(queued)?,
-            }
-        };
-        drop(admission);
+        let Some(commit) = self.space.copy(|| self.submit_live(&mut group))? else { return Ok(()) };
         let (mut place, bytes_before) = (commit.record_ref(), copies.bytes);
         let mut accounts = self.accounts.lock();
         for (at, (found, record)) in group.into_iter().enumerate() {
@@ -298,12 +311,13 @@ impl Compact for Shared {
     }
 
     fn is_due(&self, pressure: Pressure) -> bool {
-        !self.worth_compacting(pressure).is_empty()
-            || pressure == Pressure::DiskFull && self.is_worth_sealing(pressure, |_| 0)
+        self.needs_whole_pass(pressure)
+            || !self.worth_compacting(pressure).is_empty()
+            || pressure >= Pressure::DiskFull && self.is_worth_sealing(pressure, |_| 0)
     }
 
     fn compact_under(&self, pressure: Pressure) -> Result<()> {
-        if pressure == Pressure::DiskFull && self.worth_compacting(pressure).is_empty() {
+        if pressure >= Pressure::DiskFull && self.worth_compacting(pressure).is_empty() {
             self.seal_if_worthwhile(pressure)?;
         }
         self.compact(pressure).map(drop)

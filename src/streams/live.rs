@@ -78,6 +78,8 @@ pub(crate) struct Accounts {
     retired_before: Seq,
     /// The bytes that have died since this last triggered a check of disk usage.
     pub(crate) unchecked_bytes: u64,
+    /// The end of the log after the last pass over all segments, without the writes during it.
+    pub(crate) compact_at: Seq,
     /// The damaged live records that stopped the last compaction, sorted by sequence number.
     pub(crate) damaged: Vec<(u64, DamagedEntry)>,
 }

@@ -65,7 +65,10 @@ impl OpenStreams {
     ) -> Result<(u64, Commit)> {
         let request = Request::new(writes, durability);
         let attempt = || self.shared.submit_async(request);
-        let written = self.compactor.write_async(&*self.shared, || request.bytes(), attempt).await;
+        let written = self
+            .compactor
+            .write_async(&*self.shared, request.purpose, || request.bytes(), attempt)
+            .await;
         let Some(again) = self.last_resort(request, &written) else { return written };
         let written = self.shared.submit_async(again).await;
         self.compactor.report_disk_full(&*self.shared);
@@ -78,20 +81,25 @@ impl OpenStreams {
         write: impl Fn(&Shared, Request<'_>) -> Result<T>,
     ) -> Result<T> {
         let attempt = || write(&self.shared, request);
-        let written = self.compactor.write(&*self.shared, || request.bytes(), may_block, attempt);
+        let written = self.compactor.write(
+            &*self.shared,
+            request.purpose,
+            || request.bytes(),
+            may_block,
+            attempt,
+        );
         let Some(again) = self.last_resort(request, &written) else { return written };
         let written = write(&self.shared, again);
         self.compactor.report_disk_full(&*self.shared);
         written
     }
 
-    /// A small truncation uses more disk space than it frees, so truncations can exhaust their
-    /// reserved segment and leave the disk full forever. A refused truncation may therefore use the
-    /// segment reserved for compaction, if compaction cannot proceed without it.
+    /// Compaction normally restores the segment that is reserved for truncations. If a record stops
+    /// it, the truncation of that record may use the segment that is reserved for compaction.
     fn last_resort<'w, T>(&self, request: Request<'w>, written: &Result<T>) -> Option<Request<'w>> {
         let helps = is_disk_full(written)
             && request.purpose == Purpose::Delete
-            && self.lets_compaction_go_further(request.writes);
+            && self.removes_obstacle(request.writes);
         helps.then_some(Request { purpose: Purpose::Compact, ..request })
     }
 

@@ -63,10 +63,18 @@ impl Shared {
         self.prefix_len(&usage, pressure) > sealed
     }
 
-    /// Whether compaction needs these changes in order to free space: either nothing is worth
-    /// compacting without them, or they remove a record that stops it. Such a record is damaged, or
-    /// too large to be copied into a reserved segment.
-    pub(crate) fn lets_compaction_go_further(&self, writes: &[Write<'_>]) -> bool {
+    /// Whether to compact every segment, however little that gains.
+    pub(crate) fn needs_whole_pass(&self, pressure: Pressure) -> bool {
+        // A small truncation takes a block and frees less, so truncations can use up their reserved
+        // segment while hardly anything is dead. Those blocks are at the end of the log, and only a
+        // pass over all of it gets them back. A second pass would gain nothing.
+        let appended = self.log.appended_seq();
+        pressure == Pressure::DeleteRefused && self.accounts.lock().compact_at != appended
+    }
+
+    /// Whether these changes remove a record that stops compaction. Such a record is damaged, or was
+    /// written before space was reserved for a copy of its size.
+    pub(crate) fn removes_obstacle(&self, writes: &[Write<'_>]) -> bool {
         let mut writes = writes.to_vec();
         writes.sort_by_key(|write| Arc::as_ptr(write.stream));
         let damaged: Vec<u64> = self.accounts.lock().damaged.iter().map(|(seq, _)| *seq).collect();
@@ -78,14 +86,8 @@ impl Shared {
                 removes_damage |= damaged.binary_search(&slot.seq()).is_ok();
             }
         }
-        let mut usage = self.sealed_usage();
-        if self.prefix_len(&usage, Pressure::DiskFull) > 0 {
-            let oldest = dead.in_segment(usage[0].0.first_seq);
-            return removes_damage || oldest.bytes > self.options.segment_bytes;
-        }
-        for (segment, live) in &mut usage {
-            *live = live.saturating_sub(dead.in_segment(segment.first_seq).bytes);
-        }
-        self.prefix_len(&usage, Pressure::DiskFull) > 0
+        let is_large =
+            |oldest: &Segment| dead.in_segment(oldest.first_seq).bytes > self.options.segment_bytes;
+        removes_damage || self.space.segments().first().is_some_and(is_large)
     }
 }

@@ -3,6 +3,8 @@
 //! Both logs store one value per slot: a key, or a stream that keeps only its last record. On a
 //! simulated disk compaction runs only when a writer has to wait for it, which is the worst case.
 
+mod full_disk;
+
 use std::collections::BTreeMap;
 use std::task::{Context, Poll, Waker};
 
@@ -21,6 +23,30 @@ const FIXED_BYTES: u64 = 100 << 10;
 enum Store {
     Kv(DataWal),
     Streams(Streams),
+}
+
+impl Store {
+    fn close(&self) {
+        match self {
+            Store::Kv(store) => store.close().unwrap(),
+            Store::Streams(streams) => streams.close().unwrap(),
+        }
+    }
+
+    fn flush(&self) {
+        match self {
+            Store::Kv(store) => store.fsync().unwrap(),
+            Store::Streams(streams) => drop(streams.flush().unwrap()),
+        }
+    }
+
+    /// Runs the log until it has nothing left to do.
+    fn settle(&self) {
+        while match self {
+            Store::Kv(store) => store.step(),
+            Store::Streams(streams) => streams.step(),
+        } {}
+    }
 }
 
 /// A log, and the values that it must hold.
@@ -102,10 +128,7 @@ impl World {
     }
 
     fn reopen(&mut self) {
-        match &self.store {
-            Store::Kv(store) => store.close().unwrap(),
-            Store::Streams(streams) => streams.close().unwrap(),
-        }
+        self.store.close();
         self.store = open(&self.disk, self.is_kv);
     }
 
@@ -122,10 +145,7 @@ impl World {
 
     fn assert_bounded(&self) {
         // After an inline commit, the last segment may still be waiting to be trimmed.
-        while match &self.store {
-            Store::Kv(store) => store.step(),
-            Store::Streams(streams) => streams.step(),
-        } {}
+        self.store.settle();
         let (bytes, live) = (self.log_bytes(), self.live_bytes());
         assert!(bytes <= live * 17 / 8 + 4 * SEGMENT_BYTES, "{bytes} bytes for {live} live ones");
     }
@@ -190,8 +210,10 @@ fn the_log_stays_within_its_bound_and_writes_resume_after_a_full_disk() {
         if rng.percent(50) {
             world.reopen();
         }
-        // From the oldest value on, because a small delete is refused unless it helps compaction.
-        let slots: Vec<u64> = world.values.keys().copied().collect();
+        let mut slots: Vec<u64> = world.values.keys().copied().collect();
+        if rng.percent(50) {
+            slots.reverse();
+        }
         for slot in slots {
             if world.live_bytes() > live / 2 {
                 world.set(slot, None).unwrap();

@@ -388,20 +388,23 @@ impl Log {
         }
     }
 
-    /// The number of ready emergency segments, and their total size.
+    /// The number of complete emergency segments, and the size of all.
     pub(crate) fn reserved(&self) -> (u64, u64) {
-        self.shared().queue().emergency_segments()
+        self.shared().emergency.usage()
     }
 
     /// Called after segments were freed. If the active segment is an emergency segment, seals it to
     /// free its unused space: normal writes cannot use that space, and the replacement may need it.
     pub(crate) fn restore_reserve(&self) -> Result<()> {
-        if !self.shared().queue().writes_to_emergency_segment() {
-            return Ok(());
+        let shared = self.shared();
+        if shared.queue().writes_to_emergency_segment() {
+            self.rotate()?;
         }
-        self.rotate()?;
-        self.shared().queue().request_emergency_segments();
-        self.shared().wake_ring();
+        if shared.emergency.is_in_use() && self.reserved().0 < shared.emergency.names().len() as u64
+        {
+            shared.queue().request_emergency_segments();
+            shared.wake_ring();
+        }
         Ok(())
     }
 

@@ -30,6 +30,7 @@
 //! Lock order: the committer, then the queue.
 
 mod dispatch;
+mod emergency;
 mod failure;
 mod in_flight;
 mod memory;
@@ -82,6 +83,7 @@ pub(crate) struct Config {
     pub(crate) cuts: u64,
     pub(crate) strategy: Strategy,
     pub(crate) unit: u64,
+    pub(crate) segment_bytes: u64,
     /// How spares are allocated.
     pub(crate) blocks: Blocks,
     /// The file system is copy-on-write, so writing zeros would use up the records' disk space.

@@ -24,7 +24,7 @@ use crate::engine::metrics::export::{Exporter, Numbers, Reading};
 use crate::engine::metrics::trace::trace_failure;
 use crate::engine::recovery::SegmentInfo;
 use crate::error::{Error, Result};
-use crate::io::Wake;
+use crate::io::{EmergencyFiles, Wake};
 use crate::shard::ShardId;
 use crate::sync::channel::Sender;
 use crate::sync::plain::RwLock;
@@ -40,6 +40,7 @@ pub(crate) struct SharedState {
     pub(crate) sparse_index: SparseIndex,
     /// Set only for logs that cache their newest batches.
     pub(crate) batch_cache: OnceLock<CachePadded<RwLock<BatchCache>>>,
+    pub(crate) emergency: Arc<EmergencyFiles>,
     segments: Ranked<Vec<SegmentInfo>>,
     metrics: Ranked<Metrics>,
     /// Freed segment files that may become spares.
@@ -78,6 +79,7 @@ impl SharedState {
             truncations: Truncations::default(),
             sparse_index,
             batch_cache: OnceLock::new(),
+            emergency: Arc::default(),
             segments: Ranked::new(Rank::Leaf, segments),
             metrics: Ranked::new(Rank::Leaf, Metrics::default()),
             recycled: Ranked::new(Rank::Leaf, Vec::new()),

@@ -15,7 +15,7 @@ use std::time::{Duration, Instant};
 use super::pipeline::{Action, Pipeline, Submission};
 use super::policy::{RingState, Role, Taker};
 use super::queue::batch::{Arrival, Blocked, Finished, QueuedBatch};
-use super::queue::capacity::{PermitBytes, Purpose, ReserveLimits};
+use super::queue::capacity::{PermitBytes, Purpose};
 use super::queue::limits::Limits;
 use super::queue::{Next, Placed, WriteQueue};
 use crate::engine::commit::latch::Stage;
@@ -32,7 +32,7 @@ fn limits() -> Limits {
         segment_bytes: 16_384,
         first_segment_bytes: 1 << 30,
         spares: 1,
-        reserve: ReserveLimits::default(),
+        has_emergency_segments: false,
         queue_bytes: 32_768,
         gather: false,
         hold_max: Duration::MAX,

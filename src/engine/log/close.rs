@@ -80,9 +80,10 @@ impl OpenLog {
             closed.clean = true;
             match state.write(closed) {
                 // All records are durable. The mark is only extra evidence for the last batch.
-                Err(Error::NoSpace { .. }) => Ok(()),
-                written => written,
+                Err(Error::NoSpace { .. }) => {}
+                written => written?,
             }
+            self.leave_emergency_files()
         });
         // A ticket may keep this log in memory. On Windows a removed file can keep its name while
         // it is open, and the next open of the log would find it.

@@ -102,6 +102,11 @@ struct PlannedCut {
 impl Log {
     /// The segments of the log, oldest first, without freed ones.
     pub fn segments(&self) -> Vec<Segment> {
+        self.segments_from(Seq::NONE, usize::MAX)
+    }
+
+    /// At most `count` of the segments that begin at or after `seq`.
+    pub(crate) fn segments_from(&self, seq: Seq, count: usize) -> Vec<Segment> {
         let active = self.shared().queue().active();
         let segments = self.shared().segments();
         let of = |info: &SegmentInfo| {
@@ -109,7 +114,8 @@ impl Log {
             let active = active.filter(|(first, _)| *first == segment.first_seq.get());
             Segment { bytes: active.map_or(segment.bytes, |(_, bytes)| bytes), ..segment }
         };
-        segments.iter().map(of).collect()
+        let from = segments.partition_point(|info| info.first_seq < seq);
+        segments[from..].iter().take(count).map(of).collect()
     }
 
     /// Seals the active segment, so that the next record starts a new one. Appends wait during the

@@ -11,7 +11,7 @@ use crate::engine::recovery::{lost, repair};
 use crate::error::Result;
 use crate::format::{State, v1};
 use crate::io::Storage;
-use crate::segment::name::is_spare;
+use crate::segment::name::{is_emergency, is_spare};
 use crate::shard::ShardId;
 
 /// Recovers a shard's log, and calls `on_batch` in order for every batch with live records.
@@ -58,6 +58,7 @@ pub(crate) fn recover_showing(
                 storage.remove(&spare)?;
             }
         }
+        plan.remove.retain(|name| !is_emergency(shard, name));
         if let Some(keep) = &plan.keep {
             let kept = lost::keep(storage, shard, keep)?;
             if !recovered.report.losses.contains(&kept) {

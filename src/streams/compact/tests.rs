@@ -278,6 +278,6 @@ fn a_record_that_is_deleted_after_it_was_chosen_is_not_copied() {
     assert!(!chosen.is_empty());
     stream.delete().unwrap();
     let last = open.log.appended_seq();
-    open.copy_all(chosen.into_iter(), &mut Compacted::default()).unwrap();
+    open.copy_all(chosen.into_iter(), &mut open.space.pace(1), &mut Compacted::default()).unwrap();
     assert_eq!(open.log.appended_seq(), last);
 }

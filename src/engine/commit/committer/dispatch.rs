@@ -137,15 +137,17 @@ impl Committer {
                     WriteEnd { result, buf, synced_in, at, by: Taker::Ring },
                 );
             }
-            InFlightOp::Prepare { file, name, bytes, recycled } => {
-                let reserved = never_written.is_some() && !recycled;
-                if let Some(segment) = self.files.get_mut(&file) {
-                    segment.commits = io.commit_file(file);
+            InFlightOp::Prepare(spare) => {
+                let reserved = never_written.is_some() && !spare.recycled;
+                if let Some(segment) = self.files.get_mut(&spare.file) {
+                    segment.commits = io.commit_file(spare.file);
                     let makes_blocks = |_: &_| !self.config.copies_on_write;
                     segment.never_written = never_written.filter(makes_blocks).unwrap_or_default();
                 }
-                self.prepared(shared, file, &name, (bytes, recycled, reserved), result);
+                self.prepared(shared, spare, reserved, result);
             }
+            InFlightOp::Fill { asked } => self.filled(shared, asked, result),
+            InFlightOp::Rename(spare) => self.renamed(shared, spare, result),
             InFlightOp::Install { file, first_seq, .. }
                 if result.as_ref().is_err_and(is_deleted) =>
             {

@@ -81,7 +81,9 @@ impl Committer {
                 }
             }
             InFlightOp::Write(_)
-            | InFlightOp::Prepare { .. }
+            | InFlightOp::Prepare(_)
+            | InFlightOp::Fill { .. }
+            | InFlightOp::Rename(_)
             | InFlightOp::Discard
             | InFlightOp::Replace
             | InFlightOp::Rewrite { .. } => {}

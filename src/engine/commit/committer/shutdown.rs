@@ -37,7 +37,8 @@ impl Committer {
     /// Whether an operation on a segment is in flight. Spares do not count.
     pub(super) fn has_segment_io(&self) -> bool {
         let is_segment_io = |pending: &InFlightOp| {
-            !matches!(pending, InFlightOp::Prepare { .. } | InFlightOp::Discard)
+            use InFlightOp::{Discard, Fill, Prepare, Rename};
+            !matches!(pending, Prepare(_) | Discard | Fill { .. } | Rename(_))
         };
         self.ops.iter().any(|(_, pending)| is_segment_io(pending))
     }

@@ -11,12 +11,14 @@
 //! 4. A spare that exceeds the gate's quota is refused like one on a full disk, but only after a
 //!    round of retention that began after the request. So an append sees every earlier commit.
 
+use std::path::PathBuf;
 use std::sync::Arc;
 
 use crate::engine::commit::committer::Committer;
-use crate::engine::commit::committer::in_flight::{InFlightOp, SegmentFile};
+use crate::engine::commit::committer::in_flight::{InFlightOp, PreparedSpare, SegmentFile};
 use crate::engine::commit::committer::replacement::is_deleted;
 use crate::engine::commit::queue::WriteQueue;
+use crate::engine::commit::queue::capacity::Purpose;
 use crate::engine::commit::shared_state::SharedState;
 use crate::engine::metrics::trace::Event;
 use crate::error::{Error, Result};
@@ -82,11 +84,14 @@ impl Committer {
             };
             quota.free_bytes = free_bytes;
         }
-        self.prepare(shared, asked);
+        match shared.emergency.names() {
+            [] => self.prepare(shared, asked),
+            _ => self.fill_emergency_files(shared, asked),
+        }
     }
 
     /// Fails the appends that need the requested spare.
-    fn refuse_spare(&mut self, shared: &SharedState, cause: Error) {
+    pub(super) fn refuse_spare(&mut self, shared: &SharedState, cause: Error) {
         if !std::mem::replace(&mut self.is_full, true) {
             self.notifications.trace(|| Event::Full { why: cause.to_string() });
         }
@@ -96,17 +101,34 @@ impl Committer {
 
     /// Starts preparing a spare of `asked` bytes. The file is rounded up to whole units, but the
     /// queue uses only `asked` bytes, so that tiny segment sizes are honoured.
-    fn prepare(&mut self, shared: &SharedState, asked: u64) {
+    pub(super) fn prepare(&mut self, shared: &SharedState, asked: u64) {
         self.spare_gate.close();
         self.next_file += 1;
         let file = self.next_file;
         let name = spare_name(self.config.shard, file);
         let reuse = shared.recycled().pop();
-        // A recycled file already has its blocks.
-        let asked = match &reuse {
-            Some(_) => shared.queue().full_segment_bytes(asked),
-            None => asked,
+        // A recycled file already has its blocks, so it skips the growth of segments.
+        let asked = if reuse.is_some() { asked.max(self.config.segment_bytes) } else { asked };
+        let blocks = match (self.config.blocks, self.files_made.installed) {
+            (Blocks::AsTheyCome, _) => Blocks::AsTheyCome,
+            (_, 0) if !self.config.copies_on_write => Blocks::Written,
+            (Blocks::Written, 1) => Blocks::Written,
+            _ => Blocks::Reserved,
         };
+        let recycled = reuse.is_some();
+        let bytes = asked.next_multiple_of(self.config.unit);
+        let spare = PreparedSpare { file, bytes: asked, recycled, class: Purpose::Keep };
+        let op = FileOp::Prepare { file, name, reuse, bytes, blocks };
+        self.submit_prepare(shared, spare, blocks, op);
+    }
+
+    pub(super) fn submit_prepare(
+        &mut self,
+        shared: &SharedState,
+        spare: PreparedSpare,
+        blocks: Blocks,
+        op: FileOp,
+    ) {
         let mut salt = [0; 8];
         if let Err(error) = getrandom::fill(&mut salt) {
             let source = std::io::Error::other(error.to_string());
@@ -114,80 +136,75 @@ impl Committer {
         }
         // Salt 0 marks a stand-alone batch.
         let salt = u64::from_le_bytes(salt).max(CutHistory::SALT_MIN);
-        let salt = CutHistory::mark(self.config.cuts, salt);
-        let bytes = asked.next_multiple_of(self.config.unit);
-        let recycled = reuse.is_some();
-        // An emergency segment must own its disk space, whatever `blocks` is configured.
-        let is_normal = !shared.queue().prepares_emergency_segment();
-        let blocks = match (self.config.blocks, self.files_made.installed) {
-            (Blocks::AsTheyCome, _) if is_normal => Blocks::AsTheyCome,
-            (_, 0) if is_normal && !self.config.copies_on_write => Blocks::Written,
-            (Blocks::Written, 1) => Blocks::Written,
-            _ => Blocks::Reserved,
-        };
         let segment = SegmentFile {
-            name: name.clone(),
-            salt,
-            bytes,
+            name: spare_name(self.config.shard, spare.file),
+            salt: CutHistory::mark(self.config.cuts, salt),
+            bytes: spare.bytes.next_multiple_of(self.config.unit),
             blocks,
             commits: None,
             never_written: 0..0,
             payload_bytes: 0,
         };
-        self.files.insert(file, segment);
-        self.submit(
-            InFlightOp::Prepare { file, name: name.clone(), bytes: asked, recycled },
-            FileOp::Prepare { file, name, reuse, bytes, blocks },
-        );
+        self.files.insert(spare.file, segment);
+        self.submit(InFlightOp::Prepare(spare), op);
     }
 
     pub(super) fn prepared(
         &mut self,
         shared: &SharedState,
-        file: FileId,
-        name: &str,
-        (bytes, recycled, reserved): (u64, bool, bool),
+        PreparedSpare { file, bytes, recycled, class }: PreparedSpare,
+        reserved: bool,
         result: Result<()>,
     ) {
-        match result {
-            Ok(()) => {
-                let mut metrics = shared.metrics();
-                metrics.spares_prepared += 1;
-                metrics.spares_recycled += u64::from(recycled);
-                metrics.spares_reserved += u64::from(reserved);
-                drop(metrics);
-                self.files_made.prepared += 1;
-                if self.stopping {
-                    return self.discard(file);
-                }
-                shared.queue().spare_ready(file, bytes);
-                self.notifications.wake_waiters = true;
-                self.notifications.trace(|| Event::SparePrepared { bytes, recycled });
-                if std::mem::take(&mut self.is_full) {
-                    self.notifications.trace(|| Event::SpaceAvailable);
-                }
+        self.notifications.wake_waiters = true;
+        if let Err(error) = result {
+            self.files.remove(&file);
+            if is_deleted(&error) {
+                return self.spare_deleted(shared);
             }
-            Err(error) => {
-                self.files.remove(&file);
-                if is_deleted(&error) {
-                    // Waiters retry, and so request another spare.
-                    self.notifications.wake_waiters = true;
-                    self.notifications.trace(|| Event::SpareDeleted);
-                    return shared.queue().spare_abandoned();
-                }
-                if !error.is_shortage() {
-                    return self.fail(error);
-                }
-                shared.metrics().spares_refused += 1;
-                self.notifications.wake_waiters = true;
-                if recycled {
-                    // The recycled file could not grow to full size. Its removal has freed disk
-                    // space for a smaller spare.
-                    return shared.queue().spare_abandoned();
-                }
-                self.refuse_spare(shared, no_space(error, shared.dir.join(name), bytes));
+            if !error.is_shortage() {
+                return self.fail(error);
             }
+            shared.metrics().spares_refused += 1;
+            if recycled {
+                // The recycled file could not grow to full size. Its removal has freed disk space
+                // for a smaller spare.
+                return shared.queue().spare_abandoned();
+            }
+            let cause = error.or_no_space(self.spare_path(shared, file), bytes);
+            return match class {
+                Purpose::Keep => self.use_emergency_file_or_refuse(shared, cause),
+                _ => self.refuse_spare(shared, cause),
+            };
         }
+        let mut metrics = shared.metrics();
+        metrics.spares_prepared += 1;
+        metrics.spares_recycled += u64::from(recycled);
+        metrics.spares_reserved += u64::from(reserved);
+        drop(metrics);
+        self.files_made.prepared += 1;
+        if self.stopping {
+            return self.discard(file);
+        }
+        self.notifications.trace(|| Event::SparePrepared { bytes, recycled });
+        if class != Purpose::Keep {
+            return shared.queue().emergency_ready(file, bytes, class);
+        }
+        shared.queue().spare_ready(file, bytes);
+        if std::mem::take(&mut self.is_full) {
+            self.notifications.trace(|| Event::SpaceAvailable);
+        }
+    }
+
+    /// Another program has deleted the spare. Waiters retry, and so request another.
+    pub(super) fn spare_deleted(&mut self, shared: &SharedState) {
+        self.notifications.wake_waiters = true;
+        self.notifications.trace(|| Event::SpareDeleted);
+        shared.queue().spare_abandoned();
+    }
+
+    pub(super) fn spare_path(&self, shared: &SharedState, file: FileId) -> PathBuf {
+        shared.dir.join(spare_name(self.config.shard, file))
     }
 
     /// Removes a spare. After a failure it is left for recovery to remove (D2).
@@ -198,13 +215,5 @@ impl Committer {
         if let Some(segment) = self.files.remove(&file) {
             self.submit(InFlightOp::Discard, FileOp::Discard { file, name: segment.name });
         }
-    }
-}
-
-/// The error for appends that need a spare for which there is no disk space.
-fn no_space(error: Error, path: std::path::PathBuf, bytes: u64) -> Error {
-    match error {
-        Error::Io { source, .. } => Error::NoSpace { path, bytes, source },
-        other => other,
     }
 }

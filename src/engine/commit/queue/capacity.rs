@@ -2,11 +2,6 @@
 
 use crate::io::FileId;
 
-/// An emergency segment is larger than a normal one by `1 / EXTRA_SHARE` plus `EXTRA_UNITS` units,
-/// for the additional batch headers and padding of copied records.
-const EXTRA_SHARE: u64 = 8;
-const EXTRA_UNITS: u64 = 2;
-
 /// The class of a write. Later classes may use more of the emergency segments.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Purpose {
@@ -19,30 +14,14 @@ pub(crate) enum Purpose {
     Compact,
 }
 
-/// The number and size of the emergency segments.
-#[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct ReserveLimits {
-    pub(crate) segments: usize,
-    pub(crate) bytes: u64,
-}
-
-impl ReserveLimits {
-    /// Each segment fits the live records of a normal one, however the copies are batched.
-    pub(crate) fn new(segments: usize, segment_bytes: u64, unit: u64) -> ReserveLimits {
-        let bytes = segment_bytes + segment_bytes / EXTRA_SHARE + EXTRA_UNITS * unit;
-        ReserveLimits { segments, bytes }
-    }
-}
-
 #[derive(Debug, Default)]
 pub(super) struct EmergencySegments {
-    pub(super) ready: Vec<(FileId, u64)>,
-    /// The size of the spare in preparation, if it is an emergency segment.
-    pub(super) preparing: Option<u64>,
-    /// Compaction is blocked until a segment of this size is ready.
-    pub(super) compaction_needs: Option<u64>,
-    /// The size to request next, after a larger one failed (E3).
-    pub(super) shorter: Option<u64>,
+    /// The prepared ones, each with its size and the lowest write class that may use it.
+    pub(super) ready: Vec<(FileId, u64, Purpose)>,
+    /// By write class, the size of the smallest batch that waits for a segment.
+    pub(super) needs: [Option<u64>; 3],
+    /// The highest write class that was waiting when the last normal spare was refused.
+    pub(super) offered_class: Purpose,
     /// The lowest write class that the active segment accepts (E2).
     pub(super) min_class: Purpose,
 }
@@ -54,22 +33,8 @@ impl EmergencySegments {
         purpose >= self.min_class
     }
 
-    pub(super) fn take(&mut self, need: u64, purpose: Purpose) -> Option<(FileId, u64)> {
-        let kept = match purpose {
-            Purpose::Keep => return None,
-            Purpose::Delete => 1,
-            Purpose::Compact => 0,
-        };
-        if self.ready.len() <= kept {
-            return None;
-        }
-        let at = self.ready.iter().position(|&(_, size)| size >= need)?;
-        self.min_class = purpose;
-        Some(self.ready.remove(at))
-    }
-
     pub(super) fn drain(&mut self) -> impl Iterator<Item = (FileId, u64)> + '_ {
-        self.ready.drain(..)
+        self.ready.drain(..).map(|(file, size, _)| (file, size))
     }
 }
 

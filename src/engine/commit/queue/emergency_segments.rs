@@ -1,81 +1,64 @@
-//! Emergency segments: spares that only deletes and compaction may use.
+//! Which writes may use an emergency segment.
 //!
-//! A log frees disk space by writing: a delete, or a copy of live records. Without spares set aside
-//! for that, a full log could never shrink.
+//! A log frees disk space by writing: a delete, or a copy of live records. Without space set aside
+//! for that, a full log could never shrink. `committer/emergency` provides the segments.
 //!
-//! | write class | normal spares | emergency segments |
-//! |---|---|---|
-//! | normal | all | none |
-//! | delete | all | all but the last |
-//! | compaction | all | all |
-//!
-//! - E1 Missing emergency segments are prepared before normal spares.
+//! - E1 A delete or a copy gets an emergency segment only if no normal spare can be prepared.
 //! - E2 An emergency segment in use rejects lower write classes until the set is complete again.
 //!   Then it becomes a normal segment.
-//! - E3 Compaction may use any disk space that is left. The segment that it freed is smaller than
-//!   an emergency segment, so each failed allocation is retried at half the size.
 
 use crate::engine::commit::queue::WriteQueue;
-use crate::engine::commit::queue::capacity::{Purpose, ReserveLimits};
+use crate::engine::commit::queue::capacity::Purpose;
 use crate::io::FileId;
 
 impl WriteQueue {
     /// Takes a ready segment of at least `need` bytes, preferring a normal spare.
     pub(super) fn take_spare(&mut self, need: u64, purpose: Purpose) -> Option<(FileId, u64)> {
-        let Some(at) = self.spares.iter().position(|&(_, size)| size >= need) else {
-            let taken = self.emergency.take(need, purpose);
-            if purpose == Purpose::Compact {
-                self.emergency.compaction_needs = taken.is_none().then_some(need);
+        let emergency = &mut self.emergency;
+        let normal = self.spares.extract_if(.., |&mut (_, size)| size >= need).next();
+        let fits = |&mut (_, size, class): &mut _| size >= need && class <= purpose;
+        let taken = normal.map(|(file, size)| (file, size, Purpose::Keep));
+        let Some((file, size, class)) =
+            taken.or_else(|| emergency.ready.extract_if(.., fits).next())
+        else {
+            let least = &mut emergency.needs[purpose as usize];
+            *least = Some(least.map_or(need, |least| least.min(need)));
+            if purpose > emergency.offered_class {
+                // That error does not say whether this write can have an emergency segment.
+                self.last_spare_error = None;
             }
-            return taken;
+            return None;
         };
+        // The other writes that wait may fit in this segment. If not, they state their need again.
+        (emergency.min_class, emergency.needs) = (class, [None; 3]);
+        Some((file, size))
+    }
+
+    /// Called when no normal spare can be prepared. Offers the need of each waiting write class to
+    /// `serve`, compaction first, until one is served.
+    pub(crate) fn serve_emergency<T>(
+        &mut self,
+        serve: impl Fn(Purpose, u64) -> Option<T>,
+    ) -> Option<T> {
+        let emergency = &mut self.emergency;
+        emergency.offered_class = Purpose::Keep;
+        [Purpose::Compact, Purpose::Delete].into_iter().find_map(|class| {
+            let need = emergency.needs[class as usize].take()?;
+            emergency.offered_class = emergency.offered_class.max(class);
+            serve(class, need)
+        })
+    }
+
+    /// Accepts a prepared emergency segment for `class` and the classes above it.
+    pub(crate) fn emergency_ready(&mut self, file: FileId, size: u64, class: Purpose) {
+        (self.preparing, self.last_spare_error) = (false, None);
+        self.emergency.ready.push((file, size, class));
+    }
+
+    /// The set of emergency segments is complete again: E2.
+    pub(crate) fn end_emergency(&mut self) {
         self.emergency.min_class = Purpose::Keep;
-        Some(self.spares.remove(at))
-    }
-
-    pub(super) fn has_all_emergency_segments(&self) -> bool {
-        let ReserveLimits { segments, bytes } = self.limits.reserve;
-        self.emergency.ready.iter().filter(|&&(_, size)| size >= bytes).count() >= segments
-    }
-
-    /// The size of the next emergency segment to prepare, if one is missing.
-    pub(super) fn emergency_request(&mut self) -> Option<u64> {
-        let bytes = self.emergency.shorter.take().unwrap_or(self.limits.reserve.bytes);
-        self.emergency.preparing = (!self.has_all_emergency_segments()).then_some(bytes);
-        self.emergency.preparing
-    }
-
-    /// Accepts a prepared spare if it was requested as an emergency segment.
-    pub(super) fn emergency_ready(&mut self, file: FileId, size: u64) -> bool {
-        self.emergency.compaction_needs = None;
-        if self.emergency.preparing.take().is_none() {
-            return false;
-        }
-        self.emergency.ready.push((file, size));
-        if self.has_all_emergency_segments() {
-            self.emergency.min_class = Purpose::Keep;
-        }
-        true
-    }
-
-    /// Handles a failed allocation. Returns whether a smaller one is requested instead (E3).
-    pub(super) fn emergency_refused(&mut self) -> bool {
-        let Some(refused) = self.emergency.preparing.take() else { return false };
-        let need = self.emergency.compaction_needs.filter(|&need| need < refused);
-        self.emergency.shorter = need.map(|need| need.max(refused / 2));
-        // Other requests must not keep retrying the emergency segment.
-        (self.emergency.compaction_needs, self.wanted) = (need, need);
-        need.is_some()
-    }
-
-    pub(crate) fn prepares_emergency_segment(&self) -> bool {
-        self.emergency.preparing.is_some()
-    }
-
-    /// The number of ready emergency segments, and their total size.
-    pub(crate) fn emergency_segments(&self) -> (u64, u64) {
-        let bytes = self.emergency.ready.iter().map(|&(_, bytes)| bytes).sum();
-        (self.emergency.ready.len() as u64, bytes)
+        self.spares.extend(self.emergency.drain());
     }
 
     /// Whether the active segment rejects normal writes (E2).
@@ -91,7 +74,7 @@ impl WriteQueue {
     /// Files were removed, so a failed allocation may now succeed. Little disk space may be free,
     /// so segment sizes start small again.
     pub(crate) fn space_freed(&mut self) {
-        if self.limits.reserve.segments > 0 && self.last_spare_error.take().is_some() {
+        if self.limits.has_emergency_segments && self.last_spare_error.take().is_some() {
             self.grown_bytes = 0;
         }
     }

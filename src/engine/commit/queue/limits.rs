@@ -2,8 +2,6 @@
 
 use std::time::Duration;
 
-use crate::engine::commit::queue::capacity::ReserveLimits;
-
 #[derive(Clone, Debug)]
 pub(crate) struct Limits {
     /// Batches start at multiples of this power of two.
@@ -20,8 +18,7 @@ pub(crate) struct Limits {
     pub(crate) first_segment_bytes: u64,
     /// The number of spares to prepare ahead of need.
     pub(crate) spares: usize,
-    /// The emergency segments.
-    pub(crate) reserve: ReserveLimits,
+    pub(crate) has_emergency_segments: bool,
     /// The capacity: the total size of the buffers in use.
     pub(crate) queue_bytes: usize,
     /// Enables the adaptive commit delay.

@@ -32,9 +32,8 @@ impl WriteQueue {
             _ => self.limits.segment_bytes,
         };
         let ready = self.spares.iter().filter(|(_, size)| *size >= min_bytes).count();
-        let is_short = !self.has_all_emergency_segments() || ready < target;
         // After a failure, only a blocked append triggers another attempt.
-        ahead && is_short && self.last_spare_error.is_none() || self.wanted.is_some()
+        ahead && ready < target && self.last_spare_error.is_none() || self.wanted.is_some()
     }
 
     /// The size of the spare to prepare now, if any: one that an append is blocked on or, if
@@ -45,16 +44,13 @@ impl WriteQueue {
         }
         self.preparing = true;
         self.on_demand = self.wanted.is_some();
-        if let Some(bytes) = self.emergency_request() {
-            return Some(bytes);
-        }
         Some(self.next_segment_bytes().max(self.wanted.take().unwrap_or(0)))
     }
 
     /// Requests the first segment before any append. A log with emergency segments skips this: they
     /// would be prepared first, which is slow, and the log may only be read.
     pub(crate) fn request_first_segment(&mut self) {
-        self.wanted = self.has_all_emergency_segments().then_some(0);
+        self.wanted = (!self.limits.has_emergency_segments).then_some(0);
     }
 
     pub(crate) fn is_first_segment_pending(&self) -> bool {
@@ -71,17 +67,9 @@ impl WriteQueue {
         bytes.saturating_mul(GROWTH).min(self.limits.segment_bytes)
     }
 
-    /// The size for a recycled file. Its disk space is already allocated, so it skips the growth.
-    pub(crate) fn full_segment_bytes(&self, asked: u64) -> u64 {
-        asked.max(self.limits.segment_bytes)
-    }
-
     pub(crate) fn spare_ready(&mut self, file: FileId, size: u64) {
         self.preparing = false;
         self.last_spare_error = None;
-        if self.emergency_ready(file, size) {
-            return;
-        }
         self.grown_bytes = self.grown_bytes.max(size);
         // This spare also satisfies smaller requests that arrived during its preparation.
         self.wanted = self.wanted.filter(|&bytes| bytes > size);
@@ -91,16 +79,13 @@ impl WriteQueue {
     /// A spare could not be prepared for lack of disk space or another resource.
     pub(crate) fn spare_refused(&mut self, cause: Arc<Error>) {
         self.preparing = false;
-        if self.emergency_refused() {
-            return;
-        }
         self.spare_errors += 1;
         (self.last_spare_error, self.error_is_on_demand) = (Some(cause), self.on_demand);
     }
 
     /// A spare could not be prepared, but another attempt may succeed.
     pub(crate) fn spare_abandoned(&mut self) {
-        (self.preparing, self.emergency.preparing) = (false, None);
+        self.preparing = false;
     }
 
     pub(crate) fn spare_errors(&self) -> u64 {

@@ -205,9 +205,11 @@ impl<Q> WatchedQueue<Q> {
         let operation = match op {
             Op::Write { .. } => Some("commit"),
             Op::Sync { .. } => Some("sync"),
-            Op::File(FileOp::Install { .. } | FileOp::Seal { .. }) => Some("rotation"),
+            Op::File(FileOp::Install { .. } | FileOp::Seal { .. } | FileOp::Rename { .. }) => {
+                Some("rotation")
+            }
             // Filling a large spare takes long on a healthy disk. The storage registers each step.
-            Op::File(FileOp::Prepare { .. } | FileOp::Discard { .. }) => None,
+            Op::File(FileOp::Prepare { .. } | FileOp::Discard { .. } | FileOp::Fill { .. }) => None,
         };
         self.running.extend(operation.map(|operation| (token, self.activity.begin(operation))));
     }

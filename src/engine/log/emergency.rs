@@ -1,0 +1,42 @@
+//! The emergency segments of a log that is being opened or closed.
+
+use crate::engine::log::OpenLog;
+use crate::error::Result;
+use crate::segment::name::is_emergency;
+
+impl OpenLog {
+    /// Continues with the files of the last run. If that crashed, it may have been using one, and
+    /// recovery has just freed the rest of that. A log without the option leaves them alone.
+    pub(crate) fn resume_emergency_files(&self) -> Result<()> {
+        if self.options.reserve_segments.is_none() {
+            return Ok(());
+        }
+        let (files, mut found) = (&self.shared.emergency, self.storage.list()?);
+        found.retain(|name| is_emergency(self.options.shard, name));
+        for name in found.iter().filter(|name| !files.names().contains(name)) {
+            self.storage.remove(name)?;
+        }
+        let state = self.state().current().clone();
+        let was_closed = state.clean && state.last_seq == self.recovery.last_seq.get();
+        if found.is_empty() && (was_closed || self.shared.segments().is_empty()) {
+            // The log may only be read, so the first write allocates them.
+            return Ok(());
+        }
+        let cover = self.shared.committer().cover(&self.shared, 0);
+        unless_short(files.resume(&*self.storage, cover))
+    }
+
+    /// Gives the files the space that closing has freed, or shrinks them to what a small log needs.
+    pub(super) fn leave_emergency_files(&self) -> Result<()> {
+        if !self.shared.emergency.is_in_use() {
+            return Ok(());
+        }
+        let cover = self.shared.committer().cover(&self.shared, 0);
+        unless_short(self.shared.emergency.resize(&*self.storage, cover))
+    }
+}
+
+/// A log opens and closes on a full disk.
+fn unless_short(result: Result<()>) -> Result<()> {
+    result.or_else(|error| if error.is_shortage() { Ok(()) } else { Err(error) })
+}
