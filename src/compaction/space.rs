@@ -23,7 +23,7 @@ use crate::compaction::retired::Retired;
 use crate::compaction::throttle::{Pressure, Throttle};
 use crate::format::HEADER_SIZE;
 use crate::sync::plain::Mutex;
-use crate::{Error, Log, Result, Segment, Seq, Slot, Truncated};
+use crate::{Log, Result, Segment, Seq, Slot, Truncated};
 
 /// The minimum number of times that usage is checked while one segment fills.
 const CHECKS_PER_SEGMENT: u64 = 8;
@@ -236,15 +236,6 @@ impl Space {
             *self.last_copied.lock() = copied;
         }
         outcome
-    }
-
-    /// Admits a batch of copies with `attempt`.
-    pub(crate) fn copy<T>(&self, mut attempt: impl FnMut() -> Result<T>) -> Result<T> {
-        match attempt() {
-            // The missing space may be in the active segment's file, too little for this batch.
-            Err(Error::NoSpace { .. }) => self.log.rotate().and_then(|()| attempt()),
-            admitted => admitted,
-        }
     }
 
     /// Begins to compact a run of `segments`.

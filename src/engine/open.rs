@@ -337,6 +337,7 @@ fn assemble<Q: IoQueue>(
     let dir = options.dir.clone();
     let mut committer = Committer::new(config);
     committer.clock = resume.clock;
+    committer.simulated_time = (!has_thread).then(crate::sync::now);
     committer.spare_gate.quota = resume.budget.map(|it| it.quota(options, backend, &segments));
     let mut shared =
         SharedState::new(dir, options.shard, queue, segments, sparse_index, sender, wake);

@@ -10,7 +10,7 @@
 //! Threading: one thread at a time changes the files. Any thread may read their sizes.
 
 use std::io::ErrorKind;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use crate::error::{Error, Result};
 use crate::io::{Access, Storage, StorageFile};
@@ -47,6 +47,8 @@ pub struct EmergencyFiles {
     names: Vec<String>,
     unit: u64,
     sizes: Mutex<Vec<Size>>,
+    /// What a log that copies more than a segment at a time needs of the first file.
+    pub(crate) copy_bytes: AtomicU64,
     /// The files have been filled since the log was opened.
     is_in_use: AtomicBool,
 }
@@ -60,7 +62,7 @@ struct Size {
 impl EmergencyFiles {
     pub(crate) fn new(names: Vec<String>, unit: u64) -> EmergencyFiles {
         let sizes = Mutex::new(vec![Size::default(); names.len()]);
-        EmergencyFiles { names, unit, sizes, is_in_use: AtomicBool::new(false) }
+        EmergencyFiles { names, unit, sizes, ..EmergencyFiles::default() }
     }
 
     pub(crate) fn names(&self) -> &[String] {
@@ -92,11 +94,12 @@ impl EmergencyFiles {
     }
 
     fn bytes(&self, at: usize, cover: Cover) -> u64 {
-        let bytes = if at == 0 { cover.largest } else { cover.usual };
+        let largest = cover.largest.max(self.copy_bytes.load(Ordering::Relaxed));
+        let bytes = if at == 0 { largest } else { cover.usual };
         (bytes + bytes / EXTRA_SHARE).next_multiple_of(self.unit) + EXTRA_UNITS * self.unit
     }
 
-    /// Like [`fill`](Self::fill), for files that an earlier run has left.
+    /// Grows the files that an earlier run has left to their sizes for `cover`.
     pub(crate) fn resume(&self, storage: &dyn Storage, cover: Cover) -> Result<()> {
         self.is_in_use.store(true, Ordering::Relaxed);
         for name in &self.names {
@@ -109,7 +112,8 @@ impl EmergencyFiles {
                 Some(Ok(_)) | None => {}
             }
         }
-        self.resize(storage, cover)
+        // The caller may not have set `copy_bytes` yet.
+        self.resize_with(storage, cover, false)
     }
 
     /// Sizes the files for `now`, and then for `next` if the disk has space for all of that. Fails
@@ -129,13 +133,18 @@ impl EmergencyFiles {
 
     /// Gives each file its size for `cover`, or as much of it as the disk has.
     pub(crate) fn resize(&self, storage: &dyn Storage, cover: Cover) -> Result<()> {
+        self.resize_with(storage, cover, true)
+    }
+
+    fn resize_with(&self, storage: &dyn Storage, cover: Cover, may_shrink: bool) -> Result<()> {
         let mut outcome = Ok(());
         for (at, name) in self.names.iter().enumerate() {
             let wanted = self.bytes(at, cover);
             // The space that an incomplete file could not use is less than a unit.
-            let may_grow = outcome.is_ok();
-            let (bytes, shortage) = resize_file(storage, name, (wanted, self.unit), may_grow)?;
-            self.sizes.lock()[at] = Size { bytes, is_complete: bytes == wanted };
+            let least = if outcome.is_ok() { wanted } else { 0 };
+            let most = if may_shrink { wanted } else { u64::MAX };
+            let (bytes, shortage) = resize_file(storage, name, (least, most), self.unit)?;
+            self.sizes.lock()[at] = Size { bytes, is_complete: bytes >= wanted };
             outcome = outcome.and(shortage.map_or(Ok(()), Err));
         }
         outcome
@@ -153,24 +162,24 @@ fn open_existing(storage: &dyn Storage, name: &str) -> Result<Option<Box<dyn Sto
 fn resize_file(
     storage: &dyn Storage,
     name: &str,
-    (wanted, unit): (u64, u64),
-    may_grow: bool,
+    (wanted, most): (u64, u64),
+    unit: u64,
 ) -> Result<(u64, Option<Error>)> {
     let file = match open_existing(storage, name)? {
         Some(file) => file,
-        None if !may_grow => return Ok((0, None)),
+        None if wanted == 0 => return Ok((0, None)),
         None => match storage.open(name, Access::Create) {
             Err(error) if error.is_shortage() => return Ok((0, Some(error))),
             created => created?,
         },
     };
     let had = file.bytes()?;
-    let mut bytes = had.min(wanted) / unit * unit;
+    let mut bytes = had.min(most) / unit * unit;
     if bytes != had {
         file.set_bytes(bytes)?;
     }
     let mut shortage = None;
-    if may_grow && bytes < wanted {
+    if bytes < wanted {
         shortage = grow(&*file, &mut bytes, wanted)?;
     }
     // Each refused write comes here, and usually finds not even one free unit.

@@ -137,17 +137,16 @@ impl DataWalBuilder {
 
     /// The number of segments reserved for deletes and compaction, 0 to 8; 2 by default. On a full
     /// disk, puts fail with [`Error::NoSpace`], but deletes, batches of only deletes, and
-    /// [`compact`](DataWal::compact) use these segments, [within limits]. The last one is for
+    /// [`compact`](DataWal::compact) [use these segments]. One is for
     /// compaction only, so with fewer than 2, a full store refuses deletes too.
     ///
-    /// Each takes about nine eighths of [`segment_bytes`](Self::segment_bytes), from the first
-    /// write until the store closes. Puts get no new segment until every used one is replaced;
-    /// [`Stats::reserve_segments`] reports how many are ready. Compaction needs additional disk
-    /// space to copy a value that is larger than a segment, or a segment that was written with a
-    /// larger `segment_bytes`.
+    /// Each takes about nine eighths of [`segment_bytes`](Self::segment_bytes), or of a smaller
+    /// store, from the first write on and also while the store is closed. The one for compaction
+    /// grows with the largest segment. Puts get no new segment until every used one is replaced;
+    /// [`Stats::reserve_segments`] reports how many are ready.
     ///
     /// [`Stats::reserve_segments`]: crate::kv::Stats::reserve_segments
-    /// [within limits]: crate::manual::retention#running-out-of-space
+    /// [use these segments]: crate::manual::retention#running-out-of-space
     pub fn reserve_segments(self, count: usize) -> DataWalBuilder {
         self.engine(|engine| engine.reserve_segments(count))
     }

@@ -309,7 +309,7 @@ impl Store {
     /// Step 1, for one group.
     fn copy(&self, copies: &mut Copies) -> Result<()> {
         let mut records = std::mem::take(&mut copies.candidates);
-        let Some(commit) = self.space.copy(|| self.submit_live(&mut records))? else {
+        let Some(commit) = self.log.copying(|| self.submit_live(&mut records))? else {
             return Ok(());
         };
         let (mut place, bytes_before) = (commit.record_ref(), copies.bytes);

@@ -34,7 +34,7 @@ type OnRecord<'f> = &'f mut dyn FnMut(RecordRef, &[u8]) -> Result<()>;
 impl<S: StateMachine> DurableBuilder<S> {
     pub(super) fn new(dir: &Path) -> DurableBuilder<S> {
         DurableBuilder {
-            engine: Log::builder(dir).kind(Some(Kind::Machine)),
+            engine: Log::builder(dir).kind(Some(Kind::Machine)).reserve_segments(1),
             snapshot_after_bytes: SNAPSHOT_AFTER_BYTES_DEFAULT,
             follower: None,
             state: PhantomData,

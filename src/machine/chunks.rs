@@ -4,6 +4,7 @@ use std::collections::VecDeque;
 use std::io;
 
 use crate::format::machine::{Body, CHUNK_HEAD_BYTES, Entry, Snapshot};
+use crate::format::{HEADER_SIZE, RECORD_HEAD_SIZE};
 use crate::machine::state::Machine;
 use crate::machine::{StateMachine, codec};
 use crate::{Commit, Error, Log, MachineError, Reader, Record, Result, Seq};
@@ -15,6 +16,21 @@ pub(super) const CHUNK_BYTES: (usize, usize) = (4 << 10, 128 << 10);
 /// this limit they would wait for most of a snapshot whenever the network is slower than the disk.
 const UNCONFIRMED_CHUNKS_MAX: usize = 16;
 
+fn record_bytes(log: &Log) -> usize {
+    let options = log.options();
+    let of_segment = usize::try_from(options.segment_bytes / 4).unwrap_or(usize::MAX);
+    options.record_bytes_max.min(of_segment).clamp(CHUNK_BYTES.0, CHUNK_BYTES.1)
+}
+
+/// Sets aside the disk space for another snapshot of this size: a padded batch for each chunk, and
+/// one for the end record.
+pub(super) fn reserve_like(log: &Log, snapshot: &Snapshot) {
+    let (record_bytes, unit) = (record_bytes(log), log.backend().unit_bytes);
+    let chunks = snapshot.bytes.div_ceil((record_bytes - CHUNK_HEAD_BYTES) as u64);
+    let batch_bytes = (HEADER_SIZE + RECORD_HEAD_SIZE + record_bytes) as u64;
+    log.reserve_for_copy(chunks * batch_bytes.next_multiple_of(unit) + unit);
+}
+
 /// Appends the chunks of `state` that `snapshot` does not have yet, and waits until they are
 /// durable. After an error, `snapshot` describes the chunks that were appended.
 pub(super) fn write<S: StateMachine>(
@@ -22,9 +38,7 @@ pub(super) fn write<S: StateMachine>(
     state: &S,
     snapshot: &mut Snapshot,
 ) -> Result<()> {
-    let options = machine.log.options();
-    let of_segment = usize::try_from(options.segment_bytes / 4).unwrap_or(usize::MAX);
-    let record_bytes = options.record_bytes_max.min(of_segment).clamp(CHUNK_BYTES.0, CHUNK_BYTES.1);
+    let record_bytes = record_bytes(&machine.log);
     let mut writer = ChunkWriter {
         machine,
         snapshot,
@@ -71,7 +85,7 @@ impl<S: StateMachine> ChunkWriter<'_, S> {
             self.record.clear();
             Entry { number: self.snapshot.covers, body }.encode(&mut self.record);
             self.pace()?;
-            let commit = self.machine.log.submit(&self.record)?;
+            let commit = self.machine.log.submit_copy(&self.record)?;
             self.snapshot.extend(commit.seq(), &self.chunk);
             self.in_flight = Some(commit);
         }

@@ -88,9 +88,8 @@ impl<S: StateMachine> Durable<S> {
     ///   applied and durable here, but a failover may undo it.
     pub fn execute(&self, command: &S::Command) -> Result<S::Reply> {
         may_block()?;
-        let Executed { reply, mark, grown_bytes } =
-            self.log().block_on(self.machine().submit(command))?;
-        self.open.snapshots.notify(grown_bytes);
+        let Executed { reply, mark, .. } =
+            self.log().block_on(self.open.snapshots.submit(command))?;
         self.machine().wait(&mark)?;
         Ok(reply)
     }
@@ -104,8 +103,7 @@ impl<S: StateMachine> Durable<S> {
     ///
     /// As [`execute`](Self::execute).
     pub async fn execute_async(&self, command: &S::Command) -> Result<S::Reply> {
-        let Executed { reply, mark, grown_bytes } = self.machine().submit(command).await?;
-        self.open.snapshots.notify(grown_bytes);
+        let Executed { reply, mark, .. } = self.open.snapshots.submit(command).await?;
         self.machine().wait_async(mark).await?;
         Ok(reply)
     }

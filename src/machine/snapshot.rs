@@ -13,7 +13,7 @@ use std::thread::{self, Thread};
 use std::time::{Duration, Instant};
 
 use crate::format::machine::{Body, Entry, Snapshot};
-use crate::machine::state::Machine;
+use crate::machine::state::{Executed, Machine};
 use crate::machine::{StateMachine, chunks};
 use crate::sync::plain::Mutex;
 use crate::wakers::run_callback;
@@ -52,6 +52,7 @@ struct Partial<S> {
 
 impl<S: StateMachine> Snapshots<S> {
     pub(super) fn new(machine: Machine<S>, complete: Option<Snapshot>, after_bytes: u64) -> Self {
+        complete.iter().for_each(|snapshot| chunks::reserve_like(&machine.log, snapshot));
         Snapshots {
             machine,
             progress: Mutex::new(Progress { complete, partial: None }),
@@ -86,6 +87,7 @@ impl<S: StateMachine> Snapshots<S> {
         }
         let outcome = written.and_then(|snapshot| {
             progress.complete = Some(snapshot);
+            chunks::reserve_like(&self.machine.log, &snapshot);
             // The truncation measures lag from a follower's stored cursor, which trails its
             // acknowledgements. With a small limit, it could free the commands that are in transit.
             self.machine.lets_follower_reach(snapshot.needed_from.prev());
@@ -102,6 +104,10 @@ impl<S: StateMachine> Snapshots<S> {
         let partial = match &mut progress.partial {
             Some(partial) => partial,
             none => {
+                if self.machine.is_disk_full() {
+                    // Otherwise the commands in the active segment would outlive the snapshot.
+                    self.machine.log.rotate()?;
+                }
                 let cloned = self.machine.clone_state()?;
                 let snapshot = Snapshot {
                     covers: cloned.commands,
@@ -125,14 +131,16 @@ impl<S: StateMachine> Snapshots<S> {
         let Snapshot { covers, version, bytes, crc, .. } = partial.snapshot;
         let mut end = Vec::new();
         Entry { number: covers, body: Body::End { version, bytes, crc } }.encode(&mut end);
-        let last_seq = log.append(end)?;
+        let last_seq = log.wait_for(&log.submit_copy(&end)?)?;
         Ok(Snapshot { last_seq, ..partial.snapshot })
     }
 
     fn truncate(&self, progress: &Progress<S>) -> Result<()> {
-        match progress.complete {
-            Some(snapshot) => self.machine.log.truncate_before(snapshot.needed_from).map(drop),
-            None => Ok(()),
+        let Some(snapshot) = progress.complete else { return Ok(()) };
+        let log = &self.machine.log;
+        match log.truncate_before(snapshot.needed_from)?.segments {
+            0 => Ok(()),
+            _ => log.restore_reserve(),
         }
     }
 
@@ -147,11 +155,17 @@ impl<S: StateMachine> Snapshots<S> {
         self.failure.lock().clone()
     }
 
-    /// Wakes the background thread if a log that has grown by `grown_bytes` needs a snapshot.
-    pub(super) fn notify(&self, grown_bytes: u64) {
-        if grown_bytes >= self.due_bytes.load(Ordering::Relaxed) {
+    /// Submits a command, and wakes the background thread if the log needs a snapshot.
+    pub(super) async fn submit(&self, command: &S::Command) -> Result<Executed<S::Reply>> {
+        let executed = self.machine.submit(command).await;
+        let is_due = match &executed {
+            Ok(executed) => executed.grown_bytes >= self.due_bytes.load(Ordering::Relaxed),
+            Err(error) => matches!(error, Error::NoSpace { .. }),
+        };
+        if is_due {
             self.thread.get().into_iter().for_each(Thread::unpark);
         }
+        executed
     }
 
     /// The background thread. It makes one more round after [`stop`](Self::stop), so that a program
@@ -178,7 +192,9 @@ impl<S: StateMachine> Snapshots<S> {
     fn round(&self) -> Result<()> {
         self.machine.check()?;
         let mut progress = self.progress.lock();
-        let is_due = self.machine.grown_bytes() >= self.due_bytes.load(Ordering::Relaxed);
+        let grown_bytes = self.machine.grown_bytes();
+        let is_due = grown_bytes >= self.due_bytes.load(Ordering::Relaxed)
+            || grown_bytes > 0 && self.machine.is_disk_full();
         if is_due || progress.partial.is_some() {
             return self.write(&mut progress);
         }

@@ -71,6 +71,8 @@ pub(super) enum Mark {
 pub(super) struct Growth {
     bytes: u64,
     last: Option<RecordRef>,
+    /// The disk had no space for the last command.
+    is_refused: bool,
 }
 
 impl Growth {
@@ -153,6 +155,7 @@ impl<S: StateMachine> Machine<S> {
                 applied.check()?;
                 applied.refusal.clone().filter(|_| permit.is_ok()).map_or(Ok(()), Err)?;
                 if let Some(state) = Arc::get_mut(&mut applied.state) {
+                    applied.growth.is_refused = matches!(permit, Err(Error::NoSpace { .. }));
                     let permit = permit?;
                     let reply = match codec::catching(|| state.apply(&command)) {
                         Ok(reply) => reply,
@@ -296,6 +299,11 @@ impl<S: StateMachine> Machine<S> {
     /// The bytes that commands have added to the log since [`reset_growth`](Self::reset_growth).
     pub(super) fn grown_bytes(&self) -> u64 {
         self.applied.read().growth.bytes
+    }
+
+    /// Whether the last command since then has found the disk full.
+    pub(super) fn is_disk_full(&self) -> bool {
+        self.applied.read().growth.is_refused
     }
 
     pub(super) fn reset_growth(&self) {

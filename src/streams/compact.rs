@@ -260,7 +260,9 @@ impl Shared {
         copies: &mut Copies,
         done: &mut Compacted,
     ) -> Result<()> {
-        let Some(commit) = self.space.copy(|| self.submit_live(&mut group))? else { return Ok(()) };
+        let Some(commit) = self.log.copying(|| self.submit_live(&mut group))? else {
+            return Ok(());
+        };
         let (mut place, bytes_before) = (commit.record_ref(), copies.bytes);
         let mut accounts = self.accounts.lock();
         for (at, (found, record)) in group.into_iter().enumerate() {

@@ -34,6 +34,30 @@ fn on_a_full_ext4_the_space_that_the_manual_names_completes_a_snapshot_under_loa
     run_case(test, full_machine, Some(EXT4));
 }
 
+#[test]
+fn on_a_full_ext4_a_machine_takes_a_snapshot_by_itself_and_goes_on() {
+    run_case(
+        "on_a_full_ext4_a_machine_takes_a_snapshot_by_itself_and_goes_on",
+        goes_on,
+        Some(EXT4),
+    );
+}
+
+fn goes_on(dir: &Path, backend: BackendKind) {
+    let builder = Durable::<Text>::builder(dir).backend(backend);
+    let builder = builder.segment_bytes(SEGMENT_BYTES as u64);
+    let (text, command) = (builder.clone().open().unwrap(), "x".repeat(STATE_BYTES / 32));
+    (0..32).for_each(|_| text.execute(&command).unwrap());
+    text.snapshot().unwrap();
+    (0..24).for_each(|_| text.execute(&command).unwrap());
+    drop(text);
+    fill(dir);
+    let text = builder.open().unwrap();
+    assert!(matches!(text.execute(&command), Err(Error::NoSpace { .. })));
+    support::poll_until(|| text.execute(&command).is_ok());
+    assert_eq!(text.read(|text| text.commands).unwrap(), 57);
+}
+
 fn full_machine(dir: &Path, backend: BackendKind) {
     let builder = Durable::<Text>::builder(dir).backend(backend);
     let builder = builder.segment_bytes(SEGMENT_BYTES as u64);

@@ -6,7 +6,7 @@ use ringwal::kv::{DataWal, WriteBatch};
 use ringwal::streams::Streams;
 use ringwal::{BackendKind, Durability, Error};
 
-use crate::{EXT4, run_case};
+use crate::{EXT4, fill, run_case};
 
 const SEGMENT_BYTES: u64 = 256 << 10;
 const VALUE_BYTES: usize = 10_000;
@@ -53,6 +53,42 @@ fn full_store(dir: &Path, backend: BackendKind) {
         let found = store.get(format!("key {n}")).unwrap();
         assert_eq!(found, is_there.then(|| value(n)), "key {n}");
     }
+}
+
+#[test]
+fn on_an_ext4_that_fills_during_restarts_the_newest_keys_can_be_deleted() {
+    let test = "on_an_ext4_that_fills_during_restarts_the_newest_keys_can_be_deleted";
+    run_case(test, filled_while_closed, Some(EXT4));
+}
+
+fn filled_while_closed(dir: &Path, backend: BackendKind) {
+    let open = || DataWal::builder(dir).backend(backend).segment_bytes(SEGMENT_BYTES).open();
+    let (mut store, mut keys) = (open().unwrap(), 0..0_u32);
+    for _ in 0..12 {
+        let mut batch = WriteBatch::new();
+        for key in keys.end..keys.end + 2000 {
+            batch.put(key.to_le_bytes(), [7; 100]).unwrap();
+        }
+        store.write(&batch).unwrap();
+        keys.end += 2000;
+    }
+    let mut compactions = 0;
+    for _ in 0..2 {
+        store.close().unwrap();
+        // An operator's repair leaves the emergency segments alone.
+        ringwal::Log::builder(dir).kind(None).open().unwrap().close().unwrap();
+        std::fs::rename(fill(dir), dir.with_file_name(format!("filler-{}", keys.end))).unwrap();
+        store = open().unwrap();
+        for key in keys.by_ref().rev().take(100) {
+            if let Err(error) = store.delete(key.to_le_bytes()) {
+                assert!(matches!(error, Error::NoSpace { .. }), "{error}");
+                compactions += store.compact().unwrap().freed_segments.min(1);
+                assert!(store.delete(key.to_le_bytes()).unwrap());
+            }
+        }
+    }
+    assert!(compactions >= 2);
+    assert_eq!(store.len().unwrap(), keys.len());
 }
 
 #[test]

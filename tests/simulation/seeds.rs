@@ -9,7 +9,6 @@
 //!
 //! `RINGWAL_SIM_VERBOSE=1` prints each seed before it runs, to find one that hangs.
 
-use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::time::{Duration, Instant, SystemTime};
 
 /// The number of seeds of a simulation with power cuts, unless the environment sets another.
@@ -34,9 +33,11 @@ pub(crate) fn seeds(default: u64) -> impl Iterator<Item = u64> {
 }
 
 /// Runs each seed. If one panics, fails with the command that replays it.
-pub(crate) fn assert_each_seed(default: u64, mut run: impl FnMut(u64)) {
+pub(crate) fn assert_each_seed(default: u64, mut run: impl FnMut(u64) + Send) {
     for seed in seeds(default) {
-        let outcome = catch_unwind(AssertUnwindSafe(|| run(seed)));
+        // A thread's earlier async calls decide when its next ones yield, so a seed repeats its
+        // history only on a new thread.
+        let outcome = std::thread::scope(|scope| scope.spawn(|| run(seed)).join());
         assert!(outcome.is_ok(), "replay with: {}", replay_command(seed));
     }
 }

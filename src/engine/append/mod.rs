@@ -15,10 +15,12 @@
 //! | `waiter`, `permit` | backpressure: waiting for queue capacity, or reserving it in advance |
 //! | `admission` | appends that wait, are large, or run under the lock of another kind of log |
 //! | `helper_thread` | runs a blocking call for an async caller |
+//! | `emergency` | appends that free disk space, and the space that is set aside for them |
 //! | `flush` | waiting for the durable watermark |
 
 pub(crate) mod admission;
 pub(crate) mod batch;
+mod emergency;
 pub(crate) mod flush;
 pub(super) mod helper_thread;
 pub(crate) mod permit;
@@ -386,26 +388,6 @@ impl Log {
             Durability::Written => self.written_seq(),
             Durability::Synced => self.durable_seq(),
         }
-    }
-
-    /// The number of complete emergency segments, and the size of all.
-    pub(crate) fn reserved(&self) -> (u64, u64) {
-        self.shared().emergency.usage()
-    }
-
-    /// Called after segments were freed. If the active segment is an emergency segment, seals it to
-    /// free its unused space: normal writes cannot use that space, and the replacement may need it.
-    pub(crate) fn restore_reserve(&self) -> Result<()> {
-        let shared = self.shared();
-        if shared.queue().writes_to_emergency_segment() {
-            self.rotate()?;
-        }
-        if shared.emergency.is_in_use() && self.reserved().0 < shared.emergency.names().len() as u64
-        {
-            shared.queue().request_emergency_segments();
-            shared.wake_ring();
-        }
-        Ok(())
     }
 
     /// The largest payload, including record headers, that one more batch in the active segment

@@ -245,6 +245,8 @@ pub(crate) struct Committer {
     /// Selects batches for the sparse index.
     sampler: Sampler,
     pub(crate) spare_gate: SpareGate,
+    /// The stall detector's time on a simulated disk.
+    pub(crate) simulated_time: Option<Instant>,
 }
 
 impl Committer {
@@ -272,6 +274,7 @@ impl Committer {
             sync_due_at: None,
             notifications: Notifications::default(),
             sampler: Sampler::default(),
+            simulated_time: None,
             spare_gate: SpareGate::default(),
         }
     }

@@ -4,6 +4,7 @@ use std::task::{Context, Poll, Waker};
 
 use super::*;
 use crate::SimDisk;
+use crate::io::Storage;
 use crate::streams::{SegmentUse, StreamBatch, Streams};
 
 fn open(disk: &SimDisk) -> Streams {
@@ -132,29 +133,19 @@ fn small_truncations_that_use_up_their_reserve_do_not_keep_a_disk_full() {
     for left_over in [0, 1, 6, 15] {
         let disk = SimDisk::new(left_over);
         disk.set_unit(4096);
-        disk.set_capacity(Some((2 << 20) + left_over * 4096));
-        let mut streams = open(&disk);
+        disk.set_capacity(Some((1 << 20) + left_over * 4096));
+        let builder = Streams::builder("sim").segment_bytes(64 << 10);
+        let streams = builder.open_sim_compacting(&disk).unwrap();
         while streams.write(&batch).is_ok() {}
         let end = streams.stream(1).unwrap().range().unwrap().end;
-        let consume = |streams: &Streams, index| {
+        for index in (1..40).chain([end / 2]) {
             let mut purge = StreamBatch::new();
             purge.truncate_before(1, index).unwrap();
-            let purged = match left_over < 6 {
-                true => streams.write(&purge),
-                false => write_as_a_task(streams, &purge),
-            };
-            streams.compact().unwrap();
-            purged
-        };
-        let refused = (1..end).find(|&index| consume(&streams, index).is_err()).unwrap();
-        if left_over % 2 == 1 {
-            streams.close().unwrap();
-            streams = open(&disk);
+            match left_over < 6 {
+                true => streams.write(&purge).unwrap(),
+                false => write_as_a_task(&streams, &purge).unwrap(),
+            }
         }
-        for index in (refused..end / 2).step_by(50) {
-            let _refused_until_it_helps = consume(&streams, index);
-        }
-        consume(&streams, end / 2).unwrap();
         let kept = streams.stream(1).unwrap().entries(..).unwrap().map(Result::unwrap);
         assert!(kept.map(|entry| entry.index()).eq(end / 2..end));
         streams.write(&batch).unwrap();
@@ -236,19 +227,30 @@ fn entries_that_have_no_record_left_keep_no_segment() {
 }
 
 #[test]
-fn a_record_that_is_too_large_to_copy_can_always_be_removed() {
-    let disk = SimDisk::new(7);
-    disk.set_capacity(Some(1 << 20));
-    let streams = open(&disk);
-    let [large, bulk, idle] = [0, 1, 2].map(|id| streams.stream(id).unwrap());
-    large.append(vec![7; 200 << 10]).unwrap();
-    while bulk.append([7; 8000]).is_ok() {}
-    bulk.delete().unwrap();
-    (1..).find(|&index| idle.truncate_before(index).and_then(|()| streams.flush()).is_err());
-    assert!(matches!(streams.compact(), Err(Error::NoSpace { .. })));
-    large.delete().unwrap();
-    streams.compact().unwrap();
-    bulk.append([7; 8000]).unwrap();
+fn a_large_record_is_copied_or_can_be_removed_if_no_space_was_reserved_for_it() {
+    for is_reserved in [true, false] {
+        let disk = SimDisk::new(7);
+        disk.set_capacity(Some(1 << 20));
+        let streams = open(&disk);
+        streams.stream(0).unwrap().append(vec![7; 300 << 10]).unwrap();
+        while streams.stream(1).unwrap().append([7; 8000]).is_ok() {}
+        streams.close().unwrap();
+        if !is_reserved {
+            let spares = disk.names().into_iter().filter(|name| name.starts_with("spare-"));
+            spares.for_each(|name| disk.remove(&name).unwrap());
+            disk.set_capacity(Some(850 << 10));
+        }
+        let streams = open(&disk);
+        let [large, bulk, idle] = [0, 1, 2].map(|id| streams.stream(id).unwrap());
+        bulk.delete().unwrap();
+        (1..).find(|&index| idle.truncate_before(index).and_then(|()| streams.flush()).is_err());
+        if !is_reserved {
+            assert!(matches!(streams.compact(), Err(Error::NoSpace { .. })));
+            large.delete().unwrap();
+        }
+        streams.compact().unwrap();
+        bulk.append([7; 8000]).unwrap();
+    }
 }
 
 #[test]

@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use ringwal::format::machine::{Body, Entry, Survey};
+use ringwal::io::Storage;
 use ringwal::machine::Durable;
 use ringwal::{Error, Log, MachineError, Result, SimDisk};
 
@@ -64,6 +65,10 @@ impl Full {
         let service = Service::open(&disk, promise, free_bytes).unwrap();
         let promise = service.promise();
         drop(service);
+        // The state has outgrown the space that is set aside for it.
+        for name in disk.names().iter().filter(|name| name.starts_with("spare-")) {
+            disk.remove(name).unwrap();
+        }
         let capacity_bytes = used_bytes(&disk) + free_bytes;
         disk.set_capacity(Some(capacity_bytes));
         let service = Service::open(&disk, &promise, free_bytes).unwrap();
@@ -134,6 +139,24 @@ fn assert_at_every_capacity(escape: impl Fn(Full) + Sync) {
     }
     // The disk has refused the first chunk, and several later ones.
     assert!(stopped_after.len() >= 3 && stopped_after.contains(&0), "{stopped_after:?}");
+}
+
+#[test]
+fn a_machine_keeps_going_on_a_disk_that_fills_while_it_is_closed() {
+    isolated("the service", || {
+        let (disk, promise) = used_disk(1);
+        let service = Service::open(&disk, &promise, 0).unwrap();
+        (0..4 * PAGES).for_each(|_| service.execute().unwrap());
+        let promise = service.promise();
+        drop(service);
+        disk.set_capacity(Some(used_bytes(&disk)));
+        let service = Service::open(&disk, &promise, 0).unwrap();
+        for _ in 0..5 {
+            assert_commands_are_refused(&service);
+            service.machine.snapshot().unwrap();
+            service.execute().unwrap();
+        }
+    });
 }
 
 #[test]

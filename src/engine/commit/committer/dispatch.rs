@@ -1,6 +1,6 @@
 //! The ring thread's side of the committer: submitting operations and handling their completions.
 
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use crate::engine::commit::committer::Committer;
 use crate::engine::commit::committer::in_flight::{InFlightOp, WriteEnd, WriteRequest};
@@ -77,7 +77,10 @@ impl Committer {
         if !queue.wait_list.is_stall_detector_on() {
             return;
         }
-        let stalled = queue.wait_list.check(now(), !self.has_segment_io() && queue.is_idle());
+        // Real time would make the number of rounds, and so a seed's history, depend on the CPU.
+        self.simulated_time = self.simulated_time.map(|time| time + Duration::from_millis(1));
+        let time = self.simulated_time.unwrap_or_else(now);
+        let stalled = queue.wait_list.check(time, !self.has_segment_io() && queue.is_idle());
         shared.metrics().turns_missed = queue.wait_list.turns_missed();
         self.notifications.stalled.extend(stalled);
     }

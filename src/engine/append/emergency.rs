@@ -1,0 +1,50 @@
+//! Appends that free disk space, and the emergency segments that they may use.
+
+use crate::engine::Log;
+#[cfg(feature = "machine")]
+use crate::engine::append::{admission::Purpose, ticket::Commit};
+use crate::error::{Error, Result};
+
+impl Log {
+    /// The number of complete emergency segments, and the size of all.
+    pub(crate) fn reserved(&self) -> (u64, u64) {
+        self.shared().emergency.usage()
+    }
+
+    /// Called after segments were freed. If the active segment is an emergency segment, seals it to
+    /// free its unused space: normal writes cannot use that space, and the replacement may need it.
+    pub(crate) fn restore_reserve(&self) -> Result<()> {
+        let shared = self.shared();
+        if shared.queue().writes_to_emergency_segment() {
+            self.rotate()?;
+        }
+        if shared.emergency.is_in_use() && self.reserved().0 < shared.emergency.names().len() as u64
+        {
+            shared.queue().request_emergency_segments();
+            shared.wake_ring();
+        }
+        Ok(())
+    }
+
+    /// Runs an attempt to append copies. The caller holds no lock.
+    pub(crate) fn copying<T>(&self, mut attempt: impl FnMut() -> Result<T>) -> Result<T> {
+        match attempt() {
+            // The missing space may be in the active segment's file, too little for this batch.
+            Err(Error::NoSpace { .. }) => self.rotate().and_then(|()| attempt()),
+            admitted => admitted,
+        }
+    }
+
+    /// Submits a record of a copy that is larger than a segment.
+    #[cfg(feature = "machine")]
+    pub(crate) fn submit_copy(&self, record: &[u8]) -> Result<Commit> {
+        let payload = self.payload(&record, Purpose::Compact)?;
+        self.copying(|| self.at(self.durability()).submit_payload(&payload))
+    }
+
+    /// Sets aside `bytes` for the next such copy, from the next segment on.
+    #[cfg(feature = "machine")]
+    pub(crate) fn reserve_for_copy(&self, bytes: u64) {
+        self.shared().emergency.copy_bytes.store(bytes, std::sync::atomic::Ordering::Relaxed);
+    }
+}
