@@ -84,7 +84,7 @@ suites_of() {
             ;;
         datawal) suite facades datawal:: ;;
         machine) for target in simulation facades format; do suite "$target" machine; done ;;
-        streams) for target in lib facades simulation; do suite "$target" streams::; done ;;
+        streams) for target in lib facades simulation; do suite "$target" streams:: space::; done ;;
         kv)
             for target in lib facades simulation; do suite "$target" kv::; done
             suites_of engine

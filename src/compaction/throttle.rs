@@ -179,3 +179,29 @@ impl Drop for NextEvent<'_> {
         drop(waker);
     }
 }
+
+#[cfg(test)]
+#[cfg(feature = "sim")]
+mod tests {
+    use crate::SimDisk;
+    use crate::kv::{DataWal, WriteBatch};
+
+    #[test]
+    fn writers_get_credit_while_a_segment_is_copied() {
+        let disk = SimDisk::new(7);
+        disk.set_unit(4096);
+        let store = DataWal::builder("sim").open_sim(&disk).unwrap();
+        let mut batch = WriteBatch::new();
+        for key in 0..2048_u32 {
+            batch.put(key.to_le_bytes(), [7; 1024]).unwrap();
+        }
+        store.write(batch.put(0_u32.to_le_bytes(), "again").unwrap()).unwrap();
+        let throttle = &store.store().space.throttle;
+        throttle.set_over_limit(true);
+        let before = throttle.state.lock().events;
+        assert_eq!(store.compact().unwrap().freed_segments, 1);
+        let state = throttle.state.lock();
+        assert!(state.events - before >= 30, "{} grants", state.events - before);
+        assert!((128 << 10..136 << 10).contains(&state.credit), "{}", state.credit);
+    }
+}

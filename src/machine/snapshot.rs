@@ -106,7 +106,7 @@ impl<S: StateMachine> Snapshots<S> {
             none => {
                 if self.machine.is_disk_full() {
                     // Otherwise the commands in the active segment would outlive the snapshot.
-                    self.machine.log.rotate()?;
+                    self.machine.log.seal_for_space()?;
                 }
                 let cloned = self.machine.clone_state()?;
                 let snapshot = Snapshot {
@@ -138,9 +138,11 @@ impl<S: StateMachine> Snapshots<S> {
     fn truncate(&self, progress: &Progress<S>) -> Result<()> {
         let Some(snapshot) = progress.complete else { return Ok(()) };
         let log = &self.machine.log;
-        match log.truncate_before(snapshot.needed_from)?.segments {
-            0 => Ok(()),
-            _ => log.restore_reserve(),
+        let freed = log.truncate_before(snapshot.needed_from)?;
+        if freed.segments > 0 || self.machine.is_disk_full() {
+            log.restore_reserve()
+        } else {
+            Ok(())
         }
     }
 

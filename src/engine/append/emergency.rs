@@ -4,6 +4,7 @@ use crate::engine::Log;
 #[cfg(feature = "machine")]
 use crate::engine::append::{admission::Purpose, ticket::Commit};
 use crate::error::{Error, Result};
+use crate::wakers::may_block;
 
 impl Log {
     /// The number of complete emergency segments, and the size of all.
@@ -16,7 +17,7 @@ impl Log {
     pub(crate) fn restore_reserve(&self) -> Result<()> {
         let shared = self.shared();
         if shared.queue().writes_to_emergency_segment() {
-            self.rotate()?;
+            self.seal_for_space()?;
         }
         if shared.emergency.is_in_use() && self.reserved().0 < shared.emergency.names().len() as u64
         {
@@ -26,11 +27,19 @@ impl Log {
         Ok(())
     }
 
+    /// Like [`rotate`](Self::rotate), for a full disk. An append that has a permit must not fail.
+    pub(crate) fn seal_for_space(&self) -> Result<()> {
+        self.require_own_process()?;
+        may_block()?;
+        let _state = self.inner.state();
+        self.inner.seal_unless_permitted()
+    }
+
     /// Runs an attempt to append copies. The caller holds no lock.
     pub(crate) fn copying<T>(&self, mut attempt: impl FnMut() -> Result<T>) -> Result<T> {
         match attempt() {
             // The missing space may be in the active segment's file, too little for this batch.
-            Err(Error::NoSpace { .. }) => self.rotate().and_then(|()| attempt()),
+            Err(Error::NoSpace { .. }) => self.seal_for_space().and_then(|()| attempt()),
             admitted => admitted,
         }
     }

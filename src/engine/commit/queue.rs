@@ -176,7 +176,7 @@ impl WriteQueue {
         let Arrival { records, heads, bytes, purpose, permit_bytes, .. } = arrival;
         self.accepts(records)?;
         let joins = self.open_takes(records, bytes)
-            && self.emergency.accepts(purpose)
+            && (self.emergency.accepts(purpose) || permit_bytes.is_some())
             && (permit_bytes.is_some()
                 || self.permits.bytes() == 0
                 || self.leaves_space_for_permits(bytes));
@@ -317,7 +317,7 @@ impl WriteQueue {
         if !may_take {
             return Err(Blocked::Capacity);
         }
-        if !(self.emergency.accepts(purpose) && self.fits_active(need as u64)) {
+        if !((self.emergency.accepts(purpose) || is_permitted) && self.fits_active(need as u64)) {
             // The new segment must also fit the outstanding permits (H2).
             let need = match reserved {
                 0 => need as u64,

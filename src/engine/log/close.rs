@@ -29,6 +29,19 @@ impl OpenLog {
         }
     }
 
+    /// Seals the active segment, unless that would take away the space that a permit has reserved.
+    /// The caller holds the `state` lock.
+    pub(crate) fn seal_unless_permitted(&self) -> Result<()> {
+        let mut queue = self.shared.queue();
+        if queue.has_permits() {
+            return Ok(());
+        }
+        queue.freeze();
+        drop(queue);
+        let _frozen = Frozen { shared: &self.shared };
+        self.quiesce().map(drop)
+    }
+
     pub(crate) fn close(&self) -> Result<()> {
         self.shared.require_own_process()?;
         let mut left = Vec::new();

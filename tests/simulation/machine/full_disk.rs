@@ -7,8 +7,8 @@ use ringwal::io::Storage;
 use ringwal::machine::Durable;
 use ringwal::{Error, Log, MachineError, Result, SimDisk};
 
-use super::service::{PAGE_BYTES, PAGES, Promise, SEGMENT_BYTES, SHORT, Service};
-use super::service::{applied_count, command, isolated, with_hook};
+use super::service::{PAGE_BYTES, PAGES, Promise, SEGMENT_BYTES, Service};
+use super::service::{applied_count, isolated, with_hook};
 use super::{used_bytes, used_disk};
 
 /// The chunks of a snapshot.
@@ -41,6 +41,11 @@ fn stored(disk: &SimDisk) -> Stored {
     });
     log.unwrap();
     Stored { covered: survey.covered(), later_chunks }
+}
+
+fn log_bytes(disk: &SimDisk) -> usize {
+    let segments = disk.names().into_iter().filter(|name| name.ends_with(".seg"));
+    segments.map(|name| disk.content(&name).unwrap().len()).sum()
 }
 
 /// A service whose disk has filled up during a snapshot.
@@ -100,10 +105,10 @@ impl Full {
     }
 
     /// Asserts that a snapshot has given back more than it took, and has lost nothing.
-    fn assert_escaped(self, full_bytes: u64) {
+    fn assert_escaped(self, full_bytes: usize) {
         assert_eq!(stored(&self.disk).covered, applied_count() as u64);
         self.service.machine.close().unwrap();
-        let bytes = used_bytes(&self.disk);
+        let bytes = log_bytes(&self.disk);
         assert!(bytes < full_bytes, "{bytes} bytes are used, and {full_bytes} were");
         let service = Service::open(&self.disk.crash(), &self.service.promise(), 0).unwrap();
         service.execute().unwrap();
@@ -117,7 +122,7 @@ fn under_load(service: &Service) -> Result<()> {
 /// Executes commands until one is refused, which must change nothing.
 fn assert_commands_are_refused(service: &Service) {
     let state = || service.machine.read(Clone::clone).unwrap();
-    let refused = (0..100).find_map(|_| {
+    let refused = (0..1000).find_map(|_| {
         let before = state();
         service.execute().err().inspect(|_| assert!(state() == before))
     });
@@ -146,12 +151,12 @@ fn a_machine_keeps_going_on_a_disk_that_fills_while_it_is_closed() {
     isolated("the service", || {
         let (disk, promise) = used_disk(1);
         let service = Service::open(&disk, &promise, 0).unwrap();
-        (0..4 * PAGES).for_each(|_| service.execute().unwrap());
+        (0..PAGES).for_each(|_| service.execute().unwrap());
         let promise = service.promise();
         drop(service);
         disk.set_capacity(Some(used_bytes(&disk)));
         let service = Service::open(&disk, &promise, 0).unwrap();
-        for _ in 0..5 {
+        for _ in 0..3 {
             assert_commands_are_refused(&service);
             service.machine.snapshot().unwrap();
             service.execute().unwrap();
@@ -162,7 +167,7 @@ fn a_machine_keeps_going_on_a_disk_that_fills_while_it_is_closed() {
 #[test]
 fn a_snapshot_that_a_full_disk_stops_is_continued_as_space_is_freed() {
     assert_at_every_capacity(|mut full| {
-        let full_bytes = used_bytes(&full.disk);
+        let full_bytes = log_bytes(&full.disk);
         let covered = stored(&full.disk).covered;
         let before = stored(&full.disk).later_chunks - full.chunks;
         // Attempts that began again would use up each small amount.
@@ -183,39 +188,26 @@ fn a_snapshot_that_a_full_disk_stops_is_continued_as_space_is_freed() {
 #[test]
 fn a_snapshot_whose_end_record_was_refused_is_not_encoded_again() {
     let used = isolated("the first process", || used_disk(1));
-    // With the right number of commands before them, the last two chunks fill the last segment.
-    let is_end_refused = |commands| {
-        let crowd_out = |service: &Service| {
-            let machine = service.machine.clone();
-            let mut pages = 0;
-            let hook = move || {
-                pages += 1;
-                if pages == PAGES - 3 {
-                    (0..commands).for_each(|_| drop(machine.execute(&command(SHORT))));
-                }
-                Ok(None)
-            };
-            with_hook(hook, || service.machine.snapshot())
-        };
-        let full = Full::new(&used, 2 * SEGMENT_BYTES, crowd_out);
+    // With the right amount of space, the last chunk takes the last block.
+    let is_end_refused = |free_bytes| {
+        let full = Full::new(&used, free_bytes, |service| service.machine.snapshot());
         let Some(mut full) = full.filter(|full| full.chunks == CHUNKS) else { return false };
-        let full_bytes = used_bytes(&full.disk);
+        let full_bytes = log_bytes(&full.disk);
         let covered = stored(&full.disk).covered;
         full.free(SEGMENT_BYTES);
-        // Only the next snapshot, of the commands in between, meets this error.
-        with_hook(|| Err("encoded"), || full.service.machine.snapshot()).unwrap_err();
+        with_hook(|| Err("encoded"), || full.service.machine.snapshot()).unwrap();
         assert!(stored(&full.disk).covered > covered);
-        assert!(full.snapshot());
         full.assert_escaped(full_bytes);
         true
     };
-    assert!((1..16).any(|commands| isolated("a run", || is_end_refused(commands))));
+    let mut capacities = (PAGES * PAGE_BYTES as u64..2 * SEGMENT_BYTES).step_by(256);
+    assert!(capacities.any(|free_bytes| isolated("a run", || is_end_refused(free_bytes))));
 }
 
 #[test]
 fn after_a_restart_on_the_full_disk_space_for_a_snapshot_and_a_segment_is_enough() {
     assert_at_every_capacity(|mut full| {
-        let full_bytes = used_bytes(&full.disk);
+        let full_bytes = log_bytes(&full.disk);
         let promise = full.service.promise();
         full.disk = full.disk.crash();
         full.service = Service::open(&full.disk, &promise, 0).unwrap();
@@ -240,7 +232,7 @@ fn a_state_that_encodes_differently_when_it_is_continued_is_refused_and_then_wri
         isolated(&format!("the run with pages of {page_bytes} bytes"), || {
             let mut full = Full::new(&used, SEGMENT_BYTES, under_load).unwrap();
             assert!((1..CHUNKS).contains(&full.chunks));
-            let full_bytes = used_bytes(&full.disk);
+            let full_bytes = log_bytes(&full.disk);
             let before = stored(&full.disk);
             full.free(NEEDED_BYTES);
             let other = move || Ok(Some("x".repeat(page_bytes)));

@@ -56,11 +56,8 @@ impl StateMachine for Book {
     }
 }
 
-/// The id of a command that takes a single block of the log.
-pub(super) const SHORT: u64 = 0;
-
 pub(super) fn command(id: u64) -> (u64, String) {
-    (id, format!("{id:020}").repeat(if id == SHORT { 1 } else { PAGE_BYTES / 20 }))
+    (id, format!("{id:020}").repeat(PAGE_BYTES / 20))
 }
 
 /// Runs `call` with a hook, which lets one thread act between the chunks of a snapshot.

@@ -4,6 +4,7 @@
 //!   that a single permit is always granted.
 //! - H2 All permit bytes fit in the active segment, or in one ready spare. An explicit rotation can
 //!   break this briefly, and then a permit's append waits.
+//!   No permit is granted for an emergency segment, but an earlier one may use it.
 //! - H3 A permit reserves for the worst case, a batch of its own.
 
 use crate::engine::commit::queue::WriteQueue;
@@ -54,6 +55,7 @@ impl WriteQueue {
     fn has_segment_for(&self, need: u64) -> bool {
         let all = need + self.permits.bytes() as u64;
         let is_in_active = |active| self.next_offset(active) + all <= active.size;
-        self.active.as_ref().is_some_and(is_in_active) || self.has_spare_of(all)
+        !self.writes_to_emergency_segment() && self.active.as_ref().is_some_and(is_in_active)
+            || self.has_spare_of(all)
     }
 }

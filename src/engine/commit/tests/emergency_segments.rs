@@ -70,6 +70,19 @@ fn an_emergency_segment_rejects_normal_writes_until_it_is_replaced() {
 }
 
 #[test]
+fn an_emergency_segment_honours_earlier_permits_and_grants_no_new_one() {
+    let mut queue = full();
+    queue.spare_ready(1, 16_384);
+    push_for(&mut queue, Purpose::Keep, 8).unwrap();
+    let permit_bytes = Some(queue.acquire_permit(8, None).unwrap());
+    queue.emergency_ready(2, 65_536, Purpose::Compact);
+    push_for(&mut queue, Purpose::Compact, 13_000).unwrap();
+    assert!(matches!(queue.acquire_permit(8, None), Err(Blocked::Segment)));
+    let permitted = Arrival { permit_bytes, ..of_a_task(8) };
+    queue.push(permitted, Instant::now, |place| place.fill(7)).unwrap();
+}
+
+#[test]
 fn a_delete_fails_only_with_a_refusal_that_has_considered_it() {
     let mut queue = full();
     assert!(is_blocked(&mut queue, Purpose::Delete));
