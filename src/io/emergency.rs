@@ -9,11 +9,10 @@
 //!
 //! Threading: one thread at a time changes the files. Any thread may read their sizes.
 
-use std::io::ErrorKind;
+mod resize;
+
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
-use crate::error::{Error, Result};
-use crate::io::{Access, Storage, StorageFile};
 use crate::sync::plain::Mutex;
 
 /// A file is larger than the segment that it stands for by `1 / EXTRA_SHARE` plus `EXTRA_UNITS`
@@ -97,122 +96,5 @@ impl EmergencyFiles {
         let largest = cover.largest.max(self.copy_bytes.load(Ordering::Relaxed));
         let bytes = if at == 0 { largest } else { cover.usual };
         (bytes + bytes / EXTRA_SHARE).next_multiple_of(self.unit) + EXTRA_UNITS * self.unit
-    }
-
-    /// Grows the files that an earlier run has left to their sizes for `cover`.
-    pub(crate) fn resume(&self, storage: &dyn Storage, cover: Cover) -> Result<()> {
-        self.is_in_use.store(true, Ordering::Relaxed);
-        for name in &self.names {
-            // Copying or restoring a directory can turn zeros into holes, which hold no space.
-            let Some(file) = open_existing(storage, name)? else { continue };
-            let bytes = file.bytes()?;
-            match (bytes > 0).then(|| file.reserve(bytes)) {
-                Some(Err(error)) if error.is_shortage() => file.set_bytes(0)?,
-                Some(Err(error)) => return Err(error),
-                Some(Ok(_)) | None => {}
-            }
-        }
-        // The caller may not have set `copy_bytes` yet.
-        self.resize_with(storage, cover, false)
-    }
-
-    /// Sizes the files for `now`, and then for `next` if the disk has space for all of that. Fails
-    /// unless it has.
-    pub(crate) fn fill(&self, storage: &dyn Storage, now: Cover, next: Cover) -> Result<()> {
-        if !self.is_in_use.swap(true, Ordering::Relaxed) {
-            // Nothing was set aside when the largest segment was written, so it may never fit
-            // twice. Deletes then come first, because they can make its copy unnecessary.
-            self.resize(storage, Cover { largest: now.usual, ..now })?;
-        }
-        if !self.suffice_for(next) {
-            self.resize(storage, now)?;
-        }
-        // The surplus of one file could be the space that the next one needs for `now`.
-        self.resize(storage, next).or_else(|error| self.resize(storage, now).and(Err(error)))
-    }
-
-    /// Gives each file its size for `cover`, or as much of it as the disk has.
-    pub(crate) fn resize(&self, storage: &dyn Storage, cover: Cover) -> Result<()> {
-        self.resize_with(storage, cover, true)
-    }
-
-    fn resize_with(&self, storage: &dyn Storage, cover: Cover, may_shrink: bool) -> Result<()> {
-        let mut outcome = Ok(());
-        for (at, name) in self.names.iter().enumerate() {
-            let wanted = self.bytes(at, cover);
-            // The space that an incomplete file could not use is less than a unit.
-            let least = if outcome.is_ok() { wanted } else { 0 };
-            let most = if may_shrink { wanted } else { u64::MAX };
-            let (bytes, shortage) = resize_file(storage, name, (least, most), self.unit)?;
-            self.sizes.lock()[at] = Size { bytes, is_complete: bytes >= wanted };
-            outcome = outcome.and(shortage.map_or(Ok(()), Err));
-        }
-        outcome
-    }
-}
-
-fn open_existing(storage: &dyn Storage, name: &str) -> Result<Option<Box<dyn StorageFile>>> {
-    match storage.open(name, Access::Write) {
-        Err(Error::Io { source, .. }) if source.kind() == ErrorKind::NotFound => Ok(None),
-        opened => opened.map(Some),
-    }
-}
-
-/// Returns the new size of the file, and the error that has kept it below `wanted`.
-fn resize_file(
-    storage: &dyn Storage,
-    name: &str,
-    (wanted, most): (u64, u64),
-    unit: u64,
-) -> Result<(u64, Option<Error>)> {
-    let file = match open_existing(storage, name)? {
-        Some(file) => file,
-        None if wanted == 0 => return Ok((0, None)),
-        None => match storage.open(name, Access::Create) {
-            Err(error) if error.is_shortage() => return Ok((0, Some(error))),
-            created => created?,
-        },
-    };
-    let had = file.bytes()?;
-    let mut bytes = had.min(most) / unit * unit;
-    if bytes != had {
-        file.set_bytes(bytes)?;
-    }
-    let mut shortage = None;
-    if bytes < wanted {
-        shortage = grow(&*file, &mut bytes, wanted)?;
-    }
-    // Each refused write comes here, and usually finds not even one free unit.
-    if shortage.is_some() && grow_by(&*file, &mut bytes, unit, wanted)? {
-        let mut step = (wanted - bytes).next_power_of_two() / 2;
-        while step >= unit {
-            grow_by(&*file, &mut bytes, step, wanted)?;
-            step /= 2;
-        }
-    }
-    if bytes != had {
-        file.sync()?;
-        file.drop_cache();
-    }
-    Ok((bytes, shortage.filter(|_| bytes < wanted)))
-}
-
-/// Returns whether the file has grown by `step`, which it does only up to `limit`.
-fn grow_by(file: &dyn StorageFile, bytes: &mut u64, step: u64, limit: u64) -> Result<bool> {
-    let to = *bytes + step;
-    Ok(to <= limit && grow(file, bytes, to)?.is_none())
-}
-
-/// Allocates the file up to `to`. If the disk is too full, changes nothing and returns that error.
-fn grow(file: &dyn StorageFile, bytes: &mut u64, to: u64) -> Result<Option<Error>> {
-    let write_zeros = |is_reserved| if is_reserved { Ok(()) } else { file.write_zeros(*bytes, to) };
-    match file.reserve(to).and_then(write_zeros) {
-        Ok(()) => {
-            *bytes = to;
-            Ok(None)
-        }
-        // A failed allocation can leave a part of its blocks.
-        Err(error) if error.is_shortage() => file.set_bytes(*bytes).map(|()| Some(error)),
-        Err(error) => Err(error),
     }
 }

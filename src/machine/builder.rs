@@ -84,7 +84,13 @@ impl<S: StateMachine> DurableBuilder<S> {
     ///
     /// As [`Durable::open`].
     pub fn open(self) -> Result<Durable<S>> {
-        Durable::start(self.load(|engine, on_record| engine.open_replaying(on_record))?)
+        let snapshots = self.load(|engine, on_record| engine.open_replaying(on_record))?;
+        // Prepares the first segment, so that the first command does not wait for it. On a full
+        // disk the machine still opens, and commands report the error.
+        let log = &snapshots.machine.log;
+        drop(log.block_on(log.reserve(0)));
+        log.check()?;
+        Durable::start(snapshots)
     }
 
     /// Opens the state machine on a simulated disk; see [`Builder::open_sim`]. It has no thread, so

@@ -72,8 +72,8 @@ impl Shared {
         pressure == Pressure::DeleteRefused && self.accounts.lock().compact_at != appended
     }
 
-    /// Whether these changes remove a record that stops compaction. Such a record is damaged, or was
-    /// written before space was reserved for a copy of its size.
+    /// Whether these changes remove a record that stops compaction. Such a record is damaged, or
+    /// was written before space was reserved for a copy of its size.
     pub(crate) fn removes_obstacle(&self, writes: &[Write<'_>]) -> bool {
         let mut writes = writes.to_vec();
         writes.sort_by_key(|write| Arc::as_ptr(write.stream));

@@ -4,7 +4,7 @@
 //! ```text
 //! request ─> fill the files ─> prepare a normal spare ─> ready
 //!                 │ no space          │ no space
-//!                 └───────────────────┴─> rename a file ─> prepare it ─> ready, for one write class
+//!                 └───────────────────┴─> rename a file ─> prepare it ─> ready, for one class
 //!                                              │ no delete or copy waits, or no file fits
 //!                                              └─> refused
 //! ```
