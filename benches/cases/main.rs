@@ -5,15 +5,18 @@
 //! cargo bench --features cli --bench cases [-- CASE...]
 //! ```
 //!
-//! The logs are on the disk of the build directory, or in `RINGWAL_BENCH_DIR`. That of `contention`
-//! is in `/dev/shm`, or in `RINGWAL_BENCH_TMPFS`. `RINGWAL_BENCH_MIB` sets the size of the logs
-//! that are read, copied and opened; the default is 256.
+//! The logs are on the disk of the build directory, or in `RINGWAL_BENCH_DIR`. Those of
+//! `contention`, `store-pauses` (4 GiB) and `streams-pauses` are in `/dev/shm`, or in
+//! `RINGWAL_BENCH_TMPFS`. `RINGWAL_BENCH_MIB` sets the size of the logs that are read, copied and
+//! opened; the default is 256.
 
 mod command;
 mod contention;
 mod failover;
+mod large;
 mod machine;
 mod paced;
+mod process;
 mod reads;
 mod records;
 mod rounds;
@@ -21,6 +24,7 @@ mod shipping;
 mod unattended;
 
 use std::env;
+use std::path::Path;
 use std::process::ExitCode;
 
 use rounds::{Figure, Outcome, Setup};
@@ -28,7 +32,7 @@ use rounds::{Figure, Outcome, Setup};
 /// A case prints its details, and returns the figures that have a goal.
 type Case = fn(&Setup) -> Outcome<Vec<Figure>>;
 
-const CASES: [(&str, Case); 22] = [
+const CASES: [(&str, Case); 27] = [
     ("threads", command::threads),
     ("tasks", command::tasks),
     ("paced", paced::paced),
@@ -40,6 +44,7 @@ const CASES: [(&str, Case); 22] = [
     ("idle-consumers", unattended::idle_consumers),
     ("retention", unattended::retention),
     ("consumer", unattended::consumer),
+    ("held-segments", unattended::held_segments),
     ("follower", shipping::follower),
     ("lag", shipping::lag),
     ("stopped-follower", shipping::stopped_follower),
@@ -51,15 +56,27 @@ const CASES: [(&str, Case); 22] = [
     ("snapshot", machine::snapshot),
     ("snapshot-memory", machine::process::memory),
     ("restart", machine::process::restart),
+    ("store-memory", large::memory::store),
+    ("streams-memory", large::memory::streams),
+    ("store-pauses", large::pauses::store),
+    ("streams-pauses", large::pauses::streams),
+];
+
+/// Runs a step of a case in a child process, given an amount and a directory.
+type Child = fn(&str, u64, &Path) -> Outcome<()>;
+
+const CHILDREN: [(&str, Child); 2] = [
+    (machine::process::CHILD, machine::process::child),
+    (large::memory::CHILD, large::memory::child),
 ];
 
 fn main() -> Outcome<ExitCode> {
     // Cargo adds `--bench`.
     let wanted: Vec<String> = env::args().skip(1).filter(|arg| !arg.starts_with("--")).collect();
     if let [first, step, amount, dir] = &wanted[..]
-        && first == machine::process::CHILD
+        && let Some((_, child)) = CHILDREN.iter().find(|(name, _)| name == first)
     {
-        machine::process::child(step, amount.parse()?, dir.as_ref())?;
+        child(step, amount.parse()?, dir.as_ref())?;
         return Ok(ExitCode::SUCCESS);
     }
     let names = CASES.map(|(name, _)| name);

@@ -4,7 +4,7 @@
 //! channel and a writer thread, without even a checksum. Both are read back after every round.
 
 use std::cell::Cell;
-use std::fs::{self, File};
+use std::fs::File;
 use std::io::{Read, Seek, Write};
 use std::path::Path;
 use std::sync::mpsc::{self, Receiver, SyncSender};
@@ -13,6 +13,7 @@ use std::time::{Duration, Instant};
 
 use ringwal::Log;
 
+use crate::process::cpu_ticks;
 use crate::records::{RECORD_BYTES, record, verify_and_free};
 use crate::rounds::{Figure, Goal, Outcome, Samples, Setup, interleave};
 
@@ -20,15 +21,6 @@ use crate::rounds::{Figure, Goal, Outcome, Samples, Setup, interleave};
 const PER_SECOND: u32 = 20_000;
 
 type Request = (Vec<u8>, SyncSender<()>);
-
-/// The CPU time of this process, including the kernel's io_uring workers, in hundredths of a
-/// second.
-fn cpu_ticks() -> Outcome<u64> {
-    let stat = fs::read_to_string("/proc/self/stat");
-    let stat = stat.map_err(|error| format!("the case paced needs Linux's /proc: {error}"))?;
-    let fields = stat.rsplit(')').next().unwrap_or_default().split_whitespace();
-    fields.skip(11).take(2).map(|ticks| Ok(ticks.parse::<u64>()?)).sum()
-}
 
 /// Returns the median latency in microseconds, and the number of CPUs in use.
 #[expect(clippy::disallowed_methods, reason = "the pause is the load; it waits for no event")]

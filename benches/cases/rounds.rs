@@ -56,8 +56,16 @@ impl fmt::Display for Samples {
 pub(crate) fn interleave<T, const N: usize>(
     variants: [&dyn Fn(usize) -> Outcome<T>; N],
 ) -> Outcome<[Samples<T>; N]> {
+    interleave_for(ROUNDS, variants)
+}
+
+/// [`interleave`] with another number of rounds, for slow variants.
+pub(crate) fn interleave_for<T, const N: usize>(
+    rounds: usize,
+    variants: [&dyn Fn(usize) -> Outcome<T>; N],
+) -> Outcome<[Samples<T>; N]> {
     let mut samples = [const { Samples(Vec::new()) }; N];
-    for round in 0..ROUNDS {
+    for round in 0..rounds {
         for variant in (0..N).map(|turn| (round + turn) % N) {
             samples[variant].0.push(variants[variant](round)?);
         }

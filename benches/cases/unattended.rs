@@ -6,9 +6,10 @@ use std::time::{Duration, Instant};
 
 use ringwal::{Builder, Log, Retention, TailFrom};
 
+use crate::process::cpu_ticks;
 use crate::reads::evict;
-use crate::records::{check, checked, fill};
-use crate::rounds::{Figure, Goal, Outcome, Setup, interleave, seconds};
+use crate::records::{RECORD_BYTES, check, checked, fill, numbered};
+use crate::rounds::{Figure, Goal, Outcome, Setup, interleave, interleave_for, seconds};
 
 const MIB: u64 = 1 << 20;
 /// The consumer commits after this many records.
@@ -127,4 +128,42 @@ pub(crate) fn consumer(setup: &Setup) -> Outcome<Vec<Figure>> {
         Ok(Figure::new(name, ratio.median(), Goal::AtLeast(0.7)))
     };
     ["cold", "warm"].into_iter().map(of).collect()
+}
+
+/// The CPU time per append in microseconds. It includes reading the records back, which must
+/// happen before retention frees them.
+fn cpu_per_append(log: &Log) -> Outcome<f64> {
+    const GROUPS: u32 = 80;
+    const GROUP_RECORDS: u32 = 50;
+    let ticks = cpu_ticks()?;
+    for _ in 0..GROUPS {
+        let first = log.appended_seq().next();
+        for seq in (first.get()..).take(GROUP_RECORDS as usize) {
+            log.append(numbered::<RECORD_BYTES>(seq))?;
+        }
+        let found = log.reader_from(first)?.map_while(Result::ok).map(checked);
+        assert_eq!(found.count(), GROUP_RECORDS as usize);
+    }
+    Ok((cpu_ticks()? - ticks) as f64 * 1e4 / f64::from(GROUPS * GROUP_RECORDS))
+}
+
+/// The CPU time per append while a stopped consumer holds at least 4,000 segments beyond the limit
+/// of retention, relative to a log without a consumer.
+pub(crate) fn held_segments(setup: &Setup) -> Outcome<Vec<Figure>> {
+    let dirs = [setup.new_dir()?, setup.new_dir()?];
+    let retention = || Retention::new().bytes(MIB).beyond_checkpoint(true);
+    let open = |dir| Log::builder(dir).retention(retention()).open();
+    let (plain, holding) = (open(dirs[0].path())?, open(dirs[1].path())?);
+    drop(holding.consumer("stopped")?);
+    while holding.segments().len() < 4000 {
+        cpu_per_append(&holding)?;
+    }
+    let [none, held] =
+        interleave_for(5, [&|_| cpu_per_append(&plain), &|_| cpu_per_append(&holding)])?;
+    let (segments, last) = (holding.segments().len(), holding.durable_seq().get());
+    holding.close()?;
+    check(dirs[1].path(), last)?;
+    let name = "CPU time per append with 4,000 held segments, of that with none";
+    println!("{name}: {held} us with up to {segments} segments; {none} us");
+    Ok(vec![Figure::new(name, held.over(&none).median(), Goal::AtMost(1.5))])
 }

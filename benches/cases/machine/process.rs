@@ -1,14 +1,13 @@
 //! The cases that need a state machine in a process of its own: its memory, and its restart.
 
-use std::io::{BufRead, BufReader};
 use std::path::Path;
-use std::process::{self, Stdio};
 use std::sync::Arc;
 use std::time::Instant;
 
 use ringwal::machine::Durable;
 
 use crate::machine::{Bank, Command, Service, TASKS, from_tasks};
+use crate::process::{in_child, memory_mib};
 use crate::rounds::{Figure, Goal, Outcome, Setup, interleave};
 
 /// The first argument of a child process.
@@ -20,17 +19,6 @@ const PAST: [u64; 2] = [360, 7200];
 /// The kills of consecutive rounds are this many more commands of each task apart, so that they
 /// hit every phase of the cycle of snapshots.
 const STEP: u64 = 8;
-
-/// Runs one step in a child process, and returns the numbers that it prints. Then kills it.
-fn in_child(step: &str, dir: &Path, amount: u64) -> Outcome<Vec<f64>> {
-    let mut command = process::Command::new(std::env::current_exe()?);
-    command.args([CHILD, step, &amount.to_string()]).arg(dir).stdout(Stdio::piped());
-    let mut child = command.spawn()?;
-    let line = BufReader::new(child.stdout.take().expect("it is piped")).lines().next();
-    child.kill()?;
-    child.wait()?;
-    line.ok_or("the child has failed")??.split(' ').map(|word| Ok(word.parse()?)).collect()
-}
 
 /// The child's side of [`in_child`].
 pub(crate) fn child(step: &str, amount: u64, dir: &Path) -> Outcome<()> {
@@ -54,20 +42,15 @@ pub(crate) fn child(step: &str, amount: u64, dir: &Path) -> Outcome<()> {
     Ok(())
 }
 
-fn memory_mib(field: &str) -> Outcome<f64> {
-    let status = std::fs::read_to_string("/proc/self/status")?;
-    let value = status.lines().find_map(|line| line.strip_prefix(field));
-    let kib = value.and_then(|it| it.trim().strip_suffix(" kB")).ok_or("this case needs Linux")?;
-    Ok(kib.parse::<f64>()? / 1024.0)
-}
-
 /// The peak resident memory beyond the state, and while writing also beyond its clone.
 pub(crate) fn memory(setup: &Setup) -> Outcome<Vec<Figure>> {
     let mut figures = Vec::new();
     for mib in [100, 1024] {
         let dir = setup.new_dir()?;
-        let [written, state] = in_child("write", dir.path(), mib)?[..] else { unreachable!() };
-        let loaded = in_child("load", dir.path(), mib)?[0];
+        let [written, state] = in_child(CHILD, "write", dir.path(), mib)?[..] else {
+            unreachable!()
+        };
+        let loaded = in_child(CHILD, "load", dir.path(), mib)?[0];
         println!("a state of {state:.0} MiB: peaks of {written:.0} and {loaded:.0} MiB");
         for (step, extra) in [("writing", written - 2.0 * state), ("loading", loaded - state)] {
             let name = format!("further MiB of memory while {step} a snapshot of {mib} MiB");
@@ -82,10 +65,10 @@ pub(crate) fn restart(setup: &Setup) -> Outcome<Vec<Figure>> {
     let dirs = [setup.new_dir()?, setup.new_dir()?];
     for (dir, past) in dirs.iter().zip(PAST) {
         Durable::<Bank>::open(dir.path())?.execute(&Command::Grow { mib: 10 })?;
-        in_child("deposit", dir.path(), past)?;
+        in_child(CHILD, "deposit", dir.path(), past)?;
     }
     let open_millis = |dir: &Path, round: usize| {
-        let acknowledged = in_child("deposit", dir, STEP * (round as u64 + 1))?[0];
+        let acknowledged = in_child(CHILD, "deposit", dir, STEP * (round as u64 + 1))?[0];
         let start = Instant::now();
         let bank = Durable::<Bank>::open(dir)?;
         let time = start.elapsed();
