@@ -70,6 +70,7 @@ pub mod wal;
 
 mod buf;
 mod clock;
+mod collections;
 mod compaction;
 mod compat;
 mod crc;

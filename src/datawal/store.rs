@@ -1,6 +1,5 @@
 //! `DataWal`: keys and values over a record log.
 
-use std::collections::HashMap;
 use std::fs::{self, File};
 use std::io::{BufWriter, Write};
 use std::path::{Path, PathBuf};
@@ -9,6 +8,7 @@ use anyhow::{Context, Result, anyhow, bail};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 
+use crate::collections::PagedMap;
 use crate::create_all;
 use crate::datawal::entry::Entry;
 use crate::datawal::errors::to_anyhow;
@@ -48,7 +48,7 @@ pub struct CompactionStats {
 pub struct DataWal {
     log: RecordLog,
     /// The newest put of each live key.
-    places: HashMap<Vec<u8>, KeyPlace>,
+    places: PagedMap<Vec<u8>, KeyPlace>,
 }
 
 /// The position of a put, for the engine and for the caller.
@@ -74,7 +74,7 @@ impl DataWal {
     ///
     /// As [`open`](Self::open).
     pub fn open_with_backend(dir: &Path, backend: BackendKind) -> Result<Self> {
-        let mut places: HashMap<Vec<u8>, KeyPlace> = HashMap::new();
+        let mut places: PagedMap<Vec<u8>, KeyPlace> = PagedMap::default();
         let log = RecordLog::open_replaying(dir, backend, &mut |record, logged| {
             let place = KeyPlace { record, public: logged.place };
             match logged.record_type {
@@ -101,12 +101,12 @@ impl DataWal {
 
     /// Whether there are no keys.
     pub fn is_empty(&self) -> bool {
-        self.places.is_empty()
+        self.len() == 0
     }
 
     /// Whether a key exists. Reads nothing from disk.
     pub fn contains_key(&self, key: &[u8]) -> bool {
-        self.places.contains_key(key)
+        self.places.get(key).is_some()
     }
 
     /// The position of the newest put of a key, if the key exists. Reads nothing from disk.

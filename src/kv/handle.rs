@@ -182,8 +182,8 @@ impl DataWal {
     }
 
     /// Takes a consistent snapshot that can be read while writes continue. It contains every write
-    /// up to one sequence number, and none after it. Taking it waits for the writes in flight, and
-    /// briefly blocks new ones.
+    /// up to one sequence number, and none after it. New writes wait only until those in flight
+    /// have finished, however many keys there are.
     ///
     /// A snapshot takes 20 bytes of memory per key. Until it is dropped, compaction frees no
     /// segment that it may read.
@@ -195,10 +195,12 @@ impl DataWal {
     pub fn snapshot(&self) -> Result<Snapshot> {
         self.store.check_usable()?;
         may_block()?;
-        let snapshot = Snapshot::new(SnapshotSource::Open(self.store.retired.pin()), || {
-            let _no_writer = self.store.write_gate.stop(&self.store.log);
-            (self.store.index.slots(), self.store.log.appended_seq())
-        });
+        let Store { index, log, retired, write_gate, .. } = &*self.store;
+        let stop = || {
+            let no_writer = write_gate.stop(log);
+            (log.appended_seq(), no_writer)
+        };
+        let snapshot = Snapshot::new(SnapshotSource::Open(retired.pin()), || index.slots(stop));
         // Check again: a write that failed meanwhile may exist after reopening.
         self.store.check_usable()?;
         Ok(snapshot)

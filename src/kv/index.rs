@@ -15,25 +15,26 @@
 //! 3. The records of one call are published under the locks of all their shards at once.
 //! 4. A [`PendingWrite`] that is dropped unpublished is discarded: its append failed, and the log
 //!    is poisoned or closed.
+//! 5. Scans and resizes lock a table for one page at a time.
 //!
-//! Lock order: pending keys by ascending shard, then tables by ascending shard. No table is locked
-//! during disk I/O, and no index lock is held during a wait for queue capacity. The thread that
-//! frees capacity also publishes async writes, so that would deadlock.
+//! Lock order: `listing`, the write gate, pending keys by ascending shard, then tables by ascending
+//! shard. No table is locked during disk I/O, and no shard is locked during a wait for queue
+//! capacity. The thread that frees capacity also publishes async writes, so that would deadlock.
+
+mod table;
 
 use crate::sync::plain::{Mutex, MutexGuard, RwLock, RwLockReadGuard, RwLockWriteGuard};
 use std::collections::HashMap;
-use std::hash::{BuildHasherDefault, Hash, Hasher};
 use std::ops::Deref;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use crate::Slot;
+use crate::collections::Cursor;
+pub(crate) use crate::kv::index::table::KeyHash;
+use crate::kv::index::table::{Identity, ShardTable};
+use crate::{Seq, Slot};
 
 const SHARDS: usize = 64;
 const _: () = assert!(SHARDS == u64::BITS as usize);
-
-/// 128 bits of the keyed BLAKE3 hash of a key.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) struct KeyHash([u32; 4]);
 
 impl KeyHash {
     fn shard(self) -> usize {
@@ -42,38 +43,7 @@ impl KeyHash {
     }
 }
 
-impl Hash for KeyHash {
-    fn hash<H: Hasher>(&self, state: &mut H) {
-        state.write_u64(u64::from(self.0[0]) | u64::from(self.0[1]) << 32);
-    }
-}
-
-/// Uses a [`KeyHash`] directly, without hashing it again.
-#[derive(Debug, Default)]
-struct IdentityHasher(u64);
-
-impl Hasher for IdentityHasher {
-    fn finish(&self) -> u64 {
-        self.0
-    }
-
-    fn write(&mut self, bytes: &[u8]) {
-        for &byte in bytes {
-            self.0 = self.0.rotate_left(8) ^ u64::from(byte);
-        }
-    }
-
-    fn write_u64(&mut self, number: u64) {
-        self.0 = number;
-    }
-}
-
-/// The memory per bucket: a hash, a slot and one control byte.
-const ENTRY_BYTES: usize = size_of::<(KeyHash, Slot)>() + 1;
-const _: () = assert!(ENTRY_BYTES == 37);
-
-type ByHash<T> = HashMap<KeyHash, T, BuildHasherDefault<IdentityHasher>>;
-type ShardTable = ByHash<Slot>;
+type ByHash<T> = HashMap<KeyHash, T, Identity>;
 
 #[derive(Debug, Default)]
 struct Shard {
@@ -88,7 +58,7 @@ struct Shard {
 const REPLAY_RUN: usize = 512;
 
 /// The capacity that an empty map of pending keys retains.
-const PENDING_KEPT: usize = 256;
+const PENDING_KEPT: usize = 112;
 
 /// A key with unacknowledged records. Submitted writes can create thousands of those, so they are
 /// counted and not listed.
@@ -145,6 +115,8 @@ struct Changes {
 pub(crate) struct Index {
     secret: [u8; 32],
     shards: Box<[Shard]>,
+    /// Held by the thread that lists the slots for a snapshot.
+    listing: Mutex<()>,
     pub(crate) sums: Sums,
 }
 
@@ -152,7 +124,7 @@ impl Index {
     /// An empty index. Without `secret`, its hashes cannot be predicted.
     pub(crate) fn new(secret: [u8; 32]) -> Index {
         let shards = (0..SHARDS).map(|_| Shard::default()).collect();
-        Index { secret, shards, sums: Sums::default() }
+        Index { secret, shards, listing: Mutex::default(), sums: Sums::default() }
     }
 
     pub(crate) fn hash(&self, key: &[u8]) -> KeyHash {
@@ -163,7 +135,7 @@ impl Index {
 
     /// The newest acknowledged put of a key, if the key exists.
     pub(crate) fn get(&self, hash: KeyHash) -> Option<Slot> {
-        self.table(hash.shard()).get(&hash).copied()
+        self.table(hash.shard()).get(hash)
     }
 
     /// Locks the shards of some keys before their records are appended.
@@ -196,37 +168,41 @@ impl Index {
     pub(crate) fn relocate(&self, hash: KeyHash, from: u64, to: Slot) {
         debug_assert!(to.seq() > from, "a copy has a higher number than its original");
         let mut table = self.table_mut(hash.shard());
-        if let Some(slot) = table.get_mut(&hash).filter(|slot| slot.seq() == from) {
-            *slot = to;
+        if table.get(hash).is_some_and(|slot| slot.seq() == from) {
+            table.set(hash, Some(to));
         }
     }
 
-    /// The slots of all keys, in log order. They are consistent only if no write is published
-    /// during the call.
-    pub(crate) fn slots(&self) -> Vec<Slot> {
-        let mut slots = Vec::with_capacity(self.sums.keys.load(Ordering::Relaxed) as usize);
-        for at in 0..SHARDS {
-            slots.extend(self.table(at).values().copied());
-        }
+    /// The slots of all keys as of one sequence number, in log order, and that number.
+    ///
+    /// `stop` returns the number of the last write, and a guard that blocks further ones. The guard
+    /// is dropped before the first slot is listed.
+    pub(crate) fn slots<G>(&self, stop: impl FnOnce() -> (Seq, G)) -> (Vec<Slot>, Seq) {
+        let only_one = self.listing.lock();
+        let (seq, no_writer) = stop();
+        (0..SHARDS).for_each(|at| self.table_mut(at).begin_listing(seq.get()));
+        let keys = self.sums.keys.load(Ordering::Relaxed) as usize;
+        drop(no_writer);
+        let mut slots = Vec::with_capacity(keys);
+        in_turns(|at| self.table_mut(at).list_page(&mut slots));
+        drop(only_one);
+        debug_assert_eq!(slots.len(), keys, "each key is listed once");
         slots.sort_unstable_by_key(Slot::seq);
-        slots
+        (slots, seq)
     }
 
-    /// Calls `visit` with the slot of each key, in arbitrary order.
+    /// Calls `visit` with the slot of each key, in arbitrary order. Writes continue meanwhile.
     pub(crate) fn for_each_slot(&self, mut visit: impl FnMut(&Slot)) {
-        for at in 0..SHARDS {
-            self.table(at).values().for_each(&mut visit);
-        }
+        let mut cursors = [Cursor::default(); SHARDS];
+        in_turns(|at| {
+            self.table(at).next_page(&mut cursors[at], &mut visit);
+            cursors[at].is_done()
+        });
     }
 
     /// The memory used by the tables.
     pub(crate) fn bytes(&self) -> u64 {
-        let bytes = |at| match self.table(at).capacity() {
-            0 => 0,
-            // A table fills up to seven eighths of its buckets, or all but one if it is small.
-            keys => (keys * 8 / 7).next_power_of_two() * ENTRY_BYTES,
-        };
-        (0..SHARDS).map(bytes).sum::<usize>() as u64
+        (0..SHARDS).map(|at| self.table(at).bytes() as u64).sum()
     }
 
     fn table(&self, at: usize) -> RwLockReadGuard<'_, ShardTable> {
@@ -235,6 +211,17 @@ impl Index {
 
     fn table_mut(&self, at: usize) -> RwLockWriteGuard<'_, ShardTable> {
         self.shards[at].table.write()
+    }
+}
+
+/// Calls `step` for each shard in turn, until it has returned true for all of them.
+///
+/// Locks are not fair. A scan that went through one shard first would take its lock again before a
+/// waiting writer has woken up, and so block that writer for the whole shard.
+fn in_turns(mut step: impl FnMut(usize) -> bool) {
+    let mut shards = Vec::from_iter(0..SHARDS);
+    while !shards.is_empty() {
+        shards.retain(|&at| !step(at));
     }
 }
 
@@ -257,15 +244,12 @@ impl Changes {
     }
 
     fn apply(&mut self, table: &mut ShardTable, entry: IndexEntry) {
-        let old = match entry.is_put {
-            true => table.insert(entry.hash, entry.slot),
-            false => table.remove(&entry.hash),
-        };
+        let new = entry.is_put.then_some(entry.slot);
+        let old = table.set(entry.hash, new);
         debug_assert!(
             old.is_none_or(|old| old.seq() < entry.slot.seq()),
             "a lower number never replaces a higher one"
         );
-        let new = entry.is_put.then_some(entry.slot);
         let bytes = |slot: Option<Slot>| slot.map_or(0, |slot| slot.record_bytes());
         let keys = |slot: Option<Slot>| u64::from(slot.is_some());
         self.keys = self.keys.wrapping_add(keys(new)).wrapping_sub(keys(old));

@@ -76,8 +76,9 @@
 //! # Memory and limits
 //!
 //! The index takes 42 to 85 bytes per key, whatever the size of keys and values: 37 bytes per
-//! bucket, in tables that are at least seven sixteenths full. [`Stats::index_bytes`] reports the
-//! total. A snapshot takes 20 bytes per key.
+//! bucket, in tables that are at least seven sixteenths full. After deletes it takes up to 113,
+//! until a table shrinks. [`Stats::index_bytes`] reports the total. A snapshot takes 20 bytes per
+//! key.
 //!
 //! There are no range queries; only exports, `keys` and `items` are sorted. A [`DataReader`] shows
 //! the store as of the moment it was opened, and does not follow a writer.

@@ -11,9 +11,13 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
+use crate::collections::shrink_queue;
 use crate::kv::index::{Index, PendingWrite};
 use crate::sync::plain::{Condvar, Mutex, MutexGuard};
 use crate::{Durability, Log, Seq};
+
+/// The queue is not shrunk while its capacity is at most this.
+const WRITES_KEPT: usize = 1024;
 
 /// Writes with their last sequence numbers, in ascending order.
 type Writes = VecDeque<(Seq, PendingWrite<Arc<Index>>)>;
@@ -80,7 +84,8 @@ impl PendingWrites {
         }
     }
 
-    fn release(&self, writes: MutexGuard<'_, Writes>) {
+    fn release(&self, mut writes: MutexGuard<'_, Writes>) {
+        shrink_queue(&mut writes, WRITES_KEPT);
         let oldest = writes.front().map(|(seq, _)| seq.get());
         self.oldest.store(oldest.unwrap_or(u64::MAX), Ordering::Release);
         drop(writes);

@@ -2,7 +2,7 @@
 
 use std::cell::RefCell;
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 use crate::kv::builder::{DataWalBuilder, StoreOptions};
 use crate::kv::index::Index;
@@ -34,7 +34,8 @@ use crate::{Error, Reader, Recovery, Result, Verdict};
 pub struct DataReader {
     index: Index,
     reader: Arc<Reader>,
-    snapshot: Snapshot,
+    /// Taken on first use, because lookups do not need its memory.
+    snapshot: OnceLock<Snapshot>,
     options: StoreOptions,
 }
 
@@ -66,10 +67,7 @@ impl DataReader {
         {
             return Err(Error::Corrupt(corruption.clone()));
         }
-        let reader = Arc::new(reader);
-        let source = SnapshotSource::ReadOnly(Arc::clone(&reader));
-        let snapshot = Snapshot::new(source, || (index.slots(), reader.end_seq()));
-        Ok(DataReader { index, reader, snapshot, options })
+        Ok(DataReader { index, reader: Arc::new(reader), snapshot: OnceLock::new(), options })
     }
 
     /// Returns the value of a key, or `None` if the key does not exist.
@@ -89,12 +87,12 @@ impl DataReader {
 
     /// The number of keys.
     pub fn len(&self) -> usize {
-        self.snapshot.len()
+        Stats::of_sums(&self.index).keys as usize
     }
 
     /// Whether there are no keys.
     pub fn is_empty(&self) -> bool {
-        self.snapshot.is_empty()
+        self.len() == 0
     }
 
     /// All keys, sorted by their bytes.
@@ -103,7 +101,7 @@ impl DataReader {
     ///
     /// [`Error::Corrupt`] when a record is damaged; [`Error::Io`].
     pub fn keys(&self) -> Result<Vec<Vec<u8>>> {
-        self.snapshot.keys()
+        self.snapshot().keys()
     }
 
     /// All keys and values, sorted by the bytes of the keys.
@@ -112,12 +110,12 @@ impl DataReader {
     ///
     /// As [`keys`](Self::keys).
     pub fn items(&self) -> Result<Vec<(Vec<u8>, Vec<u8>)>> {
-        self.snapshot.items()
+        self.snapshot().items()
     }
 
     /// Iterates over all keys and values, in log order.
     pub fn iter(&self) -> Items {
-        self.snapshot.iter()
+        self.snapshot().iter()
     }
 
     /// Writes the live records, sorted by key, into a new store in `dir`; see
@@ -127,7 +125,7 @@ impl DataReader {
     ///
     /// As [`DataWal::compact_to`](crate::kv::DataWal::compact_to).
     pub fn compact_to(&self, dir: impl AsRef<Path>) -> Result<CopyStats> {
-        self.snapshot.compact_to(dir.as_ref(), &self.options)
+        self.snapshot().compact_to(dir.as_ref(), &self.options)
     }
 
     /// Statistics of the store.
@@ -148,9 +146,12 @@ impl DataReader {
         self.reader.dir()
     }
 
-    /// The snapshot that exports write.
+    /// The slots of all keys.
     pub(crate) fn snapshot(&self) -> &Snapshot {
-        &self.snapshot
+        self.snapshot.get_or_init(|| {
+            let source = SnapshotSource::ReadOnly(Arc::clone(&self.reader));
+            Snapshot::new(source, || self.index.slots(|| (self.reader.end_seq(), ())))
+        })
     }
 }
 

@@ -74,7 +74,7 @@ impl Streams {
         let id = id.into();
         id.check()?;
         self.open.check_usable()?;
-        Ok(Stream::new(&self.open, self.open.stream(id), self.durability))
+        Ok(Stream::new(&self.open, &id, self.durability))
     }
 
     /// Returns a handle whose changes, and those of its streams, are acknowledged at another
@@ -117,8 +117,7 @@ impl Streams {
     /// [`Error::Closed`] or [`Error::Poisoned`].
     pub fn ids(&self) -> Result<Vec<StreamId>> {
         self.open.log.require_own_process()?;
-        let mut ids: Vec<StreamId> =
-            self.open.all().iter().map(|stream| stream.id.clone()).collect();
+        let mut ids: Vec<StreamId> = self.open.all().map(|stream| stream.id.clone()).collect();
         ids.sort_unstable();
         self.open.check_usable()?;
         Ok(ids)
@@ -130,7 +129,7 @@ impl Streams {
     ///
     /// As [`Log::append`]. [`Error::BatchEmpty`], [`Error::BatchTooLarge`].
     pub fn write(&self, batch: &StreamBatch) -> Result<()> {
-        self.open.write(&writes(&self.streams_of(batch)?, batch), self.durability).map(drop)
+        self.open.write(&HeldBatch::new(&self.open, batch)?.writes(), self.durability).map(drop)
     }
 
     /// Applies a batch atomically, and returns a [`Commit`] without waiting for the disk. Readers
@@ -140,7 +139,7 @@ impl Streams {
     ///
     /// As [`write`](Self::write). The `Commit` reports later failures.
     pub fn submit(&self, batch: &StreamBatch) -> Result<Commit> {
-        Ok(self.open.submit(&writes(&self.streams_of(batch)?, batch), self.durability)?.1)
+        Ok(self.open.submit(&HeldBatch::new(&self.open, batch)?.writes(), self.durability)?.1)
     }
 
     /// The async form of [`submit`](Self::submit). It resolves before the changes are durable:
@@ -152,21 +151,8 @@ impl Streams {
     /// As [`submit`](Self::submit).
     pub async fn submit_async(&self, batch: &StreamBatch) -> Result<Commit> {
         cooperate().await;
-        let streams = self.streams_of(batch)?;
-        Ok(self.open.submit_async(&writes(&streams, batch), self.durability).await?.1)
-    }
-
-    /// The stream of each change.
-    fn streams_of(&self, batch: &StreamBatch) -> Result<Vec<Arc<StreamCell>>> {
-        self.open.check_usable()?;
-        let mut streams: Vec<Arc<StreamCell>> = Vec::with_capacity(batch.len());
-        for (id, _) in &batch.changes {
-            streams.push(match streams.last() {
-                Some(last) if last.id == *id => Arc::clone(last),
-                _ => self.open.stream(id.clone()),
-            });
-        }
-        Ok(streams)
+        let held = HeldBatch::new(&self.open, batch)?;
+        Ok(self.open.submit_async(&held.writes(), self.durability).await?.1)
     }
 
     /// Blocks until every change so far, of any stream and by any thread, is durable.
@@ -305,8 +291,35 @@ impl Streams {
     }
 }
 
-/// Pairs each change of a batch with its stream.
-fn writes<'w>(streams: &'w [Arc<StreamCell>], batch: &'w StreamBatch) -> Vec<Write<'w>> {
-    let changes = batch.changes.iter().map(|(_, change)| change);
-    streams.iter().zip(changes).map(|(stream, change)| Write { stream, change }).collect()
+/// A batch with the stream of each change. Consecutive changes of a stream share one hold on it.
+struct HeldBatch<'b> {
+    shared: &'b Shared,
+    batch: &'b StreamBatch,
+    streams: Vec<Arc<StreamCell>>,
+}
+
+impl<'b> HeldBatch<'b> {
+    fn new(shared: &'b Shared, batch: &'b StreamBatch) -> Result<HeldBatch<'b>> {
+        shared.check_usable()?;
+        let mut streams: Vec<Arc<StreamCell>> = Vec::with_capacity(batch.len());
+        for (id, _) in &batch.changes {
+            streams.push(match streams.last() {
+                Some(last) if last.id == *id => Arc::clone(last),
+                _ => shared.streams.hold(id),
+            });
+        }
+        Ok(HeldBatch { shared, batch, streams })
+    }
+
+    /// Pairs each change with its stream.
+    fn writes(&self) -> Vec<Write<'_>> {
+        let changes = self.batch.changes.iter().map(|(_, change)| change);
+        self.streams.iter().zip(changes).map(|(stream, change)| Write { stream, change }).collect()
+    }
+}
+
+impl Drop for HeldBatch<'_> {
+    fn drop(&mut self) {
+        self.streams.chunk_by(Arc::ptr_eq).for_each(|same| self.shared.release(&same[0]));
+    }
 }

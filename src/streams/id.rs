@@ -1,9 +1,9 @@
 //! Stream identifiers, and a map keyed by them.
 
-use std::collections::HashMap;
 use std::fmt;
 use std::sync::Arc;
 
+use crate::collections::{Cursor, PagedMap};
 use crate::{Error, Result};
 
 /// The maximum length of a stream's name in bytes. A name must not be empty.
@@ -82,16 +82,25 @@ pub(crate) enum IdRef<'a> {
     Name(&'a str),
 }
 
+impl IdRef<'_> {
+    pub(crate) fn to_id(self) -> StreamId {
+        match self {
+            IdRef::Number(number) => number.into(),
+            IdRef::Name(name) => name.into(),
+        }
+    }
+}
+
 /// A map keyed by stream, whose lookups do not copy the name.
 #[derive(Debug)]
 pub(crate) struct ById<T> {
-    numbers: HashMap<u64, T>,
-    names: HashMap<Arc<str>, T>,
+    numbers: PagedMap<u64, T>,
+    names: PagedMap<Arc<str>, T>,
 }
 
 impl<T> Default for ById<T> {
     fn default() -> ById<T> {
-        ById { numbers: HashMap::new(), names: HashMap::new() }
+        ById { numbers: PagedMap::default(), names: PagedMap::default() }
     }
 }
 
@@ -103,34 +112,46 @@ impl<T> ById<T> {
         }
     }
 
-    pub(crate) fn get_or_insert(&mut self, id: IdRef<'_>, new: impl FnOnce() -> T) -> &mut T {
+    pub(crate) fn get_mut(&mut self, id: IdRef<'_>) -> Option<&mut T> {
         match id {
-            IdRef::Number(number) => self.numbers.entry(number).or_insert_with(new),
-            IdRef::Name(name) => {
-                if !self.names.contains_key(name) {
-                    self.names.insert(name.into(), new());
-                }
-                self.names.get_mut(name).expect("it was there or was just entered")
-            }
+            IdRef::Number(number) => self.numbers.get_mut(&number),
+            IdRef::Name(name) => self.names.get_mut(name),
         }
+    }
+
+    pub(crate) fn insert(&mut self, id: StreamId, value: T) {
+        match id {
+            StreamId::Number(number) => self.numbers.insert(number, value),
+            StreamId::Name(name) => self.names.insert(name, value),
+        };
+    }
+
+    pub(crate) fn remove(&mut self, id: IdRef<'_>) {
+        match id {
+            IdRef::Number(number) => self.numbers.remove(&number),
+            IdRef::Name(name) => self.names.remove(name),
+        };
     }
 
     pub(crate) fn len(&self) -> usize {
         self.numbers.len() + self.names.len()
     }
 
-    pub(crate) fn values(&self) -> impl Iterator<Item = &T> {
-        self.numbers.values().chain(self.names.values())
+    /// The next values of a scan, or `None` after its end; see [`PagedMap::next_page`].
+    pub(crate) fn next_page(&self, [numbers, names]: &mut [Cursor; 2]) -> Option<Vec<T>>
+    where
+        T: Clone,
+    {
+        if numbers.is_done() && names.is_done() {
+            return None;
+        }
+        Some(self.numbers.next_page(numbers).chain(self.names.next_page(names)).cloned().collect())
     }
 
-    pub(crate) fn retain(&mut self, mut keeps: impl FnMut(&T) -> bool) {
-        self.numbers.retain(|_, value| keeps(value));
-        self.names.retain(|_, value| keeps(value));
-    }
-
+    /// All entries. The map's memory is freed as they are taken.
     pub(crate) fn into_pairs(self) -> impl Iterator<Item = (StreamId, T)> {
-        let numbers = self.numbers.into_iter().map(|(number, value)| (number.into(), value));
-        let names = self.names.into_iter().map(|(name, value)| (StreamId::Name(name), value));
+        let numbers = self.numbers.into_entries().map(|(number, value)| (number.into(), value));
+        let names = self.names.into_entries().map(|(name, value)| (StreamId::Name(name), value));
         numbers.chain(names)
     }
 }

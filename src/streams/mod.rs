@@ -140,6 +140,7 @@
 // | `handle`, `stream`, `batch` | the public API |
 // | `id`, `record` | stream identifiers; the record format |
 // | `open`, `shared` | the open log with its compactor; the state that handles share |
+// | `table` | the streams in memory, by id |
 // | `state` | the bounds of a stream, and the position of each record |
 // | `write`, `share` | the write path; each stream's share of the queue |
 // | `read` | the read path |
@@ -166,6 +167,7 @@ mod shared;
 mod state;
 mod stats;
 mod stream;
+mod table;
 mod write;
 
 pub use batch::{META_BYTES_MAX, StreamBatch};

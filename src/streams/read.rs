@@ -1,13 +1,14 @@
 //! The read path: recent records come from the cache, others from a positional read.
 
 use std::fmt;
-use std::ops::{Bound, RangeBounds};
+use std::ops::{Bound, Range, RangeBounds};
 use std::sync::Arc;
 
 use crate::compaction::Pin;
 use crate::streams::record::Step;
 use crate::streams::shared::{Shared, StreamCell};
-use crate::streams::state::Bounds;
+use crate::streams::state::{Bounds, LOCKED_SLOTS, StreamState};
+use crate::sync::plain::MutexGuard;
 use crate::{Error, Record, Result, Slot};
 
 /// A record that was read from a stream.
@@ -128,19 +129,22 @@ impl Entries {
         shared.log.require_own_process()?;
         // Pin first, so that the segments of the slots listed next cannot be removed.
         let pin = shared.retired.pin();
-        let state = stream.state();
-        let bounds = state.bounds();
-        let (next, end) = clip(&range, bounds.first, bounds.next);
-        let missing = start_of(&range).filter(|&start| is_strict && start != next);
-        let missing = missing.map(|index| not_found(stream, bounds, index));
-        let end = if missing.is_some() { next } else { end };
-        let slots: Vec<_> = state.slots(next, end).copied().collect();
-        drop(state);
+        let mut listing = Listing::new();
+        let next = loop {
+            let state = stream.state();
+            let bounds = state.bounds();
+            let (next, end) = clip(&range, bounds.first, bounds.next);
+            if let Some(start) = start_of(&range).filter(|&start| is_strict && start != next) {
+                break Err(not_found(stream, bounds, start));
+            }
+            if listing.advance(state, next..end) {
+                break Ok(next);
+            }
+        };
+        let slots = listing.slots;
         shared.check_usable()?;
-        pin.must_not_wait(slots.is_empty());
-        if let Some(error) = missing {
-            return Err(error);
-        }
+        pin.must_not_wait(next.is_err() || slots.is_empty());
+        let next = next?;
         let (shared, stream) = (Arc::clone(shared), Arc::clone(stream));
         let pin = Some(pin).filter(|_| !slots.is_empty());
         Ok(Entries { shared, stream, next, slots: slots.into_iter(), pin })
@@ -155,6 +159,53 @@ impl Entries {
         let never_waits = are_recent && !pin.keeps_any();
         pin.must_not_wait(never_waits);
         never_waits
+    }
+}
+
+/// Copies a range of slots in parts, so that writers never wait for all of them. The result is the
+/// range as it was during the last part.
+struct Listing {
+    /// The index of the first slot.
+    first: u64,
+    slots: Vec<Slot>,
+    part_len: u64,
+}
+
+impl Listing {
+    fn new() -> Listing {
+        Listing { first: 0, slots: Vec::new(), part_len: LOCKED_SLOTS }
+    }
+
+    /// Copies the next part of `wanted`, and unlocks the stream. Returns whether it was the last.
+    fn advance(&mut self, state: MutexGuard<'_, StreamState>, wanted: Range<u64>) -> bool {
+        let mut from = self.first + self.slots.len() as u64;
+        // A record is replaced only together with all later ones. So if the last slot is unchanged,
+        // the earlier ones still hold the same records, or were truncated at the front. If
+        // compaction has moved them, the caller's pin keeps the originals.
+        if self.slots.last().is_some_and(|last| state.slot(from - 1) != Some(*last)) {
+            self.slots.clear();
+            // Longer parts ensure that this ends, however often the stream changes.
+            self.part_len *= 2;
+        }
+        if self.slots.is_empty() {
+            (self.first, from) = (wanted.start, wanted.start);
+        }
+        let to = wanted.end.min(from.saturating_add(self.part_len));
+        let part = state.copy_slots(from..to);
+        // The slow steps come after the unlock, which also gives a waiting writer time to wake up.
+        drop(state);
+        if self.slots.is_empty() {
+            self.slots = part;
+        } else {
+            if self.slots.spare_capacity_mut().len() < part.len() {
+                self.slots.reserve_exact((wanted.end - from) as usize);
+            }
+            self.slots.extend(part);
+        }
+        if to == wanted.end {
+            self.slots.drain(..(wanted.start - self.first) as usize);
+        }
+        to == wanted.end
     }
 }
 
@@ -204,5 +255,33 @@ impl fmt::Debug for Entries {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let (next, left) = (self.next, self.slots.len());
         f.debug_struct("Entries").field("next", &next).field("left", &left).finish_non_exhaustive()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::sync::plain::Mutex;
+    use crate::{RecordRef, Seq};
+
+    #[test]
+    fn a_listing_has_the_records_of_its_last_part_whatever_changed_before() {
+        let slot = |seq| Slot::of(RecordRef::new(Seq::new(seq), Seq::FIRST, 0, 1)).unwrap();
+        let front = |first| Step::Beginning { first, meta: b"" };
+        let end = |next| Step::End { next };
+        for step in [front(2), front(15), front(40), end(2), end(8), end(15), Step::Deletion] {
+            for appends in [0, 30] {
+                let (stream, mut listing) = (Mutex::<StreamState>::default(), Listing::new());
+                (1..=20).for_each(|seq| stream.lock().push(slot(seq)));
+                assert!(!listing.advance(stream.lock(), 0..20));
+                assert!(!listing.advance(stream.lock(), 0..20));
+                assert_eq!(listing.slots.len() as u64, 2 * LOCKED_SLOTS);
+                stream.lock().apply(&step, slot(21));
+                (22..22 + appends).for_each(|seq| stream.lock().push(slot(seq)));
+                let Bounds { first, next, .. } = *stream.lock().bounds();
+                assert!((0..20).any(|_| listing.advance(stream.lock(), first..next)));
+                assert_eq!(listing.slots, stream.lock().copy_slots(first..next), "{step:?}");
+            }
+        }
     }
 }

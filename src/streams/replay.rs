@@ -4,13 +4,14 @@
 //! The newest record of each index wins. Replay collects *runs* of consecutive indexes, which must
 //! join into a single run at the end.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::VecDeque;
 use std::ops::Range;
 use std::path::Path;
 
-use crate::streams::id::{ById, IdRef, StreamId};
+use crate::collections::shrink_queue;
+use crate::streams::id::{ById, StreamId};
 use crate::streams::record::{INDEX_MAX, Step};
-use crate::streams::state::{Bounds, StreamState};
+use crate::streams::state::{Bounds, SLOTS_KEPT, StreamState};
 use crate::{Error, RecordRef, Result, Slot};
 
 /// The streams of a log that is being opened.
@@ -22,10 +23,17 @@ pub(crate) struct Replay {
 /// A partly replayed stream.
 #[derive(Default)]
 struct Replayed {
-    /// Keyed by first index. Runs do not overlap.
-    runs: BTreeMap<u64, VecDeque<Slot>>,
+    /// Sorted by index. Runs are not empty and do not overlap. There is about one per pass of
+    /// compaction, and a tree would take more memory for it than the whole stream does.
+    runs: Vec<Run>,
     bounds: Bounds,
     beginning: Option<Slot>,
+}
+
+/// Records with consecutive indexes.
+struct Run {
+    first: u64,
+    slots: VecDeque<Slot>,
 }
 
 /// The remains of a stream with missing records.
@@ -48,18 +56,28 @@ impl Replay {
             let reason = format!("record {} is not a record of a log of streams", place.seq());
             return Err(Error::NotALog { path: dir.to_path_buf(), reason });
         };
-        self.stream(id).apply(&step, slot);
+        // A stream that was deleted takes no memory, as in the process that deleted it.
+        if let Some(stream) = self.streams.get_mut(id) {
+            stream.apply(&step, slot);
+            if !stream.exists() {
+                self.streams.remove(id);
+            }
+        } else {
+            let mut stream = Replayed::default();
+            stream.apply(&step, slot);
+            if stream.exists() {
+                self.streams.insert(id.to_id(), stream);
+            }
+        }
         Ok(())
     }
 
-    fn stream(&mut self, id: IdRef<'_>) -> &mut Replayed {
-        self.streams.get_or_insert(id, Replayed::default)
-    }
-
-    /// The streams that exist, in no order.
-    pub(crate) fn finish(self, dir: &Path) -> Result<Vec<(StreamId, StreamState)>> {
-        let mut streams = Vec::with_capacity(self.streams.len());
-        for (id, stream) in self.streams.into_pairs() {
+    /// The streams that exist, in no order. The memory of the replay is freed as they are taken.
+    pub(crate) fn finish(
+        self,
+        dir: &Path,
+    ) -> impl Iterator<Item = Result<(StreamId, StreamState)>> {
+        self.streams.into_pairs().map(|(id, stream)| {
             let state = stream.finish().map_err(|gap| {
                 let index = if gap.first < gap.kept.first { gap.first } else { gap.kept.next };
                 let reason = format!(
@@ -67,11 +85,13 @@ impl Replay {
                 );
                 Error::NotALog { path: dir.to_path_buf(), reason }
             })?;
-            if state.bounds().exists() {
-                streams.push((id, state));
-            }
-        }
-        Ok(streams)
+            Ok((id, state))
+        })
+    }
+
+    /// The number of streams that exist.
+    pub(crate) fn len(&self) -> usize {
+        self.streams.len()
     }
 
     /// The streams with missing records, sorted by id.
@@ -98,65 +118,84 @@ impl Replayed {
         self.bounds.apply(step);
     }
 
+    fn exists(&self) -> bool {
+        !self.runs.is_empty() || !self.bounds.are_implied()
+    }
+
     fn enter(&mut self, index: u64, slot: Slot) {
-        if let Some((first, run)) = self.runs.range_mut(..=index).next_back() {
-            let (at, len) = (distance(*first, index), run.len());
-            match run.get_mut(at) {
+        let after = self.runs.partition_point(|run| run.first <= index);
+        if let Some(run) = self.runs[..after].last_mut() {
+            let (at, len) = (distance(run.first, index), run.slots.len());
+            match run.slots.get_mut(at) {
                 Some(before) => return *before = slot,
-                None if at == len => return run.push_back(slot),
+                None if at == len => return run.slots.push_back(slot),
                 None => {}
             }
         }
-        self.runs.insert(index, VecDeque::from([slot]));
+        if self.runs.len() < 2 {
+            // Most streams have one or two runs, and a vector would make room for four.
+            self.runs.reserve_exact(1);
+        }
+        self.runs.insert(after, Run { first: index, slots: VecDeque::from([slot]) });
     }
 
     fn remove_from(&mut self, next: u64) {
-        drop(self.runs.split_off(&next));
-        if let Some((first, run)) = self.runs.iter_mut().next_back() {
-            run.truncate(distance(*first, next));
+        self.runs.truncate(self.runs.partition_point(|run| run.first < next));
+        if let Some(run) = self.runs.last_mut() {
+            run.slots.truncate(distance(run.first, next));
+            shrink_queue(&mut run.slots, SLOTS_KEPT);
         }
     }
 
     fn remove_before(&mut self, first: u64) {
-        let kept = self.runs.split_off(&first);
-        let before = std::mem::replace(&mut self.runs, kept);
-        for (begins_at, mut run) in before {
-            let gone = distance(begins_at, first);
-            if gone < run.len() {
-                // Drain in place, because a queue may be truncated once per record.
-                run.drain(..gone);
-                self.runs.insert(first, run);
-            }
+        self.runs.drain(..self.runs.partition_point(|run| run.indexes().end <= first));
+        if let Some(run) = self.runs.first_mut().filter(|run| run.first < first) {
+            run.slots.drain(..distance(run.first, first));
+            run.first = first;
+            shrink_queue(&mut run.slots, SLOTS_KEPT);
         }
     }
 
     /// The state of the stream, unless records are missing.
     fn finish(self) -> std::result::Result<StreamState, Gap> {
         let Replayed { runs, mut bounds, beginning } = self;
-        let mut behind: u64 = runs.values().map(|run| run.len() as u64).sum();
-        let ranges = runs.iter().map(|(first, run)| *first..first + run.len() as u64).collect();
-        let mut slots = VecDeque::new();
         let first = bounds.first;
         // A record's index may exceed the maximum first index.
-        let oldest = runs.keys().next().filter(|oldest| (first..=INDEX_MAX).contains(oldest));
-        bounds.first = oldest.copied().unwrap_or(first);
+        let oldest = runs.first().filter(|oldest| (first..=INDEX_MAX).contains(&oldest.first));
+        bounds.first = oldest.map_or(first, |oldest| oldest.first);
         bounds.next = bounds.first;
-        for (index, run) in runs {
-            if index != bounds.next {
-                break;
-            }
-            bounds.next += run.len() as u64;
-            behind -= run.len() as u64;
-            match slots.is_empty() {
-                true => slots = run,
-                false => slots.extend(run),
+        let mut behind = 0;
+        for run in &runs {
+            match behind == 0 && run.first == bounds.next {
+                true => bounds.next = run.indexes().end,
+                false => behind += run.slots.len() as u64,
             }
         }
         if behind > 0 || bounds.first > first {
-            return Err(Gap { first, kept: bounds, behind, runs: ranges });
+            let runs = runs.iter().map(Run::indexes).collect();
+            return Err(Gap { first, kept: bounds, behind, runs });
         }
+        let slots = runs.into_iter().map(|run| run.slots).reduce(join).unwrap_or_default();
         Ok(StreamState::new(bounds, slots, beginning))
     }
+}
+
+impl Run {
+    fn indexes(&self) -> Range<u64> {
+        self.first..self.first + self.slots.len() as u64
+    }
+}
+
+/// Moves the shorter queue into the longer one, because its slots exist twice meanwhile.
+fn join(mut front: VecDeque<Slot>, mut back: VecDeque<Slot>) -> VecDeque<Slot> {
+    if front.len() >= back.len() {
+        front.reserve_exact(back.len());
+        front.append(&mut back);
+        return front;
+    }
+    back.reserve_exact(front.len());
+    front.into_iter().rev().for_each(|slot| back.push_front(slot));
+    back
 }
 
 /// The distance between two indexes. It saturates, which puts it beyond the end of any run.

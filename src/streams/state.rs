@@ -5,17 +5,20 @@
 
 use std::borrow::Cow;
 use std::collections::VecDeque;
-use std::ops::RangeInclusive;
+use std::ops::{Range, RangeInclusive};
 use std::sync::Arc;
 
 use crate::buf::prefetch;
+use crate::collections::shrink_queue;
 use crate::streams::live::BySegment;
 use crate::streams::record::Step;
 use crate::streams::share::QueuedBytes;
 use crate::{Seq, Slot};
 
 /// A stream's buffer of slots is not shrunk while its capacity is at most this.
-const CAPACITY_KEPT: usize = 64;
+pub(crate) const SLOTS_KEPT: usize = 8;
+/// The most slots that a reader copies before it unlocks their stream.
+pub(crate) const LOCKED_SLOTS: u64 = if cfg!(test) { 4 } else { 16_384 };
 
 /// Where a stream begins and ends, and its metadata.
 #[derive(Clone, Debug, Default)]
@@ -92,7 +95,7 @@ impl Bounds {
     }
 
     /// Whether the records alone determine the bounds, so that no `Beginning` is needed.
-    fn are_implied(&self) -> bool {
+    pub(crate) fn are_implied(&self) -> bool {
         self.first == 0 && self.meta.is_empty()
     }
 }
@@ -130,16 +133,7 @@ impl StreamState {
         let queued = QueuedBytes::default();
         let pairs = (bounds.first + 1..).zip(slots.iter().zip(slots.iter().skip(1)));
         let descents = pairs.filter(|(_, (a, b))| a.seq() > b.seq()).map(|(at, _)| at).collect();
-        let mut state = StreamState { bounds, slots, descents, beginning, queued };
-        state.shrink_slots();
-        state
-    }
-
-    fn shrink_slots(&mut self) {
-        let capacity = self.slots.capacity();
-        if capacity > CAPACITY_KEPT && self.slots.len() < capacity / 4 {
-            self.slots.shrink_to(self.slots.len() * 2);
-        }
+        StreamState { bounds, slots, descents, beginning, queued }
     }
 
     pub(crate) fn bounds(&self) -> &Bounds {
@@ -161,6 +155,12 @@ impl StreamState {
     pub(crate) fn slots(&self, first: u64, next: u64) -> impl Iterator<Item = &Slot> {
         let at = |index: u64| (index - self.bounds.first) as usize;
         self.slots.range(at(first)..at(next))
+    }
+
+    /// The slots of those `indexes` that the stream has.
+    pub(crate) fn copy_slots(&self, indexes: Range<u64>) -> Vec<Slot> {
+        let clamp = |index: u64| index.clamp(self.bounds.first, self.bounds.next);
+        self.slots(clamp(indexes.start), clamp(indexes.end)).copied().collect()
     }
 
     /// The live records that these changes would remove.
@@ -219,7 +219,7 @@ impl StreamState {
         self.descents.truncate(self.descents.partition_point(|&index| index < next));
         self.descents.drain(..self.descents.partition_point(|&index| index <= first));
         self.queued.add(slot.seq(), slot.record_bytes());
-        self.shrink_slots();
+        shrink_queue(&mut self.slots, SLOTS_KEPT);
         dead
     }
 

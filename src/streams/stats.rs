@@ -7,8 +7,8 @@ use crate::streams::StreamId;
 use crate::streams::live::{BySegment, Count};
 use crate::streams::replay::Replay;
 use crate::streams::shared::{Shared, StreamCell};
-use crate::streams::state::StreamState;
-use crate::{Builder, Error, Kind, Recovery, Replayed, Result, Segment, Seq, Verdict};
+use crate::streams::state::{Bounds, LOCKED_SLOTS};
+use crate::{Builder, Error, Kind, Recovery, Replayed, Result, Segment, Seq, Slot, Verdict};
 
 /// Disk use by stream and by segment; see [`Streams::stats`](crate::streams::Streams::stats).
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -92,9 +92,13 @@ impl StreamsStats {
         {
             return Err(Error::Corrupt(corruption.clone()));
         }
-        let (mut live, mut streams) = (BySegment::default(), Vec::new());
-        for (id, state) in replay.into_inner().finish(dir)? {
-            streams.push(StreamStats::of(&id, &state, &mut live));
+        let replay = replay.into_inner();
+        let (mut live, mut streams) = (BySegment::default(), Vec::with_capacity(replay.len()));
+        for found in replay.finish(dir) {
+            let (id, state) = found?;
+            let mut stats = StreamStats::empty(id, state.bounds());
+            stats.add(state.live().map(|(_, slot)| slot), &mut live);
+            streams.push(stats);
         }
         Ok(StreamsStats::new(streams, &reader.found_segments(), &live))
     }
@@ -121,25 +125,40 @@ impl StreamsStats {
 impl Shared {
     pub(crate) fn stats(&self) -> StreamsStats {
         let mut live = BySegment::default();
-        let of = |stream: &Arc<StreamCell>| StreamStats::of(&stream.id, &stream.state(), &mut live);
-        let streams = self.all().iter().map(of).collect();
+        let of = |stream: Arc<StreamCell>| StreamStats::of(&stream, &mut live);
+        let streams = self.all().map(of).collect();
         let stats = StreamsStats::new(streams, &self.log.segments(), &live);
         StreamsStats { reserve_bytes: self.log.reserved().1, ..stats }
     }
 }
 
 impl StreamStats {
-    /// Also adds the stream's live records to `all`.
-    fn of(id: &StreamId, state: &StreamState, all: &mut BySegment) -> StreamStats {
-        let (mut live, mut oldest_segment) = (Count::default(), None);
-        for (_, slot) in state.live() {
-            live.add(Count::of(&slot));
+    /// The statistics of a stream that may be in use. Also adds its live records to `all`.
+    fn of(stream: &StreamCell, all: &mut BySegment) -> StreamStats {
+        let state = stream.state();
+        let mut stats = StreamStats::empty(stream.id.clone(), state.bounds());
+        let beginning = state.beginning();
+        drop(state);
+        stats.add(beginning, all);
+        for from in (stats.first_index..stats.next_index).step_by(LOCKED_SLOTS as usize) {
+            let part = stream.state().copy_slots(from..stats.next_index.min(from + LOCKED_SLOTS));
+            stats.add(part, all);
+        }
+        stats
+    }
+
+    fn empty(id: StreamId, bounds: &Bounds) -> StreamStats {
+        let (first_index, next_index) = (bounds.first, bounds.next);
+        StreamStats { id, first_index, next_index, live_bytes: 0, oldest_segment: None }
+    }
+
+    /// Counts live records, here and in `all`.
+    fn add(&mut self, slots: impl IntoIterator<Item = Slot>, all: &mut BySegment) {
+        for slot in slots {
+            self.live_bytes += slot.record_bytes();
             all.add(&slot);
-            let oldest = oldest_segment.get_or_insert(slot.segment());
+            let oldest = self.oldest_segment.get_or_insert(slot.segment());
             *oldest = slot.segment().min(*oldest);
         }
-        let (first_index, next_index) = (state.bounds().first, state.bounds().next);
-        let (id, live_bytes) = (id.clone(), live.bytes);
-        StreamStats { id, first_index, next_index, live_bytes, oldest_segment }
     }
 }

@@ -35,20 +35,16 @@ use crate::{Commit, Durability, Error, Result};
 /// assert_eq!(log.range()?, 1..3);
 /// # Ok::<(), Box<dyn std::error::Error>>(())
 /// ```
-#[derive(Clone)]
 pub struct Stream {
     open: Arc<OpenStreams>,
+    /// Held until the handle is dropped.
     cell: Arc<StreamCell>,
     durability: Durability,
 }
 
 impl Stream {
-    pub(crate) fn new(
-        open: &Arc<OpenStreams>,
-        cell: Arc<StreamCell>,
-        durability: Durability,
-    ) -> Stream {
-        Stream { open: Arc::clone(open), cell, durability }
+    pub(crate) fn new(open: &Arc<OpenStreams>, id: &StreamId, durability: Durability) -> Stream {
+        Stream { open: Arc::clone(open), cell: open.streams.hold(id), durability }
     }
 
     /// Its number or name.
@@ -264,6 +260,18 @@ impl Stream {
 
     fn submit_change(&self, change: &Change<'_>) -> Result<(u64, Commit)> {
         self.open.submit(&[Write { stream: &self.cell, change }], self.durability)
+    }
+}
+
+impl Clone for Stream {
+    fn clone(&self) -> Stream {
+        Stream { open: Arc::clone(&self.open), cell: self.cell.hold(), durability: self.durability }
+    }
+}
+
+impl Drop for Stream {
+    fn drop(&mut self) {
+        self.open.release(&self.cell);
     }
 }
 

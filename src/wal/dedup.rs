@@ -29,6 +29,7 @@ use std::collections::VecDeque;
 use std::hash::{BuildHasher, Hasher, RandomState};
 use std::time::Duration;
 
+use crate::collections::{PagedQueue, shrink_queue};
 use crate::wal::format::EVENT_SIZE;
 use crate::{Commit, Seq};
 
@@ -42,6 +43,9 @@ pub const ENTRIES_MAX: usize = 1 << 28;
 
 /// Maximum number of tickets that one call retires, and of entries that it evicts.
 const STEPS_MAX: usize = 32;
+
+/// The queue of tickets is not shrunk while its capacity is at most this.
+const TICKETS_KEPT: usize = 4096;
 
 type Event = [u8; EVENT_SIZE];
 
@@ -69,7 +73,7 @@ pub(super) struct WindowState {
     last_nanos: u64,
     hasher: RandomState,
     table: EventTable,
-    entries: VecDeque<WindowEntry>,
+    entries: PagedQueue<WindowEntry>,
     /// The stamp (insertion counter) of the oldest entry.
     first_stamp: u64,
     /// The tickets of the newest entries.
@@ -104,17 +108,13 @@ pub(super) struct Tagged {
 impl DedupWindow {
     /// An empty window that remembers at most `entries_max` events for `window` each.
     pub fn new(window: Duration, entries_max: usize) -> DedupWindow {
-        // Reserve the full capacity: untouched memory is free, and growing later would stall
-        // appends. If the reservation fails, the queue grows on demand.
-        let mut entries = VecDeque::new();
-        let _ = entries.try_reserve(entries_max.saturating_add(1));
         let state = WindowState {
             window_nanos: u64::try_from(window.as_nanos()).unwrap_or(u64::MAX),
             entries_max,
             last_nanos: 0,
             hasher: RandomState::new(),
             table: EventTable::new(entries_max),
-            entries,
+            entries: PagedQueue::default(),
             first_stamp: 0,
             in_flight: VecDeque::new(),
             last_seq: 0,
@@ -244,6 +244,7 @@ impl WindowState {
                 break;
             }
         }
+        shrink_queue(&mut self.in_flight, TICKETS_KEPT);
         for _ in 0..STEPS_MAX {
             let is_over = self.entries.front().is_some_and(|entry| self.is_over(entry));
             if !is_over || !self.forget_oldest() {

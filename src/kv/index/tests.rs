@@ -1,7 +1,7 @@
 //! The index alone: numbers, pending records and what readers see.
 
 use super::*;
-use crate::{RecordRef, Seq};
+use crate::RecordRef;
 
 fn index() -> Index {
     Index::new([7; 32])
@@ -106,7 +106,7 @@ fn slots_come_in_the_order_of_their_records() {
     for seq in (1..500).rev() {
         begin(&index, &[entry(&index, &seq.to_string(), seq, true)]).publish();
     }
-    let seqs: Vec<u64> = index.slots().iter().map(Slot::seq).collect();
+    let seqs: Vec<u64> = index.slots(|| (Seq::new(499), ())).0.iter().map(Slot::seq).collect();
     assert_eq!(seqs, (1..500).collect::<Vec<_>>());
     let bytes = index.bytes() / 499;
     assert!((37..=37 * 5).contains(&bytes), "{bytes} bytes for each key");
@@ -151,4 +151,56 @@ fn any_number_of_pending_records_of_a_key_take_one_entry_until_the_last_is_publi
         assert_eq!(newest == Newest::Pending { is_put: true }, highest < RECORDS);
     }
     assert_eq!(entries(), 0);
+}
+
+#[test]
+fn writers_resume_before_the_first_slot_is_listed() {
+    struct Resume<'i>(&'i Index);
+
+    impl Drop for Resume<'_> {
+        fn drop(&mut self) {
+            assert!((0..SHARDS).all(|at| self.0.table(at).is_listing()));
+            begin(self.0, &[entry(self.0, "old", 2, false), entry(self.0, "new", 3, true)])
+                .publish();
+        }
+    }
+
+    let index = index();
+    let old = entry(&index, "old", 1, true);
+    begin(&index, &[old]).publish();
+    assert_eq!(index.slots(|| (Seq::FIRST, Resume(&index))).0, [old.slot]);
+    assert!(!(0..SHARDS).any(|at| index.table(at).is_listing()));
+}
+
+#[test]
+fn a_listing_has_each_key_once_although_keys_change_between_its_pages() {
+    const KEYS: u64 = 600;
+    let (index, mut table, mut slots) = (index(), ShardTable::default(), Vec::new());
+    let set = |table: &mut ShardTable, key: u64, seq, is_put: bool| {
+        let entry = entry(&index, &key.to_string(), seq, is_put);
+        table.set(entry.hash, is_put.then_some(entry.slot));
+    };
+    // Key `n` has record `n`, and compaction has appended a copy of it as record `KEYS + n`.
+    (1..=KEYS).for_each(|key| set(&mut table, key, key, true));
+    table.begin_listing(2 * KEYS);
+    let mut later = 2 * KEYS + 1..;
+    for page in 0..KEYS {
+        let before = slots.len();
+        if table.list_page(&mut slots) {
+            assert!(page > 10, "it took only {page} pages");
+            break;
+        }
+        assert!(slots.len() - before < 100);
+        if page == 0 {
+            (1..=KEYS).step_by(3).for_each(|key| set(&mut table, key, KEYS + key, true));
+        }
+        // Overwrites, deletes and new keys, which also split pages.
+        for seq in later.by_ref().take(40) {
+            set(&mut table, seq * 7 % (2 * KEYS + 1), seq, seq % 4 != 0);
+        }
+    }
+    let mut keys: Vec<u64> = slots.iter().map(|slot| (slot.seq() - 1) % KEYS + 1).collect();
+    keys.sort_unstable();
+    assert!(slots.iter().all(|slot| slot.seq() <= 2 * KEYS));
+    assert_eq!(keys, Vec::from_iter(1..=KEYS));
 }

@@ -316,7 +316,7 @@ fn a_submitted_write_enters_the_index_although_nobody_reads() {
     let store = builder.open_sim(&crate::SimDisk::new(1)).unwrap();
     drop(store.submit(&put_of("a", "1")).unwrap());
     store.store().log.flush().unwrap();
-    assert_eq!(store.store().index.slots().len(), 1);
+    assert_eq!(crate::kv::Stats::of(&store.store().index).keys, 1);
 }
 
 #[test]

@@ -10,12 +10,12 @@
 //! 2. A tag only identifies candidates; the caller compares the events.
 //! 3. A cell stores the low 32 bits of a stamp, which is enough because fewer than 2^32 entries are
 //!    live.
-//! 4. The low bits of the tag select one of many sub-tables, which grow independently. So a resize
-//!    is short, however large the table is.
+//! 4. The low bits of the tag select one of many sub-tables, which grow and shrink
+//!    independently. So a resize is short, however large the table is.
 
-/// Log2 of a sub-table's maximum initial size in cells (256 KiB). The kernel allocates those pages
-/// on demand, and copying them takes a fraction of a millisecond.
-const BITS_AT_FIRST_MAX: u32 = 15;
+/// Log2 of a sub-table's size in cells when the window is full (256 KiB). Copying that takes a
+/// fraction of a millisecond.
+const BITS_WHEN_FULL: u32 = 15;
 const BITS_MIN: u32 = 4;
 /// The largest log2 of the number of sub-tables.
 const PART_BITS_MAX: u32 = 13;
@@ -52,12 +52,11 @@ pub(super) fn tag(hash: u64) -> u32 {
 }
 
 impl EventTable {
-    /// A table sized for `entries`; it grows on demand.
+    /// An empty table with enough sub-tables for `entries`.
     pub(super) fn new(entries: usize) -> EventTable {
         let bits = entries.saturating_mul(2).next_power_of_two().trailing_zeros();
-        let part_bits = bits.saturating_sub(BITS_AT_FIRST_MAX).min(PART_BITS_MAX);
-        let bits = (bits - part_bits).clamp(BITS_MIN, BITS_AT_FIRST_MAX);
-        let bits_max = TAG_BITS - part_bits;
+        let part_bits = bits.saturating_sub(BITS_WHEN_FULL).min(PART_BITS_MAX);
+        let (bits, bits_max) = (BITS_MIN, TAG_BITS - part_bits);
         let part = || SubTable { cells: vec![0; 1 << bits], len: 0, bits, bits_max };
         EventTable { parts: (0..1 << part_bits).map(|_| part()).collect(), len: 0 }
     }
@@ -121,7 +120,7 @@ impl SubTable {
                 self.cells[at] = cell;
                 self.len += 1;
                 if self.len * 4 > self.cells.len() * 3 {
-                    self.grow();
+                    self.resize(self.bits + 1);
                 }
             }
         }
@@ -139,11 +138,14 @@ impl SubTable {
         }
         self.cells[gap] = 0;
         self.len -= 1;
+        if self.len * 8 < self.cells.len() && self.bits > BITS_MIN {
+            self.resize(self.bits - 1);
+        }
     }
 
-    fn grow(&mut self) {
-        assert!(self.bits < self.bits_max, "fewer events in flight than memory could hold");
-        self.bits += 1;
+    fn resize(&mut self, bits: u32) {
+        assert!(bits <= self.bits_max, "fewer events in flight than memory could hold");
+        self.bits = bits;
         let cells = std::mem::replace(&mut self.cells, vec![0; 1 << self.bits]);
         for cell in cells.into_iter().filter(|&cell| cell != 0) {
             let mut at = self.home((cell >> 32) as u32);

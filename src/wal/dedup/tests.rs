@@ -83,10 +83,6 @@ fn a_time_in_the_future_lasts_no_longer_than_the_window() {
 #[test]
 fn no_part_of_a_table_is_large_when_it_has_all_entries_that_were_asked_for() {
     // A sub-table that grows is copied as a whole, while every append waits.
-    for entries in [1, 1000, 1 << 20, 8_000_000] {
-        assert!(EventTable::new(entries).largest_part() <= 1 << 15, "{entries}");
-    }
-    assert_eq!(EventTable::new(1 << 20).largest_part(), 1 << 15);
     let mut table = EventTable::new(100_000);
     for n in 0..200_000_u32 {
         let tag = table::tag(u64::from(n.wrapping_mul(0x9e37_79b1)) << 32);
