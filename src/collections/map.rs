@@ -6,7 +6,8 @@
 //!
 //! ```text
 //! position   0                        2³¹          3 * 2³⁰     2³²
-//! pages      | table                  | table      | table     |
+//! directory  | 0         | 0          | 1          | 2         |
+//! pages      | table 0                | table 1    | table 2   |
 //! ```
 //!
 //! 1. No change moves the entries of more than one page.
@@ -19,9 +20,10 @@
 use std::borrow::Borrow;
 use std::collections::HashMap;
 use std::hash::{BuildHasher, Hash, RandomState};
+use std::ops::Range;
 
 /// The capacity of a standard table with 8,192 buckets. Splitting one takes well under a
-/// millisecond.
+/// millisecond. Unit tests use 32 buckets, so that their maps have many pages.
 const PAGE_ENTRIES: usize = if cfg!(test) { 28 } else { 7168 };
 /// The end of the range of positions.
 const END: u64 = 1 << 32;
@@ -30,15 +32,15 @@ const END: u64 = 1 << 32;
 #[derive(Debug)]
 pub(crate) struct PagedMap<K, V, S = RandomState> {
     hasher: S,
-    /// Sorted by `start`, which is 0 in the first.
+    /// The page of each of a power of two of equal ranges of positions.
+    directory: Vec<usize>,
     pages: Vec<Page<K, V, S>>,
     len: usize,
 }
 
 #[derive(Debug)]
 struct Page<K, V, S> {
-    /// The lowest position that belongs here.
-    start: u64,
+    positions: Range<u64>,
     /// The capacity of the table. What it reports itself falls as removals leave tombstones.
     capacity: usize,
     table: HashMap<K, V, S>,
@@ -57,14 +59,14 @@ impl Cursor {
 impl<K, V, S: Clone + Default> Default for PagedMap<K, V, S> {
     fn default() -> PagedMap<K, V, S> {
         let hasher = S::default();
-        PagedMap { pages: vec![Page::new(0, 0, &hasher)], hasher, len: 0 }
+        PagedMap { directory: vec![0], pages: vec![Page::new(0..END, 0, &hasher)], hasher, len: 0 }
     }
 }
 
 impl<K, V, S: Clone> Page<K, V, S> {
-    fn new(start: u64, capacity: usize, hasher: &S) -> Page<K, V, S> {
+    fn new(positions: Range<u64>, capacity: usize, hasher: &S) -> Page<K, V, S> {
         let table = HashMap::with_capacity_and_hasher(capacity, hasher.clone());
-        Page { start, capacity, table }
+        Page { positions, capacity, table }
     }
 }
 
@@ -134,9 +136,9 @@ impl<K: Eq + Hash, V, S: BuildHasher + Clone> PagedMap<K, V, S> {
         &'m self,
         cursor: &mut Cursor,
     ) -> impl Iterator<Item = &'m V> + use<'m, K, V, S> {
-        let at = self.pages.partition_point(|page| page.start < cursor.0);
-        cursor.0 = self.end_of(at);
-        self.pages.get(at).into_iter().flat_map(|page| page.table.values())
+        let page = self.directory.get(self.cell_of(cursor.0)).map(|&at| &self.pages[at]);
+        cursor.0 = page.map_or(END, |page| page.positions.end);
+        page.into_iter().flat_map(|page| page.table.values())
     }
 
     /// Whether a scan has returned the page of this key.
@@ -161,31 +163,33 @@ impl<K: Eq + Hash, V, S: BuildHasher + Clone> PagedMap<K, V, S> {
     }
 
     fn page_of<Q: Hash + ?Sized>(&self, key: &Q) -> usize {
-        if self.pages.len() == 1 {
-            // Saves hashing the key twice.
-            return 0;
-        }
-        let position = self.position(key);
-        self.pages.partition_point(|page| page.start <= position) - 1
+        // The first case saves hashing the key twice.
+        if self.pages.len() == 1 { 0 } else { self.directory[self.cell_of(self.position(key))] }
     }
 
-    fn end_of(&self, at: usize) -> u64 {
-        self.pages.get(at + 1).map_or(END, |next| next.start)
+    /// The index in the directory of a position.
+    fn cell_of(&self, position: u64) -> usize {
+        ((position * self.directory.len() as u64) / END) as usize
     }
 
     #[cold]
-    fn split(&mut self, at: usize) {
-        let start = self.pages[at].start;
-        let middle = start.midpoint(self.end_of(at));
+    fn split(&mut self, lower: usize) {
+        let Range { start, end } = self.pages[lower].positions;
+        let (middle, upper) = (start.midpoint(end), self.pages.len());
         assert!(start < middle, "a keyed hash does not give a page of keys the same position");
+        if self.cell_of(start) == self.cell_of(middle) {
+            self.directory = self.directory.iter().flat_map(|&page| [page, page]).collect();
+        }
+        let cells = self.cell_of(middle)..self.cell_of(end);
+        self.directory[cells].fill(upper);
         // Both halves get new tables. Removals would leave tombstones in the old one, and it would
         // double to get rid of them.
-        let full =
-            std::mem::replace(&mut self.pages[at], Page::new(start, PAGE_ENTRIES, &self.hasher));
-        self.pages.insert(at + 1, Page::new(middle, PAGE_ENTRIES, &self.hasher));
+        let half = |positions| Page::new(positions, PAGE_ENTRIES, &self.hasher);
+        let full = std::mem::replace(&mut self.pages[lower], half(start..middle));
+        self.pages.push(half(middle..end));
         for (key, value) in full.table {
-            let half = at + usize::from(self.position(&key) >= middle);
-            self.pages[half].table.insert(key, value);
+            let at = if self.position(&key) < middle { lower } else { upper };
+            self.pages[at].table.insert(key, value);
         }
     }
 }
@@ -194,7 +198,7 @@ impl<K: Eq + Hash, V, S: BuildHasher + Clone> PagedMap<K, V, S> {
 mod tests {
     use super::*;
 
-    fn map_of(keys: std::ops::Range<u64>) -> PagedMap<u64, u64> {
+    fn map_of(keys: Range<u64>) -> PagedMap<u64, u64> {
         let mut map = PagedMap::default();
         keys.for_each(|key| assert_eq!(map.insert(key, key), None));
         map

@@ -131,7 +131,7 @@
 //! serialized only until they have their indexes. The `_async` methods block no thread and work in
 //! any runtime.
 //!
-//! An open log takes about 30 bytes per live record, 550 bytes per stream, and `cache_bytes` for
+//! An open log takes about 30 bytes per live record, 350 bytes per stream, and `cache_bytes` for
 //! the newest records.
 
 // | file | purpose |

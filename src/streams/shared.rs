@@ -74,7 +74,7 @@ impl Shared {
         })
     }
 
-    /// The streams that exist, in no order. One that is created or deleted meanwhile may be missing.
+    /// The streams that exist, in no order. Those created or deleted meanwhile may be missing.
     pub(crate) fn all(&self) -> impl Iterator<Item = Arc<StreamCell>> {
         self.streams.all()
     }

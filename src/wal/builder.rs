@@ -57,7 +57,7 @@ impl WalBuilder {
     }
 
     /// The capacity of the deduplication window, 1 to 268,435,456 events; [`ENTRIES_DEFAULT`] by
-    /// default. Each entry takes 48 bytes of memory, reserved at open and used as events arrive. If
+    /// default. Each event takes about 48 bytes of memory until a later append finds it expired. If
     /// more events arrive within `dedup_window`, the oldest are evicted early, and their duplicates
     /// are accepted as new; [`WalHandle::dedup_forgotten_early`] counts the evictions.
     pub fn dedup_entries(mut self, count: usize) -> WalBuilder {
