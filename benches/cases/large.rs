@@ -13,7 +13,7 @@ use crate::rounds::Outcome;
 
 const KEYS: [u64; 2] = [1_000_000, 10_000_000];
 const STREAMS: [u64; 2] = [50_000, 500_000];
-/// Each round takes up to a minute.
+/// A round at the larger size takes a minute or more.
 const ROUNDS: usize = 3;
 const BATCH_RECORDS: u64 = 1000;
 
@@ -33,12 +33,10 @@ fn fill_store(store: &DataWal, keys: u64) -> Outcome<()> {
     Ok(store.fsync()?)
 }
 
-fn verify_store(
-    keys: u64,
-    get: impl Fn([u8; 16]) -> ringwal::Result<Option<Vec<u8>>>,
-) -> Outcome<()> {
+fn verify_store(store: &DataWal, keys: u64) -> Outcome<()> {
     for number in 0..keys {
-        assert_eq!(get(numbered(number))?.as_deref(), Some(&number.to_le_bytes()[..]));
+        let value = store.get(numbered::<16>(number))?;
+        assert_eq!(value.as_deref(), Some(&number.to_le_bytes()[..]));
     }
     Ok(())
 }

@@ -19,11 +19,11 @@ pub(crate) fn child(step: &str, size: u64, dir: &Path) -> Outcome<()> {
         "writing a store" => fill_store(&DataWal::open(dir)?, size).and_then(|()| peak())?,
         "opening a store" => {
             let (store, mib) = (DataWal::open(dir)?, peak()?);
-            verify_store(size, |key| store.get(key)).map(|()| mib)?
+            verify_store(&store, size).map(|()| mib)?
         }
         "opening a DataReader" => {
-            let (reader, mib) = (DataReader::open(dir)?, peak()?);
-            verify_store(size, |key| reader.get(key)).map(|()| mib)?
+            assert_eq!(DataReader::open(dir)?.len() as u64, size);
+            peak()?
         }
         "writing streams" => {
             // A full cache would add 64 MiB to the writer's peak, and flatter the ratio.

@@ -102,7 +102,7 @@ fn of_store(setup: &Setup, keys: u64) -> Outcome<Vec<Figure>> {
     for (store, writer) in [&manual, &automatic].into_iter().zip(&writers) {
         store.close()?;
         let store = DataWal::open(store.dir())?;
-        verify_store(keys, |key| store.get(key))?;
+        verify_store(&store, keys)?;
         assert_eq!(store.get(COUNTER)?.as_deref(), Some(&writer.value()[..]));
     }
     let work = ["a snapshot", "iter", "compact", "background compaction"];
