@@ -131,7 +131,7 @@
 //! serialized only until they have their indexes. The `_async` methods block no thread and work in
 //! any runtime.
 //!
-//! An open log takes about 30 bytes per live record, 550 bytes per stream, and `cache_bytes` for
+//! An open log takes about 30 bytes per live record, 350 bytes per stream, and `cache_bytes` for
 //! the newest records.
 
 // | file | purpose |
@@ -140,6 +140,7 @@
 // | `handle`, `stream`, `batch` | the public API |
 // | `id`, `record` | stream identifiers; the record format |
 // | `open`, `shared` | the open log with its compactor; the state that handles share |
+// | `table` | the streams in memory, by id |
 // | `state` | the bounds of a stream, and the position of each record |
 // | `write`, `share` | the write path; each stream's share of the queue |
 // | `read` | the read path |
@@ -166,6 +167,7 @@ mod shared;
 mod state;
 mod stats;
 mod stream;
+mod table;
 mod write;
 
 pub use batch::{META_BYTES_MAX, StreamBatch};
