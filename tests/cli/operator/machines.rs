@@ -205,3 +205,36 @@ fn a_log_with_a_gap_in_its_commands_is_found_and_mended_as_its_error_advises() {
     assert_exit(&run(&["verify"], &new), 0);
     assert_eq!(placed(&new), Vec::from_iter(1..=6));
 }
+
+#[test]
+fn a_log_that_has_lost_its_kind_with_its_state_file_does_not_become_a_raw_log() {
+    use ringwal::kv::DataWal;
+    use ringwal::streams::Streams;
+    type Use = fn(&Path);
+    let programs: [(&str, Use); 3] = [
+        ("a state machine", |dir| drop(place(dir, [1]))),
+        ("key-value", |dir| DataWal::open(dir).unwrap().put("key", "value").unwrap()),
+        ("streams", |dir| _ = Streams::open(dir).unwrap().stream(1).unwrap().append("x").unwrap()),
+    ];
+    for (kind, program) in programs {
+        let (_parent, dir) = new_dir();
+        program(&dir);
+        fs::remove_file(dir.join("state")).unwrap();
+        let assert_refused = |args: &[&str]| {
+            let refused = run(args, &dir);
+            assert_exit(&refused, 2);
+            assert!(stderr(&refused).contains(kind), "{}", stderr(&refused));
+        };
+        assert_refused(&["append", "--generate", "1", "--recovery", "tolerate-tail"]);
+        assert_exit(&run(&["recover", "--recovery", "tolerate-tail"], &dir), 0);
+        assert_refused(&["append", "--generate", "1"]);
+        assert_refused(&["checkpoint", "--set", "1"]);
+        assert_refused(&["truncate", "--before", "2", "--beyond-checkpoint", "--execute"]);
+        program(&dir);
+    }
+    let (_parent, dir) = new_dir();
+    raw_log(&dir, 4);
+    fs::remove_file(dir.join("state")).unwrap();
+    assert_exit(&run(&["recover", "--recovery", "tolerate-tail"], &dir), 0);
+    assert_exit(&run(&["append", "--generate", "1"], &dir), 0);
+}

@@ -154,3 +154,33 @@ fn a_replica_and_an_import_of_a_truncated_log_have_no_gap() {
         assert_eq!(log.first_seq().get(), 9);
     }
 }
+
+#[test]
+fn a_command_that_creates_a_log_says_so_and_recover_does_not_call_it_clean() {
+    let (parent, dir) = new_dir();
+    raw_log(&dir, 1);
+    let (typo, unmounted) = (parent.path().join("typo"), parent.path().join("mount"));
+    fs::create_dir(&unmounted).unwrap();
+    for (args, dir) in [
+        (&["recover"][..], &typo),
+        (&["recover"], &unmounted),
+        (&["recover", "--shard", "1"], &dir),
+    ] {
+        assert_exit(&run(&[args, &["--must-exist"]].concat(), dir), 2);
+        for is_new in [true, false] {
+            let done = run(args, dir);
+            assert_exit(&done, 0);
+            let said = stderr(&done);
+            assert_eq!((said.contains("new log"), said.contains("clean")), (is_new, !is_new));
+        }
+    }
+    let (appended, replica) = (parent.path().join("appended"), parent.path().join("replica"));
+    for is_new in [true, false] {
+        let said = stderr(&run(&["append"], &appended));
+        assert_eq!(said.contains("a new log"), is_new, "{said}");
+        let mut follow = ringwal(&["follow", "--name", "standby", "--once"], &replica);
+        follow.args(["--", env!("CARGO_BIN_EXE_ringwal"), "ship"]).arg(&dir);
+        let said = stderr(&follow.output().unwrap());
+        assert_eq!(said.contains("a new replica"), is_new, "{said}");
+    }
+}

@@ -128,3 +128,21 @@ fn the_failover_keeps_what_only_the_old_leader_has_in_a_backup() {
     hosts.assert_swapped("");
     assert!(run(&["dump"], &hosts.path("db1", "/backup/db1-orders")).stdout.ends_with(b"late\n"));
 }
+
+#[test]
+fn a_mistyped_path_stops_the_switchover_and_the_failover_and_creates_nothing() {
+    let (hosts, [switch]) = (Hosts::new(), blocks("### Switching over"));
+    let [fetch, ..] = blocks::<3>("### Failing over");
+    hosts.crash();
+    for (block, host, command) in [
+        (fetch, "db1", "recover --must-exist"),
+        (fetch, "db2", "follow"),
+        (switch, "db2", "follow"),
+    ] {
+        let mistyped =
+            block.replacen(&format!("{command} /srv/orders"), &format!("{command} /srv/order"), 1);
+        let stopped = hosts.run(&mistyped).unwrap_err();
+        assert!(stopped.contains("no such directory"), "{stopped}");
+        assert!(!hosts.path(host, "/srv/order").exists());
+    }
+}

@@ -10,7 +10,7 @@ use ringwal::{Checkpoint, Error, Log, Seq};
 use serde_json::json;
 
 use crate::options::log_dir::{knows_what_it_needs, log_dir, require_log};
-use crate::options::old_kind::old_kind;
+use crate::options::old_kind::unstated_kind;
 use crate::output::damage::with_covered_hint;
 use crate::output::exit::Failure;
 use crate::output::json::exact;
@@ -71,7 +71,7 @@ pub(crate) fn run(args: &CheckpointArgs) -> Result<ExitCode, Failure> {
 /// Fails if this checkpoint cannot be set.
 fn check(dir: &Path, shard: ShardId, seq: u64, payload: Option<&str>) -> Result<(), Failure> {
     let found = verified(dir, shard)?;
-    let kind = found.kind.or_else(|| old_kind(dir, shard));
+    let kind = found.kind.or_else(|| unstated_kind(dir, shard));
     if let Some(kind) = kind.filter(|kind| knows_what_it_needs(*kind)) {
         let told = format!("{} is {kind}, which does not use checkpoints", dir.display());
         return Err(Failure::Request(told));

@@ -19,7 +19,7 @@ use crate::options::parse::parse_timeout;
 use crate::output::exit::{Failure, USAGE};
 use crate::output::json::exact;
 use crate::output::relay::Relay;
-use crate::output::stdio::{print, say};
+use crate::output::stdio::{print, say, say_also};
 use crate::util::signal::{Stop, stop_on_signals};
 use crate::util::text::count;
 
@@ -77,6 +77,9 @@ pub(crate) struct FollowArgs {
     /// The shard, if the directory holds several logs. Give `ship` the same one.
     #[arg(long, value_name = "N", default_value_t = 0)]
     shard: u16,
+    /// Fail if the replica does not exist, instead of creating it.
+    #[arg(long)]
+    must_exist: bool,
     /// The command that runs `ringwal ship`, and its arguments.
     #[arg(last = true, required_unless_present = "rewind_to")]
     command: Vec<OsString>,
@@ -85,6 +88,9 @@ pub(crate) struct FollowArgs {
 pub(crate) fn run(args: &FollowArgs) -> Result<ExitCode, Failure> {
     if let Some(seq) = args.rewind_to {
         return rewind(args, Seq::new(seq));
+    }
+    if args.must_exist {
+        require_log(&log_dir(&args.dir), ShardId::new(args.shard))?;
     }
     let stop = Stop::new();
     stop_on_signals(&stop).map_err(|error| Failure::Setup("signals", error))?;
@@ -159,8 +165,12 @@ fn follow(
     report: &mut Report,
 ) -> Result<ControlFlow<ExitCode, (Error, Attempt)>, Failure> {
     let (mut printed, mut goal, mut first, mut worked) = (Ok(()), Goal::default(), None, None);
+    let was_missing = follower.position().is_none();
     let (result, attempt) = connected(&args.command, stop, relay, |transport| {
         follower.follow(transport, |progress| {
+            if was_missing && first.is_none() {
+                say_also(format_args!("created:  a new replica in {}", args.dir.display()));
+            }
             worked = Some(first.get_or_insert_with(Instant::now).elapsed());
             let is_reached = goal.is_over(progress);
             if !args.once && printed.is_ok() {

@@ -7,7 +7,7 @@ use ringwal::replication::ShardId;
 
 use crate::options::engine::EngineArgs;
 use crate::options::format::{Format, Framing};
-use crate::options::log_dir::log_dir;
+use crate::options::log_dir::{is_new, log_dir, require_log};
 use crate::output::damage::with_covered_hint;
 use crate::output::exit::Failure;
 use crate::output::losses::{acknowledge, hint, report_other_shards};
@@ -25,6 +25,9 @@ To check a log without changing it, use `ringwal verify`.")]
 pub(crate) struct RecoverArgs {
     /// The log's directory; created if missing, as a service would.
     pub(crate) dir: PathBuf,
+    /// Fail if the log does not exist, instead of creating it.
+    #[arg(long)]
+    pub(crate) must_exist: bool,
     /// Also print the recovered records in this format [default: do not print them].
     #[arg(long, value_enum)]
     pub(crate) format: Option<Format>,
@@ -40,12 +43,21 @@ pub(crate) struct RecoverArgs {
 }
 
 pub(crate) fn run(args: &RecoverArgs) -> Result<ExitCode, Failure> {
-    let dir = log_dir(&args.dir);
-    let is_new = !dir.exists();
+    let (dir, shard) = (log_dir(&args.dir), ShardId::new(args.engine.shard));
+    if args.must_exist {
+        require_log(&dir, shard)?;
+    }
     // Nothing is appended, so a log of any kind is accepted.
     let log = args.engine.builder(&dir).kind(None).open().map_err(Failure::from);
-    let log = with_covered_hint(log, &args.dir, ShardId::new(args.engine.shard))?;
-    let said = say(log.recovery());
+    let log = with_covered_hint(log, &args.dir, shard)?;
+    let said = match is_new(log.recovery()) {
+        true => say(format_args!(
+            "created:  there was nothing to recover in {}, so this is a new log; if you expected \
+             records, check the path, the mount and --shard",
+            dir.display()
+        )),
+        false => say(log.recovery()),
+    };
     let printed = match args.format {
         Some(format) => print_records(log.reader()?, &dir, format, args.framing),
         None => Ok(true),
@@ -57,9 +69,6 @@ pub(crate) fn run(args: &RecoverArgs) -> Result<ExitCode, Failure> {
     log.close()?;
     printed?;
     acknowledged?;
-    if is_new {
-        say(format_args!("created:  {} did not exist, so this is a new log", dir.display()))?;
-    }
-    report_other_shards(&dir, ShardId::new(args.engine.shard), "recover")?;
+    report_other_shards(&dir, shard, "recover")?;
     Ok(ExitCode::SUCCESS)
 }

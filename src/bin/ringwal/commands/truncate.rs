@@ -12,7 +12,7 @@ use serde_json::json;
 use crate::options::log_dir::{
     auxiliary_bytes, knows_what_it_needs, log_dir, require_log, writer_of,
 };
-use crate::options::old_kind::old_kind;
+use crate::options::old_kind::unstated_kind;
 use crate::options::retention::RetentionArgs;
 use crate::output::damage::hint_if_covered;
 use crate::output::exit::Failure;
@@ -61,7 +61,7 @@ pub(crate) fn run(args: &TruncateArgs) -> Result<ExitCode, Failure> {
     let (dir, shard) = (log_dir(&args.dir), ShardId::new(args.shard));
     require_log(&dir, shard)?;
     let stats = Log::builder(&dir).shard(shard).stats()?;
-    let kind = stats.kind.or_else(|| old_kind(&dir, shard));
+    let kind = stats.kind.or_else(|| unstated_kind(&dir, shard));
     if let Some(kind) = kind.filter(|kind| knows_what_it_needs(*kind)) {
         return Err(Failure::Request(format!(
             "{} is {kind}: its oldest records may still be needed, so only its own program can \

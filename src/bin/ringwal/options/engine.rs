@@ -166,6 +166,10 @@ impl EngineArgs {
         !matches!(self.durability, DurabilityArg::Queued)
     }
 
+    pub(crate) fn tolerates_damage(&self) -> bool {
+        !matches!(self.recovery, RecoveryArg::Strict)
+    }
+
     /// Whether an acknowledged record survives power loss.
     pub(crate) fn is_synced(&self) -> bool {
         matches!(self.durability, DurabilityArg::Synced)

@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 
 use ringwal::replication::ShardId;
 use ringwal::wal::segment::segment_filename;
-use ringwal::{Error, Kind};
+use ringwal::{Error, Kind, Recovery};
 
 use crate::util::lock_holder::holder;
 
@@ -72,6 +72,11 @@ pub(crate) fn require_log(dir: &Path, shard: ShardId) -> Result<(), Error> {
         }
     };
     not_a_log(&reason)
+}
+
+/// Whether the open that made this report has created the log.
+pub(crate) fn is_new(found: &Recovery) -> bool {
+    found.format_version.is_none() && !found.state_missing && found.tolerated.is_none()
 }
 
 /// Returns whether only the owning program can tell which records are live. For example, the oldest

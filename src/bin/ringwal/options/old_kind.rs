@@ -1,12 +1,14 @@
-//! Infers the kind of a log from format 1, which does not store it.
+//! Infers the kind of a log whose `state` does not name it.
 
 use std::fs::File;
 use std::io::Read;
 use std::path::Path;
 
+use ringwal::format::machine::Entry;
 use ringwal::format::{STATE_BYTES, State, newest};
 use ringwal::kv::KvRecord;
 use ringwal::replication::ShardId;
+use ringwal::streams::Step;
 use ringwal::wal::format::EVENT_SIZE;
 use ringwal::{Kind, Log};
 
@@ -21,15 +23,34 @@ pub(crate) fn read_state(dir: &Path, shard: ShardId) -> Option<State> {
 }
 
 /// Returns the kind of a key-value log or event log that was created in format 1, and that its
-/// program has not opened since. All its readable records must have that kind's form.
+/// program has not opened since.
 pub(crate) fn old_kind(dir: &Path, shard: ShardId) -> Option<Kind> {
     read_state(dir, shard).filter(|state| state.kind.is_none() && state.cuts.v1_before() > 0)?;
-    let (mut is_kv, mut is_events, mut is_empty) = (true, dir.ends_with("wal"), true);
+    kind_by_records(dir, shard, &[Kind::Kv, Kind::Events])
+}
+
+/// Like [`old_kind`], and also for a log that has lost its kind together with its `state`. A
+/// command that would harm a log of that kind must refuse.
+pub(crate) fn unstated_kind(dir: &Path, shard: ShardId) -> Option<Kind> {
+    match read_state(dir, shard) {
+        Some(state) if state.kind.is_some() || state.cuts.v1_before() > 0 => old_kind(dir, shard),
+        // The strictest form comes first, because one record can have several.
+        _ => kind_by_records(dir, shard, &[Kind::Machine, Kind::Streams, Kind::Kv, Kind::Events]),
+    }
+}
+
+/// The first of `kinds` whose form all readable records have; `None` if there are no records.
+fn kind_by_records(dir: &Path, shard: ShardId, kinds: &[Kind]) -> Option<Kind> {
+    let (mut kinds, mut is_empty) = (kinds.to_vec(), true);
     let mut see = |record: &[u8]| {
-        is_kv &= KvRecord::parse(record).is_some();
-        is_events &= record.len() == EVENT_SIZE;
+        kinds.retain(|kind| match kind {
+            Kind::Machine => Entry::parse(record).is_some(),
+            Kind::Streams => Step::of(record).is_some(),
+            Kind::Kv => KvRecord::parse(record).is_some(),
+            _ => dir.ends_with("wal") && record.len() == EVENT_SIZE,
+        });
         is_empty = false;
-        is_kv || is_events
+        !kinds.is_empty()
     };
     let log = Log::builder(dir).shard(shard);
     let mut records =
@@ -44,5 +65,5 @@ pub(crate) fn old_kind(dir: &Path, shard: ShardId) -> Option<Kind> {
         found.for_each_record(&mut see_all).ok()?;
     }
     records.all(|record| see(record.data()));
-    is_kv.then_some(Kind::Kv).or(is_events.then_some(Kind::Events)).filter(|_| !is_empty)
+    kinds.first().copied().filter(|_| !is_empty)
 }

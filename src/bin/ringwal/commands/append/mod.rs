@@ -10,19 +10,21 @@ mod summary;
 mod worker;
 
 use std::collections::BTreeSet;
+use std::path::Path;
 use std::process::ExitCode;
 use std::thread;
 use std::time::{Duration, Instant};
 
 use crossbeam_channel::{Receiver, bounded};
-use ringwal::{Error, Log, Verdict};
+use ringwal::replication::ShardId;
+use ringwal::{Error, Kind, Log, Verdict};
 
 use crate::commands::append::generate::generate_records;
 use crate::commands::append::input::{CHUNKS_PER_WORKER, Message, read_records};
 use crate::commands::append::summary::Summary;
 use crate::commands::append::worker::{AppendRun, Tally};
-use crate::options::log_dir::existing_or;
-use crate::options::old_kind::old_kind;
+use crate::options::log_dir::{existing_or, is_new};
+use crate::options::old_kind::{read_state, unstated_kind};
 use crate::output::consumers::warn_of_consumers;
 use crate::output::exit::Failure;
 use crate::output::losses::report_losses;
@@ -44,11 +46,12 @@ pub(crate) fn run(args: &AppendArgs) -> Result<ExitCode, Failure> {
     let stop = Stop::new();
     stop_on_signals(&stop).map_err(|error| Failure::Setup("signal handlers", error))?;
     let path = existing_or(&args.dir);
-    if let Some(found) = old_kind(&path, ringwal::replication::ShardId::new(args.engine.shard)) {
-        return Err(ringwal::Error::OtherKind { path, found, wanted: ringwal::Kind::Raw }.into());
-    }
+    require_raw(&path, args)?;
     let retention = args.retention.retention().refuse_when_full(args.refuse_when_full);
     let log = args.engine.builder(&path).retention(retention).open()?;
+    if is_new(log.recovery()) {
+        say_also(format_args!("created:  a new log in {}", path.display()));
+    }
     let needs_checkpoint = args.retention.has_limit() && !args.retention.beyond_checkpoint;
     if needs_checkpoint && log.last_checkpoint().is_none() {
         say_also(
@@ -94,6 +97,17 @@ pub(crate) fn run(args: &AppendArgs) -> Result<ExitCode, Failure> {
     reported?;
     said?;
     Ok(ExitCode::SUCCESS)
+}
+
+/// Fails for a log of another kind that does not state it. Opening would make it a raw log.
+fn require_raw(path: &Path, args: &AppendArgs) -> Result<(), Error> {
+    let shard = ShardId::new(args.engine.shard);
+    // A strict open reports a lost `state` itself.
+    let opens = args.engine.tolerates_damage() || read_state(path, shard).is_some();
+    match opens.then(|| unstated_kind(path, shard)).flatten() {
+        Some(found) => Err(Error::OtherKind { path: path.to_path_buf(), found, wanted: Kind::Raw }),
+        None => Ok(()),
+    }
 }
 
 /// Runs `work`, and warns of the log's consumers before, during and after it.
