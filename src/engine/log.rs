@@ -13,6 +13,7 @@ use crate::engine::commit::committer::Shared;
 use crate::engine::commit::queue::WriteQueue;
 #[cfg(any(test, feature = "sim"))]
 use crate::engine::commit::stepped::Stepped;
+use crate::engine::helper_thread::HelperThread;
 use crate::engine::manifest::checkpoint::Checkpoint;
 use crate::engine::manifest::log_clock::LogClock;
 use crate::engine::manifest::state_file::StateFile;
@@ -162,6 +163,31 @@ impl Log {
         self.inner.storage.check_place()
     }
 
+    /// A handle for a background thread. It neither keeps the log open nor closes it, because
+    /// closing does nothing to a log that has no lock.
+    pub(crate) fn second_handle(&self) -> Log {
+        let open = &*self.inner;
+        let inner = OpenLog {
+            shared: Arc::clone(&open.shared),
+            options: open.options.clone(),
+            storage: Arc::clone(&open.storage),
+            files: Arc::clone(&open.files),
+            backend: open.backend.clone(),
+            recovery: open.recovery.clone(),
+            state: Arc::clone(&open.state),
+            clock: Arc::clone(&open.clock),
+            last_checkpoint: Arc::clone(&open.last_checkpoint),
+            last_vote: Arc::clone(&open.last_vote),
+            holder: Arc::clone(&open.holder),
+            helper: HelperThread::default(),
+            running: Mutex::new(Running { thread: None, lock: None }),
+            activity: None,
+            #[cfg(any(test, feature = "sim"))]
+            stepped: None,
+        };
+        Log { inner: Arc::new(inner) }
+    }
+
     pub(crate) fn shared(&self) -> &Shared {
         &self.inner.shared
     }
@@ -205,9 +231,13 @@ pub(crate) struct OpenLog {
     pub(super) state: Arc<Mutex<StateFile>>,
     pub(crate) clock: Arc<LogClock>,
     /// A copy of the checkpoint in `state`, so that reading it does not wait for that lock.
-    pub(crate) last_checkpoint: Mutex<Option<Checkpoint>>,
+    pub(crate) last_checkpoint: Arc<Mutex<Option<Checkpoint>>>,
     /// A copy of the vote in `state`, likewise.
-    pub(crate) last_vote: Mutex<Vec<u8>>,
+    pub(crate) last_vote: Arc<Mutex<Vec<u8>>>,
+    /// The consumer that held a segment when that was last asked.
+    pub(crate) holder: Arc<Mutex<Option<String>>>,
+    /// Runs the async calls that write `state`.
+    pub(crate) helper: HelperThread,
     pub(crate) running: Mutex<Running>,
     /// `None` on a simulated disk.
     pub(crate) activity: Option<Arc<Activity>>,
@@ -233,8 +263,8 @@ impl OpenLog {
         running: Running,
     ) -> OpenLog {
         let origin = Origin::of(lock(&state).current());
-        let last_checkpoint = Mutex::new(Checkpoint::of(lock(&state).current()));
-        let last_vote = Mutex::new(lock(&state).current().vote.clone());
+        let last_checkpoint = Arc::new(Mutex::new(Checkpoint::of(lock(&state).current())));
+        let last_vote = Arc::new(Mutex::new(lock(&state).current().vote.clone()));
         let files =
             Arc::new(FileCache::new(Arc::clone(&storage), options.shard, origin).after(&recovery));
         recovery.backend = Some(format!("{}, {}", backend.kind, backend.strategy));
@@ -249,6 +279,8 @@ impl OpenLog {
             clock,
             last_checkpoint,
             last_vote,
+            holder: Arc::default(),
+            helper: HelperThread::default(),
             running: Mutex::new(running),
             activity: None,
             #[cfg(any(test, feature = "sim"))]

@@ -13,6 +13,7 @@
 //! | `append/` | accept records, apply backpressure, wait for durability |
 //! | `dir/` | create and check directories |
 //! | `log`, `options` | the handle and its builder |
+//! | `helper_thread` | runs blocking calls for async callers |
 //! | `catalog/`, `record` | the segments that readers see; a record and its address |
 //! | `commit/` | group commit: queue, policy, committer, ring thread |
 //! | `metrics/` | counters, histograms and tracing events |
@@ -25,6 +26,7 @@ pub(crate) mod commit;
 pub(crate) mod consumer;
 pub(crate) mod copy;
 pub(crate) mod dir;
+mod helper_thread;
 mod log;
 pub(crate) mod maintenance;
 pub(crate) mod manifest;

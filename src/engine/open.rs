@@ -260,7 +260,7 @@ fn start(
     let probe = name::spare_name(options.shard, PROBE_SPARE);
     let (answer, started) = bounded(1);
     let run = move || {
-        let (queue, backend) = match make_queue(storage, &queue_options, &probe) {
+        let (queue, backend) = match make_queue(Arc::clone(&storage), &queue_options, &probe) {
             Ok(opened) => opened,
             Err(error) => return drop(answer.send(Err(error))),
         };
@@ -270,7 +270,7 @@ fn start(
             return drop(answer.send(Err(error)));
         }
         if answer.send(Ok((shared, backend))).is_ok() {
-            ring_thread.run();
+            ring_thread.run(storage);
         }
     };
     let thread = thread::Builder::new().name("ringwal-ring".to_owned()).spawn(run);
@@ -397,6 +397,7 @@ fn lock_and_recover(
     let locks = Box::new(Locks { _of_state: state.take_lock(), of_name: lock });
     // The lock protects nothing if `state` is replaced, so watch for that.
     storage.must_keep(&name::state_name(shard))?;
+    segments.iter().try_for_each(|segment| storage.keep_sealed(&segment.name))?;
     locks.of_name.sign()?;
     unlimited::store(storage, options)?;
     let refuses = options.retention.refuse_when_full;

@@ -234,13 +234,13 @@ pub(crate) fn execute<F>(
             let file = match (storage.open(&name, Access::Write), closed) {
                 // A temporary lack of descriptors must not poison the log.
                 (Err(error), Some(open)) if error.is_shortage() => {
-                    storage.may_lose(&name)?;
+                    storage.keep_sealed(&name)?;
                     open.shorten(bytes)?;
                     return Ok(Done::Closed);
                 }
                 (opened, _) => opened?,
             };
-            storage.may_lose(&name)?;
+            storage.keep_sealed(&name)?;
             if file.bytes()? != bytes {
                 file.set_bytes(bytes)?;
             }

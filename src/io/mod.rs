@@ -118,8 +118,10 @@ pub trait Storage: Send + Sync + fmt::Debug {
         Ok(())
     }
 
-    /// Undoes [`must_keep`](Self::must_keep). Fails if `name` was removed or replaced meanwhile.
-    fn may_lose(&self, name: &str) -> Result<()> {
+    /// Leaves a sealed segment to [`check_present`](Self::check_present) alone, until this storage
+    /// removes or renames it. Fails if `name` was removed or replaced since
+    /// [`must_keep`](Self::must_keep).
+    fn keep_sealed(&self, name: &str) -> Result<()> {
         let _not_asked = name;
         Ok(())
     }
@@ -127,6 +129,14 @@ pub trait Storage: Send + Sync + fmt::Debug {
     /// Fails if a file given to [`must_keep`](Self::must_keep) was removed or replaced.
     fn check_kept(&self) -> Result<()> {
         Ok(())
+    }
+
+    /// Fails if the directory was replaced, or a kept file was removed or replaced. Call it about
+    /// once a second. It looks at no more than `sealed_max` sealed segments, and returns false if
+    /// the next call must continue with the others.
+    fn check_present(&self, sealed_max: usize) -> Result<bool> {
+        let _not_asked = sealed_max;
+        Ok(true)
     }
 
     /// Checks that the directory is still at its path, so that the next open of the log will find

@@ -16,7 +16,7 @@ use std::time::{Duration, Instant};
 
 use slab::Slab;
 
-use crate::engine::consumer::confirmed::{Confirmed, Moment};
+use crate::engine::consumer::confirmed::{Confirmed, Moment, SyncRequest};
 use crate::engine::consumer::registry::Consumers;
 use crate::error::{Error, Result};
 use crate::replication::protocol::check_name;
@@ -173,6 +173,7 @@ pub(super) struct Wait<'a> {
     name: &'a str,
     key: usize,
     is_watched: bool,
+    _sync: Option<SyncRequest<'a>>,
 }
 
 impl<'a> Wait<'a> {
@@ -187,14 +188,14 @@ impl<'a> Wait<'a> {
         let since = log.now()?;
         // An event log returns 0 for a duplicate. Its original is among the records so far.
         let seq = if seq == Seq::NONE { log.appended_seq()? } else { seq };
-        log.request_sync(seq)?;
+        let _sync = log.request_sync(seq)?;
         let mut wait = Waiting { seq, since, deadline, waker: None, outcome: None };
         let mut table = lock(&all.table);
         let entry = table.entry(name);
         if let Some(confirmed) = entry.connected {
             settle(log, &Ok(Some(confirmed)), [&mut wait].into_iter());
         }
-        Ok(Wait { all, log, name, key: entry.waits.insert(wait), is_watched: false })
+        Ok(Wait { all, log, name, key: entry.waits.insert(wait), is_watched: false, _sync })
     }
 
     /// The outcome; until there is one, `waker` is called when it arrives.

@@ -6,6 +6,8 @@ mod consumers;
 mod cooperation;
 #[cfg(feature = "datawal")]
 mod datawal;
+#[cfg(unix)]
+mod deleted;
 mod events;
 mod existing;
 mod failover;

@@ -1,4 +1,4 @@
-//! A file that is gone or cannot be read costs only its own records.
+//! Files that are gone: what a log reports, and what it no longer acknowledges.
 
 use std::fs;
 
@@ -30,25 +30,6 @@ fn a_vanished_shard_is_an_error_but_an_interrupted_creation_is_completed() {
         assert!(message.contains(&format!("shard {gone} of 3 has vanished")), "{message}");
         assert!(support::snapshot(dir.path()) == before);
     }
-}
-
-#[cfg(unix)]
-#[test]
-fn an_unreadable_segment_does_not_suspend_the_byte_limit() {
-    use ringwal::{Retention, Seq};
-
-    let dir = tempfile::tempdir().unwrap();
-    let retention = Retention::new().bytes(Retention::BYTES_MIN).beyond_checkpoint(true);
-    let retention = retention.age(std::time::Duration::from_hours(1));
-    let log = Log::builder(dir.path()).recycle_segments(0).retention(retention).open().unwrap();
-    (0..4).for_each(|_| _ = log.append([7; 50_000]).unwrap());
-    // Even root cannot open a link to itself.
-    let name = support::files(dir.path()).into_iter().filter(|it| it.ends_with(".seg")).nth(1);
-    let path = dir.path().join(name.unwrap());
-    fs::remove_file(&path).unwrap();
-    std::os::unix::fs::symlink(&path, &path).unwrap();
-    (0..40).for_each(|_| _ = log.append([7; 50_000]).unwrap());
-    assert!(log.apply_retention().unwrap().first_seq > Seq::new(20));
 }
 
 #[cfg(unix)]

@@ -245,12 +245,12 @@ fn sealed_segment_removed(dir: &Path, backend: BackendKind) {
     append(&log, 60);
     let gone = segments(dir).remove(1);
     let away = dir.with_extension("away");
+    let mut reader = log.reader().unwrap();
     fs::rename(&gone, &away).unwrap();
-    let error = log.reader().unwrap().find_map(Result::err).expect("an error");
+    let error = reader.find_map(Result::err).expect("an error");
     assert_names(&error, &gone, "No such file or directory");
-    // Appends are not affected.
-    append(&log, 5);
-    log.close().unwrap();
+    // The log is poisoned once it has checked its files.
+    let _maybe_poisoned = log.close();
     drop(log);
     match builder(dir, backend).open() {
         Err(Error::Corrupt(damage)) => {
@@ -260,7 +260,7 @@ fn sealed_segment_removed(dir: &Path, backend: BackendKind) {
         other => panic!("{other:?}"),
     }
     fs::rename(&away, &gone).unwrap();
-    assert_goes_on(dir, backend, Seq::new(65));
+    assert_goes_on(dir, backend, Seq::new(60));
 }
 
 #[test]

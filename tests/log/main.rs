@@ -14,6 +14,7 @@ mod get;
 mod idle_watermark;
 mod kind;
 mod model;
+mod outliving;
 mod replay;
 mod retention;
 mod segment_waits;

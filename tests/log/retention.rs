@@ -59,24 +59,6 @@ fn the_checkpoint_and_a_consumer_keep_records_beyond_the_limit_and_block_no_appe
     poll_until(|| disk_bytes(dir.path()) <= LIMIT);
 }
 
-#[cfg(unix)]
-#[test]
-fn a_segment_that_cannot_be_read_suspends_no_limit() {
-    let dir = tempfile::tempdir().unwrap();
-    let retention = Retention::new().bytes(LIMIT).age(Duration::from_hours(1));
-    let log = open(dir.path(), retention.beyond_checkpoint(true));
-    let options = ringwal::ConsumerOptions::new().idle_max(Some(Duration::ZERO));
-    drop(log.consumers().open_with("idle", options).unwrap());
-    (0..5).for_each(|_| _ = log.append([7; 50_000]).unwrap());
-    // Even root cannot open a link to itself.
-    let first = dir.path().join("wal-00000000000000000001.seg");
-    std::fs::remove_file(&first).unwrap();
-    std::os::unix::fs::symlink(&first, &first).unwrap();
-    (0..40).for_each(|_| _ = log.append([7; 50_000]).unwrap());
-    assert!(log.apply_retention().unwrap().first_seq > Seq::new(20));
-    assert!(disk_bytes(dir.path()) <= LIMIT);
-}
-
 #[test]
 fn a_consumer_is_placed_only_after_a_durable_record() {
     let dir = tempfile::tempdir().unwrap();

@@ -133,7 +133,7 @@ impl Log {
 
     /// Registers a waiter on the durable watermark and asks the ring thread for the sync. Returns
     /// the latch to wait on, or `None` if there is nothing to wait for.
-    fn request_durable(&self, target: Target) -> Result<Option<Arc<Latch>>> {
+    pub(crate) fn request_durable(&self, target: Target) -> Result<Option<Arc<Latch>>> {
         let (shared, seq) = (self.shared(), target.seq());
         if self.durable_seq() >= seq {
             return Ok(None);
@@ -262,6 +262,23 @@ mod tests {
             assert!(Instant::now() < patience, "nobody syncs the record");
             std::thread::yield_now();
         }
+    }
+
+    #[test]
+    fn a_wait_for_a_future_record_syncs_only_that_one_and_a_cancelled_wait_none() {
+        let dir = tempfile::tempdir().unwrap();
+        let builder = Log::builder(dir.path()).durability(Durability::Written).sync_after(None);
+        let log = builder.open().unwrap();
+        let shipper = crate::replication::WalShipper::new(log.consumers());
+        assert!(poll_once(&mut Box::pin(log.wait_durable_async(Seq::new(1000)))).is_pending());
+        assert!(!shipper.wait_for("standby", Seq::new(1000), Duration::ZERO).unwrap());
+        let mut waits = pin!(log.wait_durable_async(Seq::new(20)));
+        assert!(poll_once(&mut waits).is_pending());
+        (1..20).for_each(|_| _ = log.append("written").unwrap());
+        assert_eq!(log.durable_seq(), Seq::NONE);
+        log.append("awaited").unwrap();
+        block_on(waits).unwrap();
+        assert_eq!((log.metrics().separate_syncs, log.shared().watermarks.waiting()), (1, 0));
     }
 
     #[test]

@@ -14,13 +14,11 @@
 //! | `ticket` | `Commit`: the sequence numbers at once, the acknowledgement later |
 //! | `waiter`, `permit` | backpressure: waiting for queue capacity, or reserving it in advance |
 //! | `admission` | appends that wait, are large, or run under the lock of another kind of log |
-//! | `helper_thread` | runs a blocking call for an async caller |
 //! | `flush` | waiting for the durable watermark |
 
 pub(crate) mod admission;
 pub(crate) mod batch;
 pub(crate) mod flush;
-pub(super) mod helper_thread;
 pub(crate) mod permit;
 pub(crate) mod records;
 pub(crate) mod ticket;

@@ -18,6 +18,8 @@ pub(super) struct Waiter<'a> {
     has_permit: bool,
     /// The number of spare errors that predate its request for a segment.
     errors_before: Option<u64>,
+    /// The queue's request for a segment, if this waiter has raised it and is still waiting.
+    raised_to: Option<u64>,
 }
 
 /// The result of an attempt.
@@ -29,7 +31,7 @@ pub(super) enum Attempt<'a, T> {
 
 impl<'a> Waiter<'a> {
     pub(super) fn new(shared: &'a Shared) -> Waiter<'a> {
-        Waiter { shared, waiter_id: None, has_permit: false, errors_before: None }
+        Waiter { shared, waiter_id: None, has_permit: false, errors_before: None, raised_to: None }
     }
 
     pub(super) fn with_permit(shared: &'a Shared) -> Waiter<'a> {
@@ -51,7 +53,11 @@ impl<'a> Waiter<'a> {
     ) -> Attempt<'a, T> {
         loop {
             let wanted_by_others = queue.wanted;
-            match take(&mut queue, self.waiter_id) {
+            let taken = take(&mut queue, self.waiter_id);
+            if queue.wanted != wanted_by_others || taken.is_ok() {
+                self.raised_to = queue.wanted.filter(|_| taken.is_err());
+            }
+            match taken {
                 // Leave the wait list only on drop: leaving runs the next waiter's waker, and the
                 // caller may hold its own lock here.
                 Ok(taken) => return Attempt::Done(Ok(taken)),
@@ -123,6 +129,11 @@ impl<'a> Waiter<'a> {
     #[cold]
     fn leave(&mut self, mut queue: RankedGuard<'_, WriteQueue>) {
         let Some(waiter_id) = self.waiter_id.take() else { return };
+        if self.raised_to.is_some() && queue.wanted == self.raised_to {
+            // Requests are merged, so a cancelled one that can never fit would make the next append
+            // fail. An ordinary spare wakes the other waiters, and they ask for what they need.
+            queue.wanted = Some(0);
+        }
         let has_waiter_ahead = queue.wait_list.has_waiter_ahead(Some(waiter_id));
         let waker = queue.wait_list.leave(waiter_id);
         match has_waiter_ahead {

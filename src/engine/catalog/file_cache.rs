@@ -6,19 +6,21 @@
 //! 3. A read is valid only if the segment is still live *afterwards*: a recycled file may hold
 //!    another record of the same length at the same offset.
 //! 4. The file of a truncated segment is closed, to free its disk space.
+//! 5. Once the log is closed, its readers learn of the next writer's truncations from `state`, as
+//!    readers in another process do.
 //!
 //! Threading: any thread may read; a cache hit takes a shared lock.
 
 use std::fmt;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, OnceLock};
 
 use crate::engine::catalog::segments::Segments;
-use crate::engine::catalog::state_watch::Truncation;
+use crate::engine::catalog::state_watch::{StateWatch, Truncation};
 use crate::engine::record::{Record, RecordRef};
 use crate::engine::recovery::{Recovery, SegmentInfo, sealed_damage};
 use crate::error::{Corruption, CorruptionKind, Error, Result, Witness};
-use crate::format::{RECORD_HEAD_SIZE, RecordHead};
+use crate::format::{RECORD_HEAD_SIZE, RecordHead, State};
 use crate::io::{Access, Storage, StorageFile};
 use crate::segment::reader::{Origin, Scan, SegmentScanner};
 use crate::segment::window::Slice;
@@ -47,20 +49,74 @@ pub(crate) struct FileCache {
     open: RwLock<Vec<(Seq, Arc<dyn StorageFile>)>>,
     /// The number of calls to `retain`, to detect a truncation during an open.
     releases: AtomicU64,
+    /// The `state` with which the log was closed, and a watch that the next read opens.
+    closed: OnceLock<(State, OnceLock<Arc<StateWatch>>)>,
 }
 
 impl FileCache {
     /// An empty cache: it opens segments on demand, and keeps the last [`FILES_MAX`].
     pub(crate) fn new(storage: Arc<dyn Storage>, shard: ShardId, origin: Origin) -> FileCache {
-        let (open, releases) = (RwLock::default(), AtomicU64::new(0));
-        let (unverified_before, truncated_before) = (Seq::NONE, Seq::NONE);
-        FileCache { storage, origin, unverified_before, truncated_before, shard, open, releases }
+        FileCache {
+            storage,
+            origin,
+            unverified_before: Seq::NONE,
+            truncated_before: Seq::NONE,
+            shard,
+            open: RwLock::default(),
+            releases: AtomicU64::new(0),
+            closed: OnceLock::new(),
+        }
     }
 
     /// Notes which segments `recovery` skipped, and where the log begins.
     pub(crate) fn after(self, recovery: &Recovery) -> FileCache {
         let unverified_before = recovery.unverified_before.unwrap_or(Seq::NONE);
         FileCache { unverified_before, truncated_before: recovery.first_seq, ..self }
+    }
+
+    /// Notes that the log is about to release its lock, with this `state`: invariant 5.
+    pub(crate) fn closed_with(&self, state: &State) {
+        self.closed.get_or_init(|| (state.clone(), OnceLock::new()));
+    }
+
+    /// The watch on `state`, if a writer may change the log without telling `segments`.
+    fn watch<'a>(&'a self, segments: &'a Segments) -> Result<Option<&'a StateWatch>> {
+        if let Segments::Fixed(_, watch) = segments {
+            return Ok(watch.as_deref());
+        }
+        let Some((state, watch)) = self.closed.get() else { return Ok(None) };
+        if watch.get().is_none()
+            && let Some(opened) = StateWatch::since(&*self.storage, state)?
+        {
+            watch.get_or_init(|| opened);
+        }
+        Ok(watch.get().map(Arc::as_ref))
+    }
+
+    /// The truncation by another writer that removed `seq`, if any.
+    pub(crate) fn truncated_elsewhere(
+        &self,
+        segments: &Segments,
+        seq: Seq,
+    ) -> Result<Option<Truncation>> {
+        self.watch(segments)?.map_or(Ok(None), |watch| watch.truncated(seq))
+    }
+
+    /// The last record that survives the tail truncations by another writer.
+    pub(crate) fn left_elsewhere(&self, segments: &Segments) -> Result<Seq> {
+        let left = self.watch(segments)?.map_or(Ok(None), StateWatch::left)?;
+        Ok(Seq::new(left.unwrap_or(u64::MAX)))
+    }
+
+    /// Fails if the log was closed, and has changed since. Call this before reporting damage that
+    /// no truncation explains: the log may have been restored or created anew, or the next recovery
+    /// may have discarded records that were never durable.
+    pub(crate) fn require_unchanged(&self) -> Result<()> {
+        let Some((closed, _)) = self.closed.get() else { return Ok(()) };
+        match StateWatch::open(&*self.storage, self.shard) {
+            Ok(Some(now)) if now.state()?.0 == *closed => Ok(()),
+            _ => Err(Error::Closed),
+        }
     }
 
     /// The sealed segment that should contain `seq`, if recovery skipped it.
@@ -82,7 +138,8 @@ impl FileCache {
             if let Scan::End(stop) = scanner.next_batch()? {
                 // A truncation during the scan is not damage.
                 let is_live = find().as_ref() == Some(&before)
-                    && segments.truncated_elsewhere(record_ref.seq)?.is_none();
+                    && self.truncated_elsewhere(segments, record_ref.seq)?.is_none();
+                self.require_unchanged()?;
                 return Ok(is_live.then(|| sealed_damage(self.storage.dir(), &before, &stop)));
             }
         }
@@ -189,7 +246,7 @@ impl FileCache {
             }
             Err(error) => (None, Err(error)),
         };
-        let watched = segments.truncated_elsewhere(seq)?;
+        let watched = self.truncated_elsewhere(segments, seq)?;
         if let Some(Truncation { first_seq, is_cut }) = watched {
             // A file that still has its name, or was removed, was not recycled.
             let is_kept = match &file {
@@ -215,6 +272,7 @@ impl FileCache {
             let data = Slice::after(data, RECORD_HEAD_SIZE);
             return Ok(Record { data, record_ref, time_nanos: 0 });
         }
+        self.require_unchanged()?;
         let path = self.storage.dir().join(&segment.name);
         if let Some(file) = file
             && self.is_at_other_position(file, &segment, record_ref)?

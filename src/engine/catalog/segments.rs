@@ -2,11 +2,10 @@
 
 use std::sync::Arc;
 
-use crate::engine::catalog::state_watch::{StateWatch, Truncation};
+use crate::engine::catalog::state_watch::StateWatch;
 use crate::engine::commit::committer::Shared;
 use crate::engine::commit::truncations::CutMark;
 use crate::engine::recovery::SegmentInfo;
-use crate::error::Result;
 use crate::format::State;
 use crate::seq::Seq;
 
@@ -52,23 +51,6 @@ impl Segments {
             Segments::Live(shared) => shared.truncations.left_since(mark),
         };
         Seq::new(left.unwrap_or(u64::MAX))
-    }
-
-    /// The truncation by another process that removed `seq`, if any.
-    pub(crate) fn truncated_elsewhere(&self, seq: Seq) -> Result<Option<Truncation>> {
-        match self {
-            Segments::Fixed(_, Some(watch)) => watch.truncated(seq),
-            _ => Ok(None),
-        }
-    }
-
-    /// The last record that survives the tail truncations by another process.
-    pub(crate) fn left_elsewhere(&self) -> Result<Seq> {
-        let left = match self {
-            Segments::Fixed(_, Some(watch)) => watch.left()?,
-            _ => None,
-        };
-        Ok(Seq::new(left.unwrap_or(u64::MAX)))
     }
 
     /// The `state` of a log that another process may be writing, if there is one.

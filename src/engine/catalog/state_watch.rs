@@ -11,7 +11,8 @@
 use std::sync::Arc;
 
 use crate::engine::recovery::list;
-use crate::error::Result;
+use crate::engine::recovery::snapshot::is_missing;
+use crate::error::{Error, Result};
 use crate::format::{SLOT_BYTES, SLOT_DISTANCE, STATE_BYTES, State, newest};
 use crate::io::{Access, Storage, StorageFile};
 use crate::segment::name::state_name;
@@ -38,14 +39,30 @@ impl StateWatch {
     /// `state`.
     pub(crate) fn open(storage: &dyn Storage, shard: ShardId) -> Result<Option<Arc<StateWatch>>> {
         let name = state_name(shard);
-        if !list(storage)?.contains(&name) {
-            return Ok(None);
-        }
-        let file = storage.open(&name, Access::Read)?;
+        let file = match storage.open(&name, Access::Read) {
+            Ok(file) => file,
+            // The listing has the better error for a path that is no directory. It may also find a
+            // `state` that was created just now.
+            Err(_) if !list(storage)?.contains(&name) => return Ok(None),
+            Err(error) if is_missing(&error) => storage.open(&name, Access::Read)?,
+            Err(error) => return Err(error),
+        };
         let slots = read(&*file)?;
         let Ok((state, _)) = newest(&slots) else { return Ok(None) };
         let last = Mutex::new(Seen { slots, state, left: None });
         Ok(Some(Arc::new(StateWatch { file, last })))
+    }
+
+    /// Watches for the changes since the log had the state `since`. `None` if there is no valid
+    /// `state`.
+    pub(crate) fn since(storage: &dyn Storage, since: &State) -> Result<Option<Arc<StateWatch>>> {
+        let watch = match StateWatch::open(storage, ShardId(since.shard)) {
+            Err(Error::NotALog { .. }) => None,
+            opened => opened?,
+        };
+        Ok(watch.inspect(|watch| {
+            *watch.last.lock() = Seen { slots: Vec::new(), state: since.clone(), left: None };
+        }))
     }
 
     /// The truncation that removed `seq`, if any.

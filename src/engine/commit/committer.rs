@@ -33,7 +33,7 @@ mod dispatch;
 mod failure;
 mod in_flight;
 mod memory;
-mod outcome;
+pub(crate) mod outcome;
 mod periodic_sync;
 mod replacement;
 mod segments;
@@ -73,6 +73,9 @@ use crate::io::{Blocks, FileId, Op, Strategy};
 use crate::shard::ShardId;
 use crate::sync::{Rank, Ranked, RankedGuard, now};
 use crate::wakers::run_callback;
+
+/// The ring thread counts as late this long after its timer.
+const RING_LATE: Duration = Duration::from_millis(20);
 
 #[derive(Clone, Debug)]
 pub(crate) struct Config {
@@ -239,6 +242,8 @@ pub(crate) struct Committer {
     pub(crate) written_at: Instant,
     /// See [`periodic_sync`].
     sync_due_at: Option<Instant>,
+    /// When the ring thread next checks the log's files.
+    pub(crate) check_due_at: Option<Instant>,
     notifications: Notifications,
     /// Selects batches for the sparse index.
     sampler: Sampler,
@@ -268,6 +273,7 @@ impl Committer {
             wake_for_watermark: false,
             written_at: now(),
             sync_due_at: None,
+            check_due_at: None,
             notifications: Notifications::default(),
             sampler: Sampler::default(),
             spare_gate: SpareGate::default(),
@@ -279,13 +285,19 @@ impl Committer {
         if self.failure.is_some() || self.stopping {
             return InlineCommit::NeedsRing;
         }
+        // The committer's lock is not fair, so a leader that commits without a pause could keep the
+        // ring thread from its timer. It leaves one batch to a ring thread that is late.
+        let started = now();
+        if self.check_due_at.is_some_and(|due_at| due_at + RING_LATE <= started) {
+            return InlineCommit::NeedsRing;
+        }
         let mut queue = shared.queue();
         debug_assert_eq!(queue.policy.idle_file, self.idle_file());
         // The oldest batch may have changed since this thread was appointed.
         if queue.front_file().is_some_and(|file| queue.policy.idle_file != Some(file)) {
             return InlineCommit::NeedsRing;
         }
-        let taken = queue.take(now(), Taker::Leader);
+        let taken = queue.take(started, Taker::Leader);
         shared.release(queue, &taken);
         let batch = match taken {
             Next::Batch(batch) => batch,
@@ -423,7 +435,15 @@ impl Committer {
         let mut reached = None;
         // After a failure nothing more is acknowledged, not even a write that succeeded (D2).
         if self.failure.is_none() {
-            reached = Some(self.pipeline.advance(&mut self.notifications.acknowledged));
+            let (written, durable) = self.pipeline.advance(&mut self.notifications.acknowledged);
+            reached = Some((written, durable));
+            // A wait for a future record requests its sync only now. Requested earlier, it would
+            // sync every batch on the way, even after the wait was cancelled.
+            if written > durable
+                && let Some(seq) = shared.watermarks.awaited_up_to(written)
+            {
+                self.pipeline.want_durable(seq);
+            }
             self.start_actions();
         }
         let idle_file = self.idle_file();

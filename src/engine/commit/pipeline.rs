@@ -397,9 +397,7 @@ impl Pipeline {
     /// Continues after `seq`, which may be lower than before. Nothing may be in flight.
     pub(crate) fn reset(&mut self, seq: u64) {
         debug_assert!(self.flights.is_empty() && self.segments.is_empty());
-        // Everything was durable, so a higher target is for future records and still applies.
-        let waits_for_more = self.sync_target > self.durable_seq;
-        self.sync_target = if waits_for_more { self.sync_target } else { 0 };
+        self.sync_target = 0;
         (self.written_seq, self.durable_seq) = (seq, seq);
     }
 

@@ -10,6 +10,7 @@
 //! except while it waits for I/O or wakes other threads.
 
 pub(crate) mod control;
+pub(crate) mod file_check;
 mod quiesce;
 mod spin;
 pub(crate) mod watermark_writer;
@@ -20,10 +21,11 @@ use std::time::{Duration, Instant};
 
 use crate::engine::commit::committer::{Committer, Shared};
 use crate::engine::commit::ring_thread::control::Control;
+use crate::engine::commit::ring_thread::file_check::FileCheck;
 use crate::engine::commit::ring_thread::spin::Spin;
 use crate::engine::commit::ring_thread::watermark_writer::{BUSY_RETRY, WatermarkWriter};
 use crate::error::{Error, Result};
-use crate::io::{Completion, IoQueue, LockGuard};
+use crate::io::{Completion, IoQueue, LockGuard, Storage};
 use crate::sync::channel::{Receiver, Sender, bounded};
 use crate::sync::now;
 
@@ -32,6 +34,8 @@ pub(crate) struct RingThread<Q> {
     io: Q,
     controls: Receiver<Control>,
     watermark_writer: WatermarkWriter,
+    /// Set by [`run`](Self::run).
+    file_check: Option<FileCheck>,
     /// False on a simulated disk, where callers run the rounds and nothing may block.
     has_thread: bool,
     /// The last round woke tasks, which may append again at once.
@@ -61,6 +65,7 @@ impl<Q: IoQueue> RingThread<Q> {
             io,
             controls,
             watermark_writer,
+            file_check: None,
             has_thread,
             expects_tasks: false,
             spin: spins.then(Spin::default),
@@ -90,7 +95,9 @@ impl<Q: IoQueue> RingThread<Q> {
 
     /// Runs until [`Control::Stop`]. A panic poisons the log like a failed write, so that no waiter
     /// hangs.
-    pub(crate) fn run(mut self) {
+    pub(crate) fn run(mut self, storage: Arc<dyn Storage>) {
+        // Under a model checker a timer could hide a lost wake-up.
+        self.file_check = (!cfg!(ringwal_model)).then(|| FileCheck::new(storage));
         let shared = Arc::clone(&self.shared);
         let outcome = catch_unwind(AssertUnwindSafe(|| while self.run_once(None) {}));
         if outcome.is_err() {
@@ -102,6 +109,9 @@ impl<Q: IoQueue> RingThread<Q> {
     /// them. Returns false once the thread should exit.
     pub(crate) fn run_once(&mut self, timeout: Option<Duration>) -> bool {
         let wakes = self.shared.ring_wakes();
+        if let Some(check) = &mut self.file_check {
+            check.run_if_due(&self.shared);
+        }
         let Some(pause) = self.start() else { return false };
         if self.queue_lost {
             return self.wait_for_control();
@@ -142,9 +152,11 @@ impl<Q: IoQueue> RingThread<Q> {
         let has_timers = self.has_thread && !cfg!(ringwal_model);
         let release_at =
             has_timers.then(|| committer.memory.release_idle(&shared, now())).flatten();
+        committer.check_due_at = self.file_check.as_ref().and_then(|check| check.due_at);
+        let timer_at = earlier(release_at, committer.check_due_at);
         let pause = match watermark_due_at {
             Some(at) if at <= now() => Pause::WriteWatermark,
-            _ => Pause::Until(earlier(not_before, earlier(watermark_due_at, release_at))),
+            _ => Pause::Until(earlier(not_before, earlier(watermark_due_at, timer_at))),
         };
         self.answer_quiesced(&mut committer);
         committer.submit_outbox(&mut self.io);
@@ -230,8 +242,11 @@ impl<Q: IoQueue> RingThread<Q> {
     fn serve(&mut self, committer: &mut Committer, control: Control) {
         match control {
             Control::WantDurable(seq) => {
-                self.shared.queue().expedite(seq);
-                committer.want_durable(seq);
+                let mut queue = self.shared.queue();
+                if seq <= queue.appended_seq() {
+                    queue.expedite(seq);
+                    committer.want_durable(seq);
+                }
             }
             Control::Quiesce(reply) => {
                 committer.want_durable(self.shared.queue().appended_seq());

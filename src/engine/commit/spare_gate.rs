@@ -7,10 +7,20 @@ pub(crate) struct SpareGate {
     /// The thread that opens the gate. Without one, the gate never closes.
     pub(crate) keeper: Option<Thread>,
     pub(crate) is_closed: bool,
+    /// The disk space that spares may take before one closes the gate. Retention sets it.
+    pub(crate) credit: Credit,
     /// Set if the log refuses appends at its byte limit.
     pub(crate) quota: Option<Quota>,
     /// The size of a requested spare that exceeds the quota. Retention tries to free that much.
     pub(crate) unmet_bytes: Option<u64>,
+}
+
+/// Disk space that needs no further round of retention.
+#[derive(Debug, Default)]
+pub(crate) struct Credit {
+    pub(crate) bytes: u64,
+    /// A spare counts as a whole number of segments of this size.
+    pub(crate) segment_bytes: u64,
 }
 
 /// The disk space that new spares may take. The committer only spends it. Retention sets it, once
@@ -40,6 +50,16 @@ impl SpareGate {
         if let Some(keeper) = &self.keeper {
             self.is_closed = true;
             keeper.unpark();
+        }
+    }
+
+    /// Counts a new spare of `bytes`, and closes the gate unless the credit covers it.
+    pub(crate) fn admit(&mut self, bytes: u64) {
+        let bytes = bytes.max(1).checked_next_multiple_of(self.credit.segment_bytes);
+        let left = bytes.and_then(|bytes| self.credit.bytes.checked_sub(bytes));
+        self.credit.bytes = left.unwrap_or(0);
+        if left.is_none() {
+            self.close();
         }
     }
 

@@ -120,6 +120,11 @@ impl Watermarks {
         latch
     }
 
+    /// The highest record up to `written` that a waiter waits for.
+    pub(crate) fn awaited_up_to(&self, written: u64) -> Option<u64> {
+        self.waiters.lock().iter().map(|(seq, _)| *seq).filter(|seq| *seq <= written).max()
+    }
+
     /// Removes a waiter.
     pub(crate) fn forget(&self, latch: &Arc<Latch>) {
         let mut waiters = self.waiters.lock();

@@ -1,6 +1,10 @@
 //! What a copy has confirmed, according to its cursor, and whether a cut has voided that since.
 
-use crate::engine::commit::ring_thread::control::Control;
+use std::sync::Arc;
+
+use crate::engine::Log;
+use crate::engine::append::flush::Target;
+use crate::engine::commit::latch::Latch;
 use crate::engine::commit::truncations::CutMark;
 use crate::engine::consumer::registry::Consumers;
 use crate::engine::read::position::Position;
@@ -24,6 +28,20 @@ pub(crate) struct Confirmed {
     pub(crate) start_seq: Seq,
     pub(crate) last_seq: Seq,
     pub(crate) at: Moment,
+}
+
+/// A request for a sync. Dropping it withdraws the request if the record has not been appended.
+pub(crate) struct SyncRequest<'a> {
+    log: &'a Log,
+    latch: Arc<Latch>,
+}
+
+impl Drop for SyncRequest<'_> {
+    fn drop(&mut self) {
+        if !self.log.shared().is_forked() {
+            self.log.shared().watermarks.forget(&self.latch);
+        }
+    }
 }
 
 impl Consumers {
@@ -55,13 +73,10 @@ impl Consumers {
         }
     }
 
-    /// Asks a log of this process to sync record `seq`, and does not wait.
-    pub(crate) fn request_sync(&self, seq: Seq) -> Result<()> {
-        if let Some(log) = self.0.log.as_ref().filter(|log| log.durable_seq() < seq) {
-            log.require_own_process()?;
-            log.shared().control(Control::WantDurable(seq.get()));
-        }
-        Ok(())
+    /// Asks a log of this process to sync record `seq`, now or when it is appended.
+    pub(crate) fn request_sync(&self, seq: Seq) -> Result<Option<SyncRequest<'_>>> {
+        let Some(log) = &self.0.log else { return Ok(None) };
+        Ok(log.request_durable(Target::Any(seq))?.map(|latch| SyncRequest { log, latch }))
     }
 
     /// Whether the log is on a simulated disk, which only its owner's thread may use.

@@ -8,9 +8,9 @@ use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
-use crate::engine::append::helper_thread::on_helper_thread;
 use crate::engine::consumer::cursor_file::{CursorFile, cursor_at, position_of};
 use crate::engine::consumer::view::{View, kept_seq};
+use crate::engine::helper_thread::HelperThread;
 use crate::engine::read::position::Position;
 use crate::engine::read::tail::TailStopper;
 use crate::engine::record::Record;
@@ -50,7 +50,9 @@ use crate::wakers::may_block;
 pub struct Consumer {
     name: String,
     view: View,
-    file: Arc<Mutex<CursorFile>>,
+    /// `None` once the consumer is dropped.
+    file: Arc<Mutex<Option<CursorFile>>>,
+    helper: HelperThread,
     /// The cursor as of the last completed commit, readable while a helper thread has the file.
     committed: Cursor,
     /// The segment of the last record that was returned, and a trail for all returned records.
@@ -63,11 +65,12 @@ pub struct Consumer {
 impl Consumer {
     pub(super) fn new(name: &str, view: View, file: CursorFile) -> Consumer {
         let (name, committed) = (name.to_owned(), file.current());
-        let file = Arc::new(Mutex::new(file));
+        let file = Arc::new(Mutex::new(Some(file)));
         Consumer {
             name,
             view,
             file,
+            helper: HelperThread::default(),
             committed,
             segment: Seq::NONE,
             trail: committed.trail,
@@ -220,7 +223,8 @@ impl Consumer {
     }
 
     /// The async version of [`commit`](Self::commit), for any runtime. If the future is dropped
-    /// early, the position may or may not be stored, but it never replaces a later one.
+    /// early, the position may or may not be stored, but it never replaces a later one. Dropping
+    /// the consumer waits for a write that has begun.
     ///
     /// # Errors
     ///
@@ -229,7 +233,7 @@ impl Consumer {
         let (cursor, file) = (self.prepare(position)?, Arc::clone(&self.file));
         let write = move |_: &dyn Fn() -> bool| Some(store(&mut file.lock(), cursor));
         let dir = self.view.tail.dir().to_path_buf();
-        self.committed = on_helper_thread(dir, write).await?;
+        self.committed = self.helper.run(dir, write).await?;
         Ok(())
     }
 
@@ -254,11 +258,21 @@ impl Consumer {
 }
 
 /// Writes `cursor` unless the file has a later one. Returns the cursor that the file then has.
-fn store(file: &mut CursorFile, cursor: Cursor) -> Result<Cursor> {
+fn store(file: &mut Option<CursorFile>, cursor: Cursor) -> Result<Cursor> {
+    let file = file.as_mut().ok_or(Error::Closed)?;
     if cursor.seq >= file.current().seq {
         file.write(cursor)?;
     }
     Ok(file.current())
+}
+
+impl Drop for Consumer {
+    fn drop(&mut self) {
+        // A cancelled commit may share the file, and would keep the consumer locked.
+        if Arc::strong_count(&self.file) > 1 && self.view.tail.require_own_process().is_ok() {
+            *self.file.lock() = None;
+        }
+    }
 }
 
 impl Iterator for Consumer {

@@ -44,8 +44,40 @@ impl Released {
 
 /// Which of `oldest`, the first segments of the log, no consumer needs.
 pub(super) fn released(origin: &Origin, oldest: &[Span], intent: Intent) -> Result<Released> {
+    if oldest.is_empty() {
+        return Ok(Released { segments: 0, held_by: None });
+    }
+    // Only a listing of the directory finds all cursors, and it takes longer with each segment that
+    // a stopped consumer holds. If that consumer still holds the first one, no other matters.
+    if let Some((name, cursor)) = origin.last_holder() {
+        let released = released_by(&[(name, Ok(cursor))], origin, oldest, Intent::Estimate)?;
+        if released.segments == 0 {
+            return Ok(released);
+        }
+    }
+    let released = released_by(&origin.dir.read_all()?, origin, oldest, intent)?;
+    if let Some(log) = &origin.log {
+        log.inner.holder.lock().clone_from(&released.held_by);
+    }
+    Ok(released)
+}
+
+impl Origin {
+    /// The consumer that held a segment at the last truncation, if its cursor can be read.
+    pub(super) fn last_holder(&self) -> Option<(String, Cursor)> {
+        let name = self.log.as_ref()?.inner.holder.lock().clone()?;
+        self.dir.cursor(&name).ok()?.map(|cursor| (name, cursor))
+    }
+}
+
+/// Which of `oldest` none of `cursors` needs.
+fn released_by(
+    cursors: &[(String, Result<Cursor>)],
+    origin: &Origin,
+    oldest: &[Span],
+    intent: Intent,
+) -> Result<Released> {
     let mut released = Released { segments: oldest.len(), held_by: None };
-    let cursors = if oldest.is_empty() { Vec::new() } else { origin.dir.read_all()? };
     if cursors.is_empty() {
         return Ok(released);
     }
@@ -55,7 +87,7 @@ pub(super) fn released(origin: &Origin, oldest: &[Span], intent: Intent) -> Resu
     let is_unlimited = origin.is_unlimited()?;
     let by_unreadable = if is_unlimited { 0 } else { released_by_unreadable(oldest) };
     let mut relied_on = Vec::new();
-    for (name, cursor) in &cursors {
+    for (name, cursor) in cursors {
         let Ok(cursor) = cursor else {
             released.limit(by_unreadable, name);
             continue;

@@ -219,7 +219,7 @@ impl Consumers {
 
     /// Whether the log has a consumer.
     pub(crate) fn exist(&self) -> Result<bool> {
-        Ok(!self.0.dir.names()?.is_empty())
+        Ok(self.0.last_holder().is_some() || !self.0.dir.names()?.is_empty())
     }
 
     /// Why a cursor file cannot be read, if there is such a file.

@@ -19,7 +19,7 @@
 use std::collections::BTreeMap;
 use std::fmt;
 use std::io::ErrorKind;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -29,6 +29,7 @@ use crate::engine::copy::new_log::{NewDir, complete, hand_over, verify};
 use crate::engine::manifest::history_file::{self, new_epoch};
 use crate::engine::manifest::state_file::{StateFile, StateOnDisk};
 use crate::engine::options::Builder;
+use crate::engine::recovery::live::{Suspect, Suspicion};
 use crate::engine::recovery::snapshot::{DirSnapshot, changes_all_the_time, is_missing};
 use crate::engine::recovery::{self, Loss, Recovered, SegmentInfo, known};
 use crate::error::{Corruption, CorruptionKind, Error, Result, Witness};
@@ -185,6 +186,10 @@ impl BackupSource<'_> {
     /// The last record that the copy must have.
     fn needed_seq(&self) -> Seq {
         let Some((log, mark, written_seq)) = self.log else { return Seq::NONE };
+        if log.inner.files.require_unchanged().is_err() {
+            // The log was closed during the backup, and its next writer may have cut it.
+            return Seq::NONE;
+        }
         let left = log.shared().truncations.left_since(mark).map_or(written_seq, Seq::new);
         left.min(written_seq)
     }
@@ -232,7 +237,7 @@ fn copy_log(source: &BackupSource<'_>, copy: &dyn Storage) -> Result<BackupRepor
         source,
         copy,
         copied: BTreeMap::new(),
-        suspect: None,
+        suspicion: Suspicion::default(),
         history: History::default(),
     };
     for tries in 0..TRIES_MAX {
@@ -251,13 +256,10 @@ struct Copier<'a> {
     /// The segments that are already copied.
     copied: BTreeMap<String, SegmentInfo>,
     /// The damage or the missing file that the previous snapshot had.
-    suspect: Option<Suspect>,
+    suspicion: Suspicion,
     /// The history at the time of the last snapshot.
     history: History,
 }
-
-/// The file and the offset of possible damage, or a missing file.
-type Suspect = (PathBuf, u64, Option<(Seq, CorruptionKind)>);
 
 impl Copier<'_> {
     /// Takes a snapshot and verifies it. A concurrent write or truncation can look like damage, so
@@ -269,22 +271,18 @@ impl Copier<'_> {
             Ok((recovered, snapshot)) => {
                 let damage = recovered.report.corruption.clone();
                 let Some(damage) = damage.or_else(|| self.source.lacks(&recovered)) else {
-                    self.suspect = None;
+                    self.suspicion = Suspicion::default();
                     return Ok(Some((snapshot, recovered)));
                 };
-                let what = Some((damage.first_seq, damage.kind));
-                ((damage.path.clone(), damage.offset, what), Error::Corrupt(damage))
+                (Suspect::from(&damage), Error::Corrupt(damage))
             }
             Err(Error::Io { op, path, source }) if source.kind() == ErrorKind::NotFound => {
-                ((path.clone(), 0, None), Error::Io { op, path, source })
+                (Suspect::MissingFile(path.clone()), Error::Io { op, path, source })
             }
             Err(error) => return Err(error),
         };
-        if self.suspect.as_ref() == Some(&suspect) {
-            return Err(error);
-        }
-        self.suspect = Some(suspect);
-        Ok(None)
+        let BackupSource { storage, shard, .. } = self.source;
+        if self.suspicion.confirms(&**storage, *shard, suspect) { Err(error) } else { Ok(None) }
     }
 
     /// Copies the segments that are not copied yet. `None` if the log was truncated meanwhile.

@@ -192,6 +192,7 @@ impl Replica {
         )?;
         let state = found.state.ok_or_else(|| self.not_replica())?;
         storage.must_keep(&state_name(shard))?;
+        found.segments.iter().try_for_each(|segment| storage.keep_sealed(&segment.name))?;
         self.lock.iter().try_for_each(|lock| lock.sign())?;
         let last_seq = found.next_seq.prev();
         let last = self.consumers().position(last_seq)?.unwrap_or(Position::unidentified(last_seq));
@@ -448,7 +449,7 @@ impl Replica {
         self.change(|open, storage| {
             open.writer.sync()?;
             // An idle follower must not go on confirming the records of a replica that is gone.
-            storage.check_place()?;
+            open.writer.check_files()?;
             let segments = &mut open.writer.segments;
             let sealed = &segments[..segments.len().saturating_sub(1)];
             let old = &sealed[..sealed.partition_point(|it| it.last_seq < open.retained_from)];

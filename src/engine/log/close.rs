@@ -3,12 +3,16 @@
 use std::io::ErrorKind;
 use std::sync::Arc;
 
+use crate::engine::catalog::file_cache::FileCache;
 use crate::engine::commit::committer::Shared;
 use crate::engine::commit::latch::Latch;
 use crate::engine::commit::queue::batch::Ended;
 use crate::engine::commit::ring_thread::control::Control;
 use crate::engine::log::OpenLog;
+use crate::engine::manifest::state_file::StateFile;
 use crate::error::{Error, Result};
+use crate::io::LockGuard;
+use crate::sync::Mutex;
 use crate::sync::channel::bounded;
 use crate::sync::thread::{self, JoinHandle};
 use crate::wakers::may_block;
@@ -46,6 +50,8 @@ impl OpenLog {
         // last handle.
         let mut running = self.running.lock();
         let Some(lock) = running.lock.take() else { return Ok(()) };
+        let (state, files) = (Arc::clone(&self.state), Arc::clone(&self.files));
+        let lock = Box::new(Release { state, files, _lock: lock });
         let current = thread::current().id();
         let is_ring_thread = |thread: &JoinHandle<()>| thread.thread().id() == current;
         if running.thread.as_ref().is_some_and(|it| is_ring_thread(it) || may_block().is_err()) {
@@ -108,6 +114,24 @@ impl OpenLog {
         std::mem::forget(Arc::clone(&self.shared));
         let running = self.running.get_mut();
         std::mem::forget((running.thread.take(), running.lock.take()));
+    }
+}
+
+/// Wraps the log's lock while the log closes.
+#[derive(Debug)]
+struct Release {
+    state: Arc<Mutex<StateFile>>,
+    files: Arc<FileCache>,
+    _lock: Box<dyn LockGuard>,
+}
+
+impl LockGuard for Release {}
+
+impl Drop for Release {
+    fn drop(&mut self) {
+        // This waits for a cancelled call that is still writing `state`. Any later call finds the
+        // log closed, so every further change is the next writer's.
+        self.files.closed_with(self.state.lock().current());
     }
 }
 

@@ -1,13 +1,12 @@
 //! Async checkpoints and votes: the blocking write of `state` runs on a helper thread.
 //!
-//! Each call writes and syncs `state`, and may have to wait for a truncation. Such calls are rare,
-//! so each one spawns its own thread.
+//! Each call writes and syncs `state`, and may have to wait for a truncation.
 //!
-//! A future may be dropped while its thread waits for the `state` lock. The thread then skips the
-//! write, because a later call may have completed and a vote must never go back.
+//! A future may be dropped while the thread waits for the `state` lock. The thread then skips the
+//! write, because a later call may have completed and a vote must never go back. A write that has
+//! begun does not keep the log open: closing waits for it.
 
 use crate::engine::Log;
-use crate::engine::append::helper_thread::on_helper_thread;
 use crate::engine::maintenance::truncate::Truncated;
 use crate::engine::manifest::state_file::StateFile;
 use crate::error::Result;
@@ -73,12 +72,12 @@ impl Log {
         if self.inner.stepped.is_some() {
             return call(self, &mut self.inner.state());
         }
-        let log = self.clone();
+        let log = self.second_handle();
         let run = move |is_dropped: &dyn Fn() -> bool| {
             let mut file = log.inner.state();
             (!is_dropped()).then(|| call(&log, &mut file))
         };
-        on_helper_thread(self.dir().to_path_buf(), run).await
+        self.inner.helper.run(self.dir().to_path_buf(), run).await
     }
 }
 
@@ -110,7 +109,7 @@ mod tests {
         drop(dropped);
         log.save_vote_in(&mut state, b"term 8").unwrap();
         drop(state);
-        while Arc::strong_count(&log.inner) > 1 {
+        while log.inner.helper.load() != (0, 0) {
             std::thread::yield_now();
         }
         assert_eq!(log.vote(), b"term 8");

@@ -3,9 +3,12 @@
 //! 1. The limit counts every file of the log, and space for the next spare. A recycled file takes
 //!    that space.
 //! 2. A quota is renewed under the `state` lock, when every freed file is gone or recycled.
+//! 3. A round of retention takes time in proportion to the number of segments, so a long log makes
+//!    room for a proportional number of spares in each round.
 
 use crate::engine::Log;
-use crate::engine::commit::spare_gate::Quota;
+use crate::engine::commit::committer::Committer;
+use crate::engine::commit::spare_gate::{Credit, Quota};
 use crate::engine::options::LogOptions;
 use crate::engine::recovery::SegmentInfo;
 use crate::error::Result;
@@ -15,6 +18,9 @@ use crate::seq::Seq;
 
 /// A file occupies whole blocks of at least this size.
 const BLOCK_BYTES: u64 = 4096;
+
+/// One round of retention makes room for this part of the log: invariant 3.
+const AHEAD_PART: u64 = 64;
 
 /// Why a quota is used up if nothing prevents freeing. Only a log without a thread reports that.
 pub(super) const NOT_APPLIED: &str = "retention has not run since; call apply_retention";
@@ -64,6 +70,22 @@ fn padded(backend: &Backend, bytes: u64) -> u64 {
 }
 
 impl Log {
+    /// Whether the log has so many segments that one round of retention serves several spares.
+    pub(super) fn is_long(&self) -> bool {
+        self.shared().segments().len() as u64 >= AHEAD_PART
+    }
+
+    /// The disk space of all segments and spares, and how much of it a round frees ahead of need.
+    /// Under the committer's lock, each file is either sealed or the committer's.
+    fn used_bytes(&self, committer: &Committer) -> (u64, u64) {
+        let segment_bytes = padded(self.backend(), self.options().segment_bytes);
+        let segments = self.shared().segments();
+        let sealed: u64 = segments.iter().map(|it| padded(self.backend(), it.bytes)).sum();
+        // Segments can be far smaller or larger than `segment_bytes`, so both measures must agree.
+        let whole = (segments.len() as u64).min(sealed / segment_bytes);
+        (sealed + committer.unsealed_bytes(segment_bytes), whole / AHEAD_PART * segment_bytes)
+    }
+
     /// The first record to keep so that the next spare fits `budget`, and whether it would still
     /// not fit. That spare has `unmet_bytes` if it is larger than a segment.
     pub(super) fn excess_before(&self, budget: Budget, unmet_bytes: Option<u64>) -> (Seq, bool) {
@@ -72,31 +94,45 @@ impl Log {
         // Nothing is freed for a spare that even an empty log has no space for.
         let ready_bytes = segment_bytes * self.options().spare_segments as u64;
         let can_fit = |bytes: &u64| bytes + ready_bytes <= budget.for_segments;
-        let mut total = unmet_bytes.map(padded).filter(can_fit).unwrap_or(0).max(segment_bytes);
-        // Under the committer's lock, each file is either sealed or the committer's.
+        let spare_bytes = unmet_bytes.map(padded).filter(can_fit).unwrap_or(0).max(segment_bytes);
         let committer = self.shared().committer();
-        total += committer.unsealed_bytes(segment_bytes);
-        let sizes = |it: &SegmentInfo| (it.last_seq, padded(it.bytes));
-        let segments: Vec<_> = self.shared().segments().iter().map(sizes).collect();
-        drop(committer);
-        total += segments.iter().map(|(_, bytes)| bytes).sum::<u64>();
+        let (used_bytes, ahead_bytes) = self.used_bytes(&committer);
+        let mut total = used_bytes + spare_bytes;
+        if total <= budget.for_segments {
+            return (Seq::NONE, false);
+        }
+        // The part is of the log that remains, which may be much shorter.
+        let ahead_bytes_max = budget.for_segments / segment_bytes / AHEAD_PART * segment_bytes;
+        let goal = budget.for_segments - ahead_bytes.min(ahead_bytes_max);
         let mut first_kept = Seq::NONE;
-        for (last_seq, bytes) in segments {
-            if total <= budget.for_segments || last_seq == Seq::NONE {
+        for segment in self.shared().segments().iter() {
+            if total <= goal || segment.last_seq == Seq::NONE {
                 break;
             }
-            total -= bytes;
-            first_kept = last_seq.next();
+            total -= padded(segment.bytes);
+            first_kept = segment.last_seq.next();
         }
         (first_kept, total > budget.for_segments)
     }
 
-    /// Lets the committer use what is left of `budget`: invariant 2.
-    pub(super) fn renew_quota(&self, budget: Budget, reason: String) {
+    /// Lets the committer use what is left of `budget`: invariants 2 and 3. A log that refuses
+    /// appends when it is full gives the `reason` for that.
+    pub(super) fn renew_quota(&self, budget: Budget, reason: Option<String>) {
         let segment_bytes = padded(self.backend(), self.options().segment_bytes);
         let mut committer = self.shared().committer();
-        let quota = budget.quota(self.options(), self.backend(), &self.shared().segments());
-        let free_bytes = quota.free_bytes.saturating_sub(committer.unsealed_bytes(segment_bytes));
-        committer.spare_gate.quota = Some(Quota { free_bytes, reason, ..quota });
+        let (used_bytes, ahead_bytes) = self.used_bytes(&committer);
+        let bytes = match budget.for_segments.checked_sub(used_bytes + segment_bytes) {
+            _ if !self.is_long() => 0,
+            Some(free_bytes) => free_bytes,
+            // A consumer or the checkpoint keeps the log over its limit, and would most likely do
+            // so at the next spare too. If not, the log grows by a small part more than it had to.
+            None => ahead_bytes,
+        };
+        committer.spare_gate.credit = Credit { bytes, segment_bytes };
+        committer.spare_gate.quota = reason.map(|reason| Quota {
+            free_bytes: budget.for_segments.saturating_sub(used_bytes),
+            reason,
+            ..budget.quota(self.options(), self.backend(), &[])
+        });
     }
 }

@@ -6,14 +6,13 @@
 use std::time::Duration;
 
 use crate::engine::Log;
-use crate::engine::consumer::hold::Intent;
 use crate::engine::maintenance::budget::{Budget, NOT_APPLIED};
-use crate::engine::maintenance::truncate::{Truncated, spans};
+use crate::engine::maintenance::truncate::Truncated;
 use crate::engine::manifest::state_file::StateFile;
-use crate::engine::recovery::SegmentInfo;
 use crate::error::Result;
 use crate::io::Access;
 use crate::segment::headers::Headers;
+use crate::segment::name::segment_filename;
 use crate::seq::Seq;
 use crate::wakers::may_block;
 
@@ -21,9 +20,17 @@ use crate::wakers::may_block;
 const SEALS_PER_AGE: u32 = 8;
 const SEAL_MIN: Duration = Duration::from_secs(1);
 
+/// What earlier rounds found out.
+#[derive(Default)]
+pub(super) struct Findings {
+    ages: Ages,
+    /// The last measurement of the log's other files. The upkeep thread discards it once a second.
+    pub(super) budget: Option<Budget>,
+}
+
 /// What earlier rounds found out about the age of segments.
 #[derive(Default)]
-pub(super) struct Ages {
+struct Ages {
     /// The log's cut count when the other fields were set. A cut invalidates them.
     cuts: u64,
     /// The segments before this record have expired, but a consumer may still hold them.
@@ -40,8 +47,8 @@ pub(super) struct Retained {
 }
 
 impl Log {
-    /// Applies the log's [`Retention`](crate::Retention) now. The background thread does this for
-    /// each new segment and once a second, so call it only to see the outcome or an error, or on a
+    /// Applies the log's [`Retention`](crate::Retention) now. The background thread does this as
+    /// the log grows and once a second, so call it only to see the outcome or an error, or on a
     /// simulated disk.
     ///
     /// # Errors
@@ -50,13 +57,13 @@ impl Log {
     pub fn apply_retention(&self) -> Result<Truncated> {
         self.require_own_process()?;
         may_block()?;
-        self.retain(&mut Ages::default()).map(|retained| retained.freed)
+        self.retain(&mut Findings::default()).map(|retained| retained.freed)
     }
 
-    pub(super) fn retain(&self, ages: &mut Ages) -> Result<Retained> {
+    pub(super) fn retain(&self, found: &mut Findings) -> Result<Retained> {
         let mut file = self.inner.state();
         let unmet_bytes = self.shared().committer().spare_gate.unmet_bytes;
-        let retained = self.retain_in(&mut file, ages, unmet_bytes)?;
+        let retained = self.retain_in(&mut file, found, unmet_bytes)?;
         // Sealing would take away the space that permits have reserved.
         if !retained.needs_seal || unmet_bytes.is_none() || self.shared().queue().has_permits() {
             return Ok(retained);
@@ -64,7 +71,7 @@ impl Log {
         // A large active segment is in the way. Only the next segment would seal it, and that is
         // the one which does not fit.
         drop(self.inner.quiesce()?);
-        let mut again = self.retain_in(&mut file, ages, unmet_bytes)?;
+        let mut again = self.retain_in(&mut file, found, unmet_bytes)?;
         again.freed.segments += retained.freed.segments;
         again.freed.bytes += retained.freed.bytes;
         Ok(again)
@@ -74,7 +81,7 @@ impl Log {
     fn retain_in(
         &self,
         file: &mut StateFile,
-        ages: &mut Ages,
+        Findings { ages, budget }: &mut Findings,
         unmet_bytes: Option<u64>,
     ) -> Result<Retained> {
         let retention = self.options().retention;
@@ -92,7 +99,10 @@ impl Log {
             Some(age) => self.expired_before(ages, age, max)?,
             None => Seq::NONE,
         };
-        let budget = Budget::of(self.options(), &*self.inner.storage)?;
+        // Measuring lists the directory, and each append that a full log refuses has a round.
+        if budget.is_none() || !self.is_long() {
+            *budget = Budget::of(self.options(), &*self.inner.storage)?;
+        }
         let (by_bytes, is_over) =
             budget.map_or((Seq::NONE, false), |it| self.excess_before(it, unmet_bytes));
         let seq = by_age.max(by_bytes).min(max).min(self.durable_seq().next());
@@ -101,41 +111,41 @@ impl Log {
             // Without the note, records only stay longer.
             let _noted = self.inner.clock.note(&*self.inner.storage, file.current());
         }
-        if let Some(budget) = budget.filter(|_| retention.refuse_when_full) {
-            self.renew_quota(budget, self.why_full(&freed, by_bytes, unmet_bytes)?);
+        if let Some(budget) = *budget {
+            let why_full = || self.why_full(&freed, by_bytes, unmet_bytes);
+            self.renew_quota(budget, retention.refuse_when_full.then(why_full));
         }
         Ok(Retained { freed, needs_seal: is_over && freed.first_seq >= by_bytes })
     }
 
     /// Why the next spare may not fit, after a round that should have freed the records before
     /// `by_bytes`.
-    fn why_full(&self, freed: &Truncated, by_bytes: Seq, unmet: Option<u64>) -> Result<String> {
+    fn why_full(&self, freed: &Truncated, by_bytes: Seq, unmet: Option<u64>) -> String {
         if freed.first_seq >= by_bytes {
-            return Ok(match unmet {
+            return match unmet {
                 Some(bytes) => format!(
                     "a segment of {bytes} bytes does not fit; append or reserve less at a time, or \
                      raise the limit"
                 ),
                 None => NOT_APPLIED.to_owned(),
-            });
+            };
         }
         if freed.held_segments > 0 {
-            let held = spans(&self.sealed_before(by_bytes));
-            let name = self.consumers().released(&held, Intent::Estimate)?.held_by;
+            let name = self.inner.holder.lock().clone();
             let who = name.map_or("a consumer".to_owned(), |name| format!("consumer {name}"));
-            return Ok(format!(
+            return format!(
                 "{who} has not committed the oldest records; retry when it has, or reset or \
                  remove it"
-            ));
+            );
         }
-        Ok(match self.options().retention.beyond_checkpoint {
+        match self.options().retention.beyond_checkpoint {
             true => "it has no consumer; create one, and retry when it has committed records",
             false => {
                 "no checkpoint covers the oldest records; set a later one, or use \
                  beyond_checkpoint if only consumers need them"
             }
         }
-        .to_owned())
+        .to_owned()
     }
 
     /// The record after the expired segments that end before `max`. Seals the active segment if it
@@ -145,7 +155,7 @@ impl Log {
         let is_waiting = ages.expired_before > self.first_seq();
         let active = self.shared().segments().last().filter(|it| it.last_seq == Seq::NONE).cloned();
         if let Some(active) = active.filter(|it| !is_waiting && it.first_seq < max)
-            && let Some(time_nanos) = self.batch_time(&active, active.first_seq)
+            && let Some(time_nanos) = self.batch_time(active.first_seq, active.first_seq)
             && self.inner.clock.age(active.first_seq, time_nanos)
                 >= (age / SEALS_PER_AGE).max(SEAL_MIN)
         {
@@ -158,31 +168,32 @@ impl Log {
     /// Advances `ages` over the expired sealed segments that end before `max`.
     fn find_expired(&self, ages: &mut Ages, age: Duration, max: Seq) {
         let from = ages.expired_before;
-        for segment in self.sealed_before(max).iter().filter(|it| it.last_seq >= from) {
+        for span in self.sealed_before(max).iter().filter(|it| it.last_seq >= from) {
             let time_nanos = match ages.last {
-                Some((first_seq, time_nanos)) if first_seq == segment.first_seq => Some(time_nanos),
-                _ => self.batch_time(segment, segment.last_seq),
+                Some((first_seq, time_nanos)) if first_seq == span.first_seq => Some(time_nanos),
+                _ => self.batch_time(span.first_seq, span.last_seq),
             };
             // A segment whose headers cannot be read expires with the next one.
             let Some(time_nanos) = time_nanos else { continue };
-            ages.last = Some((segment.first_seq, time_nanos));
-            if self.inner.clock.age(segment.last_seq, time_nanos) < age {
+            ages.last = Some((span.first_seq, time_nanos));
+            if self.inner.clock.age(span.last_seq, time_nanos) < age {
                 break;
             }
-            ages.expired_before = segment.last_seq.next();
+            ages.expired_before = span.last_seq.next();
         }
     }
 
     /// The time of the batch that has record `seq`, if the segment's headers lead to it.
-    fn batch_time(&self, segment: &SegmentInfo, seq: Seq) -> Option<u64> {
+    fn batch_time(&self, segment: Seq, seq: Seq) -> Option<u64> {
         // An error must not end the round, or one unreadable file would suspend both limits. The
         // segment then stays until a later one expires, which proves that it has expired too.
         self.read_batch_time(segment, seq).ok().flatten()
     }
 
-    fn read_batch_time(&self, segment: &SegmentInfo, seq: Seq) -> Result<Option<u64>> {
-        let file = self.inner.storage.open(&segment.name, Access::Read)?;
-        let mut headers = Headers::new(self.options().shard.get(), None, segment.first_seq.get());
+    fn read_batch_time(&self, segment: Seq, seq: Seq) -> Result<Option<u64>> {
+        let (shard, segment) = (self.options().shard, segment.get());
+        let file = self.inner.storage.open(&segment_filename(shard, segment), Access::Read)?;
+        let mut headers = Headers::new(shard.get(), None, segment);
         while let Some((_, header)) = headers.next(&*file)? {
             if header.last_seq() >= seq.get() {
                 return Ok(Some(header.time_nanos));

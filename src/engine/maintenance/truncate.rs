@@ -73,12 +73,6 @@ impl From<&SegmentInfo> for Segment {
     }
 }
 
-pub(super) fn spans(sealed: &[SegmentInfo]) -> Vec<Span> {
-    let span =
-        |&SegmentInfo { first_seq, last_seq, bytes, .. }| Span { first_seq, last_seq, bytes };
-    sealed.iter().map(span).collect()
-}
-
 impl Reader {
     /// The segments of a read-only log; empty for a reader of an open log.
     pub(crate) fn found_segments(&self) -> Vec<Segment> {
@@ -214,23 +208,25 @@ impl Log {
     }
 
     /// The sealed segments that have only records before `seq`.
-    pub(super) fn sealed_before(&self, seq: Seq) -> Vec<SegmentInfo> {
+    pub(super) fn sealed_before(&self, seq: Seq) -> Vec<Span> {
         let is_before = |s: &&SegmentInfo| s.last_seq != Seq::NONE && s.last_seq < seq;
-        self.shared().segments().iter().take_while(is_before).cloned().collect()
+        let span =
+            |&SegmentInfo { first_seq, last_seq, bytes, .. }| Span { first_seq, last_seq, bytes };
+        self.shared().segments().iter().take_while(is_before).map(span).collect()
     }
 
     /// Whether a truncation before `seq` would free a segment; false if that cannot be found out.
     pub(crate) fn can_free_before(&self, seq: Seq) -> bool {
-        let released =
-            self.consumers().released(&spans(&self.sealed_before(seq)), Intent::Estimate);
+        let released = self.consumers().released(&self.sealed_before(seq), Intent::Estimate);
         released.is_ok_and(|released| released.segments > 0)
     }
 
     /// The segments that a truncation before `seq` frees: T5.
     fn freed_before(&self, seq: Seq) -> Result<(Vec<SegmentInfo>, Truncated)> {
-        let mut freed = self.sealed_before(seq);
-        let released = self.consumers().released(&spans(&freed), Intent::Free)?.segments;
-        let held_segments = freed.drain(released..).count();
+        let oldest = self.sealed_before(seq);
+        let released = self.consumers().released(&oldest, Intent::Free)?.segments;
+        let held_segments = oldest.len() - released;
+        let freed = self.shared().segments()[..released].to_vec();
         let kept = self.shared().segments().get(released).map(|segment| segment.first_seq);
         let first_seq = kept.or(freed.last().map(|segment| segment.last_seq.next()));
         let first_seq = first_seq.unwrap_or_else(|| self.first_seq());

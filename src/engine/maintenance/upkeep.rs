@@ -1,8 +1,8 @@
 //! The upkeep thread: applies retention, and exports the lag of consumers. A log has one if it has
 //! a retention limit, or if the `metrics` feature is on.
 //!
-//! 1. Under a byte limit, each new spare closes the committer's gate and wakes this thread, which
-//!    frees space for the next spare and opens the gate. So the limit holds even if this thread is
+//! 1. Under a byte limit, the spare that takes the last room closes the committer's gate and wakes
+//!    this thread, which frees space and opens the gate. So the limit holds even if this thread is
 //!    slow. The gate also opens if a checkpoint, a consumer or an error prevents freeing.
 //!    A log that refuses appends when it is full then refuses the spare.
 //! 2. The thread has its own [`Log`], which neither keeps the user's log open nor closes it.
@@ -17,8 +17,7 @@ use crate::engine::Log;
 use crate::engine::commit::spare_gate::SpareGate;
 #[cfg(feature = "metrics")]
 use crate::engine::consumer::gauges::ConsumerGauges;
-use crate::engine::log::{OpenLog, Running};
-use crate::engine::maintenance::retention::{Ages, Retained};
+use crate::engine::maintenance::retention::{Findings, Retained};
 use crate::engine::metrics::trace::trace_retention_obstacle;
 use crate::error::{Error, Result};
 use crate::io::LockGuard;
@@ -38,7 +37,7 @@ impl Log {
         }
         let mut upkeep = Upkeep {
             log: self.second_handle(),
-            ages: Ages::default(),
+            found: Findings::default(),
             #[cfg(feature = "metrics")]
             gauges: ConsumerGauges::default(),
             report_at: Instant::now(),
@@ -60,27 +59,11 @@ impl Log {
         drop(running);
         Ok(self)
     }
-
-    /// Invariant 2. Closing does nothing to a log that has no lock.
-    fn second_handle(&self) -> Log {
-        let open = &*self.inner;
-        let mut inner = OpenLog::new(
-            Arc::clone(&open.shared),
-            open.options.clone(),
-            Arc::clone(&open.storage),
-            open.backend.clone(),
-            open.recovery.clone(),
-            (Arc::clone(&open.state), Arc::clone(&open.clock)),
-            Running { thread: None, lock: None },
-        );
-        inner.files = Arc::clone(&open.files);
-        Log { inner: Arc::new(inner) }
-    }
 }
 
 struct Upkeep {
     log: Log,
-    ages: Ages,
+    found: Findings,
     #[cfg(feature = "metrics")]
     gauges: ConsumerGauges,
     report_at: Instant,
@@ -112,6 +95,7 @@ impl Upkeep {
         let is_due = Instant::now() >= self.report_at;
         if is_due {
             self.report_at = Instant::now() + INTERVAL;
+            self.found.budget = None;
         }
         let waits_for_seal = self.log.options().retention.has_limit() && self.retain(is_due);
         #[cfg(feature = "metrics")]
@@ -130,7 +114,7 @@ impl Upkeep {
             (committer.spare_gate.is_closed, committer.is_busy() || !shared.queue().is_empty())
         };
         // An error has poisoned the log, or has changed nothing. The next round tries again.
-        let retained = self.log.retain(&mut self.ages);
+        let retained = self.log.retain(&mut self.found);
         let needs_seal = retained.as_ref().is_ok_and(|it| it.needs_seal);
         if is_closed && !(needs_seal && is_busy) {
             let mut committer = shared.committer();

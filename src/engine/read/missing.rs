@@ -49,7 +49,7 @@ impl Reader {
     pub(super) fn no_segment(&self) -> Result<Error> {
         // Read before the truncation check, so that a record that passes it is live in this state.
         let state = self.segments.state();
-        let is_truncated = self.segments.truncated_elsewhere(self.next)?.is_some();
+        let is_truncated = self.truncated_elsewhere()?.is_some();
         let Some(state) = state.filter(|_| !is_truncated) else { return Ok(self.truncated()) };
         let first = Seq::new(state.first_seq);
         let (last, witness) = match self.segments.is_empty() {

@@ -40,8 +40,8 @@ use crate::shard::ShardId;
 /// If the log was opened read-only and is damaged, the last item is the [`Error::Corrupt`] that
 /// [`recovery`](Reader::recovery) reports, so a caller that reads to the end cannot miss it.
 ///
-/// A reader that outlives its [`Log`] does not see truncations by the next writer. Use
-/// [`read_only`](crate::Builder::read_only) to read across a restart.
+/// A reader may outlive its [`Log`]. It then fails with [`Error::Truncated`] at a record that the
+/// next writer has removed, and with [`Error::Closed`] if the log has changed in another way.
 ///
 /// The reader buffers up to 1 MiB of the log, plus the batch that spans the start of that range. It
 /// reuses the buffer once all records in it are dropped; see [`Record`] if you keep records.
@@ -289,7 +289,7 @@ impl Reader {
                 let walk = Walk::new(header);
                 current.batch = Some(CurrentBatch { offset, time_nanos, epoch, walk });
                 // Another process may have cut off records that were just read.
-                self.left_elsewhere = self.segments.left_elsewhere()?;
+                self.left_elsewhere = self.files.left_elsewhere(&self.segments)?;
                 on_batch(&batch, (segment, current.last_seq));
                 return Ok(());
             }
@@ -297,6 +297,7 @@ impl Reader {
         };
         // The scan stopped at damage, unless the segment was truncated or recycled meanwhile.
         self.check_live(segment)?;
+        self.files.require_unchanged()?;
         Err(self.no_batch(segment, &stop, until))
     }
 
@@ -313,15 +314,14 @@ impl Reader {
             Ok(file) => file,
             Err(error) => {
                 self.check_live(first_seq)?;
+                self.files.require_unchanged()?;
                 return Err(error);
             }
         };
         let (shard, origin) = (self.shard.get(), self.files.origin);
         // After a cut, the file may hold new records. After a front truncation, an open file still
         // holds the old ones.
-        if let Some(Truncation { first_seq, is_cut: true }) =
-            self.segments.truncated_elsewhere(self.next)?
-        {
+        if let Some(Truncation { first_seq, is_cut: true }) = self.truncated_elsewhere()? {
             return Err(Error::Truncated { seq: self.next, first_seq });
         }
         let scanner = SegmentScanner::new(file, shard, origin, first_seq.get())?;
@@ -365,13 +365,18 @@ impl Reader {
     /// Fails if the segment is no longer part of the log.
     fn check_live(&self, segment: Seq) -> Result<()> {
         self.check_cut()?;
-        if let Some(Truncation { first_seq, .. }) = self.segments.truncated_elsewhere(self.next)? {
+        if let Some(Truncation { first_seq, .. }) = self.truncated_elsewhere()? {
             return Err(Error::Truncated { seq: self.next, first_seq });
         }
         match self.segments.find(segment) {
             Some((found, _)) if found.first_seq == segment => Ok(()),
             _ => Err(self.truncated()),
         }
+    }
+
+    /// The truncation by another writer that removed the next record, if any.
+    pub(super) fn truncated_elsewhere(&self) -> Result<Option<Truncation>> {
+        self.files.truncated_elsewhere(&self.segments, self.next)
     }
 
     pub(super) fn truncated(&self) -> Error {

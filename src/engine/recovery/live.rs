@@ -20,17 +20,44 @@ pub(super) const TRIES_MAX: u32 = 100;
 
 /// Damage or a missing file that a second attempt has to confirm.
 #[derive(PartialEq)]
-enum Suspect {
+pub(crate) enum Suspect {
     Damage { path: PathBuf, offset: u64, first_seq: Seq, kind: CorruptionKind },
     MissingFile(PathBuf),
 }
 
+impl From<&Corruption> for Suspect {
+    fn from(&Corruption { ref path, offset, first_seq, kind, .. }: &Corruption) -> Suspect {
+        Suspect::Damage { path: path.clone(), offset, first_seq, kind }
+    }
+}
+
+/// What the previous attempt found, and the log's cut count after it.
+#[derive(Default)]
+pub(crate) struct Suspicion(Option<(Suspect, u64)>);
+
+impl Suspicion {
+    /// Notes what an attempt has found, and returns whether that is confirmed.
+    ///
+    /// It is if the previous attempt found it at the same position, and the writer did not truncate
+    /// those records in between: repeated calls of `truncate_after` can produce the same false
+    /// finding twice.
+    pub(crate) fn confirms(&mut self, storage: &dyn Storage, shard: ShardId, it: Suspect) -> bool {
+        let affected_from = match &it {
+            Suspect::Damage { first_seq, .. } => first_seq.get(),
+            Suspect::MissingFile(_) => u64::MAX,
+        };
+        let cuts = current_state(storage, shard).map(|state| state.cuts).unwrap_or_default();
+        let is_confirmed = self.0.take().is_some_and(|(before, count)| {
+            before == it
+                && cuts.lowest_since(count, 0).is_none_or(|last_kept| last_kept >= affected_from)
+        });
+        self.0 = Some((it, cuts.count()));
+        is_confirmed
+    }
+}
+
 /// Runs `attempt`, which returns its result and any damage that it found, until it finds no damage
-/// or the damage is confirmed.
-///
-/// Damage is confirmed if two consecutive attempts find it at the same position, and the writer did
-/// not truncate those records in between: repeated calls of `truncate_after` can produce the same
-/// false finding twice.
+/// or a [`Suspicion`] confirms the damage.
 ///
 /// # Errors
 ///
@@ -41,27 +68,19 @@ pub(crate) fn retry_until_stable<T>(
     shard: ShardId,
     mut attempt: impl FnMut() -> Result<(T, Option<Corruption>)>,
 ) -> Result<T> {
-    let mut previous = None;
+    let mut suspicion = Suspicion::default();
     for _ in 0..TRIES_MAX {
-        let (suspect, affected_from, result) = match attempt() {
+        let (suspect, result) = match attempt() {
             Ok((found, None)) => return Ok(found),
-            Ok((found, Some(Corruption { path, offset, first_seq, kind, .. }))) => {
-                (Suspect::Damage { path, offset, first_seq, kind }, first_seq.get(), Ok(found))
-            }
+            Ok((found, Some(damage))) => (Suspect::from(&damage), Ok(found)),
             Err(Error::Io { op, path, source }) if source.kind() == ErrorKind::NotFound => {
-                (Suspect::MissingFile(path.clone()), u64::MAX, Err(Error::Io { op, path, source }))
+                (Suspect::MissingFile(path.clone()), Err(Error::Io { op, path, source }))
             }
             Err(error) => return Err(error),
         };
-        let cuts = current_state(storage, shard).map(|state| state.cuts).unwrap_or_default();
-        let is_confirmed = previous.is_some_and(|(before, count)| {
-            before == suspect
-                && cuts.lowest_since(count, 0).is_none_or(|last_kept| last_kept >= affected_from)
-        });
-        if is_confirmed {
+        if suspicion.confirms(storage, shard, suspect) {
             return result;
         }
-        previous = Some((suspect, cuts.count()));
     }
     Err(changes_all_the_time(storage.dir()))
 }

@@ -125,3 +125,14 @@ fn on_a_full_disk_recovery_frees_spares_to_save_lost_records() {
     let log = Log::builder("sim").recovery(RecoveryPolicy::TolerateTail).open_sim(&disk).unwrap();
     assert_eq!((log.durable_seq(), log.recovery().losses.len()), (Seq::new(8), 1));
 }
+
+#[test]
+fn a_cancelled_append_that_can_never_fit_does_not_fail_the_next_one() {
+    let disk = crate::io::SimDisk::new(1);
+    let log = Log::builder("sim").segment_bytes(65_536).open_sim(&disk).unwrap();
+    disk.set_capacity(Some(1 << 20));
+    let mut cancelled = Box::pin(log.append_async(vec![7; 2 << 20]));
+    assert!(crate::wakers::poll_once(&mut cancelled).is_pending());
+    drop(cancelled);
+    assert_eq!(log.append("small").unwrap().get(), 1);
+}

@@ -107,7 +107,10 @@ impl Dir {
             let found = sys::at::stat(open, name)?;
             let (uid, gid, mode) = (found.st_uid, found.st_gid, found.st_mode);
             let is_file = mode & libc::S_IFMT == libc::S_IFREG;
-            return Ok(Entry { is_file, identity: (found.st_dev, found.st_ino), uid, gid, mode });
+            let identity = (found.st_dev, found.st_ino);
+            #[allow(clippy::useless_conversion, reason = "the times have 32 bits on some targets")]
+            let version = (found.st_size as u64, found.st_mtime.into(), found.st_mtime_nsec.into());
+            return Ok(Entry { is_file, identity, uid, gid, mode, version });
         }
         fs::symlink_metadata(self.path.join(name)).map(|found| Entry::of(&found))
     }

@@ -106,6 +106,8 @@ pub(crate) struct Entry {
     pub(super) gid: u32,
     #[cfg(unix)]
     pub(super) mode: u32,
+    #[cfg(unix)]
+    pub(super) version: FileVersion,
 }
 
 impl Entry {
@@ -120,6 +122,8 @@ impl Entry {
             gid: found.gid(),
             #[cfg(unix)]
             mode: found.mode(),
+            #[cfg(unix)]
+            version: (found.len(), found.mtime(), found.mtime_nsec()),
         }
     }
 }
@@ -127,6 +131,10 @@ impl Entry {
 /// Device and inode, which identify a file regardless of its name.
 #[cfg(unix)]
 pub(super) type FileIdentity = (u64, u64);
+
+/// The length of a file, and the seconds and nanoseconds of its last modification.
+#[cfg(unix)]
+pub(super) type FileVersion = (u64, i64, i64);
 
 #[cfg(unix)]
 pub(super) fn identity(found: &Metadata) -> FileIdentity {

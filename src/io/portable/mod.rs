@@ -6,6 +6,8 @@ mod fs;
 #[cfg(target_os = "linux")]
 mod inotify;
 #[cfg(unix)]
+mod kept;
+#[cfg(unix)]
 mod owner;
 pub(crate) mod queue;
 #[cfg(target_os = "linux")]

@@ -18,11 +18,11 @@ use crate::filesystem::Filesystem;
 use crate::io::DirWatch;
 use crate::io::portable::dir::Dir;
 use crate::io::portable::file::StdFile;
-#[cfg(unix)]
-use crate::io::portable::fs::FileIdentity;
 use crate::io::portable::fs::{FileLock, OpenMode, read_at, write_all_at};
 #[cfg(target_os = "linux")]
 use crate::io::portable::inotify::Inotify;
+#[cfg(unix)]
+use crate::io::portable::kept::Kept;
 use crate::io::{Access, LockGuard, Storage, StorageFile};
 use crate::sync::plain::Mutex;
 
@@ -32,7 +32,7 @@ pub struct StdStorage {
     dir: Arc<Dir>,
     /// The files that must keep their names; see [`Storage::must_keep`].
     #[cfg(unix)]
-    kept: Mutex<Vec<(String, FileIdentity)>>,
+    kept: Mutex<Kept>,
     /// The oldest lock that is held, which is the log's. The headroom is past its file's end.
     first_lock: Mutex<Weak<FileLock>>,
 }
@@ -50,15 +50,10 @@ impl StdStorage {
         }
     }
 
-    #[cfg(unix)]
-    fn check_name(&self, name: &str, file: FileIdentity) -> Result<()> {
-        let found = self.dir.entry(name);
-        if found.is_ok_and(|found| found.identity == file) {
-            return Ok(());
-        }
-        let why = "the file was removed or replaced while the log was open; find the program that \
-                   did it, then open the log again";
-        Err(Error::io("find", self.path(name), io::Error::other(why)))
+    fn replaced(&self) -> Error {
+        let why = "another directory is there now; the log stopped, and its acknowledged records \
+                   are in the directory that was there before";
+        Error::io("find the log by its path", self.dir.shown(), io::Error::other(why))
     }
 
     /// Whether `name` exists and is not a regular file.
@@ -86,37 +81,36 @@ impl Storage for StdStorage {
     }
 
     fn check_place(&self) -> Result<()> {
-        let answer = match self.dir.is_in_place() {
-            Ok(true) => return self.check_kept(),
-            Ok(false) => io::Error::other(
-                "another directory is there now; the log stopped, and its acknowledged records are \
-                 in the directory that was there before",
-            ),
-            Err(error) => error,
-        };
-        Err(Error::io("find the log by its path", self.dir.shown(), answer))
+        match self.dir.is_in_place() {
+            Ok(true) => self.check_kept(),
+            Ok(false) => Err(self.replaced()),
+            Err(error) => Err(Error::io("find the log by its path", self.dir.shown(), error)),
+        }
+    }
+
+    #[cfg(unix)]
+    fn check_present(&self, sealed_max: usize) -> Result<bool> {
+        let is_over = self.kept.lock().check_present(&self.dir, sealed_max)?;
+        // A directory that was only moved has lost nothing, and may come back.
+        match self.dir.is_in_place() {
+            Ok(false) => Err(self.replaced()),
+            _ => Ok(is_over),
+        }
     }
 
     #[cfg(unix)]
     fn must_keep(&self, name: &str) -> Result<()> {
-        let found =
-            self.dir.entry(name).map_err(|source| Error::io("look at", self.path(name), source))?;
-        let mut kept = self.kept.lock();
-        kept.push((name.to_owned(), found.identity));
-        Ok(())
+        self.kept.lock().keep_written(&self.dir, name)
     }
 
     #[cfg(unix)]
     fn check_kept(&self) -> Result<()> {
-        self.kept.lock().iter().try_for_each(|(name, file)| self.check_name(name, *file))
+        self.kept.lock().check_written(&self.dir)
     }
 
     #[cfg(unix)]
-    fn may_lose(&self, name: &str) -> Result<()> {
-        let mut kept = self.kept.lock();
-        let Some(at) = kept.iter().position(|(it, _)| it == name) else { return Ok(()) };
-        let (_, file) = kept.swap_remove(at);
-        self.check_name(name, file)
+    fn keep_sealed(&self, name: &str) -> Result<()> {
+        self.kept.lock().keep_sealed(&self.dir, name)
     }
 
     fn list(&self) -> Result<Vec<String>> {
@@ -136,6 +130,8 @@ impl Storage for StdStorage {
     }
 
     fn rename(&self, from: &str, to: &str) -> Result<()> {
+        #[cfg(unix)]
+        self.kept.lock().forget(from);
         self.dir.rename(from, to).map_err(|source| Error::io("rename", self.path(from), source))
     }
 
@@ -178,6 +174,8 @@ impl Storage for StdStorage {
     }
 
     fn remove(&self, name: &str) -> Result<()> {
+        #[cfg(unix)]
+        self.kept.lock().forget(name);
         self.dir.remove(name).map_err(|source| Error::io("remove", self.path(name), source))
     }
 

@@ -5,8 +5,7 @@
 //! | pooled batch buffers | [`BUFFERS_AFTER`] without a burst, even if light traffic continues |
 //! | the batch cache | [`CACHE_AFTER`] without any write |
 //!
-//! The ring thread runs a timer only while there is something to release, so an idle log sleeps
-//! without a timeout.
+//! The ring thread runs a timer only while there is something to release.
 
 use std::time::{Duration, Instant};
 

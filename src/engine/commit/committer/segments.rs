@@ -74,7 +74,8 @@ impl Committer {
             InFlightOp::Seal { first_seq, last_seq, bytes, payload_bytes } => {
                 // Setting `last_seq` allows removal or recycling, so it must follow the last write.
                 let mut segments = shared.segments();
-                if let Some(sealed) = segments.iter_mut().find(|s| s.first_seq.get() == first_seq) {
+                let sealed = segments.iter_mut().rfind(|it| it.first_seq.get() == first_seq);
+                if let Some(sealed) = sealed {
                     sealed.last_seq = Seq::new(last_seq);
                     sealed.bytes = bytes;
                     sealed.payload_bytes = Some(payload_bytes);

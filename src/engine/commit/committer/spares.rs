@@ -7,7 +7,8 @@
 //! 2. No spare is prepared ahead of need during an install. The segment's first record is waiting
 //!    for that install, and both operations use the file system's journal. A blocked append still
 //!    gets its spare.
-//! 3. If retention limits the log's size, each spare closes the gate for the next one.
+//! 3. If retention limits the log's size, each spare closes the gate for the next one, unless
+//!    retention has made room for several.
 //! 4. A spare that exceeds the gate's quota is refused like one on a full disk, but only after a
 //!    round of retention that began after the request. So an append sees every earlier commit.
 
@@ -97,7 +98,7 @@ impl Committer {
     /// Starts preparing a spare of `asked` bytes. The file is rounded up to whole units, but the
     /// queue uses only `asked` bytes, so that tiny segment sizes are honoured.
     fn prepare(&mut self, shared: &SharedState, asked: u64) {
-        self.spare_gate.close();
+        self.spare_gate.admit(asked);
         self.next_file += 1;
         let file = self.next_file;
         let name = spare_name(self.config.shard, file);

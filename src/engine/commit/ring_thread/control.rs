@@ -6,7 +6,8 @@ use crate::sync::channel::Sender;
 
 #[derive(Debug)]
 pub(crate) enum Control {
-    /// Sync the records up to this sequence number.
+    /// Sync the records up to this sequence number, if it has been appended. The waiters on the
+    /// watermark take care of later ones.
     WantDurable(u64),
     /// Make all records durable, seal the active segment, and reply. The sender has frozen the
     /// queue.

@@ -222,7 +222,7 @@ fn a_copy_that_reads_back_otherwise_is_refused() {
         source: &source,
         copy: &copy,
         copied: BTreeMap::new(),
-        suspect: None,
+        suspicion: Suspicion::default(),
         history: History::default(),
     };
     let recovered = copier.attempt().unwrap().unwrap();
@@ -275,4 +275,38 @@ fn a_backup_does_not_wait_for_a_writer_that_is_stopped_with_the_lock_of_a_segmen
     let locked = fs::File::open(log.dir().join(segment_filename(SINGLE, 1))).unwrap();
     locked.lock().unwrap();
     assert_eq!(Log::builder(log.dir()).backup_to(dir.path().join("copy")).unwrap().records, 12);
+}
+
+#[test]
+fn a_backup_that_outlives_its_log_takes_the_next_writers_cut_for_no_damage() {
+    let dir = tempfile::tempdir().unwrap();
+    let log = open(dir.path());
+    append(&log, 1..=8);
+    let begun = Some((&log, log.shared().truncations.mark(), log.written_seq()));
+    let source = BackupSource { storage: log.inner.storage.clone(), shard: SINGLE, log: begun };
+    log.close().unwrap();
+    open(dir.path()).truncate_after(Seq::new(3)).unwrap();
+    assert_eq!(copy_log(&source, &Memory::default()).unwrap().last_seq, Seq::new(3));
+}
+
+#[test]
+fn repeated_cuts_at_the_same_record_are_no_damage_to_a_backup() {
+    let dir = tempfile::tempdir().unwrap();
+    let log = open(dir.path());
+    append(&log, 1..=2);
+    let (storage, mut times) = (StdStorage::new(log.dir()), 0..2);
+    let storage = Hooked::new(storage, move |point| match point {
+        Point::BeforeOpen("state") if log.durable_seq() == Seq::new(2) && !times.is_empty() => {
+            append(&log, 3..=3);
+            // Records the durable watermark in `state`.
+            log.checkpoint(Seq::FIRST, "").unwrap();
+        }
+        Point::AfterRead(name, _) if name.ends_with(".seg") && log.durable_seq().get() == 3 => {
+            times.next();
+            log.truncate_after(Seq::new(2)).unwrap();
+        }
+        _ => {}
+    });
+    let copied = copy_on(Arc::new(storage), SINGLE, &Memory::default());
+    assert_eq!(copied.unwrap().last_seq, Seq::new(2));
 }

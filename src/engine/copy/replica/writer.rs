@@ -5,9 +5,12 @@
 //! 3. Each batch states the durable watermark at the time it was written.
 //! 4. A writer never appends to a segment that it did not create.
 //! 5. A record counts as durable only while its segment and the directory still have their names.
+//!    The names of the earlier segments are checked about once a second.
 
 use std::sync::Arc;
+use std::time::Instant;
 
+use crate::engine::commit::ring_thread::file_check::CHECK_INTERVAL;
 use crate::engine::copy::rebuild::new_salt;
 use crate::engine::read::batches::Batches;
 use crate::engine::read::position::Position;
@@ -34,6 +37,8 @@ pub(super) struct SegmentWriter {
     active: Option<Active>,
     /// The name of the active segment, which the storage checks.
     kept: Option<String>,
+    /// When the earlier segments were last checked.
+    checked_at: Instant,
     buffer: Vec<u8>,
 }
 
@@ -54,9 +59,18 @@ impl SegmentWriter {
         last: Position,
     ) -> SegmentWriter {
         let unit = Filesystem::of(storage.dir_file()).cached_unit();
-        let (written, durable, buffer) = (last, last, Vec::new());
-        let (active, kept) = (None, None);
-        SegmentWriter { storage, shard, unit, segments, written, durable, active, kept, buffer }
+        SegmentWriter {
+            storage,
+            shard,
+            unit,
+            segments,
+            written: last,
+            durable: last,
+            active: None,
+            kept: None,
+            checked_at: Instant::now(),
+            buffer: Vec::new(),
+        }
     }
 
     /// Writes batches that continue the replica, without a sync.
@@ -119,7 +133,7 @@ impl SegmentWriter {
 
     fn end_segment(&mut self) -> Result<()> {
         self.active = None;
-        self.kept.take().map_or(Ok(()), |name| self.storage.may_lose(&name))
+        self.kept.take().map_or(Ok(()), |name| self.storage.keep_sealed(&name))
     }
 
     /// Makes every written batch durable.
@@ -136,8 +150,19 @@ impl SegmentWriter {
             active.is_named = true;
             self.storage.must_keep(self.kept.insert(name))?;
         }
-        self.storage.check_place()?;
+        self.check_files()?;
         self.durable = self.written;
+        Ok(())
+    }
+
+    /// Invariant 5.
+    pub(super) fn check_files(&mut self) -> Result<()> {
+        self.storage.check_place()?;
+        // An idle follower calls about once per interval, and must not miss every other check.
+        if self.checked_at.elapsed() >= CHECK_INTERVAL * 3 / 4 {
+            self.checked_at = Instant::now();
+            self.storage.check_present(usize::MAX)?;
+        }
         Ok(())
     }
 }

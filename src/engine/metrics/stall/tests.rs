@@ -2,6 +2,7 @@ use crossbeam_channel::{Receiver, unbounded};
 
 use super::*;
 use crate::io::{BackendKind, Blocks, Strategy};
+use crate::wakers::poll_once;
 use crate::{Builder, Durability, Log, Seq};
 
 const SHORT: Duration = Duration::from_millis(10);
@@ -153,4 +154,58 @@ fn a_threshold_out_of_range_is_rejected() {
         let error = Log::builder(dir.path()).on_stall(threshold, |_| ()).open().unwrap_err();
         assert!(error.to_string().contains("10 ms to 1 h"), "{error}");
     }
+}
+
+/// Polls a call until its write hangs on the disk, and drops it.
+fn cancel_during_sync(activity: &Activity, call: impl Future) {
+    set_gate(activity, Some("sync"));
+    let mut call = Box::pin(call);
+    assert!(poll_once(&mut call).is_pending());
+    wait_until(|| activity.state.lock().running.iter().any(|(_, it)| it.1 == "sync"));
+}
+
+/// Drops `handle` while a sync hangs, and calls `reopen` as soon as the drop has returned.
+fn reopen_after_drop(activity: &Activity, handle: impl Send, reopen: impl FnOnce() + Send) {
+    thread::scope(|scope| {
+        let dropper = scope.spawn(|| {
+            drop(handle);
+            reopen();
+        });
+        // A drop that does not wait has ended by the time that the sync counts as a stall.
+        wait_until(|| dropper.is_finished() || activity.stalled_for() > 5 * SHORT);
+        set_gate(activity, None);
+    });
+}
+
+#[test]
+fn cancelled_calls_on_a_hung_disk_share_one_thread_and_do_not_keep_the_log_open() {
+    let dir = tempfile::tempdir().unwrap();
+    let builder = Log::builder(dir.path()).backend(BackendKind::Std).spare_segments(0);
+    let (log, activity, _stalls) = open(builder.note_after(None));
+    let seq = log.append("one").unwrap();
+    cancel_during_sync(&activity, log.checkpoint_async(seq, "begun"));
+    for _ in 0..20 {
+        assert!(poll_once(&mut Box::pin(log.checkpoint_async(seq, "queued"))).is_pending());
+        assert!(poll_once(&mut Box::pin(log.truncate_before_async(seq))).is_pending());
+        assert!(poll_once(&mut Box::pin(log.save_vote_async("queued"))).is_pending());
+    }
+    assert_eq!(log.inner.helper.load(), (1, 0));
+    reopen_after_drop(&activity, log, || {
+        let log = Log::open(dir.path()).unwrap();
+        assert_eq!((log.last_checkpoint().unwrap().payload, log.vote()), (b"begun".into(), vec![]));
+    });
+}
+
+#[test]
+fn a_cancelled_commit_does_not_keep_its_consumer_locked() {
+    let dir = tempfile::tempdir().unwrap();
+    let builder = Log::builder(dir.path()).backend(BackendKind::Std).spare_segments(0);
+    let (log, activity, _stalls) = open(builder.note_after(None));
+    log.append("one").unwrap();
+    let mut consumer = log.consumer("billing").unwrap();
+    let position = consumer.next().unwrap().unwrap().position();
+    cancel_during_sync(&activity, consumer.commit_async(position));
+    reopen_after_drop(&activity, consumer, || {
+        assert_eq!(log.consumer("billing").unwrap().committed(), position);
+    });
 }

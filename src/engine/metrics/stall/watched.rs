@@ -59,12 +59,16 @@ impl Storage for Watched<Arc<dyn Storage>> {
         self.inner.must_keep(name)
     }
 
-    fn may_lose(&self, name: &str) -> Result<()> {
-        self.inner.may_lose(name)
+    fn keep_sealed(&self, name: &str) -> Result<()> {
+        self.inner.keep_sealed(name)
     }
 
     fn check_place(&self) -> Result<()> {
         self.inner.check_place()
+    }
+
+    fn check_present(&self, sealed_max: usize) -> Result<bool> {
+        self.inner.check_present(sealed_max)
     }
 
     fn check_kept(&self) -> Result<()> {

@@ -58,7 +58,9 @@ impl Source {
     /// The last record that survives the cuts since `reader` was created.
     pub(super) fn left(&self, reader: &Reader) -> Result<Seq> {
         match self {
-            Source::InProcess { shared, .. } => Ok(left_in_process(shared, reader)),
+            Source::InProcess { shared, .. } => {
+                Ok(left_in_process(shared, reader).min(left_after_close(reader)?))
+            }
             Source::Files { proof, .. } => Ok(Seq::new(proof.left()?.unwrap_or(u64::MAX))),
         }
     }
@@ -67,7 +69,11 @@ impl Source {
     /// was created. The new reader is built first, so that no concurrent cut is missed.
     pub(super) fn restart(&mut self, reader: &Reader, next: Seq) -> Result<(Reader, Seq)> {
         let again = match self {
-            Source::InProcess { .. } => (self.reader(next), self.left(reader)?),
+            Source::InProcess { .. } => {
+                let mut new = self.reader(next);
+                new.extend(None, new.end_seq().min(left_after_close(reader)?));
+                (new, self.left(reader)?)
+            }
             Source::Files { proof, .. } => {
                 let new = proof.successor()?;
                 let left = proof.left()?.unwrap_or(u64::MAX);
@@ -135,7 +141,7 @@ impl Source {
             Source::InProcess { shared, .. } => {
                 // Check this first: once the log has ended, its watermark is final.
                 let ended = shared.check();
-                let left = left_in_process(shared, reader);
+                let left = left_in_process(shared, reader).min(left_after_close(reader)?);
                 let durable = Seq::new(shared.watermarks.durable()).min(left);
                 match ended {
                     _ if durable >= next => Ok(Polled::UpTo(durable)),
@@ -159,7 +165,12 @@ impl Source {
     }
 }
 
-/// [`Source::left`] for a log of this process.
+/// The last record that survives the cuts by the next writer of a log that this process has closed.
+fn left_after_close(reader: &Reader) -> Result<Seq> {
+    reader.files.left_elsewhere(&reader.segments)
+}
+
+/// The last record that survives this process's cuts since `reader` was created.
 pub(super) fn left_in_process(shared: &Shared, reader: &Reader) -> Seq {
     Seq::new(shared.truncations.left_since(reader.mark).unwrap_or(u64::MAX))
 }

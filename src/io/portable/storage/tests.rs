@@ -166,3 +166,35 @@ fn with_mandatory_locks_no_data_file_is_locked_or_recycled() {
     let _guard = storage.lock("lock").unwrap();
     assert!(matches!(storage.lock("lock"), Err(Error::Locked { .. })));
 }
+
+#[cfg(unix)]
+#[test]
+fn sealed_files_are_checked_in_steps_and_only_those_that_the_storage_still_has() {
+    let (dir, storage) = storage();
+    for name in ["a", "b", "c", "d", "e"] {
+        storage.open(name, Access::Create).unwrap();
+        storage.keep_sealed(name).unwrap();
+    }
+    storage.remove("a").unwrap();
+    assert!(storage.recycle("b", "spare").unwrap());
+    storage.open("c", Access::Write).unwrap().set_bytes(7).unwrap();
+    assert_eq!([(); 2].map(|()| storage.check_present(2).unwrap()), [false, true]);
+    std::fs::remove_file(dir.path().join("e")).unwrap();
+    assert!(!storage.check_present(2).unwrap());
+    assert!(storage.check_present(2).unwrap_err().to_string().contains("removed or replaced"));
+}
+
+#[cfg(unix)]
+#[test]
+fn sealed_files_are_not_checked_while_the_directory_is_unchanged() {
+    let (_dir, storage) = storage();
+    storage.open("a", Access::Create).unwrap();
+    storage.keep_sealed("a").unwrap();
+    let mut passes = 0;
+    for _ in 0..10 {
+        // A step without any file ends only a pass that is skipped.
+        passes +=
+            usize::from(!storage.check_present(0).unwrap() && storage.check_present(1).unwrap());
+    }
+    assert_eq!(passes, 3);
+}
