@@ -14,7 +14,6 @@
 //! | `ticket` | `Commit`: the sequence numbers at once, the acknowledgement later |
 //! | `waiter`, `permit` | backpressure: waiting for queue capacity, or reserving it in advance |
 //! | `admission` | appends that wait, are large, or run under the lock of another kind of log |
-//! | `helper_thread` | runs a blocking call for an async caller |
 //! | `emergency` | appends that free disk space, and the space that is set aside for them |
 //! | `flush` | waiting for the durable watermark |
 
@@ -22,7 +21,6 @@ pub(crate) mod admission;
 pub(crate) mod batch;
 mod emergency;
 pub(crate) mod flush;
-pub(super) mod helper_thread;
 pub(crate) mod permit;
 pub(crate) mod records;
 pub(crate) mod ticket;
