@@ -1,11 +1,11 @@
 //! The clock of an open log: the wall clock at open, plus monotonic time since then.
 //!
 //! A wall clock can jump forward and back. One reading that is a day ahead would extend event
-//! lifetimes by a day, and would pin non-decreasing timestamps there. An open log therefore reads
-//! the wall clock once, and compares it only with timestamps from earlier runs.
+//! lifetimes by a day, and would pin non-decreasing timestamps there. Batch times therefore do not
+//! follow it, and ages stay right even if a crash or a copy loses the record of a step.
 //!
-//! As a result, a wall-clock error at open lasts until the log is closed, and the clock lags after
-//! the machine has been suspended. `format/history/log_time.rs` corrects ages for both.
+//! As a result, batch times differ from the wall clock after a step or a suspend, until the log is
+//! closed. `format/history/log_time.rs` records that difference, the *skew*.
 
 use std::time::{Duration, Instant, SystemTime};
 
@@ -32,11 +32,16 @@ pub(crate) struct Reading {
 
 impl Clock {
     pub(crate) fn start() -> Clock {
-        let since_epoch = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH);
-        let SimClock { wall_seconds, uptime: skipped, .. } = SimClock::get();
-        let error = wall_seconds.saturating_mul(1_000_000_000);
-        let wall_nanos = nanos(since_epoch.unwrap_or_default() + skipped);
-        Clock { base_nanos: wall_nanos.saturating_add_signed(error), start: now(), skipped }
+        Clock::start_at(wall_nanos())
+    }
+
+    pub(crate) fn start_at(base_nanos: u64) -> Clock {
+        Clock { base_nanos, start: now(), skipped: SimClock::get().uptime }
+    }
+
+    /// How far the wall clock is ahead of this one, which shows `now_nanos`.
+    pub(crate) fn skew_nanos(now_nanos: u64) -> i64 {
+        wall_nanos().wrapping_sub(now_nanos) as i64
     }
 
     /// Nanoseconds since the Unix epoch.
@@ -56,6 +61,13 @@ impl Clock {
         let uptime_nanos = uptime_nanos.saturating_add(nanos(sim.uptime));
         Reading { wall_nanos: self.now_nanos(), boot: sim.boot.unwrap_or(boot), uptime_nanos }
     }
+}
+
+fn wall_nanos() -> u64 {
+    let since_epoch = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH);
+    let SimClock { wall_seconds, uptime: skipped, .. } = SimClock::get();
+    let error = wall_seconds.saturating_mul(1_000_000_000);
+    nanos(since_epoch.unwrap_or_default() + skipped).saturating_add_signed(error)
 }
 
 pub(crate) fn nanos(duration: Duration) -> u64 {

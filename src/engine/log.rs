@@ -167,6 +167,10 @@ impl Log {
     }
 
     /// The default durability of appends.
+    pub(crate) fn log_nanos(&self) -> u64 {
+        self.inner.clock.log_nanos()
+    }
+
     pub(crate) fn durability(&self) -> Durability {
         self.options().durability
     }

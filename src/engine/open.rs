@@ -7,13 +7,13 @@
 use std::cell::RefCell;
 use std::sync::Arc;
 
-use crate::clock::Clock;
 use crate::engine::Log;
 use crate::engine::commit::committer::{Committer, Config, Shared};
 use crate::engine::commit::queue::WriteQueue;
 use crate::engine::commit::queue::capacity::ReserveLimits;
 use crate::engine::commit::queue::limits::Limits;
 use crate::engine::commit::ring_thread::RingThread;
+use crate::engine::commit::ring_thread::step_writer::StepWriter;
 use crate::engine::commit::ring_thread::watermark_writer::WatermarkWriter;
 use crate::engine::commit::shared_state::SharedState;
 use crate::engine::commit::sparse_index::{Sampler, SparseEntry, SparseIndex};
@@ -36,7 +36,7 @@ use crate::engine::read::replay::{self, OnStep};
 use crate::engine::recovery::live::retry_until_stable;
 use crate::engine::recovery::{self, Recovered, RecoveredBatch, Recovery, Skip};
 use crate::error::{Error, Result};
-use crate::format::{Epoch, EpochReason, State};
+use crate::format::{Epoch, EpochReason, History, State};
 use crate::io::{
     Backend, Blocks, IoQueue, LockGuard, QueueOptions, StdStorage, Storage, Strategy, open_queue,
     require_set_up,
@@ -138,7 +138,8 @@ impl Builder {
         let (queue, backend) = SimQueue::new(disk, &queue_options(&options));
         let sleep = queue.sleep();
         let state = Arc::clone(&resume.state);
-        let (shared, ring_thread) = assemble(&options, queue, &backend, resume, false);
+        let io = (queue, Arc::clone(&storage));
+        let (shared, ring_thread) = assemble(&options, io, &backend, resume, false);
         let running = Running { thread: None, lock: Some(lock) };
         let mut inner =
             OpenLog::new(shared, options, storage, backend, report, (state, clock), running);
@@ -242,7 +243,7 @@ struct Resume {
     segments: Vec<recovery::SegmentInfo>,
     sparse_index: SparseIndex,
     durable_seq: u64,
-    clock: Clock,
+    clock: Arc<LogClock>,
     /// Set if the log refuses appends at its byte limit.
     budget: Option<Budget>,
 }
@@ -260,12 +261,12 @@ fn start(
     let probe = name::spare_name(options.shard, PROBE_SPARE);
     let (answer, started) = bounded(1);
     let run = move || {
-        let (queue, backend) = match make_queue(storage, &queue_options, &probe) {
+        let (queue, backend) = match make_queue(Arc::clone(&storage), &queue_options, &probe) {
             Ok(opened) => opened,
             Err(error) => return drop(answer.send(Err(error))),
         };
-        let queue = WatchedQueue::new(queue, activity);
-        let (shared, mut ring_thread) = assemble(&options, queue, &backend, resume, true);
+        let io = (WatchedQueue::new(queue, activity), storage);
+        let (shared, mut ring_thread) = assemble(&options, io, &backend, resume, true);
         if let Err(error) = ring_thread.prepare_first() {
             return drop(answer.send(Err(error)));
         }
@@ -283,12 +284,13 @@ fn start(
 /// The ring thread of a recovered log, and what it shares with the handles.
 fn assemble<Q: IoQueue>(
     options: &LogOptions,
-    io: Q,
+    (io, storage): (Q, Arc<dyn Storage>),
     backend: &Backend,
     resume: Resume,
     has_thread: bool,
 ) -> (Arc<Shared>, RingThread<Q>) {
-    let Resume { state, log_tag, cuts, segments, sparse_index, durable_seq, .. } = resume;
+    let Resume { state, log_tag, cuts, segments, sparse_index, durable_seq, clock, .. } = resume;
+    let steps = StepWriter::new(Arc::clone(&clock), Arc::clone(&state), storage);
     let notes = WatermarkWriter::new(state, options.note_after, resume.noted_seq);
     let limits = Limits {
         unit: backend.unit_bytes,
@@ -336,13 +338,13 @@ fn assemble<Q: IoQueue>(
     queue.set_home(&options.dir);
     let wake = io.waker();
     let dir = options.dir.clone();
-    let mut committer = Committer::new(config);
-    committer.clock = resume.clock;
+    let mut committer = Committer::new(config, clock);
     committer.spare_gate.quota = resume.budget.map(|it| it.quota(options, backend, &segments));
     let shared = SharedState::new(dir, options.shard, queue, segments, sparse_index, sender, wake);
     let shared = Arc::new(Shared::new(shared, committer));
     shared.metrics().strategy = Some(backend.strategy);
-    let ring_thread = RingThread::new(Arc::clone(&shared), io, controls, notes, has_thread);
+    let ring_thread =
+        RingThread::new(Arc::clone(&shared), io, controls, (notes, steps), has_thread);
     (shared, ring_thread)
 }
 
@@ -367,11 +369,12 @@ fn lock_and_recover(
         .map_err(|error| error.or_no_space(storage.dir().join(&lock_name), 0))?;
     let (shard, policy) = (options.shard, options.policy);
     let (identity, mode) = (&options.identity, (Mode::Repair, options.skip));
-    let replay = RefCell::new(replay);
+    let (replay, history) = (RefCell::new(replay), RefCell::new(History::default()));
     let on_state = &mut |state: &State| {
         if options.refuses_gap {
             replay::require_no_gap(storage.dir(), state)?;
         }
+        history.replace(history_file::load(storage, state)?);
         replay::emit_checkpoint(&mut **replay.borrow_mut(), state)
     };
     let sparse_index = SparseIndex::new(options.segment_bytes, options.index_bytes);
@@ -380,7 +383,7 @@ fn lock_and_recover(
     let on_batch = &mut |batch: RecoveredBatch<'_>| {
         end_nanos = Some(batch.batch.header().time_nanos);
         index_batch(&sparse_index, &mut sampler, &batch);
-        replay::emit(&mut **replay.borrow_mut(), &batch)
+        replay::emit(&mut **replay.borrow_mut(), &batch, &history.borrow().time)
     };
     let Recovered { state, segments, next_seq, report, .. } =
         recovery::recover_showing(storage, shard, policy, identity, mode, on_state, on_batch)?;
@@ -388,8 +391,8 @@ fn lock_and_recover(
     // Every open begins an epoch. The files may be a copy or a snapshot, which the log cannot see,
     // and then the original goes on with other records under the same numbers.
     let reason = if report.tolerated.is_some() { EpochReason::Damage } else { EpochReason::Open };
-    let (last_seq, history) = (next_seq.prev(), history_file::load(storage, state.current())?);
-    let clock = LogClock::start(&history, (last_seq, end_nanos), options.retention.age);
+    let (last_seq, history) = (next_seq.prev(), history.into_inner());
+    let clock = Arc::new(LogClock::start(&history, (last_seq, end_nanos), options.retention.age));
     let epoch = new_epoch(reason, last_seq, end_nanos.or(Some(0)))?;
     let epoch = Epoch { time_nanos: clock.clock.now_nanos(), ..epoch };
     let time = clock.time(state.current().first_seq);
@@ -409,9 +412,9 @@ fn lock_and_recover(
         segments,
         sparse_index,
         durable_seq: last_seq.get(),
-        clock: clock.clock,
+        clock: Arc::clone(&clock),
     };
-    Ok((locks, resume, report, Arc::new(clock)))
+    Ok((locks, resume, report, clock))
 }
 
 /// Adds a batch to the sparse index, unless its first record is not part of the log.

@@ -6,7 +6,6 @@ pub(crate) mod setters;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use crate::clock::Clock;
 #[cfg(doc)]
 use crate::engine::Log;
 use crate::engine::manifest::identity::Identity;
@@ -495,15 +494,12 @@ impl Builder {
     pub(crate) fn restoring(mut self) -> Builder {
         // `state` does not say who freed a record, so the options of this open must allow the gap.
         self.options.refuses_gap = !self.options.retention.beyond_checkpoint;
-        self.skipping(Skip::Checkpointed { before_nanos: None })
+        self.skipping(Skip::Checkpointed { window: None })
     }
 
     /// For a replay that needs the records after the checkpoint, and those of the last `window`.
     pub(crate) fn replaying_recent(self, window: Duration) -> Builder {
-        let window_nanos = u64::try_from(window.as_nanos()).unwrap_or(u64::MAX);
-        let before_nanos =
-            (window_nanos > 0).then(|| Clock::start().now_nanos().saturating_sub(window_nanos));
-        self.skipping(Skip::Checkpointed { before_nanos })
+        self.skipping(Skip::Checkpointed { window: Some(window).filter(|it| !it.is_zero()) })
     }
 
     /// The kind of the log; [`Kind::Raw`] by default. The event log, the key-value log and streams

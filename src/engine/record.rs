@@ -146,7 +146,10 @@ impl Record {
 
     /// The time at which the record's batch was written, in nanoseconds since the Unix epoch. The
     /// writer reads the wall clock at open and uses a monotonic clock from then on. Times therefore
-    /// never decrease while a log is open, but can decrease across a restart.
+    /// never decrease while a log is open, but can decrease across a restart. After a suspend or
+    /// a step of the wall clock, [`History::wall_time_of`] gives the time by that clock.
+    ///
+    /// [`History::wall_time_of`]: crate::replication::History::wall_time_of
     pub fn time_nanos(&self) -> u64 {
         self.time_nanos
     }

@@ -23,7 +23,7 @@ mod log_time;
 
 pub use compare::Comparison;
 use log_time::PERIODS_MAX;
-pub(crate) use log_time::{LogTime, elapsed};
+pub(crate) use log_time::{LogTime, TOLERANCE_NANOS, elapsed};
 
 use super::{DIGEST_SIZE, array_at, u16_at, u64_at};
 use crate::seq::Seq;
@@ -139,6 +139,11 @@ impl History {
     /// The id of the newest epoch, which identifies the whole history; 0 if it is empty.
     pub(crate) fn id(&self) -> u64 {
         self.epochs.last().map_or(0, |epoch| epoch.id)
+    }
+
+    /// Changes with each new epoch, and with each step of the wall clock that the writer records.
+    pub(crate) fn revision(&self) -> (u64, u64) {
+        (self.id(), self.time.newest_start_nanos())
     }
 
     pub(crate) fn links(&self) -> Vec<Link> {

@@ -58,7 +58,7 @@ struct Open {
     acked: Position,
     is_complete: bool,
     /// The id of the history and the cursors that were last sent.
-    sent_history: Option<u64>,
+    sent_history: Option<(u64, u64)>,
     sent_cursors: Option<Cursors>,
 }
 
@@ -191,7 +191,7 @@ impl Session {
         let update = open.feed.next(wait)?;
         open.valid_at = now;
         let (mut news, history) = (News::default(), open.feed.history());
-        if open.sent_history.replace(history.id()) != Some(history.id()) {
+        if open.sent_history.replace(history.revision()) != Some(history.revision()) {
             news.history = Some(history.clone());
         }
         let is_due = std::mem::take(&mut self.are_cursors_due) || open.sent_cursors.is_none();

@@ -31,7 +31,22 @@ pub(crate) fn uptime() -> Option<(u64, u64)> {
 
 #[cfg(target_os = "linux")]
 fn boot_uuid() -> Option<Vec<u8>> {
-    std::fs::read("/proc/sys/kernel/random/boot_id").ok()
+    let uuid = std::fs::read("/proc/sys/kernel/random/boot_id").ok()?;
+    match std::fs::read_to_string("/proc/self/timens_offsets") {
+        Ok(offsets) => Some(in_time_namespace(uuid, &offsets)),
+        // The kernel has no time namespaces.
+        Err(error) if error.kind() == std::io::ErrorKind::NotFound => Some(uuid),
+        Err(_) => None,
+    }
+}
+
+/// A time namespace shifts the monotonic clock and keeps the boot id, so each shift counts as a
+/// boot of its own.
+#[cfg(target_os = "linux")]
+fn in_time_namespace(mut uuid: Vec<u8>, offsets: &str) -> Vec<u8> {
+    let is_shifted = |line: &&str| line.split_whitespace().skip(1).any(|number| number != "0");
+    uuid.extend(offsets.lines().filter(is_shifted).flat_map(str::bytes));
+    uuid
 }
 
 #[cfg(target_os = "macos")]
@@ -41,4 +56,18 @@ fn boot_uuid() -> Option<Vec<u8>> {
     // SAFETY: the name ends in a zero byte, `old` is valid for `len` bytes, and nothing is set.
     let code = unsafe { libc::sysctlbyname(name.as_ptr(), old, &mut len, new, 0) };
     uuid.get(..len).filter(|_| code == 0).map(<[u8]>::to_vec)
+}
+
+#[cfg(test)]
+#[cfg(target_os = "linux")]
+mod tests {
+    #[test]
+    fn only_a_shifted_monotonic_clock_counts_as_another_boot() {
+        let id = |seconds: i64| {
+            let offsets = format!("monotonic {seconds:>11}         0\nboottime  0         0\n");
+            super::in_time_namespace(b"boot".to_vec(), &offsets)
+        };
+        assert_eq!(id(0), b"boot");
+        assert!(id(7200) != id(0) && id(7200) != id(-7200));
+    }
 }

@@ -9,9 +9,8 @@
 //! 1. Exact: the window compares all 21 bytes of an event, so it has no false positives. (A BLAKE3
 //!    hash would be longer than the event, and cost six times the append's copy and checksum.)
 //! 2. An event is a duplicate if an equal one arrived at most one window earlier. An event's time
-//!    is its arrival time, or its batch's time after a reopen; duplicates do not refresh it. While
-//!    the log is open, the clock is monotonic, so setting the wall clock does not affect the
-//!    window.
+//!    is its arrival time, or its batch's time after a reopen; duplicates do not refresh it. Both
+//!    are log times, so setting the wall clock does not affect the window.
 //! 3. Bounded: a full window evicts its oldest entries early, and counts them. Events in flight are
 //!    never evicted and may exceed the bound; the write queue limits them.
 //! 4. An event enters the window under the same lock that assigns its sequence number, so an
@@ -160,9 +159,13 @@ impl DedupWindow {
         }
     }
 
-    /// Sets the sequence number of the last recovered event.
-    pub(super) fn restored(&self, last_seq: Seq) {
-        self.state().last_seq = last_seq.get();
+    /// Ends recovery at `now_nanos`, after the event `last_seq`. Returns the window's time, which
+    /// is not before any of its events.
+    pub(super) fn restored(&self, last_seq: Seq, now_nanos: u64) -> u64 {
+        let mut state = self.lock_at(now_nanos);
+        state.last_seq = last_seq.get();
+        while state.entries.front().is_some_and(|it| state.is_over(it)) && state.forget_oldest() {}
+        state.last_nanos
     }
 
     /// Locks the window for events that arrive at `now_nanos`.

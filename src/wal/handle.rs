@@ -40,7 +40,7 @@ pub struct WalHandle {
     pub(super) log: Log,
     /// `None` if deduplication is off.
     pub(super) window: Option<DedupWindow>,
-    /// The clock of the window.
+    /// The clock of the window, which shows log time.
     pub(super) clock: Clock,
 }
 
@@ -65,11 +65,10 @@ impl WalHandle {
 
     /// The handle of an open log, with the result of its replay.
     pub(crate) fn from_replay(log: Log, replay: EventReplay) -> Opened {
-        let EventReplay { window, events, clock, .. } = replay;
-        let clock = clock.unwrap_or_else(Clock::start);
-        if let Some(window) = &window {
-            window.restored(log.appended_seq());
-        }
+        let EventReplay { window, events, .. } = replay;
+        let now_nanos = log.log_nanos();
+        let restored = window.as_ref().map(|it| it.restored(log.appended_seq(), now_nanos));
+        let clock = Clock::start_at(restored.unwrap_or(now_nanos));
         let checkpoint_seq = log.last_checkpoint().map_or(Seq::NONE, |last| last.seq);
         let recovery = log.recovery().clone();
         let report = WalReport {

@@ -1,14 +1,13 @@
 //! Replay at open: fills the deduplication window and collects the events after the checkpoint,
 //! while recovery verifies the log.
 //!
-//! 1. One pass: each record enters the window with the time of its batch. Records after the last
-//!    checkpoint are also returned to the caller. Without a window, earlier ones are skipped.
+//! 1. One pass: each record enters the window with the log time of its batch. Records after the
+//!    last checkpoint are also returned to the caller. Without a window, earlier ones are skipped.
 //! 2. The result is used only if opening succeeds.
 //! 3. Memory: the returned events, and the window, which has its own bound.
 
 use std::path::PathBuf;
 
-use crate::clock::Clock;
 use crate::wal::SignalEvent;
 use crate::wal::dedup::DedupWindow;
 use crate::wal::format::{EventRecord, event_bytes};
@@ -17,8 +16,8 @@ use crate::{Replayed, Result};
 #[derive(Debug)]
 pub(crate) struct EventReplay {
     dir: PathBuf,
-    /// Started at the first record. The log is locked by then, so no batch is newer than the start.
-    pub(crate) clock: Option<Clock>,
+    /// The present log time, as far as the records so far show it.
+    now_nanos: Option<u64>,
     pub(crate) window: Option<DedupWindow>,
     pub(crate) events: Vec<SignalEvent>,
 }
@@ -26,7 +25,7 @@ pub(crate) struct EventReplay {
 impl EventReplay {
     /// `dir` is used in error messages.
     pub(crate) fn new(dir: PathBuf, window: Option<DedupWindow>) -> EventReplay {
-        EventReplay { dir, clock: None, window, events: Vec::new() }
+        EventReplay { dir, now_nanos: None, window, events: Vec::new() }
     }
 
     pub(crate) fn take(&mut self, record: Replayed<'_>) -> Result<()> {
@@ -35,8 +34,18 @@ impl EventReplay {
         }
         let bytes = event_bytes(record.seq(), record.data(), &self.dir)?;
         if let Some(window) = &self.window {
-            let clock = self.clock.get_or_insert_with(Clock::start);
-            window.restore(bytes, record.time_nanos(), clock.now_nanos());
+            let time = record.log_time;
+            let now_nanos = self.now_nanos.get_or_insert_with(|| {
+                let present = time.present();
+                present.current(present.noted.wall_nanos)
+            });
+            let log_nanos = time.of(record.seq(), record.time_nanos());
+            // If the wall clock was set back across a reboot, only the batches show how much time
+            // has passed. Without a history, nothing vouches for their times.
+            if time.gap_max().is_some() {
+                *now_nanos = log_nanos.max(*now_nanos);
+            }
+            window.restore(bytes, log_nanos, *now_nanos);
         }
         if !record.is_checkpointed() {
             self.events.push(EventRecord::from_bytes(*bytes).into());

@@ -2,6 +2,8 @@
 //! directories.
 
 mod by_stream;
+#[cfg(feature = "sim")]
+mod clocks;
 mod covered;
 mod examples;
 mod exports;

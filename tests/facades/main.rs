@@ -2,6 +2,8 @@
 
 #![allow(clippy::unwrap_used, reason = "test helpers may panic")]
 
+#[cfg(feature = "sim")]
+mod clocks;
 mod consumers;
 mod cooperation;
 #[cfg(feature = "datawal")]

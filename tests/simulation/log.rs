@@ -18,6 +18,7 @@ use world::{Figures, World};
 use crate::seeds::{self, number};
 
 mod acts;
+mod clocks;
 mod descriptors;
 mod directory;
 mod events;

@@ -11,7 +11,7 @@ use ringwal::{ConsumerError, ConsumerOptions, Consumers, Seq};
 use tokio::sync::{Notify, watch};
 use tokio::time::{sleep, timeout};
 
-use crate::begin::{Source, wall_nanos};
+use crate::begin::Source;
 use crate::error::{Error, Result};
 use crate::store::Archive;
 use crate::writer::{Confirmed, Writer};
@@ -121,8 +121,8 @@ struct Progress {
     is_started: bool,
     status: ArchiverStatus,
     confirmed: Confirmed,
-    /// The batch time of the oldest record that is not archived.
-    oldest_nanos: Option<u64>,
+    /// The age of the oldest record that is not archived, and when that was measured.
+    oldest: Option<(Duration, Instant)>,
 }
 
 #[derive(Debug, Default)]
@@ -330,8 +330,8 @@ impl Shared {
 
     fn status(&self) -> ArchiverStatus {
         let progress = self.progress.borrow();
-        let age = progress.oldest_nanos.map_or(0, |nanos| wall_nanos().saturating_sub(nanos));
-        ArchiverStatus { lag: Duration::from_nanos(age), ..progress.status.clone() }
+        let lag = progress.oldest.map_or(Duration::ZERO, |(age, at)| age + at.elapsed());
+        ArchiverStatus { lag, ..progress.status.clone() }
     }
 
     /// Waits until `is_done`, or fails with the reason why the archiver has stopped.
@@ -415,11 +415,11 @@ impl Uploads<'_> {
             sleep(pause).await;
             pause = (pause * 2).min(BACKOFF.1);
         };
-        self.publish(|Progress { status, oldest_nanos, .. }| {
+        self.publish(|Progress { status, oldest, .. }| {
             (status.entries, status.bytes) = (status.entries + 1, status.bytes + bytes as u64);
             status.failure = None;
             // With a backlog, the next read replaces this.
-            *oldest_nanos = oldest_nanos.filter(|_| status.lag_records > 0);
+            *oldest = oldest.filter(|_| status.lag_records > 0);
         });
         Ok(())
     }
@@ -437,8 +437,8 @@ impl Uploads<'_> {
             status.unsynced_records = writer.unsynced_records;
             status.notices.append(&mut writer.notices);
             status.notices.truncate(NOTICES_MAX);
-            let oldest_nanos = writer.oldest_nanos().or(progress.oldest_nanos);
-            progress.oldest_nanos = oldest_nanos.filter(|_| status.lag_records > 0);
+            let oldest = writer.oldest_age().map(|age| (age, Instant::now())).or(progress.oldest);
+            progress.oldest = oldest.filter(|_| status.lag_records > 0);
             (progress.is_started, progress.confirmed) = (true, writer.confirmed());
             change(progress);
         });

@@ -14,6 +14,7 @@ mod archiver;
 mod begin;
 mod cause;
 mod clock;
+mod dating;
 mod destination;
 mod download;
 mod entry;

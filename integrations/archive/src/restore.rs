@@ -8,6 +8,7 @@ use ringwal::{BackupReport, Kind, Log, Rebuild, Seq};
 
 use crate::begin::wall_nanos;
 use crate::clock::skew;
+use crate::dating::Dating;
 use crate::destination::{self, Loader};
 use crate::download::Dated;
 use crate::entry::Header;
@@ -24,7 +25,9 @@ pub enum Target {
     /// At the last batch that ends at or before this record.
     Seq(Seq),
     /// Before the first batch that is later than this time, in nanoseconds since the Unix epoch.
-    /// If the log's clock was set back across that time, the restore ends at one of the crossings.
+    /// A batch has its [wall-clock time](ringwal::replication::History::wall_time_of), and a
+    /// [notice](Archive::on_notice) says if that is in doubt. If the log's clock was set back across
+    /// that time, the restore ends at one of the crossings.
     /// A batch that the store had received a minute before this time is never later than it.
     TimeNanos(u64),
 }
@@ -51,7 +54,7 @@ pub struct Plan {
     pub first_seq: Seq,
     /// The last record; the one before `first_seq` if there are none.
     pub last_seq: Seq,
-    /// The time of the last batch, in nanoseconds since the Unix epoch; 0 if it is unknown.
+    /// The time in the last batch's header, in nanoseconds since the Unix epoch; 0 if it is unknown.
     pub last_time_nanos: u64,
     /// The number of entries to download.
     pub entries: u64,
@@ -156,16 +159,15 @@ async fn plan(history: &History, floor: u64, target: Target) -> Result<Plan> {
         Target::Seq(seq) if seq > last.seq() => {
             return Err(history.not_restorable("ends before that record"));
         }
-        Target::TimeNanos(time) if time > last.time_nanos() => {
-            let reason = "has no batch as late as that time, so omit the time to restore all of it";
-            return Err(history.not_restorable(reason));
-        }
         Target::Seq(seq) if seq < last.seq() => {
             let (at, entry) = history.locate(seq.next()).await?;
             end_in(history, at, &entry, |last_seq, _| last_seq <= seq).await?
         }
-        Target::TimeNanos(time) if time < last.time_nanos() => {
-            end_at_time(history, floor, time).await?
+        Target::TimeNanos(time) => {
+            let dating = Dating::of(history, time).await?;
+            let end = end_at_time(history, floor, &dating).await;
+            dating.warn(&history.archive);
+            end?
         }
         _ => latest(history, floor).await?,
     };
@@ -206,10 +208,17 @@ async fn latest(history: &History, floor: u64) -> Result<End> {
     Ok((end.last.seq(), end.last.time_nanos(), points))
 }
 
-async fn end_at_time(history: &History, floor: u64, time: u64) -> Result<End> {
+async fn end_at_time(history: &History, floor: u64, dating: &Dating) -> Result<End> {
+    let (time, last_time) = (dating.target_nanos, dating.time_at(history.end.last));
+    if time > last_time {
+        let reason = "has no batch as late as that time, so omit the time to restore all of it";
+        return Err(history.not_restorable(reason));
+    } else if time == last_time {
+        return latest(history, floor).await;
+    }
     // Whatever the log's clock says, a record existed before the store received it.
     let was_stored = |it: &Dated| skew(it.stored_nanos, time).is_some();
-    let is_later = |it: &Dated| it.header.last.time_nanos() > time;
+    let is_later = |it: &Dated| dating.time_at(it.header.last) > time;
     for (at, span) in history.spans.iter().enumerate() {
         let is_past =
             |it: &Dated| Ok(is_later(it) && !was_stored(it) || it.header.last.seq() >= span.limit);
@@ -217,16 +226,17 @@ async fn end_at_time(history: &History, floor: u64, time: u64) -> Result<End> {
         let Some(found) = found else { continue };
         let (entry, is_kept) = (&found.header, was_stored(&found));
         let overruled = before.filter(|it| it.header.last == entry.after && is_later(it));
-        if entry.after.time_nanos() > time && overruled.is_none() && !is_kept {
+        if dating.time_at(entry.after) > time && overruled.is_none() && !is_kept {
             // The later batch is in an entry that is pruned or unreadable.
             let located = history.locate(entry.after.seq()).await;
             return Err(located.err().unwrap_or(history.too_early()));
         }
-        let end = end_in(history, at, entry, |_, nanos| nanos <= time || is_kept).await?;
+        let is_wanted = |seq, nanos| dating.time(seq, nanos) <= time || is_kept;
+        let end = end_in(history, at, entry, is_wanted).await?;
         if end.0 < span.begin.start_seq {
             break;
         } else if end.0 < span.limit || at + 1 == history.spans.len() {
-            warn_of_clock(&history.archive, overruled.as_ref().unwrap_or(&found));
+            warn_of_clock(&history.archive, dating, overruled.as_ref().unwrap_or(&found));
             return if end.0 < span.limit { Ok(end) } else { latest(history, floor).await };
         }
     }
@@ -234,9 +244,9 @@ async fn end_at_time(history: &History, floor: u64, time: u64) -> Result<End> {
 }
 
 /// Says so if the store contradicts the times of the entry at which a restore ends.
-fn warn_of_clock(archive: &Archive, Dated { header, stored_nanos }: &Dated) {
+fn warn_of_clock(archive: &Archive, dating: &Dating, Dated { header, stored_nanos }: &Dated) {
     // A batch may wait long for its upload, but an entry goes to the store when it is written.
-    let (skew, effect) = match skew(*stored_nanos, header.last.time_nanos()) {
+    let (skew, effect) = match skew(*stored_nanos, dating.time_at(header.last)) {
         Some(skew) => (Some(skew), "ahead of the store's, so all that the store had then is kept"),
         None => (
             skew(header.written_nanos, *stored_nanos),

@@ -6,7 +6,7 @@ use std::time::Duration;
 use ringwal::replication::{Comparison, History, LogIdentity};
 use ringwal::{ConsumerError, Consumers, Position, Seq};
 
-use crate::begin::{is_unfollowed_copy, wall_nanos};
+use crate::begin::is_unfollowed_copy;
 use crate::clock::skew;
 use crate::download::Dated;
 use crate::entry::{Header, Reason};
@@ -140,6 +140,7 @@ impl Status {
         let next = consumers.position(seq.next().max(first_seq))?;
         let info = consumers.list()?.into_iter().find(|info| info.name == name);
         let committed = info.as_ref().and_then(|info| info.committed).map_or(seq, |it| it.seq());
+        let history = consumers.history()?;
         let problem = match consumers.compare(&self.history, self.last)? {
             _ if consumers.identity()?.id != self.identity.id => {
                 Some(Error::OtherLog { is_related: true }.to_string())
@@ -147,9 +148,7 @@ impl Status {
             Comparison::Diverged(common) => {
                 Some(Error::Diverged { seq, last_common: Some(common) }.to_string())
             }
-            _ if is_unfollowed_copy(&consumers.history()?, &self.history, seq) => {
-                Some(Error::Copy.to_string())
-            }
+            _ if is_unfollowed_copy(&history, &self.history, seq) => Some(Error::Copy.to_string()),
             // The archiver may have gone on since the archive was read.
             _ if seq.next() < first_seq && committed.next() < first_seq => {
                 let (first, last) = (seq.next(), first_seq.prev());
@@ -162,8 +161,8 @@ impl Status {
             }
         };
         let end = info.map_or(0, |info| committed.get().saturating_add(info.lag_records));
-        let age = next.map_or(0, |next| wall_nanos().saturating_sub(next.time_nanos()));
+        let age = next.map_or(Duration::ZERO, |next| history.age_of(next.seq(), next.time_nanos()));
         let records = end.saturating_sub(seq.get()).max(next.is_some().into());
-        Ok(Lag { is_running, records, age: Duration::from_nanos(age), problem })
+        Ok(Lag { is_running, records, age, problem })
     }
 }

@@ -6,14 +6,15 @@
 //!    begins a timeline.
 //! 4. A cloned machine has two writers and no begin entry between them. So after a long silence, a
 //!    writer checks that its number was not used and deleted. Pruning and packing keep younger ones.
-//! 5. The records of a new epoch follow a begin entry with a history that contains them.
+//! 5. The records of a new epoch follow a begin entry with a history that contains them. A step of
+//!    the log's clock changes its history too.
 
 use std::time::{Duration, SystemTime};
 
 use bytes::Bytes;
-use ringwal::Seq;
 use ringwal::format::State;
 use ringwal::replication::{Batches, Feed, History, RetentionPoint, Update};
+use ringwal::{Position, Seq};
 use tokio::time::Instant;
 
 use crate::begin::{ATTEMPTS_MAX, Source, contended, is_break, successor};
@@ -83,8 +84,8 @@ pub(crate) struct Writer {
     pub(crate) written_seq: Seq,
     /// The number of written records that the last read found not to be durable.
     pub(crate) unsynced_records: u64,
-    /// The time of the first record that is written and not read yet.
-    unread_nanos: Option<u64>,
+    /// The first record that is written and not read yet.
+    unread: Option<Position>,
     pub(crate) notices: Vec<String>,
 }
 
@@ -134,7 +135,7 @@ impl Writer {
                 end_seq: begin.last.seq(),
                 written_seq: begin.last.seq(),
                 unsynced_records: 0,
-                unread_nanos: None,
+                unread: None,
                 head: begin,
                 history: feed.history().clone(),
                 held: None,
@@ -161,7 +162,7 @@ impl Writer {
         // The read reports an error, after the records that precede it.
         let next = consumers.position(seq.next()).ok().flatten();
         (self.end_seq, self.written_seq) = (seq, Seq::new(seq.get().saturating_add(lag_records)));
-        (self.unsynced_records, self.unread_nanos) = (0, next.map(|it| it.time_nanos()));
+        (self.unsynced_records, self.unread) = (0, next);
         Ok(())
     }
 
@@ -188,10 +189,12 @@ impl Writer {
         self.feed.as_ref().map_or(self.head.last, Feed::position).seq()
     }
 
-    /// The batch time of the oldest record that is not uploaded.
-    pub(crate) fn oldest_nanos(&self) -> Option<u64> {
+    /// The age of the oldest record that is not uploaded.
+    pub(crate) fn oldest_age(&self) -> Option<Duration> {
         let read = self.buffer.first().or_else(|| self.held.as_ref()?.batches.as_ref());
-        read.and_then(|it| Some(it.iter().next()?.header().time_nanos)).or(self.unread_nanos)
+        let oldest = read.and_then(|it| it.positions().next()).or(self.unread)?;
+        let history = self.feed.as_ref().map_or(&self.history, Feed::history);
+        Some(history.age_of(oldest.seq(), oldest.time_nanos()))
     }
 
     pub(crate) fn confirmed(&self) -> Confirmed {
@@ -218,9 +221,9 @@ impl Writer {
         self.unsynced_records = self.written_seq.get() - self.end_seq.get();
         let next = feed.position().seq().next();
         if update.batches.is_some() || self.written_seq < next {
-            self.unread_nanos = None;
-        } else if self.unread_nanos.is_none() {
-            self.unread_nanos = self.source.consumers.position(next)?.map(|it| it.time_nanos());
+            self.unread = None;
+        } else if self.unread.is_none() {
+            self.unread = self.source.consumers.position(next)?;
         }
         if *feed.history() != self.history {
             self.held = Some(update);

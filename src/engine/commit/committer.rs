@@ -50,7 +50,6 @@ use std::time::{Duration, Instant};
 
 use slab::Slab;
 
-use crate::clock::Clock;
 use crate::engine::commit::committer::in_flight::{
     BatchStats, BatchWrite, Cost, FileCounts, InFlightOp, Replacement, SegmentFile, WriteEnd,
     WriteRequest,
@@ -66,10 +65,12 @@ use crate::engine::commit::queue::batch::{Finished, QueuedBatch};
 use crate::engine::commit::shared_state::SharedState;
 use crate::engine::commit::spare_gate::SpareGate;
 use crate::engine::commit::sparse_index::{Sampler, SparseEntry};
+use crate::engine::manifest::log_clock::LogClock;
 use crate::engine::metrics::slow::TypicalLatency;
 use crate::error::Error;
 use crate::format::{self, BatchHeader, HEADER_SIZE, Place, RECORD_HEAD_SIZE};
 use crate::io::{Blocks, FileId, Op, Strategy};
+use crate::seq::Seq;
 use crate::shard::ShardId;
 use crate::sync::{Rank, Ranked, RankedGuard, now};
 use crate::wakers::run_callback;
@@ -226,7 +227,7 @@ pub(crate) struct Committer {
     failure: Option<Arc<Error>>,
     stopping: bool,
     /// The source of batch timestamps; monotonic while the log is open.
-    pub(crate) clock: Clock,
+    clock: Arc<LogClock>,
     typical_latency: TypicalLatency,
     pub(crate) memory: MemoryTimers,
     /// The last spare failed for lack of disk space.
@@ -246,7 +247,7 @@ pub(crate) struct Committer {
 }
 
 impl Committer {
-    pub(crate) fn new(config: Config) -> Committer {
+    pub(crate) fn new(config: Config, clock: Arc<LogClock>) -> Committer {
         let pipeline = Pipeline::new(config.depth, config.durable_seq).one_sync(config.one_sync);
         Committer {
             config,
@@ -260,7 +261,7 @@ impl Committer {
             outbox: Vec::new(),
             failure: None,
             stopping: false,
-            clock: Clock::start(),
+            clock,
             typical_latency: TypicalLatency::default(),
             memory: MemoryTimers::default(),
             is_full: false,
@@ -276,7 +277,8 @@ impl Committer {
 
     /// Commits the due batch with blocking calls, on an appender's thread.
     pub(crate) fn commit_one(&mut self, shared: &SharedState) -> InlineCommit {
-        if self.failure.is_some() || self.stopping {
+        // The ring thread stores a step of the wall clock before it acknowledges the next batch.
+        if self.failure.is_some() || self.stopping || self.clock.has_stepped() {
             return InlineCommit::NeedsRing;
         }
         let mut queue = shared.queue();
@@ -341,11 +343,14 @@ impl Committer {
         joins: bool,
     ) -> (BatchWrite, WriteRequest) {
         let now = now();
+        if by != Taker::Leader {
+            self.clock.record_step(Seq::new(batch.first_seq).prev());
+        }
         let header = BatchHeader {
             unit_log2: self.config.unit.trailing_zeros() as u8,
             shard: self.config.shard.get(),
             first_seq: batch.first_seq,
-            time_nanos: self.clock.nanos_at(now),
+            time_nanos: self.clock.clock.nanos_at(now),
             salt: self.files.get(&batch.file).map_or(0, |file| file.salt),
             durable_seq: self.pipeline.durable_seq(),
             records: batch.records,

@@ -12,6 +12,7 @@
 pub(crate) mod control;
 mod quiesce;
 mod spin;
+pub(crate) mod step_writer;
 pub(crate) mod watermark_writer;
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -21,6 +22,7 @@ use std::time::{Duration, Instant};
 use crate::engine::commit::committer::{Committer, Shared};
 use crate::engine::commit::ring_thread::control::Control;
 use crate::engine::commit::ring_thread::spin::Spin;
+use crate::engine::commit::ring_thread::step_writer::StepWriter;
 use crate::engine::commit::ring_thread::watermark_writer::{BUSY_RETRY, WatermarkWriter};
 use crate::error::{Error, Result};
 use crate::io::{Completion, IoQueue, LockGuard};
@@ -32,6 +34,7 @@ pub(crate) struct RingThread<Q> {
     io: Q,
     controls: Receiver<Control>,
     watermark_writer: WatermarkWriter,
+    step_writer: StepWriter,
     /// False on a simulated disk, where callers run the rounds and nothing may block.
     has_thread: bool,
     /// The last round woke tasks, which may append again at once.
@@ -52,7 +55,7 @@ impl<Q: IoQueue> RingThread<Q> {
         shared: Arc<Shared>,
         io: Q,
         controls: Receiver<Control>,
-        watermark_writer: WatermarkWriter,
+        (watermark_writer, step_writer): (WatermarkWriter, StepWriter),
         has_thread: bool,
     ) -> RingThread<Q> {
         let spins = has_thread && shared.queue().policy.gathers();
@@ -61,6 +64,7 @@ impl<Q: IoQueue> RingThread<Q> {
             io,
             controls,
             watermark_writer,
+            step_writer,
             has_thread,
             expects_tasks: false,
             spin: spins.then(Spin::default),
@@ -106,12 +110,16 @@ impl<Q: IoQueue> RingThread<Q> {
         if self.queue_lost {
             return self.wait_for_control();
         }
+        let step_due_at = self.step_writer.write(&self.shared).filter(|_| self.has_thread);
         let mut timeout = match pause {
             Pause::WriteWatermark => {
                 self.watermark_writer.write(&self.shared);
                 return true;
             }
-            Pause::Until(at) => earlier(timeout, at.map(|at| at.saturating_duration_since(now()))),
+            Pause::Until(at) => {
+                let at = earlier(at, step_due_at);
+                earlier(timeout, at.map(|at| at.saturating_duration_since(now())))
+            }
         };
         if std::mem::take(&mut self.expects_tasks)
             && self.io.in_flight() == 0

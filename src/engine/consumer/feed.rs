@@ -307,6 +307,7 @@ impl Feed {
                 continue;
             }
             let (batches, end_seq) = read?;
+            self.view.follow_clock(&state)?;
             self.last = batches.as_ref().map_or(self.last, Batches::last);
             let point = self.next_point(&state);
             if point.as_ref().is_some_and(|point| point.first_seq >= self.copy_first_seq) {

@@ -57,7 +57,8 @@ impl Origin {
             return Err(Error::NotALog { path: storage.dir().to_path_buf(), reason });
         };
         let clock = self.log.as_ref().map(|log| Arc::clone(&log.inner.clock));
-        Ok(View { tail, watch, dir: self.dir.clone(), clock, state, history })
+        let history_generation = state.generation;
+        Ok(View { tail, watch, dir: self.dir.clone(), clock, state, history, history_generation })
     }
 }
 
@@ -86,6 +87,8 @@ pub(super) struct View {
     /// The state and the history when the view was created.
     pub(super) state: State,
     pub(super) history: History,
+    /// The generation of `state` at which the history was last read.
+    history_generation: u64,
 }
 
 /// The last record up to the cursor's that the log's cuts since its commit have kept. It is
@@ -124,6 +127,18 @@ impl View {
     pub(super) fn is_current(&self, state: &State) -> bool {
         let mark = |state: &State| (state.cuts.count(), state.cuts.epoch);
         mark(state) == mark(&self.state)
+    }
+
+    /// Takes the steps of the wall clock that the writer has recorded up to the current `state`.
+    pub(super) fn follow_clock(&mut self, state: &State) -> Result<()> {
+        if state.generation != self.history_generation {
+            let history = history_file::load(&*self.dir.storage, state)?;
+            if history.id() == self.history.id() && history.revision() > self.history.revision() {
+                self.history = history;
+            }
+            self.history_generation = state.generation;
+        }
+        Ok(())
     }
 
     pub(super) fn trail(&self) -> Trail {

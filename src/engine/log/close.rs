@@ -9,6 +9,7 @@ use crate::engine::commit::queue::batch::Ended;
 use crate::engine::commit::ring_thread::control::Control;
 use crate::engine::log::OpenLog;
 use crate::error::{Error, Result};
+use crate::seq::Seq;
 use crate::sync::channel::bounded;
 use crate::sync::thread::{self, JoinHandle};
 use crate::wakers::may_block;
@@ -75,6 +76,9 @@ impl OpenLog {
                 }
             }
             self.storage.check_kept()?;
+            self.clock.record_step(Seq::new(appended));
+            // Without it, the next open in this boot still finds the step.
+            let _stored = self.clock.store_steps(&*self.storage, state.current());
             let mut closed = state.current().clone();
             closed.last_seq = appended;
             closed.clean = true;

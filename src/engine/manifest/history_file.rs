@@ -96,6 +96,12 @@ pub(crate) fn note_time(storage: &dyn Storage, state: &State, time: LogTime) -> 
     if history.id() == 0 { Ok(()) } else { write(storage, state, &history) }
 }
 
+/// Durably takes the log time of `history`, if that is a later revision of the current history.
+pub(crate) fn adopt_time(storage: &dyn Storage, state: &State, history: &History) -> Result<()> {
+    let ((id, own), (their_id, theirs)) = (load(storage, state)?.revision(), history.revision());
+    if id != 0 && id == their_id && own < theirs { write(storage, state, history) } else { Ok(()) }
+}
+
 /// Writes `history` to the slot that `state` does not name.
 fn write(storage: &dyn Storage, state: &State, history: &History) -> Result<()> {
     let shard = ShardId(state.shard);

@@ -1,11 +1,14 @@
-//! [`LogClock`]: measures the age of a record in log time. Every limit on age uses it.
+//! [`LogClock`]: measures the age of a record in log time. Every limit on age uses it. It also
+//! records the steps of the wall clock, for those who select records by time.
 
+use std::ops::RangeInclusive;
+use std::sync::atomic::{AtomicBool, AtomicI64, Ordering::Relaxed};
 use std::time::Duration;
 
 use crate::clock::{Clock, nanos};
 use crate::engine::manifest::history_file;
 use crate::error::Result;
-use crate::format::history::elapsed;
+use crate::format::history::{TOLERANCE_NANOS, elapsed};
 use crate::format::{History, LogTime, State};
 use crate::io::Storage;
 use crate::seq::Seq;
@@ -24,6 +27,9 @@ pub(crate) struct LogClock {
     /// A writer's batches get their times from this clock.
     pub(crate) clock: Clock,
     time: Mutex<LogTime>,
+    /// The skew of the newest period, so that a batch can check it without a lock.
+    skew_nanos: AtomicI64,
+    has_unstored_step: AtomicBool,
 }
 
 impl LogClock {
@@ -38,7 +44,58 @@ impl LogClock {
         let gap_max = age.map(|age| (age / GAPS_PER_AGE).max(GAP_MIN)).or(time.gap_max());
         time.end_at(last.0);
         time.resume(clock.reading(), last, gap_max.unwrap_or(AGE_DEFAULT / GAPS_PER_AGE));
-        LogClock { clock, time: Mutex::new(time) }
+        let (skew_nanos, has_unstored_step) = Default::default();
+        LogClock { clock, time: Mutex::new(time), skew_nanos, has_unstored_step }
+    }
+
+    /// The present log time.
+    pub(crate) fn log_nanos(&self) -> u64 {
+        self.time.lock().current(self.clock.now_nanos())
+    }
+
+    /// Whether the wall clock has made a step that is not recorded yet.
+    pub(crate) fn has_stepped(&self) -> bool {
+        self.step().is_some()
+    }
+
+    /// The time and the new skew, if the wall clock has made a step.
+    fn step(&self) -> Option<(u64, i64)> {
+        // A model checker has a monotonic clock of its own.
+        if cfg!(ringwal_model) {
+            return None;
+        }
+        let read = || {
+            let now_nanos = self.clock.now_nanos();
+            let skew_nanos = Clock::skew_nanos(now_nanos);
+            let step_nanos = skew_nanos.abs_diff(self.skew_nanos.load(Relaxed));
+            (step_nanos >= TOLERANCE_NANOS).then_some((now_nanos, skew_nanos))
+        };
+        // A thread that is stopped between its readings of the two clocks also sees a step.
+        read().and_then(|_| read())
+    }
+
+    /// Records a step of the wall clock, if there was one. No batch after record `last` has a time
+    /// yet. Only one thread may call at a time.
+    pub(crate) fn record_step(&self, last: Seq) {
+        if let Some((now_nanos, skew_nanos)) = self.step() {
+            self.time.lock().step(last, now_nanos, skew_nanos);
+            self.skew_nanos.store(skew_nanos, Relaxed);
+            self.has_unstored_step.store(true, Relaxed);
+        }
+    }
+
+    pub(crate) fn has_unstored_step(&self) -> bool {
+        self.has_unstored_step.load(Relaxed)
+    }
+
+    /// Stores the recorded steps. The caller holds the `state` lock and is the thread that records
+    /// them. It must then write `state`, which tells feeds to read the history again.
+    pub(crate) fn store_steps(&self, storage: &dyn Storage, state: &State) -> Result<()> {
+        if self.has_unstored_step() {
+            history_file::note_time(storage, state, self.time(state.first_seq))?;
+            self.has_unstored_step.store(false, Relaxed);
+        }
+        Ok(())
     }
 
     /// The age of record `seq`, whose batch has `time_nanos`.
@@ -80,16 +137,35 @@ impl LogClock {
     }
 }
 
+impl LogTime {
+    /// Continues log time up to now, for a reader. It trusts the wall clock across a reboot.
+    pub(crate) fn present(&self) -> LogTime {
+        let (now, mut time) = (Clock::start().reading(), self.clone());
+        if time.gap_max().is_some() {
+            time.resume(now, (Seq::new(u64::MAX), None), Duration::MAX);
+        }
+        time.noted = now;
+        time
+    }
+}
+
 impl History {
     /// The age of the log's record `seq`, whose batch has `time_nanos`, corrected for the errors of
     /// the wall clock that the log has [recorded](crate::manual::retention). The wall clock is
     /// trusted if the history is empty, and for the time across a reboot since the last open.
     pub fn age_of(&self, seq: Seq, time_nanos: u64) -> Duration {
-        let (now, mut time) = (Clock::start().reading(), self.time.clone());
-        if time.gap_max().is_some() {
-            time.resume(now, (Seq::new(u64::MAX), None), Duration::MAX);
-        }
-        time.age((seq, time_nanos), now.wall_nanos)
+        let present = self.time.present();
+        present.age((seq, time_nanos), present.noted.wall_nanos)
+    }
+
+    /// The wall-clock time of the log's record `seq`, whose batch has `time_nanos`. The two differ
+    /// if the clock was set, or the machine suspended, while the log was open.
+    ///
+    /// The range contains that time, and is wider if the clock that this machine has now, or
+    /// another [recorded](crate::manual::retention#clocks) one, contradicts it. Returns `None` if
+    /// the history has no clock for the record, so that only `time_nanos` is known.
+    pub fn wall_time_of(&self, seq: Seq, time_nanos: u64) -> Option<(u64, RangeInclusive<u64>)> {
+        self.time.wall_time((seq, time_nanos), &self.time.present())
     }
 }
 

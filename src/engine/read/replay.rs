@@ -21,7 +21,7 @@ use crate::engine::recovery::live::retry_until_stable;
 use crate::engine::recovery::snapshot::DirSnapshot;
 use crate::engine::recovery::{self, OnBatch, RecoveredBatch, Recovery};
 use crate::error::{Error, Result};
-use crate::format::State;
+use crate::format::{LogTime, State};
 use crate::io::{StdStorage, Storage};
 use crate::seq::Seq;
 
@@ -54,6 +54,8 @@ pub struct Replayed<'r> {
     record_ref: RecordRef,
     time_nanos: u64,
     checkpoint_seq: Seq,
+    /// The log time that the last writer stored. A read-only replay has none.
+    pub(crate) log_time: &'r LogTime,
 }
 
 impl<'r> Replayed<'r> {
@@ -171,7 +173,11 @@ pub(crate) fn emit_checkpoint(restore: &mut OnStep<'_>, state: &State) -> Result
 }
 
 /// Passes the live records of a batch to `replay`.
-pub(crate) fn emit(replay: &mut OnStep<'_>, batch: &RecoveredBatch<'_>) -> Result<()> {
+pub(crate) fn emit(
+    replay: &mut OnStep<'_>,
+    batch: &RecoveredBatch<'_>,
+    log_time: &LogTime,
+) -> Result<()> {
     let RecoveredBatch { segment, batch, counts, checkpoint_seq } = batch;
     let (segment, checkpoint_seq) = (*segment, *checkpoint_seq);
     let (time_nanos, epoch) = (batch.header().time_nanos, CutEpoch(batch.cuts()));
@@ -181,7 +187,8 @@ pub(crate) fn emit(replay: &mut OnStep<'_>, batch: &RecoveredBatch<'_>) -> Resul
             let (seq, data) = (Seq::new(record.seq), record.bytes);
             let bytes = data.len() as u32;
             let record_ref = RecordRef { seq, segment, offset, bytes, epoch };
-            replay(Restore::Record(Replayed { data, record_ref, time_nanos, checkpoint_seq }))?;
+            let record = Replayed { data, record_ref, time_nanos, checkpoint_seq, log_time };
+            replay(Restore::Record(record))?;
         }
     }
     Ok(())
@@ -288,7 +295,7 @@ impl Builder {
         let replay = &mut records_only(replay);
         // Callers confirm any damage, so one scan is enough here.
         let (shard, policy) = (self.options.shard, self.options.policy);
-        let on_batch: &mut OnBatch<'_> = &mut |batch| emit(replay, &batch);
+        let on_batch: &mut OnBatch<'_> = &mut |batch| emit(replay, &batch, &LogTime::default());
         let (identity, mode) = (&self.options.identity, Mode::ReadOnly);
         let recovered = recovery::recover(&*storage, shard, policy, identity, mode, on_batch)?;
         let files = FileCache::new(storage, shard, recovered.origin).after(&recovered.report);
@@ -321,7 +328,8 @@ impl Builder {
     ) -> Result<Reader> {
         let storage = Arc::new(StdStorage::new(&self.options.dir));
         let replay = &mut records_only(replay);
-        self.read_only_on(storage, Mode::ReadOnly, begin, &mut |batch| emit(replay, &batch))
+        let on_batch: &mut OnBatch<'_> = &mut |batch| emit(replay, &batch, &LogTime::default());
+        self.read_only_on(storage, Mode::ReadOnly, begin, on_batch)
     }
 
     /// [`read_only`](Self::read_only) on any storage.

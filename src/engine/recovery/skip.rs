@@ -9,7 +9,9 @@
 //!    ([`sealed_damage`](super::segment_end::sealed_damage)).
 
 use std::sync::Arc;
+use std::time::Duration;
 
+use crate::engine::manifest::history_file;
 use crate::engine::recovery::recovered::SegmentInfo;
 use crate::engine::recovery::segment_end::checkpoint_seq;
 use crate::error::Result;
@@ -23,9 +25,9 @@ use crate::seq::Seq;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Skip {
     Nothing,
-    /// Those that the checkpoint covers, and that were written before this time if one is given.
+    /// Those that the checkpoint covers, and that are older than the window if there is one.
     Checkpointed {
-        before_nanos: Option<u64>,
+        window: Option<Duration>,
     },
     Everything,
 }
@@ -38,9 +40,9 @@ impl Skip {
         state: &State,
         live: &[(u64, String)],
     ) -> Result<usize> {
-        let (covered, before_nanos) = match self {
+        let (covered, window) = match self {
             Skip::Nothing => return Ok(0),
-            Skip::Checkpointed { before_nanos } => (checkpoint_seq(state), before_nanos),
+            Skip::Checkpointed { window } => (checkpoint_seq(state), window),
             Skip::Everything => (u64::MAX, None),
         };
         let [sealed @ .., (last_seq, last)] = live else { return Ok(0) };
@@ -50,14 +52,19 @@ impl Skip {
         let is_void = matches!(scanner.next_batch()?, Scan::End(_));
         let most = sealed.len().saturating_sub(usize::from(is_void));
         let mut count = live[1..].partition_point(|(next, _)| next - 1 <= covered).min(most);
+        let recent = match window.filter(|_| count > 0) {
+            Some(window) => Some((window, history_file::load(storage, state)?)),
+            None => None,
+        };
         // The batches of a segment are older than the first batch of the next one.
-        while let Some(before_nanos) = before_nanos
+        while let Some((window, history)) = &recent
             && count > 0
         {
             let (first_seq, name) = &live[count];
             let mut headers = Headers::new(state.shard, Some(state.log_tag()), *first_seq);
             let first = headers.next(&*storage.open(name, Access::Read)?)?;
-            if first.is_some_and(|(_, header)| header.time_nanos < before_nanos) {
+            let age = first.map(|(_, it)| history.age_of(Seq::new(*first_seq), it.time_nanos));
+            if age.is_some_and(|age| age > *window) {
                 break;
             }
             count -= 1;

@@ -2,7 +2,12 @@
 //!
 //! Log time never runs backwards, and advances only by time that is known to have passed. A batch's
 //! log time is the time in its header plus the offset of its *period*. An open begins a period if
-//! the wall clock disagrees with log time, so a log with a correct clock has few.
+//! the wall clock disagrees with log time, and so does a step of the wall clock under an open log.
+//! A log with a correct clock therefore has few.
+//!
+//! A step changes no offset. It changes the *skew*, by which the wall clock is ahead of the batch
+//! times. A period with a skew is stored as two with the same record and start. The first has no
+//! records, and its offset is that of the wall clock.
 //!
 //! ```text
 //! little-endian                                    period
@@ -14,6 +19,7 @@
 //!  32  24m  periods, oldest first
 //! ```
 
+use std::ops::RangeInclusive;
 use std::time::Duration;
 
 use crate::clock::{Reading, nanos};
@@ -25,7 +31,7 @@ const PERIOD_BYTES: usize = 24;
 pub(super) const PERIODS_MAX: usize = 32;
 
 /// A smaller disagreement of the clocks begins no period.
-const TOLERANCE_NANOS: u64 = 1_000_000_000;
+pub(crate) const TOLERANCE_NANOS: u64 = 1_000_000_000;
 
 /// The time between two readings of one clock; `None` if the first is clearly the later one.
 pub(crate) fn elapsed(from_nanos: u64, to_nanos: u64) -> Option<u64> {
@@ -38,6 +44,14 @@ struct Period {
     after: u64,
     start_nanos: u64,
     offset_nanos: i64,
+    skew_nanos: i64,
+}
+
+impl Period {
+    /// What turns a time of the period's wall clock into log time.
+    fn wall_offset_nanos(&self) -> i64 {
+        self.offset_nanos.wrapping_sub(self.skew_nanos)
+    }
 }
 
 /// The default value has no period, and takes every time as it is.
@@ -60,16 +74,62 @@ impl LogTime {
     /// so this is the shortest possible time; `None` if it is in the future of all of them.
     pub(crate) fn since(&self, time_nanos: u64, now_nanos: u64) -> Option<u64> {
         let now = self.current(now_nanos);
-        let times = self.periods.iter().map(|it| time_nanos.saturating_add_signed(it.offset_nanos));
-        times.filter_map(|time| elapsed(time, now)).min()
+        let offsets = self.periods.iter().flat_map(|it| [it.offset_nanos, it.wall_offset_nanos()]);
+        offsets.filter_map(|offset| elapsed(time_nanos.saturating_add_signed(offset), now)).min()
     }
 
-    fn current(&self, wall_nanos: u64) -> u64 {
-        wall_nanos.saturating_add_signed(self.periods.last().map_or(0, |it| it.offset_nanos))
+    /// The wall-clock time of a batch, and the range in which other clocks put it; `None` if no
+    /// period has the record. `present` is this log time, resumed with the reader's clock.
+    pub(crate) fn wall_time(
+        &self,
+        (seq, time_nanos): (Seq, u64),
+        present: &LogTime,
+    ) -> Option<(u64, RangeInclusive<u64>)> {
+        let at = self.period_of(seq)?;
+        let (own, log_nanos) = (self.periods[at], self.of(seq, time_nanos));
+        let by = |offset: i64| log_nanos.saturating_add_signed(offset.saturating_neg());
+        let present = present.newest().wall_offset_nanos();
+
+        // If the wall clock has gone back to the batch times for good, its step was a mistake.
+        let later = self.periods[at + 1..].iter().map(Period::wall_offset_nanos).chain([present]);
+        let is_near = |one: i64, other: i64| one.abs_diff(other) < TOLERANCE_NANOS;
+        let mut since_stepped = later.rev().take_while(|&it| !is_near(it, own.wall_offset_nanos()));
+        let is_undone = since_stepped.any(|it| is_near(it, own.offset_nanos));
+        let shown = time_nanos.saturating_add_signed(if is_undone { 0 } else { own.skew_nanos });
+
+        // A clock that was set forward since then looks exactly like a suspend or a long downtime,
+        // which log time does not count. So the reader's clock can only cast doubt on the time.
+        // Earlier clocks were usually corrected, and cast none. The exception is an open that finds
+        // the clock behind all of them, as after a boot without a real-time clock.
+        let earlier = self.periods[..at].iter().map(Period::wall_offset_nanos).max();
+        let earlier = earlier.filter(|&offset| own.skew_nanos == 0 && offset < own.offset_nanos);
+        let others = earlier.into_iter().chain([present]).map(by);
+        let others = others.filter(|other| other.abs_diff(shown) >= TOLERANCE_NANOS);
+        let (min, max) = others.fold((shown, shown), |(min, max), it| (min.min(it), max.max(it)));
+        Some((shown, min..=max))
     }
 
-    fn of(&self, seq: Seq, time_nanos: u64) -> u64 {
-        let next = self.periods.iter().rposition(|it| it.after < seq.get()).map_or(0, |at| at + 1);
+    /// The log time when the clock of the newest period shows `now_nanos`.
+    pub(crate) fn current(&self, now_nanos: u64) -> u64 {
+        now_nanos.saturating_add_signed(self.newest().offset_nanos)
+    }
+
+    /// The start of the newest period, which tells two versions of one epoch's log time apart.
+    pub(crate) fn newest_start_nanos(&self) -> u64 {
+        self.newest().start_nanos
+    }
+
+    fn newest(&self) -> Period {
+        self.periods.last().copied().unwrap_or_default()
+    }
+
+    fn period_of(&self, seq: Seq) -> Option<usize> {
+        self.periods.iter().rposition(|it| it.after < seq.get())
+    }
+
+    /// The log time of the batch that has record `seq` and `time_nanos`.
+    pub(crate) fn of(&self, seq: Seq, time_nanos: u64) -> u64 {
+        let next = self.period_of(seq).map_or(0, |at| at + 1);
         let offset_nanos = self.periods[..next].last().map_or(0, |it| it.offset_nanos);
         // Records from before the first period may have any time, and merged periods overestimate
         // it. Without this bound, such a record would never expire.
@@ -87,6 +147,9 @@ impl LogTime {
     pub(crate) fn resume(&mut self, now: Reading, last: (Seq, Option<u64>), gap_max: Duration) {
         let noted = (!self.periods.is_empty()).then(|| self.current(self.noted.wall_nanos));
         let by_wall = self.current(now.wall_nanos);
+        // After a step, the wall clock may continue from its new time or from its old one.
+        let by_stepped = now.wall_nanos.saturating_add_signed(self.newest().wall_offset_nanos());
+        let (early, late) = (by_wall.min(by_stepped), by_wall.max(by_stepped));
         let written = last.1.map(|time| self.of(last.0, time));
         let known = match noted {
             Some(noted) => noted.max(written.unwrap_or(0)),
@@ -97,32 +160,48 @@ impl LogTime {
         let is_same_boot = now.boot != 0 && now.boot == self.noted.boot;
         let passed = now.uptime_nanos.checked_sub(self.noted.uptime_nanos);
         let by_uptime = noted.zip(passed).filter(|_| is_same_boot);
+        let capped = |nanos_now: u64| nanos_now.clamp(known, known.saturating_add(nanos(gap_max)));
         let start_nanos = match by_uptime.map(|(at, passed)| at.saturating_add(passed)) {
-            // The wall clock was set back, so only the uptime says anything.
-            Some(by_uptime) if by_wall < known => by_uptime.max(known),
             // Clones of a virtual machine share a boot id, so both clocks must agree.
-            Some(by_uptime) => by_uptime.clamp(known, by_wall),
+            Some(by_uptime) if late >= known => by_uptime.clamp(known, late),
+            // The wall clock was set back, so nothing confirms the uptime.
+            Some(by_uptime) => capped(by_uptime),
             // A month of downtime looks exactly like a clock that is a month ahead. Keeping records
             // too long can be repaired and deleting them cannot, so only part of the gap counts.
-            None => by_wall.clamp(known, known.saturating_add(nanos(gap_max))),
+            None if elapsed(known, early).is_some() => capped(early),
+            None => capped(late),
         };
-        if self.periods.is_empty() || start_nanos.abs_diff(by_wall) >= TOLERANCE_NANOS {
+        let agrees = |by_clock: u64| start_nanos.abs_diff(by_clock) < TOLERANCE_NANOS;
+        if self.periods.is_empty() || !agrees(by_wall) || !agrees(by_stepped) {
             let offset_nanos = start_nanos.wrapping_sub(now.wall_nanos) as i64;
-            self.push(Period { after: last.0.get(), start_nanos, offset_nanos });
+            self.push(Period { after: last.0.get(), start_nanos, offset_nanos, skew_nanos: 0 });
         }
         (self.noted, self.gap_nanos_max) = (now, nanos(gap_max));
     }
 
+    /// Records that the wall clock is `skew_nanos` ahead of the batches after record `after`. The
+    /// clock of the batches shows `now_nanos`.
+    pub(crate) fn step(&mut self, after: Seq, now_nanos: u64, skew_nanos: i64) {
+        let start_nanos = self.current(now_nanos);
+        self.push(Period { after: after.get(), start_nanos, skew_nanos, ..self.newest() });
+    }
+
     fn push(&mut self, period: Period) {
+        // It has no records, and would be read back as the skew of the new one.
+        self.periods.pop_if(|it| (it.after, it.start_nanos) == (period.after, period.start_nanos));
         self.periods.push(period);
-        if self.periods.len() <= PERIODS_MAX {
-            return;
+        while self.period_count() > PERIODS_MAX {
+            self.merge();
         }
+    }
+
+    fn merge(&mut self) {
         // Dropping the oldest period would date its records at the start of the next one, again and
         // again. The two shortest neighbours merge instead, and the larger offset makes no record
-        // look older.
+        // look older. Neighbours with one offset go first, because that changes no age.
         let span = |three: &[Period]| three[2].start_nanos.saturating_sub(three[0].start_nanos);
-        let shortest = self.periods.windows(3).map(span).enumerate().min_by_key(|it| it.1);
+        let cost = |three: &[Period]| (three[0].offset_nanos != three[1].offset_nanos, span(three));
+        let shortest = self.periods.windows(3).map(cost).enumerate().min_by_key(|it| it.1);
         let at = shortest.map_or(0, |(at, _)| at);
         let merged = self.periods.remove(at + 1);
         self.periods[at].offset_nanos = self.periods[at].offset_nanos.max(merged.offset_nanos);
@@ -139,8 +218,17 @@ impl LogTime {
         self.periods.drain(..owner.unwrap_or(0));
     }
 
+    /// The number of stored periods.
     pub(super) fn period_count(&self) -> usize {
-        self.periods.len()
+        self.stored_periods().count()
+    }
+
+    fn stored_periods(&self) -> impl Iterator<Item = [u64; 3]> {
+        self.periods.iter().flat_map(|it| {
+            let wall = (it.skew_nanos != 0).then_some(it.wall_offset_nanos());
+            let offsets = wall.into_iter().chain([it.offset_nanos]);
+            offsets.map(|offset| [it.after, it.start_nanos, offset as u64])
+        })
     }
 
     pub(super) const fn encoded_bytes(periods: usize) -> usize {
@@ -151,23 +239,27 @@ impl LogTime {
         let Reading { wall_nanos, boot, uptime_nanos } = self.noted;
         let header = [wall_nanos, boot, uptime_nanos, self.gap_nanos_max];
         let header = header.into_iter().filter(|_| !self.periods.is_empty());
-        let words = |it: &Period| [it.after, it.start_nanos, it.offset_nanos as u64];
-        bytes.extend(header.chain(self.periods.iter().flat_map(words)).flat_map(u64::to_le_bytes));
+        bytes.extend(header.chain(self.stored_periods().flatten()).flat_map(u64::to_le_bytes));
     }
 
     /// `bytes` has a length that [`encoded_bytes`](Self::encoded_bytes) returns.
     pub(super) fn decode(bytes: &[u8]) -> LogTime {
-        let Some((header, periods)) = bytes.split_at_checked(HEADER_BYTES) else {
+        let Some((header, stored)) = bytes.split_at_checked(HEADER_BYTES) else {
             return LogTime::default();
         };
         let [wall_nanos, boot, uptime_nanos, gap_nanos_max] =
             [0, 8, 16, 24].map(|at| u64_at(header, at));
-        let period = |bytes: &[u8]| Period {
-            after: u64_at(bytes, 0),
-            start_nanos: u64_at(bytes, 8),
-            offset_nanos: u64_at(bytes, 16) as i64,
-        };
-        let periods = periods.chunks_exact(PERIOD_BYTES).map(period).collect();
+        let mut periods = Vec::<Period>::new();
+        for bytes in stored.chunks_exact(PERIOD_BYTES) {
+            let (after, start_nanos) = (u64_at(bytes, 0), u64_at(bytes, 8));
+            let offset_nanos = u64_at(bytes, 16) as i64;
+            let wall = periods.pop_if(|it| {
+                (it.after, it.start_nanos, it.skew_nanos) == (after, start_nanos, 0)
+                    && it.offset_nanos != offset_nanos
+            });
+            let skew_nanos = wall.map_or(0, |wall| offset_nanos.wrapping_sub(wall.offset_nanos));
+            periods.push(Period { after, start_nanos, offset_nanos, skew_nanos });
+        }
         LogTime { noted: Reading { wall_nanos, boot, uptime_nanos }, gap_nanos_max, periods }
     }
 }
@@ -180,6 +272,7 @@ mod tests {
 
     const SECOND: u64 = 1_000_000_000;
     const DAY: u64 = 86_400 * SECOND;
+    const GAP: Duration = Duration::from_secs(9);
 
     /// Before an open: the seconds that pass, the error of the wall clock in days, and whether the
     /// machine reboots. Then the seconds until the run's one record.
@@ -223,7 +316,7 @@ mod tests {
 
         #[test]
         fn a_reboot_adds_at_most_the_gap_to_an_age(runs in runs(100)) {
-            for (at, (age, real)) in ages(&runs, Duration::from_secs(9)).into_iter().enumerate() {
+            for (at, (age, real)) in ages(&runs, GAP).into_iter().enumerate() {
                 let reboots = runs[at + 1..].iter().filter(|run| run.2).count() as u64;
                 prop_assert!(age <= real + reboots * 9 * SECOND, "record {at}: {age}, {real}");
             }
@@ -231,9 +324,40 @@ mod tests {
     }
 
     #[test]
+    fn steps_change_no_age_and_leave_no_wrong_time_undoubted_however_many_they_are() {
+        let (mut time, start) = (LogTime::default(), 20_000 * DAY);
+        time.resume(Reading { wall_nanos: start, ..Reading::default() }, (Seq::NONE, None), GAP);
+        // The machine is suspended for a day before each record.
+        let batch = |seq: u64| (Seq::new(seq), start + seq * SECOND);
+        for seq in 1..=100 {
+            time.step(Seq::new(seq - 1), batch(seq).1, (seq * DAY) as i64);
+        }
+        let mut bytes = Vec::new();
+        time.encode(&mut bytes);
+        assert!(LogTime::decode(&bytes) == time && time.period_count() <= PERIODS_MAX);
+
+        // An earlier release takes each stored period as it is.
+        let period = |[after, start_nanos, offset]: [u64; 3]| Period {
+            after,
+            start_nanos,
+            offset_nanos: offset as i64,
+            skew_nanos: 0,
+        };
+        let earlier = LogTime { periods: time.stored_periods().map(period).collect(), ..time };
+        for seq in 1..=100 {
+            for time in [&time, &earlier] {
+                assert_eq!(time.age(batch(seq), batch(100).1).as_secs(), 100 - seq);
+            }
+            let (_, possible) = time.wall_time(batch(seq), &time).unwrap();
+            assert!(possible.contains(&(batch(seq).1 + seq * DAY)), "{seq}");
+            assert_eq!(possible.start() == possible.end(), seq == 100);
+        }
+    }
+
+    #[test]
     fn records_age_although_every_boot_resets_the_clock() {
         let runs: Vec<Run> = (1..=500).map(|day| (0, -day, true, 86_400)).collect();
-        let ages = ages(&runs, Duration::from_secs(9));
+        let ages = ages(&runs, GAP);
         assert!(ages.iter().all(|&(age, real)| age <= real && real <= age + 40 * DAY));
     }
 }

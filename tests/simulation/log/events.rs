@@ -4,11 +4,11 @@
 use std::collections::BTreeMap;
 use std::pin::Pin;
 use std::task::{Context, Poll, Waker};
-use std::time::Duration;
 
 use ringwal::wal::{EventCommit, SignalEvent, WalConfig, WalHandle, WalReport};
 use ringwal::{Error, SimDisk, SimFault, Strategy};
 
+use super::clocks::{Clocks, TICK};
 use super::faults::{FAULTS, HARMLESS};
 use super::model::{Broken, ensure};
 use super::steps::{Path, Steps};
@@ -17,6 +17,8 @@ use support::rng::Rng;
 
 /// Few different events, so that many are duplicates.
 const DIFFERENT: u64 = 60;
+/// An event is a duplicate for this many ticks, and for half of the next.
+const WINDOW_TICKS: u32 = 2;
 
 fn event(n: u64) -> SignalEvent {
     let (signal_type, weight) = ((n % 7) as u8, n as f32);
@@ -28,7 +30,9 @@ fn event(n: u64) -> SignalEvent {
 struct Model {
     /// The events by their numbers, from 1 on: all that were submitted and are no duplicates.
     events: Vec<u64>,
-    /// The events that are recognised as duplicates, and their numbers.
+    /// Their log times.
+    times: Vec<u64>,
+    /// The events that are recognised as duplicates within the window, and their last numbers.
     known: BTreeMap<u64, u64>,
     acked: u64,
     first: u64,
@@ -43,10 +47,12 @@ impl Model {
     }
 
     /// The number of an event, 0 for a duplicate.
-    fn submit(&mut self, n: u64) -> u64 {
-        if self.known.contains_key(&n) {
+    fn submit(&mut self, n: u64, now: u64) -> u64 {
+        let age = self.known.get(&n).map(|&seq| now - self.times[seq as usize - 1]);
+        if age.is_some_and(|age| age <= WINDOW_TICKS.into()) {
             return 0;
         }
+        self.times.push(now);
         self.events.push(n);
         self.known.insert(n, self.last());
         self.last()
@@ -74,6 +80,7 @@ impl Model {
             (from..=last).map(|seq| event(self.events[seq as usize - 1])).collect();
         ensure!(events == expected, "replayed {events:?}, not {expected:?}");
         self.events.truncate(last as usize);
+        self.times.truncate(last as usize);
         (self.acked, self.first, self.checkpoint) = (last, first.max(self.first), checkpoint);
         (self.maybe_checkpoint, self.maybe_first) = (None, None);
         let live = first..=last;
@@ -88,6 +95,7 @@ pub(crate) struct Events {
     pub(crate) disk: SimDisk,
     wal: Option<WalHandle>,
     model: Model,
+    clocks: Clocks,
     /// The events that are waited for, with the numbers that they get.
     tickets: Vec<(EventCommit, u64)>,
     faulty: bool,
@@ -104,6 +112,7 @@ impl Events {
             disk: SimDisk::new(seed),
             wal: None,
             model: Model { first: 1, ..Model::default() },
+            clocks: Clocks::new(),
             tickets: Vec::new(),
             faulty: false,
             figures: Figures::default(),
@@ -140,6 +149,7 @@ impl Events {
             }
             if self.may() {
                 self.end()?;
+                self.stay_down();
             }
         }
         self.end()?;
@@ -169,7 +179,7 @@ impl Events {
                 dir: "sim".into(),
                 segment_size: self.rng.pick(&[128, 600, 4096, 20_000]),
                 batch_size: self.rng.pick(&[1, 3, 1000]) as usize,
-                dedup_window: Duration::from_secs(3600),
+                dedup_window: TICK * WINDOW_TICKS + TICK / 2,
                 ..WalConfig::default()
             };
             let builder = WalHandle::builder(config)
@@ -177,7 +187,8 @@ impl Events {
                 .queue_depth(self.rng.pick(&[1, 2, 8]) as usize)
                 .strategy(Some(self.rng.pick(&Strategy::ALL)))
                 .direct_io(self.rng.percent(60))
-                .spare_segments(self.rng.pick(&[0, 1, 2]) as usize);
+                .spare_segments(self.rng.pick(&[0, 1, 2]) as usize)
+                .fast_open(self.rng.percent(50));
             self.faulty = false;
             if self.may() && self.rng.percent(30) {
                 self.disk.fail_at(self.rng.below(40), SimFault::PowerCut);
@@ -189,6 +200,9 @@ impl Events {
                     self.faulty = false;
                     self.tell(|| format!("opened: {report:?}"));
                     self.model.check_opened(&wal, &events, &report)?;
+                    let Model { first, times, .. } = &self.model;
+                    let last = times.last().map(|&time| (times.len() as u64, time));
+                    self.clocks.opened(&self.disk, last.filter(|(seq, _)| seq >= first))?;
                     self.wal = Some(wal);
                 }
                 Err(error) => {
@@ -224,6 +238,25 @@ impl Events {
         Ok(())
     }
 
+    /// What happens to the clocks while the log is closed.
+    fn stay_down(&mut self) {
+        let ticks = self.rng.pick(&[0, 0, 1, 3]);
+        self.clocks.pass(ticks);
+        if self.rng.percent(30) {
+            self.step_clock();
+        }
+        let reboots = self.rng.percent(40);
+        if reboots {
+            self.clocks.reboot();
+        }
+        self.tell(|| format!("down for {ticks} ticks, with a reboot: {reboots}"));
+    }
+
+    fn step_clock(&mut self) {
+        let seconds = self.clocks.step(&mut self.rng);
+        self.tell(|| format!("the wall clock steps by {seconds} s"));
+    }
+
     fn expect_failure(&self, what: &str, error: &Error) -> Result<(), Broken> {
         let is_told = matches!(error, Error::Poisoned(_) | Error::Io { .. });
         ensure!(is_told && self.faulty, "{what} fails with {error}");
@@ -241,7 +274,13 @@ impl Events {
             0..25 => self.append(n),
             25..50 => self.submit(n),
             50..60 => self.append_batch(n),
-            60..82 => {
+            60..63 => {
+                self.step_clock();
+                Ok(())
+            }
+            // After a reopen, an event has the time of its batch, so none may be waiting for one.
+            63..66 => self.settle().map(|()| self.clocks.pass(1)),
+            66..82 => {
                 for _ in 0..self.rng.below(6) {
                     self.wal()?.step();
                 }
@@ -264,6 +303,9 @@ impl Events {
 
     fn append(&mut self, n: u64) -> Result<(), Broken> {
         let appended = self.wal()?.append(event(n));
+        if matches!(appended, Ok(1..)) && !self.faulty {
+            self.clocks.has_unstored_step = false;
+        }
         self.appended(n, appended)
     }
 
@@ -280,7 +322,7 @@ impl Events {
             Err(error @ Error::NoSpace { .. }) => self.appended(n, Err(error)),
             Err(error) => {
                 for n in numbers {
-                    self.model.submit(n);
+                    self.model.submit(n, self.clocks.now);
                 }
                 self.expect_failure("append_batch", &error)
             }
@@ -291,7 +333,7 @@ impl Events {
     fn appended(&mut self, n: u64, appended: ringwal::Result<u64>) -> Result<(), Broken> {
         match appended {
             Ok(seq) => {
-                let expected = self.model.submit(n);
+                let expected = self.model.submit(n, self.clocks.now);
                 ensure!(seq == expected, "event {n} got {seq}, not {expected}");
                 let (durable, seq) = (self.wal()?.durable_seq(), self.model.known[&n]);
                 ensure!(durable >= seq, "event {n} is acknowledged, {durable} of {seq} is durable");
@@ -302,7 +344,7 @@ impl Events {
                 Ok(())
             }
             Err(error) => {
-                self.model.submit(n);
+                self.model.submit(n, self.clocks.now);
                 self.expect_failure("append", &error)
             }
         }
@@ -311,7 +353,7 @@ impl Events {
     fn submit(&mut self, n: u64) -> Result<(), Broken> {
         match self.wal()?.submit(event(n)) {
             Ok(ticket) => {
-                let seq = self.model.submit(n);
+                let seq = self.model.submit(n, self.clocks.now);
                 let is_duplicate = ticket.is_duplicate();
                 ensure!(is_duplicate == (seq == 0), "event {n} is no {seq}: {ticket:?}");
                 self.tickets.push((ticket, seq));

@@ -169,7 +169,9 @@ async fn a_backlog_counts_as_lag_before_it_is_read() {
     let first = log.consumers().position(log.append("one").unwrap()).unwrap().unwrap();
     let last = log.append("two").unwrap();
     let writer = start(&store, &log, "archive").await.unwrap();
-    assert_eq!((writer.written_seq, writer.oldest_nanos()), (last, Some(first.time_nanos())));
+    let age = || log.consumers().history().unwrap().age_of(first.seq(), first.time_nanos());
+    let (before, oldest, after) = (age(), writer.oldest_age().unwrap(), age());
+    assert!(writer.written_seq == last && (before..=after).contains(&oldest));
 }
 
 #[tokio::test]

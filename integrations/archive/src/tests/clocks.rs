@@ -1,13 +1,17 @@
-//! Machines whose clocks contradict the store's. The tests move the store's clock instead.
+//! Machines whose clocks contradict the store's. The tests move the store's clock instead. And
+//! logs whose clock is set while they are open.
 
 use std::time::Duration;
 
 use bytes::Bytes;
 use object_store::ObjectStoreExt;
 use ringwal::Seq;
+use ringwal::io::sim::SimClock;
 
+use super::cases::start;
 use super::faulty::Faulty;
 use super::sample::{HOUR_SECS, Sample, listen, objects, records_of};
+use crate::begin::wall_nanos;
 use crate::store::LOG;
 use crate::{Target, entry};
 
@@ -98,5 +102,74 @@ async fn a_restore_to_a_time_keeps_what_the_store_had_by_then_and_warns() {
 async fn a_clock_that_was_ahead_does_not_make_an_archive_look_fresh() {
     let written_nanos =
         aged(-DAY_SECS, 0).await.store.archive().status().await.unwrap().written_nanos;
-    assert!(written_nanos <= crate::begin::wall_nanos());
+    assert!(written_nanos <= wall_nanos());
+}
+
+/// Sets the log's wall clock. Each boot has an id of its own, so that only what the log has stored
+/// shows a step.
+fn set_clock(error_hours: i64, boot: u64) {
+    SimClock { wall_seconds: error_hours * HOUR_SECS, boot: Some(boot), ..SimClock::default() }
+        .set();
+}
+
+/// Archives two records under each error of the log's clock. Returns the real time after each.
+async fn stepped(error_hours: [i64; 3]) -> (Sample, Vec<u64>) {
+    set_clock(error_hours[0], 1);
+    let (mut it, mut times) = (Sample::empty().await, Vec::new());
+    for hours in error_hours.into_iter().flat_map(|hours| [hours; 2]) {
+        set_clock(hours, 1);
+        it.add(1).await;
+        times.push(wall_nanos());
+    }
+    (it, times)
+}
+
+#[tokio::test]
+async fn a_restore_to_a_time_is_right_or_warns_after_the_logs_clock_was_set() {
+    // The records up to `doubted` were written before the clock was corrected.
+    for (error_hours, doubted) in [([-1, 0, 0], 2), ([1, 1, 0], 4), ([0, 1, 0], 0), ([0, -1, 0], 0)]
+    {
+        let (it, times) = stepped(error_hours).await;
+        set_clock(0, 2);
+        for (seq, &time) in (1..).zip(&times[..5]) {
+            let (archive, notices) = listen(it.store.archive());
+            let plan = archive.restore().to(Target::TimeNanos(time)).plan().await;
+            let is_right = plan.is_ok_and(|plan| plan.last_seq.get() == seq);
+            let is_warned = notices().contains("uncertain by 3600s");
+            let case = format!("{error_hours:?}, record {seq}: {}", notices());
+            assert!(is_right || is_warned && seq <= doubted, "{case}");
+            assert!(doubted > 0 || notices().is_empty(), "{case}");
+        }
+    }
+}
+
+#[tokio::test]
+async fn a_restore_finds_the_clock_of_records_that_the_log_has_freed() {
+    let (mut it, times) = stepped([-1, 0, 0]).await;
+    it.log.rotate().unwrap();
+    set_clock(5, 1);
+    it.add(1).await;
+    it.free(6).await;
+    set_clock(0, 1);
+    it.add(1).await;
+    assert_eq!(it.log.consumers().history().unwrap().wall_time_of(Seq::new(4), 1), None);
+    set_clock(0, 2);
+    let plan = it.store.archive().restore().to(Target::TimeNanos(times[3])).plan().await;
+    assert_eq!(plan.unwrap().last_seq, Seq::new(4));
+}
+
+#[tokio::test]
+async fn a_step_of_the_clock_neither_makes_a_lag_nor_hides_one() {
+    for error_hours in [-24, 24] {
+        let (it, _) = stepped([error_hours, 0, 0]).await;
+        it.log.append("not archived").unwrap();
+        SimClock { uptime: Duration::from_hours(2), boot: Some(1), ..SimClock::default() }.set();
+        let status = it.store.archive().status().await.unwrap();
+        let lag = status.lag_of(&it.log.consumers(), "archive").unwrap();
+        drop(it.writer);
+        let writer = start(&it.store, &it.log, "archive").await.unwrap();
+        for age in [lag.age, writer.oldest_age().unwrap()] {
+            assert_eq!(age.as_secs() / 3600, 2);
+        }
+    }
 }

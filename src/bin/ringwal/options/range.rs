@@ -1,10 +1,13 @@
 //! Selects records by sequence number and time.
 
 use std::ops::RangeInclusive;
+use std::time::Duration;
 
+use indicatif::HumanDuration;
 use ringwal::{Builder, Reader, Record, Result, Seq, TailFrom};
 
 use crate::options::parse::parse_time;
+use crate::output::stdio::say_also;
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct RangeArgs {
@@ -33,7 +36,7 @@ impl RangeArgs {
     }
 
     /// Returns the records in the range that pass the filter `chooses`. Batches outside the time
-    /// range are skipped by their headers.
+    /// range are skipped by their headers. Warns if a clock casts doubt on the selection.
     ///
     /// # Errors
     ///
@@ -69,6 +72,9 @@ impl RangeArgs {
         }
         let times = self.since.unwrap_or(0)..self.until.unwrap_or(u64::MAX);
         let mut ranges: Vec<RangeInclusive<u64>> = Vec::new();
+        // The scan reports whatever makes the log unreadable.
+        let history = log.clone().consumers().history().unwrap_or_default();
+        let mut doubt: Option<Doubt> = None;
         log.stats_of_each(|_, _, header| {
             // A batch header still counts records that a suffix truncation has removed.
             while let Some(cut) = ranges.pop_if(|range| *range.end() >= header.first_seq) {
@@ -76,7 +82,18 @@ impl RangeArgs {
                 ranges.extend(Some(range).filter(|range| !range.is_empty()));
             }
             let (first, last) = (header.first_seq.max(from), header.last_seq().min(to));
-            if !times.contains(&header.time_nanos) || first > last {
+            if first > last {
+                return;
+            }
+            let stamped = header.time_nanos;
+            let known = history.wall_time_of(Seq::new(header.first_seq), stamped);
+            let (time, possible) = known.unwrap_or((stamped, stamped..=stamped));
+            let (earliest, latest) = possible.into_inner();
+            if [times.start, times.end].iter().any(|&bound| earliest < bound && bound <= latest) {
+                let doubt = doubt.get_or_insert(Doubt { first, last, nanos: 0 });
+                (doubt.last, doubt.nanos) = (last, doubt.nanos.max(latest - earliest));
+            }
+            if !times.contains(&time) {
                 return;
             }
             match ranges.last_mut().filter(|range| *range.end() == first - 1) {
@@ -84,8 +101,23 @@ impl RangeArgs {
                 None => ranges.push(first..=last),
             }
         })?;
+        if let Some(Doubt { first, last, nanos }) = doubt {
+            say_also(format_args!(
+                "ringwal: records {first} to {last} may be selected wrongly: their times are \
+                 uncertain by {}, because the clock was set, or the machine was suspended or down; \
+                 --from and --to need no clock",
+                HumanDuration(Duration::from_nanos(nanos))
+            ));
+        }
         Ok(ranges)
     }
+}
+
+/// The records that may be on either side of a time, and the largest uncertainty of their times.
+struct Doubt {
+    first: u64,
+    last: u64,
+    nanos: u64,
 }
 
 /// Parses where a tail or a consumer starts.

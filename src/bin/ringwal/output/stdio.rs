@@ -91,7 +91,7 @@ pub(crate) fn say(line: impl fmt::Display) -> Result<(), Failure> {
     unless_closed(written).map(drop).map_err(Failure::Messages)
 }
 
-/// Like [`say`], but ignores write errors. For use when the command is failing anyway.
+/// Like [`say`], but ignores write errors. For warnings, and when the command is failing anyway.
 pub(crate) fn say_also(line: impl fmt::Display) {
     let _unsaid = say(line);
 }

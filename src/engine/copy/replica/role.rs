@@ -94,7 +94,10 @@ impl Replica {
                 storage.check_kept()?;
                 open.state.write(state)?;
             }
-            open.state.settle()
+            open.state.settle()?;
+            // No age depends on a step of the leader's clock, so a full disk may lose it.
+            let _stored = history_file::adopt_time(storage, open.state.current(), history);
+            Ok(())
         })?;
         if last_seq < max {
             self.guarded(|replica| replica.load(Skip::Everything))?;

@@ -1,8 +1,10 @@
-//! Age limits under a wall clock that is wrong.
+//! Ages and times under a wall clock that is wrong.
 
 use std::time::Duration;
 
 use crate::clock::SimClock;
+use crate::io::{SimFault, Storage};
+use crate::replication::History;
 use crate::{ConsumerOptions, Log, Retention, Seq, SimDisk};
 
 const DAY: i64 = 86_400;
@@ -34,6 +36,13 @@ impl Machine {
     fn reboot(&mut self) {
         self.clock.boot = self.clock.boot.map(|boot| boot + 1);
         self.clock.set();
+    }
+
+    /// Cuts the power under `log`.
+    fn crash(&mut self, log: Log) {
+        self.disk = self.disk.crash();
+        drop(log);
+        self.reboot();
     }
 
     fn open(&self) -> Log {
@@ -172,10 +181,152 @@ fn without_a_history_a_last_batch_from_the_future_ages_no_record() {
     write_segment(&machine.open());
     machine.set_error(30);
     write_segment(&machine.open());
-    crate::io::Storage::remove(&machine.disk, "history").unwrap();
+    Storage::remove(&machine.disk, "history").unwrap();
     machine.set_error(0);
     let log = machine.open();
     assert_eq!(retained(&log), 1);
     machine.pass(169);
     assert_eq!(retained(&log), 3);
+}
+
+#[test]
+fn an_uptime_that_the_wall_clock_contradicts_counts_as_an_eighth_of_the_limit_at_most() {
+    let mut machine = Machine::new(0);
+    write_segment(&machine.open());
+    // A clone of the machine has the same boot id, has been up for longer, and is a day behind.
+    machine.pass(30 * 24);
+    machine.set_error(-31);
+    let log = machine.open();
+    machine.pass(146);
+    assert_eq!(retained(&log), 1);
+    machine.pass(2);
+    assert_eq!(retained(&log), 2);
+}
+
+#[test]
+fn a_stored_step_ages_no_record_after_a_power_cut() {
+    for (during, after) in [(30, 30), (30, 0), (-30, -30), (-30, 0)] {
+        let mut machine = Machine::new(0);
+        let log = machine.open();
+        write_segment(&log);
+        machine.set_error(during);
+        log.append("after the step").unwrap();
+        machine.crash(log);
+        machine.set_error(after);
+        let log = machine.open();
+        machine.pass(167);
+        assert_eq!(retained(&log), 1, "{during}, {after}");
+        machine.pass(2);
+        assert_eq!(retained(&log), 3, "{during}, {after}");
+    }
+}
+
+/// For each record of `log`: its wall-clock time by `history`, and the earliest and latest that it
+/// may have, in days from the real time.
+fn days(log: &Log, history: &History) -> Vec<[i64; 3]> {
+    let real = std::time::UNIX_EPOCH.elapsed().unwrap().as_nanos() as u64;
+    let days =
+        |nanos: u64| (nanos.wrapping_sub(real) as i64 / 1_000_000_000 + DAY / 2).div_euclid(DAY);
+    let of = |record: crate::Result<crate::Record>| {
+        let record = record.unwrap();
+        let (time, possible) = history.wall_time_of(record.seq(), record.time_nanos()).unwrap();
+        [time, *possible.start(), *possible.end()].map(days)
+    };
+    log.reader().unwrap().map(of).collect()
+}
+
+#[test]
+fn a_record_has_the_time_of_the_wall_clock_and_is_doubted_if_a_later_clock_differs() {
+    for (errors, expected) in [
+        ([0, 0, 0], [[0, 0, 0], [0, 0, 0], [0, 0, 0]]),
+        ([-3, 0, 0], [[-3, -3, 0], [0, 0, 0], [0, 0, 0]]),
+        ([3, 0, 0], [[3, 0, 3], [0, 0, 0], [0, 0, 0]]),
+        ([-5, -2, 0], [[-5, -5, 0], [-2, -2, 0], [0, 0, 0]]),
+        ([0, 3, 0], [[0, 0, 0], [0, 0, 0], [0, 0, 0]]),
+        ([0, -3, 0], [[0, 0, 0], [0, 0, 0], [0, 0, 0]]),
+    ] {
+        let mut machine = Machine::new(errors[0]);
+        let log = machine.open();
+        for error in errors {
+            machine.set_error(error);
+            log.append("a record").unwrap();
+        }
+        machine.crash(log);
+        let log = machine.open();
+        assert_eq!(days(&log, &log.consumers().history().unwrap()), expected, "{errors:?}");
+    }
+}
+
+#[test]
+fn the_records_of_a_boot_with_a_wrong_clock_are_doubted() {
+    for error in [-3, 3] {
+        let mut machine = Machine::new(0);
+        for error in [0, error, 0] {
+            machine.set_error(error);
+            machine.reboot();
+            // No age limit caps the gap.
+            let retention = Retention::new().age(100 * WEEK);
+            let builder = Log::builder("sim").retention(retention);
+            builder.open_sim(&machine.disk).unwrap().append("a record").unwrap();
+        }
+        let log = machine.open();
+        let days = days(&log, &log.consumers().history().unwrap());
+        assert_eq!(days[1], [error, error.min(0), error.max(0)]);
+        assert!(days[0][0] == 0 && days[2][0] == 0, "{days:?}");
+    }
+}
+
+#[test]
+fn a_step_that_no_batch_follows_is_stored_at_close_and_seen_before() {
+    let mut machine = Machine::new(-3);
+    let log = machine.open();
+    log.append("a record").unwrap();
+    machine.set_error(0);
+    assert_eq!(days(&log, &log.consumers().history().unwrap()), [[-3, -3, 0]]);
+    log.close().unwrap();
+    machine.reboot();
+    let log = Log::builder("sim").retention(Retention::new().age(100 * WEEK));
+    let log = log.open_sim(&machine.disk).unwrap();
+    assert_eq!(days(&log, &log.consumers().history().unwrap()), [[-3, -3, 0]]);
+}
+
+#[test]
+fn no_fault_while_a_step_is_stored_loses_a_record_or_the_history() {
+    for fault in [SimFault::PowerCut, SimFault::Errno(5), SimFault::Errno(28)] {
+        for at in 0..16 {
+            let mut machine = Machine::new(-30);
+            let log = machine.open();
+            write_segment(&log);
+            log.append("before the step").unwrap();
+            machine.set_error(0);
+            machine.disk.fail_at(at, fault);
+            let acknowledged = log.append("after the step").unwrap_or(Seq::new(2));
+            machine.crash(log);
+            let log = machine.open();
+            assert!(log.durable_seq() >= acknowledged && retained(&log) == 1, "{fault} at {at}");
+            assert_eq!(log.consumers().history().unwrap().epochs().len(), 2, "{fault} at {at}");
+        }
+    }
+}
+
+#[test]
+fn a_replica_receives_a_step_and_a_promotion_keeps_it() {
+    let mut machine = Machine::new(-3);
+    let (log, disk) = (machine.open(), SimDisk::new(2));
+    let mut feed = log.consumers().feed("copy", ConsumerOptions::new(), None).unwrap();
+    let mut replica = Log::builder("sim").replica_sim(&disk).unwrap();
+    replica.create(log.consumers().identity().unwrap(), Seq::FIRST).unwrap();
+    for error in [-3, 0] {
+        machine.set_error(error);
+        let seq = log.append("a record").unwrap();
+        let update = feed.next(Duration::ZERO).unwrap();
+        replica.adopt_history(feed.history(), seq.prev()).unwrap();
+        replica.append(&update.batches.unwrap()).unwrap();
+        replica.sync().unwrap();
+        update.point.iter().for_each(|point| replica.retain(point).unwrap());
+    }
+    replica.promote().unwrap();
+    machine.reboot();
+    let log = Log::builder("sim").open_sim(&disk).unwrap();
+    assert_eq!(days(&log, &log.consumers().history().unwrap()), [[-3, -3, 0], [0, 0, 0]]);
 }

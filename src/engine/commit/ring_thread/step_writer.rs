@@ -1,0 +1,57 @@
+//! Stores a step of the wall clock, before the first batch after it is acknowledged.
+//!
+//! No age depends on the write; only a selection by time does. So appends go on while another
+//! thread has locked `state`, or the history cannot be written, and the write is tried again.
+
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use crate::engine::commit::committer::Shared;
+use crate::engine::commit::ring_thread::watermark_writer::BUSY_RETRY;
+use crate::engine::manifest::log_clock::LogClock;
+use crate::engine::manifest::state_file::StateFile;
+use crate::error::Error;
+use crate::io::Storage;
+use crate::sync::{Mutex, now};
+
+/// The pause after a write of the history has failed.
+const FAILED_RETRY: Duration = Duration::from_mins(1);
+
+pub(crate) struct StepWriter {
+    clock: Arc<LogClock>,
+    state: Arc<Mutex<StateFile>>,
+    storage: Arc<dyn Storage>,
+    retry_at: Option<Instant>,
+}
+
+impl StepWriter {
+    pub(crate) fn new(
+        clock: Arc<LogClock>,
+        state: Arc<Mutex<StateFile>>,
+        storage: Arc<dyn Storage>,
+    ) -> StepWriter {
+        StepWriter { clock, state, storage, retry_at: None }
+    }
+
+    /// Stores the steps that the clock has recorded. Returns when to call again, if any remain.
+    pub(super) fn write(&mut self, shared: &Shared) -> Option<Instant> {
+        if !self.clock.has_unstored_step() || shared.check().is_err() {
+            return None;
+        } else if self.retry_at.is_some_and(|at| now() < at) {
+            return self.retry_at;
+        }
+        let Some(mut file) = self.state.try_lock() else { return Some(now() + BUSY_RETRY) };
+        let state = file.current().clone();
+        let stored = file.require_generations();
+        if stored.and_then(|()| self.clock.store_steps(&*self.storage, &state)).is_err() {
+            self.retry_at = Some(now() + FAILED_RETRY);
+            return self.retry_at;
+        }
+        match file.write(state) {
+            // Feeds then find the step after the next write of `state`.
+            Err(Error::NoSpace { .. }) => {}
+            written => drop(shared.or_poison(written)),
+        }
+        None
+    }
+}
