@@ -1,6 +1,9 @@
-//! A wall clock that steps under an open event log, on a real disk.
+//! A wall clock that steps under an open log, on a real disk.
+
+use std::ops::ControlFlow;
 
 use ringwal::io::sim::SimClock;
+use ringwal::replication::{Follower, InProcessTransport, WalShipper};
 use ringwal::wal::{SignalEvent, WalConfig, WalHandle};
 use ringwal::{BackendKind, Log, Seq};
 
@@ -37,4 +40,30 @@ fn a_step_is_stored_with_the_next_event_and_a_retry_after_a_restart_is_a_duplica
             assert_eq!(open().append(event(1)).unwrap(), 0);
         }
     }
+}
+
+#[test]
+fn a_connected_follower_receives_a_step_with_the_next_record() {
+    let dir = tempfile::tempdir().unwrap();
+    let replica = dir.path().join("replica");
+    SimClock { wall_seconds: -86_400, ..SimClock::default() }.set();
+    let log = Log::builder(dir.path().join("log")).segment_bytes(64 << 10).open().unwrap();
+    SimClock::default().set();
+    let (near, far) = InProcessTransport::pair();
+    std::thread::scope(|scope| {
+        scope.spawn(|| WalShipper::new(log.consumers()).serve(near));
+        let follow = Follower::open(&replica, "standby").unwrap().follow(far, |progress| {
+            if log.appended_seq() == Seq::NONE {
+                log.append("after the step").unwrap();
+            }
+            match progress.durable_seq {
+                Seq::NONE => ControlFlow::Continue(()),
+                _ => ControlFlow::Break(()),
+            }
+        });
+        follow.unwrap();
+    });
+    let history = Log::builder(replica).consumers().history().unwrap();
+    let (skew_nanos, _) = history.wall_time_of(Seq::FIRST, 0).unwrap();
+    assert_eq!((skew_nanos as f64 / 3.6e12).round(), 24.0);
 }

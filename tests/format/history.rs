@@ -12,6 +12,9 @@ pub(crate) const GOLDEN: &[u8] = include_bytes!("golden_histories/v1.history");
 /// The history of a log whose clock was set forward by 30 days between its two records.
 pub(crate) const GOLDEN_PERIODS: &[u8] = include_bytes!("golden_histories/v1-periods.history");
 
+/// The history of a log whose clock was set forward by a day after its first record, while open.
+const GOLDEN_STEP: &[u8] = include_bytes!("golden_histories/v1-step.history");
+
 fn epochs(history: &History) -> Vec<(EpochReason, u64)> {
     history.epochs().iter().map(|it| (it.reason, it.after.get())).collect()
 }
@@ -30,6 +33,14 @@ fn the_golden_history_with_periods_corrects_the_age_of_a_record() {
     let first = history.age_of(Seq::new(1), 1_795_841_503_853_616_527);
     let second = history.age_of(Seq::new(2), 1_798_433_503_986_027_912);
     assert!(first.abs_diff(second) < Duration::from_hours(1), "{first:?}, {second:?}");
+}
+
+#[test]
+fn the_golden_history_with_a_step_corrects_the_time_of_a_record() {
+    let history = History::from_bytes(GOLDEN_STEP).unwrap();
+    assert_eq!(history.to_bytes(), GOLDEN_STEP);
+    let skew = |seq| history.wall_time_of(Seq::new(seq), 0).unwrap().0;
+    assert_eq!([1, 2].map(|seq| (skew(seq) as f64 / 1e9).round()), [0.0, 86_400.0]);
 }
 
 #[test]

@@ -14,6 +14,8 @@ use crate::request::Archive;
 pub(crate) struct Dating {
     /// The time at which the restore ends.
     pub(crate) target_nanos: u64,
+    /// A batch in doubt gets its earliest possible time.
+    pub(crate) is_lenient: bool,
     /// Histories of the log, newest first.
     histories: Vec<LogHistory>,
     /// The largest uncertainty of a batch that may be on either side of the target.
@@ -40,7 +42,7 @@ impl Dating {
                 histories.push(older);
             }
         }
-        Ok(Dating { target_nanos, histories, doubt_nanos: AtomicU64::new(0) })
+        Ok(Dating { target_nanos, is_lenient: true, histories, doubt_nanos: AtomicU64::new(0) })
     }
 
     /// The wall-clock time of the batch that has record `seq` and `time_nanos`.
@@ -52,11 +54,16 @@ impl Dating {
         if (earliest..latest).contains(&self.target_nanos) {
             self.doubt_nanos.fetch_max(latest - earliest, Relaxed);
         }
-        time
+        if self.is_lenient { earliest } else { time }
     }
 
     pub(crate) fn time_at(&self, position: Position) -> u64 {
         self.time(position.seq(), position.time_nanos())
+    }
+
+    /// Whether a batch was in doubt since the last call.
+    pub(crate) fn take_doubt(&mut self) -> bool {
+        std::mem::take(self.doubt_nanos.get_mut()) > 0
     }
 
     /// Says so if a batch whose time was asked for may be on either side of the target. The search

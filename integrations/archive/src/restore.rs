@@ -163,12 +163,7 @@ async fn plan(history: &History, floor: u64, target: Target) -> Result<Plan> {
             let (at, entry) = history.locate(seq.next()).await?;
             end_in(history, at, &entry, |last_seq, _| last_seq <= seq).await?
         }
-        Target::TimeNanos(time) => {
-            let dating = Dating::of(history, time).await?;
-            let end = end_at_time(history, floor, &dating).await;
-            dating.warn(&history.archive);
-            end?
-        }
+        Target::TimeNanos(time) => end_at_time(history, floor, time).await?,
         _ => latest(history, floor).await?,
     };
     let mut error = history.not_restorable("has no complete copy of the log at that point");
@@ -208,13 +203,35 @@ async fn latest(history: &History, floor: u64) -> Result<End> {
     Ok((end.last.seq(), end.last.time_nanos(), points))
 }
 
-async fn end_at_time(history: &History, floor: u64, dating: &Dating) -> Result<End> {
+async fn end_at_time(history: &History, floor: u64, time: u64) -> Result<End> {
+    // A clock that was ahead makes early batches look later than the target, and the search could
+    // stop at one. So it first passes every batch in doubt. If it then ends at a batch that is not
+    // in doubt, all earlier ones precede the target, whatever their times say.
+    let mut dating = Dating::of(history, time).await?;
+    let mut found = search(history, floor, &dating).await;
+    let mut is_in_doubt = dating.take_doubt();
+    if let Ok(((seq, nanos, _), _)) = &found {
+        dating.time(*seq, *nanos);
+        is_in_doubt = dating.take_doubt();
+    }
+    dating.is_lenient = false;
+    if is_in_doubt {
+        found = search(history, floor, &dating).await;
+        dating.warn(&history.archive);
+    }
+    let (end, entry) = found?;
+    entry.inspect(|entry| warn_of_clock(&history.archive, &dating, entry));
+    Ok(end)
+}
+
+/// The end at the target, and the entry that decided it.
+async fn search(history: &History, floor: u64, dating: &Dating) -> Result<(End, Option<Dated>)> {
     let (time, last_time) = (dating.target_nanos, dating.time_at(history.end.last));
     if time > last_time {
         let reason = "has no batch as late as that time, so omit the time to restore all of it";
         return Err(history.not_restorable(reason));
     } else if time == last_time {
-        return latest(history, floor).await;
+        return Ok((latest(history, floor).await?, None));
     }
     // Whatever the log's clock says, a record existed before the store received it.
     let was_stored = |it: &Dated| skew(it.stored_nanos, time).is_some();
@@ -236,8 +253,8 @@ async fn end_at_time(history: &History, floor: u64, dating: &Dating) -> Result<E
         if end.0 < span.begin.start_seq {
             break;
         } else if end.0 < span.limit || at + 1 == history.spans.len() {
-            warn_of_clock(&history.archive, dating, overruled.as_ref().unwrap_or(&found));
-            return if end.0 < span.limit { Ok(end) } else { latest(history, floor).await };
+            let end = if end.0 < span.limit { end } else { latest(history, floor).await? };
+            return Ok((end, overruled.or(Some(found))));
         }
     }
     Err(history.too_early())

@@ -138,7 +138,7 @@ async fn a_restore_to_a_time_is_right_or_warns_after_the_logs_clock_was_set() {
             let is_warned = notices().contains("uncertain by 3600s");
             let case = format!("{error_hours:?}, record {seq}: {}", notices());
             assert!(is_right || is_warned && seq <= doubted, "{case}");
-            assert!(doubted > 0 || notices().is_empty(), "{case}");
+            assert!(seq <= doubted || notices().is_empty(), "{case}");
         }
     }
 }

@@ -29,6 +29,9 @@ Examples:
 On a terminal, control characters are escaped unless --format raw or --framing selects raw output.
 Pipes and files get the exact bytes.
 
+--since and --until follow the wall clock. After it was set, or after a suspend, the printed times
+differ from it until the log is reopened.
+
 Damage is reported with exit code 1, even if it is outside the requested range. dump takes no lock
 and can run while the log is being written.")]
 pub(crate) struct DumpArgs {
