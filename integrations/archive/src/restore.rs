@@ -54,7 +54,7 @@ pub struct Plan {
     pub first_seq: Seq,
     /// The last record; the one before `first_seq` if there are none.
     pub last_seq: Seq,
-    /// The time in the last batch's header, in nanoseconds since the Unix epoch; 0 if it is unknown.
+    /// The time of the last batch, in nanoseconds since the Unix epoch; 0 if it is unknown.
     pub last_time_nanos: u64,
     /// The number of entries to download.
     pub entries: u64,
@@ -174,15 +174,18 @@ async fn plan(history: &History, floor: u64, target: Target) -> Result<Plan> {
             runs => {
                 let runs = runs?;
                 let entries = runs.iter().map(|(it, _)| it.end() + 1 - it.start()).sum();
+                let log_history = archive.log_history(&history.end).await?;
+                let by_wall = log_history.wall_time_of(last_seq, last_time_nanos);
+                let by_wall = by_wall.filter(|_| last_time_nanos != 0);
                 return Ok(Plan {
                     identity,
                     timeline,
                     first_seq,
                     last_seq,
-                    last_time_nanos,
+                    last_time_nanos: by_wall.map_or(last_time_nanos, |(time, _)| time),
                     entries,
                     point,
-                    log_history: archive.log_history(&history.end).await?,
+                    log_history,
                     runs,
                     archive,
                 });

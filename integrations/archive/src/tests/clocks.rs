@@ -134,7 +134,10 @@ async fn a_restore_to_a_time_is_right_or_warns_after_the_logs_clock_was_set() {
         for (seq, &time) in (1..).zip(&times[..5]) {
             let (archive, notices) = listen(it.store.archive());
             let plan = archive.restore().to(Target::TimeNanos(time)).plan().await;
-            let is_right = plan.is_ok_and(|plan| plan.last_seq.get() == seq);
+            let is_right = plan.is_ok_and(|plan| {
+                plan.last_seq.get() == seq
+                    && time.abs_diff(plan.last_time_nanos) < 1800 * 1_000_000_000
+            });
             let is_warned = notices().contains("uncertain by 3600s");
             let case = format!("{error_hours:?}, record {seq}: {}", notices());
             assert!(is_right || is_warned && seq <= doubted, "{case}");

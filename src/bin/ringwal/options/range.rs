@@ -1,5 +1,6 @@
 //! Selects records by sequence number and time.
 
+use std::fmt;
 use std::ops::RangeInclusive;
 use std::time::Duration;
 
@@ -7,7 +8,6 @@ use indicatif::HumanDuration;
 use ringwal::{Builder, Reader, Record, Result, Seq, TailFrom};
 
 use crate::options::parse::parse_time;
-use crate::output::stdio::say_also;
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct RangeArgs {
@@ -36,7 +36,7 @@ impl RangeArgs {
     }
 
     /// Returns the records in the range that pass the filter `chooses`. Batches outside the time
-    /// range are skipped by their headers. Warns if a clock casts doubt on the selection.
+    /// range are skipped by their headers. Also returns the records whose times are in doubt.
     ///
     /// # Errors
     ///
@@ -46,8 +46,9 @@ impl RangeArgs {
         log: Builder,
         mut reader: Reader,
         chooses: impl Fn(&Record) -> bool,
-    ) -> Result<impl Iterator<Item = Result<Record>>> {
-        let mut ranges = self.ranges(log)?.into_iter();
+    ) -> Result<(impl Iterator<Item = Result<Record>>, Option<Doubt>)> {
+        let (ranges, doubt) = self.ranges(log)?;
+        let mut ranges = ranges.into_iter();
         let mut last = Seq::NONE;
         let limit = usize::try_from(self.limit.unwrap_or(u64::MAX)).unwrap_or(usize::MAX);
         let next = move || {
@@ -61,14 +62,14 @@ impl RangeArgs {
             reader.next()
         };
         let is_shown = move |read: &Result<Record>| read.as_ref().map_or(true, &chooses);
-        Ok(std::iter::from_fn(next).filter(is_shown).take(limit))
+        Ok((std::iter::from_fn(next).filter(is_shown).take(limit), doubt))
     }
 
     /// Returns the selected sequence numbers in ascending ranges. 0 stands for the first record.
-    fn ranges(&self, log: Builder) -> Result<Vec<RangeInclusive<u64>>> {
+    fn ranges(&self, log: Builder) -> Result<(Vec<RangeInclusive<u64>>, Option<Doubt>)> {
         let (from, to) = (self.from.unwrap_or(0), self.to.unwrap_or(u64::MAX));
         if self.since.is_none() && self.until.is_none() {
-            return Ok(vec![from..=to]);
+            return Ok((vec![from..=to], None));
         }
         let times = self.since.unwrap_or(0)..self.until.unwrap_or(u64::MAX);
         let mut ranges: Vec<RangeInclusive<u64>> = Vec::new();
@@ -101,23 +102,28 @@ impl RangeArgs {
                 None => ranges.push(first..=last),
             }
         })?;
-        if let Some(Doubt { first, last, nanos }) = doubt {
-            say_also(format_args!(
-                "ringwal: records {first} to {last} may be selected wrongly: their times are \
-                 uncertain by {}, because the clock was set, or the machine was suspended or down; \
-                 --from and --to need no clock",
-                HumanDuration(Duration::from_nanos(nanos))
-            ));
-        }
-        Ok(ranges)
+        Ok((ranges, doubt))
     }
 }
 
 /// The records that may be on either side of a time, and the largest uncertainty of their times.
-struct Doubt {
+pub(crate) struct Doubt {
     first: u64,
     last: u64,
     nanos: u64,
+}
+
+impl fmt::Display for Doubt {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Doubt { first, last, nanos } = *self;
+        write!(
+            f,
+            "records {first} to {last} may be selected wrongly: their times are uncertain by {}, \
+             because the clock was set, or the machine was suspended or down; --from and --to need \
+             no clock",
+            HumanDuration(Duration::from_nanos(nanos))
+        )
+    }
 }
 
 /// Parses where a tail or a consumer starts.

@@ -52,8 +52,9 @@ impl Reading {
         let damage = found.filter(|found| found.verdict == Verdict::Corrupt);
         let damage = damage.and_then(|found| found.corruption.clone());
         let log = Log::builder(&self.dir).shard(self.shard);
-        let records = range.records(log, self.reader, chooses)?;
+        let (records, doubt) = range.records(log, self.reader, chooses)?;
         let printed = print(heading).and_then(|()| print_each(records, show));
+        doubt.inspect(|doubt| say_also(format_args!("ringwal: {doubt}")));
         // Report damage even if the reader stopped before it, or its output failed.
         match (printed, damage.map(|damage| Failure::Log(Error::Corrupt(damage)))) {
             (Ok(_), None) => reported.map(|()| ExitCode::SUCCESS),
