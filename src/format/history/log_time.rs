@@ -79,7 +79,7 @@ impl LogTime {
     }
 
     /// The wall-clock time of a batch, and the range in which other clocks put it; `None` if no
-    /// period has the record. `present` is this log time, resumed with the reader's clock.
+    /// period has the record. `present` is this log time, resumed with the reader's clocks.
     pub(crate) fn wall_time(
         &self,
         (seq, time_nanos): (Seq, u64),
@@ -88,7 +88,11 @@ impl LogTime {
         let at = self.period_of(seq)?;
         let (own, log_nanos) = (self.periods[at], self.of(seq, time_nanos));
         let by = |offset: i64| log_nanos.saturating_add_signed(offset.saturating_neg());
-        let present = present.newest().wall_offset_nanos();
+        // `resume` takes a small step back for time that has not passed. The uptime shows it.
+        let by_uptime = self.by_uptime(present.noted);
+        let present = by_uptime.map_or(present.newest().wall_offset_nanos(), |now_nanos| {
+            now_nanos.wrapping_sub(present.noted.wall_nanos) as i64
+        });
 
         // If the wall clock has gone back to the batch times for good, its step was a mistake.
         let later = self.periods[at + 1..].iter().map(Period::wall_offset_nanos).chain([present]);
@@ -157,11 +161,8 @@ impl LogTime {
             // all earlier records.
             None => written.unwrap_or(by_wall).min(by_wall),
         };
-        let is_same_boot = now.boot != 0 && now.boot == self.noted.boot;
-        let passed = now.uptime_nanos.checked_sub(self.noted.uptime_nanos);
-        let by_uptime = noted.zip(passed).filter(|_| is_same_boot);
         let capped = |nanos_now: u64| nanos_now.clamp(known, known.saturating_add(nanos(gap_max)));
-        let start_nanos = match by_uptime.map(|(at, passed)| at.saturating_add(passed)) {
+        let start_nanos = match self.by_uptime(now) {
             // Clones of a virtual machine share a boot id, so both clocks must agree.
             Some(by_uptime) if late >= known => by_uptime.clamp(known, late),
             // The wall clock was set back, so nothing confirms the uptime.
@@ -177,6 +178,14 @@ impl LogTime {
             self.push(Period { after: last.0.get(), start_nanos, offset_nanos, skew_nanos: 0 });
         }
         (self.noted, self.gap_nanos_max) = (now, nanos(gap_max));
+    }
+
+    /// The log time at `now`, if the last reading is from the same boot.
+    fn by_uptime(&self, now: Reading) -> Option<u64> {
+        let is_same_boot = !self.periods.is_empty() && now.boot != 0 && now.boot == self.noted.boot;
+        let passed =
+            now.uptime_nanos.checked_sub(self.noted.uptime_nanos).filter(|_| is_same_boot)?;
+        Some(self.current(self.noted.wall_nanos).saturating_add(passed))
     }
 
     /// Records that the wall clock is `skew_nanos` ahead of the batches after record `after`. The

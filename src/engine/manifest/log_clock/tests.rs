@@ -291,6 +291,16 @@ fn a_step_that_no_batch_follows_is_stored_at_close_and_seen_before() {
 }
 
 #[test]
+fn a_step_back_after_a_longer_pause_casts_doubt_before_it_is_stored() {
+    let mut machine = Machine::new(3);
+    let log = machine.open();
+    log.append("a record").unwrap();
+    machine.pass(100);
+    machine.set_error(0);
+    assert_eq!(days(&log, &log.consumers().history().unwrap()), [[3, 0, 3]]);
+}
+
+#[test]
 fn no_fault_while_a_step_is_stored_loses_a_record_or_the_history() {
     for fault in [SimFault::PowerCut, SimFault::Errno(5), SimFault::Errno(28)] {
         for at in 0..16 {
