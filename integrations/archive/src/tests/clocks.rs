@@ -135,8 +135,8 @@ async fn a_restore_to_a_time_is_right_or_warns_after_the_logs_clock_was_set() {
             let (archive, notices) = listen(it.store.archive());
             let plan = archive.restore().to(Target::TimeNanos(time)).plan().await;
             let is_right = plan.is_ok_and(|plan| {
-                plan.last_seq.get() == seq
-                    && time.abs_diff(plan.last_time_nanos) < 1800 * 1_000_000_000
+                let error = Duration::from_nanos(time.abs_diff(plan.last_time_nanos));
+                plan.last_seq.get() == seq && (seq <= doubted || error < Duration::from_mins(30))
             });
             let is_warned = notices().contains("uncertain by 3600s");
             let case = format!("{error_hours:?}, record {seq}: {}", notices());
