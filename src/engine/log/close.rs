@@ -77,8 +77,8 @@ impl OpenLog {
             }
             self.storage.check_kept()?;
             self.clock.record_step(Seq::new(appended));
-            // Without it, the next open in this boot still finds the step.
-            let _stored = self.clock.store_steps(&*self.storage, state.current());
+            // If this fails, the next open in this boot still finds the step.
+            self.clock.store_steps(&*self.storage, state.current());
             let mut closed = state.current().clone();
             closed.last_seq = appended;
             closed.clean = true;

@@ -89,11 +89,15 @@ pub(crate) fn stage_epoch(
     stage(storage, state, &history)
 }
 
-/// Durably replaces the log time of the current history, if there is one.
-pub(crate) fn note_time(storage: &dyn Storage, state: &State, time: LogTime) -> Result<()> {
+/// Durably replaces the log time of the current history, if there is one. Returns false if `state`
+/// names one that cannot be read.
+pub(crate) fn note_time(storage: &dyn Storage, state: &State, time: LogTime) -> Result<bool> {
     let mut history = load(storage, state)?;
     history.time = time;
-    if history.id() == 0 { Ok(()) } else { write(storage, state, &history) }
+    if history.id() != 0 {
+        write(storage, state, &history)?;
+    }
+    Ok(history.id() == state.cuts.epoch)
 }
 
 /// Durably takes the log time of `history`, if that is a later revision of the current history.

@@ -88,14 +88,14 @@ impl LogClock {
         self.has_unstored_step.load(Relaxed)
     }
 
-    /// Stores the recorded steps. The caller holds the `state` lock and is the thread that records
-    /// them. It must then write `state`, which tells feeds to read the history again.
-    pub(crate) fn store_steps(&self, storage: &dyn Storage, state: &State) -> Result<()> {
-        if self.has_unstored_step() {
-            history_file::note_time(storage, state, self.time(state.first_seq))?;
-            self.has_unstored_step.store(false, Relaxed);
-        }
-        Ok(())
+    /// Tries to store the recorded steps, and returns whether none is left. The caller holds the
+    /// `state` lock and is the thread that records them. It must then write `state`, which tells
+    /// feeds to read the history again.
+    pub(crate) fn store_steps(&self, storage: &dyn Storage, state: &State) -> bool {
+        let note = || history_file::note_time(storage, state, self.time(state.first_seq));
+        let is_stored = !self.has_unstored_step() || matches!(note(), Ok(true));
+        self.has_unstored_step.store(!is_stored, Relaxed);
+        is_stored
     }
 
     /// The age of record `seq`, whose batch has `time_nanos`.
@@ -133,7 +133,7 @@ impl LogClock {
         if since < nanos(NOTE_EVERY) {
             return Ok(());
         }
-        history_file::note_time(storage, state, self.time(state.first_seq))
+        history_file::note_time(storage, state, self.time(state.first_seq)).map(drop)
     }
 }
 

@@ -147,6 +147,12 @@ impl Events {
                     self.observe()?;
                 }
             }
+            // The disk lets a failed write land at any later crash, even over a newer history. The
+            // log then begins another, and the model would need the window of a log without one.
+            let is_pending = |it: &String| it.contains("write history") && !it.contains("power");
+            if self.disk.struck().iter().any(is_pending) {
+                return self.end().and_then(|()| self.open());
+            }
             if self.may() {
                 self.end()?;
                 self.stay_down();

@@ -42,8 +42,7 @@ impl StepWriter {
         }
         let Some(mut file) = self.state.try_lock() else { return Some(now() + BUSY_RETRY) };
         let state = file.current().clone();
-        let stored = file.require_generations();
-        if stored.and_then(|()| self.clock.store_steps(&*self.storage, &state)).is_err() {
+        if file.require_generations().is_err() || !self.clock.store_steps(&*self.storage, &state) {
             self.retry_at = Some(now() + FAILED_RETRY);
             return self.retry_at;
         }

@@ -320,6 +320,25 @@ fn no_fault_while_a_step_is_stored_loses_a_record_or_the_history() {
 }
 
 #[test]
+fn a_step_that_could_not_be_stored_is_stored_at_close() {
+    for at in 0..16 {
+        let mut machine = Machine::new(-3);
+        let log = machine.open();
+        log.append("before the step").unwrap();
+        while log.step() {}
+        machine.set_error(0);
+        machine.disk.fail_at(at, SimFault::Errno(5));
+        let appended = log.append("after the step");
+        machine.disk.heal();
+        if appended.and(log.close()).is_ok() {
+            machine.reboot();
+            let log = machine.open();
+            assert_eq!(days(&log, &log.consumers().history().unwrap())[1], [0; 3], "{at}");
+        }
+    }
+}
+
+#[test]
 fn a_replica_receives_a_step_and_a_promotion_keeps_it() {
     let mut machine = Machine::new(-3);
     let (log, disk) = (machine.open(), SimDisk::new(2));
