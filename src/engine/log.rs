@@ -193,6 +193,11 @@ impl Log {
         &self.inner.shared
     }
 
+    /// The present log time.
+    pub(crate) fn log_nanos(&self) -> u64 {
+        self.inner.clock.log_nanos()
+    }
+
     /// The default durability of appends.
     pub(crate) fn durability(&self) -> Durability {
         self.options().durability

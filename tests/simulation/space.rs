@@ -36,7 +36,7 @@ impl Store {
     fn flush(&self) {
         match self {
             Store::Kv(store) => store.fsync().unwrap(),
-            Store::Streams(streams) => drop(streams.flush().unwrap()),
+            Store::Streams(streams) => streams.flush().unwrap(),
         }
     }
 

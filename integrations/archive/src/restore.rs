@@ -8,6 +8,7 @@ use ringwal::{BackupReport, Kind, Log, Rebuild, Seq};
 
 use crate::begin::wall_nanos;
 use crate::clock::skew;
+use crate::dating::Dating;
 use crate::destination::{self, Loader};
 use crate::download::Dated;
 use crate::entry::Header;
@@ -24,7 +25,9 @@ pub enum Target {
     /// At the last batch that ends at or before this record.
     Seq(Seq),
     /// Before the first batch that is later than this time, in nanoseconds since the Unix epoch.
-    /// If the log's clock was set back across that time, the restore ends at one of the crossings.
+    /// A batch has its [wall-clock time](ringwal::replication::History::wall_time_of), and a
+    /// [notice](Archive::on_notice) says if that is in doubt. If the log's clock was set back across
+    /// that time, the restore ends at one of the crossings.
     /// A batch that the store had received a minute before this time is never later than it.
     TimeNanos(u64),
 }
@@ -156,17 +159,11 @@ async fn plan(history: &History, floor: u64, target: Target) -> Result<Plan> {
         Target::Seq(seq) if seq > last.seq() => {
             return Err(history.not_restorable("ends before that record"));
         }
-        Target::TimeNanos(time) if time > last.time_nanos() => {
-            let reason = "has no batch as late as that time, so omit the time to restore all of it";
-            return Err(history.not_restorable(reason));
-        }
         Target::Seq(seq) if seq < last.seq() => {
             let (at, entry) = history.locate(seq.next()).await?;
             end_in(history, at, &entry, |last_seq, _| last_seq <= seq).await?
         }
-        Target::TimeNanos(time) if time < last.time_nanos() => {
-            end_at_time(history, floor, time).await?
-        }
+        Target::TimeNanos(time) => end_at_time(history, floor, time).await?,
         _ => latest(history, floor).await?,
     };
     let mut error = history.not_restorable("has no complete copy of the log at that point");
@@ -177,15 +174,18 @@ async fn plan(history: &History, floor: u64, target: Target) -> Result<Plan> {
             runs => {
                 let runs = runs?;
                 let entries = runs.iter().map(|(it, _)| it.end() + 1 - it.start()).sum();
+                let log_history = archive.log_history(&history.end).await?;
+                let by_wall = log_history.wall_time_of(last_seq, last_time_nanos);
+                let by_wall = by_wall.filter(|_| last_time_nanos != 0);
                 return Ok(Plan {
                     identity,
                     timeline,
                     first_seq,
                     last_seq,
-                    last_time_nanos,
+                    last_time_nanos: by_wall.map_or(last_time_nanos, |(time, _)| time),
                     entries,
                     point,
-                    log_history: archive.log_history(&history.end).await?,
+                    log_history,
                     runs,
                     archive,
                 });
@@ -207,9 +207,38 @@ async fn latest(history: &History, floor: u64) -> Result<End> {
 }
 
 async fn end_at_time(history: &History, floor: u64, time: u64) -> Result<End> {
+    // A clock that was ahead makes early batches look later than the target, and the search could
+    // stop at one. So it first passes every batch in doubt. If it then ends at a batch that is not
+    // in doubt, all earlier ones precede the target, whatever their times say.
+    let mut dating = Dating::of(history, time).await?;
+    let mut found = search(history, floor, &dating).await;
+    let mut is_in_doubt = dating.take_doubt();
+    if let Ok(((seq, nanos, _), _)) = &found {
+        dating.time(*seq, *nanos);
+        is_in_doubt = dating.take_doubt();
+    }
+    dating.is_lenient = false;
+    if is_in_doubt {
+        found = search(history, floor, &dating).await;
+        dating.warn(&history.archive);
+    }
+    let (end, entry) = found?;
+    entry.inspect(|entry| warn_of_clock(&history.archive, &dating, entry));
+    Ok(end)
+}
+
+/// The end at the target, and the entry that decided it.
+async fn search(history: &History, floor: u64, dating: &Dating) -> Result<(End, Option<Dated>)> {
+    let (time, last_time) = (dating.target_nanos, dating.time_at(history.end.last));
+    if time > last_time {
+        let reason = "has no batch as late as that time, so omit the time to restore all of it";
+        return Err(history.not_restorable(reason));
+    } else if time == last_time {
+        return Ok((latest(history, floor).await?, None));
+    }
     // Whatever the log's clock says, a record existed before the store received it.
     let was_stored = |it: &Dated| skew(it.stored_nanos, time).is_some();
-    let is_later = |it: &Dated| it.header.last.time_nanos() > time;
+    let is_later = |it: &Dated| dating.time_at(it.header.last) > time;
     for (at, span) in history.spans.iter().enumerate() {
         let is_past =
             |it: &Dated| Ok(is_later(it) && !was_stored(it) || it.header.last.seq() >= span.limit);
@@ -217,26 +246,27 @@ async fn end_at_time(history: &History, floor: u64, time: u64) -> Result<End> {
         let Some(found) = found else { continue };
         let (entry, is_kept) = (&found.header, was_stored(&found));
         let overruled = before.filter(|it| it.header.last == entry.after && is_later(it));
-        if entry.after.time_nanos() > time && overruled.is_none() && !is_kept {
+        if dating.time_at(entry.after) > time && overruled.is_none() && !is_kept {
             // The later batch is in an entry that is pruned or unreadable.
             let located = history.locate(entry.after.seq()).await;
             return Err(located.err().unwrap_or(history.too_early()));
         }
-        let end = end_in(history, at, entry, |_, nanos| nanos <= time || is_kept).await?;
+        let is_wanted = |seq, nanos| dating.time(seq, nanos) <= time || is_kept;
+        let end = end_in(history, at, entry, is_wanted).await?;
         if end.0 < span.begin.start_seq {
             break;
         } else if end.0 < span.limit || at + 1 == history.spans.len() {
-            warn_of_clock(&history.archive, overruled.as_ref().unwrap_or(&found));
-            return if end.0 < span.limit { Ok(end) } else { latest(history, floor).await };
+            let end = if end.0 < span.limit { end } else { latest(history, floor).await? };
+            return Ok((end, overruled.or(Some(found))));
         }
     }
     Err(history.too_early())
 }
 
 /// Says so if the store contradicts the times of the entry at which a restore ends.
-fn warn_of_clock(archive: &Archive, Dated { header, stored_nanos }: &Dated) {
+fn warn_of_clock(archive: &Archive, dating: &Dating, Dated { header, stored_nanos }: &Dated) {
     // A batch may wait long for its upload, but an entry goes to the store when it is written.
-    let (skew, effect) = match skew(*stored_nanos, header.last.time_nanos()) {
+    let (skew, effect) = match skew(*stored_nanos, dating.time_at(header.last)) {
         Some(skew) => (Some(skew), "ahead of the store's, so all that the store had then is kept"),
         None => (
             skew(header.written_nanos, *stored_nanos),

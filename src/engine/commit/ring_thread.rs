@@ -13,6 +13,7 @@ pub(crate) mod control;
 pub(crate) mod file_check;
 mod quiesce;
 mod spin;
+pub(crate) mod step_writer;
 pub(crate) mod watermark_writer;
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -23,6 +24,7 @@ use crate::engine::commit::committer::{Committer, Shared};
 use crate::engine::commit::ring_thread::control::Control;
 use crate::engine::commit::ring_thread::file_check::FileCheck;
 use crate::engine::commit::ring_thread::spin::Spin;
+use crate::engine::commit::ring_thread::step_writer::StepWriter;
 use crate::engine::commit::ring_thread::watermark_writer::{BUSY_RETRY, WatermarkWriter};
 use crate::error::{Error, Result};
 use crate::io::{Completion, IoQueue, LockGuard, Storage};
@@ -36,6 +38,7 @@ pub(crate) struct RingThread<Q> {
     watermark_writer: WatermarkWriter,
     /// Set by [`run`](Self::run).
     file_check: Option<FileCheck>,
+    step_writer: StepWriter,
     /// False on a simulated disk, where callers run the rounds and nothing may block.
     has_thread: bool,
     /// The last round woke tasks, which may append again at once.
@@ -56,7 +59,7 @@ impl<Q: IoQueue> RingThread<Q> {
         shared: Arc<Shared>,
         io: Q,
         controls: Receiver<Control>,
-        watermark_writer: WatermarkWriter,
+        (watermark_writer, step_writer): (WatermarkWriter, StepWriter),
         has_thread: bool,
     ) -> RingThread<Q> {
         let spins = has_thread && shared.queue().policy.gathers();
@@ -66,6 +69,7 @@ impl<Q: IoQueue> RingThread<Q> {
             controls,
             watermark_writer,
             file_check: None,
+            step_writer,
             has_thread,
             expects_tasks: false,
             spin: spins.then(Spin::default),
@@ -116,12 +120,16 @@ impl<Q: IoQueue> RingThread<Q> {
         if self.queue_lost {
             return self.wait_for_control();
         }
+        let step_due_at = self.step_writer.write(&self.shared).filter(|_| self.has_thread);
         let mut timeout = match pause {
             Pause::WriteWatermark => {
                 self.watermark_writer.write(&self.shared);
                 return true;
             }
-            Pause::Until(at) => earlier(timeout, at.map(|at| at.saturating_duration_since(now()))),
+            Pause::Until(at) => {
+                let at = earlier(at, step_due_at);
+                earlier(timeout, at.map(|at| at.saturating_duration_since(now())))
+            }
         };
         if std::mem::take(&mut self.expects_tasks)
             && self.io.in_flight() == 0

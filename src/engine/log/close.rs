@@ -12,6 +12,7 @@ use crate::engine::log::OpenLog;
 use crate::engine::manifest::state_file::StateFile;
 use crate::error::{Error, Result};
 use crate::io::LockGuard;
+use crate::seq::Seq;
 use crate::sync::Mutex;
 use crate::sync::channel::bounded;
 use crate::sync::thread::{self, JoinHandle};
@@ -94,6 +95,9 @@ impl OpenLog {
                 }
             }
             self.storage.check_kept()?;
+            self.clock.record_step(Seq::new(appended));
+            // If this fails, the next open in this boot still finds the step.
+            self.clock.store_steps(&*self.storage, state.current());
             let mut closed = state.current().clone();
             closed.last_seq = appended;
             closed.clean = true;

@@ -136,14 +136,15 @@ impl Service {
 /// Returns the calls that the disk has seen since the last restart.
 fn fill_and_empty(seed: u64) -> Vec<String> {
     let mut rng = Rng::new(seed);
-    let (is_kv, segment_bytes) = (seed % 3 != 0, rng.pick(&[4 << 10, 32 << 10, 600 << 10]));
+    let (is_kv, segment_bytes) =
+        (!seed.is_multiple_of(3), rng.pick(&[4 << 10, 32 << 10, 600 << 10]));
     let options = Options { is_kv, is_manual: seed % 3 == 1, segment_bytes };
     let disk = disk(seed, Some(rng.between(8, 12) * segment_bytes + (400 << 10)));
     let mut service = Service { store: open(&disk, options), disk, options, slots: Vec::new() };
     // Batches that are well filled leave compaction no padding to gain.
     let bytes = segment_bytes / rng.pick(&[8, 50]);
     let refused = (0..100_000).find_map(|_| match rng.below(20) {
-        0 if seed % 4 == 0 => service.put(1, rng.between(1, 3 * segment_bytes)).err(),
+        0 if seed.is_multiple_of(4) => service.put(1, rng.between(1, 3 * segment_bytes)).err(),
         _ => service.put(rng.between(6, 12), bytes).err(),
     });
     assert!(matches!(refused, Some(Error::NoSpace { .. })), "{refused:?}");

@@ -1,7 +1,10 @@
 //! Selects records by sequence number and time.
 
+use std::fmt;
 use std::ops::RangeInclusive;
+use std::time::Duration;
 
+use indicatif::HumanDuration;
 use ringwal::{Builder, Reader, Record, Result, Seq, TailFrom};
 
 use crate::options::parse::parse_time;
@@ -33,7 +36,7 @@ impl RangeArgs {
     }
 
     /// Returns the records in the range that pass the filter `chooses`. Batches outside the time
-    /// range are skipped by their headers.
+    /// range are skipped by their headers. Also returns the records whose times are in doubt.
     ///
     /// # Errors
     ///
@@ -43,8 +46,9 @@ impl RangeArgs {
         log: Builder,
         mut reader: Reader,
         chooses: impl Fn(&Record) -> bool,
-    ) -> Result<impl Iterator<Item = Result<Record>>> {
-        let mut ranges = self.ranges(log)?.into_iter();
+    ) -> Result<(impl Iterator<Item = Result<Record>>, Option<Doubt>)> {
+        let (ranges, doubt) = self.ranges(log)?;
+        let mut ranges = ranges.into_iter();
         let mut last = Seq::NONE;
         let limit = usize::try_from(self.limit.unwrap_or(u64::MAX)).unwrap_or(usize::MAX);
         let next = move || {
@@ -58,17 +62,20 @@ impl RangeArgs {
             reader.next()
         };
         let is_shown = move |read: &Result<Record>| read.as_ref().map_or(true, &chooses);
-        Ok(std::iter::from_fn(next).filter(is_shown).take(limit))
+        Ok((std::iter::from_fn(next).filter(is_shown).take(limit), doubt))
     }
 
     /// Returns the selected sequence numbers in ascending ranges. 0 stands for the first record.
-    fn ranges(&self, log: Builder) -> Result<Vec<RangeInclusive<u64>>> {
+    fn ranges(&self, log: Builder) -> Result<(Vec<RangeInclusive<u64>>, Option<Doubt>)> {
         let (from, to) = (self.from.unwrap_or(0), self.to.unwrap_or(u64::MAX));
         if self.since.is_none() && self.until.is_none() {
-            return Ok(vec![from..=to]);
+            return Ok((vec![from..=to], None));
         }
         let times = self.since.unwrap_or(0)..self.until.unwrap_or(u64::MAX);
         let mut ranges: Vec<RangeInclusive<u64>> = Vec::new();
+        // The scan reports whatever makes the log unreadable.
+        let history = log.clone().consumers().history().unwrap_or_default();
+        let mut doubt: Option<Doubt> = None;
         log.stats_of_each(|_, _, header| {
             // A batch header still counts records that a suffix truncation has removed.
             while let Some(cut) = ranges.pop_if(|range| *range.end() >= header.first_seq) {
@@ -76,7 +83,18 @@ impl RangeArgs {
                 ranges.extend(Some(range).filter(|range| !range.is_empty()));
             }
             let (first, last) = (header.first_seq.max(from), header.last_seq().min(to));
-            if !times.contains(&header.time_nanos) || first > last {
+            if first > last {
+                return;
+            }
+            let stamped = header.time_nanos;
+            let known = history.wall_time_of(Seq::new(header.first_seq), stamped);
+            let (time, possible) = known.unwrap_or((stamped, stamped..=stamped));
+            let (earliest, latest) = possible.into_inner();
+            if [times.start, times.end].iter().any(|&bound| earliest < bound && bound <= latest) {
+                let doubt = doubt.get_or_insert(Doubt { first, last, nanos: 0 });
+                (doubt.last, doubt.nanos) = (last, doubt.nanos.max(latest - earliest));
+            }
+            if !times.contains(&time) {
                 return;
             }
             match ranges.last_mut().filter(|range| *range.end() == first - 1) {
@@ -84,7 +102,27 @@ impl RangeArgs {
                 None => ranges.push(first..=last),
             }
         })?;
-        Ok(ranges)
+        Ok((ranges, doubt))
+    }
+}
+
+/// The records that may be on either side of a time, and the largest uncertainty of their times.
+pub(crate) struct Doubt {
+    first: u64,
+    last: u64,
+    nanos: u64,
+}
+
+impl fmt::Display for Doubt {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Doubt { first, last, nanos } = *self;
+        write!(
+            f,
+            "records {first} to {last} may be selected wrongly: their times are uncertain by {}, \
+             because the clock was set, or the machine was suspended or down; --from and --to need \
+             no clock",
+            HumanDuration(Duration::from_nanos(nanos))
+        )
     }
 }
 
