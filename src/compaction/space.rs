@@ -238,6 +238,12 @@ impl Space {
         outcome
     }
 
+    /// Grants writers credit for keys or streams that a compaction has looked through. Without it,
+    /// they would stop for the whole scan. The caller holds no lock, because writers may wake.
+    pub(crate) fn scanned(&self, items: u64) {
+        self.throttle.grant(items / COMPACTED_PER_CREDIT);
+    }
+
     /// Begins to compact a run of `segments`.
     pub(crate) fn pace(&self, segments: usize) -> Pace<'_> {
         let bytes_per_credit = COMPACTED_PER_CREDIT * segments as u64;

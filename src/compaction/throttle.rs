@@ -201,7 +201,8 @@ mod tests {
         let before = throttle.state.lock().events;
         assert_eq!(store.compact().unwrap().freed_segments, 1);
         let state = throttle.state.lock();
-        assert!(state.events - before >= 30, "{} grants", state.events - before);
+        // One for each page of the index, and one for each 16 blocks.
+        assert!(state.events - before >= 64 + 30, "{} grants", state.events - before);
         assert!((128 << 10..136 << 10).contains(&state.credit), "{}", state.credit);
     }
 }

@@ -193,9 +193,16 @@ impl Index {
 
     /// Calls `visit` with the slot of each key, in arbitrary order. Writes continue meanwhile.
     pub(crate) fn for_each_slot(&self, mut visit: impl FnMut(&Slot)) {
-        let mut cursors = [Cursor::default(); SHARDS];
+        self.for_each_page(|page| page.iter().for_each(&mut visit));
+    }
+
+    /// Like [`for_each_slot`](Self::for_each_slot), a page at a time. No lock is held in `visit`.
+    pub(crate) fn for_each_page(&self, mut visit: impl FnMut(&[Slot])) {
+        let (mut cursors, mut page) = ([Cursor::default(); SHARDS], Vec::new());
         in_turns(|at| {
-            self.table(at).next_page(&mut cursors[at], &mut visit);
+            page.clear();
+            self.table(at).next_page(&mut cursors[at], |slot| page.push(*slot));
+            visit(&page);
             cursors[at].is_done()
         });
     }

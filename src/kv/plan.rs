@@ -49,12 +49,15 @@ impl CompactionPlan {
         let (segments, appended) = (store.space.segments(), store.log.appended_seq());
         let mut live: Vec<(Seq, Live)> =
             segments.iter().map(|segment| (segment.first_seq, Live::default())).collect();
-        store.index.for_each_slot(|slot| {
-            // A segment that is missing here has begun during the scan.
-            if let Ok(at) = live.binary_search_by_key(&slot.segment(), |(segment, _)| *segment) {
-                live[at].1.records += 1;
-                live[at].1.bytes += slot.record_bytes();
+        store.index.for_each_page(|page| {
+            for slot in page {
+                // A segment that is missing here has begun during the scan.
+                if let Ok(at) = live.binary_search_by_key(&slot.segment(), |(first, _)| *first) {
+                    live[at].1.records += 1;
+                    live[at].1.bytes += slot.record_bytes();
+                }
             }
+            store.space.scanned(page.len() as u64);
         });
         let live: HashMap<Seq, Live> = live.into_iter().collect();
         let first_seq = store.log.first_seq();

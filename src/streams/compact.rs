@@ -39,6 +39,8 @@ use crate::{
 const SCAN_RECORDS: u64 = 1 << 18;
 /// The most records that a scan visits before it releases the lock of their stream.
 const LOCKED_RECORDS: u64 = 4096;
+/// A scan grants writers credit after this many streams.
+const SCANNED_PER_GRANT: u64 = 4096;
 
 /// The result of [`Streams::compact`](crate::streams::Streams::compact).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -210,7 +212,10 @@ impl Shared {
     /// on the number of streams, not on the records in other segments.
     fn live_in(&self, segments: &RangeInclusive<Seq>) -> Vec<Found> {
         let mut found = Vec::new();
-        for stream in self.all() {
+        for (count, stream) in (1..).zip(self.all()) {
+            if count % SCANNED_PER_GRANT == 0 {
+                self.space.scanned(SCANNED_PER_GRANT);
+            }
             let mut add =
                 |step, slot| found.push(Found { stream: Arc::clone(&stream), step, slot });
             let mut resume_at = Some(0);

@@ -70,7 +70,7 @@ fn every_test_and_script_in_the_table_of_promises_exists() {
 fn each_of_the_promises_is_held_by_something() {
     let rows = rows();
     let numbers: Vec<_> = rows.iter().map(|row| row[1].clone()).collect();
-    let expected: Vec<_> = (1..=32).map(|number| number.to_string()).collect();
+    let expected: Vec<_> = (1..=33).map(|number| number.to_string()).collect();
     assert_eq!(numbers, expected);
     for row in rows {
         assert!(!quoted(&row[4]).is_empty(), "promise {} has no test", row[1]);
