@@ -22,6 +22,7 @@ use crate::engine::commit::shared_state::SharedState;
 use crate::error::{Error, Result};
 use crate::io::{Blocks, Cover, FileOp};
 use crate::segment::name::spare_name;
+use crate::sys::SHORTAGES;
 
 impl Committer {
     /// The cover for the log's segments and spares, and one more of `added` bytes.
@@ -60,7 +61,7 @@ impl Committer {
             Ok(()) => self.prepare(shared, asked),
             Err(error) if error.is_shortage() => {
                 shared.metrics().spares_refused += 1;
-                let cause = error.or_no_space(self.spare_path(shared, self.next_file + 1), asked);
+                let cause = self.no_space(shared, (self.next_file + 1, asked), error);
                 self.use_emergency_file_or_refuse(shared, cause);
             }
             Err(error) => self.fail(error),
@@ -70,7 +71,10 @@ impl Committer {
     /// Handles the refusal of a normal spare.
     pub(super) fn use_emergency_file_or_refuse(&mut self, shared: &SharedState, cause: Error) {
         let is_running = !self.stopping && self.failure.is_none();
-        let helps = is_running && matches!(cause, Error::NoSpace { .. });
+        // Without a descriptor, an emergency file could not be opened either.
+        let helps = is_running
+            && matches!(&cause, Error::NoSpace { source, .. }
+                if !source.raw_os_error().is_some_and(|errno| SHORTAGES.contains(&errno)));
         let serve = |class, need| {
             let taken = helps.then(|| shared.emergency.take(need, class == Purpose::Compact));
             Some((taken.flatten()?, class, need))
@@ -105,7 +109,7 @@ impl Committer {
             }
             Err(error) if is_deleted(&error) => self.spare_deleted(shared),
             Err(error @ Error::Io { op: "rename", .. }) if error.is_shortage() => {
-                self.refuse_spare(shared, error.or_no_space(self.spare_path(shared, file), bytes));
+                self.refuse_spare(shared, self.no_space(shared, (file, bytes), error));
             }
             Err(error) => self.fail(error),
         }

@@ -12,7 +12,6 @@
 //! 4. A spare that exceeds the gate's quota is refused like one on a full disk, but only after a
 //!    round of retention that began after the request. So an append sees every earlier commit.
 
-use std::path::PathBuf;
 use std::sync::Arc;
 
 use crate::engine::commit::committer::Committer;
@@ -172,7 +171,7 @@ impl Committer {
                 // for a smaller spare.
                 return shared.queue().spare_abandoned();
             }
-            let cause = error.or_no_space(self.spare_path(shared, file), bytes);
+            let cause = self.no_space(shared, (file, bytes), error);
             return match class {
                 Purpose::Keep => self.use_emergency_file_or_refuse(shared, cause),
                 _ => self.refuse_spare(shared, cause),
@@ -204,8 +203,18 @@ impl Committer {
         shared.queue().spare_abandoned();
     }
 
-    pub(super) fn spare_path(&self, shared: &SharedState, file: FileId) -> PathBuf {
-        shared.dir.join(spare_name(self.config.shard, file))
+    /// The error for appends that need a spare for which disk space or another resource is short.
+    pub(super) fn no_space(
+        &self,
+        shared: &SharedState,
+        spare: (FileId, u64),
+        error: Error,
+    ) -> Error {
+        let (path, bytes) = (shared.dir.join(spare_name(self.config.shard, spare.0)), spare.1);
+        match error {
+            Error::Io { source, .. } => Error::NoSpace { path, bytes, source },
+            other => other,
+        }
     }
 
     /// Removes a spare. After a failure it is left for recovery to remove (D2).
