@@ -1,7 +1,7 @@
 //! [`EmergencyFiles`]: disk space that a log sets aside for the writes that free space.
 //!
 //! 1. The first file is for compaction and the others are for deletes. Free space goes to the first
-//!    until it is complete, so deletes never take space that compaction needs.
+//!    until it has what compaction needs, so deletes never take that.
 //! 2. A file takes as much of its size as the disk has. Space that the log has just freed is
 //!    therefore never left for another program, or for ordinary writes.
 //! 3. A file is durably renamed before anything is written to it. Under its own name it has only
@@ -16,27 +16,43 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use crate::sync::plain::Mutex;
 
 /// A file is larger than the segment that it stands for by `1 / EXTRA_SHARE` plus `EXTRA_UNITS`
-/// units. The file system needs blocks of its own for a new file.
+/// units.
 const EXTRA_SHARE: u64 = 8;
 const EXTRA_UNITS: u64 = 2;
 /// The least that a file stands for, unless segments are smaller.
-const USUAL_BYTES_MIN: u64 = 64 << 10;
+const COVERED_BYTES_MIN: u64 = 64 << 10;
+/// Enough for the delete of the longest key.
+const DELETE_BYTES_MAX: u64 = 68 << 10;
+/// The allowance has this many units for each full segment, and at most this share of the log.
+const ALLOWANCE_UNITS: u64 = 4;
+const ALLOWANCE_SHARE: u64 = 16;
 
 /// The segments that the files must be able to replace.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Cover {
-    /// The size of a full segment, or of the whole log if that is less.
-    pub(crate) usual: u64,
-    /// The size of the largest segment, or `usual` if that is more.
-    largest: u64,
+    /// The size of the largest segment.
+    pub(crate) largest: u64,
+    /// The same, without a segment that an oversized record or batch has made.
+    deletes: u64,
+    /// Space for the file system's own blocks.
+    allowance: u64,
 }
 
 impl Cover {
-    pub(crate) fn of(segment_bytes: u64, segments: impl IntoIterator<Item = u64>) -> Cover {
-        let add = |(sum, max): (u64, u64), bytes| (sum + bytes, max.max(bytes));
-        let (sum, max) = segments.into_iter().fold((0, 0), add);
-        let usual = sum.max(USUAL_BYTES_MIN).min(segment_bytes);
-        Cover { usual, largest: max.max(usual) }
+    pub(crate) fn of(segment_bytes: u64, unit: u64, segments: impl Iterator<Item = u64>) -> Cover {
+        let (sum, max) = segments.fold((0, 0), |(sum, max), bytes| (sum + bytes, bytes.max(max)));
+        let largest = max.max(COVERED_BYTES_MIN.min(segment_bytes));
+        // A copy has no more bytes than its original, but it lands in fragmented space, and may
+        // need a block for its list of extents. Copies may also fill twice as many segments. A pass
+        // can lose that much once; the next one frees as many of those blocks as it takes. Half of
+        // the allowance is for that loss, and the other half is still there during the next pass.
+        let allowance = (sum / segment_bytes * ALLOWANCE_UNITS * unit).min(sum / ALLOWANCE_SHARE);
+        Cover {
+            largest,
+            deletes: largest.min(segment_bytes.max(DELETE_BYTES_MAX)),
+            // In steps, so that not every new segment resizes a file.
+            allowance: allowance.next_multiple_of((largest / 32).next_power_of_two()),
+        }
     }
 }
 
@@ -93,8 +109,11 @@ impl EmergencyFiles {
     }
 
     fn bytes(&self, at: usize, cover: Cover) -> u64 {
-        let largest = cover.largest.max(self.copy_bytes.load(Ordering::Relaxed));
-        let bytes = if at == 0 { largest } else { cover.usual };
-        (bytes + bytes / EXTRA_SHARE).next_multiple_of(self.unit) + EXTRA_UNITS * self.unit
+        let (bytes, allowance) = match at {
+            0 => (cover.largest.max(self.copy_bytes.load(Ordering::Relaxed)), cover.allowance),
+            _ => (cover.deletes, 0),
+        };
+        (bytes + bytes / EXTRA_SHARE + allowance).next_multiple_of(self.unit)
+            + EXTRA_UNITS * self.unit
     }
 }

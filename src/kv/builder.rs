@@ -140,10 +140,10 @@ impl DataWalBuilder {
     /// [`compact`](DataWal::compact) [use these segments]. One is for
     /// compaction only, so with fewer than 2, a full store refuses deletes too.
     ///
-    /// Each takes about nine eighths of [`segment_bytes`](Self::segment_bytes), or of a smaller
-    /// store, from the first write on and also while the store is closed. The one for compaction
-    /// grows with the largest segment. Puts get no new segment until every used one is replaced;
-    /// [`Stats::reserve_segments`] reports how many are ready.
+    /// Each takes about nine eighths of the largest segment so far, also while the store is closed.
+    /// Only the one for compaction grows with a value or a batch that is larger than
+    /// [`segment_bytes`](Self::segment_bytes). Puts get no new segment until every used one is
+    /// replaced; [`Stats::reserve_segments`] reports how many are ready.
     ///
     /// [`Stats::reserve_segments`]: crate::kv::Stats::reserve_segments
     /// [use these segments]: crate::manual::retention#running-out-of-space

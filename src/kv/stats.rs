@@ -37,7 +37,7 @@ pub struct Stats {
     pub damaged_records: u64,
     /// The number of segments currently reserved for deletes and compaction; see
     /// [`DataWalBuilder::reserve_segments`](crate::kv::DataWalBuilder::reserve_segments). It is 0
-    /// until the store is first written, and may be below the configured number on a full disk.
+    /// in a new store, and may be below the configured number on a full disk.
     pub reserve_segments: u64,
     /// The size of the reserved segments, which `log_bytes` excludes.
     pub reserve_bytes: u64,

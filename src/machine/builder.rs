@@ -7,15 +7,16 @@ use std::time::Duration;
 
 #[cfg(doc)]
 use crate::MachineError;
-use crate::format::machine::Survey;
-use crate::machine::chunks::CHUNK_BYTES;
+use crate::format::machine::{Body, Survey};
+use crate::machine::chunks::{CHUNK_BYTES, reserve_like};
 use crate::machine::replay::{parse, replay};
 use crate::machine::snapshot::Snapshots;
 use crate::machine::state::{Machine, NamedFollower};
 use crate::machine::{Durable, StateMachine};
 use crate::replication::check_name;
 use crate::shard::ShardId;
-use crate::{Builder, Kind, Log, RecordRef, RecoveryPolicy, Result, between, engine_setters};
+use crate::{Builder, Error, Kind, Log, RecordRef, RecoveryPolicy, Result, Seq};
+use crate::{between, engine_setters};
 
 const SNAPSHOT_AFTER_BYTES_DEFAULT: u64 = 16 << 20;
 
@@ -84,13 +85,7 @@ impl<S: StateMachine> DurableBuilder<S> {
     ///
     /// As [`Durable::open`].
     pub fn open(self) -> Result<Durable<S>> {
-        let snapshots = self.load(|engine, on_record| engine.open_replaying(on_record))?;
-        // Prepares the first segment, so that the first command does not wait for it. On a full
-        // disk the machine still opens, and commands report the error.
-        let log = &snapshots.machine.log;
-        drop(log.block_on(log.reserve(0)));
-        log.check()?;
-        Durable::start(snapshots)
+        Durable::start(self.load(|engine, on_record| engine.open_replaying(on_record))?)
     }
 
     /// Opens the state machine on a simulated disk; see [`Builder::open_sim`]. It has no thread, so
@@ -112,10 +107,24 @@ impl<S: StateMachine> DurableBuilder<S> {
         self.follower.iter().try_for_each(|follower| check_name(&follower.name))?;
         let dir = options.dir.clone();
         let mut survey = Survey::default();
+        let mut needed_seq = Seq::NONE;
         let log = open(self.engine, &mut |at, record| {
-            survey.add(at.seq(), parse(&dir, at.seq(), record)?);
+            let entry = parse(&dir, at.seq(), record)?;
+            if !matches!(entry.body, Body::Chunk { .. }) {
+                needed_seq = at.seq();
+            }
+            survey.add(at.seq(), entry);
             Ok(())
         })?;
+        survey.snapshot.iter().for_each(|snapshot| reserve_like(&log, snapshot));
+        // This prepares the first segment, so that the first command does not wait for it.
+        let is_full = matches!(log.block_on(log.reserve(0)), Err(Error::NoSpace { .. }));
+        log.check()?;
+        if is_full && needed_seq != Seq::NONE {
+            // The chunks of an interrupted snapshot may have used up the space that was set aside,
+            // and only a complete snapshot would free them. Nothing depends on those at the end.
+            log.truncate_after(needed_seq)?;
+        }
         let (state, growth) = replay(&log, &survey)?;
         let machine = Machine::new(log, self.follower, state, survey.commands(), growth);
         Ok(Snapshots::new(machine, survey.snapshot, self.snapshot_after_bytes))

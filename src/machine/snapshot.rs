@@ -52,7 +52,6 @@ struct Partial<S> {
 
 impl<S: StateMachine> Snapshots<S> {
     pub(super) fn new(machine: Machine<S>, complete: Option<Snapshot>, after_bytes: u64) -> Self {
-        complete.iter().for_each(|snapshot| chunks::reserve_like(&machine.log, snapshot));
         Snapshots {
             machine,
             progress: Mutex::new(Progress { complete, partial: None }),
@@ -196,12 +195,21 @@ impl<S: StateMachine> Snapshots<S> {
         let mut progress = self.progress.lock();
         let grown_bytes = self.machine.grown_bytes();
         let is_due = grown_bytes >= self.due_bytes.load(Ordering::Relaxed)
-            || grown_bytes > 0 && self.machine.is_disk_full();
+            || self.machine.is_disk_full() && (grown_bytes > 0 || self.shares_segment(&progress));
         if is_due || progress.partial.is_some() {
             return self.write(&mut progress);
         }
         // Consumers may have held segments, or a crash may have prevented the last truncation.
         self.truncate(&progress).inspect_err(|error| self.report(Some(error)))
+    }
+
+    /// Whether obsolete records remain only because the snapshot begins in their segment.
+    fn shares_segment(&self, progress: &Progress<S>) -> bool {
+        let begins_segment = |snapshot: Snapshot| {
+            let next = self.machine.log.segments_from(snapshot.needed_from, 1);
+            next.first().is_some_and(|segment| segment.first_seq == snapshot.needed_from)
+        };
+        progress.complete.is_some_and(|snapshot| !begins_segment(snapshot))
     }
 
     /// Ends [`run`](Self::run). The caller wakes its thread.

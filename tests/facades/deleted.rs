@@ -159,3 +159,16 @@ fn a_follower_stops_once_a_sealed_segment_is_gone() {
     assert!(followed.unwrap_err().to_string().contains("removed or replaced"));
     assert!(idle_updates < 5);
 }
+
+#[test]
+fn emergency_segments_are_replaced_in_a_copy_and_under_an_idle_store() {
+    let dir = tempfile::tempdir().unwrap();
+    let store = DataWal::open(dir.path().join("store")).unwrap();
+    store.put("key", "value").unwrap();
+    store.backup_to(dir.path().join("copy")).unwrap();
+    let copy = DataWal::open(dir.path().join("copy")).unwrap();
+    assert_eq!(copy.stats().reserve_segments, 2);
+    let file = copy.dir().join("spare-04000000000000000000.tmp");
+    std::fs::remove_file(&file).unwrap();
+    support::poll_until(|| file.exists());
+}

@@ -58,6 +58,23 @@ fn goes_on(dir: &Path, backend: BackendKind) {
     assert_eq!(text.read(|text| text.commands).unwrap(), 57);
 }
 
+#[test]
+fn on_a_full_ext4_a_closed_machine_frees_the_segment_that_its_snapshot_shares() {
+    let test = "on_a_full_ext4_a_closed_machine_frees_the_segment_that_its_snapshot_shares";
+    run_case(test, shares_a_segment, Some(EXT4));
+}
+
+fn shares_a_segment(dir: &Path, backend: BackendKind) {
+    let builder = Durable::<Text>::builder(dir).backend(backend).first_segment_bytes(2 << 20);
+    let (text, command) = (builder.clone().open().unwrap(), "x".to_owned());
+    (0..400).for_each(|_| text.execute(&command).unwrap());
+    text.close().unwrap();
+    fill(dir);
+    let text = builder.first_segment_bytes(64 << 10).open().unwrap();
+    support::poll_until(|| text.execute(&command).is_ok());
+    assert!(text.consumers().state().unwrap().first_seq > 400);
+}
+
 fn full_machine(dir: &Path, backend: BackendKind) {
     let builder = Durable::<Text>::builder(dir).backend(backend);
     let builder = builder.segment_bytes(SEGMENT_BYTES as u64);

@@ -92,6 +92,23 @@ fn filled_while_closed(dir: &Path, backend: BackendKind) {
 }
 
 #[test]
+fn on_a_full_ext4_the_extents_of_copies_do_not_use_up_the_emergency_segments() {
+    let test = "on_a_full_ext4_the_extents_of_copies_do_not_use_up_the_emergency_segments";
+    run_case(test, fragmented, Some("mkfs.ext4 -q -b 4096 \"$IMAGE\" 12M"));
+}
+
+fn fragmented(dir: &Path, backend: BackendKind) {
+    let builder = Streams::builder(dir).backend(backend).segment_bytes(64 << 10);
+    let streams = builder.durability(Durability::Written).open().unwrap();
+    let append = |&id: &u64| streams.stream(id).unwrap().append([7; VALUE_BYTES]).is_ok();
+    let count = (0..10_000).take_while(append).count() as u64;
+    for id in (0..count).rev().take(45) {
+        streams.stream(id).unwrap().delete().unwrap();
+        streams.flush().unwrap();
+    }
+}
+
+#[test]
 fn on_a_small_ext4_compaction_keeps_writes_from_being_refused() {
     run_case("on_a_small_ext4_compaction_keeps_writes_from_being_refused", churn, Some(EXT4));
 }

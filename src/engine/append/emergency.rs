@@ -15,16 +15,20 @@ impl Log {
     /// Called after segments were freed. If the active segment is an emergency segment, seals it to
     /// free its unused space: normal writes cannot use that space, and the replacement may need it.
     pub(crate) fn restore_reserve(&self) -> Result<()> {
-        let shared = self.shared();
-        if shared.queue().writes_to_emergency_segment() {
+        if self.shared().queue().writes_to_emergency_segment() {
             self.seal_for_space()?;
         }
-        if shared.emergency.is_in_use() && self.reserved().0 < shared.emergency.names().len() as u64
-        {
+        self.refill_reserve();
+        Ok(())
+    }
+
+    /// Starts to replace the emergency segments that have been used.
+    pub(crate) fn refill_reserve(&self) {
+        let (shared, files) = (self.shared(), &self.shared().emergency);
+        if files.is_in_use() && files.usage().0 < files.names().len() as u64 {
             shared.queue().request_emergency_segments();
             shared.wake_ring();
         }
-        Ok(())
     }
 
     /// Like [`rotate`](Self::rotate), for a full disk. An append that has a permit must not fail.

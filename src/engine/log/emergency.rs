@@ -16,14 +16,17 @@ impl OpenLog {
         for name in found.iter().filter(|name| !files.names().contains(name)) {
             self.storage.remove(name)?;
         }
-        let state = self.state().current().clone();
-        let was_closed = state.clean && state.last_seq == self.recovery.last_seq.get();
-        if found.is_empty() && (was_closed || self.shared.segments().is_empty()) {
-            // The log may only be read, so the first write allocates them.
+        if files.names().is_empty() || found.is_empty() && self.shared.segments().is_empty() {
             return Ok(());
         }
+        let state = self.state().current().clone();
+        let was_closed = state.clean && state.last_seq == self.recovery.last_seq.get();
         let cover = self.shared.committer().cover(&self.shared, 0);
-        unless_short(files.resume(&*self.storage, cover))
+        unless_short(match found.is_empty() && was_closed {
+            // A copy, or a log of an earlier release.
+            true => files.fill(&*self.storage, cover, cover),
+            false => files.resume(&*self.storage, cover),
+        })
     }
 
     /// Gives the files the space that closing has freed, or shrinks them to what a small log needs.

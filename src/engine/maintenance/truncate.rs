@@ -284,6 +284,8 @@ impl Log {
         // T3: only now may the ring thread reuse the files.
         self.shared().recycled().extend(recycled);
         self.shared().queue().space_freed();
+        // Until the emergency segments have it, another program could take the freed space.
+        self.refill_reserve();
         Ok(())
     }
 

@@ -31,7 +31,7 @@ impl EmergencyFiles {
         if !self.is_in_use.swap(true, Ordering::Relaxed) {
             // Nothing was set aside when the largest segment was written, so it may never fit
             // twice. Deletes then come first, because they can make its copy unnecessary.
-            self.resize(storage, Cover { largest: now.usual, ..now })?;
+            self.resize(storage, Cover { largest: now.deletes, allowance: 0, ..now })?;
         }
         if !self.suffice_for(next) {
             self.resize(storage, now)?;
@@ -45,7 +45,23 @@ impl EmergencyFiles {
         self.resize_with(storage, cover, true)
     }
 
+    /// Whether another program has deleted a file.
+    pub(crate) fn lack_one(&self, storage: &dyn Storage) -> bool {
+        let sizes = self.sizes.lock().clone();
+        let mut held = self.names.iter().zip(sizes).filter(|(_, size)| size.bytes > 0);
+        held.any(|(name, _)| matches!(open_existing(storage, name), Ok(None)))
+    }
+
     fn resize_with(&self, storage: &dyn Storage, cover: Cover, may_shrink: bool) -> Result<()> {
+        // Deletes come before the half of the allowance that a pass may have used up for good.
+        let essential = Cover { allowance: cover.allowance / 2, ..cover };
+        if essential != cover && !self.suffice_for(essential) {
+            self.resize_in_order(storage, essential, may_shrink)?;
+        }
+        self.resize_in_order(storage, cover, may_shrink)
+    }
+
+    fn resize_in_order(&self, storage: &dyn Storage, cover: Cover, may_shrink: bool) -> Result<()> {
         let mut outcome = Ok(());
         for (at, name) in self.names.iter().enumerate() {
             let wanted = self.bytes(at, cover);

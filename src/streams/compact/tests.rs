@@ -267,6 +267,8 @@ fn an_emptied_log_takes_appends_where_no_whole_segment_fits_beside_the_reserve()
         let _reader = is_read.then(|| stream.entries(..).unwrap());
         stream.delete().unwrap();
         streams.flush().unwrap();
+        // Only sealed segments are compacted.
+        while streams.step() {}
         streams.compact().unwrap();
     }
 }

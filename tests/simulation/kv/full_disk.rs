@@ -110,7 +110,7 @@ fn a_value_longer_than_a_segment_makes_no_reserve_that_the_disk_has_no_room_for(
     let disk = SimDisk::new(7);
     disk.set_capacity(Some(CAPACITY_BYTES));
     let store = open(&disk, 4096, 2);
-    store.put("large", vec![7; 400 << 10]).unwrap();
+    store.put("large", vec![7; 350 << 10]).unwrap();
     store.close().unwrap();
     drop(store);
     let store = open(&disk, 4096, 2);
@@ -147,6 +147,34 @@ fn a_full_store_that_is_opened_again_still_takes_deletes_and_compacts() {
     let store = open(&disk, 16 << 10, 2);
     store.compact().unwrap();
     store.put("new", "value").unwrap();
+}
+
+#[test]
+fn a_full_store_can_be_emptied_with_long_keys_or_a_larger_segment_size() {
+    for (key_bytes, reopened_segment_bytes) in [(60_000, 16 << 10), (10, 32 << 20)] {
+        let disk = SimDisk::new(7);
+        disk.set_unit(4096);
+        disk.set_capacity(Some(CAPACITY_BYTES));
+        let store = open(&disk, 16 << 10, 2);
+        let key = |n: usize| format!("{n:0key_bytes$}").into_bytes();
+        let fits = |n: &usize| store.put(key(*n), [7; 3000]).is_ok();
+        let mut map: Map = (0..1000).take_while(fits).map(|n| (key(n), vec![7; 3000])).collect();
+        store.close().unwrap();
+        let store = open(&disk, reopened_segment_bytes, 2);
+        for n in (0..map.len()).rev().take(40) {
+            delete(&store, &key(n), &mut map);
+        }
+        assert_eq!(contents(&store), map);
+    }
+}
+
+#[test]
+fn a_small_disk_is_used_although_a_full_segment_does_not_fit() {
+    let disk = SimDisk::new(7);
+    disk.set_capacity(Some(8 << 20));
+    let store = open(&disk, 32 << 20, 2);
+    let puts = (0..100).take_while(|&n| store.put(key(n), [7; 100_000]).is_ok()).count();
+    assert!(puts > 45, "{puts}");
 }
 
 #[test]

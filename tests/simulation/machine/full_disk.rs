@@ -68,6 +68,8 @@ impl Full {
         let before = stored(&disk);
         // Recovery trims the last segment, and removes the spare.
         let service = Service::open(&disk, promise, free_bytes).unwrap();
+        // Chunks at the end of the log would be truncated, and make room.
+        service.execute().unwrap();
         let promise = service.promise();
         drop(service);
         // The state has outgrown the space that is set aside for it.
@@ -161,6 +163,25 @@ fn a_machine_keeps_going_on_a_disk_that_fills_while_it_is_closed() {
             service.machine.snapshot().unwrap();
             service.execute().unwrap();
         }
+    });
+}
+
+#[test]
+fn a_snapshot_that_is_interrupted_on_a_full_disk_does_not_use_up_the_space_of_the_next() {
+    isolated("the service", || {
+        let (mut disk, promise) = used_disk(1);
+        let mut service = Service::open(&disk, &promise, 0).unwrap();
+        (0..PAGES).for_each(|_| service.execute().unwrap());
+        disk.set_capacity(Some(used_bytes(&disk)));
+        assert_commands_are_refused(&service);
+        for _ in 0..4 {
+            service.abandon_snapshot().unwrap_err();
+            let promise = service.promise();
+            disk = disk.kill();
+            service = Service::open(&disk, &promise, 0).unwrap();
+        }
+        service.machine.snapshot().unwrap();
+        service.execute().unwrap();
     });
 }
 

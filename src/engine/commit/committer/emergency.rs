@@ -33,16 +33,22 @@ impl Committer {
         });
         let open = self.files.values().map(|file| file.bytes).chain(sealing).chain([added]);
         let sealed = shared.segments();
-        Cover::of(self.config.segment_bytes, sealed.iter().map(|it| it.bytes).chain(open))
+        let segments = sealed.iter().map(|it| it.bytes).chain(open);
+        Cover::of(self.config.segment_bytes, self.config.unit, segments)
+    }
+
+    /// Whether the files cover a recycled file, which becomes a full spare however little is asked.
+    pub(super) fn may_recycle(&self, shared: &SharedState, asked: u64) -> bool {
+        let with_full = || self.cover(shared, asked.max(self.config.segment_bytes));
+        shared.emergency.names().is_empty() || shared.emergency.suffice_for(with_full())
     }
 
     /// Sizes the files for a log with another spare of `asked` bytes, and then prepares that spare.
     pub(super) fn fill_emergency_files(&mut self, shared: &SharedState, asked: u64) {
         let files = Arc::clone(&shared.emergency);
-        // A recycled file becomes a full spare. But it may also hold the space that is missing.
-        let with_full = self.cover(shared, asked.max(self.config.segment_bytes));
-        let (next, remove) = match files.suffice_for(with_full) {
-            true => (with_full, Vec::new()),
+        let (next, remove) = match self.may_recycle(shared, asked) {
+            true => (self.cover(shared, asked.max(self.config.segment_bytes)), Vec::new()),
+            // A recycled file may hold the space that is missing.
             false => (self.cover(shared, asked), std::mem::take(&mut *shared.recycled())),
         };
         let now = self.cover(shared, 0);
@@ -75,6 +81,10 @@ impl Committer {
         let helps = is_running
             && matches!(&cause, Error::NoSpace { source, .. }
                 if !source.raw_os_error().is_some_and(|errno| SHORTAGES.contains(&errno)));
+        if helps && shared.queue().retry_smaller_spare() {
+            self.notifications.wake_waiters = true;
+            return;
+        }
         let serve = |class, need| {
             let taken = helps.then(|| shared.emergency.take(need, class == Purpose::Compact));
             Some((taken.flatten()?, class, need))
@@ -85,7 +95,8 @@ impl Committer {
         };
         // If the segment could fill its whole file, the next emergency file would have to be larger
         // still. Sealing frees the rest.
-        let bytes = self.cover(shared, 0).usual.min(file_bytes).max(need);
+        let bytes = self.cover(shared, 0).largest.min(self.config.segment_bytes);
+        let bytes = bytes.min(file_bytes).max(need);
         self.next_file += 1;
         let spare = EmergencySpare { file: self.next_file, bytes, file_bytes, class };
         let to = spare_name(self.config.shard, spare.file);

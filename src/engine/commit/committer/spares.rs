@@ -106,7 +106,7 @@ impl Committer {
         self.next_file += 1;
         let file = self.next_file;
         let name = spare_name(self.config.shard, file);
-        let reuse = shared.recycled().pop();
+        let reuse = self.may_recycle(shared, asked).then(|| shared.recycled().pop()).flatten();
         // A recycled file already has its blocks, so it skips the growth of segments.
         let asked = if reuse.is_some() { asked.max(self.config.segment_bytes) } else { asked };
         let blocks = match (self.config.blocks, self.files_made.installed) {

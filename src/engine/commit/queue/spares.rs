@@ -83,6 +83,19 @@ impl WriteQueue {
         (self.last_spare_error, self.error_is_on_demand) = (Some(cause), self.on_demand);
     }
 
+    /// Abandons a spare that a blocked append needs and that the disk has no space for, if a smaller
+    /// one would do. Emergency segments grow with the spare, so a large one needs three times its
+    /// size.
+    pub(crate) fn retry_smaller_spare(&mut self) -> bool {
+        let refused = self.next_segment_bytes();
+        if self.limits.has_emergency_segments && self.on_demand {
+            self.grown_bytes = 0;
+        }
+        let is_smaller = self.next_segment_bytes() < refused;
+        self.preparing &= !is_smaller;
+        is_smaller
+    }
+
     /// A spare could not be prepared, but another attempt may succeed.
     pub(crate) fn spare_abandoned(&mut self) {
         self.preparing = false;

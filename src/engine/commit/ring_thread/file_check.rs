@@ -39,6 +39,9 @@ impl FileCheck {
         }
         if self.pass_at <= now {
             self.pass_at = now + CHECK_INTERVAL;
+            if shared.emergency.lack_one(&*self.storage) {
+                shared.queue().request_emergency_segments();
+            }
         }
         let checked = shared.or_poison(self.storage.check_present(STEP_SEGMENTS));
         let next = |is_over| if is_over { self.pass_at } else { Instant::now() + STEP_INTERVAL };
