@@ -3,8 +3,8 @@
 //! 1. The limit counts every file of the log, and space for the next spare. A recycled file takes
 //!    that space.
 //! 2. A quota is renewed under the `state` lock, when every freed file is gone or recycled.
-//! 3. A round of retention takes time in proportion to the number of segments, so a long log makes
-//!    room for a proportional number of spares in each round.
+//! 3. A round of retention takes time in proportion to the number of segments, so a long log frees
+//!    space for a proportional number of spares in each round.
 
 use crate::engine::Log;
 use crate::engine::commit::committer::Committer;
@@ -19,7 +19,7 @@ use crate::seq::Seq;
 /// A file occupies whole blocks of at least this size.
 const BLOCK_BYTES: u64 = 4096;
 
-/// One round of retention makes room for this part of the log: invariant 3.
+/// One round of retention frees space for this part of the log: invariant 3.
 const AHEAD_PART: u64 = 64;
 
 /// Why a quota is used up if nothing prevents freeing. Only a log without a thread reports that.

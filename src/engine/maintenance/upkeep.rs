@@ -1,7 +1,7 @@
 //! The upkeep thread: applies retention, and exports the lag of consumers. A log has one if it has
 //! a retention limit, or if the `metrics` feature is on.
 //!
-//! 1. Under a byte limit, the spare that takes the last room closes the committer's gate and wakes
+//! 1. Under a byte limit, the spare that uses up the credit closes the committer's gate and wakes
 //!    this thread, which frees space and opens the gate. So the limit holds even if this thread is
 //!    slow. The gate also opens if a checkpoint, a consumer or an error prevents freeing.
 //!    A log that refuses appends when it is full then refuses the spare.

@@ -8,7 +8,7 @@
 //!    for that install, and both operations use the file system's journal. A blocked append still
 //!    gets its spare.
 //! 3. If retention limits the log's size, each spare closes the gate for the next one, unless
-//!    retention has made room for several.
+//!    retention has freed space for several.
 //! 4. A spare that exceeds the gate's quota is refused like one on a full disk, but only after a
 //!    round of retention that began after the request. So an append sees every earlier commit.
 

@@ -83,9 +83,8 @@ impl WriteQueue {
         (self.last_spare_error, self.error_is_on_demand) = (Some(cause), self.on_demand);
     }
 
-    /// Abandons a spare that a blocked append needs and that the disk has no space for, if a smaller
-    /// one would do. Emergency segments grow with the spare, so a large one needs three times its
-    /// size.
+    /// Abandons a spare that does not fit on the disk, if the blocked append can use a smaller one.
+    /// Emergency segments grow with the spare, so a large one needs three times its size.
     pub(crate) fn retry_smaller_spare(&mut self) -> bool {
         let refused = self.next_segment_bytes();
         if self.limits.has_emergency_segments && self.on_demand {

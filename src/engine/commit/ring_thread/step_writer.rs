@@ -1,6 +1,6 @@
 //! Stores a step of the wall clock, before the first batch after it is acknowledged.
 //!
-//! No age depends on the write; only a selection by time does. So appends go on while another
+//! No age depends on the write; only a selection by time does. So appends continue while another
 //! thread has locked `state`, or the history cannot be written, and the write is tried again.
 
 use std::sync::Arc;
