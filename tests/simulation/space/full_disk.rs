@@ -187,3 +187,21 @@ fn a_seed_determines_every_call_to_the_disk() {
         assert_eq!(fill_and_empty(seed), fill_and_empty(seed));
     }
 }
+
+#[test]
+fn a_refused_truncation_starts_a_compaction_that_gains_less_than_a_tenth_or_a_segment() {
+    let options = Options { is_kv: false, is_manual: false, segment_bytes: 64 << 20 };
+    let disk = disk(7, None);
+    let mut service = Service { store: open(&disk, options), disk, options, slots: Vec::new() };
+    // Each open begins a segment, so the emergency segments stay small.
+    for _ in 0..40 {
+        service.put(100, 2500).unwrap();
+        service.store.close();
+        service.store = open(&service.disk, options);
+    }
+    service.lose_free_space();
+    for slot in 3840..4000 {
+        service.delete(&[slot]).unwrap();
+    }
+    assert_eq!(service.len(), 3840);
+}
