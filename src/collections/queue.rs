@@ -5,7 +5,7 @@ use std::ops::Index;
 
 const PAGE_ITEMS: usize = 1024;
 
-/// Shrinks a queue that is less than a quarter full, unless it has room for at most `kept` items.
+/// Shrinks a queue that is less than a quarter full, unless its capacity is at most `kept` items.
 pub(crate) fn shrink_queue<T>(queue: &mut VecDeque<T>, kept: usize) {
     if queue.capacity() > kept && queue.len() < queue.capacity() / 4 {
         queue.shrink_to(queue.len() * 2);

@@ -57,7 +57,7 @@ impl Drop for Queued<'_> {
 }
 
 impl HelperThread {
-    /// Runs `call` for the log in `dir`. Its argument tells whether the future was dropped, and
+    /// Runs `call` for the log in `dir`. Its argument says whether the future was dropped, and
     /// only then may it return `None`. Everything that it owns is dropped before the future
     /// completes.
     pub(crate) async fn run<T: Send + 'static>(

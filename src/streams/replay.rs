@@ -133,7 +133,7 @@ impl Replayed {
             }
         }
         if self.runs.len() < 2 {
-            // Most streams have one or two runs, and a vector would make room for four.
+            // Most streams have one or two runs, and a vector would allocate four.
             self.runs.reserve_exact(1);
         }
         self.runs.insert(after, Run { first: index, slots: VecDeque::from([slot]) });

@@ -8,7 +8,7 @@ use crate::io::emergency::{Cover, EmergencyFiles, Size};
 use crate::io::{Access, Storage, StorageFile};
 
 impl EmergencyFiles {
-    /// Grows the files that an earlier run has left to their sizes for `cover`.
+    /// Grows the files that were found at open to their sizes for `cover`.
     pub(crate) fn resume(&self, storage: &dyn Storage, cover: Cover) -> Result<()> {
         self.is_in_use.store(true, Ordering::Relaxed);
         for name in &self.names {
