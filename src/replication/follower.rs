@@ -9,6 +9,8 @@
 //!
 //! Threading: one owner.
 
+mod reconcile;
+
 use std::ops::ControlFlow;
 use std::path::Path;
 use std::time::Duration;
@@ -21,10 +23,10 @@ use crate::engine::read::position::Position;
 #[cfg(doc)]
 use crate::error::ConsumerError;
 use crate::error::{Error, ReplicationError, Result};
-use crate::format::{Comparison, History};
+use crate::format::History;
 use crate::replication::protocol::{
-    EXTENDED_ID, News, REPLY_BYTES_MAX, Reply, Request, Standing, TIMEOUT_DEFAULT, WAIT_MAX,
-    check_name, violation,
+    EXTENDED_ID, News, REPLY_BYTES_MAX, Reply, Request, TIMEOUT_DEFAULT, WAIT_MAX, check_name,
+    violation,
 };
 use crate::replication::transport::{Patience, Transport, ended};
 use crate::seq::Seq;
@@ -168,7 +170,7 @@ impl Follower {
         };
         let replica = &mut self.replica;
         replica.expect_history();
-        let is_foreign = is_foreign(replica, leader, origin)?;
+        let is_foreign = reconcile::is_foreign(replica, leader, origin)?;
         let is_other_log = leader.shard != replica.shard()
             || is_foreign && !written.is_some_and(|it| it.is_identified());
         let new_name = (!is_known).then_some(self.name.as_str());
@@ -199,14 +201,6 @@ impl Follower {
             (result, _) => result,
         }
     }
-}
-
-/// Whether neither the ids nor the origins of the two histories relate the replica to its leader.
-/// A log that was restored from an archive has a new id, and keeps its origin.
-fn is_foreign(replica: &Replica, leader: LogIdentity, origin: Option<[u8; 16]>) -> Result<bool> {
-    let Some(own) = replica.identity().filter(|own| own.id != leader.id) else { return Ok(false) };
-    let mut own = replica.consumers().history()?.origin().into_iter().chain([own.id]);
-    Ok(!own.any(|id| id == leader.id || Some(id) == origin))
 }
 
 fn unexpected() -> Error {
@@ -346,27 +340,6 @@ impl Session<'_> {
         }
     }
 
-    fn own_history(&self) -> Result<History> {
-        self.written.map_or(Ok(History::default()), |_| self.replica.consumers().history())
-    }
-
-    /// Asks the leader to compare the replica with its log, and for the first update.
-    fn resume(&mut self) -> Result<()> {
-        let (after, durable, history) = (self.written, self.durable(), self.own_history()?);
-        let mut replica = None;
-        if !self.is_extended {
-            if let Some(promoted) = History::default().superseded_after(&history, durable.seq) {
-                let last_common = Some(promoted.min(durable.seq));
-                return Err(ReplicationError::Superseded { last_common }.into());
-            }
-        } else if after.is_some() {
-            let (own, is_complete) = (self.replica.consumers(), self.replica.is_complete());
-            let first_seq = Seq::new(own.state()?.first_seq);
-            replica = Some(Standing { first_seq, is_complete, lock_id: own.lock_id(), history });
-        }
-        self.link.send(&Request::Fetch { after, durable, wait: Duration::ZERO, replica })
-    }
-
     fn fetch(&mut self, wait: Duration) -> Result<()> {
         let (after, durable) = (self.written, self.durable());
         self.link.send(&Request::Fetch { after, durable, wait, replica: None })
@@ -437,66 +410,5 @@ impl Session<'_> {
             self.unsynced = 0;
         }
         Ok(())
-    }
-
-    /// Handles a leader that cannot continue the replica. Only a rewind is not an error.
-    fn reconcile(&mut self, reply: Reply) -> Result<()> {
-        let seq = self.written.ok_or_else(unexpected)?.seq;
-        let diverged = |last_common| ReplicationError::Diverged { seq, last_common };
-        let error = match reply {
-            // Such a leader also reports a cut that followed the loss of these records.
-            Reply::Rewound { seq: cut, .. } if cut < seq && !self.is_extended => {
-                match self.last_common(cut)? {
-                    None => diverged(self.last_common(Seq::FIRST)?),
-                    common => diverged(common),
-                }
-            }
-            Reply::Rewound { seq: cut, history } if cut < seq => {
-                // The log may have been cut again before it read this history, so compare anew.
-                let (history, kept) = match history.compare(seq, &self.own_history()?, seq, None) {
-                    Comparison::Cut(kept) => (history, kept),
-                    // The leader has found the proof in this follower's cursor.
-                    Comparison::Unknown => (History::default(), cut),
-                    Comparison::Diverged(common) => return Err(diverged(Some(common)).into()),
-                    Comparison::Prefix => return Err(unexpected()),
-                };
-                self.replica.adopt_history(&history, kept)?;
-                self.written = self.replica.position();
-                return Ok(());
-            }
-            Reply::Gap { .. } if self.is_foreign => ReplicationError::OtherLog,
-            Reply::Superseded { last_common } if last_common <= seq => {
-                ReplicationError::Superseded { last_common: Some(last_common) }
-            }
-            Reply::Gap { first_seq } => {
-                ReplicationError::Gap { next_seq: seq.next().min(first_seq), first_seq }
-            }
-            Reply::Diverged { last_common: Some(common), .. } if common < seq => {
-                diverged(Some(common))
-            }
-            Reply::Diverged { first_seq, .. } => match self.last_common(first_seq)? {
-                None if self.is_foreign => ReplicationError::OtherLog,
-                last_common => diverged(last_common),
-            },
-            _ => return Err(unexpected()),
-        };
-        Err(error.into())
-    }
-
-    /// Bisects for the last record that both logs have. Two histories never join again.
-    fn last_common(&mut self, leader_first: Seq) -> Result<Option<Seq>> {
-        let (mut high, own) = (self.replica.sync()?.seq.get(), self.replica.consumers());
-        let (mut low, mut common) = (own.state()?.first_seq.max(leader_first.get()), None);
-        while low <= high {
-            let seq = Seq::new(low + (high - low) / 2);
-            let Reply::Probed(theirs) = self.link.call(&Request::Probe { seq })? else {
-                return Err(unexpected());
-            };
-            match theirs.is_some() && theirs == own.position(seq)? {
-                true => (low, common) = (seq.get() + 1, Some(seq)),
-                false => high = seq.get() - 1,
-            }
-        }
-        Ok(common)
     }
 }

@@ -8,6 +8,8 @@
 //! 4. The other consumers' cursors are read after a retention point and are sent with it, so the
 //!    replica never frees a record that its newest copy of a cursor needs.
 
+mod admit;
+
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -18,9 +20,8 @@ use crate::engine::consumer::options::ConsumerOptions;
 use crate::engine::consumer::registry::Consumers;
 use crate::engine::read::position::Position;
 use crate::error::{ConsumerError, Error, ReplicationError, Result};
-use crate::format::Role;
 use crate::replication::confirm::Confirmations;
-use crate::replication::protocol::{EXTENDED_ID, News, Reply, Request, Standing, violation};
+use crate::replication::protocol::{EXTENDED_ID, News, Reply, Request, violation};
 use crate::seq::Seq;
 
 /// What a session does after a request.
@@ -138,40 +139,6 @@ impl Session {
         }
     }
 
-    /// Opens the feed, unless it is open.
-    fn open(
-        &mut self,
-        name: &str,
-        after: Option<Position>,
-        durable: Position,
-        replica: Option<&Standing>,
-    ) -> Result<()> {
-        if self.open.is_some() {
-            return Ok(());
-        } else if after.is_some_and(|after| after != durable) {
-            return Err(violation("it starts from a position that is not durable"));
-        } else if replica
-            .is_some_and(|it| it.lock_id != 0 && it.lock_id == self.consumers.lock_id())
-        {
-            // Both machines tend to use one path, so a wrong host name would report no lag.
-            let reason = "the replica is following itself; check the leader's host and directory";
-            return Err(ReplicationError::Refused { reason: reason.to_owned() }.into());
-        }
-        let (consumers, valid_at) = (&self.consumers, self.consumers.now()?);
-        let is_own = after.is_some() && self.is_name_known;
-        let history = &replica.map(|it| it.history.clone()).unwrap_or_default();
-        let mut feed = (if is_own { Ok(()) } else { self.require_unused(name, after) })
-            .and_then(|()| consumers.feed_with_history(name, self.options, after, history))
-            .or_else(|error| consumers.doubt(name, after, &error).and(Err(error)))?;
-        replica.inspect(|it| feed.copy_begins_at(it.first_seq, it.is_complete));
-        let (acked, sent_history, sent_cursors) = (feed.position(), None, None);
-        self.open =
-            Some(Open { feed, valid_at, acked, is_complete: false, sent_history, sent_cursors });
-        // A rewind opens the feed again in the same session.
-        self.is_name_known = true;
-        Ok(())
-    }
-
     fn fetch(
         &mut self,
         name: &str,
@@ -204,27 +171,6 @@ impl Session {
         Ok(Reply::Update { start: last.next(), update, news: self.is_extended.then_some(news) })
     }
 
-    /// Fails if the replica, which ends at `after`, would move a consumer that may be another's.
-    fn require_unused(&self, name: &str, after: Option<Position>) -> Result<()> {
-        let Some(cursor) = self.consumers.cursor(name)? else { return Ok(()) };
-        let (next_seq, first_seq) =
-            (cursor.seq.saturating_add(1), self.consumers.state()?.first_seq);
-        let is_free = match cursor.role {
-            Role::Consumer => false,
-            _ if after.is_some_and(|after| after.seq.get() == cursor.seq) => true,
-            // An earlier release did not record whose the cursor is. A lost one is nobody's.
-            Role::Unknown => next_seq < first_seq,
-            // The follower was lost, or never received a record that the log still has.
-            Role::Copy | Role::Unconfirmed | Role::Superseded => next_seq <= first_seq,
-        };
-        let reason = format!(
-            "this replica has not used the name {name}, and another consumer has it, at record \
-             {}; remove the consumer, or choose another name",
-            cursor.seq
-        );
-        if is_free { Ok(()) } else { Err(ReplicationError::Refused { reason }.into()) }
-    }
-
     fn acknowledge(&mut self, name: &str, durable: Position) -> Result<()> {
         let Some(open) = &mut self.open else { return Ok(()) };
         if durable.seq < open.acked.seq || durable.seq > open.feed.position().seq {
@@ -236,27 +182,6 @@ impl Session {
         let confirmed = Confirmed { start_seq: open.feed.start_seq(), last_seq, at: open.valid_at };
         self.confirmations.acknowledge(&self.consumers, name, confirmed);
         Ok(())
-    }
-
-    /// The reply for an error of the feed that the follower can act on.
-    fn explain(&mut self, error: Error) -> Result<Reply> {
-        let Error::Replication(cause) = &error else { return Err(error) };
-        let reply = match *cause {
-            ReplicationError::Rewound { seq } => {
-                let history = self.is_extended.then(|| self.consumers.history()).transpose()?;
-                Reply::Rewound { seq, history: history.unwrap_or_default() }
-            }
-            ReplicationError::Gap { first_seq, .. } => Reply::Gap { first_seq },
-            ReplicationError::Diverged { last_common, .. } => Reply::Diverged {
-                first_seq: Seq::new(self.consumers.state()?.first_seq),
-                last_common: last_common.filter(|_| self.is_extended),
-            },
-            ReplicationError::Superseded { last_common: Some(last_common) } => {
-                Reply::Superseded { last_common }
-            }
-            _ => return Err(error),
-        };
-        self.release().map(|()| reply)
     }
 
     /// Stores the last acknowledgement in the cursor.

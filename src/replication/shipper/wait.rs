@@ -1,0 +1,114 @@
+//! The methods of [`WalShipper`] that report and wait for what a follower has confirmed.
+
+use std::future::poll_fn;
+use std::task::Poll;
+use std::time::{Duration, Instant};
+
+use crate::error::Result;
+#[cfg(doc)]
+use crate::error::{Error, ReplicationError};
+use crate::replication::confirm::{POLL_INTERVAL, Wait};
+use crate::replication::shipper::WalShipper;
+use crate::seq::Seq;
+use crate::sync::{park_timeout, thread};
+use crate::wakers::budget::cooperate;
+use crate::wakers::{may_block, waker_of};
+
+impl WalShipper {
+    /// The last record of the log that the follower `name` has acknowledged as durable; `None` if
+    /// there is no such consumer. Records that were freed before a follower started count as
+    /// acknowledged. Records that [`truncate_after`](crate::Log::truncate_after) replaced do not.
+    ///
+    /// The value is [`Seq::NONE`] while the replica is incomplete, after it has connected without
+    /// the records that it once acknowledged, and for a consumer that is not a follower. If another
+    /// shipper serves the follower, the value is about 100 ms old.
+    ///
+    /// # Errors
+    ///
+    /// [`ReplicationError::Superseded`] if the follower has refused this log. Otherwise as
+    /// [`Consumers::list`], and [`ConsumerError::Damaged`](crate::ConsumerError::Damaged).
+    pub fn position(&self, name: &str) -> Result<Option<Seq>> {
+        let Some(it) = self.confirmations.of(&self.consumers, name)? else { return Ok(None) };
+        Ok(Some(it.last_seq.min(self.consumers.uncut_since(it.at)?)))
+    }
+
+    /// Waits until the follower `name` durably has record `seq`, so that promoting its replica
+    /// keeps the record. Returns false if `timeout` expires first. The follower need not exist yet.
+    /// If the log is open in this process, the call makes it sync the record.
+    ///
+    /// [`Seq::NONE`] stands for every record appended so far. An event log returns it for a
+    /// duplicate, so waiting for the result of `append` also covers the original of a retried
+    /// event. For a store, wait for `Seq::NONE` after the write.
+    ///
+    /// # Errors
+    ///
+    /// [`Error::Truncated`] if `truncate_after` removes the record, or if a raw log or an event log
+    /// freed it before the follower started. [`Error::Closed`] once the log is closed and the
+    /// follower has disconnected. [`ConsumerError::InvalidName`](crate::ConsumerError::InvalidName)
+    /// if no follower can have this name. Otherwise as [`position`](Self::position).
+    pub fn wait_for(&self, name: &str, seq: Seq, timeout: Duration) -> Result<bool> {
+        may_block()?;
+        let (started, waker) = (Instant::now(), waker_of(thread::current()));
+        let wait = Wait::begin(&self.confirmations, &self.consumers, name, seq, None)?;
+        loop {
+            if wait.outcome(&waker).is_pending() {
+                wait.poll();
+            }
+            match (wait.outcome(&waker), timeout.saturating_sub(started.elapsed())) {
+                (Poll::Ready(outcome), _) => return outcome.map(|()| true),
+                (Poll::Pending, Duration::ZERO) => return Ok(false),
+                (Poll::Pending, left) => park_timeout(left.min(POLL_INTERVAL)),
+            }
+        }
+    }
+
+    /// The async form of [`wait_for`](Self::wait_for), for any runtime and any number of tasks. It
+    /// has no timeout: use the runtime's. Dropping the future cancels only the wait.
+    ///
+    /// ```
+    /// use ringwal::replication::WalShipper;
+    /// use ringwal::{Log, Result, Seq};
+    ///
+    /// async fn confirmed(log: &Log, shipper: &WalShipper, record: &[u8]) -> Result<Seq> {
+    ///     let seq = log.append_async(record).await?;
+    ///     shipper.wait_for_async("standby", seq).await?;
+    ///     Ok(seq)
+    /// }
+    /// ```
+    ///
+    /// # Errors
+    ///
+    /// As [`wait_for`](Self::wait_for).
+    pub async fn wait_for_async(&self, name: &str, seq: Seq) -> Result<()> {
+        self.wait_until(name, seq, None).await.map(drop)
+    }
+
+    /// Like [`wait_for_async`](Self::wait_for_async), but returns false after `timeout`.
+    pub(crate) async fn wait_until(
+        &self,
+        name: &str,
+        seq: Seq,
+        timeout: Option<Duration>,
+    ) -> Result<bool> {
+        let deadline = timeout.and_then(|timeout| Instant::now().checked_add(timeout));
+        let mut wait = Wait::begin(&self.confirmations, &self.consumers, name, seq, deadline)?;
+        cooperate().await;
+        poll_fn(|context| {
+            let is_simulated = self.consumers.is_simulated();
+            let is_late = deadline.is_some_and(|deadline| deadline <= Instant::now());
+            if is_simulated || is_late {
+                wait.poll();
+            }
+            match wait.outcome(context.waker()) {
+                Poll::Ready(outcome) => Poll::Ready(outcome.map(|()| true)),
+                Poll::Pending if is_late => Poll::Ready(Ok(false)),
+                Poll::Pending if is_simulated => Poll::Pending,
+                Poll::Pending => {
+                    wait.watch()?;
+                    Poll::Pending
+                }
+            }
+        })
+        .await
+    }
+}
