@@ -4,12 +4,15 @@
 //! 2. It removes records only when the histories prove a `truncate_after`. A leader from before
 //!    histories cannot prove one.
 //! 3. Nothing on disk changes before a whole, valid update has arrived.
-//! 4. While it lags, it asks for the next update before it writes this one, and syncs rarely.
-//!    Once it has caught up, it syncs each update, and its next request acknowledges that.
+//! 4. While it lags, it syncs rarely. Once it has caught up, it syncs and acknowledges each update,
+//!    or all that have arrived during its last sync.
+//! 5. Without a stream, a follower that lags asks for the next update before it writes this one.
 //!
 //! Threading: one owner.
 
+mod link;
 mod reconcile;
+mod retention;
 
 use std::ops::ControlFlow;
 use std::path::Path;
@@ -18,24 +21,23 @@ use std::time::Duration;
 use crate::engine::Log;
 use crate::engine::consumer::feed::Update;
 use crate::engine::copy::replica::Replica;
-use crate::engine::manifest::summary::{LogIdentity, RetentionPoint};
+use crate::engine::manifest::summary::LogIdentity;
 use crate::engine::read::position::Position;
 #[cfg(doc)]
 use crate::error::ConsumerError;
 use crate::error::{Error, ReplicationError, Result};
 use crate::format::History;
+use crate::replication::follower::link::Link;
+use crate::replication::follower::retention::Retention;
 use crate::replication::protocol::{
-    EXTENDED_ID, News, REPLY_BYTES_MAX, Reply, Request, TIMEOUT_DEFAULT, WAIT_MAX, check_name,
-    violation,
+    News, Reply, Request, TIMEOUT_DEFAULT, WAIT_AFTER_BATCHES, WAIT_MAX, check_name, violation,
 };
-use crate::replication::transport::{Patience, Transport, ended};
+use crate::replication::transport::Transport;
 use crate::seq::Seq;
 use crate::wakers::may_block;
 
 /// A lagging follower syncs after this many bytes.
 const UNSYNCED_BYTES_MAX: usize = 64 << 20;
-/// After this long without a batch, the replica's readers are shown its last one.
-const WAIT_AFTER_BATCHES: Duration = Duration::from_millis(20);
 
 /// Keeps a replica of a log that a [`WalShipper`](crate::replication::WalShipper) serves. The
 /// [module](crate::replication) has an example.
@@ -125,8 +127,8 @@ impl Follower {
         self.replica.promote()
     }
 
-    /// Follows the leader until `on_progress` returns `Break`. It is called after each update, and
-    /// about once a second while the leader is idle.
+    /// Follows the leader until `on_progress` returns `Break`. It is called after each update, or
+    /// after several that arrive together, and about once a second while the leader is idle.
     ///
     /// # Errors
     ///
@@ -160,14 +162,16 @@ impl Follower {
     ) -> Result<Progress> {
         may_block()?;
         let written = self.position().map(|_| self.replica.sync()).transpose()?;
-        let mut link =
-            Link { transport, timeout: self.timeout, id: EXTENDED_ID - 1, is_waiting: false };
+        let mut link = Link::new(transport, self.timeout);
         let is_known = written.is_some() && self.replica.is_named(&self.name)?;
         let hello = Request::Hello { name: self.name.clone(), is_known };
         let welcome = link.call(&hello)?;
         let Reply::Welcome { identity: leader, is_extended, is_private, origin } = welcome else {
             return Err(unexpected());
         };
+        if is_extended {
+            link.offer_stream();
+        }
         let replica = &mut self.replica;
         replica.expect_history();
         let is_foreign = reconcile::is_foreign(replica, leader, origin)?;
@@ -186,6 +190,7 @@ impl Follower {
             unstored: None,
             written,
             unsynced: 0,
+            retention: Retention::default(),
         };
         let result = match is_other_log {
             true => Err(ReplicationError::OtherLog.into()),
@@ -193,7 +198,8 @@ impl Follower {
         };
         let result = result.inspect_err(|error| session.take_leave(error));
         // Also after an error, so that the next session continues after what has arrived.
-        let published = self.position().map_or(Ok(()), |_| self.replica.publish());
+        let finished = session.retention.finish(session.replica);
+        let published = finished.and(self.position().map_or(Ok(()), |_| self.replica.publish()));
         match (result, published) {
             (Ok(_) | Err(Error::Replication(ReplicationError::Connection { .. })), Err(error)) => {
                 Err(error)
@@ -205,50 +211,6 @@ impl Follower {
 
 fn unexpected() -> Error {
     violation("a reply does not fit its request")
-}
-
-/// Matches replies with requests.
-struct Link<'a> {
-    transport: &'a mut dyn Transport,
-    timeout: Duration,
-    id: u64,
-    /// Whether a request has yet to be answered.
-    is_waiting: bool,
-}
-
-impl Link<'_> {
-    fn send(&mut self, request: &Request) -> Result<()> {
-        (self.id, self.is_waiting) = (self.id + 1, true);
-        self.transport.send(request.encode(self.id), self.timeout)
-    }
-
-    /// The reply to the last request. A refusal is an error.
-    fn receive(&mut self) -> Result<Reply> {
-        let mut patience = Patience::new(self.timeout.saturating_add(WAIT_MAX));
-        loop {
-            return match Reply::decode(self.transport.receive(REPLY_BYTES_MAX, patience.left)?)? {
-                // A refusal ends the session, and has a guessed id if the request was unreadable.
-                (_, Reply::Refused { is_retryable: true, text }) => {
-                    Err(ended(format!("the leader is not ready: {text}")))
-                }
-                (_, Reply::Refused { text: reason, .. }) => {
-                    Err(ReplicationError::Refused { reason }.into())
-                }
-                (id, _) if id != self.id => {
-                    patience.spend()?;
-                    continue;
-                }
-                (_, reply) => {
-                    self.is_waiting = false;
-                    Ok(reply)
-                }
-            };
-        }
-    }
-
-    fn call(&mut self, request: &Request) -> Result<Reply> {
-        self.send(request).and_then(|()| self.receive())
-    }
 }
 
 /// The follower's side of one connection, after the greeting.
@@ -269,17 +231,19 @@ struct Session<'a> {
     /// The last record that was received; `None` until the replica is created.
     written: Option<Position>,
     unsynced: usize,
+    retention: Retention,
 }
 
 impl Session<'_> {
     /// Without `on_progress`, this ends once the replica has caught up.
     fn run(&mut self, mut on_progress: Option<OnProgress<'_>>) -> Result<Progress> {
-        let (mut goal, mut is_stopping) = (Seq::new(u64::MAX), false);
+        let (mut goal, mut is_stopping, mut has_caught_up) = (Seq::new(u64::MAX), false, false);
         self.resume()?;
         let update = loop {
             let (start, update, news) = match self.link.receive()? {
-                Reply::Update { start, update, news } => (start, update, news),
+                Reply::Update { start, update, news, .. } => (start, update, news),
                 reply => {
+                    self.retention.finish(self.replica)?;
                     self.reconcile(reply)?;
                     self.resume()?;
                     continue;
@@ -287,11 +251,18 @@ impl Session<'_> {
             };
             let last = self.accept(start, &update)?;
             let is_idle = update.batches.is_none();
-            let is_fetching = !is_idle && last < update.end_seq && !is_stopping;
+            let is_behind = !is_idle && last < update.end_seq && !is_stopping;
+            let is_fetching = is_behind && !self.link.is_streaming;
             let sent = if is_fetching { self.fetch(Duration::ZERO) } else { Ok(()) };
-            self.prepare(news, update.point.as_ref(), start.prev())?;
-            self.write(&update, is_fetching).and(sent)?;
+            self.write(&update, news, start.prev()).and(sent)?;
             goal = goal.min(update.end_seq);
+            has_caught_up |= !is_behind;
+            if self.link.has_more_in_group() {
+                continue;
+            }
+            if std::mem::take(&mut has_caught_up) || self.unsynced >= UNSYNCED_BYTES_MAX {
+                self.sync()?;
+            }
             is_stopping = is_stopping
                 || match &mut on_progress {
                     Some(on_progress) => on_progress(self.progress(&update)).is_break(),
@@ -300,15 +271,25 @@ impl Session<'_> {
             match (is_fetching, is_stopping) {
                 (true, _) => {}
                 (false, true) => break update,
+                (false, false) if self.link.is_streaming => {
+                    self.link.acknowledge(self.durable(), self.replica.is_complete())?
+                }
                 (false, false) => {
                     self.fetch(if is_idle { WAIT_MAX } else { WAIT_AFTER_BATCHES })?
                 }
             }
         };
-        match self.link.call(&Request::Close { durable: self.durable() })? {
+        self.sync()?;
+        self.retention.finish(self.replica)?;
+        match self.link.close(self.durable(), self.replica.is_complete())? {
             Reply::Closed => Ok(self.progress(&update)),
             _ => Err(unexpected()),
         }
+    }
+
+    fn sync(&mut self) -> Result<()> {
+        self.unsynced = 0;
+        self.replica.sync().map(drop)
     }
 
     /// Ends the session after `error`, so that the leader does not report a lost connection when
@@ -345,31 +326,6 @@ impl Session<'_> {
         self.link.send(&Request::Fetch { after, durable, wait, replica: None })
     }
 
-    /// Stores what must be durable before an update's batches. The replica ends at `last`.
-    fn prepare(
-        &mut self,
-        news: Option<News>,
-        point: Option<&RetentionPoint>,
-        last: Seq,
-    ) -> Result<()> {
-        let News { history, cursors } = news.unwrap_or_default();
-        if let Some(history) = history.or(self.unstored.take()) {
-            self.replica.adopt_history(&history, last)?;
-            self.unstored = Some(history).filter(|it| !self.replica.has_stored(it));
-        }
-        let stored =
-            cursors.map_or(Ok(()), |it| self.replica.consumers().store_leader_cursors(&it));
-        // On a full disk, only a retention point makes room, so it must not wait for anything that
-        // needs room: the batches, the name, or the cursor of a new consumer.
-        if let Some(point) = point.filter(|it| it.valid_from <= last && self.replica.is_complete())
-            && matches!(stored, Ok(()) | Err(Error::NoSpace { .. }))
-        {
-            self.replica.retain(point)?;
-        }
-        stored.map_err(|error| error.or_no_space(self.replica.dir().to_path_buf(), 0))?;
-        self.new_name.take().map_or(Ok(()), |name| self.replica.set_name(name))
-    }
-
     /// Checks that an update continues the replica, or creates the replica for it. Returns the
     /// last record that has now been received.
     fn accept(&mut self, start: Seq, update: &Update) -> Result<Seq> {
@@ -387,12 +343,20 @@ impl Session<'_> {
         Ok(self.written.insert(update.batches.as_ref().map_or(before, |it| it.last())).seq)
     }
 
-    fn write(&mut self, update: &Update, is_behind: bool) -> Result<()> {
+    /// Applies an update to a replica that ends at `last`, without a sync of its batches.
+    fn write(&mut self, update: &Update, news: Option<News>, last: Seq) -> Result<()> {
+        let News { history, cursors } = news.unwrap_or_default();
+        if let Some(history) = history.or(self.unstored.take()) {
+            self.replica.adopt_history(&history, last)?;
+            self.unstored = Some(history).filter(|it| !self.replica.has_stored(it));
+        }
+        let point = self.retention.defer(self.replica, cursors, update.point.as_ref(), last)?;
+        self.new_name.take().map_or(Ok(()), |name| self.replica.set_name(name))?;
         if let Some(batches) = &update.batches {
             self.replica.append(batches)?;
             self.unsynced += batches.as_bytes().len();
         }
-        match &update.point {
+        match point {
             Some(point) => {
                 self.replica.retain(point)?;
                 // The replica has ignored the point, and would wait for a later one in silence.
@@ -404,10 +368,6 @@ impl Session<'_> {
             }
             None if update.batches.is_none() => self.replica.publish()?,
             None => {}
-        }
-        if !is_behind || self.unsynced >= UNSYNCED_BYTES_MAX {
-            self.replica.sync()?;
-            self.unsynced = 0;
         }
         Ok(())
     }

@@ -33,6 +33,8 @@
 
 mod confirm;
 mod follower;
+mod inbox;
+mod patience;
 mod protocol;
 mod router;
 mod session;

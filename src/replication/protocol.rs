@@ -1,4 +1,5 @@
-//! The messages of log shipping. The follower sends a request, and the leader sends one reply.
+//! The messages of log shipping. The follower sends a request, and the leader sends one reply, or
+//! a stream of updates.
 //!
 //! ```text
 //! version (1) | type (1) | request id (8) | fields | CRC-32C of all that precedes it (4)
@@ -12,6 +13,11 @@
 //!    another version. So a follower announces that it knows histories by greeting with request id
 //!    2, where the earlier one uses 1, and the leader confirms that in its welcome. The fields that
 //!    are marked *extended* are sent only after that.
+//! 5. A follower on a duplex transport offers to take a *stream* by numbering its requests from
+//!    2^32, which a leader that cannot stream does not notice. A leader that can answers a fetch with
+//!    streamed updates, and the follower acknowledges them as it goes. A stream ends with any other
+//!    message. The leader sends one only in reply to the follower's, or once every update is
+//!    acknowledged, so neither end leaves while a message is on its way to it.
 
 use std::time::Duration;
 
@@ -27,11 +33,15 @@ use crate::segment::name::is_consumer_name;
 use crate::seq::Seq;
 
 const VERSION: u8 = 1;
+const ACKNOWLEDGE: u8 = 6;
+const STREAMED_UPDATE: u8 = 139;
 const CRC_BYTES: usize = 4;
 const TEXT_BYTES_MAX: usize = 2048;
 
 /// The id of a greeting that asks for the extended fields.
 pub(super) const EXTENDED_ID: u64 = 2;
+/// The lowest id of a fetch that asks for a stream.
+pub(super) const STREAM_ID: u64 = 1 << 32;
 pub(super) const REQUEST_BYTES_MAX: usize = 16 << 10;
 pub(super) const REPLY_BYTES_MAX: usize = Batches::BYTES_MAX + (1 << 20);
 /// The most cursors in an update: those of a replica, and those of its leaders.
@@ -41,6 +51,8 @@ const _: () = assert!(History::BYTES_MAX + 256 <= REQUEST_BYTES_MAX);
 
 /// The longest time for which a leader holds a request while it has no batch.
 pub(super) const WAIT_MAX: Duration = Duration::from_secs(1);
+/// After this long without a batch, an empty update lets the replica's readers see its last one.
+pub(super) const WAIT_AFTER_BATCHES: Duration = Duration::from_millis(20);
 pub(super) const TIMEOUT_DEFAULT: Duration = Duration::from_secs(30);
 
 #[derive(Debug)]
@@ -67,6 +79,14 @@ pub(super) enum Request {
     },
     /// Extended: the follower has failed, and acknowledges nothing more.
     Abort,
+    /// In a stream: the follower has handled `bytes` of updates on this connection.
+    Acknowledge {
+        durable: Position,
+        is_complete: bool,
+        bytes: u64,
+        /// Whether this also closes the session.
+        is_last: bool,
+    },
 }
 
 #[derive(Debug)]
@@ -85,6 +105,8 @@ pub(super) enum Reply {
         update: Update,
         /// Extended.
         news: Option<News>,
+        /// Whether more follow without a request. Its id is that of the last request that arrived.
+        is_streamed: bool,
     },
     Rewound {
         seq: Seq,
@@ -154,6 +176,11 @@ pub(crate) fn check_name(name: &str) -> Result<()> {
     Err(ConsumerError::InvalidName { name }.into())
 }
 
+/// Whether the sender of a message is sure to send another, because a stream is running.
+pub(super) fn is_followed(message: &[u8]) -> bool {
+    matches!(message, [VERSION, ACKNOWLEDGE | STREAMED_UPDATE, ..])
+}
+
 impl Request {
     pub(super) fn encode(&self, id: u64) -> Vec<u8> {
         match self {
@@ -168,6 +195,11 @@ impl Request {
             Request::Probe { seq } => seal(3, id, &[&seq.get().to_le_bytes()]),
             Request::Close { durable } => seal(4, id, &[&durable.to_bytes()]),
             Request::Abort => seal(5, id, &[]),
+            Request::Acknowledge { durable, is_complete, bytes, is_last } => {
+                let fields =
+                    [&durable.to_bytes()[..], &[u8::from(*is_complete)], &bytes.to_le_bytes()];
+                seal(if *is_last { 7 } else { ACKNOWLEDGE }, id, &fields)
+            }
         }
     }
 
@@ -188,6 +220,12 @@ impl Request {
             3 => Request::Probe { seq: fields.seq()? },
             4 => Request::Close { durable: fields.position()? },
             5 => Request::Abort,
+            ACKNOWLEDGE | 7 => Request::Acknowledge {
+                durable: fields.position()?,
+                is_complete: fields.array()? == [1],
+                bytes: u64::from_le_bytes(fields.array()?),
+                is_last: kind == 7,
+            },
             _ => return Err(violation(format!("a message of type {kind} is not a request"))),
         };
         fields.end().map(|()| (id, request))
@@ -203,8 +241,14 @@ impl Reply {
                 let flags = if *is_extended { &flags[..] } else { &[] };
                 seal(129, id, &[&identity.to_bytes(), flags, origin.as_slice().as_flattened()])
             }
-            Reply::Update { start, update, news } => {
-                encode_update(id, *start, update, news.as_ref())
+            Reply::Update { start, update, news, is_streamed } => {
+                let kind = match (is_streamed, news) {
+                    (true, _) => STREAMED_UPDATE,
+                    (false, Some(_)) => 137,
+                    (false, None) => 130,
+                };
+                let batches = update.batches.as_ref().map_or(&[][..], Batches::as_bytes);
+                seal(kind, id, &[&encode_head(*start, update, news.as_ref()), batches])
             }
             Reply::Rewound { seq, history } => seal(131, id, &[&number(seq), &history.to_bytes()]),
             Reply::Diverged { first_seq, last_common } => {
@@ -232,7 +276,7 @@ impl Reply {
                 let origin = fields.more(Fields::array)?;
                 Reply::Welcome { identity, is_extended, is_private, origin }
             }
-            130 | 137 => return Ok((id, decode_update(message, kind == 137)?)),
+            130 | 137 | STREAMED_UPDATE => return Ok((id, decode_update(message, kind)?)),
             131 => Reply::Rewound { seq: fields.seq()?, history: fields.history()? },
             132 => {
                 Reply::Diverged { first_seq: fields.seq()?, last_common: fields.more(Fields::seq)? }
@@ -248,7 +292,8 @@ impl Reply {
     }
 }
 
-fn encode_update(id: u64, start: Seq, update: &Update, news: Option<&News>) -> Vec<u8> {
+/// The fields of an update that precede its batches.
+fn encode_head(start: Seq, update: &Update, news: Option<&News>) -> Vec<u8> {
     let mut head = [start, update.end_seq].map(|seq| seq.get().to_le_bytes()).concat();
     head.push(update.batches.as_ref().is_some_and(Batches::starts_segment).into());
     let point = update.point.as_ref().map_or_else(Vec::new, RetentionPoint::to_bytes);
@@ -262,8 +307,7 @@ fn encode_update(id: u64, start: Seq, update: &Update, news: Option<&News>) -> V
             head.extend(part.unwrap_or_default());
         }
     }
-    let batches = update.batches.as_ref().map_or(&[][..], Batches::as_bytes);
-    seal(if news.is_some() { 137 } else { 130 }, id, &[&head, batches])
+    head
 }
 
 /// Each cursor is the length of its name, the name, and a slot, which is zeros if it is unreadable.
@@ -288,7 +332,7 @@ fn decode_cursors(mut fields: Fields<'_>) -> Result<Cursors> {
 }
 
 /// Decodes an update whose checksum is valid. The batches keep the message's buffer.
-fn decode_update(mut message: Vec<u8>, is_extended: bool) -> Result<Reply> {
+fn decode_update(mut message: Vec<u8>, kind: u8) -> Result<Reply> {
     message.truncate(message.len() - CRC_BYTES);
     let mut fields = Fields(&message);
     let _version_type_and_id: [u8; 10] = fields.array()?;
@@ -298,7 +342,7 @@ fn decode_update(mut message: Vec<u8>, is_extended: bool) -> Result<Reply> {
     let point = Some(fields.take(length as usize)?).filter(|bytes| !bytes.is_empty());
     let point = point.map(|it| RetentionPoint::from_bytes(it).ok_or_else(bad_point)).transpose()?;
     let (mut written_seq, mut news) = (end_seq, None);
-    if is_extended {
+    if kind != 130 {
         written_seq = fields.seq()?;
         let history = fields.part()?.map(|mut part| part.history()).transpose()?;
         news = Some(News { history, cursors: fields.part()?.map(decode_cursors).transpose()? });
@@ -318,6 +362,7 @@ fn decode_update(mut message: Vec<u8>, is_extended: bool) -> Result<Reply> {
             start,
             update: Update { batches, point, end_seq, written_seq },
             news,
+            is_streamed: kind == STREAMED_UPDATE,
         }),
         false => Err(violation("the sequence numbers of an update contradict each other")),
     }

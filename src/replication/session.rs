@@ -9,6 +9,7 @@
 //!    replica never frees a record that its newest copy of a cursor needs.
 
 mod admit;
+mod streaming;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -21,7 +22,8 @@ use crate::engine::consumer::registry::Consumers;
 use crate::engine::read::position::Position;
 use crate::error::{ConsumerError, Error, ReplicationError, Result};
 use crate::replication::confirm::Confirmations;
-use crate::replication::protocol::{EXTENDED_ID, News, Reply, Request, violation};
+use crate::replication::protocol::{EXTENDED_ID, News, Reply, Request, STREAM_ID, violation};
+use crate::replication::session::streaming::Stream;
 use crate::seq::Seq;
 
 /// What a session does after a request.
@@ -31,6 +33,8 @@ pub(super) enum Step {
     Ignore,
     /// Send this, and continue. The log is idle if it had no new batch.
     Reply { bytes: Vec<u8>, is_idle: bool },
+    /// There is no reply, because a stream has begun or goes on.
+    Stream,
     /// Send this, and end with this result.
     End(Vec<u8>, Result<()>),
 }
@@ -47,6 +51,11 @@ pub(super) struct Session {
     open: Option<Open>,
     /// Whether the next update looks for cursors that have moved.
     pub(super) are_cursors_due: bool,
+    /// Whether the transport can carry a stream.
+    pub(super) is_duplex: bool,
+    /// Whether an acknowledgement has arrived since the last commit.
+    pub(super) is_uncommitted: bool,
+    stream: Stream,
 }
 
 /// A follower whose position the log has accepted.
@@ -79,6 +88,9 @@ impl Session {
             last_id: 0,
             open: None,
             are_cursors_due: false,
+            is_duplex: false,
+            is_uncommitted: false,
+            stream: Stream::default(),
         }
     }
 
@@ -96,6 +108,10 @@ impl Session {
                 Err(error)
             }
         };
+        reply.transpose().map_or(Step::Stream, |reply| self.step_for(reply))
+    }
+
+    fn step_for(&mut self, reply: Result<Reply>) -> Step {
         match reply {
             Ok(Reply::Closed) => Step::End(Reply::Closed.encode(self.last_id), Ok(())),
             Ok(reply) => {
@@ -111,8 +127,9 @@ impl Session {
         }
     }
 
-    fn answer(&mut self, request: Request, wait_max: Duration) -> Result<Reply> {
-        match (request, self.name.clone()) {
+    /// The reply to a request; `None` in a stream.
+    fn answer(&mut self, request: Request, wait_max: Duration) -> Result<Option<Reply>> {
+        let reply = match (request, self.name.clone()) {
             (Request::Hello { name, is_known }, None) => {
                 (self.name, self.is_name_known) = (Some(name), is_known);
                 self.is_extended = self.last_id == EXTENDED_ID;
@@ -124,36 +141,54 @@ impl Session {
             (Request::Hello { .. }, Some(_)) | (_, None) => {
                 Err(violation("a session must begin with exactly one greeting"))
             }
-            (Request::Fetch { after, durable, wait, replica }, Some(name)) => {
-                let opened = self.open(&name, after, durable, replica.as_ref());
-                let fetched =
-                    opened.and_then(|()| self.fetch(&name, after, durable, wait.min(wait_max)));
-                fetched.or_else(|error| self.explain(error))
-            }
             (Request::Abort, _) => self.release().map(|()| Reply::Closed),
-            (Request::Probe { seq }, _) => self.consumers.position(seq).map(Reply::Probed),
-            (Request::Close { durable }, Some(name)) => {
-                self.acknowledge(&name, durable)?;
+            (Request::Acknowledge { durable, is_complete, bytes, is_last }, Some(name)) => {
+                self.stream.acknowledge(bytes)?;
+                self.acknowledge(&name, durable, is_complete)?;
+                if !is_last {
+                    return Ok(None);
+                }
                 self.release().map(|()| Reply::Closed)
             }
-        }
+            _ if self.stream.is_running => Err(violation("it sent a request during a stream")),
+            (Request::Fetch { after, durable, wait, replica }, Some(name)) => {
+                let opened = self.open(&name, after, durable, replica.as_ref());
+                let opened = opened.and_then(|()| self.continue_after(&name, after, durable));
+                let can_stream = self.is_duplex && self.is_extended && self.last_id >= STREAM_ID;
+                self.stream.is_running = can_stream && opened.is_ok();
+                if self.stream.is_running {
+                    return Ok(None);
+                }
+                let fetched = opened.and_then(|()| self.next_update(wait.min(wait_max)));
+                fetched.or_else(|error| self.explain(error))
+            }
+            (Request::Probe { seq }, _) => self.consumers.position(seq).map(Reply::Probed),
+            (Request::Close { durable }, Some(name)) => {
+                self.acknowledge(&name, durable, true)?;
+                self.release().map(|()| Reply::Closed)
+            }
+        };
+        reply.map(Some)
     }
 
-    fn fetch(
+    /// Checks that a fetch continues the last update, and takes its acknowledgement.
+    fn continue_after(
         &mut self,
         name: &str,
         after: Option<Position>,
         durable: Position,
-        wait: Duration,
-    ) -> Result<Reply> {
-        if after.is_some() {
-            self.acknowledge(name, durable)?;
+    ) -> Result<()> {
+        let Some(after) = after else { return Ok(()) };
+        self.acknowledge(name, durable, true)?;
+        match self.open.as_ref().ok_or(Error::Closed)?.feed.position().seq == after.seq {
+            true => Ok(()),
+            false => Err(violation("it asked for records out of order")),
         }
-        let open = self.open.as_mut().ok_or(Error::Closed)?;
-        let last = open.feed.position().seq;
-        if after.is_some_and(|after| after.seq != last) {
-            return Err(violation("it asked for records out of order"));
-        }
+    }
+
+    fn next_update(&mut self, wait: Duration) -> Result<Reply> {
+        let (open, name) = self.open.as_mut().zip(self.name.as_ref()).ok_or(Error::Closed)?;
+        let start = open.feed.position().seq.next();
         let now = self.consumers.now()?;
         let update = open.feed.next(wait)?;
         open.valid_at = now;
@@ -168,15 +203,19 @@ impl Session {
                 (news.cursors, open.sent_cursors) = (cursors.clone(), cursors);
             }
         }
-        Ok(Reply::Update { start: last.next(), update, news: self.is_extended.then_some(news) })
+        let (news, is_streamed) = (self.is_extended.then_some(news), self.stream.is_running);
+        Ok(Reply::Update { start, update, news, is_streamed })
     }
 
-    fn acknowledge(&mut self, name: &str, durable: Position) -> Result<()> {
+    /// In a stream, the retention point that completes a replica may still be on its way. Only the
+    /// follower knows that, and then says that it cannot be complete.
+    fn acknowledge(&mut self, name: &str, durable: Position, may_be_complete: bool) -> Result<()> {
         let Some(open) = &mut self.open else { return Ok(()) };
         if durable.seq < open.acked.seq || durable.seq > open.feed.position().seq {
             return Err(violation(format!("it acknowledged record {} out of order", durable.seq)));
         }
-        (open.acked, open.is_complete) = (durable, open.feed.is_complete_at(durable));
+        (open.acked, self.is_uncommitted) = (durable, true);
+        open.is_complete = may_be_complete && open.feed.is_complete_at(durable);
         // An incomplete replica cannot be promoted, so a record in it would not survive a failover.
         let last_seq = if open.is_complete { durable.seq } else { Seq::NONE };
         let confirmed = Confirmed { start_seq: open.feed.start_seq(), last_seq, at: open.valid_at };
@@ -186,6 +225,7 @@ impl Session {
 
     /// Stores the last acknowledgement in the cursor.
     pub(super) fn commit(&mut self) -> Result<()> {
+        self.is_uncommitted = false;
         self.open.as_mut().map_or(Ok(()), |open| open.feed.commit_as(open.acked, open.is_complete))
     }
 
@@ -196,7 +236,13 @@ impl Session {
         committed
     }
 
+    /// Whether the log is written by another process, whose waits can only see the cursor.
+    pub(super) fn is_log_elsewhere(&self) -> bool {
+        self.open.as_ref().is_some_and(|open| !open.feed.is_in_process())
+    }
+
     fn close_feed(&mut self) {
+        self.stream.is_running = false;
         // The entry goes first: the feed's lock keeps another session from making one.
         if let (Some(_feed), Some(name)) = (self.open.take(), &self.name) {
             self.confirmations.disconnect(name);

@@ -2,10 +2,11 @@
 //!
 //! Threading: each call of `serve` runs one session on the caller's thread.
 
+mod serve;
 mod wait;
 
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use crate::engine::consumer::options::ConsumerOptions;
 use crate::engine::consumer::registry::Consumers;
@@ -13,15 +14,12 @@ use crate::error::Result;
 #[cfg(doc)]
 use crate::error::{Error, ReplicationError};
 use crate::replication::confirm::Confirmations;
-use crate::replication::protocol::{REQUEST_BYTES_MAX, TIMEOUT_DEFAULT, WAIT_MAX};
-use crate::replication::session::{Session, Step};
-use crate::replication::transport::{Patience, Transport};
+use crate::replication::protocol::TIMEOUT_DEFAULT;
+use crate::replication::session::Session;
+#[cfg(feature = "sim")]
+use crate::replication::session::Step;
+use crate::replication::transport::Transport;
 use crate::wakers::may_block;
-
-/// While batches flow, the cursor is synced at most this often.
-const COMMIT_INTERVAL: Duration = Duration::from_millis(100);
-/// The other consumers' cursors are sent at most this often, unless a retention point needs them.
-const CURSORS_INTERVAL: Duration = Duration::from_millis(500);
 
 /// Serves a log's durable batches to [`Follower`](crate::replication::Follower)s. Clones share
 /// what the followers have acknowledged. The [module](crate::replication) has an example.
@@ -73,35 +71,9 @@ impl WalShipper {
     pub fn serve(&self, mut transport: impl Transport) -> Result<()> {
         may_block()?;
         let mut session = self.session();
-        let served = self.run(&mut session, &mut transport);
+        let served = serve::run(&mut session, &mut transport, self.timeout);
         let released = session.release();
         served.and(released)
-    }
-
-    fn run(&self, session: &mut Session, transport: &mut dyn Transport) -> Result<()> {
-        let [mut committed, mut cursors_read] = [Instant::now(); 2];
-        let mut patience = Patience::new(self.timeout);
-        loop {
-            if cursors_read.elapsed() >= CURSORS_INTERVAL {
-                (session.are_cursors_due, cursors_read) = (true, Instant::now());
-            }
-            match session.step(&transport.receive(REQUEST_BYTES_MAX, patience.left)?, WAIT_MAX) {
-                Step::Ignore => patience.spend()?,
-                Step::Reply { bytes, is_idle } => {
-                    transport.send(bytes, self.timeout)?;
-                    // After the reply, so that this sync overlaps the follower's.
-                    if is_idle || committed.elapsed() >= COMMIT_INTERVAL {
-                        session.commit()?;
-                        committed = Instant::now();
-                    }
-                    patience = Patience::new(self.timeout);
-                }
-                Step::End(reply, result) => {
-                    let sent = transport.send(reply, self.timeout);
-                    return result.and(sent);
-                }
-            }
-        }
     }
 
     /// A session that the caller drives, for a simulation on one thread.
@@ -123,6 +95,7 @@ impl SimSession {
     pub fn reply(&mut self, request: &[u8]) -> Option<Vec<u8>> {
         match self.0.as_mut()?.step(request, Duration::ZERO) {
             Step::Ignore => None,
+            Step::Stream => unreachable!("a session without a transport is not duplex"),
             Step::Reply { bytes, .. } => Some(bytes),
             Step::End(reply, _) => {
                 self.0 = None;

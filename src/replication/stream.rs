@@ -4,17 +4,22 @@
 //! magic (4) | length of the message (4, little-endian) | message
 //! ```
 //!
-//! Threading: `Read` and `Write` have no timeouts, so a worker thread owns the stream, and the
-//! caller waits for the worker. The worker ends at the first error, or when the transport is gone.
+//! Threading: `Read` and `Write` have no timeouts, so worker threads own the stream, and the caller
+//! waits for them. A worker ends at the first error, or when the transport is gone. It reads only
+//! when a message is due, because a read that never returns would keep the stream open.
 
-use std::io::{self, Read, Write};
+use std::fmt;
+use std::io::{self, BufReader, Read, Write};
+use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
-use crossbeam_channel::{Receiver, Sender};
+use crossbeam_channel::{Receiver, RecvTimeoutError, Sender};
 
 use crate::error::{Error, Result};
-use crate::replication::protocol::{check_size, violation};
-use crate::replication::transport::{Transport, closed, ended, next_of};
+use crate::replication::inbox::{Inbox, Inlet};
+use crate::replication::patience::{Patience, closed, ended};
+use crate::replication::protocol::{check_size, is_followed, violation};
+use crate::replication::transport::{Duplex, Transport};
 
 /// The first byte starts no UTF-8 text, so the first byte of a banner already differs.
 const MAGIC: [u8; 4] = *b"\x89RWS";
@@ -26,7 +31,7 @@ const FIRST_WRITE_BYTES: usize = 4088;
 
 /// A [`Transport`] on any byte stream: a pipe, a socket, or the application's TLS connection.
 ///
-/// The transport has a thread that owns the stream. If it is dropped while the peer is silent,
+/// The transport has a thread that reads the stream. If it is dropped while the peer is silent,
 /// that thread keeps the stream until its read returns. Shut a socket down, or give it a read
 /// timeout, to release it. Set `TCP_NODELAY` on a TCP socket.
 ///
@@ -48,8 +53,13 @@ const FIRST_WRITE_BYTES: usize = 4088;
 /// ```
 #[derive(Debug)]
 pub struct StreamTransport {
-    commands: Sender<Command>,
-    results: Receiver<Result<Vec<u8>>>,
+    /// The commands of the worker that reads, and of the one that writes. They may be the same.
+    reads: Sender<Command>,
+    writes: Sender<Command>,
+    inbox: Inbox,
+    written: Receiver<Result<()>>,
+    /// The writing half of a stream that has two.
+    half: Option<SharedWriter>,
     /// The limit of the last `receive`.
     bytes_max: Option<usize>,
     is_reading: bool,
@@ -58,37 +68,38 @@ pub struct StreamTransport {
 #[derive(Debug)]
 enum Command {
     Send(Vec<u8>),
+    /// Receives a message, and those that are sure to follow it.
     Receive(usize),
 }
 
 impl StreamTransport {
-    /// A transport on a blocking stream.
+    /// A transport on a blocking stream. Each update costs a round trip, so prefer
+    /// [`from_halves`](Self::from_halves) for a stream that can be split.
     ///
     /// # Errors
     ///
     /// [`ReplicationError::Connection`](crate::ReplicationError::Connection) if no thread can be
     /// started.
-    pub fn new(mut stream: impl Read + Write + Send + 'static) -> Result<StreamTransport> {
-        let (commands, received) = crossbeam_channel::unbounded();
-        let (sender, results) = crossbeam_channel::unbounded();
-        let work = move || {
-            for command in received {
-                let result = match command {
-                    Command::Send(message) => write_frame(&mut stream, &message),
-                    Command::Receive(bytes_max) => read_frame(&mut stream, bytes_max),
-                };
-                let has_failed = result.is_err();
-                if sender.send(result).is_err() || has_failed {
-                    break;
-                }
-            }
-        };
-        let started = std::thread::Builder::new().name("ringwal-stream".to_owned()).spawn(work);
-        started.map_err(|error| ended(format!("cannot start its thread: {error}")))?;
-        Ok(StreamTransport { commands, results, bytes_max: None, is_reading: false })
+    pub fn new(stream: impl Read + Write + Send + 'static) -> Result<StreamTransport> {
+        let (inbox, (results, written)) = (Inbox::default(), crossbeam_channel::unbounded());
+        let reads = start_worker(stream, inbox.inlet(), results)?;
+        let (writes, half) = (reads.clone(), None);
+        Ok(StreamTransport {
+            reads,
+            writes,
+            inbox,
+            written,
+            half,
+            bytes_max: None,
+            is_reading: false,
+        })
     }
 
-    /// A transport on two one-way streams, such as the pipes of a child process.
+    /// A transport on two one-way streams, such as the pipes of a child process, or a socket and
+    /// its clone. If both ends have one, several updates can be in flight.
+    ///
+    /// A read that blocks must not block the writer. Like a pipe or a socket, the writer must
+    /// accept 4 KiB that the peer has not read; otherwise it can outlast the timeout.
     ///
     /// # Errors
     ///
@@ -97,17 +108,18 @@ impl StreamTransport {
         reader: impl Read + Send + 'static,
         writer: impl Write + Send + 'static,
     ) -> Result<StreamTransport> {
-        StreamTransport::new(Halves(reader, writer))
-    }
-
-    /// If the worker has ended, its results say so.
-    fn order(&self, command: Command) {
-        let _ordered = self.commands.send(command);
+        let reading = StreamTransport::new(Halves(BufReader::new(reader), io::sink()))?;
+        let half = SharedWriter(Arc::new(Mutex::new(writer)));
+        let (results, written) = crossbeam_channel::unbounded();
+        let writes =
+            start_worker(Halves(io::empty(), half.clone()), reading.inbox.inlet(), results)?;
+        Ok(StreamTransport { writes, written, half: Some(half), ..reading })
     }
 
     fn start_reading(&mut self) {
         if let Some(bytes_max) = self.bytes_max.filter(|_| !self.is_reading) {
-            self.order(Command::Receive(bytes_max));
+            // If the worker has ended, the inbox says so.
+            let _ordered = self.reads.send(Command::Receive(bytes_max));
             self.is_reading = true;
         }
     }
@@ -115,21 +127,79 @@ impl StreamTransport {
 
 impl Transport for StreamTransport {
     fn send(&mut self, message: Vec<u8>, timeout: Duration) -> Result<()> {
-        if self.is_reading {
+        if self.is_reading && self.half.is_none() {
             return Err(violation("two messages were sent without receiving one in between"));
         }
-        self.order(Command::Send(message));
+        self.writes.send(Command::Send(message)).map_err(|_| closed())?;
         // The answer arrives while the caller works.
         self.start_reading();
-        next_of(&self.results, timeout)?.map(drop)
+        let mut patience = Patience::new(timeout);
+        loop {
+            match self.written.recv_timeout(patience.next_wait()) {
+                Err(RecvTimeoutError::Timeout) => patience.spend()?,
+                written => return written.map_err(|_| closed())?,
+            }
+        }
     }
 
     fn receive(&mut self, bytes_max: usize, timeout: Duration) -> Result<Vec<u8>> {
         self.bytes_max = Some(bytes_max);
         self.start_reading();
-        let message = next_of(&self.results, timeout)??;
-        self.is_reading = false;
+        let message = self.inbox.take(timeout)?;
+        self.is_reading = is_followed(&message);
         check_size(message.len(), bytes_max).map(|()| message)
+    }
+
+    fn duplex(&mut self) -> Option<&mut dyn Duplex> {
+        self.half.is_some().then_some(self)
+    }
+}
+
+impl Duplex for StreamTransport {
+    fn arrived(&self) -> usize {
+        self.inbox.arrived()
+    }
+
+    fn send_buffered(&mut self, message: Vec<u8>) -> Result<()> {
+        self.start_reading();
+        write_frame(self.half.as_mut().expect("a duplex stream has two halves"), &message)
+    }
+}
+
+fn start_worker(
+    mut stream: impl Read + Write + Send + 'static,
+    inlet: Inlet,
+    written: Sender<Result<()>>,
+) -> Result<Sender<Command>> {
+    let (commands, received) = crossbeam_channel::unbounded();
+    let work = move || {
+        for command in received {
+            let is_usable = match command {
+                Command::Send(message) => {
+                    let result = write_frame(&mut stream, &message);
+                    result.is_ok() & written.send(result).is_ok()
+                }
+                Command::Receive(bytes_max) => read_frames(&mut stream, bytes_max, &inlet),
+            };
+            if !is_usable {
+                break;
+            }
+        }
+    };
+    let started = std::thread::Builder::new().name("ringwal-stream".to_owned()).spawn(work);
+    started.map_err(|error| ended(format!("cannot start its thread: {error}")))?;
+    Ok(commands)
+}
+
+/// Runs [`Command::Receive`]. Returns false once the connection has ended.
+fn read_frames(stream: &mut impl Read, bytes_max: usize, inlet: &Inlet) -> bool {
+    loop {
+        let message = read_frame(stream, bytes_max);
+        let (is_read, has_next) = (message.is_ok(), message.as_deref().is_ok_and(is_followed));
+        let is_delivered = inlet.deliver(message, Duration::MAX).is_ok();
+        if !is_delivered || !has_next {
+            return is_read && is_delivered;
+        }
     }
 }
 
@@ -140,15 +210,15 @@ fn failed(error: io::Error) -> Error {
     }
 }
 
-fn write_frame(stream: &mut impl Write, message: &[u8]) -> Result<Vec<u8>> {
+fn write_frame(stream: &mut impl Write, message: &[u8]) -> Result<()> {
     check_size(message.len(), u32::MAX as usize)?;
     let (first, rest) = message.split_at(message.len().min(FIRST_WRITE_BYTES));
     let first = [&MAGIC[..], &(message.len() as u32).to_le_bytes(), first].concat();
     let written = stream.write_all(&first).and_then(|()| stream.write_all(rest));
     match written.and_then(|()| stream.flush()) {
         // What the peer wrote before it left says more, and the next read returns it.
-        Err(error) if error.kind() == io::ErrorKind::BrokenPipe => Ok(Vec::new()),
-        written => written.map(|()| Vec::new()).map_err(failed),
+        Err(error) if error.kind() == io::ErrorKind::BrokenPipe => Ok(()),
+        written => written.map_err(failed),
     }
 }
 
@@ -189,5 +259,25 @@ impl<R, W: Write> Write for Halves<R, W> {
 
     fn flush(&mut self) -> io::Result<()> {
         self.1.flush()
+    }
+}
+
+/// A writer that the caller uses for small messages, and a worker for the others.
+#[derive(Clone)]
+struct SharedWriter(Arc<Mutex<dyn Write + Send>>);
+
+impl Write for SharedWriter {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner).write(bytes)
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner).flush()
+    }
+}
+
+impl fmt::Debug for SharedWriter {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("SharedWriter").finish_non_exhaustive()
     }
 }

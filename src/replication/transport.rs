@@ -1,10 +1,11 @@
 //! [`Transport`]: carries messages between a leader and a follower.
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
-use crossbeam_channel::{Receiver, RecvTimeoutError, SendTimeoutError, Sender};
-
-use crate::error::{Error, ReplicationError, Result};
+#[cfg(doc)]
+use crate::error::ReplicationError;
+use crate::error::Result;
+use crate::replication::inbox::{Inbox, Inlet};
 use crate::replication::protocol::check_size;
 
 /// One end of a connection that carries whole messages.
@@ -13,10 +14,15 @@ use crate::replication::protocol::check_size;
 /// A transport may lose, repeat or delay messages. A lost message ends the session with a timeout,
 /// and the follower continues on a new connection. A transport is not used again after an error.
 ///
+/// Only [`InProcessTransport`] and [`StreamTransport::from_halves`] carry several updates at a time.
+/// On any other transport, each update costs a round trip.
+///
 /// Time during which the process did not run should not count toward a timeout. The transports of
 /// this crate count at most an eighth of the timeout for each such pause.
 ///
 /// The protocol has checksums, but no authentication or encryption. Those belong here.
+///
+/// [`StreamTransport::from_halves`]: crate::replication::StreamTransport::from_halves
 pub trait Transport {
     /// Sends a message.
     ///
@@ -32,6 +38,11 @@ pub trait Transport {
     /// As [`send`](Self::send), and [`ReplicationError::Protocol`] if the peer sends more than
     /// `bytes_max` bytes, or something that is not a message.
     fn receive(&mut self, bytes_max: usize, timeout: Duration) -> Result<Vec<u8>>;
+
+    #[doc(hidden)]
+    fn duplex(&mut self) -> Option<&mut dyn Duplex> {
+        None
+    }
 }
 
 impl<T: Transport + ?Sized> Transport for &mut T {
@@ -42,51 +53,42 @@ impl<T: Transport + ?Sized> Transport for &mut T {
     fn receive(&mut self, bytes_max: usize, timeout: Duration) -> Result<Vec<u8>> {
         (**self).receive(bytes_max, timeout)
     }
-}
 
-pub(super) fn ended(reason: impl Into<String>) -> Error {
-    ReplicationError::Connection { reason: reason.into() }.into()
-}
-
-pub(super) fn closed() -> Error {
-    ended("the peer closed it")
-}
-
-/// What is left of a timeout.
-pub(super) struct Patience {
-    pub(super) left: Duration,
-    /// The longest wait, and the most that one wait counts for.
-    slice: Duration,
-    since: Instant,
-}
-
-impl Patience {
-    pub(super) fn new(timeout: Duration) -> Patience {
-        let slice = (timeout / 8).max(Duration::from_nanos(1));
-        Patience { left: timeout, slice, since: Instant::now() }
-    }
-
-    /// Counts the time since the last call, and fails once none is left.
-    pub(super) fn spend(&mut self) -> Result<()> {
-        // The clock runs on while the process is stopped or its virtual machine is paused, and so
-        // does the peer. Its reply is then already waiting, for a thread that was stopped as well.
-        let waited = std::mem::replace(&mut self.since, Instant::now()).elapsed();
-        self.left = self.left.saturating_sub(waited.min(self.slice));
-        match self.left {
-            Duration::ZERO => Err(ended("the peer did not respond within the timeout")),
-            _ => Ok(()),
-        }
+    fn duplex(&mut self) -> Option<&mut dyn Duplex> {
+        (**self).duplex()
     }
 }
 
-/// Waits for the next item of a channel that stands for a connection.
-pub(super) fn next_of<T>(channel: &Receiver<T>, timeout: Duration) -> Result<T> {
-    let mut patience = Patience::new(timeout);
-    loop {
-        match channel.recv_timeout(patience.slice.min(patience.left)) {
-            Err(RecvTimeoutError::Timeout) => patience.spend()?,
-            received => return received.map_err(|_| closed()),
+/// A connection that carries messages in both directions at once, in order, and loses none.
+///
+/// The trait is not exported, so only the transports of this crate are duplex.
+pub trait Duplex {
+    /// The number of calls of `receive` that would not wait. If it is 0, the next message unparks
+    /// this thread.
+    fn arrived(&self) -> usize;
+
+    /// Sends a message on this thread, and so without a timeout. With it, the peer must have at
+    /// most [`BUFFERED_BYTES`] left to read.
+    fn send_buffered(&mut self, message: Vec<u8>) -> Result<()>;
+}
+
+/// Every pipe and socket accepts this many bytes, and their framing, while nobody reads them.
+const BUFFERED_BYTES: u64 = 3 << 10;
+
+/// Sends a message on a duplex connection, of which the peer may not have read `unread` bytes.
+pub(super) fn send_after(
+    transport: &mut dyn Transport,
+    unread: u64,
+    message: Vec<u8>,
+    timeout: Duration,
+) -> Result<()> {
+    // A write that cannot block needs no timeout. That saves waking the thread that writes, which
+    // takes a third as long as the sync of a fast disk.
+    match transport.duplex() {
+        Some(duplex) if unread + message.len() as u64 <= BUFFERED_BYTES => {
+            duplex.send_buffered(message)
         }
+        _ => transport.send(message, timeout),
     }
 }
 
@@ -94,48 +96,41 @@ pub(super) fn next_of<T>(channel: &Receiver<T>, timeout: Duration) -> Result<T> 
 /// [module](crate::replication) has an example.
 #[derive(Debug)]
 pub struct InProcessTransport {
-    outgoing: Sender<Vec<u8>>,
-    incoming: Receiver<Vec<u8>>,
+    outgoing: Inlet,
+    incoming: Inbox,
 }
 
 impl InProcessTransport {
     /// The two ends of a new connection.
     pub fn pair() -> (InProcessTransport, InProcessTransport) {
-        let (there, back) = (crossbeam_channel::bounded(1), crossbeam_channel::bounded(1));
-        let near = InProcessTransport { outgoing: there.0, incoming: back.1 };
-        (near, InProcessTransport { outgoing: back.0, incoming: there.1 })
+        let (near, far) = (Inbox::default(), Inbox::default());
+        let (to_near, to_far) = (near.inlet(), far.inlet());
+        let near = InProcessTransport { outgoing: to_far, incoming: near };
+        (near, InProcessTransport { outgoing: to_near, incoming: far })
     }
 }
 
 impl Transport for InProcessTransport {
-    fn send(&mut self, mut message: Vec<u8>, timeout: Duration) -> Result<()> {
-        let mut patience = Patience::new(timeout);
-        loop {
-            match self.outgoing.send_timeout(message, patience.slice.min(patience.left)) {
-                Err(SendTimeoutError::Timeout(unsent)) => message = unsent,
-                sent => return sent.map_err(|_| closed()),
-            }
-            patience.spend()?;
-        }
+    fn send(&mut self, message: Vec<u8>, timeout: Duration) -> Result<()> {
+        self.outgoing.deliver(Ok(message), timeout)
     }
 
     fn receive(&mut self, bytes_max: usize, timeout: Duration) -> Result<Vec<u8>> {
-        let message = next_of(&self.incoming, timeout)?;
+        let message = self.incoming.take(timeout)?;
         check_size(message.len(), bytes_max).map(|()| message)
+    }
+
+    fn duplex(&mut self) -> Option<&mut dyn Duplex> {
+        Some(self)
     }
 }
 
-#[cfg(test)]
-mod tests {
-    use super::*;
+impl Duplex for InProcessTransport {
+    fn arrived(&self) -> usize {
+        self.incoming.arrived()
+    }
 
-    #[test]
-    fn a_pause_of_any_length_costs_an_eighth_of_the_timeout() {
-        let mut patience = Patience::new(Duration::from_millis(8));
-        let mut pause = || {
-            patience.since -= Duration::from_secs(1);
-            patience.spend().is_ok()
-        };
-        assert_eq!((0..20).take_while(|_| pause()).count(), 7);
+    fn send_buffered(&mut self, message: Vec<u8>) -> Result<()> {
+        self.send(message, Duration::ZERO)
     }
 }

@@ -236,6 +236,12 @@ impl SegmentScanner {
         SegmentScanner { read_bytes: Some(first_bytes), ..self }
     }
 
+    /// Starts the reads again at the size of one unit, for a reader that has reached the end of a
+    /// growing file. A whole window would be mostly blocks that are not written yet.
+    pub(crate) fn expect_little(&mut self) {
+        self.read_bytes = Some(self.unit.unwrap_or(0).max(BLANK.len() as u64) as usize);
+    }
+
     /// Whether `salt` can belong to this segment, and not to a removed one with the same name.
     /// Copies of old batches can appear anywhere, because a user can store them as records.
     fn is_current_salt(&self, salt: u64) -> bool {

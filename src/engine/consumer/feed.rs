@@ -12,7 +12,7 @@
 //! Threading: one owner.
 
 use std::fmt;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use crate::engine::consumer::cursor_file::{CursorFile, cursor_at, position_of};
 use crate::engine::consumer::options::ConsumerOptions;
@@ -55,7 +55,7 @@ pub struct Feed {
     view: View,
     file: CursorFile,
     last: Position,
-    /// The first batch of the next segment, if it has been read.
+    /// The first batch of the next update, if it has been read.
     held: Option<Vec<Record>>,
     point: Option<RetentionPoint>,
     waiting_point: Option<RetentionPoint>,
@@ -300,7 +300,8 @@ impl Feed {
         loop {
             let read = self.failure.take().map_or_else(|| self.read(timeout), Err);
             let state = self.view.current_state()?;
-            if !self.view.is_current(&state) || matches!(read, Err(Error::Truncated { .. })) {
+            let is_cut = !self.view.is_current(&state) || self.view.tail.is_past_cut();
+            if is_cut || matches!(read, Err(Error::Truncated { .. })) {
                 let known = cursor_at(Cursor::default(), self.last, self.cuts(), self.view.trail());
                 self.view = resume(&self.origin, self.last, &History::default(), Some(known))?;
                 (self.held, self.failure) = (None, None);
@@ -319,6 +320,24 @@ impl Feed {
             let written_seq = self.view.tail.written_seq().max(end_seq);
             return Ok(Update { batches, point, end_seq, written_seq });
         }
+    }
+
+    /// Waits until [`next`](Self::next) has a batch or an error, and returns whether it does. Gives
+    /// up at `deadline`, or when this thread is unparked and `is_interrupted` is true.
+    pub(crate) fn wait(&mut self, deadline: Instant, is_interrupted: &dyn Fn() -> bool) -> bool {
+        let tail = &mut self.view.tail;
+        if self.held.is_none() && self.failure.is_none() {
+            match tail.next_until(Some(deadline), is_interrupted) {
+                Ok(first) => self.held = first.map(|first| tail.batch_from(first)),
+                Err(error) => self.failure = Some(error),
+            }
+        }
+        self.held.is_some() || self.failure.is_some() || tail.is_over()
+    }
+
+    /// Whether the log is open in this process.
+    pub(crate) fn is_in_process(&self) -> bool {
+        self.origin.log.is_some()
     }
 
     /// Reads the next batches of one segment, and the log's durable watermark: invariant 5.

@@ -192,6 +192,7 @@ impl Reader {
         self.segments = segments.unwrap_or_else(|| self.segments.clone());
         self.end = end;
         let Some(current) = &mut self.current else { return };
+        current.scanner.expect_little();
         current.last_seq = match self.segments.find(current.segment) {
             Some((found, last_seq)) if found.first_seq == current.segment => last_seq,
             // The segment was truncated, but its file is open and still readable.

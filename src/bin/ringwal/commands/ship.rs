@@ -69,7 +69,7 @@ pub(crate) fn run(args: &ShipArgs) -> Result<ExitCode, Failure> {
     if require_log(&dir, shard).is_ok() {
         watch_other_files(args.dir.clone(), shard);
     }
-    let served = shipper.serve(StreamTransport::new(StandardStreams)?);
+    let served = shipper.serve(StreamTransport::from_halves(StandardStreams, StandardStreams)?);
     // Checked after the session, which notifies the follower that there is no log.
     served.or_else(|error| require_log(&dir, shard).and(Err(error)))?;
     Ok(ExitCode::SUCCESS)
@@ -112,7 +112,7 @@ fn warn_of_withheld_records(dir: &Path, shard: ShardId) {
     }
 }
 
-/// Standard input and output as one stream that another thread can own.
+/// Standard input and output as streams that other threads can own.
 struct StandardStreams;
 
 impl Read for StandardStreams {

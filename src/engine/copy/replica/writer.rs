@@ -1,12 +1,14 @@
 //! Writes the segments of a replica, by the rules that recovery and tails rely on.
 //!
 //! 1. A segment gets its name after its first batches, and all earlier records, are durable.
-//! 2. Each batch is padded to the unit, so no write shares a block with durable data.
+//! 2. No write shares a block with durable data. Either each batch of a segment is padded to the
+//!    unit, or the segment is *packed*: it has no padding, and ends at its first sync.
 //! 3. Each batch states the durable watermark at the time it was written.
 //! 4. A writer never appends to a segment that it did not create.
 //! 5. A record counts as durable only while its segment and the directory still have their names.
 //!    The names of the earlier segments are checked about once a second.
 
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Instant;
 
@@ -15,7 +17,7 @@ use crate::engine::copy::rebuild::new_salt;
 use crate::engine::read::batches::Batches;
 use crate::engine::read::position::Position;
 use crate::engine::read::tail::Span;
-use crate::error::Result;
+use crate::error::{Error, Result};
 use crate::filesystem::Filesystem;
 use crate::format::{BatchHeader, HEADER_SIZE, Place, RECORD_HEAD_SIZE, State, seal};
 use crate::io::{Access, Storage, StorageFile};
@@ -24,12 +26,15 @@ use crate::shard::ShardId;
 
 /// Padded batches are written once they have this size.
 const WRITE_BYTES: usize = 1 << 20;
+/// A segment that takes small writes is extended with this many zeros at a time.
+const ZERO_BYTES: u64 = 256 << 10;
 
 #[derive(Debug)]
 pub(super) struct SegmentWriter {
     storage: Arc<dyn Storage>,
     shard: ShardId,
     unit: u64,
+    overwrites_in_place: bool,
     /// The segments, oldest first. The last one may still have its temporary name.
     pub(super) segments: Vec<Span>,
     pub(super) written: Position,
@@ -47,7 +52,11 @@ struct Active {
     file: Box<dyn StorageFile>,
     place: Place,
     salt: u64,
+    /// 1 if the segment is packed.
+    unit: u64,
     bytes: u64,
+    /// The end of the zeros that follow the batches, if there are any.
+    zeros_end: u64,
     is_named: bool,
 }
 
@@ -58,11 +67,12 @@ impl SegmentWriter {
         segments: Vec<Span>,
         last: Position,
     ) -> SegmentWriter {
-        let unit = Filesystem::of(storage.dir_file()).cached_unit();
+        let filesystem = Filesystem::of(storage.dir_file());
         SegmentWriter {
             storage,
             shard,
-            unit,
+            unit: filesystem.cached_unit(),
+            overwrites_in_place: !filesystem.copy_on_write,
             segments,
             written: last,
             durable: last,
@@ -75,18 +85,19 @@ impl SegmentWriter {
 
     /// Writes batches that continue the replica, without a sync.
     pub(super) fn append(&mut self, batches: &Batches, state: &State) -> Result<()> {
-        if batches.starts_segment() {
+        let unit = if self.should_pack(batches) { 1 } else { self.unit };
+        if batches.starts_segment() || self.active.as_ref().is_some_and(|it| it.unit > unit) {
             self.sync()?;
             self.end_segment()?;
         }
         let mut active = match self.active.take() {
             Some(active) => active,
-            None => self.begin_segment(state)?,
+            None => self.begin_segment(state, unit)?,
         };
         let (mut frames, mut heads) = (batches.as_bytes(), Vec::new());
         for batch in batches.iter() {
             let header = BatchHeader {
-                unit_log2: self.unit.ilog2() as u8,
+                unit_log2: active.unit.ilog2() as u8,
                 shard: self.shard.get(),
                 salt: active.salt,
                 durable_seq: self.durable.seq.get(),
@@ -114,6 +125,9 @@ impl SegmentWriter {
             }
         }
         self.buffer.shrink_to(4 * WRITE_BYTES);
+        if active.is_named && self.overwrites_in_place {
+            active.prepare(batches.as_bytes().len() as u64)?;
+        }
         self.written = batches.last();
         if let Some(segment) = self.segments.last_mut() {
             (segment.last_seq, segment.bytes) = (self.written.seq, active.bytes);
@@ -122,17 +136,33 @@ impl SegmentWriter {
         Ok(())
     }
 
-    fn begin_segment(&mut self, state: &State) -> Result<Active> {
+    /// Whether the batches are to begin or continue a packed segment.
+    fn should_pack(&self, batches: &Batches) -> bool {
+        // An imported or restored leader has no padding, and one with smaller pages has less. With
+        // small batches, the replica could be fifty times its size.
+        let bytes = batches.as_bytes().len() as u64;
+        let padded = batches.iter().map(|it| it.header().end_bytes().next_multiple_of(self.unit));
+        let padding = padded.sum::<u64>() - bytes;
+        // Packing costs a new segment at the next sync. That is harmless once for each segment of
+        // the leader, or for a large backlog, but not for each update of a follower that keeps up.
+        let is_backlog = bytes >= 2 << 20 || padding >= 8 << 20;
+        padding > bytes / 8 && (is_backlog || batches.starts_segment() && padding >= 64 << 10)
+    }
+
+    fn begin_segment(&mut self, state: &State, unit: u64) -> Result<Active> {
         let first_seq = self.written.seq.next();
         let salt = new_salt(state, &*self.storage)?;
         let file = self.storage.open(&spare_name(self.shard, first_seq.get()), Access::Create)?;
         self.segments.push(Span { first_seq, last_seq: self.written.seq, bytes: 0 });
         let place = Place { log: Some(state.log_tag()), segment: first_seq.get() };
-        Ok(Active { file, place, salt, bytes: 0, is_named: false })
+        Ok(Active { file, place, salt, unit, bytes: 0, zeros_end: 0, is_named: false })
     }
 
     fn end_segment(&mut self) -> Result<()> {
-        self.active = None;
+        if let Some(active) = self.active.take().filter(|it| it.zeros_end > it.bytes) {
+            // No sync: a segment may end in zeros.
+            active.file.set_bytes(active.bytes)?;
+        }
         self.kept.take().map_or(Ok(()), |name| self.storage.keep_sealed(&name))
     }
 
@@ -150,9 +180,10 @@ impl SegmentWriter {
             active.is_named = true;
             self.storage.must_keep(self.kept.insert(name))?;
         }
+        let is_packed = active.unit == 1;
         self.check_files()?;
         self.durable = self.written;
-        Ok(())
+        if is_packed { self.end_segment() } else { Ok(()) }
     }
 
     /// Invariant 5.
@@ -164,6 +195,24 @@ impl SegmentWriter {
             self.storage.check_present(usize::MAX)?;
         }
         Ok(())
+    }
+}
+
+impl Active {
+    /// Prepares the blocks for more updates like the last one, which had `update_bytes`.
+    fn prepare(&mut self, update_bytes: u64) -> Result<()> {
+        // A sync that extends the file also commits the file system's journal, which takes about as
+        // long again. For a large update, writing each block twice would cost more than that.
+        if self.bytes < self.zeros_end || update_bytes > ZERO_BYTES / 8 {
+            return Ok(());
+        }
+        // The zeros never take more than the batches do, so a quiet replica stays small.
+        self.zeros_end = self.bytes + ZERO_BYTES.min(self.bytes);
+        let written = self.file.write_zeros(self.bytes, self.zeros_end);
+        match written.map_err(|error| error.or_no_space(PathBuf::new(), 0)) {
+            Err(Error::NoSpace { .. }) => self.file.set_bytes(self.bytes),
+            written => written,
+        }
     }
 }
 

@@ -5,7 +5,7 @@ use std::path::Path;
 
 use crate::engine::read::tail::Tail;
 use crate::engine::read::tail::proof::watch_state;
-use crate::engine::read::tail::source::{Source, Span};
+use crate::engine::read::tail::source::{Source, Span, left_in_process};
 use crate::engine::record::Record;
 use crate::error::{Error, Result};
 use crate::io::Storage;
@@ -37,6 +37,13 @@ impl Tail {
             Source::InProcess { shared, .. } => Ok(Seq::new(shared.watermarks.durable())),
             Source::Files { proof, .. } => proof.poll().map(|()| proof.durable()),
         }
+    }
+
+    /// Whether a cut in this process removes a record that the tail has returned. That is known
+    /// before the cut reaches `state`.
+    pub(crate) fn is_past_cut(&self) -> bool {
+        matches!(&self.source, Source::InProcess { shared, .. }
+            if left_in_process(shared, &self.reader) < self.next_seq().prev())
     }
 
     /// Moves a tail that has not returned a record yet.

@@ -209,7 +209,7 @@ impl Tail {
     /// replaced or rolled back. [`Error::InWaker`] in a waker, and [`Error::Forked`] in a child of
     /// the process that opened the log.
     pub fn next_timeout(&mut self, timeout: Duration) -> Result<Option<Record>> {
-        self.next_until(now().checked_add(timeout))
+        self.next_until(now().checked_add(timeout), &|| false)
     }
 
     /// Waits for the next record without blocking a thread, in any runtime. Returns `None` when the
@@ -236,14 +236,19 @@ impl Tail {
         std::future::poll_fn(|context| self.poll(context)).await.transpose()
     }
 
-    fn next_until(&mut self, deadline: Option<Instant>) -> Result<Option<Record>> {
+    /// Also returns once `is_interrupted` is true. Whoever makes it so must unpark this thread.
+    pub(crate) fn next_until(
+        &mut self,
+        deadline: Option<Instant>,
+        is_interrupted: &dyn Fn() -> bool,
+    ) -> Result<Option<Record>> {
         let mut waker = None;
         loop {
             if let Some(record) = self.read()? {
                 return Ok(Some(record));
             }
             let left = deadline.map(|deadline| deadline.saturating_duration_since(now()));
-            if self.is_over() || left.is_some_and(|left| left.is_zero()) {
+            if self.is_over() || left.is_some_and(|left| left.is_zero()) || is_interrupted() {
                 return Ok(None);
             }
             may_block()?;
@@ -479,7 +484,7 @@ impl Iterator for Tail {
 
     /// Blocks until there is another record. Returns `None` when the tail has ended.
     fn next(&mut self) -> Option<Result<Record>> {
-        self.next_until(None).transpose()
+        self.next_until(None, &|| false).transpose()
     }
 }
 

@@ -1,0 +1,89 @@
+//! Stores the leader's cursors and applies its retention points, without holding up records.
+//!
+//! Each cursor that has moved costs a sync, so a second thread stores them. A retention point waits
+//! for the cursors that arrived with it or before it. Otherwise the replica could free records that
+//! its copy of a cursor needs.
+//!
+//! Threading: one owner, and at most one thread that writes only the leader's cursors.
+
+use std::thread::{self, JoinHandle};
+
+use crate::engine::consumer::handover::Cursors;
+use crate::engine::copy::replica::Replica;
+use crate::engine::manifest::summary::RetentionPoint;
+use crate::error::{Error, Result};
+use crate::seq::Seq;
+
+#[derive(Debug, Default)]
+pub(super) struct Retention {
+    /// The thread, and the point that waits for it.
+    running: Option<(JoinHandle<Result<()>>, Option<RetentionPoint>)>,
+    /// The newest of each that has arrived since the thread started.
+    cursors: Option<Cursors>,
+    point: Option<RetentionPoint>,
+    /// Whether an update has arrived in this session.
+    has_begun: bool,
+}
+
+impl Retention {
+    /// Takes the cursors and the point of an update, before its batches are written to a replica
+    /// that ends at `last`. Returns the point if the caller is to apply it after them.
+    pub(super) fn defer<'a>(
+        &mut self,
+        replica: &mut Replica,
+        cursors: Option<Cursors>,
+        point: Option<&'a RetentionPoint>,
+        last: Seq,
+    ) -> Result<Option<&'a RetentionPoint>> {
+        if self.running.as_ref().is_some_and(|(thread, _)| thread.is_finished()) {
+            self.join(replica)?;
+        }
+        self.cursors = cursors.or(self.cursors.take());
+        // A full disk ends the session, and the first update of the next one has the point again.
+        let may_defer = std::mem::replace(&mut self.has_begun, true) && replica.is_complete();
+        if self.running.is_some() {
+            self.point = point.cloned().or(self.point.take());
+            return Ok(None);
+        } else if may_defer && let Some(thread) = self.start(replica) {
+            self.running = Some((thread, point.cloned().or(self.point.take())));
+            (self.cursors, self.point) = (None, None);
+            return Ok(None);
+        }
+        // On a full disk, only a retention point makes room, so it must not wait for anything that
+        // needs room: the batches, the name, or the cursor of a new consumer.
+        let early = point.filter(|it| it.valid_from <= last && replica.is_complete());
+        self.point = early.cloned().or(self.point.take());
+        self.finish(replica).map(|()| point)
+    }
+
+    /// Starts to store the cursors, if there are any and a thread can do it.
+    fn start(&self, replica: &Replica) -> Option<JoinHandle<Result<()>>> {
+        let cursors = self.cursors.clone()?;
+        let consumers = Some(replica.consumers()).filter(|it| !it.is_simulated())?;
+        let thread = thread::Builder::new().name("ringwal-cursors".to_owned());
+        thread.spawn(move || consumers.store_leader_cursors(&cursors)).ok()
+    }
+
+    /// Stores and applies everything that has arrived.
+    pub(super) fn finish(&mut self, replica: &mut Replica) -> Result<()> {
+        let joined = self.join(replica);
+        let (cursors, point) = (self.cursors.take(), self.point.take());
+        joined?;
+        let stored = cursors.map_or(Ok(()), |it| replica.consumers().store_leader_cursors(&it));
+        apply(replica, stored, point)
+    }
+
+    fn join(&mut self, replica: &mut Replica) -> Result<()> {
+        let Some((thread, point)) = self.running.take() else { return Ok(()) };
+        let stored = thread.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic));
+        apply(replica, stored, point)
+    }
+}
+
+/// Applies a point after its cursors. If the disk is full, only new consumers are missing.
+fn apply(replica: &mut Replica, stored: Result<()>, point: Option<RetentionPoint>) -> Result<()> {
+    if let (Ok(()) | Err(Error::NoSpace { .. }), Some(point)) = (&stored, point) {
+        replica.retain(&point)?;
+    }
+    stored.map_err(|error| error.or_no_space(replica.dir().to_path_buf(), 0))
+}

@@ -1,0 +1,116 @@
+//! Drives a [`Session`] with a transport and a clock.
+
+use std::time::{Duration, Instant};
+
+use crate::error::Result;
+use crate::replication::patience::Patience;
+use crate::replication::protocol::{REQUEST_BYTES_MAX, WAIT_AFTER_BATCHES, WAIT_MAX};
+use crate::replication::session::{Session, Step};
+use crate::replication::transport::{Transport, send_after};
+
+/// While batches flow, the cursor is synced at least this often.
+const COMMIT_INTERVAL: Duration = Duration::from_millis(100);
+/// The other consumers' cursors are sent at most this often, unless a retention point needs them.
+const CURSORS_INTERVAL: Duration = Duration::from_millis(500);
+
+struct Server<'a> {
+    session: &'a mut Session,
+    transport: &'a mut dyn Transport,
+    timeout: Duration,
+    commit_at: Instant,
+    cursors_at: Instant,
+}
+
+/// Answers requests until the session ends.
+pub(super) fn run(
+    session: &mut Session,
+    transport: &mut dyn Transport,
+    timeout: Duration,
+) -> Result<()> {
+    session.is_duplex = transport.duplex().is_some();
+    let (commit_at, cursors_at) = (Instant::now(), Instant::now() + CURSORS_INTERVAL);
+    let mut server = Server { session, transport, timeout, commit_at, cursors_at };
+    let mut patience = Patience::new(timeout);
+    loop {
+        let step = match server.session.is_streaming() {
+            true => server.stream()?,
+            false => server.answer(&patience)?,
+        };
+        match step {
+            Step::Ignore => patience.spend()?,
+            Step::Stream => {}
+            Step::Reply { bytes, is_idle } => {
+                server.transport.send(bytes, timeout)?;
+                server.run_timers(is_idle)?;
+                patience = Patience::new(timeout);
+            }
+            Step::End(reply, result) => {
+                let sent = server.transport.send(reply, timeout);
+                return result.and(sent);
+            }
+        }
+    }
+}
+
+impl Server<'_> {
+    fn answer(&mut self, patience: &Patience) -> Result<Step> {
+        let request = self.transport.receive(REQUEST_BYTES_MAX, patience.left)?;
+        Ok(self.session.step(&request, WAIT_MAX))
+    }
+
+    /// Sends updates and takes acknowledgements. Returns the step that ends the stream.
+    fn stream(&mut self) -> Result<Step> {
+        let (mut patience, mut idle_at) = (Patience::new(self.timeout), Instant::now());
+        loop {
+            let duplex = &*self.transport.duplex().expect("only a duplex transport streams");
+            if duplex.arrived() > 0 {
+                match self.answer(&patience)? {
+                    Step::Ignore => patience.spend()?,
+                    Step::Stream => patience = Patience::new(self.timeout),
+                    step => return Ok(step),
+                }
+                continue;
+            }
+            let mut deadline = Instant::now() + patience.next_wait().min(WAIT_MAX);
+            if self.session.is_uncommitted {
+                deadline = deadline.min(self.commit_at);
+            }
+            let in_flight = self.session.bytes_in_flight();
+            let is_idle = match self.session.push(idle_at, deadline, &|| duplex.arrived() > 0) {
+                Some(Step::Reply { bytes, is_idle }) if self.session.is_streaming() => {
+                    send_after(self.transport, in_flight, bytes, self.timeout)?;
+                    idle_at = Instant::now() + if is_idle { WAIT_MAX } else { WAIT_AFTER_BATCHES };
+                    is_idle
+                }
+                Some(step) => return Ok(step),
+                None => false,
+            };
+            // The follower is late only while it owes an acknowledgement.
+            match in_flight {
+                0 => patience = Patience::new(self.timeout),
+                _ => patience.spend()?,
+            }
+            self.run_timers(is_idle)?;
+        }
+    }
+
+    /// Called after an update is sent, so that the cursor's sync overlaps the follower's.
+    fn run_timers(&mut self, is_idle: bool) -> Result<()> {
+        let now = Instant::now();
+        if now >= self.cursors_at {
+            (self.session.are_cursors_due, self.cursors_at) = (true, now + CURSORS_INTERVAL);
+        }
+        if self.session.is_uncommitted && (is_idle || now >= self.commit_at) {
+            self.session.commit()?;
+            // A wait in the log's own process ends only when the cursor moves, and this process
+            // cannot know whether there is one. So it commits as often as it can without taking
+            // more than a tenth of the disk's time from the log.
+            let pause = match self.session.is_log_elsewhere() {
+                true => COMMIT_INTERVAL.min(9 * now.elapsed()),
+                false => COMMIT_INTERVAL,
+            };
+            self.commit_at = Instant::now() + pause;
+        }
+        Ok(())
+    }
+}
