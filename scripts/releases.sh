@@ -6,7 +6,7 @@
 #       1, 2, 3   kills that release while it appends, then upgrades, extends and verifies its log
 #                 with the current command; tests the lock both ways
 #       mixed     runs the third release together with the current commands: followers, consumers,
-#                 writers and the archive
+#                 writers and the archive; and 0.1.1, which cannot stream, as follower and as leader
 #
 # RELEASES_DIR keeps the builds (default: target/releases). RELEASED names a directory with the
 # third release's ringwal and ringwal-archive, and RINGWAL and RINGWAL_ARCHIVE name the current
@@ -15,7 +15,7 @@ set -euo pipefail
 cd "$(dirname "$0")/.."
 work=$(realpath -m "${RELEASES_DIR:-target/releases}")
 # The commit of each release. The first writes format 1, and the others format 2.
-commits=([1]=5a835a48 [2]=a52bf6c [3]=3816483e)
+commits=([1]=5a835a48 [2]=a52bf6c [3]=3816483e [4]=bf14c942)
 export CARGO_PROFILE_DEV_DEBUG=0
 
 fail() {
@@ -188,6 +188,22 @@ mixed_shipping() {
     echo "mixed: each version follows the other"
 }
 
+# 0.1.1 knows histories, so each version follows the other's truncation, and a switchover.
+mixed_streams() {
+    local log=$scratch/$3
+    shipping "$1" "$2" "$log"
+    follow "$1" "$2" "$log"
+    same "$log" "$log-copy"
+    "$2" append "$log" --generate 3000 --size 4096 2>/dev/null
+    follow "$1" "$2" "$log"
+    "$1" promote "$log-copy" >/dev/null
+    "$2" demote "$log" >/dev/null
+    append "$1" "$log-copy" 10
+    "$2" follow "$log" --name old --once -- "$1" ship "$log-copy" >/dev/null
+    same "$log" "$log-copy"
+    echo "mixed: $3 works, before and after a switchover"
+}
+
 # The versions take turns as the writer and the consumer, while a follower stays current.
 mixed_writers() {
     local old=$1 log=$scratch/turns command
@@ -230,16 +246,19 @@ mixed() {
     program cut .
     mixed_writers "$work/ringwal-r3"
     mixed_shipping "$work/ringwal-r3"
+    [ -x "$work/ringwal-r4" ] || build 4 ringwal
+    mixed_streams "$work/ringwal-r4" "$RINGWAL" old-follower
+    mixed_streams "$RINGWAL" "$work/ringwal-r4" new-follower
     mixed_archive "$work/ringwal-archive-r3"
 }
 
 case ${1:-} in
     golden)
-        for release in "${!commits[@]}"; do golden "$release"; done
+        for release in 1 2 3; do golden "$release"; done
         ;;
     check)
         shift
-        [ $# -gt 0 ] || set -- "${!commits[@]}" mixed
+        [ $# -gt 0 ] || set -- 1 2 3 mixed
         for part in "$@"; do [[ $part =~ ^([123]|mixed)$ ]] || fail "there is no part '$part'"; done
         if [ -z "${RINGWAL:-}" ]; then
             cargo build --quiet --locked --features cli

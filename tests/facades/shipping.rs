@@ -1,5 +1,7 @@
 //! Log shipping on real files: every kind of log, bad peers, and the shard router.
 
+mod streaming;
+
 use std::io::{self, Cursor};
 use std::ops::ControlFlow;
 use std::path::{Path, PathBuf};

@@ -87,3 +87,40 @@ fn apply(replica: &mut Replica, stored: Result<()>, point: Option<RetentionPoint
     }
     stored.map_err(|error| error.or_no_space(replica.dir().to_path_buf(), 0))
 }
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use super::*;
+    use crate::{ConsumerOptions, Log};
+
+    #[test]
+    fn a_point_waits_for_the_cursors_before_it_and_an_update_does_not() {
+        let dir = tempfile::tempdir().unwrap();
+        let log = Log::open(dir.path().join("log")).unwrap();
+        let last = log.append("one").unwrap();
+        log.checkpoint(last, "").unwrap();
+        drop(log.consumer("billing").unwrap());
+        let mut feed = log.consumers().feed("copy", ConsumerOptions::new(), None).unwrap();
+        let update = feed.next(Duration::ZERO).unwrap();
+        let mut replica = Log::builder(dir.path().join("copy")).replica().unwrap();
+        replica.create(log.consumers().identity().unwrap(), Seq::FIRST).unwrap();
+        replica.append(&update.batches.unwrap()).unwrap();
+        let cursors = || log.consumers().cursors_for("copy").ok();
+        let has_point = |it: &Replica| it.consumers().state().unwrap().checkpoint.is_some();
+
+        let mut retention = Retention { has_begun: true, ..Retention::default() };
+        retention.defer(&mut replica, cursors(), None, last).unwrap();
+        let (stores, _) = retention.running.take().expect("a thread stores the cursors");
+        let (release, held) = crossbeam_channel::bounded::<()>(0);
+        let slow = thread::spawn(move || held.recv().map_or_else(|_| stores.join().unwrap(), Ok));
+        retention.running = Some((slow, None));
+        let point = retention.defer(&mut replica, cursors(), update.point.as_ref(), last).unwrap();
+        assert!(point.is_none() && !has_point(&replica));
+        drop(release);
+        retention.finish(&mut replica).unwrap();
+        assert!(has_point(&replica));
+        assert!(replica.consumers().cursors_for("copy").unwrap().contains_key("billing"));
+    }
+}
