@@ -31,8 +31,8 @@ pub enum ConsumerError {
         /// The process that has it open, if that is known.
         pid: Option<u32>,
     },
-    /// Both slots of the consumer's cursor file are damaged. The consumer must be
-    /// [reset](crate::Consumers::reset).
+    /// The consumer's cursor file has vanished, or both its slots are damaged. The consumer must
+    /// be [reset](crate::Consumers::reset) or removed.
     Damaged {
         /// The consumer.
         name: String,
@@ -77,8 +77,8 @@ impl fmt::Display for ConsumerError {
             }
             ConsumerError::Damaged { name, path } => write!(
                 f,
-                "the cursor file {} is damaged; reset consumer {name} to the record at which it \
-                 should continue",
+                "the cursor file {} is damaged or has vanished; reset consumer {name} to the \
+                 record at which it should continue, or remove the consumer",
                 path.display()
             ),
             ConsumerError::Behind { name } => write!(

@@ -23,7 +23,7 @@
 //!  81    1  role: 0 unknown, 1 consumer, 2 copy, 3 unconfirmed copy, 4 copy of another leader
 //!  82    1  n, at most 24
 //!  83    5  zeros
-//!  88    8  the first record that the copy was given; 0 if it is unknown
+//!  88    8  the first record that the copy or the consumer was given; 0 if it is unknown
 //!  96  16n  trail, oldest first: an epoch's id, and the last record that it inherits; zeros
 //! 480    8  digest: first 8 bytes of BLAKE3 over bytes 0..480
 //! ```
@@ -101,7 +101,10 @@ pub(crate) struct Cursor {
     pub(crate) lag_bytes_max: u64,
     pub(crate) idle_nanos_max: u64,
     pub(crate) role: Role,
+    /// The first record that a copy was given. It is stored for every role but `Consumer`.
     pub(crate) start_seq: u64,
+    /// The record at which a consumer was created or last reset. It is stored for that role only.
+    pub(crate) placed_seq: u64,
     pub(crate) trail: Trail,
 }
 
@@ -113,6 +116,16 @@ pub(crate) enum CursorError {
 }
 
 impl Cursor {
+    /// Whether the position is known to be that of a follower or an archive.
+    pub(crate) fn is_of_copy(&self) -> bool {
+        !matches!(self.role, Role::Consumer | Role::Unknown)
+    }
+
+    /// Whether the position is known to be where the consumer was created or last reset.
+    pub(crate) fn is_unused(&self) -> bool {
+        self.seq == 0 || self.placed_seq.checked_sub(1) == Some(self.seq)
+    }
+
     pub(crate) fn encode(&self) -> [u8; CURSOR_SLOT_BYTES] {
         let mut slot = [0; CURSOR_SLOT_BYTES];
         slot[..4].copy_from_slice(&MAGIC);
@@ -134,7 +147,8 @@ impl Cursor {
         let extension = [EXTENSION_VERSION, self.role as u8, self.trail.len as u8];
         slot[SLOT_BYTES..][..3].copy_from_slice(&extension);
         let links = self.trail.links().iter().flat_map(|link| [link.id, link.after]);
-        let words = [self.start_seq].into_iter().chain(links);
+        let first = if self.role == Role::Consumer { self.placed_seq } else { self.start_seq };
+        let words = [first].into_iter().chain(links);
         for (word, bytes) in words.zip(slot[TRAIL_AT - 8..].chunks_exact_mut(8)) {
             bytes.copy_from_slice(&word.to_le_bytes());
         }
@@ -185,8 +199,9 @@ impl Cursor {
         let links = slot[TRAIL_AT..EXTENSION_DIGEST_AT].get(..16 * usize::from(len))?;
         let link = |bytes: &[u8]| Link { id: u64_at(bytes, 0), after: u64_at(bytes, 8) };
         let trail = Trail::of(&links.chunks_exact(16).map(link).collect::<Vec<_>>());
-        let (role, start_seq) = (*ROLES.get(usize::from(role))?, u64_at(slot, TRAIL_AT - 8));
-        let cursor = Cursor { role, start_seq, trail, ..Cursor::default() };
+        let (role, first) = (*ROLES.get(usize::from(role))?, u64_at(slot, TRAIL_AT - 8));
+        let (start_seq, placed_seq) = if role == Role::Consumer { (0, first) } else { (first, 0) };
+        let cursor = Cursor { role, start_seq, placed_seq, trail, ..Cursor::default() };
         is_signed(slot, EXTENSION_DIGEST_AT).then_some(cursor)
     }
 

@@ -170,7 +170,7 @@ fn leader_temp_name(shard: ShardId) -> String {
 }
 
 /// The files of a named consumer.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum ConsumerFile {
     Cursor,
     Lock,
@@ -178,6 +178,8 @@ pub(crate) enum ConsumerFile {
     Temp,
     /// In a replica, the cursor of a consumer of its leader.
     Leader,
+    /// An empty file which records that the consumer has a cursor file.
+    Created,
 }
 
 impl ConsumerFile {
@@ -187,6 +189,7 @@ impl ConsumerFile {
             ConsumerFile::Lock => ".lock",
             ConsumerFile::Temp => ".tmp",
             ConsumerFile::Leader => ".leader",
+            ConsumerFile::Created => ".created",
         }
     }
 
@@ -219,8 +222,8 @@ pub(crate) fn is_consumer_name(name: &str) -> bool {
 
 /// Whether `name` is a file of this shard other than a segment or a spare.
 pub(crate) fn is_auxiliary(shard: ShardId, name: &str) -> bool {
-    let of_consumers =
-        [ConsumerFile::Cursor, ConsumerFile::Lock, ConsumerFile::Temp, ConsumerFile::Leader];
+    use ConsumerFile::{Created, Cursor, Leader, Lock, Temp};
+    let of_consumers = [Cursor, Lock, Temp, Leader, Created];
     let fixed = [
         state_name,
         state_temp_name,

@@ -6,7 +6,12 @@
 //! 2. A new file is written under a temporary name, synced and renamed.
 //! 3. The owner locks the consumer's lock file, which names the process, and the cursor file too,
 //!    because a lock file can be deleted.
+//! 4. The empty file `consumer-NAME.created` is made after the cursor file is durable, and durably
+//!    removed before it. If it is alone, the cursor has vanished, which counts as damage. The lock
+//!    file cannot show that, because a crash while a consumer is created or removed leaves it too.
 
+use std::io::ErrorKind;
+use std::path::PathBuf;
 use std::sync::Arc;
 
 use crate::clock::Clock;
@@ -53,13 +58,37 @@ impl CursorDir {
         CursorDir { storage, shard, kind: ConsumerFile::Cursor }
     }
 
-    /// The names of the consumers, sorted.
+    /// The names of the consumers, sorted, including those whose cursor has vanished.
     pub(super) fn names(&self) -> Result<Vec<String>> {
         let files = self.storage.list()?;
-        let names = files.iter().filter_map(|file| self.kind.parse(self.shard, file));
+        let is_own = self.kind == ConsumerFile::Cursor;
+        let names = files.iter().filter_map(|file| {
+            let created = || ConsumerFile::Created.parse(self.shard, file).filter(|_| is_own);
+            self.kind.parse(self.shard, file).or_else(created)
+        });
         let mut names: Vec<_> = names.map(str::to_owned).collect();
         names.sort_unstable();
+        names.dedup();
         Ok(names)
+    }
+
+    /// Whether the consumer is recorded as having a cursor file: invariant 4.
+    fn was_created(&self, name: &str) -> Result<bool> {
+        if self.kind != ConsumerFile::Cursor {
+            return Ok(false);
+        }
+        match self.storage.open(&ConsumerFile::Created.name(self.shard, name), Access::Read) {
+            Err(error) if is_missing(&error) => Ok(false),
+            opened => opened.map(|_| true),
+        }
+    }
+
+    fn path(&self, name: &str) -> PathBuf {
+        self.storage.dir().join(self.kind.name(self.shard, name))
+    }
+
+    fn damaged(&self, name: &str) -> Error {
+        ConsumerError::Damaged { name: name.to_owned(), path: self.path(name) }.into()
     }
 
     /// Every consumer with its cursor, or with the reason why that cannot be read. Fails if the
@@ -68,7 +97,13 @@ impl CursorDir {
         let mut all = Vec::new();
         for name in self.names()? {
             match self.open(&name, Access::Read).and_then(|file| self.read(&name, &*file)) {
-                Err(error) if is_missing(&error) => {}
+                Err(error) if is_missing(&error) => {
+                    // Otherwise the consumer was removed after the listing.
+                    if self.was_created(&name)? {
+                        let error = self.damaged(&name);
+                        all.push((name, Err(error)));
+                    }
+                }
                 Err(error) if error.is_shortage() => return Err(error),
                 read => all.push((name, read.map(|(cursor, _)| cursor))),
             }
@@ -76,7 +111,7 @@ impl CursorDir {
         Ok(all)
     }
 
-    /// The cursor of one consumer, if it exists.
+    /// The cursor of one consumer, if it has a cursor file.
     pub(super) fn cursor(&self, name: &str) -> Result<Option<Cursor>> {
         if !is_consumer_name(name) {
             return Ok(None);
@@ -99,7 +134,6 @@ impl CursorDir {
 
     /// The current cursor, and its slot.
     fn read(&self, name: &str, file: &dyn StorageFile) -> Result<(Cursor, usize)> {
-        let path = || self.storage.dir().join(self.kind.name(self.shard, name));
         let mut bytes = [0; CURSOR_BYTES];
         for _ in 0..READS_MAX {
             let len = file.read_at(&mut bytes, 0)?;
@@ -107,12 +141,12 @@ impl CursorDir {
                 Ok(found) => return Ok(found),
                 Err(CursorError::Damaged) => {}
                 Err(CursorError::OtherVersion(version)) => {
-                    let newest = CURSOR_VERSION;
-                    return Err(Error::UnsupportedVersion { path: path(), version, newest });
+                    let (path, newest) = (self.path(name), CURSOR_VERSION);
+                    return Err(Error::UnsupportedVersion { path, version, newest });
                 }
             }
         }
-        Err(ConsumerError::Damaged { name: name.to_owned(), path: path() }.into())
+        Err(self.damaged(name))
     }
 
     /// Locks a consumer. One that does not exist is an error unless `may_create` is set.
@@ -123,12 +157,23 @@ impl CursorDir {
         }
         let (names, name) = (self.names()?, name.to_owned());
         match names.contains(&name) {
-            false if !may_create => return Err(ConsumerError::NotFound { name }.into()),
+            false if !may_create => Err(ConsumerError::NotFound { name }.into()),
             false if names.len() >= CONSUMERS_MAX => {
-                return Err(ConsumerError::TooMany { limit: CONSUMERS_MAX }.into());
+                Err(ConsumerError::TooMany { limit: CONSUMERS_MAX }.into())
             }
-            _ => {}
+            _ => match self.lock_name(&name)? {
+                // It was removed after the listing.
+                file if !may_create && file.file.is_none() && !self.was_created(&name)? => {
+                    file.unlock().and(Err(ConsumerError::NotFound { name }.into()))
+                }
+                file => Ok(file),
+            },
         }
+    }
+
+    /// Locks a valid name, whether or not a consumer has it.
+    pub(super) fn lock_name(&self, name: &str) -> Result<CursorFile> {
+        let name = name.to_owned();
         let in_use = |error| match error {
             Error::Locked { pid, .. } => ConsumerError::InUse { name: name.clone(), pid }.into(),
             error => error,
@@ -137,7 +182,7 @@ impl CursorDir {
         let lock = lock.map_err(in_use)?;
         lock.sign()?;
         let file = match self.open(&name, Access::Write) {
-            Err(error) if is_missing(&error) && may_create => None,
+            Err(error) if is_missing(&error) => None,
             opened => Some(opened?),
         };
         let file_lock = file.as_ref().map(|file| file.lock()).transpose().map_err(in_use)?;
@@ -145,7 +190,7 @@ impl CursorDir {
         Ok(CursorFile { dir, name, file, current: None, slot: 0, file_lock, lock: Some(lock) })
     }
 
-    /// Opens a cursor of the leader, which only the replica's writer uses. It need not exist.
+    /// Opens a cursor that no other process can write, such as the leader's. It need not exist.
     pub(super) fn unlocked(&self, name: &str) -> Result<CursorFile> {
         let file = match self.open(name, Access::Write) {
             Err(error) if is_missing(&error) => None,
@@ -161,7 +206,7 @@ impl CursorDir {
 pub(super) struct CursorFile {
     dir: CursorDir,
     name: String,
-    /// `None` until a new consumer's first write.
+    /// `None` until the first write, if the consumer is new or its cursor has vanished.
     file: Option<Box<dyn StorageFile>>,
     current: Option<Cursor>,
     /// The slot that is known to be durable.
@@ -173,12 +218,16 @@ pub(super) struct CursorFile {
 impl CursorFile {
     /// Reads the cursor; `None` for a new consumer.
     pub(super) fn load(&mut self) -> Result<Option<Cursor>> {
-        let Some(file) = &self.file else { return Ok(None) };
+        let Some(file) = &self.file else {
+            let has_vanished = self.dir.was_created(&self.name)?;
+            return if has_vanished { Err(self.dir.damaged(&self.name)) } else { Ok(None) };
+        };
         // A killed owner may have left the file or its name unsynced.
         file.sync()?;
         self.dir.storage.sync_dir()?;
         let (cursor, slot) = self.dir.read(&self.name, &**file)?;
         (self.current, self.slot) = (Some(cursor), slot);
+        self.mark_created()?;
         Ok(self.current)
     }
 
@@ -206,9 +255,8 @@ impl CursorFile {
         // A write to a deleted file succeeds, but the log no longer keeps the consumer's records.
         if self.dir.open(&self.name, Access::Read).is_err_and(|error| is_missing(&error)) {
             let why = "the file was removed while the consumer was open, so the log no longer \
-                       keeps its records; create the consumer again at its last position";
-            let path = self.dir.storage.dir().join(self.dir.kind.name(self.dir.shard, &self.name));
-            return Err(Error::io("commit", path, std::io::Error::other(why)));
+                       knows its position; close the consumer, and reset it to its next record";
+            return Err(Error::io("commit", self.dir.path(&self.name), std::io::Error::other(why)));
         }
         // The cursor is durable without its copy.
         let _copied = file.write_at(&bytes, ((1 - slot) * CURSOR_SLOT_DISTANCE) as u64);
@@ -233,22 +281,73 @@ impl CursorFile {
         storage.sync_dir()?;
         file.set_name(&name);
         (self.file, self.current) = (Some(file), Some(cursor));
-        Ok(())
+        self.mark_created()
+    }
+
+    /// Records that the cursor file exists, which must be durable: invariant 4.
+    fn mark_created(&self) -> Result<()> {
+        if self.dir.kind != ConsumerFile::Cursor {
+            return Ok(());
+        }
+        // Each owner does this, which covers a cursor that an earlier release wrote or an operator
+        // copied, and a mark that a power cut has undone.
+        self.create_empty(ConsumerFile::Created)
+    }
+
+    /// Makes a cursor of the leader that has no file count as damaged, and not as absent.
+    pub(super) fn mark_unknown(&self) -> Result<()> {
+        self.create_empty(ConsumerFile::Leader).and_then(|()| self.dir.storage.sync_dir())
+    }
+
+    /// Creates an empty file, unless it exists or the disk has no space even for its name.
+    fn create_empty(&self, kind: ConsumerFile) -> Result<()> {
+        match self.dir.storage.open(&kind.name(self.dir.shard, &self.name), Access::Create) {
+            Err(Error::Io { source, .. }) if source.kind() == ErrorKind::AlreadyExists => Ok(()),
+            Err(error) if error.is_shortage() => Ok(()),
+            created => created.map(drop),
+        }
+    }
+
+    /// Durably removes the record that the cursor file exists: invariant 4.
+    fn unmark_created(&self) -> Result<()> {
+        if self.dir.kind != ConsumerFile::Cursor {
+            return Ok(());
+        }
+        self.remove_if_present(&ConsumerFile::Created.name(self.dir.shard, &self.name))?;
+        self.dir.storage.sync_dir()
     }
 
     /// Durably removes the consumer.
     pub(super) fn remove(self) -> Result<()> {
+        self.unmark_created()?;
         self.remove_if_present(&self.dir.kind.name(self.dir.shard, &self.name))?;
         self.unlock()
     }
 
     /// Durably turns the consumer into a cursor of the log's leader.
     pub(super) fn give_to_leader(mut self) -> Result<()> {
-        let name = |kind: ConsumerFile| kind.name(self.dir.shard, &self.name);
+        if self.file.is_some() {
+            self.unmark_created()?;
+            self.rename(ConsumerFile::Cursor, ConsumerFile::Leader)?;
+        } else {
+            // The mark is empty, so it makes a damaged cursor in place of the vanished one.
+            self.rename(ConsumerFile::Created, ConsumerFile::Leader)?;
+        }
+        self.unlock()
+    }
+
+    /// Durably replaces the consumer's cursor, if it has one, with that of the log's leader.
+    pub(super) fn take_from_leader(mut self) -> Result<()> {
+        self.rename(ConsumerFile::Leader, ConsumerFile::Cursor)?;
+        self.dir.storage.sync_dir()?;
+        self.mark_created()
+    }
+
+    fn rename(&mut self, from: ConsumerFile, to: ConsumerFile) -> Result<()> {
         // Windows cannot rename a locked file. The lock file still excludes other owners.
         (self.file_lock, self.file) = (None, None);
-        self.dir.storage.rename(&name(ConsumerFile::Cursor), &name(ConsumerFile::Leader))?;
-        self.unlock()
+        let name = |kind: ConsumerFile| kind.name(self.dir.shard, &self.name);
+        self.dir.storage.rename(&name(from), &name(to))
     }
 
     /// Makes the removal of the cursor file durable, and removes the lock file.

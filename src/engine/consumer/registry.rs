@@ -83,7 +83,8 @@ impl Consumers {
     ///
     /// # Errors
     ///
-    /// [`Error::Consumer`] if the name is invalid, or if the consumer is in use, lost or damaged.
+    /// [`Error::Consumer`] if the name is invalid, if the consumer is in use or lost, or if its
+    /// cursor file is damaged or has vanished.
     /// [`Error::Diverged`] if the log was rewound or restored to before the committed position.
     /// [`Error::UnsupportedVersion`] for the cursor file of a newer version. [`Error::NoSpace`],
     /// and the errors of [`Log::tail`] and [`Builder::tail`].
@@ -249,6 +250,7 @@ impl Consumers {
             if let Some(log) = self.0.log.as_ref().filter(|log| position.seq > log.durable_seq()) {
                 log.flush()?;
             }
+            let cursor = Cursor { placed_seq: position.seq.next().get(), ..cursor };
             file.write(cursor_at(cursor, position, view.state.cuts.count(), view.trail()))?;
             // Truncations stay paused during the next attempt. Otherwise a writer that truncates
             // faster than this finds the first record would win every race.

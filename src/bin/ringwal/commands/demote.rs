@@ -36,9 +36,20 @@ pub(crate) struct DemoteArgs {
 pub(crate) fn run(args: &DemoteArgs) -> Result<ExitCode, Failure> {
     let (dir, shard) = (log_dir(&args.dir), ShardId::new(args.shard));
     require_log(&dir, shard)?;
+    // The log may be readable only after the recovery that the demotion runs.
+    let before = Log::builder(&dir).shard(shard).consumers().list().unwrap_or_default();
     let mut replica = Log::builder(&dir).shard(shard).demote()?;
-    let last = replica.sync()?.seq();
-    for info in replica.consumers().list()? {
+    let (last, staying) = (replica.sync()?.seq(), replica.consumers().list()?);
+    for info in before.iter().filter(|info| staying.iter().all(|it| it.name != info.name)) {
+        let Some(position) = info.committed else { continue };
+        say(format_args!(
+            "ringwal: consumer {} was at record {}, and moves to the new leader; on this replica, \
+             it would start anew",
+            info.name,
+            position.seq().next()
+        ))?;
+    }
+    for info in staying {
         say(format_args!(
             "ringwal: consumer {} stays with this replica, and holds its records; remove it if it \
              moves to the new leader",

@@ -4,7 +4,7 @@ use std::path::PathBuf;
 use std::process::ExitCode;
 
 use ringwal::replication::ShardId;
-use ringwal::{Log, Seq};
+use ringwal::{ConsumerInfo, Log, Seq};
 use serde_json::json;
 
 use crate::options::log_dir::{log_dir, require_log};
@@ -23,7 +23,9 @@ Stop the leader and `ringwal follow` first. Nothing prevents the old leader and 
 replica from both accepting appends. Followers and archives that have seen the new leader \
 refuse the old one, and `ringwal demote` makes that a replica.
 
-The leader's consumers continue at the positions that `follow` last received.")]
+The leader's consumers continue at the positions that `follow` last received. If the replica \
+has a consumer of the same name, standard error says which of the two cursors is used. If that \
+consumer is running and would skip records, the command fails; stop the consumer, and repeat it.")]
 pub(crate) struct PromoteArgs {
     /// The replica's directory.
     dir: PathBuf,
@@ -40,9 +42,17 @@ pub(crate) fn run(args: &PromoteArgs) -> Result<ExitCode, Failure> {
     require_log(&dir, shard)?;
     let replica = Log::builder(&dir).shard(shard).replica()?;
     let consumers = replica.consumers();
+    // These only serve the report, so they must not stop a failover.
+    let own = consumers.list().unwrap_or_default();
+    let of_leader = consumers.list_of_leader().unwrap_or_default();
     let last = replica.promote()?;
     let listed = consumers.list()?;
     for info in &listed {
+        let [own, of_leader] =
+            [&own, &of_leader].map(|all| all.iter().find(|it| it.name == info.name));
+        if let Some((own, of_leader)) = own.zip(of_leader) {
+            report_conflict(info, own, of_leader)?;
+        }
         match (&info.error, info.committed) {
             (Some(error), _) => say(format_args!("ringwal: {}", Failure::from(error.clone())))?,
             (None, position) => {
@@ -52,8 +62,11 @@ pub(crate) fn run(args: &PromoteArgs) -> Result<ExitCode, Failure> {
         }
     }
     // A standby of an archive, or a follower of an earlier release, has received no cursors.
-    let which =
-        if listed.is_empty() { "the replica has no cursors, so every" } else { "any other" };
+    let which = match (listed.is_empty(), of_leader.is_empty()) {
+        (true, _) => "the replica has no cursors, so every",
+        (false, true) => "the replica has no cursors of its leader, so any other",
+        (false, false) => "any other",
+    };
     say(format_args!("ringwal: {which} consumer starts anew at the first record"))?;
     if shard == ShardId::SINGLE {
         report_other_shards(&dir, shard, "promote")?;
@@ -64,4 +77,28 @@ pub(crate) fn run(args: &PromoteArgs) -> Result<ExitCode, Failure> {
         false => format!("promoted {}; its next record is {}\n", args.dir.display(), last.next()),
     })?;
     Ok(ExitCode::SUCCESS)
+}
+
+/// Says which of a consumer's two cursors has become `used`, if they differed.
+fn report_conflict(
+    used: &ConsumerInfo,
+    own: &ConsumerInfo,
+    of_leader: &ConsumerInfo,
+) -> Result<(), Failure> {
+    if own.committed == of_leader.committed {
+        return Ok(());
+    }
+    let place = |info: &ConsumerInfo| match info.committed {
+        Some(position) => format!("at record {}", position.seq().next()),
+        None => "unreadable".to_owned(),
+    };
+    // A running consumer moves on, so only the leader's position can be recognized.
+    let which = if used.committed == of_leader.committed { "leader's" } else { "replica's" };
+    say(format_args!(
+        "ringwal: consumer {name} had two cursors: the leader's was {}, and the replica's {}; the \
+         {which} is used (to move it: ringwal consumers DIR --reset {name} --from SEQ)",
+        place(of_leader),
+        place(own),
+        name = used.name,
+    ))
 }

@@ -132,18 +132,22 @@ impl Replica {
     /// Makes the replica an ordinary log. Returns its last record.
     ///
     /// The leader's consumers become the log's own, at the positions that the follower last
-    /// received, unless the replica has a consumer of the same name. If the call is interrupted,
+    /// received. The [manual](crate::manual::replication#consumers-after-a-promotion) says which
+    /// cursor is used if the replica has a consumer of the same name. If the call is interrupted,
     /// repeat it.
     ///
     /// # Errors
     ///
     /// [`ReplicationError::NotReplica`], [`ReplicationError::Incomplete`], [`Error::Io`].
     /// [`Error::NoSpace`] if the history cannot record the promotion; the log stays a replica.
+    /// [`InUse`](crate::ConsumerError::InUse) if a consumer is open whose cursor must be replaced
+    /// by the leader's; close it, and promote again.
     pub fn promote(mut self) -> Result<Seq> {
         if !self.opened()?.is_complete {
             return Err(ReplicationError::Incomplete { path: self.dir().to_path_buf() }.into());
         }
         let (last, marker) = (self.sync()?, replica_name(self.options.shard));
+        self.consumers().check_take_over()?;
         let epoch = new_epoch(EpochReason::Promote, last.seq, Some(last.time_nanos))?;
         // Without this epoch, no copy would refuse the old leader. It is the only step that needs
         // disk space, so it goes first.
