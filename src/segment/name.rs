@@ -94,6 +94,11 @@ pub(crate) fn incomplete_name(shard: ShardId) -> String {
     format!("{}replica.incomplete", prefix(shard))
 }
 
+/// The name under which a promoted log keeps its marker, with its name as a follower.
+pub(crate) fn promoted_name(shard: ShardId) -> String {
+    format!("{}replica.promoted", prefix(shard))
+}
+
 /// The name of the file that suspends the limits of all consumers.
 pub(crate) fn unlimited_name(shard: ShardId) -> String {
     format!("{}consumers.unlimited", prefix(shard))
@@ -234,6 +239,7 @@ pub(crate) fn is_auxiliary(shard: ShardId, name: &str) -> bool {
         leader_temp_name,
         replica_name,
         incomplete_name,
+        promoted_name,
         unlimited_name,
     ];
     fixed.iter().any(|own| own(shard) == name)

@@ -79,6 +79,15 @@ fn a_lost_consumer_fails_until_it_is_reset() {
     expect(0, "consumers --reset audit --from first", &dir);
     assert_eq!(expect(0, "tail --consumer audit", &dir).stdout, b"two\n");
     std::fs::remove_file(dir.join("consumer-audit.cursor")).unwrap();
+    for line in ["tail --consumer audit", "consumers --set audit --from end"] {
+        let said = stderr(&expect(1, line, &dir));
+        assert!(said.contains("has vanished") && said.contains("--reset audit"), "{said}");
+    }
+    assert_eq!(json(1, "consumers", &dir)["consumers"][0]["status"], "damaged");
+    expect(0, "consumers --reset audit --from 2", &dir);
+    assert_eq!(expect(0, "tail --consumer audit", &dir).stdout, b"two\n");
+    std::fs::remove_file(dir.join("consumer-audit.cursor")).unwrap();
+    expect(0, "consumers --remove audit", &dir);
     let said = stderr(&expect(0, "tail --consumer audit", &dir));
     assert!(said.contains("created consumer audit; the log begins at record 2"), "{said}");
 }

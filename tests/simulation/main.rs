@@ -5,6 +5,7 @@
 mod consumers;
 mod fast_open;
 mod forged;
+mod handover;
 mod kv;
 mod log;
 #[cfg(feature = "machine")]

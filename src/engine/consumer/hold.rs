@@ -133,6 +133,33 @@ fn snapshot_allowance(view: &View, oldest: &[Span], spans: &[Span]) -> u64 {
     }
 }
 
+/// The part of [`snapshot_allowance`] that is known before a truncation, and the record at which
+/// its snapshot was found; `None` if no snapshot is found after `seq`.
+#[cfg(feature = "machine")]
+pub(super) fn known_allowance(view: &View, seq: Seq, spans: &[Span]) -> Option<(Seq, u64)> {
+    use crate::format::machine::{Body, Entry};
+    /// The most segments to look at. Each costs a read.
+    const PROBES_MAX: usize = 32;
+
+    if view.state.kind != Some(Kind::Machine) {
+        return None;
+    }
+    // Finding the end of a snapshot would take a scan of the log, but each chunk has its offset.
+    // The chunks that begin a segment give a size that is too low, so a warning comes early.
+    let later = spans.iter().rev().take_while(|span| span.first_seq > seq);
+    later.take(PROBES_MAX).find_map(|span| {
+        let record = view.tail.record_at(span.first_seq).ok()??;
+        let Body::Chunk { offset, bytes } = Entry::parse(record.data())?.body else { return None };
+        Some((span.first_seq, offset.saturating_add(bytes.len() as u64).saturating_mul(2)))
+    })
+}
+
+/// Without the feature, no record can be recognized as part of a snapshot.
+#[cfg(not(feature = "machine"))]
+pub(super) fn known_allowance(_: &View, _: Seq, _: &[Span]) -> Option<(Seq, u64)> {
+    None
+}
+
 /// The record after which the consumer holds all others; `None` if it is lost or over a limit.
 fn holds_after(cursor: &Cursor, view: &View, spans: &[Span]) -> Option<Seq> {
     let kept = view.last_common(cursor);

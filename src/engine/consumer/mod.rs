@@ -27,6 +27,7 @@
 //!   which may not have seen it, and then checks the position again.
 //! - C7 In a log that refuses appends when it is full, no consumer has limits, and one that is lost
 //!   or cannot be read holds every record.
+//! - C8 A cursor file that has vanished counts as one that cannot be read.
 
 pub(crate) mod confirmed;
 mod cursor_file;

@@ -65,7 +65,8 @@ pub struct ConsumerInfo {
     /// See [`ConsumerOptions::idle_max`].
     pub idle_max: Option<Duration>,
     /// How much of the nearer of these two limits the consumer has used. Above 1, the log no longer
-    /// keeps its records, and the next truncation may free them.
+    /// keeps its records, and the next truncation may free them. For a consumer that has yet to
+    /// pass a state machine's snapshot, the lag limit includes a low estimate of the allowance.
     pub limit_used: f64,
     /// Why the consumer cannot resume: it is lost or has diverged, or its cursor cannot be read.
     pub error: Option<Error>,
@@ -173,6 +174,8 @@ impl Consumers {
         let view = self.0.view(TailFrom::First)?;
         let spans = view.tail.spans()?;
         let is_unlimited = self.0.is_unlimited()?;
+        let earliest = cursors.iter().filter_map(|(_, read)| Some(read.as_ref().ok()?.seq)).min();
+        let snapshot = earliest.and_then(|seq| hold::known_allowance(&view, Seq::new(seq), &spans));
         let info = |(name, read): (String, Result<Cursor>)| {
             let stored = read.as_ref().ok().copied();
             let error = read.and_then(|cursor| check(&view, Some(&name), &cursor)).err();
@@ -189,7 +192,9 @@ impl Consumers {
             let limits = options.applied_to(stored);
             // Without a cursor, only the limit on the lag applies.
             let idle_nanos_max = stored.map_or(UNLIMITED, |_| limits.idle_nanos_max);
-            let applied = Cursor { idle_nanos_max, ..limits };
+            let allowance = snapshot.filter(|(seq, _)| stored.is_some() && *seq > kept);
+            let lag_bytes_max = limits.lag_bytes_max.saturating_add(allowance.map_or(0, |it| it.1));
+            let applied = Cursor { idle_nanos_max, lag_bytes_max, ..limits };
             let finite = |limit: u64| Some(limit).filter(|&limit| limit != UNLIMITED);
             ConsumerInfo {
                 name,

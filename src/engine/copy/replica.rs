@@ -4,8 +4,9 @@
 //!
 //! | file | meaning |
 //! |---|---|
-//! | `replica` | only a `Replica` may write the log; `promote` removes the file |
+//! | `replica` | only a `Replica` may write the log; `promote` renames the file |
 //! | `replica.incomplete` | no valid retention point has arrived, so the log cannot be opened |
+//! | `replica.promoted` | the former marker of a promoted log, which `demote` restores |
 //!
 //! The marker is empty, or has a version byte, 1, and the name under which the replica last
 //! followed a leader, padded with zeros to 64 bytes. Any other content means that there is no name.

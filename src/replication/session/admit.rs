@@ -30,7 +30,8 @@ impl Session {
         let (consumers, valid_at) = (&self.consumers, self.consumers.now()?);
         let is_own = after.is_some() && self.is_name_known;
         let history = &replica.map(|it| it.history.clone()).unwrap_or_default();
-        let mut feed = (if is_own { Ok(()) } else { self.require_unused(name, after) })
+        let mut feed = self
+            .require_unused(name, after, is_own)
             .and_then(|()| consumers.feed_with_history(name, self.options, after, history))
             .or_else(|error| consumers.doubt(name, after, &error).and(Err(error)))?;
         replica.inspect(|it| feed.copy_begins_at(it.first_seq, it.is_complete));
@@ -43,21 +44,31 @@ impl Session {
     }
 
     /// Fails if the replica, which ends at `after`, would move a consumer that may be another's.
-    fn require_unused(&self, name: &str, after: Option<Position>) -> Result<()> {
-        let Some(cursor) = self.consumers.cursor(name)? else { return Ok(()) };
+    /// `is_own` says that it has followed this leader or another under that name.
+    fn require_unused(&self, name: &str, after: Option<Position>, is_own: bool) -> Result<()> {
+        let cursor = match self.consumers.cursor(name) {
+            // The feed replaces a damaged cursor, and reports any other error.
+            Err(_) if is_own => None,
+            read => read?,
+        };
+        let Some(cursor) = cursor else { return Ok(()) };
         let (next_seq, first_seq) =
             (cursor.seq.saturating_add(1), self.consumers.state()?.first_seq);
         let is_free = match cursor.role {
-            Role::Consumer => false,
+            // A name can be a follower's on one machine and a consumer's on the other, and a
+            // promotion brings the two together. `consumers --set` alone makes an unused cursor.
+            Role::Consumer => is_own && cursor.is_unused(),
+            _ if is_own => true,
             _ if after.is_some_and(|after| after.seq.get() == cursor.seq) => true,
             // An earlier release did not record whose the cursor is. A lost one is nobody's.
             Role::Unknown => next_seq < first_seq,
             // The follower was lost, or never received a record that the log still has.
             Role::Copy | Role::Unconfirmed | Role::Superseded => next_seq <= first_seq,
         };
+        let here = if is_own { " on this leader" } else { "" };
         let reason = format!(
-            "this replica has not used the name {name}, and another consumer has it, at record \
-             {}; remove the consumer, or choose another name",
+            "this replica has not used the name {name}{here}, and another consumer has it, at \
+             record {}; remove the consumer, or choose another name",
             cursor.seq
         );
         if is_free { Ok(()) } else { Err(ReplicationError::Refused { reason }.into()) }

@@ -57,7 +57,7 @@ fn a_replica_on_a_full_disk_frees_what_its_leader_has_freed() {
         add 500; fill; start
         await "durable up to 3500, .* lag 0"
         stop; same
-        test -e "$D/log/consumer-new-consumer.leader"
+        test -s "$D/log/consumer-new-consumer.leader"
     "#;
     said("a_replica_on_a_full_disk_frees", script);
 }

@@ -112,6 +112,8 @@ fn a_follower_and_its_own_survive_snapshots_that_are_larger_than_their_lag_limit
         write(&diary, n.to_string().repeat(100_000));
         diary.snapshot().unwrap();
     }
+    let listed = Log::builder(&leader).consumers().list().unwrap().remove(0);
+    assert!(listed.lag_bytes > 4 << 20 && listed.limit_used < 1.5, "{listed:?}");
     catch_up_both(&mut followers).unwrap();
     let [mut first, second] = followers;
     assert_eq!(promoted(second, &far), state(&diary));

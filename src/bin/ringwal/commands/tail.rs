@@ -149,7 +149,7 @@ pub(crate) fn run(args: &TailArgs) -> Result<ExitCode, Failure> {
         let consumers = Log::builder(&dir).shard(shard).consumers();
         let is_new = consumers.list()?.iter().all(|info| info.name != *name);
         let consumer = consumers.open(name)?;
-        // A mistyped name or a deleted cursor must not look like a consumer that missed nothing.
+        // A mistyped name or a removed consumer must not look like a consumer that missed nothing.
         if is_new && consumer.next_seq() > Seq::FIRST {
             let next = consumer.next_seq();
             say(format_args!("ringwal: created consumer {name}; the log begins at record {next}"))?;

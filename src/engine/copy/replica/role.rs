@@ -15,7 +15,7 @@ use crate::engine::recovery::{self, Skip};
 use crate::error::{Error, ReplicationError, Result};
 use crate::format::{EpochReason, History, State};
 use crate::io::{Access, StdStorage, Storage};
-use crate::segment::name::{has_log, replica_name};
+use crate::segment::name::{has_log, promoted_name, replica_name};
 use crate::seq::Seq;
 
 impl Builder {
@@ -58,11 +58,22 @@ impl Replica {
             })?;
         }
         // The marker goes first, because a log frees what no cursor holds. It is empty until the
-        // replica follows, so a repeated call finishes the work.
+        // replica has a name, so a repeated call finishes the work.
         if replica.marker(Access::Read)?.bytes()? == 0 {
             replica.consumers().give_up_cursors()?;
+            replica.restore_name()?;
         }
         Ok(replica)
+    }
+
+    /// Takes back the name under which the log followed before its promotion. Other logs may still
+    /// have a cursor of that name, and refuse it to a replica that has not used it.
+    fn restore_name(&mut self) -> Result<()> {
+        let (former, marker) = (promoted_name(self.shard()), replica_name(self.shard()));
+        self.change(|_, storage| match storage.list()?.contains(&former) {
+            true => storage.rename(&former, &marker).and_then(|()| storage.sync_dir()),
+            false => Ok(()),
+        })
     }
 
     /// Durably takes the leader's `history`, and removes the records after `last_seq` in the same
@@ -154,8 +165,9 @@ impl Replica {
         self.change(|open, storage| history_file::require(storage, &mut open.state, epoch))?;
         // The marker goes last: once the log can be opened, it can free what no cursor holds.
         self.consumers().take_over_cursors()?;
+        let former = promoted_name(self.shard());
         self.change(|_, storage| {
-            storage.remove(&marker)?;
+            storage.rename(&marker, &former)?;
             storage.sync_dir()
         })?;
         Ok(last.seq)
