@@ -94,6 +94,11 @@ pub(crate) fn incomplete_name(shard: ShardId) -> String {
     format!("{}replica.incomplete", prefix(shard))
 }
 
+/// The name under which a promoted log keeps its marker, with its name as a follower.
+pub(crate) fn promoted_name(shard: ShardId) -> String {
+    format!("{}replica.promoted", prefix(shard))
+}
+
 /// The name of the file that suspends the limits of all consumers.
 pub(crate) fn unlimited_name(shard: ShardId) -> String {
     format!("{}consumers.unlimited", prefix(shard))
@@ -170,7 +175,7 @@ fn leader_temp_name(shard: ShardId) -> String {
 }
 
 /// The files of a named consumer.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum ConsumerFile {
     Cursor,
     Lock,
@@ -178,6 +183,8 @@ pub(crate) enum ConsumerFile {
     Temp,
     /// In a replica, the cursor of a consumer of its leader.
     Leader,
+    /// An empty file which records that the consumer has a cursor file.
+    Created,
 }
 
 impl ConsumerFile {
@@ -187,6 +194,7 @@ impl ConsumerFile {
             ConsumerFile::Lock => ".lock",
             ConsumerFile::Temp => ".tmp",
             ConsumerFile::Leader => ".leader",
+            ConsumerFile::Created => ".created",
         }
     }
 
@@ -219,8 +227,8 @@ pub(crate) fn is_consumer_name(name: &str) -> bool {
 
 /// Whether `name` is a file of this shard other than a segment or a spare.
 pub(crate) fn is_auxiliary(shard: ShardId, name: &str) -> bool {
-    let of_consumers =
-        [ConsumerFile::Cursor, ConsumerFile::Lock, ConsumerFile::Temp, ConsumerFile::Leader];
+    use ConsumerFile::{Created, Cursor, Leader, Lock, Temp};
+    let of_consumers = [Cursor, Lock, Temp, Leader, Created];
     let fixed = [
         state_name,
         state_temp_name,
@@ -231,6 +239,7 @@ pub(crate) fn is_auxiliary(shard: ShardId, name: &str) -> bool {
         leader_temp_name,
         replica_name,
         incomplete_name,
+        promoted_name,
         unlimited_name,
     ];
     fixed.iter().any(|own| own(shard) == name)
