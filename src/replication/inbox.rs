@@ -3,12 +3,13 @@
 //! Threading: one thread receives, and any thread may deliver. The lock is a leaf.
 
 use std::collections::VecDeque;
-use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::task::Waker;
 use std::time::Duration;
 
 use crate::error::Result;
 use crate::replication::patience::{Patience, closed};
+use crate::sync::plain::{Condvar, Mutex, MutexGuard};
 use crate::sync::{park_timeout, thread};
 use crate::wakers::waker_of;
 
@@ -45,12 +46,8 @@ fn weight(message: &Result<Vec<u8>>) -> usize {
 }
 
 impl Shared {
-    fn lock(&self) -> MutexGuard<'_, Queue> {
-        self.queue.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     fn close(&self) {
-        let mut queue = self.lock();
+        let mut queue = self.queue.lock();
         queue.is_closed = true;
         self.has_room.notify_all();
         wake_receiver(queue);
@@ -71,7 +68,7 @@ impl Inbox {
     /// The number of calls of [`take`](Self::take) that would not wait. If it is 0, the next
     /// message unparks this thread.
     pub(super) fn arrived(&self) -> usize {
-        let mut queue = self.0.lock();
+        let mut queue = self.0.queue.lock();
         let count = queue.messages.len() + usize::from(queue.is_closed);
         if count == 0 {
             queue.receiver = Some(waker_of(thread::current()));
@@ -86,7 +83,7 @@ impl Inbox {
             patience.spend()?;
             park_timeout(patience.next_wait());
         }
-        let mut queue = self.0.lock();
+        let mut queue = self.0.queue.lock();
         let message = queue.messages.pop_front().ok_or_else(closed)?;
         if queue.bytes >= BYTES_MAX {
             self.0.has_room.notify_all();
@@ -99,11 +96,10 @@ impl Inbox {
 impl Inlet {
     /// Adds a message, or the error that ends the connection. Waits for room.
     pub(super) fn deliver(&self, message: Result<Vec<u8>>, timeout: Duration) -> Result<()> {
-        let (mut queue, mut patience) = (self.0.lock(), Patience::new(timeout));
+        let (mut queue, mut patience) = (self.0.queue.lock(), Patience::new(timeout));
         while queue.bytes >= BYTES_MAX && !queue.is_closed {
             patience.spend()?;
-            let waited = self.0.has_room.wait_timeout(queue, patience.next_wait());
-            queue = waited.unwrap_or_else(PoisonError::into_inner).0;
+            queue = self.0.has_room.wait_timeout(queue, patience.next_wait());
         }
         if queue.is_closed {
             return Err(closed());

@@ -14,9 +14,9 @@
 //!    2, where the earlier one uses 1, and the leader confirms that in its welcome. The fields that
 //!    are marked *extended* are sent only after that.
 //! 5. A follower on a duplex transport offers to take a *stream* by numbering its requests from
-//!    2^32, which a leader that cannot stream does not notice. A leader that can answers a fetch with
-//!    streamed updates, and the follower acknowledges them as it goes. A stream ends with any other
-//!    message. The leader sends one only in reply to the follower's, or once every update is
+//!    2^32, which a leader that cannot stream does not notice. A leader that can answers a fetch
+//!    with streamed updates, and the follower acknowledges them as it goes. A stream ends with any
+//!    other message. The leader sends one only in reply to the follower's, or once every update is
 //!    acknowledged, so neither end leaves while a message is on its way to it.
 
 use std::time::Duration;

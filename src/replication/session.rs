@@ -14,6 +14,7 @@ mod streaming;
 use std::sync::Arc;
 use std::time::Duration;
 
+use crate::engine::commit::last_frames::KeepFrames;
 use crate::engine::consumer::confirmed::{Confirmed, Moment};
 use crate::engine::consumer::feed::Feed;
 use crate::engine::consumer::handover::Cursors;
@@ -23,7 +24,6 @@ use crate::engine::read::position::Position;
 use crate::error::{ConsumerError, Error, ReplicationError, Result};
 use crate::replication::confirm::Confirmations;
 use crate::replication::protocol::{EXTENDED_ID, News, Reply, Request, STREAM_ID, violation};
-use crate::replication::session::streaming::Stream;
 use crate::seq::Seq;
 
 /// What a session does after a request.
@@ -70,6 +70,28 @@ struct Open {
     /// The id of the history and the cursors that were last sent.
     sent_history: Option<(u64, u64)>,
     sent_cursors: Option<Cursors>,
+}
+
+/// The updates that are sent without a request.
+#[derive(Debug, Default)]
+struct Stream {
+    is_running: bool,
+    frames: Option<KeepFrames>,
+    /// The bytes of all streamed updates on this connection.
+    sent_bytes: u64,
+    acknowledged_bytes: u64,
+    /// What ends the stream once every update is acknowledged.
+    failure: Option<Error>,
+}
+
+impl Stream {
+    fn acknowledge(&mut self, bytes: u64) -> Result<()> {
+        if !self.is_running || bytes <= self.acknowledged_bytes || bytes > self.sent_bytes {
+            return Err(violation("it acknowledged updates out of order"));
+        }
+        self.acknowledged_bytes = bytes;
+        Ok(())
+    }
 }
 
 impl Session {
@@ -157,6 +179,7 @@ impl Session {
                 let can_stream = self.is_duplex && self.is_extended && self.last_id >= STREAM_ID;
                 self.stream.is_running = can_stream && opened.is_ok();
                 if self.stream.is_running {
+                    self.stream.frames = self.open.as_ref().and_then(|it| it.feed.keep_frames());
                     return Ok(None);
                 }
                 let fetched = opened.and_then(|()| self.next_update(wait.min(wait_max)));
@@ -236,9 +259,8 @@ impl Session {
         committed
     }
 
-    /// Whether the log is written by another process, whose waits can only see the cursor.
-    pub(super) fn is_log_elsewhere(&self) -> bool {
-        self.open.as_ref().is_some_and(|open| !open.feed.is_in_process())
+    pub(super) fn needs_prompt_commits(&self) -> bool {
+        self.open.as_ref().is_some_and(|open| open.feed.needs_prompt_commits())
     }
 
     fn close_feed(&mut self) {

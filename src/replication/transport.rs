@@ -14,7 +14,7 @@ use crate::replication::protocol::check_size;
 /// A transport may lose, repeat or delay messages. A lost message ends the session with a timeout,
 /// and the follower continues on a new connection. A transport is not used again after an error.
 ///
-/// Only [`InProcessTransport`] and [`StreamTransport::from_halves`] carry several updates at a time.
+/// Only [`InProcessTransport`] and [`StreamTransport::from_halves`] carry several updates at once.
 /// On any other transport, each update costs a round trip.
 ///
 /// Time during which the process did not run should not count toward a timeout. The transports of

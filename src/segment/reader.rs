@@ -242,6 +242,14 @@ impl SegmentScanner {
         self.read_bytes = Some(self.unit.unwrap_or(0).max(BLANK.len() as u64) as usize);
     }
 
+    /// Takes the next frame from memory, if `frame_at` has one for its offset. If that turns out
+    /// not to be the next batch, the file is read.
+    pub(crate) fn look_in(&mut self, frame_at: impl FnOnce(u64) -> Option<Arc<Vec<u8>>>) {
+        if let Some(frame) = frame_at(self.offset) {
+            self.window = Window::holding(frame, self.offset);
+        }
+    }
+
     /// Whether `salt` can belong to this segment, and not to a removed one with the same name.
     /// Copies of old batches can appear anywhere, because a user can store them as records.
     fn is_current_salt(&self, salt: u64) -> bool {

@@ -34,6 +34,11 @@ pub(crate) struct Window {
 }
 
 impl Window {
+    /// A window that holds `bytes`, which are at `start` in the file.
+    pub(crate) fn holding(bytes: Arc<Vec<u8>>, start: u64) -> Window {
+        Window { bytes, start }
+    }
+
     /// Makes the window hold `len` bytes from `at` on, or fewer if the file ends. `left` is the
     /// most that it should hold from `at` on, such as the rest of the file.
     pub(crate) fn load(

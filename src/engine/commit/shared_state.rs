@@ -12,6 +12,7 @@ use std::sync::{Arc, OnceLock};
 use std::task::Waker;
 
 use crate::engine::commit::batch_cache::BatchCache;
+use crate::engine::commit::last_frames::LastFrames;
 use crate::engine::commit::queue::batch::Ended;
 use crate::engine::commit::queue::{Next, WriteQueue};
 use crate::engine::commit::ring_thread::control::Control;
@@ -40,6 +41,7 @@ pub(crate) struct SharedState {
     pub(crate) sparse_index: SparseIndex,
     /// Set only for logs that cache their newest batches.
     pub(crate) batch_cache: OnceLock<CachePadded<RwLock<BatchCache>>>,
+    pub(crate) last_frames: Arc<LastFrames>,
     pub(crate) emergency: Arc<EmergencyFiles>,
     segments: Ranked<Vec<SegmentInfo>>,
     metrics: Ranked<Metrics>,
@@ -79,6 +81,7 @@ impl SharedState {
             truncations: Truncations::default(),
             sparse_index,
             batch_cache: OnceLock::new(),
+            last_frames: Arc::default(),
             emergency: Arc::default(),
             segments: Ranked::new(Rank::Leaf, segments),
             metrics: Ranked::new(Rank::Leaf, Metrics::default()),

@@ -14,6 +14,7 @@
 use std::fmt;
 use std::time::{Duration, Instant};
 
+use crate::engine::commit::last_frames::KeepFrames;
 use crate::engine::consumer::cursor_file::{CursorFile, cursor_at, position_of};
 use crate::engine::consumer::options::ConsumerOptions;
 use crate::engine::consumer::registry::Consumers;
@@ -335,9 +336,15 @@ impl Feed {
         self.held.is_some() || self.failure.is_some() || tail.is_over()
     }
 
-    /// Whether the log is open in this process.
-    pub(crate) fn is_in_process(&self) -> bool {
-        self.origin.log.is_some()
+    /// Makes a log of this process keep its last batches in memory.
+    pub(crate) fn keep_frames(&self) -> Option<KeepFrames> {
+        self.origin.log.as_ref().map(|log| log.shared().last_frames.keep())
+    }
+
+    /// Whether a cursor that is a tenth of a second old does harm: it delays a wait in the log's
+    /// own process, or makes a copy that keeps up look as if it were over its limit.
+    pub(crate) fn needs_prompt_commits(&self) -> bool {
+        self.origin.log.is_none() || self.file.current().lag_bytes_max < 256 << 20
     }
 
     /// Reads the next batches of one segment, and the log's durable watermark: invariant 5.

@@ -283,6 +283,9 @@ impl Reader {
         };
         let current = self.current.insert(current);
         let (segment, until) = (current.segment, current.last_seq.min(self.end));
+        if let Segments::Live(shared) = &self.segments {
+            current.scanner.look_in(|offset| shared.last_frames.get((segment.get(), offset)));
+        }
         let stop = match current.scanner.next_batch()? {
             Scan::Batch(batch) => {
                 let (offset, header) = (batch.offset(), batch.header());

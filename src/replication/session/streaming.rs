@@ -2,34 +2,12 @@
 
 use std::time::{Duration, Instant};
 
-use crate::error::{Error, Result};
-use crate::replication::protocol::violation;
 use crate::replication::session::{Session, Step};
 use crate::sync::park_timeout;
 
 /// No update is sent while this much is unacknowledged. It allows 800 MiB/s with a round trip of
 /// 40 ms. The bytes wait in the network and in the follower's inbox, not in the leader's memory.
 const WINDOW_BYTES: u64 = 32 << 20;
-
-#[derive(Debug, Default)]
-pub(super) struct Stream {
-    pub(super) is_running: bool,
-    /// The bytes of all streamed updates on this connection.
-    sent_bytes: u64,
-    acknowledged_bytes: u64,
-    /// What ends the stream once every update is acknowledged.
-    failure: Option<Error>,
-}
-
-impl Stream {
-    pub(super) fn acknowledge(&mut self, bytes: u64) -> Result<()> {
-        if !self.is_running || bytes <= self.acknowledged_bytes || bytes > self.sent_bytes {
-            return Err(violation("it acknowledged updates out of order"));
-        }
-        self.acknowledged_bytes = bytes;
-        Ok(())
-    }
-}
 
 impl Session {
     pub(in crate::replication) fn bytes_in_flight(&self) -> u64 {

@@ -102,10 +102,9 @@ impl Server<'_> {
         }
         if self.session.is_uncommitted && (is_idle || now >= self.commit_at) {
             self.session.commit()?;
-            // A wait in the log's own process ends only when the cursor moves, and this process
-            // cannot know whether there is one. So it commits as often as it can without taking
-            // more than a tenth of the disk's time from the log.
-            let pause = match self.session.is_log_elsewhere() {
+            // A shipper in another process cannot know whether anybody waits for the cursor. So it
+            // commits as often as it can without taking more than a tenth of the disk's time.
+            let pause = match self.session.needs_prompt_commits() {
                 true => COMMIT_INTERVAL.min(9 * now.elapsed()),
                 false => COMMIT_INTERVAL,
             };
