@@ -31,6 +31,7 @@ use util::system;
 
 fn main() -> ExitCode {
     system::ignore_file_size_signal();
+    system::share_heap_if_limited();
     let result = match Args::try_parse() {
         Ok(args) => args.command.run(),
         Err(error) => usage::report(&error, Args::command()).map(ExitCode::from),

@@ -27,9 +27,12 @@ use crate::segment::window::Slice;
 use crate::seq::Seq;
 use crate::shard::ShardId;
 use crate::sync::plain::RwLock;
+use crate::sys;
 
 /// How many segments an open log keeps open for readers.
 const FILES_MAX: usize = 64;
+/// A cache takes at most this part of the process's descriptors.
+const DESCRIPTORS_PART: u64 = 4;
 
 /// A longer read first checks the length of the file.
 const LONG_BYTES: u64 = 1 << 20;
@@ -162,16 +165,18 @@ impl FileCache {
         }
         let releases = self.releases.load(Ordering::Acquire);
         let file: Arc<dyn StorageFile> = self.open(&segment.name)?.into();
-        let first_seq = segment.first_seq;
+        // `open` makes room only for this cache. If it took every descriptor, a listing or a cursor
+        // would fail instead, at the same segment in each attempt.
+        let share = sys::descriptors_max().map_or(u64::MAX, |most| most / DESCRIPTORS_PART);
+        let (first_seq, files_max) = (segment.first_seq, share.clamp(1, FILES_MAX as u64) as usize);
         {
             let mut open = self.open.write();
             if self.releases.load(Ordering::Acquire) != releases {
                 // The segment may have been truncated, and its name reused.
                 return Ok(file);
             }
-            if open.len() >= FILES_MAX {
-                open.remove(0);
-            }
+            let excess = (open.len() + 1).saturating_sub(files_max);
+            open.drain(..excess);
             open.push((first_seq, Arc::clone(&file)));
             debug_assert!(open.len() <= FILES_MAX);
         }

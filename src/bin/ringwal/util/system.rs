@@ -13,6 +13,9 @@ pub(crate) enum Limit {
     FileBytes,
     /// Open descriptors: `ulimit -n`.
     Descriptors,
+    /// Address space: `ulimit -v`.
+    #[cfg(all(target_os = "linux", target_env = "gnu"))]
+    AddressBytes,
 }
 
 #[cfg(unix)]
@@ -50,6 +53,18 @@ pub(crate) fn available_bytes(_path: &std::path::Path) -> Option<u64> {
 #[cfg(not(unix))]
 pub(crate) fn soft_limit(_limit: Limit) -> Option<u64> {
     None
+}
+
+/// Makes all threads share one heap if the address space is limited (`ulimit -v`).
+///
+/// glibc reserves 64 MiB of it for each thread's heap for as long as that succeeds. A command that
+/// needs 30 MiB would then run out of memory under some limits of several hundred.
+pub(crate) fn share_heap_if_limited() {
+    #[cfg(all(target_os = "linux", target_env = "gnu"))]
+    if soft_limit(Limit::AddressBytes).is_some() {
+        // SAFETY: the call takes only numbers, and `main` makes it before it starts a thread.
+        unsafe { libc::mallopt(libc::M_ARENA_MAX, 1) };
+    }
 }
 
 pub(crate) use cpu_clock::CpuClock;
@@ -155,6 +170,8 @@ mod unix {
         let resource = match limit {
             Limit::FileBytes => libc::RLIMIT_FSIZE,
             Limit::Descriptors => libc::RLIMIT_NOFILE,
+            #[cfg(all(target_os = "linux", target_env = "gnu"))]
+            Limit::AddressBytes => libc::RLIMIT_AS,
         };
         let mut found = libc::rlimit { rlim_cur: 0, rlim_max: 0 };
         // SAFETY: `found` is valid for writing one `rlimit`.
