@@ -94,7 +94,7 @@ impl WalBuilder {
     ///
     /// As [`Builder::backup_to`].
     pub fn backup_to(self, target: impl AsRef<Path>) -> Result<BackupReport> {
-        self.engine.backup_below(target.as_ref(), Some(LOG_DIR))
+        self.located().engine.backup_below(target.as_ref(), Some(LOG_DIR))
     }
 
     /// Finds every event that can be verified, including those after damage; see
@@ -104,7 +104,7 @@ impl WalBuilder {
     ///
     /// As [`Builder::salvage`].
     pub fn salvage(self) -> Result<Salvage> {
-        self.engine.salvage_below(Some(LOG_DIR))
+        self.located().engine.salvage_below(Some(LOG_DIR))
     }
 
     /// Creates a new event log from records that already have sequence numbers and times; see
@@ -124,8 +124,9 @@ impl WalBuilder {
     ///
     /// As [`WalHandle::open`].
     pub fn open(self) -> Result<Opened> {
-        self.check_place()?;
-        self.open_by(|engine, replay| engine.open_replaying_records(replay))
+        let builder = self.located();
+        builder.check_place()?;
+        builder.open_by(|engine, replay| engine.open_replaying_records(replay))
     }
 
     /// Opens the log on a simulated disk, or creates it there; see
@@ -193,9 +194,23 @@ impl WalBuilder {
         let detects_duplicates = !self.config.dedup_window.is_zero();
         let window = detects_duplicates
             .then(|| DedupWindow::new(self.config.dedup_window, self.dedup_entries));
-        let mut replay = EventReplay::new(self.config.log_dir(), window);
+        let mut replay = EventReplay::new(engine.options.dir.clone(), window);
         let log = open(engine, &mut |record| replay.take(record))?;
         Ok(WalHandle::from_replay(log, replay))
+    }
+
+    /// Uses the base directory itself if it is named `wal` and holds the event log. A follower that
+    /// is given such a directory cannot know whether the base or its subdirectory is meant.
+    fn located(mut self) -> WalBuilder {
+        let (base, shard) = (&self.config.dir, self.engine.options.shard);
+        let state = |dir: &Path| Log::builder(dir).shard(shard).consumers().state();
+        if base.ends_with(LOG_DIR)
+            && state(base).is_ok_and(|it| it.kind == Some(Kind::Events))
+            && matches!(state(&self.config.log_dir()), Err(Error::NotALog { .. }))
+        {
+            self.engine.options.dir.clone_from(base);
+        }
+        self
     }
 
     /// Refuses to start an empty log if the directory itself holds an event log. A log of format 1
@@ -203,7 +218,8 @@ impl WalBuilder {
     fn check_place(&self) -> Result<()> {
         let outer = || Log::builder(&self.config.dir).shard(self.engine.options.shard).consumers();
         let may_be_events = |kind| matches!(kind, None | Some(Kind::Events));
-        if self.config.log_dir().exists() || !outer().state().is_ok_and(|it| may_be_events(it.kind))
+        if self.engine.options.dir.exists()
+            || !outer().state().is_ok_and(|it| may_be_events(it.kind))
         {
             return Ok(());
         }

@@ -151,6 +151,25 @@ fn the_replica_of_an_event_log_has_the_layout_of_an_event_log() {
 }
 
 #[test]
+fn a_replica_named_wal_opens_as_the_base_of_an_event_log_and_as_its_subdirectory() {
+    let (parent, leader, standby) = dirs();
+    let config = |dir: &Path| WalConfig { dir: dir.into(), ..WalConfig::default() };
+    let event = SignalEvent { entity_id: 1, signal_type: 0, weight: 1.0, timestamp_nanos: 5 };
+    let (wal, replica) = (WalHandle::open(config(&leader)).unwrap().0, standby.join("wal"));
+    wal.append(event).unwrap();
+    replicate(wal.consumers(), &replica).unwrap();
+    assert_fails(WalHandle::open(config(&replica)), "is a replica");
+    promote(&replica).unwrap();
+    let backup = parent.path().join("backup");
+    WalHandle::builder(config(&replica)).backup_to(&backup).unwrap();
+    // A new shard has the usual layout, and must not hide the promoted one.
+    WalHandle::builder(config(&replica)).shard(ShardId::new(1)).open().map(drop).unwrap();
+    for base in [&replica, &standby, &backup] {
+        assert_eq!(WalHandle::open(config(base)).unwrap().1, [event]);
+    }
+}
+
+#[test]
 fn the_leader_can_wait_for_a_follower_and_appends_while_it_is_stuck() {
     let (_parent, leader, replica) = dirs();
     let log = Log::open(leader).unwrap();
