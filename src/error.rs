@@ -498,11 +498,16 @@ impl fmt::Display for Error {
                 "{op} of sequence number {seq}: records can be read up to {max}; wait until it is \
                  written, and use a reader that was opened after that"
             ),
-            Error::OutOfRange { op: "rewind", seq, min, .. } if seq < min => write!(
+            Error::OutOfRange { op: "rewind", seq, min, max } if seq.min(max) < min => write!(
                 f,
                 "the replica cannot be rewound to record {seq}, because its checkpoint, a \
                  truncation, a snapshot or a compaction depends on later records; start a new \
                  replica in an empty directory"
+            ),
+            Error::OutOfRange { op: "rewind", seq, max, .. } => write!(
+                f,
+                "the replica cannot be rewound to record {seq}, which is after its last record or \
+                 inside a batch; rewind it to record {max}"
             ),
             Error::OutOfRange { op, seq, min, max } => {
                 write!(f, "{op} of sequence number {seq}: expected {min} to {max}")

@@ -44,8 +44,8 @@ pub struct CutHistory {
     /// The id of the log's newest epoch, or 0. This field and the next belong to `State`, which
     /// programs construct and which therefore cannot gain a field.
     pub(crate) epoch: u64,
-    /// A first record, and the durable watermark when it became the first. A compacted log is whole
-    /// from that watermark on. The pair says nothing once the log has another first record.
+    /// A first record, and a record from which a compacted log that begins there is whole. The pair
+    /// says nothing once the log has another first record.
     pub(crate) whole_from: (u64, u64),
 }
 

@@ -3,7 +3,7 @@
 //! 1. One snapshot is written at a time, so the chunks of two never mix.
 //! 2. The end record is appended only after the chunks have been read back and decoded.
 //! 3. The log is truncated only up to a snapshot whose end record is durable. The truncation stores
-//!    the durable watermark, so a copy frees nothing before it has that record too.
+//!    that record's number, so a copy frees nothing before it has the record too.
 //!
 //! Threading: any thread. `progress` is locked before the machine.
 
@@ -89,7 +89,9 @@ impl<S: StateMachine> Snapshots<S> {
             chunks::reserve_like(&self.machine.log, &snapshot);
             // The truncation measures lag from a follower's stored cursor, which trails its
             // acknowledgements. With a small limit, it could free the commands that are in transit.
-            self.machine.lets_follower_reach(snapshot.needed_from.prev());
+            // And if the follower took over without the end record, this log could not be rewound
+            // to their last common record: it would have neither the commands nor the snapshot.
+            self.machine.lets_follower_reach(snapshot.last_seq);
             self.truncate(progress)
         });
         // Only a complete snapshot shrinks the log. Once a full disk has stopped one, commands
@@ -137,7 +139,7 @@ impl<S: StateMachine> Snapshots<S> {
     fn truncate(&self, progress: &Progress<S>) -> Result<()> {
         let Some(snapshot) = progress.complete else { return Ok(()) };
         let log = &self.machine.log;
-        let freed = log.truncate_before(snapshot.needed_from)?;
+        let freed = log.truncate_replaced(snapshot.needed_from, snapshot.last_seq)?;
         if freed.segments > 0 || self.machine.is_disk_full() {
             log.restore_reserve()
         } else {

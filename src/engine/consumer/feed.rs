@@ -26,7 +26,7 @@ use crate::engine::record::Record;
 use crate::error::{ConsumerError, Error, ReplicationError, Result};
 use crate::format::{Comparison, Cursor, History, Role, State};
 use crate::kind::Kind;
-use crate::segment::name::incomplete_name;
+use crate::segment::name::{incomplete_name, replica_name};
 use crate::seq::Seq;
 use crate::wakers::may_block;
 
@@ -61,7 +61,7 @@ pub struct Feed {
     waiting_point: Option<RetentionPoint>,
     /// The copy is complete once it has this record. `None` until a point was returned.
     complete_at: Option<Seq>,
-    /// The copy's first record, if it has said so. It ignores a point that begins earlier.
+    /// The copy's first record, if it has said so. No point that begins earlier completes it.
     copy_first_seq: Seq,
     /// The copy never had a record before this one; see `Confirmed`.
     start_seq: Seq,
@@ -148,6 +148,37 @@ impl Consumers {
             start_seq: Seq::new(cursor.start_seq),
             failure: None,
         })
+    }
+
+    /// [`feed_with_history`](Self::feed_with_history) for a follower. If the log is a replica that
+    /// only has to catch up, the error is [`ReplicationError::Connection`], so the follower waits.
+    pub(crate) fn feed_for_follower(
+        &self,
+        name: &str,
+        options: ConsumerOptions,
+        after: Option<Position>,
+        history: &History,
+    ) -> Result<Feed> {
+        use ReplicationError::{Connection, Diverged, Superseded};
+        let (dir, mut lags_at) = (&self.0.dir, None);
+        // This comes first, because the replica may overtake the follower just after refusing it.
+        if let Some(after) = after
+            && dir.storage.list()?.contains(&replica_name(dir.shard))
+        {
+            let view = self.0.view(TailFrom::First)?;
+            let last_seq = view.tail.written_seq();
+            lags_at = view.history.may_lag(last_seq, history, after.seq).then_some(last_seq);
+        }
+        match (self.feed_with_history(name, options, after, history), lags_at) {
+            (Err(Error::Replication(Diverged { .. } | Superseded { .. })), Some(last_seq)) => {
+                let reason = format!(
+                    "it is a replica that ends at record {last_seq}, and is behind this follower; \
+                     let it catch up with its own leader"
+                );
+                Err(Connection { reason }.into())
+            }
+            (feed, _) => feed,
+        }
     }
 
     /// The log's history. It is empty if the log has none, or if its file is missing or damaged.

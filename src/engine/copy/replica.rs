@@ -370,8 +370,10 @@ impl Replica {
         self.store(state)
     }
 
-    /// Takes the leader's checkpoint, and frees the segments that the leader has freed. A point
-    /// whose first record is before the replica's is ignored.
+    /// Takes the leader's checkpoint, and frees the segments that the leader has freed.
+    ///
+    /// A point whose first record is before the replica's does not make it complete. Nor does it
+    /// replace a checkpoint with an earlier one whose next record the replica lacks.
     ///
     /// # Errors
     ///
@@ -387,16 +389,27 @@ impl Replica {
                 min: Seq::NONE,
                 max,
             });
-        } else if point.first_seq.get() < state.first_seq {
+        }
+        // After a change of roles, the leader may retain more than the replica does.
+        let begins_later = state.first_seq > point.first_seq.get();
+        if begins_later && !open.is_complete {
             return Ok(());
         }
-        state.checkpoint = point.checkpoint.clone().map(|it| format::Checkpoint {
-            seq: it.seq.get(),
-            time_nanos: it.time_nanos,
-            payload: it.payload,
-        });
+        // Such a leader may also have an older checkpoint, from which only it can replay. The
+        // replica's own is then the one that fits its records, until the leader's has caught up.
+        let own = state.checkpoint.as_ref().map_or(0, |it| it.seq);
+        let theirs = point.checkpoint.as_ref().map_or(0, |it| it.seq.get());
+        if !begins_later || theirs >= own.min(state.first_seq - 1) {
+            state.checkpoint = point.checkpoint.clone().map(|it| format::Checkpoint {
+                seq: it.seq.get(),
+                time_nanos: it.time_nanos,
+                payload: it.payload,
+            });
+        }
         if let Some(open) = &mut self.open {
-            (open.retained_from, open.valid_from) = (point.first_seq, point.valid_from);
+            // The point says nothing about a log that begins where this replica does.
+            open.retained_from = if begins_later { Seq::NONE } else { point.first_seq };
+            open.valid_from = point.valid_from;
         }
         self.store(state)?;
         let shard = self.options.shard;

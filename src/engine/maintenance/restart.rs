@@ -59,7 +59,7 @@ impl Log {
         if !all.is_empty() {
             self.consumers().require_released(min, Intent::Free)?;
         }
-        self.free(&mut file, state, (&all, seq))?;
+        self.free(&mut file, state, (&all, seq), None)?;
         let count = file.current().cuts.count();
         let (reply, answer) = bounded(1);
         self.shared().control(Control::Reset(last.get(), count, reply));

@@ -21,6 +21,7 @@ use crate::engine::commit::ring_thread::control::Control;
 use crate::engine::consumer::hold::{DirLock, Intent};
 use crate::engine::manifest::history_file::{new_epoch, stage_epoch};
 use crate::engine::manifest::state_file::StateFile;
+use crate::engine::manifest::summary::whole_from;
 use crate::engine::read::reader::Reader;
 use crate::engine::read::tail::Span;
 use crate::engine::recovery::SegmentInfo;
@@ -143,6 +144,24 @@ impl Log {
 
     /// [`truncate_before`](Self::truncate_before) for a caller that holds the `state` lock.
     pub(crate) fn truncate_before_in(&self, file: &mut StateFile, seq: Seq) -> Result<Truncated> {
+        self.free_before(file, seq, None)
+    }
+
+    /// [`truncate_before`](Self::truncate_before) for a caller that knows that the records up to
+    /// `replaced_at` have made those before `seq` obsolete. A copy may then end there.
+    #[cfg(feature = "machine")]
+    pub(crate) fn truncate_replaced(&self, seq: Seq, replaced_at: Seq) -> Result<Truncated> {
+        self.shared().require_own_process()?;
+        may_block()?;
+        self.free_before(&mut self.inner.state(), seq, Some(replaced_at))
+    }
+
+    fn free_before(
+        &self,
+        file: &mut StateFile,
+        seq: Seq,
+        replaced_at: Option<Seq>,
+    ) -> Result<Truncated> {
         self.shared().check()?;
         file.require_generations()?;
         let max = self.durable_seq().next();
@@ -154,7 +173,7 @@ impl Log {
         let (freed, outcome) = self.freed_before(seq)?;
         if !freed.is_empty() {
             let state = file.current().clone();
-            self.free(file, state, (&freed, outcome.first_seq))?;
+            self.free(file, state, (&freed, outcome.first_seq), replaced_at)?;
         }
         Ok(outcome)
     }
@@ -208,7 +227,7 @@ impl Log {
             self.write_state(file, state)?;
             self.show_checkpoint(file.current());
         } else {
-            self.free(file, state, (&freed, outcome.first_seq))?;
+            self.free(file, state, (&freed, outcome.first_seq), None)?;
         }
         Ok(outcome)
     }
@@ -246,11 +265,16 @@ impl Log {
         file: &mut StateFile,
         mut state: State,
         (freed, first_seq): (&[SegmentInfo], Seq),
+        replaced_at: Option<Seq>,
     ) -> Result<()> {
+        // A writer that compacts states its kind, so without one, no record has moved since the
+        // last truncation. Otherwise any durable record may be a copy of one that is freed now.
+        let unmoved = whole_from(&state).filter(|_| state.kind.is_none());
+        let whole = replaced_at.map(Seq::get).or(unmoved);
         state.first_seq = first_seq.get();
         state.cuts.forget_before(state.first_seq);
         state.last_seq = state.last_seq.max(self.durable_seq().get());
-        state.cuts.whole_from = (state.first_seq, state.last_seq);
+        state.cuts.whole_from = (state.first_seq, whole.unwrap_or(state.last_seq));
         state.clean = false;
         self.write_state(file, state)?;
         debug_assert!(file.current().first_seq == first_seq.get(), "T1");

@@ -72,12 +72,10 @@ impl RetentionPoint {
         RetentionPoint { first_seq: Seq::FIRST, valid_from: Seq::NONE, checkpoint: None };
 
     pub(crate) fn of(state: &State) -> RetentionPoint {
-        let checkpoint = Checkpoint::of(state);
-        let covered = checkpoint.as_ref().map_or(0, |it| it.seq.get()).max(state.first_seq - 1);
         // A truncation stores the durable watermark, which is after all of compaction's copies.
-        let copied = whole_from(state).unwrap_or(state.last_seq);
-        let (first_seq, valid_from) = (Seq::new(state.first_seq), Seq::new(covered.max(copied)));
-        RetentionPoint { first_seq, valid_from, checkpoint }
+        let copied = Seq::new(whole_from(state).unwrap_or(state.last_seq));
+        let (first_seq, valid_from) = (Seq::new(state.first_seq), covered_seq(state).max(copied));
+        RetentionPoint { first_seq, valid_from, checkpoint: Checkpoint::of(state) }
     }
 
     /// Whether both points have the same first record and checkpoint.
@@ -112,6 +110,11 @@ impl RetentionPoint {
         let is_valid = first_seq >= Seq::FIRST && first_seq.prev() <= valid_from;
         is_valid.then_some(RetentionPoint { first_seq, valid_from, checkpoint })
     }
+}
+
+/// The last record that is freed, or that the checkpoint covers.
+pub(crate) fn covered_seq(state: &State) -> Seq {
+    Seq::new(state.checkpoint.as_ref().map_or(0, |it| it.seq).max(state.first_seq - 1))
 }
 
 /// The last record that may be a copy of one that compaction has freed; `None` if that is unknown.

@@ -13,7 +13,7 @@
 //! The first row that matches applies. H2 to H4 and H6 need no record, so they still work after
 //! the log has freed the place where the two parted.
 
-use super::{Epoch, EpochReason, History, Link};
+use super::{EPOCHS_MAX, Epoch, EpochReason, History, Link};
 use crate::seq::Seq;
 
 /// How the records of a copy relate to those of a log; see [`History::compare`].
@@ -99,11 +99,31 @@ impl History {
     pub fn superseded_after(&self, copy: &History, copy_seq: Seq) -> Option<Seq> {
         let links = copy.links();
         let only_copy = self.after_shared(&links).map(|(only_copy, _)| only_copy.len());
+        if only_copy.is_none() && self.epochs.len() == EPOCHS_MAX {
+            // A full history has dropped its oldest epochs, and the promotion may be among them.
+            // That is how the promoted log itself looks to a copy that was away for long.
+            return None;
+        }
         let newest = copy.epochs.iter().rev().take(only_copy.unwrap_or(usize::MAX));
         // Without a shared epoch, this may be the promoted log after the loss of its history. If
         // the copy has a record from after the promotion, comparing that record settles it.
         let mut unsettled = newest.take_while(|it| only_copy.is_some() || it.after >= copy_seq);
         unsettled.find(|it| it.reason == EpochReason::Promote).map(|it| it.after)
+    }
+
+    /// Whether a replica that has this history and ends at `last_seq` may only lag behind a copy
+    /// that ends at `copy_seq`: as far as can be told, it has no record that the copy never had.
+    pub(crate) fn may_lag(&self, last_seq: Seq, copy: &History, copy_seq: Seq) -> bool {
+        let is_shorter = last_seq < copy_seq;
+        // The roles are reversed: is the replica a copy of the copy?
+        match copy.compare(copy_seq, self, last_seq, None) {
+            _ if self.origin().zip(copy.origin()).is_some_and(|(own, its)| own != its) => false,
+            Comparison::Prefix => is_shorter || self.id() != copy.id(),
+            Comparison::Cut(_) => true,
+            Comparison::Diverged(_) => false,
+            // The copy's last record will tell, once the replica has one of that number.
+            Comparison::Unknown => is_shorter,
+        }
     }
 
     /// The links for a record of which only the number and the batch time are known. They are

@@ -65,7 +65,7 @@ fn a_replica_on_a_full_disk_frees_what_its_leader_has_freed() {
 #[test]
 fn roles_change_on_a_full_disk_with_their_history_and_consumers() {
     let script = r#"
-        add 10
+        add 5; add 5
         "$R" consumers "$L" --set audit
         once; add 10; fill
         code=0; once || code=$?

@@ -156,6 +156,52 @@ fn a_named_follower_that_is_connected_survives_any_lag_limit() {
 }
 
 #[test]
+fn an_old_leader_is_whole_at_its_followers_last_record_after_any_snapshot() {
+    let parent = tempfile::tempdir().unwrap();
+    let [leader, replica] = ["leader", "replica"].map(|name| parent.path().join(name));
+    let builder = small::<Sum>(&leader).snapshot_after_bytes(u64::MAX);
+    let sum = builder.follower(NAME, Duration::from_secs(60)).open().unwrap();
+    let (shipper, (near, far)) = (sum.shipper(), InProcessTransport::pair());
+    let mut follower = Follower::open(&replica, NAME).unwrap();
+    let confirmed = thread::scope(|scope| {
+        scope.spawn(|| shipper.serve(near));
+        scope.spawn(|| follower.follow(far, |_| ControlFlow::Continue(())));
+        (0..4).for_each(|_| sum.execute(&vec![1; 40_000]).unwrap());
+        sum.snapshot().unwrap();
+        let confirmed = shipper.position(NAME).unwrap().unwrap();
+        sum.close().unwrap();
+        confirmed
+    });
+    Log::builder(&leader).demote().unwrap().rewind(confirmed).unwrap();
+    assert_eq!(confirmed, follower.position().unwrap().seq());
+}
+
+#[test]
+fn an_old_leader_is_rewound_to_the_end_of_its_snapshot_although_it_freed_records_later() {
+    let parent = tempfile::tempdir().unwrap();
+    let [leader, replica] = ["leader", "replica"].map(|name| parent.path().join(name));
+    let sum = small::<Sum>(&leader).snapshot_after_bytes(u64::MAX).open().unwrap();
+    let mut follower = Follower::open(&replica, NAME).unwrap();
+    catch_up(sum.shipper(), &mut follower).unwrap();
+    let holder = sum.consumers().open("holder").unwrap();
+    (0..4).for_each(|_| sum.execute(&vec![1; 40_000]).unwrap());
+    sum.snapshot().unwrap();
+    catch_up(sum.shipper(), &mut follower).unwrap();
+    sum.execute(&vec![1]).unwrap();
+    drop(holder);
+    sum.consumers().remove("holder").unwrap();
+    // The last round of the snapshot thread frees what the consumer has held.
+    drop(sum);
+
+    let (mut old, last_common) = (Log::builder(&leader).demote().unwrap(), follower.promote());
+    assert!(old.consumers().state().unwrap().first_seq > 1);
+    let inside = old.rewind(last_common.as_ref().unwrap().prev());
+    assert!(matches!(inside, Err(Error::OutOfRange { .. })), "{inside:?}");
+    old.rewind(last_common.unwrap()).and_then(|()| old.promote()).unwrap();
+    assert_eq!(reopened::<Sum>(&leader), Sum(4 * 40_000));
+}
+
+#[test]
 fn a_follower_that_is_down_does_not_prevent_a_snapshot() {
     let dir = tempfile::tempdir().unwrap();
     let diary = small::<Diary>(dir.path()).follower(NAME, Duration::ZERO).open().unwrap();

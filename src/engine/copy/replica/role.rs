@@ -4,18 +4,21 @@
 //!    arrive without a history therefore clear it.
 //! 2. A rewind and the history that explains it take effect in one write of `state`, so that the
 //!    replica's own followers never see records vanish without a reason.
+//! 3. The replica ends inside a batch only where its leader's `truncate_after` did.
 
 use std::sync::Arc;
 
 use super::Replica;
 use crate::engine::manifest::history_file::{self, new_epoch};
-use crate::engine::manifest::summary::{RetentionPoint, whole_from};
+use crate::engine::manifest::summary::{RetentionPoint, covered_seq, whole_from};
 use crate::engine::options::Builder;
 use crate::engine::recovery::{self, Skip};
-use crate::error::{Error, ReplicationError, Result};
+use crate::error::{Corruption, CorruptionKind, Error, ReplicationError, Result, Witness};
 use crate::format::{EpochReason, History, State};
 use crate::io::{Access, StdStorage, Storage};
-use crate::segment::name::{has_log, replica_name};
+use crate::kind::Kind;
+use crate::segment::name::{has_log, replica_name, segment_filename};
+use crate::segment::reader::{Origin, Scan, SegmentScanner};
 use crate::seq::Seq;
 
 impl Builder {
@@ -34,6 +37,11 @@ impl Builder {
         let storage = Arc::new(StdStorage::new(&builder.options.dir));
         Replica::demote(builder, storage, true)
     }
+}
+
+/// The earliest record at which a replica that ends at `last_seq` is known to be whole.
+fn lowest_end(state: &State, last_seq: Seq) -> Seq {
+    whole_from(state).map_or(last_seq, |_| RetentionPoint::of(state).valid_from.min(last_seq))
 }
 
 impl Replica {
@@ -76,12 +84,16 @@ impl Replica {
     ///
     /// # Errors
     ///
-    /// As [`rewind`](Self::rewind).
+    /// As [`rewind`](Self::rewind), but `last_seq` may be inside a batch.
     pub fn adopt_history(&mut self, history: &History, last_seq: Seq) -> Result<()> {
         let max = self.sync()?.seq;
         let mut state = self.opened()?.state.current().clone();
-        let is_known = whole_from(&state).is_some();
-        let min = if is_known { RetentionPoint::of(&state).valid_from.min(max) } else { max };
+        let min = match state.kind {
+            // The record from which these logs are whole is often only an upper bound, and a writer
+            // that cuts them knows better: a state machine removes nothing but abandoned chunks.
+            None | Some(Kind::Machine) => covered_seq(&state).min(max),
+            Some(_) => lowest_end(&state, max),
+        };
         if last_seq < min || last_seq > max {
             return Err(Error::OutOfRange { op: "rewind", seq: last_seq, min, max });
         } else if last_seq < max {
@@ -112,16 +124,50 @@ impl Replica {
     /// # Errors
     ///
     /// [`Error::OutOfRange`] if `seq` is after the last record or before the checkpoint, or if
-    /// compaction or a snapshot has moved live data to later records. Otherwise as
-    /// [`append`](Self::append).
+    /// compaction or a snapshot has moved live data to later records. Also if `seq` is inside a
+    /// batch, which may be atomic; the error's `max` is then the record before that batch.
+    /// [`Error::Corrupt`] if that cannot be read. Otherwise as [`append`](Self::append).
     pub fn rewind(&mut self, seq: Seq) -> Result<()> {
-        self.opened()?;
+        let last_seq = self.sync()?.seq;
+        let min = lowest_end(self.opened()?.state.current(), last_seq);
+        let max = if (min..last_seq).contains(&seq) { self.batch_end(seq)? } else { last_seq };
+        if seq < min || seq > max {
+            return Err(Error::OutOfRange { op: "rewind", seq, min, max });
+        }
         let mut history = self.consumers().history()?;
         history.forget_promotions_from(seq);
         self.adopt_history(&history, seq)?;
         // This history says nothing about the records that come next.
         self.expect_history();
         Ok(())
+    }
+
+    /// The last record up to `seq` after which a batch begins: invariant 3. A batch does not show
+    /// which of its records were appended together.
+    fn batch_end(&self, seq: Seq) -> Result<Seq> {
+        let (open, shard) = (self.opened()?, self.options.shard);
+        let mut segments = open.writer.segments.iter();
+        let Some(segment) = segments.find(|it| (it.first_seq..it.last_seq).contains(&seq)) else {
+            return Ok(seq);
+        };
+        let (first_seq, origin) = (segment.first_seq.get(), Origin::of(open.state.current()));
+        let name = segment_filename(shard, first_seq);
+        let file = Arc::from(self.storage.open(&name, Access::Read)?);
+        let mut scanner = SegmentScanner::new(file, shard.get(), origin, first_seq)?;
+        let mut end = segment.first_seq.prev();
+        while end < seq {
+            if let Scan::End(stop) = scanner.next_batch()? {
+                let (path, range) = (self.dir().join(name), (end.next(), seq));
+                let kind = CorruptionKind::Damaged;
+                let damage = Corruption::new(path, stop.offset, range, kind, Witness::Itself);
+                return Err(Error::Corrupt(damage));
+            }
+            match Seq::new(scanner.expected_seq()).prev() {
+                next_end if next_end > seq => break,
+                next_end => end = next_end,
+            }
+        }
+        Ok(end)
     }
 
     /// Makes the next append clear the history, unless one is adopted first: invariant 1.
