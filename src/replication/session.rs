@@ -215,12 +215,14 @@ fn refusal(error: &Error) -> Reply {
         error,
         Error::Consumer(ConsumerError::InUse { .. })
             | Error::Replication(ReplicationError::Incomplete { .. })
+            | Error::Replication(ReplicationError::Connection { .. })
             | Error::Closed
             | Error::Poisoned(_)
             | Error::NoSpace { .. }
     );
     let text = match error {
         Error::Replication(ReplicationError::Refused { reason }) => reason.clone(),
+        Error::Replication(ReplicationError::Connection { reason }) => reason.clone(),
         error => error.to_string(),
     };
     Reply::Refused { is_retryable: is_retryable || error.is_shortage(), text }

@@ -31,7 +31,7 @@ impl Session {
         let is_own = after.is_some() && self.is_name_known;
         let history = &replica.map(|it| it.history.clone()).unwrap_or_default();
         let mut feed = (if is_own { Ok(()) } else { self.require_unused(name, after) })
-            .and_then(|()| consumers.feed_with_history(name, self.options, after, history))
+            .and_then(|()| consumers.feed_for_follower(name, self.options, after, history))
             .or_else(|error| consumers.doubt(name, after, &error).and(Err(error)))?;
         replica.inspect(|it| feed.copy_begins_at(it.first_seq, it.is_complete));
         let (acked, sent_history, sent_cursors) = (feed.position(), None, None);

@@ -98,6 +98,8 @@ impl World {
             None => {}
             Some(Err(Error::Replication(ReplicationError::Connection { .. })))
                 if is_busy || session.faults > 0 || !is_ready => {}
+            Some(Err(Error::Replication(ReplicationError::Connection { reason })))
+                if reason.contains("is behind") && !self.machines[source].is_writer() => {}
             // The source may have changed since. The next quiet session meets the error again.
             Some(Err(error)) if is_busy && is_refusal(&error) => {}
             Some(Err(error)) => self.advise_follower(at, source, error, may_be_superseded),
