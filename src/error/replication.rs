@@ -73,7 +73,8 @@ pub enum ReplicationError {
         /// What was wrong with them.
         reason: String,
     },
-    /// The connection was closed, failed or timed out. A new connection may succeed.
+    /// The connection was closed, failed or timed out, or the leader is not ready. A new connection
+    /// may succeed.
     Connection {
         /// What happened.
         reason: String,
@@ -100,7 +101,8 @@ impl fmt::Display for ReplicationError {
         match self {
             ReplicationError::IsReplica { path } => write!(
                 f,
-                "{} is a replica; open it read-only, or stop its follower and promote it",
+                "{} is a replica; open it read-only, or, to replace its leader, stop that leader \
+                 and the follower, and promote it",
                 path.display()
             ),
             ReplicationError::NotReplica { path } => write!(
@@ -132,21 +134,24 @@ impl fmt::Display for ReplicationError {
             ReplicationError::Diverged { seq, last_common: Some(common) } => write!(
                 f,
                 "the replica has diverged from its leader: the last common record is {common}, \
-                 and the leader lacks the replica's records {} to {seq}; promote the replica to \
-                 keep them, or rewind it to record {common} to discard them",
+                 and the leader lacks the replica's records {} to {seq}; to follow this leader, \
+                 back the replica up and rewind it to record {common}; or stop the leader, and \
+                 promote the replica to keep them in place of the leader's later records",
                 common.next()
             ),
             ReplicationError::Diverged { seq, last_common: None } => write!(
                 f,
                 "the replica has diverged from its leader: it ends at record {seq}, and the two \
-                 have no record in common; promote the replica to keep its records, or start a \
-                 new one in an empty directory"
+                 have no record in common; to follow this leader, start a new replica in an empty \
+                 directory; or stop the leader, and promote the replica to keep its records in \
+                 place of the leader's"
             ),
             ReplicationError::Superseded { last_common: Some(common) } => write!(
                 f,
-                "the leader is superseded: another replica was promoted in its place, and their \
-                 last common record is {common}; stop and demote the old leader, and follow the \
-                 new one, or rewind the replica to record {common} to go back to the old one"
+                "the leader is superseded: the replica knows of a promotion that the leader's \
+                 history lacks, and their last common record is {common}; if another log leads \
+                 now, follow that one, and stop and demote this leader; if not, back the replica \
+                 up and rewind it to record {common}"
             ),
             ReplicationError::Superseded { last_common: None } => f.write_str(
                 "this log is superseded: a copy of it knows that a replica was promoted in its \

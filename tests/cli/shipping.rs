@@ -3,10 +3,13 @@
 //! `RINGWAL_SHIPPING_KILLS` sets how often the processes are killed. `RINGWAL_SHIPPING_VIA` is a
 //! command that runs `ringwal ship` on this machine, such as `ssh localhost`.
 
+mod advice;
 #[cfg(target_os = "linux")]
 mod full_disk;
 mod kinds;
 mod left_out;
+#[cfg(unix)]
+mod limits;
 #[cfg(unix)]
 mod manual;
 #[cfg(unix)]

@@ -1,5 +1,6 @@
 //! State machines with power cuts and I/O errors, in the middle of snapshots and between them.
 
+mod copies;
 mod full_disk;
 mod service;
 

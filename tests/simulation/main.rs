@@ -3,6 +3,7 @@
 #![allow(clippy::unwrap_used, reason = "test helpers may panic")]
 
 mod consumers;
+mod copies;
 mod fast_open;
 mod forged;
 mod kv;

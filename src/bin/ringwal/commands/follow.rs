@@ -65,7 +65,7 @@ pub(crate) struct FollowArgs {
     /// Exit after catching up, and do not reconnect. Fails if the leader withholds records.
     #[arg(long)]
     once: bool,
-    /// Remove the replica's records after SEQ, and exit.
+    /// Remove the replica's records after SEQ, which must end a batch, and exit.
     #[arg(long, value_name = "SEQ", conflicts_with_all = ["command", "once"])]
     rewind_to: Option<u64>,
     /// The longest time for one message, 1s to 24h. A bare number is in seconds.
@@ -201,7 +201,7 @@ fn passing_cause(
     let reason = match error.root_cause() {
         Error::Replication(ReplicationError::Connection { reason }) => reason,
         Error::NoSpace { .. } if !args.once => return Ok(Some(Failure::from(error).to_string())),
-        _ => return Err(error.into()),
+        _ => return Err(with_commands(args, error)),
     };
     let program = args.command[0].display();
     let reason = match (stop.reason(), attempt.code, attempt.pause) {
@@ -221,6 +221,27 @@ fn passing_cause(
         true => Err(Error::from(ReplicationError::Connection { reason }).into()),
         false => Ok(Some(format!("connection lost: {reason}"))),
     }
+}
+
+/// Adds the commands that carry out the advice of an error.
+fn with_commands(args: &FollowArgs, error: Error) -> Failure {
+    use ReplicationError::{Diverged, Superseded};
+    // Without the shard, a command would change another log of the directory.
+    let shard = if args.shard == 0 { String::new() } else { format!(" --shard {}", args.shard) };
+    let rewind = |seq| {
+        format!("ringwal backup DIR COPY{shard}, then ringwal follow DIR{shard} --rewind-to {seq}")
+    };
+    let commands = match error.root_cause() {
+        Error::Replication(Diverged { last_common: Some(seq), .. }) => {
+            format!("{}; or ringwal promote DIR{shard}", rewind(seq))
+        }
+        Error::Replication(Diverged { .. }) => format!("ringwal promote DIR{shard}"),
+        Error::Replication(Superseded { last_common: Some(seq) }) => {
+            format!("ringwal demote OLD-LEADER{shard}; or {}", rewind(seq))
+        }
+        _ => return error.into(),
+    };
+    Failure::Loss(format!("{} ({commands})", error.root_cause()))
 }
 
 /// What `--once` must fetch: every record that the leader had written when it first replied.
@@ -261,7 +282,7 @@ impl Goal {
             None => Err(Failure::Loss(format!(
                 "the replica lacks records {first} to {last}, which the leader has written and not \
                  shown to be durable; flush the leader's log, or run `ringwal recover` on it if \
-                 its writer is gone, and follow once more"
+                 its writer is gone (`ringwal follow` if it is a replica), and follow once more"
             ))),
         }
     }
@@ -271,15 +292,24 @@ fn rewind(args: &FollowArgs, seq: Seq) -> Result<ExitCode, Failure> {
     let (dir, shard) = (log_dir(&args.dir), ShardId::new(args.shard));
     require_log(&dir, shard)?;
     let mut replica = Log::builder(&dir).shard(shard).replica()?;
-    let removed = replica.sync()?.seq().get().saturating_sub(seq.get());
+    let last_seq = replica.sync()?.seq();
+    let removed = last_seq.get().saturating_sub(seq.get());
     replica.rewind(seq).map_err(|error| match error {
-        Error::OutOfRange { max, .. } if seq > max => Failure::Request(format!(
-            "the replica ends at record {max}, before {seq}; give the last record to keep"
+        Error::OutOfRange { .. } if seq > last_seq => Failure::Request(format!(
+            "the replica ends at record {last_seq}, before {seq}; give the last record to keep"
         )),
+        Error::OutOfRange { min, max, .. } if (min..seq).contains(&max) => {
+            Failure::Request(format!(
+                "records {} to {} are in one batch, which may be atomic; give --rewind-to {max} to \
+                 remove the whole batch, and `follow` fetches what its leader has of it",
+                max.next(),
+                seq.next()
+            ))
+        }
         Error::OutOfRange { min, .. } => Failure::Request(format!(
-            "the replica cannot be rewound to before record {min}, because a checkpoint, a \
-             truncation or a compaction depends on the records up to there; start a new replica \
-             in an empty directory"
+            "the replica cannot be rewound to before record {min} or the end of its batch, because \
+             a checkpoint, a truncation or a compaction depends on the records up to there; start \
+             a new replica in an empty directory"
         )),
         error => error.into(),
     })?;

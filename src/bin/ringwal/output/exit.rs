@@ -149,16 +149,9 @@ fn fmt_error(error: &Error, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         | Error::Diverged { consumer: Some(name), .. } => {
             write!(f, "{error} (ringwal consumers DIR --reset {name} --from SEQ|first)")
         }
-        Error::Replication(ReplicationError::Diverged { last_common: Some(seq), .. }) => {
-            write!(f, "{error} (ringwal promote DIR, or ringwal follow DIR --rewind-to {seq})")
+        Error::Replication(ReplicationError::IsReplica { .. }) => {
+            write!(f, "{error} (ringwal promote DIR)")
         }
-        Error::Replication(ReplicationError::Superseded { last_common: Some(seq) }) => write!(
-            f,
-            "{error} (ringwal demote OLD-LEADER, or ringwal follow DIR --rewind-to {seq})"
-        ),
-        Error::Replication(
-            ReplicationError::Diverged { .. } | ReplicationError::IsReplica { .. },
-        ) => write!(f, "{error} (ringwal promote DIR)"),
         Error::Import { .. } => write!(f, "{error} (--up-to-damage imports the records before it)"),
         Error::RecordTooLarge { .. } => {
             let option = "record_bytes_max";
