@@ -105,8 +105,8 @@ fn warn_of_withheld_records(dir: &Path, shard: ShardId) {
     {
         say_also(format_args!(
             "ringwal: the leader was not closed, so its records {} to {} are withheld; before you \
-             promote, run `ringwal recover` on the leader (`ringwal follow` if it is a replica) and \
-             follow once more",
+             promote, run `ringwal recover` on the leader (`ringwal follow` if it is a replica) \
+             and follow once more",
             tail.next_seq(),
             tail.written_seq()
         ));
