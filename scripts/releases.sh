@@ -130,10 +130,10 @@ check() {
     echo "release $1: $round killed logs were extended, and no record was lost"
 }
 
-# append COMMAND LOG COUNT: appends records that no other call appends.
+# append COMMAND LOG COUNT: appends records that no other call appends, each in its own batch.
 append() {
     appended=$((appended + $3))
-    seq $((appended - $3 + 1)) "$appended" | "$1" append "$2" 2>/dev/null
+    seq $((appended - $3 + 1)) "$appended" | "$1" append "$2" --window 1 2>/dev/null
 }
 
 # same LOG COPY: both have the same records.

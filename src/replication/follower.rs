@@ -174,7 +174,7 @@ impl Follower {
         }
         let replica = &mut self.replica;
         replica.expect_history();
-        let is_foreign = reconcile::is_foreign(replica, leader, origin)?;
+        let is_foreign = Session::is_foreign(replica, leader, origin)?;
         let is_other_log = leader.shard != replica.shard()
             || is_foreign && !written.is_some_and(|it| it.is_identified());
         let new_name = (!is_known).then_some(self.name.as_str());

@@ -10,19 +10,21 @@ use crate::replication::follower::{Session, unexpected};
 use crate::replication::protocol::{Reply, Request, Standing};
 use crate::seq::Seq;
 
-/// Whether neither the ids nor the origins of the two histories relate the replica to its leader.
-/// A log that was restored from an archive has a new id, and keeps its origin.
-pub(super) fn is_foreign(
-    replica: &Replica,
-    leader: LogIdentity,
-    origin: Option<[u8; 16]>,
-) -> Result<bool> {
-    let Some(own) = replica.identity().filter(|own| own.id != leader.id) else { return Ok(false) };
-    let mut own = replica.consumers().history()?.origin().into_iter().chain([own.id]);
-    Ok(!own.any(|id| id == leader.id || Some(id) == origin))
-}
-
 impl Session<'_> {
+    /// Whether neither the ids nor the origins of the two histories relate the replica to its leader.
+    /// A log that was restored from an archive has a new id, and keeps its origin.
+    pub(super) fn is_foreign(
+        replica: &Replica,
+        leader: LogIdentity,
+        origin: Option<[u8; 16]>,
+    ) -> Result<bool> {
+        let Some(own) = replica.identity().filter(|own| own.id != leader.id) else {
+            return Ok(false);
+        };
+        let mut own = replica.consumers().history()?.origin().into_iter().chain([own.id]);
+        Ok(!own.any(|id| id == leader.id || Some(id) == origin))
+    }
+
     fn own_history(&self) -> Result<History> {
         self.written.map_or(Ok(History::default()), |_| self.replica.consumers().history())
     }

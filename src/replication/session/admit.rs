@@ -32,7 +32,7 @@ impl Session {
         let history = &replica.map(|it| it.history.clone()).unwrap_or_default();
         let mut feed = self
             .require_unused(name, after, is_own)
-            .and_then(|()| consumers.feed_with_history(name, self.options, after, history))
+            .and_then(|()| consumers.feed_for_follower(name, self.options, after, history))
             .or_else(|error| consumers.doubt(name, after, &error).and(Err(error)))?;
         replica.inspect(|it| feed.copy_begins_at(it.first_seq, it.is_complete));
         let (acked, sent_history, sent_cursors) = (feed.position(), None, None);
@@ -68,7 +68,7 @@ impl Session {
         let here = if is_own { " on this leader" } else { "" };
         let reason = format!(
             "this replica has not used the name {name}{here}, and another consumer has it, at \
-             record {}; remove the consumer, or choose another name",
+             record {}; choose another name, or remove the consumer if nothing uses it any more",
             cursor.seq
         );
         if is_free { Ok(()) } else { Err(ReplicationError::Refused { reason }.into()) }
