@@ -3,6 +3,7 @@
 //! `RINGWAL_SHIPPING_KILLS` sets how often the processes are killed. `RINGWAL_SHIPPING_VIA` is a
 //! command that runs `ringwal ship` on this machine, such as `ssh localhost`.
 
+mod confirmed;
 #[cfg(target_os = "linux")]
 mod full_disk;
 mod kinds;

@@ -19,6 +19,7 @@ mod kv;
 #[cfg(feature = "machine")]
 mod machine;
 mod periodic_sync;
+mod proof;
 mod shipping;
 mod streams;
 mod vanished;

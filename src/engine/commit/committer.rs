@@ -238,9 +238,11 @@ pub(crate) struct Committer {
     /// The last spare failed for lack of disk space.
     is_full: bool,
     files_made: FileCounts,
-    /// The watermark in `state` is current, so the ring thread has no timer to write it. The next
-    /// inline commit must wake that thread.
+    /// The next inline commit must wake the ring thread: the watermark in `state` is current, so
+    /// that thread has no timer to write it, or a caller waits for proof of a later record.
     pub(crate) wake_for_watermark: bool,
+    /// The durable watermark in the header of the newest batch.
+    pub(crate) stated_seq: u64,
     /// When the written watermark last advanced.
     pub(crate) written_at: Instant,
     /// See [`periodic_sync`].
@@ -276,6 +278,7 @@ impl Committer {
             is_full: false,
             files_made: FileCounts::default(),
             wake_for_watermark: false,
+            stated_seq: 0,
             written_at: now(),
             sync_due_at: None,
             check_due_at: None,
@@ -373,6 +376,7 @@ impl Committer {
             records: batch.records,
             payload_bytes: (batch.end - HEADER_SIZE) as u32,
         };
+        self.stated_seq = header.durable_seq;
         let place = Place { log: Some(self.config.log_tag), segment: batch.segment };
         let (first_seq, segment, offset) = (batch.first_seq, batch.segment, batch.offset);
         let entry = SparseEntry { first_seq, segment, offset, salt: header.salt };

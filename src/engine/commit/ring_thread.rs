@@ -25,7 +25,9 @@ use crate::engine::commit::ring_thread::control::Control;
 use crate::engine::commit::ring_thread::file_check::FileCheck;
 use crate::engine::commit::ring_thread::spin::Spin;
 use crate::engine::commit::ring_thread::step_writer::StepWriter;
-use crate::engine::commit::ring_thread::watermark_writer::{BUSY_RETRY, WatermarkWriter};
+use crate::engine::commit::ring_thread::watermark_writer::{
+    BUSY_RETRY, REQUESTED_RETRY, WatermarkWriter,
+};
 use crate::error::{Error, Result};
 use crate::io::{Completion, IoQueue, LockGuard, Storage};
 use crate::sync::channel::{Receiver, Sender, bounded};
@@ -214,9 +216,23 @@ impl<Q: IoQueue> RingThread<Q> {
         if !self.has_thread || committer.is_stopping() || self.queue_lost {
             return None;
         }
-        let at = self.watermark_writer.due_at(committer.durable_seq(), committer.written_at);
-        committer.wake_for_watermark = at.is_none() && self.watermark_writer.is_on();
-        at.map(|at| if committer.is_busy() { at.max(now() + BUSY_RETRY) } else { at })
+        let (durable, wanted) = (committer.durable_seq(), self.shared.proof_wanted());
+        let at = self.watermark_writer.due_at(durable, committer.written_at);
+        committer.wake_for_watermark =
+            wanted > durable || at.is_none() && self.watermark_writer.is_on();
+        let idle_at =
+            at.map(|at| if committer.is_busy() { at.max(now() + BUSY_RETRY) } else { at });
+        // The header of a later batch is proof too, so a busy log needs no write of `state`. That
+        // write would also delay the batches in flight, whose completion starts another round.
+        let seq = wanted.min(durable);
+        if seq <= committer.stated_seq || committer.has_segment_io() {
+            return idle_at;
+        }
+        let Some(at) = self.watermark_writer.proof_due_at(seq) else { return idle_at };
+        // A queued batch will be proof as well, but a commit delay may hold it back for long.
+        let patience =
+            if self.shared.queue().is_empty() { Duration::ZERO } else { REQUESTED_RETRY };
+        earlier(idle_at, Some(at.max(committer.written_at + patience)))
     }
 
     /// Handles a failure of the I/O queue itself: operations in flight will never complete.
@@ -262,6 +278,9 @@ impl<Q: IoQueue> RingThread<Q> {
             }
             Control::Reset(seq, cuts, reply) => {
                 committer.reset(&self.shared, seq, cuts);
+                // The batch that stated the watermark may be gone.
+                committer.stated_seq = 0;
+                self.shared.limit_proof_wanted(seq);
                 let _ = reply.send(());
             }
             Control::Stop => committer.stop(&self.shared),

@@ -7,7 +7,7 @@
 //! order.
 
 use std::path::PathBuf;
-use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::task::Waker;
 
@@ -49,6 +49,8 @@ pub(crate) struct SharedState {
     wake: Arc<dyn Wake>,
     /// Padded, because the ring thread spins on it while appenders write to the queue.
     wakes: CachePadded<AtomicU32>,
+    /// A caller waits for another process to read the records up to this one.
+    proof_wanted: AtomicU64,
     /// Set by the first failure, even if a concurrent close ended the queue before it.
     has_failed: AtomicBool,
     #[cfg(feature = "metrics")]
@@ -86,6 +88,7 @@ impl SharedState {
             controls,
             wake,
             wakes: CachePadded::default(),
+            proof_wanted: AtomicU64::new(0),
             has_failed: AtomicBool::new(false),
             forks: sys::watch_forks(),
         }
@@ -142,6 +145,26 @@ impl SharedState {
     pub(crate) fn control(&self, control: Control) {
         let _ = self.controls.send(control);
         self.wake_ring();
+    }
+
+    /// Asks the ring thread to prove in the log's files that the appended record `seq` is durable,
+    /// as soon as it is.
+    pub(crate) fn request_proof(&self, seq: u64) {
+        if seq > self.proof_wanted() {
+            // One proof covers every durable record, so the other appenders of the batch find
+            // their request already made.
+            self.proof_wanted.fetch_max(seq.max(self.watermarks.durable()), Ordering::SeqCst);
+            self.wake_ring();
+        }
+    }
+
+    pub(crate) fn proof_wanted(&self) -> u64 {
+        self.proof_wanted.load(Ordering::SeqCst)
+    }
+
+    /// Withdraws the requests for the records that a cut after `seq` has removed.
+    pub(crate) fn limit_proof_wanted(&self, seq: u64) {
+        self.proof_wanted.fetch_min(seq, Ordering::SeqCst);
     }
 
     /// Parks the thread on the wait list until it should retry.

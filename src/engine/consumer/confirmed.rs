@@ -79,16 +79,28 @@ impl Consumers {
         Ok(log.request_durable(Target::Any(seq))?.map(|latch| SyncRequest { log, latch }))
     }
 
+    /// Asks a log of this process to prove to other processes that a record is durable, as soon as
+    /// it is. `choose` gets the last appended record, and selects one up to that.
+    pub(crate) fn request_proof(&self, choose: impl FnOnce(Seq) -> Option<Seq>) {
+        if let Some(log) = self.0.log.as_ref().filter(|log| !log.shared().is_forked())
+            && let Some(seq) = choose(log.appended_seq())
+        {
+            log.shared().request_proof(seq.get());
+        }
+    }
+
     /// Whether the log is on a simulated disk, which only its owner's thread may use.
     pub(crate) fn is_simulated(&self) -> bool {
         cfg!(unix) && self.0.dir.storage.dir_file().is_none()
     }
 
-    /// What the cursor `name` confirms; `None` if there is no such consumer.
-    pub(crate) fn confirmed(&self, name: &str) -> Result<Option<Confirmed>> {
+    /// What the cursor `name` confirms; `None` if there is no such consumer. A cursor before
+    /// `wanted` confirms nothing, which saves comparing it with the log.
+    pub(crate) fn confirmed(&self, name: &str, wanted: Seq) -> Result<Option<Confirmed>> {
         self.require_log()?;
         let (at, Some(cursor)) = (self.now()?, self.cursor(name)?) else { return Ok(None) };
         let last_seq = match cursor.role {
+            Role::Copy | Role::Unknown if cursor.seq < wanted.get() => Seq::NONE,
             Role::Copy | Role::Unknown => self.0.view(TailFrom::First)?.last_common(&cursor),
             Role::Consumer | Role::Unconfirmed => Seq::NONE,
             Role::Superseded => {

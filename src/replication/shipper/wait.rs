@@ -4,10 +4,11 @@ use std::future::poll_fn;
 use std::task::Poll;
 use std::time::{Duration, Instant};
 
+use crate::engine::consumer::confirmed::{Confirmed, Moment};
 use crate::error::Result;
 #[cfg(doc)]
 use crate::error::{Error, ReplicationError};
-use crate::replication::confirm::{POLL_INTERVAL, Wait};
+use crate::replication::confirm::{PAUSE_MAX, Wait};
 use crate::replication::shipper::WalShipper;
 use crate::seq::Seq;
 use crate::sync::{park_timeout, thread};
@@ -21,20 +22,54 @@ impl WalShipper {
     ///
     /// The value is [`Seq::NONE`] while the replica is incomplete, after it has connected without
     /// the records that it once acknowledged, and for a consumer that is not a follower. If another
-    /// shipper serves the follower, the value is about 100 ms old.
+    /// shipper serves the follower, the value may be about 100 ms old.
     ///
     /// # Errors
     ///
     /// [`ReplicationError::Superseded`] if the follower has refused this log. Otherwise as
     /// [`Consumers::list`], and [`ConsumerError::Damaged`](crate::ConsumerError::Damaged).
     pub fn position(&self, name: &str) -> Result<Option<Seq>> {
-        let Some(it) = self.confirmations.of(&self.consumers, name)? else { return Ok(None) };
+        let confirmed = self.confirmations.of(&self.consumers, name, Seq::NONE)?;
+        let Some(it) = confirmed else { return Ok(None) };
         Ok(Some(it.last_seq.min(self.consumers.uncut_since(it.at)?)))
+    }
+
+    /// Reports the progress of a copy that the program writes itself from a
+    /// [`Feed`](crate::replication::Feed), such as an archive. From then on, this shipper answers
+    /// [`wait_for`](Self::wait_for) and [`position`](Self::position) from these reports, and not
+    /// from the cursor `name`. No follower may have that name.
+    ///
+    /// The copy durably has the records up to `last_seq`, and never had one before `start_seq`.
+    /// `cuts` is [`Feed::cuts`](crate::replication::Feed::cuts) at a time when the feed had
+    /// returned them. Returns the lowest record that a caller is still waiting for.
+    ///
+    /// ```
+    /// use std::time::Duration;
+    /// use ringwal::replication::WalShipper;
+    /// use ringwal::{ConsumerOptions, Log, Seq};
+    ///
+    /// let dir = tempfile::tempdir()?;
+    /// let log = Log::open(dir.path())?;
+    /// let shipper = WalShipper::new(log.consumers());
+    /// let mut feed = log.consumers().feed("copy", ConsumerOptions::new(), None)?;
+    /// let seq = log.append("one")?;
+    /// let _update = feed.next(Duration::ZERO)?; // and store it
+    /// shipper.acknowledge("copy", Seq::FIRST, feed.position().seq(), feed.cuts());
+    /// assert!(shipper.wait_for("copy", seq, Duration::ZERO)?);
+    /// # Ok::<(), Box<dyn std::error::Error>>(())
+    /// ```
+    pub fn acknowledge(&self, name: &str, start_seq: Seq, last_seq: Seq, cuts: u64) -> Option<Seq> {
+        let confirmed = Confirmed { start_seq, last_seq, at: Moment::Stored(cuts) };
+        self.confirmations.acknowledge(&self.consumers, name, confirmed);
+        self.confirmations.first_awaited(name)
     }
 
     /// Waits until the follower `name` durably has record `seq`, so that promoting its replica
     /// keeps the record. Returns false if `timeout` expires first. The follower need not exist yet.
-    /// If the log is open in this process, the call makes it sync the record.
+    /// `name` may also be the consumer of an archiver.
+    ///
+    /// If the shipper is for [`Log::consumers`](crate::Log::consumers), the call makes the log sync
+    /// the record, and prove that at once to a shipper or an archiver in another process.
     ///
     /// [`Seq::NONE`] stands for every record appended so far. An event log returns it for a
     /// duplicate, so waiting for the result of `append` also covers the original of a retried
@@ -49,16 +84,23 @@ impl WalShipper {
     pub fn wait_for(&self, name: &str, seq: Seq, timeout: Duration) -> Result<bool> {
         may_block()?;
         let (started, waker) = (Instant::now(), waker_of(thread::current()));
-        let wait = Wait::begin(&self.confirmations, &self.consumers, name, seq, None)?;
+        let mut wait = Wait::begin(&self.confirmations, &self.consumers, name, seq, None)?;
+        // `None` until the first poll, which is this thread's: the copy may already have the record.
+        let mut is_watched = None;
         loop {
-            if wait.outcome(&waker).is_pending() {
+            let left = timeout.saturating_sub(started.elapsed());
+            if (is_watched != Some(true) || left.is_zero()) && wait.outcome(&waker).is_pending() {
                 wait.poll();
             }
-            match (wait.outcome(&waker), timeout.saturating_sub(started.elapsed())) {
-                (Poll::Ready(outcome), _) => return outcome.map(|()| true),
-                (Poll::Pending, Duration::ZERO) => return Ok(false),
-                (Poll::Pending, left) => park_timeout(left.min(POLL_INTERVAL)),
+            match wait.outcome(&waker) {
+                Poll::Ready(outcome) => return outcome.map(|()| true),
+                Poll::Pending if left.is_zero() => return Ok(false),
+                Poll::Pending => {}
             }
+            // Without a polling thread, this one keeps polling for itself.
+            let watch = || !self.consumers.is_simulated() && wait.watch().is_ok();
+            let pause = if *is_watched.get_or_insert_with(watch) { left } else { PAUSE_MAX };
+            park_timeout(pause.min(left));
         }
     }
 

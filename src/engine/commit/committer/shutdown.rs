@@ -35,7 +35,7 @@ impl Committer {
     }
 
     /// Whether an operation on a segment is in flight. Spares do not count.
-    pub(super) fn has_segment_io(&self) -> bool {
+    pub(crate) fn has_segment_io(&self) -> bool {
         let is_segment_io = |pending: &InFlightOp| {
             use InFlightOp::{Discard, Fill, Prepare, Rename};
             !matches!(pending, Prepare(_) | Discard | Fill { .. } | Rename(_))

@@ -5,8 +5,8 @@
 //!
 //! 1. a later batch, whose header has the durable watermark at the time it was sealed;
 //! 2. the name of a later segment, which is given only when all earlier records are durable;
-//! 3. `state`, which records the watermark when the log is idle, at each checkpoint and truncation,
-//!    and at close.
+//! 3. `state`, which records the watermark when the log is idle or a caller waits for a copy, at
+//!    each checkpoint and truncation, and at close.
 //!
 //! Invariants:
 //!
@@ -18,7 +18,7 @@
 //!   and a reader checks `state` after each batch ([`StateWatch`]). After a cut, the tail discards
 //!   this proof and builds a new one.
 //!
-//! The last batch of a log has no witness until the next batch or the idle watermark write
+//! The last batch of a log has no witness until the next batch or the next watermark write
 //! ([`Builder::note_after`](crate::Builder::note_after)).
 //!
 //! Threading: one owner.

@@ -1,0 +1,22 @@
+//! A service that waits for a follower which `ringwal ship` serves.
+
+use std::time::Duration;
+
+use ringwal::Log;
+use ringwal::replication::WalShipper;
+
+use super::{follow_via, kill};
+use crate::command::{Writer, new_dir};
+
+#[test]
+fn a_lone_writer_is_confirmed_without_the_idle_watermark() {
+    let (_parent, leader) = new_dir();
+    let log = Log::builder(&leader).note_after(None).open().unwrap();
+    let follower = Writer::spawn(follow_via(&leader.with_extension("replica"), &[], &[], &leader));
+    let shipper = WalShipper::new(log.consumers());
+    for _ in 0..2 {
+        let seq = log.append("order").unwrap();
+        assert!(shipper.wait_for("standby", seq, Duration::from_secs(60)).unwrap());
+    }
+    kill(follower);
+}
