@@ -3,10 +3,14 @@
 //! The thread has its own runtime, so the application may use any executor. The lag is computed
 //! when it is asked for, so it keeps growing if an upload hangs.
 
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::pin::pin;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
+use futures_util::FutureExt;
+use ringwal::replication::WalShipper;
 use ringwal::{ConsumerError, ConsumerOptions, Consumers, Seq};
 use tokio::sync::{Notify, watch};
 use tokio::time::{sleep, timeout};
@@ -14,7 +18,7 @@ use tokio::time::{sleep, timeout};
 use crate::begin::Source;
 use crate::error::{Error, Result};
 use crate::store::Archive;
-use crate::writer::{Confirmed, Writer};
+use crate::writer::{Confirmed, REPORTED_AS, Writer};
 
 /// The default name of an archiver's consumer.
 pub const DEFAULT_NAME: &str = "archive";
@@ -51,7 +55,6 @@ pub struct ArchiverBuilder {
 /// An archiver of a log in this process keeps that log open until the log is closed explicitly.
 #[derive(Debug)]
 pub struct Archiver {
-    consumers: Consumers,
     shared: Arc<Shared>,
     thread: Option<JoinHandle<()>>,
 }
@@ -105,12 +108,16 @@ impl ArchiverStatus {
     }
 }
 
-#[derive(Debug, Default)]
+#[derive(Debug)]
 struct Shared {
     progress: watch::Sender<Progress>,
-    requests: Mutex<Requests>,
-    /// Signals a change of `requests`.
+    /// Keeps the waits for records. The archive is its only copy.
+    waits: WalShipper,
+    is_closing: AtomicBool,
+    /// Signals a new wait, or `is_closing`.
     requested: Notify,
+    /// Separate from `progress`, each change of which would wake every waiter.
+    has_stopped: watch::Sender<bool>,
     stop: Notify,
     /// The number of packs that the uploaded entries complete.
     packs: watch::Sender<u64>,
@@ -123,13 +130,6 @@ struct Progress {
     confirmed: Confirmed,
     /// The age of the oldest record that is not archived, and when that was measured.
     oldest: Option<(Duration, Instant)>,
-}
-
-#[derive(Debug, Default)]
-struct Requests {
-    /// The records that callers are waiting for.
-    wanted: Vec<Seq>,
-    is_closing: bool,
 }
 
 impl Archive {
@@ -181,7 +181,7 @@ impl ArchiverBuilder {
             return Err(Error::Option { name: "interval", expected: "at most 1 hour" });
         }
         let no_thread = |error| ringwal::Error::io("start a thread", "ringwal-archive", error);
-        let (consumers, shared) = (self.source.consumers.clone(), Arc::<Shared>::default());
+        let shared = Arc::new(Shared::new(self.source.consumers.clone()));
         let ended = Ended(Arc::clone(&shared));
         let run = move || {
             let mut runtime = tokio::runtime::Builder::new_multi_thread();
@@ -192,8 +192,8 @@ impl ArchiverBuilder {
             }
         };
         let thread = std::thread::Builder::new().name("ringwal-archive".to_owned()).spawn(run);
-        let archiver = Archiver { consumers, shared, thread: Some(thread.map_err(no_thread)?) };
-        archiver.shared.wait(|progress| Ok(progress.is_started)).await?;
+        let archiver = Archiver { shared, thread: Some(thread.map_err(no_thread)?) };
+        archiver.shared.started().await?;
         Ok(archiver)
     }
 
@@ -319,13 +319,22 @@ impl Drop for Ended {
 }
 
 impl Shared {
-    fn requests(&self) -> MutexGuard<'_, Requests> {
-        self.requests.lock().unwrap_or_else(PoisonError::into_inner)
+    fn new(consumers: Consumers) -> Shared {
+        Shared {
+            progress: watch::Sender::default(),
+            waits: WalShipper::new(consumers),
+            is_closing: AtomicBool::new(false),
+            requested: Notify::new(),
+            has_stopped: watch::Sender::default(),
+            stop: Notify::new(),
+            packs: watch::Sender::default(),
+        }
     }
 
     fn end(&self, cause: Error) {
         self.progress
             .send_modify(|it| it.status.stopped = it.status.stopped.take().or(Some(cause)));
+        self.has_stopped.send_replace(true);
     }
 
     fn status(&self) -> ArchiverStatus {
@@ -334,19 +343,12 @@ impl Shared {
         ArchiverStatus { lag, ..progress.status.clone() }
     }
 
-    /// Waits until `is_done`, or fails with the reason why the archiver has stopped.
-    async fn wait(&self, is_done: impl Fn(&Progress) -> Result<bool>) -> Result<()> {
+    /// Waits until the archiver has started, or fails with the reason why it has stopped.
+    async fn started(&self) -> Result<()> {
         let mut progress = self.progress.subscribe();
-        loop {
-            {
-                let seen = progress.borrow_and_update();
-                if is_done(&seen)? {
-                    return Ok(());
-                }
-                seen.status.stopped.clone().map_or(Ok(()), Err)?;
-            }
-            progress.changed().await.map_err(|_| Error::Stopped)?;
-        }
+        let seen = progress.wait_for(|it| it.is_started || it.status.stopped.is_some()).await;
+        let seen = seen.map_err(|_| Error::Stopped)?;
+        seen.status.stopped.clone().filter(|_| !seen.is_started).map_or(Ok(()), Err)
     }
 }
 
@@ -360,19 +362,19 @@ impl Uploads<'_> {
     async fn run(mut self, interval: Duration) -> Result<()> {
         let (mut due, mut last_to_upload) = (Instant::now(), None);
         self.publish(|_| ());
+        // Only now: before the first report, a wait would rely on the consumer's cursor.
+        self.shared.progress.send_modify(|progress| progress.is_started = true);
         loop {
             // Let a stop interrupt the loop.
             tokio::task::yield_now().await;
-            let is_closing = self.shared.requests().is_closing;
+            let is_closing = self.shared.is_closing.load(Ordering::Acquire);
             let is_idle = !self.writer.has_work() && !is_closing;
             let mut read = self.writer.read(if is_idle { POLL } else { Duration::ZERO });
             while let Ok(true) = read {
                 read = self.writer.read(Duration::ZERO);
             }
             let (now, is_blocked) = (Instant::now(), self.writer.is_blocked());
-            self.publish(|_| ());
-            let is_wanted =
-                self.shared.requests().wanted.iter().any(|&seq| seq <= self.writer.read_seq());
+            let is_wanted = self.publish(|_| ()).is_some_and(|seq| seq <= self.writer.read_seq());
             if now >= due || is_blocked || is_wanted || is_closing || read.is_err() {
                 while self.writer.has_work() {
                     due = now + interval;
@@ -424,7 +426,8 @@ impl Uploads<'_> {
         Ok(())
     }
 
-    fn publish(&mut self, change: impl FnOnce(&mut Progress)) {
+    /// Returns the lowest record that a caller is still waiting for.
+    fn publish(&mut self, change: impl FnOnce(&mut Progress)) -> Option<Seq> {
         let writer = &mut self.writer;
         let complete = writer.archive.pack_of(writer.head.number) - 1;
         self.shared.packs.send_if_modified(|packs| std::mem::replace(packs, complete) != complete);
@@ -439,21 +442,11 @@ impl Uploads<'_> {
             status.notices.truncate(NOTICES_MAX);
             let oldest = writer.oldest_age().map(|age| (age, Instant::now())).or(progress.oldest);
             progress.oldest = oldest.filter(|_| status.lag_records > 0);
-            (progress.is_started, progress.confirmed) = (true, writer.confirmed());
+            progress.confirmed = writer.confirmed();
             change(progress);
         });
-    }
-}
-
-/// A record that a caller is waiting for.
-struct Wanted<'a>(&'a Shared, Seq);
-
-impl Drop for Wanted<'_> {
-    fn drop(&mut self) {
-        let wanted = &mut self.0.requests().wanted;
-        if let Some(at) = wanted.iter().position(|&seq| seq == self.1) {
-            wanted.swap_remove(at);
-        }
+        // After the status, so that a caller whose wait has ended finds its record there.
+        writer.confirmed().report(&self.shared.waits)
     }
 }
 
@@ -462,16 +455,35 @@ impl Archiver {
     /// uploaded as soon as it is durable, without waiting for the interval. The call has no
     /// timeout, and its future may be dropped at any time.
     ///
+    /// As in [`WalShipper::wait_for`], [`Seq::NONE`] stands for every record appended so far, and
+    /// the call makes a log of this process sync the record.
+    ///
     /// # Errors
     ///
     /// [`Error::NotArchived`] for a record before the current timeline's first, such as one in a
-    /// gap. Otherwise the reason why the archiver has stopped.
+    /// gap. [`Error::Log`] with [`ringwal::Error::Truncated`] if `truncate_after` removes the
+    /// record. Otherwise the reason why the archiver has stopped.
     pub async fn wait_archived(&self, seq: Seq) -> Result<()> {
-        let state = self.consumers.state()?;
-        self.shared.requests().wanted.push(seq);
-        let _wanted = Wanted(&self.shared, seq);
-        self.shared.requested.notify_one();
-        self.shared.wait(|progress| progress.confirmed.covers(seq, &state)).await
+        let mut wait = pin!(self.shared.waits.wait_for_async(REPORTED_AS, seq));
+        let stopped = async {
+            self.shared.requested.notify_one();
+            self.stopped().await
+        };
+        // The first branch registers the wait before the second tells the thread to look for one.
+        let waited = tokio::select! {
+            biased;
+            waited = &mut wait => waited,
+            // The last upload may have ended the wait since it was polled.
+            cause = stopped => wait.now_or_never().ok_or(cause)?,
+        };
+        let start_seq = self.shared.progress.borrow().confirmed.start_seq;
+        match waited {
+            Err(ringwal::Error::Truncated { seq, .. }) if seq < start_seq => {
+                Err(Error::NotArchived { seq })
+            }
+            Err(ringwal::Error::Closed) => Err(self.stopped().await),
+            waited => Ok(waited?),
+        }
     }
 
     /// The current status. This sends no request and never waits for one.
@@ -482,7 +494,8 @@ impl Archiver {
     /// Waits until the archiver stops for good, and returns the reason. That is
     /// [`Error::Stopped`] if its log was closed and every record is archived.
     pub async fn stopped(&self) -> Error {
-        self.shared.wait(|_| Ok(false)).await.err().unwrap_or(Error::Stopped)
+        let _stopped = self.shared.has_stopped.subscribe().wait_for(|&it| it).await.map(drop);
+        self.shared.progress.borrow().status.stopped.clone().unwrap_or(Error::Stopped)
     }
 
     /// Uploads every record that is durable now, and stops. The call waits for as long as the
@@ -493,7 +506,7 @@ impl Archiver {
     ///
     /// The error that stopped the archiver, if any did.
     pub async fn close(self) -> Result<ArchiverStatus> {
-        self.shared.requests().is_closing = true;
+        self.shared.is_closing.store(true, Ordering::Release);
         self.shared.requested.notify_one();
         match self.stopped().await {
             Error::Stopped => Ok(self.status()),

@@ -12,8 +12,7 @@
 use std::time::{Duration, SystemTime};
 
 use bytes::Bytes;
-use ringwal::format::State;
-use ringwal::replication::{Batches, Feed, History, RetentionPoint, Update};
+use ringwal::replication::{Batches, Feed, History, RetentionPoint, Update, WalShipper};
 use ringwal::{Position, Seq};
 use tokio::time::Instant;
 
@@ -33,25 +32,23 @@ const READ_BYTES: usize = 4 << 20;
 /// The log frees what a consumer has committed, even if only one of two archives has it.
 const OWN_NAME: &str = "if two archives are in use, give each its own --name, or one will get gaps";
 
+/// The archive's name in the shipper that keeps its waits.
+pub(crate) const REPORTED_AS: &str = "archive";
+
 /// The records that the archive can restore.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Confirmed {
-    start_seq: Seq,
-    /// `None` until the timeline has a retention point.
-    last_seq: Option<Seq>,
+    pub(crate) start_seq: Seq,
+    /// [`Seq::NONE`] until the timeline has a retention point.
+    last_seq: Seq,
     /// The log's cut count when it last contained `last_seq`.
     cuts: u64,
 }
 
 impl Confirmed {
-    /// Whether the record that had the number `seq` when `state` was read is confirmed.
-    pub(crate) fn covers(&self, seq: Seq, state: &State) -> Result<bool> {
-        let cut = state.cuts.lowest_since(self.cuts, state.first_seq);
-        let is_cut = cut.is_some_and(|cut| cut < seq.get());
-        if seq < self.start_seq && seq > Seq::NONE && !is_cut {
-            return Err(Error::NotArchived { seq });
-        }
-        Ok(!is_cut && self.last_seq.is_some_and(|last| seq <= last))
+    /// Ends the waits for these records, and returns the lowest record that is still awaited.
+    pub(crate) fn report(&self, waits: &WalShipper) -> Option<Seq> {
+        waits.acknowledge(REPORTED_AS, self.start_seq, self.last_seq, self.cuts)
     }
 }
 
@@ -201,7 +198,7 @@ impl Writer {
         let feed = self.feed.as_ref().filter(|_| self.pending.is_none());
         Confirmed {
             start_seq: self.head.start_seq,
-            last_seq: self.head.point.as_ref().map(|_| self.head.last.seq()),
+            last_seq: self.head.point.as_ref().map_or(Seq::NONE, |_| self.head.last.seq()),
             cuts: feed.map_or(self.head.cuts, Feed::cuts),
         }
     }

@@ -12,3 +12,4 @@ mod released;
 mod sample;
 mod schedules;
 mod simulation;
+mod waits;

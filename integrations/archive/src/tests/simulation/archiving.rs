@@ -18,7 +18,7 @@ use super::{STANDBY, World};
 use crate::begin::Source;
 use crate::tests::faulty::{Faulty, pause};
 use crate::tests::sample::HOUR_SECS;
-use crate::writer::{Confirmed, Writer};
+use crate::writer::{Confirmed, REPORTED_AS, Writer};
 use crate::{Error, Result};
 
 type Task = Pin<Box<dyn Future<Output = Result<()>>>>;
@@ -204,8 +204,10 @@ impl World {
         let state = consumers.state().unwrap();
         let retained = self.tree.path(self.machines[at].tip).map(|id| &self.tree[id]);
         let mut retained = retained.take_while(|it| it.seq >= state.first_seq);
-        let newest =
-            retained.find(|it| confirmed.covers(Seq::new(it.seq), &state).unwrap_or(false));
+        let waits = ringwal::replication::WalShipper::new(consumers.clone());
+        confirmed.report(&waits);
+        let covered = confirmed.start_seq..=waits.position(REPORTED_AS).unwrap().unwrap();
+        let newest = retained.find(|it| covered.contains(&Seq::new(it.seq)));
         let entries = &self.archiving.store.state().entries;
         let is_stored = |it| entries.values().any(|entry| entry.1.contains(&it));
         assert!(
