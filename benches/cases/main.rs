@@ -11,6 +11,7 @@
 //! opened; the default is 256.
 
 mod command;
+mod confirmed;
 mod contention;
 mod failover;
 mod large;
@@ -32,7 +33,7 @@ use rounds::{Figure, Outcome, Setup};
 /// A case prints its details, and returns the figures that have a goal.
 type Case = fn(&Setup) -> Outcome<Vec<Figure>>;
 
-const CASES: [(&str, Case); 27] = [
+const CASES: [(&str, Case); 31] = [
     ("threads", command::threads),
     ("tasks", command::tasks),
     ("paced", paced::paced),
@@ -48,8 +49,12 @@ const CASES: [(&str, Case); 27] = [
     ("follower", shipping::follower),
     ("lag", shipping::lag),
     ("stopped-follower", shipping::stopped_follower),
-    ("confirmed-tasks", failover::tasks),
-    ("confirmed-latency", failover::latency),
+    ("confirmed-latency", confirmed::latency),
+    ("confirmed-threads", confirmed::threads),
+    ("confirmed-distant", confirmed::distant),
+    ("confirmed-bulk", confirmed::bulk),
+    ("confirmed-ship", confirmed::ship),
+    ("confirmed-tasks", confirmed::tasks),
     ("puts", failover::puts),
     ("rejoin", failover::rejoin),
     ("execute", machine::execute),

@@ -15,7 +15,7 @@ use ringwal::{Log, Seq};
 use crate::records::{check, fill, numbered};
 use crate::rounds::{Figure, Goal, Outcome, Samples, Setup, interleave};
 
-const PROGRAM: &str = env!("CARGO_BIN_EXE_ringwal");
+pub(crate) const PROGRAM: &str = env!("CARGO_BIN_EXE_ringwal");
 const RATE: u64 = 50_000;
 pub(crate) const LONG: Duration = Duration::from_secs(60);
 

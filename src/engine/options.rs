@@ -328,7 +328,8 @@ impl Builder {
     /// h; 1 s by default, `None` for never. The stored watermark lets recovery report damage to the
     /// last batches of a killed log, which would otherwise look like a torn write. Each watermark
     /// write costs a one-block write and a sync. A wait for a copy that another process serves
-    /// ([`wait_for`](crate::replication::WalShipper::wait_for)) causes one at once, even with `None`.
+    /// ([`wait_for`](crate::replication::WalShipper::wait_for)) causes one at once, even with
+    /// `None`.
     #[doc(alias = "watermark_interval")]
     pub fn note_after(mut self, pause: Option<Duration>) -> Builder {
         self.options.note_after = pause;

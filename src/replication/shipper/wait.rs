@@ -85,7 +85,7 @@ impl WalShipper {
         may_block()?;
         let (started, waker) = (Instant::now(), waker_of(thread::current()));
         let mut wait = Wait::begin(&self.confirmations, &self.consumers, name, seq, None)?;
-        // `None` until the first poll, which is this thread's: the copy may already have the record.
+        // `None` until the first poll, which is this thread's: the copy may have the record now.
         let mut is_watched = None;
         loop {
             let left = timeout.saturating_sub(started.elapsed());
