@@ -204,8 +204,13 @@ impl Table {
 
     /// The wakers of the waits whose deadline has passed.
     pub(super) fn expire(&mut self, now: Instant) -> Vec<Waker> {
-        let expired = self.deadlines.extract_if(..=(now, usize::MAX), |_| true);
-        expired.filter_map(|(_, key)| self.waits[key].waker.take()).collect()
+        let mut wakers = Vec::new();
+        // A task that has no waker yet may have looked at the time just before its deadline.
+        let expired = self.deadlines.extract_if(..=(now, usize::MAX), |&(_, key)| {
+            self.waits[key].waker.take().map(|waker| wakers.push(waker)).is_some()
+        });
+        expired.for_each(drop);
+        wakers
     }
 
     /// Visits the undecided waits up to record `end`, and ends each unless `is_confirmed` returns

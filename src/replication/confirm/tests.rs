@@ -105,7 +105,10 @@ fn the_polling_thread_ends_the_waits_for_cut_records_and_those_past_their_deadli
         wait.watch().map(|()| wait).unwrap()
     };
     let (kept, cut) = (begin(2, None), begin(3, None));
-    let late = begin(1, Some(Instant::now()));
+    // The thread sees this deadline before the wait has a waker.
+    let late = Wait::begin(&all, &consumers, NAME, Seq::FIRST, Some(Instant::now())).unwrap();
+    assert!(lock(&all.state).table.expire(Instant::now()).is_empty());
+    assert!(late.outcome(&Arc::new(Numbered(1, sender.clone())).into()).is_pending());
     assert_eq!(woken.recv_timeout(LONG), Ok(1));
     log.truncate_after(Seq::new(2)).unwrap();
     assert_eq!(woken.recv_timeout(LONG), Ok(3));
