@@ -5,7 +5,7 @@ use std::ops::ControlFlow;
 use std::path::Path;
 use std::time::Duration;
 
-use ringwal::replication::{Follower, InProcessTransport, WalShipper};
+use ringwal::replication::{Follower, InProcessTransport, Progress, WalShipper};
 use ringwal::{Builder, Durability, Log, Seq, Tail, TailFrom};
 use support::executor::{block_on, poll_and_drop};
 
@@ -59,36 +59,47 @@ fn concurrent_waits_share_one_write() {
     assert_eq!(log.metrics().notes, 1);
 }
 
-#[test]
-fn only_a_follower_that_reads_the_files_costs_a_write_even_for_a_record_that_comes_later() {
-    for reads_files in [false, true] {
-        let parent = tempfile::tempdir().unwrap();
-        let dir = parent.path().join("log");
-        let log = silent(&dir).open().unwrap();
-        let shipper = WalShipper::new(log.consumers());
-        let other = WalShipper::new(Log::builder(&dir).consumers());
-        let serving = if reads_files { &other } else { &shipper };
-        let mut follower = Follower::open(parent.path().join("copy"), NAME).unwrap();
-        let (near, far) = InProcessTransport::pair();
-        let (sender, connected) = std::sync::mpsc::channel();
-        let until_first = move |progress: ringwal::replication::Progress| {
-            sender.send(()).unwrap();
-            match progress.durable_seq {
-                Seq::NONE => ControlFlow::Continue(()),
-                _ => ControlFlow::Break(()),
-            }
-        };
-        std::thread::scope(|scope| {
-            scope.spawn(|| serving.serve(near));
-            scope.spawn(|| follower.follow(far, until_first));
-            connected.recv_timeout(LONG).unwrap();
-            assert!(serving.wait_for(NAME, Seq::NONE, LONG).unwrap());
-            let mut wait = Box::pin(shipper.wait_for_async(NAME, Seq::FIRST));
-            poll_and_drop(&mut wait, 2);
-            log.append("one").unwrap();
-            block_on(wait).unwrap();
-        });
+/// Runs `work` while `serving` serves a follower, and returns the log's writes of the watermark.
+fn notes_with_follower(log: &Log, serving: &WalShipper, work: impl FnOnce()) -> u64 {
+    let (replica, (near, far)) = (tempfile::tempdir().unwrap(), InProcessTransport::pair());
+    let mut follower = Follower::open(replica.path(), NAME).unwrap();
+    let until_second = |progress: Progress| match progress.durable_seq.get() {
+        0 | 1 => ControlFlow::Continue(()),
+        _ => ControlFlow::Break(()),
+    };
+    std::thread::scope(|scope| {
+        scope.spawn(|| serving.serve(near));
+        scope.spawn(|| follower.follow(far, until_second));
+        work();
         log.close().unwrap();
-        assert_eq!(log.metrics().notes, u64::from(reads_files));
-    }
+    });
+    log.metrics().notes
+}
+
+#[test]
+fn a_wait_for_a_connected_follower_writes_nothing() {
+    let dir = tempfile::tempdir().unwrap();
+    let log = silent(dir.path()).open().unwrap();
+    let (shipper, first) = (WalShipper::new(log.consumers()), log.append("first").unwrap());
+    let notes = notes_with_follower(&log, &shipper, || {
+        support::poll_until(|| shipper.position(NAME).unwrap() == Some(first));
+        assert!(shipper.wait_for(NAME, log.append("second").unwrap(), LONG).unwrap());
+    });
+    assert_eq!(notes, 0);
+}
+
+#[test]
+fn a_wait_that_begins_before_its_record_proves_it_too() {
+    let dir = tempfile::tempdir().unwrap();
+    let log = silent(dir.path()).open().unwrap();
+    let shipper = WalShipper::new(log.consumers());
+    let serving = WalShipper::new(Log::builder(dir.path()).consumers());
+    let notes = notes_with_follower(&log, &serving, || {
+        let mut wait = Box::pin(shipper.wait_for_async(NAME, Seq::new(2)));
+        poll_and_drop(&mut wait, 2);
+        log.append("first").unwrap();
+        log.append("second").unwrap();
+        block_on(wait).unwrap();
+    });
+    assert!(notes > 0);
 }
