@@ -4,6 +4,7 @@
 //! command that runs `ringwal ship` on this machine, such as `ssh localhost`.
 
 mod advice;
+mod confirmed;
 mod cursors;
 #[cfg(target_os = "linux")]
 mod full_disk;
