@@ -3,6 +3,7 @@
 //! The thread has its own runtime, so the application may use any executor. The lag is computed
 //! when it is asked for, so it keeps growing if an upload hangs.
 
+use std::ops::ControlFlow;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
@@ -12,8 +13,12 @@ use tokio::sync::{Notify, watch};
 use tokio::time::{sleep, timeout};
 
 use crate::begin::Source;
+use crate::entry::Header;
 use crate::error::{Error, Result};
+use crate::other_files::watch_other_files;
+use crate::packer::keep_packing;
 use crate::store::Archive;
+use crate::turn::Next;
 use crate::writer::{Confirmed, Writer};
 
 /// The default name of an archiver's consumer.
@@ -23,18 +28,16 @@ const LAG_BYTES_DEFAULT: u64 = 16 << 30;
 const INTERVAL_MAX: Duration = Duration::from_hours(1);
 /// The thread reads the log and checks for a stop at least this often.
 const POLL: Duration = Duration::from_millis(100);
+/// How often a waiting archiver lists the directory of its replica.
+const ROLE_POLL: Duration = Duration::from_millis(500);
 /// The pauses between attempts double from the first value to the second.
 const BACKOFF: (Duration, Duration) = (Duration::from_millis(50), Duration::from_secs(10));
 /// A status check, or a process that was just killed, may have the consumer for a moment.
 const LOCK_TRIES: u32 = 10;
-/// How long packing retries a request, and how long it pauses after a failure.
-const PACK_PAUSE: Duration = Duration::from_mins(10);
-/// The time between two searches for files that the archive does not get.
-const SEARCH_INTERVAL: Duration = Duration::from_secs(5);
-/// The most of those files that a notice names.
-const NAMED_FILES_MAX: usize = 8;
 /// The most notices that an archiver keeps. It drops later ones.
 const NOTICES_MAX: usize = 1000;
+const WAITING: &str = "this log is a replica, and its archive is another machine's; uploads begin \
+                       when it is promoted";
 
 /// The options of an [`Archiver`]; see [`Archive::archiver`].
 #[derive(Debug)]
@@ -80,6 +83,9 @@ pub struct ArchiverStatus {
     pub gaps: u64,
     /// The error of the upload that is being retried.
     pub failure: Option<Error>,
+    /// Whether the log is a replica that leaves the archive to another machine until it is promoted.
+    /// `archived_seq` and `timeline` are then those from when the wait began, and the lag is 0.
+    pub is_waiting: bool,
     /// Why the archiver has stopped for good.
     pub stopped: Option<Error>,
     /// Its first 1,000 messages about new timelines, gaps, lost entries and settings that risk a
@@ -123,6 +129,18 @@ struct Progress {
     confirmed: Confirmed,
     /// The age of the oldest record that is not archived, and when that was measured.
     oldest: Option<(Duration, Instant)>,
+}
+
+impl Progress {
+    /// Shows that the archive, which ends with `head`, is left to another machine.
+    fn wait_at(&mut self, head: &Header) {
+        let status = &mut self.status;
+        (status.archived_seq, status.timeline) = (head.last.seq(), head.timeline);
+        (status.lag_records, status.unsynced_records, status.failure) = (0, 0, None);
+        status.notices.push(WAITING.to_owned());
+        status.notices.truncate(NOTICES_MAX);
+        (status.is_waiting, self.is_started, self.oldest) = (true, true, None);
+    }
 }
 
 #[derive(Debug, Default)]
@@ -171,6 +189,9 @@ impl ArchiverBuilder {
     /// Checks the store, fences any earlier archiver, and starts uploading. From then on, the
     /// archiver retries failed requests without limit, and [packs](Archive::pack) its entries.
     ///
+    /// On a replica, an archiver that does not take over leaves another machine's archive alone. It
+    /// [waits](ArchiverStatus::is_waiting), and starts when the replica is promoted.
+    ///
     /// # Errors
     ///
     /// [`Error::Store`], [`Error::Unconditional`], [`Error::Foreign`], [`Error::Version`],
@@ -218,22 +239,63 @@ impl ArchiverBuilder {
                 }
             }
         });
-        let work = async {
-            let mut writer = self.start_writer().await?;
-            writer.notices.extend(self.risks()?);
-            watch_other_files(self.archive.clone(), self.source.consumers.clone());
-            // `Uploads` repeats requests itself, so that the status shows each failure.
-            writer.archive = writer.archive.retry_for(Duration::ZERO);
-            tokio::spawn(keep_packing(self.archive.clone(), shared.packs.subscribe()));
-            Uploads { writer, shared }.run(self.interval).await
-        };
         shared.end(tokio::select! {
             biased;
             () = shared.stop.notified() => Error::Stopped,
-            worked = work => worked.err().unwrap_or(Error::Stopped),
+            worked = self.work(shared) => worked.err().unwrap_or(Error::Stopped),
         });
         #[cfg(feature = "metrics")]
         export();
+    }
+
+    /// Uploads, waits while it is another machine's turn, and starts again after a shortage.
+    async fn work(mut self, shared: &Shared) -> Result<()> {
+        tokio::spawn(keep_packing(self.archive.clone(), shared.packs.subscribe()));
+        let (mut pause, mut is_watching) = (BACKOFF.0, false);
+        loop {
+            match self.take_turn(shared, &mut is_watching).await {
+                Ok(ControlFlow::Break(())) => return Ok(()),
+                Ok(ControlFlow::Continue(())) => pause = BACKOFF.0,
+                Err(error) if error.may_pass() && shared.progress.borrow().is_started => {
+                    shared.progress.send_modify(|Progress { status, .. }| {
+                        (status.failure, status.failures) = (Some(error), status.failures + 1);
+                    });
+                    sleep(pause).await;
+                    pause = (pause * 2).min(BACKOFF.1);
+                }
+                Err(error) => return Err(error),
+            }
+            // From now on, the status shows each failure of the store.
+            (self.archive, self.take_over) = (self.archive.retry_for(Duration::ZERO), false);
+        }
+    }
+
+    /// Uploads until the archiver is closed or refused. Continues if the log has been promoted.
+    async fn take_turn(&self, shared: &Shared, is_watching: &mut bool) -> Result<ControlFlow<()>> {
+        let role = self.source.role()?;
+        let uploads = async {
+            let mut writer = self.start_writer().await?;
+            writer.notices.extend(self.risks()?);
+            if !std::mem::replace(is_watching, true) {
+                watch_other_files(self.archive.clone(), self.source.consumers.clone());
+            }
+            // `Uploads` repeats requests itself, so that the status shows each failure.
+            writer.archive = writer.archive.retry_for(Duration::ZERO);
+            Uploads { writer, shared }.run(self.interval).await
+        };
+        let Err(error) = uploads.await else { return Ok(ControlFlow::Break(())) };
+        let Next::Wait(head) = self.source.next_after(error, &self.archive, role).await? else {
+            return Ok(ControlFlow::Continue(()));
+        };
+        shared.progress.send_modify(|progress| progress.wait_at(&head));
+        while self.source.consumers.is_replica()? {
+            if shared.requests().is_closing {
+                return Ok(ControlFlow::Break(()));
+            }
+            let _woken = timeout(ROLE_POLL, shared.requested.notified()).await;
+        }
+        shared.progress.send_modify(|progress| progress.status.is_waiting = false);
+        Ok(ControlFlow::Continue(()))
     }
 
     /// The limits of the consumer that would let the log free records before they are archived.
@@ -261,49 +323,6 @@ impl ArchiverBuilder {
                     sleep(POLL).await
                 }
                 started => return started,
-            }
-        }
-    }
-}
-
-/// Names the files of the log's directory that are not archived, once, as soon as there are any.
-fn watch_other_files(archive: Archive, consumers: Consumers) {
-    let report = move || {
-        let paths = consumers.other_files().unwrap_or_default();
-        let named = paths.iter().take(NAMED_FILES_MAX).map(|path| format!("{path:?}"));
-        let Some(mut list) = named.reduce(|list, path| format!("{list}, {path}")) else {
-            return false;
-        };
-        if paths.len() > NAMED_FILES_MAX {
-            list += &format!(" and {} more", paths.len() - NAMED_FILES_MAX);
-        }
-        archive.notice(format_args!("left out: other files, which no restore will have: {list}"));
-        true
-    };
-    if report() {
-        return;
-    }
-    // An archiver usually starts before the service writes its first snapshot.
-    tokio::spawn(async move {
-        loop {
-            sleep(SEARCH_INTERVAL).await;
-            if report() {
-                return;
-            }
-        }
-    });
-}
-
-/// Packs whenever the number of complete `packs` has grown. No failure affects the uploads.
-pub(crate) async fn keep_packing(archive: Archive, mut packs: watch::Receiver<u64>) {
-    // A refusal to delete may look like a passing failure, and must not hold up later packs.
-    let (archive, mut done) = (archive.retry_for(PACK_PAUSE), 0);
-    while let Ok(complete) = packs.wait_for(|&complete| complete > done).await.map(|it| *it) {
-        match archive.pack().await {
-            Ok(()) => done = complete,
-            Err(error) => {
-                archive.notice(format_args!("packing pauses for {PACK_PAUSE:?}: {error}"));
-                sleep(PACK_PAUSE).await;
             }
         }
     }
@@ -359,7 +378,7 @@ struct Uploads<'a> {
 impl Uploads<'_> {
     async fn run(mut self, interval: Duration) -> Result<()> {
         let (mut due, mut last_to_upload) = (Instant::now(), None);
-        self.publish(|_| ());
+        self.publish(|it| it.status.failure = None);
         loop {
             // Let a stop interrupt the loop.
             tokio::task::yield_now().await;

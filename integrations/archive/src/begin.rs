@@ -14,8 +14,8 @@
 //! | row | the archiver finds | it does |
 //! |---|---|---|
 //! | B1 | an empty archive | starts timeline 1 |
-//! | B2 | a fence, or another log's id | fails |
-//! | B3 | that the log is a backup or a restore which the archive has not followed | fails |
+//! | B2 | a fence, or [another log](is_same_log) | fails |
+//! | B3 | a backup or a restore that only the log or only the archive knows | fails |
 //! | B4 | a promotion that the log lacks | fails |
 //! | B5 | `Prefix`, and the log has the next record | resumes |
 //! | B6 | `Diverged`; or `Unknown`, unless the log has freed all archived records and no history contradicts them | fails |
@@ -28,9 +28,10 @@ use bytes::Bytes;
 use ringwal::replication::{Comparison, EpochReason, Feed, History, RetentionPoint};
 use ringwal::{ConsumerOptions, Consumers, Position, ReplicationError, Seq};
 
-use crate::entry::{self, Header, Reason};
+use crate::entry::{self, Begun, Header, Reason};
 use crate::error::{Error, Result};
 use crate::store::{Archive, LOG};
+use crate::turn::is_related;
 
 /// The most attempts to write a begin entry while another archiver keeps writing.
 pub(crate) const ATTEMPTS_MAX: usize = 200;
@@ -57,16 +58,47 @@ struct Found {
     has_other_writer: bool,
 }
 
-/// Whether the log with the history `own` was made as a copy, and the archive, which ends at
-/// `last_seq`, has followed only the original. The original may still be in use.
-pub(crate) fn is_unfollowed_copy(own: &History, archived: &History, last_seq: Seq) -> bool {
-    let is_archived = |id| archived.epochs().iter().any(|known| known.id == id);
-    let shared = own.epochs().iter().rposition(|epoch| is_archived(epoch.id));
-    own.epochs()[shared.map_or(0, |at| at + 1)..].iter().any(|epoch| {
+/// The index in `one` of the newest epoch that `other` has too.
+fn newest_shared(one: &History, other: &History) -> Option<usize> {
+    one.epochs().iter().rposition(|epoch| other.epochs().iter().any(|it| it.id == epoch.id))
+}
+
+/// Whether `one` has a backup or a restore that `other` lacks. The archive ends at `last_seq`.
+fn has_other_handover(one: &History, other: &History, last_seq: Seq) -> bool {
+    let shared = newest_shared(one, other);
+    one.epochs()[shared.map_or(0, |at| at + 1)..].iter().any(|epoch| {
         // Without a shared epoch, only records from after the copy show that it was followed.
         matches!(epoch.reason, EpochReason::Backup | EpochReason::Restore)
             && (shared.is_some() || epoch.after >= last_seq)
     })
+}
+
+/// Row B3. An original and its backup or restore may both be in use, so only an operator can say
+/// which of them the archive follows.
+pub(crate) fn refusal_of_handover(
+    own: &History,
+    archived: &History,
+    last_seq: Seq,
+) -> Option<Error> {
+    match has_other_handover(own, archived, last_seq) {
+        true => Some(Error::Copy),
+        false => has_other_handover(archived, own, last_seq).then_some(Error::Fenced),
+    }
+}
+
+/// Whether a log with the history `own` is the archived one, or a copy that has taken its place.
+pub(crate) fn is_same_log(
+    has_same_id: bool,
+    own: &History,
+    archived: &History,
+    last_seq: Seq,
+) -> bool {
+    // Each restore makes a new id, and a replica keeps the one with which it began. So after one
+    // restore, the machines of a pair differ for good. The ids say nothing more once both histories
+    // have the same restores.
+    has_same_id
+        || newest_shared(own, archived).is_some()
+            && refusal_of_handover(own, archived, last_seq).is_none()
 }
 
 /// Whether the timeline of `head` can become whole. Without a retention point, it must have all of
@@ -134,8 +166,10 @@ impl Source {
         take_over: bool,
     ) -> Result<(Feed, Header)> {
         let (identity, archived) = (self.consumers.identity()?, archive.log_history(head).await?);
-        let is_same_log = head.identity.id == identity.id;
-        let is_owner = is_same_log && head.reason != Some(Reason::Fence);
+        // Read before the comparison, so that it contains every record that is found to be common.
+        let (own, last_seq) = (self.consumers.history()?, head.last.seq());
+        let is_same_log = is_same_log(head.identity.id == identity.id, &own, &archived, last_seq);
+        let is_owner = is_same_log && !head.is_fence();
         let kinds = head.identity.kind.zip(identity.kind);
         if head.identity.shard != identity.shard || kinds.is_some_and(|(old, new)| old != new) {
             return Err(Error::OtherLog { is_related: false });
@@ -147,17 +181,16 @@ impl Source {
                 Error::OtherLog { is_related: true }
             });
         }
-        // Read before the comparison, so that it contains every record that is found to be common.
-        let own = self.consumers.history()?;
-        let is_copy = is_unfollowed_copy(&own, &archived, head.last.seq());
-        let (can_extend, is_owner) = (can_extend(head, &self.consumers)?, is_owner && !is_copy);
-        if is_copy && !take_over {
-            // B3. If the copy lacks archived records, B6 has the more useful error.
+        let handover = refusal_of_handover(&own, &archived, last_seq);
+        let is_owner = is_owner && handover.is_none();
+        if let Some(refusal) = handover.filter(|_| !take_over) {
+            // B3. If the log lacks archived records, B6 has the more useful error.
             let comparison = self.consumers.compare(&archived, head.last)?;
             if !matches!(comparison, Comparison::Diverged(_)) {
-                return Err(Error::Copy);
+                return Err(refusal);
             }
         }
+        let can_extend = can_extend(head, &self.consumers)?;
         let comparison = match self.feed(Some(head.last), &archived) {
             // B5
             Ok(feed) if can_extend => {
@@ -177,12 +210,9 @@ impl Source {
             Err(error) if is_break(&error) => self.consumers.compare(&archived, head.last)?,
             Err(error) => return Err(error.into()),
         };
-        let is_related = is_same_log
-            || own
-                .origin()
-                .is_some_and(|it| Some(it) == archived.origin() || it == head.identity.id);
+        let is_related = is_related(&self.consumers, head.identity.id, &archived)?;
         let lists_writer =
-            |it: &History| it.epochs().first().is_some_and(|first| first.after < head.last.seq());
+            |it: &History| it.epochs().first().is_some_and(|first| first.after < last_seq);
         let has_other_writer = lists_writer(&own) && lists_writer(&archived);
         let found = Found { own, comparison, is_owner, is_related, has_other_writer };
         self.begin_timeline(archive, head, found, take_over).await
@@ -307,19 +337,22 @@ pub(crate) fn is_break(error: &ringwal::Error) -> bool {
 impl Archive {
     /// The log's history as of `entry`. It is empty if the begin entry has none or is damaged.
     pub(crate) async fn log_history(&self, entry: &Header) -> Result<History> {
+        Ok(self.begun(entry).await?.history)
+    }
+
+    /// What the newest begin entry of an archiver says, as of `entry`.
+    pub(crate) async fn begun(&self, entry: &Header) -> Result<Begun> {
         let mut number = entry.newest_begin();
         while let Some(bytes) = self.download(number).await? {
             match entry::decode_begin(number, &bytes) {
                 // A fence is written without the log.
-                Ok((fence, _)) if fence.reason == Some(Reason::Fence) => {
-                    number = fence.previous_begin
-                }
-                Ok((_, history)) => return Ok(history),
+                Ok((fence, _)) if fence.is_fence() => number = fence.previous_begin,
+                Ok((_, begun)) => return Ok(begun),
                 Err(Error::Damaged { .. }) => break,
                 Err(error) => return Err(error),
             }
         }
-        Ok(History::default())
+        Ok(Begun::default())
     }
 
     /// Whether no entry follows entry `number`: invariant 2.

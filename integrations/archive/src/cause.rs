@@ -9,7 +9,7 @@ const WORD_MAX: usize = 150;
 
 /// Whether a failure is permanent, the next step, and the phrases that identify it. The first
 /// match counts.
-const KINDS: [(bool, &str, &[&str]); 10] = [
+const KINDS: [(bool, &str, &[&str]); 12] = [
     (
         true,
         "the object is in cold storage; bring the prefix back to a class that can be read at \
@@ -17,6 +17,12 @@ const KINDS: [(bool, &str, &[&str]); 10] = [
         &[" InvalidObjectState", " BlobArchived"],
     ),
     (true, "set this machine's clock", &[" RequestTimeTooSkewed"]),
+    (
+        true,
+        "check the state of the container and of its account",
+        &[" ContainerDisabled", " ContainerBeingDeleted"],
+    ),
+    (false, "raise the limit on open files, as with `ulimit -n`", &["Too many open files"]),
     (
         false,
         UNKNOWN,
@@ -29,7 +35,11 @@ const KINDS: [(bool, &str, &[&str]); 10] = [
             " IncompleteBody",
             " BadDigest",
             " SlowDown",
-            "ThrottlingException",
+            // AWS's token and key services answer these with 400.
+            "Throttling",
+            " IDPCommunicationError",
+            // The quoted reply has the status 409 or 412.
+            LACKS,
         ],
     ),
     (
@@ -73,6 +83,7 @@ const KINDS: [(bool, &str, &[&str]); 10] = [
     (false, "free space on the archive's disk", &["No space left", "quota exceeded"]),
 ];
 const UNKNOWN: &str = "check that the store is reachable and has space";
+pub(crate) const LACKS: &str = "the store refused an object that it lacks";
 pub(crate) const GONE: &str = "the archive has disappeared";
 pub(crate) const NO_BUCKET: &str = "the bucket or the directory was not found";
 

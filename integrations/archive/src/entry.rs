@@ -38,7 +38,7 @@
 //!        m  stand-alone batches
 //!
 //! body of a begin entry, if it has one: a skippable zstd frame
-//!        4  magic 0x184D2A50
+//!        4  magic 0x184D2A50, or 0x184D2A51 if the log is a replica
 //!        4  m
 //!        m  the log's history, which has its own version
 //! ```
@@ -62,7 +62,8 @@ pub(crate) const ENTRY_BYTES: usize = 16 << 20;
 pub(crate) const BODY_BYTES_MAX: usize = Batches::BYTES_MAX + 2 * ENTRY_BYTES;
 
 const MAGIC: [u8; 4] = *b"RWAR";
-const SKIPPABLE_MAGIC: [u8; 4] = 0x184D_2A50_u32.to_le_bytes();
+const LEADER_MAGIC: [u8; 4] = 0x184D_2A50_u32.to_le_bytes();
+const REPLICA_MAGIC: [u8; 4] = 0x184D_2A51_u32.to_le_bytes();
 const ZSTD_LEVEL: i32 = 1;
 /// Log2 of the largest window that a compressed body may ask for.
 const ZSTD_WINDOW_LOG_MAX: u32 = 23;
@@ -129,6 +130,14 @@ pub(crate) struct Header {
     pub(crate) digest: [u8; 32],
 }
 
+/// What a begin entry says about its log. The default value means that nothing is known.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Begun {
+    pub(crate) history: History,
+    /// The log was not a replica.
+    pub(crate) is_by_leader: bool,
+}
+
 /// What a header says about its body.
 struct Body {
     at: usize,
@@ -142,6 +151,10 @@ impl Header {
     /// Whether the timeline that this entry begins inherits records from the previous one.
     pub(crate) fn is_linked(&self) -> bool {
         self.after.seq() >= self.start_seq
+    }
+
+    pub(crate) fn is_fence(&self) -> bool {
+        self.reason == Some(Reason::Fence)
     }
 
     /// The number of the newest begin entry up to this one.
@@ -186,17 +199,23 @@ pub(crate) fn encode(header: &mut Header, batches: &[Batches]) -> Vec<u8> {
 }
 
 /// Encodes a begin entry with the log's history, and sets the header's digest.
-pub(crate) fn encode_begin(header: &mut Header, history: &History) -> Vec<u8> {
-    let history = history.to_bytes();
-    let frame = [&SKIPPABLE_MAGIC[..], &(history.len() as u32).to_le_bytes(), &history].concat();
+pub(crate) fn encode_begin(header: &mut Header, history: &History, is_replica: bool) -> Vec<u8> {
+    let (magic, history) =
+        (if is_replica { REPLICA_MAGIC } else { LEADER_MAGIC }, history.to_bytes());
+    let frame = [&magic[..], &(history.len() as u32).to_le_bytes(), &history].concat();
     seal(header, &frame, true, 0)
 }
 
-/// The header of begin entry `number`, and its history, which is empty if it is absent or damaged.
-pub(crate) fn decode_begin(number: u64, bytes: &[u8]) -> Result<(Header, History)> {
+/// Decodes begin entry `number`. Its history is empty if it is absent or damaged.
+pub(crate) fn decode_begin(number: u64, bytes: &[u8]) -> Result<(Header, Begun)> {
     let (header, body) = decode_header(number, bytes)?;
-    let history = bytes[body.at..].strip_prefix(&SKIPPABLE_MAGIC).and_then(|it| it.get(4..));
-    Ok((header, history.and_then(History::from_bytes).unwrap_or_default()))
+    let Some((&magic @ (LEADER_MAGIC | REPLICA_MAGIC), rest)) =
+        bytes[body.at..].split_first_chunk()
+    else {
+        return Ok((header, Begun::default()));
+    };
+    let history = rest.get(4..).and_then(History::from_bytes).unwrap_or_default();
+    Ok((header, Begun { history, is_by_leader: magic == LEADER_MAGIC }))
 }
 
 fn seal(header: &mut Header, body: &[u8], is_compressed: bool, plain_bytes: usize) -> Vec<u8> {

@@ -1,6 +1,7 @@
 //! The error type. Each message names the cause and the next step.
 
 use std::fmt;
+use std::io::ErrorKind;
 
 use ringwal::Seq;
 
@@ -82,6 +83,21 @@ impl Error {
         )
     }
 
+    /// Whether the cause can go away while an archiver runs: any failure of the store, or a shortage
+    /// of memory, disk space or descriptors.
+    pub(crate) fn may_pass(&self) -> bool {
+        // `ErrorKind` has no names for ENFILE and EMFILE.
+        let lacks_descriptors = |code| cfg!(unix) && matches!(code, Some(23 | 24));
+        match self {
+            Error::Store { .. } | Error::Memory { .. } => true,
+            Error::Log(ringwal::Error::NoSpace { .. }) => true,
+            Error::Log(ringwal::Error::Io { source, .. }) => {
+                source.kind() == ErrorKind::OutOfMemory || lacks_descriptors(source.raw_os_error())
+            }
+            _ => false,
+        }
+    }
+
     pub(crate) fn store(op: &'static str, cause: impl fmt::Display) -> Error {
         Error::Store { op, cause: without_secrets(&cause.to_string()) }
     }
@@ -132,8 +148,8 @@ impl fmt::Display for Error {
             Error::Diverged { seq, last_common } => write!(
                 f,
                 "the archive ends at record {seq}, and the log lacks its records after {}; \
-                 restore the log from the archive, or start once with --take-over to continue \
-                 from the log on a new timeline",
+                 start once with --take-over to continue from the log on a new timeline, or move \
+                 the log aside, as it may have newer records, and restore it from the archive",
                 last_common.map_or("an unknown point".into(), |it| format!("record {it}"))
             ),
             Error::NotArchived { seq } => write!(

@@ -21,6 +21,7 @@ mod entry;
 mod error;
 mod history;
 mod memory;
+mod other_files;
 mod pack;
 mod packer;
 mod prune;
@@ -31,6 +32,7 @@ mod status;
 mod store;
 #[cfg(test)]
 mod tests;
+mod turn;
 mod verify;
 mod writer;
 

@@ -10,10 +10,13 @@
 
 use std::ops::RangeInclusive;
 use std::sync::atomic::Ordering::Relaxed;
+use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::{StreamExt, TryStreamExt, stream};
 use object_store::PutPayload;
+use tokio::sync::watch;
+use tokio::time::sleep;
 
 use crate::download::{REQUESTS, unpack};
 use crate::entry::{self, HEADER_BYTES_MAX, Header};
@@ -24,6 +27,8 @@ use crate::{memory, pack};
 
 /// The hour of invariant 3.
 const SWEEP_AFTER_NANOS: u64 = 3600 * 1_000_000_000;
+/// How long packing retries a request, and how long it pauses after a failure.
+const PACK_PAUSE: Duration = Duration::from_mins(10);
 
 impl Archive {
     /// Copies the small entries among each 1,024 into one object, so that a restore needs few
@@ -156,4 +161,19 @@ impl Archive {
 
 fn is_data(header: Result<Header>) -> bool {
     header.is_ok_and(|header| header.reason.is_none())
+}
+
+/// Packs whenever the number of complete `packs` has grown. No failure affects the uploads.
+pub(crate) async fn keep_packing(archive: Archive, mut packs: watch::Receiver<u64>) {
+    // A refusal to delete may look like a passing failure, and must not hold up later packs.
+    let (archive, mut done) = (archive.retry_for(PACK_PAUSE), 0);
+    while let Ok(complete) = packs.wait_for(|&complete| complete > done).await.map(|it| *it) {
+        match archive.pack().await {
+            Ok(()) => done = complete,
+            Err(error) => {
+                archive.notice(format_args!("packing pauses for {PACK_PAUSE:?}: {error}"));
+                sleep(PACK_PAUSE).await;
+            }
+        }
+    }
 }

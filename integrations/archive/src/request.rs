@@ -243,9 +243,16 @@ impl Archive {
         if left(part) == 0 {
             return Ok(true);
         }
-        let options = GetOptions::new().with_range(Some(from..from + left(part)));
-        let (meta, found) = match timed(OP, TIMEOUT, self.store.get_opts(&part.path, options)).await
-        {
+        let get = |range: Option<Range<u64>>| {
+            timed(OP, TIMEOUT, self.store.get_opts(&part.path, GetOptions::new().with_range(range)))
+        };
+        let mut found = get(Some(from..from + left(part))).await;
+        // A server may answer with the whole object, which the client rejects after a range.
+        let is_whole = found.as_ref().is_err_and(|it| it.to_string().contains("non-partial"));
+        if is_whole {
+            found = get(None).await;
+        }
+        let (meta, found) = match found {
             Ok(Some(found)) => (found.meta.clone(), Some(found)),
             Ok(None) => return Ok(false),
             // No range is valid in an empty object, or after the end of a truncated one.
@@ -265,11 +272,18 @@ impl Archive {
         part.bytes.try_reserve_exact(more).map_err(|_| Error::Memory { bytes: wanted })?;
         match found.payload {
             GetResultPayload::Stream(mut chunks) => {
+                let mut before = if is_whole { from } else { 0 };
                 while let Some(Some(chunk)) = timed(OP, TIMEOUT, chunks.try_next()).await? {
-                    if chunk.len() as u64 > left(part) {
+                    let skipped = before.min(chunk.len() as u64);
+                    let chunk = &chunk[skipped as usize..];
+                    before -= skipped;
+                    if is_whole && chunk.len() as u64 >= left(part) {
+                        part.bytes.extend_from_slice(&chunk[..left(part) as usize]);
+                        break;
+                    } else if chunk.len() as u64 > left(part) {
                         return Err(Error::store(OP, "the reply is longer than it states"));
                     }
-                    part.bytes.extend_from_slice(&chunk);
+                    part.bytes.extend_from_slice(chunk);
                 }
             }
             GetResultPayload::File(mut file, name) => {
@@ -299,11 +313,11 @@ impl Archive {
         self.retrying(sync).await
     }
 
-    /// Whether the store created the object; false if it claims to have one already.
-    pub(crate) async fn put_new(&self, path: &Path, bytes: &PutPayload) -> Result<bool> {
+    /// Creates an object. Returns the store's reply if it claims to have one already.
+    pub(crate) async fn put_new(&self, path: &Path, bytes: &PutPayload) -> Result<Option<String>> {
         let put = || async {
             let put = async {
-                is_new(self.store.put_opts(path, bytes.clone(), PutMode::Create.into()).await)
+                conflict(self.store.put_opts(path, bytes.clone(), PutMode::Create.into()).await)
             };
             let put = timed("write to", timeout_for(bytes.content_length() as u64), put).await?;
             put.ok_or_else(|| Error::store("write to", NO_BUCKET))
@@ -313,8 +327,8 @@ impl Archive {
 
     /// Gives a local object a second name, durably. False if that is taken or the object is gone.
     pub(crate) async fn link(&self, from: &Path, to: &Path) -> Result<bool> {
-        let link = || async { is_new(self.store.copy_if_not_exists(from, to).await) };
-        self.retrying(|| timed("write to", TIMEOUT, link())).await.map(|it| it == Some(true))
+        let link = || async { conflict(self.store.copy_if_not_exists(from, to).await) };
+        self.retrying(|| timed("write to", TIMEOUT, link())).await.map(|it| it == Some(None))
     }
 
     pub(crate) async fn delete(&self, paths: impl IntoIterator<Item = Path>) -> Result<()> {
@@ -395,10 +409,11 @@ impl Archive {
     }
 }
 
-fn is_new<T>(created: object_store::Result<T>) -> object_store::Result<bool> {
+/// The reply that the client has taken for "already exists". It does so with every 409.
+fn conflict<T>(created: object_store::Result<T>) -> object_store::Result<Option<String>> {
     match created {
-        Err(object_store::Error::AlreadyExists { .. }) => Ok(false),
-        created => created.map(|_| true),
+        Err(object_store::Error::AlreadyExists { source, .. }) => Ok(Some(with_sources(&*source))),
+        created => created.map(|_| None),
     }
 }
 

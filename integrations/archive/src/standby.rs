@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use ringwal::replication::{Batches, Comparison, Replica};
+use ringwal::replication::{Batches, Comparison, Epoch, EpochReason, Replica};
 use ringwal::{Position, ReplicationError, Seq};
 use tokio::time::Instant;
 
@@ -10,6 +10,7 @@ use crate::entry::{self, Header};
 use crate::error::{Error, Result};
 use crate::history::History;
 use crate::store::Archive;
+use crate::turn::is_related;
 
 /// A standby that finds no next entry lists the archive this often, to notice a missing entry.
 const LIST_EVERY: Duration = Duration::from_mins(1);
@@ -148,11 +149,9 @@ impl Standby {
 
         let (log, seq, end) = (self.replica.consumers(), position.seq(), entries.end.last);
         let archived = self.archive.log_history(&entries.end).await?;
-        let (own, id) = (log.history()?, log.identity()?.id);
-        let is_same_log = id == entries.end.identity.id;
-        // A log that was restored from an archive has a new id, and keeps its origin.
-        let is_theirs = |id| id == entries.end.identity.id || Some(id) == archived.origin();
-        let is_related = is_theirs(id) || own.origin().is_some_and(is_theirs);
+        let (own, id) = (log.history()?, entries.end.identity.id);
+        let (is_same_log, is_related) =
+            (log.identity()?.id == id, is_related(&log, id, &archived)?);
         let is_empty = log.state()?.first_seq > seq.get();
         let oldest = self.archive.first_readable(entries.spans[0].entries.clone()).await?.after;
         let theirs = match seq {
@@ -178,9 +177,11 @@ impl Standby {
             next_seq: seq.next(),
             first_seq: oldest.seq().next(),
         };
-        // If the archive continues with an epoch that the replica lacks, waiting is useless.
-        let is_own = |id| own.epochs().iter().any(|epoch| epoch.id == id);
-        let is_forked = archived.epochs().last().is_some_and(|newest| !is_own(newest.id))
+        // If the archive continues with an epoch that the replica lacks, waiting is useless. But a
+        // log replaces the epoch of an open that wrote nothing, so such an epoch proves no fork.
+        let is_lacked = |it: &&Epoch| own.epochs().iter().all(|epoch| epoch.id != it.id);
+        let mut lacked = archived.epochs().iter().rev().take_while(is_lacked);
+        let is_forked = lacked.any(|it| it.reason != EpochReason::Open)
             && archived.compare(seq, &own, seq, None) == Comparison::Diverged(end.seq());
         let is_superseded = archived.superseded_after(&own, seq).is_some();
         let error = match overlap {

@@ -3,15 +3,16 @@
 use std::ops::RangeInclusive;
 use std::time::Duration;
 
-use ringwal::replication::{Comparison, History, LogIdentity};
+use ringwal::replication::{Comparison, LogIdentity};
 use ringwal::{ConsumerError, Consumers, Position, Seq};
 
-use crate::begin::is_unfollowed_copy;
+use crate::begin::{is_same_log, refusal_of_handover};
 use crate::clock::skew;
 use crate::download::Dated;
-use crate::entry::{Header, Reason};
+use crate::entry::{Begun, Header, Reason};
 use crate::error::{Error, Result};
 use crate::store::Archive;
+use crate::turn::{is_bystander, is_related};
 
 /// The state of an archive; see [`Archive::status`].
 #[derive(Clone, Debug)]
@@ -31,7 +32,7 @@ pub struct Status {
     pub is_fenced: bool,
     /// The timelines that are not pruned, oldest first.
     pub timelines: Vec<Timeline>,
-    history: History,
+    begun: Begun,
 }
 
 /// One history of the log. A tail truncation, a gap or a take-over can start a new one.
@@ -110,7 +111,7 @@ impl Archive {
         // A clock that was once ahead would make a stopped archiver look alive until that time.
         let written_nanos =
             skew(stored_nanos, written_nanos).map_or(written_nanos, |_| stored_nanos);
-        let is_fenced = head.reason == Some(Reason::Fence);
+        let is_fenced = head.is_fence();
         Ok(Status {
             identity,
             first_entry: floor,
@@ -119,14 +120,14 @@ impl Archive {
             written_nanos,
             is_fenced,
             timelines,
-            history: self.log_history(&head).await?,
+            begun: self.begun(&head).await?,
         })
     }
 }
 
 impl Status {
     /// Compares the archive with the log of `consumers`, whose archiver is the consumer `name`.
-    /// The call blocks.
+    /// A replica that leaves the archive to its leader may be behind it or ahead. The call blocks.
     ///
     /// # Errors
     ///
@@ -141,14 +142,19 @@ impl Status {
         let info = consumers.list()?.into_iter().find(|info| info.name == name);
         let committed = info.as_ref().and_then(|info| info.committed).map_or(seq, |it| it.seq());
         let history = consumers.history()?;
-        let problem = match consumers.compare(&self.history, self.last)? {
-            _ if consumers.identity()?.id != self.identity.id => {
+        let (Begun { history: archived, is_by_leader }, id) = (&self.begun, self.identity.id);
+        let is_waiting =
+            is_bystander(consumers, name, *is_by_leader)? && is_related(consumers, id, archived)?;
+        let handover = refusal_of_handover(&history, archived, seq);
+        let problem = match consumers.compare(archived, self.last)? {
+            _ if is_waiting => None,
+            _ if !is_same_log(consumers.identity()?.id == id, &history, archived, seq) => {
                 Some(Error::OtherLog { is_related: true }.to_string())
             }
             Comparison::Diverged(common) => {
                 Some(Error::Diverged { seq, last_common: Some(common) }.to_string())
             }
-            _ if is_unfollowed_copy(&history, &self.history, seq) => Some(Error::Copy.to_string()),
+            _ if handover.is_some() => handover.as_ref().map(Error::to_string),
             // The archiver may have gone on since the archive was read.
             _ if seq.next() < first_seq && committed.next() < first_seq => {
                 let (first, last) = (seq.next(), first_seq.prev());

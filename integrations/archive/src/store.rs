@@ -24,7 +24,7 @@ use bytes::Bytes;
 use object_store::path::Path;
 use object_store::{ObjectMeta, PutPayload};
 
-use crate::cause::{GONE, printable};
+use crate::cause::{GONE, LACKS, printable};
 use crate::entry::{self, HEADER_BYTES_MAX, Header};
 use crate::error::{Error, Result};
 pub use crate::request::Archive;
@@ -75,11 +75,9 @@ impl Archive {
     pub(crate) async fn create(&self, path: &Path, bytes: impl Into<PutPayload>) -> Result<bool> {
         let (bytes, mut attempts) = (bytes.into(), self.attempts());
         let found = loop {
-            if self.put_new(path, &bytes).await? {
-                return Ok(true);
-            }
+            let Some(reply) = self.put_new(path, &bytes).await? else { return Ok(true) };
             let found = self.get(path.clone(), HEADER_BYTES_MAX as u64).await?;
-            let lacks = || Error::store("write to", "the store refused an object that it lacks");
+            let lacks = || Error::store("write to", format_args!("{LACKS}: {reply}"));
             if let Some(found) = attempts.judge(found.ok_or_else(lacks)).await? {
                 break found;
             }
@@ -274,12 +272,12 @@ impl Archive {
             self.require_remains().await?;
             self.notice("the object \"format\" is missing, and is created again");
         }
-        if exists && !self.put_new(&path, &bytes).await? {
+        if exists && self.put_new(&path, &bytes).await?.is_some() {
             return Ok(());
         } else if !exists && !self.create(&path, bytes.clone()).await? {
             return Err(Error::Foreign { found: printable(path.as_ref()) });
         }
-        if !self.put_new(&path, &bytes).await? {
+        if self.put_new(&path, &bytes).await?.is_some() {
             return Ok(());
         }
         if !exists {

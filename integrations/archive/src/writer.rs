@@ -90,9 +90,10 @@ pub(crate) struct Writer {
 }
 
 impl Writer {
-    /// Checks the store and the archive, and writes a begin entry.
+    /// Checks the store and the archive, and writes a begin entry. A replica that
+    /// [must wait](Source::must_wait) gets [`Error::Fenced`].
     pub(crate) async fn start(archive: Archive, source: Source, take_over: bool) -> Result<Writer> {
-        let (identity, committed) = (source.consumers.identity()?, source.committed()?);
+        let committed = source.committed()?;
         let exists = archive.exists().await?;
         let mut last = if exists { archive.bounds().await?.1 } else { 0 };
         archive.prepare_to_write(exists).await?;
@@ -102,11 +103,21 @@ impl Writer {
         }
         for _ in 0..ATTEMPTS_MAX {
             let head = if last > 0 { Some(archive.header(last).await?) } else { None };
+            let is_replica = source.consumers.is_replica()?;
+            if let Some(head) = head.as_ref().filter(|_| is_replica && !take_over)
+                && source.must_wait(&archive, head, false).await?
+            {
+                return Err(Error::Fenced);
+            }
             // Invariant 2: opening the feed moves the consumer to the head.
             archive.sync_entry(last).await?;
             let heard = (Instant::now(), SystemTime::now());
             let (feed, mut begin) = source.begin(&archive, head.as_ref(), take_over).await?;
-            let bytes = Bytes::from(entry::encode_begin(&mut begin, feed.history()));
+            // A log that was demoted meanwhile may already have its new leader's history.
+            if source.consumers.is_replica()? != is_replica {
+                continue;
+            }
+            let bytes = Bytes::from(entry::encode_begin(&mut begin, feed.history(), is_replica));
             if !archive.create(&archive.path(LOG, begin.number), bytes).await? {
                 last = archive.last_after(LOG, begin.number).await?;
                 continue;
@@ -118,17 +129,7 @@ impl Writer {
                 archive.sync_entry(begin.number).await?;
             }
             let mut notices: Vec<_> = notice_of(&begin).into_iter().collect();
-            let ends = head.filter(|head| head.identity.id == identity.id).zip(committed);
-            if let Some((head, committed)) = ends.filter(|(head, it)| it.seq() > head.last.seq()) {
-                let (first, last) = (head.last.seq().next(), committed.seq());
-                notices.push(format!(
-                    "the archive lacks records {first} to {last}, which were uploaded earlier; \
-                     those that the log still has are uploaded again; {OWN_NAME}"
-                ));
-            } else if last == 0 && committed.is_some_and(|it| it.seq() > begin.last.seq()) {
-                let name = &source.name;
-                notices.push(format!("consumer {name} has served another archive; {OWN_NAME}"));
-            }
+            notices.extend(committed.and_then(|it| notice_of_cursor(&source, it, &head, &begin)));
             let mut writer = Writer {
                 archive,
                 source,
@@ -240,13 +241,12 @@ impl Writer {
 
     fn take(&mut self, update: Update) {
         self.buffer.extend(update.batches);
-        // A log that took over may retain more than the history does.
         let newest = self.point.as_ref().or(self.head.point.as_ref());
-        let is_new = |point: &RetentionPoint| match newest {
-            Some(newest) => point.first_seq >= newest.first_seq && !point.is_same_as(newest),
-            None => point.first_seq >= self.head.start_seq,
-        };
-        self.point = update.point.filter(is_new).or(self.point.take());
+        let point = update.point.and_then(|point| match newest {
+            Some(newest) => after(newest, point).filter(|it| !it.is_same_as(newest)),
+            None => (point.first_seq >= self.head.start_seq).then_some(point),
+        });
+        self.point = point.or(self.point.take());
     }
 
     /// Stores one entry, and returns its size. After a transient error, call it again.
@@ -304,12 +304,48 @@ impl Writer {
         header.cuts = feed.cuts();
         let bytes = if header.reason.is_some() {
             self.history = feed.history().clone();
-            entry::encode_begin(&mut header, &self.history)
+            entry::encode_begin(&mut header, &self.history, self.source.consumers.is_replica()?)
         } else {
             entry::encode(&mut header, &std::mem::take(&mut self.buffer))
         };
         Ok((header, bytes.into()))
     }
+}
+
+/// The log's `point` as the archive can store it after `newest`.
+fn after(newest: &RetentionPoint, mut point: RetentionPoint) -> Option<RetentionPoint> {
+    if point.first_seq >= newest.first_seq {
+        return Some(point);
+    }
+    // A log that took over may retain more than the archive does. A prune may have deleted those
+    // records, so the first record cannot go back, but the checkpoint must still be taken. The
+    // exception is an older one that needs them: a restore could not start from it.
+    let needs = |it: &RetentionPoint| it.checkpoint.as_ref().map_or(Seq::NONE, |it| it.seq).next();
+    let is_usable = needs(&point) >= needs(newest).min(newest.first_seq);
+    point.first_seq = newest.first_seq;
+    point.valid_from = point.valid_from.max(newest.valid_from);
+    is_usable.then_some(point)
+}
+
+/// What an operator should know if the consumer was at `committed` when `begin` followed `head`.
+fn notice_of_cursor(
+    source: &Source,
+    committed: Position,
+    head: &Option<Header>,
+    begin: &Header,
+) -> Option<String> {
+    let Some(head) = head else {
+        let notice = format!("consumer {} has served another archive; {OWN_NAME}", source.name);
+        return (committed.seq() > begin.last.seq()).then_some(notice);
+    };
+    let (first, last) = (head.last.seq().next(), committed.seq());
+    let is_same_log = head.identity.id == begin.identity.id || begin.reason == Some(Reason::Resume);
+    (is_same_log && first <= last).then(|| {
+        format!(
+            "the archive lacks records {first} to {last}, which were uploaded earlier; those that \
+             the log still has are uploaded again; {OWN_NAME}"
+        )
+    })
 }
 
 /// What an operator should know about an entry.

@@ -8,9 +8,19 @@ use crate::engine::consumer::registry::Consumers;
 use crate::error::Error;
 use crate::error::Result;
 use crate::kind::Kind;
-use crate::segment::name::{EVENTS_DIR, is_expected};
+use crate::segment::name::{EVENTS_DIR, incomplete_name, is_expected, replica_name};
 
 impl Consumers {
+    /// Whether the log is a [replica](crate::replication::Replica) now, complete or not.
+    ///
+    /// # Errors
+    ///
+    /// [`Error::Io`] if the log's directory cannot be listed.
+    pub fn is_replica(&self) -> Result<bool> {
+        let (names, shard) = (self.0.dir.storage.list()?, self.0.dir.shard);
+        Ok(names.contains(&replica_name(shard)) || names.contains(&incomplete_name(shard)))
+    }
+
     /// The entries of the log's directory that belong to no log, such as a snapshot file, sorted.
     /// No backup, replica or archive contains them. For an event log, those next to `wal` follow.
     ///

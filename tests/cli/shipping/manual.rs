@@ -16,6 +16,8 @@ fn blocks<const COUNT: usize>(heading: &str) -> [&'static str; COUNT] {
     let section = include_str!("../../../docs/replication.md").split_once(heading).unwrap().1;
     let section = section.split_once("\n### ").unwrap().0;
     let blocks = section.split("```sh\n").skip(1).map(|it| it.split_once("```").unwrap().0);
+    // The archive's tests run its command.
+    let blocks = blocks.filter(|it| !it.contains("ringwal-archive"));
     blocks.collect::<Vec<_>>().try_into().unwrap()
 }
 

@@ -32,6 +32,8 @@ pub(super) struct State {
     rng: Rng,
     pub(super) fault_percent: u64,
     pub(super) ignores_conditions: bool,
+    /// Every request for a range gets the whole object, which the client rejects.
+    pub(super) ignores_ranges: bool,
     pub(super) is_down: bool,
     /// A listing counts once for each page of 1,000 objects.
     pub(super) requests: u64,
@@ -75,6 +77,7 @@ impl Faulty {
             rng,
             fault_percent: 0,
             ignores_conditions: false,
+            ignores_ranges: false,
             is_down: false,
             requests: 0,
             outage: 0..0,
@@ -213,7 +216,11 @@ impl ObjectStore for Faulty {
 
     async fn get_opts(&self, path: &Path, options: GetOptions) -> Result<GetResult> {
         self.may_fail().await?;
+        let is_rejected = options.range.is_some() && self.state().ignores_ranges;
         let mut found = self.memory.get_opts(path, options).await?;
+        if is_rejected {
+            return Err(error("Received non-partial response when range requested"));
+        }
         let ahead_secs = self.state().ahead_secs_of.get(path).copied().unwrap_or(0);
         found.meta.last_modified += Duration::from_secs(ahead_secs.max(0).unsigned_abs());
         found.meta.last_modified -= Duration::from_secs(ahead_secs.min(0).unsigned_abs());

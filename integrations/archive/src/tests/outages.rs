@@ -74,6 +74,13 @@ async fn the_time_limit_ends_an_outage_and_a_refusal_ends_at_once() {
             ("status code: 503 Service Unavailable: <Code>SlowDown</Code>", limit, "reachable"),
             ("status code: 429 Too Many Requests", limit, "reachable"),
             ("status code: 400 Bad Request: <Code>RequestTimeout</Code>", limit, "reachable"),
+            ("status code: 400 Bad Request: <Code>Throttling</Code>", limit, "reachable"),
+            (
+                "status code: 400 Bad Request: <Code>IDPCommunicationError</Code>",
+                limit,
+                "reachable",
+            ),
+            ("Too many open files (os error 24)", limit, "ulimit -n"),
             ("No space left on device (os error 28)", limit, "free space"),
             ("status code: 403 Forbidden", Duration::ZERO, "permission to list"),
             (
@@ -103,6 +110,17 @@ async fn a_download_that_keeps_breaking_off_continues_where_it_was() {
     it.store.archive().pack().await.unwrap();
     it.store.state().reply_bytes_max = Some(500);
     run("restore", &it.store.archive().retry_for(Duration::from_secs(1)), &it).await.unwrap();
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_store_that_ignores_ranges_serves_every_operation() {
+    let it = Sample::new().await;
+    it.store.archive().pack().await.unwrap();
+    for operation in OPERATIONS {
+        let store = it.store.fork();
+        store.state().ignores_ranges = true;
+        run(operation, &store.archive(), &it).await.unwrap();
+    }
 }
 
 #[cfg(unix)]

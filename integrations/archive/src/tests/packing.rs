@@ -13,8 +13,8 @@ use ringwal::{Log, Seq};
 use super::cases::{sim_log, start, upload};
 use super::faulty::Faulty;
 use super::sample::{HOUR_SECS, PACK_ENTRIES, Records, Sample, listen, objects, records_of};
-use crate::archiver::keep_packing;
 use crate::pack::{self, Defect};
+use crate::packer::keep_packing;
 use crate::store::{LOG, PACK};
 use crate::{Archive, Error, Result, Target, entry};
 

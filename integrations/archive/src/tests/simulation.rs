@@ -18,6 +18,8 @@
 //!    faults stop, every copy catches up.
 //! 9. A replica, backup or restore of a state machine opens with the state after its last record,
 //!    unless it is a replica that refuses promotion as incomplete.
+//! 10. The archiver of a replica displaces no writer's. After a planned switchover, the archive
+//!     continues without an operator, and a restore has the new leader's checkpoint.
 //!
 //! `RINGWAL_SIM_SEEDS=n` runs `n` histories, starting at seed `RINGWAL_SIM_FROM`. A single history
 //! prints its steps.
@@ -32,6 +34,7 @@
 // archiving  archivers, with a concurrent pruner and packer
 // standby    the replica that follows the archive
 // restoring  restores, and what the archive promises about them
+// switching  planned switchovers, with the same units on both machines
 
 /// Prints a step of a history that is replayed.
 macro_rules! note {
@@ -50,6 +53,7 @@ mod machine;
 mod restoring;
 mod snapshots;
 mod standby;
+mod switching;
 mod tree;
 mod writing;
 
@@ -74,7 +78,7 @@ const STEPS: u64 = 60;
 const STANDBY: usize = 3;
 
 /// What must happen in a default run, so that no invariant holds only because nothing tests it.
-const EXPECTED: [Event; 11] = [
+const EXPECTED: [Event; 15] = [
     Event::Confirmed,
     Event::ConfirmedLater,
     Event::Promoted,
@@ -86,6 +90,10 @@ const EXPECTED: [Event; 11] = [
     Event::ClockSet,
     Event::Expired,
     Event::SnapshotLoaded,
+    Event::ArchivedReplica,
+    Event::ArchivedAfterWaiting,
+    Event::ConsumedOnBoth,
+    Event::SwitchedAfterRestore,
 ];
 
 /// An outcome that a run counts and prints.
@@ -114,6 +122,14 @@ enum Event {
     SnapshotLoaded,
     /// A replica of a state machine refused promotion.
     SnapshotIncomplete,
+    /// The archiver of a replica wrote a begin entry.
+    ArchivedReplica,
+    /// An archiver that had waited on a replica began after its promotion.
+    ArchivedAfterWaiting,
+    /// A replica that has the leader's cursor of a consumer used one of the same name.
+    ConsumedOnBoth,
+    /// The archive followed a switchover between two logs with different ids.
+    SwitchedAfterRestore,
 }
 
 type Counts = BTreeMap<Event, u64>;
@@ -241,7 +257,7 @@ impl World {
             let at = if self.rng.percent(70) { writer } else { other };
             self.disturb_clock(at);
         }
-        match self.rng.below(100) {
+        match self.rng.below(108) {
             0..32 => self.write(writer),
             32..46 if !self.machines[other].is_writer() => {
                 let source = if faults.chains { self.some_source(other) } else { writer };
@@ -264,6 +280,8 @@ impl World {
             80 => self.pass(Duration::from_mins(1)).await,
             81..85 if self.archiving.packs() => self.run_packer().await,
             81..100 => self.run_archiver(writer),
+            100..104 => self.run_archiver(other),
+            104..108 => self.consume_on_replica(other),
             _ => self.write(writer),
         }
     }
@@ -284,6 +302,8 @@ impl World {
         (0..=STANDBY).for_each(|at| self.assert_one_path(at));
         if self.faults.clocks && self.has_retention {
             self.assert_records_expire();
+        } else if self.rng.percent(40) {
+            self.assert_switchovers_need_no_operator(follower);
         }
         self.counts
     }

@@ -8,6 +8,8 @@ mod interface;
 mod kill;
 mod local;
 mod package;
+mod replicas;
+mod replies;
 mod s3;
 mod server;
 #[cfg(unix)]

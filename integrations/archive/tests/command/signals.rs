@@ -6,7 +6,7 @@ use ringwal::Log;
 
 use crate::fixture::{Fixture, Running, records};
 
-fn terminate(running: &Running) {
+pub fn terminate(running: &Running) {
     let pid = running.child.id().to_string();
     assert!(Command::new("sh").args(["-c", "kill -TERM $0", &pid]).status().unwrap().success());
 }

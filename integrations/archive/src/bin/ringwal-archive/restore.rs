@@ -18,6 +18,8 @@ use crate::text::time;
 
 /// How often a standby asks for new entries.
 const POLL: Duration = Duration::from_secs(1);
+const REWIND_ADVICE: &str = "the standby may have the only copy of its last records; keep them with \
+                             `ringwal backup` before `ringwal follow DIR --rewind-to SEQ`";
 
 pub(crate) async fn restore(args: &Args, options: &RestoreArgs) -> Result<(), Failure> {
     let archive = store::open(&options.url, args)?;
@@ -119,7 +121,7 @@ pub(crate) async fn follow(
                         Diverged { .. } | Superseded { .. },
                     )) = error
                     {
-                        output::say("`ringwal follow DIR --rewind-to SEQ` rewinds a standby");
+                        output::say(REWIND_ADVICE);
                     }
                     return Err(error.into());
                 }

@@ -34,7 +34,8 @@ pub(crate) async fn run(args: &Args, run: &RunArgs, signals: &mut Signals) -> Re
     let mut reporter = Reporter::new(args.json, run);
     let status = archiver.status();
     let (url, seq, timeline) = (&run.url, status.archived_seq, status.timeline);
-    let text = format!("archiving to {url} on timeline {timeline}, after record {seq}");
+    let verb = if status.is_waiting { "waiting to archive" } else { "archiving" };
+    let text = format!("{verb} to {url} on timeline {timeline}, after record {seq}");
     reporter.event("started", &text, &status);
     reporter.update(&status);
 
@@ -60,7 +61,9 @@ pub(crate) async fn run(args: &Args, run: &RunArgs, signals: &mut Signals) -> Re
     };
     let status = signals.cancel(closing).await?;
     reporter.update(&status);
-    if is_done && let Err(failure) = signals.cancel(archive.pack()).await {
+    if is_done && status.is_waiting {
+        require_archived(run, status.archived_seq)?;
+    } else if is_done && let Err(failure) = signals.cancel(archive.pack()).await {
         output::say(&format!("the next run continues packing: {}", failure.message));
     }
     let mut text = format!(
@@ -82,6 +85,18 @@ pub(crate) async fn run(args: &Args, run: &RunArgs, signals: &mut Signals) -> Re
             )))
         }
         _ => Ok(()),
+    }
+}
+
+/// `--once` on a replica uploads nothing, and succeeds only if it had nothing to upload.
+fn require_archived(run: &RunArgs, archived_seq: Seq) -> Result<(), Failure> {
+    let log = store::consumers(&run.dir, ShardId::new(run.shard))?;
+    match log.position(archived_seq.next().max(Seq::new(log.state()?.first_seq)))? {
+        None => Ok(()),
+        Some(_) => Err(Failure::failed(format!(
+            "the archive lacks this replica's records after {archived_seq}; run the archiver on \
+             the leader, or here after a promotion"
+        ))),
     }
 }
 

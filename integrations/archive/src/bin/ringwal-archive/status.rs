@@ -17,9 +17,10 @@ const HEALTHY: &str = "ringwal_archive_status_healthy";
 
 pub(crate) async fn status(args: &Args, options: &StatusArgs) -> Result<(), Failure> {
     let inspected = inspect(args, options).await;
-    let (status, lag) = inspected.inspect_err(|cause| report_unreadable(args, options, cause))?;
+    let (status, lag, needs_archiver) =
+        inspected.inspect_err(|cause| report_unreadable(args, options, cause))?;
     let lag = lag.as_ref();
-    let problems = problems(options, &status, lag);
+    let problems = problems(options, &status, lag, needs_archiver);
     output::report(args.json, to_json(&status, lag, &problems), &show(&status, lag, &problems))?;
     if let Some(path) = &options.metrics_file {
         metrics::write(path, &options.url, &gauges(&status, lag, problems.is_empty()))?;
@@ -41,14 +42,25 @@ fn report_unreadable(args: &Args, options: &StatusArgs, cause: &Failure) {
     }
 }
 
-async fn inspect(args: &Args, options: &StatusArgs) -> Result<(Status, Option<Lag>), Failure> {
+/// The archive's status, its lag, and whether an archiver should have the log's consumer.
+async fn inspect(
+    args: &Args,
+    options: &StatusArgs,
+) -> Result<(Status, Option<Lag>, bool), Failure> {
     let status = store::open(&options.url, args)?.status().await?;
-    let Some(dir) = &options.log else { return Ok((status, None)) };
-    let lag = status.lag_of(&store::consumers(dir, status.identity.shard)?, &options.name)?;
-    Ok((status, Some(lag)))
+    let Some(dir) = &options.log else { return Ok((status, None, false)) };
+    let log = store::consumers(dir, status.identity.shard)?;
+    let lag = status.lag_of(&log, &options.name)?;
+    let is_waiting = log.is_replica()? && log.list()?.iter().all(|it| it.name != options.name);
+    Ok((status, Some(lag), !is_waiting))
 }
 
-fn problems(options: &StatusArgs, status: &Status, lag: Option<&Lag>) -> Vec<String> {
+fn problems(
+    options: &StatusArgs,
+    status: &Status,
+    lag: Option<&Lag>,
+    needs_archiver: bool,
+) -> Vec<String> {
     let mut problems = Vec::new();
     for timeline in &status.timelines {
         let number = timeline.number;
@@ -80,7 +92,7 @@ fn problems(options: &StatusArgs, status: &Status, lag: Option<&Lag>) -> Vec<Str
         return problems;
     };
     problems.extend(lag.problem.clone());
-    if !lag.is_running {
+    if needs_archiver && !lag.is_running {
         problems.push(format!("no archiver runs as consumer {}; start one", options.name));
     }
     let max = options.max_lag.unwrap_or(MAX_LAG_DEFAULT);

@@ -4,20 +4,22 @@
 
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
+use std::convert::Infallible;
 use std::pin::Pin;
 use std::rc::Rc;
 use std::time::Duration;
 
 use futures_util::FutureExt;
-use ringwal::Seq;
+use ringwal::{Consumers, ReplicationError, Seq};
 use support::rng::Rng;
 
-use super::machine::{Machine, Role};
+use super::machine::Machine;
 use super::tree::{Fact, Knowledge};
-use super::{STANDBY, World};
+use super::{Event, STANDBY, World};
 use crate::begin::Source;
 use crate::tests::faulty::{Faulty, pause};
 use crate::tests::sample::HOUR_SECS;
+use crate::turn::Next;
 use crate::writer::{Confirmed, Writer};
 use crate::{Error, Result};
 
@@ -38,6 +40,8 @@ pub(super) struct Archiving {
     accepted: BTreeSet<Fact>,
     /// What the log knew, for each begin entry that its archiver saw succeed.
     pub(super) begun: BTreeMap<u64, Knowledge>,
+    /// The begin entries of archivers that were started on a writer.
+    by_writers: BTreeSet<u64>,
 }
 
 impl Archiving {
@@ -47,9 +51,19 @@ impl Archiving {
         store.state().pack_entries = pack_entries;
         // The store's clock catches up as time passes, and never keeps a prune from deleting.
         store.state().ahead_secs = -1000 * HOUR_SECS;
-        let (may_know, accepted, begun) = Default::default();
+        let (may_know, accepted, begun, by_writers) = Default::default();
         let (chore, packer, kept_from, needs_take_over) = (None, None, 1, false);
-        Archiving { store, chore, packer, kept_from, needs_take_over, may_know, accepted, begun }
+        Archiving {
+            store,
+            chore,
+            packer,
+            kept_from,
+            needs_take_over,
+            may_know,
+            accepted,
+            begun,
+            by_writers,
+        }
     }
 
     /// Whether a history has enough entries for a pack.
@@ -61,6 +75,7 @@ impl Archiving {
 pub(super) struct Archiver {
     task: Task,
     report: Rc<RefCell<Report>>,
+    began_on_writer: bool,
 }
 
 #[derive(Default)]
@@ -70,6 +85,8 @@ struct Report {
     begun: Vec<(u64, bool)>,
     /// The archiver has uploaded all that it could read, and the archive ends at this record.
     idle_at: Option<Seq>,
+    /// It has been told to wait for a promotion, and has not begun since.
+    has_waited: bool,
 }
 
 pub(super) fn now<T>(future: impl Future<Output = T>) -> T {
@@ -82,7 +99,24 @@ async fn archive(
     report: Rc<RefCell<Report>>,
     mut rng: Rng,
 ) -> Result<()> {
-    let mut writer = Writer::start(store.archive(), source, take_over).await?;
+    loop {
+        let (role, take_over) = (source.role()?, std::mem::take(&mut take_over));
+        let Err(error) = upload((&store, &source, take_over), &report, &mut rng).await;
+        if let Next::Wait(_) = source.next_after(error, &store.archive(), role).await? {
+            report.borrow_mut().has_waited = true;
+            while source.consumers.is_replica()? {
+                pause().await;
+            }
+        }
+    }
+}
+
+async fn upload(
+    (store, source, mut take_over): (&Faulty, &Source, bool),
+    report: &RefCell<Report>,
+    rng: &mut Rng,
+) -> Result<Infallible> {
+    let mut writer = Writer::start(store.archive(), source.clone(), take_over).await?;
     let mut reported = 0;
     loop {
         let head = &writer.head;
@@ -104,20 +138,22 @@ async fn archive(
 
 impl World {
     pub(super) fn run_archiver(&mut self, at: usize) {
-        if self.service(at).archiver.is_none() || self.rng.percent(10) {
+        if !self.machines[at].has_log() {
+            return;
+        } else if self.machines[at].archiver.is_none() || self.rng.percent(10) {
             let is_advised = at == self.leader && self.archiving.needs_take_over;
             let take_over = is_advised || self.faults.may_fork() && self.rng.percent(10);
-            let (consumers, limits) = (self.consumers(at), self.limits());
-            let source = Source { consumers, name: "archive".to_owned(), limits };
-            self.start_archiver(at, source, take_over);
+            let consumers = self.consumers(at);
+            self.start_archiver(at, consumers, take_over);
         }
         let polls = self.rng.pick(&[3, 10, 30, 60]);
         self.poll_archiver(at, polls);
     }
 
-    fn start_archiver(&mut self, at: usize, source: Source, take_over: bool) {
+    pub(super) fn start_archiver(&mut self, at: usize, consumers: Consumers, take_over: bool) {
+        let source = Source { consumers, name: "archive".to_owned(), limits: self.limits() };
         note!(self, "{} starts an archiver; takes over: {take_over}", self.show(at));
-        self.service(at).archiver = None;
+        self.machines[at].archiver = None;
         let (archiving, knows) = (&mut self.archiving, &self.machines[at].knows);
         archiving.may_know.extend(&knows.maybe);
         if take_over || archiving.store.state().entries.is_empty() {
@@ -126,27 +162,34 @@ impl World {
         archiving.needs_take_over &= at != self.leader;
         let (report, rng) = (Rc::default(), Rng::new(self.rng.next_u64()));
         let task = archive((archiving.store.clone(), source, take_over), Rc::clone(&report), rng);
-        self.service(at).archiver = Some(Archiver { task: Box::pin(task), report });
+        let (task, began_on_writer) = (Box::pin(task), self.machines[at].is_writer());
+        self.machines[at].archiver = Some(Archiver { task, report, began_on_writer });
     }
 
     /// Returns the archive's last record if the archiver has become idle.
-    fn poll_archiver(&mut self, at: usize, polls: u64) -> Option<Seq> {
-        let report = Rc::clone(&self.service(at).archiver.as_ref()?.report);
+    pub(super) fn poll_archiver(&mut self, at: usize, polls: u64) -> Option<Seq> {
+        let report = Rc::clone(&self.machines[at].archiver.as_ref()?.report);
         report.borrow_mut().idle_at = None;
+        // An archiver that has waited may start from a log that has learnt more since.
+        self.archiving.may_know.extend(&self.machines[at].knows.maybe);
+        if self.archiving.store.state().entries.is_empty() {
+            self.archiving.accepted.extend(&self.machines[at].knows.maybe);
+        }
         let ended = self.run(at, |world| {
-            let task = &mut world.service(at).archiver.as_mut()?.task;
+            let task = &mut world.machines[at].archiver.as_mut()?.task;
             let mut polls = (0..polls).take_while(|_| report.borrow().idle_at.is_none());
             let ended = polls.find_map(|_| task.now_or_never());
             for (number, take_over) in std::mem::take(&mut report.borrow_mut().begun) {
+                world.check_turn(at, number, take_over);
                 world.check_begin(at, number, take_over);
             }
             ended
         });
         if let Some(ended) = ended.flatten() {
             note!(self, "  the archiver of {} ends: {ended:?}", self.show(at));
-            self.service(at).archiver = None;
+            self.machines[at].archiver = None;
             self.advise_archiver(at, ended.unwrap_err());
-        } else if self.service(at).archiver.is_some() {
+        } else if self.machines[at].archiver.is_some() {
             self.assert_confirmed_is_stored(at, &report.borrow().confirmed);
         }
         note!(self, "  the archiver of {} is idle at {:?}", self.show(at), report.borrow().idle_at);
@@ -160,6 +203,7 @@ impl World {
             Error::Damaged { entry, .. } if entry < self.archiving.kept_from => {}
             // The log freed or cut the record that the task had just compared.
             Error::Log(ringwal::Error::Replication(_)) if self.faults.may_leave_gaps() => {}
+            Error::Log(ringwal::Error::Replication(ReplicationError::Incomplete { .. })) => {}
             Error::Fenced
             | Error::Copy
             | Error::Superseded
@@ -172,6 +216,23 @@ impl World {
                 self.archiving.needs_take_over |= at == self.leader;
             }
             error => panic!("an archiver: {error}"),
+        }
+    }
+
+    /// Checks that a begin entry of machine `at` displaces no archiver that it must leave alone.
+    fn check_turn(&mut self, at: usize, number: u64, take_over: bool) {
+        let previous = self.archiving.store.state().entries[&number].0.previous_begin;
+        let archiver = self.machines[at].archiver.as_ref().unwrap();
+        if archiver.began_on_writer {
+            self.archiving.by_writers.insert(number);
+        }
+        if std::mem::take(&mut archiver.report.borrow_mut().has_waited) {
+            assert!(self.machines[at].is_writer(), "10: an archiver stops waiting on a replica");
+            self.count(Event::ArchivedAfterWaiting);
+        } else if !self.machines[at].is_writer() {
+            let displaces = self.archiving.by_writers.contains(&previous);
+            assert!(take_over || !displaces, "10: a replica's archiver displaces a leader's");
+            self.count(Event::ArchivedReplica);
         }
     }
 
@@ -200,7 +261,10 @@ impl World {
     }
 
     fn assert_confirmed_is_stored(&mut self, at: usize, confirmed: &Confirmed) {
-        let consumers = self.service(at).open.consumers();
+        let consumers = match self.machines[at].replica() {
+            Some(replica) => replica.consumers(),
+            None => self.service(at).open.consumers(),
+        };
         let state = consumers.state().unwrap();
         let retained = self.tree.path(self.machines[at].tip).map(|id| &self.tree[id]);
         let mut retained = retained.take_while(|it| it.seq >= state.first_seq);
@@ -286,29 +350,32 @@ impl World {
             ));
     }
 
-    /// With a healthy store, the archive, a restore and the standby have what the leader has.
-    pub(super) fn assert_archive_catches_up(&mut self) {
+    /// Heals the store, and lets only the leader archive, with a take-over if it needs one. Returns
+    /// false if even that is refused.
+    pub(super) fn archive_leader(&mut self) -> bool {
         let leader = self.leader;
-        for machine in &mut self.machines {
-            if let Role::Writer(service) = &mut machine.role {
-                service.archiver = None;
-            }
-        }
+        self.machines.iter_mut().for_each(|machine| machine.archiver = None);
         (self.archiving.chore, self.archiving.packer) = (None, None);
         self.archiving.store.state().fault_percent = 0;
         let archived = [false, true].into_iter().find_map(|take_over| {
-            let (consumers, limits) = (self.service(leader).open.consumers(), self.limits());
-            let source = Source { consumers, name: "archive".to_owned(), limits };
-            self.start_archiver(leader, source, take_over);
+            let consumers = self.service(leader).open.consumers();
+            self.start_archiver(leader, consumers, take_over);
             self.poll_archiver(leader, 10_000)
         });
-        let tip = self.machines[leader].tip;
-        let last = self.tree[tip].seq;
-        if archived.is_none() {
-            // Only its history relates a restored log to the archive.
-            return assert!(self.faults.forgets, "8: a log cannot continue its archive");
+        // Only its history relates a restored log to the archive.
+        assert!(archived.is_some() || self.faults.forgets, "8: a log cannot continue its archive");
+        let last = Seq::new(self.tree[self.machines[leader].tip].seq);
+        assert!(archived.is_none_or(|it| it == last), "6: an idle archiver is behind");
+        archived.is_some()
+    }
+
+    /// With a healthy store, the archive, a restore and the standby have what the leader has.
+    pub(super) fn assert_archive_catches_up(&mut self) {
+        if !self.archive_leader() {
+            return;
         }
-        assert_eq!(archived, Some(Seq::new(last)), "6: an idle archiver is behind");
+        let tip = self.machines[self.leader].tip;
+        let last = self.tree[tip].seq;
         let (plan, end) = self.assert_restorable(self.archiving.store.direct().restore());
         assert_eq!(plan.last_seq.get(), last, "8: a restore stays behind");
         assert!(end.is_none_or(|end| end == tip), "1: a restore of another path");

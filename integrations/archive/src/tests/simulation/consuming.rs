@@ -1,7 +1,7 @@
 //! Applications that read from whichever machine is the leader.
 //!
 //! Two are named consumers, of which the second may exceed its limits. The third stores a position
-//! of its own.
+//! of its own. Replicas have consumers of the same names, whose records do not count as received.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -10,9 +10,9 @@ use ringwal::{
     Consumer, ConsumerError, ConsumerOptions, Error, Position, Record, Result, Seq, TailFrom,
 };
 
-use super::World;
 use super::machine::{Machine, Open};
 use super::tree::{Fact, Id};
+use super::{Event, World};
 
 const NAMES: [&str; 2] = ["a", "b"];
 
@@ -21,6 +21,8 @@ pub(super) struct Applications {
     /// The records that each consumer has received, or that an error has reported as missed.
     seen: [BTreeSet<Id>; 2],
     stored: Option<Position>,
+    /// The furthest that a consumer of each name has been on any replica.
+    on_replicas: [u64; 2],
 }
 
 /// An open consumer, and the last record that it has returned or committed.
@@ -34,6 +36,35 @@ impl World {
                 let count = self.rng.pick(&[1, 3, 30]);
                 self.read(choice % 2, count, false);
             }
+        }
+    }
+
+    /// Creates or moves a consumer on the replica `at`, which may read a few records there.
+    pub(super) fn consume_on_replica(&mut self, at: usize) {
+        if !self.machines[at].replica().is_some_and(|replica| replica.is_complete()) {
+            return;
+        }
+        let (who, count) = (self.rng.below(2) as usize, self.rng.pick(&[0, 0, 2, 30]));
+        let start = self.rng.pick(&[TailFrom::First, TailFrom::END]);
+        let options = self.limits().start(start);
+        note!(self, "consumer {who} of the replica {} reads {count}; {start:?}", self.show(at));
+        let furthest = &mut self.applications.on_replicas[who];
+        *furthest = self.tree[self.machines[at].tip].seq.max(*furthest);
+        let consumers = self.consumers(at);
+        let outcome = self.run(at, |_| {
+            let mut consumer = match consumers.open_with(NAMES[who], options) {
+                Err(Error::Diverged { .. } | Error::Consumer(ConsumerError::Lost { .. })) => {
+                    return consumers.reset(NAMES[who], start).map(drop);
+                }
+                opened => opened?,
+            };
+            let records = std::iter::from_fn(|| consumer.next_timeout(Duration::ZERO).transpose());
+            let last = records.take(count).last().transpose()?;
+            last.map_or(Ok(()), |record| consumer.commit(record.position()))
+        });
+        outcome.transpose().unwrap();
+        if self.machines[at].knows.sure.contains(&Fact::Cursor(who)) {
+            self.count(Event::ConsumedOnBoth);
         }
     }
 
@@ -63,9 +94,10 @@ impl World {
         let (at, is_limited) = (self.leader, who == 1 && self.faults.limits);
         let options = ConsumerOptions::new().lag_bytes_max(is_limited.then_some(0)).idle_max(None);
         let Machine { tip, first, ref knows, .. } = self.machines[at];
-        // A backup, a restore and a standby have no cursors, and say so.
+        // A backup, a restore and a standby have no cursors, and say so. A replica that has not
+        // received the leader's keeps its own.
         if !knows.sure.contains(&Fact::Cursor(who)) {
-            self.excuse(who, 1, first - 1);
+            self.excuse(who, 1, self.applications.on_replicas[who].max(first - 1));
         }
         let log = if needs_writer { self.service(at).open.consumers() } else { self.consumers(at) };
         let consumer = log.open_with(NAMES[who], options).map_err(|it| (it, None))?;

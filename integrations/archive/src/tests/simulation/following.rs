@@ -343,7 +343,7 @@ impl World {
         }
     }
 
-    fn promote(&mut self, at: usize) {
+    pub(super) fn promote(&mut self, at: usize) {
         note!(self, "{} is promoted", self.show(at));
         let (promotion, last) = (Fact::Promotion(self.rng.next_u64()), self.machines[at].tip);
         self.machines[at].knows.maybe.insert(promotion);
@@ -374,10 +374,11 @@ impl World {
 
     /// Makes a stray a follower.
     pub(super) fn demote(&mut self, at: usize) {
+        if self.rng.percent(10) { self.wipe(at) } else { self.demote_in_place(at) }
+    }
+
+    pub(super) fn demote_in_place(&mut self, at: usize) {
         note!(self, "{} is demoted", self.show(at));
-        if self.rng.percent(10) {
-            return self.wipe(at);
-        }
         while self.machines[at].is_writer() {
             if let Open::Raw(log) = &self.service(at).open {
                 // Recovery must find no record that the model has not seen.
@@ -400,7 +401,7 @@ impl World {
         self.count(Event::Demoted);
     }
 
-    fn catch_up(&mut self, at: usize, source: usize) -> bool {
+    pub(super) fn catch_up(&mut self, at: usize, source: usize) -> bool {
         let updates = Cell::new(0);
         self.connect(&Session { at, source, faults: 0, is_busy: false, updates_max: None, updates })
     }

@@ -46,6 +46,8 @@ pub(super) struct Machine {
     pub(super) is_demoted: bool,
     /// A replica gets this when another one first follows it.
     pub(super) shipping: Option<Shipping>,
+    /// It runs in either role, and survives a promotion.
+    pub(super) archiver: Option<Archiver>,
 }
 
 pub(super) struct Shipping {
@@ -64,7 +66,6 @@ pub(super) enum Role {
 /// Everything that ends when a writer's machine reboots.
 pub(super) struct Service {
     pub(super) open: Open,
-    pub(super) archiver: Option<Archiver>,
     pub(super) readers: [Option<Reader>; 2],
 }
 
@@ -146,11 +147,17 @@ impl Machine {
             source,
             is_demoted,
             shipping,
+            archiver: None,
         }
     }
 
     pub(super) fn is_writer(&self) -> bool {
         matches!(self.role, Role::Writer(_))
+    }
+
+    /// Whether the machine has a log or a replica.
+    pub(super) fn has_log(&mut self) -> bool {
+        self.replica().is_none_or(|replica| replica.position().is_some())
     }
 
     pub(super) fn replica(&mut self) -> Option<&mut Replica> {
@@ -164,7 +171,7 @@ impl Machine {
     /// Ends the process, which does nothing more to the files.
     pub(super) fn stop(&mut self, cuts_power: bool) {
         self.disk = if cuts_power { self.disk.crash() } else { self.disk.kill() };
-        (self.shipping, self.role) = (None, Role::Off);
+        (self.shipping, self.archiver, self.role) = (None, None, Role::Off);
         if cuts_power {
             self.clock.boot = 0;
         }
@@ -310,7 +317,7 @@ impl World {
         let (machine, last) = (&mut self.machines[at], open.recovered_seq());
         assert!(last >= machine.durable, "1: a log lost durable records");
         machine.tip = self.tree.at(machine.tip, last);
-        let service = Service { open, archiver: None, readers: [None, None] };
+        let service = Service { open, readers: [None, None] };
         (machine.role, machine.shipping) = (Role::Writer(Box::new(service)), None);
         self.observe(at);
         self.note_durable(at, last);

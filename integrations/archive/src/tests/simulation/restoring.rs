@@ -65,14 +65,20 @@ impl World {
         let Some(from) = timeline.restorable_from else { return };
         let seq = Seq::new(self.rng.between(from.get(), timeline.last_seq.get()));
         let restore = archive.restore().timeline(timeline.number).to(Target::Seq(seq));
-        let (plan, Some(tip)) = self.assert_restorable(restore) else { return };
+        let at = if self.rng.percent(75) { self.leader } else { other };
+        self.restore_onto(at, restore);
+    }
+
+    /// Replaces machine `at`, unless the restore has no records. Returns whether it did.
+    pub(super) fn restore_onto(&mut self, at: usize, restore: Restore) -> bool {
+        let (plan, Some(tip)) = self.assert_restorable(restore) else { return false };
         let mut knows = Knowledge { maybe: self.archiving.may_know.clone(), ..Default::default() };
         knows.add(Fact::Handover(self.rng.next_u64()));
         let mut machine = Machine::on(self.restored(&plan), tip, knows);
         machine.durable = plan.last_seq.get();
-        let at = if self.rng.percent(75) { self.leader } else { other };
         self.replace(at, machine);
-        note!(self, "timeline {} becomes {}", timeline.number, self.show(at));
+        note!(self, "timeline {} becomes {}", plan.timeline, self.show(at));
+        true
     }
 
     /// Everything that `status` and `prune` promise can be restored, and no gap is hidden.

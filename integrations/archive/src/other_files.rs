@@ -1,0 +1,41 @@
+//! The notice about files in a log's directory that the archive does not get.
+
+use std::time::Duration;
+
+use ringwal::Consumers;
+use tokio::time::sleep;
+
+use crate::store::Archive;
+
+/// The time between two searches for such files.
+const SEARCH_INTERVAL: Duration = Duration::from_secs(5);
+/// The most of them that a notice names.
+const NAMED_FILES_MAX: usize = 8;
+
+/// Names the files of the log's directory that are not archived, once, as soon as there are any.
+pub(crate) fn watch_other_files(archive: Archive, consumers: Consumers) {
+    let report = move || {
+        let paths = consumers.other_files().unwrap_or_default();
+        let named = paths.iter().take(NAMED_FILES_MAX).map(|path| format!("{path:?}"));
+        let Some(mut list) = named.reduce(|list, path| format!("{list}, {path}")) else {
+            return false;
+        };
+        if paths.len() > NAMED_FILES_MAX {
+            list += &format!(" and {} more", paths.len() - NAMED_FILES_MAX);
+        }
+        archive.notice(format_args!("left out: other files, which no restore will have: {list}"));
+        true
+    };
+    if report() {
+        return;
+    }
+    // An archiver usually starts before the service writes its first snapshot.
+    tokio::spawn(async move {
+        loop {
+            sleep(SEARCH_INTERVAL).await;
+            if report() {
+                return;
+            }
+        }
+    });
+}
