@@ -15,7 +15,7 @@ use crate::engine::recovery::{self, Skip};
 use crate::error::{Error, ReplicationError, Result};
 use crate::format::{EpochReason, History, State};
 use crate::io::{Access, StdStorage, Storage};
-use crate::segment::name::{has_log, replica_name};
+use crate::segment::name::{has_log, promoted_name, replica_name};
 use crate::seq::Seq;
 
 impl Builder {
@@ -58,11 +58,22 @@ impl Replica {
             })?;
         }
         // The marker goes first, because a log frees what no cursor holds. It is empty until the
-        // replica follows, so a repeated call finishes the work.
+        // replica has a name, so a repeated call finishes the work.
         if replica.marker(Access::Read)?.bytes()? == 0 {
             replica.consumers().give_up_cursors()?;
+            replica.restore_name()?;
         }
         Ok(replica)
+    }
+
+    /// Takes back the name under which the log followed before its promotion. Other logs may still
+    /// have a cursor of that name, and refuse it to a replica that has not used it.
+    fn restore_name(&mut self) -> Result<()> {
+        let (former, marker) = (promoted_name(self.shard()), replica_name(self.shard()));
+        self.change(|_, storage| match storage.list()?.contains(&former) {
+            true => storage.rename(&former, &marker).and_then(|()| storage.sync_dir()),
+            false => Ok(()),
+        })
     }
 
     /// Durably takes the leader's `history`, and removes the records after `last_seq` in the same
@@ -132,26 +143,31 @@ impl Replica {
     /// Makes the replica an ordinary log. Returns its last record.
     ///
     /// The leader's consumers become the log's own, at the positions that the follower last
-    /// received, unless the replica has a consumer of the same name. If the call is interrupted,
+    /// received. The [manual](crate::manual::replication#consumers-after-a-promotion) says which
+    /// cursor is used if the replica has a consumer of the same name. If the call is interrupted,
     /// repeat it.
     ///
     /// # Errors
     ///
     /// [`ReplicationError::NotReplica`], [`ReplicationError::Incomplete`], [`Error::Io`].
     /// [`Error::NoSpace`] if the history cannot record the promotion; the log stays a replica.
+    /// [`InUse`](crate::ConsumerError::InUse) if a consumer is open whose cursor must be replaced
+    /// by the leader's; close it, and promote again.
     pub fn promote(mut self) -> Result<Seq> {
         if !self.opened()?.is_complete {
             return Err(ReplicationError::Incomplete { path: self.dir().to_path_buf() }.into());
         }
         let (last, marker) = (self.sync()?, replica_name(self.options.shard));
+        self.consumers().check_take_over()?;
         let epoch = new_epoch(EpochReason::Promote, last.seq, Some(last.time_nanos))?;
         // Without this epoch, no copy would refuse the old leader. It is the only step that needs
         // disk space, so it goes first.
         self.change(|open, storage| history_file::require(storage, &mut open.state, epoch))?;
         // The marker goes last: once the log can be opened, it can free what no cursor holds.
         self.consumers().take_over_cursors()?;
+        let former = promoted_name(self.shard());
         self.change(|_, storage| {
-            storage.remove(&marker)?;
+            storage.rename(&marker, &former)?;
             storage.sync_dir()
         })?;
         Ok(last.seq)
