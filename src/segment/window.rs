@@ -19,11 +19,23 @@ use std::fmt;
 use std::ops::Deref;
 use std::sync::Arc;
 
-use crate::error::Result;
+use crate::error::{Error, Result};
 use crate::io::StorageFile;
 
 /// The size of one read, unless a batch is larger.
 pub(crate) const WINDOW_BYTES: usize = 1 << 20;
+
+/// Fails if a batch is large and its `bytes` cannot be allocated, which would abort the process.
+pub(crate) fn require_memory(bytes: usize) -> Result<()> {
+    let mut probe = Vec::<u8>::new();
+    if bytes > 8 * WINDOW_BYTES && probe.try_reserve_exact(bytes).is_err() {
+        let batch = format!("a batch of {bytes} bytes");
+        return Err(Error::io("allocate", batch, std::io::ErrorKind::OutOfMemory.into()));
+    }
+    // The compiler may remove an allocation that nothing uses.
+    std::hint::black_box(&probe);
+    Ok(())
+}
 
 /// A part of a file in memory.
 #[derive(Default)]
@@ -49,6 +61,7 @@ impl Window {
         }
         let left = usize::try_from(left).unwrap_or(usize::MAX);
         let size = len.max(left.min(held + WINDOW_BYTES));
+        require_memory(size)?;
         let bytes = self.carry(held, size);
         let read = match file.read_at(&mut bytes[held..], at + held as u64) {
             Ok(read) => read,

@@ -22,7 +22,7 @@ const KINDS: [(bool, &str, &[&str]); 12] = [
         "check the state of the container and of its account",
         &[" ContainerDisabled", " ContainerBeingDeleted"],
     ),
-    (false, "raise the limit on open files, as with `ulimit -n`", &["Too many open files"]),
+    (false, RAISE_FILES, &["Too many open files"]),
     (
         false,
         UNKNOWN,
@@ -84,6 +84,7 @@ const KINDS: [(bool, &str, &[&str]); 12] = [
 ];
 const UNKNOWN: &str = "check that the store is reachable and has space";
 pub(crate) const LACKS: &str = "the store refused an object that it lacks";
+pub(crate) const RAISE_FILES: &str = "raise the limit on open files, as with `ulimit -n`";
 pub(crate) const GONE: &str = "the archive has disappeared";
 pub(crate) const NO_BUCKET: &str = "the bucket or the directory was not found";
 

@@ -13,6 +13,7 @@ use futures_util::stream::{self, FuturesOrdered};
 use futures_util::{Stream, StreamExt};
 use ringwal::replication::Batches;
 
+use crate::descriptors::REQUESTS;
 use crate::entry::{self, BODY_BYTES_MAX, HEADER_BYTES_MAX, Header};
 use crate::error::{Error, Result};
 use crate::memory;
@@ -20,9 +21,6 @@ use crate::pack::{self, Defect, Slot};
 use crate::request::{Archive, Part};
 use crate::store::{LARGE, LOG, PACK};
 
-/// The number of entries that are requested at the same time, and of packs.
-pub(crate) const REQUESTS: usize = 64;
-const PACK_REQUESTS: usize = 16;
 /// The first request for an object asks for this much. The reply states the size of the rest.
 const START_BYTES: u64 = 128 << 10;
 /// The most bytes of entries that are downloaded ahead, and of packs, unless one is larger.
@@ -165,7 +163,7 @@ impl Archive {
             let path = self.path(PACK, pack);
             (pack, if is_known { self.get(path, START_BYTES).await } else { Ok(None) })
         });
-        let packs = self.completed(packs.buffered(PACK_REQUESTS), PACK_AHEAD_BYTES);
+        let packs = self.completed(packs.buffered(REQUESTS.div_ceil(4)), PACK_AHEAD_BYTES);
         let unpacked = packs.flat_map(move |(pack, found)| {
             let found = found
                 .and_then(|part| part.map(|part| Ok((self.index(pack, &part)?, part))).transpose());
@@ -192,7 +190,7 @@ impl Archive {
                 found => (number, found.map(Some)),
             }
         });
-        let parts = self.completed(starts.buffered(REQUESTS), AHEAD_BYTES);
+        let parts = self.completed(starts.buffered(*REQUESTS), AHEAD_BYTES);
         Box::pin(parts.then(move |(number, part)| async move {
             let entry = match part.map(|part| part.map(|part| decode(number, part))) {
                 // The entry has moved during its download, or this copy is damaged.
@@ -214,7 +212,7 @@ impl Archive {
         let (mut starts, mut running) = (starts.boxed().fuse(), FuturesOrdered::new());
         let (mut next, mut held) = (None::<Found>, 0);
         stream::poll_fn(move |context| {
-            while running.len() < REQUESTS {
+            while running.len() < *REQUESTS {
                 if next.is_none()
                     && let Poll::Ready(start) = starts.poll_next_unpin(context)
                 {

@@ -5,8 +5,11 @@ use std::io::ErrorKind;
 
 use ringwal::Seq;
 
-use crate::cause::{classify, without_secrets};
+use crate::cause::{RAISE_FILES, classify, without_secrets};
 use crate::pack;
+
+const RAISE_MEMORY: &str =
+    "raise the process's limit to 256 MiB plus three times the largest record";
 
 /// The result of an operation on an archive.
 pub type Result<T, E = Error> = std::result::Result<T, E>;
@@ -86,14 +89,10 @@ impl Error {
     /// Whether the cause can go away while an archiver runs: any failure of the store, or a shortage
     /// of memory, disk space or descriptors.
     pub(crate) fn may_pass(&self) -> bool {
-        // `ErrorKind` has no names for ENFILE and EMFILE.
-        let lacks_descriptors = |code| cfg!(unix) && matches!(code, Some(23 | 24));
         match self {
             Error::Store { .. } | Error::Memory { .. } => true,
             Error::Log(ringwal::Error::NoSpace { .. }) => true,
-            Error::Log(ringwal::Error::Io { source, .. }) => {
-                source.kind() == ErrorKind::OutOfMemory || lacks_descriptors(source.raw_os_error())
-            }
+            Error::Log(error) => advice_for_shortage(error).is_some(),
             _ => false,
         }
     }
@@ -164,15 +163,28 @@ impl fmt::Display for Error {
             ),
             Error::Option { name, expected } => write!(f, "option {name} must be {expected}"),
             Error::Stopped => f.write_str("the archiver has stopped; start another one"),
-            Error::Log(error) => error.fmt(f),
-            Error::Memory { bytes } => write!(
-                f,
-                "out of memory: {} MiB more are needed; raise the process's limit to 256 MiB plus \
-                 three times the largest record",
-                bytes.div_ceil(1 << 20)
-            ),
+            Error::Log(error) => describe_log(f, error),
+            Error::Memory { bytes } => {
+                let mib = bytes.div_ceil(1 << 20);
+                write!(f, "out of memory: {mib} MiB more are needed; {RAISE_MEMORY}")
+            }
         }
     }
+}
+
+/// The next step if the log has run out of memory or descriptors.
+fn advice_for_shortage(error: &ringwal::Error) -> Option<&'static str> {
+    let ringwal::Error::Io { source, .. } = error else { return None };
+    match source.raw_os_error() {
+        // `ErrorKind` has no names for ENFILE and EMFILE.
+        Some(23 | 24) if cfg!(unix) => Some(RAISE_FILES),
+        _ => (source.kind() == ErrorKind::OutOfMemory).then_some(RAISE_MEMORY),
+    }
+}
+
+fn describe_log(f: &mut fmt::Formatter<'_>, error: &ringwal::Error) -> fmt::Result {
+    write!(f, "{error}")?;
+    advice_for_shortage(error).map_or(Ok(()), |advice| write!(f, "; {advice}"))
 }
 
 fn describe_damage(f: &mut fmt::Formatter<'_>, entry: u64, problem: &str) -> fmt::Result {

@@ -15,6 +15,7 @@ mod begin;
 mod cause;
 mod clock;
 mod dating;
+mod descriptors;
 mod destination;
 mod download;
 mod entry;

@@ -18,7 +18,8 @@ use object_store::PutPayload;
 use tokio::sync::watch;
 use tokio::time::sleep;
 
-use crate::download::{REQUESTS, unpack};
+use crate::descriptors::REQUESTS;
+use crate::download::unpack;
 use crate::entry::{self, HEADER_BYTES_MAX, Header};
 use crate::error::{Error, Result};
 use crate::request::Archive;
@@ -75,7 +76,7 @@ impl Archive {
     async fn make_pack(&self, pack: u64) -> Result<()> {
         let numbers = self.entries_of(pack);
         let get = |number| self.get(self.path(LOG, number), pack::ENTRY_BYTES_MAX);
-        let mut starts = stream::iter(numbers.clone()).map(get).buffered(REQUESTS).boxed();
+        let mut starts = stream::iter(numbers.clone()).map(get).buffered(*REQUESTS).boxed();
         let (mut slots, mut copies) = (Vec::new(), Vec::new());
         let (mut previous, mut held) = (None::<Header>, 0);
         for number in numbers.clone() {
@@ -90,7 +91,7 @@ impl Archive {
             }
             let copy = if header.is_some() && is_chained { start.bytes } else { Vec::new() };
             held += copy.len();
-            if number % REQUESTS as u64 == 0 {
+            if number % *REQUESTS as u64 == 0 {
                 memory::require(held)?;
             }
             slots.push((copy.len() as u32, start.stored_nanos));

@@ -27,6 +27,7 @@ use crate::error::{ConsumerError, Error, ReplicationError, Result};
 use crate::format::{Comparison, Cursor, History, Role, State};
 use crate::kind::Kind;
 use crate::segment::name::incomplete_name;
+use crate::segment::window::require_memory;
 use crate::seq::Seq;
 use crate::wakers::may_block;
 
@@ -350,6 +351,7 @@ impl Feed {
                 self.held = Some(batch);
                 break;
             }
+            require_memory(batch.iter().map(|record| record.data().len()).sum())?;
             batches.get_or_insert_with(|| Batches::starting_with(&batch[0])).push(&batch);
             timeout = Duration::ZERO;
         }

@@ -46,6 +46,10 @@ fn a_limit_on_memory_or_on_files_gives_an_error_and_leaves_nothing() {
     let log = Log::builder(it.path("log")).record_bytes_max(48 << 20).open().unwrap();
     log.append(vec![7; 48 << 20]).unwrap();
     log.close().unwrap();
+    for limit in ["-d 80000", "-d 120000"] {
+        let (code, said) = limited(&it, limit, "run log \"$1\" --once --retry-for 0");
+        assert!(code == Some(1) && said.contains("raise the process's limit"), "{limit}: {said}");
+    }
     it.json("run log URL --once");
     for (limit, reason) in
         [("-d 30000", "out of memory"), ("-d 90000", "out of memory"), ("-f 1000", "too large")]
@@ -73,6 +77,24 @@ fn an_archiver_with_little_memory_makes_smaller_entries_or_gives_an_error() {
     let (code, said) = run("-d 90000");
     assert_eq!(code, Some(0), "{said}");
     assert_eq!(it.json("verify URL")["records"], 20);
+}
+
+#[test]
+fn few_descriptors_slow_each_command_down_or_stop_it_at_its_start() {
+    let it = Fixture::local();
+    let log = Log::builder(it.path("log")).segment_bytes(64 << 10).open().unwrap();
+    for record in records(1..=40) {
+        log.append(record).unwrap();
+        log.rotate().unwrap();
+    }
+    log.close().unwrap();
+    for line in ["run log \"$1\" --once", "restore \"$1\" new", "verify \"$1\""] {
+        let (code, said) = limited(&it, "-n 24", line);
+        assert!(code == Some(1) && said.contains("ulimit -n"), "{line}: {said}");
+        let (code, said) = limited(&it, "-n 40", &format!("{line} --retry-for 0"));
+        assert_eq!(code, Some(0), "{line}: {said}");
+    }
+    assert_eq!(it.contents("new"), records(1..=40));
 }
 
 /// The exit code and the messages of the command under a `ulimit`. `$1` is the archive's URL.

@@ -32,6 +32,9 @@ use signals::Signals;
 const CLEANUP_MAX: Duration = Duration::from_secs(30);
 /// The memory for the threads of any command, and for their small allocations.
 const START_BYTES: usize = 64 << 20;
+/// The descriptors with which any command can finish, although slowly.
+#[cfg(unix)]
+const START_DESCRIPTORS: usize = 32;
 
 fn main() -> ExitCode {
     let result = match Args::try_parse() {
@@ -51,6 +54,19 @@ fn main() -> ExitCode {
     }
 }
 
+/// Fails now if a command could run out of descriptors halfway.
+#[cfg(unix)]
+fn require_descriptors() -> Result<(), Failure> {
+    use std::os::fd::AsFd;
+    let opened = (0..START_DESCRIPTORS).map(|_| std::io::stderr().as_fd().try_clone_to_owned());
+    opened.collect::<Result<Vec<_>, _>>().map(drop).map_err(|error| {
+        Failure::failed(format!(
+            "cannot open {START_DESCRIPTORS} files: {error}; raise the limit on open files, as \
+             with `ulimit -n`"
+        ))
+    })
+}
+
 fn execute(args: &Args) -> Result<(), Failure> {
     // The runtime panics if it cannot start its threads. Later allocations are checked as they come.
     let mut probe = Vec::<u8>::new();
@@ -58,6 +74,8 @@ fn execute(args: &Args) -> Result<(), Failure> {
         return Err(Error::Memory { bytes: START_BYTES as u64 }.into());
     }
     drop(std::hint::black_box(probe));
+    #[cfg(unix)]
+    require_descriptors()?;
     let mut runtime = tokio::runtime::Builder::new_multi_thread();
     let runtime = runtime.worker_threads(2).max_blocking_threads(4).enable_all().build();
     let runtime = runtime.map_err(|error| Failure::failed(format!("no runtime: {error}")))?;

@@ -179,7 +179,8 @@ impl World {
             let task = &mut world.machines[at].archiver.as_mut()?.task;
             let mut polls = (0..polls).take_while(|_| report.borrow().idle_at.is_none());
             let ended = polls.find_map(|_| task.now_or_never());
-            for (number, take_over) in std::mem::take(&mut report.borrow_mut().begun) {
+            let begun = std::mem::take(&mut report.borrow_mut().begun);
+            for (number, take_over) in begun {
                 world.check_turn(at, number, take_over);
                 world.check_begin(at, number, take_over);
             }

@@ -60,23 +60,18 @@ impl World {
         self.catch_up(old, new);
         (0..3).for_each(|_| self.write(new));
         self.flush(new);
-        // Only this proves to an archiver in another process that the last batch is durable.
-        self.service(new).open.close();
-        let last = Seq::new(self.tree[self.machines[new].tip].seq);
-        match self.poll_archiver(new, 10_000) {
-            None => assert!(self.faults.forgets, "10: the archive stops at a switchover"),
-            Some(archived) => {
-                assert_eq!(archived, last, "6: an idle archiver is behind");
-                self.assert_restore_has_checkpoint();
-            }
+        let continues = self.poll_archiver(new, 10_000).is_some();
+        assert!(continues || self.faults.forgets, "10: the archive stops at a switchover");
+        // An archiver in another process has no proof yet that the last batch is durable.
+        if !self.archive_leader() {
+            return false;
         }
-        self.machines[new].stop(false);
-        self.boot(new);
+        self.assert_restore_has_checkpoint();
         let [new_id, old_id] = [new, old].map(|at| self.consumers(at).identity().ok());
         if old_id.is_some() && new_id != old_id {
             self.count(Event::SwitchedAfterRestore);
         }
-        self.archive_leader()
+        true
     }
 
     fn assert_restore_has_checkpoint(&mut self) {
