@@ -58,3 +58,27 @@ async fn a_group_restarted_in_the_same_process_reports_only_durable_entries() {
         assert_eq!(run(&disk, &logs, group.get_log_state()).await.unwrap().unwrap(), reported);
     }
 }
+
+/// openraft applies an entry that a quorum has, even before this node has synced it.
+#[tokio::test]
+async fn a_state_machine_that_is_ahead_of_the_log_gets_a_snapshot_that_covers_the_purge() {
+    let disk = SimDisk::new(1);
+    let (logs, mut group) = open(&disk).unwrap();
+    let mut machine = Machine::default();
+    let start = async {
+        group.append(entries().take(5), IOFlushed::noop()).await.unwrap();
+        logs.streams().flush_async().await.unwrap();
+        let last = Some(log_id(1, 2));
+        let meta = SnapshotMetaOf::<TypeConfig> { last_log_id: last, ..Default::default() };
+        machine.install_snapshot(&meta, Applied { last, ..Applied::default() }).await.unwrap();
+        let applied = futures_util::stream::iter(entries().skip(3).map(|it| Ok((it, None))));
+        machine.apply(applied).await.unwrap();
+
+        let mut helper = StorageHelper::new(&mut group, &mut machine).with_id(1);
+        helper.get_initial_state().await.unwrap();
+        let purged = group.get_log_state().await.unwrap().last_purged_log_id;
+        let snapshot = machine.get_current_snapshot().await.unwrap().unwrap();
+        assert_eq!([purged, snapshot.meta.last_log_id], [Some(log_id(1, 9)); 2]);
+    };
+    run(&disk, &logs, start).await.unwrap();
+}
