@@ -17,6 +17,7 @@ use axum::response::{IntoResponse, Json, Response};
 use axum::routing::{get, post, put};
 use openraft::alias::{SnapshotMetaOf, SnapshotOf, VoteOf};
 use openraft::errors::{ForwardToLeader, RaftError};
+use openraft::raft::StreamAppendError;
 use openraft::{Raft, ReadPolicy, TryAsRef};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -89,7 +90,12 @@ where
 }
 
 async fn append(State(app): State<App>, body: Bytes) -> Response {
-    answer(body, async |request| app.raft.append_entries(request).await).await
+    let append = async |request| {
+        // Only this form of the result can be serialized.
+        let result = app.raft.append_entries(request).await;
+        result.map(|result| result.map_err(StreamAppendError::<TypeConfig>::from))
+    };
+    answer(body, append).await
 }
 
 async fn vote(State(app): State<App>, body: Bytes) -> Response {

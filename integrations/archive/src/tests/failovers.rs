@@ -82,11 +82,11 @@ async fn a_waiting_archiver_confirms_nothing_and_outlasts_an_outage_at_its_promo
     let dir = tempfile::tempdir().unwrap();
     let log = Log::open(dir.path()).unwrap();
     let store = archive_of(&log).await;
-    let seq = log.append("one").unwrap();
+    let (seq, entries) = (log.append("one").unwrap(), store.state().entries.len());
     log.close().unwrap();
     let replica = Log::builder(dir.path()).demote().unwrap();
     let archiver = store.archive().archiver(replica.consumers()).start().await.unwrap();
-    assert!(archiver.status().is_waiting && store.state().entries.len() == 2);
+    assert!(archiver.status().is_waiting && store.state().entries.len() == entries);
 
     store.state().is_down = true;
     replica.promote().unwrap();

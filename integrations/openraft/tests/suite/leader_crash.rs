@@ -9,7 +9,7 @@ use openraft::async_runtime::WatchReceiver;
 use openraft::errors::{RPCError, ReplicationClosed, StreamingError};
 use openraft::network::RPCOption;
 use openraft::raft::{
-    AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, VoteRequest, VoteResponse,
+    AppendEntriesRequest, AppendResult, SnapshotResponse, VoteRequest, VoteResponse,
 };
 use openraft::{Config, EntryPayload, OptionalSend, Raft, RaftNetworkFactory, RaftNetworkV2};
 use ringwal::SimDisk;
@@ -44,13 +44,14 @@ impl RaftNetworkV2<TypeConfig> for Follower {
         &mut self,
         request: AppendEntriesRequest<TypeConfig>,
         _: RPCOption,
-    ) -> Result<AppendEntriesResponse<TypeConfig>, RPCError<TypeConfig>> {
+    ) -> Result<AppendResult<TypeConfig>, RPCError<TypeConfig>> {
+        let last = request.entries.last().map(|entry| entry.log_id).or(request.prev_log_id);
         for entry in request.entries {
             if let EntryPayload::Normal(data) = entry.payload {
                 self.0.lock().unwrap().push((entry.log_id, data));
             }
         }
-        Ok(AppendEntriesResponse::Success)
+        Ok(Ok(last))
     }
 
     async fn vote(
