@@ -3,12 +3,15 @@
 //! `RINGWAL_SHIPPING_KILLS` sets how often the processes are killed. `RINGWAL_SHIPPING_VIA` is a
 //! command that runs `ringwal ship` on this machine, such as `ssh localhost`.
 
+mod advice;
 mod confirmed;
 mod cursors;
 #[cfg(target_os = "linux")]
 mod full_disk;
 mod kinds;
 mod left_out;
+#[cfg(unix)]
+mod limits;
 #[cfg(unix)]
 mod manual;
 #[cfg(unix)]

@@ -32,7 +32,7 @@ impl Session {
         let history = &replica.map(|it| it.history.clone()).unwrap_or_default();
         let mut feed = self
             .require_unused(name, after, is_own)
-            .and_then(|()| consumers.feed_with_history(name, self.options, after, history))
+            .and_then(|()| consumers.feed_for_follower(name, self.options, after, history))
             .or_else(|error| consumers.doubt(name, after, &error).and(Err(error)))?;
         replica.inspect(|it| feed.copy_begins_at(it.first_seq, it.is_complete));
         let (acked, sent_history, sent_cursors) = (feed.position(), None, None);
