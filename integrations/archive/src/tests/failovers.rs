@@ -9,6 +9,7 @@ use super::cases::{sim_log, start, upload};
 use super::faulty::Faulty;
 use crate::begin::Source;
 use crate::turn::Next;
+use crate::writer::Writer;
 use crate::{Error, Standby};
 
 fn replica_on(disk: &SimDisk) -> Replica {
@@ -112,4 +113,17 @@ async fn a_displaced_archiver_starts_again_only_if_its_log_was_promoted_since() 
     assert!(matches!(source.next_after(Error::Fenced, &archive, before).await, Ok(Next::Start)));
     let next = source.next_after(Error::Fenced, &archive, source.role().unwrap()).await;
     assert!(matches!(next, Err(Error::Fenced)), "{next:?}");
+}
+
+#[tokio::test]
+async fn an_original_is_refused_once_its_backup_has_taken_over() {
+    let (disk, backup) = (SimDisk::new(1), SimDisk::new(2));
+    let log = Log::builder("sim").open_sim(&disk).unwrap();
+    log.append("one").unwrap();
+    let store = archive_of(&log).await;
+    Log::builder("sim").backup_sim(&disk, &backup).unwrap();
+    let consumers = Log::builder("sim").consumers_sim(&backup);
+    let source = Source { consumers, name: "archive".into(), limits: ConsumerOptions::new() };
+    Writer::start(store.archive(), source, true).await.unwrap();
+    assert!(matches!(start(&store, &log, "archive").await, Err(Error::Fenced)));
 }

@@ -116,6 +116,20 @@ async fn verify_names_every_changed_object_and_a_restore_is_whole_or_absent() {
     }
 }
 
+#[test]
+fn a_begin_entry_records_the_role_in_a_frame_that_has_no_batches() {
+    let (mut header, released) = entry::decode_begin(1, &golden_entry(1)).unwrap();
+    assert!(!released.is_by_leader);
+    let history = sim_log().consumers().history().unwrap();
+    for (is_replica, magic) in [(false, b"\x50\x2a\x4d\x18"), (true, b"\x51\x2a\x4d\x18")] {
+        let bytes = entry::encode_begin(&mut header, &history, is_replica);
+        assert!(bytes[golden_entry(1).len()..].starts_with(magic));
+        let (_, begun) = entry::decode_begin(1, &bytes).unwrap();
+        assert!(begun.history == history && begun.is_by_leader != is_replica);
+        assert!(entry::decode(1, &bytes).unwrap().1.is_empty());
+    }
+}
+
 /// Replaces an entry's body, and makes its sizes and checksums valid, as no mutation would.
 fn forged(entry: &[u8], body: &[u8], codec: u8, plain_bytes: u32) -> Option<Vec<u8>> {
     let signed = 221 + usize::from(u16::from_le_bytes(*entry.get(219..)?.first_chunk()?));

@@ -125,6 +125,23 @@ async fn a_store_that_ignores_ranges_serves_every_operation() {
 
 #[cfg(unix)]
 #[tokio::test]
+async fn an_archiver_outlasts_a_lack_of_descriptors_in_its_log() {
+    let (store, disk) = (super::faulty::Faulty::new(0), SimDisk::new(1));
+    let log = Log::builder("sim").open_sim(&disk).unwrap();
+    let seq = log.append("one").unwrap();
+    log.close().unwrap();
+    let consumers = Log::builder("sim").consumers_sim(&disk);
+    let archiver = store.archive().archiver(consumers).start().await.unwrap();
+    disk.fail_from(0, ringwal::SimFault::Errno(24));
+    support::poll_until(|| archiver.status().failure.is_some());
+    assert!(archiver.status().failure.unwrap().to_string().contains("ulimit -n"));
+    disk.heal();
+    support::poll_until(|| archiver.status().failure.is_none());
+    assert_eq!(archiver.close().await.unwrap().archived_seq, seq);
+}
+
+#[cfg(unix)]
+#[tokio::test]
 async fn an_object_that_is_found_in_a_directory_counts_only_if_its_name_can_be_synced() {
     let dir = tempfile::tempdir().unwrap();
     let store = object_store::local::LocalFileSystem::new_with_prefix(dir.path()).unwrap();
