@@ -42,6 +42,8 @@ pub(super) struct Archiving {
     pub(super) begun: BTreeMap<u64, Knowledge>,
     /// The begin entries of archivers that were started on a writer.
     by_writers: BTreeSet<u64>,
+    /// A replica may have begun the archive. Its leader then holds no records for that.
+    may_begin_on_replica: bool,
 }
 
 impl Archiving {
@@ -63,6 +65,7 @@ impl Archiving {
             accepted,
             begun,
             by_writers,
+            may_begin_on_replica: false,
         }
     }
 
@@ -174,6 +177,7 @@ impl World {
         self.archiving.may_know.extend(&self.machines[at].knows.maybe);
         if self.archiving.store.state().entries.is_empty() {
             self.archiving.accepted.extend(&self.machines[at].knows.maybe);
+            self.archiving.may_begin_on_replica |= !self.machines[at].is_writer();
         }
         let ended = self.run(at, |world| {
             let task = &mut world.machines[at].archiver.as_mut()?.task;
@@ -197,13 +201,17 @@ impl World {
         report.borrow().idle_at
     }
 
+    pub(super) fn archive_may_have_gaps(&self) -> bool {
+        self.faults.may_leave_gaps() || self.archiving.may_begin_on_replica
+    }
+
     fn advise_archiver(&mut self, at: usize, error: Error) {
         match error {
             Error::Store { .. } => {}
             // The task was paused while a prune passed it.
             Error::Damaged { entry, .. } if entry < self.archiving.kept_from => {}
             // The log freed or cut the record that the task had just compared.
-            Error::Log(ringwal::Error::Replication(_)) if self.faults.may_leave_gaps() => {}
+            Error::Log(ringwal::Error::Replication(_)) if self.archive_may_have_gaps() => {}
             Error::Log(ringwal::Error::Replication(ReplicationError::Incomplete { .. })) => {}
             Error::Fenced
             | Error::Copy

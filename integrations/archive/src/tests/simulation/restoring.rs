@@ -99,7 +99,7 @@ impl World {
             let is_recorded = missing != Seq::NONE && missing <= lacks;
             assert!(entry.after.seq() < lacks || is_recorded, "5: the archive hides a gap");
             assert!(
-                missing == Seq::NONE || self.faults.may_leave_gaps(),
+                missing == Seq::NONE || self.archive_may_have_gaps(),
                 "8: an archive within its limits has a gap"
             );
         }

@@ -74,7 +74,8 @@ impl World {
             Error::Log(Replication(Gap { .. })) | Error::NotRestorable { .. } => {
                 // A truncation can begin a timeline that inherits nothing.
                 let is_pruned = self.archiving.kept_from > 1;
-                assert!(faults.may_leave_gaps() || is_pruned || faults.cuts, "8: a standby's gap");
+                let may_lack = self.archive_may_have_gaps() || is_pruned || faults.cuts;
+                assert!(may_lack, "8: a standby's gap");
             }
             Error::Log(OutOfRange { op: "rewind", .. }) if faults.may_fork() => {}
             Error::OtherLog { .. } if faults.losses && (faults.forgets || is_empty) => {}
