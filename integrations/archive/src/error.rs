@@ -1,11 +1,15 @@
 //! The error type. Each message names the cause and the next step.
 
 use std::fmt;
+use std::io::ErrorKind;
 
 use ringwal::Seq;
 
-use crate::cause::{classify, without_secrets};
+use crate::cause::{RAISE_FILES, classify, without_secrets};
 use crate::pack;
+
+const RAISE_MEMORY: &str =
+    "raise the process's limit to 256 MiB plus three times the largest record";
 
 /// The result of an operation on an archive.
 pub type Result<T, E = Error> = std::result::Result<T, E>;
@@ -82,6 +86,17 @@ impl Error {
         )
     }
 
+    /// Whether the cause can go away while an archiver runs: any failure of the store, or a shortage
+    /// of memory, disk space or descriptors.
+    pub(crate) fn may_pass(&self) -> bool {
+        match self {
+            Error::Store { .. } | Error::Memory { .. } => true,
+            Error::Log(ringwal::Error::NoSpace { .. }) => true,
+            Error::Log(error) => advice_for_shortage(error).is_some(),
+            _ => false,
+        }
+    }
+
     pub(crate) fn store(op: &'static str, cause: impl fmt::Display) -> Error {
         Error::Store { op, cause: without_secrets(&cause.to_string()) }
     }
@@ -132,8 +147,8 @@ impl fmt::Display for Error {
             Error::Diverged { seq, last_common } => write!(
                 f,
                 "the archive ends at record {seq}, and the log lacks its records after {}; \
-                 restore the log from the archive, or start once with --take-over to continue \
-                 from the log on a new timeline",
+                 start once with --take-over to continue from the log on a new timeline, or move \
+                 the log aside, as it may have newer records, and restore it from the archive",
                 last_common.map_or("an unknown point".into(), |it| format!("record {it}"))
             ),
             Error::NotArchived { seq } => write!(
@@ -148,15 +163,28 @@ impl fmt::Display for Error {
             ),
             Error::Option { name, expected } => write!(f, "option {name} must be {expected}"),
             Error::Stopped => f.write_str("the archiver has stopped; start another one"),
-            Error::Log(error) => error.fmt(f),
-            Error::Memory { bytes } => write!(
-                f,
-                "out of memory: {} MiB more are needed; raise the process's limit to 256 MiB plus \
-                 three times the largest record",
-                bytes.div_ceil(1 << 20)
-            ),
+            Error::Log(error) => describe_log(f, error),
+            Error::Memory { bytes } => {
+                let mib = bytes.div_ceil(1 << 20);
+                write!(f, "out of memory: {mib} MiB more are needed; {RAISE_MEMORY}")
+            }
         }
     }
+}
+
+/// The next step if the log has run out of memory or descriptors.
+fn advice_for_shortage(error: &ringwal::Error) -> Option<&'static str> {
+    let ringwal::Error::Io { source, .. } = error else { return None };
+    match source.raw_os_error() {
+        // `ErrorKind` has no names for ENFILE and EMFILE.
+        Some(23 | 24) if cfg!(unix) => Some(RAISE_FILES),
+        _ => (source.kind() == ErrorKind::OutOfMemory).then_some(RAISE_MEMORY),
+    }
+}
+
+fn describe_log(f: &mut fmt::Formatter<'_>, error: &ringwal::Error) -> fmt::Result {
+    write!(f, "{error}")?;
+    advice_for_shortage(error).map_or(Ok(()), |advice| write!(f, "; {advice}"))
 }
 
 fn describe_damage(f: &mut fmt::Formatter<'_>, entry: u64, problem: &str) -> fmt::Result {

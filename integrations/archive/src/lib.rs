@@ -15,12 +15,14 @@ mod begin;
 mod cause;
 mod clock;
 mod dating;
+mod descriptors;
 mod destination;
 mod download;
 mod entry;
 mod error;
 mod history;
 mod memory;
+mod other_files;
 mod pack;
 mod packer;
 mod prune;
@@ -31,6 +33,7 @@ mod status;
 mod store;
 #[cfg(test)]
 mod tests;
+mod turn;
 mod verify;
 mod writer;
 

@@ -10,12 +10,16 @@
 
 use std::ops::RangeInclusive;
 use std::sync::atomic::Ordering::Relaxed;
+use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::{StreamExt, TryStreamExt, stream};
 use object_store::PutPayload;
+use tokio::sync::watch;
+use tokio::time::sleep;
 
-use crate::download::{REQUESTS, unpack};
+use crate::descriptors::REQUESTS;
+use crate::download::unpack;
 use crate::entry::{self, HEADER_BYTES_MAX, Header};
 use crate::error::{Error, Result};
 use crate::request::Archive;
@@ -24,6 +28,8 @@ use crate::{memory, pack};
 
 /// The hour of invariant 3.
 const SWEEP_AFTER_NANOS: u64 = 3600 * 1_000_000_000;
+/// How long packing retries a request, and how long it pauses after a failure.
+const PACK_PAUSE: Duration = Duration::from_mins(10);
 
 impl Archive {
     /// Copies the small entries among each 1,024 into one object, so that a restore needs few
@@ -70,7 +76,7 @@ impl Archive {
     async fn make_pack(&self, pack: u64) -> Result<()> {
         let numbers = self.entries_of(pack);
         let get = |number| self.get(self.path(LOG, number), pack::ENTRY_BYTES_MAX);
-        let mut starts = stream::iter(numbers.clone()).map(get).buffered(REQUESTS).boxed();
+        let mut starts = stream::iter(numbers.clone()).map(get).buffered(*REQUESTS).boxed();
         let (mut slots, mut copies) = (Vec::new(), Vec::new());
         let (mut previous, mut held) = (None::<Header>, 0);
         for number in numbers.clone() {
@@ -85,7 +91,7 @@ impl Archive {
             }
             let copy = if header.is_some() && is_chained { start.bytes } else { Vec::new() };
             held += copy.len();
-            if number % REQUESTS as u64 == 0 {
+            if number % *REQUESTS as u64 == 0 {
                 memory::require(held)?;
             }
             slots.push((copy.len() as u32, start.stored_nanos));
@@ -156,4 +162,19 @@ impl Archive {
 
 fn is_data(header: Result<Header>) -> bool {
     header.is_ok_and(|header| header.reason.is_none())
+}
+
+/// Packs whenever the number of complete `packs` has grown. No failure affects the uploads.
+pub(crate) async fn keep_packing(archive: Archive, mut packs: watch::Receiver<u64>) {
+    // A refusal to delete may look like a passing failure, and must not hold up later packs.
+    let (archive, mut done) = (archive.retry_for(PACK_PAUSE), 0);
+    while let Ok(complete) = packs.wait_for(|&complete| complete > done).await.map(|it| *it) {
+        match archive.pack().await {
+            Ok(()) => done = complete,
+            Err(error) => {
+                archive.notice(format_args!("packing pauses for {PACK_PAUSE:?}: {error}"));
+                sleep(PACK_PAUSE).await;
+            }
+        }
+    }
 }

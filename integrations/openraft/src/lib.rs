@@ -45,9 +45,10 @@
 //!
 //! # Requirements
 //!
-//! openraft 0.10, from 0.10.0-alpha.37 on, with its `serde` feature. Entries are stored as
-//! MessagePack with named fields, so the application's data may gain fields with
-//! `#[serde(default)]`.
+//! openraft 0.10, from 0.10.0-alpha.37 on, with its `serde` feature. A state machine that keeps its
+//! data outside the log needs 0.10.2, which rebuilds a snapshot that a crash has left behind the
+//! purged entries. Entries are stored as MessagePack with named fields, so the application's data
+//! may gain fields with `#[serde(default)]`.
 
 mod codec;
 mod group;

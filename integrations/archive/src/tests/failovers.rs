@@ -1,11 +1,15 @@
 //! Standbys and followers whose log was promoted or restored.
 
+use futures_util::FutureExt;
 use ringwal::replication::{Follower, Replica, WalShipper};
-use ringwal::{Log, ReplicationError, Seq, SimDisk};
+use ringwal::{ConsumerOptions, Log, ReplicationError, Seq, SimDisk};
 use support::wire::Wire;
 
 use super::cases::{sim_log, start, upload};
 use super::faulty::Faulty;
+use crate::begin::Source;
+use crate::turn::Next;
+use crate::writer::Writer;
 use crate::{Error, Standby};
 
 fn replica_on(disk: &SimDisk) -> Replica {
@@ -72,4 +76,54 @@ async fn a_follower_that_a_restored_log_has_left_behind_reports_a_gap() {
         let error = follow(&log, &replica, "standby").unwrap_err();
         assert!(matches!(&error, ringwal::Error::Replication(it) if *it == expected), "{error}");
     }
+}
+
+#[tokio::test]
+async fn a_waiting_archiver_confirms_nothing_and_outlasts_an_outage_at_its_promotion() {
+    let dir = tempfile::tempdir().unwrap();
+    let log = Log::open(dir.path()).unwrap();
+    let store = archive_of(&log).await;
+    let (seq, entries) = (log.append("one").unwrap(), store.state().entries.len());
+    log.close().unwrap();
+    let replica = Log::builder(dir.path()).demote().unwrap();
+    let archiver = store.archive().archiver(replica.consumers()).start().await.unwrap();
+    assert!(archiver.status().is_waiting && store.state().entries.len() == entries);
+
+    store.state().is_down = true;
+    replica.promote().unwrap();
+    support::poll_until(|| {
+        assert!(archiver.wait_archived(seq).now_or_never().is_none());
+        archiver.status().failure.is_some()
+    });
+    store.state().is_down = false;
+    archiver.wait_archived(seq).await.unwrap();
+    let status = archiver.close().await.unwrap();
+    assert!(status.archived_seq == seq && !status.is_waiting && status.failure.is_none());
+}
+
+#[tokio::test]
+async fn a_displaced_archiver_starts_again_only_if_its_log_was_promoted_since() {
+    let (log, disk) = (sim_log(), SimDisk::new(2));
+    log.append("one").unwrap();
+    follow(&log, &disk, "standby").unwrap();
+    let (archive, consumers) = (archive_of(&log).await.direct(), replica_on(&disk).consumers());
+    let source = Source { consumers, name: "archive".into(), limits: ConsumerOptions::new() };
+    let before = source.role().unwrap();
+    replica_on(&disk).promote().unwrap();
+    assert!(matches!(source.next_after(Error::Fenced, &archive, before).await, Ok(Next::Start)));
+    let next = source.next_after(Error::Fenced, &archive, source.role().unwrap()).await;
+    assert!(matches!(next, Err(Error::Fenced)), "{next:?}");
+}
+
+#[tokio::test]
+async fn an_original_is_refused_once_its_backup_has_taken_over() {
+    let (disk, backup) = (SimDisk::new(1), SimDisk::new(2));
+    let log = Log::builder("sim").open_sim(&disk).unwrap();
+    log.append("one").unwrap();
+    let store = archive_of(&log).await;
+    Log::builder("sim").backup_sim(&disk, &backup).unwrap();
+    let consumers = Log::builder("sim").consumers_sim(&backup);
+    let source = Source { consumers, name: "archive".into(), limits: ConsumerOptions::new() };
+    Writer::start(store.archive(), source, true).await.unwrap();
+    assert!(matches!(start(&store, &log, "archive").await, Err(Error::Fenced)));
 }
