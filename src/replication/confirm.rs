@@ -73,6 +73,7 @@ impl Confirmations {
         state.table.set_connected(name, Some(confirmed));
         let wakers = state.table.settle(log, name, confirmed);
         drop(state);
+        log.expect_appends(wakers.len());
         wake(wakers);
     }
 

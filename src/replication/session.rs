@@ -4,7 +4,7 @@
 //! 2. An acknowledgement counts at once, in memory. The cursor follows later, but always before
 //!    the leader requests a rewind: if that reply is lost, the cursor proves the truncation to a
 //!    follower that has no history.
-//! 3. A session holds no lock that an append needs.
+//! 3. A session holds no lock that an append needs while it waits or does I/O.
 //! 4. The other consumers' cursors are read after a retention point and are sent with it, so the
 //!    replica never frees a record that its newest copy of a cursor needs.
 

@@ -19,6 +19,7 @@
 //! | expected | the batch waits for | at most |
 //! |---|---|---|
 //! | appenders that the last batch acknowledged | all outstanding appends | about one flush |
+//! | appenders that a follower has confirmed | as many appends | about one flush |
 //! | tasks in the executor's [`backlog`](super::backlog) | 384 appends, or a quarter | 1 ms |
 //! | appenders of the batches in flight | as many appends as those have | until they complete |
 //!
@@ -184,6 +185,12 @@ impl CommitPolicy {
     /// Records that a batch has completed or failed.
     pub(crate) fn completed(&mut self, batch: Completed, now: Instant) {
         self.delay.completed(batch, now);
+    }
+
+    /// Records that `appends` appenders are about to return. The queue must be empty, so that no
+    /// thread has planned for the earlier delay.
+    pub(crate) fn expect(&mut self, appends: u64, now: Instant) {
+        self.delay.expect(appends, now);
     }
 
     /// Whether the open batch may be waiting for the user's delay or for the backlog.

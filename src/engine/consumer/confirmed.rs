@@ -12,6 +12,7 @@ use crate::engine::read::tail::TailFrom;
 use crate::error::{ConsumerError, Error, ReplicationError, Result};
 use crate::format::{Cursor, Role};
 use crate::seq::Seq;
+use crate::sync::now;
 
 /// A moment in the log's sequence of cuts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -86,6 +87,17 @@ impl Consumers {
             && let Some(seq) = choose(log.appended_seq())
         {
             log.shared().request_proof(seq.get());
+        }
+    }
+
+    /// Tells a log of this process that `count` waits for a copy are about to end.
+    pub(crate) fn expect_appends(&self, count: usize) {
+        // Such appenders return long after their batch, when the commit delay has given up on them.
+        // The first one would get a flush to itself, and all the others would wait for it.
+        let Some(log) = self.0.log.as_ref().filter(|_| count > 1) else { return };
+        let mut queue = log.shared().queue();
+        if queue.is_empty() {
+            queue.policy.expect(count as u64, now());
         }
     }
 

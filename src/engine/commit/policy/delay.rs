@@ -189,6 +189,14 @@ impl CommitDelay {
         self.completed_at = Some(now);
     }
 
+    /// Lets the next batch wait for `appends` appenders that something else has just woken.
+    pub(super) fn expect(&mut self, appends: u64, now: Instant) {
+        if self.enabled && !self.is_in_flight() && !self.awaits_backlog() && self.backoff.allows() {
+            let time = (self.typical_flush + self.typical_flush / MARGIN).min(self.hold_max);
+            self.current = Some(Delay { appends, until: now + time, awaited: Awaited::All });
+        }
+    }
+
     fn next_delay(&mut self, batch: Completed, now: Instant) -> Option<Delay> {
         // A lone appender has no others to wait for, and must not affect the backoff.
         if !batch.may_delay || self.is_in_flight() || self.outstanding <= 1 {
