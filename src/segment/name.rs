@@ -9,6 +9,7 @@
 //! lost         lost-{first}-{last}-{count}.bin s00007-lost-{first}-{last}-{count}.bin
 //! consumer     consumer-{name}.cursor          s00007-consumer-{name}.cursor
 //! replica      replica, replica.incomplete     s00007-replica, s00007-replica.incomplete
+//! promoted     replica.promoted                s00007-replica.promoted
 //! no limits    consumers.unlimited             s00007-consumers.unlimited
 //! ```
 //!

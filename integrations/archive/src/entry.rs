@@ -20,7 +20,8 @@
 //!  48    8  first record of the gap before that one, or 0
 //!  56    8  the log's number of tail truncations
 //!  64    8  the archiver's wall clock in nanoseconds, but not less than in the previous entry
-//!  72    8  random number, so that two archivers never write the same bytes
+//!  72    8  random number, so that two archivers never write the same bytes; in a begin entry,
+//!           its last four bytes are LEAD if the log is known not to be a replica
 //!  80    4  bytes of the body
 //!  84    4  bytes of the body after decompression
 //!  88   20  position of the record before the entry
@@ -38,7 +39,7 @@
 //!        m  stand-alone batches
 //!
 //! body of a begin entry, if it has one: a skippable zstd frame
-//!        4  magic 0x184D2A50, or 0x184D2A51 if the log is a replica
+//!        4  magic 0x184D2A50
 //!        4  m
 //!        m  the log's history, which has its own version
 //! ```
@@ -62,8 +63,8 @@ pub(crate) const ENTRY_BYTES: usize = 16 << 20;
 pub(crate) const BODY_BYTES_MAX: usize = Batches::BYTES_MAX + 2 * ENTRY_BYTES;
 
 const MAGIC: [u8; 4] = *b"RWAR";
-const LEADER_MAGIC: [u8; 4] = 0x184D_2A50_u32.to_le_bytes();
-const REPLICA_MAGIC: [u8; 4] = 0x184D_2A51_u32.to_le_bytes();
+const SKIPPABLE_MAGIC: [u8; 4] = 0x184D_2A50_u32.to_le_bytes();
+const LEADER_MARK: u64 = u32::from_le_bytes(*b"LEAD") as u64;
 const ZSTD_LEVEL: i32 = 1;
 /// Log2 of the largest window that a compressed body may ask for.
 const ZSTD_WINDOW_LOG_MAX: u32 = 23;
@@ -134,7 +135,7 @@ pub(crate) struct Header {
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Begun {
     pub(crate) history: History,
-    /// The log was not a replica.
+    /// The log is known not to have been a replica.
     pub(crate) is_by_leader: bool,
 }
 
@@ -200,22 +201,22 @@ pub(crate) fn encode(header: &mut Header, batches: &[Batches]) -> Vec<u8> {
 
 /// Encodes a begin entry with the log's history, and sets the header's digest.
 pub(crate) fn encode_begin(header: &mut Header, history: &History, is_replica: bool) -> Vec<u8> {
-    let (magic, history) =
-        (if is_replica { REPLICA_MAGIC } else { LEADER_MAGIC }, history.to_bytes());
-    let frame = [&magic[..], &(history.len() as u32).to_le_bytes(), &history].concat();
+    // Earlier releases accept any random number, and nothing after the history. Their own entries
+    // lack the mark, which is right: those releases archived replicas too.
+    let mark = if is_replica { 0 } else { LEADER_MARK };
+    header.nonce = mark << 32 | header.nonce & u64::from(u32::MAX);
+    let history = history.to_bytes();
+    let frame = [&SKIPPABLE_MAGIC[..], &(history.len() as u32).to_le_bytes(), &history].concat();
     seal(header, &frame, true, 0)
 }
 
 /// Decodes begin entry `number`. Its history is empty if it is absent or damaged.
 pub(crate) fn decode_begin(number: u64, bytes: &[u8]) -> Result<(Header, Begun)> {
     let (header, body) = decode_header(number, bytes)?;
-    let Some((&magic @ (LEADER_MAGIC | REPLICA_MAGIC), rest)) =
-        bytes[body.at..].split_first_chunk()
-    else {
-        return Ok((header, Begun::default()));
-    };
-    let history = rest.get(4..).and_then(History::from_bytes).unwrap_or_default();
-    Ok((header, Begun { history, is_by_leader: magic == LEADER_MAGIC }))
+    let history = bytes[body.at..].strip_prefix(&SKIPPABLE_MAGIC).and_then(|it| it.get(4..));
+    let history = history.and_then(History::from_bytes).unwrap_or_default();
+    let is_by_leader = header.nonce >> 32 == LEADER_MARK;
+    Ok((header, Begun { history, is_by_leader }))
 }
 
 fn seal(header: &mut Header, body: &[u8], is_compressed: bool, plain_bytes: usize) -> Vec<u8> {

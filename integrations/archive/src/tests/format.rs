@@ -117,13 +117,14 @@ async fn verify_names_every_changed_object_and_a_restore_is_whole_or_absent() {
 }
 
 #[test]
-fn a_begin_entry_records_the_role_in_a_frame_that_has_no_batches() {
+fn a_begin_entry_records_the_role_where_earlier_releases_accept_anything() {
     let (mut header, released) = entry::decode_begin(1, &golden_entry(1)).unwrap();
     assert!(!released.is_by_leader);
     let history = sim_log().consumers().history().unwrap();
-    for (is_replica, magic) in [(false, b"\x50\x2a\x4d\x18"), (true, b"\x51\x2a\x4d\x18")] {
+    for (is_replica, mark) in [(false, b"LEAD"), (true, &[0; 4])] {
         let bytes = entry::encode_begin(&mut header, &history, is_replica);
-        assert!(bytes[golden_entry(1).len()..].starts_with(magic));
+        assert_eq!(bytes[76..80], *mark);
+        assert!(bytes[golden_entry(1).len()..].starts_with(b"\x50\x2a\x4d\x18"));
         let (_, begun) = entry::decode_begin(1, &bytes).unwrap();
         assert!(begun.history == history && begun.is_by_leader != is_replica);
         assert!(entry::decode(1, &bytes).unwrap().1.is_empty());
