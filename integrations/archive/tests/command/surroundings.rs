@@ -5,7 +5,7 @@ use std::process::Command;
 
 use ringwal::Log;
 
-use crate::fixture::{Fixture, PROGRAM, records};
+use crate::fixture::{Fixture, PROGRAM, Running, records};
 
 #[test]
 fn the_top_of_a_new_file_system_can_hold_an_archive_or_a_restored_log() {
@@ -95,6 +95,19 @@ fn few_descriptors_slow_each_command_down_or_stop_it_at_its_start() {
         assert_eq!(code, Some(0), "{line}: {said}");
     }
     assert_eq!(it.contents("new"), records(1..=40));
+}
+
+#[test]
+fn a_standby_waits_for_disk_space() {
+    let it = Fixture::local();
+    Log::open(it.path("log")).unwrap().append(vec![7; 1 << 20]).unwrap();
+    it.json("run log URL --once");
+    let script = "ulimit -f 500 && exec \"$0\" restore \"$1\" standby --follow 2>&1";
+    let mut command = Command::new("/bin/sh");
+    command.args(["-c", script, PROGRAM, &it.url]).current_dir(it.path("")).env_clear();
+    let mut standby = Running::start(&mut command);
+    assert!(standby.wait_for("next try").contains("disk space"));
+    assert!(standby.child.try_wait().unwrap().is_none());
 }
 
 /// The exit code and the messages of the command under a `ulimit`. `$1` is the archive's URL.

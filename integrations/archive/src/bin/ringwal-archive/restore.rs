@@ -18,6 +18,8 @@ use crate::text::time;
 
 /// How often a standby asks for new entries.
 const POLL: Duration = Duration::from_secs(1);
+/// How long a standby waits for disk space before it tries again.
+const FULL_PAUSE: Duration = Duration::from_secs(10);
 const REWIND_ADVICE: &str = "the standby may have the only copy of its last records; keep them with \
                              `ringwal backup` before `ringwal follow DIR --rewind-to SEQ`";
 
@@ -105,11 +107,21 @@ pub(crate) async fn follow(
     if is_events && !dir.exists() {
         require_empty(&options.dir)?;
     }
-    let mut standby = archive.standby(Log::builder(dir).shard(identity.shard).replica()?);
-    let mut shown = None;
+    let (mut standby, mut shown) = (None, None);
     let following = async {
         loop {
-            match standby.catch_up().await {
+            // A replica accepts nothing after a failed write, so it is kept only after a success.
+            let caught_up = async {
+                let open = || Log::builder(&dir).shard(identity.shard).replica();
+                let mut it =
+                    standby.take().map_or_else(|| open().map(|it| archive.standby(it)), Ok)?;
+                it.catch_up().await.inspect(|_| standby = Some(it))
+            };
+            match caught_up.await {
+                Err(Error::Log(full @ ringwal::Error::NoSpace { .. })) => {
+                    output::say(&format!("{full}; the next try is in {FULL_PAUSE:?}"));
+                    tokio::time::sleep(FULL_PAUSE).await;
+                }
                 Ok(seq) => {
                     if shown.replace(seq) != Some(seq) {
                         let json = json!({ "event": "caught_up", "last_seq": seq.get() });
