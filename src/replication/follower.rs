@@ -350,6 +350,7 @@ impl Session<'_> {
             self.replica.adopt_history(&history, last)?;
             self.unstored = Some(history).filter(|it| !self.replica.has_stored(it));
         }
+        self.replica.expect_cursors();
         let point = self.retention.defer(self.replica, cursors, update.point.as_ref(), last)?;
         self.new_name.take().map_or(Ok(()), |name| self.replica.set_name(name))?;
         if let Some(batches) = &update.batches {

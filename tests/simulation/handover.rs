@@ -303,6 +303,14 @@ fn no_interruption_and_no_earlier_release_makes_a_cursor_look_vanished() {
     at_each_power_cut(&disk, |disk| drop(consumers(disk).remove(NAME)), opens);
     at_each_power_cut(&disk, |disk| drop(builder().demote_sim(disk)), opens);
 
+    // An earlier release that removes or demotes a consumer leaves only the mark.
+    let removed = disk.fork();
+    for name in [FILE, "s00003-consumer-billing.lock"] {
+        removed.remove(name).unwrap();
+    }
+    assert!(consumers(&removed).list().unwrap().is_empty());
+    opens(&removed);
+
     // An earlier release has no mark, and can leave a lock file behind.
     disk.remove("s00003-consumer-billing.created").unwrap();
     let leftover = disk.fork();

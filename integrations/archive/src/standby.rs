@@ -196,6 +196,12 @@ impl Standby {
             }
             // A follower has written the replica, and the archive has yet to catch up.
             DiffersAfter(common) if common == end.seq() && !is_forked => return Ok(false),
+            // The archive has yet to learn of a cut that the replica has repeated.
+            DiffersAfter(_)
+                if matches!(own.compare(seq, &archived, end.seq(), None), Comparison::Cut(_)) =>
+            {
+                return Ok(false);
+            }
             DiffersAfter(common) => ReplicationError::Diverged { seq, last_common: Some(common) },
             Unknown if !is_related => return Err(Error::OtherLog { is_related: false }),
             Unknown if seq <= oldest.seq() => gap(seq),

@@ -189,8 +189,8 @@ impl CommitPolicy {
 
     /// Records that `appends` appenders are about to return. The queue must be empty, so that no
     /// thread has planned for the earlier delay.
-    pub(crate) fn expect(&mut self, appends: u64, now: Instant) {
-        self.delay.expect(appends, now);
+    pub(crate) fn expect_back(&mut self, appends: u64, now: Instant) {
+        self.delay.expect_back(appends, now);
     }
 
     /// Whether the open batch may be waiting for the user's delay or for the backlog.

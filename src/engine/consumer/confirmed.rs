@@ -97,7 +97,7 @@ impl Consumers {
         let Some(log) = self.0.log.as_ref().filter(|_| count > 1) else { return };
         let mut queue = log.shared().queue();
         if queue.is_empty() {
-            queue.policy.expect(count as u64, now());
+            queue.policy.expect_back(count as u64, now());
         }
     }
 

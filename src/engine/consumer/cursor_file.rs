@@ -7,9 +7,11 @@
 //! 3. The owner locks the consumer's lock file, which names the process, and the cursor file too,
 //!    because a lock file can be deleted.
 //! 4. The empty file `consumer-NAME.created` is made after the cursor file is durable, and durably
-//!    removed before it. If it is alone, the cursor has vanished, which counts as damage. The lock
-//!    file cannot show that, because a crash while a consumer is created or removed leaves it too.
+//!    removed before it. If only it and the lock file are left, the cursor has vanished, which
+//!    counts as damage. A crash can leave the lock file alone, and an earlier release that removes
+//!    or demotes a consumer leaves the other file alone.
 
+use std::collections::HashSet;
 use std::io::ErrorKind;
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -62,11 +64,11 @@ impl CursorDir {
     pub(super) fn names(&self) -> Result<Vec<String>> {
         let files = self.storage.list()?;
         let is_own = self.kind == ConsumerFile::Cursor;
-        let names = files.iter().filter_map(|file| {
-            let created = || ConsumerFile::Created.parse(self.shard, file).filter(|_| is_own);
-            self.kind.parse(self.shard, file).or_else(created)
-        });
-        let mut names: Vec<_> = names.map(str::to_owned).collect();
+        let parse =
+            |kind: ConsumerFile| files.iter().filter_map(move |it| kind.parse(self.shard, it));
+        let locks: HashSet<_> = parse(ConsumerFile::Lock).collect();
+        let created = parse(ConsumerFile::Created).filter(|name| is_own && locks.contains(name));
+        let mut names: Vec<_> = parse(self.kind).chain(created).map(str::to_owned).collect();
         names.sort_unstable();
         names.dedup();
         Ok(names)
@@ -160,6 +162,11 @@ impl CursorDir {
             false if !may_create => Err(ConsumerError::NotFound { name }.into()),
             false if names.len() >= CONSUMERS_MAX => {
                 Err(ConsumerError::TooMany { limit: CONSUMERS_MAX }.into())
+            }
+            false if self.was_created(&name)? => {
+                // With the new lock file, this leftover would look like a vanished cursor.
+                self.unlocked(&name)?.unmark_created()?;
+                self.lock_name(&name)
             }
             _ => match self.lock_name(&name)? {
                 // It was removed after the listing.

@@ -1,8 +1,8 @@
 //! Moves cursors between a leader and its replica, so that consumers survive a failover.
 //!
 //! A replica keeps its leader's cursors as `consumer-NAME.leader`, in the format of a cursor file.
-//! They hold no records there, because the replica frees only what its leader has freed. Promotion
-//! and demotion rename the files, which needs no disk space.
+//! While a follower keeps them current they hold no records, because the replica frees only what
+//! its leader has freed. Promotion and demotion rename the files, which needs no disk space.
 //!
 //! A cursor that arrives late repeats records. One that is ahead of the promoted replica has a
 //! trail, so its consumer learns exactly which records it must undo.
@@ -13,9 +13,10 @@
 use std::collections::BTreeMap;
 
 use crate::engine::consumer::cursor_file::{CursorDir, CursorFile};
+use crate::engine::consumer::hold::Intent;
 use crate::engine::consumer::registry::{ConsumerInfo, Consumers};
 use crate::engine::consumer::view::Origin;
-use crate::engine::read::tail::TailFrom;
+use crate::engine::read::tail::{Span, TailFrom};
 use crate::error::{ConsumerError, Error, Result};
 use crate::format::{CURSOR_BYTES, Cursor, Role};
 use crate::segment::name::{ConsumerFile, replica_name};
@@ -30,7 +31,7 @@ impl Consumers {
     }
 
     /// Like [`list`](Self::list), for the cursors that a replica has received from its leader, or
-    /// had before it was demoted. They are compared with the replica's records, and hold none.
+    /// had before it was demoted. They are compared with the replica's records.
     ///
     /// ```
     /// use ringwal::Log;
@@ -48,6 +49,12 @@ impl Consumers {
     /// As [`list`](Self::list).
     pub fn list_of_leader(&self) -> Result<Vec<ConsumerInfo>> {
         Consumers(Origin { dir: self.of_leader(), log: self.0.log.clone() }).list()
+    }
+
+    /// How many of `oldest`, the first segments of a replica, the leader's cursors do not need.
+    pub(crate) fn released_by_leader(&self, oldest: &[Span]) -> Result<usize> {
+        let leader = Consumers(Origin { dir: self.of_leader(), log: None });
+        Ok(leader.released(oldest, Intent::Free)?.segments)
     }
 
     /// The cursors for the follower `name`. A replica passes on its leader's, and those of its own

@@ -96,6 +96,8 @@ struct Open {
     valid_from: Seq,
     /// Whether the caller has passed the history of the batches that it appends.
     has_history: bool,
+    /// Whether the leader's cursors arrive with the retention points, as they do for a follower.
+    gets_cursors: bool,
 }
 
 impl Builder {
@@ -203,8 +205,15 @@ impl Replica {
         let writer = SegmentWriter::new(Arc::clone(&self.storage), shard, segments, last);
         let is_complete = !storage.list()?.contains(&incomplete_name(shard));
         let (retained_from, valid_from, has_history) = (Seq::NONE, Seq::NONE, false);
-        self.open =
-            Some(Open { state, writer, is_complete, retained_from, valid_from, has_history });
+        self.open = Some(Open {
+            state,
+            writer,
+            is_complete,
+            retained_from,
+            valid_from,
+            has_history,
+            gets_cursors: false,
+        });
         Ok(())
     }
 
@@ -423,6 +432,11 @@ impl Replica {
         })
     }
 
+    /// Declares that the caller stores the leader's cursors before each retention point.
+    pub(crate) fn expect_cursors(&mut self) {
+        self.open.iter_mut().for_each(|open| open.gets_cursors = true);
+    }
+
     /// Whether `history` is the replica's. A disk that refuses it is not an error.
     pub(crate) fn has_stored(&self, history: &History) -> bool {
         self.open.as_ref().is_some_and(|open| open.state.current().cuts.epoch == history.id())
@@ -468,7 +482,12 @@ impl Replica {
             let sealed = &segments[..segments.len().saturating_sub(1)];
             let old = &sealed[..sealed.partition_point(|it| it.last_seq < open.retained_from)];
             let _announced = (!old.is_empty()).then(|| DirLock::for_truncation(storage));
-            let freed = consumers.released(old, Intent::Free)?.segments;
+            let mut freed = consumers.released(old, Intent::Free)?.segments;
+            // The leader has freed only what its consumers had passed. But an archive brings no
+            // cursors, and a promotion would continue the consumers from those that are here.
+            if !open.gets_cursors {
+                freed = consumers.released_by_leader(&old[..freed])?;
+            }
             if freed > 0 {
                 state.first_seq = segments[freed].first_seq.get();
                 state.cuts.forget_before(state.first_seq);

@@ -11,8 +11,8 @@ use crate::replication::protocol::{Reply, Request, Standing};
 use crate::seq::Seq;
 
 impl Session<'_> {
-    /// Whether neither the ids nor the origins of the two histories relate the replica to its leader.
-    /// A log that was restored from an archive has a new id, and keeps its origin.
+    /// Whether neither the ids nor the origins of the two histories relate the replica to its
+    /// leader. A log that was restored from an archive has a new id, and keeps its origin.
     pub(super) fn is_foreign(
         replica: &Replica,
         leader: LogIdentity,

@@ -78,7 +78,9 @@ impl Server<'_> {
             let in_flight = self.session.bytes_in_flight();
             let is_idle = match self.session.push(idle_at, deadline, &|| duplex.arrived() > 0) {
                 Some(Step::Reply { bytes, is_idle }) if self.session.is_streaming() => {
-                    send_after(self.transport, in_flight, bytes, self.timeout)?;
+                    // The link's buffers are full, so this takes as long as the follower waits.
+                    let timeout = self.timeout.saturating_add(WAIT_MAX);
+                    send_after(self.transport, in_flight, bytes, timeout)?;
                     idle_at = Instant::now() + if is_idle { WAIT_MAX } else { WAIT_AFTER_BATCHES };
                     is_idle
                 }

@@ -53,3 +53,20 @@ fn the_threads_of_a_follower_reserve_no_heaps_in_a_limited_address_space() {
     // The guard pages of the threads' stacks remain.
     assert!(!reserved.is_empty() && reserved.iter().sum::<u64>() < 32 << 20, "{maps}");
 }
+
+#[test]
+#[cfg(target_os = "linux")]
+fn a_batch_that_exceeds_the_limit_on_memory_is_an_error() {
+    let (parent, leader) = new_dir();
+    let log = Log::builder(&leader).record_bytes_max(40 << 20).open().unwrap();
+    log.append(vec![7; 40 << 20]).and_then(|_| log.close()).unwrap();
+    let ship = "ulimit -Sd unlimited; exec \"$0\" ship \"$1\"";
+    let args =
+        ["--name", "it", "--once", "--", "sh", "-c", ship, PROGRAM, leader.to_str().unwrap()];
+    // The first limit is too low for the message, and the second for its copy.
+    for limit in ["-Sd 36000", "-Sd 76000"] {
+        let follow = limited(limit, "follow", &parent.path().join(limit), &args).output().unwrap();
+        let said = crate::command::stderr(&follow);
+        assert!(follow.status.code().is_some() && said.contains("memory"), "{limit}: {said}");
+    }
+}

@@ -243,3 +243,33 @@ fn in_a_failover_an_archive_that_is_behind_changes_nothing() {
     it.promote("db2");
     assert_eq!(it.json("run db2 URL --once")["archived_seq"], 12);
 }
+
+#[cfg(unix)]
+#[test]
+fn the_archive_frees_no_record_that_a_cursor_on_the_standby_needs() {
+    let it = Fixture::archived();
+    drop(it.log("log").consumer("billing").unwrap());
+    it.follow("log", "db2");
+    it.append("log", 11..=12);
+    it.json("run log URL --once");
+    let log = it.log("log").open().unwrap();
+    for name in ["billing", "db2"] {
+        log.consumers().reset(name, Seq::new(13)).unwrap();
+    }
+    assert!(log.truncate_before(Seq::new(11)).unwrap().segments > 0);
+    log.close().unwrap();
+    it.json("run log URL --once");
+    assert_eq!(fetch_as_in_the_manual(&it), "caught up to record 12");
+    it.promote("db2");
+    assert_eq!(it.log("db2").consumer("billing").unwrap().next_seq(), Seq::FIRST);
+}
+
+#[cfg(unix)]
+#[test]
+fn an_archive_that_has_yet_to_learn_of_a_cut_is_only_behind() {
+    let it = Fixture::archived();
+    it.log("log").open().unwrap().truncate_after(Seq::new(5)).unwrap();
+    it.append("log", 6..=12);
+    it.follow("log", "db2");
+    assert_eq!(fetch_as_in_the_manual(&it), "caught up to record 12");
+}

@@ -51,8 +51,8 @@ pub(crate) fn run(args: &DemoteArgs) -> Result<ExitCode, Failure> {
     }
     for info in staying {
         say(format_args!(
-            "ringwal: consumer {} stays with this replica, and holds its records; remove it if it \
-             moves to the new leader",
+            "ringwal: consumer {} stays with this replica, and holds its records; if it moves to \
+             the new leader, stop it and remove it here (an archiver does so by itself)",
             info.name
         ))?;
     }

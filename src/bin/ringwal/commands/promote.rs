@@ -54,7 +54,12 @@ pub(crate) fn run(args: &PromoteArgs) -> Result<ExitCode, Failure> {
             report_conflict(info, own, of_leader)?;
         }
         match (&info.error, info.committed) {
-            (Some(error), _) => say(format_args!("ringwal: {}", Failure::from(error.clone())))?,
+            (Some(error), _) => {
+                let error = Failure::from(error.clone());
+                say(format_args!(
+                    "ringwal: {error}; if it is a follower or an archiver, only start it"
+                ))?;
+            }
             (None, position) => {
                 let next = position.map_or(Seq::FIRST, |it| it.seq().next());
                 say(format_args!("ringwal: consumer {} continues at record {next}", info.name))?;

@@ -190,7 +190,7 @@ impl CommitDelay {
     }
 
     /// Lets the next batch wait for `appends` appenders that something else has just woken.
-    pub(super) fn expect(&mut self, appends: u64, now: Instant) {
+    pub(super) fn expect_back(&mut self, appends: u64, now: Instant) {
         if self.enabled && !self.is_in_flight() && !self.awaits_backlog() && self.backoff.allows() {
             let time = (self.typical_flush + self.typical_flush / MARGIN).min(self.hold_max);
             self.current = Some(Delay { appends, until: now + time, awaited: Awaited::All });

@@ -46,11 +46,11 @@ fn a_batch_is_due_when_all_appenders_return_or_after_about_one_flush() {
 fn a_batch_waits_for_confirmed_appenders_unless_they_failed_to_return_last_time() {
     let (mut delay, completed) = after(back(16, 0));
     let now = completed + 10 * FLUSH;
-    delay.expect(16, now);
+    delay.expect_back(16, now);
     assert_eq!((delay.due(15, 0, now), delay.due(16, 0, now)), (Due::At(now + FOR_ALL), Due::Now));
     delay.taken(1, now, now + FOR_ALL);
     delay.completed(back(1, 0), now);
-    delay.expect(16, now);
+    delay.expect_back(16, now);
     assert_eq!(delay.due(1, 0, now), Due::Now);
 }
 

@@ -110,6 +110,12 @@ impl SegmentWriter {
                 heads.extend_from_slice(&frame[record.offset as usize..][..RECORD_HEAD_SIZE]);
             }
             let at = self.buffer.len();
+            if header.frame_bytes() >= WRITE_BYTES as u64 {
+                let reserved = self.buffer.try_reserve_exact(header.frame_bytes() as usize);
+                reserved.map_err(|error| {
+                    Error::io("copy a batch to", self.storage.dir(), error.into())
+                })?;
+            }
             self.buffer.resize(at + HEADER_SIZE, 0);
             self.buffer.extend_from_slice(&frame[HEADER_SIZE..]);
             self.buffer.resize(at + header.frame_bytes() as usize, 0);
