@@ -244,9 +244,11 @@ fn read_frame(stream: &mut impl Read, bytes_max: usize) -> Result<Vec<u8>> {
     rest.by_ref().take(RESERVED_BYTES_MAX as u64).read_to_end(&mut message).map_err(failed)?;
     if message.len() == RESERVED_BYTES_MAX {
         // Growing by doubling would need up to twice the message.
-        let reserved = message.try_reserve_exact(rest.limit() as usize);
-        reserved
-            .map_err(|_| ended(format!("there is no memory for a message of {length} bytes")))?;
+        if message.try_reserve_exact(rest.limit() as usize).is_err() {
+            let why =
+                format!("no memory for a message of {length} bytes; raise the process's limit");
+            return Err(ended(why));
+        }
         rest.read_to_end(&mut message).map_err(failed)?;
     }
     if message.len() == length as usize { Ok(message) } else { Err(cut()) }

@@ -8,6 +8,7 @@
 //! 5. A record counts as durable only while its segment and the directory still have their names.
 //!    The names of the earlier segments are checked about once a second.
 
+use std::io;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Instant;
@@ -112,9 +113,7 @@ impl SegmentWriter {
             let at = self.buffer.len();
             if header.frame_bytes() >= WRITE_BYTES as u64 {
                 let reserved = self.buffer.try_reserve_exact(header.frame_bytes() as usize);
-                reserved.map_err(|error| {
-                    Error::io("copy a batch to", self.storage.dir(), error.into())
-                })?;
+                reserved.map_err(|_| self.out_of_memory(header.frame_bytes()))?;
             }
             self.buffer.resize(at + HEADER_SIZE, 0);
             self.buffer.extend_from_slice(&frame[HEADER_SIZE..]);
@@ -140,6 +139,11 @@ impl SegmentWriter {
         }
         self.active = Some(active);
         Ok(())
+    }
+
+    fn out_of_memory(&self, bytes: u64) -> Error {
+        let why = format!("no memory for a batch of {bytes} bytes; raise the process's limit");
+        Error::io("write", self.storage.dir(), io::Error::new(io::ErrorKind::OutOfMemory, why))
     }
 
     /// Whether the batches are to begin or continue a packed segment.
