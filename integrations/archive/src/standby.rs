@@ -181,8 +181,10 @@ impl Standby {
         // log replaces the epoch of an open that wrote nothing, so such an epoch proves no fork.
         let is_lacked = |it: &&Epoch| own.epochs().iter().all(|epoch| epoch.id != it.id);
         let mut lacked = archived.epochs().iter().rev().take_while(is_lacked);
-        let is_forked = lacked.any(|it| it.reason != EpochReason::Open)
+        let has_other_epoch = lacked.any(|it| it.reason != EpochReason::Open);
+        let is_forked = has_other_epoch
             && archived.compare(seq, &own, seq, None) == Comparison::Diverged(end.seq());
+        let lacks_cut = matches!(own.compare(seq, &archived, end.seq(), None), Comparison::Cut(_));
         let is_superseded = archived.superseded_after(&own, seq).is_some();
         let error = match overlap {
             // Without a known common record, the arms below refuse the archive as well.
@@ -197,11 +199,7 @@ impl Standby {
             // A follower has written the replica, and the archive has yet to catch up.
             DiffersAfter(common) if common == end.seq() && !is_forked => return Ok(false),
             // The archive has yet to learn of a cut that the replica has repeated.
-            DiffersAfter(_)
-                if matches!(own.compare(seq, &archived, end.seq(), None), Comparison::Cut(_)) =>
-            {
-                return Ok(false);
-            }
+            DiffersAfter(_) if lacks_cut && !has_other_epoch => return Ok(false),
             DiffersAfter(common) => ReplicationError::Diverged { seq, last_common: Some(common) },
             Unknown if !is_related => return Err(Error::OtherLog { is_related: false }),
             Unknown if seq <= oldest.seq() => gap(seq),
