@@ -90,6 +90,8 @@ struct Report {
     idle_at: Option<Seq>,
     /// It has been told to wait for a promotion, and has not begun since.
     has_waited: bool,
+    /// It has begun on a replica, and has not been refused since.
+    has_archive_of_replica: bool,
 }
 
 pub(super) fn now<T>(future: impl Future<Output = T>) -> T {
@@ -105,6 +107,7 @@ async fn archive(
     loop {
         let (role, take_over) = (source.role()?, std::mem::take(&mut take_over));
         let Err(error) = upload((&store, &source, take_over), &report, &mut rng).await;
+        report.borrow_mut().has_archive_of_replica = false;
         if let Next::Wait(_) = source.next_after(error, &store.archive(), role).await? {
             report.borrow_mut().has_waited = true;
             while source.consumers.is_replica()? {
@@ -129,6 +132,7 @@ async fn upload(
             report.borrow_mut().begun.push((head.number, std::mem::take(&mut take_over)));
         }
         report.borrow_mut().confirmed = writer.confirmed();
+        report.borrow_mut().has_archive_of_replica |= source.consumers.is_replica()?;
         pause().await;
         let has_more = writer.read(Duration::ZERO)? || writer.has_work();
         report.borrow_mut().idle_at = (!has_more).then(|| writer.head.last.seq());
@@ -178,6 +182,10 @@ impl World {
         if self.archiving.store.state().entries.is_empty() {
             self.archiving.accepted.extend(&self.machines[at].knows.maybe);
             self.archiving.may_begin_on_replica |= !self.machines[at].is_writer();
+        }
+        // A replica's archive goes on with whichever leader the operator lets that replica follow.
+        if report.borrow().has_archive_of_replica {
+            self.archiving.accepted.extend(&self.machines[at].knows.maybe);
         }
         let ended = self.run(at, |world| {
             let task = &mut world.machines[at].archiver.as_mut()?.task;
@@ -382,8 +390,26 @@ impl World {
 
     /// With a healthy store, the archive, a restore and the standby have what the leader has.
     pub(super) fn assert_archive_catches_up(&mut self) {
-        if !self.archive_leader() {
+        if self.standby_catches_up() {
             return;
+        }
+        // A leader whose disk was rolled back to before a cut looks like an archive that has yet to
+        // learn of that cut. Only its next record tells them apart.
+        assert!(self.faults.losses, "8: the standby never catches up");
+        let (leader, tip) = (self.leader, self.machines[self.leader].tip);
+        for _ in 0..20 {
+            self.write(leader);
+            self.flush(leader);
+            if self.machines[leader].tip != tip {
+                break;
+            }
+        }
+        assert!(self.standby_catches_up(), "8: the standby never notices a fork");
+    }
+
+    fn standby_catches_up(&mut self) -> bool {
+        if !self.archive_leader() {
+            return true;
         }
         let tip = self.machines[self.leader].tip;
         let last = self.tree[tip].seq;
@@ -397,9 +423,9 @@ impl World {
             if self.tree.has(standby, tip) || end.is_none() || self.begins_after(STANDBY, tip) {
                 let is_complete = self.machines[STANDBY].replica().unwrap().is_complete();
                 assert!(is_complete || standby != tip || end.is_none(), "8: an incomplete standby");
-                return;
+                return true;
             }
         }
-        panic!("8: the standby never catches up");
+        false
     }
 }
