@@ -30,7 +30,7 @@ pub(super) struct Inlet(Arc<Shared>);
 #[derive(Debug, Default)]
 struct Shared {
     queue: Mutex<Queue>,
-    has_room: Condvar,
+    not_full: Condvar,
 }
 
 #[derive(Debug, Default)]
@@ -49,7 +49,7 @@ impl Shared {
     fn close(&self) {
         let mut queue = self.queue.lock();
         queue.is_closed = true;
-        self.has_room.notify_all();
+        self.not_full.notify_all();
         wake_receiver(queue);
     }
 }
@@ -86,7 +86,7 @@ impl Inbox {
         let mut queue = self.0.queue.lock();
         let message = queue.messages.pop_front().ok_or_else(closed)?;
         if queue.bytes >= BYTES_MAX {
-            self.0.has_room.notify_all();
+            self.0.not_full.notify_all();
         }
         queue.bytes -= weight(&message);
         message
@@ -94,12 +94,12 @@ impl Inbox {
 }
 
 impl Inlet {
-    /// Adds a message, or the error that ends the connection. Waits for room.
+    /// Adds a message, or the error that ends the connection. Waits while the inbox is full.
     pub(super) fn deliver(&self, message: Result<Vec<u8>>, timeout: Duration) -> Result<()> {
         let (mut queue, mut patience) = (self.0.queue.lock(), Patience::new(timeout));
         while queue.bytes >= BYTES_MAX && !queue.is_closed {
             patience.spend()?;
-            queue = self.0.has_room.wait_timeout(queue, patience.next_wait());
+            queue = self.0.not_full.wait_timeout(queue, patience.next_wait());
         }
         if queue.is_closed {
             return Err(closed());

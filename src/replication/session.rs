@@ -33,7 +33,7 @@ pub(super) enum Step {
     Ignore,
     /// Send this, and continue. The log is idle if it had no new batch.
     Reply { bytes: Vec<u8>, is_idle: bool },
-    /// There is no reply, because a stream has begun or goes on.
+    /// There is no reply, because a stream has begun or continues.
     Stream,
     /// Send this, and end with this result.
     End(Vec<u8>, Result<()>),

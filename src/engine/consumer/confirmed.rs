@@ -90,7 +90,7 @@ impl Consumers {
         }
     }
 
-    /// Tells a log of this process that `count` waits for a copy are about to end.
+    /// Notifies a log of this process that `count` waits for a copy are about to end.
     pub(crate) fn expect_appends(&self, count: usize) {
         // Such appenders return long after their batch, when the commit delay has given up on them.
         // The first one would get a flush to itself, and all the others would wait for it.

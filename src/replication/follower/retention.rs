@@ -49,8 +49,8 @@ impl Retention {
             (self.cursors, self.point) = (None, None);
             return Ok(None);
         }
-        // On a full disk, only a retention point makes room, so it must not wait for anything that
-        // needs room: the batches, the name, or the cursor of a new consumer.
+        // On a full disk, only a retention point frees space, so it must not wait for anything that
+        // needs space: the batches, the name, or the cursor of a new consumer.
         let early = point.filter(|it| it.valid_from <= last && replica.is_complete());
         self.point = early.cloned().or(self.point.take());
         self.finish(replica).map(|()| point)

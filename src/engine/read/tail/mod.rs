@@ -236,7 +236,7 @@ impl Tail {
         std::future::poll_fn(|context| self.poll(context)).await.transpose()
     }
 
-    /// Also returns once `is_interrupted` is true. Whoever makes it so must unpark this thread.
+    /// Also returns once `is_interrupted` is true. The thread that sets it must unpark this one.
     pub(crate) fn next_until(
         &mut self,
         deadline: Option<Instant>,
