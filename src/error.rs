@@ -349,7 +349,6 @@ impl Error {
 }
 
 impl fmt::Display for Error {
-    #[allow(clippy::too_many_lines, reason = "one match, so that a new variant needs a message")]
     #[deny(clippy::wildcard_enum_match_arm, clippy::match_wildcard_for_single_variants)]
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {

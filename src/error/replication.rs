@@ -96,7 +96,6 @@ pub enum ReplicationError {
 }
 
 impl fmt::Display for ReplicationError {
-    #[allow(clippy::too_many_lines, reason = "one match, so that a new variant needs a message")]
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             ReplicationError::IsReplica { path } => write!(

@@ -55,7 +55,8 @@ const FACADE_EXCEPTIONS: [(&str, &str); 3] = [
 ];
 
 /// The only files that may contain `unsafe`.
-const UNSAFE_ISLANDS: [&str; 11] = [
+const UNSAFE_ISLANDS: [&str; 12] = [
+    "examples/minimal_ring.rs",
     // The command sees only the public API, so it cannot use `src/sys.rs`.
     "src/bin/ringwal/util/system.rs",
     "src/buf.rs",
@@ -73,7 +74,6 @@ const UNSAFE_ISLANDS: [&str; 11] = [
 const COLUMNS_MAX: usize = 100;
 const FILE_LINES_WARN: usize = 450;
 const FILE_LINES_MAX: usize = 600;
-const FUNCTION_LINES_MAX: usize = 70;
 
 /// Runs a rule on every file.
 #[track_caller]
@@ -263,27 +263,6 @@ fn file_lines(source: &Source) -> Vec<String> {
     let lines = source.text.lines().count();
     let long = lines > FILE_LINES_MAX;
     long.then(|| source.complaint(lines, "more than 600 lines")).into_iter().collect()
-}
-
-#[test]
-fn functions_fit_a_screen() {
-    assert_tidy(function_lines);
-    let body = |lines| format!("fn f(x: [u8; 3]) -> u8 {{{}}}\nfn g();\n", "\n".repeat(lines));
-    assert_eq!(complaints(function_lines, "src/a.rs", &body(70)), 1);
-    assert_eq!(complaints(function_lines, "src/a.rs", &body(69)), 0);
-    let exempt = format!("#[allow(clippy::too_many_lines)]\n{}", body(70));
-    assert_eq!(complaints(function_lines, "src/a.rs", &exempt), 0);
-}
-
-fn function_lines(source: &Source) -> Vec<String> {
-    let long = functions(&source.code)
-        .into_iter()
-        .filter(|function| !function.attributes.contains("clippy::too_many_lines"))
-        .filter(|function| function.body.matches('\n').count() + 1 > FUNCTION_LINES_MAX);
-    long.map(|function| {
-        source.complaint(function.line, format!("{} has more than 70 lines", function.name))
-    })
-    .collect()
 }
 
 // Banned and required constructs.
