@@ -16,6 +16,7 @@
 //! | `helper_thread` | runs blocking calls for async callers |
 //! | `catalog/`, `record` | the segments that readers see; a record and its address |
 //! | `commit/` | group commit: queue, policy, committer, ring thread |
+//! | `for_readers/` | what an open log keeps in memory for its readers |
 //! | `metrics/` | counters, histograms and tracing events |
 //! | `recovery/` | scan a directory, classify damage, repair |
 //! | `manifest/` | the files `state` and `history` |
@@ -26,6 +27,7 @@ pub(crate) mod commit;
 pub(crate) mod consumer;
 pub(crate) mod copy;
 pub(crate) mod dir;
+pub(crate) mod for_readers;
 mod helper_thread;
 mod log;
 pub(crate) mod maintenance;

@@ -15,11 +15,11 @@ use crate::engine::commit::ring_thread::RingThread;
 use crate::engine::commit::ring_thread::step_writer::StepWriter;
 use crate::engine::commit::ring_thread::watermark_writer::WatermarkWriter;
 use crate::engine::commit::shared_state::SharedState;
-use crate::engine::commit::sparse_index::{Sampler, SparseEntry, SparseIndex};
 #[cfg(any(test, feature = "sim"))]
 use crate::engine::commit::stepped::Stepped;
 use crate::engine::consumer::unlimited;
 use crate::engine::dir::log_dir::{make_dir, require_existing};
+use crate::engine::for_readers::sparse_index::{Sampler, SparseEntry, SparseIndex};
 use crate::engine::log::{OpenLog, Running};
 use crate::engine::maintenance::budget::Budget;
 use crate::engine::manifest::history_file::{self, new_epoch};

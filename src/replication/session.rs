@@ -14,12 +14,12 @@ mod streaming;
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::engine::commit::last_frames::KeepFrames;
 use crate::engine::consumer::confirmed::{Confirmed, Moment};
 use crate::engine::consumer::feed::Feed;
 use crate::engine::consumer::handover::Cursors;
 use crate::engine::consumer::options::ConsumerOptions;
 use crate::engine::consumer::registry::Consumers;
+use crate::engine::for_readers::last_frames::KeepFrames;
 use crate::engine::read::position::Position;
 use crate::error::{ConsumerError, Error, ReplicationError, Result};
 use crate::replication::confirm::Confirmations;

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use crate::engine::catalog::state_watch::StateWatch;
 use crate::engine::commit::committer::Shared;
-use crate::engine::commit::truncations::CutMark;
+use crate::engine::for_readers::truncations::CutMark;
 use crate::engine::recovery::SegmentInfo;
 use crate::format::State;
 use crate::seq::Seq;

@@ -65,7 +65,7 @@ use crate::engine::commit::queue::Next;
 use crate::engine::commit::queue::batch::{Finished, QueuedBatch};
 use crate::engine::commit::shared_state::SharedState;
 use crate::engine::commit::spare_gate::SpareGate;
-use crate::engine::commit::sparse_index::{Sampler, SparseEntry};
+use crate::engine::for_readers::sparse_index::{Sampler, SparseEntry};
 use crate::engine::manifest::log_clock::LogClock;
 use crate::engine::metrics::slow::TypicalLatency;
 use crate::error::Error;

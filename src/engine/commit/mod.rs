@@ -22,7 +22,6 @@
 //! | [`backlog`] | counts woken tasks that their executor has not polled yet |
 //! | [`backoff`] | exponential backoff for optimizations that may not pay off; pure |
 //! | [`shared_state`] | the state that any thread may lock, and the lock order |
-//! | [`sparse_index`], [`batch_cache`], [`last_frames`], [`truncations`] | state kept for readers |
 //! | [`spare_gate`] | holds back spares for retention |
 //! | `queue/spares`, `committer/spares` | when and how the next segment is prepared |
 //!
@@ -42,9 +41,7 @@
 
 mod backlog;
 mod backoff;
-pub(crate) mod batch_cache;
 pub(crate) mod committer;
-pub(crate) mod last_frames;
 pub(crate) mod latch;
 pub(crate) mod notifications;
 pub(crate) mod pipeline;
@@ -53,10 +50,8 @@ pub(crate) mod queue;
 pub(crate) mod ring_thread;
 pub(crate) mod shared_state;
 pub(crate) mod spare_gate;
-pub(crate) mod sparse_index;
 #[cfg(any(test, feature = "sim"))]
 pub(crate) mod stepped;
-pub(crate) mod truncations;
 pub(crate) mod watermarks;
 pub(crate) mod yield_policy;
 

@@ -11,20 +11,21 @@ use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::task::Waker;
 
-use crate::engine::commit::batch_cache::BatchCache;
-use crate::engine::commit::last_frames::LastFrames;
 use crate::engine::commit::queue::batch::Ended;
 use crate::engine::commit::queue::{Next, WriteQueue};
 use crate::engine::commit::ring_thread::control::Control;
-use crate::engine::commit::sparse_index::SparseIndex;
-use crate::engine::commit::truncations::Truncations;
 use crate::engine::commit::watermarks::Watermarks;
+use crate::engine::for_readers::batch_cache::BatchCache;
+use crate::engine::for_readers::last_frames::LastFrames;
+use crate::engine::for_readers::sparse_index::SparseIndex;
+use crate::engine::for_readers::truncations::Truncations;
 use crate::engine::metrics::Metrics;
 #[cfg(feature = "metrics")]
 use crate::engine::metrics::export::{Exporter, Numbers, Reading};
 use crate::engine::metrics::trace::trace_failure;
 use crate::engine::recovery::SegmentInfo;
 use crate::error::{Error, Result};
+use crate::format::HEADER_SIZE;
 use crate::io::{EmergencyFiles, Wake};
 use crate::shard::ShardId;
 use crate::sync::channel::Sender;
@@ -117,7 +118,9 @@ impl SharedState {
         };
         let mut batch_cache = batch_cache.write();
         drop(queue);
-        batch_cache.keep(batch, self.watermarks.written());
+        let offset = batch.offset + HEADER_SIZE as u64;
+        let payload = &batch.buf[HEADER_SIZE..batch.end];
+        batch_cache.push(batch.last_seq(), offset, payload, self.watermarks.written());
     }
 
     /// The live segments, oldest first; the active one has no last sequence number.

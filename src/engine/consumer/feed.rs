@@ -14,11 +14,11 @@
 use std::fmt;
 use std::time::{Duration, Instant};
 
-use crate::engine::commit::last_frames::KeepFrames;
 use crate::engine::consumer::cursor_file::{CursorFile, cursor_at, position_of};
 use crate::engine::consumer::options::ConsumerOptions;
 use crate::engine::consumer::registry::Consumers;
 use crate::engine::consumer::view::{Origin, View};
+use crate::engine::for_readers::last_frames::KeepFrames;
 use crate::engine::manifest::summary::{LogIdentity, RetentionPoint};
 use crate::engine::read::batches::Batches;
 use crate::engine::read::position::Position;

@@ -24,8 +24,8 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use crate::engine::Log;
-use crate::engine::commit::truncations::CutMark;
 use crate::engine::copy::new_log::{NewDir, complete, hand_over, verify};
+use crate::engine::for_readers::truncations::CutMark;
 use crate::engine::manifest::history_file::{self, new_epoch};
 use crate::engine::manifest::state_file::{StateFile, StateOnDisk};
 use crate::engine::options::Builder;

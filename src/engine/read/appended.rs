@@ -8,7 +8,7 @@
 //! queue, so a record that has left the queue is either in the cache or on disk.
 
 use crate::engine::Log;
-use crate::engine::commit::batch_cache::BatchCache;
+use crate::engine::for_readers::batch_cache::BatchCache;
 use crate::engine::record::{Record, RecordRef};
 use crate::error::Result;
 use crate::format::RECORD_HEAD_SIZE;

@@ -28,7 +28,7 @@ use std::sync::Arc;
 use crate::engine::catalog::file_cache::FileCache;
 use crate::engine::catalog::segments::Segments;
 use crate::engine::catalog::state_watch::StateWatch;
-use crate::engine::commit::truncations::CutMark;
+use crate::engine::for_readers::truncations::CutMark;
 use crate::engine::read::reader::Reader;
 use crate::engine::read::tail::anchor::{Anchor, BatchMark};
 use crate::engine::recovery::live::{check_same_log, replaced};

@@ -21,8 +21,8 @@ mod runs;
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use crate::engine::commit::sparse_index::details::Details;
-pub(crate) use crate::engine::commit::sparse_index::details::{Detail, Located};
+use crate::engine::for_readers::sparse_index::details::Details;
+pub(crate) use crate::engine::for_readers::sparse_index::details::{Detail, Located};
 use crate::sync::plain::{Mutex, RwLock};
 
 /// 128 KiB of entries.

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use crate::engine::commit::sparse_index::runs::{Run, Runs};
+use crate::engine::for_readers::sparse_index::runs::{Run, Runs};
 use crate::segment::reader::ScannedBatch;
 
 /// Reading this much takes little longer than reading one small record.

@@ -13,9 +13,6 @@
 
 use std::collections::VecDeque;
 
-use crate::engine::commit::queue::batch::QueuedBatch;
-use crate::format::HEADER_SIZE;
-
 const BLOCK_BYTES: usize = 64 << 10;
 
 #[derive(Debug)]
@@ -46,13 +43,9 @@ impl BatchCache {
         BatchCache { first_seq, batches, blocks, begin: 0, end: 0, bytes_max }
     }
 
-    /// Adds the next batch. `written` is the written watermark.
-    pub(crate) fn keep(&mut self, batch: &QueuedBatch, written: u64) {
-        let offset = batch.offset + HEADER_SIZE as u64;
-        self.push(batch.last_seq(), offset, &batch.buf[HEADER_SIZE..batch.end], written);
-    }
-
-    fn push(&mut self, last_seq: u64, offset: u64, mut payload: &[u8], written: u64) {
+    /// Adds the payload of the next batch, which is at `offset` in its segment. `written` is the
+    /// written watermark.
+    pub(crate) fn push(&mut self, last_seq: u64, offset: u64, mut payload: &[u8], written: u64) {
         self.evict_for(payload.len(), written);
         self.batches.push_back(Entry { last_seq, offset, position: self.end });
         self.end += payload.len() as u64;

@@ -1,0 +1,13 @@
+//! What an open log keeps in memory for its readers. No acknowledgement depends on it.
+//!
+//! | file | job |
+//! |---|---|
+//! | `sparse_index` | where in its segment a record is |
+//! | `batch_cache` | the newest records of streams, including those that are not written yet |
+//! | `last_frames` | the last batches, while a follower is connected |
+//! | `truncations` | the cuts since a reader was created |
+
+pub(crate) mod batch_cache;
+pub(crate) mod last_frames;
+pub(crate) mod sparse_index;
+pub(crate) mod truncations;
