@@ -366,12 +366,13 @@ impl Committer {
         if by != Taker::Leader {
             self.clock.record_step(Seq::new(batch.first_seq).prev());
         }
+        let file = self.files.get_mut(&batch.file).expect("a file is sealed after its last batch");
         let header = BatchHeader {
             unit_log2: self.config.unit.trailing_zeros() as u8,
             shard: self.config.shard.get(),
             first_seq: batch.first_seq,
             time_nanos: self.clock.clock.nanos_at(now),
-            salt: self.files.get(&batch.file).map_or(0, |file| file.salt),
+            salt: file.salt,
             durable_seq: self.pipeline.durable_seq(),
             records: batch.records,
             payload_bytes: (batch.end - HEADER_SIZE) as u32,
@@ -381,12 +382,10 @@ impl Committer {
         let (first_seq, segment, offset) = (batch.first_seq, batch.segment, batch.offset);
         let entry = SparseEntry { first_seq, segment, offset, salt: header.salt };
         self.sampler.offer(&shared.sparse_index, entry);
-        let strategy = batch.sync.then(|| self.strategy(by));
         let len = header.frame_bytes() as usize;
-        let write_bytes = self.files.get_mut(&batch.file).map_or(len, |file| {
-            file.payload_bytes += u64::from(header.payload_bytes);
-            zeros::write_bytes(&mut file.never_written, offset, len, batch.buf.len())
-        });
+        file.payload_bytes += u64::from(header.payload_bytes);
+        let write_bytes = zeros::write_bytes(&mut file.never_written, offset, len, batch.buf.len());
+        let strategy = batch.sync.then(|| self.strategy(by));
         let id = self.pipeline.submitted(Submission {
             first_seq,
             last_seq: batch.last_seq(),

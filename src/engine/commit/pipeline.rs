@@ -310,7 +310,7 @@ impl Pipeline {
         if !idle {
             return false;
         }
-        let Some(right) = self.flights.remove(index) else { return false };
+        let right = self.flights.remove(index).expect("the flight was just examined");
         let left = &mut self.flights[previous];
         left.last_seq = right.last_seq;
         left.written_at = left.written_at.max(right.written_at);

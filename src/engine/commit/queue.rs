@@ -186,7 +186,7 @@ impl WriteQueue {
         } else if let Some(permit_bytes) = permit_bytes {
             self.permits.remove(permit_bytes);
         }
-        let Some(batch) = self.batches.back_mut() else { return Err(Blocked::Capacity) };
+        let batch = self.batches.back_mut().expect("the last batch is open");
         // Clone before the copy: an atomic operation waits for all earlier stores.
         let (latch, segment) = (Arc::clone(&batch.latch), batch.segment);
         let at = batch.end;
@@ -209,7 +209,7 @@ impl WriteQueue {
     ) -> Result<Placed, Blocked> {
         self.accepts(arrival.records)?;
         self.open_batch(&arrival, now, filled)?;
-        let Some(batch) = self.batches.back_mut() else { return Err(Blocked::Capacity) };
+        let batch = self.batches.back_mut().expect("the last batch is open");
         let (latch, segment) = (Arc::clone(&batch.latch), batch.segment);
         let offset = batch.add(&arrival);
         let (first_seq, role) = self.number(&arrival, true, &LazyCell::new(|| now));
@@ -331,7 +331,7 @@ impl WriteQueue {
             self.active = Some(Active { file, first_seq: self.next_seq, size, position: 0 });
         }
         self.close_open();
-        let Some(active) = &self.active else { return Err(Blocked::Capacity) };
+        let active = self.active.as_ref().expect("the batch fits the active segment");
         let (buf, heads) = match filled.take() {
             Some(Filled { buf, heads }) => (self.pool.adopt(buf), heads),
             None => (

@@ -24,12 +24,12 @@ impl Committer {
                 }
                 Action::Install { file, first_seq } => {
                     let to = segment_filename(self.config.shard, first_seq);
-                    let Some(segment) = self.files.get_mut(&file) else { return };
+                    let segment = self.files.get_mut(&file).expect("a file stays until its seal");
                     let from = std::mem::replace(&mut segment.name, to.clone());
                     self.install(file, first_seq, from, to);
                 }
                 Action::Seal { file, first_seq, last_seq, bytes } => {
-                    let Some(segment) = self.files.remove(&file) else { return };
+                    let segment = self.files.remove(&file).expect("a file is sealed only once");
                     let SegmentFile { name, payload_bytes, .. } = segment;
                     self.submit(
                         InFlightOp::Seal { first_seq, last_seq, bytes, payload_bytes },
