@@ -1,6 +1,6 @@
 //! Reads one record by its sequence number.
 //!
-//! 1. A record in the [sparse index](crate::engine::for_readers::sparse_index) takes one short read.
+//! 1. A record in the [sparse index](SparseIndex) takes one short read.
 //! 2. Any other record is found by a scan from the nearest known batch, which fills the index. So
 //!    is a record whose bytes no longer match the index: only a scan reports damage.
 //! 3. Either way, cuts and truncations are checked after the read.
