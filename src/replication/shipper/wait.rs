@@ -5,6 +5,8 @@ use std::task::Poll;
 use std::time::{Duration, Instant};
 
 use crate::engine::consumer::confirmed::{Confirmed, Moment};
+#[cfg(doc)]
+use crate::engine::consumer::registry::Consumers;
 use crate::error::Result;
 #[cfg(doc)]
 use crate::error::{Error, ReplicationError};
