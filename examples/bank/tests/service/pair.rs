@@ -93,8 +93,8 @@ impl Pair {
         run("demote", &self.standby_dir, &[]).unwrap();
         let Err(mut error) = self.start_standby() else { return Return::Demoted };
         let mut needed = Return::NewAfterGap;
-        if let Some((_, advice)) = error.split_once("or rewind it to record ") {
-            let last_common = advice.split(' ').next().unwrap();
+        if let Some((_, advice)) = error.split_once("and rewind it to record ") {
+            let last_common = advice.split(';').next().unwrap();
             let kept = tempfile::tempdir().unwrap();
             back_up(&self.standby_dir, &kept.path().join("old"));
             error = match run("rewind", &self.standby_dir, &[last_common]) {
