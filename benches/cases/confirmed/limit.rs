@@ -20,7 +20,7 @@ const BULK_WRITE_BYTES: usize = 2 << 20;
 /// A file that is written in units of one size, each with its own sync.
 struct Disk {
     file: File,
-    /// Has room for a unit at an address that direct I/O accepts.
+    /// Holds a unit at an address that direct I/O accepts.
     buf: Vec<u8>,
 }
 

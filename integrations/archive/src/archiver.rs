@@ -478,7 +478,9 @@ impl Archiver {
     /// timeout, and its future may be dropped at any time.
     ///
     /// As in [`WalShipper::wait_for`], [`Seq::NONE`] stands for every record appended so far, and
-    /// the call makes a log of this process sync the record.
+    /// the call makes a log of this process sync the record. While the archiver of a replica
+    /// [waits](ArchiverStatus::is_waiting), so does the call, even if the leader archives the
+    /// record.
     ///
     /// # Errors
     ///
@@ -491,7 +493,7 @@ impl Archiver {
             self.shared.requested.notify_one();
             self.stopped().await
         };
-        // The first branch registers the wait before the second tells the thread to look for one.
+        // The first branch registers the wait before the second notifies the thread of it.
         let waited = tokio::select! {
             biased;
             waited = &mut wait => waited,

@@ -46,7 +46,7 @@
 //! # Requirements
 //!
 //! openraft 0.10, from 0.10.0-alpha.37 on, with its `serde` feature. A state machine that keeps its
-//! data outside the log needs 0.10.2, which rebuilds a snapshot that a crash has left behind the
+//! data outside the log needs 0.10.2, which rebuilds a snapshot that a crash has left older than the
 //! purged entries. Entries are stored as MessagePack with named fields, so the application's data
 //! may gain fields with `#[serde(default)]`.
 

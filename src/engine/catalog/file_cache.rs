@@ -165,7 +165,7 @@ impl FileCache {
         }
         let releases = self.releases.load(Ordering::Acquire);
         let file: Arc<dyn StorageFile> = self.open(&segment.name)?.into();
-        // `open` makes room only for this cache. If it took every descriptor, a listing or a cursor
+        // `open` frees descriptors only for this cache. If it took them all, a listing or a cursor
         // would fail instead, at the same segment in each attempt.
         let share = sys::descriptors_max().map_or(u64::MAX, |most| most / DESCRIPTORS_PART);
         let (first_seq, files_max) = (segment.first_seq, share.clamp(1, FILES_MAX as u64) as usize);

@@ -80,7 +80,7 @@ impl Cuts<'_> {
 
 impl Entry {
     fn pause(&self) -> Duration {
-        // Nothing tells this process that a cursor has moved, so the pause adds to each wait.
+        // Nothing notifies this process when a cursor moves, so the pause adds to each wait.
         // A sixteenth of the time since the last progress keeps that share small for any round
         // trip, and a copy that is down is soon polled at the lowest rate.
         match self.connected {

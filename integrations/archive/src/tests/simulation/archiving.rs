@@ -183,7 +183,7 @@ impl World {
             self.archiving.accepted.extend(&self.machines[at].knows.maybe);
             self.archiving.may_begin_on_replica |= !self.machines[at].is_writer();
         }
-        // A replica's archive goes on with whichever leader the operator lets that replica follow.
+        // A replica's archive continues with whichever leader the operator lets that replica follow.
         if report.borrow().has_archive_of_replica {
             self.archiving.accepted.extend(&self.machines[at].knows.maybe);
         }
