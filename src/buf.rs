@@ -126,7 +126,8 @@ unsafe impl Sync for Allocation {}
 
 impl Drop for Allocation {
     fn drop(&mut self) {
-        let (start, layout) = (self.start.as_ptr(), self.layout);
+        let start = self.start.as_ptr();
+        let layout = self.layout;
         match self.is_mapped {
             #[cfg(target_os = "linux")]
             // SAFETY: invariant 1, and nothing can use the memory after the last buffer is gone.

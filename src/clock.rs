@@ -57,7 +57,8 @@ impl Clock {
     }
 
     pub(crate) fn reading(&self) -> Reading {
-        let (sim, (boot, uptime_nanos)) = (SimClock::get(), crate::sys::uptime().unwrap_or((0, 0)));
+        let sim = SimClock::get();
+        let (boot, uptime_nanos) = crate::sys::uptime().unwrap_or((0, 0));
         let uptime_nanos = uptime_nanos.saturating_add(nanos(sim.uptime));
         Reading { wall_nanos: self.now_nanos(), boot: sim.boot.unwrap_or(boot), uptime_nanos }
     }

@@ -61,7 +61,8 @@ mod cpu {
     #[inline]
     #[target_feature(enable = "pclmulqdq")]
     pub(super) fn multiply(crc: Running, factor: u64) -> u64 {
-        let (crc, factor) = (_mm_cvtsi64_si128(crc as i64), _mm_cvtsi64_si128(factor as i64));
+        let crc = _mm_cvtsi64_si128(crc as i64);
+        let factor = _mm_cvtsi64_si128(factor as i64);
         _mm_cvtsi128_si64(_mm_clmulepi64_si128(crc, factor, 0)) as u64
     }
 }
@@ -128,9 +129,11 @@ mod hardware {
         /// x^(8 * bytes - 33) modulo the polynomial, with reflected bits. The multiplication and
         /// the reduction contribute the other 33 powers.
         const fn factor(bytes: usize) -> u64 {
-            let (mut power, mut left) = (1 << 31, 8 * bytes - 33);
+            let mut power = 1 << 31;
+            let mut left = 8 * bytes - 33;
             while left > 0 {
-                (power, left) = ((power >> 1) ^ ((power & 1) * 0x82f6_3b78), left - 1);
+                power = (power >> 1) ^ ((power & 1) * 0x82f6_3b78);
+                left = left - 1;
             }
             power
         }
@@ -139,7 +142,8 @@ mod hardware {
         let mut crc = Running::from(crc);
         for block in blocks {
             // Every stripe starts from zero, so that a block need not wait for the one before it.
-            let (longs, mut crcs) = (block.as_chunks().0, [0; 3]);
+            let longs = block.as_chunks().0;
+            let mut crcs = [0; 3];
             for at in 0..LONGS {
                 for (stripe, crc) in crcs.iter_mut().enumerate() {
                     *crc = crc_u64(*crc, u64::from_le_bytes(longs[stripe * LONGS + at]));

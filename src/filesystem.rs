@@ -105,7 +105,8 @@ mod platform {
     /// Combines the result of `statfs` with a line of `mountinfo`, which may be empty.
     pub(super) fn describe(magic: u32, block_bytes: u64, mount: &str) -> Filesystem {
         let mut fields = mount.split_once(" - ").unwrap_or_default().1.split(' ');
-        let (mount_type, options) = (fields.next(), fields.nth(1).unwrap_or_default());
+        let mount_type = fields.next();
+        let options = fields.nth(1).unwrap_or_default();
         // 9p reports the magic number of the server's file system.
         let magic = if mount_type == Some("9p") { NINE_P } else { magic };
         let (name, class) = match KNOWN.iter().find(|known| known.0 == magic) {

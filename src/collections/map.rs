@@ -175,7 +175,8 @@ impl<K: Eq + Hash, V, S: BuildHasher + Clone> PagedMap<K, V, S> {
     #[cold]
     fn split(&mut self, lower: usize) {
         let Range { start, end } = self.pages[lower].positions;
-        let (middle, upper) = (start.midpoint(end), self.pages.len());
+        let middle = start.midpoint(end);
+        let upper = self.pages.len();
         assert!(start < middle, "a keyed hash does not give a page of keys the same position");
         if self.cell_of(start) == self.cell_of(middle) {
             self.directory = self.directory.iter().flat_map(|&page| [page, page]).collect();

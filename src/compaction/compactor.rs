@@ -70,7 +70,8 @@ impl Compactor {
         let runner = match mode {
             Mode::Off => Runner::Off,
             Mode::Thread => {
-                let ((wake, woken), store) = (bounded(1), Arc::clone(store));
+                let (wake, woken) = bounded(1);
+                let store = Arc::clone(store);
                 let thread = std::thread::Builder::new()
                     .name("ringwal-compact".to_owned())
                     .spawn(move || run(&*store, &woken, &mut scheduler))

@@ -45,10 +45,13 @@ impl Group {
         let is_full = bytes > GROUP_BYTES || self.records >= GROUP_RECORDS;
         let begins = self.records > 0 && is_full && (is_paid || bytes > GROUP_BYTES_MAX);
         if begins {
-            (self.bytes, self.records) = (0, 0);
+            self.bytes = 0;
+            self.records = 0;
         }
         if self.records == 0 || !is_in_segment {
-            (self.segment, self.first_block, self.segment_bytes) = (next.segment(), block, 0);
+            self.segment = next.segment();
+            self.first_block = block;
+            self.segment_bytes = 0;
         }
         self.bytes += next.record_bytes();
         self.segment_bytes += next.record_bytes();

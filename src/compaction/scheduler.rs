@@ -44,7 +44,8 @@ pub(super) struct LogVersion {
 
 impl LogVersion {
     pub(super) fn of(space: &Space) -> LogVersion {
-        let (first_seq, appended_seq) = (space.log.first_seq(), space.log.appended_seq());
+        let first_seq = space.log.first_seq();
+        let appended_seq = space.log.appended_seq();
         LogVersion { first_seq, appended_seq, can_free: space.retired.can_free() }
     }
 }

@@ -218,7 +218,8 @@ impl Space {
             0 => 0,
             first => GROUP_BYTES.min(in_segment).min(allocated).max(first),
         };
-        let (mut live_sum, mut bytes) = (0, 0);
+        let mut live_sum = 0;
+        let mut bytes = 0;
         let fits = |segment: &&Segment| {
             let is_short = bytes < RUN_SEGMENTS * self.segment_bytes;
             live_sum += live(segment);
@@ -266,7 +267,8 @@ impl Pace<'_> {
         // A segment of small records takes a second to copy. Writers get one block at a time, so
         // that they slow down instead of stopping. Nothing is freed yet, so they get the credit of
         // at most one segment in advance.
-        let (segment, offset) = (slot.segment(), slot.place().offset());
+        let segment = slot.segment();
+        let offset = slot.place().offset();
         let from = if segment == self.reached.0 { self.reached.1 } else { 0 };
         let credit = offset.saturating_sub(from) / self.bytes_per_credit;
         if credit >= self.space.padded(1) {

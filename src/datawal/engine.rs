@@ -52,7 +52,8 @@ fn refuse_foreign(dir: &Path) -> Result<()> {
         file.map_or(Ok(false), |file| lock::is_lock(&file?))
     };
     let is_there = |path: &Path| fs::symlink_metadata(path).is_ok();
-    let (state, lock) = (dir.join(STATE_NAME), dir.join(LOCK_FILENAME));
+    let state = dir.join(STATE_NAME);
+    let lock = dir.join(LOCK_FILENAME);
     // Another process may have created `state` since the first check.
     let foreign = if is_there(&state) && !has_log(dir)? {
         STATE_NAME
@@ -117,7 +118,8 @@ fn begin_unless_begun(dir: &Path, backend: BackendKind) -> Result<()> {
         return Ok(());
     }
     let failed = || format!("datawal: begin a log in {}", dir.display());
-    let (begun, state) = (dir.join(BEGUN_NAME), dir.join(STATE_NAME));
+    let begun = dir.join(BEGUN_NAME);
+    let state = dir.join(STATE_NAME);
     let made = builder(&begun, backend).open().and_then(|log| log.close());
     made.map_err(to_anyhow).with_context(failed)?;
     fs::rename(begun.join(STATE_NAME), &state).with_context(failed)?;

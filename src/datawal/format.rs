@@ -282,7 +282,8 @@ pub fn decode_next(buf: &[u8], offset: u64) -> Result<DecodeOutcome, DecodeError
     let body = &record[HEADER_LEN..record.len() - CRC_LEN];
     let (key, payload) = body.split_at(header.key_len as usize);
     let Header { record_type, txid, .. } = header;
-    let (key, payload) = (key.to_vec(), payload.to_vec());
+    let key = key.to_vec();
+    let payload = payload.to_vec();
     Ok(DecodeOutcome::Ok { record_type, txid, key, payload, bytes_consumed })
 }
 

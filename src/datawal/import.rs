@@ -72,8 +72,10 @@ pub struct LeftBehind {
 impl fmt::Display for Imported {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Imported { files, records, puts, deletes, raws, .. } = *self;
-        let (records, files) = (counted(records, "record"), counted(files, "file"));
-        let (puts, deletes) = (counted(puts, "put"), counted(deletes, "delete"));
+        let records = counted(records, "record");
+        let files = counted(files, "file");
+        let puts = counted(puts, "put");
+        let deletes = counted(deletes, "delete");
         write!(f, "imported {records} of {files}: {puts}, {deletes}, {raws} raw")?;
         if self.records_not_for_kv > 0 {
             let records = counted(self.records_not_for_kv, "record");
@@ -342,7 +344,8 @@ impl SourceFile {
 
     /// Reports the bytes from the current offset on as skipped.
     fn rest(&self, reason: String) -> Result<LeftBehind> {
-        let (path, offset) = (self.path.clone(), self.offset);
+        let path = self.path.clone();
+        let offset = self.offset;
         let records = whole_records(&path, offset, self.bytes)?;
         let bytes = self.bytes.saturating_sub(offset);
         Ok(LeftBehind { path, offset, bytes, records, reason })

@@ -33,7 +33,8 @@ impl RecordIter<'_> {
         last_segment: u32,
         found: Option<Recovery>,
     ) -> RecordIter<'log> {
-        let (cursor, report) = (Cursor::FIRST, RecoveryReport::default());
+        let cursor = Cursor::FIRST;
+        let report = RecoveryReport::default();
         RecordIter { dir, reader, cursor, last_segment, report, found, _log: PhantomData }
     }
 

@@ -35,7 +35,8 @@ struct Search {
 
 impl Search {
     fn count(&mut self, from: u64) -> std::io::Result<u64> {
-        let (mut at, mut found) = (from, 0);
+        let mut at = from;
+        let mut found = 0;
         let mut budget = self.to.saturating_sub(from).saturating_mul(WASTED_MAX);
         while self.to.saturating_sub(at) >= HEADER_LEN as u64 {
             let rest = self.bytes(at, HEADER_LEN as u64)?;

@@ -54,7 +54,8 @@ impl RecordLogReader {
             bail!("datawal: reader dir {} is not a directory", dir.display());
         }
         refuse_unimported(dir)?;
-        let (mut last, mut damaged) = (0, false);
+        let mut last = 0;
+        let mut damaged = false;
         if has_log(dir)? {
             let cursor = Cell::new(Cursor::FIRST);
             let begin = &mut || cursor.set(Cursor::FIRST);

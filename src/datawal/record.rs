@@ -137,7 +137,8 @@ impl LoggedRecord<'_> {
     pub(crate) fn to_record(self) -> Record {
         let RecordRef { segment, offset, len } = self.place;
         let LoggedRecord { record_type, key, payload, txid, .. } = self;
-        let (key, payload) = (key.to_vec(), payload.to_vec());
+        let key = key.to_vec();
+        let payload = payload.to_vec();
         Record { record_type, txid, key, payload, segment, offset, len }
     }
 }

@@ -91,7 +91,9 @@ impl RecordLog {
         let mut report = RecoveryReport::default();
         report.add_records(cursor);
         report.add_tail(log.recovery());
-        let (dir, poisoned, fallback) = (dir.to_path_buf(), None, None);
+        let dir = dir.to_path_buf();
+        let poisoned = None;
+        let fallback = None;
         Ok(RecordLog { dir, log, backend, cursor, report, poisoned, fallback })
     }
 

@@ -238,7 +238,8 @@ impl DataWal {
     fn write_lines(&mut self, out: &File) -> Result<()> {
         let mut out = BufWriter::new(out);
         for key in self.sorted_keys() {
-            let (key_b64, value) = (STANDARD.encode(&key), self.live_value(&key)?);
+            let key_b64 = STANDARD.encode(&key);
+            let value = self.live_value(&key)?;
             let value_b64 = STANDARD.encode(value);
             writeln!(out, r#"{{"key_b64":"{key_b64}","value_b64":"{value_b64}"}}"#)?;
         }

@@ -66,7 +66,8 @@ impl HelperThread {
         call: impl FnOnce(&dyn Fn() -> bool) -> Option<Result<T>> + Send + 'static,
     ) -> Result<T> {
         let shared = Arc::new(Mutex::new(Call { outcome: None, waker: None }));
-        let (theirs, path) = (Arc::clone(&shared), dir.clone());
+        let theirs = Arc::clone(&shared);
+        let path = dir.clone();
         let job = move || {
             let is_dropped = || Arc::strong_count(&theirs) == 1;
             let outcome = catch_unwind(AssertUnwindSafe(|| call(&is_dropped)));

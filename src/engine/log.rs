@@ -100,7 +100,8 @@ impl Log {
     /// A snapshot of the counters and histograms since the log was opened.
     pub fn metrics(&self) -> Metrics {
         let queue = self.shared().queue();
-        let (queued_bytes, in_flight) = (queue.queued_bytes(), queue.policy.in_flight());
+        let queued_bytes = queue.queued_bytes();
+        let in_flight = queue.policy.in_flight();
         drop(queue);
         let metrics = self.shared().metrics().clone();
         Metrics { queued_bytes, in_flight, ..metrics }

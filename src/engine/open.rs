@@ -178,7 +178,8 @@ impl Builder {
         storage: &dyn Storage,
         on_bytes: &mut dyn FnMut(u64),
     ) -> Result<Recovery> {
-        let (shard, policy) = (self.options.shard, self.options.policy);
+        let shard = self.options.shard;
+        let policy = self.options.policy;
         let identity = self.options.identity;
         retry_until_stable(storage, shard, || {
             let mode = Mode::ReadOnly;
@@ -258,7 +259,9 @@ fn start(
     resume: Resume,
 ) -> Result<(Receiver<Started>, JoinHandle<()>)> {
     let queue_options = queue_options(options);
-    let (options, storage, activity) = (options.clone(), Arc::clone(storage), Arc::clone(activity));
+    let options = options.clone();
+    let storage = Arc::clone(storage);
+    let activity = Arc::clone(activity);
     let probe = name::spare_name(options.shard, PROBE_SPARE);
     let (answer, started) = bounded(1);
     let run = move || {
@@ -369,9 +372,12 @@ fn lock_and_recover(
     let lock = storage
         .lock(&lock_name)
         .map_err(|error| error.or_no_space(storage.dir().join(&lock_name), 0))?;
-    let (shard, policy) = (options.shard, options.policy);
-    let (identity, mode) = (&options.identity, (Mode::Repair, options.skip));
-    let (replay, history) = (RefCell::new(replay), RefCell::new(History::default()));
+    let shard = options.shard;
+    let policy = options.policy;
+    let identity = &options.identity;
+    let mode = (Mode::Repair, options.skip);
+    let replay = RefCell::new(replay);
+    let history = RefCell::new(History::default());
     let on_state = &mut |state: &State| {
         if options.refuses_gap {
             replay::require_no_gap(storage.dir(), state)?;
@@ -393,7 +399,8 @@ fn lock_and_recover(
     // Every open begins an epoch. The files may be a copy or a snapshot, which the log cannot see,
     // and then the original goes on with other records under the same numbers.
     let reason = if report.tolerated.is_some() { EpochReason::Damage } else { EpochReason::Open };
-    let (last_seq, history) = (next_seq.prev(), history.into_inner());
+    let last_seq = next_seq.prev();
+    let history = history.into_inner();
     let clock = Arc::new(LogClock::start(&history, (last_seq, end_nanos), options.retention.age));
     let epoch = new_epoch(reason, last_seq, end_nanos.or(Some(0)))?;
     let epoch = Epoch { time_nanos: clock.clock.now_nanos(), ..epoch };
@@ -423,9 +430,11 @@ fn lock_and_recover(
 /// Adds a batch to the sparse index, unless its first record is not part of the log.
 fn index_batch(sparse_index: &SparseIndex, sampler: &mut Sampler, batch: &RecoveredBatch<'_>) {
     let header = batch.batch.header();
-    let (first_seq, segment) = (header.first_seq, batch.segment.get());
+    let first_seq = header.first_seq;
+    let segment = batch.segment.get();
     if batch.counts.contains(&first_seq) {
-        let (offset, salt) = (batch.batch.offset(), header.salt);
+        let offset = batch.batch.offset();
+        let salt = header.salt;
         sampler.offer(sparse_index, SparseEntry { first_seq, segment, offset, salt });
     }
 }

@@ -366,7 +366,8 @@ impl Builder {
     /// By default there are 4 writes in flight, and under a backlog up to four full batches share
     /// one linked write and sync. With any explicit depth, each batch has its own.
     pub fn queue_depth(mut self, depth: usize) -> Builder {
-        (self.options.queue_depth, self.options.joins_batches) = (depth, false);
+        self.options.queue_depth = depth;
+        self.options.joins_batches = false;
         self
     }
 

@@ -45,7 +45,8 @@ pub fn seal(frame: &mut [u8], place: Option<&Place>, header: &BatchHeader, heads
     header.check().expect("a header that can be read again");
     assert_eq!(header.salt != 0, place.is_some(), "a place if and only if there is a salt");
     assert!(is_filled(header, heads), "the records fill the payload exactly");
-    let (end, padded) = (to_index(header.end_bytes()), to_index(header.frame_bytes()));
+    let end = to_index(header.end_bytes());
+    let padded = to_index(header.frame_bytes());
     debug_assert!(
         Heads::new(&frame[HEADER_SIZE..end], header.records)
             .flat_map(|(head, _)| head)
@@ -194,8 +195,11 @@ impl Walk {
         let mut heads = Heads { payload, at: self.at, left: self.left };
         let (_, bytes) = heads.next()?;
         // Fits u32: no record starts in the last 64 of 2^32 bytes.
-        let (seq, offset) = (self.seq, (HEADER_SIZE + self.at) as u32);
-        (self.seq, self.at, self.left) = (seq.wrapping_add(1), heads.at, heads.left);
+        let seq = self.seq;
+        let offset = (HEADER_SIZE + self.at) as u32;
+        self.seq = seq.wrapping_add(1);
+        self.at = heads.at;
+        self.left = heads.left;
         Some(RecordView { seq, offset, bytes })
     }
 }
@@ -232,7 +236,8 @@ pub(crate) fn append_stand_alone<'a>(
     records: impl IntoIterator<Item = &'a [u8]>,
     (first_seq, time_nanos, shard): (u64, u64, u16),
 ) -> Result<(), BatchError> {
-    let (start, mut heads) = (frame.len(), Vec::new());
+    let start = frame.len();
+    let mut heads = Vec::new();
     let payload_at = start + HEADER_SIZE;
     frame.resize(payload_at, 0);
     let mut count: u32 = 0;

@@ -199,7 +199,8 @@ impl Cursor {
         let links = slot[TRAIL_AT..EXTENSION_DIGEST_AT].get(..16 * usize::from(len))?;
         let link = |bytes: &[u8]| Link { id: u64_at(bytes, 0), after: u64_at(bytes, 8) };
         let trail = Trail::of(&links.chunks_exact(16).map(link).collect::<Vec<_>>());
-        let (role, first) = (*ROLES.get(usize::from(role))?, u64_at(slot, TRAIL_AT - 8));
+        let role = *ROLES.get(usize::from(role))?;
+        let first = u64_at(slot, TRAIL_AT - 8);
         let (start_seq, placed_seq) = if role == Role::Consumer { (0, first) } else { (first, 0) };
         let cursor = Cursor { role, start_seq, placed_seq, trail, ..Cursor::default() };
         is_signed(slot, EXTENSION_DIGEST_AT).then_some(cursor)

@@ -181,7 +181,8 @@ impl History {
         let periods = self.time.period_count() as u8;
         let mut bytes = [&MAGIC[..], &[VERSION, periods], &count, &origin].concat();
         for it in &self.epochs {
-            let (after, end) = (it.after.get(), it.previous_end.get());
+            let after = it.after.get();
+            let end = it.previous_end.get();
             let words = [it.id, after, end, it.previous_end_nanos, it.time_nanos];
             bytes.extend(words.into_iter().flat_map(u64::to_le_bytes));
             bytes.push(it.reason as u8 + 1);
@@ -211,7 +212,8 @@ impl History {
     /// Decodes the history with which `bytes` begin.
     pub(crate) fn decode(bytes: &[u8]) -> Option<History> {
         let header = bytes.first_chunk::<HEADER_BYTES>()?;
-        let (count, periods) = (usize::from(u16_at(header, 6)), usize::from(header[5]));
+        let count = usize::from(u16_at(header, 6));
+        let periods = usize::from(header[5]);
         let is_ours = History::has_magic(header) && header[4] == VERSION && periods <= PERIODS_MAX;
         let (signed, rest) = bytes.split_at_checked(signed_bytes(count, periods))?;
         if !is_ours || !(1..=EPOCHS_MAX).contains(&count) || !rest.starts_with(&digest(signed)) {

@@ -142,7 +142,8 @@ pub struct Refusal {
 
 impl Refusal {
     pub(crate) fn new(step: impl Into<String>, error: &io::Error, advice: String) -> Refusal {
-        let (step, message) = (step.into(), error.to_string());
+        let step = step.into();
+        let message = error.to_string();
         Refusal { step, errno: error.raw_os_error(), message, advice }
     }
 }

@@ -216,7 +216,8 @@ impl SegmentBytes {
     pub(crate) fn new(first_seq: u64, salt: u64) -> SegmentBytes {
         let bytes = Vec::new();
         let next_seq = first_seq;
-        let (log_tag, unit_log2) = (LOG_TAG, 12);
+        let log_tag = LOG_TAG;
+        let unit_log2 = 12;
         SegmentBytes { bytes, first_seq, log_tag, unit_log2, salt, next_seq, durable_seq: None }
     }
 
@@ -237,7 +238,8 @@ impl SegmentBytes {
             payload_bytes,
         };
         let mut frame = vec![0; header.frame_bytes() as usize];
-        let (mut at, mut heads) = (HEADER_SIZE, Vec::new());
+        let mut at = HEADER_SIZE;
+        let mut heads = Vec::new();
         for bytes in &records {
             let head = RecordHead::of(bytes);
             heads.extend(head.to_bytes());

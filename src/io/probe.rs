@@ -252,9 +252,11 @@ impl TimedWrites for ProbeWriter<'_> {
             return Err(Error::io("write", "", source));
         }
         let depth = if strategy == Strategy::WriteThenSync { 1 } else { self.depth };
-        let (len, sync) = (self.unit as usize, Some(strategy));
+        let len = self.unit as usize;
+        let sync = Some(strategy);
         let mut buffers: Vec<_> = (0..batches).map(|_| AlignedBuf::zeroed(len)).collect();
-        let (started, mut done) = (Instant::now(), Vec::new());
+        let started = Instant::now();
+        let mut done = Vec::new();
         while done.len() < batches {
             while self.queue.in_flight() < depth
                 && let Some(buf) = buffers.pop()

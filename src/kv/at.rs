@@ -266,7 +266,9 @@ impl At<'_> {
     pub async fn submit_async(self, batch: &WriteBatch) -> Result<Commit> {
         self.durability.require_written()?;
         cooperate().await;
-        let (store, ops, records) = (&*self.wal.store, self.ops(batch), &batch.records);
+        let store = &*self.wal.store;
+        let ops = self.ops(batch);
+        let records = &batch.records;
         let write = self.changes(&records, &ops);
         let attempt = || store.submit_async(&write);
         let taken =
@@ -277,8 +279,11 @@ impl At<'_> {
 
     fn submit_batch(&self, batch: &WriteBatch, waits: bool) -> Result<Commit> {
         self.durability.require_written()?;
-        let (store, ops, records) = (&*self.wal.store, self.ops(batch), &batch.records);
-        let (write, log) = (self.changes(&records, &ops), store.log.at(self.durability));
+        let store = &*self.wal.store;
+        let ops = self.ops(batch);
+        let records = &batch.records;
+        let write = self.changes(&records, &ops);
+        let log = store.log.at(self.durability);
         let may_wait = || if waits { may_block() } else { Err(Error::QueueFull) };
         let attempt = || store.submit(&write, if waits { log.admission() } else { log.at_once() });
         let commit =
@@ -313,13 +318,16 @@ impl At<'_> {
     fn record(&self, key: &[u8], value: Option<&[u8]>) -> Result<(Vec<u8>, [WriteOp; 1])> {
         self.durability.require_written()?;
         let record = record::encode(key, value)?;
-        let (hash, bytes) = (self.hash(key), record.len() as u32);
+        let hash = self.hash(key);
+        let bytes = record.len() as u32;
         Ok((record, [WriteOp { hash, is_put: value.is_some(), bytes }]))
     }
 
     fn ops(&self, batch: &WriteBatch) -> Vec<WriteOp> {
         let op_of = |op: &crate::kv::batch::BatchOp| {
-            let (hash, is_put, bytes) = (self.hash(&op.key), op.is_put, op.bytes);
+            let hash = self.hash(&op.key);
+            let is_put = op.is_put;
+            let bytes = op.bytes;
             WriteOp { hash, is_put, bytes }
         };
         batch.ops.iter().map(op_of).collect()

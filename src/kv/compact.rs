@@ -145,8 +145,10 @@ impl Store {
     /// Compacts some segments with one sync, and returns how many. A segment with damage is
     /// compacted alone, so that it cannot keep the segments before it.
     fn compact_run(&self, run: &[Segment], done: &mut Compacted) -> Result<usize> {
-        let (mut copies, mut pace) = (Copies::default(), self.space.pace(run.len()));
-        let (mut total, mut count) = (SegmentScan::default(), 0);
+        let mut copies = Copies::default();
+        let mut pace = self.space.pace(run.len());
+        let mut total = SegmentScan::default();
+        let mut count = 0;
         let mut damaged = Damaged::new();
         for segment in run {
             let last_seq = segment.last_seq.unwrap_or_default();
@@ -160,7 +162,8 @@ impl Store {
                     damaged = self.copy_by_slot(segment, &mut copies)?;
                     let first_seq = segment.first_seq.max(self.log.first_seq());
                     let records = last_seq.next().get().saturating_sub(first_seq.get());
-                    (total, count) = (SegmentScan { records, is_partial: true, ..scan }, 1);
+                    total = SegmentScan { records, is_partial: true, ..scan };
+                    count = 1;
                     break;
                 }
                 copied => copied?,
@@ -220,7 +223,9 @@ impl Store {
     /// Copies the live records of a damaged segment by position, which skips any damage between
     /// them. Returns the live records that are damaged themselves.
     fn copy_by_slot(&self, segment: &Segment, copies: &mut Copies) -> Result<Damaged> {
-        let (mut slots, mut unsure, mut damaged) = (Vec::new(), Vec::new(), Damaged::new());
+        let mut slots = Vec::new();
+        let mut unsure = Vec::new();
+        let mut damaged = Damaged::new();
         self.index.for_each_slot(|slot| {
             if slot.place().segment() == segment.first_seq {
                 slots.push(*slot);
@@ -312,7 +317,8 @@ impl Store {
         let Some(commit) = self.log.copying(|| self.submit_live(&mut records))? else {
             return Ok(());
         };
-        let (mut place, bytes_before) = (commit.record_ref(), copies.bytes);
+        let mut place = commit.record_ref();
+        let bytes_before = copies.bytes;
         for (at, (hash, from, data)) in records.iter().enumerate() {
             place = if at == 0 { place } else { place.next(data.len() as u32) };
             let to = self.log.slot_of(place)?;
@@ -353,7 +359,8 @@ impl Compact for Store {
     }
 
     fn is_due(&self, pressure: Pressure) -> bool {
-        let (bytes, live) = (self.space.log_bytes(), self.live_bytes());
+        let bytes = self.space.log_bytes();
+        let live = self.live_bytes();
         pressure == Pressure::DeleteRefused || self.space.is_worthwhile(pressure, bytes, live, live)
     }
 

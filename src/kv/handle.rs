@@ -248,8 +248,8 @@ impl DataWal {
     /// without adding much to the log.
     pub(crate) fn check_live_bytes(&self) {
         let store = &*self.store;
-        let (live, checked) =
-            (store.live_bytes(), store.checked_live_bytes.load(Ordering::Relaxed));
+        let live = store.live_bytes();
+        let checked = store.checked_live_bytes.load(Ordering::Relaxed);
         if live.abs_diff(checked) >= store.space.step_bytes() {
             store.checked_live_bytes.store(live, Ordering::Relaxed);
             store.space.request_check();

@@ -198,7 +198,8 @@ impl Index {
 
     /// Like [`for_each_slot`](Self::for_each_slot), a page at a time. No lock is held in `visit`.
     pub(crate) fn for_each_page(&self, mut visit: impl FnMut(&[Slot])) {
-        let (mut cursors, mut page) = ([Cursor::default(); SHARDS], Vec::new());
+        let mut cursors = [Cursor::default(); SHARDS];
+        let mut page = Vec::new();
         in_turns(|at| {
             page.clear();
             self.table(at).next_page(&mut cursors[at], |slot| page.push(*slot));
@@ -309,7 +310,8 @@ impl<'i> ShardGuard<'i> {
         for entry in &entries {
             let key = self.pending(entry.hash).entry(entry.hash).or_default();
             key.records += 1;
-            (key.newest, key.is_put) = (entry.slot.seq(), entry.is_put);
+            key.newest = entry.slot.seq();
+            key.is_put = entry.is_put;
         }
         PendingWrite { index, entries }
     }

@@ -51,7 +51,8 @@ struct LineParser<'a> {
 
 impl LineParser<'_> {
     fn fields(mut self) -> Result<(Vec<u8>, Vec<u8>), String> {
-        let (mut key, mut value) = (None, None);
+        let mut key = None;
+        let mut value = None;
         self.take(b'{')?;
         loop {
             let name = self.string()?;

@@ -98,7 +98,8 @@ impl DataWal {
         let expected = for_each_line(path, &file, |_, _| Ok(()))?;
         checked();
         file.rewind().map_err(|error| Error::io("rewind", path, error))?;
-        let (mut batch, mut bytes) = (WriteBatch::new(), 0);
+        let mut batch = WriteBatch::new();
+        let mut bytes = 0;
         let imported = for_each_line(path, &file, |key, value| {
             if bytes > 0 && bytes + key.len() + value.len() > BATCH_BYTES {
                 self.write(&batch)?;
@@ -180,8 +181,10 @@ fn for_each_line(
     file: &File,
     mut put: impl FnMut(&[u8], &[u8]) -> Result<()>,
 ) -> Result<Lines> {
-    let (mut lines, mut hasher) = (BufReader::new(file), blake3::Hasher::new());
-    let (mut line, mut pairs) = (Vec::new(), 0);
+    let mut lines = BufReader::new(file);
+    let mut hasher = blake3::Hasher::new();
+    let mut line = Vec::new();
+    let mut pairs = 0;
     for number in 1.. {
         line.clear();
         let limit = LINE_BYTES_MAX as u64 + 1;

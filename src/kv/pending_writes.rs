@@ -34,7 +34,8 @@ pub(crate) struct PendingWrites {
 
 impl PendingWrites {
     pub(crate) fn new(durability: Durability) -> Arc<PendingWrites> {
-        let (oldest, emptied) = (AtomicU64::new(u64::MAX), Condvar::default());
+        let oldest = AtomicU64::new(u64::MAX);
+        let emptied = Condvar::default();
         Arc::new(PendingWrites { durability, writes: Mutex::default(), oldest, emptied })
     }
 

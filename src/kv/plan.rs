@@ -46,7 +46,8 @@ struct Live {
 impl CompactionPlan {
     /// Returns `None` if no segment is worth compacting.
     pub(crate) fn of(store: &Store, goal: Goal) -> Option<CompactionPlan> {
-        let (segments, appended) = (store.space.segments(), store.log.appended_seq());
+        let segments = store.space.segments();
+        let appended = store.log.appended_seq();
         let mut live: Vec<(Seq, Live)> =
             segments.iter().map(|segment| (segment.first_seq, Live::default())).collect();
         store.index.for_each_page(|page| {

@@ -84,7 +84,8 @@ pub(crate) fn encode(key: &[u8], value: Option<&[u8]>) -> Result<Vec<u8>> {
 /// Checks the lengths of a key and a value, and returns the key's length in its stored form.
 pub(crate) fn check(key: &[u8], value: &[u8]) -> Result<[u8; 2]> {
     if value.len() > VALUE_BYTES_MAX {
-        let (bytes, limit) = (value.len() as u64, VALUE_BYTES_MAX as u64);
+        let bytes = value.len() as u64;
+        let limit = VALUE_BYTES_MAX as u64;
         return Err(Error::ValueTooLarge { bytes, limit });
     }
     check_key(key)

@@ -83,7 +83,8 @@ impl SnapshotInner {
             return Err(slot.not_the_record(self.source.dir()));
         };
         // Copy the key, so that collecting keys does not keep the values in memory.
-        let (key, at) = (key.to_vec(), record.data().len() - value.len());
+        let key = key.to_vec();
+        let at = record.data().len() - value.len();
         Ok((key, record.into_data_after(at)))
     }
 }

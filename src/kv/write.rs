@@ -197,7 +197,8 @@ impl Store {
         pending: PendingWrite<Arc<Index>>,
         entered: RwLockReadGuard<'_, ()>,
     ) -> Commit {
-        let (submitted, seq) = (Arc::clone(self.write_gate.submitted(durability)), commit.seq());
+        let submitted = Arc::clone(self.write_gate.submitted(durability));
+        let seq = commit.seq();
         submitted.add(seq, pending);
         // From here on, a snapshot waits for the write in `submitted`.
         drop(entered);
@@ -240,7 +241,8 @@ impl Store {
                 let mut place = admitted.commit().record_ref();
                 let entries = write.ops.iter().enumerate().map(|(at, op)| {
                     place = if at == 0 { place } else { place.next(op.bytes) };
-                    let (hash, is_put) = (op.hash, op.is_put);
+                    let hash = op.hash;
+                    let is_put = op.is_put;
                     Ok(IndexEntry { hash, slot: self.log.slot_of(place)?, is_put })
                 });
                 let entries = entries.collect::<Result<Vec<_>>>()?;

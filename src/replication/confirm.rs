@@ -115,7 +115,8 @@ impl Confirmations {
     fn watch(&self) {
         loop {
             let log = lock(&self.log);
-            let (names, mut wakers) = (lock(&self.state).table.names(), Vec::new());
+            let names = lock(&self.state).table.names();
+            let mut wakers = Vec::new();
             if let Some(log) = &*log {
                 wakers.extend(names.iter().flat_map(|name| self.poll(log, name)));
             }
@@ -188,7 +189,8 @@ impl<'a> Wait<'a> {
             return Ok(());
         }
         let mut state = lock(&self.all.state);
-        (state.watched, state.was_needed) = (state.watched + 1, true);
+        state.watched = state.watched + 1;
+        state.was_needed = true;
         if state.watched == 1 || state.thread.is_none() {
             drop(state);
             lock(&self.all.log).get_or_insert_with(|| self.log.clone());
@@ -199,7 +201,8 @@ impl<'a> Wait<'a> {
             Some(thread) if pause < state.pause => thread.unpark(),
             Some(_) => return Ok(()),
             None => {
-                let (all, thread) = (Arc::clone(self.all), std::thread::Builder::new());
+                let all = Arc::clone(self.all);
+                let thread = std::thread::Builder::new();
                 let spawned = thread.name("ringwal-confirm".to_owned()).spawn(move || all.watch());
                 let failed = |error| Error::io("start a thread", "ringwal-confirm", error);
                 state.thread = Some(spawned.map_err(failed)?.thread().clone());

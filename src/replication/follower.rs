@@ -237,7 +237,9 @@ struct Session<'a> {
 impl Session<'_> {
     /// Without `on_progress`, this ends once the replica has caught up.
     fn run(&mut self, mut on_progress: Option<OnProgress<'_>>) -> Result<Progress> {
-        let (mut goal, mut is_stopping, mut has_caught_up) = (Seq::new(u64::MAX), false, false);
+        let mut goal = Seq::new(u64::MAX);
+        let mut is_stopping = false;
+        let mut has_caught_up = false;
         self.resume()?;
         let update = loop {
             let (start, update, news) = match self.link.receive()? {
@@ -322,7 +324,8 @@ impl Session<'_> {
     }
 
     fn fetch(&mut self, wait: Duration) -> Result<()> {
-        let (after, durable) = (self.written, self.durable());
+        let after = self.written;
+        let durable = self.durable();
         self.link.send(&Request::Fetch { after, durable, wait, replica: None })
     }
 

@@ -96,7 +96,8 @@ impl Inbox {
 impl Inlet {
     /// Adds a message, or the error that ends the connection. Waits while the inbox is full.
     pub(super) fn deliver(&self, message: Result<Vec<u8>>, timeout: Duration) -> Result<()> {
-        let (mut queue, mut patience) = (self.0.queue.lock(), Patience::new(timeout));
+        let mut queue = self.0.queue.lock();
+        let mut patience = Patience::new(timeout);
         while queue.bytes >= BYTES_MAX && !queue.is_closed {
             patience.spend()?;
             queue = self.0.not_full.wait_timeout(queue, patience.next_wait());

@@ -150,7 +150,8 @@ impl Standing {
     }
 
     fn decode(fields: &mut Fields<'_>) -> Result<Standing> {
-        let (first_seq, is_complete) = (fields.seq()?, fields.array()? == [1]);
+        let first_seq = fields.seq()?;
+        let is_complete = fields.array()? == [1];
         let lock_id = u64::from_le_bytes(fields.array()?);
         Ok(Standing { first_seq, is_complete, lock_id, history: fields.history()? })
     }
@@ -209,7 +210,8 @@ impl Request {
             1 => Request::Hello { is_known: fields.array()? == [1], name: fields.text() },
             2 => {
                 let wait = Duration::from_millis(u16::from_le_bytes(fields.array()?).into());
-                let (durable, after) = (fields.position()?, fields.more(Fields::position)?);
+                let durable = fields.position()?;
+                let after = fields.more(Fields::position)?;
                 Request::Fetch {
                     after,
                     durable,
@@ -336,12 +338,15 @@ fn decode_update(mut message: Vec<u8>, kind: u8) -> Result<Reply> {
     message.truncate(message.len() - CRC_BYTES);
     let mut fields = Fields(&message);
     let _version_type_and_id: [u8; 10] = fields.array()?;
-    let (start, end_seq, starts_segment) = (fields.seq()?, fields.seq()?, fields.array()? != [0]);
+    let start = fields.seq()?;
+    let end_seq = fields.seq()?;
+    let starts_segment = fields.array()? != [0];
     let length = u32::from_le_bytes(fields.array()?);
     let bad_point = || violation("an update has an invalid retention point");
     let point = Some(fields.take(length as usize)?).filter(|bytes| !bytes.is_empty());
     let point = point.map(|it| RetentionPoint::from_bytes(it).ok_or_else(bad_point)).transpose()?;
-    let (mut written_seq, mut news) = (end_seq, None);
+    let mut written_seq = end_seq;
+    let mut news = None;
     if kind != 130 {
         written_seq = fields.seq()?;
         let history = fields.part()?.map(|mut part| part.history()).transpose()?;

@@ -71,7 +71,8 @@ impl ShardRouter {
         dir: impl AsRef<Path>,
         mut open: impl FnMut(ShardId, [u8; LABEL_BYTES]) -> Result<T>,
     ) -> Result<Vec<T>> {
-        let (dir, text) = (dir.as_ref(), format!("of-{:05}", self.count));
+        let dir = dir.as_ref();
+        let text = format!("of-{:05}", self.count);
         let wanted: [u8; LABEL_BYTES] = std::array::from_fn(|at| text.as_bytes()[at]);
         if let Some(path) = first_shard(dir)
             && let Some(found) = stored_count(&path)?.filter(|&found| found != self.count)
@@ -107,7 +108,8 @@ impl ShardRouter {
             if state.label == label
                 && (is_later || state.first_seq > 1 || log.position(Seq::FIRST)?.is_some())
             {
-                let (count, file) = (self.count, state_name(missing));
+                let count = self.count;
+                let file = state_name(missing);
                 let reason = format!(
                     "shard {missing} of {count} has vanished, with its file `{file}`; restore it \
                      from a backup or a replica"

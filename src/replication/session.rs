@@ -153,9 +153,11 @@ impl Session {
     fn answer(&mut self, request: Request, wait_max: Duration) -> Result<Option<Reply>> {
         let reply = match (request, self.name.clone()) {
             (Request::Hello { name, is_known }, None) => {
-                (self.name, self.is_name_known) = (Some(name), is_known);
+                self.name = Some(name);
+                self.is_name_known = is_known;
                 self.is_extended = self.last_id == EXTENDED_ID;
-                let (identity, is_extended) = (self.consumers.identity()?, self.is_extended);
+                let identity = self.consumers.identity()?;
+                let is_extended = self.is_extended;
                 let origin = if is_extended { self.consumers.history()?.origin() } else { None };
                 let is_private = self.consumers.is_private();
                 Ok(Reply::Welcome { identity, is_extended, is_private, origin })
@@ -215,7 +217,8 @@ impl Session {
         let now = self.consumers.now()?;
         let update = open.feed.next(wait)?;
         open.valid_at = now;
-        let (mut news, history) = (News::default(), open.feed.history());
+        let mut news = News::default();
+        let history = open.feed.history();
         if open.sent_history.replace(history.revision()) != Some(history.revision()) {
             news.history = Some(history.clone());
         }
@@ -223,10 +226,12 @@ impl Session {
         if self.is_extended && (is_due || update.point.is_some()) {
             let cursors = Some(self.consumers.cursors_for(name)?);
             if cursors != open.sent_cursors {
-                (news.cursors, open.sent_cursors) = (cursors.clone(), cursors);
+                news.cursors = cursors.clone();
+                open.sent_cursors = cursors;
             }
         }
-        let (news, is_streamed) = (self.is_extended.then_some(news), self.stream.is_running);
+        let news = self.is_extended.then_some(news);
+        let is_streamed = self.stream.is_running;
         Ok(Reply::Update { start, update, news, is_streamed })
     }
 
@@ -237,7 +242,8 @@ impl Session {
         if durable.seq < open.acked.seq || durable.seq > open.feed.position().seq {
             return Err(violation(format!("it acknowledged record {} out of order", durable.seq)));
         }
-        (open.acked, self.is_uncommitted) = (durable, true);
+        open.acked = durable;
+        self.is_uncommitted = true;
         open.is_complete = may_be_complete && open.feed.is_complete_at(durable);
         // An incomplete replica cannot be promoted, so a record in it would not survive a failover.
         let last_seq = if open.is_complete { durable.seq } else { Seq::NONE };

@@ -39,7 +39,8 @@ impl WalShipper {
     /// A shipper for [`Log::consumers`](crate::Log::consumers), or for
     /// [`Builder::consumers`](crate::Builder::consumers) if another process writes the log.
     pub fn new(consumers: Consumers) -> WalShipper {
-        let (options, timeout) = (ConsumerOptions::new(), TIMEOUT_DEFAULT);
+        let options = ConsumerOptions::new();
+        let timeout = TIMEOUT_DEFAULT;
         WalShipper { consumers, options, timeout, confirmations: Arc::default() }
     }
 

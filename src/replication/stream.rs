@@ -81,9 +81,11 @@ impl StreamTransport {
     /// [`ReplicationError::Connection`](crate::ReplicationError::Connection) if no thread can be
     /// started.
     pub fn new(stream: impl Read + Write + Send + 'static) -> Result<StreamTransport> {
-        let (inbox, (results, written)) = (Inbox::default(), crossbeam_channel::unbounded());
+        let inbox = Inbox::default();
+        let (results, written) = crossbeam_channel::unbounded();
         let reads = start_worker(stream, inbox.inlet(), results)?;
-        let (writes, half) = (reads.clone(), None);
+        let writes = reads.clone();
+        let half = None;
         Ok(StreamTransport {
             reads,
             writes,
@@ -195,7 +197,8 @@ fn start_worker(
 fn read_frames(stream: &mut impl Read, bytes_max: usize, inlet: &Inlet) -> bool {
     loop {
         let message = read_frame(stream, bytes_max);
-        let (is_read, has_next) = (message.is_ok(), message.as_deref().is_ok_and(is_followed));
+        let is_read = message.is_ok();
+        let has_next = message.as_deref().is_ok_and(is_followed);
         let is_delivered = inlet.deliver(message, Duration::MAX).is_ok();
         if !is_delivered || !has_next {
             return is_read && is_delivered;
@@ -224,7 +227,8 @@ fn write_frame(stream: &mut impl Write, message: &[u8]) -> Result<()> {
 
 fn read_frame(stream: &mut impl Read, bytes_max: usize) -> Result<Vec<u8>> {
     let cut = || ended("the peer closed it in the middle of a message");
-    let (mut header, mut filled) = ([0; HEADER_BYTES], 0);
+    let mut header = [0; HEADER_BYTES];
+    let mut filled = 0;
     while filled < HEADER_BYTES {
         match stream.read(&mut header[filled..]) {
             Ok(0) => return Err(if filled == 0 { closed() } else { cut() }),

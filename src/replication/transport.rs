@@ -103,8 +103,10 @@ pub struct InProcessTransport {
 impl InProcessTransport {
     /// The two ends of a new connection.
     pub fn pair() -> (InProcessTransport, InProcessTransport) {
-        let (near, far) = (Inbox::default(), Inbox::default());
-        let (to_near, to_far) = (near.inlet(), far.inlet());
+        let near = Inbox::default();
+        let far = Inbox::default();
+        let to_near = near.inlet();
+        let to_far = far.inlet();
         let near = InProcessTransport { outgoing: to_far, incoming: near };
         (near, InProcessTransport { outgoing: to_near, incoming: far })
     }

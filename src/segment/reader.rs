@@ -63,7 +63,8 @@ impl Origin {
 
     /// The origin that `state` describes.
     pub(crate) fn of(state: &State) -> Origin {
-        let (tag, v1_before) = (Some(state.log_tag()), state.cuts.v1_before());
+        let tag = Some(state.log_tag());
+        let v1_before = state.cuts.v1_before();
         Origin { tag, stand_alone: state.adopted, v1_before }
     }
 }
@@ -519,7 +520,8 @@ impl SegmentScanner {
     }
 
     fn load(&mut self, at: u64, len: usize) -> Result<()> {
-        let (mut left, held) = (self.file_bytes.saturating_sub(at), self.window.after(at).len());
+        let mut left = self.file_bytes.saturating_sub(at);
+        let held = self.window.after(at).len();
         if let Some(read_bytes) = self.read_bytes.as_mut().filter(|_| held < len) {
             left = left.min((held + *read_bytes) as u64);
             *read_bytes = WINDOW_BYTES.min(2 * *read_bytes);

@@ -150,7 +150,8 @@ impl Slice {
     /// The bytes from `from` on, as an owned vector. Reuses the buffer if it is unshared and they
     /// fill at least half of it; otherwise copies them.
     pub(crate) fn into_vec_after(self, from: usize) -> Vec<u8> {
-        let (start, end) = (self.at + from.min(self.len), self.at + self.len);
+        let start = self.at + from.min(self.len);
+        let end = self.at + self.len;
         match Arc::try_unwrap(self.bytes) {
             Ok(mut bytes) if bytes.capacity() / 2 <= end - start => {
                 bytes.truncate(end);

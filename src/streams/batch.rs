@@ -124,7 +124,8 @@ pub(crate) fn checked_meta(meta: &[u8]) -> Result<Arc<[u8]>> {
     match meta.len() <= META_BYTES_MAX {
         true => Ok(meta.into()),
         false => {
-            let (bytes, limit) = (meta.len() as u64, META_BYTES_MAX as u64);
+            let bytes = meta.len() as u64;
+            let limit = META_BYTES_MAX as u64;
             Err(Error::ValueTooLarge { bytes, limit })
         }
     }

@@ -92,7 +92,8 @@ impl Shared {
     fn compact_for(&self, pressure: Pressure) -> Result<Compacted> {
         let mut done = Compacted::default();
         done.add_freed(self.retired.free()?);
-        let (is_whole, appended) = (self.needs_whole_pass(pressure), self.log.appended_seq());
+        let is_whole = self.needs_whole_pass(pressure);
+        let appended = self.log.appended_seq();
         let mut segments = match is_whole {
             true => self.log.rotate().map(|()| self.space.sealed_segments())?,
             false => self.worth_compacting(pressure),
@@ -123,7 +124,8 @@ impl Shared {
 
     /// How many of the segments one scan can cover.
     fn scan_len(&self, segments: &[Segment]) -> usize {
-        let (accounts, mut sum) = (self.accounts.lock(), 0);
+        let accounts = self.accounts.lock();
+        let mut sum = 0;
         let fits = |segment: &&Segment| {
             sum += accounts.live_in(&self.log, segment.first_seq).records;
             sum <= SCAN_RECORDS
@@ -158,8 +160,10 @@ impl Shared {
         pace: &mut Pace<'_>,
         done: &mut Compacted,
     ) -> Result<Vec<(Found, Corruption)>> {
-        let (mut copies, mut damaged) = (Copies::default(), Vec::new());
-        let (mut candidates, mut group) = (Vec::new(), Group::default());
+        let mut copies = Copies::default();
+        let mut damaged = Vec::new();
+        let mut candidates = Vec::new();
+        let mut group = Group::default();
         for next in records {
             if self.is_closing() {
                 return Err(Error::Closed);
@@ -268,7 +272,8 @@ impl Shared {
         let Some(commit) = self.log.copying(|| self.submit_live(&mut group))? else {
             return Ok(());
         };
-        let (mut place, bytes_before) = (commit.record_ref(), copies.bytes);
+        let mut place = commit.record_ref();
+        let bytes_before = copies.bytes;
         let mut accounts = self.accounts.lock();
         for (at, (found, record)) in group.into_iter().enumerate() {
             place = if at == 0 { place } else { place.next(record.data().len() as u32) };

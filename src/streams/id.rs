@@ -60,7 +60,8 @@ impl StreamId {
     pub(crate) fn check(&self) -> Result<()> {
         match self {
             StreamId::Name(name) if !(1..=NAME_BYTES_MAX).contains(&name.len()) => {
-                let (bytes, limit) = (name.len() as u64, NAME_BYTES_MAX as u64);
+                let bytes = name.len() as u64;
+                let limit = NAME_BYTES_MAX as u64;
                 Err(Error::StreamName { bytes, limit })
             }
             _ => Ok(()),

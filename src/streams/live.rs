@@ -101,7 +101,8 @@ impl Accounts {
             return Count::default();
         }
         let (records, bytes) = log.appended_to(segment);
-        let (mut all, dead) = (Count { records, bytes }, self.dead.in_segment(segment));
+        let mut all = Count { records, bytes };
+        let dead = self.dead.in_segment(segment);
         all.add(self.adopted.in_segment(segment));
         let records = all.records.saturating_sub(dead.records);
         Count { records, bytes: all.bytes.saturating_sub(dead.bytes) }

@@ -101,7 +101,8 @@ impl Salvage {
 
     /// Replays the saved records and the placeholders. Returns the streams that still have a gap.
     fn replay_streams(&self, fill: &[(StreamId, Range<u64>)]) -> Result<Vec<(StreamId, Gap)>> {
-        let (mut replay, mut last) = (Replay::default(), None);
+        let mut replay = Replay::default();
+        let mut last = None;
         self.for_each_record(&mut |position, bytes| {
             replay.take(self.dir(), *last.insert(position), bytes)
         })?;

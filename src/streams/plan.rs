@@ -38,7 +38,9 @@ impl Shared {
     /// The length of the longest prefix that is worth compacting.
     fn prefix_len(&self, usage: &Usage, pressure: Pressure) -> usize {
         let all_live = usage.iter().map(|(_, live)| live).sum();
-        let (mut bytes, mut live, mut len) = (0, 0, 0);
+        let mut bytes = 0;
+        let mut live = 0;
+        let mut len = 0;
         for (at, (segment, live_in_segment)) in usage.iter().enumerate() {
             bytes += self.space.padded(segment.bytes);
             live += live_in_segment;
@@ -57,7 +59,8 @@ impl Shared {
         live_in: impl Fn(Seq) -> u64,
     ) -> bool {
         let mut usage = self.sealed_usage();
-        let (sealed, last) = (usage.len(), usage.last().map(|(segment, _)| segment.first_seq));
+        let sealed = usage.len();
+        let last = usage.last().map(|(segment, _)| segment.first_seq);
         let unsealed = self.space.segments().into_iter().filter(|it| Some(it.first_seq) > last);
         usage.extend(unsealed.map(|segment| (segment, live_in(segment.first_seq))));
         self.prefix_len(&usage, pressure) > sealed
@@ -78,7 +81,8 @@ impl Shared {
         let mut writes = writes.to_vec();
         writes.sort_by_key(|write| Arc::as_ptr(write.stream));
         let damaged: Vec<u64> = self.accounts.lock().damaged.iter().map(|(seq, _)| *seq).collect();
-        let (mut dead, mut removes_damage) = (BySegment::default(), false);
+        let mut dead = BySegment::default();
+        let mut removes_damage = false;
         for writes in writes.chunk_by(|one, next| Arc::ptr_eq(one.stream, next.stream)) {
             let changes = writes.iter().map(|write| write.change);
             for slot in writes[0].stream.state().removed_by(changes) {

@@ -53,7 +53,8 @@ impl Eq for Entry {}
 
 impl fmt::Debug for Entry {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let (index, bytes) = (self.index, self.data().len());
+        let index = self.index;
+        let bytes = self.data().len();
         f.debug_struct("Entry").field("index", &index).field("bytes", &bytes).finish()
     }
 }
@@ -145,7 +146,8 @@ impl Entries {
         shared.check_usable()?;
         pin.must_not_wait(next.is_err() || slots.is_empty());
         let next = next?;
-        let (shared, stream) = (Arc::clone(shared), Arc::clone(stream));
+        let shared = Arc::clone(shared);
+        let stream = Arc::clone(stream);
         let pin = Some(pin).filter(|_| !slots.is_empty());
         Ok(Entries { shared, stream, next, slots: slots.into_iter(), pin })
     }
@@ -188,7 +190,8 @@ impl Listing {
             self.part_len *= 2;
         }
         if self.slots.is_empty() {
-            (self.first, from) = (wanted.start, wanted.start);
+            self.first = wanted.start;
+            from = wanted.start;
         }
         let to = wanted.end.min(from.saturating_add(self.part_len));
         let part = state.copy_slots(from..to);
@@ -253,7 +256,8 @@ impl std::iter::FusedIterator for Entries {}
 
 impl fmt::Debug for Entries {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let (next, left) = (self.next, self.slots.len());
+        let next = self.next;
+        let left = self.slots.len();
         f.debug_struct("Entries").field("next", &next).field("left", &left).finish_non_exhaustive()
     }
 }

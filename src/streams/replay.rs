@@ -125,7 +125,8 @@ impl Replayed {
     fn enter(&mut self, index: u64, slot: Slot) {
         let after = self.runs.partition_point(|run| run.first <= index);
         if let Some(run) = self.runs[..after].last_mut() {
-            let (at, len) = (distance(run.first, index), run.slots.len());
+            let at = distance(run.first, index);
+            let len = run.slots.len();
             match run.slots.get_mut(at) {
                 Some(before) => return *before = slot,
                 None if at == len => return run.slots.push_back(slot),

@@ -54,7 +54,8 @@ impl Shared {
         let dir = engine.options.dir.clone();
         let mut replay = Replay::default();
         let log = open_log(engine, &mut |place, bytes| replay.take(&dir, place, bytes))?;
-        let (mut streams, mut accounts) = (StreamTable::default(), Accounts::default());
+        let mut streams = StreamTable::default();
+        let mut accounts = Accounts::default();
         for found in replay.finish(&dir) {
             let (id, state) = found?;
             state.live().for_each(|(_, slot)| accounts.adopted.add(&slot));

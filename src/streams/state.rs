@@ -169,7 +169,8 @@ impl StreamState {
         changes: impl Iterator<Item = &'c Change<'c>>,
     ) -> impl Iterator<Item = &Slot> {
         let Bounds { first, next, .. } = self.bounds;
-        let (mut kept, mut keeps_beginning) = (first..next, true);
+        let mut kept = first..next;
+        let mut keeps_beginning = true;
         for change in changes {
             match *change {
                 Change::TruncateFront(first) => kept.start = first.clamp(kept.start, kept.end),

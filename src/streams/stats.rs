@@ -93,7 +93,8 @@ impl StreamsStats {
             return Err(Error::Corrupt(corruption.clone()));
         }
         let replay = replay.into_inner();
-        let (mut live, mut streams) = (BySegment::default(), Vec::with_capacity(replay.len()));
+        let mut live = BySegment::default();
+        let mut streams = Vec::with_capacity(replay.len());
         for found in replay.finish(dir) {
             let (id, state) = found?;
             let mut stats = StreamStats::empty(id, state.bounds());
@@ -108,7 +109,8 @@ impl StreamsStats {
         let segments = segments.iter().map(|segment| {
             let Count { records: live_records, bytes: live_bytes } =
                 live.in_segment(segment.first_seq);
-            let (first_seq, bytes) = (segment.first_seq, segment.bytes);
+            let first_seq = segment.first_seq;
+            let bytes = segment.bytes;
             SegmentUse { first_seq, bytes, live_bytes, live_records }
         });
         let segments: Vec<SegmentUse> = segments.collect();
@@ -148,7 +150,8 @@ impl StreamStats {
     }
 
     fn empty(id: StreamId, bounds: &Bounds) -> StreamStats {
-        let (first_index, next_index) = (bounds.first, bounds.next);
+        let first_index = bounds.first;
+        let next_index = bounds.next;
         StreamStats { id, first_index, next_index, live_bytes: 0, oldest_segment: None }
     }
 

@@ -213,7 +213,8 @@ impl Shared {
         // sequence numbers.
         let mut bounds: Vec<Bounds> =
             streams.states.iter().map(|state| state.bounds().clone()).collect();
-        let (mut batch, mut lens) = (Batch::new(), Vec::with_capacity(writes.len()));
+        let mut batch = Batch::new();
+        let mut lens = Vec::with_capacity(writes.len());
         let mut head = Head::new();
         for write in writes {
             let stream = streams.position(write.stream);
@@ -251,7 +252,8 @@ impl Shared {
     /// because they never wait for a sync.
     #[inline(always)]
     fn waits_for(&self, state: &mut StreamState, purpose: Purpose) -> Option<Seq> {
-        let (share, durable) = (self.options.share_bytes, self.log.durable_seq());
+        let share = self.options.share_bytes;
+        let durable = self.log.durable_seq();
         let seq = state.queued.waits_for(share, durable);
         seq.filter(|_| purpose == Purpose::Keep)
     }

@@ -164,7 +164,8 @@ pub(crate) mod channel {
     pub(crate) struct Receiver<T>(Arc<Channel<T>>);
 
     pub(crate) fn unbounded<T>() -> (Sender<T>, Receiver<T>) {
-        let (has_sender, has_receiver) = (true, true);
+        let has_sender = true;
+        let has_receiver = true;
         let state =
             Mutex::new(ChannelState { messages: VecDeque::new(), has_sender, has_receiver });
         let channel = Arc::new(Channel { state, changed: Condvar::default() });

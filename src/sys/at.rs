@@ -12,7 +12,8 @@ use crate::sys::streams::above_standard_streams;
 
 /// Opens `path` relative to `dir` with these flags of `open(2)`, on a descriptor above 2.
 pub(crate) fn open(dir: &File, path: impl AsRef<Path>, flags: c_int) -> io::Result<File> {
-    let (dir, path) = (dir.as_raw_fd(), c_path(path.as_ref())?);
+    let dir = dir.as_raw_fd();
+    let path = c_path(path.as_ref())?;
     let flags = flags | libc::O_CLOEXEC | libc::O_LARGEFILE;
     // SAFETY: `dir` is open, and `path` is a C string.
     let create = || unsafe { libc::openat(dir, path.as_ptr(), flags, 0o666 as libc::c_uint) };
@@ -22,7 +23,8 @@ pub(crate) fn open(dir: &File, path: impl AsRef<Path>, flags: c_int) -> io::Resu
 
 /// The status of `path` relative to `dir`. Does not follow a final symbolic link.
 pub(crate) fn stat(dir: &File, path: impl AsRef<Path>) -> io::Result<libc::stat64> {
-    let (dir, path) = (dir.as_raw_fd(), c_path(path.as_ref())?);
+    let dir = dir.as_raw_fd();
+    let path = c_path(path.as_ref())?;
     let mut found = MaybeUninit::<libc::stat64>::zeroed();
     let flags = libc::AT_SYMLINK_NOFOLLOW;
     // SAFETY: `dir` is open, `path` is a C string, and `found` is large enough for one `stat64`.
@@ -32,7 +34,9 @@ pub(crate) fn stat(dir: &File, path: impl AsRef<Path>) -> io::Result<libc::stat6
 }
 
 pub(crate) fn rename(dir: &File, from: &str, to: &str) -> io::Result<()> {
-    let (dir, from, to) = (dir.as_raw_fd(), c_path(from.as_ref())?, c_path(to.as_ref())?);
+    let dir = dir.as_raw_fd();
+    let from = c_path(from.as_ref())?;
+    let to = c_path(to.as_ref())?;
     // SAFETY: `dir` is open, and both names are C strings.
     retry(|| unsafe { libc::renameat(dir, from.as_ptr(), dir, to.as_ptr()) }).map(drop)
 }
@@ -49,7 +53,8 @@ pub(crate) fn list(dir: &File) -> io::Result<Vec<String>> {
     const NAME_AT: usize = offset_of!(libc::dirent64, d_name);
     // A separate descriptor, because concurrent listings would share the position of `dir`.
     let own = open(dir, ".", libc::O_RDONLY | libc::O_DIRECTORY)?;
-    let (mut names, mut buf) = (Vec::new(), vec![0_u8; 32 << 10]);
+    let mut names = Vec::new();
+    let mut buf = vec![0_u8; 32 << 10];
     loop {
         // SAFETY: the descriptor is open, and the kernel writes at most `buf.len()` bytes.
         let read = retry(|| unsafe {

@@ -55,7 +55,8 @@ pub(crate) fn drop_cache(file: &File) {
 /// Starts the writeback of a range. The call does not wait, so it leaves any error to the next
 /// sync.
 pub(crate) fn start_writeback(file: &File, offset: u64, bytes: u64) {
-    let (fd, flags) = (file.as_raw_fd(), libc::SYNC_FILE_RANGE_WRITE);
+    let fd = file.as_raw_fd();
+    let flags = libc::SYNC_FILE_RANGE_WRITE;
     // SAFETY: the call takes only numbers, and the descriptor is open.
     let _hint = unsafe { libc::sync_file_range(fd, offset as _, bytes as _, flags) };
 }
@@ -95,7 +96,8 @@ pub(crate) fn reserve(file: &File, bytes: u64) -> std::io::Result<bool> {
 /// Allocates `bytes` at `offset` without changing the length of `file`.
 pub(crate) fn reserve_past_end(file: &File, offset: u64, bytes: u64) -> std::io::Result<()> {
     let number = |it| libc::off64_t::try_from(it).map_err(std::io::Error::other);
-    let (offset, bytes) = (number(offset)?, number(bytes)?);
+    let offset = number(offset)?;
+    let bytes = number(bytes)?;
     // SAFETY: the call takes only numbers, and the descriptor is open.
     match unsafe { libc::fallocate64(file.as_raw_fd(), libc::FALLOC_FL_KEEP_SIZE, offset, bytes) } {
         0 => Ok(()),
@@ -128,7 +130,8 @@ pub(crate) fn write_durably(file: &File, mut data: &[u8], mut at: u64) -> std::i
     while !data.is_empty() {
         let part = libc::iovec { iov_base: data.as_ptr().cast_mut().cast(), iov_len: data.len() };
         // The kernel takes the offset in two words, and ignores the second on 64-bit systems.
-        let (low, high) = (at as libc::c_long, (at >> 32) as libc::c_long);
+        let low = at as libc::c_long;
+        let high = (at >> 32) as libc::c_long;
         // A raw system call, because musl has the wrapper only since 1.2.5.
         // SAFETY: the descriptor is open. `part` describes `data`, which is borrowed during
         // the call and which the kernel only reads.
@@ -214,7 +217,8 @@ pub(crate) fn dir_events(mut events: &File, millis: i32) -> std::io::Result<Vec<
     }
     let mut bytes = [0; 4096];
     let len = std::io::Read::read(&mut events, &mut bytes)?;
-    let (mut found, mut rest) = (Vec::new(), &bytes[..len]);
+    let mut found = Vec::new();
+    let mut rest = &bytes[..len];
     while let Some(head) = rest.get(..HEAD) {
         // SAFETY: `head` is as long as the struct, whose fields are all integers, and the read
         // needs no alignment.

@@ -20,7 +20,8 @@ pub(crate) fn uptime() -> Option<(u64, u64)> {
     (unsafe { libc::clock_gettime(CLOCK, time.as_mut_ptr()) } == 0).then_some(())?;
     // SAFETY: the call succeeded, so it filled the value.
     let time = unsafe { time.assume_init() };
-    let (seconds, nanos) = (u64::try_from(time.tv_sec).ok()?, u64::try_from(time.tv_nsec).ok()?);
+    let seconds = u64::try_from(time.tv_sec).ok()?;
+    let nanos = u64::try_from(time.tv_nsec).ok()?;
     Some((*BOOT.get()?, seconds.checked_mul(1_000_000_000)?.checked_add(nanos)?))
 }
 
@@ -51,8 +52,11 @@ fn in_time_namespace(mut uuid: Vec<u8>, offsets: &str) -> Vec<u8> {
 
 #[cfg(target_os = "macos")]
 fn boot_uuid() -> Option<Vec<u8>> {
-    let (name, mut uuid, mut len) = (c"kern.bootsessionuuid", [0_u8; 64], 64);
-    let (old, new) = (uuid.as_mut_ptr().cast(), std::ptr::null_mut());
+    let name = c"kern.bootsessionuuid";
+    let mut uuid = [0_u8; 64];
+    let mut len = 64;
+    let old = uuid.as_mut_ptr().cast();
+    let new = std::ptr::null_mut();
     // SAFETY: the name ends in a zero byte, `old` is valid for `len` bytes, and nothing is set.
     let code = unsafe { libc::sysctlbyname(name.as_ptr(), old, &mut len, new, 0) };
     uuid.get(..len).filter(|_| code == 0).map(<[u8]>::to_vec)

@@ -130,7 +130,8 @@ impl<'a> At<'a> {
     /// As [`WalHandle::append`].
     pub fn append<E: Events>(&self, events: E) -> Result<E::Seqs> {
         may_block()?;
-        let (mut admission, waits) = (self.log().admission(), self.durability > Durability::Queued);
+        let mut admission = self.log().admission();
+        let waits = self.durability > Durability::Queued;
         let (mut tickets, admitted) = self.admit(&events, &mut admission, waits)?;
         match admitted {
             Some(admitted) => drop(admission.wait(admitted)?),

@@ -202,7 +202,8 @@ impl WalBuilder {
     /// Uses the base directory itself if it is named `wal` and holds the event log. A follower that
     /// is given such a directory cannot know whether the base or its subdirectory is meant.
     fn located(mut self) -> WalBuilder {
-        let (base, shard) = (&self.config.dir, self.engine.options.shard);
+        let base = &self.config.dir;
+        let shard = self.engine.options.shard;
         let state = |dir: &Path| Log::builder(dir).shard(shard).consumers().state();
         if base.ends_with(LOG_DIR)
             && state(base).is_ok_and(|it| it.kind == Some(Kind::Events))

@@ -231,7 +231,8 @@ impl WindowState {
             return false;
         }
         let Some(oldest) = self.entries.front() else { return false };
-        let (event, is_over) = (oldest.event, self.is_over(oldest));
+        let event = oldest.event;
+        let is_over = self.is_over(oldest);
         if self.forget(&event, self.first_stamp) {
             self.forgotten_early += u64::from(!is_over);
         }

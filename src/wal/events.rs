@@ -127,8 +127,10 @@ impl<'a> Attempt<'_, 'a> {
     }
 
     fn batch(mut self, events: &[SignalEvent]) -> Result<Step<'a, Vec<EventCommit>>> {
-        let (mut batch, mut tickets) = (Batch::new(), Vec::with_capacity(events.len()));
-        let (mut news, mut seen) = (Vec::new(), HashSet::with_capacity(events.len()));
+        let mut batch = Batch::new();
+        let mut tickets = Vec::with_capacity(events.len());
+        let mut news = Vec::new();
+        let mut seen = HashSet::with_capacity(events.len());
         // The tickets that depend on this batch, and whether each has its own record in it.
         let mut waiting = Vec::with_capacity(events.len());
         let mut window = self.lock_window();

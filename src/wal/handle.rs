@@ -202,7 +202,8 @@ impl WalHandle {
 
     /// Checks `seq`, and limits it to the first event after the checkpoint.
     fn truncation_point(&self, seq: u64) -> Result<Seq> {
-        let (seq, max) = (Seq::new(seq), self.log.durable_seq().next());
+        let seq = Seq::new(seq);
+        let max = self.log.durable_seq().next();
         if seq > max {
             let min = Seq::FIRST;
             return Err(Error::OutOfRange { op: "truncate_before", seq, min, max });

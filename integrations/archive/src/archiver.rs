@@ -142,11 +142,16 @@ impl Progress {
     /// Shows that the archive, which ends with `head`, is left to another machine.
     fn wait_at(&mut self, head: &Header) {
         let status = &mut self.status;
-        (status.archived_seq, status.timeline) = (head.last.seq(), head.timeline);
-        (status.lag_records, status.unsynced_records, status.failure) = (0, 0, None);
+        status.archived_seq = head.last.seq();
+        status.timeline = head.timeline;
+        status.lag_records = 0;
+        status.unsynced_records = 0;
+        status.failure = None;
         status.notices.push(WAITING.to_owned());
         status.notices.truncate(NOTICES_MAX);
-        (status.is_waiting, self.is_started, self.oldest) = (true, true, None);
+        status.is_waiting = true;
+        self.is_started = true;
+        self.oldest = None;
     }
 }
 
@@ -155,7 +160,8 @@ impl Archive {
     pub fn archiver(&self, consumers: Consumers) -> ArchiverBuilder {
         let limits = ConsumerOptions::new().lag_bytes_max(Some(LAG_BYTES_DEFAULT));
         let source = Source { consumers, name: DEFAULT_NAME.to_owned(), limits };
-        let (archive, interval) = (self.clone(), Duration::from_secs(1));
+        let archive = self.clone();
+        let interval = Duration::from_secs(1);
         ArchiverBuilder { archive, source, interval, take_over: false }
     }
 }
@@ -221,7 +227,8 @@ impl ArchiverBuilder {
     async fn run(self, shared: &Arc<Shared>) {
         #[cfg(feature = "metrics")]
         let export = {
-            let (shared, name) = (Arc::clone(shared), self.source.name.clone());
+            let shared = Arc::clone(shared);
+            let name = self.source.name.clone();
             let labels = [("consumer", name), ("archive", self.archive.name())];
             move || {
                 for (metric, value) in shared.status().gauges() {
@@ -251,14 +258,16 @@ impl ArchiverBuilder {
     /// Uploads, waits while it is another machine's turn, and starts again after a shortage.
     async fn work(mut self, shared: &Shared) -> Result<()> {
         tokio::spawn(keep_packing(self.archive.clone(), shared.packs.subscribe()));
-        let (mut pause, mut is_watching) = (BACKOFF.0, false);
+        let mut pause = BACKOFF.0;
+        let mut is_watching = false;
         loop {
             match self.take_turn(shared, &mut is_watching).await {
                 Ok(ControlFlow::Break(())) => return Ok(()),
                 Ok(ControlFlow::Continue(())) => pause = BACKOFF.0,
                 Err(error) if error.may_pass() && shared.progress.borrow().is_started => {
                     shared.progress.send_modify(|Progress { status, .. }| {
-                        (status.failure, status.failures) = (Some(error), status.failures + 1);
+                        status.failure = Some(error);
+                        status.failures = status.failures + 1;
                     });
                     sleep(pause).await;
                     pause = (pause * 2).min(BACKOFF.1);
@@ -266,7 +275,8 @@ impl ArchiverBuilder {
                 Err(error) => return Err(error),
             }
             // From now on, the status shows each failure of the store.
-            (self.archive, self.take_over) = (self.archive.retry_for(Duration::ZERO), false);
+            self.archive = self.archive.retry_for(Duration::ZERO);
+            self.take_over = false;
         }
     }
 
@@ -382,7 +392,8 @@ struct Uploads<'a> {
 
 impl Uploads<'_> {
     async fn run(mut self, interval: Duration) -> Result<()> {
-        let (mut due, mut last_to_upload) = (Instant::now(), None);
+        let mut due = Instant::now();
+        let mut last_to_upload = None;
         self.publish(|it| it.status.failure = None);
         // Only now: before the first report, a wait would rely on the consumer's cursor.
         self.shared.progress.send_modify(|progress| progress.is_started = true);
@@ -395,7 +406,8 @@ impl Uploads<'_> {
             while let Ok(true) = read {
                 read = self.writer.read(Duration::ZERO);
             }
-            let (now, is_blocked) = (Instant::now(), self.writer.is_blocked());
+            let now = Instant::now();
+            let is_blocked = self.writer.is_blocked();
             let is_wanted = self.publish(|_| ()).is_some_and(|seq| seq <= self.writer.read_seq());
             if now >= due || is_blocked || is_wanted || is_closing || read.is_err() {
                 while self.writer.has_work() {
@@ -434,13 +446,15 @@ impl Uploads<'_> {
             let lag_records = listed.find(|it| it.name == *name).map_or(0, |it| it.lag_records);
             self.publish(|it| {
                 it.status.lag_records = it.status.lag_records.max(lag_records);
-                (it.status.failure, it.status.failures) = (Some(error), it.status.failures + 1);
+                it.status.failure = Some(error);
+                it.status.failures = it.status.failures + 1;
             });
             sleep(pause).await;
             pause = (pause * 2).min(BACKOFF.1);
         };
         self.publish(|Progress { status, oldest, .. }| {
-            (status.entries, status.bytes) = (status.entries + 1, status.bytes + bytes as u64);
+            status.entries = status.entries + 1;
+            status.bytes = status.bytes + bytes as u64;
             status.failure = None;
             // With a backlog, the next read replaces this.
             *oldest = oldest.filter(|_| status.lag_records > 0);
@@ -454,10 +468,12 @@ impl Uploads<'_> {
         let complete = writer.archive.pack_of(writer.head.number) - 1;
         self.shared.packs.send_if_modified(|packs| std::mem::replace(packs, complete) != complete);
         self.shared.progress.send_modify(|progress| {
-            let (status, head) = (&mut progress.status, &writer.head);
+            let status = &mut progress.status;
+            let head = &writer.head;
             let begins = head.timeline != status.timeline && head.number == head.timeline_entry;
             status.gaps += u64::from(begins && head.missing_from != Seq::NONE);
-            (status.archived_seq, status.timeline) = (head.last.seq(), head.timeline);
+            status.archived_seq = head.last.seq();
+            status.timeline = head.timeline;
             status.lag_records = writer.written_seq.get().saturating_sub(head.last.seq().get());
             status.unsynced_records = writer.unsynced_records;
             status.notices.append(&mut writer.notices);

@@ -165,9 +165,11 @@ impl Source {
         head: &Header,
         take_over: bool,
     ) -> Result<(Feed, Header)> {
-        let (identity, archived) = (self.consumers.identity()?, archive.log_history(head).await?);
+        let identity = self.consumers.identity()?;
+        let archived = archive.log_history(head).await?;
         // Read before the comparison, so that it contains every record that is found to be common.
-        let (own, last_seq) = (self.consumers.history()?, head.last.seq());
+        let own = self.consumers.history()?;
+        let last_seq = head.last.seq();
         let is_same_log = is_same_log(head.identity.id == identity.id, &own, &archived, last_seq);
         let is_owner = is_same_log && !head.is_fence();
         let kinds = head.identity.kind.zip(identity.kind);
@@ -226,7 +228,8 @@ impl Source {
         found: Found,
         take_over: bool,
     ) -> Result<(Feed, Header)> {
-        let (first_seq, last_seq) = (Seq::new(self.consumers.state()?.first_seq), head.last.seq());
+        let first_seq = Seq::new(self.consumers.state()?.first_seq);
+        let last_seq = head.last.seq();
         let entries =
             archive.history(head.clone(), archive.floor().await?, first_seq.prev()).await?;
         let (last_common, reason) = match found.comparison {
@@ -282,8 +285,10 @@ impl Source {
         reason: Reason,
         missing_from: Option<Seq>,
     ) -> Result<(Feed, Header)> {
-        let (identity, feed) = (self.consumers.identity()?, self.feed(None, &History::default())?);
-        let (last, start_seq) = (feed.position(), feed.position().seq().next());
+        let identity = self.consumers.identity()?;
+        let feed = self.feed(None, &History::default())?;
+        let last = feed.position();
+        let start_seq = feed.position().seq().next();
         let nothing = Header {
             reason: None,
             number: 0,
@@ -305,7 +310,8 @@ impl Source {
         let header = new_timeline(successor(head.unwrap_or(&nothing), Some(reason)), &feed);
         let missing_from = missing_from.filter(|&from| from < start_seq).unwrap_or(Seq::NONE);
         let mut point = RetentionPoint::START;
-        (point.first_seq, point.valid_from) = (start_seq, last.seq());
+        point.first_seq = start_seq;
+        point.valid_from = last.seq();
         let point = (start_seq == Seq::FIRST).then_some(point);
         Ok((feed, Header { identity, start_seq, missing_from, point, ..header }))
     }

@@ -56,7 +56,8 @@ fn decode(number: u64, part: Part) -> Result<Entry> {
 /// The entry in `slot` of a pack that is downloaded, unless the pack lacks it.
 pub(crate) fn unpack(pack: &Part, slot: &Slot) -> Option<Part> {
     let bytes = pack.bytes.get(slot.range.start as usize..slot.range.end as usize)?.to_vec();
-    let (range, stored_nanos) = (slot.range.clone(), slot.stored_nanos);
+    let range = slot.range.clone();
+    let stored_nanos = slot.stored_nanos;
     (!bytes.is_empty()).then(|| Part { range, bytes, stored_nanos, ..Part::default() })
 }
 
@@ -209,8 +210,10 @@ impl Archive {
         starts: impl Stream<Item = Found> + Send + 'a,
         bytes_max: u64,
     ) -> impl Stream<Item = Found> + Send + 'a {
-        let (mut starts, mut running) = (starts.boxed().fuse(), FuturesOrdered::new());
-        let (mut next, mut held) = (None::<Found>, 0);
+        let mut starts = starts.boxed().fuse();
+        let mut running = FuturesOrdered::new();
+        let mut next = None::<Found>;
+        let mut held = 0;
         stream::poll_fn(move |context| {
             while running.len() < *REQUESTS {
                 if next.is_none()

@@ -169,7 +169,8 @@ impl Header {
     }
 
     fn is_consistent(&self) -> bool {
-        let (after, last) = (self.after.seq(), self.last.seq());
+        let after = self.after.seq();
+        let last = self.last.seq();
         let is_valid =
             |it: &RetentionPoint| it.valid_from <= last && it.first_seq >= self.start_seq;
         (1..=self.number).contains(&self.timeline_entry)
@@ -228,7 +229,8 @@ fn seal(header: &mut Header, body: &[u8], is_compressed: bool, plain_bytes: usiz
     let Header {
         number, previous_begin, timeline, timeline_entry, cuts, written_nanos, nonce, ..
     } = *header;
-    let (start_seq, missing_from) = (header.start_seq.get(), header.missing_from.get());
+    let start_seq = header.start_seq.get();
+    let missing_from = header.missing_from.get();
     let numbers = [
         number,
         previous_begin,
@@ -283,7 +285,8 @@ fn decode_body(stored: &[u8], body: &Body) -> Option<Vec<Batches>> {
         decoder.window_log_max(ZSTD_WINDOW_LOG_MAX).ok()?;
         reader = Box::new(decoder);
     }
-    let (mut all, mut left) = (Vec::new(), body.plain_bytes);
+    let mut all = Vec::new();
+    let mut left = body.plain_bytes;
     while left > 0 {
         let mut head = [0; 5];
         reader.read_exact(&mut head).ok()?;
@@ -345,10 +348,13 @@ fn parse(bytes: &[u8]) -> Option<(Header, Body)> {
     let [stored_bytes, plain_bytes] =
         [take(rest)?, take(rest)?].map(|it| u32::from_le_bytes(it) as usize);
     let [after, last] = [take(rest)?, take(rest)?].map(Position::from_bytes);
-    let (identity, previous_digest, hash) = (take(rest)?, take(rest)?, take(rest)?);
+    let identity = take(rest)?;
+    let previous_digest = take(rest)?;
+    let hash = take(rest)?;
     let point_bytes = u16::from_le_bytes(take(rest)?).into();
     let point = rest.split_off(..point_bytes)?;
-    let (signed, digest) = (&bytes[..bytes.len() - rest.len()], take(rest)?);
+    let signed = &bytes[..bytes.len() - rest.len()];
+    let digest = take(rest)?;
     if blake3::hash(signed) != digest || stored_bytes.max(plain_bytes) > BODY_BYTES_MAX {
         return None;
     }

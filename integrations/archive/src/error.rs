@@ -188,7 +188,8 @@ fn describe_log(f: &mut fmt::Formatter<'_>, error: &ringwal::Error) -> fmt::Resu
 }
 
 fn describe_damage(f: &mut fmt::Formatter<'_>, entry: u64, problem: &str) -> fmt::Result {
-    let (pack, before) = (entry.div_ceil(pack::ENTRIES), entry.saturating_sub(1));
+    let pack = entry.div_ceil(pack::ENTRIES);
+    let before = entry.saturating_sub(1);
     write!(f, "entry {entry} (object log/{entry:020}, or once packed ")?;
     write!(f, "pack/{pack:020} or in large/) {problem}; ")?;
     f.write_str("put the object back from a copy, or ")?;

@@ -123,12 +123,15 @@ impl Archive {
         entries: RangeInclusive<u64>,
         is_past: impl Fn(&Dated) -> Result<bool>,
     ) -> Result<(Option<Dated>, Option<Dated>)> {
-        let (mut low, mut high) = (*entries.start(), entries.end() + 1);
-        let (mut before, mut found) = (None, None);
+        let mut low = *entries.start();
+        let mut high = entries.end() + 1;
+        let mut before = None;
+        let mut found = None;
         while low < high {
             // A lost pack takes many entries with it, so the steps over unreadable ones double.
             let middle = low + (high - low) / 2;
-            let (mut number, mut read) = (middle, self.readable(middle).await?);
+            let mut number = middle;
+            let mut read = self.readable(middle).await?;
             while read.is_none() && number + 1 < high {
                 number = (number + (number - middle).max(1)).min(high - 1);
                 read = self.readable(number).await?;
@@ -144,7 +147,9 @@ impl Archive {
 
     /// The history that ends with `end`, back to record `oldest` if it reaches that far.
     pub(crate) async fn history(&self, end: Header, floor: u64, oldest: Seq) -> Result<History> {
-        let (mut spans, mut limit, mut next) = (Vec::new(), end.last.seq(), Some(end.clone()));
+        let mut spans = Vec::new();
+        let mut limit = end.last.seq();
+        let mut next = Some(end.clone());
         let mut last_entry = end.number;
         while let Some(last) = next.take() {
             let begin = self.begin_of(&last).await?;
@@ -173,7 +178,8 @@ impl Archive {
     ) -> Result<()> {
         let mut previous = None;
         for (entries, limit) in runs.iter().cloned() {
-            let (mut entries, mut digest) = (self.entries(entries), None);
+            let mut entries = self.entries(entries);
+            let mut digest = None;
             // The first unreadable entry since the last intact one.
             let mut damage = None;
             while let Some((number, entry)) = entries.next().await {
@@ -202,8 +208,8 @@ impl Archive {
                 }
                 let batches = batches.into_iter().filter_map(|it| it.within(from..=limit));
                 let batches: Vec<_> = batches.collect();
-                (previous, digest) =
-                    (batches.last().map(Batches::last).or(previous), Some(header.digest));
+                previous = batches.last().map(Batches::last).or(previous);
+                digest = Some(header.digest);
                 each(&header, batches)?;
             }
             // A run ends with an entry that has records.
@@ -255,7 +261,8 @@ impl History {
         if from > to {
             return Ok(Vec::new());
         }
-        let ((at, first), mut runs) = (self.locate(from).await?, Vec::new());
+        let (at, first) = self.locate(from).await?;
+        let mut runs = Vec::new();
         for span in &self.spans[at..] {
             let limit = span.limit.min(to);
             if span.begin.after.seq() < limit {
@@ -283,7 +290,8 @@ impl History {
             let positions =
                 [header.after].into_iter().chain(batches.iter().flat_map(Batches::positions));
             let positions: Vec<_> = positions.filter(|it| comparable.contains(&it.seq())).collect();
-            let (mut low, mut high) = (0, positions.len());
+            let mut low = 0;
+            let mut high = positions.len();
             while low < high {
                 let middle = low + (high - low) / 2;
                 if is_common(positions[middle])? { low = middle + 1 } else { high = middle }

@@ -40,7 +40,8 @@ pub(crate) fn require(bytes: usize) -> Result<()> {
     if bytes < CHECKED_BYTES_MIN {
         return Ok(());
     }
-    let (wanted, mut probe) = (bytes.saturating_add(HEADROOM_BYTES), Vec::<u8>::new());
+    let wanted = bytes.saturating_add(HEADROOM_BYTES);
+    let mut probe = Vec::<u8>::new();
     let fits = probe.try_reserve_exact(wanted).is_ok()
         && LIMIT_BYTES
             .is_none_or(|limit| wanted <= limit.saturating_sub(used_bytes().unwrap_or(0)));

@@ -70,7 +70,8 @@ pub(crate) fn decode_index(
     entries: RangeInclusive<u64>,
     bytes: &[u8],
 ) -> Result<Vec<Slot>, Defect> {
-    let (first, count) = (*entries.start(), entries.count() as u64);
+    let first = *entries.start();
+    let count = entries.count() as u64;
     // The digest covers the expected head, so a damaged version is not taken for a newer one.
     let is_signed = |(slots, digest): &(&[u8], &[u8; 32])| {
         blake3::Hasher::new().update(&head(first, count)).update(slots).finalize() == **digest

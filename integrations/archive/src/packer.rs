@@ -48,7 +48,8 @@ impl Archive {
 
     async fn pack_within(&self, floor: u64, last: u64) -> Result<()> {
         // A pack is made once an entry follows it, so the newest entry is never in one.
-        let (first, complete) = (self.pack_of(floor), self.pack_of(last) - 1);
+        let first = self.pack_of(floor);
+        let complete = self.pack_of(last) - 1;
         if complete < first {
             return Ok(());
         }
@@ -77,8 +78,10 @@ impl Archive {
         let numbers = self.entries_of(pack);
         let get = |number| self.get(self.path(LOG, number), pack::ENTRY_BYTES_MAX);
         let mut starts = stream::iter(numbers.clone()).map(get).buffered(*REQUESTS).boxed();
-        let (mut slots, mut copies) = (Vec::new(), Vec::new());
-        let (mut previous, mut held) = (None::<Header>, 0);
+        let mut slots = Vec::new();
+        let mut copies = Vec::new();
+        let mut previous = None::<Header>;
+        let mut held = 0;
         for number in numbers.clone() {
             let start = starts.try_next().await?.flatten().unwrap_or_default();
             // This fails for a large entry too. Whatever is not intact stays out of the pack, where
@@ -87,7 +90,8 @@ impl Archive {
             let links = previous.as_ref().zip(header.as_ref());
             let is_chained = links.is_none_or(|(before, it)| before.digest == it.previous_digest);
             if let (false, Some((size, _))) = (is_chained, slots.last_mut()) {
-                (*size, _) = (0, copies.pop());
+                *size = 0;
+                _ = copies.pop();
             }
             let copy = if header.is_some() && is_chained { start.bytes } else { Vec::new() };
             held += copy.len();
@@ -145,7 +149,8 @@ impl Archive {
     /// Links a local data entry into the directory for its pack, so that `log/` does not grow without
     /// limit. Returns whether both names are the same file.
     async fn link_large(&self, number: u64) -> Result<bool> {
-        let (from, to) = (self.path(LOG, number), self.path(LARGE, number));
+        let from = self.path(LOG, number);
+        let to = self.path(LARGE, number);
         let start = self.get(from.clone(), HEADER_BYTES_MAX as u64).await?;
         if !start.is_some_and(|it| is_data(Header::decode(number, &it.bytes))) {
             return Ok(false);
@@ -154,7 +159,8 @@ impl Archive {
             return Ok(true);
         }
         // An interrupted sweep has made the link, unless the file in `log/` is another one.
-        let (old, new) = (self.head(&from).await?, self.head(&to).await?);
+        let old = self.head(&from).await?;
+        let new = self.head(&to).await?;
         self.sync_name(&self.get(to, 1).await?.unwrap_or_default()).await?;
         Ok(old.zip(new).is_some_and(|(old, new)| old.e_tag == new.e_tag))
     }
@@ -167,7 +173,8 @@ fn is_data(header: Result<Header>) -> bool {
 /// Packs whenever the number of complete `packs` has grown. No failure affects the uploads.
 pub(crate) async fn keep_packing(archive: Archive, mut packs: watch::Receiver<u64>) {
     // A refusal to delete may look like a passing failure, and must not hold up later packs.
-    let (archive, mut done) = (archive.retry_for(PACK_PAUSE), 0);
+    let archive = archive.retry_for(PACK_PAUSE);
+    let mut done = 0;
     while let Ok(complete) = packs.wait_for(|&complete| complete > done).await.map(|it| *it) {
         match archive.pack().await {
             Ok(()) => done = complete,

@@ -145,12 +145,14 @@ impl Archive {
 
     /// What has to go so that the given entries are gone.
     async fn doomed(&self, mut entries: Range<u64>) -> Result<Doomed> {
-        let (mut packs, kept_pack) = (BTreeSet::new(), self.pack_of(entries.end));
+        let mut packs = BTreeSet::new();
+        let kept_pack = self.pack_of(entries.end);
         self.list(PACK, 0, |pack, _| packs.extend((pack < kept_pack).then_some(pack))).await?;
         let oldest = packs.first().map_or(u64::MAX, |&pack| *self.entries_of(pack).start());
 
         // Each header names the begin entry before it. If a header is lost, the previous one does.
-        let (mut begins, mut number) = (BTreeSet::new(), entries.end);
+        let mut begins = BTreeSet::new();
+        let mut number = entries.end;
         while number > entries.start.min(oldest) {
             number = match self.readable(number).await? {
                 Some(found) => found.header.previous_begin,
@@ -181,7 +183,8 @@ impl Archive {
         execute: bool,
         mut progress: impl FnMut(u64),
     ) -> Result<(u64, u64)> {
-        let (mut entries, mut bytes) = (0, 0);
+        let mut entries = 0;
+        let mut bytes = 0;
         for (folder, range) in ranges {
             let is_pack = *folder == PACK;
             let count = |number| match is_pack {

@@ -118,7 +118,8 @@ pub(crate) struct Attempts<'a> {
 impl Attempts<'_> {
     /// The answer, or `None` after a pause if the caller is to try again.
     pub(crate) async fn judge<T>(&mut self, result: Result<T>) -> Result<Option<T>> {
-        let (archive, now) = (self.archive, Instant::now());
+        let archive = self.archive;
+        let now = Instant::now();
         let error = match result {
             Err(error) if error.is_transient() && !archive.retry_for.is_zero() => error,
             Ok(_) if self.has_noticed => {
@@ -265,7 +266,8 @@ impl Archive {
             }
             Err(error) => return Err(error),
         };
-        (part.range.end, part.stored_nanos) = (part.range.end.min(meta.size), stored_nanos(&meta));
+        part.range.end = part.range.end.min(meta.size);
+        part.stored_nanos = stored_nanos(&meta);
         let (Some(found), wanted) = (found, left(part)) else { return Ok(true) };
         let more = usize::try_from(wanted).unwrap_or(usize::MAX);
         memory::require(more)?;
@@ -332,9 +334,11 @@ impl Archive {
     }
 
     pub(crate) async fn delete(&self, paths: impl IntoIterator<Item = Path>) -> Result<()> {
-        let (mut left, mut attempts) = (BTreeSet::from_iter(paths), self.attempts());
+        let mut left = BTreeSet::from_iter(paths);
+        let mut attempts = self.attempts();
         loop {
-            let (count, paths) = (left.len(), stream::iter(left.clone()).map(Ok).boxed());
+            let count = left.len();
+            let paths = stream::iter(left.clone()).map(Ok).boxed();
             let mut deleted = self.store.delete_stream(paths);
             let result = loop {
                 match timed("delete from", TIMEOUT, deleted.try_next()).await {
@@ -390,7 +394,8 @@ impl Archive {
     ) -> Result<(BTreeMap<u64, u64>, bool)> {
         let list = || async {
             let mut listing = self.store.list_with_offset(Some(folder), offset);
-            let (mut page, mut has_more) = (BTreeMap::new(), false);
+            let mut page = BTreeMap::new();
+            let mut has_more = false;
             // No store promises an order. But one that has sent a whole page in order sorts its
             // listings, except for a directory, which may begin with names in order of creation.
             let mut is_sorted = !self.is_local();

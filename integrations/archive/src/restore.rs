@@ -112,7 +112,8 @@ impl Restore {
     /// [`Error::NotRestorable`], [`Error::Empty`], [`Error::Foreign`], [`Error::Version`],
     /// [`Error::Damaged`], [`Error::Store`].
     pub async fn plan(self) -> Result<Plan> {
-        let (archive, last_entry) = (&self.archive, self.last_entry);
+        let archive = &self.archive;
+        let last_entry = self.last_entry;
         let newest = |floor, last: u64| async move {
             if last_entry < floor {
                 let expected = "an entry that is not pruned";
@@ -168,7 +169,8 @@ async fn plan(history: &History, floor: u64, target: Target) -> Result<Plan> {
     };
     let mut error = history.not_restorable("has no complete copy of the log at that point");
     for point in points.into_iter().flatten().filter(|it| it.valid_from <= last_seq) {
-        let (first_seq, archive) = (point.first_seq, history.archive.clone());
+        let first_seq = point.first_seq;
+        let archive = history.archive.clone();
         match history.runs(first_seq, last_seq).await {
             Err(pruned @ Error::NotRestorable { .. }) => error = pruned,
             runs => {
@@ -196,7 +198,8 @@ async fn plan(history: &History, floor: u64, target: Target) -> Result<Plan> {
 }
 
 async fn latest(history: &History, floor: u64) -> Result<End> {
-    let (end, mut points) = (&history.end, vec![history.end.point.clone()]);
+    let end = &history.end;
+    let mut points = vec![history.end.point.clone()];
     if floor > 1 {
         // If the next entry is lost, a prune may have kept only what that entry's point needs.
         let next = history.archive.header_in_floor(floor, end.number + 1).await?;
@@ -229,7 +232,8 @@ async fn end_at_time(history: &History, floor: u64, time: u64) -> Result<End> {
 
 /// The end at the target, and the entry that decided it.
 async fn search(history: &History, floor: u64, dating: &Dating) -> Result<(End, Option<Dated>)> {
-    let (time, last_time) = (dating.target_nanos, dating.time_at(history.end.last));
+    let time = dating.target_nanos;
+    let last_time = dating.time_at(history.end.last);
     if time > last_time {
         let reason = "has no batch as late as that time, so omit the time to restore all of it";
         return Err(history.not_restorable(reason));
@@ -244,7 +248,8 @@ async fn search(history: &History, floor: u64, dating: &Dating) -> Result<(End, 
             |it: &Dated| Ok(is_later(it) && !was_stored(it) || it.header.last.seq() >= span.limit);
         let (before, found) = history.archive.bisect(span.entries.clone(), is_past).await?;
         let Some(found) = found else { continue };
-        let (entry, is_kept) = (&found.header, was_stored(&found));
+        let entry = &found.header;
+        let is_kept = was_stored(&found);
         let overruled = before.filter(|it| it.header.last == entry.after && is_later(it));
         if dating.time_at(entry.after) > time && overruled.is_none() && !is_kept {
             // The later batch is in an entry that is pruned or unreadable.
@@ -288,7 +293,8 @@ async fn end_in(
     entry: &Header,
     wanted: impl Fn(Seq, u64) -> bool,
 ) -> Result<End> {
-    let (archive, span) = (&history.archive, &history.spans[at]);
+    let archive = &history.archive;
+    let span = &history.spans[at];
     let (_, batches) = archive.entry(entry.number).await?;
     let headers = batches.iter().flat_map(Batches::iter).map(|batch| *batch.header());
     let headers = headers.take_while(|it| it.first_seq <= span.limit.get());
@@ -335,8 +341,8 @@ impl Plan {
         dir: impl AsRef<Path>,
         progress: impl FnMut(u64, u64),
     ) -> Result<BackupReport> {
-        let (dir, LogIdentity { shard, kind, label, .. }) =
-            (dir.as_ref().to_owned(), self.identity);
+        let dir = dir.as_ref().to_owned();
+        let LogIdentity { shard, kind, label, .. } = self.identity;
         let rebuild = |dir| {
             if kind == Some(Kind::Events) {
                 let builder = WalHandle::builder(WalConfig { dir, ..WalConfig::default() });
@@ -360,7 +366,8 @@ impl Plan {
         mut progress: impl FnMut(u64, u64),
     ) -> Result<BackupReport> {
         log.restores(self.identity, self.log_history.clone());
-        let (mut loader, mut done) = (Loader::new(log), 0);
+        let mut loader = Loader::new(log);
+        let mut done = 0;
         self.read(|batches| {
             loader.push(batches)?;
             done += 1;

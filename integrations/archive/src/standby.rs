@@ -130,7 +130,8 @@ impl Standby {
             return Ok(());
         }
         let next = self.replica.sync()?.seq().next();
-        let (runs, replica) = (history.runs(next, end.last.seq()).await?, &mut self.replica);
+        let runs = history.runs(next, end.last.seq()).await?;
+        let replica = &mut self.replica;
         let mut reached = next.prev();
         let each = |entry: &Header, batches: Vec<Batches>| {
             reached = batches.last().map_or(reached, |it| it.last().seq());
@@ -147,11 +148,14 @@ impl Standby {
     async fn align(&mut self, entries: &History, position: Position) -> Result<bool> {
         use Overlap::{DiffersAfter, KeepsUpTo, Unknown};
 
-        let (log, seq, end) = (self.replica.consumers(), position.seq(), entries.end.last);
+        let log = self.replica.consumers();
+        let seq = position.seq();
+        let end = entries.end.last;
         let archived = self.archive.log_history(&entries.end).await?;
-        let (own, id) = (log.history()?, entries.end.identity.id);
-        let (is_same_log, is_related) =
-            (log.identity()?.id == id, is_related(&log, id, &archived)?);
+        let own = log.history()?;
+        let id = entries.end.identity.id;
+        let is_same_log = log.identity()?.id == id;
+        let is_related = is_related(&log, id, &archived)?;
         let is_empty = log.state()?.first_seq > seq.get();
         let oldest = self.archive.first_readable(entries.spans[0].entries.clone()).await?.after;
         let theirs = match seq {

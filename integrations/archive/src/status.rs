@@ -87,7 +87,8 @@ impl Archive {
             ends.push(previous);
         }
         // The first record that the history still has.
-        let (mut timelines, mut oldest) = (Vec::new(), Seq::new(u64::MAX));
+        let mut timelines = Vec::new();
+        let mut oldest = Seq::new(u64::MAX);
         for end in ends.iter().rev() {
             let begin = self.begin_of(end).await?;
             oldest = match begin.number < floor {
@@ -137,12 +138,14 @@ impl Status {
             Err(ringwal::Error::Consumer(ConsumerError::NotFound { .. })) => false,
             is_open => is_open?,
         };
-        let (seq, first_seq) = (self.last.seq(), Seq::new(consumers.state()?.first_seq));
+        let seq = self.last.seq();
+        let first_seq = Seq::new(consumers.state()?.first_seq);
         let next = consumers.position(seq.next().max(first_seq))?;
         let info = consumers.list()?.into_iter().find(|info| info.name == name);
         let committed = info.as_ref().and_then(|info| info.committed).map_or(seq, |it| it.seq());
         let history = consumers.history()?;
-        let (Begun { history: archived, is_by_leader }, id) = (&self.begun, self.identity.id);
+        let Begun { history: archived, is_by_leader } = &self.begun;
+        let id = self.identity.id;
         let is_waiting =
             is_bystander(consumers, name, *is_by_leader)? && is_related(consumers, id, archived)?;
         let handover = refusal_of_handover(&history, archived, seq);
@@ -157,7 +160,8 @@ impl Status {
             _ if handover.is_some() => handover.as_ref().map(Error::to_string),
             // The archiver may have gone on since the archive was read.
             _ if seq.next() < first_seq && committed.next() < first_seq => {
-                let (first, last) = (seq.next(), first_seq.prev());
+                let first = seq.next();
+                let last = first_seq.prev();
                 Some(format!("the log has freed records {first} to {last}, which are not archived"))
             }
             Comparison::Prefix => None,

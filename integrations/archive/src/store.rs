@@ -73,7 +73,8 @@ impl Archive {
     /// Creates an object. Returns false if another object has its name: invariant 1. After an
     /// error, the object may exist or appear later, so retry with the same bytes.
     pub(crate) async fn create(&self, path: &Path, bytes: impl Into<PutPayload>) -> Result<bool> {
-        let (bytes, mut attempts) = (bytes.into(), self.attempts());
+        let bytes = bytes.into();
+        let mut attempts = self.attempts();
         let found = loop {
             let Some(reply) = self.put_new(path, &bytes).await? else { return Ok(true) };
             let found = self.get(path.clone(), HEADER_BYTES_MAX as u64).await?;
@@ -102,7 +103,8 @@ impl Archive {
                 && (*path == self.path(folder, number) || *path == self.floor_paths(number)[1]);
             is_ours.then_some(number)
         };
-        let (prefix, offset) = (self.folder(folder, after + 1), self.path(folder, after));
+        let prefix = self.folder(folder, after + 1);
+        let offset = self.path(folder, after);
         let (page, has_more) = self.list_page(&prefix, &offset, number).await?;
         let next = page.keys().next_back().copied().filter(|_| has_more);
         Ok((page, next))
@@ -137,9 +139,11 @@ impl Archive {
         let has = |number| async move {
             Ok::<_, Error>(self.head(&self.path(folder, number)).await?.is_some())
         };
-        let (mut low, mut step) = (after, LISTED_OBJECTS);
+        let mut low = after;
+        let mut step = LISTED_OBJECTS;
         while step < NUMBER_MAX / 4 && has(low + step).await? {
-            (low, step) = (low + step, step * 4);
+            low = low + step;
+            step = step * 4;
         }
         while step > LISTED_OBJECTS {
             step /= 2;

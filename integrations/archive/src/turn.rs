@@ -49,7 +49,8 @@ pub(crate) fn is_bystander(log: &Consumers, name: &str, is_by_leader: bool) -> R
 
 impl Source {
     pub(crate) fn role(&self) -> Result<Role> {
-        let (is_replica, history) = (self.consumers.is_replica()?, self.consumers.history()?);
+        let is_replica = self.consumers.is_replica()?;
+        let history = self.consumers.history()?;
         let promotion = history.epochs().iter().rfind(|it| it.reason == EpochReason::Promote);
         Ok(Role { is_replica, promotion: promotion.map(|it| it.id) })
     }
@@ -62,7 +63,8 @@ impl Source {
         head: &Header,
         is_displaced: bool,
     ) -> Result<bool> {
-        let (log, begun) = (&self.consumers, archive.begun(head).await?);
+        let log = &self.consumers;
+        let begun = archive.begun(head).await?;
         // The archive of an unrelated log is a mistake, which must not stay hidden until a failover.
         Ok(is_related(log, head.identity.id, &begun.history)?
             && (is_displaced || is_bystander(log, &self.name, begun.is_by_leader)?))

@@ -45,9 +45,11 @@ impl Archive {
     /// result.
     pub async fn verify(&self, mut progress: impl FnMut(u64, u64)) -> Result<Verified> {
         let (floor, last) = self.open().await?;
-        let (mut entries, mut pruned_before) = (self.entries(floor..=last), floor);
-        let (mut verified, mut previous, mut last_intact) =
-            (Verified::default(), None::<Header>, floor);
+        let mut entries = self.entries(floor..=last);
+        let mut pruned_before = floor;
+        let mut verified = Verified::default();
+        let mut previous = None::<Header>;
+        let mut last_intact = floor;
         while let Some((number, read)) = entries.next().await {
             // A prune deletes many entries, so the floor is read again only after the known one.
             if matches!(read, Err(Error::Damaged { .. })) && number >= pruned_before {
@@ -66,9 +68,10 @@ impl Archive {
                         }
                     }
                     verified.records += header.last.seq().get() - header.after.seq().get();
-                    (verified.entries, verified.bytes) =
-                        (verified.entries + 1, verified.bytes + bytes);
-                    (previous, last_intact) = (Some(header), number);
+                    verified.entries = verified.entries + 1;
+                    verified.bytes = verified.bytes + bytes;
+                    previous = Some(header);
+                    last_intact = number;
                 }
                 // A concurrent prune has deleted it.
                 (Err(Error::Damaged { .. }), _) if number < pruned_before => last_intact = number,

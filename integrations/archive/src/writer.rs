@@ -154,13 +154,16 @@ impl Writer {
 
     /// Finds the lag of a new feed. Its first read may take long, and the lag is not 0 until then.
     fn measure_backlog(&mut self) -> Result<()> {
-        let (Source { consumers, name, .. }, seq) = (&self.source, self.read_seq());
+        let Source { consumers, name, .. } = &self.source;
+        let seq = self.read_seq();
         let own = consumers.list()?.into_iter().find(|it| it.name == *name);
         let lag_records = own.map_or(0, |it| it.lag_records);
         // The read reports an error, after the records that precede it.
         let next = consumers.position(seq.next()).ok().flatten();
-        (self.end_seq, self.written_seq) = (seq, Seq::new(seq.get().saturating_add(lag_records)));
-        (self.unsynced_records, self.unread) = (0, next);
+        self.end_seq = seq;
+        self.written_seq = Seq::new(seq.get().saturating_add(lag_records));
+        self.unsynced_records = 0;
+        self.unread = next;
         Ok(())
     }
 
@@ -215,7 +218,8 @@ impl Writer {
             }
             update => update?,
         };
-        (self.end_seq, self.written_seq) = (update.end_seq, update.written_seq);
+        self.end_seq = update.end_seq;
+        self.written_seq = update.written_seq;
         self.unsynced_records = self.written_seq.get() - self.end_seq.get();
         let next = feed.position().seq().next();
         if update.batches.is_some() || self.written_seq < next {
@@ -255,7 +259,8 @@ impl Writer {
                 self.pending.insert(sealed).clone()
             }
         };
-        let (started, size) = ((Instant::now(), SystemTime::now()), bytes.len());
+        let started = (Instant::now(), SystemTime::now());
+        let size = bytes.len();
         if self.checked.elapsed() >= CHECK_AFTER || self.archive.is_local() {
             self.archive.require_format().await?;
             self.checked = Instant::now();
@@ -273,7 +278,9 @@ impl Writer {
             return Err(Error::Fenced);
         }
         self.notices.extend(notice_of(&header));
-        (self.head, self.pending, self.heard) = (header, None, started);
+        self.head = header;
+        self.pending = None;
+        self.heard = started;
         self.feed.iter_mut().try_for_each(|feed| feed.commit(self.head.last))?;
         Ok(size)
     }
@@ -287,7 +294,9 @@ impl Writer {
             // Release the consumer.
             self.feed = None;
             let (feed, begin) = self.source.begin(&self.archive, Some(&self.head), false).await?;
-            (self.feed, self.is_broken, header) = (Some(feed), false, begin);
+            self.feed = Some(feed);
+            self.is_broken = false;
+            header = begin;
             self.measure_backlog()?;
         } else if let Some(update) = self.held.take_if(|_| is_drained) {
             // Invariant 5.
@@ -295,7 +304,8 @@ impl Writer {
             self.take(update);
         } else {
             header.last = self.buffer.last().map_or(header.last, Batches::last);
-            (header.point, self.lacks_memory) = (self.point.take().or(header.point), false);
+            header.point = self.point.take().or(header.point);
+            self.lacks_memory = false;
         }
         let feed = self.feed.as_ref().ok_or(Error::Stopped)?;
         header.cuts = feed.cuts();
@@ -335,7 +345,8 @@ fn notice_of_cursor(
         let notice = format!("consumer {} has served another archive; {OWN_NAME}", source.name);
         return (committed.seq() > begin.last.seq()).then_some(notice);
     };
-    let (first, last) = (head.last.seq().next(), committed.seq());
+    let first = head.last.seq().next();
+    let last = committed.seq();
     let is_same_log = head.identity.id == begin.identity.id || begin.reason == Some(Reason::Resume);
     (is_same_log && first <= last).then(|| {
         format!(
@@ -349,7 +360,8 @@ fn notice_of_cursor(
 fn notice_of(entry: &Header) -> Option<String> {
     let reason =
         entry.reason.filter(|_| entry.number == entry.timeline_entry && entry.number > 1)?;
-    let (timeline, after) = (entry.timeline, entry.after.seq());
+    let timeline = entry.timeline;
+    let after = entry.after.seq();
     Some(match entry.missing_from {
         Seq::NONE => format!(
             "timeline {timeline} begins after record {after} ({}); later records stay on timeline {}",

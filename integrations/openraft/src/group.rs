@@ -47,7 +47,9 @@ impl<C: RaftTypeConfig> GroupLog<C> {
     /// if one would leave a hole.
     fn batches(&self, entries: impl IntoIterator<Item = C::Entry>) -> io::Result<Vec<StreamBatch>> {
         let range = self.stream.range().map_err(io_error)?;
-        let (mut next, mut batches, mut bytes) = (range.end, Vec::new(), BATCH_BYTES);
+        let mut next = range.end;
+        let mut batches = Vec::new();
+        let mut bytes = BATCH_BYTES;
         for entry in entries {
             let (_, index) = entry.log_id_parts();
             let encoded = encode(&entry)?;

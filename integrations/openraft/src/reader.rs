@@ -57,7 +57,8 @@ fn decode_all<E: serde::de::DeserializeOwned>(
     entries: Entries,
     bytes_max: usize,
 ) -> io::Result<Vec<E>> {
-    let (mut decoded, mut bytes) = (Vec::new(), 0);
+    let mut decoded = Vec::new();
+    let mut bytes = 0;
     for entry in entries {
         let entry = entry.map_err(io_error)?;
         decoded.push(decode(entry.data(), "an entry of a group")?);

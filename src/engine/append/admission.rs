@@ -101,7 +101,8 @@ impl<'a> Permit<'a> {
     /// An admission that uses this permit. Dropping it before an attempt succeeds releases the
     /// permit.
     pub(crate) fn admission(self) -> Admission<'a> {
-        let (at, waiter) = (self.log.at(self.durability), Waiter::with_permit(self.log.shared()));
+        let at = self.log.at(self.durability);
+        let waiter = Waiter::with_permit(self.log.shared());
         Admission { at, waiter, mode: AdmissionMode::Permit(self), own_permit: None }
     }
 }
@@ -140,7 +141,8 @@ impl<'a> Admission<'a> {
 
     #[inline(never)]
     fn attempt_by_mode(&mut self, payload: &Payload<'_>, waits: bool) -> Result<Attempted<'a>> {
-        let (at, permit_bytes) = (self.at, self.given_permit(payload)?);
+        let at = self.at;
+        let permit_bytes = self.given_permit(payload)?;
         let pushed = self.try_take(|queue, waiter_id| {
             let arrival = Arrival { permit_bytes, ..at.arrival(payload, waiter_id, waits) };
             at.push_arrival(queue, payload, arrival)
@@ -150,7 +152,8 @@ impl<'a> Admission<'a> {
 
     #[cold]
     fn attempt_large(&mut self, payload: &Payload<'_>, waits: bool) -> Result<Attempted<'a>> {
-        let (at, log) = (self.at, self.at.log());
+        let at = self.at;
+        let log = self.at.log();
         let permit_bytes = match self.given_permit(payload)? {
             Some(given) => given,
             None => match self.try_take(|queue, id| queue.acquire_permit(payload.len(), id))? {

@@ -78,7 +78,8 @@ impl Batch {
     pub fn clear(&mut self) {
         self.payload.clear();
         self.heads.clear();
-        (self.records, self.longest) = (0, 0);
+        self.records = 0;
+        self.longest = 0;
     }
 
     /// The records with their headers, in the on-disk layout.

@@ -24,7 +24,8 @@ impl Log {
 
     /// Starts to replace the emergency segments that have been used.
     pub(crate) fn refill_reserve(&self) {
-        let (shared, files) = (self.shared(), &self.shared().emergency);
+        let shared = self.shared();
+        let files = &self.shared().emergency;
         if files.is_in_use() && files.usage().0 < files.names().len() as u64 {
             shared.queue().request_emergency_segments();
             shared.wake_ring();

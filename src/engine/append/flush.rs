@@ -134,7 +134,8 @@ impl Log {
     /// Registers a waiter on the durable watermark and asks the ring thread for the sync. Returns
     /// the latch to wait on, or `None` if there is nothing to wait for.
     pub(crate) fn request_durable(&self, target: Target) -> Result<Option<Arc<Latch>>> {
-        let (shared, seq) = (self.shared(), target.seq());
+        let shared = self.shared();
+        let seq = target.seq();
         if self.durable_seq() >= seq {
             return Ok(None);
         }

@@ -233,7 +233,8 @@ impl<'a> At<'a> {
 
     #[inline(always)]
     fn submit_if_capacity(&self, records: &impl Records) -> Result<Option<Commit>> {
-        let (payload, shared) = (records.payload(self.log.options())?, self.log.shared());
+        let payload = records.payload(self.log.options())?;
+        let shared = self.log.shared();
         shared.require_own_process()?;
         if payload.is_large(self.log.options()) {
             return Ok(None);
@@ -372,7 +373,9 @@ impl<'a> At<'a> {
 
     #[inline(always)]
     pub(super) fn admitted(&self, payload: &Payload<'_>, placed: Placed) -> (Commit, Role) {
-        let (records, first_bytes, role) = (payload.records, payload.first_bytes, placed.role);
+        let records = payload.records;
+        let first_bytes = payload.first_bytes;
+        let role = placed.role;
         (Commit::new(placed, records, first_bytes, self.durability.stage()), role)
     }
 }

@@ -76,7 +76,8 @@ impl<'a> Permit<'a> {
 
     /// The reserved bytes, if they cover `payload`.
     pub(super) fn bytes_for(&self, payload: &Payload<'_>) -> Result<Option<PermitBytes>> {
-        let (bytes, limit) = (payload.len() - RECORD_HEAD_SIZE, self.bytes());
+        let bytes = payload.len() - RECORD_HEAD_SIZE;
+        let limit = self.bytes();
         if bytes > limit {
             return Err(Error::RecordTooLarge { bytes: bytes as u64, limit: limit as u64 });
         }

@@ -95,7 +95,9 @@ impl<'a> Payload<'a> {
 
     #[inline(always)]
     fn of_head(head: RecordHead, bytes: Bytes<'a>) -> Payload<'a> {
-        let (first_bytes, head, purpose) = (head.len, Some(head.to_bytes()), Purpose::Keep);
+        let first_bytes = head.len;
+        let head = Some(head.to_bytes());
+        let purpose = Purpose::Keep;
         Payload { head, bytes, heads: &[], records: 1, first_bytes, purpose }
     }
 
@@ -123,8 +125,10 @@ impl<'a> Payload<'a> {
             return Err(Error::BatchTooLarge { bytes: bytes.len() as u64, limit: limit as u64 });
         }
         let first_bytes = RecordHead::from_bytes(*head).len;
-        let (heads, records) = (batch.heads(), batch.records());
-        let (bytes, purpose) = (Bytes::Whole(bytes), Purpose::Keep);
+        let heads = batch.heads();
+        let records = batch.records();
+        let bytes = Bytes::Whole(bytes);
+        let purpose = Purpose::Keep;
         Ok(Payload { head: None, bytes, heads, records, first_bytes, purpose })
     }
 

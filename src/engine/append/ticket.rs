@@ -61,14 +61,17 @@ impl Commit {
     #[inline]
     pub(crate) fn new(placed: Placed, records: u32, bytes: u32, stage: Option<Stage>) -> Commit {
         let Placed { first_seq, latch, segment, offset, cuts, role: _ } = placed;
-        let (first_seq, segment) = (Seq::new(first_seq), Seq::new(segment));
-        let (key, yield_point) = (None, YieldPoint::default());
+        let first_seq = Seq::new(first_seq);
+        let segment = Seq::new(segment);
+        let key = None;
+        let yield_point = YieldPoint::default();
         Commit { first_seq, segment, offset, latch, records, bytes, stage, cuts, key, yield_point }
     }
 
     /// A ticket for a watermark latch. It has no record position, so it must not reach users.
     pub(super) fn of_watermark(seq: Seq, latch: Arc<Latch>) -> Commit {
-        let (segment, role) = (Seq::NONE.get(), Role::Follow);
+        let segment = Seq::NONE.get();
+        let role = Role::Follow;
         let placed = Placed { first_seq: seq.get(), latch, segment, offset: 0, cuts: 0, role };
         Commit::new(placed, 1, 0, Some(Stage::Synced))
     }

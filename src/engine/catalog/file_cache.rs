@@ -135,7 +135,8 @@ impl FileCache {
         let Some(before) = find().filter(|it| it.first_seq < record_ref.segment) else {
             return Ok(None);
         };
-        let (file, first_seq) = (self.get(&before, || find().is_some())?, before.first_seq.get());
+        let file = self.get(&before, || find().is_some())?;
+        let first_seq = before.first_seq.get();
         let mut scanner = SegmentScanner::new(file, self.shard.get(), self.origin, first_seq)?;
         while scanner.expected_seq() <= record_ref.seq.get() {
             if let Scan::End(stop) = scanner.next_batch()? {
@@ -168,7 +169,8 @@ impl FileCache {
         // `open` frees descriptors only for this cache. If it took them all, a listing or a cursor
         // would fail instead, at the same segment in each attempt.
         let share = sys::descriptors_max().map_or(u64::MAX, |most| most / DESCRIPTORS_PART);
-        let (first_seq, files_max) = (segment.first_seq, share.clamp(1, FILES_MAX as u64) as usize);
+        let first_seq = segment.first_seq;
+        let files_max = share.clamp(1, FILES_MAX as u64) as usize;
         {
             let mut open = self.open.write();
             if self.releases.load(Ordering::Acquire) != releases {

@@ -120,7 +120,8 @@ fn read(file: &dyn StorageFile) -> Result<Vec<u8>> {
 /// Reads both slots, and returns whether one has changed. The first read includes the block after
 /// slot 0, where format 1 has slot 1. The other bytes between the slots do not matter.
 fn read_changes(file: &dyn StorageFile, known: &mut Vec<u8>) -> Result<bool> {
-    let (mut has_changed, mut buf) = (false, [0; 2 * SLOT_BYTES]);
+    let mut has_changed = false;
+    let mut buf = [0; 2 * SLOT_BYTES];
     for (at, len) in [(0, 2 * SLOT_BYTES), (SLOT_DISTANCE, SLOT_BYTES)] {
         let len = file.read_at(&mut buf[..len], at as u64)?;
         if len > 0 && known.get(at..at + len) != Some(&buf[..len]) {

@@ -325,7 +325,8 @@ impl Committer {
                 Ok(synced_in) => (Ok(()), synced_in),
                 Err(error) => (Err(error), None),
             };
-        let (buf, at) = (Some(write.buf), now());
+        let buf = Some(write.buf);
+        let at = now();
         self.write_completed(
             shared,
             pending,
@@ -379,7 +380,9 @@ impl Committer {
         };
         self.stated_seq = header.durable_seq;
         let place = Place { log: Some(self.config.log_tag), segment: batch.segment };
-        let (first_seq, segment, offset) = (batch.first_seq, batch.segment, batch.offset);
+        let first_seq = batch.first_seq;
+        let segment = batch.segment;
+        let offset = batch.offset;
         let entry = SparseEntry { first_seq, segment, offset, salt: header.salt };
         self.sampler.offer(&shared.sparse_index, entry);
         let len = header.frame_bytes() as usize;
@@ -423,7 +426,8 @@ impl Committer {
             len: write_bytes,
             sync: strategy,
         };
-        let (file, heads) = (batch.file, batch.heads);
+        let file = batch.file;
+        let heads = batch.heads;
         (BatchWrite { id, file, offset, strategy, joins, stats, heads }, write)
     }
 
@@ -431,7 +435,8 @@ impl Committer {
     fn write_completed(&mut self, shared: &SharedState, write: BatchWrite, end: WriteEnd) {
         let BatchWrite { id, strategy, stats, .. } = write;
         let took = end.at.saturating_duration_since(stats.submitted);
-        let (appends, waiters) = (stats.appends, stats.waiters);
+        let appends = stats.appends;
+        let waiters = stats.waiters;
         let buf = end.buf.and_then(|buf| self.retain_until_installed(shared, &write, buf));
         self.finished.push(Finished { appends, waiters, took, buf, heads: write.heads });
         if let Err(error) = end.result {

@@ -198,7 +198,8 @@ impl Latch {
     /// Elects one ticket holder to wake the other threads. If each did so, they would keep waking
     /// each other until an appender takes the offer.
     fn forward_offer(&self) -> bool {
-        let (seen, now) = (Ordering::SeqCst, Ordering::SeqCst);
+        let seen = Ordering::SeqCst;
+        let now = Ordering::SeqCst;
         self.offer.compare_exchange(OFFERED, FORWARDED, seen, now).is_ok()
     }
 

@@ -214,7 +214,8 @@ impl Pipeline {
         self.exclusive -= usize::from(flight.is_exclusive);
         flight.written_at = Some(now);
         flight.synced = flight.strategy.is_some();
-        let (file, since) = (flight.file, flight.submitted_at);
+        let file = flight.file;
+        let since = flight.submitted_at;
         if flight.strategy.is_some_and(Strategy::syncs_file) {
             self.cover(file, since);
         }
@@ -299,7 +300,8 @@ impl Pipeline {
     /// sync.
     fn merge_into_previous(&mut self, index: usize) -> bool {
         let Some(previous) = index.checked_sub(1) else { return false };
-        let (left, right) = (&self.flights[previous], &self.flights[index]);
+        let left = &self.flights[previous];
+        let right = &self.flights[index];
         let idle = left.strategy.is_none()
             && right.strategy.is_none()
             && left.file == right.file
@@ -398,7 +400,8 @@ impl Pipeline {
     pub(crate) fn reset(&mut self, seq: u64) {
         debug_assert!(self.flights.is_empty() && self.segments.is_empty());
         self.sync_target = 0;
-        (self.written_seq, self.durable_seq) = (seq, seq);
+        self.written_seq = seq;
+        self.durable_seq = seq;
     }
 
     /// Forgets the batches in flight and returns their latches.

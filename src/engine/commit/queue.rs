@@ -188,7 +188,8 @@ impl WriteQueue {
         }
         let batch = self.batches.back_mut().expect("the last batch is open");
         // Clone before the copy: an atomic operation waits for all earlier stores.
-        let (latch, segment) = (Arc::clone(&batch.latch), batch.segment);
+        let latch = Arc::clone(&batch.latch);
+        let segment = batch.segment;
         let at = batch.end;
         copy(&mut batch.buf[at..at + bytes]);
         batch.heads.extend_from_slice(heads);
@@ -210,7 +211,8 @@ impl WriteQueue {
         self.accepts(arrival.records)?;
         self.open_batch(&arrival, now, filled)?;
         let batch = self.batches.back_mut().expect("the last batch is open");
-        let (latch, segment) = (Arc::clone(&batch.latch), batch.segment);
+        let latch = Arc::clone(&batch.latch);
+        let segment = batch.segment;
         let offset = batch.add(&arrival);
         let (first_seq, role) = self.number(&arrival, true, &LazyCell::new(|| now));
         Ok(Placed { first_seq, latch, segment, offset, cuts: self.cuts, role })
@@ -306,7 +308,8 @@ impl WriteQueue {
         now: Instant,
         filled: &mut Option<Filled>,
     ) -> Result<(), Blocked> {
-        let (need, is_permitted) = (HEADER_SIZE + bytes, permit_bytes.is_some());
+        let need = HEADER_SIZE + bytes;
+        let is_permitted = permit_bytes.is_some();
         let reserved = self.permits.bytes();
         // A permit holder skips the wait list: it waited there for the permit.
         let may_take = if is_permitted {
@@ -410,7 +413,8 @@ impl WriteQueue {
         let all = |count: fn(&QueuedBatch) -> u32| -> u64 {
             self.batches.iter().map(|batch| u64::from(count(batch))).sum()
         };
-        let (waiting, queued_threads) = (all(|batch| batch.appends), all(|batch| batch.waiters));
+        let waiting = all(|batch| batch.appends);
+        let queued_threads = all(|batch| batch.waiters);
         let threads = self.threads_in_flight + queued_threads;
         let delay = batch.took + self.latch_context.yield_policy.take_stall();
         let yields = self.tuner.completed(batch.waiters.into(), threads, now, delay);
@@ -422,7 +426,8 @@ impl WriteQueue {
         // Never delay a blocked thread for the sake of an executor.
         let backlog =
             Some(self.latch_context.backlog.take()).filter(|_| queued_threads == 0).unwrap_or(0);
-        let (appends, took) = (batch.appends.into(), batch.took);
+        let appends = batch.appends.into();
+        let took = batch.took;
         self.policy.completed(Completed { appends, took, waiting, backlog, may_delay }, now);
         if let Some(buf) = batch.buf {
             self.pool.give_back(buf);

@@ -216,7 +216,8 @@ impl<Q: IoQueue> RingThread<Q> {
         if !self.has_thread || committer.is_stopping() || self.queue_lost {
             return None;
         }
-        let (durable, wanted) = (committer.durable_seq(), self.shared.proof_wanted());
+        let durable = committer.durable_seq();
+        let wanted = self.shared.proof_wanted();
         let at = self.watermark_writer.due_at(durable, committer.written_at);
         committer.wake_for_watermark =
             wanted > durable || at.is_none() && self.watermark_writer.is_on();

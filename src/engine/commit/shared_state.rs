@@ -203,8 +203,8 @@ impl SharedState {
 
     /// Unlocks the queue and wakes the first waiter.
     pub(crate) fn notify_capacity(&self, mut queue: RankedGuard<'_, WriteQueue>) {
-        let (first, needs_ring) =
-            (queue.wait_list.notify_first(), queue.wait_list.start_stall_detector());
+        let first = queue.wait_list.notify_first();
+        let needs_ring = queue.wait_list.start_stall_detector();
         drop(queue);
         wake(first);
         if needs_ring {
@@ -236,12 +236,14 @@ impl SharedState {
     pub(crate) fn report(&self) {
         let read = || {
             let queue = self.queue();
-            let (appended, queued_bytes) = (queue.appended_seq(), queue.queued_bytes() as u64);
+            let appended = queue.appended_seq();
+            let queued_bytes = queue.queued_bytes() as u64;
             let in_flight = queue.policy.in_flight() as u64;
             let spares = queue.spares_ready() as u64;
             let failed = self.has_failed.load(Ordering::SeqCst);
             drop(queue);
-            let (written, durable) = (self.watermarks.written(), self.watermarks.durable());
+            let written = self.watermarks.written();
+            let durable = self.watermarks.durable();
             let metrics = &*self.metrics();
             Numbers::of(&Reading {
                 metrics,

@@ -116,7 +116,8 @@ impl YieldTuner {
         if waiting < CONTENDED_THREADS {
             return false;
         }
-        let (appends, delay) = (std::mem::take(&mut self.appends), std::mem::take(&mut self.delay));
+        let appends = std::mem::take(&mut self.appends);
+        let delay = std::mem::take(&mut self.delay);
         let time = self.contended_at.replace(now).map(|before| now - before);
         if let Some(time) = time.filter(|&time| time < delay + PAUSE) {
             self.period.time += time;

@@ -143,7 +143,8 @@ impl CursorDir {
                 Ok(found) => return Ok(found),
                 Err(CursorError::Damaged) => {}
                 Err(CursorError::OtherVersion(version)) => {
-                    let (path, newest) = (self.path(name), CURSOR_VERSION);
+                    let path = self.path(name);
+                    let newest = CURSOR_VERSION;
                     return Err(Error::UnsupportedVersion { path, version, newest });
                 }
             }
@@ -157,7 +158,8 @@ impl CursorDir {
             let name = name.chars().take(2 * CONSUMER_NAME_BYTES_MAX).collect();
             return Err(ConsumerError::InvalidName { name }.into());
         }
-        let (names, name) = (self.names()?, name.to_owned());
+        let names = self.names()?;
+        let name = name.to_owned();
         match names.contains(&name) {
             false if !may_create => Err(ConsumerError::NotFound { name }.into()),
             false if names.len() >= CONSUMERS_MAX => {
@@ -193,7 +195,8 @@ impl CursorDir {
             opened => Some(opened?),
         };
         let file_lock = file.as_ref().map(|file| file.lock()).transpose().map_err(in_use)?;
-        let (dir, file_lock) = (self.clone(), file_lock.flatten());
+        let dir = self.clone();
+        let file_lock = file_lock.flatten();
         Ok(CursorFile { dir, name, file, current: None, slot: 0, file_lock, lock: Some(lock) })
     }
 
@@ -203,7 +206,8 @@ impl CursorDir {
             Err(error) if is_missing(&error) => None,
             opened => Some(opened?),
         };
-        let (dir, name) = (self.clone(), name.to_owned());
+        let dir = self.clone();
+        let name = name.to_owned();
         Ok(CursorFile { dir, name, file, current: None, slot: 0, file_lock: None, lock: None })
     }
 }
@@ -233,7 +237,8 @@ impl CursorFile {
         file.sync()?;
         self.dir.storage.sync_dir()?;
         let (cursor, slot) = self.dir.read(&self.name, &**file)?;
-        (self.current, self.slot) = (Some(cursor), slot);
+        self.current = Some(cursor);
+        self.slot = slot;
         self.mark_created()?;
         Ok(self.current)
     }
@@ -255,10 +260,12 @@ impl CursorFile {
     pub(super) fn write(&mut self, cursor: Cursor) -> Result<()> {
         let cursor = Cursor { generation: self.current().generation.saturating_add(1), ..cursor };
         let Some(file) = &self.file else { return self.create(cursor) };
-        let (bytes, slot) = (cursor.encode(), 1 - self.slot);
+        let bytes = cursor.encode();
+        let slot = 1 - self.slot;
         file.write_at(&bytes, (slot * CURSOR_SLOT_DISTANCE) as u64)?;
         file.sync()?;
-        (self.current, self.slot) = (Some(cursor), slot);
+        self.current = Some(cursor);
+        self.slot = slot;
         // A write to a deleted file succeeds, but the log no longer keeps the consumer's records.
         if self.dir.open(&self.name, Access::Read).is_err_and(|error| is_missing(&error)) {
             let why = "the file was removed while the consumer was open, so the log no longer \
@@ -272,7 +279,8 @@ impl CursorFile {
 
     fn create(&mut self, cursor: Cursor) -> Result<()> {
         let CursorDir { storage, shard, kind } = &self.dir;
-        let (temp, name) = (kind.temp_name(*shard, &self.name), kind.name(*shard, &self.name));
+        let temp = kind.temp_name(*shard, &self.name);
+        let name = kind.name(*shard, &self.name);
         self.remove_if_present(&temp)?;
         let write = |file: Box<dyn StorageFile>| {
             file.write_at(&cursor.encode_file(), 0)?;
@@ -287,7 +295,8 @@ impl CursorFile {
         storage.rename(&temp, &name)?;
         storage.sync_dir()?;
         file.set_name(&name);
-        (self.file, self.current) = (Some(file), Some(cursor));
+        self.file = Some(file);
+        self.current = Some(cursor);
         self.mark_created()
     }
 
@@ -352,7 +361,8 @@ impl CursorFile {
 
     fn rename(&mut self, from: ConsumerFile, to: ConsumerFile) -> Result<()> {
         // Windows cannot rename a locked file. The lock file still excludes other owners.
-        (self.file_lock, self.file) = (None, None);
+        self.file_lock = None;
+        self.file = None;
         let name = |kind: ConsumerFile| kind.name(self.dir.shard, &self.name);
         self.dir.storage.rename(&name(from), &name(to))
     }

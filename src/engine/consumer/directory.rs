@@ -17,7 +17,8 @@ impl Consumers {
     ///
     /// [`Error::Io`] if the log's directory cannot be listed.
     pub fn is_replica(&self) -> Result<bool> {
-        let (names, shard) = (self.0.dir.storage.list()?, self.0.dir.shard);
+        let names = self.0.dir.storage.list()?;
+        let shard = self.0.dir.shard;
         Ok(names.contains(&replica_name(shard)) || names.contains(&incomplete_name(shard)))
     }
 
@@ -70,7 +71,8 @@ impl Consumers {
     pub(crate) fn is_private(&self) -> bool {
         use crate::engine::dir::target_dir::permissions::CopyPermissions;
         // The copy is on another machine, so it shares no directory with the log but the root.
-        let (log, root) = (self.0.dir.storage.real_path("."), Path::new("/"));
+        let log = self.0.dir.storage.real_path(".");
+        let root = Path::new("/");
         !self.is_simulated()
             && CopyPermissions::new(Some(&log), root, None).export_mode() & 0o004 == 0
     }

@@ -107,7 +107,8 @@ impl Consumers {
     ) -> Result<Feed> {
         may_block()?;
         self.require_log()?;
-        let (origin, dir) = (self.0.clone(), &self.0.dir);
+        let origin = self.0.clone();
+        let dir = &self.0.dir;
         if dir.storage.list()?.contains(&incomplete_name(dir.shard)) {
             let path = dir.storage.dir().to_path_buf();
             return Err(ReplicationError::Incomplete { path }.into());
@@ -129,7 +130,8 @@ impl Consumers {
         } else {
             self.place(&mut file, Cursor { start_seq: 0, ..cursor }, TailFrom::First)?;
         }
-        let (mut cursor, last) = (file.current(), position_of(&file.current()));
+        let mut cursor = file.current();
+        let last = position_of(&file.current());
         let view = resume(&origin, last, &History::default(), Some(cursor))?;
         // Compaction has carried the effects of a store's earlier records forward.
         let is_compacted = view.state.kind.is_some_and(Kind::compacts);
@@ -162,7 +164,8 @@ impl Consumers {
         history: &History,
     ) -> Result<Feed> {
         use ReplicationError::{Connection, Diverged, Superseded};
-        let (dir, mut lags_at) = (&self.0.dir, None);
+        let dir = &self.0.dir;
+        let mut lags_at = None;
         // This comes first, because the replica may overtake the follower just after refusing it.
         if let Some(after) = after
             && dir.storage.list()?.contains(&replica_name(dir.shard))
@@ -277,7 +280,8 @@ fn resume(
             break (view, comparison, state);
         }
     };
-    let (seq, first_seq) = (after.seq, Seq::new(state.first_seq));
+    let seq = after.seq;
+    let first_seq = Seq::new(state.first_seq);
     let last_common = match comparison {
         Comparison::Prefix => Some(seq),
         Comparison::Cut(common) | Comparison::Diverged(common) => Some(common),
@@ -337,7 +341,8 @@ impl Feed {
             if is_cut || matches!(read, Err(Error::Truncated { .. })) {
                 let known = cursor_at(Cursor::default(), self.last, self.cuts(), self.view.trail());
                 self.view = resume(&self.origin, self.last, &History::default(), Some(known))?;
-                (self.held, self.failure) = (None, None);
+                self.held = None;
+                self.failure = None;
                 continue;
             }
             let (batches, end_seq) = read?;
@@ -423,7 +428,8 @@ impl Feed {
         if valid.as_ref().or(self.point.as_ref()).is_some_and(|it| it.is_same_as(&current)) {
             self.waiting_point = None;
         } else if is_valid(&mut current) {
-            (valid, self.waiting_point) = (Some(current), None);
+            valid = Some(current);
+            self.waiting_point = None;
         } else {
             self.waiting_point.get_or_insert(current);
         }
@@ -453,7 +459,8 @@ impl Feed {
     /// Takes the copy's word for where it begins and whether it is complete. The cursor cannot know
     /// that if the copy began under another leader.
     pub(crate) fn copy_begins_at(&mut self, first_seq: Seq, is_complete: bool) {
-        (self.copy_first_seq, self.complete_at) = (first_seq, is_complete.then_some(Seq::NONE));
+        self.copy_first_seq = first_seq;
+        self.complete_at = is_complete.then_some(Seq::NONE);
         if first_seq.get() > self.view.state.first_seq {
             self.start_seq = self.start_seq.max(first_seq);
         }
@@ -463,7 +470,9 @@ impl Feed {
     pub(crate) fn commit_as(&mut self, position: Position, is_complete: bool) -> Result<()> {
         may_block()?;
         let stored = self.file.current();
-        let (seq, min, max) = (position.seq, Seq::new(stored.seq), self.last.seq);
+        let seq = position.seq;
+        let min = Seq::new(stored.seq);
+        let max = self.last.seq;
         if seq < min || seq > max {
             return Err(Error::OutOfRange { op: "commit", seq, min, max });
         }

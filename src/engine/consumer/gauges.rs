@@ -31,7 +31,8 @@ impl ConsumerGauges {
             return;
         };
         let set = |name: &str, values: [f64; 4]| {
-            let (dir, shard) = (log.dir().display().to_string(), log.options().shard.to_string());
+            let dir = log.dir().display().to_string();
+            let shard = log.options().shard.to_string();
             let labels = [("log", dir), ("shard", shard), ("consumer", name.to_owned())];
             for ((gauge, meaning), value) in CONSUMER_GAUGES.into_iter().zip(values) {
                 describe_gauge!(gauge, meaning);

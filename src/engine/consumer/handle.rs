@@ -64,7 +64,8 @@ pub struct Consumer {
 
 impl Consumer {
     pub(super) fn new(name: &str, view: View, file: CursorFile) -> Consumer {
-        let (name, committed) = (name.to_owned(), file.current());
+        let name = name.to_owned();
+        let committed = file.current();
         let file = Arc::new(Mutex::new(Some(file)));
         Consumer {
             name,
@@ -194,8 +195,8 @@ impl Consumer {
                 let trail = self.view.trail_of(record);
                 let trail = trail.inspect_err(|_| self.view.tail.seek(record.seq()))?;
                 // The old trail puts the record into an earlier epoch, which errs towards repeats.
-                (self.segment, self.trail) =
-                    (record.record_ref().segment(), trail.unwrap_or(self.trail));
+                self.segment = record.record_ref().segment();
+                self.trail = trail.unwrap_or(self.trail);
             }
             Err(Error::Truncated { seq, .. }) => {
                 let position = Position::unidentified(seq.prev());
@@ -230,7 +231,8 @@ impl Consumer {
     ///
     /// As [`commit`](Self::commit).
     pub async fn commit_async(&mut self, position: Position) -> Result<()> {
-        let (cursor, file) = (self.prepare(position)?, Arc::clone(&self.file));
+        let cursor = self.prepare(position)?;
+        let file = Arc::clone(&self.file);
         let write = move |_: &dyn Fn() -> bool| Some(store(&mut file.lock(), cursor));
         let dir = self.view.tail.dir().to_path_buf();
         self.committed = self.helper.run(dir, write).await?;
@@ -240,7 +242,9 @@ impl Consumer {
     /// The cursor for a commit at `position`.
     fn prepare(&mut self, position: Position) -> Result<Cursor> {
         self.view.tail.require_own_process()?;
-        let (seq, min, max) = (position.seq, self.committed().seq, self.next_seq().prev());
+        let seq = position.seq;
+        let min = self.committed().seq;
+        let max = self.next_seq().prev();
         if seq < min || seq > max {
             return Err(Error::OutOfRange { op: "commit", seq, min, max });
         }

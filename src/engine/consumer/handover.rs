@@ -78,7 +78,8 @@ impl Consumers {
     /// After [`Error::NoSpace`], only cursors that had none yet are missing. A cursor without a
     /// position counts as damaged, so that a promotion does not make its consumer a new one.
     pub(crate) fn store_leader_cursors(&self, cursors: &Cursors) -> Result<()> {
-        let (dir, cuts) = (self.of_leader(), self.state()?.cuts.count());
+        let dir = self.of_leader();
+        let cuts = self.state()?.cuts.count();
         for name in dir.names()?.iter().filter(|name| !cursors.contains_key(*name)) {
             dir.unlocked(name)?.remove()?;
         }
@@ -164,7 +165,8 @@ impl Consumers {
             Err(error) if error.is_shortage() => Err(error),
             checked => Ok(checked.is_ok()),
         };
-        let (own_resumes, leader_resumes) = (resumes(own)?, resumes(&leader)?);
+        let own_resumes = resumes(own)?;
+        let leader_resumes = resumes(&leader)?;
         // A cursor that is over a limit may be lost at the next truncation.
         let used = view.limit_used(own, Seq::new(own.seq), &view.tail.spans()?);
         let own_holds = own_resumes && (used <= 1.0 || self.0.is_unlimited()?);

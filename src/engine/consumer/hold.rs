@@ -37,7 +37,8 @@ pub(crate) struct Released {
 impl Released {
     fn limit(&mut self, segments: usize, name: &str) {
         if segments < self.segments {
-            (self.segments, self.held_by) = (segments, Some(name.to_owned()));
+            self.segments = segments;
+            self.held_by = Some(name.to_owned());
         }
     }
 }
@@ -116,7 +117,8 @@ fn released_by(
             })
         };
         let Some((name, _)) = cursors.iter().find(has_diverged) else { break };
-        (released.segments, released.held_by) = (released.segments - 1, Some(name.clone()));
+        released.segments = released.segments - 1;
+        released.held_by = Some(name.clone());
     }
     Ok(released)
 }

@@ -114,7 +114,8 @@ impl Consumers {
         }
         let stored = file.current();
         let view = self.resume(Some(name), &stored)?;
-        let (cuts, trail) = (view.state.cuts.count(), view.trail());
+        let cuts = view.state.cuts.count();
+        let trail = view.trail();
         let cursor = Cursor { cuts, trail, ..options.applied_to(Some(stored)) };
         if cursor != stored {
             file.write(cursor)?;
@@ -317,7 +318,8 @@ impl Log {
 
     /// The log's named consumers.
     pub fn consumers(&self) -> Consumers {
-        let (storage, shard) = (Arc::clone(&self.inner.storage), self.options().shard);
+        let storage = Arc::clone(&self.inner.storage);
+        let shard = self.options().shard;
         Consumers(Origin { dir: CursorDir::new(storage, shard), log: Some(self.clone()) })
     }
 

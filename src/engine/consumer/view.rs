@@ -161,7 +161,8 @@ impl View {
         links: &[Link],
         cuts: Option<u64>,
     ) -> Result<Comparison> {
-        let (seq, last_seq) = (position.seq, self.tail.written_seq());
+        let seq = position.seq;
+        let last_seq = self.tail.written_seq();
         let found = if position.is_identified() { self.tail.record_at(seq) } else { Ok(None) };
         let record = found.as_ref().ok().and_then(Option::as_ref);
         let is_same = record.map(|it| it.position() == position);
@@ -240,7 +241,8 @@ impl View {
 
     /// The position before the tail's next record.
     pub(super) fn start(&self) -> Result<Position> {
-        let (seq, max) = (self.tail.next_seq(), self.tail.written_seq().next());
+        let seq = self.tail.next_seq();
+        let max = self.tail.written_seq().next();
         if seq > max {
             let min = Seq::new(self.state.first_seq);
             return Err(Error::OutOfRange { op: "start", seq, min, max });
@@ -256,7 +258,8 @@ impl View {
     /// Checks that reading can continue after `cursor` (C5). Without a consumer's `name`, missed
     /// records are an [`Error::Truncated`].
     pub(super) fn check(&self, name: Option<&str>, cursor: &Cursor) -> Result<()> {
-        let (seq, common) = (Seq::new(cursor.seq), self.common(cursor)?);
+        let seq = Seq::new(cursor.seq);
+        let common = self.common(cursor)?;
         // Read after the record, which a truncation may have freed meanwhile.
         let first_seq = Seq::new(self.current_state()?.first_seq);
         if common != seq || seq.next() < first_seq {
@@ -276,7 +279,8 @@ impl View {
 
     /// Why the tail could not continue after `cursor`, the last record that it returned.
     pub(super) fn explain(&self, name: &str, cursor: &Cursor) -> Result<Error> {
-        let (seq, state) = (Seq::new(cursor.seq), self.current_state()?);
+        let seq = Seq::new(cursor.seq);
+        let state = self.current_state()?;
         let common = match self.compare(Position::unidentified(seq), cursor.trail.links(), None)? {
             Comparison::Cut(common) | Comparison::Diverged(common) => common,
             // A tail does not outlive a restore, so the count of cuts is reliable here.
@@ -292,7 +296,8 @@ fn cannot_resume(name: Option<&str>, seq: Seq, last_common: Seq, first_seq: Seq)
         consumer if seq.next() >= first_seq => Error::Diverged { consumer, seq, last_common },
         None => Error::Truncated { seq: seq.next(), first_seq },
         Some(name) => {
-            let (first_seq, last_seq) = (last_common.next(), first_seq.prev());
+            let last_seq = first_seq.prev();
+            let first_seq = last_common.next();
             ConsumerError::Lost { name, first_seq, last_seq }.into()
         }
     }

@@ -166,7 +166,8 @@ impl Log {
     pub(crate) fn backup_below(&self, target: &Path, inner: Option<&str>) -> Result<BackupReport> {
         may_block()?;
         self.check()?;
-        let (mark, written_seq) = (self.shared().truncations.mark(), self.written_seq());
+        let mark = self.shared().truncations.mark();
+        let written_seq = self.written_seq();
         let storage = Arc::clone(&self.inner.storage);
         let log = Some((self, mark, written_seq));
         back_up(&BackupSource { storage, shard: self.options().shard, log }, target, inner)
@@ -197,7 +198,8 @@ impl BackupSource<'_> {
     /// The records that were written before the call but that recovery did not find. On disk they
     /// look like a torn tail, but the open log knows that they were written.
     fn lacks(&self, recovered: &Recovered) -> Option<Corruption> {
-        let (last, needed) = (recovered.report.last_seq, self.needed_seq());
+        let last = recovered.report.last_seq;
+        let needed = self.needed_seq();
         if last >= needed {
             return None;
         }
@@ -205,7 +207,8 @@ impl BackupSource<'_> {
             Some(segment) => (self.storage.dir().join(&segment.name), segment.bytes),
             None => (self.storage.dir().to_path_buf(), 0),
         };
-        let (range, kind) = ((last.next(), needed), CorruptionKind::Damaged);
+        let range = (last.next(), needed);
+        let kind = CorruptionKind::Damaged;
         Some(Corruption::new(path, offset, range, kind, Witness::Itself))
     }
 }
@@ -376,7 +379,8 @@ impl Copier<'_> {
                 return Ok(false);
             }
         }
-        let (storage, shard) = (&*self.source.storage, self.source.shard);
+        let storage = &*self.source.storage;
+        let shard = self.source.shard;
         let now = match StateFile::open(storage, shard, &recovery::list(storage)?, false)? {
             StateOnDisk::Valid(file) => Some(file.current().clone()),
             StateOnDisk::Missing | StateOnDisk::Unreadable => None,
@@ -390,7 +394,8 @@ impl Copier<'_> {
     /// Whether all batches of a copied segment are valid.
     fn is_whole(&self, segment: &SegmentInfo, origin: Origin) -> Result<bool> {
         let file = Arc::from(self.copy.open(&segment.name, Access::Read)?);
-        let (shard, first_seq) = (self.source.shard.get(), segment.first_seq.get());
+        let shard = self.source.shard.get();
+        let first_seq = segment.first_seq.get();
         let mut scanner = SegmentScanner::new(file, shard, origin, first_seq)?;
         while scanner.expected_seq() <= segment.last_seq.get() {
             if let Scan::End(_) = scanner.next_batch()? {
@@ -417,11 +422,15 @@ impl Copier<'_> {
 
     /// Writes `state` and verifies the copy, once no file needs to be copied again.
     fn finish(&self, recovered: &Recovered) -> Result<BackupReport> {
-        let (shard, report) = (self.source.shard, &recovered.report);
+        let shard = self.source.shard;
+        let report = &recovered.report;
         debug_assert_eq!(self.copied.len(), recovered.segments.len(), "every segment is copied");
-        let (first_seq, last_seq, records) = (report.first_seq, report.last_seq, report.records);
+        let first_seq = report.first_seq;
+        let last_seq = report.last_seq;
+        let records = report.records;
         let mut state = recovered.state.as_ref().map(|file| {
-            let (last_seq, known) = (last_seq.get(), known(file.current()));
+            let last_seq = last_seq.get();
+            let known = known(file.current());
             State { generation: 1, last_seq, clean: true, cutting: false, ..known }
         });
         if let Some(state) = &mut state {
@@ -431,7 +440,8 @@ impl Copier<'_> {
         }
         let seqs = first_seq.get()..=last_seq.get();
         let back = complete(self.copy, shard, state.as_ref(), seqs, records)?;
-        let (segments, bytes) = (back.segments, back.bytes);
+        let segments = back.segments;
+        let bytes = back.bytes;
         let elapsed = Duration::ZERO;
         let losses = report.losses.clone();
         Ok(BackupReport { first_seq, last_seq, records, segments, bytes, losses, elapsed })
@@ -440,7 +450,8 @@ impl Copier<'_> {
 
 /// Fails if the directory holds no log.
 fn require_log(source: &BackupSource<'_>) -> Result<()> {
-    let (storage, shard) = (&*source.storage, source.shard);
+    let storage = &*source.storage;
+    let shard = source.shard;
     let names = recovery::list(storage)?;
     let state = state_name(shard);
     if names.iter().any(|name| *name == state || parse_segment(shard, name).is_some()) {

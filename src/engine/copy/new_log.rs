@@ -63,7 +63,8 @@ fn create_dir(dir: &Path) -> Result<()> {
 
 /// Verifies a log as strictly as an open does.
 pub(crate) fn verify(storage: &dyn Storage, shard: ShardId) -> Result<Recovered> {
-    let (policy, any) = (RecoveryPolicy::Strict, Identity::default());
+    let policy = RecoveryPolicy::Strict;
+    let any = Identity::default();
     recovery::recover(storage, shard, policy, &any, Mode::ReadOnly, &mut |_| Ok(()))
 }
 

@@ -106,7 +106,8 @@ impl Rebuild {
         options: &LogOptions,
         first_seq: Seq,
     ) -> Result<Rebuild> {
-        let (min, max) = (Seq::FIRST, Seq::new(u64::MAX - 1));
+        let min = Seq::FIRST;
+        let max = Seq::new(u64::MAX - 1);
         if first_seq < min || first_seq > max {
             return Err(Error::OutOfRange { op: "rebuild", seq: first_seq, min, max });
         }
@@ -209,11 +210,13 @@ impl Rebuild {
         payload: impl AsRef<[u8]>,
     ) -> Result<()> {
         let payload = payload.as_ref().to_vec();
-        let (bytes, limit) = (payload.len() as u64, format::PAYLOAD_MAX as u64);
+        let bytes = payload.len() as u64;
+        let limit = format::PAYLOAD_MAX as u64;
         if bytes > limit {
             return Err(Error::RecordTooLarge { bytes, limit });
         }
-        let (min, max) = (Seq::NONE, self.next_seq().prev());
+        let min = Seq::NONE;
+        let max = self.next_seq().prev();
         if seq > max {
             return Err(Error::OutOfRange { op: "checkpoint", seq, min, max });
         }
@@ -227,7 +230,8 @@ impl Rebuild {
     ///
     /// [`Error::RecordTooLarge`] above [`VOTE_BYTES_MAX`](crate::Log::VOTE_BYTES_MAX).
     pub fn save_vote(&mut self, vote: impl AsRef<[u8]>) -> Result<()> {
-        let (bytes, limit) = (vote.as_ref().len() as u64, format::VOTE_MAX as u64);
+        let bytes = vote.as_ref().len() as u64;
+        let limit = format::VOTE_MAX as u64;
         if bytes > limit {
             return Err(Error::RecordTooLarge { bytes, limit });
         }
@@ -262,7 +266,8 @@ impl Rebuild {
     ///
     /// [`Error::NoSpace`], [`Error::Io`]. The unfinished log is deleted.
     pub fn finish(mut self) -> Result<BackupReport> {
-        let (first_seq, last_seq) = (self.state.first_seq, self.next_seq - 1);
+        let first_seq = self.state.first_seq;
+        let last_seq = self.next_seq - 1;
         self.segment = None;
         self.state.generation = 1;
         self.state.last_seq = last_seq;
@@ -273,7 +278,8 @@ impl Rebuild {
             history.begin(epoch, id);
             hand_over(&*self.storage, &mut self.state, &history)?;
         }
-        let (shard, records) = (ShardId(self.state.shard), self.next_seq - first_seq);
+        let shard = ShardId(self.state.shard);
+        let records = self.next_seq - first_seq;
         let back =
             complete(&*self.storage, shard, Some(&self.state), first_seq..=last_seq, records)?;
         if let Some(dir) = self.dir.take() {

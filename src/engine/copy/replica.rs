@@ -181,9 +181,12 @@ impl Replica {
 
     /// Recovers the log. Recovery also finishes a truncation that `state` names.
     fn recover(&mut self, skip: Skip) -> Result<()> {
-        let (storage, shard) = (&*self.storage, self.options.shard);
-        let (identity, mode) = (Identity { is_replica: true, ..Identity::default() }, Mode::Repair);
-        let (policy, on_state) = (self.options.policy, &mut |_: &State| Ok(()));
+        let storage = &*self.storage;
+        let shard = self.options.shard;
+        let identity = Identity { is_replica: true, ..Identity::default() };
+        let mode = Mode::Repair;
+        let policy = self.options.policy;
+        let on_state = &mut |_: &State| Ok(());
         let found = recovery::recover_showing(
             storage,
             shard,
@@ -204,7 +207,9 @@ impl Replica {
         let segments = found.segments.iter().map(span).collect();
         let writer = SegmentWriter::new(Arc::clone(&self.storage), shard, segments, last);
         let is_complete = !storage.list()?.contains(&incomplete_name(shard));
-        let (retained_from, valid_from, has_history) = (Seq::NONE, Seq::NONE, false);
+        let retained_from = Seq::NONE;
+        let valid_from = Seq::NONE;
+        let has_history = false;
         self.open = Some(Open {
             state,
             writer,
@@ -235,7 +240,9 @@ impl Replica {
         first_seq: Seq,
         is_private: bool,
     ) -> Result<()> {
-        let (shard, min, max) = (self.options.shard, Seq::FIRST, Seq::new(u64::MAX - 1));
+        let shard = self.options.shard;
+        let min = Seq::FIRST;
+        let max = Seq::new(u64::MAX - 1);
         if first_seq < min || first_seq > max {
             return Err(Error::OutOfRange { op: "create", seq: first_seq, min, max });
         } else if identity.shard != shard {
@@ -250,15 +257,16 @@ impl Replica {
                 let path = replica.dir().to_path_buf();
                 return Err(Error::NotEmpty { path, found: state_name(shard) });
             }
-            let (storage, markers) =
-                (&*replica.storage, [replica_name(shard), incomplete_name(shard)]);
+            let storage = &*replica.storage;
+            let markers = [replica_name(shard), incomplete_name(shard)];
             for leftover in storage.list()?.iter().filter(|name| markers.contains(name)) {
                 storage.remove(leftover)?;
             }
             storage.open(&markers[usize::from(first_seq > min)], Access::Create)?.sync()?;
             storage.sync_dir()?;
             let state = State::new(identity.id, shard.get(), first_seq.get());
-            let (kind, label) = (identity.kind, identity.label);
+            let kind = identity.kind;
+            let label = identity.label;
             drop(StateFile::create_with(storage, State { generation: 1, kind, label, ..state })?);
             replica.load(Skip::Nothing)
         })
@@ -266,7 +274,8 @@ impl Replica {
 
     #[cfg_attr(not(unix), allow(unused_variables, reason = "only Unix has owners and modes"))]
     fn make_dirs(&mut self, kind: Option<Kind>, is_private: bool) -> Result<()> {
-        let (given, mut options) = (self.options.dir.clone(), self.options.clone());
+        let given = self.options.dir.clone();
+        let mut options = self.options.clone();
         let is_new = !given.exists();
         if kind == Some(Kind::Events) && !given.ends_with(EVENTS_DIR) {
             options.dir.push(EVENTS_DIR);
@@ -281,7 +290,8 @@ impl Replica {
                 access::inherit_owner(&options.dir)?;
             }
         }
-        (self.storage, self.options) = (Arc::new(StdStorage::new(&options.dir)), options);
+        self.storage = Arc::new(StdStorage::new(&options.dir));
+        self.options = options;
         Ok(())
     }
 
@@ -345,14 +355,16 @@ impl Replica {
     /// [`Error::OutOfRange`] if they do not continue the replica; this changes nothing. After
     /// [`Error::NoSpace`] or [`Error::Io`] from any method, reopen the replica.
     pub fn append(&mut self, batches: &Batches) -> Result<()> {
-        let (seq, next) = (batches.first_seq(), self.opened()?.writer.written.seq.next());
+        let seq = batches.first_seq();
+        let next = self.opened()?.writer.written.seq.next();
         if seq != next {
             return Err(Error::OutOfRange { op: "append", seq, min: next, max: next });
         }
         if !self.opened()?.has_history {
             self.adopt_history(&History::default(), next.prev())?;
         }
-        let (path, bytes) = (self.dir().to_path_buf(), batches.as_bytes().len() as u64);
+        let path = self.dir().to_path_buf();
+        let bytes = batches.as_bytes().len() as u64;
         self.change(|open, _| {
             let appended = open.writer.append(batches, open.state.current());
             appended.map_err(|error| error.or_no_space(path, bytes))
@@ -391,7 +403,8 @@ impl Replica {
     /// [`append`](Self::append).
     pub fn retain(&mut self, point: &RetentionPoint) -> Result<()> {
         let open = self.opened()?;
-        let (mut state, max) = (open.state.current().clone(), open.writer.written.seq);
+        let mut state = open.state.current().clone();
+        let max = open.writer.written.seq;
         if point.valid_from > max {
             return Err(Error::OutOfRange {
                 op: "retain",
@@ -473,7 +486,8 @@ impl Replica {
 
     /// Syncs, writes `state` with the durable watermark, and frees what it can: invariants 2 and 3.
     fn store(&mut self, mut state: State) -> Result<()> {
-        let (consumers, shard) = (self.consumers(), self.options.shard);
+        let consumers = self.consumers();
+        let shard = self.options.shard;
         self.change(|open, storage| {
             open.writer.sync()?;
             // An idle follower must not go on confirming the records of a replica that is gone.

@@ -51,7 +51,8 @@ pub(crate) fn make_dir(options: &LogOptions) -> Result<()> {
     }
     let storage = StdStorage::new(dir);
     let names = storage.list()?;
-    let (shard, state) = (options.shard, name::state_name(options.shard));
+    let shard = options.shard;
+    let state = name::state_name(options.shard);
     let lock = name::lock_name(shard);
     let is_own = |n: &str| n == state || n == lock || name::parse_segment(shard, n).is_some();
     if let Some(foreign) = names.iter().find(|n| is_own(n.as_str()) && storage.is_irregular(n)) {

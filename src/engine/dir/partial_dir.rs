@@ -94,7 +94,8 @@ impl PartialDir {
     /// for a copy of `source`.
     #[cfg_attr(not(unix), allow(unused_variables, reason = "only Unix has modes"))]
     pub(crate) fn finish(self, source: Option<&Path>) -> Result<()> {
-        let (given, content) = (&self.given, self.content());
+        let given = &self.given;
+        let content = self.content();
         let failed = |op| move |error| Error::io(op, given, error);
         let replaced = found(&self.target).map_err(failed("replace"))?;
         if replaced.is_some() {

@@ -39,7 +39,8 @@ pub(crate) struct BatchCache {
 
 impl BatchCache {
     pub(crate) fn new(first_seq: u64, bytes_max: usize) -> BatchCache {
-        let (batches, blocks) = (VecDeque::new(), VecDeque::new());
+        let batches = VecDeque::new();
+        let blocks = VecDeque::new();
         BatchCache { first_seq, batches, blocks, begin: 0, end: 0, bytes_max }
     }
 

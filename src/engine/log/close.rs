@@ -64,7 +64,8 @@ impl OpenLog {
         // last handle.
         let mut running = self.running.lock();
         let Some(lock) = running.lock.take() else { return Ok(()) };
-        let (state, files) = (Arc::clone(&self.state), Arc::clone(&self.files));
+        let state = Arc::clone(&self.state);
+        let files = Arc::clone(&self.files);
         let lock = Box::new(Release { state, files, _lock: lock });
         let current = thread::current().id();
         let is_ring_thread = |thread: &JoinHandle<()>| thread.thread().id() == current;

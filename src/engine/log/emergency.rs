@@ -11,7 +11,8 @@ impl OpenLog {
         if self.options.reserve_segments.is_none() {
             return Ok(());
         }
-        let (files, mut found) = (&self.shared.emergency, self.storage.list()?);
+        let files = &self.shared.emergency;
+        let mut found = self.storage.list()?;
         found.retain(|name| is_emergency(self.options.shard, name));
         for name in found.iter().filter(|name| !files.names().contains(name)) {
             self.storage.remove(name)?;

@@ -112,7 +112,8 @@ impl Log {
 
     /// [`save_vote`](Self::save_vote) for a caller that holds the `state` lock.
     pub(crate) fn save_vote_in(&self, file: &mut StateFile, vote: &[u8]) -> Result<()> {
-        let (vote, limit) = (vote.to_vec(), Log::VOTE_BYTES_MAX as u64);
+        let vote = vote.to_vec();
+        let limit = Log::VOTE_BYTES_MAX as u64;
         if vote.len() as u64 > limit {
             return Err(Error::RecordTooLarge { bytes: vote.len() as u64, limit });
         }
@@ -156,7 +157,8 @@ impl Log {
         // Serializes concurrent calls.
         let _state = self.inner.state();
         self.shared().check()?;
-        let (storage, shard) = (&self.inner.storage, self.options().shard);
+        let storage = &self.inner.storage;
+        let shard = self.options().shard;
         let names = storage.list()?;
         let lost = names.iter().filter_map(|name| LostName::parse(shard, name));
         let mut acknowledged = 0;

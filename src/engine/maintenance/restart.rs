@@ -48,7 +48,8 @@ impl Log {
         let mut file = self.inner.state();
         file.require_generations()?;
         let frozen = self.inner.quiesce()?;
-        let (min, max) = (self.appended_seq().next(), SEQ_MAX);
+        let min = self.appended_seq().next();
+        let max = SEQ_MAX;
         if seq < min || seq > max {
             return Err(Error::OutOfRange { op: "restart_at", seq, min, max });
         }

@@ -191,7 +191,8 @@ impl Log {
     }
 
     fn read_batch_time(&self, segment: Seq, seq: Seq) -> Result<Option<u64>> {
-        let (shard, segment) = (self.options().shard, segment.get());
+        let shard = self.options().shard;
+        let segment = segment.get();
         let file = self.inner.storage.open(&segment_filename(shard, segment), Access::Read)?;
         let mut headers = Headers::new(shard.get(), None, segment);
         while let Some((_, header)) = headers.next(&*file)? {

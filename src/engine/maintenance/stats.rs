@@ -219,7 +219,8 @@ impl LogStats {
     /// Reads the new headers. A concurrent truncation looks like missing records, so those need
     /// confirmation.
     fn read(&mut self, on_header: &mut OnHeader<'_>) -> Result<()> {
-        let (storage, mut on_header) = (Arc::clone(&self.storage), Some(on_header));
+        let storage = Arc::clone(&self.storage);
+        let mut on_header = Some(on_header);
         let mut gaps = Vec::new();
         retry_until_stable(&*storage, self.shard, || {
             self.scan(on_header.take().unwrap_or(&mut |_, _, _| ()))?;
@@ -227,7 +228,8 @@ impl LogStats {
             // Every gap needs confirmation, so a new one goes first.
             let gap = gaps.iter().find(|gap| !before.contains(gap)).or(gaps.last());
             let gap = gap.cloned().map(|gap| {
-                let (kind, witness) = (CorruptionKind::Missing, Witness::Itself);
+                let kind = CorruptionKind::Missing;
+                let witness = Witness::Itself;
                 Corruption::new(storage.dir(), 0, gap.into_inner(), kind, witness)
             });
             Ok(((), gap))

@@ -385,7 +385,8 @@ impl Log {
         state.cuts.add(seq.get());
         state.cutting = true;
         let clock = &self.inner.clock;
-        let (time_nanos, time) = (clock.clock.now_nanos(), clock.time(state.first_seq));
+        let time_nanos = clock.clock.now_nanos();
+        let time = clock.time(state.first_seq);
         let epoch = new_epoch(EpochReason::Cut, seq, Some(time_nanos))?;
         let epoch = Epoch { previous_end: max, time_nanos, ..epoch };
         stage_epoch(&*self.inner.storage, &mut state, (epoch, Some(time)))?;

@@ -22,7 +22,8 @@ impl Checkpoint {
 
     pub(crate) fn of(state: &State) -> Option<Checkpoint> {
         let last = state.checkpoint.as_ref()?;
-        let (seq, time_nanos) = (Seq::new(last.seq), last.time_nanos);
+        let seq = Seq::new(last.seq);
+        let time_nanos = last.time_nanos;
         Some(Checkpoint { seq, time_nanos, payload: last.payload.clone() })
     }
 }

@@ -102,7 +102,8 @@ pub(crate) fn note_time(storage: &dyn Storage, state: &State, time: LogTime) -> 
 
 /// Durably takes the log time of `history`, if that is a later revision of the current history.
 pub(crate) fn adopt_time(storage: &dyn Storage, state: &State, history: &History) -> Result<()> {
-    let ((id, own), (their_id, theirs)) = (load(storage, state)?.revision(), history.revision());
+    let (id, own) = load(storage, state)?.revision();
+    let (their_id, theirs) = history.revision();
     if id != 0 && id == their_id && own < theirs { write(storage, state, history) } else { Ok(()) }
 }
 
@@ -129,7 +130,8 @@ fn write(storage: &dyn Storage, state: &State, history: &History) -> Result<()> 
 
 /// Durably creates the file, which must not exist.
 pub(crate) fn create(storage: &dyn Storage, shard: ShardId, history: &History) -> Result<()> {
-    let (name, mut encoded) = (history_name(shard), history.to_bytes());
+    let name = history_name(shard);
+    let mut encoded = history.to_bytes();
     // Both slots are allocated now, so that later epochs need no space.
     encoded.resize(FILE_BYTES, 0);
     let file = storage.open(&name, Access::Create)?;

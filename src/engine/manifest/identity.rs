@@ -70,7 +70,8 @@ impl Identity {
         }
         match self.label {
             Some(wanted) if state.label != NO_LABEL && state.label != wanted => {
-                let (path, found) = (dir.to_path_buf(), state.label);
+                let path = dir.to_path_buf();
+                let found = state.label;
                 Err(Error::OtherLabel { path, found, wanted })
             }
             _ => Ok(()),

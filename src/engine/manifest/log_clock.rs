@@ -40,7 +40,8 @@ impl LogClock {
         last: (Seq, Option<u64>),
         age: Option<Duration>,
     ) -> Self {
-        let (clock, mut time) = (Clock::start(), history.time.clone());
+        let clock = Clock::start();
+        let mut time = history.time.clone();
         let gap_max = age.map(|age| (age / GAPS_PER_AGE).max(GAP_MIN)).or(time.gap_max());
         time.end_at(last.0);
         time.resume(clock.reading(), last, gap_max.unwrap_or(AGE_DEFAULT / GAPS_PER_AGE));
@@ -140,7 +141,8 @@ impl LogClock {
 impl LogTime {
     /// Continues log time up to now, for a reader. It trusts the wall clock across a reboot.
     pub(crate) fn present(&self) -> LogTime {
-        let (now, mut time) = (Clock::start().reading(), self.clone());
+        let now = Clock::start().reading();
+        let mut time = self.clone();
         if time.gap_max().is_some() {
             time.resume(now, (Seq::new(u64::MAX), None), Duration::MAX);
         }

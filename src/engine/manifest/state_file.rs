@@ -136,7 +136,8 @@ impl StateFile {
     /// Like [`create`](Self::create), with the given content.
     pub(crate) fn create_with(storage: &dyn Storage, current: State) -> Result<StateFile> {
         let shard = ShardId(current.shard);
-        let (name, temp) = (state_name(shard), state_temp_name(shard));
+        let name = state_name(shard);
+        let temp = state_temp_name(shard);
         let names = storage.list()?;
         if names.contains(&temp) {
             let _no_other_creator = storage.open(&temp, Access::Write)?.lock()?;
@@ -159,7 +160,9 @@ impl StateFile {
         storage.sync_dir()?;
         // Keep this handle: if locks are mandatory, no other descriptor can write to the file.
         file.set_name(&name);
-        let (distance, is_torn, is_unsettled) = (SLOT_DISTANCE, false, false);
+        let distance = SLOT_DISTANCE;
+        let is_torn = false;
+        let is_unsettled = false;
         Ok(StateFile { file, current, slot: 0, distance, is_torn, is_unsettled, lock: guard })
     }
 

@@ -74,7 +74,8 @@ impl RetentionPoint {
     pub(crate) fn of(state: &State) -> RetentionPoint {
         // A truncation stores the durable watermark, which is after all of compaction's copies.
         let copied = Seq::new(whole_from(state).unwrap_or(state.last_seq));
-        let (first_seq, valid_from) = (Seq::new(state.first_seq), covered_seq(state).max(copied));
+        let first_seq = Seq::new(state.first_seq);
+        let valid_from = covered_seq(state).max(copied);
         RetentionPoint { first_seq, valid_from, checkpoint: Checkpoint::of(state) }
     }
 
@@ -98,10 +99,12 @@ impl RetentionPoint {
     /// Decodes the result of [`to_bytes`](Self::to_bytes); `None` if the bytes are not valid.
     pub fn from_bytes(bytes: &[u8]) -> Option<RetentionPoint> {
         let number = |at: usize| Some(u64::from_le_bytes(*bytes.get(at..)?.first_chunk()?));
-        let (first_seq, valid_from) = (Seq::new(number(0)?), Seq::new(number(8)?));
+        let first_seq = Seq::new(number(0)?);
+        let valid_from = Seq::new(number(8)?);
         let mut checkpoint = None;
         if bytes.len() > 16 {
-            let (seq, time_nanos) = (Seq::new(number(16)?), number(24)?);
+            let seq = Seq::new(number(16)?);
+            let time_nanos = number(24)?;
             if seq > valid_from || bytes.len() > 32 + PAYLOAD_MAX {
                 return None;
             }

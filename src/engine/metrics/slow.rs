@@ -74,7 +74,8 @@ pub struct SlowCommit {
 impl fmt::Display for SlowCommit {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let millis = |time: Duration| time.as_secs_f64() * 1e3;
-        let (queued, committed) = (millis(self.queued), millis(self.committed));
+        let queued = millis(self.queued);
+        let committed = millis(self.committed);
         write!(f, "records {} to {}: {queued:.1} ms queued, ", self.first_seq, self.last_seq)?;
         let what = if self.strategy.is_some() { "write and sync" } else { "write" };
         write!(f, "{committed:.1} ms to {what} {} bytes", self.written_bytes)?;

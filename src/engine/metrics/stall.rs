@@ -59,7 +59,8 @@ pub struct Stall {
 impl fmt::Display for Stall {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Stall { dir, operation, duration, .. } = self;
-        let (dir, seconds) = (dir.display(), duration.as_secs_f64());
+        let dir = dir.display();
+        let seconds = duration.as_secs_f64();
         write!(f, "a {operation} in {dir} has not returned for {seconds:.1} s; check the disk")
     }
 }
@@ -84,7 +85,8 @@ impl StallOptions {
         if (Duration::from_millis(10)..=Duration::from_secs(3600)).contains(&self.threshold) {
             return Ok(());
         }
-        let (value, expected) = (format!("{:?}", self.threshold), "10 ms to 1 h".to_owned());
+        let value = format!("{:?}", self.threshold);
+        let expected = "10 ms to 1 h".to_owned();
         Err(Error::Option { name: "on_stall", value, expected })
     }
 }
@@ -128,7 +130,8 @@ impl State {
         if let Some((at, _)) = self.look.take_if(|(at, pause)| now - *at > *pause + self.delay_max)
         {
             for (_, (since, _, is_excused)) in self.running.iter_mut().filter(|(_, it)| !it.2) {
-                (*since, *is_excused) = ((*since + (now - at)).min(now), true);
+                *since = (*since + (now - at)).min(now);
+                *is_excused = true;
             }
         }
         let (since, operation, _) = self.running.iter().map(|(_, it)| it).min_by_key(|it| it.0)?;
@@ -275,7 +278,8 @@ impl Alarm {
         loop {
             let mut state = activity.state.lock();
             let looked_at = Instant::now();
-            let (oldest, was_busy) = (state.oldest(looked_at), std::mem::take(&mut state.is_busy));
+            let oldest = state.oldest(looked_at);
+            let was_busy = std::mem::take(&mut state.is_busy);
             state.look = Some((looked_at, Duration::ZERO));
             drop(state);
             let pause = self.update(oldest).min(pause_max);
@@ -307,7 +311,8 @@ impl Alarm {
         }
         if age >= threshold {
             if self.longest.is_none() {
-                let (dir, shard) = (self.dir.clone(), self.shard);
+                let dir = self.dir.clone();
+                let shard = self.shard;
                 self.report(Stall { dir, shard, operation, duration: age });
             }
             self.longest = self.longest.max(Some(age));

@@ -72,14 +72,18 @@ mod events {
     }
 
     pub(crate) fn trace_opened(dir: &Path, recovery: &Recovery, backend: &Backend) {
-        let (log, verdict) = (dir.display(), recovery.verdict);
-        let (first_seq, last_seq) = (recovery.first_seq.get(), recovery.last_seq.get());
+        let log = dir.display();
+        let verdict = recovery.verdict;
+        let first_seq = recovery.first_seq.get();
+        let last_seq = recovery.last_seq.get();
         if verdict == Verdict::Corrupt || !recovery.losses.is_empty() {
             warn!(%log, first_seq, last_seq, ?verdict, "opened, with losses: {recovery}");
         } else {
             info!(%log, first_seq, last_seq, ?verdict, "opened: {recovery}");
         }
-        let (kind, strategy, reason) = (backend.kind, backend.strategy, &backend.reason);
+        let kind = backend.kind;
+        let strategy = backend.strategy;
+        let reason = &backend.reason;
         info!(%log, backend = %kind, %strategy, reason, "chose a backend");
         for refused in &backend.refused {
             warn!(%log, "refused: {refused}");
@@ -103,12 +107,14 @@ mod events {
     }
 
     pub(crate) fn trace_stall(dir: &Path, operation: &str, duration: Duration) {
-        let (log, stalled_millis) = (dir.display(), duration.as_millis() as u64);
+        let log = dir.display();
+        let stalled_millis = duration.as_millis() as u64;
         warn!(%log, operation, stalled_millis, "the disk is stalled");
     }
 
     pub(crate) fn trace_stall_end(dir: &Path, duration: Duration) {
-        let (log, stalled_millis) = (dir.display(), duration.as_millis() as u64);
+        let log = dir.display();
+        let stalled_millis = duration.as_millis() as u64;
         info!(%log, stalled_millis, "the stall has ended");
     }
 }

@@ -44,10 +44,12 @@ impl Log {
         if !self.is_recent(place.seq()) {
             return self.read(place);
         }
-        let (len, begin) = (place.bytes() as usize, place.offset() + RECORD_HEAD_SIZE as u64);
+        let len = place.bytes() as usize;
+        let begin = place.offset() + RECORD_HEAD_SIZE as u64;
         let mut data = Vec::with_capacity(len);
         while data.len() < len {
-            let (offset, wanted) = (begin + data.len() as u64, PIECE_BYTES.min(len - data.len()));
+            let offset = begin + data.len() as u64;
+            let wanted = PIECE_BYTES.min(len - data.len());
             let copy = |bytes: &[u8]| data.extend_from_slice(&bytes[..wanted.min(bytes.len())]);
             if self.with_bytes(place.seq().get(), offset, copy)?.is_none() {
                 return self.read(place);

@@ -32,7 +32,8 @@ impl Batches {
     /// The first defect. [`BatchError::Count`] if there is no batch, or if one does not continue
     /// the previous one.
     pub fn decode(bytes: Vec<u8>, starts_segment: bool) -> Result<Batches, BatchError> {
-        let (mut rest, mut ends) = (bytes.as_slice(), None::<(Seq, VerifiedBatch<'_>)>);
+        let mut rest = bytes.as_slice();
+        let mut ends = None::<(Seq, VerifiedBatch<'_>)>;
         while !rest.is_empty() {
             // Unlike `decode`, this rejects format 1.
             let (header, _) = BatchHeader::parse(rest)?;
@@ -53,7 +54,8 @@ impl Batches {
 
     /// An empty run that `first` will begin.
     pub(crate) fn starting_with(first: &Record) -> Batches {
-        let (first_seq, last) = (first.seq(), Position::unidentified(first.seq().prev()));
+        let first_seq = first.seq();
+        let last = Position::unidentified(first.seq().prev());
         let starts_segment = first.record_ref().segment() == first_seq;
         Batches { bytes: Vec::new(), first_seq, last, starts_segment }
     }

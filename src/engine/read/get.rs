@@ -93,7 +93,8 @@ impl Reader {
     /// Reads an indexed record. `None` if its run is damaged.
     fn read_run(&self, seq: Seq, located: Located) -> Result<Option<Record>> {
         let Located { segment, cuts, time_nanos, run } = located;
-        let (segment, epoch) = (Seq::new(segment), CutEpoch(cuts));
+        let segment = Seq::new(segment);
+        let epoch = CutEpoch(cuts);
         let bytes = run.bytes - RECORD_HEAD_SIZE as u32;
         let whole = RecordRef { seq, segment, offset: run.offset, bytes, epoch };
         let (read, ..) = self.files.read_live(&self.segments, whole)?;
@@ -113,7 +114,8 @@ impl Reader {
         // Indexing every batch on the way would push more out of a full index than it gains, and
         // indexing none would make a backward walk quadratic. So a batch is indexed whenever the
         // distance to the record has halved.
-        let (mut distance_max, mut has_arrived) = (u64::MAX, false);
+        let mut distance_max = u64::MAX;
+        let mut has_arrived = false;
         while !has_arrived {
             scan.load(|batch, span| {
                 let distance = seq.get().saturating_sub(batch.header().last_seq());

@@ -23,7 +23,8 @@ impl Reader {
             None => self.next,
         };
         let has_later = until < self.end;
-        let (path, offset) = (self.path(segment), stop.offset);
+        let path = self.path(segment);
+        let offset = stop.offset;
         let (path, offset, kind) = match stop.kind {
             StopKind::EndOfFile if has_later && state.is_some() => {
                 (self.dir().to_path_buf(), 0, CorruptionKind::SegmentMissing)

@@ -102,13 +102,15 @@ impl Reader {
         watch: Option<Arc<StateWatch>>,
         recovered: Recovered,
     ) -> Reader {
-        let (segments, recovery) = (recovered.segments, recovered.report);
+        let segments = recovered.segments;
+        let recovery = recovered.report;
         let end = segments.last().map_or(recovered.next_seq.prev(), |segment| segment.last_seq);
         let first_seq = recovery.first_seq;
         let next = segments.first().map_or(end.next(), |first| first.first_seq.max(first_seq));
         let segments = Segments::Fixed(segments.into(), watch);
         let recovery = Some(Box::new(recovery));
-        let (mark, shard) = (CutMark::default(), options.shard);
+        let mark = CutMark::default();
+        let shard = options.shard;
         let own_index =
             Some(Arc::new(SparseIndex::new(options.segment_bytes, options.index_bytes)));
         Reader {
@@ -126,7 +128,9 @@ impl Reader {
         end: Seq,
         mark: CutMark,
     ) -> Reader {
-        let (current, failed, recovery) = (None, false, None);
+        let current = None;
+        let failed = false;
+        let recovery = None;
         let left_elsewhere = Seq::new(u64::MAX);
         Reader {
             files,
@@ -146,7 +150,8 @@ impl Reader {
 
     /// Another reader of the same records, which starts at `seq`.
     pub(super) fn fork(&self, seq: Seq, first_read_bytes: usize) -> Reader {
-        let (files, segments) = (Arc::clone(&self.files), self.segments.clone());
+        let files = Arc::clone(&self.files);
+        let segments = self.segments.clone();
         let reader = Reader::new(files, self.shard, segments, seq, self.end, self.mark);
         Reader { own_index: self.own_index.clone(), first_read_bytes, ..reader }
     }
@@ -207,9 +212,11 @@ impl Reader {
     ///
     /// As [`Log::read`]; [`Error::OutOfRange`] for a record after the reader's end.
     pub fn read(&self, record_ref: RecordRef) -> Result<Record> {
-        let (seq, first_seq) = (record_ref.seq, self.first_seq());
+        let seq = record_ref.seq;
+        let first_seq = self.first_seq();
         if seq > self.end_seq() {
-            let (min, max) = (first_seq, self.end_seq());
+            let min = first_seq;
+            let max = self.end_seq();
             return Err(Error::OutOfRange { op: "read", seq, min, max });
         }
         if seq < first_seq || seq > self.segments.left_since(self.mark) {
@@ -241,10 +248,12 @@ impl Reader {
         let frame = scanner.after(*offset);
         let view = std::iter::from_fn(|| walk.next(frame)).find(|view| view.seq >= seq.get())?;
         debug_assert_eq!(view.seq, seq.get(), "records come in order");
-        let (offset, bytes) = (*offset + u64::from(view.offset), view.bytes.len());
+        let offset = *offset + u64::from(view.offset);
+        let bytes = view.bytes.len();
         let data = scanner.slice(offset + RECORD_HEAD_SIZE as u64, bytes)?;
         self.next = seq.next();
-        let (segment, bytes) = (*segment, bytes as u32);
+        let segment = *segment;
+        let bytes = bytes as u32;
         let record_ref = RecordRef { seq, segment, offset, bytes, epoch: *epoch };
         Some(Record { data, record_ref, time_nanos: *time_nanos })
     }
@@ -265,7 +274,8 @@ impl Reader {
             self.load(|_, _| ()).map(|()| true)
         };
         if !matches!(result, Ok(true)) {
-            (self.failed, self.current) = (true, None);
+            self.failed = true;
+            self.current = None;
         }
         result
     }
@@ -282,14 +292,17 @@ impl Reader {
             _ => self.enter()?,
         };
         let current = self.current.insert(current);
-        let (segment, until) = (current.segment, current.last_seq.min(self.end));
+        let segment = current.segment;
+        let until = current.last_seq.min(self.end);
         if let Segments::Live(shared) = &self.segments {
             current.scanner.look_in(|offset| shared.last_frames.get((segment.get(), offset)));
         }
         let stop = match current.scanner.next_batch()? {
             Scan::Batch(batch) => {
-                let (offset, header) = (batch.offset(), batch.header());
-                let (time_nanos, epoch) = (header.time_nanos, CutEpoch(batch.cuts()));
+                let offset = batch.offset();
+                let header = batch.header();
+                let time_nanos = header.time_nanos;
+                let epoch = CutEpoch(batch.cuts());
                 let walk = Walk::new(header);
                 current.batch = Some(CurrentBatch { offset, time_nanos, epoch, walk });
                 // Another process may have cut off records that were just read.
@@ -322,7 +335,8 @@ impl Reader {
                 return Err(error);
             }
         };
-        let (shard, origin) = (self.shard.get(), self.files.origin);
+        let shard = self.shard.get();
+        let origin = self.files.origin;
         // After a cut, the file may hold new records. After a front truncation, an open file still
         // holds the old ones.
         if let Some(Truncation { first_seq, is_cut: true }) = self.truncated_elsewhere()? {
@@ -354,7 +368,8 @@ impl Reader {
     pub(super) fn retract_damage(&mut self, tolerated: Option<Corruption>) {
         if let Some(found) = &mut self.recovery {
             found.verdict = if tolerated.is_some() { Verdict::Corrupt } else { Verdict::TornTail };
-            (found.corruption, found.tolerated) = (None, tolerated);
+            found.corruption = None;
+            found.tolerated = tolerated;
         }
     }
 
@@ -467,7 +482,8 @@ impl At<'_> {
     /// As [`Log::reader_from`].
     pub fn reader_from(&self, seq: Seq) -> Result<Reader> {
         let (mark, end) = self.readable()?;
-        let (min, max) = (self.log().first_seq(), end.next());
+        let min = self.log().first_seq();
+        let max = end.next();
         if seq < min && seq > Seq::NONE {
             return Err(Error::Truncated { seq, first_seq: min });
         }
@@ -523,7 +539,8 @@ impl Log {
     pub fn read(&self, record_ref: RecordRef) -> Result<Record> {
         self.shared().check()?;
         if record_ref.seq > self.written_seq() {
-            let (min, max) = (self.first_seq(), self.written_seq());
+            let min = self.first_seq();
+            let max = self.written_seq();
             return Err(Error::OutOfRange { op: "read", seq: record_ref.seq, min, max });
         }
         self.inner.files.read(&Segments::Live(Arc::clone(&self.inner.shared)), record_ref)

@@ -179,12 +179,15 @@ pub(crate) fn emit(
     log_time: &LogTime,
 ) -> Result<()> {
     let RecoveredBatch { segment, batch, counts, checkpoint_seq } = batch;
-    let (segment, checkpoint_seq) = (*segment, *checkpoint_seq);
-    let (time_nanos, epoch) = (batch.header().time_nanos, CutEpoch(batch.cuts()));
+    let segment = *segment;
+    let checkpoint_seq = *checkpoint_seq;
+    let time_nanos = batch.header().time_nanos;
+    let epoch = CutEpoch(batch.cuts());
     for record in batch.records() {
         if counts.contains(&record.seq) {
             let offset = batch.offset() + u64::from(record.offset);
-            let (seq, data) = (Seq::new(record.seq), record.bytes);
+            let seq = Seq::new(record.seq);
+            let data = record.bytes;
             let bytes = data.len() as u32;
             let record_ref = RecordRef { seq, segment, offset, bytes, epoch };
             let record = Replayed { data, record_ref, time_nanos, checkpoint_seq, log_time };
@@ -294,9 +297,11 @@ impl Builder {
         let replay = &mut |record: Replayed<'_>| replay(record.record_ref(), record.data());
         let replay = &mut records_only(replay);
         // Callers confirm any damage, so one scan is enough here.
-        let (shard, policy) = (self.options.shard, self.options.policy);
+        let shard = self.options.shard;
+        let policy = self.options.policy;
         let on_batch: &mut OnBatch<'_> = &mut |batch| emit(replay, &batch, &LogTime::default());
-        let (identity, mode) = (&self.options.identity, Mode::ReadOnly);
+        let identity = &self.options.identity;
+        let mode = Mode::ReadOnly;
         let recovered = recovery::recover(&*storage, shard, policy, identity, mode, on_batch)?;
         let files = FileCache::new(storage, shard, recovered.origin).after(&recovered.report);
         Ok(Reader::of_segments(files, &self.options, watch, recovered))
@@ -340,11 +345,13 @@ impl Builder {
         begin: &mut dyn FnMut(),
         on_batch: &mut OnBatch<'_>,
     ) -> Result<Reader> {
-        let (shard, policy) = (self.options.shard, self.options.policy);
+        let shard = self.options.shard;
+        let policy = self.options.policy;
         let (recovered, watch) = retry_until_stable(&*storage, shard, || {
             begin();
             let watch = StateWatch::open(&*storage, shard)?;
-            let (identity, mode) = (&self.options.identity, (mode, self.options.skip));
+            let identity = &self.options.identity;
+            let mode = (mode, self.options.skip);
             let on_state = &mut |_: &State| Ok(());
             let recovered = recovery::recover_showing(
                 &*storage, shard, policy, identity, mode, on_state, on_batch,

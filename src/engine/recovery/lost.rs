@@ -97,7 +97,8 @@ pub(crate) fn losses_among(dir: &Path, shard: ShardId, names: &[String]) -> Vec<
 }
 
 fn loss(dir: &Path, shard: ShardId, lost: LostName) -> Loss {
-    let (first_seq, last_seq) = (Seq::new(lost.first_seq), Seq::new(lost.last_seq));
+    let first_seq = Seq::new(lost.first_seq);
+    let last_seq = Seq::new(lost.last_seq);
     Loss { path: dir.join(lost.name(shard)), first_seq, last_seq }
 }
 
@@ -108,7 +109,8 @@ pub(crate) fn keep(storage: &dyn Storage, shard: ShardId, keep: &Keep) -> Result
     if names.contains(&temp) {
         storage.remove(&temp)?;
     }
-    let (first_seq, last_seq) = (keep.first_seq, keep.last_seq);
+    let first_seq = keep.first_seq;
+    let last_seq = keep.last_seq;
     for count in 0..COUNT_MAX {
         let lost = LostName { first_seq, last_seq, count, seen: false };
         let seen = LostName { seen: true, ..lost };

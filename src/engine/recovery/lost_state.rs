@@ -27,7 +27,8 @@ pub(crate) fn lost_state(
 
 /// The damage report for a lost `state`.
 pub(super) fn state_damage(dir: &Path, shard: ShardId) -> Corruption {
-    let (kind, witness) = (CorruptionKind::StateUnreadable, Witness::Itself);
+    let kind = CorruptionKind::StateUnreadable;
+    let witness = Witness::Itself;
     Corruption::new(dir.join(state_name(shard)), 0, (Seq::NONE, Seq::NONE), kind, witness)
 }
 

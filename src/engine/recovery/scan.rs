@@ -158,7 +158,9 @@ impl<'a> DirScan<'a> {
         self.report.last_seq = next_seq.prev();
         self.report.segments = self.recovered.len() as u64;
         self.report.bytes = self.recovered.iter().map(|segment| segment.bytes).sum();
-        let (state, segments, report) = (self.file, self.recovered, self.report);
+        let state = self.file;
+        let segments = self.recovered;
+        let report = self.report;
         let origin = self.origin;
         self.plan.next_seq = next_seq.get();
         let v1_before = origin.v1_before.min(next_seq.get()).min(u64::MAX - 1);
@@ -350,7 +352,8 @@ impl<'a> DirScan<'a> {
                 tail.overlap = Some(header.last_seq());
             }
             if !counts.is_empty() {
-                let (segment, checkpoint_seq) = (Seq::new(first_seq), checkpoint_seq(&self.state));
+                let segment = Seq::new(first_seq);
+                let checkpoint_seq = checkpoint_seq(&self.state);
                 let checkpoint_seq = Seq::new(checkpoint_seq);
                 on_batch(RecoveredBatch { segment, batch, counts, checkpoint_seq })?;
             }

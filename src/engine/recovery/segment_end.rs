@@ -156,7 +156,9 @@ pub(crate) fn sealed_damage(dir: &Path, segment: &SegmentInfo, stop: &Stop) -> E
         Ok(end) => end,
         Err(error) => return error,
     };
-    let (name, offset, has_batch) = (Some(segment.name.clone()), stop.offset, stop.offset > 0);
+    let name = Some(segment.name.clone());
+    let offset = stop.offset;
+    let has_batch = stop.offset > 0;
     let tail =
         SegmentEnd { name, end, offset, has_batch, ..SegmentEnd::without_file(stop.expected_seq) };
     let range = (stop.expected_seq, segment.last_seq.get());

@@ -119,7 +119,8 @@ impl DirSnapshot {
     ) -> Result<Option<DirSnapshot>> {
         let state = content(&**storage, &state_name(shard))?;
         let mut names = crate::engine::recovery::list(&**storage)?;
-        let (mut files, mut are_pinned) = (BTreeMap::new(), true);
+        let mut files = BTreeMap::new();
+        let mut are_pinned = true;
         let mut segments = segments_among(shard, names.clone());
         let begins_at = segments.first().map(|(first_seq, _)| *first_seq);
         let dead =

@@ -62,7 +62,8 @@ impl History {
         };
         // The log never had the records of an epoch that only the copy knows.
         let shared = only_copy.iter().fold(copy_seq, |seq, it| seq.min(Seq::new(it.after)));
-        let (mut common, mut is_lost) = (shared, shared < copy_seq);
+        let mut common = shared;
+        let mut is_lost = shared < copy_seq;
         for epoch in only_log {
             if epoch.after < common {
                 // The log went on from an earlier record. Unless this is a cut of a log that still
@@ -73,7 +74,8 @@ impl History {
             }
         }
         // A log that was restored and not yet opened, or a replica that lags, simply ends early.
-        (common, is_lost) = (common.min(last_seq), is_lost || last_seq < common);
+        is_lost |= last_seq < common;
+        common = common.min(last_seq);
         match (is_lost, common < copy_seq, is_same_record) {
             // H3
             (true, ..) => Comparison::Diverged(common),
@@ -130,7 +132,8 @@ impl History {
     /// empty unless exactly one past epoch wrote that number at that time.
     pub(crate) fn links_of_record(&self, seq: Seq, time_nanos: u64) -> Vec<Link> {
         let wrote_it = |(_, pair): &(usize, &[Epoch])| {
-            let (epoch, next) = (pair[0], pair[1]);
+            let epoch = pair[0];
+            let next = pair[1];
             (epoch.after < seq && seq <= next.previous_end)
                 && (epoch.time_nanos..=next.previous_end_nanos).contains(&time_nanos)
         };

@@ -86,7 +86,8 @@ impl LogTime {
         present: &LogTime,
     ) -> Option<(u64, RangeInclusive<u64>)> {
         let at = self.period_of(seq)?;
-        let (own, log_nanos) = (self.periods[at], self.of(seq, time_nanos));
+        let own = self.periods[at];
+        let log_nanos = self.of(seq, time_nanos);
         let by = |offset: i64| log_nanos.saturating_add_signed(offset.saturating_neg());
         // `resume` takes a small step back for time that has not passed. The uptime shows it.
         let by_uptime = self.by_uptime(present.noted);
@@ -153,7 +154,8 @@ impl LogTime {
         let by_wall = self.current(now.wall_nanos);
         // After a step, the wall clock may continue from its new time or from its old one.
         let by_stepped = now.wall_nanos.saturating_add_signed(self.newest().wall_offset_nanos());
-        let (early, late) = (by_wall.min(by_stepped), by_wall.max(by_stepped));
+        let early = by_wall.min(by_stepped);
+        let late = by_wall.max(by_stepped);
         let written = last.1.map(|time| self.of(last.0, time));
         let known = match noted {
             Some(noted) => noted.max(written.unwrap_or(0)),
@@ -177,7 +179,8 @@ impl LogTime {
             let offset_nanos = start_nanos.wrapping_sub(now.wall_nanos) as i64;
             self.push(Period { after: last.0.get(), start_nanos, offset_nanos, skew_nanos: 0 });
         }
-        (self.noted, self.gap_nanos_max) = (now, nanos(gap_max));
+        self.noted = now;
+        self.gap_nanos_max = nanos(gap_max);
     }
 
     /// The log time at `now`, if the last reading is from the same boot.
@@ -260,7 +263,8 @@ impl LogTime {
             [0, 8, 16, 24].map(|at| u64_at(header, at));
         let mut periods = Vec::<Period>::new();
         for bytes in stored.chunks_exact(PERIOD_BYTES) {
-            let (after, start_nanos) = (u64_at(bytes, 0), u64_at(bytes, 8));
+            let after = u64_at(bytes, 0);
+            let start_nanos = u64_at(bytes, 8);
             let offset_nanos = u64_at(bytes, 16) as i64;
             let wall = periods.pop_if(|it| {
                 (it.after, it.start_nanos, it.skew_nanos) == (after, start_nanos, 0)

@@ -105,7 +105,9 @@ impl Dir {
         #[cfg(target_os = "linux")]
         if let Some(open) = &self.open {
             let found = sys::at::stat(open, name)?;
-            let (uid, gid, mode) = (found.st_uid, found.st_gid, found.st_mode);
+            let uid = found.st_uid;
+            let gid = found.st_gid;
+            let mode = found.st_mode;
             let is_file = mode & libc::S_IFMT == libc::S_IFREG;
             let identity = (found.st_dev, found.st_ino);
             #[allow(clippy::useless_conversion, reason = "the times have 32 bits on some targets")]

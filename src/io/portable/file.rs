@@ -42,7 +42,8 @@ pub(super) struct StdFile {
 impl StdFile {
     /// Wraps `file`, which is called `name` in `dir` and is `bytes` long.
     pub(super) fn new(file: File, dir: Arc<Dir>, name: &str, bytes: u64, is_new: bool) -> StdFile {
-        let (bytes, resized) = (AtomicU64::new(bytes), AtomicBool::new(is_new));
+        let bytes = AtomicU64::new(bytes);
+        let resized = AtomicBool::new(is_new);
         StdFile { file, dir, name: name.to_owned(), bytes, resized }
     }
 
@@ -64,7 +65,8 @@ impl StdFile {
     #[cfg(target_os = "linux")]
     fn direct(&self, access: Access) -> Option<File> {
         let (direct, _) = self.dir.open(&self.name, OpenMode::Direct(access)).ok()?;
-        let (mine, other) = (self.file.metadata().ok()?, direct.metadata().ok()?);
+        let mine = self.file.metadata().ok()?;
+        let other = direct.metadata().ok()?;
         // The name may refer to another file by now.
         (identity(&mine) == identity(&other)).then_some(direct)
     }
@@ -76,7 +78,8 @@ impl StdFile {
         let direct = self.direct(Access::Read)?;
         let before = (offset % ZERO_UNIT) as usize;
         let len = (before + buf.len()).next_multiple_of(ZERO_UNIT as usize);
-        let (mut blocks, mut read) = (AlignedBuf::zeroed(len), 0);
+        let mut blocks = AlignedBuf::zeroed(len);
+        let mut read = 0;
         // Only the end of the file makes a read end inside a block.
         while read < len && (read as u64).is_multiple_of(ZERO_UNIT) {
             match direct.read_at(&mut blocks[read..len], offset - before as u64 + read as u64) {
@@ -210,7 +213,8 @@ impl StorageFile for StdFile {
     #[cfg(target_os = "linux")]
     fn read_ahead(&self) -> Option<Arc<dyn StorageFile>> {
         let direct = self.direct(Access::Read)?;
-        let (file, bytes) = (self.file.try_clone().ok()?, self.file.metadata().ok()?.len());
+        let file = self.file.try_clone().ok()?;
+        let bytes = self.file.metadata().ok()?.len();
         let again = StdFile::new(file, self.dir.clone(), &self.name, bytes, false);
         Some(Arc::new(ReadAhead::new(again, &direct, bytes)?))
     }

@@ -85,7 +85,8 @@ impl Kept {
     fn begins_pass(&mut self, dir: &Dir) -> bool {
         let version = dir.entry(".").ok().map(|found| found.version);
         if version.is_none() || version != self.dir_version {
-            (self.dir_version, self.passes_left) = (version, PASSES_PER_CHANGE);
+            self.dir_version = version;
+            self.passes_left = PASSES_PER_CHANGE;
         }
         let is_needed = self.passes_left > 0;
         self.passes_left -= u8::from(is_needed);

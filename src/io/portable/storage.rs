@@ -164,7 +164,8 @@ impl Storage for StdStorage {
         let file = lock.file();
         let _best_effort = if hold {
             let reserve = |offset, bytes| crate::sys::reserve_past_end(file, offset, bytes);
-            let (all, parts) = (crate::filesystem::rename_bytes(file), 16);
+            let all = crate::filesystem::rename_bytes(file);
+            let parts = 16;
             // XFS allocates nothing unless the whole request fits.
             reserve(0, all)
                 .or_else(|_| (0..parts).try_for_each(|n| reserve(n * all / parts, all / parts)))
@@ -242,7 +243,8 @@ struct LockFile {
 
 impl LockFile {
     fn write_pid(&self) -> Result<()> {
-        let (file, pid) = (self.lock.file(), format!("{}\n", std::process::id()));
+        let file = self.lock.file();
+        let pid = format!("{}\n", std::process::id());
         // Overwrite in place, which works even on a full disk.
         let written = write_all_at(file, pid.as_bytes(), 0)
             .and_then(|()| file.set_len(pid.len() as u64))

@@ -77,7 +77,8 @@ impl Change {
             return;
         };
         let first = *offset / SECTOR_BYTES;
-        let (from, to) = (at / SECTOR_BYTES, (at + data.len()).div_ceil(SECTOR_BYTES));
+        let from = at / SECTOR_BYTES;
+        let to = (at + data.len()).div_ceil(SECTOR_BYTES);
         for (sector, live) in (first..).zip(live) {
             *live &= !(from..to).contains(&sector);
         }
@@ -230,7 +231,8 @@ impl Inode {
         let once = once.iter().map(|(sector, bytes)| (sector, bytes));
         for (sector, bytes) in self.wrong.iter().chain(once) {
             let start = sector * SECTOR_BYTES;
-            let (from, to) = (start.max(offset), (start + SECTOR_BYTES).min(offset + buf.len()));
+            let from = start.max(offset);
+            let to = (start + SECTOR_BYTES).min(offset + buf.len());
             if from < to {
                 buf[from - offset..to - offset].copy_from_slice(&bytes[from - start..to - start]);
             }
@@ -360,12 +362,14 @@ fn settle_write(
     let first = offset / SECTOR_BYTES;
     for (sector, live) in (first..).zip(live) {
         let fate = if odds.whole { all } else { fate(odds, rng) };
-        let (start, end) = (sector * SECTOR_BYTES, (sector + 1) * SECTOR_BYTES);
+        let start = sector * SECTOR_BYTES;
+        let end = (sector + 1) * SECTOR_BYTES;
         let end = end.min(image.len());
         if !live || start >= end {
             continue;
         }
-        let (from, to) = (start.max(offset), end.min(offset + data.len()));
+        let from = start.max(offset);
+        let to = end.min(offset + data.len());
         if from < to && fate != SectorFate::Dropped {
             image[from..to].copy_from_slice(&data[from - offset..to - offset]);
         }

@@ -85,8 +85,10 @@ enum Work {
 impl SimQueue {
     /// A queue and its report.
     pub(crate) fn new(disk: &SimDisk, options: &QueueOptions) -> (SimQueue, Backend) {
-        let (files, in_flight) = (HashMap::new(), Vec::new());
-        let (disk, wake) = (disk.clone(), Arc::default());
+        let files = HashMap::new();
+        let in_flight = Vec::new();
+        let disk = disk.clone();
+        let wake = Arc::default();
         let unit_bytes = disk.state().unit_bytes;
         let direct_io = options.direct_io;
         let queue = SimQueue { disk, files, in_flight, direct_io, wake, busy: 0, failure: None };
@@ -271,8 +273,8 @@ impl SimDisk {
                 Ok(())
             }
             Err(mut failed) => {
-                let (is_short, is_cancelled) =
-                    (failed.is(SimFault::ShortWrite), failed.is(SimFault::Cancelled));
+                let is_short = failed.is(SimFault::ShortWrite);
+                let is_cancelled = failed.is(SimFault::Cancelled);
                 let state = &mut *failed.state;
                 let now = state.tick();
                 if let Some(inode) = state.inodes.get_mut(open.inode) {
@@ -323,7 +325,8 @@ struct SimCommitFile {
 
 impl CommitFile for SimCommitFile {
     fn commit(&self, data: &[u8], offset: u64, sync: Option<Strategy>) -> Result<Option<Duration>> {
-        let (disk, open) = (&self.open.disk, &self.open);
+        let disk = &self.open.disk;
+        let open = &self.open;
         let id = disk.begin_write(open, offset as usize, data);
         disk.finish_write(open, id, offset as usize + data.len(), sync)?;
         if sync.is_some_and(|strategy| !is_own_sync(strategy)) {

@@ -87,7 +87,8 @@ impl DiskState {
         bytes: Range<usize>,
         struck: Struck,
     ) -> Option<(usize, Vec<u8>)> {
-        let (first, end) = (bytes.start / SECTOR_BYTES, bytes.end.div_ceil(SECTOR_BYTES));
+        let first = bytes.start / SECTOR_BYTES;
+        let end = bytes.end.div_ceil(SECTOR_BYTES);
         let sector = first + self.rng.below(end - first);
         if let Some(line) = self.plans.struck.last_mut() {
             let start = sector * SECTOR_BYTES;

@@ -191,7 +191,8 @@ impl UringQueue {
     }
 
     fn enter(&mut self, submit: bool, want: u32, timeout: Option<Duration>) -> Result<Entered> {
-        let (ops, wake_submitted) = (&mut self.ops, &mut self.wake_submitted);
+        let ops = &mut self.ops;
+        let wake_submitted = &mut self.wake_submitted;
         let wait = Wait { completions: want, timeout, is_io: self.started > 0 };
         let entered = self.ring.enter(submit, wait, |owner| match owner {
             WAKE => *wake_submitted = true,
@@ -337,7 +338,8 @@ impl UringQueue {
     fn run(&mut self, timeout: Option<Duration>, done: &mut Vec<Completion>) -> Result<()> {
         let deadline = timeout.and_then(|timeout| Instant::now().checked_add(timeout));
         let before = done.len();
-        let (mut woken, mut busy) = (false, 0);
+        let mut woken = false;
+        let mut busy = 0;
         loop {
             self.push_backlog();
             self.collect(done);
@@ -355,7 +357,8 @@ impl UringQueue {
             // Announce the sleep first. A later wake-up then writes the eventfd, which completes
             // the read that `push_backlog` renewed.
             if block && !self.signal.fall_asleep() {
-                (woken, block) = (true, false);
+                woken = true;
+                block = false;
             }
             let entered = self.enter(true, u32::from(block), left.filter(|_| block));
             woken |= block && self.signal.wake_up();

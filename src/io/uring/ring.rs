@@ -157,7 +157,8 @@ impl Ring {
             args = args.timespec(timespec);
         }
         let no_iowait = if self.has_no_iowait && !wait.is_io { ENTER_NO_IOWAIT } else { 0 };
-        let (want, flags) = (wait.completions, ENTER_GETEVENTS | ENTER_EXT_ARG | no_iowait);
+        let want = wait.completions;
+        let flags = ENTER_GETEVENTS | ENTER_EXT_ARG | no_iowait;
         // SAFETY: `args` has the type that ENTER_EXT_ARG requires, and it and its timespec outlive
         // the call. The contract of `push` covers the entries.
         let taken = unsafe { self.ring.submitter().enter(to_submit, want, flags, Some(&args)) }?;

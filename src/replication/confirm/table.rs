@@ -93,7 +93,8 @@ impl Entry {
 impl Table {
     fn entry(&mut self, name: &str) -> &mut Entry {
         if !self.copies.contains_key(name) {
-            let (undecided, active_at) = (BTreeSet::new(), Instant::now());
+            let undecided = BTreeSet::new();
+            let active_at = Instant::now();
             let entry = Entry { connected: None, undecided, checked: None, active_at };
             self.copies.insert(name.to_owned(), entry);
         }

@@ -47,7 +47,8 @@ impl<'a> Link<'a> {
     }
 
     pub(super) fn send(&mut self, request: &Request) -> Result<()> {
-        (self.id, self.is_waiting) = (self.id + 1, true);
+        self.id = self.id + 1;
+        self.is_waiting = true;
         self.transport.send(request.encode(self.id), self.timeout)
     }
 
@@ -78,7 +79,9 @@ impl<'a> Link<'a> {
                 }
                 (id, _) if id != self.id => patience.spend()?,
                 (_, reply) => {
-                    (self.is_waiting, self.is_streaming, self.left_in_group) = (false, false, 0);
+                    self.is_waiting = false;
+                    self.is_streaming = false;
+                    self.left_in_group = 0;
                     return Ok(reply);
                 }
             }
@@ -91,7 +94,9 @@ impl<'a> Link<'a> {
         let duplex = duplex.ok_or_else(|| violation("it began a stream that nobody asked for"))?;
         // Later arrivals form the next group, so that a busy leader cannot put off the sync.
         self.left_in_group = self.left_in_group.checked_sub(1).unwrap_or_else(|| duplex.arrived());
-        (self.read_id, self.is_waiting, self.is_streaming) = (id, false, true);
+        self.read_id = id;
+        self.is_waiting = false;
+        self.is_streaming = true;
         self.streamed_bytes += bytes;
         Ok(())
     }

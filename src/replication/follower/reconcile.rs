@@ -31,7 +31,9 @@ impl Session<'_> {
 
     /// Asks the leader to compare the replica with its log, and for the first update.
     pub(super) fn resume(&mut self) -> Result<()> {
-        let (after, durable, history) = (self.written, self.durable(), self.own_history()?);
+        let after = self.written;
+        let durable = self.durable();
+        let history = self.own_history()?;
         let mut replica = None;
         if !self.is_extended {
             if let Some(promoted) = History::default().superseded_after(&history, durable.seq) {
@@ -39,7 +41,8 @@ impl Session<'_> {
                 return Err(ReplicationError::Superseded { last_common }.into());
             }
         } else if after.is_some() {
-            let (own, is_complete) = (self.replica.consumers(), self.replica.is_complete());
+            let own = self.replica.consumers();
+            let is_complete = self.replica.is_complete();
             let first_seq = Seq::new(own.state()?.first_seq);
             replica = Some(Standing { first_seq, is_complete, lock_id: own.lock_id(), history });
         }
@@ -92,8 +95,10 @@ impl Session<'_> {
 
     /// Bisects for the last record that both logs have. Two histories never join again.
     fn last_common(&mut self, leader_first: Seq) -> Result<Option<Seq>> {
-        let (mut high, own) = (self.replica.sync()?.seq.get(), self.replica.consumers());
-        let (mut low, mut common) = (own.state()?.first_seq.max(leader_first.get()), None);
+        let mut high = self.replica.sync()?.seq.get();
+        let own = self.replica.consumers();
+        let mut low = own.state()?.first_seq.max(leader_first.get());
+        let mut common = None;
         while low <= high {
             let seq = Seq::new(low + (high - low) / 2);
             let Reply::Probed(theirs) = self.link.call(&Request::Probe { seq })? else {

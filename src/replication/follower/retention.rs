@@ -46,7 +46,8 @@ impl Retention {
             return Ok(None);
         } else if may_defer && let Some(thread) = self.start(replica) {
             self.running = Some((thread, point.cloned().or(self.point.take())));
-            (self.cursors, self.point) = (None, None);
+            self.cursors = None;
+            self.point = None;
             return Ok(None);
         }
         // On a full disk, only a retention point frees space, so it must not wait for anything that
@@ -67,7 +68,8 @@ impl Retention {
     /// Stores and applies everything that has arrived.
     pub(super) fn finish(&mut self, replica: &mut Replica) -> Result<()> {
         let joined = self.join(replica);
-        let (cursors, point) = (self.cursors.take(), self.point.take());
+        let cursors = self.cursors.take();
+        let point = self.point.take();
         joined?;
         let stored = cursors.map_or(Ok(()), |it| replica.consumers().store_leader_cursors(&it));
         apply(replica, stored, point)

@@ -27,7 +27,8 @@ impl Session {
             let reason = "the replica is following itself; check the leader's host and directory";
             return Err(ReplicationError::Refused { reason: reason.to_owned() }.into());
         }
-        let (consumers, valid_at) = (&self.consumers, self.consumers.now()?);
+        let consumers = &self.consumers;
+        let valid_at = self.consumers.now()?;
         let is_own = after.is_some() && self.is_name_known;
         let history = &replica.map(|it| it.history.clone()).unwrap_or_default();
         let mut feed = self
@@ -35,7 +36,9 @@ impl Session {
             .and_then(|()| consumers.feed_for_follower(name, self.options, after, history))
             .or_else(|error| consumers.doubt(name, after, &error).and(Err(error)))?;
         replica.inspect(|it| feed.copy_begins_at(it.first_seq, it.is_complete));
-        let (acked, sent_history, sent_cursors) = (feed.position(), None, None);
+        let acked = feed.position();
+        let sent_history = None;
+        let sent_cursors = None;
         self.open =
             Some(Open { feed, valid_at, acked, is_complete: false, sent_history, sent_cursors });
         // A rewind opens the feed again in the same session.
@@ -52,8 +55,8 @@ impl Session {
             read => read?,
         };
         let Some(cursor) = cursor else { return Ok(()) };
-        let (next_seq, first_seq) =
-            (cursor.seq.saturating_add(1), self.consumers.state()?.first_seq);
+        let next_seq = cursor.seq.saturating_add(1);
+        let first_seq = self.consumers.state()?.first_seq;
         let is_free = match cursor.role {
             // A name can be a follower's on one machine and a consumer's on the other, and a
             // promotion brings the two together. `consumers --set` alone makes an unused cursor.

@@ -28,7 +28,8 @@ pub(super) fn run(
     timeout: Duration,
 ) -> Result<()> {
     session.is_duplex = transport.duplex().is_some();
-    let (commit_at, cursors_at) = (Instant::now(), Instant::now() + CURSORS_INTERVAL);
+    let commit_at = Instant::now();
+    let cursors_at = Instant::now() + CURSORS_INTERVAL;
     let mut server = Server { session, transport, timeout, commit_at, cursors_at };
     let mut patience = Patience::new(timeout);
     loop {
@@ -60,7 +61,8 @@ impl Server<'_> {
 
     /// Sends updates and takes acknowledgements. Returns the step that ends the stream.
     fn stream(&mut self) -> Result<Step> {
-        let (mut patience, mut idle_at) = (Patience::new(self.timeout), Instant::now());
+        let mut patience = Patience::new(self.timeout);
+        let mut idle_at = Instant::now();
         loop {
             let duplex = &*self.transport.duplex().expect("only a duplex transport streams");
             if duplex.arrived() > 0 {
@@ -100,7 +102,8 @@ impl Server<'_> {
     fn run_timers(&mut self, is_idle: bool) -> Result<()> {
         let now = Instant::now();
         if now >= self.cursors_at {
-            (self.session.are_cursors_due, self.cursors_at) = (true, now + CURSORS_INTERVAL);
+            self.session.are_cursors_due = true;
+            self.cursors_at = now + CURSORS_INTERVAL;
         }
         if self.session.is_uncommitted && (is_idle || now >= self.commit_at) {
             self.session.commit()?;

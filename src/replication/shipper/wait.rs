@@ -85,7 +85,8 @@ impl WalShipper {
     /// if no follower can have this name. Otherwise as [`position`](Self::position).
     pub fn wait_for(&self, name: &str, seq: Seq, timeout: Duration) -> Result<bool> {
         may_block()?;
-        let (started, waker) = (Instant::now(), waker_of(thread::current()));
+        let started = Instant::now();
+        let waker = waker_of(thread::current());
         let mut wait = Wait::begin(&self.confirmations, &self.consumers, name, seq, None)?;
         // `None` until the first poll, which is this thread's: the copy may have the record now.
         let mut is_watched = None;

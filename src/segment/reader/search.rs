@@ -47,18 +47,21 @@ impl SegmentScanner {
     /// Searches the file after a stop for batches that were written after the missing one. Returns
     /// the one with the highest durable watermark.
     pub(crate) fn later_witness(&mut self, stop: &Stop) -> Result<Option<LaterBatch>> {
-        let (step, after_seq) = (self.unit.unwrap_or(1), stop.expected_seq);
+        let step = self.unit.unwrap_or(1);
+        let after_seq = stop.expected_seq;
         let mut search = Search { at: stop.offset, after_seq, step, wasted: 0 };
         let mut best: Option<LaterBatch> = None;
         while let Some(found) = self.next_candidate(&mut search)? {
             let Candidate { offset, header, is_valid, is_v1 } = found;
-            let (mut first_seq, last_seq) = (header.first_seq, header.last_seq());
+            let mut first_seq = header.first_seq;
+            let last_seq = header.last_seq();
             // A stand-alone batch can be forged, so its watermark is not evidence.
             let mut durable_seq = if header.salt == 0 { 0 } else { header.durable_seq };
             if is_v1 && self.has_other_salt(&header) {
                 // No crash leaves two salts. Format 1 cannot tell which of them is the segment's,
                 // so the records up to the end of this batch count as damaged.
-                (first_seq, durable_seq) = (last_seq.saturating_add(1), last_seq);
+                first_seq = last_seq.saturating_add(1);
+                durable_seq = last_seq;
             }
             if is_valid && best.is_none_or(|best| durable_seq > best.durable_seq) {
                 best = Some(LaterBatch { offset, first_seq, last_seq, durable_seq });

@@ -56,7 +56,8 @@ impl EventTable {
     pub(super) fn new(entries: usize) -> EventTable {
         let bits = entries.saturating_mul(2).next_power_of_two().trailing_zeros();
         let part_bits = bits.saturating_sub(BITS_WHEN_FULL).min(PART_BITS_MAX);
-        let (bits, bits_max) = (BITS_MIN, TAG_BITS - part_bits);
+        let bits = BITS_MIN;
+        let bits_max = TAG_BITS - part_bits;
         let part = || SubTable { cells: vec![0; 1 << bits], len: 0, bits, bits_max };
         EventTable { parts: (0..1 << part_bits).map(|_| part()).collect(), len: 0 }
     }
@@ -127,7 +128,8 @@ impl SubTable {
     }
 
     fn remove(&mut self, at: usize) {
-        let (mut gap, mut next) = (at, self.after(at));
+        let mut gap = at;
+        let mut next = self.after(at);
         while self.cells[next] != 0 {
             let home = self.home((self.cells[next] >> 32) as u32);
             if self.distance(home, next) >= self.distance(gap, next) {

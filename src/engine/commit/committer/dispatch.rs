@@ -60,7 +60,9 @@ impl Committer {
                     let (pending, write) =
                         self.begin(shared, *batch, Taker::Ring, joined.is_some());
                     let (batches, bytes) = joined.map_or((0, 0), |it| (it.batches, it.bytes));
-                    let (file, batches, bytes) = (write.file, batches + 1, bytes + write.len);
+                    let file = write.file;
+                    let batches = batches + 1;
+                    let bytes = bytes + write.len;
                     open = (self.config.joins && write.sync == Some(Strategy::LinkedFsync))
                         .then_some(OpenWrite { file, batches, bytes });
                     self.submit(InFlightOp::Write(pending), write);

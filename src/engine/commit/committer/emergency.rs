@@ -113,7 +113,8 @@ impl Committer {
         match result {
             _ if self.failure.is_some() => {}
             Ok(()) => {
-                let (reuse, blocks) = (Some(name.clone()), Blocks::Reserved);
+                let reuse = Some(name.clone());
+                let blocks = Blocks::Reserved;
                 let op = FileOp::Prepare { file, name, reuse, bytes: file_bytes, blocks };
                 let spare = PreparedSpare { file, bytes, recycled: false, class };
                 self.submit_prepare(shared, spare, blocks, op);

@@ -88,7 +88,8 @@ impl Committer {
                 Some(ReplacementStep::Prepare)
             }
             ReplacementStep::Prepare => {
-                let (bytes, blocks) = (segment.bytes, segment.blocks);
+                let bytes = segment.bytes;
+                let blocks = segment.blocks;
                 let prepare = FileOp::Prepare { file, name, reuse: None, bytes, blocks };
                 self.submit(InFlightOp::Replace, prepare);
                 Some(ReplacementStep::Rewrite)

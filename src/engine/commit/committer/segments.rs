@@ -63,7 +63,8 @@ impl Committer {
             InFlightOp::Install { file, first_seq, name } => {
                 let first_seq = Seq::new(first_seq);
                 let cuts = Some(self.config.cuts as u16);
-                let (last_seq, payload_bytes) = (Seq::NONE, None);
+                let last_seq = Seq::NONE;
+                let payload_bytes = None;
                 let info = SegmentInfo { first_seq, last_seq, bytes: 0, payload_bytes, name, cuts };
                 shared.segments().push(info);
                 shared.metrics().rotations += 1;

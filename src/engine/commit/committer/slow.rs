@@ -41,7 +41,8 @@ impl Committer {
         }
         let is_running =
             |of: fn(&InFlightOp) -> bool| self.ops.iter().any(|(_, pending)| of(pending));
-        let (before, after) = (stats.files_before, self.files_made);
+        let before = stats.files_before;
+        let after = self.files_made;
         let names = |pending: &InFlightOp| {
             matches!(pending, InFlightOp::Install { .. } | InFlightOp::Seal { .. })
         };

@@ -210,7 +210,8 @@ impl Committer {
         spare: (FileId, u64),
         error: Error,
     ) -> Error {
-        let (path, bytes) = (shared.dir.join(spare_name(self.config.shard, spare.0)), spare.1);
+        let path = shared.dir.join(spare_name(self.config.shard, spare.0));
+        let bytes = spare.1;
         match error {
             Error::Io { source, .. } => Error::NoSpace { path, bytes, source },
             other => other,

@@ -30,7 +30,8 @@ impl WriteQueue {
             return None;
         };
         // The other writes that wait may fit in this segment. If not, they state their need again.
-        (emergency.min_class, emergency.needs) = (class, [None; 3]);
+        emergency.min_class = class;
+        emergency.needs = [None; 3];
         Some((file, size))
     }
 
@@ -51,7 +52,8 @@ impl WriteQueue {
 
     /// Accepts a prepared emergency segment for `class` and the classes above it.
     pub(crate) fn emergency_ready(&mut self, file: FileId, size: u64, class: Purpose) {
-        (self.preparing, self.last_spare_error) = (false, None);
+        self.preparing = false;
+        self.last_spare_error = None;
         self.emergency.ready.push((file, size, class));
     }
 

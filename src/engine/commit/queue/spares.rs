@@ -80,7 +80,8 @@ impl WriteQueue {
     pub(crate) fn spare_refused(&mut self, cause: Arc<Error>) {
         self.preparing = false;
         self.spare_errors += 1;
-        (self.last_spare_error, self.error_is_on_demand) = (Some(cause), self.on_demand);
+        self.last_spare_error = Some(cause);
+        self.error_is_on_demand = self.on_demand;
     }
 
     /// Abandons a spare that does not fit on the disk, if the blocked append can use a smaller one.

@@ -29,7 +29,8 @@ impl Spin {
         if SPIN_MAX.is_zero() || is_woken() || !self.0.allows() {
             return timeout;
         }
-        let (since, limit) = (Instant::now(), timeout.map_or(SPIN_MAX, |left| left.min(SPIN_MAX)));
+        let since = Instant::now();
+        let limit = timeout.map_or(SPIN_MAX, |left| left.min(SPIN_MAX));
         loop {
             let spun = since.elapsed();
             if spun >= limit {

@@ -77,7 +77,8 @@ impl Replica {
     /// Takes back the name under which the log followed before its promotion. Other logs may still
     /// have a cursor of that name, and refuse it to a replica that has not used it.
     fn restore_name(&mut self) -> Result<()> {
-        let (former, marker) = (promoted_name(self.shard()), replica_name(self.shard()));
+        let former = promoted_name(self.shard());
+        let marker = replica_name(self.shard());
         self.change(|_, storage| match storage.list()?.contains(&former) {
             true => storage.rename(&former, &marker).and_then(|()| storage.sync_dir()),
             false => Ok(()),
@@ -156,19 +157,22 @@ impl Replica {
     /// The last record up to `seq` after which a batch begins: invariant 3. A batch does not show
     /// which of its records were appended together.
     fn batch_end(&self, seq: Seq) -> Result<Seq> {
-        let (open, shard) = (self.opened()?, self.options.shard);
+        let open = self.opened()?;
+        let shard = self.options.shard;
         let mut segments = open.writer.segments.iter();
         let Some(segment) = segments.find(|it| (it.first_seq..it.last_seq).contains(&seq)) else {
             return Ok(seq);
         };
-        let (first_seq, origin) = (segment.first_seq.get(), Origin::of(open.state.current()));
+        let first_seq = segment.first_seq.get();
+        let origin = Origin::of(open.state.current());
         let name = segment_filename(shard, first_seq);
         let file = Arc::from(self.storage.open(&name, Access::Read)?);
         let mut scanner = SegmentScanner::new(file, shard.get(), origin, first_seq)?;
         let mut end = segment.first_seq.prev();
         while end < seq {
             if let Scan::End(stop) = scanner.next_batch()? {
-                let (path, range) = (self.dir().join(name), (end.next(), seq));
+                let path = self.dir().join(name);
+                let range = (end.next(), seq);
                 let kind = CorruptionKind::Damaged;
                 let damage = Corruption::new(path, stop.offset, range, kind, Witness::Itself);
                 return Err(Error::Corrupt(damage));
@@ -203,7 +207,8 @@ impl Replica {
         if !self.opened()?.is_complete {
             return Err(ReplicationError::Incomplete { path: self.dir().to_path_buf() }.into());
         }
-        let (last, marker) = (self.sync()?, replica_name(self.options.shard));
+        let last = self.sync()?;
+        let marker = replica_name(self.options.shard);
         self.consumers().check_take_over()?;
         let epoch = new_epoch(EpochReason::Promote, last.seq, Some(last.time_nanos))?;
         // Without this epoch, no copy would refuse the old leader. It is the only step that needs

@@ -95,7 +95,8 @@ impl SegmentWriter {
             Some(active) => active,
             None => self.begin_segment(state, unit)?,
         };
-        let (mut frames, mut heads) = (batches.as_bytes(), Vec::new());
+        let mut frames = batches.as_bytes();
+        let mut heads = Vec::new();
         for batch in batches.iter() {
             let header = BatchHeader {
                 unit_log2: active.unit.ilog2() as u8,
@@ -135,7 +136,8 @@ impl SegmentWriter {
         }
         self.written = batches.last();
         if let Some(segment) = self.segments.last_mut() {
-            (segment.last_seq, segment.bytes) = (self.written.seq, active.bytes);
+            segment.last_seq = self.written.seq;
+            segment.bytes = active.bytes;
         }
         self.active = Some(active);
         Ok(())

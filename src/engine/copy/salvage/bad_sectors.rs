@@ -61,7 +61,8 @@ impl Storage for FailingDisk {
         if access != Access::Read {
             return Err(Error::ReadOnly);
         }
-        let (file, path) = (self.storage.open(name, access)?, self.dir().join(name));
+        let file = self.storage.open(name, access)?;
+        let path = self.dir().join(name);
         Ok(Box::new(FailingFile { file, path, bad: Arc::clone(&self.bad) }))
     }
 }

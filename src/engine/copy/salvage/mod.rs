@@ -158,8 +158,10 @@ impl Builder {
 impl Salvage {
     /// The log up to its first damage.
     fn of(storage: Arc<dyn Storage>, options: &LogOptions) -> Result<Salvage> {
-        let (shard, policy) = (options.shard, recovery::RecoveryPolicy::Strict);
-        let (any, mode) = (Identity::default(), Mode::ReadOnly);
+        let shard = options.shard;
+        let policy = recovery::RecoveryPolicy::Strict;
+        let any = Identity::default();
+        let mode = Mode::ReadOnly;
         let mut runs: Vec<Run> = Vec::new();
         let recovered = recovery::recover(&*storage, shard, policy, &any, mode, &mut |batch| {
             add(&mut runs, options, &batch);
@@ -203,7 +205,8 @@ impl Salvage {
             self.covered = vec![LostRecords::of(&(first..=last.get()), &self.runs)];
         }
         if let Some(first) = self.lost.first().map(|lost| lost.first_seq.get()) {
-            let (end, last) = (self.atomic_end(first), self.next_seq.prev());
+            let end = self.atomic_end(first);
+            let last = self.next_seq.prev();
             let last = self.lost.iter().fold(last, |last, lost| last.max(lost.last_seq));
             self.runs.retain(|run| run.first_seq < end);
             self.runs.iter_mut().for_each(|run| run.last_seq = run.last_seq.min(end - 1));
@@ -269,7 +272,8 @@ impl Salvage {
         if let Some(cut) = cutting.and_then(|state| state.cuts.newest()) {
             files.retain(|(first_seq, _)| *first_seq <= cut);
         }
-        let (storage, shard) = (&*self.storage, self.options.shard.get());
+        let storage = &*self.storage;
+        let shard = self.options.shard.get();
         let first = |(_, name): &(u64, String)| first_batch(storage, (shard, self.origin), name);
         let firsts = files.iter().map(first).collect::<Result<Vec<_>>>()?;
         if firsts.iter().flatten().filter_map(|it| it.cuts).any(|cuts| self.is_newer(cuts)) {
@@ -277,7 +281,9 @@ impl Salvage {
             self.cuts = CutHistory::default();
         }
         let noted = self.state.as_ref().map_or(0, |state| state.first_seq);
-        let (storage, origin, cuts) = (&*self.storage, self.origin, &self.cuts);
+        let storage = &*self.storage;
+        let origin = self.origin;
+        let cuts = &self.cuts;
         let survey = Survey { storage, shard, origin, cuts, first_seq: noted, files: &files };
         let mut runs = survey.runs(&firsts)?;
         let first_seq = match self.state {
@@ -332,7 +338,8 @@ impl Salvage {
 
     /// The log that most of the files' first headers name, unless one of them has this log's tag.
     fn other_origin(&self) -> Result<Option<Origin>> {
-        let (mut tags, mut v1_before) = (Vec::new(), 0);
+        let mut tags = Vec::new();
+        let mut v1_before = 0;
         for (first_seq, name) in segments_among(self.options.shard, self.storage.list()?) {
             match first_header(&*self.storage, &name)? {
                 Some((_, Some(tag))) => tags.push(tag),
@@ -357,7 +364,9 @@ impl Salvage {
 /// Adds a batch that recovery accepted.
 fn add(runs: &mut Vec<Run>, options: &LogOptions, found: &RecoveredBatch<'_>) {
     let RecoveredBatch { segment, batch, counts, .. } = found;
-    let (segment, offset, header) = (segment.get(), batch.offset(), batch.header());
+    let segment = segment.get();
+    let offset = batch.offset();
+    let header = batch.header();
     match runs.last_mut().filter(|run| run.segment == segment && run.is_followed_by(offset, header))
     {
         Some(run) => run.add(offset, header),

@@ -37,7 +37,8 @@ impl Salvage {
         for run in &self.runs {
             self.scan(run, &mut |_, records| {
                 for Saved { seq, offset, bytes } in records {
-                    let (seq, segment) = (Seq::new(seq), Seq::new(run.segment));
+                    let seq = Seq::new(seq);
+                    let segment = Seq::new(run.segment);
                     on_record(RecordRef::new(seq, segment, offset, bytes.len() as u32), bytes)?;
                 }
                 Ok(())
@@ -107,7 +108,8 @@ impl Salvage {
     fn scan_damaged(&self, run: &Run, batch: &DamagedBatch, to: &mut OnBatch<'_>) -> Result<()> {
         let index = |seq: u64| (seq - run.batch_seq) as usize;
         let records = &batch.records[index(run.first_seq)..=index(run.last_seq)];
-        let (bytes, start) = (self.read(batch, records)?, records[0].at);
+        let bytes = self.read(batch, records)?;
+        let start = records[0].at;
         let body = |it: &Located| &bytes[it.at + RECORD_HEAD_SIZE - start..it.end() - start];
         if !records.iter().all(|it| it.head.matches(body(it))) {
             return Err(self.changed(run, run.offset, run.first_seq));
@@ -135,7 +137,8 @@ impl Salvage {
     fn changed(&self, run: &Run, offset: u64, seq: u64) -> Error {
         let path = self.storage.dir().join(&run.name);
         let range = (Seq::new(seq), Seq::new(run.last_seq));
-        let (kind, witness) = (CorruptionKind::Damaged, Witness::Itself);
+        let kind = CorruptionKind::Damaged;
+        let witness = Witness::Itself;
         Error::Corrupt(Corruption::new(path, offset, range, kind, witness))
     }
 }

@@ -33,7 +33,8 @@ impl DamagedBatch {
     pub(super) fn runs(self: &Arc<Self>) -> impl Iterator<Item = Run> {
         let mut next_seq = self.header.first_seq;
         self.records.chunk_by(|a, b| a.is_intact == b.is_intact).filter_map(move |chunk| {
-            let (first_seq, last_seq) = (next_seq, next_seq + (chunk.len() as u64 - 1));
+            let first_seq = next_seq;
+            let last_seq = next_seq + (chunk.len() as u64 - 1);
             next_seq = last_seq.saturating_add(1);
             let run = Run::of(&self.name, self.segment, self.offset, &self.header);
             let damaged = Some(Arc::clone(self));
@@ -104,7 +105,8 @@ impl Survey<'_> {
                 },
             };
             let Some(next_seq) = header.last_seq().checked_add(1) else { break };
-            (seq, offset) = (next_seq, offset + header.frame_bytes());
+            seq = next_seq;
+            offset = offset + header.frame_bytes();
         }
         Ok(())
     }
@@ -163,11 +165,13 @@ impl Frame<'_> {
             return Ok(Some(records));
         }
         records.truncate(records.iter().take_while(|it| it.is_intact).count());
-        let (at, end) = (end_of(&records), end_bytes(header));
+        let at = end_of(&records);
+        let end = end_bytes(header);
         let Some(stored) = self.array(at)?.map(RecordHead::from_bytes) else { return Ok(None) };
         let changes = (0..4).flat_map(|byte| (1..=255u32).map(move |bits| bits << (8 * byte)));
         for change in std::iter::once(0).chain(changes) {
-            let (from, len) = (at + RECORD_HEAD_SIZE, (stored.len ^ change) as usize);
+            let from = at + RECORD_HEAD_SIZE;
+            let len = (stored.len ^ change) as usize;
             let to = from.saturating_add(len);
             // The next record is a cheap test of a changed length.
             if to > end || to < end && !self.record(to, end)?.is_some_and(|it| it.is_intact) {

@@ -46,7 +46,9 @@ impl Survey<'_> {
                 // Format 1 allows stand-alone batches in every log.
                 None => self.origin.stand_alone || own < self.origin.v1_before && stated == Some(0),
             };
-            let (mut left, mut seen, mut of_v1) = (vec![own], BTreeSet::new(), Vec::new());
+            let mut left = vec![own];
+            let mut seen = BTreeSet::new();
+            let mut of_v1 = Vec::new();
             while let Some(segment) = left.pop() {
                 if !seen.insert(segment) {
                     continue;
@@ -82,7 +84,8 @@ impl Survey<'_> {
         segments: &BTreeSet<u64>,
         runs: [&mut Vec<Run>; 2],
     ) -> Result<BTreeSet<u64>> {
-        let (mut search, mut others) = (Search::of_all(), BTreeSet::new());
+        let mut search = Search::of_all();
+        let mut others = BTreeSet::new();
         let mut current: [Option<Run>; 2] = [None, None];
         while let Some(Candidate { offset, header, is_valid, is_v1 }) =
             scanner.next_candidate(&mut search)?
@@ -95,8 +98,8 @@ impl Survey<'_> {
                 others.extend(segments.range(..=header.first_seq).next_back().filter(|_| !is_v1));
                 continue;
             }
-            let (current, runs) =
-                (&mut current[usize::from(is_v1)], &mut *runs[usize::from(is_v1)]);
+            let current = &mut current[usize::from(is_v1)];
+            let runs = &mut *runs[usize::from(is_v1)];
             match current.as_mut().filter(|run| run.is_followed_by(offset, &header)) {
                 Some(run) => run.add(offset, &header),
                 None => runs.extend(current.replace(Run::of(name, segment, offset, &header))),

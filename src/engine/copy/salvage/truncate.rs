@@ -40,7 +40,8 @@ impl Builder {
     /// [`Error::Locked`], [`Error::NoSpace`], and [`Error::Consumer`] if a consumer needs the
     /// records, delete nothing. After [`Error::Io`], call it again.
     pub fn truncate_damaged(self, seq: Seq) -> Result<Truncated> {
-        let (storage, shard) = (Arc::new(StdStorage::new(&self.options.dir)), self.options.shard);
+        let storage = Arc::new(StdStorage::new(&self.options.dir));
+        let shard = self.options.shard;
         let lock = storage.lock(&lock_name(shard))?;
         let names = storage.list()?;
         self.options.identity.check_replica(storage.dir(), shard, &names, Mode::Repair)?;
@@ -95,7 +96,8 @@ impl Salvage {
             return Err(self.damage());
         }
         if seq > self.next_seq {
-            let (min, max) = (Seq::FIRST, self.next_seq);
+            let min = Seq::FIRST;
+            let max = self.next_seq;
             return Err(Error::OutOfRange { op: "truncate_before", seq, min, max });
         }
         let files = segments_among(shard, self.storage.list()?);
@@ -119,7 +121,8 @@ impl Salvage {
 
     /// The error with which opening the log fails.
     fn damage(&self) -> Error {
-        let (path, reason) = (self.dir().to_path_buf(), "it has no state file".to_owned());
+        let path = self.dir().to_path_buf();
+        let reason = "it has no state file".to_owned();
         self.recovery.corruption.clone().map_or(Error::NotALog { path, reason }, Error::Corrupt)
     }
 
@@ -132,11 +135,13 @@ impl Salvage {
             return Ok(());
         }
         // The temporary file is named like a spare, so that recovery removes it after a crash.
-        let (shard, temp) = (self.options.shard, spare_name(self.options.shard, 0));
+        let shard = self.options.shard;
+        let temp = spare_name(self.options.shard, 0);
         if storage.list()?.contains(&temp) {
             storage.remove(&temp)?;
         }
-        let (mut frame, mut offset) = (Frame::default(), 0);
+        let mut frame = Frame::default();
+        let mut offset = 0;
         let mut next_seq = first_seq;
         let written = storage.open(&temp, Access::Create).and_then(|file| {
             for run in runs {
@@ -155,7 +160,8 @@ impl Salvage {
                         false => frame.seal(place, header),
                     };
                     file.write_at(bytes, offset)?;
-                    (next_seq, offset) = (next_seq + count, offset + bytes.len() as u64);
+                    next_seq = next_seq + count;
+                    offset = offset + bytes.len() as u64;
                     Ok(())
                 })?;
             }

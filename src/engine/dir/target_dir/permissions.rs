@@ -91,7 +91,8 @@ impl CopyPermissions {
 
     fn of_file(file: &Metadata) -> Self {
         let mode = classes_with(0o4, file.mode());
-        let (owner, group) = (Some((file.uid(), file.gid())), Some(file.gid()));
+        let owner = Some((file.uid(), file.gid()));
+        let group = Some(file.gid());
         Self { owner, group, dir_mode: mode, file_mode: mode, is_dir: false }
     }
 
@@ -212,7 +213,8 @@ fn classes_with(permission: u32, mode: u32) -> u32 {
 
 /// `dir` and the directories above it, as far as this process may see them.
 fn ancestors(dir: &Path) -> Vec<Metadata> {
-    let (mut path, mut found) = (dir.to_path_buf(), Vec::<Metadata>::new());
+    let mut path = dir.to_path_buf();
+    let mut found = Vec::<Metadata>::new();
     while let Ok(next) = fs::metadata(&path)
         && !found.last().is_some_and(|last| is_same(last, &next))
     {

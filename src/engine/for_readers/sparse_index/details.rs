@@ -41,7 +41,8 @@ pub(crate) struct Located {
 impl Detail {
     /// Describes a batch of the segment that has the records `segment` to `last_seq`.
     pub(crate) fn of(batch: &ScannedBatch<'_>, span: (u64, u64), run_bytes: usize) -> Detail {
-        let ((segment, last_seq), header) = (span, batch.header());
+        let (segment, last_seq) = span;
+        let header = batch.header();
         Detail {
             first_seq: header.first_seq,
             last_seq: header.last_seq().min(last_seq),

@@ -32,7 +32,8 @@ pub(super) struct Runs {
 impl Runs {
     /// Divides a verified payload. A run has at most `run_bytes`, or a single record.
     pub(super) fn of(header: &BatchHeader, payload: &[u8], run_bytes: usize) -> Runs {
-        let (mut starts, mut at) = (Vec::<Start>::new(), 0);
+        let mut starts = Vec::<Start>::new();
+        let mut at = 0;
         for (nth, (head, body)) in (0..).zip(Heads::new(payload, header.records)) {
             let end = at + RECORD_HEAD_SIZE + body.len();
             match starts.last_mut().filter(|run| end - run.at as usize <= run_bytes) {
@@ -77,7 +78,9 @@ impl Run {
     /// Finds and verifies the record in the bytes of the run. Returns the offset of its header in
     /// them, and its payload; `None` if the bytes have changed.
     pub(crate) fn record<'a>(&self, bytes: &'a [u8]) -> Option<(usize, &'a [u8])> {
-        let (mut heads_crc, mut at, mut found) = (0, 0, None);
+        let mut heads_crc = 0;
+        let mut at = 0;
+        let mut found = None;
         for (nth, (head, body)) in (0..).zip(Heads::new(bytes, u32::MAX)) {
             heads_crc = crc::append(heads_crc, &head);
             if self.skip == nth {

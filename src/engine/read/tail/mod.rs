@@ -144,7 +144,8 @@ impl Tail {
         let sleeper = Arc::new(Sleeper::default());
         let waker = Waker::from(Arc::clone(&sleeper));
         let reader = source.reader(next);
-        let (segment, yield_point) = (Seq::NONE, YieldPoint::default());
+        let segment = Seq::NONE;
+        let yield_point = YieldPoint::default();
         Ok(Tail { reader, source, kind, sleeper, waker, segment, is_over: false, yield_point })
     }
 
@@ -163,7 +164,8 @@ impl Tail {
         let state = proof.state();
         let first = Seq::new(state.first_seq);
         let checkpoint = state.checkpoint.as_ref().map(|last| Seq::new(last.seq));
-        let (next, kind) = (begin(from, first, checkpoint, proof.durable())?, state.kind);
+        let next = begin(from, first, checkpoint, proof.durable())?;
+        let kind = state.kind;
         Tail::new(Source::Files { proof, storage, shard, watcher: None }, next, kind)
     }
 
@@ -430,7 +432,8 @@ impl Log {
             let left = Segments::Live(Arc::clone(&self.inner.shared)).left_since(mark);
             let durable = self.durable_seq().min(left);
             let next = begin(from, self.first_seq(), checkpoint, durable)?;
-            let (shared, files) = (Arc::clone(&self.inner.shared), Arc::clone(&self.inner.files));
+            let shared = Arc::clone(&self.inner.shared);
+            let files = Arc::clone(&self.inner.files);
             let source = Source::InProcess { shared, files, shard: self.options().shard };
             let tail = Tail::new(source, next, self.recovery().kind)?;
             // Retry after a concurrent cut: new records could reuse numbers below `next`.

@@ -114,7 +114,8 @@ impl Proof {
 
     /// A reader of the proven records, starting at `next`.
     pub(super) fn reader(&self, next: Seq) -> Reader {
-        let (files, mark) = (Arc::clone(&self.files), CutMark::default());
+        let files = Arc::clone(&self.files);
+        let mark = CutMark::default();
         Reader::new(files, self.shard, self.segments(), next, self.durable(), mark)
     }
 
@@ -166,7 +167,8 @@ impl Proof {
     /// Fails if the log was deleted, replaced or rolled back. Success covers everything that was
     /// read before this call.
     pub(super) fn check(&mut self) -> Result<()> {
-        let (storage, shard) = (&*self.storage, self.shard);
+        let storage = &*self.storage;
+        let shard = self.shard;
         let missing = match self.anchor {
             Some(anchor) if !anchor.batch.exists(storage, shard)? => Some(anchor.seq),
             _ => None,
@@ -211,7 +213,8 @@ impl Proof {
         let Some((segment, last_seq)) = self.segments().find(self.durable()) else {
             return Ok(self.anchor);
         };
-        let (segment, seq) = (segment.first_seq.get(), self.durable.min(last_seq.get()));
+        let segment = segment.first_seq.get();
+        let seq = self.durable.min(last_seq.get());
         Anchor::advance(self.anchor, &*self.storage, &self.state, segment, seq)
     }
 

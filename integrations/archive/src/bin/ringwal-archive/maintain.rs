@@ -54,7 +54,8 @@ pub(crate) async fn prune(args: &Args, options: &PruneArgs) -> Result<(), Failur
         "entries": pruned.entries,
         "bytes": pruned.bytes,
     });
-    let (amount, first) = (count(pruned.entries, "entry"), pruned.first_entry);
+    let amount = count(pruned.entries, "entry");
+    let first = pruned.first_entry;
     let amount = format!("{amount}, {}, before entry {first}", BinaryBytes(pruned.bytes));
     let text = match options.execute {
         true => format!("deleted {amount}"),

@@ -32,7 +32,8 @@ fn help(name: &str) -> &'static str {
 
 /// Replaces `path` atomically with the metrics of the archive at `url`.
 pub(crate) fn write(path: &Path, url: &str, metrics: &[(&str, f64)]) -> Result<(), Failure> {
-    let (mut text, url) = (String::new(), one_line(url).replace('\\', "\\\\").replace('"', "\\\""));
+    let mut text = String::new();
+    let url = one_line(url).replace('\\', "\\\\").replace('"', "\\\"");
     for (name, value) in metrics {
         let kind = if name.ends_with("_total") { "counter" } else { "gauge" };
         let _infallible = writeln!(

@@ -35,8 +35,11 @@ pub(crate) async fn restore(args: &Args, options: &RestoreArgs) -> Result<(), Fa
         restore = restore.last_entry(entry);
     }
     let plan = restore.plan().await?;
-    let (first, last, timeline) = (plan.first_seq, plan.last_seq, plan.timeline);
-    let (entries, nanos) = (plan.entries, plan.last_time_nanos);
+    let first = plan.first_seq;
+    let last = plan.last_seq;
+    let timeline = plan.timeline;
+    let entries = plan.entries;
+    let nanos = plan.last_time_nanos;
     if let Some(asked) = options.to_seq.filter(|asked| *asked != last.get()) {
         output::say(&format!("record {asked} is inside a batch, so the log ends at record {last}"));
     }
@@ -107,7 +110,8 @@ pub(crate) async fn follow(
     if is_events && !dir.exists() {
         require_empty(&options.dir)?;
     }
-    let (mut standby, mut shown) = (None, None);
+    let mut standby = None;
+    let mut shown = None;
     let following = async {
         loop {
             // A replica accepts nothing after a failed write, so it is kept only after a success.

@@ -33,7 +33,9 @@ pub(crate) async fn run(args: &Args, run: &RunArgs, signals: &mut Signals) -> Re
     let (archive, archiver, end) = signals.cancel(start(args, run)).await?;
     let mut reporter = Reporter::new(args.json, run);
     let status = archiver.status();
-    let (url, seq, timeline) = (&run.url, status.archived_seq, status.timeline);
+    let url = &run.url;
+    let seq = status.archived_seq;
+    let timeline = status.timeline;
     let verb = if status.is_waiting { "waiting to archive" } else { "archiving" };
     let text = format!("{verb} to {url} on timeline {timeline}, after record {seq}");
     reporter.event("started", &text, &status);
@@ -138,8 +140,10 @@ async fn watch(
     retry_for: Duration,
     reporter: &mut Reporter<'_>,
 ) -> Result<(), Failure> {
-    let (first, started) = (archiver.status().archived_seq.get(), Instant::now());
-    let (progress, mut reported) = (Progress::of("records"), started);
+    let first = archiver.status().archived_seq.get();
+    let started = Instant::now();
+    let progress = Progress::of("records");
+    let mut reported = started;
     // Since when uploads fail in one way, for a passing reason or not, without a success.
     let mut failing = None::<((bool, u64), Instant)>;
     loop {

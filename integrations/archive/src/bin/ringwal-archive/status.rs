@@ -118,7 +118,9 @@ fn log_id(status: &Status) -> String {
 }
 
 fn show(status: &Status, lag: Option<&Lag>, problems: &[String]) -> String {
-    let (first, last, shard) = (status.first_entry, status.last_entry, status.identity.shard);
+    let first = status.first_entry;
+    let last = status.last_entry;
+    let shard = status.identity.shard;
     let mut lines = vec![
         format!("log:       {} ({}, shard {shard})", log_id(status), kind(status)),
         format!("entries:   {first} to {last}, written until {}", time::show(status.written_nanos)),
@@ -128,7 +130,9 @@ fn show(status: &Status, lag: Option<&Lag>, problems: &[String]) -> String {
         let range = it.restorable_from.map_or("not restorable".to_owned(), |from| {
             format!("restores can end at records {from} to {} at least", it.last_seq)
         });
-        let (number, reason, after) = (it.number, it.reason.name(), it.after);
+        let number = it.number;
+        let reason = it.reason.name();
+        let after = it.after;
         format!("timeline:  {number} ({reason}, after record {after}), {range}")
     }));
     lines.push(match lag {

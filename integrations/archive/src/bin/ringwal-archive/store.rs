@@ -107,7 +107,8 @@ impl Location {
                 Archive::new(Arc::new(store), Prefix::default())
             }
             Location::Bucket { cloud, bucket, prefix } => {
-                let (connect, environment) = (connector(*cloud)?, credentials::environment());
+                let connect = connector(*cloud)?;
+                let environment = credentials::environment();
                 let settings =
                     credentials::settings(*cloud, bucket, &environment, args.credentials);
                 let store = connect(bucket, settings.map_err(Failure::request)?);

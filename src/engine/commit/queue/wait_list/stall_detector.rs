@@ -70,7 +70,8 @@ impl StallDetector {
         }
         self.next_check = Some(now + CHECK_INTERVAL);
         if !is_idle || std::mem::take(&mut self.has_retried) {
-            (self.idle_checks, self.wake_count) = (0, 0);
+            self.idle_checks = 0;
+            self.wake_count = 0;
             return 0;
         }
         self.idle_checks += 1;
