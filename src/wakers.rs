@@ -49,11 +49,6 @@ impl Wakers {
         waker
     }
 
-    /// The number of waiting tasks.
-    pub(crate) fn count(&self) -> usize {
-        self.slots.iter().flatten().count()
-    }
-
     /// Takes all wakers, so that the caller can wake them after unlocking. This invalidates their
     /// keys; a future that still holds one sees that its event has happened.
     pub(crate) fn take(&mut self) -> Wakers {

@@ -101,7 +101,7 @@ impl Log {
     pub fn metrics(&self) -> Metrics {
         let queue = self.shared().queue();
         let queued_bytes = queue.queued_bytes();
-        let in_flight = queue.policy.in_flight();
+        let in_flight = queue.batches_in_flight;
         drop(queue);
         let metrics = self.shared().metrics().clone();
         Metrics { queued_bytes, in_flight, ..metrics }

@@ -6,6 +6,7 @@
 
 use std::cell::RefCell;
 use std::sync::Arc;
+use std::time::Duration;
 
 use crate::engine::Log;
 use crate::engine::commit::committer::{Committer, Config, Shared};
@@ -312,8 +313,10 @@ fn assemble<Q: IoQueue>(
         has_emergency_segments: !emergency.is_empty(),
         queue_bytes: options.queue_bytes,
         // A simulated log has no thread, and no clock.
-        gather: has_thread && options.gather,
-        hold_max: options.hold_max,
+        delay_max: if has_thread && options.gather { options.hold_max } else { Duration::ZERO },
+        // A linked pair that the user asked for applies to every batch.
+        leads: options.inline
+            && [options.strategy, Some(backend.strategy)] != [Some(Strategy::LinkedFsync); 2],
     };
     let config = Config {
         shard: options.shard,
@@ -328,9 +331,6 @@ fn assemble<Q: IoQueue>(
         joins: options.joins_batches,
         one_sync: !backend.direct_io,
         durable_seq,
-        // A linked pair that the user asked for applies to every batch.
-        inline: options.inline
-            && [options.strategy, Some(backend.strategy)] != [Some(Strategy::LinkedFsync); 2],
         // Under a model checker a timer could hide a lost wake-up.
         sync_after: options.sync_after.filter(|_| has_thread && !cfg!(ringwal_model)),
     };

@@ -17,16 +17,15 @@ use std::future::poll_fn;
 use std::task::{Poll, Waker};
 
 use crate::engine::Log;
-use crate::engine::append::At;
 use crate::engine::append::permit::Permit;
 use crate::engine::append::records::{Payload, Records};
 use crate::engine::append::ticket::Commit;
-use crate::engine::append::waiter::{Attempt, Waiter};
+use crate::engine::append::waiter::{Attempt, Waiter, seqs_exhausted};
+use crate::engine::append::{At, Pushed};
 use crate::engine::commit::committer::Shared;
-use crate::engine::commit::policy::Role;
-use crate::engine::commit::queue::WriteQueue;
 use crate::engine::commit::queue::batch::{Arrival, Blocked, Filled};
 use crate::engine::commit::queue::capacity::PermitBytes;
+use crate::engine::commit::queue::{Placed, WriteQueue};
 use crate::error::{Error, Result};
 use crate::format::HEADER_SIZE;
 use crate::sync::{RankedGuard, now};
@@ -67,10 +66,9 @@ pub(crate) enum Attempted<'a> {
 }
 
 /// Records that have their sequence numbers. [`Admission::wait`] or [`Admission::submit`] carries
-/// out the appender's [`Role`]. If this is dropped instead, the ring thread takes over.
+/// out the appender's role. If this is dropped instead, the ring thread takes over.
 pub(crate) struct Admitted<'a> {
-    commit: Commit,
-    role: Role,
+    pushed: Pushed,
     lead: LeadGuard<'a>,
 }
 
@@ -124,44 +122,45 @@ impl<'a> Admission<'a> {
     // Inlined for the reason given at `At::admit`.
     #[inline(always)]
     pub(crate) fn attempt(&mut self, payload: &Payload<'_>, waits: bool) -> Result<Attempted<'a>> {
-        let shared = self.at.log().shared();
-        shared.require_own_process()?;
-        if payload.is_large(self.at.log().options()) {
-            return self.attempt_large(payload, waits);
+        if !matches!(self.mode, AdmissionMode::Permit(_))
+            && self.waiter.is_new()
+            && let Some(pushed) = self.at.push_if_capacity(payload, waits)?
+        {
+            return Ok(self.attempted(Ok(pushed)));
         }
-        // Fast path: there is capacity and no waiter.
-        if matches!(self.mode, AdmissionMode::Wait) && self.waiter.is_new() {
-            let pushed = self.at.push(&mut shared.queue(), payload, None, waits);
-            if let Ok((commit, role)) = pushed {
-                return Ok(Attempted::Taken(Admitted { commit, role, lead: LeadGuard(shared) }));
-            }
-        }
-        self.attempt_by_mode(payload, waits)
+        self.attempt_slowly(payload, waits)
     }
 
     #[inline(never)]
-    fn attempt_by_mode(&mut self, payload: &Payload<'_>, waits: bool) -> Result<Attempted<'a>> {
+    fn attempt_slowly(&mut self, payload: &Payload<'_>, waits: bool) -> Result<Attempted<'a>> {
         let at = self.at;
+        at.log().shared().require_own_process()?;
         let permit_bytes = self.given_permit(payload)?;
-        let pushed = self.try_take(|queue, waiter_id| {
-            let arrival = Arrival { permit_bytes, ..at.arrival(payload, waiter_id, waits) };
-            at.push_arrival(queue, payload, arrival)
-        })?;
-        Ok(self.attempted(pushed))
+        let arrival = Arrival { permit_bytes, ..at.arrival(payload, waits) };
+        let placed = match payload.is_large(at.log().options()) {
+            true => self.push_large(payload, arrival)?,
+            false => self.try_take(|queue, waiter_id| {
+                queue.push(Arrival { waiter_id, ..arrival }, now, |place| payload.copy_to(place))
+            })?,
+        };
+        Ok(self.attempted(placed.map(|placed| at.pushed(payload, placed))))
     }
 
     #[cold]
-    fn attempt_large(&mut self, payload: &Payload<'_>, waits: bool) -> Result<Attempted<'a>> {
-        let at = self.at;
+    fn push_large(
+        &mut self,
+        payload: &Payload<'_>,
+        arrival: Arrival<'_>,
+    ) -> Result<Result<Placed, Queued<'a>>> {
         let log = self.at.log();
-        let permit_bytes = match self.given_permit(payload)? {
+        let permit_bytes = match arrival.permit_bytes {
             Some(given) => given,
             None => match self.try_take(|queue, id| queue.acquire_permit(payload.len(), id))? {
                 Ok(acquired) => {
-                    self.own_permit = Some(Permit::new(log, at.durability(), acquired));
+                    self.own_permit = Some(Permit::new(log, self.at.durability(), acquired));
                     acquired
                 }
-                Err(queued) => return Ok(Attempted::NotYet(queued)),
+                Err(queued) => return Ok(Err(queued)),
             },
         };
         let end = HEADER_SIZE + payload.len();
@@ -171,22 +170,21 @@ impl<'a> Admission<'a> {
         #[cfg(test)]
         AFTER_COPY.take().into_iter().for_each(|run| run());
         let filled = RefCell::new(Some(Filled { buf, heads: payload.heads().to_vec() }));
-        let mut pushed = self.try_take(|queue, waiter_id| {
-            let permit_bytes = Some(permit_bytes);
-            let arrival = Arrival { permit_bytes, ..at.arrival(payload, waiter_id, waits) };
-            Ok(at.admitted(payload, queue.push_filled(arrival, now(), &mut filled.borrow_mut())?))
+        let mut placed = self.try_take(|queue, waiter_id| {
+            let arrival = Arrival { waiter_id, permit_bytes: Some(permit_bytes), ..arrival };
+            queue.push_filled(arrival, now(), &mut filled.borrow_mut())
         })?;
         if let Some(mut permit) = self.own_permit.take() {
             permit.spend();
             // A rotation intervened. Its end wakes the first waiter, which may need this capacity.
-            if let Err(queued) = &mut pushed {
+            if let Err(queued) = &mut placed {
                 queued.queue.release_permit(permit_bytes);
             }
         }
-        if let Err(queued) = &mut pushed {
+        if let Err(queued) = &mut placed {
             queued.queue.pool.evicted.extend(filled.take().map(|filled| filled.buf));
         }
-        Ok(self.attempted(pushed))
+        Ok(placed)
     }
 
     /// The bytes of the caller's permit, if there is one. Fails unless they cover `payload`.
@@ -203,36 +201,46 @@ impl<'a> Admission<'a> {
         take: impl Fn(&mut WriteQueue, Option<u64>) -> Result<T, Blocked>,
     ) -> Result<Result<T, Queued<'a>>> {
         let shared = self.at.log().shared();
-        if let AdmissionMode::Now(waiter_id) = self.mode {
-            return self.at.take_at_once(|queue| take(queue, waiter_id)).map(Ok);
-        }
-        match self.waiter.attempt(shared.queue(), &take) {
-            Attempt::Done(done) => done.map(Ok),
-            Attempt::Wait(queue, waiter_id) => Ok(Err(Queued { shared, queue, waiter_id })),
+        let mut queue = shared.queue();
+        let AdmissionMode::Now(waiter_id) = self.mode else {
+            return match self.waiter.attempt(queue, &take) {
+                Attempt::Done(done) => done.map(Ok),
+                Attempt::Wait(queue, waiter_id) => Ok(Err(Queued { shared, queue, waiter_id })),
+            };
+        };
+        match take(&mut queue, waiter_id) {
+            Ok(taken) => Ok(Ok(taken)),
+            Err(Blocked::Ended(ended)) => Err(ended.into()),
+            Err(Blocked::SeqsExhausted) => Err(seqs_exhausted(&queue)),
+            Err(Blocked::Capacity) => Err(Error::QueueFull),
+            Err(Blocked::Segment) => {
+                let spare_error = queue.take_spare_error();
+                drop(queue);
+                shared.wake_ring();
+                Err(spare_error.map_or(Error::QueueFull, |why| (*why).clone()))
+            }
         }
     }
 
     /// Converts the result of a push. A successful push has used the caller's permit.
-    fn attempted(&mut self, pushed: Result<(Commit, Role), Queued<'a>>) -> Attempted<'a> {
-        let (commit, role) = match pushed {
+    #[inline(always)]
+    fn attempted(&mut self, pushed: Result<Pushed, Queued<'a>>) -> Attempted<'a> {
+        let pushed = match pushed {
             Ok(pushed) => pushed,
             Err(queued) => return Attempted::NotYet(queued),
         };
         if let AdmissionMode::Permit(permit) = &mut self.mode {
             permit.spend();
         }
-        Attempted::Taken(Admitted { commit, role, lead: LeadGuard(self.at.log().shared()) })
+        Attempted::Taken(Admitted { pushed, lead: LeadGuard(self.at.log().shared()) })
     }
 
     /// Repeats the attempt until it succeeds or fails, for a caller without a lock of its own.
     #[cold]
-    pub(super) fn admit(mut self, payload: &Payload<'_>, waits: bool) -> Result<(Commit, Role)> {
+    pub(super) fn admit(mut self, payload: &Payload<'_>, waits: bool) -> Result<Pushed> {
         loop {
-            match self.attempt(payload, waits)? {
-                Attempted::Taken(Admitted { commit, role, lead }) => {
-                    std::mem::forget(lead);
-                    return Ok((commit, role));
-                }
+            match self.attempt_slowly(payload, waits)? {
+                Attempted::Taken(admitted) => return Ok(admitted.into_pushed()),
                 Attempted::NotYet(queued) => self.block(queued)?,
             }
         }
@@ -277,24 +285,25 @@ impl<'a> Admission<'a> {
     pub(crate) fn wait(self, admitted: Admitted<'a>) -> Result<Commit> {
         let at = self.at;
         drop(self);
-        let Admitted { commit, role, lead } = admitted;
-        std::mem::forget(lead);
-        at.wait(commit, role)
+        at.wait(admitted.into_pushed())
     }
 
     /// Leaves the batch to the ring thread. The wait list entry remains until `self` is dropped.
     #[inline(always)]
     pub(crate) fn submit(&self, admitted: Admitted<'a>) -> Commit {
-        let Admitted { commit, role, lead } = admitted;
-        std::mem::forget(lead);
-        self.at.hand_to_ring(role);
-        commit
+        self.at.hand_to_ring(admitted.into_pushed())
     }
 }
 
 impl Admitted<'_> {
     pub(crate) fn commit(&self) -> &Commit {
-        &self.commit
+        &self.pushed.commit
+    }
+
+    #[inline(always)]
+    fn into_pushed(self) -> Pushed {
+        std::mem::forget(self.lead);
+        self.pushed
     }
 }
 
@@ -311,7 +320,7 @@ struct LeadGuard<'a>(&'a Shared);
 
 impl Drop for LeadGuard<'_> {
     fn drop(&mut self) {
-        self.0.queue().policy.give_up_lead();
+        self.0.queue().withdraw();
         self.0.wake_ring();
     }
 }

@@ -32,13 +32,15 @@ use crate::engine::Log;
 use crate::engine::append::permit::Permit;
 use crate::engine::append::records::{Payload, Records};
 use crate::engine::append::ticket::Commit;
-use crate::engine::append::waiter::{Waiter, seqs_exhausted};
+use crate::engine::append::waiter::Waiter;
 use crate::engine::commit::latch::Outcome;
-use crate::engine::commit::policy::Role;
-use crate::engine::commit::queue::batch::{Arrival, Blocked};
+use crate::engine::commit::owner::Role;
+use crate::engine::commit::queue::batch::Arrival;
 use crate::engine::commit::queue::{Placed, WriteQueue};
 use crate::engine::options::Durability;
-use crate::error::{Error, Result};
+#[cfg(doc)]
+use crate::error::Error;
+use crate::error::Result;
 use crate::seq::Seq;
 use crate::sync::now;
 use crate::wakers::budget::cooperate;
@@ -64,6 +66,12 @@ use crate::wakers::may_block;
 pub struct At<'a> {
     log: &'a Log,
     durability: Durability,
+}
+
+/// Records that have their sequence numbers, and what their appender must do next.
+pub(super) struct Pushed {
+    commit: Commit,
+    role: Role,
 }
 
 impl Log {
@@ -158,8 +166,7 @@ impl<'a> At<'a> {
     pub(crate) fn append_placed(&self, records: impl Records) -> Result<Commit> {
         let payload = records.payload(self.log.options())?;
         may_block()?;
-        let (commit, role) = self.admit(&payload, self.durability.stage().is_some())?;
-        self.wait(commit, role)
+        self.wait(self.admit(&payload, true)?)
     }
 
     /// As [`Log::submit`].
@@ -189,12 +196,11 @@ impl<'a> At<'a> {
     #[inline(always)]
     fn try_submit_as(&self, records: impl Records, waiter_id: Option<u64>) -> Result<Commit> {
         let payload = records.payload(self.log.options())?;
-        let (commit, role) = match payload.is_large(self.log.options()) {
-            true => self.at_once_as(waiter_id).admit(&payload, false)?,
-            false => self.take_at_once(|queue| self.push(queue, &payload, waiter_id, false))?,
+        let pushed = match self.push_if_capacity(&payload, false)? {
+            Some(pushed) => pushed,
+            None => self.at_once_as(waiter_id).admit(&payload, false)?,
         };
-        self.hand_to_ring(role);
-        Ok(commit)
+        Ok(self.hand_to_ring(pushed))
     }
 
     /// As [`Log::reserve`].
@@ -231,18 +237,11 @@ impl<'a> At<'a> {
         }
     }
 
+    /// A function of its own, so that the future need not store the payload.
     #[inline(always)]
     fn submit_if_capacity(&self, records: &impl Records) -> Result<Option<Commit>> {
-        let payload = records.payload(self.log.options())?;
-        let shared = self.log.shared();
-        shared.require_own_process()?;
-        if payload.is_large(self.log.options()) {
-            return Ok(None);
-        }
-        let pushed = self.push(&mut shared.queue(), &payload, None, false);
-        let Ok((commit, role)) = pushed else { return Ok(None) };
-        self.hand_to_ring(role);
-        Ok(Some(commit))
+        let pushed = self.push_if_capacity(&records.payload(self.log.options())?, false)?;
+        Ok(pushed.map(|pushed| self.hand_to_ring(pushed)))
     }
 
     /// Submits after waiting asynchronously on the wait list.
@@ -259,124 +258,92 @@ impl<'a> At<'a> {
         self.durability
     }
 
-    /// Carries out `role`, and blocks until the commit is acknowledged. The thread leads if it is
+    /// Carries out the role, and blocks until the commit is acknowledged. The thread leads if it is
     /// offered the lead or if its commit delay expires.
-    pub(super) fn wait(&self, commit: Commit, role: Role) -> Result<Commit> {
+    pub(super) fn wait(&self, Pushed { commit, role }: Pushed) -> Result<Commit> {
         let shared = self.log.shared();
         let mut deadline = None;
         match role {
             Role::Follow => {}
             Role::WakeRing => shared.wake_ring(),
-            Role::Lead => deadline = shared.commit_inline(),
+            Role::Lead => deadline = shared.lead(commit.latch()),
             Role::LeadAt(time) => deadline = Some(time),
         }
         loop {
-            self.log.inner.run_until(|| !commit.is_pending() || commit.is_lead_offered());
+            let must_lead = || deadline.is_some() || commit.latch().is_lead_offered();
+            self.log.inner.run_until(|| !commit.is_pending() || must_lead());
             match commit.wait_or_lead(deadline)? {
                 Outcome::Reached => return Ok(commit),
-                Outcome::Lead | Outcome::TimedOut => deadline = shared.commit_inline(),
+                Outcome::Lead | Outcome::TimedOut => deadline = shared.lead(commit.latch()),
             }
         }
     }
 
     pub(crate) fn submit_payload(&self, payload: &Payload<'_>) -> Result<Commit> {
-        let (commit, role) = self.admit(payload, false)?;
-        self.hand_to_ring(role);
-        Ok(commit)
+        Ok(self.hand_to_ring(self.admit(payload, false)?))
     }
 
-    pub(super) fn hand_to_ring(&self, role: Role) {
-        if role != Role::Follow {
-            self.log.shared().wake_ring();
+    /// Carries out the role of an appender that does not wait.
+    #[inline(always)]
+    pub(super) fn hand_to_ring(&self, Pushed { commit, role }: Pushed) -> Commit {
+        match role {
+            Role::Follow => {}
+            Role::WakeRing => self.log.shared().wake_ring(),
+            Role::Lead | Role::LeadAt(_) => unreachable!("only an appender that waits can lead"),
         }
+        commit
     }
 
     // Inlined: returning the result through several calls causes a store-forwarding stall, which
     // costs about a tenth of a `submit`.
     #[inline(always)]
-    fn admit(&self, payload: &Payload<'_>, waits: bool) -> Result<(Commit, Role)> {
-        let shared = self.log.shared();
-        shared.require_own_process()?;
-        if !payload.is_large(self.log.options()) {
-            // Fast path: there is capacity and no waiter.
-            let pushed = self.push(&mut shared.queue_to_append(waits), payload, None, waits);
-            if let Ok(admitted) = pushed {
-                return Ok(admitted);
-            }
-        }
-        self.admission().admit(payload, waits)
-    }
-
-    /// Tries `take` once, and fails where an appender would wait.
-    #[inline(always)]
-    pub(super) fn take_at_once<T>(
-        &self,
-        take: impl FnOnce(&mut WriteQueue) -> Result<T, Blocked>,
-    ) -> Result<T> {
-        let shared = self.log.shared();
-        shared.require_own_process()?;
-        let mut queue = shared.queue();
-        match take(&mut queue) {
-            Ok(admitted) => Ok(admitted),
-            Err(Blocked::Ended(ended)) => Err(ended.into()),
-            Err(Blocked::SeqsExhausted) => Err(seqs_exhausted(&queue)),
-            Err(Blocked::Capacity) => Err(Error::QueueFull),
-            Err(Blocked::Segment) => {
-                let spare_error = queue.take_spare_error();
-                drop(queue);
-                shared.wake_ring();
-                Err(spare_error.map_or(Error::QueueFull, |why| (*why).clone()))
-            }
+    fn admit(&self, payload: &Payload<'_>, waits: bool) -> Result<Pushed> {
+        match self.push_if_capacity(payload, waits)? {
+            Some(pushed) => Ok(pushed),
+            None => self.admission().admit(payload, waits),
         }
     }
 
+    /// The fast path of every append. Returns `None` if the records are large, or if anything
+    /// blocks them; an [`Admission`](admission::Admission) then takes over.
     #[inline(always)]
-    pub(super) fn push(
+    pub(super) fn push_if_capacity(
         &self,
-        queue: &mut WriteQueue,
         payload: &Payload<'_>,
-        waiter_id: Option<u64>,
         waits: bool,
-    ) -> Result<(Commit, Role), Blocked> {
-        let arrival = self.arrival(payload, waiter_id, waits);
-        self.push_arrival(queue, payload, arrival)
+    ) -> Result<Option<Pushed>> {
+        let shared = self.log.shared();
+        shared.require_own_process()?;
+        if payload.is_large(self.log.options()) {
+            return Ok(None);
+        }
+        let arrival = self.arrival(payload, waits);
+        let mut queue = shared.queue_to_append(arrival.waits);
+        let placed = queue.push(arrival, now, |place| payload.copy_to(place));
+        drop(queue);
+        Ok(placed.ok().map(|placed| self.pushed(payload, placed)))
     }
 
     #[inline(always)]
-    pub(super) fn arrival<'p>(
-        &self,
-        payload: &'p Payload<'_>,
-        waiter_id: Option<u64>,
-        waits: bool,
-    ) -> Arrival<'p> {
+    fn arrival<'p>(&self, payload: &'p Payload<'_>, waits: bool) -> Arrival<'p> {
         Arrival {
             records: payload.records,
             heads: payload.heads(),
             bytes: payload.len(),
             sync: self.durability == Durability::Synced,
-            waits,
-            waiter_id,
+            // A `Queued` append returns at once, so it must not become an owner (O3).
+            waits: waits && self.durability != Durability::Queued,
+            waiter_id: None,
             permit_bytes: None,
             purpose: payload.purpose,
         }
     }
 
     #[inline(always)]
-    pub(super) fn push_arrival(
-        &self,
-        queue: &mut WriteQueue,
-        payload: &Payload<'_>,
-        arrival: Arrival<'_>,
-    ) -> Result<(Commit, Role), Blocked> {
-        Ok(self.admitted(payload, queue.push(arrival, now, |place| payload.copy_to(place))?))
-    }
-
-    #[inline(always)]
-    pub(super) fn admitted(&self, payload: &Payload<'_>, placed: Placed) -> (Commit, Role) {
-        let records = payload.records;
-        let first_bytes = payload.first_bytes;
+    fn pushed(&self, payload: &Payload<'_>, placed: Placed) -> Pushed {
         let role = placed.role;
-        (Commit::new(placed, records, first_bytes, self.durability.stage()), role)
+        let stage = self.durability.stage();
+        Pushed { commit: Commit::new(placed, payload.records, payload.first_bytes, stage), role }
     }
 }
 

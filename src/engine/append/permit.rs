@@ -69,9 +69,7 @@ impl<'a> Permit<'a> {
     pub fn submit(self, records: impl Records) -> Result<Commit> {
         let payload = records.payload(self.log.options())?;
         let at = self.log.at(self.durability);
-        let (commit, role) = self.admission().admit(&payload, false)?;
-        at.hand_to_ring(role);
-        Ok(commit)
+        Ok(at.hand_to_ring(self.admission().admit(&payload, false)?))
     }
 
     /// The reserved bytes, if they cover `payload`.

@@ -9,7 +9,7 @@ use std::task::{Context, Poll, ready};
 use std::time::{Duration, Instant};
 
 use crate::engine::commit::latch::{Latch, Outcome, Stage};
-use crate::engine::commit::policy::Role;
+use crate::engine::commit::owner::Role;
 use crate::engine::commit::queue::Placed;
 use crate::engine::options::Durability;
 use crate::engine::record::{CutEpoch, RecordRef};
@@ -123,8 +123,8 @@ impl Commit {
         Ok(self.seq())
     }
 
-    pub(crate) fn is_lead_offered(&self) -> bool {
-        self.latch.is_lead_offered()
+    pub(crate) fn latch(&self) -> &Arc<Latch> {
+        &self.latch
     }
 
     /// Like [`wait`](Self::wait), for an appender that can take an offer to lead.

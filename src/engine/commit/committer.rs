@@ -6,16 +6,7 @@
 //!                      └─> appender: two blocking calls ────────────┘   publishes   wakes
 //! ```
 //!
-//! The [ring thread](crate::engine::commit::ring_thread) normally runs it. But waking that thread
-//! and being woken by it are two context switches, and on an idle machine each costs a good part of
-//! a flush. So if no I/O is in flight, an appender that would block anyway commits the due batch
-//! itself ([`commit_inline`](Shared::commit_inline)). The ring thread keeps:
-//!
-//! - large batches, unless there is only one appender;
-//! - batches that become due while other I/O is in flight;
-//! - the first batch of a segment, which is written concurrently with the install;
-//! - the preparation of spares.
-//!
+//! The [ring thread](crate::engine::commit::ring_thread) runs it, or a [leader](lead).
 //! Either thread holds the committer's lock from taking a batch until it has submitted or completed
 //! it. So the batch order, the watermarks and the first failure do not depend on which thread runs.
 //!
@@ -33,8 +24,8 @@ mod dispatch;
 mod emergency;
 mod failure;
 mod in_flight;
+mod lead;
 mod memory;
-pub(crate) mod outcome;
 mod periodic_sync;
 mod replacement;
 mod segments;
@@ -45,7 +36,6 @@ mod zeros;
 
 use std::collections::HashMap;
 use std::ops::Deref;
-use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -56,12 +46,9 @@ use crate::engine::commit::committer::in_flight::{
     WriteRequest,
 };
 use crate::engine::commit::committer::memory::MemoryTimers;
-use crate::engine::commit::committer::outcome::{InlineCommit, Round};
-use crate::engine::commit::latch::Stage;
 use crate::engine::commit::notifications::Notifications;
+use crate::engine::commit::owner::Taker;
 use crate::engine::commit::pipeline::{Pipeline, Submission};
-use crate::engine::commit::policy::Taker;
-use crate::engine::commit::queue::Next;
 use crate::engine::commit::queue::batch::{Finished, QueuedBatch};
 use crate::engine::commit::shared_state::SharedState;
 use crate::engine::commit::spare_gate::SpareGate;
@@ -75,9 +62,6 @@ use crate::seq::Seq;
 use crate::shard::ShardId;
 use crate::sync::{Rank, Ranked, RankedGuard, now};
 use crate::wakers::run_callback;
-
-/// The ring thread counts as late this long after its timer.
-const RING_LATE: Duration = Duration::from_millis(20);
 
 #[derive(Clone, Debug)]
 pub(crate) struct Config {
@@ -98,8 +82,6 @@ pub(crate) struct Config {
     /// At most one sync per file may be in flight (P7).
     pub(crate) one_sync: bool,
     pub(crate) durable_seq: u64,
-    /// Appenders may lead.
-    pub(crate) inline: bool,
     /// See [`periodic_sync`].
     pub(crate) sync_after: Option<Duration>,
 }
@@ -119,40 +101,6 @@ impl Shared {
         self.committer.lock()
     }
 
-    /// Commits the due batch on the calling thread, or wakes the ring thread for it. If the oldest
-    /// batch is not due yet, returns the time at which the caller must call again.
-    pub(crate) fn commit_inline(&self) -> Option<Instant> {
-        catch_unwind(AssertUnwindSafe(|| self.try_commit_inline())).unwrap_or_else(|_| {
-            self.panicked("an appending thread");
-            None
-        })
-    }
-
-    fn try_commit_inline(&self) -> Option<Instant> {
-        // Do not wait for the lock: its holder may be blocked in a flush.
-        let attempt = match self.committer.try_lock() {
-            Some(mut committer) => committer.commit_one(self),
-            // This thread's delay expired, but another leader has already taken the batch.
-            None if self.queue().policy.is_led() => InlineCommit::Taken,
-            None => InlineCommit::NeedsRing,
-        };
-        match attempt {
-            InlineCommit::Done(round) => {
-                if round.needs_ring {
-                    self.wake_ring();
-                }
-                self.notify(round.notifications);
-            }
-            InlineCommit::Taken => {}
-            InlineCommit::NotBefore(time) => return Some(time),
-            InlineCommit::NeedsRing => {
-                self.queue().policy.give_up_lead();
-                self.wake_ring();
-            }
-        }
-        None
-    }
-
     /// Poisons the log because a thread panicked inside the committer, which is a bug.
     pub(crate) fn panicked(&self, thread: &str) {
         let source = std::io::Error::other(format!("{thread} panicked; this is a bug in ringwal"));
@@ -170,19 +118,13 @@ impl Shared {
     }
 
     /// Delivers notifications. The caller must hold no lock.
-    ///
-    /// The lead of the next batch is offered together with the last acknowledgement, before that
-    /// batch's appenders are woken. Otherwise the disk would idle while they run.
-    pub(crate) fn notify(&self, mut notifications: Notifications) {
-        let last = notifications.acknowledged.pop();
+    pub(crate) fn notify(&self, notifications: Notifications) {
+        // The offer comes first: it must not wait for wakers, which may take long.
+        if let Some(next) = notifications.next {
+            next.offer_lead();
+        }
         for (latch, stage) in notifications.acknowledged {
             latch.reach(stage);
-        }
-        match (last, notifications.next) {
-            (Some((latch, stage)), Some(next)) => latch.reach_and_offer_lead(stage, &next),
-            (Some((latch, stage)), None) => latch.reach(stage),
-            (None, Some(next)) => next.offer_lead(),
-            (None, None) => {}
         }
         if let Some(completed_at) = notifications.completed_at {
             self.watermarks.wake_reached();
@@ -289,64 +231,6 @@ impl Committer {
         }
     }
 
-    /// Commits the due batch with blocking calls, on an appender's thread.
-    pub(crate) fn commit_one(&mut self, shared: &SharedState) -> InlineCommit {
-        // The ring thread stores a step of the wall clock before it acknowledges the next batch.
-        if self.failure.is_some() || self.stopping || self.clock.has_stepped() {
-            return InlineCommit::NeedsRing;
-        }
-        // The committer's lock is not fair, so a leader that commits without a pause could keep the
-        // ring thread from its timer. It leaves one batch to a ring thread that is late.
-        let started = now();
-        if self.check_due_at.is_some_and(|due_at| due_at + RING_LATE <= started) {
-            return InlineCommit::NeedsRing;
-        }
-        let mut queue = shared.queue();
-        debug_assert_eq!(queue.policy.idle_file, self.idle_file());
-        // The oldest batch may have changed since this thread was appointed.
-        if queue.front_file().is_some_and(|file| queue.policy.idle_file != Some(file)) {
-            return InlineCommit::NeedsRing;
-        }
-        let taken = queue.take(started, Taker::Leader);
-        shared.release(queue, &taken);
-        let batch = match taken {
-            Next::Batch(batch) => batch,
-            Next::Nothing => return InlineCommit::Taken,
-            Next::NotBefore(time) => return InlineCommit::NotBefore(time),
-        };
-        let (pending, write) = self.begin(shared, *batch, Taker::Leader, false);
-        let Some(commits) = self.files.get(&write.file).and_then(|file| file.commits.as_ref())
-        else {
-            self.submit(InFlightOp::Write(pending), write);
-            return InlineCommit::NeedsRing;
-        };
-        let (result, synced_in) =
-            match commits.commit(&write.buf[..write.len], write.offset, write.sync) {
-                Ok(synced_in) => (Ok(()), synced_in),
-                Err(error) => (Err(error), None),
-            };
-        let buf = Some(write.buf);
-        let at = now();
-        self.write_completed(
-            shared,
-            pending,
-            WriteEnd { result, buf, synced_in, at, by: Taker::Leader },
-        );
-        let mut round = self.conclude(shared, at, true);
-        round.needs_ring |= std::mem::take(&mut self.wake_for_watermark);
-        InlineCommit::Done(round)
-    }
-
-    /// The file that a leader may write to now.
-    fn idle_file(&self) -> Option<FileId> {
-        if self.failure.is_some() || self.stopping || !self.config.inline {
-            return None;
-        }
-        let file = self.pipeline.idle_file()?;
-        self.files.get(&file)?.commits.as_ref()?;
-        Some(file)
-    }
-
     /// The strategy of a batch. A leader has no ring, so it makes the two calls of a linked pair.
     fn strategy(&self, by: Taker) -> Strategy {
         match (self.config.strategy, by) {
@@ -411,8 +295,7 @@ impl Committer {
             queued: now - batch.opened,
             files_before: self.files_made,
             records: u64::from(batch.records),
-            appends: batch.appends,
-            waiters: batch.waiters,
+            load: batch.load,
             submitted: now,
             record_bytes: u64::from(header.payload_bytes) - head_bytes,
             written_bytes: header.frame_bytes(),
@@ -435,27 +318,24 @@ impl Committer {
     fn write_completed(&mut self, shared: &SharedState, write: BatchWrite, end: WriteEnd) {
         let BatchWrite { id, strategy, stats, .. } = write;
         let took = end.at.saturating_duration_since(stats.submitted);
-        let appends = stats.appends;
-        let waiters = stats.waiters;
         let buf = end.buf.and_then(|buf| self.retain_until_installed(shared, &write, buf));
-        self.finished.push(Finished { appends, waiters, took, buf, heads: write.heads });
-        if let Err(error) = end.result {
-            return self.fail(error);
-        }
+        self.finished.push(Finished { load: stats.load, took, buf, heads: write.heads });
+        let synced_in = match end.synced_in {
+            Ok(synced_in) => synced_in,
+            Err(error) => return self.fail(error),
+        };
         self.pipeline.write_done(id);
-        self.count(shared, &stats, strategy, &Cost { took, synced_in: end.synced_in, by: end.by });
+        self.count(shared, &stats, strategy, &Cost { took, synced_in, by: end.by });
     }
 
-    /// Ends a round of completions: advances the pipeline, publishes the watermarks, returns
-    /// buffers to the queue and, if `may_pass`, appoints the next leader. The caller delivers the
-    /// returned notifications after it releases the lock (D1).
-    pub(crate) fn conclude(&mut self, shared: &SharedState, at: Instant, may_pass: bool) -> Round {
+    /// Ends a round of completions: advances the pipeline, publishes the watermarks, and returns
+    /// the batches to the queue. Returns whether work remains for the ring thread. The caller
+    /// delivers the notifications after it releases the lock (D1).
+    pub(crate) fn conclude(&mut self, shared: &SharedState, at: Instant) -> bool {
         let released = self.take_released();
-        let mut reached = None;
         // After a failure nothing more is acknowledged, not even a write that succeeded (D2).
         if self.failure.is_none() {
             let (written, durable) = self.pipeline.advance(&mut self.notifications.acknowledged);
-            reached = Some((written, durable));
             // A wait for a future record requests its sync only now. Requested earlier, it would
             // sync every batch on the way, even after the wait was cancelled.
             if written > durable
@@ -464,41 +344,20 @@ impl Committer {
                 self.pipeline.want_durable(seq);
             }
             self.start_actions();
-        }
-        let idle_file = self.idle_file();
-        if let Some((written, durable)) = reached {
             self.publish(shared, written, durable, at);
         }
         let starts_sync_timer = self.start_sync_timer(at);
-        // Only the ring thread submits the outbox, and a leader would keep it from the lock for a
-        // whole flush.
-        let may_pass = may_pass && self.outbox.is_empty();
-        // A synced batch without blocked threads had only tasks and tickets. Their next appends
-        // cannot lead, so the ring thread expects them.
-        let wakes_tasks =
-            matches!(self.notifications.acknowledged.last(), Some((_, Stage::Synced)))
-                && self.finished.last().is_some_and(|batch| batch.waiters == 0);
-        // One critical section: an appender sees the batch in flight and follows, or sees it
-        // finished along with the new idle file and the appointed leader.
         let mut queue = shared.queue();
-        queue.policy.idle_file = idle_file;
         let frees_capacity = !self.finished.is_empty() || !released.is_empty();
         self.notifications.wake_waiters |= frees_capacity && !queue.wait_list.is_empty();
         for batch in self.finished.drain(..) {
-            queue.finish(batch, at);
+            self.notifications.next = queue.finish(batch, at);
         }
         released.into_iter().for_each(|write| queue.pool.give_back(write.buf));
         self.notifications.evicted.append(&mut queue.pool.evicted);
-        let next = may_pass.then(|| queue.pass_lead()).flatten();
-        // The ring thread is responsible for whatever no leader was appointed for.
-        let needs_ring = next.is_none() && !queue.is_empty();
-        let next_is_full = needs_ring && queue.front_is_full();
+        let owns_batch = self.notifications.next.is_none() && !queue.is_empty();
         let needs_timer = self.memory.observe(shared, queue.bursts) || starts_sync_timer;
-        let needs_ring =
-            needs_ring || needs_timer || !self.outbox.is_empty() || self.wants_spare(&queue);
-        drop(queue);
-        let notifications = Notifications { next, ..self.take_notifications() };
-        Round { notifications, needs_ring, next_is_full, wakes_tasks }
+        owns_batch || needs_timer || !self.outbox.is_empty() || self.wants_spare(&queue)
     }
 
     /// Publishes the watermarks if they have advanced (D1).
@@ -514,7 +373,7 @@ impl Committer {
         self.notifications.completed_at = Some(completed_at);
     }
 
-    /// Takes the pending notifications, outside a round of completions.
+    /// Takes the pending notifications, for [`Shared::notify`].
     pub(crate) fn take_notifications(&mut self) -> Notifications {
         std::mem::take(&mut self.notifications)
     }

@@ -30,8 +30,7 @@ use std::sync::{Arc, OnceLock};
 use std::task::{Poll, Waker};
 use std::time::Instant;
 
-use crate::engine::commit::backlog::{Backlog, BacklogMark};
-use crate::engine::commit::yield_policy::YieldPolicy;
+use crate::engine::commit::policy::yielding::YieldPolicy;
 use crate::error::{Error, Result};
 use crate::sync::atomic::{AtomicU32, Ordering};
 use crate::sync::{Futex, Mutex, MutexGuard, now};
@@ -76,16 +75,16 @@ struct Waiting {
     callbacks: Vec<Callback>,
 }
 
+/// A task touches only the first fields, which follow the reference count of the latch's `Arc`.
 #[derive(Default)]
+#[repr(C)]
 pub(crate) struct Latch {
     word: Futex,
     sleepers: AtomicU32,
+    /// Indexed by stage, `Synced` first.
+    waiting: Mutex<[Waiting; 2]>,
     /// Whether an offer to lead is waiting for an appender to take it.
     offer: AtomicU32,
-    /// Indexed by stage.
-    waiting: Mutex<[Waiting; 2]>,
-    /// The position of its woken tasks in the backlog.
-    backlog_mark: BacklogMark,
     failure: OnceLock<Arc<Error>>,
     context: Option<Arc<LatchContext>>,
     /// The process's fork count at creation. In a forked child no thread will raise the latch, and
@@ -98,8 +97,7 @@ pub(crate) struct Latch {
 pub(crate) struct LatchContext {
     /// For error messages.
     pub(crate) dir: PathBuf,
-    pub(crate) yield_policy: YieldPolicy,
-    pub(crate) backlog: Backlog,
+    pub(crate) yielding: Arc<YieldPolicy>,
     /// Waker slots of earlier batches, reused to avoid allocations.
     pub(crate) slots: SlotPool,
 }
@@ -151,9 +149,8 @@ impl Latch {
         self.require_own_process()?;
         may_block()?;
         if let (Waiter::Appender, Some(context)) = (waiter, &self.context) {
-            context
-                .yield_policy
-                .yield_until(|| self.word.get() >= stage as u32 || self.is_lead_offered());
+            let is_over = || self.word.get() >= stage as u32 || self.is_lead_offered();
+            context.yielding.yield_until(is_over);
             if self.check(stage)? {
                 return Ok(Outcome::Reached);
             }
@@ -198,9 +195,7 @@ impl Latch {
     /// Elects one ticket holder to wake the other threads. If each did so, they would keep waking
     /// each other until an appender takes the offer.
     fn forward_offer(&self) -> bool {
-        let seen = Ordering::SeqCst;
-        let now = Ordering::SeqCst;
-        self.offer.compare_exchange(OFFERED, FORWARDED, seen, now).is_ok()
+        self.offer.compare_exchange(OFFERED, FORWARDED, Ordering::SeqCst, Ordering::SeqCst).is_ok()
     }
 
     /// Offers the lead to one of the batch's blocked appenders. There must be one.
@@ -221,20 +216,12 @@ impl Latch {
         waker: &Waker,
         key: &mut Option<Key>,
     ) -> Poll<Result<()>> {
-        match self.check(stage) {
-            Ok(true) => {
-                // The thread that raised the word removes all wakers.
-                if key.take().is_some() {
-                    self.task_runs();
-                }
-                return Poll::Ready(Ok(()));
-            }
-            Err(error) => return Poll::Ready(Err(error)),
-            Ok(false) => {}
+        if self.check(stage)? {
+            // The thread that raised the word removes all wakers.
+            *key = None;
+            return Poll::Ready(Ok(()));
         }
-        if let Err(forked) = self.require_own_process() {
-            return Poll::Ready(Err(forked));
-        }
+        self.require_own_process()?;
         let waker = waker.clone();
         let before = {
             let wakers = &mut self.waiting()[index(stage)].wakers;
@@ -245,11 +232,7 @@ impl Latch {
         };
         drop(before);
         // The latch may have been raised between the first check and the registration.
-        match self.check(stage) {
-            Ok(true) => Poll::Ready(Ok(())),
-            Err(error) => Poll::Ready(Err(error)),
-            Ok(false) => Poll::Pending,
-        }
+        if self.check(stage)? { Poll::Ready(Ok(())) } else { Poll::Pending }
     }
 
     /// Removes the waker of a dropped future.
@@ -257,7 +240,6 @@ impl Latch {
         if self.is_forked() {
             return;
         }
-        self.task_runs();
         let waker = self.waiting()[index(stage)].wakers.leave(key);
         drop(waker);
     }
@@ -289,26 +271,19 @@ impl Latch {
 
     /// Raises the latch to `stage` and wakes its waiters.
     pub(crate) fn reach(&self, stage: Stage) {
-        self.raise(stage as u32, None);
-    }
-
-    /// Like [`reach`](Self::reach), but wakes the leader of `next` first, so that the disk does not
-    /// idle during the other wake-ups.
-    pub(crate) fn reach_and_offer_lead(&self, stage: Stage, next: &Latch) {
-        self.raise(stage as u32, Some(next));
+        self.raise(stage as u32);
     }
 
     /// Fails the latch, unless its batch is already synced.
     pub(crate) fn fail(&self, cause: &Arc<Error>) {
         if self.word.get() < Stage::Synced as u32 {
             let _ = self.failure.set(Arc::clone(cause));
-            self.raise(FAILED, None);
+            self.raise(FAILED);
         }
     }
 
-    fn raise(&self, word: u32, next: Option<&Latch>) {
+    fn raise(&self, word: u32) {
         let before = self.word.raise(word);
-        next.into_iter().for_each(Latch::offer_lead);
         if before >= word {
             return;
         }
@@ -318,9 +293,12 @@ impl Latch {
         }
         for stage in [Stage::Written, Stage::Synced] {
             if word >= stage as u32 {
-                let Waiting { wakers, callbacks } =
+                let Waiting { mut wakers, callbacks } =
                     std::mem::take(&mut self.waiting()[index(stage)]);
-                self.wake_tasks(wakers);
+                wakers.wake();
+                if let Some(context) = &self.context {
+                    context.slots.give_back(wakers);
+                }
                 for callback in callbacks {
                     let outcome = self.check(stage).map(drop);
                     run_callback(|| callback(outcome));
@@ -329,24 +307,11 @@ impl Latch {
         }
     }
 
-    fn wake_tasks(&self, mut wakers: Wakers) {
-        let Some(context) = &self.context else { return wakers.wake() };
-        context.backlog.woken(&self.backlog_mark, wakers.count() as u64);
-        wakers.wake();
-        context.slots.give_back(wakers);
-    }
-
-    fn task_runs(&self) {
-        if let Some(context) = &self.context {
-            context.backlog.polled(&self.backlog_mark);
-        }
-    }
-
     fn failed(&self) -> Error {
-        match self.failure.get() {
-            Some(cause) if matches!(**cause, Error::Closed) => Error::Closed,
-            Some(cause) => Error::Poisoned(Arc::clone(cause)),
-            None => Error::Closed,
+        let cause = self.failure.get().expect("the cause is stored first (L3)");
+        match **cause {
+            Error::Closed => Error::Closed,
+            _ => Error::Poisoned(Arc::clone(cause)),
         }
     }
 }
@@ -367,7 +332,7 @@ enum Waiter {
 }
 
 fn index(stage: Stage) -> usize {
-    stage as usize - Stage::Written as usize
+    Stage::Synced as usize - stage as usize
 }
 
 const _: () = assert!(PENDING < LEAD_OFFERED && LEAD_OFFERED < Stage::Written as u32);

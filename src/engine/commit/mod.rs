@@ -39,11 +39,10 @@
 //! - A *spare* is a preallocated file. *Installing* it renames it durably to a segment, and
 //!   *sealing* a segment trims, syncs and closes it.
 
-mod backlog;
-mod backoff;
 pub(crate) mod committer;
 pub(crate) mod latch;
 pub(crate) mod notifications;
+pub(crate) mod owner;
 pub(crate) mod pipeline;
 pub(crate) mod policy;
 pub(crate) mod queue;
@@ -53,7 +52,6 @@ pub(crate) mod spare_gate;
 #[cfg(any(test, feature = "sim"))]
 pub(crate) mod stepped;
 pub(crate) mod watermarks;
-pub(crate) mod yield_policy;
 
 #[cfg(test)]
 mod tests;

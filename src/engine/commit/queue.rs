@@ -28,27 +28,27 @@
 pub(crate) mod batch;
 pub(crate) mod capacity;
 mod emergency_segments;
+mod handover;
 pub(crate) mod limits;
 mod permit;
 mod spares;
 mod transitions;
 mod wait_list;
 
-use std::cell::LazyCell;
 use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Instant;
 
 use crate::buf::{AlignedBuf, BufPool, prefetch_after, prefetch_for};
 use crate::engine::commit::latch::{Latch, LatchContext};
-use crate::engine::commit::policy::{CommitPolicy, Completed, Due, Role, Taker};
-use crate::engine::commit::queue::batch::{Arrival, Blocked, Ended, Filled, Finished, QueuedBatch};
+use crate::engine::commit::owner::{Owner, Role};
+use crate::engine::commit::policy::{CommitPolicy, Load};
+use crate::engine::commit::queue::batch::{Arrival, Blocked, Ended, Filled, QueuedBatch};
 use crate::engine::commit::queue::capacity::{EmergencySegments, OutstandingPermits};
 use crate::engine::commit::queue::limits::Limits;
 use crate::engine::commit::queue::wait_list::WaitList;
-use crate::engine::commit::yield_policy::YieldTuner;
 use crate::error::Error;
-use crate::format::{HEADER_SIZE, RECORD_HEAD_SIZE};
+use crate::format::HEADER_SIZE;
 use crate::io::FileId;
 
 /// After a batch of this size, buffers are allocated in huge pages.
@@ -90,8 +90,12 @@ pub(crate) enum Next {
     Nothing,
 }
 
+/// The fields that every append changes come first, in the cache line of the queue's lock.
 #[derive(Debug)]
+#[repr(C)]
 pub(crate) struct WriteQueue {
+    next_seq: u64,
+    owner: Owner,
     limits: Limits,
     pub(crate) pool: BufPool,
     /// The last closed batch had at least [`HUGE_FROM_BYTES`].
@@ -102,10 +106,12 @@ pub(crate) struct WriteQueue {
     /// Empty vectors for record headers, kept for reuse.
     heads: Vec<Vec<u8>>,
     batches: VecDeque<QueuedBatch>,
-    /// The threads that are blocked on batches in flight.
-    threads_in_flight: u64,
-    tuner: YieldTuner,
-    next_seq: u64,
+    pub(crate) batches_in_flight: usize,
+    in_flight: Load,
+    /// Batches up to this record are not delayed.
+    urgent_seq: u64,
+    /// While there is a freeze, no record is accepted and no batch is delayed.
+    freezes: u32,
     /// The number of tail truncations so far, wrapping.
     cuts: u16,
     latch_context: Arc<LatchContext>,
@@ -125,7 +131,7 @@ pub(crate) struct WriteQueue {
     spare_errors: u64,
     last_spare_error: Option<Arc<Error>>,
     ended: Option<Ended>,
-    pub(crate) policy: CommitPolicy,
+    policy: CommitPolicy,
     pub(crate) wait_list: WaitList,
     permits: OutstandingPermits,
 }
@@ -134,19 +140,24 @@ impl WriteQueue {
     pub(crate) fn new(limits: Limits, next_seq: u64) -> WriteQueue {
         assert!(limits.unit.is_power_of_two());
         let pool = BufPool::new(limits.batch_bytes, limits.queue_bytes, limits.unit as usize);
+        let policy = CommitPolicy::new(limits.delay_max);
+        let yielding = Arc::clone(&policy.yielding);
         WriteQueue {
-            policy: CommitPolicy::new(&limits),
+            policy,
             limits,
             pool,
             is_large: false,
             bursts: 0,
             heads: Vec::new(),
             batches: VecDeque::new(),
-            threads_in_flight: 0,
-            tuner: YieldTuner::default(),
+            owner: Owner::Ring,
+            batches_in_flight: 0,
+            in_flight: Load::default(),
+            urgent_seq: 0,
+            freezes: 0,
             next_seq,
             cuts: 0,
-            latch_context: Arc::default(),
+            latch_context: Arc::new(LatchContext { yielding, ..LatchContext::default() }),
             active: None,
             spares: Vec::new(),
             grown_bytes: 0,
@@ -169,10 +180,9 @@ impl WriteQueue {
     pub(crate) fn push(
         &mut self,
         arrival: Arrival<'_>,
-        now: impl FnOnce() -> Instant,
+        now: impl Fn() -> Instant,
         copy: impl FnOnce(&mut [u8]),
     ) -> Result<Placed, Blocked> {
-        let now = LazyCell::new(now);
         let Arrival { records, heads, bytes, purpose, permit_bytes, .. } = arrival;
         self.accepts(records)?;
         let joins = self.open_takes(records, bytes)
@@ -180,24 +190,20 @@ impl WriteQueue {
             && (permit_bytes.is_some()
                 || self.permits.bytes() == 0
                 || self.leaves_space_for_permits(bytes));
-        let opens = !joins;
-        if opens {
-            self.open_batch(&arrival, *now, &mut None)?;
+        if !joins {
+            self.open_batch(&arrival, now(), &mut None)?;
         } else if let Some(permit_bytes) = permit_bytes {
             self.permits.remove(permit_bytes);
         }
         let batch = self.batches.back_mut().expect("the last batch is open");
         // Clone before the copy: an atomic operation waits for all earlier stores.
         let latch = Arc::clone(&batch.latch);
-        let segment = batch.segment;
         let at = batch.end;
         copy(&mut batch.buf[at..at + bytes]);
         batch.heads.extend_from_slice(heads);
         prefetch_for(&batch.buf[at + bytes..], bytes);
         prefetch_after(&batch.heads);
-        let offset = batch.add(&arrival);
-        let (first_seq, role) = self.number(&arrival, opens, &now);
-        Ok(Placed { first_seq, latch, segment, offset, cuts: self.cuts, role })
+        Ok(self.place(&arrival, latch, now))
     }
 
     /// Like [`push`](Self::push), for records that the caller has already copied into `filled`.
@@ -210,12 +216,8 @@ impl WriteQueue {
     ) -> Result<Placed, Blocked> {
         self.accepts(arrival.records)?;
         self.open_batch(&arrival, now, filled)?;
-        let batch = self.batches.back_mut().expect("the last batch is open");
-        let latch = Arc::clone(&batch.latch);
-        let segment = batch.segment;
-        let offset = batch.add(&arrival);
-        let (first_seq, role) = self.number(&arrival, true, &LazyCell::new(|| now));
-        Ok(Placed { first_seq, latch, segment, offset, cuts: self.cuts, role })
+        let latch = Arc::clone(&self.batches.back().expect("the last batch is open").latch);
+        Ok(self.place(&arrival, latch, || now))
     }
 
     /// Fails unless the queue is running and has sequence numbers for `records`.
@@ -224,24 +226,27 @@ impl WriteQueue {
         if let Some(ended) = &self.ended {
             return Err(Blocked::Ended(ended.clone()));
         }
-        if self.policy.frozen > 0 {
+        if self.freezes > 0 {
             return Err(Blocked::Capacity);
         }
         self.next_seq.checked_add(u64::from(records)).map(drop).ok_or(Blocked::SeqsExhausted)
     }
 
-    /// Assigns the sequence numbers of a push. Returns the first, and the appender's role.
+    /// Counts an append whose bytes are in the open batch, and assigns its sequence numbers.
     #[inline(always)]
-    fn number<F: FnOnce() -> Instant>(
+    fn place(
         &mut self,
         arrival: &Arrival<'_>,
-        opens: bool,
-        now: &LazyCell<Instant, F>,
-    ) -> (u64, Role) {
+        latch: Arc<Latch>,
+        now: impl FnOnce() -> Instant,
+    ) -> Placed {
+        let batch = self.batches.back_mut().expect("the last batch is open");
+        let segment = batch.segment;
+        let offset = batch.add(arrival);
         let first_seq = self.next_seq;
         self.next_seq += u64::from(arrival.records);
-        let role = |front| self.policy.role(front, opens, arrival.waits, now);
-        (first_seq, self.batches.front().map_or(Role::Follow, role))
+        let role = self.role(arrival.waits, now);
+        Placed { first_seq, latch, segment, offset, cuts: self.cuts, role }
     }
 
     #[inline]
@@ -346,7 +351,7 @@ impl WriteQueue {
         let standard = self.limits.batch_bytes.max(need).min(buf.len());
         if !self.limits.batch_delay.is_zero() && !self.wait_list.is_empty() {
             // Appenders are waiting for this batch's memory, so do not delay it.
-            self.policy.expedite(self.next_seq);
+            self.urgent_seq = self.next_seq;
         }
         let left = usize::try_from(active.size - active.position).unwrap_or(usize::MAX);
         self.batches.push_back(QueuedBatch {
@@ -354,9 +359,7 @@ impl WriteQueue {
             heads,
             end: HEADER_SIZE,
             records: 0,
-            appends: 0,
-            waiters: 0,
-            is_lead_offered: false,
+            load: Load::default(),
             first_seq: self.next_seq,
             sync: false,
             opened: now,
@@ -393,64 +396,9 @@ impl WriteQueue {
         })
     }
 
-    /// Takes the oldest batch for writing, if it is due.
-    pub(crate) fn take(&mut self, now: Instant, by: Taker) -> Next {
-        match self.policy.take(self.batches.front(), now, by) {
-            Due::Now => {}
-            Due::At(time) => return Next::NotBefore(time),
-            Due::AfterCompletion => return Next::Nothing,
-        }
-        if self.batches.front().is_some_and(|front| !front.is_closed) {
-            self.close_open();
-        }
-        let Some(batch) = self.batches.pop_front() else { return Next::Nothing };
-        self.threads_in_flight += u64::from(batch.waiters);
-        Next::Batch(Box::new(batch))
-    }
-
-    /// Takes back a batch that completed or failed, and updates the policies with its timing.
-    pub(crate) fn finish(&mut self, batch: Finished, now: Instant) {
-        let all = |count: fn(&QueuedBatch) -> u32| -> u64 {
-            self.batches.iter().map(|batch| u64::from(count(batch))).sum()
-        };
-        let waiting = all(|batch| batch.appends);
-        let queued_threads = all(|batch| batch.waiters);
-        let threads = self.threads_in_flight + queued_threads;
-        let delay = batch.took + self.latch_context.yield_policy.take_stall();
-        let yields = self.tuner.completed(batch.waiters.into(), threads, now, delay);
-        self.latch_context.yield_policy.set(yields);
-        self.threads_in_flight = self.threads_in_flight.saturating_sub(batch.waiters.into());
-        // A commit delay would outlast the yields of contending appenders, and would keep memory
-        // from waiters.
-        let may_delay = !yields && self.wait_list.is_empty();
-        // Never delay a blocked thread for the sake of an executor.
-        let backlog =
-            Some(self.latch_context.backlog.take()).filter(|_| queued_threads == 0).unwrap_or(0);
-        let appends = batch.appends.into();
-        let took = batch.took;
-        self.policy.completed(Completed { appends, took, waiting, backlog, may_delay }, now);
-        if let Some(buf) = batch.buf {
-            self.pool.give_back(buf);
-        }
-        self.reuse_heads(batch.heads);
-    }
-
-    /// See [`CommitPolicy::pass_lead`].
-    pub(crate) fn pass_lead(&mut self) -> Option<Arc<Latch>> {
-        self.policy.pass_lead(self.batches.front_mut()?)
-    }
-
     /// Takes the pooled buffers and head vectors, for the caller to free outside the lock.
     pub(crate) fn take_unused_memory(&mut self) -> (Vec<AlignedBuf>, Vec<Vec<u8>>) {
         self.is_large = false;
         (self.pool.take_unused(), std::mem::take(&mut self.heads))
-    }
-
-    fn reuse_heads(&mut self, mut heads: Vec<u8>) {
-        // Drop the vector of an oversized batch.
-        if heads.len() <= self.limits.batch_records as usize * RECORD_HEAD_SIZE {
-            heads.clear();
-            self.heads.push(heads);
-        }
     }
 }

@@ -12,7 +12,6 @@
 pub(crate) mod control;
 pub(crate) mod file_check;
 mod quiesce;
-mod spin;
 pub(crate) mod step_writer;
 pub(crate) mod watermark_writer;
 
@@ -21,9 +20,9 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use crate::engine::commit::committer::{Committer, Shared};
+use crate::engine::commit::policy::spin::Spin;
 use crate::engine::commit::ring_thread::control::Control;
 use crate::engine::commit::ring_thread::file_check::FileCheck;
-use crate::engine::commit::ring_thread::spin::Spin;
 use crate::engine::commit::ring_thread::step_writer::StepWriter;
 use crate::engine::commit::ring_thread::watermark_writer::{
     BUSY_RETRY, REQUESTED_RETRY, WatermarkWriter,
@@ -64,7 +63,7 @@ impl<Q: IoQueue> RingThread<Q> {
         (watermark_writer, step_writer): (WatermarkWriter, StepWriter),
         has_thread: bool,
     ) -> RingThread<Q> {
-        let spins = has_thread && shared.queue().policy.gathers();
+        let spins = has_thread && shared.queue().gathers();
         RingThread {
             shared,
             io,
@@ -193,19 +192,17 @@ impl<Q: IoQueue> RingThread<Q> {
             committer.complete(&shared, completion, completed_at, &self.io);
         }
         self.done = done;
-        let round = committer.conclude(&shared, completed_at, waited.is_ok());
-        self.expects_tasks = round.wakes_tasks;
-        // Start the next write before the wake-ups, so that the disk works meanwhile. That pays for
-        // a full batch, and for tasks, which are woken one by one. Threads are woken by a single
-        // system call, which is faster than starting a write.
-        let overlaps = round.next_is_full || round.wakes_tasks && round.needs_ring;
-        if overlaps && waited.is_ok() && self.io.starts_writes() {
+        committer.conclude(&shared, completed_at);
+        // Start the next write before the wake-ups, so that the disk works meanwhile.
+        if waited.is_ok() && self.io.starts_writes() {
             committer.dispatch(&shared);
             committer.submit_outbox(&mut self.io);
         }
+        let notifications = committer.take_notifications();
         drop(committer);
+        self.expects_tasks = !notifications.acknowledged.is_empty();
         let started = waited.and_then(|()| self.io.start());
-        shared.notify(round.notifications);
+        shared.notify(notifications);
         if let Err(error) = started {
             self.lose_queue(error);
         }

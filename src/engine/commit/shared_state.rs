@@ -238,7 +238,7 @@ impl SharedState {
             let queue = self.queue();
             let appended = queue.appended_seq();
             let queued_bytes = queue.queued_bytes() as u64;
-            let in_flight = queue.policy.in_flight() as u64;
+            let in_flight = queue.batches_in_flight as u64;
             let spares = queue.spares_ready() as u64;
             let failed = self.has_failed.load(Ordering::SeqCst);
             drop(queue);

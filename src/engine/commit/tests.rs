@@ -2,18 +2,17 @@
 
 mod emergency_segments;
 mod growth;
-mod lead;
 mod one_sync;
+mod owner;
 mod permits;
 mod pipeline;
-mod tasks;
 
 use std::sync::Arc;
 use std::task::Waker;
 use std::time::{Duration, Instant};
 
+use super::owner::{Role, Taker};
 use super::pipeline::{Action, Pipeline, Submission};
-use super::policy::{RingState, Role, Taker};
 use super::queue::batch::{Arrival, Blocked, Finished, QueuedBatch};
 use super::queue::capacity::{PermitBytes, Purpose};
 use super::queue::limits::Limits;
@@ -34,8 +33,8 @@ fn limits() -> Limits {
         spares: 1,
         has_emergency_segments: false,
         queue_bytes: 32_768,
-        gather: false,
-        hold_max: Duration::MAX,
+        delay_max: Duration::ZERO,
+        leads: true,
     }
 }
 
@@ -69,17 +68,16 @@ fn take(queue: &mut WriteQueue) -> Option<Box<QueuedBatch>> {
     }
 }
 
-/// Completes a batch of `appends` blocking appends.
-fn ended(queue: &mut WriteQueue, appends: u32, now: Instant, took: Duration) {
-    let (waiters, heads) = (appends, Vec::new());
-    queue.finish(Finished { appends, waiters, took, buf: None, heads }, now);
+/// Completes `taken` at `now`. Returns whether the lead is offered to the next batch.
+fn ended(queue: &mut WriteQueue, taken: Next, now: Instant, took: Duration) -> bool {
+    let Next::Batch(batch) = taken else { panic!("no batch was due: {taken:?}") };
+    let QueuedBatch { load, buf, heads, .. } = *batch;
+    queue.finish(Finished { load, took, buf: Some(buf), heads }, now).is_some()
 }
 
 /// Completes `batch` and returns its buffer.
 fn give_back(queue: &mut WriteQueue, batch: QueuedBatch) {
-    let QueuedBatch { appends, waiters, buf, heads, .. } = batch;
-    let (took, buf) = (Duration::ZERO, Some(buf));
-    queue.finish(Finished { appends, waiters, took, buf, heads }, Instant::now());
+    ended(queue, Next::Batch(Box::new(batch)), Instant::now(), Duration::ZERO);
 }
 
 /// [`push`] by an appender on the wait list.
@@ -307,69 +305,4 @@ fn the_batch_delay_ends_when_the_batch_is_full_expired_or_urgent() {
     assert!(matches!(queue.take(now, Taker::Ring), Next::Batch(_)));
     arrive(&mut queue, 4, 32, now);
     assert!(matches!(queue.take(now, Taker::Ring), Next::Batch(_)));
-}
-
-/// A queue whose appenders may lead.
-fn inline_queue() -> (WriteQueue, Instant) {
-    let limits = Limits { batch_records: 1000, gather: true, ..limits() };
-    let mut queue = queue_with_segment(limits);
-    queue.policy.idle_file = Some(1);
-    (queue, Instant::now())
-}
-
-#[test]
-fn one_appender_is_told_to_commit_what_is_due_and_no_other() {
-    let (mut queue, now) = inline_queue();
-    assert_eq!(arrive(&mut queue, 1, 8, now), Role::Lead);
-    assert_eq!(arrive(&mut queue, 1, 8, now), Role::Follow, "the first is on its way to it");
-    assert!(matches!(queue.take(now, Taker::Ring), Next::Nothing), "it is left to that one");
-    assert!(matches!(queue.take(now, Taker::Leader), Next::Batch(batch) if batch.records == 2));
-    assert_eq!(arrive(&mut queue, 1, 8, now), Role::Follow, "the one in flight looks after it");
-}
-
-#[test]
-fn the_first_appender_sets_the_deadline_and_the_last_one_leads() {
-    let (mut queue, now) = inline_queue();
-    let flush = Duration::from_millis(1);
-    for _ in 0..3 {
-        arrive(&mut queue, 1, 8, now);
-    }
-    assert!(matches!(queue.take(now, Taker::Leader), Next::Batch(_)));
-    ended(&mut queue, 3, now, flush);
-    assert_eq!(arrive(&mut queue, 1, 8, now), Role::LeadAt(now + flush * 5 / 4));
-    assert_eq!(arrive(&mut queue, 1, 8, now), Role::Follow);
-    assert_eq!(arrive(&mut queue, 1, 8, now), Role::Lead);
-}
-
-#[test]
-fn an_appender_that_does_not_wait_wakes_the_ring_thread_unless_it_has_a_timer() {
-    let (mut queue, now) = inline_queue();
-    let leave = |queue: &mut WriteQueue| queue.push(of_a_task(8), || now, |_| ()).unwrap().role;
-    queue.policy.ring = RingState::Asleep;
-    assert_eq!(leave(&mut queue), Role::WakeRing);
-    assert_eq!(leave(&mut queue), Role::Follow, "it was woken");
-    assert!(matches!(queue.take(now, Taker::Ring), Next::Batch(_)));
-    ended(&mut queue, 2, now, Duration::from_millis(1));
-    assert!(matches!(queue.take(now, Taker::Ring), Next::NotBefore(_)));
-    queue.policy.ring = RingState::Timed;
-    assert_eq!(leave(&mut queue), Role::Follow, "it will look at that time");
-    assert_eq!(leave(&mut queue), Role::WakeRing, "all are back before it");
-}
-
-#[test]
-fn a_submit_reads_no_clock_while_the_ring_thread_has_a_timer() {
-    let (mut queue, now) = inline_queue();
-    let leave = |queue: &mut WriteQueue, now: &dyn Fn() -> Instant| {
-        queue.push(of_a_task(8), now, |_| ()).unwrap().role
-    };
-    leave(&mut queue, &|| now);
-    assert!(matches!(queue.take(now, Taker::Ring), Next::Batch(_)));
-    ended(&mut queue, 4, now, Duration::from_millis(1));
-    assert!(matches!(queue.take(now, Taker::Ring), Next::NotBefore(_)));
-    queue.policy.ring = RingState::Timed;
-    assert_eq!(leave(&mut queue, &|| now), Role::Follow, "it opens a batch");
-    let no_clock = || panic!("looks at the clock");
-    assert_eq!(leave(&mut queue, &no_clock), Role::Follow);
-    assert_eq!(leave(&mut queue, &no_clock), Role::Follow);
-    assert_eq!(leave(&mut queue, &no_clock), Role::WakeRing, "all four are back");
 }

@@ -95,10 +95,7 @@ impl Consumers {
         // Such appenders return long after their batch, when the commit delay has given up on them.
         // The first one would get a flush to itself, and all the others would wait for it.
         let Some(log) = self.0.log.as_ref().filter(|_| count > 1) else { return };
-        let mut queue = log.shared().queue();
-        if queue.is_empty() {
-            queue.policy.expect_back(count as u64, now());
-        }
+        log.shared().queue().expect_back(count as u32, now());
     }
 
     /// Whether the log is on a simulated disk, which only its owner's thread may use.

@@ -18,7 +18,7 @@ fn peak_in_flight(options: fn(Builder) -> Builder) -> usize {
     let mut peak = 0;
     while !commits[39].is_done() {
         log.step();
-        peak = peak.max(log.shared().queue().policy.in_flight());
+        peak = peak.max(log.shared().queue().batches_in_flight);
     }
     peak
 }

@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 use crate::engine::commit::committer::Committer;
 use crate::engine::commit::committer::in_flight::{InFlightOp, WriteEnd, WriteRequest};
 use crate::engine::commit::committer::replacement::is_deleted;
-use crate::engine::commit::policy::{RingState, Taker};
+use crate::engine::commit::owner::Taker;
 use crate::engine::commit::queue::{Next, WriteQueue};
 use crate::engine::commit::shared_state::SharedState;
 use crate::io::{Completion, FileId, IoQueue, Op, Strategy};
@@ -39,18 +39,10 @@ impl Committer {
             let check_at = queue.wait_list.next_check();
             let request = self.spare_request(&mut queue);
             let joined = open.filter(|&write| self.next_joins(write, &queue));
-            let has_slot = joined.is_some() || self.has_slot_for_next(&queue);
-            let taken = match has_slot {
+            let taken = match joined.is_some() || self.has_slot_for_next(&queue) {
                 true => queue.take(now(), Taker::Ring),
                 false => Next::Nothing,
             };
-            // Set in the critical section that checked the queue, so that no wake-up is lost.
-            queue.policy.ring = match &taken {
-                Next::NotBefore(_) => RingState::Timed,
-                Next::Nothing if has_slot => RingState::Asleep,
-                Next::Nothing | Next::Batch(_) => RingState::Awake,
-            };
-            queue.policy.idle_file = self.idle_file();
             shared.release(queue, &taken);
             if let Some(bytes) = request {
                 self.request_spare(shared, bytes);
@@ -89,10 +81,10 @@ impl Committer {
 
     /// Whether the pipeline accepts the oldest batch or, if the queue is empty, a future one.
     fn has_slot_for_next(&self, queue: &WriteQueue) -> bool {
-        let to_sync = queue.front_file().filter(|_| queue.front_syncs());
+        let to_sync = queue.oldest().filter(|batch| batch.sync);
         self.replacement.is_none()
             && self.pipeline.has_slot()
-            && to_sync.is_none_or(|file| self.pipeline.may_sync(file))
+            && to_sync.is_none_or(|batch| self.pipeline.may_sync(batch.file))
     }
 
     /// Whether the oldest batch can join `write`.
@@ -101,12 +93,13 @@ impl Committer {
     /// cost bandwidth: many disks, and most virtual ones, write nothing during a flush. Larger
     /// batches would save the same syncs, but make every reader verify more at a time.
     fn next_joins(&self, write: OpenWrite, queue: &WriteQueue) -> bool {
+        let Some(next) = queue.oldest() else { return false };
         self.pipeline.may_join()
-            && queue.front_file() == Some(write.file)
-            && queue.front_is_full()
-            && queue.front_syncs()
+            && next.file == write.file
+            && next.is_closed
+            && next.sync
             && write.batches < JOINED_BATCHES_MAX
-            && write.bytes + queue.front_bytes() <= JOINED_BYTES_MAX
+            && write.bytes + next.end <= JOINED_BYTES_MAX
     }
 
     pub(super) fn submit(&mut self, pending: InFlightOp, op: impl Into<Op>) {
@@ -132,15 +125,15 @@ impl Committer {
         at: Instant,
         io: &impl IoQueue,
     ) {
-        let Some(pending) = self.ops.try_remove(completion.token as usize) else { return };
+        let Some(pending) = self.ops.try_remove(completion.token as usize) else {
+            return assert!(self.failure.is_some(), "only a failed log forgets an operation");
+        };
         let Completion { result, buf, synced_in, never_written, .. } = completion;
         match pending {
             InFlightOp::Write(write) => {
-                self.write_completed(
-                    shared,
-                    write,
-                    WriteEnd { result, buf, synced_in, at, by: Taker::Ring },
-                );
+                let synced_in = result.map(|()| synced_in);
+                let end = WriteEnd { synced_in, buf, at, by: Taker::Ring };
+                self.write_completed(shared, write, end);
             }
             InFlightOp::Prepare(spare) => {
                 let reserved = never_written.is_some() && !spare.recycled;

@@ -5,7 +5,8 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use crate::buf::AlignedBuf;
-use crate::engine::commit::policy::Taker;
+use crate::engine::commit::owner::Taker;
+use crate::engine::commit::policy::Load;
 use crate::engine::commit::queue::capacity::Purpose;
 use crate::error::Result;
 use crate::io::{Blocks, CommitFile, FileId, Op, Strategy};
@@ -112,8 +113,7 @@ pub(super) struct BatchStats {
     pub(super) queued: Duration,
     pub(super) files_before: FileCounts,
     pub(super) records: u64,
-    pub(super) appends: u32,
-    pub(super) waiters: u32,
+    pub(super) load: Load,
     pub(super) submitted: Instant,
     pub(super) record_bytes: u64,
     pub(super) written_bytes: u64,
@@ -139,10 +139,9 @@ impl From<WriteRequest> for Op {
 
 /// The result of a batch's write.
 pub(super) struct WriteEnd {
-    pub(super) result: Result<()>,
+    /// On success, [`Completion::synced_in`](crate::io::Completion::synced_in).
+    pub(super) synced_in: Result<Option<Duration>>,
     pub(super) buf: Option<AlignedBuf>,
-    /// See [`Completion::synced_in`](crate::io::Completion::synced_in).
-    pub(super) synced_in: Option<Duration>,
     pub(super) at: Instant,
     pub(super) by: Taker,
 }

@@ -52,10 +52,8 @@ impl Committer {
         self.pipeline.retire();
         self.start_actions();
         let is_idle = self.pipeline.is_idle() && !self.has_segment_io();
-        let mut queue = shared.queue();
-        queue.policy.idle_file = self.idle_file();
         if is_idle {
-            queue.leave_segment();
+            shared.queue().leave_segment();
         }
         is_idle
     }

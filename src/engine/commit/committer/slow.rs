@@ -2,7 +2,7 @@
 
 use crate::engine::commit::committer::Committer;
 use crate::engine::commit::committer::in_flight::{BatchStats, Cost, InFlightOp};
-use crate::engine::commit::policy::Taker;
+use crate::engine::commit::owner::Taker;
 use crate::engine::commit::shared_state::SharedState;
 use crate::engine::metrics::slow::{SlowCommit, keep};
 use crate::engine::metrics::trace::Event;

@@ -5,25 +5,26 @@ use std::time::{Duration, Instant};
 
 use crate::buf::AlignedBuf;
 use crate::engine::commit::latch::Latch;
+use crate::engine::commit::policy::Load;
 use crate::engine::commit::queue::capacity::{PermitBytes, Purpose};
 use crate::error::Error;
 use crate::io::FileId;
 
+/// The fields that every append changes come first, in one cache line.
 #[derive(Debug)]
+#[repr(C, align(64))]
 pub(crate) struct QueuedBatch {
-    pub(crate) buf: AlignedBuf,
     /// A copy of its record headers, for the digest.
     pub(crate) heads: Vec<u8>,
     /// The length of the batch header and the payload so far.
     pub(crate) end: usize,
     pub(crate) records: u32,
     /// The appends that added those records.
-    pub(crate) appends: u32,
-    /// The appends among them whose thread blocks until the acknowledgement.
-    pub(crate) waiters: u32,
-    pub(crate) first_seq: u64,
+    pub(crate) load: Load,
     /// At least one record must be synced.
     pub(crate) sync: bool,
+    pub(crate) buf: AlignedBuf,
+    pub(crate) first_seq: u64,
     pub(crate) opened: Instant,
     pub(crate) latch: Arc<Latch>,
     /// The segment, by file and by first sequence number.
@@ -34,8 +35,6 @@ pub(crate) struct QueuedBatch {
     /// The maximum for `end`.
     pub(super) limit: usize,
     pub(crate) is_closed: bool,
-    /// The lead has been offered to its appenders.
-    pub(crate) is_lead_offered: bool,
 }
 
 impl QueuedBatch {
@@ -49,8 +48,8 @@ impl QueuedBatch {
         let offset = self.offset + self.end as u64;
         self.end += arrival.bytes;
         self.records += arrival.records;
-        self.appends += 1;
-        self.waiters += u32::from(arrival.waits);
+        self.load.appends += 1;
+        self.load.threads += u32::from(arrival.waits);
         self.sync |= arrival.sync;
         offset
     }
@@ -66,8 +65,7 @@ pub(crate) struct Filled {
 /// A batch whose write has completed or failed.
 #[derive(Debug)]
 pub(crate) struct Finished {
-    pub(crate) appends: u32,
-    pub(crate) waiters: u32,
+    pub(crate) load: Load,
     pub(crate) took: Duration,
     /// `None` if the committer retains the buffer, or the I/O queue lost it.
     pub(crate) buf: Option<AlignedBuf>,

@@ -21,8 +21,8 @@ pub(crate) struct Limits {
     pub(crate) has_emergency_segments: bool,
     /// The capacity: the total size of the buffers in use.
     pub(crate) queue_bytes: usize,
-    /// Enables the adaptive commit delay.
-    pub(crate) gather: bool,
-    /// The longest adaptive commit delay.
-    pub(crate) hold_max: Duration,
+    /// The longest adaptive commit delay; zero if there is none.
+    pub(crate) delay_max: Duration,
+    /// Appenders may lead.
+    pub(crate) leads: bool,
 }

@@ -23,7 +23,7 @@ impl WriteQueue {
             return Err(Blocked::Ended(ended.clone()));
         }
         let bytes = self.pool.min_size(HEADER_SIZE + payload);
-        if self.policy.frozen > 0
+        if self.freezes > 0
             || self.wait_list.has_waiter_ahead(waiter_id)
             || !self.pool.has_min_capacity(bytes, self.permits.bytes())
         {

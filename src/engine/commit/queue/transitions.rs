@@ -3,35 +3,17 @@
 use std::path::Path;
 use std::sync::Arc;
 
-use crate::engine::commit::latch::{Latch, LatchContext};
+use crate::engine::commit::latch::Latch;
+use crate::engine::commit::owner::Owner;
+use crate::engine::commit::policy::Load;
 use crate::engine::commit::queue::WriteQueue;
 use crate::engine::commit::queue::batch::Ended;
 use crate::error::Result;
 use crate::io::FileId;
 
 impl WriteQueue {
-    /// The file of the oldest batch.
-    pub(crate) fn front_file(&self) -> Option<FileId> {
-        self.batches.front().map(|batch| batch.file)
-    }
-
-    /// See [`CommitPolicy::is_full`](crate::engine::commit::policy::CommitPolicy::is_full).
-    pub(crate) fn front_is_full(&self) -> bool {
-        self.batches.front().is_some_and(|front| self.policy.is_full(front))
-    }
-
-    /// The length of the oldest batch so far, without padding.
-    pub(crate) fn front_bytes(&self) -> usize {
-        self.batches.front().map_or(0, |batch| batch.end)
-    }
-
     pub(crate) fn active_file(&self) -> Option<FileId> {
         self.active.as_ref().map(|active| active.file)
-    }
-
-    /// Whether any record of the oldest batch so far must be synced.
-    pub(crate) fn front_syncs(&self) -> bool {
-        self.batches.front().is_some_and(|batch| batch.sync)
     }
 
     /// The bytes from segment `offset` to the end of the batch that holds `seq`, if that batch is
@@ -47,47 +29,48 @@ impl WriteQueue {
 
     /// Cancels the commit delay of the records up to `seq` that are already appended.
     pub(crate) fn expedite(&mut self, seq: u64) {
-        let appended = self.appended_seq();
-        self.policy.expedite(seq.min(appended));
+        self.urgent_seq = self.urgent_seq.max(seq.min(self.appended_seq()));
     }
 
     /// Cancels the delay of the open batch, because an appender waits for its memory. Returns
     /// whether the caller must wake the ring thread.
     pub(crate) fn flush_for_capacity(&mut self) -> bool {
-        let is_delayed = self.policy.delays() && !self.policy.is_in_flight();
-        if is_delayed {
+        // A batch in flight will free memory too.
+        let may_wait = self.batches_in_flight == 0 && !self.is_empty();
+        let was_urgent = self.urgent_seq == self.appended_seq();
+        if may_wait {
             self.expedite(u64::MAX);
         }
-        is_delayed && !self.is_empty()
+        may_wait && !was_urgent
     }
 
     /// Rejects new records until [`thaw`](Self::thaw). Queued batches are still written.
     pub(crate) fn freeze(&mut self) {
-        self.policy.frozen += 1;
+        self.freezes += 1;
     }
 
     pub(crate) fn thaw(&mut self) {
-        self.policy.frozen = self.policy.frozen.saturating_sub(1);
+        self.freezes = self.freezes.strict_sub(1);
     }
 
     /// Makes the next batch start a new segment. The queue must be empty.
     pub(crate) fn leave_segment(&mut self) {
-        debug_assert!(self.batches.is_empty());
+        assert!(self.batches.is_empty());
         self.active = None;
     }
 
     /// Continues numbering at `next_seq`. The queue must be empty and have no active segment.
     pub(crate) fn reset_seq(&mut self, next_seq: u64, cuts: u64) {
-        debug_assert!(self.batches.is_empty() && self.active.is_none());
+        assert!(self.batches.is_empty() && self.active.is_none());
         self.next_seq = next_seq;
-        self.policy.reset_expedited();
+        self.urgent_seq = 0;
         self.cuts = cuts as u16;
     }
 
     /// Sets the directory that latches name in errors.
     pub(crate) fn set_home(&mut self, home: &Path) {
-        self.latch_context =
-            Arc::new(LatchContext { dir: home.to_path_buf(), ..LatchContext::default() });
+        let context = Arc::get_mut(&mut self.latch_context).expect("there is no latch yet");
+        context.dir = home.to_path_buf();
     }
 
     /// Ends the queue, keeping the first reason. Returns the latches of the dropped batches.
@@ -103,12 +86,20 @@ impl WriteQueue {
 
     /// Stops counting the batches in flight and their buffers: they will never complete.
     pub(crate) fn write_off_in_flight(&mut self) {
-        self.policy.write_off_in_flight();
+        self.batches_in_flight = 0;
+        self.in_flight = Load::default();
+        // No owner is needed any more: the caller is about to end the queue.
+        self.owner = Owner::Ring;
         self.pool.write_off_all_but(self.batches.iter().map(|batch| batch.buf.len()).sum());
     }
 
     pub(crate) fn ended(&self) -> Option<Ended> {
         self.ended.clone()
+    }
+
+    /// Whether the adaptive commit delay is enabled.
+    pub(crate) fn gathers(&self) -> bool {
+        !self.limits.delay_max.is_zero()
     }
 
     pub(crate) fn is_empty(&self) -> bool {
@@ -118,7 +109,7 @@ impl WriteQueue {
     /// Whether nothing is queued or in flight. No completion will then wake a waiter: it is waiting
     /// for a segment or for a permit's bytes, or it has stalled.
     pub(crate) fn is_idle(&self) -> bool {
-        self.is_empty() && !self.policy.is_in_flight() && self.policy.frozen == 0
+        self.is_empty() && self.batches_in_flight == 0 && self.freezes == 0
     }
 
     /// Whether half of the capacity is free, and the active segment fits another full batch.

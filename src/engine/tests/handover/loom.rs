@@ -67,11 +67,11 @@ fn the_lead_goes_to_an_arriving_or_a_sleeping_appender() {
     for comes_back in [false, true] {
         all_schedules(3, move || {
             let (log, leaders) = (Arc::<LatchContext>::default(), Arc::default());
-            let (last, next) = (Latch::with_context(&log), Latch::with_context(&log));
+            let next = Latch::with_context(&log);
             let ticket = (!comes_back).then(|| waiter(&next, Stage::Synced));
             let first = appender(&next, &leaders);
             let second = comes_back.then(|| appender(&next, &leaders));
-            last.reach_and_offer_lead(Stage::Synced, &next);
+            next.offer_lead();
             second.into_iter().chain([first]).for_each(|appender| appender.join().unwrap());
             assert!(ticket.is_none_or(|ticket| ticket.join().unwrap().unwrap()));
             assert_eq!(leaders.load(Ordering::SeqCst), 1);

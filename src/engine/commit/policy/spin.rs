@@ -11,17 +11,17 @@
 
 use std::time::{Duration, Instant};
 
-use crate::engine::commit::backoff::Backoff;
+use crate::engine::commit::policy::backoff::Backoff;
 
 /// The longest spin. Zero under a model checker, which would run no other thread meanwhile.
 const SPIN_MAX: Duration = Duration::from_micros(if cfg!(ringwal_model) { 0 } else { 80 });
 
 #[derive(Debug, Default)]
-pub(super) struct Spin(Backoff);
+pub(crate) struct Spin(Backoff);
 
 impl Spin {
     /// Spins until `is_woken`, for at most `timeout`. Returns the remaining timeout.
-    pub(super) fn until(
+    pub(crate) fn until(
         &mut self,
         is_woken: impl Fn() -> bool,
         timeout: Option<Duration>,

@@ -16,7 +16,7 @@
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
-use crate::engine::commit::backoff::Backoff;
+use crate::engine::commit::policy::backoff::Backoff;
 use crate::sync::{now, thread};
 
 /// The number of blocked threads from which the log counts as contended.

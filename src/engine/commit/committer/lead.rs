@@ -1,0 +1,81 @@
+//! A leader: an appender that commits its own batch, with blocking calls.
+//!
+//! Waking the ring thread and being woken by it are two context switches, and on an idle machine
+//! each costs a good part of a flush. So if no I/O is in flight, an appender that would block
+//! anyway does the work itself. The ring thread keeps the batches without such an appender, those
+//! that become due during other I/O, and the first batch of each segment.
+
+use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::sync::Arc;
+use std::time::Instant;
+
+use crate::engine::commit::committer::in_flight::WriteEnd;
+use crate::engine::commit::committer::{Committer, Shared};
+use crate::engine::commit::latch::Latch;
+use crate::engine::commit::owner::Taker;
+use crate::engine::commit::queue::Next;
+use crate::io::{CommitFile, FileId};
+use crate::sync::now;
+
+impl Shared {
+    /// Looks at the batch of `latch`, and commits it or leaves it to the ring thread. If it is not
+    /// due yet, returns the time at which the caller must call again.
+    pub(crate) fn lead(&self, latch: &Arc<Latch>) -> Option<Instant> {
+        catch_unwind(AssertUnwindSafe(|| self.try_lead(latch))).unwrap_or_else(|_| {
+            self.panicked("an appending thread");
+            None
+        })
+    }
+
+    fn try_lead(&self, latch: &Arc<Latch>) -> Option<Instant> {
+        // Do not wait for the lock: its holder may be writing this very batch.
+        let committer = self.committer.try_lock();
+        let mut queue = self.queue();
+        // O3: once another thread has taken the batch, this one owns nothing.
+        let file = queue.oldest().filter(|batch| Arc::ptr_eq(&batch.latch, latch))?.file;
+        let ready = committer.and_then(|committer| Some((committer.leadable(file)?, committer)));
+        let Some((commits, mut committer)) = ready else {
+            queue.decline();
+            drop(queue);
+            self.wake_ring();
+            return None;
+        };
+        let taken = queue.take(now(), Taker::Leader);
+        self.release(queue, &taken);
+        let batch = match taken {
+            Next::Batch(batch) => batch,
+            Next::NotBefore(time) => return Some(time),
+            Next::Nothing => unreachable!("the batch is queued, and none is in flight"),
+        };
+        let (pending, write) = committer.begin(self, *batch, Taker::Leader, false);
+        let synced_in = commits.commit(&write.buf[..write.len], write.offset, write.sync);
+        // The ring thread closes the file when it seals the segment.
+        drop(commits);
+        let at = now();
+        let end = WriteEnd { synced_in, buf: Some(write.buf), at, by: Taker::Leader };
+        committer.write_completed(self, pending, end);
+        let needs_ring = committer.conclude(self, at);
+        let needs_ring = needs_ring | std::mem::take(&mut committer.wake_for_watermark);
+        let notifications = committer.take_notifications();
+        drop(committer);
+        if needs_ring {
+            self.wake_ring();
+        }
+        self.notify(notifications);
+        None
+    }
+}
+
+impl Committer {
+    /// The handle with which a leader may write to `file` now, if it may.
+    fn leadable(&self, file: FileId) -> Option<Arc<dyn CommitFile>> {
+        // The ring thread stores a step of the wall clock before it acknowledges the next batch.
+        // It also submits the outbox, and a leader would keep it from the lock for a whole flush.
+        let needs_ring = self.clock.has_stepped() || !self.outbox.is_empty();
+        let has_ended = self.failure.is_some() || self.stopping;
+        if needs_ring || has_ended || self.pipeline.idle_file() != Some(file) {
+            return None;
+        }
+        self.files[&file].commits.clone()
+    }
+}

@@ -1,0 +1,152 @@
+//! The owner of the oldest queued batch, and why that batch is always written.
+//!
+//! A batch leaves the queue when a thread *looks* at it (`WriteQueue::take`) and finds it due. The
+//! [`Owner`] records which thread has promised to look next:
+//!
+//! | owner | promise | kept by |
+//! |---|---|---|
+//! | `Nobody` | none; the queue is empty | |
+//! | `Ring` | the ring thread is awake, or is being woken | `Committer::dispatch` |
+//! | `Completion` | the ring thread looks when a batch in flight completes | `Committer::dispatch` |
+//! | `Timer` | the ring thread or an appender sleeps until the batch is due | either of these |
+//! | `Appointed` | an appender has been told to lead | `Shared::lead` |
+//! | `Leader` | an appender writes the batch before, and then names an owner | `Shared::lead` |
+//!
+//! These are all the transitions. Each is made under the queue's lock.
+//!
+//! | event | from | the oldest batch | to |
+//! |---|---|---|---|
+//! | append | `Appointed`, `Leader` | | unchanged |
+//! | | any other | is due, and this thread can lead | `Appointed` |
+//! | | `Ring` | | unchanged |
+//! | | any other | is due | `Ring` |
+//! | | | waits for the batches in flight | `Completion` |
+//! | | | is due later | `Timer`; `Ring` if a timer is needed and this thread cannot lead |
+//! | look | any | is due, and is taken | `Leader` or `Ring`, whichever took it |
+//! | | | waits for the batches in flight | `Completion` |
+//! | | | is due later | `Timer` |
+//! | | | does not exist | `Nobody` |
+//! | finish | `Leader` | has a blocked appender | `Appointed` |
+//! | | | has none | `Ring` |
+//! | | | does not exist | `Nobody` |
+//! | | any other | | `Ring`, which has just completed a write |
+//! | decline | any but `Leader` | | `Ring` |
+//!
+//! A queued batch is always written, because:
+//!
+//! - O1 A queued batch has an owner or a timer. [`Owner::assert_live`] checks that after every
+//!   transition.
+//! - O2 The thread that names an owner makes the promise itself, or delivers the wake-up. So any
+//!   thread may replace the owner, and an earlier owner that still looks does no harm.
+//! - O3 An appender owns only the batch that holds its own record, so it stays blocked until that
+//!   batch is taken. If it cannot write the batch, or stops waiting, it declines.
+//! - O4 The ring thread looks in each round, until the queue is empty or the batch is not due. It
+//!   skips the look only if its pipeline is full, and then a completion starts another round.
+//! - O5 Every batch becomes due. The [`policy`](super::policy) can only name a time, or wait for
+//!   the batches in flight.
+//!
+//! If the log fails, the queue drops its batches and fails their appenders instead.
+
+use std::time::Instant;
+
+/// When the oldest batch should be written.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Due {
+    Now,
+    /// At this time, or earlier if enough records arrive.
+    At(Instant),
+    /// When a batch in flight completes, or enough records arrive.
+    AfterCompletion,
+}
+
+/// What an appender must do after it releases the queue's lock (O2).
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Role {
+    Follow,
+    WakeRing,
+    /// Look at its batch now.
+    Lead,
+    /// Look at its batch at this time, unless another thread has taken it.
+    LeadAt(Instant),
+}
+
+/// The thread that looks at the oldest batch.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Taker {
+    Leader,
+    Ring,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Owner {
+    Nobody,
+    Ring,
+    Completion,
+    Timer(Instant),
+    Appointed,
+    Leader,
+}
+
+impl Owner {
+    /// A record was appended. `can_lead` says that the thread will block on the oldest batch, and
+    /// that no other batch is in flight.
+    #[inline(always)]
+    pub(super) fn append(&mut self, can_lead: bool, due: impl FnOnce() -> Due) -> Role {
+        match self {
+            Owner::Appointed | Owner::Leader => return Role::Follow,
+            Owner::Ring if !can_lead => return Role::Follow,
+            _ => {}
+        }
+        let (owner, role) = match (due(), *self) {
+            // Even an awake ring thread would have to wake this one again after the write.
+            (Due::Now, _) if can_lead => (Owner::Appointed, Role::Lead),
+            (_, Owner::Ring) => return Role::Follow,
+            (Due::AfterCompletion, _) => (Owner::Completion, Role::Follow),
+            (Due::At(time), Owner::Timer(set)) if set <= time => return Role::Follow,
+            (Due::At(time), _) if can_lead => (Owner::Timer(time), Role::LeadAt(time)),
+            (Due::Now | Due::At(_), _) => (Owner::Ring, Role::WakeRing),
+        };
+        *self = owner;
+        role
+    }
+
+    /// A thread has looked at the oldest batch; `due` is `None` if there is none.
+    pub(super) fn look(&mut self, by: Taker, due: Option<Due>) {
+        *self = match (due, by) {
+            (Some(Due::Now), Taker::Leader) => Owner::Leader,
+            (Some(Due::Now), Taker::Ring) => Owner::Ring,
+            (Some(Due::AfterCompletion), _) => Owner::Completion,
+            (Some(Due::At(time)), _) => Owner::Timer(time),
+            (None, _) => Owner::Nobody,
+        };
+    }
+
+    /// A batch has been written. `waiters` counts the blocked appenders of the next one, if there
+    /// is one. A leader must then offer them the lead, or wake the ring thread.
+    pub(super) fn finish(&mut self, waiters: Option<u32>) {
+        // Only the leader of the batch before makes an offer, so a batch gets at most one (L4).
+        *self = match (*self, waiters) {
+            (Owner::Leader, None) => Owner::Nobody,
+            (Owner::Leader, Some(1..)) => Owner::Appointed,
+            _ => Owner::Ring,
+        };
+    }
+
+    /// An appender will not lead. It must wake the ring thread.
+    pub(super) fn decline(&mut self) {
+        if *self != Owner::Leader {
+            *self = Owner::Ring;
+        }
+    }
+
+    /// Asserts O1, for a queue with these numbers of batches.
+    #[inline(always)]
+    pub(super) fn assert_live(self, queued: usize, in_flight: usize) {
+        let is_live = match self {
+            Owner::Nobody => queued == 0,
+            Owner::Completion | Owner::Leader => in_flight > 0,
+            Owner::Ring | Owner::Timer(_) | Owner::Appointed => true,
+        };
+        assert!(is_live, "a queued batch has neither an owner nor a timer");
+    }
+}

@@ -1,0 +1,141 @@
+//! The queue's side of the [`owner`](crate::engine::commit::owner)'s four events.
+
+use std::sync::Arc;
+use std::time::Instant;
+
+use crate::engine::commit::latch::Latch;
+use crate::engine::commit::owner::{Due, Owner, Role, Taker};
+use crate::engine::commit::policy::{Load, Observed};
+use crate::engine::commit::queue::batch::{Finished, QueuedBatch};
+use crate::engine::commit::queue::{Next, WriteQueue};
+use crate::format::RECORD_HEAD_SIZE;
+
+impl WriteQueue {
+    pub(crate) fn oldest(&self) -> Option<&QueuedBatch> {
+        self.batches.front()
+    }
+
+    /// The role of an appender that has just pushed. `waits` says that its thread will block.
+    #[inline(always)]
+    pub(super) fn role(&mut self, waits: bool, now: impl FnOnce() -> Instant) -> Role {
+        let can_lead =
+            waits && self.limits.leads && self.batches.len() == 1 && self.batches_in_flight == 0;
+        let mut owner = self.owner;
+        let role = owner.append(can_lead, || {
+            let oldest = self.oldest().expect("a record was just queued");
+            // Reading the clock costs more than copying a small record. If only time makes the
+            // batch due, its timer will.
+            self.due(oldest, if can_lead { now() } else { oldest.opened })
+        });
+        self.owner = owner;
+        self.assert_live();
+        role
+    }
+
+    /// Looks at the oldest batch, and takes it for writing if it is due.
+    pub(crate) fn take(&mut self, now: Instant, by: Taker) -> Next {
+        // A flush does not wait for an appointed leader, which may be running its caller's code.
+        let is_urgent = self.oldest().is_some_and(|oldest| self.is_urgent(oldest));
+        if by == Taker::Ring && self.owner == Owner::Appointed && !is_urgent {
+            return Next::Nothing;
+        }
+        let due = self.oldest().map(|oldest| self.due(oldest, now));
+        self.owner.look(by, due);
+        let next = match due {
+            Some(Due::Now) => Next::Batch(Box::new(self.pop(now))),
+            Some(Due::At(time)) => Next::NotBefore(time),
+            Some(Due::AfterCompletion) | None => Next::Nothing,
+        };
+        self.assert_live();
+        next
+    }
+
+    fn pop(&mut self, now: Instant) -> QueuedBatch {
+        if self.batches.len() == 1 {
+            self.close_open();
+        }
+        let batch = self.batches.pop_front().expect("a batch is due");
+        self.batches_in_flight += 1;
+        self.in_flight.appends += batch.load.appends;
+        self.in_flight.threads += batch.load.threads;
+        self.policy.delay.taken(batch.load.appends, batch.opened, now);
+        batch
+    }
+
+    /// Takes back a batch whose write has ended. Returns the latch on which its leader must offer
+    /// the lead. Without one, a leader must wake the ring thread unless the queue is empty.
+    pub(crate) fn finish(&mut self, batch: Finished, now: Instant) -> Option<Arc<Latch>> {
+        let Finished { load, took, buf, mut heads } = batch;
+        self.batches_in_flight = self.batches_in_flight.strict_sub(1);
+        self.in_flight.appends -= load.appends;
+        self.in_flight.threads -= load.threads;
+        let queued = Load {
+            appends: self.batches.iter().map(|batch| batch.load.appends).sum(),
+            threads: self.batches.iter().map(|batch| batch.load.threads).sum(),
+        };
+        let in_flight = self.in_flight;
+        let has_backpressure = !self.wait_list.is_empty();
+        let seen = Observed { batch: load, took, in_flight, queued, has_backpressure };
+        self.policy.completed(&seen, now);
+        if let Some(buf) = buf {
+            self.pool.give_back(buf);
+        }
+        // The vector of an oversized batch is not kept.
+        if heads.len() <= self.limits.batch_records as usize * RECORD_HEAD_SIZE {
+            heads.clear();
+            self.heads.push(heads);
+        }
+        let next = self.batches.front();
+        self.owner.finish(next.map(|next| next.load.threads));
+        self.assert_live();
+        next.filter(|_| self.owner == Owner::Appointed).map(|next| Arc::clone(&next.latch))
+    }
+
+    /// Leaves the oldest batch to the ring thread, which the caller must wake.
+    pub(crate) fn decline(&mut self) {
+        self.owner.decline();
+    }
+
+    /// Like [`decline`](Self::decline), for an appender that will not block after all.
+    pub(crate) fn withdraw(&mut self) {
+        // It may be the only thread of its batch, and then nobody would take an offer to lead.
+        self.batches.iter_mut().for_each(|batch| batch.load.threads = 0);
+        self.decline();
+    }
+
+    /// Lets the next batch wait for `appends` appenders that are about to return.
+    pub(crate) fn expect_back(&mut self, appends: u32, now: Instant) {
+        if self.is_idle() {
+            self.policy.delay.expect_back(appends, now);
+        }
+    }
+
+    /// Whether a flush or a freeze is waiting for the batch.
+    #[inline(always)]
+    fn is_urgent(&self, batch: &QueuedBatch) -> bool {
+        batch.first_seq <= self.urgent_seq || self.freezes > 0
+    }
+
+    #[inline(always)]
+    fn due(&self, oldest: &QueuedBatch, now: Instant) -> Due {
+        let is_full = oldest.is_closed || oldest.records >= self.limits.batch_records;
+        if is_full || self.is_urgent(oldest) {
+            return Due::Now;
+        }
+        let due = self.policy.delay.due(oldest.load.appends, self.in_flight.appends, now);
+        if self.limits.batch_delay.is_zero() {
+            return due;
+        }
+        let delayed = oldest.opened + self.limits.batch_delay;
+        match due {
+            Due::Now if now < delayed => Due::At(delayed),
+            Due::At(time) => Due::At(time.max(delayed)),
+            due => due,
+        }
+    }
+
+    #[inline(always)]
+    fn assert_live(&self) {
+        self.owner.assert_live(self.batches.len(), self.batches_in_flight);
+    }
+}
