@@ -16,6 +16,7 @@
 //! | `helper_thread` | runs blocking calls for async callers |
 //! | `catalog/`, `record` | the segments that readers see; a record and its address |
 //! | `commit/` | group commit: queue, policy, committer, ring thread |
+//! | `supply/` | spares: when they are prepared, their size, and what a full disk refuses |
 //! | `for_readers/` | what an open log keeps in memory for its readers |
 //! | `metrics/` | counters, histograms and tracing events |
 //! | `recovery/` | scan a directory, classify damage, repair |
@@ -40,6 +41,7 @@ pub(crate) mod record;
 pub(crate) mod recovery;
 #[cfg(any(test, feature = "sim"))]
 pub(crate) mod sim;
+pub(crate) mod supply;
 #[cfg(test)]
 pub(crate) mod tests;
 mod try_replay;

@@ -34,6 +34,7 @@ use crate::engine::read::reader::Reader;
 use crate::engine::read::replay::{self, OnStep};
 use crate::engine::recovery::live::retry_until_stable;
 use crate::engine::recovery::{self, Recovered, RecoveredBatch, Recovery, Skip};
+use crate::engine::supply::{Supply, SupplyConfig};
 use crate::error::{Error, Result};
 use crate::format::{Epoch, EpochReason, History, State};
 use crate::io::{
@@ -297,11 +298,11 @@ fn assemble<Q: IoQueue>(
     let steps = StepWriter::new(Arc::clone(&clock), Arc::clone(&state), storage);
     let notes = WatermarkWriter::new(state, options.note_after, resume.noted_seq);
     let emergency = name::emergency_names(options.shard, options.reserve_segments.unwrap_or(0));
-    let limits = Limits {
+    let emergency = Arc::new(EmergencyFiles::new(emergency, backend.unit_bytes));
+    let mut supply = Supply::new(SupplyConfig {
+        dir: options.dir.clone(),
+        shard: options.shard,
         unit: backend.unit_bytes,
-        batch_bytes: options.batch_bytes,
-        batch_records: options.batch_records as u32,
-        batch_delay: options.batch_delay,
         segment_bytes: options.segment_bytes,
         first_segment_bytes: match backend.blocks {
             // Without preallocation, a large first segment costs no disk space.
@@ -309,7 +310,16 @@ fn assemble<Q: IoQueue>(
             _ => options.first_segment_bytes,
         },
         spares: options.spare_segments,
-        has_emergency_segments: !emergency.is_empty(),
+        blocks: backend.blocks,
+        copies_on_write: backend.copy_on_write,
+        emergency: Arc::clone(&emergency),
+    });
+    supply.gate.quota = resume.budget.map(|it| it.quota(options, backend, &segments));
+    let limits = Limits {
+        unit: backend.unit_bytes,
+        batch_bytes: options.batch_bytes,
+        batch_records: options.batch_records as u32,
+        batch_delay: options.batch_delay,
         queue_bytes: options.queue_bytes,
         // A simulated log has no thread, and no clock.
         gather: has_thread && options.gather,
@@ -321,8 +331,6 @@ fn assemble<Q: IoQueue>(
         cuts,
         strategy: backend.strategy,
         unit: backend.unit_bytes,
-        segment_bytes: options.segment_bytes,
-        blocks: backend.blocks,
         copies_on_write: backend.copy_on_write,
         depth: options.queue_depth,
         joins: options.joins_batches,
@@ -335,17 +343,16 @@ fn assemble<Q: IoQueue>(
         sync_after: options.sync_after.filter(|_| has_thread && !cfg!(ringwal_model)),
     };
     let (sender, controls) = unbounded();
-    let mut queue = WriteQueue::new(limits, durable_seq + 1);
+    let mut queue = WriteQueue::new(limits, supply, durable_seq + 1);
     queue.reset_seq(durable_seq + 1, cuts);
     queue.set_home(&options.dir);
     let wake = io.waker();
     let dir = options.dir.clone();
     let mut committer = Committer::new(config, clock);
     committer.simulated_time = (!has_thread).then(crate::sync::now);
-    committer.spare_gate.quota = resume.budget.map(|it| it.quota(options, backend, &segments));
     let mut shared =
         SharedState::new(dir, options.shard, queue, segments, sparse_index, sender, wake);
-    shared.emergency = Arc::new(EmergencyFiles::new(emergency, backend.unit_bytes));
+    shared.emergency = emergency;
     let shared = Arc::new(Shared::new(shared, committer));
     shared.metrics().strategy = Some(backend.strategy);
     let ring_thread =

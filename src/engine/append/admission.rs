@@ -25,14 +25,13 @@ use crate::engine::append::waiter::{Attempt, Waiter};
 use crate::engine::commit::committer::Shared;
 use crate::engine::commit::policy::Role;
 use crate::engine::commit::queue::WriteQueue;
-use crate::engine::commit::queue::batch::{Arrival, Blocked, Filled};
-use crate::engine::commit::queue::capacity::PermitBytes;
+use crate::engine::commit::queue::batch::{Arrival, Blocked, Filled, PermitBytes};
 use crate::error::{Error, Result};
 use crate::format::HEADER_SIZE;
 use crate::sync::{RankedGuard, now};
 use crate::wakers::may_block;
 
-pub(crate) use crate::engine::commit::queue::capacity::Purpose;
+pub(crate) use crate::engine::supply::Purpose;
 
 #[cfg(test)]
 thread_local! {

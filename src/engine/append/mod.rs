@@ -14,12 +14,10 @@
 //! | `ticket` | `Commit`: the sequence numbers at once, the acknowledgement later |
 //! | `waiter`, `permit` | backpressure: waiting for queue capacity, or reserving it in advance |
 //! | `admission` | appends that wait, are large, or run under the lock of another kind of log |
-//! | `emergency` | appends that free disk space, and the space that is set aside for them |
 //! | `flush` | waiting for the durable watermark |
 
 pub(crate) mod admission;
 pub(crate) mod batch;
-mod emergency;
 pub(crate) mod flush;
 pub(crate) mod permit;
 pub(crate) mod records;
@@ -322,10 +320,10 @@ impl<'a> At<'a> {
             Err(Blocked::SeqsExhausted) => Err(seqs_exhausted(&queue)),
             Err(Blocked::Capacity) => Err(Error::QueueFull),
             Err(Blocked::Segment) => {
-                let spare_error = queue.take_spare_error();
+                let refusal = queue.supply.take_refusal();
                 drop(queue);
                 shared.wake_ring();
-                Err(spare_error.map_or(Error::QueueFull, |why| (*why).clone()))
+                Err(refusal.unwrap_or(Error::QueueFull))
             }
         }
     }

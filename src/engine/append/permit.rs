@@ -5,7 +5,7 @@ use std::fmt;
 use crate::engine::Log;
 use crate::engine::append::records::{Payload, Records};
 use crate::engine::append::ticket::Commit;
-use crate::engine::commit::queue::capacity::PermitBytes;
+use crate::engine::commit::queue::batch::PermitBytes;
 use crate::engine::options::{Durability, LogOptions};
 use crate::error::{Error, Result};
 use crate::format::RECORD_HEAD_SIZE;

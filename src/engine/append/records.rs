@@ -3,8 +3,8 @@
 use std::io::IoSlice;
 
 use crate::engine::append::batch::Batch;
-use crate::engine::commit::queue::capacity::Purpose;
 use crate::engine::options::{LogOptions, RECORD_BYTES_LIMIT};
+use crate::engine::supply::Purpose;
 use crate::error::{Error, Result};
 use crate::format::{RECORD_HEAD_SIZE, RecordCrc, RecordHead};
 

@@ -5,6 +5,7 @@ use std::task::{Context, Poll};
 use crate::engine::commit::committer::Shared;
 use crate::engine::commit::queue::WriteQueue;
 use crate::engine::commit::queue::batch::Blocked;
+use crate::engine::supply::demand::Request;
 use crate::error::{Error, Result};
 use crate::seq::Seq;
 use crate::sync::RankedGuard;
@@ -16,10 +17,7 @@ pub(super) struct Waiter<'a> {
     waiter_id: Option<u64>,
     /// It has a permit, so it waits only for a segment or for the end of a freeze.
     has_permit: bool,
-    /// The number of spare errors that predate its request for a segment.
-    errors_before: Option<u64>,
-    /// The queue's request for a segment, if this waiter has raised it and is still waiting.
-    raised_to: Option<u64>,
+    request: Request,
 }
 
 /// The result of an attempt.
@@ -31,7 +29,7 @@ pub(super) enum Attempt<'a, T> {
 
 impl<'a> Waiter<'a> {
     pub(super) fn new(shared: &'a Shared) -> Waiter<'a> {
-        Waiter { shared, waiter_id: None, has_permit: false, errors_before: None, raised_to: None }
+        Waiter { shared, waiter_id: None, has_permit: false, request: Request::default() }
     }
 
     pub(super) fn with_permit(shared: &'a Shared) -> Waiter<'a> {
@@ -44,66 +42,37 @@ impl<'a> Waiter<'a> {
     }
 
     /// Tries `take` without blocking. If a segment is needed, requests one, and fails only on a
-    /// spare error that is newer than that request.
+    /// refusal that is newer than that request.
     #[inline(always)]
     pub(super) fn attempt<T>(
         &mut self,
         mut queue: RankedGuard<'a, WriteQueue>,
         take: &impl Fn(&mut WriteQueue, Option<u64>) -> Result<T, Blocked>,
     ) -> Attempt<'a, T> {
-        loop {
-            let wanted_by_others = queue.wanted;
-            let taken = take(&mut queue, self.waiter_id);
-            if queue.wanted != wanted_by_others || taken.is_ok() {
-                self.raised_to = queue.wanted.filter(|_| taken.is_err());
+        let wanted_by_others = queue.supply.wanted();
+        let needs_ring = match take(&mut queue, self.waiter_id) {
+            // Leave the wait list only on drop: leaving runs the next waiter's waker, and the
+            // caller may hold its own lock here.
+            Ok(taken) => {
+                self.request.served();
+                return Attempt::Done(Ok(taken));
             }
-            match taken {
-                // Leave the wait list only on drop: leaving runs the next waiter's waker, and the
-                // caller may hold its own lock here.
-                Ok(taken) => return Attempt::Done(Ok(taken)),
-                Err(Blocked::Ended(ended)) => return Attempt::Done(Err(ended.into())),
-                Err(Blocked::SeqsExhausted) => return Attempt::Done(Err(seqs_exhausted(&queue))),
-                Err(Blocked::Capacity) => {
-                    if queue.flush_for_capacity() {
-                        self.shared.wake_ring();
-                    }
-                    let waiter_id = *self
-                        .waiter_id
-                        .get_or_insert_with(|| queue.wait_list.join(self.has_permit));
-                    return Attempt::Wait(queue, waiter_id);
+            Err(Blocked::Ended(ended)) => return Attempt::Done(Err(ended.into())),
+            Err(Blocked::SeqsExhausted) => return Attempt::Done(Err(seqs_exhausted(&queue))),
+            Err(Blocked::Capacity) => queue.flush_for_capacity(),
+            Err(Blocked::Segment) => {
+                if let Err(refusal) = queue.supply.may_wait(&mut self.request, wanted_by_others) {
+                    return Attempt::Done(Err(refusal));
                 }
-                Err(Blocked::Segment) => match self.errors_before {
-                    Some(before) if queue.spare_errors() > before => match queue.last_spare_error()
-                    {
-                        Some(why) => {
-                            if matches!(*why, Error::LogFull { .. }) {
-                                // Requests are merged, so one that can never fit would make the
-                                // next append fail too.
-                                queue.wanted = wanted_by_others;
-                            }
-                            return Attempt::Done(Err((*why).clone()));
-                        }
-                        // A `try_submit` consumed the error, so request a segment again.
-                        None => self.errors_before = None,
-                    },
-                    Some(_) => {
-                        // The last spare was too small or went to another appender. `take` has
-                        // requested a new one, and the ring thread may be asleep.
-                        let waiter_id = *self
-                            .waiter_id
-                            .get_or_insert_with(|| queue.wait_list.join(self.has_permit));
-                        self.shared.wake_ring();
-                        return Attempt::Wait(queue, waiter_id);
-                    }
-                    None => {
-                        self.errors_before = Some(queue.stale_spare_errors());
-                        drop(queue);
-                        self.shared.wake_ring();
-                        queue = self.shared.queue();
-                    }
-                },
+                // Every attempt requests a spare again, and the ring thread may be asleep.
+                true
             }
+        };
+        if needs_ring {
+            self.shared.wake_ring();
         }
+        let waiter_id = self.waiter_id.get_or_insert_with(|| queue.wait_list.join(self.has_permit));
+        Attempt::Wait(queue, *waiter_id)
     }
 
     /// Tries once, and registers the task's waker if it must wait.
@@ -127,13 +96,9 @@ impl<'a> Waiter<'a> {
     }
 
     #[cold]
-    fn leave(&mut self, mut queue: RankedGuard<'_, WriteQueue>) {
-        let Some(waiter_id) = self.waiter_id.take() else { return };
-        if self.raised_to.is_some() && queue.wanted == self.raised_to {
-            // Requests are merged, so a cancelled one that can never fit would make the next append
-            // fail. An ordinary spare wakes the other waiters, and they ask for what they need.
-            queue.wanted = Some(0);
-        }
+    fn leave(&self, waiter_id: u64) {
+        let mut queue = self.shared.queue();
+        queue.supply.withdraw(&self.request);
         let has_waiter_ahead = queue.wait_list.has_waiter_ahead(Some(waiter_id));
         let waker = queue.wait_list.leave(waiter_id);
         match has_waiter_ahead {
@@ -148,8 +113,8 @@ impl<'a> Waiter<'a> {
 impl Drop for Waiter<'_> {
     #[inline]
     fn drop(&mut self) {
-        if self.waiter_id.is_some() && !self.shared.is_forked() {
-            self.leave(self.shared.queue());
+        if let Some(waiter_id) = self.waiter_id.filter(|_| !self.shared.is_forked()) {
+            self.leave(waiter_id);
         }
     }
 }

@@ -30,7 +30,6 @@
 //! Lock order: the committer, then the queue.
 
 mod dispatch;
-mod emergency;
 mod failure;
 mod in_flight;
 mod memory;
@@ -64,13 +63,12 @@ use crate::engine::commit::policy::Taker;
 use crate::engine::commit::queue::Next;
 use crate::engine::commit::queue::batch::{Finished, QueuedBatch};
 use crate::engine::commit::shared_state::SharedState;
-use crate::engine::commit::spare_gate::SpareGate;
 use crate::engine::for_readers::sparse_index::{Sampler, SparseEntry};
 use crate::engine::manifest::log_clock::LogClock;
 use crate::engine::metrics::slow::TypicalLatency;
 use crate::error::Error;
 use crate::format::{self, BatchHeader, HEADER_SIZE, Place, RECORD_HEAD_SIZE};
-use crate::io::{Blocks, FileId, Op, Strategy};
+use crate::io::{FileId, Op, Strategy};
 use crate::seq::Seq;
 use crate::shard::ShardId;
 use crate::sync::{Rank, Ranked, RankedGuard, now};
@@ -87,9 +85,6 @@ pub(crate) struct Config {
     pub(crate) cuts: u64,
     pub(crate) strategy: Strategy,
     pub(crate) unit: u64,
-    pub(crate) segment_bytes: u64,
-    /// How spares are allocated.
-    pub(crate) blocks: Blocks,
     /// The file system is copy-on-write, so writing zeros would use up the records' disk space.
     pub(crate) copies_on_write: bool,
     pub(crate) depth: usize,
@@ -226,7 +221,6 @@ pub(crate) struct Committer {
     retained: Vec<WriteRequest>,
     replacement: Option<Replacement>,
     files: HashMap<FileId, SegmentFile>,
-    next_file: FileId,
     /// Operations not yet passed to the I/O queue, in order.
     outbox: Vec<(u64, Op)>,
     failure: Option<Arc<Error>>,
@@ -235,8 +229,6 @@ pub(crate) struct Committer {
     clock: Arc<LogClock>,
     typical_latency: TypicalLatency,
     pub(crate) memory: MemoryTimers,
-    /// The last spare failed for lack of disk space.
-    is_full: bool,
     files_made: FileCounts,
     /// The next inline commit must wake the ring thread: the watermark in `state` is current, so
     /// that thread has no timer to write it, or a caller waits for proof of a later record.
@@ -252,7 +244,6 @@ pub(crate) struct Committer {
     notifications: Notifications,
     /// Selects batches for the sparse index.
     sampler: Sampler,
-    pub(crate) spare_gate: SpareGate,
     /// The stall detector's time on a simulated disk.
     pub(crate) simulated_time: Option<Instant>,
 }
@@ -268,14 +259,12 @@ impl Committer {
             retained: Vec::new(),
             replacement: None,
             files: HashMap::new(),
-            next_file: 0,
             outbox: Vec::new(),
             failure: None,
             stopping: false,
             clock,
             typical_latency: TypicalLatency::default(),
             memory: MemoryTimers::default(),
-            is_full: false,
             files_made: FileCounts::default(),
             wake_for_watermark: false,
             stated_seq: 0,
@@ -285,7 +274,6 @@ impl Committer {
             notifications: Notifications::default(),
             sampler: Sampler::default(),
             simulated_time: None,
-            spare_gate: SpareGate::default(),
         }
     }
 

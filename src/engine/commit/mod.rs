@@ -22,11 +22,10 @@
 //! | [`backlog`] | counts woken tasks that their executor has not polled yet |
 //! | [`backoff`] | exponential backoff for optimizations that may not pay off; pure |
 //! | [`shared_state`] | the state that any thread may lock, and the lock order |
-//! | [`spare_gate`] | holds back spares for retention |
-//! | `queue/spares`, `committer/spares` | when and how the next segment is prepared |
 //!
 //! The pure parts use no clock, file or thread, so tests run them deterministically.
-//! `engine/tests/handover` runs the whole path under model checkers.
+//! `engine/tests/handover` runs the whole path under model checkers. The files that batches are
+//! written to come from the [supply](crate::engine::supply).
 //!
 //! Terms used throughout:
 //!
@@ -49,7 +48,6 @@ pub(crate) mod policy;
 pub(crate) mod queue;
 pub(crate) mod ring_thread;
 pub(crate) mod shared_state;
-pub(crate) mod spare_gate;
 #[cfg(any(test, feature = "sim"))]
 pub(crate) mod stepped;
 pub(crate) mod watermarks;

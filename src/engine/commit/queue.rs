@@ -7,7 +7,7 @@
 //! are final and the offset of the open batch is known.
 //!
 //! ```text
-//!   batches:   [closed 7..9] [closed 10..30] [open 31..]        spares: [next] ...
+//!   batches:   [closed 7..9] [closed 10..30] [open 31..]        supply: [spare] ...
 //!   segment: |.... in flight ....|7..9|10..30|31.. ->    |limit
 //! ```
 //!
@@ -26,11 +26,8 @@
 //!   woken waiter is skipped if it does not retry while the log is idle.
 
 pub(crate) mod batch;
-pub(crate) mod capacity;
-mod emergency_segments;
 pub(crate) mod limits;
 mod permit;
-mod spares;
 mod transitions;
 mod wait_list;
 
@@ -43,11 +40,10 @@ use crate::buf::{AlignedBuf, BufPool, prefetch_after, prefetch_for};
 use crate::engine::commit::latch::{Latch, LatchContext};
 use crate::engine::commit::policy::{CommitPolicy, Completed, Due, Role, Taker};
 use crate::engine::commit::queue::batch::{Arrival, Blocked, Ended, Filled, Finished, QueuedBatch};
-use crate::engine::commit::queue::capacity::{EmergencySegments, OutstandingPermits};
 use crate::engine::commit::queue::limits::Limits;
 use crate::engine::commit::queue::wait_list::WaitList;
 use crate::engine::commit::yield_policy::YieldTuner;
-use crate::error::Error;
+use crate::engine::supply::{Spare, Supply};
 use crate::format::{HEADER_SIZE, RECORD_HEAD_SIZE};
 use crate::io::FileId;
 
@@ -110,28 +106,16 @@ pub(crate) struct WriteQueue {
     cuts: u16,
     latch_context: Arc<LatchContext>,
     active: Option<Active>,
-    spares: Vec<(FileId, u64)>,
-    /// The size of the largest segment so far.
-    grown_bytes: u64,
-    emergency: EmergencySegments,
-    preparing: bool,
-    /// The spare that was requested last was for a blocked append.
-    on_demand: bool,
-    /// `last_spare_error` belongs to such a request.
-    error_is_on_demand: bool,
-    /// An append is blocked until a segment of this size is ready.
-    pub(crate) wanted: Option<u64>,
-    /// How many spares could not be prepared, and the latest cause.
-    spare_errors: u64,
-    last_spare_error: Option<Arc<Error>>,
+    pub(crate) supply: Supply,
     ended: Option<Ended>,
     pub(crate) policy: CommitPolicy,
     pub(crate) wait_list: WaitList,
-    permits: OutstandingPermits,
+    /// The bytes that all unused permits reserve.
+    reserved_bytes: usize,
 }
 
 impl WriteQueue {
-    pub(crate) fn new(limits: Limits, next_seq: u64) -> WriteQueue {
+    pub(crate) fn new(limits: Limits, supply: Supply, next_seq: u64) -> WriteQueue {
         assert!(limits.unit.is_power_of_two());
         let pool = BufPool::new(limits.batch_bytes, limits.queue_bytes, limits.unit as usize);
         WriteQueue {
@@ -148,18 +132,10 @@ impl WriteQueue {
             cuts: 0,
             latch_context: Arc::default(),
             active: None,
-            spares: Vec::new(),
-            grown_bytes: 0,
-            emergency: EmergencySegments::default(),
-            preparing: false,
-            on_demand: false,
-            error_is_on_demand: false,
-            wanted: None,
-            spare_errors: 0,
-            last_spare_error: None,
+            supply,
             ended: None,
             wait_list: WaitList::default(),
-            permits: OutstandingPermits::default(),
+            reserved_bytes: 0,
         }
     }
 
@@ -176,15 +152,15 @@ impl WriteQueue {
         let Arrival { records, heads, bytes, purpose, permit_bytes, .. } = arrival;
         self.accepts(records)?;
         let joins = self.open_takes(records, bytes)
-            && (self.emergency.accepts(purpose) || permit_bytes.is_some())
+            && (self.supply.accepts(purpose) || permit_bytes.is_some())
             && (permit_bytes.is_some()
-                || self.permits.bytes() == 0
+                || self.reserved_bytes == 0
                 || self.leaves_space_for_permits(bytes));
         let opens = !joins;
         if opens {
             self.open_batch(&arrival, *now, &mut None)?;
         } else if let Some(permit_bytes) = permit_bytes {
-            self.permits.remove(permit_bytes);
+            self.release_permit(permit_bytes);
         }
         let batch = self.batches.back_mut().expect("the last batch is open");
         // Clone before the copy: an atomic operation waits for all earlier stores.
@@ -255,14 +231,15 @@ impl WriteQueue {
 
     /// Whether the outstanding permits still fit in a segment if the open batch grows by `bytes`.
     fn leaves_space_for_permits(&self, bytes: usize) -> bool {
-        let reserved = self.permits.bytes() as u64;
-        let (Some(batch), Some(active)) = (self.batches.back(), &self.active) else { return true };
+        let reserved = self.reserved_bytes as u64;
+        let batch = self.batches.back().expect("the last batch is open");
+        let active = self.active.as_ref().expect("an open batch is in the active segment");
         let end = batch.offset + ((batch.end + bytes) as u64).next_multiple_of(self.limits.unit);
         end + reserved <= active.size || self.has_spare_of(reserved)
     }
 
     fn has_spare_of(&self, bytes: u64) -> bool {
-        self.spares.iter().any(|&(_, size)| size >= bytes)
+        self.supply.spares_of(bytes) > 0
     }
 
     /// The offset of the batch after the open one.
@@ -293,11 +270,11 @@ impl WriteQueue {
         filled: &mut Option<Filled>,
     ) -> Result<(), Blocked> {
         if let Some(permit_bytes) = arrival.permit_bytes {
-            self.permits.remove(permit_bytes);
+            self.release_permit(permit_bytes);
         }
         let opened = self.try_open_batch(arrival, now, filled);
         if let (Some(permit_bytes), Err(_)) = (arrival.permit_bytes, &opened) {
-            self.permits.add(permit_bytes);
+            self.reserved_bytes += permit_bytes.bytes;
         }
         opened
     }
@@ -310,7 +287,7 @@ impl WriteQueue {
     ) -> Result<(), Blocked> {
         let need = HEADER_SIZE + bytes;
         let is_permitted = permit_bytes.is_some();
-        let reserved = self.permits.bytes();
+        let reserved = self.reserved_bytes;
         // A permit holder skips the wait list: it waited there for the permit.
         let may_take = if is_permitted {
             self.pool.has_min_capacity(need, reserved)
@@ -320,16 +297,14 @@ impl WriteQueue {
         if !may_take {
             return Err(Blocked::Capacity);
         }
-        if !((self.emergency.accepts(purpose) || is_permitted) && self.fits_active(need as u64)) {
+        if !((self.supply.accepts(purpose) || is_permitted) && self.fits_active(need as u64)) {
             // The new segment must also fit the outstanding permits (H2).
             let need = match reserved {
                 0 => need as u64,
                 _ => (need as u64).next_multiple_of(self.limits.unit) + reserved as u64,
             };
-            let Some((file, size)) = self.take_spare(need, purpose) else {
-                self.wanted = Some(self.wanted.unwrap_or(0).max(need));
-                return Err(Blocked::Segment);
-            };
+            let Spare { file, bytes: size, .. } =
+                self.supply.take(need, purpose).ok_or(Blocked::Segment)?;
             self.close_open();
             self.active = Some(Active { file, first_seq: self.next_seq, size, position: 0 });
         }
@@ -384,7 +359,7 @@ impl WriteQueue {
     /// Whether a batch of `need` bytes fits in the active segment without displacing the
     /// outstanding permits.
     fn fits_active(&self, need: u64) -> bool {
-        let reserved = self.permits.bytes() as u64;
+        let reserved = self.reserved_bytes as u64;
         // The permits' batches start at a unit boundary.
         let need = if reserved > 0 { need.next_multiple_of(self.limits.unit) } else { need };
         self.active.as_ref().is_some_and(|active| {

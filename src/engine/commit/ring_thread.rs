@@ -89,13 +89,16 @@ impl<Q: IoQueue> RingThread<Q> {
     ///
     /// The failure that poisoned the log in the meantime.
     pub(crate) fn prepare_first(&mut self) -> Result<()> {
-        if !self.shared.committer().spare_gate.allows(0) {
+        if !self.shared.queue().supply.gate.allows(0) {
             // The log is at its byte limit, and retention has not run yet.
             return Ok(());
         }
-        self.shared.queue().request_first_segment();
-        while self.shared.queue().is_first_segment_pending() && self.run_once(None) {}
-        self.shared.queue().take_spare_error();
+        self.shared.queue().supply.request_first_segment();
+        while self.shared.check().is_ok()
+            && self.shared.queue().supply.is_pending()
+            && self.run_once(None)
+        {}
+        self.shared.queue().supply.take_refusal();
         self.shared.check().map_err(|error| error.root_cause().clone())
     }
 

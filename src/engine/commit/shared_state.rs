@@ -1,10 +1,9 @@
 //! The state that all threads of a log share: the queue, the segments, the metrics and the
 //! watermarks.
 //!
-//! Lock order: the committer, the queue, then one of the leaves: segments, metrics, recycled files
-//! or batch cache. The queue is locked for about one record copy, and no lock is held during a
-//! wake-up. A [`SharedState`] gives no access to the committer, so its users cannot invert the
-//! order.
+//! Lock order: the committer, the queue, then one of the leaves: segments, metrics or batch cache.
+//! The queue is locked for about one record copy, and no lock is held during a wake-up. A
+//! [`SharedState`] gives no access to the committer, so its users cannot invert the order.
 
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering};
@@ -46,8 +45,6 @@ pub(crate) struct SharedState {
     pub(crate) emergency: Arc<EmergencyFiles>,
     segments: Ranked<Vec<SegmentInfo>>,
     metrics: Ranked<Metrics>,
-    /// Freed segment files that may become spares.
-    recycled: Ranked<Vec<String>>,
     controls: Sender<Control>,
     wake: Arc<dyn Wake>,
     /// Padded, because the ring thread spins on it while appenders write to the queue.
@@ -88,7 +85,6 @@ impl SharedState {
             emergency: Arc::default(),
             segments: Ranked::new(Rank::Leaf, segments),
             metrics: Ranked::new(Rank::Leaf, Metrics::default()),
-            recycled: Ranked::new(Rank::Leaf, Vec::new()),
             controls,
             wake,
             wakes: CachePadded::default(),
@@ -130,10 +126,6 @@ impl SharedState {
 
     pub(crate) fn metrics(&self) -> RankedGuard<'_, Metrics> {
         self.metrics.lock()
-    }
-
-    pub(crate) fn recycled(&self) -> RankedGuard<'_, Vec<String>> {
-        self.recycled.lock()
     }
 
     pub(crate) fn wake_ring(&self) {
@@ -239,7 +231,7 @@ impl SharedState {
             let appended = queue.appended_seq();
             let queued_bytes = queue.queued_bytes() as u64;
             let in_flight = queue.policy.in_flight() as u64;
-            let spares = queue.spares_ready() as u64;
+            let spares = queue.supply.spares_of(0) as u64;
             let failed = self.has_failed.load(Ordering::SeqCst);
             drop(queue);
             let written = self.watermarks.written();

@@ -8,20 +8,19 @@ mod permits;
 mod pipeline;
 mod tasks;
 
-use std::sync::Arc;
 use std::task::Waker;
 use std::time::{Duration, Instant};
 
 use super::pipeline::{Action, Pipeline, Submission};
 use super::policy::{RingState, Role, Taker};
-use super::queue::batch::{Arrival, Blocked, Finished, QueuedBatch};
-use super::queue::capacity::{PermitBytes, Purpose};
+use super::queue::batch::{Arrival, Blocked, Finished, PermitBytes, QueuedBatch};
 use super::queue::limits::Limits;
 use super::queue::{Next, Placed, WriteQueue};
 use crate::engine::commit::latch::Stage;
-use crate::error::Error;
+use crate::engine::supply::tests::config;
+use crate::engine::supply::{Purpose, Supply, SupplyConfig};
 use crate::format::{HEADER_SIZE, RECORD_HEAD_SIZE};
-use crate::io::{FileId, Strategy};
+use crate::io::Strategy;
 
 fn limits() -> Limits {
     Limits {
@@ -29,10 +28,6 @@ fn limits() -> Limits {
         batch_bytes: 8192,
         batch_records: 4,
         batch_delay: Duration::ZERO,
-        segment_bytes: 16_384,
-        first_segment_bytes: 1 << 30,
-        spares: 1,
-        has_emergency_segments: false,
         queue_bytes: 32_768,
         gather: false,
         hold_max: Duration::MAX,
@@ -91,11 +86,22 @@ fn push_as_waiter(queue: &mut WriteQueue, bytes: usize, waiter_id: u64) -> Resul
 
 /// A queue with one prepared segment.
 fn queue_with_segment(limits: Limits) -> WriteQueue {
-    let mut queue = WriteQueue::new(limits, 1);
+    queue_with(limits, config())
+}
+
+fn queue_with(limits: Limits, config: SupplyConfig) -> WriteQueue {
+    let mut queue = WriteQueue::new(limits, Supply::new(config), 1);
     assert!(matches!(push(&mut queue, 8), Err(Blocked::Segment)));
-    let bytes = queue.spare_request(true).unwrap();
-    queue.spare_ready(1, bytes);
+    queue.supply.prepare_due();
     queue
+}
+
+fn segments_of(segment_bytes: u64) -> SupplyConfig {
+    SupplyConfig { segment_bytes, ..config() }
+}
+
+fn spares(spares: usize) -> SupplyConfig {
+    SupplyConfig { spares, ..config() }
 }
 
 fn submit(pipeline: &mut Pipeline, seq: u64, file: u64, strategy: Option<Strategy>) -> u64 {
@@ -140,7 +146,7 @@ fn records_share_a_batch_until_it_is_taken() {
 
 #[test]
 fn a_large_waiter_is_not_overtaken_by_smaller_appends() {
-    let mut queue = queue_with_segment(Limits { segment_bytes: 1 << 20, ..limits() });
+    let mut queue = queue_with(limits(), segments_of(1 << 20));
     let is_full = |placed: &Result<Placed, Blocked>| matches!(placed, Err(Blocked::Capacity));
     let mut in_flight = Vec::new();
     while push(&mut queue, 8000).is_ok() {
@@ -202,39 +208,37 @@ fn a_record_without_a_prepared_segment_gets_no_number() {
     push(&mut queue, 8000).unwrap();
     assert!(matches!(push(&mut queue, 8000), Err(Blocked::Segment)));
     assert_eq!(queue.appended_seq(), 2);
-    let bytes = queue.spare_request(true).unwrap();
-    let before = queue.spare_errors();
-    queue.spare_refused(Arc::new(Error::QueueFull));
-    assert_eq!(queue.spare_errors(), before + 1);
-    assert!(queue.spare_request(true).is_none(), "a refused spare is not retried by itself");
+    let bytes = queue.supply.start_if_due(true).unwrap();
+    queue.supply.run_out_of_space();
+    assert!(queue.supply.has_refusal());
+    assert!(queue.supply.start_if_due(true).is_none(), "a refused spare is not retried by itself");
     assert!(matches!(push(&mut queue, 8000), Err(Blocked::Segment)));
-    assert_eq!(queue.spare_request(true), Some(bytes), "the next append asks again");
-    queue.spare_ready(2, bytes);
+    assert_eq!(queue.supply.start_if_due(true), Some(bytes), "the next append asks again");
+    queue.supply.succeed();
     let placed = push(&mut queue, 8000).unwrap();
     assert_eq!((placed.first_seq, placed.segment, placed.offset), (3, 3, HEADER_SIZE as u64));
 }
 
 #[test]
 fn a_segment_takes_one_batch_however_small_it_is() {
-    let mut queue = queue_with_segment(Limits { segment_bytes: 256, ..limits() });
+    let mut queue = queue_with(limits(), segments_of(256));
     push(&mut queue, 29).unwrap();
     assert!(take(&mut queue).is_some());
     assert!(matches!(push(&mut queue, 29), Err(Blocked::Segment)));
-    assert_eq!(queue.spare_request(true), Some(256));
-    queue.spare_ready(2, 256);
+    assert_eq!(queue.supply.start_if_due(true), Some(256));
+    queue.supply.succeed();
     assert_eq!(push(&mut queue, 29).unwrap().segment, 2);
     assert!(matches!(push(&mut queue, 5000), Err(Blocked::Segment)));
-    assert_eq!(queue.spare_request(true), Some(5064));
+    assert_eq!(queue.supply.start_if_due(true), Some(5064));
 }
 
 #[test]
 fn without_spares_a_blocked_append_requests_its_segment() {
-    let mut queue = queue_with_segment(Limits { spares: 0, queue_bytes: 1 << 20, ..limits() });
+    let mut queue = queue_with(Limits { queue_bytes: 1 << 20, ..limits() }, spares(0));
     push(&mut queue, 8128).unwrap();
     push(&mut queue, 8128).unwrap();
     assert!(matches!(push(&mut queue, 8128), Err(Blocked::Segment)));
-    let bytes = queue.spare_request(true).unwrap();
-    queue.spare_ready(2, bytes);
+    queue.supply.prepare_due();
     // Another appender fills the whole spare.
     push(&mut queue, 8128).unwrap();
     push(&mut queue, 8128).unwrap();
@@ -242,47 +246,45 @@ fn without_spares_a_blocked_append_requests_its_segment() {
 
 #[test]
 fn asking_twice_for_a_segment_gets_one() {
-    let mut queue = WriteQueue::new(Limits { spares: 0, ..limits() }, 1);
+    let mut queue = WriteQueue::new(limits(), Supply::new(spares(0)), 1);
     assert!(matches!(push(&mut queue, 8), Err(Blocked::Segment)));
-    let bytes = queue.spare_request(true).unwrap();
+    assert!(queue.supply.start_if_due(true).is_some());
     assert!(matches!(push(&mut queue, 8), Err(Blocked::Segment)));
-    queue.spare_ready(1, bytes);
+    queue.supply.succeed();
     push(&mut queue, 8).unwrap();
-    assert_eq!(queue.spare_request(true), None);
+    assert_eq!(queue.supply.start_if_due(true), None);
 }
 
 #[test]
 fn spares_are_prepared_ahead_one_at_a_time_up_to_the_limit() {
-    let mut queue = queue_with_segment(Limits { spares: 2, ..limits() });
+    let mut queue = queue_with(limits(), spares(2));
     push(&mut queue, 100).unwrap();
-    for file in [2, 3] {
-        assert!(queue.wants_spare(true));
-        let bytes = queue.spare_request(true).unwrap();
-        assert!(!queue.wants_spare(true) && queue.spare_request(true).is_none(), "one at a time");
-        queue.spare_ready(file, bytes);
+    for _ in 0..2 {
+        assert!(queue.supply.start_if_due(true).is_some());
+        assert!(!queue.supply.is_due(true), "one at a time");
+        queue.supply.succeed();
     }
-    assert!(!queue.wants_spare(true) && queue.spare_request(true).is_none());
+    assert!(!queue.supply.is_due(true));
 }
 
 #[test]
 fn an_append_that_needs_a_segment_is_served_when_it_is_no_time_for_spares() {
-    let mut queue = queue_with_segment(Limits { spares: 2, ..limits() });
+    let mut queue = queue_with(limits(), spares(2));
     push(&mut queue, 100).unwrap();
-    assert!(!queue.wants_spare(false) && queue.spare_request(false).is_none());
-    let bytes = queue.spare_request(true).unwrap();
-    queue.spare_ready(2, bytes);
+    assert!(!queue.supply.is_due(false));
+    queue.supply.prepare_due();
     // No spare is long enough for it.
     assert!(matches!(push(&mut queue, 20_000), Err(Blocked::Segment)));
-    assert!(queue.wants_spare(false));
-    assert_eq!(queue.spare_request(false), Some(20_000 + HEADER_SIZE as u64));
-    queue.spare_ready(3, 20_064);
+    assert!(queue.supply.is_due(false));
+    assert_eq!(queue.supply.start_if_due(false), Some(20_000 + HEADER_SIZE as u64));
+    queue.supply.succeed();
     assert_eq!(push(&mut queue, 20_000).unwrap().segment, 2, "which is its sequence number");
 }
 
 #[test]
 fn memory_is_bounded_and_one_large_record_passes_alone() {
-    let limits = Limits { queue_bytes: 8192, segment_bytes: 1 << 20, ..limits() };
-    let mut queue = queue_with_segment(limits);
+    let limits = Limits { queue_bytes: 8192, ..limits() };
+    let mut queue = queue_with(limits, segments_of(1 << 20));
     push(&mut queue, 8128).unwrap();
     assert!(matches!(push(&mut queue, 8000), Err(Blocked::Capacity)));
     assert_eq!(queue.queued_bytes(), 8192);

@@ -2,6 +2,7 @@
 
 use crate::engine::log::OpenLog;
 use crate::error::Result;
+use crate::io::Cover;
 use crate::segment::name::is_emergency;
 
 impl OpenLog {
@@ -22,7 +23,7 @@ impl OpenLog {
         }
         let state = self.state().current().clone();
         let was_closed = state.clean && state.last_seq == self.recovery.last_seq.get();
-        let cover = self.shared.committer().cover(&self.shared, 0);
+        let cover = self.cover();
         unless_short(match found.is_empty() && was_closed {
             // A copy, or a log of an earlier release.
             true => files.fill(&*self.storage, cover, cover),
@@ -35,8 +36,14 @@ impl OpenLog {
         if !self.shared.emergency.is_in_use() {
             return Ok(());
         }
-        let cover = self.shared.committer().cover(&self.shared, 0);
+        let cover = self.cover();
         unless_short(self.shared.emergency.resize(&*self.storage, cover))
+    }
+
+    /// What the files must cover now.
+    fn cover(&self) -> Cover {
+        let sizes = self.shared.committer().sizes(&self.shared);
+        self.shared.queue().supply.cover(&sizes, 0)
     }
 }
 

@@ -8,9 +8,9 @@
 
 use crate::engine::Log;
 use crate::engine::commit::committer::Committer;
-use crate::engine::commit::spare_gate::{Credit, Quota};
 use crate::engine::options::LogOptions;
 use crate::engine::recovery::SegmentInfo;
+use crate::engine::supply::gate::{Credit, Quota};
 use crate::error::Result;
 use crate::io::{Access, Backend, Storage};
 use crate::segment::name::is_auxiliary;
@@ -83,7 +83,8 @@ impl Log {
         let sealed: u64 = segments.iter().map(|it| padded(self.backend(), it.bytes)).sum();
         // Segments can be far smaller or larger than `segment_bytes`, so both measures must agree.
         let whole = (segments.len() as u64).min(sealed / segment_bytes);
-        (sealed + committer.unsealed_bytes(segment_bytes), whole / AHEAD_PART * segment_bytes)
+        let unsealed: u64 = committer.unsealed_sizes(segment_bytes).sum();
+        (sealed + unsealed, whole / AHEAD_PART * segment_bytes)
     }
 
     /// The first record to keep so that the next spare fits `budget`, and whether it would still
@@ -115,11 +116,11 @@ impl Log {
         (first_kept, total > budget.for_segments)
     }
 
-    /// Lets the committer use what is left of `budget`: invariants 2 and 3. A log that refuses
+    /// Lets new spares use what is left of `budget`: invariants 2 and 3. A log that refuses
     /// appends when it is full gives the `reason` for that.
     pub(super) fn renew_quota(&self, budget: Budget, reason: Option<String>) {
         let segment_bytes = padded(self.backend(), self.options().segment_bytes);
-        let mut committer = self.shared().committer();
+        let committer = self.shared().committer();
         let (used_bytes, ahead_bytes) = self.used_bytes(&committer);
         let bytes = match budget.for_segments.checked_sub(used_bytes + segment_bytes) {
             _ if !self.is_long() => 0,
@@ -128,8 +129,9 @@ impl Log {
             // so at the next spare too. If not, the log grows by a small part more than it had to.
             None => ahead_bytes,
         };
-        committer.spare_gate.credit = Credit { bytes, segment_bytes };
-        committer.spare_gate.quota = reason.map(|reason| Quota {
+        let gate = &mut self.shared().queue().supply.gate;
+        gate.credit = Credit { bytes, segment_bytes };
+        gate.quota = reason.map(|reason| Quota {
             free_bytes: budget.for_segments.saturating_sub(used_bytes),
             reason,
             ..budget.quota(self.options(), self.backend(), &[])

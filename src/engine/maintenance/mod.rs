@@ -1,4 +1,4 @@
-//! Maintenance: calls that manage a log without appending to it.
+//! Maintenance: calls that manage a log and its disk space.
 //!
 //! | file | job |
 //! |---|---|
@@ -9,12 +9,14 @@
 //! | `retention` | chooses the segments that exceed the size or age limit |
 //! | `budget` | counts the log's files against the size limit |
 //! | `upkeep` | the thread that applies retention and exports the lag of consumers |
+//! | `emergency` | restores the emergency segments, and seals a segment to free space for copies |
 //! | `scrub` | verifies a log from the disk, at a limited rate |
 //! | `stats` | statistics from the batch headers |
 
 mod blocking;
 pub(crate) mod budget;
 mod checkpoint;
+mod emergency;
 mod restart;
 mod retention;
 mod scrub;

@@ -62,7 +62,7 @@ impl Log {
 
     pub(super) fn retain(&self, found: &mut Findings) -> Result<Retained> {
         let mut file = self.inner.state();
-        let unmet_bytes = self.shared().committer().spare_gate.unmet_bytes;
+        let unmet_bytes = self.shared().queue().supply.gate.unmet_bytes;
         let retained = self.retain_in(&mut file, found, unmet_bytes)?;
         // Sealing would take away the space that permits have reserved.
         if !retained.needs_seal || unmet_bytes.is_none() || self.shared().queue().has_permits() {

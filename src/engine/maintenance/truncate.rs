@@ -290,7 +290,7 @@ impl Log {
     fn remove_or_recycle(&self, freed: &[SegmentInfo]) -> Result<()> {
         debug_assert!(freed.is_sorted_by_key(|segment| segment.first_seq), "T1: oldest first");
         let storage = &self.inner.storage;
-        let kept = self.shared().recycled().len();
+        let kept = self.shared().queue().supply.recycled.len();
         let free_slots = self.options().recycle_segments.saturating_sub(kept);
         let mut recycled = Vec::new();
         for segment in freed {
@@ -306,8 +306,7 @@ impl Log {
         }
         storage.sync_dir()?;
         // T3: only now may the ring thread reuse the files.
-        self.shared().recycled().extend(recycled);
-        self.shared().queue().space_freed();
+        self.shared().queue().supply.space_freed(recycled);
         // Until the emergency segments have it, another program could take the freed space.
         self.refill_reserve();
         Ok(())

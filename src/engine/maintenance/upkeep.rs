@@ -1,7 +1,7 @@
 //! The upkeep thread: applies retention, and exports the lag of consumers. A log has one if it has
 //! a retention limit, or if the `metrics` feature is on.
 //!
-//! 1. Under a byte limit, the spare that uses up the credit closes the committer's gate and wakes
+//! 1. Under a byte limit, the spare that uses up the credit closes the supply's gate and wakes
 //!    this thread, which frees space and opens the gate. So the limit holds even if this thread is
 //!    slow. The gate also opens if a checkpoint, a consumer or an error prevents freeing.
 //!    A log that refuses appends when it is full then refuses the spare.
@@ -14,11 +14,12 @@ use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
 
 use crate::engine::Log;
-use crate::engine::commit::spare_gate::SpareGate;
 #[cfg(feature = "metrics")]
 use crate::engine::consumer::gauges::ConsumerGauges;
 use crate::engine::maintenance::retention::{Findings, Retained};
 use crate::engine::metrics::trace::trace_retention_obstacle;
+use crate::engine::supply::Supply;
+use crate::engine::supply::gate::Gate;
 use crate::error::{Error, Result};
 use crate::io::LockGuard;
 use crate::wakers::run_callback;
@@ -51,7 +52,7 @@ impl Log {
         let thread = thread.spawn(move || upkeep.run(pause, &theirs));
         let thread = thread.map_err(|error| Error::io("start a thread for", self.dir(), error))?;
         if retention.bytes.is_some() {
-            self.shared().committer().spare_gate.keeper = Some(thread.thread().clone());
+            self.shared().queue().supply.gate.keeper = Some(thread.thread().clone());
         }
         let mut running = self.inner.running.lock();
         let lock = running.lock.take();
@@ -87,7 +88,7 @@ impl Upkeep {
 
     fn is_awaited(&self) -> bool {
         self.log.options().retention.bytes.is_some()
-            && self.log.shared().committer().spare_gate.is_closed
+            && self.log.shared().queue().supply.gate.is_closed
     }
 
     /// Returns the time until the next round.
@@ -111,17 +112,18 @@ impl Upkeep {
         // Read first: the round accounts only for the spares that exist when it begins.
         let (is_closed, is_busy) = {
             let committer = shared.committer();
-            (committer.spare_gate.is_closed, committer.is_busy() || !shared.queue().is_empty())
+            let queue = shared.queue();
+            (queue.supply.gate.is_closed, committer.is_busy() || !queue.is_empty())
         };
         // An error has poisoned the log, or has changed nothing. The next round tries again.
         let retained = self.log.retain(&mut self.found);
         let needs_seal = retained.as_ref().is_ok_and(|it| it.needs_seal);
         if is_closed && !(needs_seal && is_busy) {
             let mut committer = shared.committer();
-            if let (Err(error), Some(quota)) = (&retained, &mut committer.spare_gate.quota) {
+            if let (Err(error), Some(quota)) = (&retained, &mut shared.queue().supply.gate.quota) {
                 quota.reason = format!("retention cannot free space: {error}");
             }
-            committer.open_gate(shared);
+            committer.run_supply(shared, Supply::open_gate);
             drop(committer);
             shared.wake_ring();
         }
@@ -148,7 +150,7 @@ impl Drop for Upkeep {
     fn drop(&mut self) {
         if thread::panicking() {
             // Without this thread the gate would never open again.
-            self.log.shared().committer().spare_gate = SpareGate::default();
+            self.log.shared().queue().supply.gate = Gate::default();
             self.log.shared().panicked("the upkeep thread");
         }
     }
@@ -192,9 +194,8 @@ mod tests {
             let writer = scope.spawn(|| (0..30).map(|_| log.append([7; 50_000]).unwrap()).max());
             let is_held_back = || {
                 let committer = log.shared().committer();
-                committer.spare_gate.is_closed
-                    && !committer.is_busy()
-                    && !log.shared().queue().wait_list.is_empty()
+                let queue = log.shared().queue();
+                queue.supply.gate.is_closed && !committer.is_busy() && !queue.wait_list.is_empty()
             };
             while !is_held_back() && !writer.is_finished() {
                 thread::park_timeout(SEAL_POLL);

@@ -147,8 +147,8 @@ fn a_leaving_waiter_wakes_many_only_if_capacity_is_ample() {
 #[test]
 fn an_append_ignores_the_error_of_an_earlier_spare() {
     let log = Log::builder("log").open_stepped(&SimDisk::new(1), &mut |_| Ok(())).unwrap();
-    let prepare = || log.shared().queue().spare_request(true).expect("somebody asks for one");
-    let refuse = || log.shared().queue().spare_refused(Arc::new(Error::QueueFull));
+    let prepare = || log.shared().queue().supply.start_if_due(true).expect("somebody asks for one");
+    let refuse = || log.shared().queue().supply.run_out_of_space();
     assert!(matches!(log.try_submit("one"), Err(Error::QueueFull)));
     prepare();
     let (mut append, task) = (pin!(log.append_async("two")), Arc::new(Task));
@@ -157,7 +157,7 @@ fn an_append_ignores_the_error_of_an_earlier_spare() {
     assert!(poll(append.as_mut(), &task).is_pending(), "disk space may have been freed since");
     prepare();
     refuse();
-    assert!(matches!(poll(append.as_mut(), &task), Poll::Ready(Err(Error::QueueFull))));
+    assert!(matches!(poll(append.as_mut(), &task), Poll::Ready(Err(Error::NoSpace { .. }))));
 }
 
 #[test]
@@ -180,7 +180,9 @@ fn backpressure_cancels_the_batch_delay() {
 fn try_submit_ignores_the_error_of_a_spare_prepared_ahead() {
     let log = Log::builder("log").open_stepped(&SimDisk::new(1), &mut |_| Ok(())).unwrap();
     log.append("begins a segment").unwrap();
-    log.shared().queue().spare_request(true);
-    log.shared().queue().spare_refused(Arc::new(Error::QueueFull));
-    assert!(log.shared().queue().take_spare_error().is_none());
+    let supply = &mut log.shared().queue().supply;
+    supply.take_all();
+    supply.start_if_due(true).expect("no spare is ready");
+    supply.run_out_of_space();
+    assert!(supply.has_refusal() && supply.take_refusal().is_none());
 }

@@ -4,10 +4,11 @@ use std::time::{Duration, Instant};
 
 use crate::engine::commit::committer::Committer;
 use crate::engine::commit::committer::in_flight::{InFlightOp, WriteEnd, WriteRequest};
-use crate::engine::commit::committer::replacement::is_deleted;
 use crate::engine::commit::policy::{RingState, Taker};
 use crate::engine::commit::queue::{Next, WriteQueue};
 use crate::engine::commit::shared_state::SharedState;
+use crate::engine::supply::Supply;
+use crate::engine::supply::machine::is_deleted;
 use crate::io::{Completion, FileId, IoQueue, Op, Strategy};
 use crate::sync::now;
 
@@ -37,7 +38,7 @@ impl Committer {
             let mut queue = shared.queue();
             self.wake_stalled_waiters(shared, &mut queue);
             let check_at = queue.wait_list.next_check();
-            let request = self.spare_request(&mut queue);
+            let wants_spare = self.wants_spare(&queue);
             let joined = open.filter(|&write| self.next_joins(write, &queue));
             let has_slot = joined.is_some() || self.has_slot_for_next(&queue);
             let taken = match has_slot {
@@ -52,8 +53,8 @@ impl Committer {
             };
             queue.policy.idle_file = self.idle_file();
             shared.release(queue, &taken);
-            if let Some(bytes) = request {
-                self.request_spare(shared, bytes);
+            if wants_spare {
+                self.run_supply(shared, Supply::start);
             }
             match taken {
                 Next::Batch(batch) => {
@@ -142,20 +143,13 @@ impl Committer {
                     WriteEnd { result, buf, synced_in, at, by: Taker::Ring },
                 );
             }
-            InFlightOp::Prepare(spare) => {
-                let reserved = never_written.is_some() && !spare.recycled;
-                if let Some(segment) = self.files.get_mut(&spare.file) {
-                    segment.commits = io.commit_file(spare.file);
-                    let makes_blocks = |_: &_| !self.config.copies_on_write;
-                    segment.never_written = never_written.filter(makes_blocks).unwrap_or_default();
-                }
-                self.prepared(shared, spare, reserved, result);
+            InFlightOp::Prepare(file) => {
+                self.prepared(shared, file, result.map(|()| never_written), io);
             }
-            InFlightOp::Fill { asked } => self.filled(shared, asked, result),
-            InFlightOp::Rename(spare) => self.renamed(shared, spare, result),
-            InFlightOp::Install { file, first_seq, .. }
-                if result.as_ref().is_err_and(is_deleted) =>
-            {
+            InFlightOp::Emergency => {
+                self.run_supply(shared, |supply, context| supply.completed(result, context));
+            }
+            InFlightOp::Install { file, first_seq } if result.as_ref().is_err_and(is_deleted) => {
                 self.begin_replacement(file, first_seq);
             }
             InFlightOp::Replace => self.replacement_step_done(result, io),

@@ -6,14 +6,12 @@ use std::time::{Duration, Instant};
 
 use crate::buf::AlignedBuf;
 use crate::engine::commit::policy::Taker;
-use crate::engine::commit::queue::capacity::Purpose;
 use crate::error::Result;
 use crate::io::{Blocks, CommitFile, FileId, Op, Strategy};
 
 /// A spare, or a segment that is not sealed yet.
 #[derive(Debug)]
 pub(super) struct SegmentFile {
-    pub(super) name: String,
     pub(super) salt: u64,
     /// How it was prepared, in case it has to be replaced.
     pub(super) bytes: u64,
@@ -31,37 +29,15 @@ pub(super) struct SegmentFile {
 pub(super) enum InFlightOp {
     Write(BatchWrite),
     Sync { file: FileId, since: u64 },
-    Install { file: FileId, first_seq: u64, name: String },
+    Install { file: FileId, first_seq: u64 },
     Seal { first_seq: u64, last_seq: u64, bytes: u64, payload_bytes: u64 },
-    Prepare(PreparedSpare),
+    Prepare(FileId),
     Discard,
-    // The steps before a `Prepare` in a log with emergency segments.
-    Fill { asked: u64 },
-    Rename(EmergencySpare),
+    // A step before a `Prepare` in a log with emergency segments.
+    Emergency,
     // The steps that replace a deleted spare.
     Replace,
     Rewrite { file: FileId, offset: u64, len: usize },
-}
-
-/// A spare in preparation.
-#[derive(Clone, Copy, Debug)]
-pub(super) struct PreparedSpare {
-    pub(super) file: FileId,
-    /// The bytes that the queue may use.
-    pub(super) bytes: u64,
-    pub(super) recycled: bool,
-    /// The lowest write class that may use it.
-    pub(super) class: Purpose,
-}
-
-/// An emergency file that is becoming a spare.
-#[derive(Clone, Copy, Debug)]
-pub(super) struct EmergencySpare {
-    pub(super) file: FileId,
-    /// The bytes that the queue may use.
-    pub(super) bytes: u64,
-    pub(super) file_bytes: u64,
-    pub(super) class: Purpose,
 }
 
 /// The replacement of a deleted spare. Until it ends, the committer starts no other I/O.

@@ -13,25 +13,17 @@
 //! space for the new one. If the new file is deleted too, the sequence repeats. Any other error
 //! poisons the log, because the records already have their sequence numbers.
 
-use std::io::ErrorKind;
-
 use crate::buf::{AlignedBuf, BUF_ALIGN};
 use crate::engine::commit::committer::Committer;
 use crate::engine::commit::committer::in_flight::{
-    BatchWrite, InFlightOp, Replacement, ReplacementStep, WriteRequest,
+    BatchWrite, InFlightOp, Replacement, ReplacementStep, SegmentFile, WriteRequest,
 };
 use crate::engine::commit::shared_state::SharedState;
 use crate::engine::metrics::trace::Event;
-use crate::error::{Error, Result};
+use crate::engine::supply::machine::is_deleted;
+use crate::error::Result;
 use crate::io::{FileId, FileOp, IoQueue, Op};
-use crate::segment::name::{segment_filename, spare_name};
-
-/// Whether a prepare or an install failed because its file was deleted. The same errno from a
-/// create, or from the check of the log's path, means that the directory is gone.
-pub(super) fn is_deleted(error: &Error) -> bool {
-    let Error::Io { op: "rename" | "open", source, .. } = error else { return false };
-    source.kind() == ErrorKind::NotFound
-}
+use crate::segment::name::spare_name;
 
 impl Committer {
     /// Retains a written batch if its segment is not installed yet; otherwise returns the buffer.
@@ -69,6 +61,7 @@ impl Committer {
     }
 
     pub(super) fn begin_replacement(&mut self, file: FileId, first_seq: u64) {
+        assert!(self.replacement.is_none(), "P3: one segment is installed at a time");
         self.replacement = Some(Replacement { file, first_seq, next: ReplacementStep::Close });
         self.notifications.trace(|| Event::SpareDeleted);
     }
@@ -79,7 +72,7 @@ impl Committer {
             return;
         }
         let Replacement { file, first_seq, next } = replacement;
-        let Some(segment) = self.files.get_mut(&file) else { return };
+        let segment = self.files.get_mut(&file).expect("a file stays until its seal");
         let name = spare_name(self.config.shard, file);
         let next = match next {
             ReplacementStep::Close => {
@@ -88,8 +81,7 @@ impl Committer {
                 Some(ReplacementStep::Prepare)
             }
             ReplacementStep::Prepare => {
-                let bytes = segment.bytes;
-                let blocks = segment.blocks;
+                let SegmentFile { bytes, blocks, .. } = *segment;
                 let prepare = FileOp::Prepare { file, name, reuse: None, bytes, blocks };
                 self.submit(InFlightOp::Replace, prepare);
                 Some(ReplacementStep::Rewrite)
@@ -107,7 +99,7 @@ impl Committer {
                 Some(ReplacementStep::Install)
             }
             ReplacementStep::Install => {
-                self.install(file, first_seq, name, segment_filename(self.config.shard, first_seq));
+                self.install(file, first_seq);
                 None
             }
         };
@@ -116,17 +108,19 @@ impl Committer {
 
     /// Handles the completion of the close, the prepare or the sync.
     pub(super) fn replacement_step_done(&mut self, result: Result<()>, io: &impl IoQueue) {
-        let Some(replacement) = &mut self.replacement else { return };
+        let replacement = self.replacement.as_mut().expect("a replacement outlasts its steps");
         let was_prepare = replacement.next == ReplacementStep::Rewrite;
-        match (result, self.files.get_mut(&replacement.file)) {
-            (Ok(()), Some(segment)) if was_prepare => {
-                segment.commits = io.commit_file(replacement.file);
+        match result {
+            Ok(()) if was_prepare => {
+                let file = replacement.file;
+                let segment = self.files.get_mut(&file).expect("a file stays until its seal");
+                segment.commits = io.commit_file(file);
             }
-            (Ok(()), _) => {}
-            (Err(error), _) if was_prepare && is_deleted(&error) => {
+            Ok(()) => {}
+            Err(error) if was_prepare && is_deleted(&error) => {
                 replacement.next = ReplacementStep::Prepare;
             }
-            (Err(error), _) => self.fail(error),
+            Err(error) => self.fail(error),
         }
     }
 }

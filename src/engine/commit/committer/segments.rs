@@ -1,14 +1,14 @@
 //! Segment operations other than writes: install, sync and seal.
 
 use crate::engine::commit::committer::Committer;
-use crate::engine::commit::committer::in_flight::{InFlightOp, SegmentFile};
+use crate::engine::commit::committer::in_flight::InFlightOp;
 use crate::engine::commit::pipeline::Action;
 use crate::engine::commit::shared_state::SharedState;
 use crate::engine::metrics::trace::Event;
 use crate::engine::recovery::SegmentInfo;
 use crate::error::Result;
 use crate::io::{FileId, FileOp, Op};
-use crate::segment::name::segment_filename;
+use crate::segment::name::{segment_filename, spare_name};
 use crate::seq::Seq;
 
 impl Committer {
@@ -22,15 +22,11 @@ impl Committer {
                 Action::Sync { file, since } => {
                     self.submit(InFlightOp::Sync { file, since }, Op::Sync { file });
                 }
-                Action::Install { file, first_seq } => {
-                    let to = segment_filename(self.config.shard, first_seq);
-                    let segment = self.files.get_mut(&file).expect("a file stays until its seal");
-                    let from = std::mem::replace(&mut segment.name, to.clone());
-                    self.install(file, first_seq, from, to);
-                }
+                Action::Install { file, first_seq } => self.install(file, first_seq),
                 Action::Seal { file, first_seq, last_seq, bytes } => {
                     let segment = self.files.remove(&file).expect("a file is sealed only once");
-                    let SegmentFile { name, payload_bytes, .. } = segment;
+                    let payload_bytes = segment.payload_bytes;
+                    let name = segment_filename(self.config.shard, first_seq);
                     self.submit(
                         InFlightOp::Seal { first_seq, last_seq, bytes, payload_bytes },
                         FileOp::Seal { file, name, bytes },
@@ -40,9 +36,10 @@ impl Committer {
         }
     }
 
-    pub(super) fn install(&mut self, file: FileId, first_seq: u64, from: String, to: String) {
-        let install = InFlightOp::Install { file, first_seq, name: to.clone() };
-        self.submit(install, FileOp::Install { file, from, to });
+    pub(super) fn install(&mut self, file: FileId, first_seq: u64) {
+        let from = spare_name(self.config.shard, file);
+        let to = segment_filename(self.config.shard, first_seq);
+        self.submit(InFlightOp::Install { file, first_seq }, FileOp::Install { file, from, to });
     }
 
     /// Handles the completion of an install, a sync, a seal or a discard.
@@ -60,7 +57,8 @@ impl Committer {
                 self.pipeline.sync_done(file, since);
                 shared.metrics().separate_syncs += 1;
             }
-            InFlightOp::Install { file, first_seq, name } => {
+            InFlightOp::Install { file, first_seq } => {
+                let name = segment_filename(self.config.shard, first_seq);
                 let first_seq = Seq::new(first_seq);
                 let cuts = Some(self.config.cuts as u16);
                 let last_seq = Seq::NONE;
@@ -76,19 +74,14 @@ impl Committer {
                 // Setting `last_seq` allows removal or recycling, so it must follow the last write.
                 let mut segments = shared.segments();
                 let sealed = segments.iter_mut().rfind(|it| it.first_seq.get() == first_seq);
-                if let Some(sealed) = sealed {
-                    sealed.last_seq = Seq::new(last_seq);
-                    sealed.bytes = bytes;
-                    sealed.payload_bytes = Some(payload_bytes);
-                }
+                let sealed =
+                    sealed.expect("a segment is listed from its install until it is freed");
+                sealed.last_seq = Seq::new(last_seq);
+                sealed.bytes = bytes;
+                sealed.payload_bytes = Some(payload_bytes);
             }
-            InFlightOp::Write(_)
-            | InFlightOp::Prepare(_)
-            | InFlightOp::Fill { .. }
-            | InFlightOp::Rename(_)
-            | InFlightOp::Discard
-            | InFlightOp::Replace
-            | InFlightOp::Rewrite { .. } => {}
+            InFlightOp::Discard => {}
+            other => unreachable!("{other:?} has its own handler"),
         }
     }
 }

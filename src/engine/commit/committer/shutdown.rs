@@ -37,8 +37,8 @@ impl Committer {
     /// Whether an operation on a segment is in flight. Spares do not count.
     pub(crate) fn has_segment_io(&self) -> bool {
         let is_segment_io = |pending: &InFlightOp| {
-            use InFlightOp::{Discard, Fill, Prepare, Rename};
-            !matches!(pending, Prepare(_) | Discard | Fill { .. } | Rename(_))
+            use InFlightOp::{Discard, Emergency, Prepare};
+            !matches!(pending, Prepare(_) | Discard | Emergency)
         };
         self.ops.iter().any(|(_, pending)| is_segment_io(pending))
     }
@@ -65,9 +65,9 @@ impl Committer {
         self.stopping = true;
         // Handles and tickets may outlive the close.
         release_buffers(shared);
-        let spares = shared.queue().take_spares();
-        for file in spares {
-            self.discard(file);
+        let spares = shared.queue().supply.take_all();
+        for spare in spares {
+            self.discard(spare.file);
         }
     }
 

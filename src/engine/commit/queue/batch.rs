@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 
 use crate::buf::AlignedBuf;
 use crate::engine::commit::latch::Latch;
-use crate::engine::commit::queue::capacity::{PermitBytes, Purpose};
+use crate::engine::supply::Purpose;
 use crate::error::Error;
 use crate::io::FileId;
 
@@ -119,4 +119,13 @@ impl From<Ended> for Error {
             Ended::Poisoned(cause) => Error::Poisoned(cause),
         }
     }
+}
+
+/// The bytes that one permit reserves.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) struct PermitBytes {
+    /// Reserved both in the queue and in a segment.
+    pub(super) bytes: usize,
+    /// The largest payload that the permit covers, including record headers.
+    pub(crate) payload: usize,
 }

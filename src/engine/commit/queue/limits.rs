@@ -1,4 +1,4 @@
-//! The size and time limits of batches and segments.
+//! The size and time limits of batches.
 
 use std::time::Duration;
 
@@ -12,13 +12,6 @@ pub(crate) struct Limits {
     pub(crate) batch_records: u32,
     /// How long an open batch waits for more records, in addition to the adaptive commit delay.
     pub(crate) batch_delay: Duration,
-    /// The size of a segment, unless its first batch needs more.
-    pub(crate) segment_bytes: u64,
-    /// The size of the first segment after the log is opened.
-    pub(crate) first_segment_bytes: u64,
-    /// The number of spares to prepare ahead of need.
-    pub(crate) spares: usize,
-    pub(crate) has_emergency_segments: bool,
     /// The capacity: the total size of the buffers in use.
     pub(crate) queue_bytes: usize,
     /// Enables the adaptive commit delay.

@@ -8,8 +8,7 @@
 //! - H3 A permit reserves for the worst case, a batch of its own.
 
 use crate::engine::commit::queue::WriteQueue;
-use crate::engine::commit::queue::batch::Blocked;
-use crate::engine::commit::queue::capacity::PermitBytes;
+use crate::engine::commit::queue::batch::{Blocked, PermitBytes};
 use crate::format::HEADER_SIZE;
 
 impl WriteQueue {
@@ -25,35 +24,36 @@ impl WriteQueue {
         let bytes = self.pool.min_size(HEADER_SIZE + payload);
         if self.policy.frozen > 0
             || self.wait_list.has_waiter_ahead(waiter_id)
-            || !self.pool.has_min_capacity(bytes, self.permits.bytes())
+            || !self.pool.has_min_capacity(bytes, self.reserved_bytes)
         {
             return Err(Blocked::Capacity);
         }
         if !self.has_segment_for(bytes as u64) {
             // Request space for more permits, or each would need a segment of its own.
-            let reserved = self.permits.bytes();
+            let reserved = self.reserved_bytes;
             let want = (bytes + reserved).max((2 * reserved).min(self.limits.queue_bytes));
-            self.wanted = Some(self.wanted.unwrap_or(0).max(want as u64));
+            self.supply.want(want as u64);
             return Err(Blocked::Segment);
         }
         let permit_bytes = PermitBytes { bytes, payload };
-        self.permits.add(permit_bytes);
+        self.reserved_bytes += permit_bytes.bytes;
         Ok(permit_bytes)
     }
 
     pub(crate) fn has_permits(&self) -> bool {
-        self.permits.bytes() > 0
+        self.reserved_bytes > 0
     }
 
-    /// Releases an unused permit.
+    /// Releases the bytes of a permit that is dropped or used.
     pub(crate) fn release_permit(&mut self, permit_bytes: PermitBytes) {
-        self.permits.remove(permit_bytes);
+        let left = self.reserved_bytes.checked_sub(permit_bytes.bytes);
+        self.reserved_bytes = left.expect("a permit is released only once");
     }
 
     /// Whether `need` bytes and all permit bytes fit in one segment, either the active one or a
     /// spare. They cannot be split between the two, because permits may be used in any order.
     fn has_segment_for(&self, need: u64) -> bool {
-        let all = need + self.permits.bytes() as u64;
+        let all = need + self.reserved_bytes as u64;
         let is_in_active = |active| self.next_offset(active) + all <= active.size;
         !self.writes_to_emergency_segment() && self.active.as_ref().is_some_and(is_in_active)
             || self.has_spare_of(all)

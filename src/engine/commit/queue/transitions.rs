@@ -6,6 +6,7 @@ use std::sync::Arc;
 use crate::engine::commit::latch::{Latch, LatchContext};
 use crate::engine::commit::queue::WriteQueue;
 use crate::engine::commit::queue::batch::Ended;
+use crate::engine::supply::Purpose;
 use crate::error::Result;
 use crate::io::FileId;
 
@@ -27,6 +28,11 @@ impl WriteQueue {
 
     pub(crate) fn active_file(&self) -> Option<FileId> {
         self.active.as_ref().map(|active| active.file)
+    }
+
+    /// Whether the active segment is an emergency segment that rejects normal writes.
+    pub(crate) fn writes_to_emergency_segment(&self) -> bool {
+        self.active.is_some() && !self.supply.accepts(Purpose::Keep)
     }
 
     /// Whether any record of the oldest batch so far must be synced.
@@ -123,7 +129,7 @@ impl WriteQueue {
 
     /// Whether half of the capacity is free, and the active segment fits another full batch.
     pub(crate) fn has_ample_capacity(&self) -> bool {
-        self.queued_bytes() + self.permits.bytes() <= self.limits.queue_bytes / 2
+        self.queued_bytes() + self.reserved_bytes <= self.limits.queue_bytes / 2
             && self.segment_free_bytes() >= self.limits.batch_bytes as u64
     }
 

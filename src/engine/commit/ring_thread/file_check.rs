@@ -40,7 +40,7 @@ impl FileCheck {
         if self.pass_at <= now {
             self.pass_at = now + CHECK_INTERVAL;
             if shared.emergency.lack_one(&*self.storage) {
-                shared.queue().request_emergency_segments();
+                shared.queue().supply.request_emergency_segments();
             }
         }
         let checked = shared.or_poison(self.storage.check_present(STEP_SEGMENTS));

@@ -96,13 +96,8 @@ fn the_lead_is_passed_only_to_a_blocked_thread_that_may_write() {
 #[test]
 fn a_large_batch_is_led_only_by_an_appender_that_is_alone() {
     let (now, batch_bytes) = (Instant::now(), 2 * LARGE_BYTES_MIN);
-    let limits = Limits {
-        batch_bytes,
-        queue_bytes: 8 * LARGE_BYTES_MIN,
-        segment_bytes: 1 << 20,
-        ..limits()
-    };
-    let mut queue = queue_with_segment(limits);
+    let limits = Limits { batch_bytes, queue_bytes: 8 * LARGE_BYTES_MIN, ..limits() };
+    let mut queue = queue_with(limits, segments_of(1 << 20));
     queue.policy.idle_file = Some(1);
     assert_eq!(arrive(&mut queue, 1, LARGE_BYTES_MIN, now), Role::Lead);
     assert!(matches!(queue.take(now, Taker::Leader), Next::Batch(_)));

@@ -15,7 +15,7 @@ fn push_with(
 fn permit_bytes_are_exclusive_and_always_usable() {
     // Buffers are multiples of 4 KiB, whatever the unit of the disk.
     for unit in [512, 4096] {
-        let mut queue = queue_with_segment(Limits { segment_bytes: 1 << 20, unit, ..limits() });
+        let mut queue = queue_with(Limits { unit, ..limits() }, segments_of(1 << 20));
         // Four buffers of 8 KiB; eight permits in the worst case have a batch of 4 KiB each.
         let permits: Vec<PermitBytes> =
             (0..8).map(|_| queue.acquire_permit(1000, None).unwrap()).collect();
@@ -37,7 +37,7 @@ fn permit_bytes_are_exclusive_and_always_usable() {
 
 #[test]
 fn a_dropped_permit_releases_its_capacity() {
-    let mut queue = queue_with_segment(Limits { segment_bytes: 1 << 20, ..limits() });
+    let mut queue = queue_with(limits(), segments_of(1 << 20));
     let permit_bytes = queue.acquire_permit(30_000, None).unwrap();
     assert!(matches!(push(&mut queue, 100), Err(Blocked::Capacity)));
     queue.release_permit(permit_bytes);
@@ -47,7 +47,7 @@ fn a_dropped_permit_releases_its_capacity() {
 #[test]
 fn a_record_without_a_permit_leaves_the_segment_to_those_with_one() {
     // 16 KiB in the segment, and no spare.
-    let mut queue = queue_with_segment(Limits { spares: 0, queue_bytes: 1 << 20, ..limits() });
+    let mut queue = queue_with(Limits { queue_bytes: 1 << 20, ..limits() }, spares(0));
     let permits = [(); 3].map(|()| queue.acquire_permit(3000, None).unwrap());
     assert!(
         matches!(queue.acquire_permit(6000, None), Err(Blocked::Segment)),
@@ -65,7 +65,7 @@ fn a_record_without_a_permit_leaves_the_segment_to_those_with_one() {
 
 #[test]
 fn a_permit_for_more_than_the_whole_memory_is_given_alone() {
-    let mut queue = queue_with_segment(Limits { segment_bytes: 1 << 20, ..limits() });
+    let mut queue = queue_with(limits(), segments_of(1 << 20));
     let permit_bytes = queue.acquire_permit(100_000, None).unwrap();
     assert!(matches!(queue.acquire_permit(1, None), Err(Blocked::Capacity)));
     push_with(&mut queue, 100_000, permit_bytes).unwrap();
@@ -73,7 +73,7 @@ fn a_permit_for_more_than_the_whole_memory_is_given_alone() {
 
 #[test]
 fn records_that_join_a_batch_leave_the_segment_to_those_with_a_permit() {
-    let mut queue = queue_with_segment(Limits { spares: 0, queue_bytes: 1 << 20, ..limits() });
+    let mut queue = queue_with(Limits { queue_bytes: 1 << 20, ..limits() }, spares(0));
     let permits = [(); 3].map(|()| queue.acquire_permit(3000, None).unwrap());
     push(&mut queue, 3000).unwrap();
     assert!(matches!(push(&mut queue, 3000), Err(Blocked::Segment)));
@@ -86,11 +86,11 @@ fn records_that_join_a_batch_leave_the_segment_to_those_with_a_permit() {
 
 #[test]
 fn permits_fit_in_any_order_of_use() {
-    let limits = Limits { segment_bytes: 12_288, spares: 0, queue_bytes: 1 << 20, ..limits() };
-    let mut queue = queue_with_segment(limits);
+    let limits = Limits { queue_bytes: 1 << 20, ..limits() };
+    let mut queue = queue_with(limits, segments_of(12_288));
     push(&mut queue, 8).unwrap();
     assert!(take(&mut queue).is_some());
-    queue.spare_ready(2, 12_288);
+    queue.supply.prepare_due();
     let permits = [3000, 8000].map(|bytes| queue.acquire_permit(bytes, None).unwrap());
     assert!(matches!(queue.acquire_permit(8000, None), Err(Blocked::Segment)));
     for (permit_bytes, bytes) in permits.into_iter().zip([3000, 8000]) {

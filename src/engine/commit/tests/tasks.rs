@@ -12,8 +12,8 @@ struct Tasks {
 
 impl Tasks {
     fn new(gather: bool) -> Tasks {
-        let limits = Limits { gather, batch_records: 1000, segment_bytes: 1 << 30, ..limits() };
-        Tasks { queue: queue_with_segment(limits), now: Instant::now() }
+        let limits = Limits { gather, batch_records: 1000, ..limits() };
+        Tasks { queue: queue_with(limits, segments_of(1 << 30)), now: Instant::now() }
     }
 
     fn append(&mut self, tasks: u32) {
@@ -136,7 +136,7 @@ fn a_truncation_resets_the_expedited_records() {
     tasks.commit(FLUSH, 0)();
     tasks.queue.leave_segment();
     tasks.queue.reset_seq(1, 1);
-    tasks.queue.spare_ready(2, 1 << 20);
+    tasks.queue.supply.prepare_due();
     tasks.append(1);
     assert_eq!(tasks.delayed_for(), Some(FLUSH * 5 / 4));
 }

@@ -1,9 +1,12 @@
 //! Holds back the next spare until retention has freed disk space for it.
 
+use std::path::Path;
 use std::thread::Thread;
 
+use crate::error::{Error, Result};
+
 #[derive(Debug, Default)]
-pub(crate) struct SpareGate {
+pub(crate) struct Gate {
     /// The thread that opens the gate. Without one, the gate never closes.
     pub(crate) keeper: Option<Thread>,
     pub(crate) is_closed: bool,
@@ -23,7 +26,7 @@ pub(crate) struct Credit {
     pub(crate) segment_bytes: u64,
 }
 
-/// The disk space that new spares may take. The committer only spends it. Retention sets it, once
+/// The disk space that new spares may take. The supply only spends it. Retention sets it, once
 /// the files that it has freed are gone.
 #[derive(Debug)]
 pub(crate) struct Quota {
@@ -39,14 +42,14 @@ pub(crate) struct Quota {
 
 impl Quota {
     /// The free bytes after a spare of `bytes`; `None` if it does not fit.
-    pub(crate) fn after(&self, bytes: u64) -> Option<u64> {
+    fn after(&self, bytes: u64) -> Option<u64> {
         let bytes = bytes.max(self.segment_bytes).next_multiple_of(self.block_bytes);
         self.free_bytes.checked_sub(bytes)
     }
 }
 
-impl SpareGate {
-    pub(crate) fn close(&mut self) {
+impl Gate {
+    pub(super) fn close(&mut self) {
         if let Some(keeper) = &self.keeper {
             self.is_closed = true;
             keeper.unpark();
@@ -54,13 +57,24 @@ impl SpareGate {
     }
 
     /// Counts a new spare of `bytes`, and closes the gate unless the credit covers it.
-    pub(crate) fn admit(&mut self, bytes: u64) {
+    pub(super) fn admit(&mut self, bytes: u64) {
         let bytes = bytes.max(1).checked_next_multiple_of(self.credit.segment_bytes);
         let left = bytes.and_then(|bytes| self.credit.bytes.checked_sub(bytes));
         self.credit.bytes = left.unwrap_or(0);
         if left.is_none() {
             self.close();
         }
+    }
+
+    /// Takes a spare of `bytes` from the quota, if there is one, of the log in `dir`.
+    pub(super) fn spend_quota(&mut self, bytes: u64, dir: &Path) -> Result<()> {
+        let Some(quota) = &mut self.quota else { return Ok(()) };
+        quota.free_bytes = quota.after(bytes).ok_or_else(|| Error::LogFull {
+            path: dir.to_path_buf(),
+            limit: quota.limit,
+            reason: quota.reason.clone(),
+        })?;
+        Ok(())
     }
 
     /// Whether the quota, if there is one, allows a spare of `bytes`.

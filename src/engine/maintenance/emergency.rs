@@ -2,7 +2,7 @@
 
 use crate::engine::Log;
 #[cfg(feature = "machine")]
-use crate::engine::append::{admission::Purpose, ticket::Commit};
+use crate::engine::{append::ticket::Commit, supply::Purpose};
 use crate::error::{Error, Result};
 use crate::wakers::may_block;
 
@@ -27,7 +27,7 @@ impl Log {
         let shared = self.shared();
         let files = &self.shared().emergency;
         if files.is_in_use() && files.usage().0 < files.names().len() as u64 {
-            shared.queue().request_emergency_segments();
+            shared.queue().supply.request_emergency_segments();
             shared.wake_ring();
         }
     }

@@ -1,0 +1,140 @@
+//! The side of appends: taking a spare, requesting one, and learning of its refusal.
+
+use crate::engine::supply::{Purpose, Spare, State, Supply};
+use crate::error::{Error, Result};
+
+/// The request of one waiting append for a segment.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct Request {
+    /// The number of refusals that do not concern it (S2).
+    refusals_before: Option<u64>,
+    /// The size to which it has raised the merged request.
+    raised_to: Option<u64>,
+}
+
+impl Request {
+    /// The append no longer waits for a segment, so it has nothing to withdraw.
+    pub(crate) fn served(&mut self) {
+        self.raised_to = None;
+    }
+}
+
+impl Supply {
+    /// Whether the active segment accepts this write class (E2).
+    #[inline(always)]
+    pub(crate) fn accepts(&self, purpose: Purpose) -> bool {
+        purpose >= self.active_class
+    }
+
+    /// The number of ready spares of at least `bytes`, without emergency segments.
+    pub(crate) fn spares_of(&self, bytes: u64) -> usize {
+        self.ready.iter().filter(|it| it.class == Purpose::Keep && it.bytes >= bytes).count()
+    }
+
+    /// Takes the next active segment, of at least `need` bytes. If none is ready, requests one.
+    pub(crate) fn take(&mut self, need: u64, purpose: Purpose) -> Option<Spare> {
+        let find = |class| self.ready.iter().position(|it| it.bytes >= need && it.class <= class);
+        let Some(at) = find(Purpose::Keep).or_else(|| find(purpose)) else {
+            self.want(need);
+            let smallest = &mut self.needs[purpose as usize];
+            *smallest = Some(smallest.map_or(need, |smallest| smallest.min(need)));
+            if purpose > self.refusals.offered_class {
+                // That refusal does not say whether this write can have an emergency segment.
+                self.refusals.cause = None;
+            }
+            return None;
+        };
+        let spare = self.ready.remove(at);
+        self.active_bytes = spare.bytes;
+        self.active_class = spare.class;
+        // The other writes that wait may fit in this segment. If not, they state their need again.
+        self.needs = [None; 3];
+        Some(spare)
+    }
+
+    /// Takes all spares, for removal at close.
+    pub(crate) fn take_all(&mut self) -> Vec<Spare> {
+        std::mem::take(&mut self.ready)
+    }
+
+    /// Requests a spare of at least `bytes`. The caller must wake the ring thread.
+    pub(crate) fn want(&mut self, bytes: u64) {
+        self.wanted = self.wanted.max(Some(bytes));
+    }
+
+    /// The merged request that no spare has been started for.
+    pub(crate) fn wanted(&self) -> Option<u64> {
+        self.wanted
+    }
+
+    /// Requests the first segment before any append. A log with emergency segments skips this: they
+    /// would be prepared first, which is slow, and the log may only be read.
+    pub(crate) fn request_first_segment(&mut self) {
+        self.wanted = (!self.has_emergency_segments()).then_some(0);
+    }
+
+    /// Requests the missing emergency segments, although no append is blocked (E3).
+    pub(crate) fn request_emergency_segments(&mut self) {
+        self.want(0);
+    }
+
+    /// Whether a spare is requested or in preparation.
+    pub(crate) fn is_pending(&self) -> bool {
+        self.state != State::Idle || self.wanted.is_some()
+    }
+
+    /// Decides whether an append that has just found no segment may wait for one (S2).
+    /// `wanted_by_others` is what [`wanted`](Self::wanted) returned before that attempt.
+    pub(crate) fn may_wait(
+        &mut self,
+        request: &mut Request,
+        wanted_by_others: Option<u64>,
+    ) -> Result<()> {
+        if self.wanted != wanted_by_others {
+            request.raised_to = self.wanted;
+        }
+        match (request.refusals_before, &self.refusals.cause) {
+            // No spare has been refused since. If one was prepared, it was too small or went to
+            // another appender.
+            (Some(before), _) if self.refusals.count <= before => {}
+            (Some(_), Some(cause)) => {
+                if matches!(cause, Error::LogFull { .. }) {
+                    // A merged request that can never fit would make the next append fail too.
+                    self.wanted = wanted_by_others;
+                }
+                return Err(cause.clone());
+            }
+            // The request is new, or its refusal is gone. The spare in preparation does not count,
+            // because its allocation may predate freed disk space.
+            _ => {
+                let in_preparation = u64::from(self.state != State::Idle);
+                request.refusals_before = Some(self.refusals.count + in_preparation);
+            }
+        }
+        Ok(())
+    }
+
+    /// Withdraws the request of an append that has stopped waiting.
+    pub(crate) fn withdraw(&mut self, request: &Request) {
+        if request.raised_to.is_some() && self.wanted == request.raised_to {
+            // A merged request that can never fit would make the next append fail. An ordinary
+            // spare wakes the other waiters, and they ask for what they need.
+            self.wanted = Some(0);
+        }
+    }
+
+    /// Takes the latest refusal, for a caller that does not wait. That of a spare prepared ahead of
+    /// need is dropped, because disk space may have been freed since.
+    pub(crate) fn take_refusal(&mut self) -> Option<Error> {
+        self.refusals.cause.take().filter(|_| self.refusals.was_on_demand)
+    }
+
+    /// Segments were freed, and the files in `recycled` were kept. A failed allocation may now
+    /// succeed. Little disk space may be free, so segment sizes start small again.
+    pub(crate) fn space_freed(&mut self, recycled: Vec<String>) {
+        self.recycled.extend(recycled);
+        if self.has_emergency_segments() && self.refusals.cause.take().is_some() {
+            self.grown_bytes = 0;
+        }
+    }
+}

@@ -1,0 +1,327 @@
+//! The transitions of the supply, and the size of each spare.
+//!
+//! ```text
+//! 256 KiB   1 MiB ... 16 MiB   32 MiB
+//! first ──> growth ──────────> full ──> full ──> ...   each is prepared while the one before fills
+//! ```
+//!
+//! 1. The first segment after opening is small, and each later one is [`GROWTH`] times larger, up
+//!    to the full size. One spare of the next size is kept ready. A small log therefore uses little
+//!    disk space.
+//! 2. If more than one spare is configured, that many full-size spares are kept ready.
+
+use std::io::ErrorKind;
+use std::sync::Arc;
+
+use crate::engine::metrics::Metrics;
+use crate::engine::metrics::trace::Event;
+use crate::engine::supply::{Purpose, Spare, State, Supply};
+use crate::error::{Error, Result};
+use crate::io::{Blocks, Cover, FileId, FileOp};
+use crate::segment::name::spare_name;
+use crate::sys::SHORTAGES;
+
+/// The size ratio of consecutive segments.
+const GROWTH: u64 = 4;
+
+/// What a transition needs to know of the log, and where it reports.
+pub(crate) struct Context<'a> {
+    /// The sizes of the log's segments and spares. Only a log with emergency segments needs them.
+    pub(crate) sizes: &'a [u64],
+    /// The number of segments installed since the log was opened.
+    pub(crate) installed: u64,
+    pub(crate) is_stopping: bool,
+    pub(crate) metrics: &'a mut Metrics,
+    pub(crate) events: &'a mut Vec<Event>,
+    /// Set if the appends that wait for a segment should retry.
+    pub(crate) wake_waiters: &'a mut bool,
+}
+
+/// What the committer must do after a transition.
+#[derive(Debug)]
+pub(crate) enum Step {
+    /// The supply is idle, or waits for retention.
+    Nothing,
+    /// Submit `op`, which opens the file of `spare`, and report its completion.
+    Prepare { spare: Spare, blocks: Blocks, op: FileOp },
+    /// Submit an operation on the emergency files, and report its completion.
+    Submit(FileOp),
+    /// Remove a spare that came too late.
+    Discard(FileId),
+    /// The error is not one that the supply can recover from.
+    Poison(Error),
+}
+
+/// Whether an operation on a spare failed because its file was deleted. The same errno from a
+/// create, or from the check of the log's path, means that the directory is gone.
+pub(crate) fn is_deleted(error: &Error) -> bool {
+    let Error::Io { op: "rename" | "open", source, .. } = error else { return false };
+    source.kind() == ErrorKind::NotFound
+}
+
+impl Supply {
+    /// Whether to start a spare now: one that an append is blocked on or, if `ahead` allows it, one
+    /// to replenish the ready spares.
+    pub(crate) fn is_due(&self, ahead: bool) -> bool {
+        let min_bytes = match self.config.spares {
+            1 => self.grown_from(self.active_bytes),
+            _ => self.config.segment_bytes,
+        };
+        // After a refusal, only a blocked append triggers another attempt.
+        let replenishes = ahead
+            && self.spares_of(min_bytes) < self.config.spares
+            && self.refusals.cause.is_none();
+        let may_start = self.state == State::Idle && !self.gate.is_closed;
+        may_start && (replenishes || self.wanted.is_some())
+    }
+
+    /// Starts the spare that was [due](Self::is_due) at the last check. An append may have taken a
+    /// spare or raised the request since then, but that leaves a spare due.
+    pub(crate) fn start(&mut self, context: &mut Context<'_>) -> Step {
+        assert!(self.state == State::Idle && !self.gate.is_closed, "S1, S3: {:?}", self.state);
+        let wanted = self.wanted.take();
+        self.is_on_demand = wanted.is_some();
+        let bytes = self.next_bytes().max(wanted.unwrap_or(0));
+        self.gate.unmet_bytes = (!self.gate.allows(bytes)).then_some(bytes);
+        if self.gate.unmet_bytes.is_some() && self.gate.keeper.is_some() {
+            self.gate.close();
+            self.state = State::AwaitingRetention { bytes };
+            return Step::Nothing;
+        }
+        self.begin(bytes, context)
+    }
+
+    /// Opens the gate after a round of retention, and answers the request that waited for it (S4).
+    pub(crate) fn open_gate(&mut self, context: &mut Context<'_>) -> Step {
+        self.gate.is_closed = false;
+        self.gate.unmet_bytes = None;
+        match self.state {
+            State::AwaitingRetention { bytes } if !context.is_stopping => {
+                self.begin(bytes, context)
+            }
+            _ => Step::Nothing,
+        }
+    }
+
+    /// Handles the completion of a [`Step::Submit`].
+    pub(crate) fn completed(&mut self, result: Result<()>, context: &mut Context<'_>) -> Step {
+        match std::mem::replace(&mut self.state, State::Idle) {
+            State::Filling { .. } if context.is_stopping => Step::Nothing,
+            State::Filling { bytes } => self.filled(bytes, result, context),
+            State::Renaming { spare, file_bytes } => match result {
+                Ok(()) => {
+                    self.state = State::Preparing { spare, is_recycled: false };
+                    self.open(spare, Some(self.name(spare.file)), file_bytes, Blocks::Reserved)
+                }
+                Err(error) if is_deleted(&error) => deleted(context),
+                Err(error @ Error::Io { op: "rename", .. }) if error.is_shortage() => {
+                    self.refuse(self.no_space(spare.file, spare.bytes, error), context)
+                }
+                Err(error) => Step::Poison(error),
+            },
+            state => unreachable!("S1: no emergency file changes in {state:?}"),
+        }
+    }
+
+    /// Handles the completion of a [`Step::Prepare`]. `result` says whether the file has blocks
+    /// that are allocated but unwritten.
+    pub(crate) fn prepared(&mut self, result: Result<bool>, context: &mut Context<'_>) -> Step {
+        let State::Preparing { spare, is_recycled } = self.state else {
+            unreachable!("S1: no spare is opened in {:?}", self.state);
+        };
+        self.state = State::Idle;
+        *context.wake_waiters = true;
+        match result {
+            Ok(is_reserved) => {
+                context.metrics.spares_prepared += 1;
+                context.metrics.spares_recycled += u64::from(is_recycled);
+                context.metrics.spares_reserved += u64::from(is_reserved && !is_recycled);
+                self.accept(spare, is_recycled, context)
+            }
+            Err(error) if is_deleted(&error) => deleted(context),
+            Err(error) if error.is_shortage() => {
+                context.metrics.spares_refused += 1;
+                let cause = self.no_space(spare.file, spare.bytes, error);
+                match spare.class {
+                    // The recycled file could not grow to full size. Its removal has freed disk
+                    // space for a smaller spare.
+                    _ if is_recycled => Step::Nothing,
+                    Purpose::Keep => self.fall_back(cause, context),
+                    Purpose::Delete | Purpose::Compact => self.refuse(cause, context),
+                }
+            }
+            Err(error) => Step::Poison(error),
+        }
+    }
+
+    /// What the emergency files must cover in a log with files of `sizes` and one of `added` bytes.
+    pub(crate) fn cover(&self, sizes: &[u64], added: u64) -> Cover {
+        Cover::of(self.config.segment_bytes, self.config.unit, sizes.iter().copied().chain([added]))
+    }
+
+    fn begin(&mut self, bytes: u64, context: &mut Context<'_>) -> Step {
+        if let Err(full) = self.gate.spend_quota(bytes, &self.config.dir) {
+            return self.refuse(full, context);
+        }
+        if !self.has_emergency_segments() {
+            return self.prepare(bytes, context);
+        }
+        let (added, remove) = match self.may_recycle(bytes, context) {
+            true => (bytes.max(self.config.segment_bytes), Vec::new()),
+            // A recycled file may hold the space that is missing.
+            false => (bytes, std::mem::take(&mut self.recycled)),
+        };
+        self.state = State::Filling { bytes };
+        let files = Arc::clone(&self.config.emergency);
+        let now = self.cover(context.sizes, 0);
+        Step::Submit(FileOp::Fill { files, now, next: self.cover(context.sizes, added), remove })
+    }
+
+    fn filled(&mut self, bytes: u64, result: Result<()>, context: &mut Context<'_>) -> Step {
+        if self.config.emergency.suffice_for(self.cover(context.sizes, 0)) {
+            // The set is complete again: E2.
+            self.active_class = Purpose::Keep;
+            self.ready.iter_mut().for_each(|spare| spare.class = Purpose::Keep);
+            *context.wake_waiters = true;
+        }
+        match result {
+            Ok(()) => self.prepare(bytes, context),
+            Err(error) if error.is_shortage() => {
+                context.metrics.spares_refused += 1;
+                self.fall_back(self.no_space(self.last_file + 1, bytes, error), context)
+            }
+            Err(error) => Step::Poison(error),
+        }
+    }
+
+    /// Starts to prepare a normal spare. The file is rounded up to whole units, but batches use
+    /// only `bytes`, so that tiny segment sizes are honoured.
+    fn prepare(&mut self, bytes: u64, context: &Context<'_>) -> Step {
+        self.gate.admit(bytes);
+        let reuse = self.may_recycle(bytes, context).then(|| self.recycled.pop()).flatten();
+        let is_recycled = reuse.is_some();
+        // A recycled file already has its blocks, so it skips the growth of segments.
+        let bytes = if is_recycled { bytes.max(self.config.segment_bytes) } else { bytes };
+        // The first segment is small and zero-filled, so its first record waits only for the
+        // install. Later spares are only preallocated, because writing zeros slows concurrent
+        // flushes. `Blocks::Written` also fills those prepared while the first segment is active.
+        let blocks = match (self.config.blocks, context.installed) {
+            (Blocks::AsTheyCome, _) => Blocks::AsTheyCome,
+            (_, 0) if !self.config.copies_on_write => Blocks::Written,
+            (Blocks::Written, 1) => Blocks::Written,
+            _ => Blocks::Reserved,
+        };
+        let spare = self.new_spare(bytes, Purpose::Keep);
+        self.state = State::Preparing { spare, is_recycled };
+        self.open(spare, reuse, bytes.next_multiple_of(self.config.unit), blocks)
+    }
+
+    fn open(&self, spare: Spare, reuse: Option<String>, bytes: u64, blocks: Blocks) -> Step {
+        let file = spare.file;
+        let op = FileOp::Prepare { file, name: self.name(file), reuse, bytes, blocks };
+        Step::Prepare { spare, blocks, op }
+    }
+
+    fn accept(&mut self, spare: Spare, recycled: bool, context: &mut Context<'_>) -> Step {
+        if context.is_stopping {
+            return Step::Discard(spare.file);
+        }
+        context.events.push(Event::SparePrepared { bytes: spare.bytes, recycled });
+        self.refusals.cause = None;
+        self.ready.push(spare);
+        if spare.class == Purpose::Keep {
+            self.grown_bytes = self.grown_bytes.max(spare.bytes);
+            // This spare also satisfies smaller requests that arrived during its preparation.
+            self.wanted.take_if(|bytes| *bytes <= spare.bytes);
+            if std::mem::take(&mut self.refusals.is_full) {
+                context.events.push(Event::SpaceAvailable);
+            }
+        }
+        Step::Nothing
+    }
+
+    /// Handles a shortage that prevents a normal spare: E1.
+    fn fall_back(&mut self, cause: Error, context: &mut Context<'_>) -> Step {
+        // Without a descriptor, an emergency file could not be opened either.
+        let helps = !context.is_stopping
+            && matches!(&cause, Error::NoSpace { source, .. }
+                if !source.raw_os_error().is_some_and(|errno| SHORTAGES.contains(&errno)));
+        if helps && self.has_emergency_segments() && self.is_on_demand {
+            // Emergency segments grow with the spare, so a large one needs three times its size.
+            // The blocked append may be able to use a smaller one.
+            let refused = self.next_bytes();
+            self.grown_bytes = 0;
+            if self.next_bytes() < refused {
+                *context.wake_waiters = true;
+                return Step::Nothing;
+            }
+        }
+        self.refusals.offered_class = Purpose::Keep;
+        for class in [Purpose::Compact, Purpose::Delete] {
+            let Some(need) = self.needs[class as usize].take() else { continue };
+            self.refusals.offered_class = self.refusals.offered_class.max(class);
+            let files = &self.config.emergency;
+            if helps && let Some((from, file_bytes)) = files.take(need, class == Purpose::Compact) {
+                // If the segment could fill its whole file, the next emergency file would have to
+                // be larger still. Sealing frees the rest.
+                let bytes = self.cover(context.sizes, 0).largest.min(self.config.segment_bytes);
+                let spare = self.new_spare(bytes.min(file_bytes).max(need), class);
+                self.state = State::Renaming { spare, file_bytes };
+                return Step::Submit(FileOp::Rename { from, to: self.name(spare.file) });
+            }
+        }
+        self.refuse(cause, context)
+    }
+
+    /// Fails the appends that need the spare.
+    fn refuse(&mut self, cause: Error, context: &mut Context<'_>) -> Step {
+        if !std::mem::replace(&mut self.refusals.is_full, true) {
+            context.events.push(Event::Full { why: cause.to_string() });
+        }
+        *context.wake_waiters = true;
+        self.state = State::Idle;
+        self.refusals.count += 1;
+        self.refusals.cause = Some(cause);
+        self.refusals.was_on_demand = self.is_on_demand;
+        Step::Nothing
+    }
+
+    /// The error for appends that need a spare for which disk space or another resource is short.
+    fn no_space(&self, file: FileId, bytes: u64, error: Error) -> Error {
+        let Error::Io { source, .. } = error else { unreachable!("a shortage is an I/O error") };
+        Error::NoSpace { path: self.config.dir.join(self.name(file)), bytes, source }
+    }
+
+    /// Whether the emergency files cover a recycled file, which is a full spare whatever is asked.
+    fn may_recycle(&self, bytes: u64, context: &Context<'_>) -> bool {
+        let with_full = self.cover(context.sizes, bytes.max(self.config.segment_bytes));
+        self.config.emergency.suffice_for(with_full)
+    }
+
+    fn new_spare(&mut self, bytes: u64, class: Purpose) -> Spare {
+        self.last_file += 1;
+        Spare { file: self.last_file, bytes, class }
+    }
+
+    fn name(&self, file: FileId) -> String {
+        spare_name(self.config.shard, file)
+    }
+
+    /// The size of the next spare, unless an append needs more.
+    fn next_bytes(&self) -> u64 {
+        let first_bytes = self.config.first_segment_bytes.min(self.config.segment_bytes);
+        self.grown_from(self.grown_bytes).max(first_bytes)
+    }
+
+    /// The size of the segment after one of `bytes`.
+    fn grown_from(&self, bytes: u64) -> u64 {
+        bytes.saturating_mul(GROWTH).min(self.config.segment_bytes)
+    }
+}
+
+/// Another program has deleted the spare. Waiters retry, and so request another.
+fn deleted(context: &mut Context<'_>) -> Step {
+    *context.wake_waiters = true;
+    context.events.push(Event::SpareDeleted);
+    Step::Nothing
+}

@@ -1,0 +1,179 @@
+//! The supply of segments: which file receives the next batch, and how that file is made.
+//!
+//! Pure: it uses no clock and does no I/O. Appends take ready spares from it, or leave a request.
+//! The committer asks it for the next file operation, and reports each completion.
+//!
+//! | file | job |
+//! |---|---|
+//! | [`demand`] | the side of appends: ready spares, requests and refusals |
+//! | [`machine`] | the side of the committer: the transitions below, and the size of spares |
+//! | [`gate`] | holds back spares for retention |
+//!
+//! | state | event | next state |
+//! |---|---|---|
+//! | `Idle` | a spare is due, and exceeds the quota | `AwaitingRetention` |
+//! | `Idle` | a spare is due | *begin* |
+//! | `AwaitingRetention` | the gate opens | *begin* |
+//! | `Filling` | success | `Preparing` |
+//! | `Filling`, `Preparing` | no space, and a delete or a copy waits | `Renaming` |
+//! | `Renaming` | success | `Preparing` |
+//! | `Preparing` | success | `Idle`: the spare is ready |
+//! | `Filling`, `Preparing` | no space, but a smaller spare may fit | `Idle`: waiters ask again |
+//! | `Renaming`, `Preparing` | the file was deleted | `Idle`: waiters ask again |
+//! | `Filling`, `Renaming`, `Preparing` | any other shortage | `Idle`: the spare is refused |
+//!
+//! *Begin* refuses a spare that exceeds the quota. Otherwise it leads to `Filling` in a log with
+//! emergency segments, and to `Preparing` in any other. An error that is not listed poisons the
+//! log, and no transition follows it.
+//!
+//! Invariants:
+//! - S1 At most one spare is in preparation, and at most one operation is in flight for it.
+//! - S2 A waiting append fails only with the refusal of a spare that was started after its request.
+//! - S3 If retention limits the log's size, each spare closes the gate for the next one, unless
+//!   retention has freed space for several.
+//! - S4 A spare that exceeds the gate's quota is refused like one on a full disk, but only after a
+//!   round of retention that began after the request. So an append sees every earlier commit.
+//!
+//! A log frees disk space by writing: a delete, or a copy of live records. Without space set aside
+//! for that, in the [emergency files](EmergencyFiles), a full log could never shrink.
+//!
+//! - E1 A delete or a copy gets an emergency segment only if no normal spare can be prepared.
+//! - E2 An emergency segment in use rejects lower write classes until the set is complete again.
+//!   Then it becomes a normal segment.
+//! - E3 The files are filled before each normal spare. An ordinary write therefore gets a segment
+//!   only while the log could copy any one segment, and delete a segment's worth of keys, without
+//!   further disk space.
+//!
+//! Threading: the supply is a field of the write queue, under its lock. A transition also holds the
+//! committer's lock, so that a spare and its open file are counted together.
+
+pub(crate) mod demand;
+pub(crate) mod gate;
+pub(crate) mod machine;
+#[cfg(test)]
+pub(crate) mod tests;
+
+use std::path::PathBuf;
+use std::sync::Arc;
+
+use crate::engine::supply::gate::Gate;
+use crate::error::Error;
+use crate::io::{Blocks, EmergencyFiles, FileId};
+use crate::shard::ShardId;
+
+#[derive(Debug)]
+pub(crate) struct SupplyConfig {
+    pub(crate) dir: PathBuf,
+    pub(crate) shard: ShardId,
+    /// A file's size is a multiple of this.
+    pub(crate) unit: u64,
+    /// The size of a segment, unless its first batch needs more.
+    pub(crate) segment_bytes: u64,
+    /// The size of the first segment after the log is opened.
+    pub(crate) first_segment_bytes: u64,
+    /// The number of spares to prepare ahead of need.
+    pub(crate) spares: usize,
+    /// How spares are allocated.
+    pub(crate) blocks: Blocks,
+    /// The file system is copy-on-write, so writing zeros would use up the records' disk space.
+    pub(crate) copies_on_write: bool,
+    pub(crate) emergency: Arc<EmergencyFiles>,
+}
+
+/// The class of a write. Later classes may use more of the emergency segments.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Purpose {
+    /// An ordinary record.
+    #[default]
+    Keep,
+    /// A record that makes other records dead.
+    Delete,
+    /// A copy that lets a segment be freed once the copy is durable.
+    Compact,
+}
+
+/// A file that can become a segment.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Spare {
+    pub(crate) file: FileId,
+    /// The bytes that batches may use. The file may be longer.
+    pub(crate) bytes: u64,
+    /// The lowest write class that may use it. Only an emergency segment has one above `Keep`.
+    class: Purpose,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum State {
+    /// No spare is in preparation.
+    Idle,
+    /// Retention tries to free space for a spare of `bytes`.
+    AwaitingRetention { bytes: u64 },
+    /// The emergency files are being sized for a log with another spare of `bytes`.
+    Filling { bytes: u64 },
+    /// An emergency file of `file_bytes` is getting the name of a spare.
+    Renaming { spare: Spare, file_bytes: u64 },
+    /// The spare's file is being allocated and opened.
+    Preparing { spare: Spare, is_recycled: bool },
+}
+
+/// The spares that could not be prepared.
+#[derive(Debug, Default)]
+struct Refusals {
+    count: u64,
+    /// The latest cause, unless it is out of date.
+    cause: Option<Error>,
+    /// That spare was for a blocked append.
+    was_on_demand: bool,
+    /// The highest write class that was waiting when the disk last had no space for a normal spare.
+    offered_class: Purpose,
+    /// No normal spare has been prepared since.
+    is_full: bool,
+}
+
+#[derive(Debug)]
+pub(crate) struct Supply {
+    config: SupplyConfig,
+    state: State,
+    /// The spare that was started last was for a blocked append.
+    is_on_demand: bool,
+    ready: Vec<Spare>,
+    /// An append is blocked until a segment of this size is ready. Requests are merged.
+    wanted: Option<u64>,
+    /// By write class, the size of the smallest batch that waits for a segment.
+    needs: [Option<u64>; 3],
+    refusals: Refusals,
+    /// The size of the segment that was taken last.
+    active_bytes: u64,
+    /// The lowest write class that this segment accepts (E2).
+    active_class: Purpose,
+    /// The size of the largest segment so far.
+    grown_bytes: u64,
+    last_file: FileId,
+    /// The files of freed segments that may become spares.
+    pub(crate) recycled: Vec<String>,
+    pub(crate) gate: Gate,
+}
+
+impl Supply {
+    pub(crate) fn new(config: SupplyConfig) -> Supply {
+        Supply {
+            config,
+            state: State::Idle,
+            is_on_demand: false,
+            ready: Vec::new(),
+            wanted: None,
+            needs: [None; 3],
+            refusals: Refusals::default(),
+            active_bytes: 0,
+            active_class: Purpose::Keep,
+            grown_bytes: 0,
+            last_file: 0,
+            recycled: Vec::new(),
+            gate: Gate::default(),
+        }
+    }
+
+    fn has_emergency_segments(&self) -> bool {
+        !self.config.emergency.names().is_empty()
+    }
+}
