@@ -23,15 +23,14 @@ use crate::engine::append::ticket::Commit;
 use crate::engine::append::waiter::{Attempt, Waiter, seqs_exhausted};
 use crate::engine::append::{At, Pushed};
 use crate::engine::commit::committer::Shared;
-use crate::engine::commit::queue::batch::{Arrival, Blocked, Filled};
-use crate::engine::commit::queue::capacity::PermitBytes;
+use crate::engine::commit::queue::batch::{Arrival, Blocked, Filled, PermitBytes};
 use crate::engine::commit::queue::{Placed, WriteQueue};
 use crate::error::{Error, Result};
 use crate::format::HEADER_SIZE;
 use crate::sync::{RankedGuard, now};
 use crate::wakers::may_block;
 
-pub(crate) use crate::engine::commit::queue::capacity::Purpose;
+pub(crate) use crate::engine::supply::Purpose;
 
 #[cfg(test)]
 thread_local! {
@@ -214,10 +213,10 @@ impl<'a> Admission<'a> {
             Err(Blocked::SeqsExhausted) => Err(seqs_exhausted(&queue)),
             Err(Blocked::Capacity) => Err(Error::QueueFull),
             Err(Blocked::Segment) => {
-                let spare_error = queue.take_spare_error();
+                let refusal = queue.supply.take_refusal();
                 drop(queue);
                 shared.wake_ring();
-                Err(spare_error.map_or(Error::QueueFull, |why| (*why).clone()))
+                Err(refusal.unwrap_or(Error::QueueFull))
             }
         }
     }

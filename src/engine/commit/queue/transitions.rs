@@ -8,12 +8,18 @@ use crate::engine::commit::owner::Owner;
 use crate::engine::commit::policy::Load;
 use crate::engine::commit::queue::WriteQueue;
 use crate::engine::commit::queue::batch::Ended;
+use crate::engine::supply::Purpose;
 use crate::error::Result;
 use crate::io::FileId;
 
 impl WriteQueue {
     pub(crate) fn active_file(&self) -> Option<FileId> {
         self.active.as_ref().map(|active| active.file)
+    }
+
+    /// Whether the active segment is an emergency segment that rejects normal writes.
+    pub(crate) fn writes_to_emergency_segment(&self) -> bool {
+        self.active.is_some() && !self.supply.accepts(Purpose::Keep)
     }
 
     /// The bytes from segment `offset` to the end of the batch that holds `seq`, if that batch is
@@ -114,7 +120,7 @@ impl WriteQueue {
 
     /// Whether half of the capacity is free, and the active segment fits another full batch.
     pub(crate) fn has_ample_capacity(&self) -> bool {
-        self.queued_bytes() + self.permits.bytes() <= self.limits.queue_bytes / 2
+        self.queued_bytes() + self.reserved_bytes <= self.limits.queue_bytes / 2
             && self.segment_free_bytes() >= self.limits.batch_bytes as u64
     }
 

@@ -1,11 +1,12 @@
 //! Which thread owns the oldest batch.
 
+use std::sync::Arc;
+
 use proptest::prelude::*;
 
 use super::*;
-use crate::engine::append::records::Records;
 use crate::engine::commit::latch::Latch;
-use crate::io::SimDisk;
+use crate::io::{SimDisk, Strategy};
 use crate::{Durability, Log};
 
 const FLUSH: Duration = Duration::from_micros(100);
@@ -97,7 +98,7 @@ fn a_truncation_resets_the_expedited_records() {
     queue.expedite(8);
     queue.leave_segment();
     queue.reset_seq(1, 1);
-    queue.spare_ready(2, 1 << 20);
+    queue.supply.prepare_due();
     assert!(matches!(arrive(&mut queue, 1, 8, now), Role::LeadAt(_)));
 }
 
@@ -195,17 +196,17 @@ impl Threads {
 }
 
 proptest! {
-    #![proptest_config(crate::testing::seeded(256))]
+    #![proptest_config(ProptestConfig { failure_persistence: None, ..Default::default() })]
 
     #[test]
     fn every_queued_batch_is_written(
         steps in prop::collection::vec((0..8, 0..8_usize), 0..60),
-        batch_delay in prop::sample::select(&[Duration::ZERO, 3 * FLUSH][..]),
+        batch_delay in prop::sample::select(vec![Duration::ZERO, 3 * FLUSH]),
     ) {
         let delay_max = Duration::MAX;
-        let limits = Limits { batch_delay, delay_max, segment_bytes: 1 << 20, ..limits() };
+        let limits = Limits { batch_delay, delay_max, ..limits() };
         let mut threads = Threads {
-            queue: queue_with_segment(limits),
+            queue: queue_with(limits, segments_of(1 << 20)),
             now: Instant::now(),
             is_ring_awake: true,
             ring_timer: None,
@@ -261,7 +262,7 @@ fn a_queued_append_leaves_the_timer_to_the_ring_thread() {
     let mut admission = log.at(Durability::Queued).admission();
     let wakes = log.shared().ring_wakes();
     // The store and the streams wait like this, whatever the durability.
-    let attempted = admission.attempt(&"queued".payload(log.options()).unwrap(), true).unwrap();
+    let attempted = admission.attempt(&log.payload(&"queued", Purpose::Keep).unwrap(), true).unwrap();
     let crate::Attempted::Taken(admitted) = attempted else { panic!("the queue is empty") };
     drop(admission.wait(admitted).unwrap());
     assert_eq!(log.shared().ring_wakes(), wakes + 1);
