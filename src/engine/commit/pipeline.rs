@@ -112,6 +112,8 @@ pub(crate) struct Pipeline {
     durable_seq: u64,
     /// The highest record for which a sync was requested.
     sync_target: u64,
+    /// The log has failed, and the batches that were in flight are forgotten.
+    is_abandoned: bool,
 }
 
 impl Pipeline {
@@ -129,6 +131,7 @@ impl Pipeline {
             written_seq: durable_seq,
             durable_seq,
             sync_target: 0,
+            is_abandoned: false,
         }
     }
 
@@ -165,8 +168,10 @@ impl Pipeline {
 
     /// Registers a batch. Returns the id for [`write_done`](Self::write_done).
     pub(crate) fn submitted(&mut self, batch: Submission) -> u64 {
-        debug_assert!(if batch.joins { self.may_join() } else { self.has_slot() });
-        debug_assert!(batch.strategy.is_none() || self.may_sync(batch.file));
+        assert!(if batch.joins { self.may_join() } else { self.has_slot() }, "P5: no slot");
+        assert!(batch.strategy.is_none() || self.may_sync(batch.file), "P7: a second sync");
+        let previous_seq = self.flights.back().map_or(self.durable_seq, |flight| flight.last_seq);
+        assert!(batch.first_seq == previous_seq + 1 || self.is_abandoned, "P2: a gap");
         let submitted_at = self.tick();
         if self.segments.back().is_none_or(|segment| segment.file != batch.file) {
             self.segments.push_back(Segment {
@@ -179,11 +184,10 @@ impl Pipeline {
                 retired: false,
             });
         }
-        if let Some(segment) = self.segments.back_mut() {
-            debug_assert!(segment.end <= batch.end && segment.last_seq < batch.first_seq);
-            segment.end = batch.end;
-            segment.last_seq = batch.last_seq;
-        }
+        let segment = self.segments.back_mut().expect("the batch has a segment");
+        assert!(segment.end <= batch.end, "a batch lies before its predecessor");
+        segment.end = batch.end;
+        segment.last_seq = batch.last_seq;
         self.next_id += 1;
         self.writing += 1;
         self.joined += usize::from(batch.joins);
@@ -207,8 +211,13 @@ impl Pipeline {
 
     /// Records a successful write, including its sync if it had a strategy.
     pub(crate) fn write_done(&mut self, id: u64) {
+        if self.is_abandoned {
+            return;
+        }
         let now = self.tick();
-        let Some(flight) = self.flights.iter_mut().find(|flight| flight.id == id) else { return };
+        let flight = self.flights.iter_mut().rfind(|flight| flight.id == id);
+        let flight = flight.expect("a batch stays until it is written");
+        assert!(flight.written_at.is_none(), "a write completed twice");
         self.writing -= 1;
         self.joined -= usize::from(flight.joins);
         self.exclusive -= usize::from(flight.is_exclusive);
@@ -223,8 +232,10 @@ impl Pipeline {
 
     /// Records the success of a sync that was submitted at `since`.
     pub(crate) fn sync_done(&mut self, file: FileId, since: u64) {
-        if let Some(segment) = self.segments.iter_mut().find(|segment| segment.file == file) {
-            segment.syncing_since = None;
+        match self.segment_mut(file) {
+            Some(segment) => assert_eq!(segment.syncing_since.take(), Some(since), "P4"),
+            // The sync of a later batch has overtaken this one, and the segment is sealed.
+            None => assert!(!self.one_sync, "P7: a segment was sealed during its sync"),
         }
         self.cover(file, since);
     }
@@ -240,9 +251,9 @@ impl Pipeline {
 
     /// Records that a segment's name is durable.
     pub(crate) fn installed(&mut self, file: FileId) {
-        if let Some(segment) = self.segments.iter_mut().find(|segment| segment.file == file) {
-            segment.name = Name::Installed;
-        }
+        let segment = self.segment_mut(file).expect("a segment is installed before its seal");
+        assert_eq!(segment.name, Name::Installing, "P3: an install that was not requested");
+        segment.name = Name::Installed;
     }
 
     /// Requests a sync of the records up to `seq`.
@@ -269,6 +280,8 @@ impl Pipeline {
             if !flight.synced || !self.is_installed(flight.file) {
                 break;
             }
+            assert!(flight.written_at.is_some(), "P2: synced before it was written");
+            assert!(flight.last_seq > self.durable_seq, "P1: the durable watermark decreases");
             self.durable_seq = flight.last_seq;
             self.written_seq = self.written_seq.max(flight.last_seq);
             if let Some(latch) = self.flights.pop_front().and_then(|flight| flight.latch) {
@@ -281,6 +294,7 @@ impl Pipeline {
                 break;
             }
             if !flight.announced {
+                assert!(flight.last_seq > self.written_seq, "P1: the written watermark decreases");
                 self.written_seq = flight.last_seq;
                 self.flights[index].announced = true;
                 if let Some(latch) = &self.flights[index].latch {
@@ -295,20 +309,22 @@ impl Pipeline {
         (self.written_seq, self.durable_seq)
     }
 
-    /// Merges written batches that await no sync, so that a log that never syncs uses bounded
-    /// memory. Not while a sync is running or requested: the merged entry would be newer than that
-    /// sync.
+    /// Merges written batches that await no sync. So memory, and the time to walk the flights, stay
+    /// bounded in a log that never syncs, and during a slow sync.
     fn merge_into_previous(&mut self, index: usize) -> bool {
         let Some(previous) = index.checked_sub(1) else { return false };
         let left = &self.flights[previous];
         let right = &self.flights[index];
+        // The merged entry counts as written when its later part was. A sync that is running or
+        // requested for the earlier part would no longer cover it (P4).
+        let syncing_since = self.segment(left.file).and_then(|segment| segment.syncing_since);
         let idle = left.strategy.is_none()
             && right.strategy.is_none()
             && left.file == right.file
             && left.last_seq > self.sync_target
             && !left.synced
             && !right.synced
-            && self.segment(left.file).is_some_and(|segment| segment.syncing_since.is_none());
+            && syncing_since.is_none_or(|since| left.written_at > Some(since));
         if !idle {
             return false;
         }
@@ -322,6 +338,10 @@ impl Pipeline {
 
     fn segment(&self, file: FileId) -> Option<&Segment> {
         self.segments.iter().find(|segment| segment.file == file)
+    }
+
+    fn segment_mut(&mut self, file: FileId) -> Option<&mut Segment> {
+        self.segments.iter_mut().find(|segment| segment.file == file)
     }
 
     pub(crate) fn is_installed(&self, file: FileId) -> bool {
@@ -340,6 +360,7 @@ impl Pipeline {
         if !done || front.last_seq > self.durable_seq {
             return None;
         }
+        assert_eq!(front.name, Name::Installed, "P6: a durable segment without its name");
         let Segment { file, first_seq, last_seq, end, .. } = self.segments.pop_front()?;
         Some(Action::Seal { file, first_seq, last_seq, bytes: end })
     }
@@ -347,10 +368,12 @@ impl Pipeline {
     /// P3. All batches before the oldest flight are durable, so its segment may be installed.
     fn next_install(&mut self) -> Option<Action> {
         let file = self.flights.front()?.file;
-        let segment = self.segments.iter_mut().find(|segment| segment.file == file)?;
+        let next_seq = self.durable_seq + 1;
+        let segment = self.segment_mut(file).expect("a segment outlives its flights");
         if segment.name != Name::Spare {
             return None;
         }
+        assert!(segment.first_seq <= next_seq, "P3: earlier records are not durable");
         segment.name = Name::Installing;
         Some(Action::Install { file, first_seq: segment.first_seq })
     }
@@ -359,23 +382,22 @@ impl Pipeline {
     /// was requested for it, its segment is complete, or a later batch is to be synced (P2).
     fn next_sync(&mut self) -> Option<Action> {
         let active = self.segments.back().filter(|segment| !segment.retired).map(|s| s.file);
-        let target = self.sync_target;
-        let first_of = |flights: &VecDeque<Flight>, at: usize| match at {
-            0 => self.durable_seq + 1,
-            _ => flights[at - 1].last_seq + 1,
-        };
-        let wanting = (0..self.flights.len()).find(|&at| {
-            let flight = &self.flights[at];
-            let wanted = first_of(&self.flights, at) <= target || active != Some(flight.file);
-            let later_sync = self.flights.range(at + 1..).any(|later| later.strategy.is_some());
-            let running = self.segment(flight.file).is_some_and(|s| s.syncing_since.is_some())
-                || !self.may_sync(flight.file);
-            let Some(written_at) = flight.written_at else { return false };
-            !flight.synced && !running && (wanted || later_sync) && !self.covers(at, written_at)
+        let last_sync = self.flights.iter().rposition(|flight| flight.strategy.is_some());
+        let mut next_seq = self.durable_seq + 1;
+        let wanting = self.flights.iter().enumerate().position(|(at, flight)| {
+            let first_seq = std::mem::replace(&mut next_seq, flight.last_seq + 1);
+            let is_wanted = first_seq <= self.sync_target
+                || active != Some(flight.file)
+                || last_sync > Some(at);
+            is_wanted
+                && !flight.synced
+                && self.segment(flight.file).is_some_and(|it| it.syncing_since.is_none())
+                && self.may_sync(flight.file)
+                && flight.written_at.is_some_and(|written_at| !self.covers(at, written_at))
         })?;
         let file = self.flights[wanting].file;
         let since = self.tick();
-        let segment = self.segments.iter_mut().find(|segment| segment.file == file)?;
+        let segment = self.segment_mut(file).expect("a segment outlives its flights");
         segment.syncing_since = Some(since);
         Some(Action::Sync { file, since })
     }
@@ -398,7 +420,7 @@ impl Pipeline {
 
     /// Continues after `seq`, which may be lower than before. Nothing may be in flight.
     pub(crate) fn reset(&mut self, seq: u64) {
-        debug_assert!(self.flights.is_empty() && self.segments.is_empty());
+        assert!(self.flights.is_empty() && self.segments.is_empty(), "a reset without a quiesce");
         self.sync_target = 0;
         self.written_seq = seq;
         self.durable_seq = seq;
@@ -406,6 +428,7 @@ impl Pipeline {
 
     /// Forgets the batches in flight and returns their latches.
     pub(crate) fn abandon(&mut self) -> Vec<Arc<Latch>> {
+        self.is_abandoned = true;
         self.flights.drain(..).filter_map(|flight| flight.latch).collect()
     }
 

@@ -15,13 +15,16 @@ fn through_the_page_cache_no_two_syncs_of_a_file_are_in_flight() {
         };
         let mut pipeline = Pipeline::new(4, 0).one_sync(true);
         let strategies = [None, LINKED, Some(Strategy::Dsync), Some(Strategy::WriteThenSync)];
-        let (mut file, mut seq) = (1, 0);
+        let mut file = 1;
+        let mut seq = 0;
+        let mut used_file = 0;
         let (mut writes, mut syncs) = (Vec::new(), Vec::new());
         for _ in 0..60 {
             let strategy = strategies[roll(4) as usize];
             match roll(3) {
                 0 if pipeline.has_slot() && (strategy.is_none() || pipeline.may_sync(file)) => {
                     seq += 1;
+                    used_file = file;
                     writes.push((submit(&mut pipeline, seq, file, strategy), file, strategy));
                 }
                 1 if !writes.is_empty() => {
@@ -32,7 +35,7 @@ fn through_the_page_cache_no_two_syncs_of_a_file_are_in_flight() {
                     let (file, since) = syncs.swap_remove(0);
                     pipeline.sync_done(file, since);
                 }
-                _ if roll(8) == 0 => file += u64::from(seq > 0 && writes.is_empty()),
+                _ if roll(8) == 0 => file += u64::from(used_file == file && writes.is_empty()),
                 _ if roll(4) == 0 => pipeline.want_durable(seq),
                 _ => {}
             }

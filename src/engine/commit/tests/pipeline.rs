@@ -27,6 +27,7 @@ fn a_write_with_zeros_is_exclusive() {
 fn a_joined_batch_takes_no_slot_but_keeps_leaders_away() {
     let mut pipeline = Pipeline::new(1, 0);
     let first = submit(&mut pipeline, 1, 1, LINKED);
+    pipeline.next_action();
     pipeline.installed(1);
     assert!(!pipeline.has_slot() && pipeline.may_join());
     let second = pipeline.submitted(Submission { joins: true, ..submission(2, 1, LINKED) });
@@ -135,6 +136,25 @@ fn a_log_that_never_syncs_stays_small_and_can_still_be_flushed() {
     pipeline.sync_done(1, since);
     acknowledged(&mut pipeline);
     assert_eq!(pipeline.durable_seq(), 1000);
+}
+
+#[test]
+fn the_batches_written_during_a_sync_stay_few_and_are_not_covered_by_it() {
+    let mut pipeline = Pipeline::new(1, 0).one_sync(true);
+    let first = submit(&mut pipeline, 1, 1, None);
+    pipeline.next_action();
+    pipeline.installed(1);
+    pipeline.write_done(first);
+    pipeline.want_durable(1);
+    let Some(Action::Sync { file: 1, since }) = pipeline.next_action() else { panic!() };
+    for seq in 2..=1000 {
+        let id = submit(&mut pipeline, seq, 1, None);
+        pipeline.write_done(id);
+        assert_eq!(pipeline.advance(&mut Vec::new()), (seq, 0));
+    }
+    assert!(format!("{pipeline:?}").len() < 4000, "a thousand batches became a few entries");
+    pipeline.sync_done(1, since);
+    assert_eq!(pipeline.advance(&mut Vec::new()), (1000, 1));
 }
 
 #[test]
