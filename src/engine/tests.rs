@@ -7,6 +7,8 @@ mod cuts;
 mod deleted_spares;
 #[cfg(any(ringwal_loom, ringwal_shuttle))]
 pub(crate) mod handover;
+#[cfg(not(ringwal_model))]
+mod held_syncs;
 mod joined_writes;
 mod large_records;
 mod page_cache;

@@ -1,12 +1,12 @@
 //! File operations off the commit path, shared by both backends: preparing, installing, sealing and
-//! removing files.
+//! removing files, and the separate syncs of the std backend.
 //!
 //! The *preallocation thread* prepares spares, and the *metadata thread* does the rest. So an
 //! install, which a commit waits for, never queues up after a spare's zero-fill.
 //!
 //! 1. [`FileWorker::poll`] returns each started job exactly once, unless the worker is dropped
 //!    first. The I/O queue's thread is woken after the outcome is sent.
-//! 2. Each thread runs its jobs in FIFO order.
+//! 2. Each thread runs its jobs in FIFO order. So a seal never overlaps an earlier sync.
 //! 3. A failed prepare leaves no file.
 //! 4. An install whose new name does not fit on the disk is repeated with the storage's headroom.
 //!    It takes back what is left, and each prepare allocates the rest first.
@@ -32,8 +32,19 @@ pub(crate) type Opener<F> = Box<dyn Fn(&str) -> Result<F> + Send>;
 /// A borrowed [`Opener`].
 pub(crate) type OpenBy<'a, F> = dyn Fn(&str) -> Result<F> + 'a;
 
-/// The token, the operation, and the open segment that the operation closes.
-type Job = (u64, FileOp, Option<Arc<dyn Shorten>>);
+struct Job {
+    token: u64,
+    work: Work,
+}
+
+enum Work {
+    /// `closed` is the open segment that the operation closes.
+    File {
+        op: FileOp,
+        closed: Option<Arc<dyn Shorten>>,
+    },
+    Sync(Box<dyn FnOnce() -> Result<()> + Send>),
+}
 
 /// An open segment that can be truncated and synced without a new descriptor.
 pub(crate) trait Shorten: Send + Sync + std::fmt::Debug {
@@ -62,7 +73,8 @@ pub(crate) enum Done<F> {
         file: FileId,
         name: String,
     },
-    Closed,
+    /// The file table stays as it is.
+    Nothing,
 }
 
 /// The handle of the two threads.
@@ -118,12 +130,29 @@ impl<F: Send + 'static> FileWorker<F> {
 
     /// Queues a job on its thread.
     pub(crate) fn start(&self, token: u64, op: FileOp, closed: Option<Arc<dyn Shorten>>) {
-        let thread = match op {
-            FileOp::Prepare { .. } | FileOp::Fill { .. } => &self.preallocator,
+        self.send(Job { token, work: Work::File { op, closed } });
+    }
+
+    /// Queues the sync of a segment on the metadata thread.
+    pub(crate) fn start_sync(
+        &self,
+        token: u64,
+        sync: impl FnOnce() -> Result<()> + Send + 'static,
+    ) {
+        // A sync needs no thread of its own. The metadata thread works only when the log changes
+        // segments, and then the new segment's records wait for that work in any case.
+        self.send(Job { token, work: Work::Sync(Box::new(sync)) });
+    }
+
+    fn send(&self, job: Job) {
+        let thread = match job.work {
+            Work::File { op: FileOp::Prepare { .. } | FileOp::Fill { .. }, .. } => {
+                &self.preallocator
+            }
             _ => &self.metadata,
         };
         let thread = thread.as_ref().expect("the threads live as long as the file worker");
-        thread.send((token, op, closed)).expect("a thread ends only when its channel does");
+        thread.send(job).expect("a thread ends only when its channel does");
     }
 
     /// The next finished job, if there is one.
@@ -158,10 +187,14 @@ struct WorkerThread<F> {
 
 impl<F> WorkerThread<F> {
     fn run(&self, jobs: &Receiver<Job>) {
-        for (token, op, closed) in jobs {
+        for Job { token, work } in jobs {
+            let run = || match work {
+                Work::File { op, closed } => self.execute(op, closed),
+                Work::Sync(sync) => sync().map(|()| Done::Nothing),
+            };
             // The I/O queue expects an outcome for each job, so turn a panic into an error.
-            let result = catch_unwind(AssertUnwindSafe(|| self.execute(op, closed)))
-                .unwrap_or_else(|_| Err(self.panicked()));
+            let result =
+                catch_unwind(AssertUnwindSafe(run)).unwrap_or_else(|_| Err(self.panicked()));
             // Send before waking: the woken thread polls only once. The send fails only if the I/O
             // queue has been dropped.
             let _gone = self.outcomes.send(Outcome { token, result });
@@ -176,7 +209,7 @@ impl<F> WorkerThread<F> {
 
     fn execute(&self, op: FileOp, closed: Option<Arc<dyn Shorten>>) -> Result<Done<F>> {
         let open = self.open.as_ref().map(|open| open as &OpenBy<'_, F>);
-        let run = |op, closed| execute(&*self.storage, open, &self.stop, (op, closed));
+        let run = |op, closed| execute(&*self.storage, open, &self.stop, op, closed);
         match op {
             FileOp::Prepare { .. } | FileOp::Fill { .. } => {
                 let _allocating = self.allocating.lock();
@@ -203,11 +236,12 @@ pub(crate) fn execute<F>(
     storage: &dyn Storage,
     open: Option<&OpenBy<'_, F>>,
     stop: &AtomicBool,
-    (op, closed): (FileOp, Option<Arc<dyn Shorten>>),
+    op: FileOp,
+    closed: Option<Arc<dyn Shorten>>,
 ) -> Result<Done<F>> {
     match op {
         FileOp::Prepare { file, name, reuse, bytes, blocks } => {
-            let spare = (&*name, reuse.as_deref(), bytes, blocks);
+            let spare = Spare { name: &name, reuse: reuse.as_deref(), bytes, blocks };
             match prepare(storage, open, stop, spare) {
                 Ok((opened, never_written)) => {
                     Ok(Done::Prepared { file, name, opened, never_written })
@@ -236,7 +270,7 @@ pub(crate) fn execute<F>(
                 (Err(error), Some(open)) if error.is_shortage() => {
                     storage.keep_sealed(&name)?;
                     open.shorten(bytes)?;
-                    return Ok(Done::Closed);
+                    return Ok(Done::Nothing);
                 }
                 (opened, _) => opened?,
             };
@@ -245,20 +279,20 @@ pub(crate) fn execute<F>(
                 file.set_bytes(bytes)?;
             }
             file.sync()?;
-            Ok(Done::Closed)
+            Ok(Done::Nothing)
         }
         FileOp::Discard { name, .. } => {
             drop(closed);
             remove_spare(storage, &name)?;
-            Ok(Done::Closed)
+            Ok(Done::Nothing)
         }
         FileOp::Fill { files, now, next, remove } => {
             remove.iter().try_for_each(|name| remove_spare(storage, name))?;
-            files.fill(storage, now, next).map(|()| Done::Closed)
+            files.fill(storage, now, next).map(|()| Done::Nothing)
         }
         FileOp::Rename { from, to } => {
             storage.rename(&from, &to)?;
-            storage.sync_dir().map(|()| Done::Closed)
+            storage.sync_dir().map(|()| Done::Nothing)
         }
     }
 }
@@ -271,11 +305,19 @@ fn remove_spare(storage: &dyn Storage, name: &str) -> Result<()> {
     }
 }
 
+/// The fields of a [`FileOp::Prepare`] that describe the file.
+struct Spare<'a> {
+    name: &'a str,
+    reuse: Option<&'a str>,
+    bytes: u64,
+    blocks: Blocks,
+}
+
 fn prepare<F>(
     storage: &dyn Storage,
     open: Option<&OpenBy<'_, F>>,
     stop: &AtomicBool,
-    (name, reuse, bytes, blocks): (&str, Option<&str>, u64, Blocks),
+    Spare { name, reuse, bytes, blocks }: Spare<'_>,
 ) -> std::result::Result<(F, Option<Range<u64>>), NotPrepared> {
     let not_made = |error| NotPrepared { error, made: false };
     let made = |error| NotPrepared { error, made: true };
@@ -306,7 +348,7 @@ fn prepare<F>(
         if reserve && file.reserve(bytes).map_err(made)? {
             never_written = Some(had..bytes);
         } else {
-            fill(&*file, (had, bytes), stop).map_err(made)?;
+            fill(&*file, had..bytes, stop).map_err(made)?;
         }
         file.sync().map_err(made)?;
         // The cached zeros will never be read.
@@ -317,14 +359,14 @@ fn prepare<F>(
     Ok((open(name).map_err(made)?, never_written))
 }
 
-/// Writes zeros from `from` to `to`, unless `stop` is set.
-fn fill(file: &dyn StorageFile, (from, to): (u64, u64), stop: &AtomicBool) -> Result<()> {
-    let mut filled = from;
-    while filled < to {
+/// Writes zeros to `range`, unless `stop` is set.
+fn fill(file: &dyn StorageFile, range: Range<u64>, stop: &AtomicBool) -> Result<()> {
+    let mut filled = range.start;
+    while filled < range.end {
         if stop.load(Ordering::Acquire) {
             return Err(Error::Closed);
         }
-        let next = ((filled / FILL_BYTES + 1) * FILL_BYTES).min(to);
+        let next = ((filled / FILL_BYTES + 1) * FILL_BYTES).min(range.end);
         file.write_zeros(filled, next)?;
         filled = next;
     }

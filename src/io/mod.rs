@@ -22,6 +22,7 @@
 //! 5. A write or sync that ran and failed is never retried. A queue may redo a short or interrupted
 //!    write, and a request that never started.
 //! 6. Dropping a queue waits for the operations in flight.
+//! 7. An [`Op::Sync`] or an [`Op::File`] runs in the background: writes complete meanwhile.
 //!
 //! Threading: a queue belongs to the thread that created it. Only its [`Wake`] is shared.
 

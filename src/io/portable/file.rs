@@ -148,8 +148,10 @@ impl StorageFile for StdFile {
     }
 
     fn write_at(&self, data: &[u8], offset: u64) -> Result<()> {
+        let written = write_all_at(&self.file, data, offset);
+        // Not before the write: a sync on another thread could clear the flag too early.
         self.wrote_to(offset + data.len() as u64);
-        write_all_at(&self.file, data, offset).map_err(self.failed("write"))
+        written.map_err(self.failed("write"))
     }
 
     fn write_zeros(&self, from: u64, to: u64) -> Result<()> {

@@ -2,8 +2,9 @@
 //!
 //! 1. Writes run inside [`wait`](IoQueue::wait), on the caller's thread, in submission order. Each
 //!    file that needs a sync is then synced once, so queued batches share a sync.
-//! 2. A wait never sleeps while there is something to write, sync or return.
-//! 3. Every [`Strategy`] behaves as write-then-sync.
+//! 2. An [`Op::Sync`] runs on the metadata thread, so that writes continue meanwhile.
+//! 3. A wait never sleeps while there is something to write or return.
+//! 4. Every [`Strategy`] behaves as write-then-sync.
 //!
 //! Dropping the queue discards writes that have not started, and joins the background threads.
 
@@ -24,7 +25,7 @@ use crate::io::{
 pub struct StdQueue {
     storage: Arc<dyn Storage>,
     files: HashMap<FileId, Arc<OpenFile>>,
-    pending: Vec<PendingOp>,
+    pending: Vec<PendingWrite>,
     failed: Vec<Completion>,
     file_worker: FileWorker<Box<dyn StorageFile>>,
     wake: Arc<StdWake>,
@@ -46,6 +47,10 @@ impl Shorten for OpenFile {
 }
 
 impl OpenFile {
+    fn sync(&self) -> Result<()> {
+        self.io.sync().map_err(|error| self.named(error))
+    }
+
     fn named(&self, error: Error) -> Error {
         match error {
             Error::Io { op, source, .. } => {
@@ -60,23 +65,19 @@ impl CommitFile for OpenFile {
     fn commit(&self, data: &[u8], offset: u64, sync: Option<Strategy>) -> Result<Option<Duration>> {
         self.io.write_at(data, offset).map_err(|error| self.named(error))?;
         match sync {
-            Some(_) => timed(|| self.io.sync().map_err(|error| self.named(error))),
+            Some(_) => timed(|| self.sync()),
             None => Ok(None),
         }
     }
 }
 
-/// A write, a sync or both, to be run by the next wait.
-struct PendingOp {
+/// A write that the next wait runs.
+struct PendingWrite {
     token: u64,
     file: FileId,
     /// Resolved at submission, because a later seal may release the id before the write runs.
     open: Arc<OpenFile>,
-    write: Option<Write>,
     sync: bool,
-}
-
-struct Write {
     offset: u64,
     buf: AlignedBuf,
     len: usize,
@@ -107,51 +108,30 @@ impl StdQueue {
         })
     }
 
-    fn push(&mut self, token: u64, file: FileId, write: Option<Write>, sync: bool) {
-        match self.files.get(&file) {
-            Some(open) => {
-                let open = open.clone();
-                self.pending.push(PendingOp { token, file, open, write, sync });
-            }
-            None => {
-                let result = Err(not_open(&*self.storage, file));
-                let buf = write.map(|write| write.buf);
-                self.failed.push(Completion::new(token, result, buf));
-            }
-        }
+    /// Fails an operation on a file that is not open.
+    fn refuse(&mut self, token: u64, file: FileId, buf: Option<AlignedBuf>) {
+        self.failed.push(Completion::new(token, Err(not_open(&*self.storage, file)), buf));
     }
 
-    /// Runs everything that is pending: all writes, then one sync for each file.
+    /// Runs the pending writes, and then one sync for each file that needs it.
     fn run(&mut self, done: &mut Vec<Completion>) {
         let pending = std::mem::take(&mut self.pending);
-        let mut results: Vec<Result<()>> = Vec::with_capacity(pending.len());
-        let mut to_sync: Vec<(FileId, &PendingOp)> = Vec::new();
-        for op in &pending {
-            let result = op
-                .write
-                .as_ref()
-                .map_or(Ok(()), |write| op.open.io.write_at(&write.buf[..write.len], write.offset));
-            if op.sync && result.is_ok() && !to_sync.iter().any(|&(file, _)| file == op.file) {
-                to_sync.push((op.file, op));
-            }
-            results.push(result.map_err(|error| op.open.named(error)));
-        }
-        let synced: HashMap<FileId, Result<Option<Duration>>> = to_sync
-            .into_iter()
-            .map(|(file, op)| {
-                let synced = timed(|| op.open.io.sync());
-                (file, synced.map_err(|error| op.open.named(error)))
-            })
-            .collect();
+        let write = |op: &PendingWrite| {
+            op.open.io.write_at(&op.buf[..op.len], op.offset).map_err(|error| op.open.named(error))
+        };
+        let results: Vec<Result<()>> = pending.iter().map(write).collect();
+        let mut syncs: HashMap<FileId, Result<Option<Duration>>> = HashMap::new();
         for (op, mut result) in pending.into_iter().zip(results) {
             let mut synced_in = None;
-            match synced.get(&op.file).filter(|_| op.sync && result.is_ok()) {
-                Some(Err(error)) => result = Err(error.clone()),
-                Some(Ok(took)) => synced_in = *took,
-                None => {}
+            if op.sync && result.is_ok() {
+                // This sync blocks the queue's thread, unlike a separate one. No later record can
+                // be acknowledged before this batch, so another thread would only add two wake-ups.
+                match syncs.entry(op.file).or_insert_with(|| timed(|| op.open.sync())) {
+                    Ok(took) => synced_in = *took,
+                    Err(error) => result = Err(error.clone()),
+                }
             }
-            let buf = op.write.map(|write| write.buf);
-            done.push(Completion { synced_in, ..Completion::new(op.token, result, buf) });
+            done.push(Completion { synced_in, ..Completion::new(op.token, result, Some(op.buf)) });
         }
     }
 
@@ -166,12 +146,13 @@ impl StdQueue {
                     self.files.insert(file, Arc::new(OpenFile { path, io: opened.into() }));
                 }
                 Done::Installed { file, name } => {
+                    // The file may have been closed while the install was running.
                     if let Some(open) = self.files.get(&file) {
                         let path = self.storage.dir().join(name);
                         *open.path.lock() = path;
                     }
                 }
-                Done::Closed => {}
+                Done::Nothing => {}
             });
             done.push(Completion { never_written, ..Completion::new(token, result, None) });
         }
@@ -184,9 +165,16 @@ impl IoQueue for StdQueue {
         match op {
             Op::Write { file, offset, buf, len, sync } => {
                 assert!(len <= buf.len(), "a write of {len} bytes from a buffer of {}", buf.len());
-                self.push(token, file, Some(Write { offset, buf, len }), sync.is_some());
+                let Some(open) = self.files.get(&file).cloned() else {
+                    return self.refuse(token, file, Some(buf));
+                };
+                let sync = sync.is_some();
+                self.pending.push(PendingWrite { token, file, open, sync, offset, buf, len });
             }
-            Op::Sync { file } => self.push(token, file, None, true),
+            Op::Sync { file } => match self.files.get(&file).cloned() {
+                Some(open) => self.file_worker.start_sync(token, move || open.sync()),
+                None => self.refuse(token, file, None),
+            },
             Op::File(op) => {
                 let closed = op.closes().and_then(|file| self.files.remove(&file));
                 self.file_worker.start(token, op, closed.map(|open| open as Arc<dyn Shorten>));
@@ -204,7 +192,8 @@ impl IoQueue for StdQueue {
             self.wake.wait(timeout);
             self.collect(done);
         }
-        self.in_flight -= done.len() - before;
+        let left = self.in_flight.checked_sub(done.len() - before);
+        self.in_flight = left.expect("each operation completes only once");
         Ok(())
     }
 

@@ -203,7 +203,7 @@ impl SimQueue {
     ) -> Result<Option<Range<u64>>> {
         let disk = self.disk.clone();
         let open = move |name: &str| disk.open_file(name, Access::Write);
-        match execute(&self.disk, Some(&open), &AtomicBool::new(false), (op, closed))? {
+        match execute(&self.disk, Some(&open), &AtomicBool::new(false), op, closed)? {
             Done::Prepared { file, opened, never_written, .. } => {
                 self.files.insert(file, opened);
                 return Ok(never_written);
@@ -213,7 +213,7 @@ impl SimQueue {
                     open.name = name;
                 }
             }
-            Done::Closed => {}
+            Done::Nothing => {}
         }
         Ok(None)
     }

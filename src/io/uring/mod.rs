@@ -155,7 +155,7 @@ impl UringQueue {
             self.failed.push(Completion::new(token, result, buf));
             return;
         };
-        let last = self.backlog.back().and_then(|&key| self.ops.get_mut(key));
+        let last = self.backlog.back().map(|&key| &mut self.ops[key]);
         if let Some(last) = last.filter(|last| joins && Arc::ptr_eq(&last.file, open)) {
             let Some(refused) = last.join(token, kind) else { return };
             kind = refused;
@@ -178,11 +178,11 @@ impl UringQueue {
         }
         while self.started < self.started_max {
             let Some(&key) = self.backlog.front() else { break };
-            let Some(op) = self.ops.get_mut(key) else { break };
+            let op = self.ops.get_mut(key).expect("an operation stays until it has run");
             let (chain, len) = op.entries(key, self.ring.skips_success);
             // SAFETY: the operation in the slab owns its buffers and the file until it is finished;
             // an operation that cannot be finished is leaked.
-            if !unsafe { self.ring.push(key as u64, chain.get(..len).unwrap_or(&chain)) } {
+            if !unsafe { self.ring.push(key as u64, &chain[..len]) } {
                 break;
             }
             self.started += 1;
@@ -196,18 +196,12 @@ impl UringQueue {
         let wait = Wait { completions: want, timeout, is_io: self.started > 0 };
         let entered = self.ring.enter(submit, wait, |owner| match owner {
             WAKE => *wake_submitted = true,
-            key => {
-                if let Some(op) = ops.get_mut(key as usize) {
-                    op.submitted = true;
-                }
-            }
+            key => ops[key as usize].submitted = true,
         });
         match entered {
             Ok(Entered::Cut(key)) => {
                 // The write is running and may never post a completion, so leak its buffer.
-                if let Some(op) = self.ops.try_remove(key as usize) {
-                    std::mem::forget(op);
-                }
+                std::mem::forget(self.ops.remove(key as usize));
                 let what = "the kernel accepted only a part of a linked write and sync";
                 Err(self.ring_error(io::Error::other(what)))
             }
@@ -232,11 +226,10 @@ impl UringQueue {
                 continue;
             }
             let (key, generation, part) = op::parse_user_data(user_data);
-            let Some(op) = self.ops.get_mut(key) else { continue };
-            // A late or duplicate completion of an earlier operation in this slot.
-            if op.generation != generation {
+            let Some(op) = self.ops.get_mut(key).filter(|op| op.generation == generation) else {
+                // A late or duplicate completion of an earlier operation in this slot.
                 continue;
-            }
+            };
             let mut step = op.complete(part, res, self.ring.skips_success);
             if step == Step::Redo {
                 self.cancelled += u64::from(res == -libc::ECANCELED);
@@ -262,10 +255,11 @@ impl UringQueue {
     fn sync_written(&mut self, done: &mut Vec<Completion>) {
         let mut written = std::mem::take(&mut self.written);
         while let Some(&first) = written.first() {
-            let Some(file) = self.ops.get(first).map(|op| op.file.clone()) else { break };
+            let file = Arc::clone(&self.ops[first].file);
+            // Blocking is the point of this strategy: it saves the kernel's worker thread.
             let synced = timed(|| file.sync());
             written.retain(|&key| {
-                let same = self.ops.get(key).is_some_and(|op| Arc::ptr_eq(&op.file, &file));
+                let same = Arc::ptr_eq(&self.ops[key].file, &file);
                 if same {
                     self.started -= 1;
                     let (result, synced_in) = match &synced {
@@ -295,11 +289,12 @@ impl UringQueue {
                     self.adopt(file, &name, opened);
                 }
                 Done::Installed { file, name } => {
+                    // The file may have been closed while the install was running.
                     if let Some(open) = self.files.get(&file) {
                         open.renamed(self.storage.dir().join(name));
                     }
                 }
-                Done::Closed => {}
+                Done::Nothing => {}
             });
             done.push(Completion { never_written, ..Completion::new(token, result, None) });
         }

@@ -225,7 +225,7 @@ impl RingOp {
         // With `skips_success`, a chain posts one completion: its first failure, or its sync.
         let posts_both = strategy == Some(Strategy::LinkedFsync) && !skips_success;
         match (part, &self.kind) {
-            (ChainPart::Write, OpKind::Sync) => return Step::More,
+            (ChainPart::Write, OpKind::Sync) => unreachable!("a sync has no write entry"),
             (ChainPart::Write, OpKind::Write { .. }) => {
                 self.write_seen = true;
                 match res.saturating_neg() {
@@ -260,6 +260,9 @@ impl RingOp {
     /// Runs the whole operation again with blocking calls. No byte of it has been acknowledged, so
     /// writing it twice is harmless.
     pub(super) fn redo(&mut self) -> Step {
+        // This blocks the queue's thread, even for a separate sync. The kernel cancels a request if
+        // it cannot start a worker, and then every write that needs one ends up here as well.
+        //
         // The queue syncs these writes as a group, so that a failed sync fails all of them.
         let syncs_later = self.strategy() == Some(Strategy::WriteThenSync);
         let redone = match &self.kind {

@@ -124,7 +124,8 @@ impl Ring {
         };
         let mut left = submitted;
         while left > 0 {
-            let Some((owner, len)) = self.pushed.pop_front() else { break };
+            let (owner, len) =
+                self.pushed.pop_front().expect("the kernel takes only pushed entries");
             if left < len {
                 self.cut = true;
                 return Ok(Entered::Cut(owner));

@@ -1,0 +1,217 @@
+//! Appends continue while a sync that they do not need is held back.
+
+use std::io::ErrorKind;
+use std::path::Path;
+use std::sync::Arc;
+use std::time::Duration;
+
+use crossbeam_channel::{Receiver, Sender, unbounded};
+
+use crate::error::{Error, Result};
+use crate::io::{
+    Access, BackendKind, CommitFile, Completion, FileId, IoQueue, LockGuard, Op, StdStorage,
+    Storage, StorageFile, Strategy, Wake, open_queue,
+};
+use crate::{Builder, Durability, Log, Seq};
+
+/// Only a test that fails waits this long.
+const LONG: Duration = Duration::from_secs(60);
+
+/// Each message holds back one sync.
+type Holds = Receiver<Hold>;
+
+#[derive(Debug)]
+struct Hold {
+    reached: Sender<()>,
+    outcome: Receiver<Result<()>>,
+}
+
+/// Holds back the first sync after `start` begins, and returns the sender of that sync's outcome.
+fn hold_back(holds: &Sender<Hold>, start: impl FnOnce()) -> Sender<Result<()>> {
+    let (reached, arrival) = unbounded();
+    let (release, outcome) = unbounded();
+    holds.send(Hold { reached, outcome }).unwrap();
+    start();
+    arrival.recv_timeout(LONG).unwrap();
+    release
+}
+
+/// A directory or one of its files. It holds back the syncs of the files that start with `prefix`.
+#[derive(Debug)]
+struct Slow<T> {
+    inner: T,
+    prefix: &'static str,
+    holds: Holds,
+}
+
+impl Storage for Slow<StdStorage> {
+    fn dir(&self) -> &Path {
+        self.inner.dir()
+    }
+    fn list(&self) -> Result<Vec<String>> {
+        self.inner.list()
+    }
+    fn open(&self, name: &str, access: Access) -> Result<Box<dyn StorageFile>> {
+        let inner = self.inner.open(name, access)?;
+        if access != Access::Write || !name.starts_with(self.prefix) {
+            return Ok(inner);
+        }
+        Ok(Box::new(Slow { inner, prefix: self.prefix, holds: self.holds.clone() }))
+    }
+    fn rename(&self, from: &str, to: &str) -> Result<()> {
+        self.inner.rename(from, to)
+    }
+    fn remove(&self, name: &str) -> Result<()> {
+        self.inner.remove(name)
+    }
+    fn sync_dir(&self) -> Result<()> {
+        self.inner.sync_dir()
+    }
+    fn lock(&self, name: &str) -> Result<Box<dyn LockGuard>> {
+        self.inner.lock(name)
+    }
+}
+
+impl StorageFile for Slow<Box<dyn StorageFile>> {
+    fn bytes(&self) -> Result<u64> {
+        self.inner.bytes()
+    }
+    fn read_at(&self, buf: &mut [u8], offset: u64) -> Result<usize> {
+        self.inner.read_at(buf, offset)
+    }
+    fn write_at(&self, data: &[u8], offset: u64) -> Result<()> {
+        self.inner.write_at(data, offset)
+    }
+    fn sync(&self) -> Result<()> {
+        if let Ok(hold) = self.holds.try_recv() {
+            hold.reached.send(()).unwrap();
+            hold.outcome.recv().unwrap()?;
+        }
+        self.inner.sync()
+    }
+}
+
+/// A log that syncs nothing by itself.
+fn quiet(dir: &Path) -> Builder {
+    Log::builder(dir).durability(Durability::Written).sync_after(None).note_after(None)
+}
+
+fn open_slow(builder: Builder, prefix: &'static str) -> (Log, Sender<Hold>) {
+    // A new log keeps the handle with which it has created `state`.
+    builder.clone().backend(BackendKind::Std).open().unwrap().close().unwrap();
+    let (sender, holds) = unbounded();
+    let storage = Arc::new(Slow { inner: StdStorage::new(&builder.options.dir), prefix, holds });
+    let log = builder.backend(BackendKind::Std).open_on(storage, &mut |_| Ok(()), open_queue);
+    (log.unwrap(), sender)
+}
+
+/// Waits for each of a few appends, and returns the last.
+fn append_some(log: &Log, durability: Durability) -> Seq {
+    let append = |_| log.at(durability).submit("more").unwrap().wait_timeout(LONG).unwrap();
+    (0..8).map(append).last().unwrap().expect("the append waits for the sync")
+}
+
+fn append_and_request_sync(log: &Log) {
+    drop(log.sync_through(log.append("first").unwrap()).unwrap());
+}
+
+#[test]
+fn written_appends_complete_during_a_sync_of_the_std_backend() {
+    for sync_after in [None, Some(Duration::from_millis(10))] {
+        let dir = tempfile::tempdir().unwrap();
+        let (log, holds) = open_slow(quiet(dir.path()).sync_after(sync_after), "spare");
+        let release = hold_back(&holds, || match sync_after {
+            Some(_) => drop(log.append("first").unwrap()),
+            None => append_and_request_sync(&log),
+        });
+        let last = append_some(&log, Durability::Written);
+        assert_eq!(log.durable_seq(), Seq::NONE);
+
+        // The sync covers none of the records that were written meanwhile.
+        let next = hold_back(&holds, || {
+            drop(log.sync_through(last).unwrap());
+            release.send(Ok(())).unwrap();
+        });
+        assert_eq!(log.durable_seq(), Seq::FIRST);
+        next.send(Ok(())).unwrap();
+        assert_eq!(log.flush().unwrap(), last);
+    }
+}
+
+#[test]
+fn a_background_sync_that_fails_poisons_the_log_and_a_close_waits_for_it() {
+    for outcome in [Ok(()), Err(Error::io("sync", "held", ErrorKind::Other.into()))] {
+        let dir = tempfile::tempdir().unwrap();
+        let (log, holds) = open_slow(quiet(dir.path()), "spare");
+        let release = hold_back(&holds, || append_and_request_sync(&log));
+        let last = append_some(&log, Durability::Written);
+        // A second sync could succeed although the first has taken the error (P7).
+        let synced = log.at(Durability::Synced).submit("synced").unwrap();
+        let closed = std::thread::scope(|scope| {
+            let closer = scope.spawn(|| log.close());
+            release.send(outcome.clone()).unwrap();
+            closer.join().unwrap()
+        });
+        assert_eq!(synced.wait().is_ok(), outcome.is_ok());
+        match outcome {
+            Ok(()) => assert_eq!(closed.map(|()| log.durable_seq()).unwrap(), last.next()),
+            Err(_) => {
+                assert!(matches!(closed, Err(Error::Poisoned(_))), "{closed:?}");
+                assert_eq!(log.durable_seq(), Seq::NONE);
+            }
+        }
+    }
+}
+
+/// A queue that passes a held sync on only after its release. No test can hold one in the kernel.
+struct SlowQueue {
+    inner: Box<dyn IoQueue>,
+    holds: Holds,
+    held: Option<(u64, Op, Hold)>,
+}
+
+impl IoQueue for SlowQueue {
+    fn submit(&mut self, token: u64, op: Op) {
+        if matches!(op, Op::Sync { .. })
+            && let Ok(hold) = self.holds.try_recv()
+        {
+            hold.reached.send(()).unwrap();
+            self.held = Some((token, op, hold));
+        } else {
+            self.inner.submit(token, op);
+        }
+    }
+    fn wait(&mut self, timeout: Option<Duration>, done: &mut Vec<Completion>) -> Result<()> {
+        if let Some((token, op, _)) = self.held.take_if(|held| !held.2.outcome.is_empty()) {
+            self.inner.submit(token, op);
+        }
+        self.inner.wait(timeout, done)
+    }
+    fn in_flight(&self) -> usize {
+        self.inner.in_flight() + usize::from(self.held.is_some())
+    }
+    fn waker(&self) -> Arc<dyn Wake> {
+        self.inner.waker()
+    }
+    fn commit_file(&self, file: FileId) -> Option<Arc<dyn CommitFile>> {
+        self.inner.commit_file(file)
+    }
+}
+
+#[test]
+fn no_strategy_makes_written_appends_wait_for_a_separate_sync() {
+    for strategy in Strategy::ALL {
+        for direct_io in [true, false] {
+            let dir = tempfile::tempdir().unwrap();
+            let (sender, holds) = unbounded();
+            let builder = quiet(dir.path()).strategy(Some(strategy)).direct_io(direct_io);
+            let wrap = |inner| Box::new(SlowQueue { inner, holds, held: None }) as Box<dyn IoQueue>;
+            let log = builder.queue_depth(1).open_wrapped(wrap).unwrap();
+            let release = hold_back(&sender, || append_and_request_sync(&log));
+            let last = append_some(&log, Durability::Written);
+            assert_eq!(log.durable_seq(), Seq::NONE);
+            release.send(Ok(())).unwrap();
+            assert_eq!(log.flush().unwrap(), last);
+        }
+    }
+}
