@@ -33,7 +33,8 @@ mod strategies;
 pub(super) fn uring(
     storage: &Arc<dyn Storage>,
     options: &QueueOptions,
-    (filesystem, blocks): (&Filesystem, Blocks),
+    filesystem: &Filesystem,
+    blocks: Blocks,
     name: &str,
     refused: &mut Vec<Refusal>,
 ) -> Result<Option<(Box<dyn IoQueue>, Backend)>> {
@@ -45,7 +46,7 @@ pub(super) fn uring(
         Err(error) if error.is_shortage() => {
             let advice = "free disk space or descriptors, then reopen the log".to_owned();
             refused.push(Refusal::new("the test file for io_uring", &io_error(error), advice));
-            return Ok(without_probe(storage, options, (filesystem, blocks), refused));
+            return Ok(without_probe(storage, options, filesystem, blocks, refused));
         }
         Err(error) => return Err(error),
     };
@@ -56,9 +57,9 @@ pub(super) fn uring(
             Err((error, advice)) => refused.push(Refusal::new("direct I/O", &error, advice)),
         }
     }
-    let mut found = attempt(storage, options, (&wanted, name, unit), refused);
+    let mut found = attempt(storage, options, Trial { wanted: &wanted, name, unit }, refused);
     if found.is_none() && unit.take().is_some() && only_direct_was_refused(refused) {
-        found = attempt(storage, options, (&wanted, name, None), refused);
+        found = attempt(storage, options, Trial { wanted: &wanted, name, unit: None }, refused);
     }
     drop(file);
     let Some((queue, Choice { strategy, measured, reason })) = found else { return Ok(None) };
@@ -78,7 +79,8 @@ pub(super) fn uring(
 fn without_probe(
     storage: &Arc<dyn Storage>,
     options: &QueueOptions,
-    (filesystem, blocks): (&Filesystem, Blocks),
+    filesystem: &Filesystem,
+    blocks: Blocks,
     refused: &mut Vec<Refusal>,
 ) -> Option<(Box<dyn IoQueue>, Backend)> {
     if options.kind != BackendKind::Uring {
@@ -176,11 +178,19 @@ fn direct_unit(
     Ok(unit)
 }
 
+/// The strategies to try on the test file `name`.
+struct Trial<'a> {
+    wanted: &'a [Strategy],
+    name: &'a str,
+    /// The alignment of direct I/O; `None` for buffered writes.
+    unit: Option<u64>,
+}
+
 /// Sets up a ring, tries each strategy, and times those that work.
 fn attempt(
     storage: &Arc<dyn Storage>,
     options: &QueueOptions,
-    (wanted, name, unit): (&[Strategy], &str, Option<u64>),
+    Trial { wanted, name, unit }: Trial<'_>,
     refused: &mut Vec<Refusal>,
 ) -> Option<(UringQueue, Choice)> {
     let mut refuse =

@@ -32,7 +32,7 @@ pub fn open_queue(
     let blocks = options.blocks_on(filesystem.copy_on_write);
     let mut refused = Vec::new();
     if options.kind != BackendKind::Std {
-        match uring(&storage, options, (&filesystem, blocks), spare_name, &mut refused)? {
+        match uring(&storage, options, &filesystem, blocks, spare_name, &mut refused)? {
             Some((queue, mut backend)) => {
                 backend.refused = refused;
                 return Ok((queue, backend));
@@ -75,7 +75,8 @@ use crate::io::probe::{set_up_refusal, uring};
 fn uring(
     _storage: &Arc<dyn Storage>,
     _options: &QueueOptions,
-    _found: (&Filesystem, Blocks),
+    _filesystem: &Filesystem,
+    _blocks: Blocks,
     _name: &str,
     refused: &mut Vec<Refusal>,
 ) -> Result<Option<(Box<dyn IoQueue>, Backend)>> {

@@ -1,6 +1,7 @@
 //! Grows and shrinks emergency files.
 
 use std::io::ErrorKind;
+use std::ops::RangeInclusive;
 use std::sync::atomic::Ordering;
 
 use crate::error::{Error, Result};
@@ -68,7 +69,7 @@ impl EmergencyFiles {
             // The space that an incomplete file could not use is less than a unit.
             let least = if outcome.is_ok() { wanted } else { 0 };
             let most = if may_shrink { wanted } else { u64::MAX };
-            let (bytes, shortage) = resize_file(storage, name, (least, most), self.unit)?;
+            let (bytes, shortage) = resize_file(storage, name, least..=most, self.unit)?;
             self.sizes.lock()[at] = Size { bytes, is_complete: bytes >= wanted };
             outcome = outcome.and(shortage.map_or(Ok(()), Err));
         }
@@ -83,13 +84,14 @@ fn open_existing(storage: &dyn Storage, name: &str) -> Result<Option<Box<dyn Sto
     }
 }
 
-/// Returns the new size of the file, and the error that has kept it below `wanted`.
+/// Returns the new size of the file, and the error that has kept it below `allowed`.
 fn resize_file(
     storage: &dyn Storage,
     name: &str,
-    (wanted, most): (u64, u64),
+    allowed: RangeInclusive<u64>,
     unit: u64,
 ) -> Result<(u64, Option<Error>)> {
+    let wanted = *allowed.start();
     let file = match open_existing(storage, name)? {
         Some(file) => file,
         None if wanted == 0 => return Ok((0, None)),
@@ -99,7 +101,7 @@ fn resize_file(
         },
     };
     let had = file.bytes()?;
-    let mut bytes = had.min(most) / unit * unit;
+    let mut bytes = had.min(*allowed.end()) / unit * unit;
     if bytes != had {
         file.set_bytes(bytes)?;
     }

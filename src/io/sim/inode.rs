@@ -294,7 +294,7 @@ impl Inode {
                     if end > self.durable.len() && rng.percent(odds.names) {
                         resize(&mut self.durable, end);
                     }
-                    settle_write(&mut self.durable, (*offset, data, live), odds, rng);
+                    settle_write(&mut self.durable, *offset, data, live, odds, rng);
                 }
             }
         }
@@ -354,7 +354,9 @@ fn sector_of(image: &[u8], sector: usize) -> Vec<u8> {
 /// Decides for each sector of a write whether it is old, new or garbage.
 fn settle_write(
     image: &mut [u8],
-    (offset, data, live): (usize, &[u8], &[bool]),
+    offset: usize,
+    data: &[u8],
+    live: &[bool],
     odds: CrashOdds,
     rng: &mut Rng,
 ) {

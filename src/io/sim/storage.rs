@@ -28,14 +28,14 @@ impl Storage for SimDisk {
             let inode = state.names.get(from).copied()?;
             Some(vec![(from.to_owned(), None), (to.to_owned(), Some(inode))])
         };
-        self.change_names("rename", (from, to), changes)
+        self.change_names("rename", from, to, changes)
     }
 
     fn remove(&self, name: &str) -> Result<()> {
         let changes = |state: &DiskState| {
             state.names.contains_key(name).then(|| vec![(name.to_owned(), None)])
         };
-        self.change_names("remove", (name, name), changes)
+        self.change_names("remove", name, name, changes)
     }
 
     fn sync_dir(&self) -> Result<()> {
@@ -108,7 +108,8 @@ impl SimDisk {
     fn change_names(
         &self,
         op: &'static str,
-        (from, to): (&str, &str),
+        from: &str,
+        to: &str,
         changes: impl Fn(&DiskState) -> Option<Vec<(String, Option<usize>)>>,
     ) -> Result<()> {
         match self.call(op, from, Call::Other) {
