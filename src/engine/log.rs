@@ -12,8 +12,6 @@ use std::time::Duration;
 use crate::engine::catalog::file_cache::FileCache;
 use crate::engine::commit::committer::Shared;
 use crate::engine::commit::queue::WriteQueue;
-#[cfg(any(test, feature = "sim"))]
-use crate::engine::commit::stepped::Stepped;
 use crate::engine::helper_thread::HelperThread;
 use crate::engine::manifest::checkpoint::Checkpoint;
 use crate::engine::manifest::log_clock::LogClock;
@@ -22,6 +20,8 @@ use crate::engine::metrics::Metrics;
 use crate::engine::metrics::stall::Activity;
 use crate::engine::options::{Builder, Durability, LogOptions};
 use crate::engine::recovery::Recovery;
+#[cfg(any(test, feature = "sim"))]
+use crate::engine::stepped::Stepped;
 use crate::error::Result;
 use crate::io::{Backend, LockGuard, Storage};
 use crate::segment::reader::Origin;

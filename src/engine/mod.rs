@@ -14,6 +14,8 @@
 //! | `dir/` | create and check directories |
 //! | `log`, `options` | the handle and its builder |
 //! | `helper_thread` | runs blocking calls for async callers |
+//! | `stepped` | runs the ring thread's rounds on the caller's thread, for a simulated disk |
+//! | `housekeeping/` | the thread that stores the watermark, checks the files and frees memory |
 //! | `catalog/`, `record` | the segments that readers see; a record and its address |
 //! | `commit/` | group commit: queue, policy, committer, ring thread |
 //! | `for_readers/` | what an open log keeps in memory for its readers |
@@ -29,6 +31,7 @@ pub(crate) mod copy;
 pub(crate) mod dir;
 pub(crate) mod for_readers;
 mod helper_thread;
+mod housekeeping;
 mod log;
 pub(crate) mod maintenance;
 pub(crate) mod manifest;
@@ -40,6 +43,8 @@ pub(crate) mod record;
 pub(crate) mod recovery;
 #[cfg(any(test, feature = "sim"))]
 pub(crate) mod sim;
+#[cfg(any(test, feature = "sim"))]
+mod stepped;
 #[cfg(test)]
 pub(crate) mod tests;
 mod try_replay;

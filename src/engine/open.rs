@@ -2,7 +2,7 @@
 //!
 //! For appending, the builder validates the options, creates or checks the directory, locks it,
 //! runs recovery and starts the ring thread. That thread creates the I/O queue, because a ring
-//! belongs to the thread that created it.
+//! belongs to the thread that created it. The housekeeping and upkeep threads start last.
 
 use std::cell::RefCell;
 use std::sync::Arc;
@@ -12,20 +12,18 @@ use crate::engine::commit::committer::{Committer, Config, Shared};
 use crate::engine::commit::queue::WriteQueue;
 use crate::engine::commit::queue::limits::Limits;
 use crate::engine::commit::ring_thread::RingThread;
-use crate::engine::commit::ring_thread::step_writer::StepWriter;
-use crate::engine::commit::ring_thread::watermark_writer::WatermarkWriter;
 use crate::engine::commit::shared_state::SharedState;
-#[cfg(any(test, feature = "sim"))]
-use crate::engine::commit::stepped::Stepped;
 use crate::engine::consumer::unlimited;
 use crate::engine::dir::log_dir::{make_dir, require_existing};
 use crate::engine::for_readers::sparse_index::{Sampler, SparseEntry, SparseIndex};
+use crate::engine::housekeeping::Housekeeping;
 use crate::engine::log::{OpenLog, Running};
 use crate::engine::maintenance::budget::Budget;
 use crate::engine::manifest::history_file::{self, new_epoch};
 use crate::engine::manifest::identity::Mode;
 use crate::engine::manifest::log_clock::LogClock;
 use crate::engine::manifest::state_file::StateFile;
+use crate::engine::manifest::step_writer::StepWriter;
 use crate::engine::metrics::stall::watched::{WatchedQueue, watched_storage};
 use crate::engine::metrics::stall::{Activity, Watchdog};
 use crate::engine::metrics::trace::trace_opened;
@@ -34,6 +32,8 @@ use crate::engine::read::reader::Reader;
 use crate::engine::read::replay::{self, OnStep};
 use crate::engine::recovery::live::retry_until_stable;
 use crate::engine::recovery::{self, Recovered, RecoveredBatch, Recovery, Skip};
+#[cfg(any(test, feature = "sim"))]
+use crate::engine::stepped::Stepped;
 use crate::error::{Error, Result};
 use crate::format::{Epoch, EpochReason, History, State};
 use crate::io::{
@@ -120,6 +120,13 @@ impl Builder {
             OpenLog::new(shared, options, storage, backend, report, (state, clock), running);
         inner.activity = Some(activity);
         inner.resume_emergency_files()?;
+        let housekeeping = Housekeeping {
+            shared: Arc::clone(&inner.shared),
+            storage: Arc::clone(&inner.storage),
+            state: Arc::clone(&inner.state),
+            note_after: inner.options.note_after,
+        };
+        housekeeping.start(&mut inner.running.get_mut().lock)?;
         trace_opened(&inner.options.dir, &inner.recovery, &inner.backend);
         #[cfg(feature = "metrics")]
         inner.shared.report();
@@ -138,8 +145,8 @@ impl Builder {
         let (queue, backend) = SimQueue::new(disk, &queue_options(&options));
         let sleep = queue.sleep();
         let state = Arc::clone(&resume.state);
-        let io = (queue, Arc::clone(&storage));
-        let (shared, ring_thread) = assemble(&options, io, &backend, resume, false);
+        let (shared, ring_thread) =
+            assemble(&options, queue, Arc::clone(&storage), &backend, resume, false);
         let running = Running { thread: None, lock: Some(lock) };
         let mut inner =
             OpenLog::new(shared, options, storage, backend, report, (state, clock), running);
@@ -240,8 +247,6 @@ struct Resume {
     log_tag: u64,
     /// The number of tail truncations so far.
     cuts: u64,
-    /// The durable watermark stored in `state`.
-    noted_seq: u64,
     segments: Vec<recovery::SegmentInfo>,
     sparse_index: SparseIndex,
     durable_seq: u64,
@@ -269,13 +274,13 @@ fn start(
             Ok(opened) => opened,
             Err(error) => return drop(answer.send(Err(error))),
         };
-        let io = (WatchedQueue::new(queue, activity), Arc::clone(&storage));
-        let (shared, mut ring_thread) = assemble(&options, io, &backend, resume, true);
+        let io = WatchedQueue::new(queue, activity);
+        let (shared, mut ring_thread) = assemble(&options, io, storage, &backend, resume, true);
         if let Err(error) = ring_thread.prepare_first() {
             return drop(answer.send(Err(error)));
         }
         if answer.send(Ok((shared, backend))).is_ok() {
-            ring_thread.run(storage);
+            ring_thread.run();
         }
     };
     let thread = thread::Builder::new().name("ringwal-ring".to_owned()).spawn(run);
@@ -288,14 +293,14 @@ fn start(
 /// The ring thread of a recovered log, and what it shares with the handles.
 fn assemble<Q: IoQueue>(
     options: &LogOptions,
-    (io, storage): (Q, Arc<dyn Storage>),
+    io: Q,
+    storage: Arc<dyn Storage>,
     backend: &Backend,
     resume: Resume,
     has_thread: bool,
 ) -> (Arc<Shared>, RingThread<Q>) {
     let Resume { state, log_tag, cuts, segments, sparse_index, durable_seq, clock, .. } = resume;
-    let steps = StepWriter::new(Arc::clone(&clock), Arc::clone(&state), storage);
-    let notes = WatermarkWriter::new(state, options.note_after, resume.noted_seq);
+    let steps = StepWriter::new(Arc::clone(&clock), state, storage);
     let emergency = name::emergency_names(options.shard, options.reserve_segments.unwrap_or(0));
     let limits = Limits {
         unit: backend.unit_bytes,
@@ -348,8 +353,7 @@ fn assemble<Q: IoQueue>(
     shared.emergency = Arc::new(EmergencyFiles::new(emergency, backend.unit_bytes));
     let shared = Arc::new(Shared::new(shared, committer));
     shared.metrics().strategy = Some(backend.strategy);
-    let ring_thread =
-        RingThread::new(Arc::clone(&shared), io, controls, (notes, steps), has_thread);
+    let ring_thread = RingThread::new(Arc::clone(&shared), io, controls, steps, has_thread);
     (shared, ring_thread)
 }
 
@@ -417,7 +421,6 @@ fn lock_and_recover(
         budget: if refuses { Budget::of(options, storage)? } else { None },
         log_tag: state.current().log_tag(),
         cuts: state.current().cuts.count(),
-        noted_seq: state.current().last_seq,
         state: Arc::new(Mutex::new(state)),
         segments,
         sparse_index,

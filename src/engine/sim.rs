@@ -9,7 +9,6 @@
 use std::sync::Arc;
 
 use crate::engine::Log;
-use crate::engine::commit::stepped::Stepped;
 use crate::engine::consumer::registry::Consumers;
 use crate::engine::copy::backup::{BackupReport, copy_on};
 use crate::engine::copy::rebuild::Rebuild;
@@ -20,6 +19,7 @@ use crate::engine::read::replay::{OnRecord, Replayed, Restore, after_checkpoint,
 use crate::engine::read::tail::{Tail, TailFrom};
 use crate::engine::record::RecordRef;
 use crate::engine::recovery::{Recovery, Skip};
+use crate::engine::stepped::Stepped;
 use crate::error::Result;
 use crate::io::{IoQueue, SimDisk, Storage, open_queue};
 use crate::seq::Seq;

@@ -23,7 +23,6 @@ use std::time::Duration;
 
 use crate::engine::Log;
 use crate::engine::append::flush::Target;
-use crate::engine::commit::committer::outcome::InlineCommit;
 use crate::engine::options::{Builder, Durability};
 use crate::error::{Error, Result};
 use crate::io::{
@@ -289,9 +288,7 @@ impl IoQueue for Watched {
         self.inner.submit(token, op);
     }
     fn wait(&mut self, timeout: Option<Duration>, done: &mut Vec<Completion>) -> Result<()> {
-        // Only the check of the log's files has so long a timer.
-        let is_long = timeout.is_none_or(|timeout| timeout > Duration::from_millis(100));
-        self.sleeps.store(is_long && self.inner.in_flight() == 0, Ordering::SeqCst);
+        self.sleeps.store(timeout.is_none() && self.inner.in_flight() == 0, Ordering::SeqCst);
         let waited = self.inner.wait(timeout, done);
         self.sleeps.store(false, Ordering::SeqCst);
         waited
@@ -333,11 +330,9 @@ fn woken_by_100(after: Option<Duration>) -> usize {
 }
 
 #[test]
-fn an_inline_commit_wakes_the_ring_thread_only_for_a_watermark_write() {
-    // A few are written while the thread is about to sleep.
+fn an_inline_commit_does_not_wake_the_ring_thread() {
+    // A few are written while the thread is about to sleep, or need a spare.
     let woke = woken_by_100(Some(Duration::from_millis(10)));
-    assert!(woke > 50, "only {woke} of 100 woke it");
-    let woke = woken_by_100(None);
     assert!(woke < 50, "{woke} of 100 woke it for nothing");
 }
 
@@ -444,16 +439,4 @@ fn a_close_that_overtakes_a_failure_wakes_the_waiters() {
     assert!(log.close().is_err());
     log.shared().notify(notifications);
     assert!(commit.wait_timeout(Duration::from_secs(30)).is_err());
-}
-
-#[test]
-fn a_leader_leaves_its_batch_to_a_ring_thread_that_is_late_for_its_check() {
-    let dir = tempfile::tempdir().unwrap();
-    let log = Log::builder(dir.path()).backend(BackendKind::Std).open().unwrap();
-    log.append("first").unwrap();
-    let mut committer = log.shared().committer();
-    assert!(committer.check_due_at.take().is_some());
-    assert!(matches!(committer.commit_one(log.shared()), InlineCommit::Taken));
-    committer.check_due_at = crate::sync::now().checked_sub(Duration::from_secs(1));
-    assert!(matches!(committer.commit_one(log.shared()), InlineCommit::NeedsRing));
 }

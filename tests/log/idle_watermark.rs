@@ -34,7 +34,7 @@ fn after_a_pause_damage_to_the_last_record_is_noticed() {
         let dir = tempfile::tempdir().unwrap();
         let pause = Some(Duration::from_millis(10));
         let log = variant.builder(dir.path()).note_after(pause).open().unwrap();
-        // On an idle log the appender commits its own batch, and the ring thread sleeps.
+        // On an idle log the appender commits its own batch, while the log's threads sleep.
         for round in 1..=3 {
             let last = format!("the last record of round {round}");
             log.append(&last).unwrap();

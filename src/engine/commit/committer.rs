@@ -33,7 +33,6 @@ mod dispatch;
 mod emergency;
 mod failure;
 mod in_flight;
-mod memory;
 pub(crate) mod outcome;
 mod periodic_sync;
 mod replacement;
@@ -55,7 +54,6 @@ use crate::engine::commit::committer::in_flight::{
     BatchStats, BatchWrite, Cost, FileCounts, InFlightOp, Replacement, SegmentFile, WriteEnd,
     WriteRequest,
 };
-use crate::engine::commit::committer::memory::MemoryTimers;
 use crate::engine::commit::committer::outcome::{InlineCommit, Round};
 use crate::engine::commit::latch::Stage;
 use crate::engine::commit::notifications::Notifications;
@@ -75,9 +73,6 @@ use crate::seq::Seq;
 use crate::shard::ShardId;
 use crate::sync::{Rank, Ranked, RankedGuard, now};
 use crate::wakers::run_callback;
-
-/// The ring thread counts as late this long after its timer.
-const RING_LATE: Duration = Duration::from_millis(20);
 
 #[derive(Clone, Debug)]
 pub(crate) struct Config {
@@ -234,21 +229,11 @@ pub(crate) struct Committer {
     /// The source of batch timestamps; monotonic while the log is open.
     clock: Arc<LogClock>,
     typical_latency: TypicalLatency,
-    pub(crate) memory: MemoryTimers,
     /// The last spare failed for lack of disk space.
     is_full: bool,
     files_made: FileCounts,
-    /// The next inline commit must wake the ring thread: the watermark in `state` is current, so
-    /// that thread has no timer to write it, or a caller waits for proof of a later record.
-    pub(crate) wake_for_watermark: bool,
-    /// The durable watermark in the header of the newest batch.
-    pub(crate) stated_seq: u64,
-    /// When the written watermark last advanced.
-    pub(crate) written_at: Instant,
     /// See [`periodic_sync`].
     sync_due_at: Option<Instant>,
-    /// When the ring thread next checks the log's files.
-    pub(crate) check_due_at: Option<Instant>,
     notifications: Notifications,
     /// Selects batches for the sparse index.
     sampler: Sampler,
@@ -274,14 +259,9 @@ impl Committer {
             stopping: false,
             clock,
             typical_latency: TypicalLatency::default(),
-            memory: MemoryTimers::default(),
             is_full: false,
             files_made: FileCounts::default(),
-            wake_for_watermark: false,
-            stated_seq: 0,
-            written_at: now(),
             sync_due_at: None,
-            check_due_at: None,
             notifications: Notifications::default(),
             sampler: Sampler::default(),
             simulated_time: None,
@@ -295,16 +275,16 @@ impl Committer {
         if self.failure.is_some() || self.stopping || self.clock.has_stepped() {
             return InlineCommit::NeedsRing;
         }
-        // The committer's lock is not fair, so a leader that commits without a pause could keep the
-        // ring thread from its timer. It leaves one batch to a ring thread that is late.
         let started = now();
-        if self.check_due_at.is_some_and(|due_at| due_at + RING_LATE <= started) {
-            return InlineCommit::NeedsRing;
-        }
         let mut queue = shared.queue();
         debug_assert_eq!(queue.policy.idle_file, self.idle_file());
         // The oldest batch may have changed since this thread was appointed.
         if queue.front_file().is_some_and(|file| queue.policy.idle_file != Some(file)) {
+            return InlineCommit::NeedsRing;
+        }
+        // The committer's lock is not fair, so a leader that commits without a pause could keep the
+        // ring thread from starting the next spare until the segment is full.
+        if self.wants_spare(&queue) {
             return InlineCommit::NeedsRing;
         }
         let taken = queue.take(started, Taker::Leader);
@@ -332,9 +312,7 @@ impl Committer {
             pending,
             WriteEnd { result, buf, synced_in, at, by: Taker::Leader },
         );
-        let mut round = self.conclude(shared, at, true);
-        round.needs_ring |= std::mem::take(&mut self.wake_for_watermark);
-        InlineCommit::Done(round)
+        InlineCommit::Done(self.conclude(shared, at, true))
     }
 
     /// The file that a leader may write to now.
@@ -378,7 +356,7 @@ impl Committer {
             records: batch.records,
             payload_bytes: (batch.end - HEADER_SIZE) as u32,
         };
-        self.stated_seq = header.durable_seq;
+        shared.proof.set_stated_seq(header.durable_seq);
         let place = Place { log: Some(self.config.log_tag), segment: batch.segment };
         let first_seq = batch.first_seq;
         let segment = batch.segment;
@@ -463,6 +441,7 @@ impl Committer {
             {
                 self.pipeline.want_durable(seq);
             }
+            self.sync_if_due(|| at);
             self.start_actions();
         }
         let idle_file = self.idle_file();
@@ -493,9 +472,8 @@ impl Committer {
         // The ring thread is responsible for whatever no leader was appointed for.
         let needs_ring = next.is_none() && !queue.is_empty();
         let next_is_full = needs_ring && queue.front_is_full();
-        let needs_timer = self.memory.observe(shared, queue.bursts) || starts_sync_timer;
         let needs_ring =
-            needs_ring || needs_timer || !self.outbox.is_empty() || self.wants_spare(&queue);
+            needs_ring || starts_sync_timer || !self.outbox.is_empty() || self.wants_spare(&queue);
         drop(queue);
         let notifications = Notifications { next, ..self.take_notifications() };
         Round { notifications, needs_ring, next_is_full, wakes_tasks }
@@ -508,7 +486,7 @@ impl Committer {
             return;
         }
         if written != watermarks.written() {
-            self.written_at = completed_at;
+            shared.proof.set_written_at(completed_at);
         }
         watermarks.publish(written, durable);
         self.notifications.completed_at = Some(completed_at);

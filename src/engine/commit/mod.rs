@@ -50,8 +50,6 @@ pub(crate) mod queue;
 pub(crate) mod ring_thread;
 pub(crate) mod shared_state;
 pub(crate) mod spare_gate;
-#[cfg(any(test, feature = "sim"))]
-pub(crate) mod stepped;
 pub(crate) mod watermarks;
 pub(crate) mod yield_policy;
 

@@ -28,19 +28,16 @@ use crate::io::{FileId, Strategy};
 /// A submitted batch that is not durable yet.
 #[derive(Debug)]
 struct Flight {
-    id: u64,
     last_seq: u64,
     file: FileId,
     strategy: Option<Strategy>,
     /// P5.
     is_exclusive: bool,
     joins: bool,
-    /// A tick of the pipeline's logical clock, like `written_at`.
+    /// A tick of the pipeline's logical clock, like `written_at`. It is also the batch's id.
     submitted_at: u64,
     written_at: Option<u64>,
     synced: bool,
-    /// Its latch has been raised to `Written`.
-    announced: bool,
     latch: Option<Arc<Latch>>,
 }
 
@@ -94,14 +91,13 @@ pub(crate) enum Action {
 /// A latch to raise after the watermarks are published.
 pub(crate) type Acknowledgement = (Arc<Latch>, Stage);
 
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(crate) struct Pipeline {
     depth: usize,
     /// Enforces P7.
     one_sync: bool,
     /// A logical clock that orders submissions and completions (P4).
     clock: u64,
-    next_id: u64,
     writing: usize,
     /// The exclusive writes among them, and those that joined another.
     exclusive: usize,
@@ -118,21 +114,7 @@ pub(crate) struct Pipeline {
 
 impl Pipeline {
     pub(crate) fn new(depth: usize, durable_seq: u64) -> Pipeline {
-        Pipeline {
-            depth,
-            one_sync: false,
-            clock: 0,
-            next_id: 0,
-            writing: 0,
-            exclusive: 0,
-            joined: 0,
-            flights: VecDeque::new(),
-            segments: VecDeque::new(),
-            written_seq: durable_seq,
-            durable_seq,
-            sync_target: 0,
-            is_abandoned: false,
-        }
+        Pipeline { depth, written_seq: durable_seq, durable_seq, ..Pipeline::default() }
     }
 
     /// Enables P7.
@@ -188,13 +170,11 @@ impl Pipeline {
         assert!(segment.end <= batch.end, "a batch lies before its predecessor");
         segment.end = batch.end;
         segment.last_seq = batch.last_seq;
-        self.next_id += 1;
         self.writing += 1;
         self.joined += usize::from(batch.joins);
-        let is_exclusive = batch.is_exclusive || blocks_ring_thread(batch.strategy);
+        let is_exclusive = batch.is_exclusive || batch.strategy == Some(Strategy::WriteThenSync);
         self.exclusive += usize::from(is_exclusive);
         self.flights.push_back(Flight {
-            id: self.next_id,
             last_seq: batch.last_seq,
             file: batch.file,
             strategy: batch.strategy,
@@ -203,10 +183,9 @@ impl Pipeline {
             submitted_at,
             written_at: None,
             synced: false,
-            announced: false,
             latch: Some(batch.latch),
         });
-        self.next_id
+        submitted_at
     }
 
     /// Records a successful write, including its sync if it had a strategy.
@@ -215,7 +194,7 @@ impl Pipeline {
             return;
         }
         let now = self.tick();
-        let flight = self.flights.iter_mut().rfind(|flight| flight.id == id);
+        let flight = self.flights.iter_mut().rfind(|flight| flight.submitted_at == id);
         let flight = flight.expect("a batch stays until it is written");
         assert!(flight.written_at.is_none(), "a write completed twice");
         self.writing -= 1;
@@ -224,9 +203,8 @@ impl Pipeline {
         flight.written_at = Some(now);
         flight.synced = flight.strategy.is_some();
         let file = flight.file;
-        let since = flight.submitted_at;
         if flight.strategy.is_some_and(Strategy::syncs_file) {
-            self.cover(file, since);
+            self.cover(file, id);
         }
     }
 
@@ -293,11 +271,9 @@ impl Pipeline {
             if flight.written_at.is_none() || !self.is_installed(flight.file) {
                 break;
             }
-            if !flight.announced {
-                assert!(flight.last_seq > self.written_seq, "P1: the written watermark decreases");
+            if flight.last_seq > self.written_seq {
                 self.written_seq = flight.last_seq;
-                self.flights[index].announced = true;
-                if let Some(latch) = &self.flights[index].latch {
+                if let Some(latch) = &flight.latch {
                     acknowledged.push((Arc::clone(latch), Stage::Written));
                 }
                 if self.merge_into_previous(index) {
@@ -451,9 +427,4 @@ impl Pipeline {
     pub(crate) fn durable_seq(&self) -> u64 {
         self.durable_seq
     }
-}
-
-/// Whether the strategy blocks the ring thread during the sync.
-fn blocks_ring_thread(strategy: Option<Strategy>) -> bool {
-    strategy == Some(Strategy::WriteThenSync)
 }

@@ -8,28 +8,35 @@
 //!
 //! Threading: one thread owns the [`RingThread`] and its I/O queue. It holds the committer's lock
 //! except while it waits for I/O or wakes other threads.
+//!
+//! Whatever blocks this thread delays every append. So separate syncs and file operations run in
+//! the background of the I/O queue, and `engine/housekeeping` has the timed work. These calls stay:
+//!
+//! | call | why it stays |
+//! |---|---|
+//! | a batch's own write and sync, unless the kernel's ring runs them | they are the append |
+//! | redoing a request that the kernel cancelled | the process can start no thread to do it |
+//! | storing a step of the wall clock ([`StepWriter`]) | it must precede an acknowledgement |
+//! | freeing an oversized buffer | on another thread, memory could exceed `queue_bytes` |
+//! | `getrandom`, once for each spare | it blocks only at boot, and `open` has called it before |
+//! | wakers, tracing events and the report of metrics | user code, which must not block |
+//! | freeing buffers and closing files at the end | the log accepts no more appends |
 
 pub(crate) mod control;
-pub(crate) mod file_check;
-mod quiesce;
 mod spin;
-pub(crate) mod step_writer;
-pub(crate) mod watermark_writer;
 
+use std::ops::ControlFlow;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 use crate::engine::commit::committer::{Committer, Shared};
+use crate::engine::commit::queue::batch::Ended;
 use crate::engine::commit::ring_thread::control::Control;
-use crate::engine::commit::ring_thread::file_check::FileCheck;
 use crate::engine::commit::ring_thread::spin::Spin;
-use crate::engine::commit::ring_thread::step_writer::StepWriter;
-use crate::engine::commit::ring_thread::watermark_writer::{
-    BUSY_RETRY, REQUESTED_RETRY, WatermarkWriter,
-};
+use crate::engine::manifest::step_writer::StepWriter;
 use crate::error::{Error, Result};
-use crate::io::{Completion, IoQueue, LockGuard, Storage};
+use crate::io::{Completion, IoQueue, LockGuard};
 use crate::sync::channel::{Receiver, Sender, bounded};
 use crate::sync::now;
 
@@ -37,9 +44,6 @@ pub(crate) struct RingThread<Q> {
     shared: Arc<Shared>,
     io: Q,
     controls: Receiver<Control>,
-    watermark_writer: WatermarkWriter,
-    /// Set by [`run`](Self::run).
-    file_check: Option<FileCheck>,
     step_writer: StepWriter,
     /// False on a simulated disk, where callers run the rounds and nothing may block.
     has_thread: bool,
@@ -61,7 +65,7 @@ impl<Q: IoQueue> RingThread<Q> {
         shared: Arc<Shared>,
         io: Q,
         controls: Receiver<Control>,
-        (watermark_writer, step_writer): (WatermarkWriter, StepWriter),
+        step_writer: StepWriter,
         has_thread: bool,
     ) -> RingThread<Q> {
         let spins = has_thread && shared.queue().policy.gathers();
@@ -69,8 +73,6 @@ impl<Q: IoQueue> RingThread<Q> {
             shared,
             io,
             controls,
-            watermark_writer,
-            file_check: None,
             step_writer,
             has_thread,
             expects_tasks: false,
@@ -94,45 +96,34 @@ impl<Q: IoQueue> RingThread<Q> {
             return Ok(());
         }
         self.shared.queue().request_first_segment();
-        while self.shared.queue().is_first_segment_pending() && self.run_once(None) {}
+        while self.shared.queue().is_first_segment_pending() && self.run_once() {}
         self.shared.queue().take_spare_error();
         self.shared.check().map_err(|error| error.root_cause().clone())
     }
 
     /// Runs until [`Control::Stop`]. A panic poisons the log like a failed write, so that no waiter
     /// hangs.
-    pub(crate) fn run(mut self, storage: Arc<dyn Storage>) {
-        // Under a model checker a timer could hide a lost wake-up.
-        self.file_check = (!cfg!(ringwal_model)).then(|| FileCheck::new(storage));
+    pub(crate) fn run(mut self) {
         let shared = Arc::clone(&self.shared);
-        let outcome = catch_unwind(AssertUnwindSafe(|| while self.run_once(None) {}));
+        let outcome = catch_unwind(AssertUnwindSafe(|| while self.run_once() {}));
         if outcome.is_err() {
             shared.panicked("the ring thread");
         }
     }
 
-    /// Runs one round: starts pending work, waits up to `timeout` for completions, and handles
-    /// them. Returns false once the thread should exit.
-    pub(crate) fn run_once(&mut self, timeout: Option<Duration>) -> bool {
+    /// Runs one round: starts pending work, waits for completions or a timer, and handles them.
+    /// Returns false once the thread should exit.
+    pub(crate) fn run_once(&mut self) -> bool {
         let wakes = self.shared.ring_wakes();
-        if let Some(check) = &mut self.file_check {
-            check.run_if_due(&self.shared);
-        }
-        let Some(pause) = self.start() else { return false };
+        let ControlFlow::Continue(mut due_at) = self.start() else { return false };
         if self.queue_lost {
             return self.wait_for_control();
         }
-        let step_due_at = self.step_writer.write(&self.shared).filter(|_| self.has_thread);
-        let mut timeout = match pause {
-            Pause::WriteWatermark => {
-                self.watermark_writer.write(&self.shared);
-                return true;
-            }
-            Pause::Until(at) => {
-                let at = earlier(at, step_due_at);
-                earlier(timeout, at.map(|at| at.saturating_duration_since(now())))
-            }
-        };
+        if self.step_writer.has_work() && self.shared.check().is_ok() {
+            let retry_at = self.step_writer.write(|error| self.shared.poison(&Arc::new(error)));
+            due_at = earlier(due_at, retry_at.filter(|_| self.has_thread));
+        }
+        let mut timeout = due_at.map(|at| at.saturating_duration_since(now()));
         if std::mem::take(&mut self.expects_tasks)
             && self.io.in_flight() == 0
             && let Some(spin) = &mut self.spin
@@ -149,25 +140,15 @@ impl<Q: IoQueue> RingThread<Q> {
         true
     }
 
-    /// Handles control messages and submits I/O. Returns `None` once the thread should exit.
-    fn start(&mut self) -> Option<Pause> {
+    /// Handles control messages and submits I/O. Continues with the time of the next timer, and
+    /// breaks once the thread should exit.
+    fn start(&mut self) -> ControlFlow<(), Option<Instant>> {
         let shared = Arc::clone(&self.shared);
         let mut committer = shared.committer();
         while let Ok(control) = self.controls.try_recv() {
             self.serve(&mut committer, control);
         }
-        let not_before = earlier(committer.dispatch(&shared), committer.sync_due_at());
-        let watermark_due_at = self.watermark_due_at(&mut committer);
-        // Under a model checker a timer could hide a lost wake-up.
-        let has_timers = self.has_thread && !cfg!(ringwal_model);
-        let release_at =
-            has_timers.then(|| committer.memory.release_idle(&shared, now())).flatten();
-        committer.check_due_at = self.file_check.as_ref().and_then(|check| check.due_at);
-        let timer_at = earlier(release_at, committer.check_due_at);
-        let pause = match watermark_due_at {
-            Some(at) if at <= now() => Pause::WriteWatermark,
-            _ => Pause::Until(earlier(not_before, earlier(watermark_due_at, timer_at))),
-        };
+        let due_at = earlier(committer.dispatch(&shared), committer.sync_due_at());
         self.answer_quiesced(&mut committer);
         committer.submit_outbox(&mut self.io);
         let has_ended = committer.has_ended();
@@ -180,8 +161,9 @@ impl<Q: IoQueue> RingThread<Q> {
         if has_ended {
             // If the log was abandoned rather than closed, its followers are still waiting.
             shared.watermarks.fail(&Arc::new(Error::Closed));
+            return ControlFlow::Break(());
         }
-        (!has_ended).then_some(pause)
+        ControlFlow::Continue(due_at)
     }
 
     /// Handles completions and delivers the notifications.
@@ -207,39 +189,29 @@ impl<Q: IoQueue> RingThread<Q> {
         let started = waited.and_then(|()| self.io.start());
         shared.notify(round.notifications);
         if let Err(error) = started {
-            self.lose_queue(error);
+            // The I/O queue itself has failed, so the operations in flight will never complete.
+            self.queue_lost = true;
+            shared.give_up(error);
         }
     }
 
-    /// When to write the durable watermark to `state`, if at all.
-    fn watermark_due_at(&mut self, committer: &mut Committer) -> Option<Instant> {
-        if !self.has_thread || committer.is_stopping() || self.queue_lost {
-            return None;
+    /// Completes the quiesce requests, and then stops an abandoned log.
+    fn answer_quiesced(&mut self, committer: &mut Committer) {
+        if self.quiescing.is_empty() {
+            return;
         }
-        let durable = committer.durable_seq();
-        let wanted = self.shared.proof_wanted();
-        let at = self.watermark_writer.due_at(durable, committer.written_at);
-        committer.wake_for_watermark =
-            wanted > durable || at.is_none() && self.watermark_writer.is_on();
-        let idle_at =
-            at.map(|at| if committer.is_busy() { at.max(now() + BUSY_RETRY) } else { at });
-        // The header of a later batch is proof too, so a busy log needs no write of `state`. That
-        // write would also delay the batches in flight, whose completion starts another round.
-        let seq = wanted.min(durable);
-        if seq <= committer.stated_seq || committer.has_segment_io() {
-            return idle_at;
+        let failure = committer.failure().map(Arc::clone);
+        if failure.is_none() && !committer.quiesce(&self.shared) {
+            return;
         }
-        let Some(at) = self.watermark_writer.proof_due_at(seq) else { return idle_at };
-        // A queued batch will be proof as well, but a commit delay may hold it back for long.
-        let patience =
-            if self.shared.queue().is_empty() { Duration::ZERO } else { REQUESTED_RETRY };
-        earlier(idle_at, Some(at.max(committer.written_at + patience)))
-    }
-
-    /// Handles a failure of the I/O queue itself: operations in flight will never complete.
-    fn lose_queue(&mut self, error: Error) {
-        self.queue_lost = true;
-        self.shared.give_up(error);
+        for reply in self.quiescing.drain(..) {
+            let answer = failure.clone().map_or(Ok(()), |cause| Err(Error::Poisoned(cause)));
+            let _ = reply.send(answer);
+        }
+        if self.abandoned.is_some() && !committer.is_stopping() {
+            self.shared.queue().end(Ended::Closed);
+            committer.stop(&self.shared);
+        }
     }
 
     /// Whether the next round would only wait for a control message.
@@ -279,9 +251,6 @@ impl<Q: IoQueue> RingThread<Q> {
             }
             Control::Reset(seq, cuts, reply) => {
                 committer.reset(&self.shared, seq, cuts);
-                // The batch that stated the watermark may be gone.
-                committer.stated_seq = 0;
-                self.shared.limit_proof_wanted(seq);
                 let _ = reply.send(());
             }
             Control::Stop => committer.stop(&self.shared),
@@ -294,16 +263,6 @@ impl<Q: IoQueue> RingThread<Q> {
     }
 }
 
-/// What the thread does after it has submitted all work.
-enum Pause {
-    WriteWatermark,
-    /// Wait for a completion or a wake-up, at most until this time.
-    Until(Option<Instant>),
-}
-
-fn earlier<T: Ord>(one: Option<T>, other: Option<T>) -> Option<T> {
-    match (one, other) {
-        (Some(one), Some(other)) => Some(one.min(other)),
-        (one, other) => one.or(other),
-    }
+fn earlier(one: Option<Instant>, other: Option<Instant>) -> Option<Instant> {
+    one.into_iter().chain(other).min()
 }

@@ -7,7 +7,7 @@
 //! order.
 
 use std::path::PathBuf;
-use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::task::Waker;
 
@@ -17,6 +17,7 @@ use crate::engine::commit::ring_thread::control::Control;
 use crate::engine::commit::watermarks::Watermarks;
 use crate::engine::for_readers::batch_cache::BatchCache;
 use crate::engine::for_readers::last_frames::LastFrames;
+use crate::engine::for_readers::proof::Proof;
 use crate::engine::for_readers::sparse_index::SparseIndex;
 use crate::engine::for_readers::truncations::Truncations;
 use crate::engine::metrics::Metrics;
@@ -43,6 +44,8 @@ pub(crate) struct SharedState {
     /// Set only for logs that cache their newest batches.
     pub(crate) batch_cache: OnceLock<CachePadded<RwLock<BatchCache>>>,
     pub(crate) last_frames: Arc<LastFrames>,
+    /// Padded, because each batch writes to it.
+    pub(crate) proof: CachePadded<Proof>,
     pub(crate) emergency: Arc<EmergencyFiles>,
     segments: Ranked<Vec<SegmentInfo>>,
     metrics: Ranked<Metrics>,
@@ -52,8 +55,6 @@ pub(crate) struct SharedState {
     wake: Arc<dyn Wake>,
     /// Padded, because the ring thread spins on it while appenders write to the queue.
     wakes: CachePadded<AtomicU32>,
-    /// A caller waits for another process to read the records up to this one.
-    proof_wanted: AtomicU64,
     /// Set by the first failure, even if a concurrent close ended the queue before it.
     has_failed: AtomicBool,
     #[cfg(feature = "metrics")]
@@ -85,6 +86,7 @@ impl SharedState {
             sparse_index,
             batch_cache: OnceLock::new(),
             last_frames: Arc::default(),
+            proof: CachePadded(Proof::new()),
             emergency: Arc::default(),
             segments: Ranked::new(Rank::Leaf, segments),
             metrics: Ranked::new(Rank::Leaf, Metrics::default()),
@@ -92,7 +94,6 @@ impl SharedState {
             controls,
             wake,
             wakes: CachePadded::default(),
-            proof_wanted: AtomicU64::new(0),
             has_failed: AtomicBool::new(false),
             forks: sys::watch_forks(),
         }
@@ -153,24 +154,11 @@ impl SharedState {
         self.wake_ring();
     }
 
-    /// Asks the ring thread to prove in the log's files that the appended record `seq` is durable,
-    /// as soon as it is.
-    pub(crate) fn request_proof(&self, seq: u64) {
-        if seq > self.proof_wanted() {
-            // One proof covers every durable record, so the other appenders of the batch find
-            // their request already made.
-            self.proof_wanted.fetch_max(seq.max(self.watermarks.durable()), Ordering::SeqCst);
-            self.wake_ring();
-        }
-    }
-
-    pub(crate) fn proof_wanted(&self) -> u64 {
-        self.proof_wanted.load(Ordering::SeqCst)
-    }
-
-    /// Withdraws the requests for the records that a cut after `seq` has removed.
-    pub(crate) fn limit_proof_wanted(&self, seq: u64) {
-        self.proof_wanted.fetch_min(seq, Ordering::SeqCst);
+    /// Frees the queue's unused buffers, outside its lock.
+    pub(crate) fn release_buffers(&self) {
+        let (buffers, heads) = self.queue().take_unused_memory();
+        drop(buffers);
+        heads.into_iter().for_each(crate::buf::free_pages);
     }
 
     /// Parks the thread on the wait list until it should retry.
@@ -193,32 +181,32 @@ impl SharedState {
         waker: Waker,
     ) -> Option<Waker> {
         let before = queue.wait_list.sleep(waiter_id, waker);
-        let needs_ring = queue.wait_list.start_stall_detector();
-        drop(queue);
-        if needs_ring {
-            self.wake_ring();
-        }
+        self.unlock_and_wake(queue, None);
         before
     }
 
     /// Unlocks the queue and wakes the first waiter.
     pub(crate) fn notify_capacity(&self, mut queue: RankedGuard<'_, WriteQueue>) {
         let first = queue.wait_list.notify_first();
-        let needs_ring = queue.wait_list.start_stall_detector();
-        drop(queue);
-        wake(first);
-        if needs_ring {
-            self.wake_ring();
-        }
+        self.unlock_and_wake(queue, first);
     }
 
     /// Unlocks the queue and wakes the successors of a waiter that has left.
     pub(crate) fn notify_waiter_left(&self, mut queue: RankedGuard<'_, WriteQueue>) {
         let has_ample_capacity = queue.has_ample_capacity();
         let next = queue.wait_list.take_successors(has_ample_capacity);
+        self.unlock_and_wake(queue, next);
+    }
+
+    /// Ends a change of the wait list, which may need the ring thread's stall detector.
+    fn unlock_and_wake(
+        &self,
+        mut queue: RankedGuard<'_, WriteQueue>,
+        wakers: impl IntoIterator<Item = Waker>,
+    ) {
         let needs_ring = queue.wait_list.start_stall_detector();
         drop(queue);
-        wake(next);
+        wake(wakers);
         if needs_ring {
             self.wake_ring();
         }

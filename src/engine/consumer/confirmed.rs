@@ -86,7 +86,7 @@ impl Consumers {
         if let Some(log) = self.0.log.as_ref().filter(|log| !log.shared().is_forked())
             && let Some(seq) = choose(log.appended_seq())
         {
-            log.shared().request_proof(seq.get());
+            log.shared().proof.request(seq.get(), log.durable_seq().get());
         }
     }
 

@@ -5,9 +5,11 @@
 //! | `sparse_index` | where in its segment a record is |
 //! | `batch_cache` | the newest records of streams, including those that are not written yet |
 //! | `last_frames` | the last batches, while a follower is connected |
+//! | `proof` | how far the files prove that records are durable, and who waits for more |
 //! | `truncations` | the cuts since a reader was created |
 
 pub(crate) mod batch_cache;
 pub(crate) mod last_frames;
+pub(crate) mod proof;
 pub(crate) mod sparse_index;
 pub(crate) mod truncations;

@@ -112,7 +112,7 @@ impl OpenLog {
         // A ticket may keep this log in memory. On Windows a removed file can keep its name while
         // it is open, and the next open of the log would find it.
         self.files.retain(|_| false);
-        // Releasing the lock joins the upkeep thread, which may be waiting for `state`.
+        // Releasing the lock joins other threads, and the upkeep thread may wait for `state`.
         drop(state);
         drop(lock);
         #[cfg(feature = "metrics")]

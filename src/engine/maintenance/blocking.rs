@@ -120,7 +120,7 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let log = Log::builder(dir.path()).backend(BackendKind::Std).open().unwrap();
         let state = Arc::clone(&log.inner.state);
-        // Hold the lock, as the ring thread does while it writes the watermark.
+        // Hold the lock, as the housekeeping thread does while it writes the watermark.
         let locked = state.lock();
         let (done, is_done) = std::sync::mpsc::channel();
         let dropper = std::thread::spawn(move || {

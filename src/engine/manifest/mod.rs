@@ -4,6 +4,7 @@
 //! |---|---|
 //! | `state_file` | loads and atomically replaces the file |
 //! | `history_file` | loads and extends the history that `state` names |
+//! | `step_writer` | stores a step of the wall clock in both files |
 //! | `checkpoint` | the user's checkpoint |
 //! | `identity` | the log's kind and label |
 
@@ -12,4 +13,5 @@ pub(crate) mod history_file;
 pub(crate) mod identity;
 pub(crate) mod log_clock;
 pub(crate) mod state_file;
+pub(crate) mod step_writer;
 pub(crate) mod summary;

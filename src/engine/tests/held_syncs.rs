@@ -215,3 +215,29 @@ fn no_strategy_makes_written_appends_wait_for_a_separate_sync() {
         }
     }
 }
+
+#[test]
+fn appends_complete_during_the_sync_of_the_watermark_and_its_failure_poisons_the_log() {
+    let dir = tempfile::tempdir().unwrap();
+    let builder = quiet(dir.path()).note_after(Some(Duration::from_millis(10)));
+    let (log, holds) = open_slow(builder, "state");
+    let release = hold_back(&holds, || append_and_request_sync(&log));
+    let last = append_some(&log, Durability::Synced);
+    release.send(Err(Error::io("sync", "held", ErrorKind::Other.into()))).unwrap();
+    assert!(matches!(log.wait_durable(last.next()), Err(Error::Poisoned(_))));
+}
+
+#[test]
+fn a_leader_requests_the_periodic_sync_if_it_keeps_the_ring_thread_from_the_lock() {
+    let dir = tempfile::tempdir().unwrap();
+    let builder = quiet(dir.path()).sync_after(Some(Duration::from_secs(3600)));
+    let log = builder.open().unwrap();
+    log.append("first").unwrap();
+    let mut committer = log.shared().committer();
+    let due_at = committer.sync_due_at().unwrap();
+    let round = committer.conclude(log.shared(), due_at, true);
+    assert!(round.needs_ring && log.shared().queue().policy.idle_file.is_none());
+    assert!(committer.has_segment_io());
+    drop(committer);
+    log.shared().notify(round.notifications);
+}

@@ -3,8 +3,9 @@
 //! Tails, consumers and copies see only durable records. Without this sync they would see nothing
 //! of a writer at `Written` durability until its segment is full.
 //!
-//! The first such write starts a timer, and the ring thread requests a sync when it expires. A log
-//! that syncs every batch never starts the timer.
+//! The first such write starts a timer, and the ring thread requests a sync when it expires. A
+//! leader does so too, because its commits may keep the ring thread from the committer's lock. A
+//! log that syncs every batch never starts the timer.
 
 use std::time::Instant;
 

@@ -2,7 +2,6 @@
 
 use crate::engine::commit::committer::Committer;
 use crate::engine::commit::committer::in_flight::InFlightOp;
-use crate::engine::commit::committer::memory::release_buffers;
 use crate::engine::commit::shared_state::SharedState;
 use crate::format::CutHistory;
 
@@ -22,11 +21,8 @@ impl Committer {
         }
         // The queue first: a thread that sees the lower watermark must also see the truncation.
         shared.queue().reset_seq(seq + 1, cuts);
+        shared.proof.cut(seq);
         shared.watermarks.reset(seq);
-    }
-
-    pub(crate) fn durable_seq(&self) -> u64 {
-        self.pipeline.durable_seq()
     }
 
     /// Whether any operation is in flight.
@@ -64,7 +60,7 @@ impl Committer {
     pub(crate) fn stop(&mut self, shared: &SharedState) {
         self.stopping = true;
         // Handles and tickets may outlive the close.
-        release_buffers(shared);
+        shared.release_buffers();
         let spares = shared.queue().take_spares();
         for file in spares {
             self.discard(file);

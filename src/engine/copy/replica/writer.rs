@@ -13,8 +13,8 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Instant;
 
-use crate::engine::commit::ring_thread::file_check::CHECK_INTERVAL;
 use crate::engine::copy::rebuild::new_salt;
+use crate::engine::housekeeping::file_check::CHECK_INTERVAL;
 use crate::engine::read::batches::Batches;
 use crate::engine::read::position::Position;
 use crate::engine::read::tail::Span;

@@ -31,7 +31,7 @@ impl Stepped {
         if self.sleep.sleeps() || running.waits_for_control() {
             return false;
         }
-        if !running.run_once(None) {
+        if !running.run_once() {
             *ring_thread = None;
         }
         true

@@ -2,18 +2,20 @@
 //!
 //! No age depends on the write; only a selection by time does. So appends continue while another
 //! thread has locked `state`, or the history cannot be written, and the write is tried again.
+//!
+//! Threading: the ring thread, with no lock held.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use crate::engine::commit::committer::Shared;
-use crate::engine::commit::ring_thread::watermark_writer::BUSY_RETRY;
 use crate::engine::manifest::log_clock::LogClock;
 use crate::engine::manifest::state_file::StateFile;
 use crate::error::Error;
 use crate::io::Storage;
 use crate::sync::{Mutex, now};
 
+/// The pause while another thread has locked `state`.
+const BUSY_RETRY: Duration = Duration::from_millis(100);
 /// The pause after a write of the history has failed.
 const FAILED_RETRY: Duration = Duration::from_mins(1);
 
@@ -33,23 +35,28 @@ impl StepWriter {
         StepWriter { clock, state, storage, retry_at: None }
     }
 
+    pub(crate) fn has_work(&self) -> bool {
+        self.clock.has_unstored_step()
+    }
+
     /// Stores the steps that the clock has recorded. Returns when to call again, if any remain.
-    pub(super) fn write(&mut self, shared: &Shared) -> Option<Instant> {
-        if !self.clock.has_unstored_step() || shared.check().is_err() {
-            return None;
-        } else if self.retry_at.is_some_and(|at| now() < at) {
+    /// After a failed write of `state`, `poison` runs before any other thread can write that file.
+    pub(crate) fn write(&mut self, poison: impl FnOnce(Error)) -> Option<Instant> {
+        if self.retry_at.is_some_and(|at| now() < at) {
             return self.retry_at;
         }
         let Some(mut file) = self.state.try_lock() else { return Some(now() + BUSY_RETRY) };
+        // These writes and syncs block the ring thread. Another thread would gain nothing, because
+        // the next acknowledgement waits for them, and they happen once for each step.
         let state = file.current().clone();
         if file.require_generations().is_err() || !self.clock.store_steps(&*self.storage, &state) {
             self.retry_at = Some(now() + FAILED_RETRY);
             return self.retry_at;
         }
         match file.write(state) {
-            // Feeds then find the step after the next write of `state`.
-            Err(Error::NoSpace { .. }) => {}
-            written => drop(shared.or_poison(written)),
+            // On a full disk, feeds find the step after the next write of `state`.
+            Ok(()) | Err(Error::NoSpace { .. }) => {}
+            Err(error) => poison(error),
         }
         None
     }

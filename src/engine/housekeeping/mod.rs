@@ -1,0 +1,119 @@
+//! The housekeeping thread: a log's timed work that no append needs.
+//!
+//! | file | job |
+//! |---|---|
+//! | [`watermark_writer`] | stores the durable watermark in `state`, after a pause or on request |
+//! | [`file_check`] | notices that another program has deleted the log's files |
+//! | [`memory`] | frees the memory of a burst |
+//!
+//! 1. The thread waits neither for the committer's lock, which a leader holds for a whole flush,
+//!    nor for the `state` lock. So only its own work can delay it.
+//! 2. The commit path wakes it only as a follower of the durable watermark: once after each pause,
+//!    and while a proof is requested. An idle log wakes it once a second, for the file check.
+//! 3. It has ended before the log's lock is released.
+//!
+//! A log on a simulated disk has no such thread, and does none of this work.
+
+pub(crate) mod file_check;
+mod memory;
+mod watermark_writer;
+
+use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use crate::engine::commit::committer::Shared;
+use crate::engine::housekeeping::file_check::FileCheck;
+use crate::engine::housekeeping::memory::MemoryTimers;
+use crate::engine::housekeeping::watermark_writer::WatermarkWriter;
+use crate::engine::manifest::state_file::StateFile;
+use crate::error::{Error, Result};
+use crate::io::{LockGuard, Storage};
+use crate::sync::thread::{self, JoinHandle};
+use crate::sync::{Mutex, now, park_timeout};
+use crate::wakers::waker_of;
+
+/// What the thread works on.
+pub(crate) struct Housekeeping {
+    pub(crate) shared: Arc<Shared>,
+    pub(crate) storage: Arc<dyn Storage>,
+    pub(crate) state: Arc<Mutex<StateFile>>,
+    pub(crate) note_after: Option<Duration>,
+}
+
+impl Housekeeping {
+    /// Starts the thread, and makes the release of the log's `lock` stop it first.
+    ///
+    /// # Errors
+    ///
+    /// If the thread cannot be started. `lock` is then unchanged.
+    pub(crate) fn start(self, lock: &mut Option<Box<dyn LockGuard>>) -> Result<()> {
+        // Each thread multiplies the schedules of a model, and this one would do nothing there.
+        if cfg!(ringwal_model) && self.note_after.is_none() {
+            return Ok(());
+        }
+        let shared = Arc::clone(&self.shared);
+        shared.proof.set_stored_seq(self.state.lock().current().last_seq);
+        let is_stopped = Arc::new(AtomicBool::new(false));
+        let theirs = Arc::clone(&is_stopped);
+        let run = move || {
+            if catch_unwind(AssertUnwindSafe(|| self.run(&theirs))).is_err() {
+                self.shared.panicked("the housekeeping thread");
+            }
+        };
+        let thread = thread::Builder::new().name("ringwal-housekeeping".to_owned()).spawn(run);
+        let thread = thread.map_err(|error| Error::io("start a thread for", &shared.dir, error))?;
+        shared.proof.writer.set(thread.thread().clone()).expect("a log starts one such thread");
+        *lock = Some(Box::new(StopFirst { is_stopped, thread: Some(thread), _lock: lock.take() }));
+        Ok(())
+    }
+
+    fn run(&self, is_stopped: &AtomicBool) {
+        let shared = &*self.shared;
+        let waker = waker_of(thread::current());
+        let mut writer = WatermarkWriter::new(Arc::clone(&self.state), self.note_after, waker);
+        let mut file_check = FileCheck::new(Arc::clone(&self.storage));
+        let mut memory = MemoryTimers::default();
+        while !is_stopped.load(Ordering::Acquire) {
+            let write_at = writer.write_if_due(shared, now());
+            // A model checker has no real time, and a timer that never ends would hide a deadlock.
+            let has_timers = !cfg!(ringwal_model);
+            let check_at = has_timers.then(|| file_check.run_if_due(shared)).flatten();
+            let release_at = has_timers.then(|| memory.release_idle(shared, now())).flatten();
+            // An idle log has no commit that would report its counters.
+            #[cfg(feature = "metrics")]
+            shared.report();
+            // User code that has run in this round may have consumed the wake-up.
+            if is_stopped.load(Ordering::Acquire) {
+                break;
+            }
+            match [write_at, check_at, release_at].into_iter().flatten().min() {
+                Some(at) => park_timeout(at.saturating_duration_since(now())),
+                None => thread::park(),
+            }
+        }
+    }
+}
+
+/// Wraps the log's lock: invariant 3.
+#[derive(Debug)]
+struct StopFirst {
+    is_stopped: Arc<AtomicBool>,
+    thread: Option<JoinHandle<()>>,
+    _lock: Option<Box<dyn LockGuard>>,
+}
+
+impl LockGuard for StopFirst {}
+
+impl Drop for StopFirst {
+    fn drop(&mut self) {
+        self.is_stopped.store(true, Ordering::Release);
+        // A waker that the thread runs may drop the last handle.
+        let thread = self.thread.take().filter(|it| it.thread().id() != thread::current().id());
+        if let Some(thread) = thread {
+            thread.thread().unpark();
+            let _panicked = thread.join();
+        }
+    }
+}

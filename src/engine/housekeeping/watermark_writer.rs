@@ -1,0 +1,203 @@
+//! Writes the durable watermark to `state` when the log becomes idle, or a caller waits for it.
+//!
+//! Recovery proves that a batch was acknowledged by what was written after it. Nothing follows the
+//! last batch of a log that was not closed, so damage to it looks like a torn write. The log
+//! therefore stores the watermark after a pause, and from then on recovery detects damage to any
+//! record up to it. A tail in another process needs the same proof, so a caller that waits for a
+//! copy can request the write without the pause.
+//!
+//! Each pause costs one write and one sync of one slot. The write is optional. If it fails on a
+//! full disk or a file size limit, the log continues and retries after the next pause.
+
+use std::sync::Arc;
+use std::task::Waker;
+use std::time::{Duration, Instant};
+
+use crate::engine::commit::shared_state::SharedState;
+use crate::engine::manifest::state_file::StateFile;
+use crate::error::Error;
+use crate::format::State;
+use crate::sync::Mutex;
+
+/// How long a due write is postponed while a batch is in flight or `state` is locked.
+const BUSY_RETRY: Duration = Duration::from_millis(100);
+/// The same for a requested write, which also waits this long for a queued batch.
+const REQUESTED_RETRY: Duration = Duration::from_millis(2);
+
+pub(super) struct WatermarkWriter {
+    state: Arc<Mutex<StateFile>>,
+    /// The length of the pause; with `None`, only a request causes a write.
+    after: Option<Duration>,
+    /// Wakes the thread that runs this writer.
+    waker: Waker,
+    /// The log has ended, or `state` can take no further write.
+    is_over: bool,
+    /// The earliest time for another attempt, if the last one stored nothing.
+    retry_at: Option<Instant>,
+}
+
+impl WatermarkWriter {
+    pub(super) fn new(
+        state: Arc<Mutex<StateFile>>,
+        after: Option<Duration>,
+        waker: Waker,
+    ) -> WatermarkWriter {
+        WatermarkWriter { state, after, waker, is_over: false, retry_at: None }
+    }
+
+    /// Returns when to call again. The caller must also do so after a wake-up.
+    pub(super) fn write_if_due(&mut self, shared: &SharedState, now: Instant) -> Option<Instant> {
+        if self.is_over {
+            return None;
+        }
+        let durable = shared.watermarks.durable();
+        let due_at =
+            self.due_at(shared, durable, now).map(|at| at.max(self.retry_at.unwrap_or(at)));
+        if due_at.is_some_and(|at| at <= now) {
+            self.write(shared, now);
+            return Some(now);
+        }
+        // A busy log always has a timer, so its batches wake this thread only for a request.
+        let is_requested = shared.proof.wanted_seq() > proven_seq(shared);
+        if is_requested || due_at.is_none() && self.after.is_some() {
+            shared.watermarks.follow(durable + 1, self.waker.clone());
+            if shared.watermarks.durable() != durable {
+                return Some(now);
+            }
+        }
+        due_at
+    }
+
+    /// When `state` should get the watermark `durable`, if no further batch is written.
+    fn due_at(&self, shared: &SharedState, durable: u64, now: Instant) -> Option<Instant> {
+        if durable <= shared.proof.stored_seq() {
+            return None;
+        }
+        // Read the queue first: a batch that has left it has recorded its time and its proof.
+        let queue = shared.queue();
+        let is_writing = queue.policy.in_flight() > 0;
+        let is_queued = !queue.is_empty();
+        drop(queue);
+        // The pause counts from the last write, not from the last sync, so that the wait for a
+        // periodic sync does not add to it. Any later write would state the watermark itself.
+        let written_at = shared.proof.written_at();
+        let idle_at = self.after.map(|after| match is_writing {
+            true => (written_at + after).max(now + after.min(BUSY_RETRY)),
+            false => written_at + after,
+        });
+        if shared.proof.wanted_seq().min(durable) <= proven_seq(shared) {
+            return idle_at;
+        }
+        // The header of a later batch is proof too, so a busy log needs no write of `state`, whose
+        // sync would compete with its batches. But a commit delay may hold a batch back for long.
+        let requested_at = if is_writing {
+            now + REQUESTED_RETRY
+        } else if is_queued {
+            written_at + REQUESTED_RETRY
+        } else {
+            now
+        };
+        Some(idle_at.map_or(requested_at, |at| at.min(requested_at)))
+    }
+
+    /// Writes the watermark, unless another thread has locked `state`.
+    fn write(&mut self, shared: &SharedState, now: Instant) {
+        let Some(mut file) = self.state.try_lock() else {
+            let is_requested = shared.proof.wanted_seq() > shared.proof.stored_seq();
+            self.retry_at = Some(now + if is_requested { REQUESTED_RETRY } else { BUSY_RETRY });
+            return;
+        };
+        // Check under the `state` lock. A close takes it after the log has ended and before it
+        // releases the directory, so no write can follow that.
+        if shared.check().is_err() || file.require_generations().is_err() {
+            self.is_over = true;
+            return;
+        }
+        // Read under the `state` lock, which a truncation holds from start to finish.
+        let durable_seq = shared.watermarks.durable();
+        let last_seq = file.current().last_seq.max(durable_seq);
+        let state = State { last_seq, clean: false, ..file.current().clone() };
+        if last_seq > file.current().last_seq {
+            let written = file.write(state);
+            if matches!(written, Err(Error::NoSpace { .. })) {
+                self.retry_at = Some(now + self.after.unwrap_or(BUSY_RETRY));
+                shared.metrics().notes_refused += 1;
+                return;
+            }
+            let written = shared.or_poison(written);
+            shared.metrics().notes += u64::from(written.is_ok());
+        }
+        shared.proof.set_stored_seq(last_seq);
+    }
+}
+
+/// The last record that the log's files prove to be durable.
+fn proven_seq(shared: &SharedState) -> u64 {
+    shared.proof.stated_seq().max(shared.proof.stored_seq())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::io::SimDisk;
+    use crate::{Log, Seq};
+
+    const PAUSE: Duration = Duration::from_secs(60);
+
+    /// A log without threads, and a writer that the test runs.
+    fn open(after: Option<Duration>) -> (Log, WatermarkWriter) {
+        let log = Log::builder("sim").open_sim(&SimDisk::new(1)).unwrap();
+        let state = Arc::clone(&log.inner.state);
+        (log, WatermarkWriter::new(state, after, Waker::noop().clone()))
+    }
+
+    #[test]
+    fn only_the_first_batch_after_a_pause_wakes_the_writer() {
+        let (log, mut writer) = open(Some(PAUSE));
+        let shared = log.shared();
+        assert_eq!(writer.write_if_due(shared, Instant::now()), None);
+        for round in 1..=2 {
+            assert_eq!(shared.watermarks.following(), 1);
+            log.append("one").unwrap();
+            let due_at = writer.write_if_due(shared, Instant::now()).unwrap();
+            assert_eq!(due_at, shared.proof.written_at() + PAUSE);
+            assert_eq!(shared.watermarks.following(), 0);
+            writer.write_if_due(shared, due_at);
+            assert_eq!(log.metrics().notes, round);
+            assert_eq!(writer.write_if_due(shared, due_at), None);
+        }
+    }
+
+    #[test]
+    fn without_a_pause_only_a_request_that_no_batch_proves_causes_a_write() {
+        let (log, mut writer) = open(None);
+        let shared = log.shared();
+        log.append("one").unwrap();
+        log.append("two").unwrap();
+        shared.proof.request(1, 1);
+        assert_eq!(writer.write_if_due(shared, Instant::now()), None);
+        assert_eq!(shared.watermarks.following(), 0);
+        shared.proof.request(2, 2);
+        writer.write_if_due(shared, Instant::now());
+        assert_eq!(log.metrics().notes, 1);
+    }
+
+    #[test]
+    fn a_number_that_is_used_again_is_stored_again_but_nothing_after_the_close() {
+        let (log, mut writer) = open(Some(PAUSE));
+        let mut notes_after_pause = || {
+            writer.write_if_due(log.shared(), Instant::now() + PAUSE);
+            log.metrics().notes
+        };
+        log.append("one").unwrap();
+        log.append("two").unwrap();
+        assert_eq!(notes_after_pause(), 1);
+        log.truncate_after(Seq::FIRST).unwrap();
+        log.append("another two").unwrap();
+        assert_eq!(notes_after_pause(), 2);
+        log.append("three").unwrap();
+        log.close().unwrap();
+        assert_eq!(notes_after_pause(), 2);
+        assert!(writer.is_over && log.inner.state().current().clean);
+    }
+}
