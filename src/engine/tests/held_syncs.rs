@@ -107,8 +107,11 @@ fn open_slow(builder: Builder, prefix: &'static str) -> (Log, Sender<Hold>) {
 
 /// Waits for each of a few appends, and returns the last.
 fn append_some(log: &Log, durability: Durability) -> Seq {
-    let append = |_| log.at(durability).submit("more").unwrap().wait_timeout(LONG).unwrap();
-    (0..8).map(append).last().unwrap().expect("the append waits for the sync")
+    for _ in 0..8 {
+        let done = log.at(durability).submit("more").unwrap().wait_timeout(LONG).unwrap();
+        assert!(done.is_some(), "the append waits for the sync");
+    }
+    log.appended_seq()
 }
 
 fn append_and_request_sync(log: &Log) {
