@@ -24,7 +24,6 @@ mod dispatch;
 mod failure;
 mod in_flight;
 mod lead;
-mod memory;
 mod periodic_sync;
 mod replacement;
 mod segments;
@@ -44,7 +43,6 @@ use crate::engine::commit::committer::in_flight::{
     BatchStats, BatchWrite, Cost, FileCounts, InFlightOp, Replacement, SegmentFile, WriteEnd,
     WriteRequest,
 };
-use crate::engine::commit::committer::memory::MemoryTimers;
 use crate::engine::commit::notifications::Notifications;
 use crate::engine::commit::owner::Taker;
 use crate::engine::commit::pipeline::{Pipeline, Submission};
@@ -170,19 +168,9 @@ pub(crate) struct Committer {
     /// The source of batch timestamps; monotonic while the log is open.
     clock: Arc<LogClock>,
     typical_latency: TypicalLatency,
-    pub(crate) memory: MemoryTimers,
     files_made: FileCounts,
-    /// The next inline commit must wake the ring thread: the watermark in `state` is current, so
-    /// that thread has no timer to write it, or a caller waits for proof of a later record.
-    pub(crate) wake_for_watermark: bool,
-    /// The durable watermark in the header of the newest batch.
-    pub(crate) stated_seq: u64,
-    /// When the written watermark last advanced.
-    pub(crate) written_at: Instant,
     /// See [`periodic_sync`].
     sync_due_at: Option<Instant>,
-    /// When the ring thread next checks the log's files.
-    pub(crate) check_due_at: Option<Instant>,
     notifications: Notifications,
     /// Selects batches for the sparse index.
     sampler: Sampler,
@@ -206,13 +194,8 @@ impl Committer {
             stopping: false,
             clock,
             typical_latency: TypicalLatency::default(),
-            memory: MemoryTimers::default(),
             files_made: FileCounts::default(),
-            wake_for_watermark: false,
-            stated_seq: 0,
-            written_at: now(),
             sync_due_at: None,
-            check_due_at: None,
             notifications: Notifications::default(),
             sampler: Sampler::default(),
             simulated_time: None,
@@ -250,7 +233,7 @@ impl Committer {
             records: batch.records,
             payload_bytes: (batch.end - HEADER_SIZE) as u32,
         };
-        self.stated_seq = header.durable_seq;
+        shared.proof.set_stated_seq(header.durable_seq);
         let place = Place { log: Some(self.config.log_tag), segment: batch.segment };
         let first_seq = batch.first_seq;
         let segment = batch.segment;
@@ -331,6 +314,7 @@ impl Committer {
             {
                 self.pipeline.want_durable(seq);
             }
+            self.sync_if_due(|| at);
             self.start_actions();
             self.publish(shared, written, durable, at);
         }
@@ -344,8 +328,7 @@ impl Committer {
         released.into_iter().for_each(|write| queue.pool.give_back(write.buf));
         self.notifications.evicted.append(&mut queue.pool.evicted);
         let owns_batch = self.notifications.next.is_none() && !queue.is_empty();
-        let needs_timer = self.memory.observe(shared, queue.bursts) || starts_sync_timer;
-        owns_batch || needs_timer || !self.outbox.is_empty() || self.wants_spare(&queue)
+        owns_batch || starts_sync_timer || !self.outbox.is_empty() || self.wants_spare(&queue)
     }
 
     /// Publishes the watermarks if they have advanced (D1).
@@ -355,7 +338,7 @@ impl Committer {
             return;
         }
         if written != watermarks.written() {
-            self.written_at = completed_at;
+            shared.proof.set_written_at(completed_at);
         }
         watermarks.publish(written, durable);
         self.notifications.completed_at = Some(completed_at);

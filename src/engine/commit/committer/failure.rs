@@ -16,8 +16,6 @@ impl Committer {
             return;
         }
         let cause = Arc::new(error);
-        // The watermarks of this round's acknowledgements were never published.
-        self.notifications.acknowledged.clear();
         self.notifications.failure = Some((Arc::clone(&cause), self.pipeline.abandon()));
         self.failure = Some(cause);
     }

@@ -13,7 +13,7 @@ use crate::engine::commit::committer::in_flight::WriteEnd;
 use crate::engine::commit::committer::{Committer, Shared};
 use crate::engine::commit::latch::Latch;
 use crate::engine::commit::owner::Taker;
-use crate::engine::commit::queue::Next;
+use crate::engine::commit::queue::{Next, WriteQueue};
 use crate::io::{CommitFile, FileId};
 use crate::sync::now;
 
@@ -33,7 +33,8 @@ impl Shared {
         let mut queue = self.queue();
         // O3: once another thread has taken the batch, this one owns nothing.
         let file = queue.oldest().filter(|batch| Arc::ptr_eq(&batch.latch, latch))?.file;
-        let ready = committer.and_then(|committer| Some((committer.leadable(file)?, committer)));
+        let ready =
+            committer.and_then(|committer| Some((committer.leadable(file, &queue)?, committer)));
         let Some((commits, mut committer)) = ready else {
             queue.decline();
             drop(queue);
@@ -55,7 +56,6 @@ impl Shared {
         let end = WriteEnd { synced_in, buf: Some(write.buf), at, by: Taker::Leader };
         committer.write_completed(self, pending, end);
         let needs_ring = committer.conclude(self, at);
-        let needs_ring = needs_ring | std::mem::take(&mut committer.wake_for_watermark);
         let notifications = committer.take_notifications();
         drop(committer);
         if needs_ring {
@@ -68,10 +68,11 @@ impl Shared {
 
 impl Committer {
     /// The handle with which a leader may write to `file` now, if it may.
-    fn leadable(&self, file: FileId) -> Option<Arc<dyn CommitFile>> {
-        // The ring thread stores a step of the wall clock before it acknowledges the next batch.
-        // It also submits the outbox, and a leader would keep it from the lock for a whole flush.
-        let needs_ring = self.clock.has_stepped() || !self.outbox.is_empty();
+    fn leadable(&self, file: FileId, queue: &WriteQueue) -> Option<Arc<dyn CommitFile>> {
+        // The committer's lock is not fair, so leaders could keep the ring thread from its work:
+        // the outbox, the next spare, or a step of the wall clock, which precedes the next batch.
+        let needs_ring =
+            !self.outbox.is_empty() || self.wants_spare(queue) || self.clock.has_stepped();
         let has_ended = self.failure.is_some() || self.stopping;
         if needs_ring || has_ended || self.pipeline.idle_file() != Some(file) {
             return None;

@@ -262,7 +262,8 @@ fn a_queued_append_leaves_the_timer_to_the_ring_thread() {
     let mut admission = log.at(Durability::Queued).admission();
     let wakes = log.shared().ring_wakes();
     // The store and the streams wait like this, whatever the durability.
-    let attempted = admission.attempt(&log.payload(&"queued", Purpose::Keep).unwrap(), true).unwrap();
+    let attempted =
+        admission.attempt(&log.payload(&"queued", Purpose::Keep).unwrap(), true).unwrap();
     let crate::Attempted::Taken(admitted) = attempted else { panic!("the queue is empty") };
     drop(admission.wait(admitted).unwrap());
     assert_eq!(log.shared().ring_wakes(), wakes + 1);
