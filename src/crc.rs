@@ -133,7 +133,7 @@ mod hardware {
             let mut left = 8 * bytes - 33;
             while left > 0 {
                 power = (power >> 1) ^ ((power & 1) * 0x82f6_3b78);
-                left = left - 1;
+                left -= 1;
             }
             power
         }

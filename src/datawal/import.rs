@@ -220,7 +220,8 @@ fn copy(from: &Path, ids: &[u32], to: &Path, on_damage: OnDamage) -> Result<Impo
                 SourceItem::End => break None,
                 SourceItem::Stop(stop) => break Some(stop),
                 SourceItem::Record(header) => {
-                    append(&log, &mut imported, header.record_type, file.body(header))?;
+                    let (key, payload) = file.body(header);
+                    append(&log, &mut imported, header.record_type, key, payload)?;
                     let next = u64::saturating_add(last_txid, 1);
                     imported.records_missing += header.txid.saturating_sub(next);
                     last_txid = last_txid.max(header.txid);
@@ -248,7 +249,8 @@ fn append(
     log: &Log,
     imported: &mut Imported,
     record_type: RecordType,
-    (key, payload): (&[u8], &[u8]),
+    key: &[u8],
+    payload: &[u8],
 ) -> Result<()> {
     let bytes = entry::encode(record_type, key, payload);
     log.at(Durability::Queued).append(bytes)?;

@@ -259,6 +259,12 @@ pub(crate) struct Running {
     pub(crate) lock: Option<Box<dyn LockGuard>>,
 }
 
+/// The `state` file and the log time, which an open log shares with its ring thread.
+pub(crate) struct Manifest {
+    pub(crate) state: Arc<Mutex<StateFile>>,
+    pub(crate) clock: Arc<LogClock>,
+}
+
 impl OpenLog {
     pub(crate) fn new(
         shared: Arc<Shared>,
@@ -266,7 +272,7 @@ impl OpenLog {
         storage: Arc<dyn Storage>,
         backend: Backend,
         mut recovery: Recovery,
-        (state, clock): (Arc<Mutex<StateFile>>, Arc<LogClock>),
+        Manifest { state, clock }: Manifest,
         running: Running,
     ) -> OpenLog {
         let origin = Origin::of(lock(&state).current());

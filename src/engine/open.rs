@@ -20,7 +20,7 @@ use crate::engine::commit::stepped::Stepped;
 use crate::engine::consumer::unlimited;
 use crate::engine::dir::log_dir::{make_dir, require_existing};
 use crate::engine::for_readers::sparse_index::{Sampler, SparseEntry, SparseIndex};
-use crate::engine::log::{OpenLog, Running};
+use crate::engine::log::{Manifest, OpenLog, Running};
 use crate::engine::maintenance::budget::Budget;
 use crate::engine::manifest::history_file::{self, new_epoch};
 use crate::engine::manifest::identity::Mode;
@@ -116,8 +116,15 @@ impl Builder {
             }
         };
         let running = Running { thread: Some(thread), lock: Some(watchdog.until(lock)) };
-        let mut inner =
-            OpenLog::new(shared, options, storage, backend, report, (state, clock), running);
+        let mut inner = OpenLog::new(
+            shared,
+            options,
+            storage,
+            backend,
+            report,
+            Manifest { state, clock },
+            running,
+        );
         inner.activity = Some(activity);
         inner.resume_emergency_files()?;
         trace_opened(&inner.options.dir, &inner.recovery, &inner.backend);
@@ -141,8 +148,15 @@ impl Builder {
         let io = (queue, Arc::clone(&storage));
         let (shared, ring_thread) = assemble(&options, io, &backend, resume, false);
         let running = Running { thread: None, lock: Some(lock) };
-        let mut inner =
-            OpenLog::new(shared, options, storage, backend, report, (state, clock), running);
+        let mut inner = OpenLog::new(
+            shared,
+            options,
+            storage,
+            backend,
+            report,
+            Manifest { state, clock },
+            running,
+        );
         inner.stepped = Some(Stepped::new(ring_thread, sleep));
         inner.resume_emergency_files()?;
         Ok(Log { inner: Arc::new(inner) })
@@ -375,7 +389,8 @@ fn lock_and_recover(
     let shard = options.shard;
     let policy = options.policy;
     let identity = &options.identity;
-    let mode = (Mode::Repair, options.skip);
+    let skip = options.skip;
+    let how = recovery::RecoveryOptions { shard, policy, identity, mode: Mode::Repair, skip };
     let replay = RefCell::new(replay);
     let history = RefCell::new(History::default());
     let on_state = &mut |state: &State| {
@@ -394,18 +409,18 @@ fn lock_and_recover(
         replay::emit(&mut **replay.borrow_mut(), &batch, &history.borrow().time)
     };
     let Recovered { state, segments, next_seq, report, .. } =
-        recovery::recover_showing(storage, shard, policy, identity, mode, on_state, on_batch)?;
+        recovery::recover_showing(storage, how, on_state, on_batch)?;
     let Some(mut state) = state else { return Err(Error::Closed) };
     // Every open begins an epoch. The files may be a copy or a snapshot, which the log cannot see,
     // and then the original goes on with other records under the same numbers.
     let reason = if report.tolerated.is_some() { EpochReason::Damage } else { EpochReason::Open };
     let last_seq = next_seq.prev();
     let history = history.into_inner();
-    let clock = Arc::new(LogClock::start(&history, (last_seq, end_nanos), options.retention.age));
+    let clock = Arc::new(LogClock::start(&history, last_seq, end_nanos, options.retention.age));
     let epoch = new_epoch(reason, last_seq, end_nanos.or(Some(0)))?;
     let epoch = Epoch { time_nanos: clock.clock.now_nanos(), ..epoch };
     let time = clock.time(state.current().first_seq);
-    history_file::begin(storage, &mut state, (epoch, Some(time)))?;
+    history_file::begin(storage, &mut state, epoch, time)?;
     let locks = Box::new(Locks { _of_state: state.take_lock(), of_name: lock });
     // The lock protects nothing if `state` is replaced, so watch for that.
     storage.must_keep(&name::state_name(shard))?;

@@ -3,6 +3,7 @@
 pub(crate) mod retention;
 pub(crate) mod setters;
 
+use std::ops::RangeInclusive;
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -106,16 +107,16 @@ impl LogOptions {
     }
 
     pub(crate) fn validate(&self) -> Result<()> {
-        between("segment_bytes", self.segment_bytes, (128, 64 * GIB))?;
-        between("first_segment_bytes", self.first_segment_bytes, (128, 64 * GIB))?;
-        between("spare_segments", self.spare_segments as u64, (0, SPARES_MAX))?;
-        between("recycle_segments", self.recycle_segments as u64, (0, 64))?;
-        between("batch_bytes", self.batch_bytes as u64, (4 * KIB, 64 * MIB))?;
-        between("batch_records", self.batch_records as u64, (1, MIB))?;
-        between("queue_depth", self.queue_depth as u64, (1, 128))?;
-        between("queue_bytes", self.queue_bytes as u64, (self.batch_bytes as u64, 64 * GIB))?;
-        between("record_bytes_max", self.record_bytes_max as u64, (1, RECORD_BYTES_LIMIT))?;
-        between("index_bytes", self.index_bytes as u64, (0, 64 * GIB))?;
+        between("segment_bytes", self.segment_bytes, 128..=64 * GIB)?;
+        between("first_segment_bytes", self.first_segment_bytes, 128..=64 * GIB)?;
+        between("spare_segments", self.spare_segments as u64, 0..=SPARES_MAX)?;
+        between("recycle_segments", self.recycle_segments as u64, 0..=64)?;
+        between("batch_bytes", self.batch_bytes as u64, 4 * KIB..=64 * MIB)?;
+        between("batch_records", self.batch_records as u64, 1..=MIB)?;
+        between("queue_depth", self.queue_depth as u64, 1..=128)?;
+        between("queue_bytes", self.queue_bytes as u64, self.batch_bytes as u64..=64 * GIB)?;
+        between("record_bytes_max", self.record_bytes_max as u64, 1..=RECORD_BYTES_LIMIT)?;
+        between("index_bytes", self.index_bytes as u64, 0..=64 * GIB)?;
         self.stall.validate()?;
         if self.batch_delay > Duration::from_secs(1) {
             return Err(Error::Option {
@@ -151,11 +152,11 @@ impl LogOptions {
 }
 
 /// Checks that an option is in its range.
-pub(crate) fn between(name: &'static str, value: u64, (min, max): (u64, u64)) -> Result<()> {
-    if (min..=max).contains(&value) {
+pub(crate) fn between(name: &'static str, value: u64, range: RangeInclusive<u64>) -> Result<()> {
+    if range.contains(&value) {
         return Ok(());
     }
-    let expected = format!("{min} to {max}");
+    let expected = format!("{} to {}", range.start(), range.end());
     Err(Error::Option { name, value: value.to_string(), expected })
 }
 

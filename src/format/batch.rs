@@ -71,13 +71,14 @@ pub fn decode<'a>(bytes: &'a [u8], place: Option<&Place>) -> Result<VerifiedBatc
         let older = BatchHeader::parse_as(bytes, VERSION - 1).ok();
         older.filter(|(header, _)| header.salt == 0).ok_or(error)
     })?;
-    decode_keyed(bytes, (header, stated), PlaceKey::of(&header, place, &stated)?)
+    decode_keyed(bytes, header, stated, PlaceKey::of(&header, place, &stated)?)
 }
 
 /// [`decode`] for a parsed header, with the key of its digest.
 pub(super) fn decode_keyed(
     bytes: &[u8],
-    (header, stated): (BatchHeader, [u8; DIGEST_SIZE]),
+    header: BatchHeader,
+    stated: [u8; DIGEST_SIZE],
     key: Option<PlaceKey>,
 ) -> Result<VerifiedBatch<'_>, BatchError> {
     let needed = header.end_bytes();
@@ -227,14 +228,16 @@ pub fn encode_stand_alone<'a>(
     shard: u16,
 ) -> Result<Vec<u8>, BatchError> {
     let mut frame = Vec::new();
-    append_stand_alone(&mut frame, records, (first_seq, time_nanos, shard)).map(|()| frame)
+    append_stand_alone(&mut frame, records, first_seq, time_nanos, shard).map(|()| frame)
 }
 
 /// Like [`encode_stand_alone`], at the end of `frame`.
 pub(crate) fn append_stand_alone<'a>(
     frame: &mut Vec<u8>,
     records: impl IntoIterator<Item = &'a [u8]>,
-    (first_seq, time_nanos, shard): (u64, u64, u16),
+    first_seq: u64,
+    time_nanos: u64,
+    shard: u16,
 ) -> Result<(), BatchError> {
     let start = frame.len();
     let mut heads = Vec::new();

@@ -44,9 +44,15 @@ pub struct CutHistory {
     /// The id of the log's newest epoch, or 0. This field and the next belong to `State`, which
     /// programs construct and which therefore cannot gain a field.
     pub(crate) epoch: u64,
-    /// A first record, and a record from which a compacted log that begins there is whole. The pair
-    /// says nothing once the log has another first record.
-    pub(crate) whole_from: (u64, u64),
+    pub(crate) whole_from: WholeFrom,
+}
+
+/// A compacted log that begins at `first_seq` is whole from record `seq` on. This says nothing once
+/// the log has another first record.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) struct WholeFrom {
+    pub(crate) first_seq: u64,
+    pub(crate) seq: u64,
 }
 
 impl CutHistory {

@@ -188,7 +188,7 @@ impl State {
         slot[VOTE_LEN_AT] = self.vote.len() as u8;
         slot[VOTE_AT..VOTE_AT + self.vote.len()].copy_from_slice(&self.vote);
         slot[CUTS_LEN_AT] = self.cuts.encode(&mut slot[CUTS_AT..]);
-        let words = [self.cuts.epoch, self.cuts.whole_from.0, self.cuts.whole_from.1];
+        let words = [self.cuts.epoch, self.cuts.whole_from.first_seq, self.cuts.whole_from.seq];
         slot[EPOCH_AT..CUTS_AT].copy_from_slice(words.map(u64::to_le_bytes).as_flattened());
         slot[KIND_AT] = self.kind.map_or(0, Kind::to_byte);
         slot[LABEL_AT..DIGEST_AT].copy_from_slice(&self.label);
@@ -261,7 +261,8 @@ fn decode_cuts(slot: &[u8; SLOT_BYTES]) -> Option<CutHistory> {
     }
     let mut cuts = CutHistory::decode(&slot[CUTS_AT..], slot[CUTS_LEN_AT])?;
     cuts.epoch = u64_at(slot, EPOCH_AT);
-    cuts.whole_from = (u64_at(slot, EPOCH_AT + 8), u64_at(slot, EPOCH_AT + 16));
+    cuts.whole_from.first_seq = u64_at(slot, EPOCH_AT + 8);
+    cuts.whole_from.seq = u64_at(slot, EPOCH_AT + 16);
     if slot[VERSION_AT] == UPGRADED_VERSION {
         cuts.set_v1_before(u64_at(slot, V1_BEFORE_AT));
     }

@@ -54,7 +54,10 @@ pub fn decode_either<'a>(
     place: Option<&Place>,
 ) -> Result<VerifiedBatch<'a>, BatchError> {
     match is_v1(bytes) {
-        true => decode_keyed(bytes, parse_either(bytes)?, None),
+        true => {
+            let (header, stated) = parse_either(bytes)?;
+            decode_keyed(bytes, header, stated, None)
+        }
         false => decode(bytes, place),
     }
 }

@@ -1,5 +1,6 @@
 //! The options of a key-value log and their limits.
 
+use std::ops::RangeInclusive;
 use std::path::{Path, PathBuf};
 
 #[cfg(doc)]
@@ -12,8 +13,8 @@ use crate::{
 };
 
 const SEGMENT_BYTES_DEFAULT: u64 = 32 << 20;
-const COMPACT_PERCENT: (u64, u64) = (10, 90);
-const RESERVE_SEGMENTS: (u64, u64) = (0, 8);
+const COMPACT_PERCENT: RangeInclusive<u64> = 10..=90;
+const RESERVE_SEGMENTS: RangeInclusive<u64> = 0..=8;
 const RESERVE_SEGMENTS_DEFAULT: usize = 2;
 
 #[cfg(test)]
@@ -56,7 +57,7 @@ impl StoreOptions {
         between("segment_bytes", self.segment_bytes(), Slot::SEGMENT_BYTES)?;
         let reserve = self.engine.options.reserve_segments.unwrap_or(0) as u64;
         between("reserve_segments", reserve, RESERVE_SEGMENTS)?;
-        let percent = self.compact_percent.map_or(COMPACT_PERCENT.0, u64::from);
+        let percent = self.compact_percent.map_or(*COMPACT_PERCENT.start(), u64::from);
         between("compact_above_percent", percent, COMPACT_PERCENT)
     }
 }

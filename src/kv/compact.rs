@@ -83,13 +83,27 @@ struct SegmentScan {
     is_partial: bool,
 }
 
+/// A record that was live when it was read.
+struct Candidate {
+    hash: KeyHash,
+    slot: Slot,
+    data: Vec<u8>,
+}
+
+/// A copy that the index does not point to yet.
+struct Move {
+    hash: KeyHash,
+    /// The sequence number of the original.
+    from: u64,
+    to: Slot,
+}
+
 /// The candidates for the next batch of copies, and the copies in flight.
 #[derive(Default)]
 struct Copies {
-    candidates: Vec<(KeyHash, Slot, Vec<u8>)>,
+    candidates: Vec<Candidate>,
     group: Group,
-    /// The key, the original's sequence number, and the copy's slot.
-    moves: Vec<(KeyHash, u64, Slot)>,
+    moves: Vec<Move>,
     bytes: u64,
     last: Option<Commit>,
     done: CopyStats,
@@ -278,7 +292,7 @@ impl Store {
             self.copy(copies)?;
         }
         // Owned bytes: a shared window would keep many dead records in memory for a few live ones.
-        copies.candidates.push((hash, slot, data));
+        copies.candidates.push(Candidate { hash, slot, data });
         Ok(())
     }
 
@@ -288,13 +302,13 @@ impl Store {
     }
 
     /// Appends the records that are still live, if there are any, and drops the others.
-    fn submit_live(&self, records: &mut Vec<(KeyHash, Slot, Vec<u8>)>) -> Result<Option<Commit>> {
+    fn submit_live(&self, records: &mut Vec<Candidate>) -> Result<Option<Commit>> {
         let mut admission = self.log.at(Durability::Written).admission();
         loop {
             let mut batch = Batch::new();
-            let mut shards = self.index.lock_shards(records.iter().map(|(hash, _, _)| *hash));
-            records.retain(|(hash, slot, _)| shards.newest(*hash) == Newest::Published(*slot));
-            for (_, _, data) in &*records {
+            let mut shards = self.index.lock_shards(records.iter().map(|it| it.hash));
+            records.retain(|it| shards.newest(it.hash) == Newest::Published(it.slot));
+            for Candidate { data, .. } in &*records {
                 batch.push(data)?;
             }
             if batch.is_empty() {
@@ -319,11 +333,11 @@ impl Store {
         };
         let mut place = commit.record_ref();
         let bytes_before = copies.bytes;
-        for (at, (hash, from, data)) in records.iter().enumerate() {
+        for (at, Candidate { hash, slot, data }) in records.iter().enumerate() {
             place = if at == 0 { place } else { place.next(data.len() as u32) };
             let to = self.log.slot_of(place)?;
             self.index.sums.add(1, to.record_bytes());
-            copies.moves.push((*hash, from.seq(), to));
+            copies.moves.push(Move { hash: *hash, from: slot.seq(), to });
             copies.bytes += to.record_bytes();
             copies.done.add(to.record_bytes());
         }
@@ -336,7 +350,7 @@ impl Store {
     fn relocate(&self, copies: &mut Copies) -> Result<()> {
         let Some(last) = copies.last.take() else { return Ok(()) };
         self.log.wait_for(&last)?;
-        for (hash, from, to) in copies.moves.drain(..) {
+        for Move { hash, from, to } in copies.moves.drain(..) {
             self.index.relocate(hash, from, to);
         }
         copies.bytes = 0;

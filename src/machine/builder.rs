@@ -8,7 +8,7 @@ use std::time::Duration;
 #[cfg(doc)]
 use crate::MachineError;
 use crate::format::machine::{Body, Survey};
-use crate::machine::chunks::{CHUNK_BYTES, reserve_like};
+use crate::machine::chunks::{CHUNK_BYTES_MIN, reserve_like};
 use crate::machine::replay::{parse, replay};
 use crate::machine::snapshot::Snapshots;
 use crate::machine::state::{Machine, NamedFollower};
@@ -101,9 +101,9 @@ impl<S: StateMachine> DurableBuilder<S> {
 
     fn load(self, open: impl FnOnce(Builder, OnRecord<'_>) -> Result<Log>) -> Result<Snapshots<S>> {
         let options = &self.engine.options;
-        let record_bytes = (CHUNK_BYTES.0 as u64, 1 << 30);
+        let record_bytes = CHUNK_BYTES_MIN as u64..=1 << 30;
         between("record_bytes_max", options.record_bytes_max as u64, record_bytes)?;
-        between("snapshot_after_bytes", self.snapshot_after_bytes, (1, u64::MAX))?;
+        between("snapshot_after_bytes", self.snapshot_after_bytes, 1..=u64::MAX)?;
         self.follower.iter().try_for_each(|follower| check_name(&follower.name))?;
         let dir = options.dir.clone();
         let mut survey = Survey::default();

@@ -10,7 +10,8 @@ use crate::machine::{StateMachine, codec};
 use crate::{Commit, Error, Log, MachineError, Reader, Record, Result, Seq};
 
 /// The sizes of a chunk's record. A command waits for the write and the sync of at most two.
-pub(super) const CHUNK_BYTES: (usize, usize) = (4 << 10, 128 << 10);
+pub(super) const CHUNK_BYTES_MIN: usize = 4 << 10;
+const CHUNK_BYTES_MAX: usize = 128 << 10;
 
 /// The most chunks that the named follower may lag. Commands are confirmed in log order, so without
 /// this limit they would wait for most of a snapshot whenever the network is slower than the disk.
@@ -19,7 +20,7 @@ const UNCONFIRMED_CHUNKS_MAX: usize = 16;
 fn record_bytes(log: &Log) -> usize {
     let options = log.options();
     let of_segment = usize::try_from(options.segment_bytes / 4).unwrap_or(usize::MAX);
-    options.record_bytes_max.min(of_segment).clamp(CHUNK_BYTES.0, CHUNK_BYTES.1)
+    options.record_bytes_max.min(of_segment).clamp(CHUNK_BYTES_MIN, CHUNK_BYTES_MAX)
 }
 
 /// Sets aside the disk space for another snapshot of this size: a padded batch for each chunk, and

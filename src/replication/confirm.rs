@@ -161,7 +161,7 @@ impl<'a> Wait<'a> {
         let seq = if seq == Seq::NONE { log.appended_seq()? } else { seq };
         let _sync = log.request_sync(seq)?;
         let mut state = lock(&all.state);
-        let key = state.table.insert(name, (seq, since), deadline);
+        let key = state.table.insert(name, seq, since, deadline);
         let wakers = state.table.connected(name).map(|it| state.table.settle(log, name, it));
         drop(state);
         match wakers {
@@ -189,7 +189,7 @@ impl<'a> Wait<'a> {
             return Ok(());
         }
         let mut state = lock(&self.all.state);
-        state.watched = state.watched + 1;
+        state.watched += 1;
         state.was_needed = true;
         if state.watched == 1 || state.thread.is_none() {
             drop(state);

@@ -40,7 +40,7 @@ impl ShardRouter {
     ///
     /// [`Error::Option`] if `count` is 0.
     pub fn new(count: u16) -> Result<ShardRouter> {
-        between("shard_count", count.into(), (1, u16::MAX.into())).map(|()| ShardRouter { count })
+        between("shard_count", count.into(), 1..=u16::MAX.into()).map(|()| ShardRouter { count })
     }
 
     /// The number of shards.

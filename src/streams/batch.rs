@@ -136,6 +136,6 @@ pub(crate) fn truncation_after(index: Option<u64>) -> Change<'static> {
 }
 
 pub(crate) fn truncation_before(index: u64) -> Result<Change<'static>> {
-    between("truncate_before", index, (0, INDEX_MAX))?;
+    between("truncate_before", index, 0..=INDEX_MAX)?;
     Ok(Change::TruncateFront(index))
 }

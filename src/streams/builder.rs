@@ -1,5 +1,6 @@
 //! The options of a log of streams and their limits.
 
+use std::ops::RangeInclusive;
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -17,7 +18,7 @@ const CACHE_BYTES_DEFAULT: usize = 64 << 20;
 const RESERVE_SEGMENTS: usize = 2;
 /// By default, one stream may fill a quarter of the queue.
 const QUEUE_SHARES_DEFAULT: u64 = 4;
-const QUEUE_SHARES: (u64, u64) = (1, 1024);
+const QUEUE_SHARES: RangeInclusive<u64> = 1..=1024;
 
 /// Sets the options of a log of streams and opens it.
 #[derive(Clone, Debug)]

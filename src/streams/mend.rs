@@ -27,7 +27,7 @@ pub struct CutStream {
 }
 
 impl CutStream {
-    fn of((id, gap): (StreamId, Gap)) -> CutStream {
+    fn of(id: StreamId, gap: Gap) -> CutStream {
         let missing_at_front = gap.first..gap.kept.first;
         CutStream { id, missing_at_front, next_index: gap.kept.next, records_lost: gap.behind }
     }
@@ -72,7 +72,7 @@ impl Salvage {
     ///
     /// As [`cut_streams`](Self::cut_streams).
     pub fn cut_streams_filling(&self, fill: &[(StreamId, Range<u64>)]) -> Result<Vec<CutStream>> {
-        Ok(self.replay_streams(fill)?.into_iter().map(CutStream::of).collect())
+        Ok(self.replay_streams(fill)?.into_iter().map(|(id, gap)| CutStream::of(id, gap)).collect())
     }
 
     /// [`write_to`](Self::write_to) and [`StreamsBuilder::mend`] in one atomic step, so that the
@@ -159,6 +159,6 @@ impl StreamsBuilder {
             log.append(record)?;
         }
         log.close()?;
-        Ok(gaps.into_iter().map(CutStream::of).collect())
+        Ok(gaps.into_iter().map(|(id, gap)| CutStream::of(id, gap)).collect())
     }
 }

@@ -1,5 +1,6 @@
 //! The builder of an event log: the options beyond [`WalConfig`], and their validation.
 
+use std::ops::RangeInclusive;
 use std::path::Path;
 
 #[cfg(any(test, feature = "sim"))]
@@ -15,9 +16,9 @@ use crate::{
 };
 
 /// The engine's bounds on the segment size, in bytes.
-const SEGMENT_SIZES: (u64, u64) = (128, 64 << 30);
+const SEGMENT_SIZES: RangeInclusive<u64> = 128..=64 << 30;
 /// The engine's bounds on the number of events in a batch.
-const BATCH_SIZES: (u64, u64) = (1, 1 << 20);
+const BATCH_SIZES: RangeInclusive<u64> = 1..=1 << 20;
 
 const BATCH_BYTES_MIN: usize = 1 << 20;
 const QUEUE_BYTES_MIN: usize = 16 << 20;
@@ -46,7 +47,7 @@ pub struct WalBuilder {
 
 impl WalBuilder {
     pub(crate) fn new(config: WalConfig) -> WalBuilder {
-        let events = config.batch_size.min(BATCH_SIZES.1 as usize);
+        let events = config.batch_size.min(*BATCH_SIZES.end() as usize);
         let batch_bytes = BATCH_BYTES_MIN.max(events * EVENT_BATCH_BYTES);
         let engine = Log::builder(config.log_dir())
             .batch_bytes(batch_bytes)
@@ -238,6 +239,6 @@ impl WalBuilder {
         }
         between("segment_size", self.config.segment_size, SEGMENT_SIZES)?;
         between("batch_size", self.config.batch_size as u64, BATCH_SIZES)?;
-        between("dedup_entries", self.dedup_entries as u64, (1, ENTRIES_MAX as u64))
+        between("dedup_entries", self.dedup_entries as u64, 1..=ENTRIES_MAX as u64)
     }
 }

@@ -267,7 +267,7 @@ impl ArchiverBuilder {
                 Err(error) if error.may_pass() && shared.progress.borrow().is_started => {
                     shared.progress.send_modify(|Progress { status, .. }| {
                         status.failure = Some(error);
-                        status.failures = status.failures + 1;
+                        status.failures += 1;
                     });
                     sleep(pause).await;
                     pause = (pause * 2).min(BACKOFF.1);
@@ -447,14 +447,14 @@ impl Uploads<'_> {
             self.publish(|it| {
                 it.status.lag_records = it.status.lag_records.max(lag_records);
                 it.status.failure = Some(error);
-                it.status.failures = it.status.failures + 1;
+                it.status.failures += 1;
             });
             sleep(pause).await;
             pause = (pause * 2).min(BACKOFF.1);
         };
         self.publish(|Progress { status, oldest, .. }| {
-            status.entries = status.entries + 1;
-            status.bytes = status.bytes + bytes as u64;
+            status.entries += 1;
+            status.bytes += bytes as u64;
             status.failure = None;
             // With a backlog, the next read replaces this.
             *oldest = oldest.filter(|_| status.lag_records > 0);

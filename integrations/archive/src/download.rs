@@ -37,8 +37,14 @@ pub(crate) struct Dated {
     pub(crate) stored_nanos: u64,
 }
 
-/// A verified entry, and its size in the store.
-pub(crate) type Entry = (Header, Vec<Batches>, u64);
+/// A verified entry.
+pub(crate) struct Entry {
+    pub(crate) header: Header,
+    pub(crate) batches: Vec<Batches>,
+    /// Its size in the store.
+    pub(crate) bytes: u64,
+}
+
 /// An entry's or a pack's number, and its object if it exists.
 type Found = (u64, Result<Option<Part>>);
 
@@ -50,7 +56,8 @@ fn decode(number: u64, part: Part) -> Result<Entry> {
     if part.size() > OBJECT_BYTES_MAX {
         return Err(Error::Damaged { entry: number, problem: "is larger than any entry" });
     }
-    entry::decode(number, &part.bytes).map(|(header, batches)| (header, batches, part.size()))
+    let (header, batches) = entry::decode(number, &part.bytes)?;
+    Ok(Entry { header, batches, bytes: part.size() })
 }
 
 /// The entry in `slot` of a pack that is downloaded, unless the pack lacks it.
@@ -103,7 +110,8 @@ impl Archive {
     async fn search<T>(
         &self,
         folders: &[&str],
-        (number, bytes): (u64, u64),
+        number: u64,
+        bytes: u64,
         check: impl Fn(Part) -> Result<T>,
     ) -> Result<T> {
         let mut damage = None;
@@ -127,7 +135,7 @@ impl Archive {
         let decode = |Part { bytes, stored_nanos, .. }| {
             Header::decode(number, &bytes).map(|header| Dated { header, stored_nanos })
         };
-        self.search(self.folders_of(number), (number, HEADER_BYTES_MAX as u64), decode).await
+        self.search(self.folders_of(number), number, HEADER_BYTES_MAX as u64, decode).await
     }
 
     /// The header of an entry.
@@ -137,12 +145,12 @@ impl Archive {
 
     /// An entry, verified.
     pub(crate) async fn entry(&self, number: u64) -> Result<(Header, Vec<Batches>)> {
-        let (header, batches, _) = self.any_intact(number).await?;
+        let Entry { header, batches, .. } = self.any_intact(number).await?;
         Ok((header, batches))
     }
 
     async fn any_intact(&self, number: u64) -> Result<Entry> {
-        self.search(self.folders_of(number), (number, u64::MAX), |it| decode(number, it)).await
+        self.search(self.folders_of(number), number, u64::MAX, |it| decode(number, it)).await
     }
 
     /// The bytes of an entry that is too new to be swept; `None` if it does not exist.
@@ -186,7 +194,7 @@ impl Archive {
                 Ok(Some(None)) => &folders[1..],
                 Ok(None) => folders,
             };
-            match self.search(folders, (number, START_BYTES), Ok).await {
+            match self.search(folders, number, START_BYTES, Ok).await {
                 Err(Error::Damaged { .. }) => (number, Err(missing(number))),
                 found => (number, found.map(Some)),
             }

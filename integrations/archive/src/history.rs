@@ -13,7 +13,7 @@ use futures_util::StreamExt;
 use ringwal::replication::Batches;
 use ringwal::{Consumers, Position, Seq};
 
-use crate::download::Dated;
+use crate::download::{Dated, Entry};
 use crate::entry::Header;
 use crate::error::{Error, Result};
 use crate::store::Archive;
@@ -183,7 +183,7 @@ impl Archive {
             // The first unreadable entry since the last intact one.
             let mut damage = None;
             while let Some((number, entry)) = entries.next().await {
-                let (header, batches, _) = match entry {
+                let Entry { header, batches, .. } = match entry {
                     Err(error @ Error::Damaged { .. }) => {
                         damage = damage.or(Some((number, error)));
                         continue;

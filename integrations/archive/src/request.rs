@@ -268,7 +268,8 @@ impl Archive {
         };
         part.range.end = part.range.end.min(meta.size);
         part.stored_nanos = stored_nanos(&meta);
-        let (Some(found), wanted) = (found, left(part)) else { return Ok(true) };
+        let Some(found) = found else { return Ok(true) };
+        let wanted = left(part);
         let more = usize::try_from(wanted).unwrap_or(usize::MAX);
         memory::require(more)?;
         part.bytes.try_reserve_exact(more).map_err(|_| Error::Memory { bytes: wanted })?;

@@ -64,8 +64,13 @@ pub struct Plan {
     archive: Archive,
 }
 
-/// The end of a restore: a record, its time, and the retention points to try.
-type End = (Seq, u64, Vec<Option<RetentionPoint>>);
+/// The last record of a restore.
+struct End {
+    seq: Seq,
+    time_nanos: u64,
+    /// The retention points to try, in order.
+    points: Vec<Option<RetentionPoint>>,
+}
 
 impl Archive {
     /// Returns a restore of the newest timeline, up to its last record.
@@ -156,7 +161,7 @@ impl Restore {
 
 async fn plan(history: &History, floor: u64, target: Target) -> Result<Plan> {
     let Header { last, identity, timeline, .. } = history.end;
-    let (last_seq, last_time_nanos, points) = match target {
+    let End { seq: last_seq, time_nanos: last_time_nanos, points } = match target {
         Target::Seq(seq) if seq > last.seq() => {
             return Err(history.not_restorable("ends before that record"));
         }
@@ -206,7 +211,7 @@ async fn latest(history: &History, floor: u64) -> Result<End> {
         let follows = |it: &Header| it.previous_digest == end.digest && it.timeline == end.timeline;
         points.extend(next.filter(follows).map(|next| next.point));
     }
-    Ok((end.last.seq(), end.last.time_nanos(), points))
+    Ok(End { seq: end.last.seq(), time_nanos: end.last.time_nanos(), points })
 }
 
 async fn end_at_time(history: &History, floor: u64, time: u64) -> Result<End> {
@@ -216,8 +221,8 @@ async fn end_at_time(history: &History, floor: u64, time: u64) -> Result<End> {
     let mut dating = Dating::of(history, time).await?;
     let mut found = search(history, floor, &dating).await;
     let mut is_in_doubt = dating.take_doubt();
-    if let Ok(((seq, nanos, _), _)) = &found {
-        dating.time(*seq, *nanos);
+    if let Ok((end, _)) = &found {
+        dating.time(end.seq, end.time_nanos);
         is_in_doubt = dating.take_doubt();
     }
     dating.is_lenient = false;
@@ -258,10 +263,10 @@ async fn search(history: &History, floor: u64, dating: &Dating) -> Result<(End, 
         }
         let is_wanted = |seq, nanos| dating.time(seq, nanos) <= time || is_kept;
         let end = end_in(history, at, entry, is_wanted).await?;
-        if end.0 < span.begin.start_seq {
+        if end.seq < span.begin.start_seq {
             break;
-        } else if end.0 < span.limit || at + 1 == history.spans.len() {
-            let end = if end.0 < span.limit { end } else { latest(history, floor).await? };
+        } else if end.seq < span.limit || at + 1 == history.spans.len() {
+            let end = if end.seq < span.limit { end } else { latest(history, floor).await? };
             return Ok((end, overruled.or(Some(found))));
         }
     }
@@ -300,7 +305,7 @@ async fn end_in(
     let headers = headers.take_while(|it| it.first_seq <= span.limit.get());
     let ends = headers.map(|it| (span.limit.min(Seq::new(it.last_seq())), it.time_nanos));
     let end = ends.take_while(|&(seq, time)| wanted(seq, time)).last();
-    let (seq, time) = end.unwrap_or((entry.after.seq(), entry.after.time_nanos()));
+    let (seq, time_nanos) = end.unwrap_or((entry.after.seq(), entry.after.time_nanos()));
     // The previous entry's point is valid at every record of this one.
     let mut points = vec![entry.point.clone()];
     let before = archive.last_readable(*span.entries.start()..=entry.number - 1).await?;
@@ -309,7 +314,7 @@ async fn end_in(
         // The log ends before this entry, whose point is from a later moment.
         points.reverse();
     }
-    Ok((seq, time, points))
+    Ok(End { seq, time_nanos, points })
 }
 
 impl Plan {

@@ -142,7 +142,7 @@ impl Archive {
         let mut low = after;
         let mut step = LISTED_OBJECTS;
         while step < NUMBER_MAX / 4 && has(low + step).await? {
-            low = low + step;
+            low += step;
             step = step * 4;
         }
         while step > LISTED_OBJECTS {

@@ -2,6 +2,7 @@
 
 use futures_util::StreamExt;
 
+use crate::download::Entry;
 use crate::entry::Header;
 use crate::error::{Error, Result};
 use crate::history::broken_chain;
@@ -56,7 +57,7 @@ impl Archive {
                 pruned_before = self.floor().await?;
             }
             match (read, previous.take()) {
-                (Ok((header, _, bytes)), before) => {
+                (Ok(Entry { header, bytes, .. }), before) => {
                     if before.is_some_and(|before| before.digest != header.previous_digest) {
                         verified.add(broken_chain(number));
                     }
@@ -68,8 +69,8 @@ impl Archive {
                         }
                     }
                     verified.records += header.last.seq().get() - header.after.seq().get();
-                    verified.entries = verified.entries + 1;
-                    verified.bytes = verified.bytes + bytes;
+                    verified.entries += 1;
+                    verified.bytes += bytes;
                     previous = Some(header);
                     last_intact = number;
                 }

@@ -38,7 +38,11 @@ const DESCRIPTORS_PART: u64 = 4;
 const LONG_BYTES: u64 = 1 << 20;
 
 /// Bytes, and the segment and the file that they are from.
-type Read = (Vec<u8>, SegmentInfo, Option<Arc<dyn StorageFile>>);
+pub(crate) struct Read {
+    pub(crate) data: Vec<u8>,
+    segment: SegmentInfo,
+    file: Option<Arc<dyn StorageFile>>,
+}
 
 /// The open segments, by their first record.
 pub(crate) struct FileCache {
@@ -268,13 +272,13 @@ impl FileCache {
         if find().is_none() {
             return Err(gone());
         }
-        Ok((read?, segment, file))
+        Ok(Read { data: read?, segment, file })
     }
 
     /// Reads and verifies one record of `segments`.
     pub(crate) fn read(&self, segments: &Segments, record_ref: RecordRef) -> Result<Record> {
         let seq = record_ref.seq;
-        let (data, segment, file) = self.read_live(segments, record_ref)?;
+        let Read { data, segment, file } = self.read_live(segments, record_ref)?;
         if is_record(&data, record_ref.bytes) {
             let data = Slice::after(data, RECORD_HEAD_SIZE);
             return Ok(Record { data, record_ref, time_nanos: 0 });

@@ -402,7 +402,7 @@ impl Committer {
         });
         // Seal only now: if this panics, the pipeline already has the latch to fail.
         format::seal(&mut batch.buf, Some(&place), &header, &batch.heads);
-        shared.last_frames.offer((segment, offset), &batch.buf[..batch.end]);
+        shared.last_frames.offer(segment, offset, &batch.buf[..batch.end]);
         batch.buf[len..write_bytes].fill(0);
         let head_bytes = u64::from(batch.records) * RECORD_HEAD_SIZE as u64;
         let stats = BatchStats {

@@ -110,7 +110,8 @@ impl Consumers {
     /// `wanted` confirms nothing, which saves comparing it with the log.
     pub(crate) fn confirmed(&self, name: &str, wanted: Seq) -> Result<Option<Confirmed>> {
         self.require_log()?;
-        let (at, Some(cursor)) = (self.now()?, self.cursor(name)?) else { return Ok(None) };
+        let at = self.now()?;
+        let Some(cursor) = self.cursor(name)? else { return Ok(None) };
         let last_seq = match cursor.role {
             Role::Copy | Role::Unknown if cursor.seq < wanted.get() => Seq::NONE,
             Role::Copy | Role::Unknown => self.0.view(TailFrom::First)?.last_common(&cursor),

@@ -14,7 +14,12 @@ use crate::format::Cursor;
 use crate::wakers::run_callback;
 
 /// The result of comparing a cursor with the log, and the log's cuts and epoch at that time.
-type Checked = (Cursor, (u64, u64), Result<()>);
+struct Checked {
+    cursor: Cursor,
+    cuts: u64,
+    epoch: u64,
+    result: Result<()>,
+}
 
 /// The consumer gauges of one log.
 #[derive(Default)]
@@ -53,17 +58,21 @@ impl ConsumerGauges {
     /// Like [`View::check`], but reads the consumer's record only if the result may have changed.
     fn check(&mut self, view: &View, name: Option<&str>, cursor: &Cursor) -> Result<()> {
         let last = self.reported.entry(name.unwrap_or_default().to_owned()).or_default();
-        let cuts = (view.state.cuts.count(), view.state.cuts.epoch);
+        let cuts = view.state.cuts.count();
+        let epoch = view.state.cuts.epoch;
         let is_live = cursor.seq >= view.state.first_seq;
         match last {
-            Some((before, count, checked))
+            Some(last)
                 if is_live
-                    && (*before, *count) == (*cursor, cuts)
-                    && !matches!(checked, Err(Error::Io { .. })) =>
+                    && (last.cursor, last.cuts, last.epoch) == (*cursor, cuts, epoch)
+                    && !matches!(last.result, Err(Error::Io { .. })) =>
             {
-                checked.clone()
+                last.result.clone()
             }
-            _ => last.insert((*cursor, cuts, view.check(name, cursor))).2.clone(),
+            _ => {
+                let result = view.check(name, cursor);
+                last.insert(Checked { cursor: *cursor, cuts, epoch, result }).result.clone()
+            }
         }
     }
 }

@@ -117,7 +117,7 @@ fn released_by(
             })
         };
         let Some((name, _)) = cursors.iter().find(has_diverged) else { break };
-        released.segments = released.segments - 1;
+        released.segments -= 1;
         released.held_by = Some(name.clone());
     }
     Ok(released)

@@ -225,8 +225,8 @@ impl View {
         let read = |seq| self.tail.record_at(seq).ok().flatten();
         let clock = self.clock.clone().unwrap_or_else(|| {
             let last_seq = self.tail.written_seq();
-            let last = (last_seq, read(last_seq).map(|it| it.time_nanos()));
-            Arc::new(LogClock::start(&self.history, last, None))
+            let last_nanos = read(last_seq).map(|it| it.time_nanos());
+            Arc::new(LogClock::start(&self.history, last_seq, last_nanos, None))
         });
         let since_commit = clock.since(cursor.committed_nanos);
         if share(since_commit, cursor.idle_nanos_max) <= of_lag {

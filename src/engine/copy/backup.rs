@@ -169,7 +169,7 @@ impl Log {
         let mark = self.shared().truncations.mark();
         let written_seq = self.written_seq();
         let storage = Arc::clone(&self.inner.storage);
-        let log = Some((self, mark, written_seq));
+        let log = Some(OpenSource { log: self, mark, written_seq });
         back_up(&BackupSource { storage, shard: self.options().shard, log }, target, inner)
     }
 }
@@ -178,15 +178,22 @@ impl Log {
 struct BackupSource<'a> {
     storage: Arc<dyn Storage>,
     shard: ShardId,
-    /// If the log is open in this process: its handle, and its cuts and written watermark at the
-    /// start of the call.
-    log: Option<(&'a Log, CutMark, Seq)>,
+    log: Option<OpenSource<'a>>,
+}
+
+/// A log that is open in this process, with its cuts and its written watermark at the start of the
+/// backup.
+#[derive(Clone, Copy)]
+struct OpenSource<'a> {
+    log: &'a Log,
+    mark: CutMark,
+    written_seq: Seq,
 }
 
 impl BackupSource<'_> {
     /// The last record that the copy must have.
     fn needed_seq(&self) -> Seq {
-        let Some((log, mark, written_seq)) = self.log else { return Seq::NONE };
+        let Some(OpenSource { log, mark, written_seq }) = self.log else { return Seq::NONE };
         if log.inner.files.require_unchanged().is_err() {
             // The log was closed during the backup, and its next writer may have cut it.
             return Seq::NONE;
@@ -245,7 +252,7 @@ fn copy_log(source: &BackupSource<'_>, copy: &dyn Storage) -> Result<BackupRepor
     };
     for tries in 0..TRIES_MAX {
         let held = source.log.filter(|_| tries >= TRIES_UNLOCKED);
-        let _no_truncation = held.map(|(log, ..)| log.inner.state());
+        let _no_truncation = held.map(|it| it.log.inner.state());
         if let Some(recovered) = copier.attempt()? {
             return copier.finish(&recovered);
         }

@@ -187,15 +187,8 @@ impl Replica {
         let mode = Mode::Repair;
         let policy = self.options.policy;
         let on_state = &mut |_: &State| Ok(());
-        let found = recovery::recover_showing(
-            storage,
-            shard,
-            policy,
-            &identity,
-            (mode, skip),
-            on_state,
-            &mut |_| Ok(()),
-        )?;
+        let how = recovery::RecoveryOptions { shard, policy, identity: &identity, mode, skip };
+        let found = recovery::recover_showing(storage, how, on_state, &mut |_| Ok(()))?;
         let state = found.state.ok_or_else(|| self.not_replica())?;
         storage.must_keep(&state_name(shard))?;
         found.segments.iter().try_for_each(|segment| storage.keep_sealed(&segment.name))?;
@@ -507,7 +500,8 @@ impl Replica {
                 state.cuts.forget_before(state.first_seq);
             }
             if open.retained_from > Seq::NONE && whole_from(&state).is_none() {
-                state.cuts.whole_from = (state.first_seq, open.valid_from.get());
+                let seq = open.valid_from.get();
+                state.cuts.whole_from = format::WholeFrom { first_seq: state.first_seq, seq };
             }
             state.last_seq = open.writer.durable.seq.get();
             // A demoted log was closed at an earlier record.

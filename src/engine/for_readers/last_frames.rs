@@ -16,13 +16,17 @@ const FRAMES_MAX: usize = 16;
 /// Reading a larger batch takes little time next to sending it.
 const FRAME_BYTES_MAX: usize = 64 << 10;
 
-/// A segment, and an offset in it.
-type Place = (u64, u64);
+#[derive(Debug)]
+struct KeptFrame {
+    segment: u64,
+    offset: u64,
+    bytes: Arc<Vec<u8>>,
+}
 
 #[derive(Debug, Default)]
 pub(crate) struct LastFrames {
     users: AtomicUsize,
-    frames: Mutex<VecDeque<(Place, Arc<Vec<u8>>)>>,
+    frames: Mutex<VecDeque<KeptFrame>>,
 }
 
 /// Frames are kept until this is dropped.
@@ -39,19 +43,20 @@ impl LastFrames {
         self.users.load(Ordering::Relaxed) > 0
     }
 
-    pub(crate) fn offer(&self, place: Place, frame: &[u8]) {
+    pub(crate) fn offer(&self, segment: u64, offset: u64, frame: &[u8]) {
         if self.is_used()
             && frame.len() <= FRAME_BYTES_MAX
             && let Ok(mut frames) = self.frames.try_lock()
         {
             frames.truncate(FRAMES_MAX - 1);
-            frames.push_front((place, Arc::new(frame.to_vec())));
+            frames.push_front(KeptFrame { segment, offset, bytes: Arc::new(frame.to_vec()) });
         }
     }
 
-    pub(crate) fn get(&self, place: Place) -> Option<Arc<Vec<u8>>> {
+    pub(crate) fn get(&self, segment: u64, offset: u64) -> Option<Arc<Vec<u8>>> {
         let frames = self.is_used().then(|| self.frames.lock().ok())??;
-        frames.iter().find(|(at, _)| *at == place).map(|(_, frame)| Arc::clone(frame))
+        let frame = frames.iter().find(|it| it.segment == segment && it.offset == offset)?;
+        Some(Arc::clone(&frame.bytes))
     }
 }
 

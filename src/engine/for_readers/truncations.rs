@@ -9,6 +9,7 @@
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
+use crate::format::Cut;
 use crate::sync::plain::{Mutex, MutexGuard};
 
 /// The number of cuts kept before the oldest are merged.
@@ -23,15 +24,15 @@ pub(crate) struct Truncations {
 
 #[derive(Debug, Default)]
 struct List {
-    /// The count and the last remaining record of each cut, both ascending. A later cut at a lower
-    /// position supersedes earlier ones.
-    cuts: Vec<(u64, u64)>,
+    /// Counts and sequence numbers both ascend: a later cut at a lower position supersedes earlier
+    /// ones.
+    cuts: Vec<Cut>,
     under_way: Option<u64>,
 }
 
 /// The list as it was before [`Truncations::begin`].
 #[must_use = "the cut may have to be cancelled"]
-pub(crate) struct Earlier(Vec<(u64, u64)>);
+pub(crate) struct Earlier(Vec<Cut>);
 
 /// A reader's snapshot of the cuts at its start.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -53,13 +54,13 @@ impl Truncations {
         let before = Earlier(list.cuts.clone());
         debug_assert!(list.under_way.is_none(), "one cut at a time");
         let count = self.count.load(Ordering::Relaxed) + 1;
-        list.cuts.retain(|&(_, left)| left < seq);
-        list.cuts.push((count, seq));
+        list.cuts.retain(|cut| cut.seq < seq);
+        list.cuts.push(Cut { seq, count });
         if list.cuts.len() > CUTS_KEPT {
-            let (_, lowest) = list.cuts.remove(0);
-            list.cuts[0].1 = lowest;
+            let lowest = list.cuts.remove(0);
+            list.cuts[0].seq = lowest.seq;
         }
-        debug_assert!(list.cuts.is_sorted_by(|a, b| a.0 < b.0 && a.1 < b.1));
+        debug_assert!(list.cuts.is_sorted_by(|a, b| a.count < b.count && a.seq < b.seq));
         list.under_way = Some(seq);
         self.count.store(count, Ordering::Release);
         before
@@ -94,7 +95,7 @@ impl Truncations {
     #[cold]
     fn lowest_since(&self, mark: CutMark) -> Option<u64> {
         let list = self.list();
-        let since = list.cuts.iter().find(|(count, _)| *count > mark.count).map(|&(_, left)| left);
+        let since = list.cuts.iter().find(|cut| cut.count > mark.count).map(|cut| cut.seq);
         since.into_iter().chain(mark.limit).min()
     }
 }

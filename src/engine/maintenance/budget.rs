@@ -69,21 +69,30 @@ fn padded(backend: &Backend, bytes: u64) -> u64 {
     bytes.next_multiple_of(backend.unit_bytes.max(BLOCK_BYTES))
 }
 
+struct Usage {
+    /// The disk space of all segments and spares.
+    used_bytes: u64,
+    /// How much of it a round frees ahead of need.
+    ahead_bytes: u64,
+}
+
 impl Log {
     /// Whether the log has so many segments that one round of retention serves several spares.
     pub(super) fn is_long(&self) -> bool {
         self.shared().segments().len() as u64 >= AHEAD_PART
     }
 
-    /// The disk space of all segments and spares, and how much of it a round frees ahead of need.
     /// Under the committer's lock, each file is either sealed or the committer's.
-    fn used_bytes(&self, committer: &Committer) -> (u64, u64) {
+    fn usage(&self, committer: &Committer) -> Usage {
         let segment_bytes = padded(self.backend(), self.options().segment_bytes);
         let segments = self.shared().segments();
         let sealed: u64 = segments.iter().map(|it| padded(self.backend(), it.bytes)).sum();
         // Segments can be far smaller or larger than `segment_bytes`, so both measures must agree.
         let whole = (segments.len() as u64).min(sealed / segment_bytes);
-        (sealed + committer.unsealed_bytes(segment_bytes), whole / AHEAD_PART * segment_bytes)
+        Usage {
+            used_bytes: sealed + committer.unsealed_bytes(segment_bytes),
+            ahead_bytes: whole / AHEAD_PART * segment_bytes,
+        }
     }
 
     /// The first record to keep so that the next spare fits `budget`, and whether it would still
@@ -96,7 +105,7 @@ impl Log {
         let can_fit = |bytes: &u64| bytes + ready_bytes <= budget.for_segments;
         let spare_bytes = unmet_bytes.map(padded).filter(can_fit).unwrap_or(0).max(segment_bytes);
         let committer = self.shared().committer();
-        let (used_bytes, ahead_bytes) = self.used_bytes(&committer);
+        let Usage { used_bytes, ahead_bytes } = self.usage(&committer);
         let mut total = used_bytes + spare_bytes;
         if total <= budget.for_segments {
             return (Seq::NONE, false);
@@ -120,7 +129,7 @@ impl Log {
     pub(super) fn renew_quota(&self, budget: Budget, reason: Option<String>) {
         let segment_bytes = padded(self.backend(), self.options().segment_bytes);
         let mut committer = self.shared().committer();
-        let (used_bytes, ahead_bytes) = self.used_bytes(&committer);
+        let Usage { used_bytes, ahead_bytes } = self.usage(&committer);
         let bytes = match budget.for_segments.checked_sub(used_bytes + segment_bytes) {
             _ if !self.is_long() => 0,
             Some(free_bytes) => free_bytes,

@@ -37,8 +37,7 @@ impl Log {
     ) -> Result<()> {
         self.shared().check()?;
         file.require_generations()?;
-        let of = (seq, self.durable_seq());
-        let state = self.with_checkpoint(file.current(), of, payload)?;
+        let state = self.with_checkpoint(file.current(), seq, self.durable_seq(), payload)?;
         self.write_state(file, state)?;
         self.show_checkpoint(file.current());
         Ok(())
@@ -58,7 +57,8 @@ impl Log {
     pub(crate) fn with_checkpoint(
         &self,
         state: &State,
-        (seq, max): (Seq, Seq),
+        seq: Seq,
+        max: Seq,
         payload: &[u8],
     ) -> Result<State> {
         let limit = Checkpoint::PAYLOAD_BYTES_MAX as u64;

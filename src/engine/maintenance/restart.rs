@@ -54,13 +54,13 @@ impl Log {
             return Err(Error::OutOfRange { op: "restart_at", seq, min, max });
         }
         let last = seq.prev();
-        let state = self.with_checkpoint(file.current(), (last, last), payload.as_ref())?;
+        let state = self.with_checkpoint(file.current(), last, last, payload.as_ref())?;
         let all = self.shared().segments().clone();
         let _announced = DirLock::for_truncation(&*self.inner.storage);
         if !all.is_empty() {
             self.consumers().require_released(min, Intent::Free)?;
         }
-        self.free(&mut file, state, (&all, seq), None)?;
+        self.free(&mut file, state, &all, seq, None)?;
         let count = file.current().cuts.count();
         let (reply, answer) = bounded(1);
         self.shared().control(Control::Reset(last.get(), count, reply));

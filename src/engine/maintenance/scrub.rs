@@ -43,7 +43,7 @@ impl Builder {
     /// As [`verify`](Self::verify); [`Error::Option`](crate::Error::Option) for a rate below 64 KiB
     /// per second.
     pub fn scrub(self, bytes_per_second: u64, mut on_bytes: impl FnMut(u64)) -> Result<Recovery> {
-        between("rate", bytes_per_second, (RATE_MIN, u64::MAX))?;
+        between("rate", bytes_per_second, RATE_MIN..=u64::MAX)?;
         let pace = Arc::new(Mutex::new(Pace { bytes_per_second, due: Instant::now() }));
         let storage = PacedStorage { storage: StdStorage::new(&self.options.dir), pace };
         self.verify_on(&storage, &mut on_bytes)

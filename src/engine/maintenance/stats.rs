@@ -89,7 +89,8 @@ pub struct LogStats {
     /// The number of tail truncations.
     cuts: u64,
     /// The first live record and the last durable record, according to `state`.
-    stored: (Seq, Seq),
+    stored_first_seq: Seq,
+    stored_last_seq: Seq,
 }
 
 /// One segment of [`LogStats`].
@@ -163,7 +164,8 @@ impl Builder {
             shard: self.options.shard,
             last_state: None,
             cuts: 0,
-            stored: (Seq::FIRST, Seq::NONE),
+            stored_first_seq: Seq::FIRST,
+            stored_last_seq: Seq::NONE,
         };
         stats.read(&mut on_header)?;
         Ok(stats)
@@ -182,8 +184,8 @@ impl LogStats {
     pub fn missing(&self) -> Vec<RangeInclusive<Seq>> {
         let ends = self.segments.iter().map(|segment| segment.last_seq.next());
         let begins = self.segments.iter().map(|segment| segment.first_seq);
-        let begins = begins.chain([self.stored.1.next()]);
-        let gaps = std::iter::once(self.stored.0).chain(ends).zip(begins);
+        let begins = begins.chain([self.stored_last_seq.next()]);
+        let gaps = std::iter::once(self.stored_first_seq).chain(ends).zip(begins);
         gaps.filter(|(first, next)| first < next).map(|(first, next)| first..=next.prev()).collect()
     }
 
@@ -279,16 +281,17 @@ impl LogStats {
             }
             let cut = state.as_ref().and_then(|state| state.cuts.end_of(*first_seq));
             let limit = next.map_or(u64::MAX, |next| next - 1).min(cut.unwrap_or(u64::MAX));
-            if !self.read_segment(at, (limit, next.is_some()), on_header)? {
+            if !self.read_segment(at, limit, next.is_some(), on_header)? {
                 self.segments.remove(at);
             }
         }
         let first = self.segments.first().map(|segment| segment.first_seq);
         let last = self.segments.iter().rev().find(|segment| segment.records > 0);
         let stored = state.as_ref().map(|state| Seq::new(state.first_seq));
-        self.stored.0 = stored.or(first).unwrap_or(Seq::FIRST);
+        self.stored_first_seq = stored.or(first).unwrap_or(Seq::FIRST);
         // The first record is later than `state` says if the oldest segments are missing.
-        self.first_seq = first.map_or(self.stored.0, |first| first.max(self.stored.0));
+        self.first_seq =
+            first.map_or(self.stored_first_seq, |first| first.max(self.stored_first_seq));
         self.last_seq = last.map_or(self.first_seq.prev(), |last| last.last_seq);
         Ok(())
     }
@@ -298,13 +301,14 @@ impl LogStats {
         if cuts != self.cuts {
             // Segments may have been replaced by others with the same names.
             self.segments.clear();
-            (self.batch_records, self.batch_bytes) = Default::default();
+            self.batch_records = Histogram::default();
+            self.batch_bytes = Histogram::default();
         }
         self.cuts = cuts;
         let last_seq = state.map_or(0, |state| {
             state.checkpoint.as_ref().map_or(0, |last| last.seq).max(state.last_seq)
         });
-        self.stored.1 = Seq::new(last_seq);
+        self.stored_last_seq = Seq::new(last_seq);
         self.is_state_lost = state.is_none();
         self.kind = state.and_then(|state| state.kind);
         self.is_closed = state.is_some_and(|state| state.clean);
@@ -315,7 +319,8 @@ impl LogStats {
     fn read_segment(
         &mut self,
         at: usize,
-        (limit, is_sealed): (u64, bool),
+        limit: u64,
+        is_sealed: bool,
         on_header: &mut OnHeader<'_>,
     ) -> Result<bool> {
         let segment = &mut self.segments[at];

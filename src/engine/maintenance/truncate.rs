@@ -27,7 +27,7 @@ use crate::engine::read::tail::Span;
 use crate::engine::recovery::SegmentInfo;
 use crate::engine::recovery::repair::{self, RepairPlan};
 use crate::error::{Corruption, CorruptionKind, Error, Result, Witness};
-use crate::format::{Epoch, EpochReason, State};
+use crate::format::{Epoch, EpochReason, State, WholeFrom};
 use crate::io::{Access, StorageFile};
 use crate::segment::name::spare_name;
 use crate::segment::reader::{Origin, Scan, SegmentScanner};
@@ -173,7 +173,7 @@ impl Log {
         let (freed, outcome) = self.freed_before(seq)?;
         if !freed.is_empty() {
             let state = file.current().clone();
-            self.free(file, state, (&freed, outcome.first_seq), replaced_at)?;
+            self.free(file, state, &freed, outcome.first_seq, replaced_at)?;
         }
         Ok(outcome)
     }
@@ -219,15 +219,14 @@ impl Log {
     ) -> Result<Truncated> {
         self.shared().check()?;
         file.require_generations()?;
-        let of = (seq, self.durable_seq());
-        let state = self.with_checkpoint(file.current(), of, payload)?;
+        let state = self.with_checkpoint(file.current(), seq, self.durable_seq(), payload)?;
         let _announced = DirLock::for_truncation(&*self.inner.storage);
         let (freed, outcome) = self.freed_before(seq.next())?;
         if freed.is_empty() {
             self.write_state(file, state)?;
             self.show_checkpoint(file.current());
         } else {
-            self.free(file, state, (&freed, outcome.first_seq), None)?;
+            self.free(file, state, &freed, outcome.first_seq, None)?;
         }
         Ok(outcome)
     }
@@ -264,7 +263,8 @@ impl Log {
         &self,
         file: &mut StateFile,
         mut state: State,
-        (freed, first_seq): (&[SegmentInfo], Seq),
+        freed: &[SegmentInfo],
+        first_seq: Seq,
         replaced_at: Option<Seq>,
     ) -> Result<()> {
         // A writer that compacts states its kind, so without one, no record has moved since the
@@ -274,7 +274,8 @@ impl Log {
         state.first_seq = first_seq.get();
         state.cuts.forget_before(state.first_seq);
         state.last_seq = state.last_seq.max(self.durable_seq().get());
-        state.cuts.whole_from = (state.first_seq, whole.unwrap_or(state.last_seq));
+        let seq = whole.unwrap_or(state.last_seq);
+        state.cuts.whole_from = WholeFrom { first_seq: state.first_seq, seq };
         state.clean = false;
         self.write_state(file, state)?;
         debug_assert!(file.current().first_seq == first_seq.get(), "T1");
@@ -389,7 +390,7 @@ impl Log {
         let time = clock.time(state.first_seq);
         let epoch = new_epoch(EpochReason::Cut, seq, Some(time_nanos))?;
         let epoch = Epoch { previous_end: max, time_nanos, ..epoch };
-        stage_epoch(&*self.inner.storage, &mut state, (epoch, Some(time)))?;
+        stage_epoch(&*self.inner.storage, &mut state, epoch, time)?;
         let count = state.cuts.count();
         state.last_seq = seq.get();
         state.clean = false;

@@ -81,10 +81,11 @@ pub(crate) fn stage(storage: &dyn Storage, state: &mut State, history: &History)
 pub(crate) fn stage_epoch(
     storage: &dyn Storage,
     state: &mut State,
-    (epoch, time): (Epoch, Option<LogTime>),
+    epoch: Epoch,
+    time: LogTime,
 ) -> Result<()> {
     let mut history = load(storage, state)?;
-    history.time = time.unwrap_or(history.time);
+    history.time = time;
     history.begin(epoch, state.log_id);
     stage(storage, state, &history)
 }
@@ -159,11 +160,12 @@ pub(crate) fn require(storage: &dyn Storage, file: &mut StateFile, epoch: Epoch)
 pub(crate) fn begin(
     storage: &dyn Storage,
     file: &mut StateFile,
-    epoch: (Epoch, Option<LogTime>),
+    epoch: Epoch,
+    time: LogTime,
 ) -> Result<()> {
     let mut state = file.current().clone();
     if file.require_generations().is_ok() {
-        stage_epoch(storage, &mut state, epoch)?;
+        stage_epoch(storage, &mut state, epoch, time)?;
         // Even if it is unchanged: that tells a disk that has failed from a file that is bad.
         match file.write(state.clone()).and_then(|()| file.settle()) {
             Err(Error::NoSpace { .. }) => {}

@@ -33,19 +33,22 @@ pub(crate) struct LogClock {
 }
 
 impl LogClock {
-    /// Continues the time of `history`. `last` is the log's last record, and the time of its batch
-    /// unless it was freed. `age` is the log's age limit.
+    /// Continues the time of `history`. `last_nanos` is the time of the batch of the log's last
+    /// record, unless it was freed. `age` is the log's age limit.
     pub(crate) fn start(
         history: &History,
-        last: (Seq, Option<u64>),
+        last_seq: Seq,
+        last_nanos: Option<u64>,
         age: Option<Duration>,
     ) -> Self {
         let clock = Clock::start();
         let mut time = history.time.clone();
         let gap_max = age.map(|age| (age / GAPS_PER_AGE).max(GAP_MIN)).or(time.gap_max());
-        time.end_at(last.0);
-        time.resume(clock.reading(), last, gap_max.unwrap_or(AGE_DEFAULT / GAPS_PER_AGE));
-        let (skew_nanos, has_unstored_step) = Default::default();
+        time.end_at(last_seq);
+        let gap_max = gap_max.unwrap_or(AGE_DEFAULT / GAPS_PER_AGE);
+        time.resume(clock.reading(), last_seq, last_nanos, gap_max);
+        let skew_nanos = AtomicI64::new(0);
+        let has_unstored_step = AtomicBool::new(false);
         LogClock { clock, time: Mutex::new(time), skew_nanos, has_unstored_step }
     }
 
@@ -101,7 +104,7 @@ impl LogClock {
 
     /// The age of record `seq`, whose batch has `time_nanos`.
     pub(crate) fn age(&self, seq: Seq, time_nanos: u64) -> Duration {
-        self.time.lock().age((seq, time_nanos), self.clock.now_nanos())
+        self.time.lock().age(seq, time_nanos, self.clock.now_nanos())
     }
 
     /// The nanoseconds since some process read `time_nanos` from the wall clock, which may have
@@ -144,7 +147,7 @@ impl LogTime {
         let now = Clock::start().reading();
         let mut time = self.clone();
         if time.gap_max().is_some() {
-            time.resume(now, (Seq::new(u64::MAX), None), Duration::MAX);
+            time.resume(now, Seq::new(u64::MAX), None, Duration::MAX);
         }
         time.noted = now;
         time
@@ -157,7 +160,7 @@ impl History {
     /// trusted if the history is empty, and for the time across a reboot since the last open.
     pub fn age_of(&self, seq: Seq, time_nanos: u64) -> Duration {
         let present = self.time.present();
-        present.age((seq, time_nanos), present.noted.wall_nanos)
+        present.age(seq, time_nanos, present.noted.wall_nanos)
     }
 
     /// The wall-clock time of the log's record `seq`, whose batch has `time_nanos`. The two differ
@@ -167,7 +170,7 @@ impl History {
     /// another [recorded](crate::manual::retention#clocks) one, contradicts it. Returns `None` if
     /// the history has no clock for the record, so that only `time_nanos` is known.
     pub fn wall_time_of(&self, seq: Seq, time_nanos: u64) -> Option<(u64, RangeInclusive<u64>)> {
-        self.time.wall_time((seq, time_nanos), &self.time.present())
+        self.time.wall_time(seq, time_nanos, &self.time.present())
     }
 }
 

@@ -125,7 +125,7 @@ pub(crate) fn whole_from(state: &State) -> Option<u64> {
     if state.first_seq == 1 || matches!(state.kind, Some(Kind::Raw | Kind::Events)) {
         return Some(0);
     }
-    let (first_seq, watermark) = state.cuts.whole_from;
+    let whole = state.cuts.whole_from;
     // A cut or tolerated damage may have ended the log before the watermark.
-    (first_seq == state.first_seq).then_some(watermark.min(state.last_seq))
+    (whole.first_seq == state.first_seq).then_some(whole.seq.min(state.last_seq))
 }

@@ -108,8 +108,7 @@ pub(crate) struct Activity {
 
 #[derive(Debug, Default)]
 struct State {
-    /// When each operation began, its kind, and whether a stop has been deducted from it.
-    running: Slab<(Instant, &'static str, bool)>,
+    running: Slab<Begun>,
     /// When the watchdog last looked, and the time after which it should look again.
     look: Option<(Instant, Duration)>,
     /// A watchdog that wakes later than this was stopped with its process.
@@ -121,6 +120,15 @@ struct State {
     is_stopped: bool,
 }
 
+/// An operation that has not returned.
+#[derive(Debug)]
+struct Begun {
+    since: Instant,
+    operation: &'static str,
+    /// A stop of the process has been deducted from its time.
+    is_excused: bool,
+}
+
 impl State {
     fn oldest(&mut self, now: Instant) -> Option<(Duration, &'static str)> {
         // After SIGSTOP or a frozen container, an operation that finished long ago still looks
@@ -129,13 +137,13 @@ impl State {
         // operation is excused only once, or an overloaded machine would hide a real stall.
         if let Some((at, _)) = self.look.take_if(|(at, pause)| now - *at > *pause + self.delay_max)
         {
-            for (_, (since, _, is_excused)) in self.running.iter_mut().filter(|(_, it)| !it.2) {
-                *since = (*since + (now - at)).min(now);
-                *is_excused = true;
+            for (_, begun) in self.running.iter_mut().filter(|(_, it)| !it.is_excused) {
+                begun.since = (begun.since + (now - at)).min(now);
+                begun.is_excused = true;
             }
         }
-        let (since, operation, _) = self.running.iter().map(|(_, it)| it).min_by_key(|it| it.0)?;
-        Some((now - *since, operation))
+        let oldest = self.running.iter().map(|(_, it)| it).min_by_key(|it| it.since)?;
+        Some((now - oldest.since, oldest.operation))
     }
 }
 
@@ -150,7 +158,7 @@ impl Activity {
     fn begin(self: &Arc<Self>, operation: &'static str) -> Operation {
         let since = Instant::now();
         let mut state = self.state.lock();
-        let key = state.running.insert((since, operation, false));
+        let key = state.running.insert(Begun { since, operation, is_excused: false });
         state.is_busy = true;
         let must_wake = std::mem::take(&mut state.is_asleep);
         if must_wake {

@@ -67,7 +67,9 @@ impl Batches {
         format::append_stand_alone(
             &mut self.bytes,
             records,
-            (first.seq().get(), first.time_nanos(), 0),
+            first.seq().get(),
+            first.time_nanos(),
+            0,
         )
         .expect("the records of a valid batch form a valid batch");
         self.last = last.position();
@@ -121,8 +123,9 @@ impl Batches {
             let mut kept =
                 batch.records().filter(|it| range.contains(&Seq::new(it.seq))).peekable();
             let Some(first_seq) = kept.peek().map(|first| first.seq) else { continue };
-            let header = (first_seq, batch.header().time_nanos, 0);
-            format::append_stand_alone(&mut bytes, kept.map(|it| it.bytes), header).ok()?;
+            let records = kept.map(|it| it.bytes);
+            let time_nanos = batch.header().time_nanos;
+            format::append_stand_alone(&mut bytes, records, first_seq, time_nanos, 0).ok()?;
         }
         Batches::decode(bytes, self.starts_segment && range.contains(&self.first_seq)).ok()
     }

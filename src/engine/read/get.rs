@@ -97,7 +97,7 @@ impl Reader {
         let epoch = CutEpoch(cuts);
         let bytes = run.bytes - RECORD_HEAD_SIZE as u32;
         let whole = RecordRef { seq, segment, offset: run.offset, bytes, epoch };
-        let (read, ..) = self.files.read_live(&self.segments, whole)?;
+        let read = self.files.read_live(&self.segments, whole)?.data;
         let Some((at, body)) = run.record(&read) else { return Ok(None) };
         let record_ref =
             RecordRef { offset: run.offset + at as u64, bytes: body.len() as u32, ..whole };
@@ -117,11 +117,11 @@ impl Reader {
         let mut distance_max = u64::MAX;
         let mut has_arrived = false;
         while !has_arrived {
-            scan.load(|batch, span| {
+            scan.load(|batch, first, last| {
                 let distance = seq.get().saturating_sub(batch.header().last_seq());
                 has_arrived = distance == 0;
                 if let Some(index) = self.index().filter(|_| distance <= distance_max) {
-                    self.add_to(index, batch, span);
+                    self.add_to(index, batch, first, last);
                     distance_max = distance / 2;
                 }
             })?;
@@ -133,8 +133,8 @@ impl Reader {
         Ok(Record { data: Slice::after(data.into_vec_after(0), 0), record_ref, time_nanos })
     }
 
-    fn add_to(&self, index: &SparseIndex, batch: &ScannedBatch<'_>, (first, last): (Seq, Seq)) {
-        let detail = Detail::of(batch, (first.get(), last.get()), index.run_bytes());
+    fn add_to(&self, index: &SparseIndex, batch: &ScannedBatch<'_>, first: Seq, last: Seq) {
+        let detail = Detail::of(batch, first.get(), last.get(), index.run_bytes());
         index.add(detail, || self.segments.left_since(self.mark).get());
     }
 }

@@ -271,7 +271,7 @@ impl Reader {
             // cancelled, and loading the next batch would then skip the rest of this one.
             Err(self.truncated())
         } else {
-            self.load(|_, _| ()).map(|()| true)
+            self.load(|_, _, _| ()).map(|()| true)
         };
         if !matches!(result, Ok(true)) {
             self.failed = true;
@@ -284,7 +284,7 @@ impl Reader {
     /// `on_batch` also gets the first and the last record of the segment.
     pub(super) fn load(
         &mut self,
-        on_batch: impl FnOnce(&ScannedBatch<'_>, (Seq, Seq)),
+        on_batch: impl FnOnce(&ScannedBatch<'_>, Seq, Seq),
     ) -> Result<()> {
         self.check_cut()?;
         let current = match self.current.take() {
@@ -295,7 +295,7 @@ impl Reader {
         let segment = current.segment;
         let until = current.last_seq.min(self.end);
         if let Segments::Live(shared) = &self.segments {
-            current.scanner.look_in(|offset| shared.last_frames.get((segment.get(), offset)));
+            current.scanner.look_in(|offset| shared.last_frames.get(segment.get(), offset));
         }
         let stop = match current.scanner.next_batch()? {
             Scan::Batch(batch) => {
@@ -307,7 +307,7 @@ impl Reader {
                 current.batch = Some(CurrentBatch { offset, time_nanos, epoch, walk });
                 // Another process may have cut off records that were just read.
                 self.left_elsewhere = self.files.left_elsewhere(&self.segments)?;
-                on_batch(&batch, (segment, current.last_seq));
+                on_batch(&batch, segment, current.last_seq);
                 return Ok(());
             }
             Scan::End(stop) => stop,

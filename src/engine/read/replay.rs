@@ -351,11 +351,10 @@ impl Builder {
             begin();
             let watch = StateWatch::open(&*storage, shard)?;
             let identity = &self.options.identity;
-            let mode = (mode, self.options.skip);
+            let skip = self.options.skip;
+            let how = recovery::RecoveryOptions { shard, policy, identity, mode, skip };
             let on_state = &mut |_: &State| Ok(());
-            let recovered = recovery::recover_showing(
-                &*storage, shard, policy, identity, mode, on_state, on_batch,
-            )?;
+            let recovered = recovery::recover_showing(&*storage, how, on_state, on_batch)?;
             let damage = recovered.report.damage();
             Ok(((recovered, watch), damage))
         })?;

@@ -1,5 +1,6 @@
 //! A record's position in 20 bytes, for indexes that store one per record.
 
+use std::ops::RangeInclusive;
 use std::path::Path;
 
 use crate::engine::Log;
@@ -23,7 +24,7 @@ const _: () = assert!(size_of::<Slot>() == 20);
 
 impl Slot {
     /// The minimum and maximum `segment_bytes` of a log that uses slots.
-    pub(crate) const SEGMENT_BYTES: (u64, u64) = (4 << 10, 2 << 30);
+    pub(crate) const SEGMENT_BYTES: RangeInclusive<u64> = 4 << 10..=2 << 30;
 
     /// `None` if the segment has 4 GiB or more.
     pub(crate) fn of(place: RecordRef) -> Option<Slot> {

@@ -13,6 +13,7 @@
 
 use std::fmt;
 use std::io;
+use std::ops::Range;
 use std::path::{Path, PathBuf};
 
 use crate::error::{Error, Result};
@@ -82,8 +83,8 @@ impl fmt::Display for Loss {
 /// The bytes to save before they are cut off.
 #[derive(Debug)]
 pub(crate) struct Keep {
-    /// The file, and the offsets where the bytes begin and end; `None` if there are no bytes.
-    pub(crate) bytes: Option<(String, u64, u64)>,
+    /// The file, and the range of the bytes in it; `None` if there are no bytes.
+    pub(crate) bytes: Option<(String, Range<u64>)>,
     pub(crate) first_seq: u64,
     pub(crate) last_seq: u64,
 }
@@ -131,7 +132,7 @@ pub(crate) fn keep(storage: &dyn Storage, shard: ShardId, keep: &Keep) -> Result
 
 fn create(storage: &dyn Storage, shard: ShardId, name: &str, keep: &Keep) -> Result<()> {
     let temp = lost_temp_name(shard);
-    let bytes = keep.bytes.as_ref().map_or(0, |(_, from, to)| to - from);
+    let bytes = keep.bytes.as_ref().map_or(0, |(_, range)| range.end - range.start);
     let created = (|| {
         let file = storage.open(&temp, Access::Create)?;
         for_each_chunk(storage, keep, |chunk, at| {
@@ -172,7 +173,7 @@ fn for_each_chunk(
     keep: &Keep,
     mut on_chunk: impl FnMut(&[u8], u64) -> Result<()>,
 ) -> Result<()> {
-    let Some((name, from, to)) = &keep.bytes else { return Ok(()) };
+    let Some((name, Range { start: from, end: to })) = &keep.bytes else { return Ok(()) };
     let source: Box<dyn StorageFile> = storage.open(name, Access::Read)?;
     let mut buf = vec![0; (to - from).min(CHUNK_BYTES) as usize];
     let mut at = *from;
@@ -210,7 +211,7 @@ mod tests {
         damaged.set_bytes(bytes).unwrap();
         damaged.write_at(b"here", at).unwrap();
         let keep =
-            Keep { bytes: Some(("damaged".to_owned(), 0, bytes)), first_seq: 1, last_seq: 2 };
+            Keep { bytes: Some(("damaged".to_owned(), 0..bytes)), first_seq: 1, last_seq: 2 };
         let loss = super::keep(&storage, ShardId::default(), &keep).unwrap();
         let kept = storage.open(loss.path.file_name().unwrap().to_str().unwrap(), Access::Read);
         let mut found = [0; 4];

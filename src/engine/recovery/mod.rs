@@ -44,7 +44,7 @@ pub use lost::Loss;
 pub use report::{Recovery, RecoveryPolicy, Verdict};
 
 pub(crate) use lost_state::lost_state;
-pub(crate) use recover::{recover, recover_showing};
+pub(crate) use recover::{RecoveryOptions, recover, recover_showing};
 pub(crate) use recovered::{OnBatch, Recovered, RecoveredBatch, SegmentInfo, list};
 pub(crate) use scan::known;
 pub(crate) use segment_end::sealed_damage;

@@ -14,6 +14,15 @@ use crate::io::Storage;
 use crate::segment::name::{is_emergency, is_spare};
 use crate::shard::ShardId;
 
+/// Which log to recover, and how.
+pub(crate) struct RecoveryOptions<'a> {
+    pub(crate) shard: ShardId,
+    pub(crate) policy: RecoveryPolicy,
+    pub(crate) identity: &'a Identity,
+    pub(crate) mode: Mode,
+    pub(crate) skip: Skip,
+}
+
 /// Recovers a shard's log, and calls `on_batch` in order for every batch with live records.
 pub(crate) fn recover(
     storage: &dyn Storage,
@@ -23,28 +32,19 @@ pub(crate) fn recover(
     mode: Mode,
     on_batch: &mut OnBatch<'_>,
 ) -> Result<Recovered> {
-    recover_showing(
-        storage,
-        shard,
-        policy,
-        identity,
-        (mode, Skip::Nothing),
-        &mut |_| Ok(()),
-        on_batch,
-    )
+    let options = RecoveryOptions { shard, policy, identity, mode, skip: Skip::Nothing };
+    recover_showing(storage, options, &mut |_| Ok(()), on_batch)
 }
 
 /// Like [`recover`], and calls `on_state` with the effective state before the first batch. The
 /// batches of skipped segments are neither verified nor passed to `on_batch`.
 pub(crate) fn recover_showing(
     storage: &dyn Storage,
-    shard: ShardId,
-    policy: RecoveryPolicy,
-    identity: &Identity,
-    (mode, skip): (Mode, Skip),
+    options: RecoveryOptions<'_>,
     on_state: &mut dyn FnMut(&State) -> Result<()>,
     on_batch: &mut OnBatch<'_>,
 ) -> Result<Recovered> {
+    let RecoveryOptions { shard, policy, identity, mode, skip } = options;
     let start = Instant::now();
     let names = list(storage)?;
     let scan = DirScan::new(storage, shard, policy, identity, mode, names)?;

@@ -261,7 +261,7 @@ impl<'a> DirScan<'a> {
         for (index, (first_seq, name)) in live.iter().enumerate() {
             let next = live.get(index + 1).map(|(next, _)| *next);
             if let Some(next) = next.filter(|_| index < skipped)
-                && let Some(segment) = unread(self.storage, &self.state, (*first_seq, name), next)?
+                && let Some(segment) = unread(self.storage, &self.state, *first_seq, name, next)?
             {
                 self.recovered.push(segment);
                 self.report.records += next - first_seq;
@@ -443,7 +443,7 @@ impl<'a> DirScan<'a> {
         let last = tail.last_missing(&self.state, next);
         debug_assert!(next.is_none() || matches!(row.action, TailAction::Refuse(_)));
         let dir = self.storage.dir();
-        let corruption = tail.corruption(dir, (first, last), witness, next.is_some());
+        let corruption = tail.corruption(dir, first..=last, witness, next.is_some());
         if let TailAction::Tolerate(_) = row.action {
             if tail.end == End::Damaged || tail.end == End::Stale {
                 self.count_cut(tail);

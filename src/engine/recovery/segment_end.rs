@@ -3,6 +3,7 @@
 //! Pure: the scan fills in a [`SegmentEnd`], and the table classifies its
 //! [`facts`](SegmentEnd::facts).
 
+use std::ops::{Range, RangeInclusive};
 use std::path::{Path, PathBuf};
 
 use super::recovered::SegmentInfo;
@@ -107,7 +108,7 @@ impl SegmentEnd {
     pub(super) fn corruption(
         &self,
         dir: &Path,
-        range: (u64, u64),
+        missing: RangeInclusive<u64>,
         witness: Witness,
         has_next: bool,
     ) -> Corruption {
@@ -125,14 +126,15 @@ impl SegmentEnd {
             End::OtherLog => (path, offset, CorruptionKind::OtherLog),
             _ => (path, offset, CorruptionKind::Missing),
         };
-        Corruption::new(path, offset, (Seq::new(range.0), Seq::new(range.1)), kind, witness)
+        let range = (Seq::new(*missing.start()), Seq::new(*missing.end()));
+        Corruption::new(path, offset, range, kind, witness)
     }
 
     /// The file and byte range after the valid batches, unless that range is blank.
-    pub(super) fn trailing_bytes(&self) -> Option<(String, u64, u64)> {
+    pub(super) fn trailing_bytes(&self) -> Option<(String, Range<u64>)> {
         let has_bytes = !matches!(self.end, End::OfFile | End::Blank);
         let name = self.name.clone().filter(|_| has_bytes)?;
-        Some((name, self.offset, self.file_bytes))
+        Some((name, self.offset..self.file_bytes))
     }
 }
 
@@ -161,8 +163,8 @@ pub(crate) fn sealed_damage(dir: &Path, segment: &SegmentInfo, stop: &Stop) -> E
     let has_batch = stop.offset > 0;
     let tail =
         SegmentEnd { name, end, offset, has_batch, ..SegmentEnd::without_file(stop.expected_seq) };
-    let range = (stop.expected_seq, segment.last_seq.get());
-    Error::Corrupt(tail.corruption(dir, range, Witness::LaterSegment, true))
+    let missing = stop.expected_seq..=segment.last_seq.get();
+    Error::Corrupt(tail.corruption(dir, missing, Witness::LaterSegment, true))
 }
 
 /// The last record that the checkpoint covers, 0 without one.

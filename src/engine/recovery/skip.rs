@@ -78,7 +78,8 @@ impl Skip {
 pub(super) fn unread(
     storage: &dyn Storage,
     state: &State,
-    (first_seq, name): (u64, &str),
+    first_seq: u64,
+    name: &str,
     next: u64,
 ) -> Result<Option<SegmentInfo>> {
     let bytes = storage.open(name, Access::Read)?.bytes()?;

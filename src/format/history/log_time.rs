@@ -66,7 +66,7 @@ pub(crate) struct LogTime {
 impl LogTime {
     /// The age of the batch that has record `seq` and `time_nanos`, when the clock of the newest
     /// period shows `now_nanos`.
-    pub(crate) fn age(&self, (seq, time_nanos): (Seq, u64), now_nanos: u64) -> Duration {
+    pub(crate) fn age(&self, seq: Seq, time_nanos: u64, now_nanos: u64) -> Duration {
         Duration::from_nanos(self.current(now_nanos).saturating_sub(self.of(seq, time_nanos)))
     }
 
@@ -82,7 +82,8 @@ impl LogTime {
     /// period has the record. `present` is this log time, resumed with the reader's clocks.
     pub(crate) fn wall_time(
         &self,
-        (seq, time_nanos): (Seq, u64),
+        seq: Seq,
+        time_nanos: u64,
         present: &LogTime,
     ) -> Option<(u64, RangeInclusive<u64>)> {
         let at = self.period_of(seq)?;
@@ -147,16 +148,22 @@ impl LogTime {
         (!self.periods.is_empty()).then_some(Duration::from_nanos(self.gap_nanos_max))
     }
 
-    /// Continues log time with the clock that shows `now`. `last` is the log's last record, and
-    /// the time of its batch if that is known.
-    pub(crate) fn resume(&mut self, now: Reading, last: (Seq, Option<u64>), gap_max: Duration) {
+    /// Continues log time with the clock that shows `now`. `last_nanos` is the time of the batch
+    /// of the log's last record, if that is known.
+    pub(crate) fn resume(
+        &mut self,
+        now: Reading,
+        last_seq: Seq,
+        last_nanos: Option<u64>,
+        gap_max: Duration,
+    ) {
         let noted = (!self.periods.is_empty()).then(|| self.current(self.noted.wall_nanos));
         let by_wall = self.current(now.wall_nanos);
         // After a step, the wall clock may continue from its new time or from its old one.
         let by_stepped = now.wall_nanos.saturating_add_signed(self.newest().wall_offset_nanos());
         let early = by_wall.min(by_stepped);
         let late = by_wall.max(by_stepped);
-        let written = last.1.map(|time| self.of(last.0, time));
+        let written = last_nanos.map(|time| self.of(last_seq, time));
         let known = match noted {
             Some(noted) => noted.max(written.unwrap_or(0)),
             // Nothing vouches for the last batch's clock. If it was ahead, following it would age
@@ -177,7 +184,7 @@ impl LogTime {
         let agrees = |by_clock: u64| start_nanos.abs_diff(by_clock) < TOLERANCE_NANOS;
         if self.periods.is_empty() || !agrees(by_wall) || !agrees(by_stepped) {
             let offset_nanos = start_nanos.wrapping_sub(now.wall_nanos) as i64;
-            self.push(Period { after: last.0.get(), start_nanos, offset_nanos, skew_nanos: 0 });
+            self.push(Period { after: last_seq.get(), start_nanos, offset_nanos, skew_nanos: 0 });
         }
         self.noted = now;
         self.gap_nanos_max = nanos(gap_max);
@@ -311,7 +318,7 @@ mod tests {
         let mut bytes = Vec::new();
         time.encode(&mut bytes);
         assert!(LogTime::decode(&bytes) == time && time.period_count() <= PERIODS_MAX);
-        let age = |it: &(Seq, u64, u64)| (nanos(time.age((it.0, it.1), wall_nanos)), real - it.2);
+        let age = |it: &(Seq, u64, u64)| (nanos(time.age(it.0, it.1, wall_nanos)), real - it.2);
         records.iter().map(age).collect()
     }
 
@@ -339,7 +346,7 @@ mod tests {
     #[test]
     fn steps_change_no_age_and_leave_no_wrong_time_undoubted_however_many_they_are() {
         let (mut time, start) = (LogTime::default(), 20_000 * DAY);
-        time.resume(Reading { wall_nanos: start, ..Reading::default() }, (Seq::NONE, None), GAP);
+        time.resume(Reading { wall_nanos: start, ..Reading::default() }, Seq::NONE, None, GAP);
         // The machine is suspended for a day before each record.
         let batch = |seq: u64| (Seq::new(seq), start + seq * SECOND);
         for seq in 1..=100 {
@@ -359,9 +366,12 @@ mod tests {
         let earlier = LogTime { periods: time.stored_periods().map(period).collect(), ..time };
         for seq in 1..=100 {
             for time in [&time, &earlier] {
-                assert_eq!(time.age(batch(seq), batch(100).1).as_secs(), 100 - seq);
+                assert_eq!(
+                    time.age(Seq::new(seq), batch(seq).1, batch(100).1).as_secs(),
+                    100 - seq
+                );
             }
-            let (_, possible) = time.wall_time(batch(seq), &time).unwrap();
+            let (_, possible) = time.wall_time(Seq::new(seq), batch(seq).1, &time).unwrap();
             assert!(possible.contains(&(batch(seq).1 + seq * DAY)), "{seq}");
             assert_eq!(possible.start() == possible.end(), seq == 100);
         }

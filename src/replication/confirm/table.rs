@@ -141,7 +141,8 @@ impl Table {
     pub(super) fn insert(
         &mut self,
         name: &str,
-        (seq, since): (Seq, Moment),
+        seq: Seq,
+        since: Moment,
         deadline: Option<Instant>,
     ) -> usize {
         let key = self.waits.insert(Waiting { seq, since, deadline, waker: None, outcome: None });

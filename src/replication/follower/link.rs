@@ -47,7 +47,7 @@ impl<'a> Link<'a> {
     }
 
     pub(super) fn send(&mut self, request: &Request) -> Result<()> {
-        self.id = self.id + 1;
+        self.id += 1;
         self.is_waiting = true;
         self.transport.send(request.encode(self.id), self.timeout)
     }

@@ -274,7 +274,7 @@ impl Salvage {
         }
         let storage = &*self.storage;
         let shard = self.options.shard.get();
-        let first = |(_, name): &(u64, String)| first_batch(storage, (shard, self.origin), name);
+        let first = |(_, name): &(u64, String)| first_batch(storage, shard, self.origin, name);
         let firsts = files.iter().map(first).collect::<Result<Vec<_>>>()?;
         if firsts.iter().flatten().filter_map(|it| it.cuts).any(|cuts| self.is_newer(cuts)) {
             // `state` is older than a cut that the segments record.

@@ -31,7 +31,8 @@ pub(super) struct Run {
     /// The highest durable watermark in the batches.
     pub(super) durable_seq: u64,
     /// The times of the first and the last batch.
-    pub(super) times: (u64, u64),
+    pub(super) first_time_nanos: u64,
+    pub(super) last_time_nanos: u64,
     /// The batch, if the run is a range of intact records in a damaged one.
     pub(super) damaged: Option<Arc<DamagedBatch>>,
 }
@@ -144,7 +145,8 @@ mod tests {
             first_seq,
             last_seq,
             durable_seq,
-            times: (0, 0),
+            first_time_nanos: 0,
+            last_time_nanos: 0,
             damaged: None,
         }
     }

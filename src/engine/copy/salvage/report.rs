@@ -60,8 +60,8 @@ impl LostRecords {
         LostRecords {
             first_seq: Seq::new(*range.start()),
             last_seq: Seq::new(*range.end()),
-            after_nanos: before.map(|run| run.times.1),
-            before_nanos: runs.get(after).map(|run| run.times.0),
+            after_nanos: before.map(|run| run.last_time_nanos),
+            before_nanos: runs.get(after).map(|run| run.first_time_nanos),
         }
     }
 }
@@ -78,8 +78,8 @@ pub(super) fn islands(dir: &Path, runs: &[Run], next: Seq) -> Vec<Island> {
             first_seq: Seq::new(run.first_seq),
             last_seq: Seq::new(run.last_seq),
             new_first_seq: Seq::new(next),
-            first_time_nanos: run.times.0,
-            last_time_nanos: run.times.1,
+            first_time_nanos: run.first_time_nanos,
+            last_time_nanos: run.last_time_nanos,
             segment: Seq::new(run.segment),
             is_in_damaged_batch: run.damaged.is_some(),
         }

@@ -52,14 +52,14 @@ impl Survey<'_> {
             let before = plan.runs.partition_point(|run| run.first_seq < *lost.start());
             let before = before.checked_sub(1).map(|at| &plan.runs[at]);
             if let Some(run) = before {
-                self.follow((&run.name, run.segment, run.end), *lost.start(), lost, &mut found)?;
+                self.follow(&run.name, run.segment, run.end, *lost.start(), lost, &mut found)?;
             }
             // The first live record may be in the middle of a segment.
             let first = self.files.partition_point(|(segment, _)| segment <= lost.start());
             let files = self.files[first.saturating_sub(1)..].iter();
             for (segment, name) in files.take_while(|(segment, _)| segment <= lost.end()) {
                 if segment >= lost.start() || before.is_none() {
-                    self.follow((name, *segment, 0), *segment, lost, &mut found)?;
+                    self.follow(name, *segment, 0, *segment, lost, &mut found)?;
                 }
             }
         }
@@ -69,7 +69,9 @@ impl Survey<'_> {
     /// Examines consecutive batches up to the end of `lost`. The first one starts with `seq`.
     fn follow(
         &self,
-        (name, segment, mut offset): (&str, u64, u64),
+        name: &str,
+        segment: u64,
+        mut offset: u64,
         mut seq: u64,
         lost: &RangeInclusive<u64>,
         found: &mut Vec<Arc<DamagedBatch>>,
@@ -90,7 +92,7 @@ impl Survey<'_> {
                     }
                 };
                 let is_next = (header.first_seq, header.shard) == (seq, self.shard);
-                (is_ours && is_next && header.salt != 0).then_some((header, *bytes))
+                (is_ours && is_next && header.salt != 0).then_some(Stated { header, bytes: *bytes })
             };
             let header = match frame.verify(stored, segment, parse)? {
                 Some((header, records)) => {
@@ -100,20 +102,23 @@ impl Survey<'_> {
                 }
                 // An unverified header may still lead to the next batch.
                 None => match parse(&stored) {
-                    Some((header, _)) => header,
+                    Some(stated) => stated.header,
                     None => break,
                 },
             };
             let Some(next_seq) = header.last_seq().checked_add(1) else { break };
             seq = next_seq;
-            offset = offset + header.frame_bytes();
+            offset += header.frame_bytes();
         }
         Ok(())
     }
 }
 
 /// A parsed header and its bytes, which end with the digest that it states.
-type Stated = (BatchHeader, [u8; HEADER_SIZE]);
+struct Stated {
+    header: BatchHeader,
+    bytes: [u8; HEADER_SIZE],
+}
 
 /// The untrusted bytes of a batch, read on demand.
 struct Frame<'a> {
@@ -135,7 +140,7 @@ impl Frame<'_> {
         if let Some(stated) = parse(&stored)
             && let Some(records) = self.verify_heads(&stated, segment)?
         {
-            return Ok(Some((stated.0, records)));
+            return Ok(Some((stated.header, records)));
         }
         // If the header is damaged, the records are intact and show where the batch ends.
         let mut records: Vec<Located> = Vec::new();
@@ -149,9 +154,9 @@ impl Frame<'_> {
             parse(&bytes)
         });
         for stated in repaired {
-            let own = records.get(..stated.0.records as usize);
+            let own = records.get(..stated.header.records as usize);
             if let Some(own) = own.filter(|own| matches(&stated, segment, own)) {
-                return Ok(Some((stated.0, own.to_vec())));
+                return Ok(Some((stated.header, own.to_vec())));
             }
         }
         Ok(None)
@@ -159,7 +164,7 @@ impl Frame<'_> {
 
     /// Returns the records under an intact header, with at most one head repaired.
     fn verify_heads(&mut self, stated: &Stated, segment: u64) -> Result<Option<Vec<Located>>> {
-        let header = &stated.0;
+        let header = &stated.header;
         let mut records = self.walk(header, Vec::new())?;
         if matches(stated, segment, &records) {
             return Ok(Some(records));
@@ -224,7 +229,7 @@ impl Frame<'_> {
 }
 
 /// Whether these records fill the batch and match its digest.
-fn matches((header, bytes): &Stated, segment: u64, records: &[Located]) -> bool {
+fn matches(Stated { header, bytes }: &Stated, segment: u64, records: &[Located]) -> bool {
     if records.len() != header.records as usize || end_of(records) != end_bytes(header) {
         return false;
     }

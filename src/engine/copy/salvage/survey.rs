@@ -55,7 +55,7 @@ impl Survey<'_> {
                 }
                 let scanner = self.scanner(&file, segment, is_stand_alone)?;
                 let found = [&mut runs, &mut of_v1];
-                left.extend(self.search(scanner, (name, segment), &segments, found)?);
+                left.extend(self.search(scanner, name, segment, &segments, found)?);
             }
             of_v1.retain(|run| run.segment == own && run.first_seq >= own);
             runs.extend(keep_one_salt(of_v1, stated));
@@ -80,7 +80,8 @@ impl Survey<'_> {
     fn search(
         &self,
         mut scanner: SegmentScanner,
-        (name, segment): (&str, u64),
+        name: &str,
+        segment: u64,
         segments: &BTreeSet<u64>,
         runs: [&mut Vec<Run>; 2],
     ) -> Result<BTreeSet<u64>> {
@@ -139,7 +140,8 @@ impl Run {
             first_seq: header.first_seq,
             last_seq: 0,
             durable_seq: 0,
-            times: (header.time_nanos, 0),
+            first_time_nanos: header.time_nanos,
+            last_time_nanos: 0,
             damaged: None,
         };
         run.add(offset, header);
@@ -157,7 +159,7 @@ impl Run {
         // Anyone can forge a stand-alone batch, so its watermark proves nothing.
         let durable_seq = if header.salt == 0 { 0 } else { header.durable_seq };
         self.durable_seq = self.durable_seq.max(durable_seq);
-        self.times.1 = header.time_nanos;
+        self.last_time_nanos = header.time_nanos;
     }
 }
 
@@ -186,7 +188,8 @@ pub(super) struct FirstBatch {
 /// The first batch of a file, if it is valid as the first one of some segment.
 pub(super) fn first_batch(
     storage: &dyn Storage,
-    (shard, origin): (u16, Origin),
+    shard: u16,
+    origin: Origin,
     name: &str,
 ) -> Result<Option<FirstBatch>> {
     let Some((stated, _)) = first_header(storage, name)? else { return Ok(None) };

@@ -160,8 +160,8 @@ impl Salvage {
                         false => frame.seal(place, header),
                     };
                     file.write_at(bytes, offset)?;
-                    next_seq = next_seq + count;
-                    offset = offset + bytes.len() as u64;
+                    next_seq += count;
+                    offset += bytes.len() as u64;
                     Ok(())
                 })?;
             }

@@ -40,8 +40,12 @@ pub(crate) struct Located {
 
 impl Detail {
     /// Describes a batch of the segment that has the records `segment` to `last_seq`.
-    pub(crate) fn of(batch: &ScannedBatch<'_>, span: (u64, u64), run_bytes: usize) -> Detail {
-        let (segment, last_seq) = span;
+    pub(crate) fn of(
+        batch: &ScannedBatch<'_>,
+        segment: u64,
+        last_seq: u64,
+        run_bytes: usize,
+    ) -> Detail {
         let header = batch.header();
         Detail {
             first_seq: header.first_seq,

@@ -30,7 +30,7 @@ fn open(builder: Builder) -> (Log, Arc<Activity>, Receiver<Stall>) {
 fn the_time_for_which_the_process_was_stopped_is_deducted_once() {
     let (start, seconds) = (Instant::now(), Duration::from_secs);
     let mut state = State::default();
-    state.running.insert((start, "sync", false));
+    state.running.insert(Begun { since: start, operation: "sync", is_excused: false });
     state.look = Some((start + seconds(2), seconds(1)));
     assert_eq!(state.oldest(start + seconds(3)), Some((seconds(3), "sync")));
     assert_eq!(state.oldest(start + seconds(60)), Some((seconds(2), "sync")));
@@ -66,7 +66,10 @@ fn each_kind_of_operation_is_reported_while_it_hangs_and_the_log_continues() {
                 let caller = scope.spawn(|| call(&log));
                 let is_held = || {
                     let state = activity.state.lock();
-                    state.running.iter().any(|(_, it)| it.1 == operation && it.0.elapsed() > SHORT)
+                    state
+                        .running
+                        .iter()
+                        .any(|(_, it)| it.operation == operation && it.since.elapsed() > SHORT)
                 };
                 wait_until(is_held);
                 wait_until(|| log.stalled_for() > SHORT);
@@ -161,7 +164,7 @@ fn cancel_during_sync(activity: &Activity, call: impl Future) {
     set_gate(activity, Some("sync"));
     let mut call = Box::pin(call);
     assert!(poll_once(&mut call).is_pending());
-    wait_until(|| activity.state.lock().running.iter().any(|(_, it)| it.1 == "sync"));
+    wait_until(|| activity.state.lock().running.iter().any(|(_, it)| it.operation == "sync"));
 }
 
 /// Drops `handle` while a sync hangs, and calls `reopen` as soon as the drop has returned.
