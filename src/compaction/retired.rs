@@ -36,7 +36,7 @@ impl Retired {
     /// Retires all records before `seq`, and removes the segments that are not pinned.
     pub(crate) fn retire_before(&self, seq: Seq) -> Result<Truncated> {
         let mut segments = self.segments.lock();
-        debug_assert!(segments.before <= seq, "segments are retired oldest first");
+        assert!(segments.before <= seq, "segments are retired oldest first");
         segments.before = seq;
         drop(segments);
         self.free()

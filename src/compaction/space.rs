@@ -281,9 +281,8 @@ impl Pace<'_> {
     /// Retires the run's first segments, whose copies are durable, and grants the remaining credit.
     pub(crate) fn retire(self, run: &[Segment]) -> Result<Truncated> {
         let space = self.space;
-        let Some(last_seq) = run.last().and_then(|last| last.last_seq) else {
-            return space.retired.free();
-        };
+        let last = run.last().expect("a run has at least one segment");
+        let last_seq = last.last_seq.expect("only sealed segments are compacted");
         let freed = space.retired.retire_before(last_seq.next())?;
         let mut appended = space.appended.lock();
         *appended = appended.split_off(&last_seq.next());

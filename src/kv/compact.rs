@@ -165,7 +165,7 @@ impl Store {
         let mut count = 0;
         let mut damaged = Damaged::new();
         for segment in run {
-            let last_seq = segment.last_seq.unwrap_or_default();
+            let last_seq = segment.last_seq.expect("only sealed segments are compacted");
             let mut scan = SegmentScan::default();
             match self.copy_in_order(segment, &mut scan, &mut copies, &mut pace) {
                 Err(Error::Corrupt(_)) if count > 0 => break,

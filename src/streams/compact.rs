@@ -134,7 +134,8 @@ impl Shared {
     }
 
     fn compact_segments(&self, mut segments: &[Segment], done: &mut Compacted) -> Result<()> {
-        let (Some(first), Some(last)) = (segments.first(), segments.last()) else { return Ok(()) };
+        let first = segments.first().expect("a scan covers at least one segment");
+        let last = segments[segments.len() - 1];
         // Sealed segments get no new records, so this list cannot miss one.
         let mut found = self.live_in(&(first.first_seq..=last.first_seq)).into_iter().peekable();
         let live = |it: &Segment| self.accounts.lock().live_in(&self.log, it.first_seq).bytes;
@@ -205,7 +206,9 @@ impl Shared {
 
     /// Step 3. No live record is in these segments or in earlier ones.
     fn retire(&self, run: &[Segment], pace: Pace<'_>, done: &mut Compacted) -> Result<()> {
-        let Some(last_seq) = run.last().and_then(|last| last.last_seq) else { return Ok(()) };
+        // The run is empty if its first segment has a damaged record.
+        let Some(last) = run.last() else { return Ok(()) };
+        let last_seq = last.last_seq.expect("only sealed segments are compacted");
         self.log.flush()?;
         self.accounts.lock().forget_before(last_seq.next());
         done.add_freed(pace.retire(run)?);

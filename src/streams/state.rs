@@ -128,7 +128,7 @@ impl StreamState {
         slots: VecDeque<Slot>,
         beginning: Option<Slot>,
     ) -> StreamState {
-        debug_assert_eq!(slots.len() as u64, bounds.next - bounds.first);
+        assert_eq!(slots.len() as u64, bounds.next - bounds.first, "each index has one slot");
         let beginning = beginning.filter(|_| !bounds.are_implied());
         let queued = QueuedBytes::default();
         let pairs = (bounds.first + 1..).zip(slots.iter().zip(slots.iter().skip(1)));
@@ -205,7 +205,7 @@ impl StreamState {
         let mark_dead = |slot: Slot| dead.add(&slot);
         self.bounds.apply(step);
         match step {
-            Step::Record { .. } => debug_assert!(false, "a record is pushed"),
+            Step::Record { .. } => unreachable!("a record is pushed, not applied"),
             Step::Beginning { .. } => {
                 let gone = (self.bounds.first - first).min(self.slots.len() as u64);
                 self.slots.drain(..gone as usize).chain(self.beginning).for_each(mark_dead);

@@ -352,7 +352,7 @@ impl Copier<'_> {
         let mut at = 0;
         while at < bytes {
             let len = (buf.len() as u64).min(bytes - at) as usize;
-            let chunk = buf.get_mut(..len).unwrap_or_default();
+            let chunk = &mut buf[..len];
             if from.read_at(chunk, at)? < len {
                 return Ok(false);
             }
@@ -431,7 +431,8 @@ impl Copier<'_> {
     fn finish(&self, recovered: &Recovered) -> Result<BackupReport> {
         let shard = self.source.shard;
         let report = &recovered.report;
-        debug_assert_eq!(self.copied.len(), recovered.segments.len(), "every segment is copied");
+        let is_copied = |segment: &SegmentInfo| self.copied.get(&segment.name) == Some(segment);
+        assert!(recovered.segments.iter().all(is_copied), "the last attempt copied every segment");
         let first_seq = report.first_seq;
         let last_seq = report.last_seq;
         let records = report.records;

@@ -52,7 +52,7 @@ impl Truncations {
     pub(crate) fn begin(&self, seq: u64) -> Earlier {
         let mut list = self.list();
         let before = Earlier(list.cuts.clone());
-        debug_assert!(list.under_way.is_none(), "one cut at a time");
+        assert!(list.under_way.is_none(), "a cut finishes, is cancelled, or poisons the log");
         let count = self.count.load(Ordering::Relaxed) + 1;
         list.cuts.retain(|cut| cut.seq < seq);
         list.cuts.push(Cut { seq, count });

@@ -258,7 +258,8 @@ impl Log {
         Ok((freed, Truncated { segments: released, bytes, first_seq, held_segments }))
     }
 
-    /// Writes `state` with the first remaining record, then frees the segments: T1.
+    /// Writes `state` with the first remaining record, then frees the segments: T1. `freed` must be
+    /// the oldest segments, and must end before `first_seq`.
     pub(crate) fn free(
         &self,
         file: &mut StateFile,
@@ -267,6 +268,10 @@ impl Log {
         first_seq: Seq,
         replaced_at: Option<Seq>,
     ) -> Result<()> {
+        let oldest = self.segments_from(Seq::NONE, freed.len()).into_iter().map(|it| it.first_seq);
+        assert!(freed.iter().map(|it| it.first_seq).eq(oldest), "T1: the oldest segments go first");
+        assert!(freed.iter().all(|it| it.last_seq < first_seq), "T1: no live record is freed");
+
         // A writer that compacts states its kind, so without one, no record has moved since the
         // last truncation. Otherwise any durable record may be a copy of one that is freed now.
         let unmoved = whole_from(&state).filter(|_| state.kind.is_none());
@@ -278,7 +283,7 @@ impl Log {
         state.cuts.whole_from = WholeFrom { first_seq: state.first_seq, seq };
         state.clean = false;
         self.write_state(file, state)?;
-        debug_assert!(file.current().first_seq == first_seq.get(), "T1");
+        assert_eq!(file.current().first_seq, first_seq.get(), "T1: `state` changes first");
         self.show_checkpoint(file.current());
         self.shared().segments().drain(..freed.len());
         self.shared().sparse_index.forget_before(first_seq.get());
@@ -289,7 +294,6 @@ impl Log {
 
     /// Removes or recycles the files of freed segments: T1, T3, T4.
     fn remove_or_recycle(&self, freed: &[SegmentInfo]) -> Result<()> {
-        debug_assert!(freed.is_sorted_by_key(|segment| segment.first_seq), "T1: oldest first");
         let storage = &self.inner.storage;
         let kept = self.shared().recycled().len();
         let free_slots = self.options().recycle_segments.saturating_sub(kept);
@@ -323,7 +327,9 @@ impl Log {
         let mut plan = RepairPlan { end_at: Some(seq.get()), ..RepairPlan::default() };
         let mut to_trim = None;
         plan.remove = after.into_iter().rev().map(|segment| segment.name).collect();
-        debug_assert!(plan.remove.is_sorted_by(|a, b| a > b), "T2: newest first");
+        assert!(plan.remove.is_sorted_by(|a, b| a > b), "T2: the newest segments go first");
+        // An active segment has no `last_seq`, so it would keep the records after the cut.
+        assert!(kept.iter().all(|it| it.last_seq != Seq::NONE), "the caller has quiesced the log");
         if let Some(last) = kept.last_mut().filter(|last| last.last_seq > seq) {
             let file = Arc::from(storage.open(&last.name, Access::Read)?);
             let shard = self.options().shard.get();
@@ -403,10 +409,10 @@ impl Log {
         }
         written?;
         clock.cut(seq);
-        debug_assert!(file.current().cutting, "T2");
+        assert!(file.current().cutting, "T2: `state` names the cut before any file changes");
         drop(planned.to_trim);
         let storage = &*self.inner.storage;
-        shared.or_poison(repair::carry_out(storage, &planned.plan, Some(&mut file)))?;
+        shared.or_poison(repair::carry_out(storage, &planned.plan, &mut file))?;
         *shared.segments() = planned.kept;
         shared.sparse_index.forget_after(seq.get());
         self.inner.files.retain(|_| false);

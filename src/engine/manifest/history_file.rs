@@ -110,6 +110,7 @@ pub(crate) fn adopt_time(storage: &dyn Storage, state: &State, history: &History
 
 /// Writes `history` to the slot that `state` does not name.
 fn write(storage: &dyn Storage, state: &State, history: &History) -> Result<()> {
+    assert_ne!(history.id(), 0, "`state` cannot name a history without an id");
     let shard = ShardId(state.shard);
     let name = history_name(shard);
     if storage.list()?.contains(&name) {

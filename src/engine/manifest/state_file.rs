@@ -189,6 +189,10 @@ impl StateFile {
         let Some(generation) = self.current.generation.checked_add(1) else {
             return Err(Error::StatesUsedUp);
         };
+        // Recovery would take such a state for another log's, or refuse it.
+        assert_eq!(state.log_id, self.current.log_id, "a log keeps its id");
+        assert_eq!(state.shard, self.current.shard, "a log keeps its shard");
+        assert!(!state.cutting || state.cuts.newest().is_some(), "a pending cut is recorded");
         let state = State { generation, ..state };
         let slot = 1 - self.slot;
         let at = (slot * self.distance) as u64;

@@ -51,6 +51,7 @@ pub(crate) fn recover_showing(
     on_state(scan.state())?;
     let (mut plan, mut recovered) = scan.run(skip, on_batch)?;
     if mode == Mode::Repair {
+        assert!(recovered.report.corruption.is_none(), "refused damage is never repaired");
         if plan.keep.is_some() || recovered.report.format_version == Some(v1::VERSION) {
             // Remove the spares first. On a full disk the saved bytes need their space, and so does
             // an upgrade if the file system copies on write.

@@ -48,16 +48,13 @@ pub(crate) fn apply(
         let created = StateFile::create(storage, shard, plan.origin, first_seq, &plan.identity);
         *state = Some(created.map_err(no_space)?);
     }
-    if let Some(file) = state {
-        file.upgrade(plan.next_seq)?;
-        file.settle()?;
-    }
-    carry_out(storage, plan, state.as_mut())?;
-    match state {
-        // By now the spares are gone, so there may be space to move the slot.
-        Some(file) => adopt(file, &plan.identity).and_then(|()| file.move_slot()),
-        None => Ok(()),
-    }
+    let file = state.as_mut().expect("a scan finds `state`, plans to create it, or fails");
+    file.upgrade(plan.next_seq)?;
+    file.settle()?;
+    carry_out(storage, plan, file)?;
+    adopt(file, &plan.identity)?;
+    // By now the spares are gone, so there may be space to move the slot.
+    file.move_slot()
 }
 
 /// Stores the log's kind and label if `state` lacks them, unless its generation counter is nearly
@@ -75,7 +72,7 @@ fn adopt(file: &mut StateFile, identity: &Identity) -> Result<()> {
 pub(crate) fn carry_out(
     storage: &dyn Storage,
     plan: &RepairPlan,
-    state: Option<&mut StateFile>,
+    file: &mut StateFile,
 ) -> Result<()> {
     for name in &plan.remove {
         storage.remove(name)?;
@@ -91,7 +88,7 @@ pub(crate) fn carry_out(
         storage.remove(name)?;
         storage.sync_dir()?;
     }
-    if let (Some(last_seq), Some(file)) = (plan.end_at, state) {
+    if let Some(last_seq) = plan.end_at {
         let state = ended_at(file.current(), last_seq);
         if state != *file.current() {
             file.write(state)?;

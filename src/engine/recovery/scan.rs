@@ -145,11 +145,11 @@ impl<'a> DirScan<'a> {
             self.plan.trim.clear();
         }
         let in_order = |pair: &[SegmentInfo]| pair[0].last_seq < pair[1].first_seq;
-        debug_assert!(self.recovered.windows(2).all(in_order), "segments do not overlap");
+        assert!(self.recovered.windows(2).all(in_order), "a scan stops at the next segment's name");
         self.sync_what_was_read(live.last())?;
         let next_seq = Seq::new(next_seq.max(first_seq));
         if self.state.cutting {
-            let cut = self.state.cuts.newest().unwrap_or(u64::MAX);
+            let cut = self.state.cuts.newest().expect("a valid `state` records its pending cut");
             self.plan.end_at = Some(self.plan.end_at.map_or(cut, |end_at| end_at.min(cut)));
         }
         // The log starts after `first_seq` if its oldest segments are missing.
@@ -205,7 +205,7 @@ impl<'a> DirScan<'a> {
             }
             DirAction::Refuse => self.refuse(lost)?,
             DirAction::NotALog => {
-                let name = foreign.unwrap_or_default();
+                let name = foreign.expect("rule S-4 needs a foreign file");
                 let reason = format!("it has no segments, but other files such as {name}");
                 let path = self.storage.dir().to_path_buf();
                 return Err(Error::NotALog { path, reason });
@@ -256,7 +256,7 @@ impl<'a> DirScan<'a> {
         on_batch: &mut OnBatch<'_>,
     ) -> Result<u64> {
         debug_assert!(live.is_sorted_by(|a, b| a.0 < b.0), "segments are scanned in order");
-        let mut next_seq = live.first().map_or(1, |(first_seq, _)| *first_seq);
+        let mut next_seq = live.first().expect("the caller has found a segment").0;
         let mut overlap = None;
         for (index, (first_seq, name)) in live.iter().enumerate() {
             let next = live.get(index + 1).map(|(next, _)| *next);
@@ -379,7 +379,8 @@ impl<'a> DirScan<'a> {
         stop: &Stop,
         is_last: bool,
     ) -> Result<()> {
-        tail.end = self.end_of(stop, tail.name.as_deref().unwrap_or_default())?;
+        let name = tail.name.as_deref().expect("a scanned segment has a file");
+        tail.end = self.end_of(stop, name)?;
         // Without `state`, an empty file is a stand-alone log without events.
         if tail.file_bytes == 0 && self.file.is_some() {
             tail.end = End::Emptied;
@@ -429,6 +430,8 @@ impl<'a> DirScan<'a> {
     /// whether the scan may continue.
     fn classify(&mut self, tail: &SegmentEnd, next: Option<u64>) -> Result<bool> {
         let row = tail.facts(&self.state, next, self.policy).classify();
+        let is_refused = matches!(row.action, TailAction::Refuse(_));
+        assert!(next.is_none() || is_refused, "only the last segment can end the log");
         if self.report.verdict != Verdict::Corrupt {
             self.report.verdict = row.verdict;
             self.report.rule = row.name;
@@ -441,7 +444,6 @@ impl<'a> DirScan<'a> {
         };
         let first = tail.first_missing(&self.state);
         let last = tail.last_missing(&self.state, next);
-        debug_assert!(next.is_none() || matches!(row.action, TailAction::Refuse(_)));
         let dir = self.storage.dir();
         let corruption = tail.corruption(dir, first..=last, witness, next.is_some());
         if let TailAction::Tolerate(_) = row.action {
@@ -471,7 +473,7 @@ impl<'a> DirScan<'a> {
     }
 
     fn count_cut(&mut self, tail: &SegmentEnd) {
-        let Some(name) = &tail.name else { return };
+        let name = tail.name.as_ref().expect("only a file has bytes to cut");
         self.report.bytes_cut = tail.file_bytes - tail.offset;
         self.report.cut_at = Some((self.path(name), tail.offset));
     }

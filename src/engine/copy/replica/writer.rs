@@ -86,6 +86,7 @@ impl SegmentWriter {
 
     /// Writes batches that continue the replica, without a sync.
     pub(super) fn append(&mut self, batches: &Batches, state: &State) -> Result<()> {
+        assert_eq!(batches.first_seq(), self.written.seq.next(), "a replica has no gaps");
         let unit = if self.should_pack(batches) { 1 } else { self.unit };
         if batches.starts_segment() || self.active.as_ref().is_some_and(|it| it.unit > unit) {
             self.sync()?;
@@ -135,10 +136,9 @@ impl SegmentWriter {
             active.prepare(batches.as_bytes().len() as u64)?;
         }
         self.written = batches.last();
-        if let Some(segment) = self.segments.last_mut() {
-            segment.last_seq = self.written.seq;
-            segment.bytes = active.bytes;
-        }
+        let segment = self.segments.last_mut().expect("the active segment is never freed");
+        segment.last_seq = self.written.seq;
+        segment.bytes = active.bytes;
         self.active = Some(active);
         Ok(())
     }
@@ -180,9 +180,11 @@ impl SegmentWriter {
 
     /// Makes every written batch durable.
     pub(super) fn sync(&mut self) -> Result<()> {
-        let Some(active) = self.active.as_mut().filter(|_| self.written != self.durable) else {
+        if self.written == self.durable {
             return Ok(());
-        };
+        }
+        // A failed write loses the active segment, but it also poisons the replica.
+        let active = self.active.as_mut().expect("a segment ends only after its sync");
         active.file.sync()?;
         if !active.is_named {
             let name = segment_filename(self.shard, active.place.segment);
