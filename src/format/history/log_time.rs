@@ -307,11 +307,8 @@ mod tests {
             boot = if reboots { (boot.0 + 1, real) } else { boot };
             wall_nanos = real.saturating_add_signed(error_days * DAY as i64);
             let now = Reading { wall_nanos, boot: boot.0, uptime_nanos: real - boot.1 };
-            time.resume(
-                now,
-                records.last().map_or((Seq::NONE, None), |it| (it.0, Some(it.1))),
-                gap_max,
-            );
+            let last_seq = records.last().map_or(Seq::NONE, |it| it.0);
+            time.resume(now, last_seq, records.last().map(|it| it.1), gap_max);
             (real, wall_nanos) = (real + open * SECOND, wall_nanos + open * SECOND);
             records.push((Seq::new(records.len() as u64 + 1), wall_nanos, real));
         }

@@ -14,7 +14,7 @@ fn group_of(store: &Store, key: &str) -> Copies {
     let hash = store.index.hash(key.as_bytes());
     let slot = store.index.get(hash).unwrap();
     let data = store.log.read(slot.place()).unwrap().into_data();
-    Copies { candidates: vec![(hash, slot, data)], ..Copies::default() }
+    Copies { candidates: vec![Candidate { hash, slot, data }], ..Copies::default() }
 }
 
 fn place_of(store: &Store, key: &str) -> Option<RecordRef> {

@@ -282,7 +282,8 @@ fn a_backup_that_outlives_its_log_takes_the_next_writers_cut_for_no_damage() {
     let dir = tempfile::tempdir().unwrap();
     let log = open(dir.path());
     append(&log, 1..=8);
-    let begun = Some((&log, log.shared().truncations.mark(), log.written_seq()));
+    let mark = log.shared().truncations.mark();
+    let begun = Some(OpenSource { log: &log, mark, written_seq: log.written_seq() });
     let source = BackupSource { storage: log.inner.storage.clone(), shard: SINGLE, log: begun };
     log.close().unwrap();
     open(dir.path()).truncate_after(Seq::new(3)).unwrap();
