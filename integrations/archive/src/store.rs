@@ -143,7 +143,7 @@ impl Archive {
         let mut step = LISTED_OBJECTS;
         while step < NUMBER_MAX / 4 && has(low + step).await? {
             low += step;
-            step = step * 4;
+            step *= 4;
         }
         while step > LISTED_OBJECTS {
             step /= 2;
