@@ -142,8 +142,8 @@ impl Archive {
         let mut low = after;
         let mut step = LISTED_OBJECTS;
         while step < NUMBER_MAX / 4 && has(low + step).await? {
-            low = low + step;
-            step = step * 4;
+            low += step;
+            step *= 4;
         }
         while step > LISTED_OBJECTS {
             step /= 2;

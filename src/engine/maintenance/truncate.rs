@@ -27,7 +27,7 @@ use crate::engine::read::tail::Span;
 use crate::engine::recovery::SegmentInfo;
 use crate::engine::recovery::repair::{self, RepairPlan};
 use crate::error::{Corruption, CorruptionKind, Error, Result, Witness};
-use crate::format::{Epoch, EpochReason, State};
+use crate::format::{Epoch, EpochReason, State, WholeFrom};
 use crate::io::{Access, StorageFile};
 use crate::segment::name::spare_name;
 use crate::segment::reader::{Origin, Scan, SegmentScanner};
@@ -173,7 +173,7 @@ impl Log {
         let (freed, outcome) = self.freed_before(seq)?;
         if !freed.is_empty() {
             let state = file.current().clone();
-            self.free(file, state, (&freed, outcome.first_seq), replaced_at)?;
+            self.free(file, state, &freed, outcome.first_seq, replaced_at)?;
         }
         Ok(outcome)
     }
@@ -219,15 +219,14 @@ impl Log {
     ) -> Result<Truncated> {
         self.shared().check()?;
         file.require_generations()?;
-        let of = (seq, self.durable_seq());
-        let state = self.with_checkpoint(file.current(), of, payload)?;
+        let state = self.with_checkpoint(file.current(), seq, self.durable_seq(), payload)?;
         let _announced = DirLock::for_truncation(&*self.inner.storage);
         let (freed, outcome) = self.freed_before(seq.next())?;
         if freed.is_empty() {
             self.write_state(file, state)?;
             self.show_checkpoint(file.current());
         } else {
-            self.free(file, state, (&freed, outcome.first_seq), None)?;
+            self.free(file, state, &freed, outcome.first_seq, None)?;
         }
         Ok(outcome)
     }
@@ -259,14 +258,20 @@ impl Log {
         Ok((freed, Truncated { segments: released, bytes, first_seq, held_segments }))
     }
 
-    /// Writes `state` with the first remaining record, then frees the segments: T1.
+    /// Writes `state` with the first remaining record, then frees the segments: T1. `freed` must be
+    /// the oldest segments, and must end before `first_seq`.
     pub(crate) fn free(
         &self,
         file: &mut StateFile,
         mut state: State,
-        (freed, first_seq): (&[SegmentInfo], Seq),
+        freed: &[SegmentInfo],
+        first_seq: Seq,
         replaced_at: Option<Seq>,
     ) -> Result<()> {
+        let oldest = self.segments_from(Seq::NONE, freed.len()).into_iter().map(|it| it.first_seq);
+        assert!(freed.iter().map(|it| it.first_seq).eq(oldest), "T1: the oldest segments go first");
+        assert!(freed.iter().all(|it| it.last_seq < first_seq), "T1: no live record is freed");
+
         // A writer that compacts states its kind, so without one, no record has moved since the
         // last truncation. Otherwise any durable record may be a copy of one that is freed now.
         let unmoved = whole_from(&state).filter(|_| state.kind.is_none());
@@ -274,10 +279,11 @@ impl Log {
         state.first_seq = first_seq.get();
         state.cuts.forget_before(state.first_seq);
         state.last_seq = state.last_seq.max(self.durable_seq().get());
-        state.cuts.whole_from = (state.first_seq, whole.unwrap_or(state.last_seq));
+        let seq = whole.unwrap_or(state.last_seq);
+        state.cuts.whole_from = WholeFrom { first_seq: state.first_seq, seq };
         state.clean = false;
         self.write_state(file, state)?;
-        debug_assert!(file.current().first_seq == first_seq.get(), "T1");
+        assert_eq!(file.current().first_seq, first_seq.get(), "T1: `state` changes first");
         self.show_checkpoint(file.current());
         self.shared().segments().drain(..freed.len());
         self.shared().sparse_index.forget_before(first_seq.get());
@@ -288,7 +294,6 @@ impl Log {
 
     /// Removes or recycles the files of freed segments: T1, T3, T4.
     fn remove_or_recycle(&self, freed: &[SegmentInfo]) -> Result<()> {
-        debug_assert!(freed.is_sorted_by_key(|segment| segment.first_seq), "T1: oldest first");
         let storage = &self.inner.storage;
         let kept = self.shared().queue().supply.recycled.len();
         let free_slots = self.options().recycle_segments.saturating_sub(kept);
@@ -321,7 +326,9 @@ impl Log {
         let mut plan = RepairPlan { end_at: Some(seq.get()), ..RepairPlan::default() };
         let mut to_trim = None;
         plan.remove = after.into_iter().rev().map(|segment| segment.name).collect();
-        debug_assert!(plan.remove.is_sorted_by(|a, b| a > b), "T2: newest first");
+        assert!(plan.remove.is_sorted_by(|a, b| a > b), "T2: the newest segments go first");
+        // An active segment has no `last_seq`, so it would keep the records after the cut.
+        assert!(kept.iter().all(|it| it.last_seq != Seq::NONE), "the caller has quiesced the log");
         if let Some(last) = kept.last_mut().filter(|last| last.last_seq > seq) {
             let file = Arc::from(storage.open(&last.name, Access::Read)?);
             let shard = self.options().shard.get();
@@ -388,7 +395,7 @@ impl Log {
         let time = clock.time(state.first_seq);
         let epoch = new_epoch(EpochReason::Cut, seq, Some(time_nanos))?;
         let epoch = Epoch { previous_end: max, time_nanos, ..epoch };
-        stage_epoch(&*self.inner.storage, &mut state, (epoch, Some(time)))?;
+        stage_epoch(&*self.inner.storage, &mut state, epoch, time)?;
         let count = state.cuts.count();
         state.last_seq = seq.get();
         state.clean = false;
@@ -401,10 +408,10 @@ impl Log {
         }
         written?;
         clock.cut(seq);
-        debug_assert!(file.current().cutting, "T2");
+        assert!(file.current().cutting, "T2: `state` names the cut before any file changes");
         drop(planned.to_trim);
         let storage = &*self.inner.storage;
-        shared.or_poison(repair::carry_out(storage, &planned.plan, Some(&mut file)))?;
+        shared.or_poison(repair::carry_out(storage, &planned.plan, &mut file))?;
         *shared.segments() = planned.kept;
         shared.sparse_index.forget_after(seq.get());
         self.inner.files.retain(|_| false);
