@@ -488,7 +488,7 @@ fn assert_interrupted(more: &[&str], file: &str) {
 #[cfg(unix)]
 #[test]
 fn a_signal_ends_it_early_and_leaves_nothing_behind() {
-    assert_interrupted(&[], "raw-direct");
+    assert_interrupted(&[], "raw/raw-direct");
     assert_interrupted(&["--mode", "age", "--size", "100", "--ages", "9999"], "old");
 }
 

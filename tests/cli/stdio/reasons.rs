@@ -104,7 +104,7 @@ fn code_1_of_a_bench_that_a_signal_ends() {
     let case = Case::new(&["bench", "--secs", "600", "--threads", "1", "--size", "100"], 1, "")
         .says("stopped by SIGINT");
     run_script(&case, PLAIN, nothing, |pid, parent| {
-        wait_for(&parent.join(format!("ringwal-bench-{pid}/raw-direct")));
+        wait_for(&parent.join(format!("ringwal-bench-{pid}/raw/raw-direct")));
         signal(pid, "-INT");
     });
 }

@@ -19,10 +19,10 @@ use crate::output::exit::Failure;
 Example:
   ringwal bench /srv --threads 1,16,64 --size 100
 
-Lists are comma-separated, and every combination is a case. Each case uses new logs in a \
+Lists are comma-separated, and every combination is a case. Each round uses new files in a \
 temporary directory, which is removed afterwards. A case has two logs on disk at once, three with \
---beside-std, and twice as many with --grow. Segments and baseline files are allocated before the \
-measurement starts.
+--beside-std, and twice as many with --grow. Segments and baseline files are allocated in the same \
+way before the measurement starts.
 
 The log is compared with raw I/O and with a baseline WAL, in interleaved time slices. For blocking \
 threads the baseline WAL is leader-based group commit. For tickets and tasks it is a channel and a \
@@ -119,7 +119,8 @@ pub(crate) struct BenchArgs {
     /// --segment-bytes, plus --spare-segments].
     #[arg(long, value_name = "BYTES", value_parser = parse_bytes)]
     pub(crate) prepare: Option<u64>,
-    /// Also measure each case with a growing log, which starts without prepared segments.
+    /// Also measure each case with a growing log, which starts without prepared segments. Its
+    /// baseline WAL starts with an empty file.
     #[arg(long)]
     pub(crate) grow: bool,
     /// Also measure each case on the std backend.

@@ -93,7 +93,8 @@ pub(crate) fn measure(
     case: IngestCase,
 ) -> Result<Ingested, Failure> {
     std::fs::create_dir(dir).map_err(|error| Failure::Raw(dir.to_path_buf(), error))?;
-    let files = RawFiles::direct(dir, case.retained_bytes.max(RAW_WRITE.size() as u64))?;
+    let raw_bytes = case.retained_bytes.max(RAW_WRITE.size() as u64);
+    let files = RawFiles::recycled(setting, dir, raw_bytes)?;
     let (dir, content) = (dir.join("log"), Content::new(run, 0, case.size));
     let log = setting.engine.builder(&dir).open()?;
     let mut ingest = Ingest { setting, case, dir: &dir, log: &log, content, appended: 0 };

@@ -12,8 +12,8 @@
 //!    single mismatch is an error, and no table is printed.
 //! 2. Both sides of a ratio run in short interleaved time slices. A raw baseline that several cases
 //!    share is reported as measured with the first of them.
-//! 3. Before a measurement, the baseline files have their blocks allocated, and the log has
-//!    prepared its configured number of segments.
+//! 3. In every round, both sides of a comparison of writes get new files, which the same calls
+//!    allocate. A growing log is compared with a baseline WAL that starts empty.
 //! 4. All files are in a scratch directory. It is removed at the end, but kept after a mismatch.
 //! 5. The benchmark uses the crate's public API, as a service would, and no unsafe code.
 //!
@@ -80,8 +80,7 @@ pub(crate) fn run(args: &BenchArgs) -> Result<ExitCode, Failure> {
     drop(background);
     scratch.keep_evidence(&measured);
     measured?;
-    let not_direct = bench.not_direct();
-    let Bench { results, backend, .. } = bench;
+    let Bench { results, backend, not_direct, .. } = bench;
     let environment = Environment {
         device: &device,
         filesystem: &backend.filesystem,

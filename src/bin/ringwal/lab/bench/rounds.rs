@@ -35,15 +35,22 @@ pub(crate) struct Comparisons {
     pub(crate) std: bool,
 }
 
+/// The raw baselines' files for one round. A ring is `None` if it is unavailable.
+struct RawRound {
+    files: RawFiles,
+    linked: Option<Ring>,
+    dsync: Option<Ring>,
+}
+
 /// A run of the benchmark.
 pub(crate) struct Bench<'a> {
     setting: &'a Setting<'a>,
     dir: PathBuf,
     comparisons: Comparisons,
-    /// `None` if the raw baselines are off.
-    files: Option<RawFiles>,
-    linked: Option<Ring>,
-    dsync: Option<Ring>,
+    /// The files of the current round; `None` if the raw baselines are off.
+    raw: Option<RawRound>,
+    /// Why the raw baselines cannot use direct I/O. JSON reports this even if they are off.
+    pub(crate) not_direct: Option<String>,
     pub(crate) results: Results,
     /// The std backend's report on the directory: its file system, and warnings about the mount.
     pub(crate) backend: Backend,
@@ -52,51 +59,54 @@ pub(crate) struct Bench<'a> {
 }
 
 impl<'a> Bench<'a> {
-    /// Prepares the files of the raw baselines, if those are measured.
     pub(crate) fn new(
         setting: &'a Setting<'a>,
         dir: &Path,
         cases: &[Case],
         comparisons: Comparisons,
     ) -> Result<Bench<'a>, Failure> {
-        let most = |of: fn(&Case) -> usize| cases.iter().map(of).max().unwrap_or(1);
-        let write_bytes = most(|case| case.outstanding() * case.size);
-        let files = comparisons.baselines.then(|| RawFiles::new(dir, write_bytes)).transpose()?;
-        let (depth, size) = (most(Case::ring_depth), most(|case| case.size));
         let mut results = Results::default();
-        let mut ring = |strategy, baseline: Baseline| {
-            if !comparisons.baselines {
-                return Ok(None);
-            }
-            Ok::<_, Failure>(match Ring::new(dir, strategy, depth, size)? {
-                Ok(ring) => Some(ring),
-                Err(reason) => {
-                    results.left_out.push((baseline.name(), reason));
-                    None
-                }
-            })
-        };
-        let linked = ring(Strategy::LinkedFsync, Baseline::Linked { depth, size })?;
-        let dsync = ring(Strategy::Dsync, Baseline::Dsync { depth, size })?;
         results.cases = cases.iter().map(|&case| CaseResult { case, rounds: Vec::new() }).collect();
         let options = QueueOptions { kind: BackendKind::Std, ..QueueOptions::default() };
         let storage = Arc::new(StdStorage::new(dir));
         let backend = open_queue(storage, &options, "raw-std")?.1;
+        let not_direct = RawFile::direct_unit(&dir.join("direct-io")).err();
         let dir = dir.to_path_buf();
-        Ok(Bench { setting, dir, comparisons, files, linked, dsync, results, backend, run: 0 })
+        Ok(Bench { setting, dir, comparisons, raw: None, not_direct, results, backend, run: 0 })
     }
 
-    /// Why the raw baselines cannot use direct I/O. JSON reports this even if they are off.
-    pub(crate) fn not_direct(&self) -> Option<String> {
-        match &self.files {
-            Some(files) => files.not_direct.clone(),
-            None => RawFile::direct_unit(&self.dir.join("direct-io")).err(),
-        }
+    /// Creates the files of the raw baselines in the new directory `dir`.
+    fn prepare_raw(&mut self, dir: &Path, cases: &[Case]) -> Result<RawRound, Failure> {
+        std::fs::create_dir(dir).map_err(|error| Failure::Raw(dir.to_path_buf(), error))?;
+        let most = |of: fn(&Case) -> usize| cases.iter().map(of).max().unwrap_or(1);
+        let files = RawFiles::new(dir, most(|case| case.outstanding() * case.size))?;
+        self.not_direct.clone_from(&files.not_direct);
+        let depth = most(Case::ring_depth);
+        let size = most(|case| case.size);
+        let left_out = &mut self.results.left_out;
+        let mut ring = |strategy, baseline: Baseline| -> Result<_, Failure> {
+            let ring = Ring::new(dir, strategy, depth, size)?;
+            if let Err(reason) = &ring
+                && !left_out.iter().any(|(name, _)| *name == baseline.name())
+            {
+                left_out.push((baseline.name(), reason.clone()));
+            }
+            Ok(ring.ok())
+        };
+        let linked = ring(Strategy::LinkedFsync, Baseline::Linked { depth, size })?;
+        let dsync = ring(Strategy::Dsync, Baseline::Dsync { depth, size })?;
+        Ok(RawRound { files, linked, dsync })
     }
 
     pub(crate) fn measure(&mut self, cases: &[Case], rounds: u32) -> Result<(), Failure> {
         let progress = Progress::of_measurements(u64::from(rounds) * cases.len() as u64);
+        let raw_dir = self.dir.join("raw");
         let measured = (0..rounds as usize).try_for_each(|round| {
+            // A file's speed depends on where it lies on the disk. One that served every round
+            // would bias all of them alike, and their range would not show it.
+            if self.comparisons.baselines {
+                self.raw = Some(self.prepare_raw(&raw_dir, cases)?);
+            }
             let mut found = Vec::with_capacity(cases.len());
             // Each growing case directly follows its prepared counterpart.
             for load in cases.chunk_by(|_, next| next.grow) {
@@ -110,7 +120,12 @@ impl<'a> Bench<'a> {
                 result.rounds.push(found);
             }
             self.measure_baseline(Baseline::SequentialWrite, round)?;
-            self.measure_baseline(Baseline::SequentialRead, round)
+            self.measure_baseline(Baseline::SequentialRead, round)?;
+            if let Some(raw) = self.raw.take() {
+                drop(raw);
+                remove_dir(&raw_dir)?;
+            }
+            Ok(())
         });
         progress.clear();
         measured
@@ -218,10 +233,11 @@ impl<'a> Bench<'a> {
         baseline: &Baseline,
         setting: &Setting<'_>,
     ) -> Result<Option<Sample>, Failure> {
+        let raw = self.raw.as_mut().expect("the round has raw baselines");
         let (ring, depth, size) = match *baseline {
-            Baseline::Dsync { depth, size } => (&mut self.dsync, depth, size),
-            Baseline::Linked { depth, size } => (&mut self.linked, depth, size),
-            _ => return self.files.as_ref().map(|it| it.measure(setting, baseline)).transpose(),
+            Baseline::Dsync { depth, size } => (&mut raw.dsync, depth, size),
+            Baseline::Linked { depth, size } => (&mut raw.linked, depth, size),
+            _ => return raw.files.measure(setting, baseline).map(Some),
         };
         ring.as_mut().map(|ring| ring.measure(setting, depth, size)).transpose()
     }
@@ -238,7 +254,7 @@ impl<'a> Bench<'a> {
         let variants: Vec<Variant> = cases.iter().flat_map(of).collect();
         let limits = if baselines { vec![pwrite(load), batch_bound(load)] } else { Vec::new() };
         let raw = |&limit| -> Option<Raw<'_>> {
-            let files = self.files.as_ref()?;
+            let files = &self.raw.as_ref()?.files;
             Some(Box::new(move |setting| files.measure(setting, &limit)))
         };
         let raw: Vec<Raw<'_>> = limits.iter().filter_map(raw).collect();
@@ -321,12 +337,19 @@ mod tests {
     use crate::util::signal::Stop;
 
     #[test]
-    fn no_baseline_file_is_created_without_raw_baselines() {
-        let (dir, args, stop) = (tempfile::tempdir().unwrap(), parse(&[]), Stop::new());
-        let device = Device::below(dir.path());
-        let setting = Setting::new(&args.engine, &device, &stop, args.secs);
-        let comparisons = Comparisons { baselines: false, wal: true, std: false };
-        let _bench = Bench::new(&setting, dir.path(), &args.cases().unwrap(), comparisons).unwrap();
-        assert_eq!(std::fs::read_dir(dir.path()).unwrap().count(), 0);
+    fn baseline_files_exist_only_during_a_round() {
+        let args = parse(&[]);
+        let stop = Stop::new();
+        for baselines in [false, true] {
+            let dir = tempfile::tempdir().unwrap();
+            let device = Device::below(dir.path());
+            let setting = Setting::new(&args.engine, &device, &stop, std::time::Duration::ZERO);
+            let comparisons = Comparisons { baselines, wal: true, std: false };
+            let mut bench = Bench::new(&setting, dir.path(), &[], comparisons).unwrap();
+            assert_eq!(std::fs::read_dir(dir.path()).unwrap().count(), 0);
+            bench.measure(&[], 1).unwrap();
+            assert_eq!(bench.results.has_baseline(&Baseline::SequentialWrite, 0), baselines);
+            assert_eq!(std::fs::read_dir(dir.path()).unwrap().count(), 0);
+        }
     }
 }

@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::time::Instant;
 
-use ringwal::io::{AlignedBuf, BUF_ALIGN};
+use ringwal::io::{Access, AlignedBuf, BUF_ALIGN, StdStorage, Storage, StorageFile};
 
 use crate::lab::measure::sample::Latencies;
 use crate::lab::measure::setting::check_stop;
@@ -31,21 +31,43 @@ pub(crate) struct RawFile {
 }
 
 impl RawFile {
-    /// Creates a file of `bytes` zeros and syncs it.
+    /// Creates a file of `bytes` zeros, as a log fills a segment. It is not in the page cache.
     pub(crate) fn filled(path: PathBuf, bytes: u64) -> Result<RawFile, Failure> {
-        let zeros = vec![0; PIECE_BYTES];
-        let made = || -> io::Result<File> {
-            let file = OpenOptions::new().read(true).write(true).create_new(true).open(&path)?;
-            let mut at = 0;
-            while at < bytes {
-                let piece = (bytes - at).min(zeros.len() as u64);
-                write_all_at(&file, &zeros[..piece as usize], at)?;
-                at += piece;
-            }
-            file.sync_all()?;
-            Ok(file)
-        };
-        match made() {
+        RawFile::create(path, bytes, |file| file.write_zeros(0, bytes))
+    }
+
+    /// A filled file for writes through the page cache, which would otherwise have to read each
+    /// block that they change in part.
+    pub(crate) fn cached(path: PathBuf, bytes: u64) -> Result<RawFile, Failure> {
+        let mut raw = RawFile::filled(path, bytes)?;
+        match io::copy(&mut raw.file, &mut io::sink()) {
+            Ok(_) => Ok(raw),
+            Err(error) => Err(Failure::Raw(raw.path, error)),
+        }
+    }
+
+    /// Creates a file with `bytes` of unwritten blocks, as a log preallocates a spare.
+    pub(crate) fn reserved(path: PathBuf, bytes: u64) -> Result<RawFile, Failure> {
+        RawFile::create(path, bytes, |file| match file.reserve(bytes)? {
+            true => Ok(()),
+            false => file.write_zeros(0, bytes),
+        })
+    }
+
+    /// Allocates a new file with the log's own calls. Other calls get other extents from the file
+    /// system, and on a virtual disk their speed can differ by 30%.
+    fn create(
+        path: PathBuf,
+        bytes: u64,
+        allocate: impl FnOnce(&dyn StorageFile) -> ringwal::Result<()>,
+    ) -> Result<RawFile, Failure> {
+        let dir = path.parent().expect("the file is in a directory");
+        let name = path.file_name().expect("the file has a name").to_string_lossy();
+        let new = StdStorage::new(dir).open(&name, Access::Create)?;
+        allocate(&*new)?;
+        new.sync()?;
+        new.drop_cache();
+        match OpenOptions::new().read(true).write(true).open(&path) {
             Ok(file) => Ok(RawFile { file, path, bytes, grows: false, next: 0.into() }),
             Err(error) => Err(Failure::Raw(path, error)),
         }
@@ -201,6 +223,18 @@ mod tests {
         }
         assert_eq!(std::fs::read_dir(dir.path()).unwrap().count(), 0);
         assert!(RawFile::direct_unit(&dir.path().join("missing/unit")).is_err());
+    }
+
+    #[test]
+    fn a_prepared_file_is_new_and_holds_only_zeros() {
+        const BYTES: usize = 70_001;
+        for prepare in [RawFile::filled, RawFile::cached, RawFile::reserved] {
+            let dir = tempfile::tempdir().unwrap();
+            let path = dir.path().join("raw");
+            prepare(path.clone(), BYTES as u64).unwrap();
+            assert!(std::fs::read(&path).unwrap() == [0; BYTES]);
+            assert!(prepare(path, BYTES as u64).is_err(), "a file was reused");
+        }
     }
 
     #[test]

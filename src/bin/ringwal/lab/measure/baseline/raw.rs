@@ -1,6 +1,6 @@
 //! Raw baselines: blocking writes and reads on plain files.
 //!
-//! 1. Prepared files are zero-filled and synced first, so measured writes allocate nothing. Writes
+//! 1. Prepared files are written and synced first, so measured writes allocate nothing. Writes
 //!    wrap around, except in the bandwidth test, where a burst of gigabytes would slow the next
 //!    measurement. In a growing file, every write extends the file.
 //! 2. The data is incompressible. Direct writes are aligned and padded to blocks.
@@ -8,7 +8,7 @@
 
 use std::path::Path;
 use std::sync::atomic::Ordering;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use ringwal::io::{AlignedBuf, BUF_ALIGN};
 
@@ -94,7 +94,7 @@ impl RawFiles {
     /// Prepares the files in `dir`, for single writes of up to `write_bytes`.
     pub(crate) fn new(dir: &Path, write_bytes: usize) -> Result<RawFiles, Failure> {
         let twice = 2 * padded(write_bytes) as u64;
-        let buffered = RawFile::filled(dir.join("raw-buffered"), twice.max(BUFFERED_BYTES_MIN))?;
+        let buffered = RawFile::cached(dir.join("raw-buffered"), twice.max(BUFFERED_BYTES_MIN))?;
         let direct = RawFile::filled(dir.join("raw-direct"), twice.max(FILE_BYTES_MIN))?;
         Ok(RawFiles::made(buffered, direct))
     }
@@ -107,10 +107,19 @@ impl RawFiles {
         Ok(RawFiles::made(buffered, direct))
     }
 
-    /// Prepares only the file for direct writes, with a length of `bytes`.
-    pub(crate) fn direct(dir: &Path, bytes: u64) -> Result<RawFiles, Failure> {
+    /// Prepares only the file for direct writes, with a length of `bytes`. Like a recycled segment,
+    /// it is preallocated and then written once with data.
+    pub(crate) fn recycled(
+        setting: &Setting<'_>,
+        dir: &Path,
+        bytes: u64,
+    ) -> Result<RawFiles, Failure> {
         let buffered = RawFile::filled(dir.join("raw-buffered"), 0)?;
-        Ok(RawFiles::made(buffered, RawFile::filled(dir.join("raw-direct"), bytes)?))
+        let direct = RawFile::reserved(dir.join("raw-direct"), bytes)?;
+        let files = RawFiles::made(buffered, direct);
+        let whole_file = Setting { duration: Duration::MAX, ..*setting };
+        files.measure(&whole_file, &Baseline::SequentialWrite)?;
+        Ok(files)
     }
 
     fn made(buffered: RawFile, mut direct: RawFile) -> RawFiles {
@@ -238,13 +247,24 @@ pub(crate) fn padded(bytes: usize) -> usize {
 
 #[cfg(test)]
 mod tests {
-    use std::time::Duration;
-
     use super::*;
 
     use crate::lab::measure::machine::Device;
     use crate::options::engine::tests::parse;
     use crate::util::signal::Stop;
+
+    #[test]
+    fn a_recycled_file_is_written_to_its_end_however_short_the_measurement() {
+        let dir = tempfile::tempdir().unwrap();
+        let engine = parse(&[]);
+        let stop = Stop::new();
+        let device = Device::below(dir.path());
+        let setting = Setting::new(&engine, &device, &stop, Duration::ZERO);
+        let files = RawFiles::recycled(&setting, dir.path(), 2 * PIECE_BYTES as u64).unwrap();
+        let bytes = std::fs::read(&files.direct.path).unwrap();
+        assert_eq!(bytes.len(), 2 * PIECE_BYTES);
+        assert!(bytes.chunks(BUF_ALIGN).all(|block| block.iter().any(|&byte| byte != 0)));
+    }
 
     #[test]
     fn each_slice_continues_at_the_previous_offset_and_wraps_around() {

@@ -1,7 +1,7 @@
 //! Raw baselines that keep several durable writes in flight, using the io_uring queue of
 //! `ringwal::io`.
 //!
-//! There is one queue per strategy. Both live as long as the run, on the thread that created them.
+//! There is one queue per strategy. Each stays on the thread that created it.
 
 use std::path::Path;
 use std::sync::Arc;

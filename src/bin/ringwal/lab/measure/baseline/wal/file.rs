@@ -50,7 +50,7 @@ pub(crate) struct WalFile {
 impl WalFile {
     /// Creates the file with `prepared` bytes of zeros. Unless `synced`, a batch is only written.
     pub(crate) fn create(path: &Path, prepared: u64, synced: bool) -> Result<WalFile, Failure> {
-        let RawFile { file, path, .. } = RawFile::filled(path.to_path_buf(), prepared)?;
+        let RawFile { file, path, .. } = RawFile::cached(path.to_path_buf(), prepared)?;
         Ok(WalFile { file, path, at: 0, synced, written: Arc::new(Written::default()) })
     }
 
