@@ -17,7 +17,7 @@
 #![allow(unsafe_code, reason = "the kernel reads a buffer after the call that submits it")]
 
 #[cfg(ringwal_uring)]
-mod log {
+pub(crate) mod log {
     use std::collections::VecDeque;
     use std::fs::{self, File, OpenOptions};
     use std::future::poll_fn;

@@ -1,5 +1,5 @@
-//! The cases that `ringwal bench` measures: tasks, threads and sustained ingest. The command
-//! interleaves the log with its baseline, and verifies every acknowledged record.
+//! The cases that `ringwal bench` measures: tasks, threads, a growing log and sustained ingest. The
+//! command interleaves the log with its baseline, and verifies every acknowledged record.
 
 use std::process::{Command, Stdio};
 
@@ -7,7 +7,8 @@ use serde_json::Value;
 
 use crate::rounds::{Figure, Goal, Outcome, Samples, Setup, geometric_mean};
 
-/// Runs the command, and returns the first result in its list `key`.
+/// Runs the command, and returns the last result in its list `key`. With `--grow`, that is the
+/// growing log's.
 fn bench(setup: &Setup, key: &str, args: &str) -> Outcome<Value> {
     let dir = setup.new_dir()?;
     let json = dir.path().join("results.json");
@@ -18,7 +19,8 @@ fn bench(setup: &Setup, key: &str, args: &str) -> Outcome<Value> {
     if !status.success() {
         return Err(format!("ringwal bench {args} failed: {status}").into());
     }
-    Ok(serde_json::from_slice::<Value>(&std::fs::read(json)?)?[key][0].take())
+    let mut results: Value = serde_json::from_slice(&std::fs::read(json)?)?;
+    Ok(results[key].as_array_mut().and_then(Vec::pop).ok_or("ringwal bench reported no result")?)
 }
 
 /// One field of every round.
@@ -72,6 +74,20 @@ pub(crate) fn threads(setup: &Setup) -> Outcome<Vec<Figure>> {
     let loads = [(1, 100, 64), (16, 100, 64), (64, 100, 64), (256, 100, 64), (16, 16_384, 384)];
     let ratios = loads.into_iter().map(of).collect::<Outcome<Vec<_>>>()?;
     Ok(vec![Figure::new("threads, of the baseline: lowest", lowest(&ratios), Goal::AtLeast(0.9))])
+}
+
+/// A new log with default options, relative to a baseline that appends to an empty file.
+pub(crate) fn growing(setup: &Setup) -> Outcome<Vec<Figure>> {
+    // The command also runs a prepared pair. Without space, its logs would allocate during the
+    // slices of the growing pair.
+    let of = |(mode, count, mib)| {
+        appenders(setup, mib, &format!("--grow --mode {mode} --threads {count} --size 100"))
+    };
+    let loads =
+        [("blocking", 1, 64), ("blocking", 16, 64), ("tasks", 256, 128), ("tasks", 1000, 192)];
+    let ratios = loads.into_iter().map(of).collect::<Outcome<Vec<_>>>()?;
+    let name = "a growing log, of a growing baseline: lowest";
+    Ok(vec![Figure::new(name, lowest(&ratios), Goal::AtLeast(0.9))])
 }
 
 /// Sustained ingest with truncations, relative to a loop of 4 MiB writes and syncs.

@@ -1,5 +1,8 @@
 //! The cost of waiting for a follower, relative to the [`limit`]. After each round the replica is
 //! promoted, and must have exactly the confirmed records.
+//!
+//! The leader's segment is zero-filled, as the limit's files are. A replica has no such option, so
+//! the growth of its files counts against ringwal.
 
 mod limit;
 mod network;
@@ -13,6 +16,7 @@ use std::time::{Duration, Instant};
 use ringwal::replication::{Follower, StreamTransport, WalShipper};
 use ringwal::{Log, Seq, TailFrom};
 
+use crate::files::prepared_log;
 use crate::records::{RECORD_BYTES, numbered};
 use crate::rounds::{Figure, Goal, Outcome, Samples, Setup, interleave, interleave_for};
 use crate::shipping::{LONG, PROGRAM};
@@ -25,6 +29,8 @@ const FEW_ROUNDS: usize = 5;
 const ROUND_TRIP: Duration = Duration::from_millis(40);
 const THREADS: u64 = 16;
 const TASKS: u64 = 1000;
+const LATENCY_FILE_BYTES: usize = 16 << 20;
+const TASKS_FILE_BYTES: usize = 128 << 20;
 const BULK_BYTES: usize = 128 << 20;
 const BULK_RECORD_BYTES: usize = 16 << 10;
 
@@ -54,10 +60,15 @@ fn confirm(shipper: Option<&WalShipper>, seq: Seq) -> Outcome<()> {
     Ok(is_confirmed.then_some(()).ok_or("the follower has stopped")?)
 }
 
-/// Runs a load whose records have `BYTES` bytes, on a new log.
-fn measure<const BYTES: usize>(setup: &Setup, link: Link, load: Load) -> Outcome<f64> {
+/// Runs a load whose records have `BYTES` bytes, on a new log with `file_bytes` prepared.
+fn measure<const BYTES: usize>(
+    setup: &Setup,
+    file_bytes: usize,
+    link: Link,
+    load: Load,
+) -> Outcome<f64> {
     let (leader, replica) = (setup.new_dir()?, setup.new_dir()?);
-    let log = Log::open(leader.path())?;
+    let log = prepared_log(leader.path(), file_bytes)?;
     let shipper = WalShipper::new(log.consumers());
     let run = || {
         let shipper = Some(&shipper).filter(|_| !matches!(link, Link::None));
@@ -197,8 +208,8 @@ fn report(name: &str, unit: &str, [baseline, own]: &[Samples; 2]) -> f64 {
 /// The latency of the limit, which has one appender, and that of `load`.
 fn latencies(setup: &Setup, link: Link, load: Load) -> Outcome<[Samples; 2]> {
     let round_trip = if let Link::Tcp(round_trip) = link { round_trip } else { Duration::ZERO };
-    let (limit, own) =
-        (|_| limit::latency(setup, round_trip), |_| measure::<RECORD_BYTES>(setup, link, load));
+    let limit = |_| limit::latency(setup, round_trip);
+    let own = |_| measure::<RECORD_BYTES>(setup, LATENCY_FILE_BYTES, link, load);
     match link {
         Link::Tcp(Duration::ZERO) => interleave([&limit, &own]),
         _ => interleave_for(FEW_ROUNDS, [&limit, &own]),
@@ -224,7 +235,10 @@ pub(crate) fn distant(setup: &Setup) -> Outcome<Vec<Figure>> {
 }
 
 pub(crate) fn bulk(setup: &Setup) -> Outcome<Vec<Figure>> {
-    let own = |_| measure::<BULK_RECORD_BYTES>(setup, Link::Tcp(ROUND_TRIP), rate_in_bulk);
+    // The log also stores headers and padding.
+    let file_bytes = BULK_BYTES + BULK_BYTES / 8;
+    let own =
+        |_| measure::<BULK_RECORD_BYTES>(setup, file_bytes, Link::Tcp(ROUND_TRIP), rate_in_bulk);
     let rates = interleave_for(FEW_ROUNDS, [&|_| limit::bulk(setup, ROUND_TRIP), &own])?;
     report("bulk transfer at 40 ms, of the limit", "MiB/s", &rates);
     Ok(vec![Figure::new("bulk transfer at 40 ms, MiB/s", rates[1].median(), Goal::AtLeast(150.0))])
@@ -239,7 +253,7 @@ pub(crate) fn ship(setup: &Setup) -> Outcome<Vec<Figure>> {
 
 pub(crate) fn tasks(setup: &Setup) -> Outcome<Vec<Figure>> {
     let name = "confirmed appends of 1,000 tasks, of unreplicated ones";
-    let rate = |link| measure::<RECORD_BYTES>(setup, link, rate_of_tasks);
+    let rate = |link| measure::<RECORD_BYTES>(setup, TASKS_FILE_BYTES, link, rate_of_tasks);
     let rates = interleave([&|_| rate(Link::None), &|_| rate(Link::Tcp(Duration::ZERO))])?;
     Ok(vec![Figure::new(name, report(name, "per second", &rates), Goal::AtLeast(0.5))])
 }

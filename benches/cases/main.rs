@@ -14,7 +14,10 @@ mod command;
 mod confirmed;
 mod contention;
 mod failover;
+mod files;
 mod large;
+#[cfg(ringwal_uring)]
+mod limit;
 mod machine;
 mod paced;
 mod process;
@@ -23,6 +26,16 @@ mod records;
 mod rounds;
 mod shipping;
 mod unattended;
+
+#[cfg(not(ringwal_uring))]
+mod limit {
+    use crate::rounds::{Figure, Outcome, Setup};
+
+    pub(crate) fn limit(_: &Setup) -> Outcome<Vec<Figure>> {
+        println!("limit: skipped, because this build has no io_uring");
+        Ok(Vec::new())
+    }
+}
 
 use std::env;
 use std::path::Path;
@@ -33,9 +46,11 @@ use rounds::{Figure, Outcome, Setup};
 /// A case prints its details, and returns the figures that have a goal.
 type Case = fn(&Setup) -> Outcome<Vec<Figure>>;
 
-const CASES: [(&str, Case); 31] = [
+const CASES: [(&str, Case); 33] = [
     ("threads", command::threads),
     ("tasks", command::tasks),
+    ("limit", limit::limit),
+    ("growing", command::growing),
     ("paced", paced::paced),
     ("ingest", command::ingest),
     ("contention", contention::contention),

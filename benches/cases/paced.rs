@@ -1,24 +1,26 @@
 //! Latency and CPU time at a fixed arrival rate, which appenders that wait for each record hide.
 //!
 //! One thread submits records on schedule, and another waits for each in turn. The baseline is a
-//! channel and a writer thread, without even a checksum. Both are read back after every round.
+//! channel and a writer thread, without even a checksum. In every round, both get a new
+//! zero-filled file, which is read back afterwards.
 
-use std::cell::Cell;
 use std::fs::File;
 use std::io::{Read, Seek, Write};
-use std::path::Path;
 use std::sync::mpsc::{self, Receiver, SyncSender};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use ringwal::Log;
+use ringwal::Seq;
 
-use crate::process::cpu_ticks;
+use crate::files::{prepared_file, prepared_log};
+use crate::process::cpu_seconds;
 use crate::records::{RECORD_BYTES, record, verify_and_free};
 use crate::rounds::{Figure, Goal, Outcome, Samples, Setup, interleave};
 
 /// A round takes one second.
 const PER_SECOND: u32 = 20_000;
+/// Enough for a log that pads every record to a block.
+const FILE_BYTES: usize = 80 << 20;
 
 type Request = (Vec<u8>, SyncSender<()>);
 
@@ -29,7 +31,8 @@ fn run<T: Send>(
     wait: fn(T) -> Outcome<()>,
 ) -> Outcome<[f64; 2]> {
     let (sender, receiver) = mpsc::channel::<(Instant, T)>();
-    let (start, ticks) = (Instant::now(), cpu_ticks()?);
+    let cpu_before = cpu_seconds()?;
+    let start = Instant::now();
     let micros = thread::scope(|scope| {
         let latency = move |(sent, ticket): (Instant, T)| {
             wait(ticket).map(|()| sent.elapsed().as_secs_f64() * 1e6)
@@ -45,7 +48,7 @@ fn run<T: Send>(
         drop(sender);
         waiter.join().expect("the waiter does not panic")
     })?;
-    let cpus = (cpu_ticks()? - ticks) as f64 / 100.0 / start.elapsed().as_secs_f64();
+    let cpus = (cpu_seconds()? - cpu_before) / start.elapsed().as_secs_f64();
     Ok([Samples(micros).median(), cpus])
 }
 
@@ -62,10 +65,12 @@ fn write_requests(mut file: &File, requests: Receiver<Request>) -> Outcome<()> {
     Ok(())
 }
 
-fn run_baseline(path: &Path) -> Outcome<[f64; 2]> {
-    let mut file =
-        File::options().read(true).write(true).create(true).truncate(false).open(path)?;
-    // Small writes keep the file in small pages, so that a sync writes no more than it must.
+fn run_baseline(setup: &Setup) -> Outcome<[f64; 2]> {
+    let dir = setup.new_dir()?;
+    let path = prepared_file(dir.path(), "baseline", FILE_BYTES)?;
+    let mut file = File::options().read(true).write(true).open(path)?;
+    // The blocks that it overwrites must be in the page cache. Small writes put them in small
+    // pages, so that a sync writes no more than it must.
     for _ in 0..(PER_SECOND as usize * RECORD_BYTES).div_ceil(4096) {
         file.write_all(&[0; 4096])?;
     }
@@ -90,21 +95,16 @@ fn run_baseline(path: &Path) -> Outcome<[f64; 2]> {
     Ok(figures)
 }
 
-pub(crate) fn paced(setup: &Setup) -> Outcome<Vec<Figure>> {
+fn run_log(setup: &Setup) -> Outcome<[f64; 2]> {
     let dir = setup.new_dir()?;
-    let log = Log::open(dir.path().join("log"))?;
-    // Take the log past its growth, so that it overwrites blocks as the baseline does.
-    for _ in 0..160 {
-        log.append(vec![7; 1_000_000])?;
-        log.truncate_before(log.durable_seq())?;
-    }
-    let verified = Cell::new(log.durable_seq());
-    let run_log = |_| {
-        let figures = run(|record| Ok(log.submit(record)?), |ticket| Ok(ticket.wait().map(drop)?))?;
-        verified.set(verify_and_free(&log, verified.get(), 1, PER_SECOND.into())?);
-        Ok(figures)
-    };
-    let [own, baseline] = interleave([&run_log, &|_| run_baseline(&dir.path().join("baseline"))])?;
+    let log = prepared_log(dir.path(), FILE_BYTES)?;
+    let figures = run(|record| Ok(log.submit(record)?), |ticket| Ok(ticket.wait().map(drop)?))?;
+    verify_and_free(&log, Seq::NONE, 1, PER_SECOND.into())?;
+    Ok(figures)
+}
+
+pub(crate) fn paced(setup: &Setup) -> Outcome<Vec<Figure>> {
+    let [own, baseline] = interleave([&|_| run_log(setup), &|_| run_baseline(setup)])?;
     let figure = |at: usize, what: &str, goal| {
         let [own, baseline] =
             [&own, &baseline].map(|it| Samples(it.0.iter().map(|round| round[at]).collect()));

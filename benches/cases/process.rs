@@ -1,5 +1,9 @@
 //! Child processes, and the memory and CPU time of a process. The measurements need Linux.
 
+#[allow(dead_code, unused_imports, reason = "only the command's CPU clock is needed here")]
+#[path = "../../src/bin/ringwal/util/system.rs"]
+mod system;
+
 use std::io::{BufRead, BufReader};
 use std::path::Path;
 use std::process::{Command, Stdio};
@@ -26,11 +30,8 @@ pub(crate) fn memory_mib(field: &str) -> Outcome<f64> {
     Ok(kib.parse::<f64>()? / 1024.0)
 }
 
-/// The CPU time of this process, including the kernel's io_uring workers, in hundredths of a
-/// second.
-pub(crate) fn cpu_ticks() -> Outcome<u64> {
-    let stat = std::fs::read_to_string("/proc/self/stat");
-    let stat = stat.map_err(|error| format!("this case needs Linux's /proc: {error}"))?;
-    let fields = stat.rsplit(')').next().unwrap_or_default().split_whitespace();
-    fields.skip(11).take(2).map(|ticks| Ok(ticks.parse::<u64>()?)).sum()
+/// The CPU time of this process, including the kernel's io_uring workers, in seconds.
+pub(crate) fn cpu_seconds() -> Outcome<f64> {
+    let time = system::CpuClock::of_process().and_then(system::CpuClock::read);
+    Ok(time.ok_or("this case needs Linux")?.as_secs_f64())
 }

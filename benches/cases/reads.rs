@@ -5,11 +5,10 @@
 
 use std::fs::{self, File};
 use std::io::Read;
-use std::path::Path;
 
-use ringwal::io::{Access, StdStorage, Storage};
 use ringwal::{Log, Record, RecordRef};
 
+use crate::files::evict;
 use crate::records::{check, fill};
 use crate::rounds::{Figure, Goal, Outcome, Setup, geometric_mean, interleave, seconds};
 
@@ -136,15 +135,6 @@ pub(crate) fn scan(setup: &Setup) -> Outcome<Vec<Figure>> {
     }
     let name = "speed of a scan, of a raw read";
     Ok(vec![Figure::new(name, geometric_mean(&ratios), Goal::AtLeast(0.4))])
-}
-
-/// Evicts a log from the page cache, where that is possible.
-pub(crate) fn evict(dir: &Path) -> Outcome<()> {
-    let storage = StdStorage::new(dir);
-    for name in storage.list()? {
-        storage.open(&name, Access::Read)?.drop_cache();
-    }
-    Ok(())
 }
 
 /// The time to open a log with a cold cache, relative to that of a log of a quarter of the size.

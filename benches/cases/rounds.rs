@@ -6,7 +6,7 @@ use std::time::Instant;
 
 pub(crate) type Outcome<T> = Result<T, Box<dyn std::error::Error + Send + Sync>>;
 
-const ROUNDS: usize = 9;
+pub(crate) const ROUNDS: usize = 9;
 
 /// The settings of a run.
 pub(crate) struct Setup {
@@ -25,6 +25,7 @@ impl Setup {
 }
 
 /// One value for each round.
+#[derive(Default)]
 pub(crate) struct Samples<T = f64>(pub(crate) Vec<T>);
 
 impl Samples {

@@ -6,8 +6,8 @@ use std::time::{Duration, Instant};
 
 use ringwal::{Builder, Log, Retention, TailFrom};
 
-use crate::process::cpu_ticks;
-use crate::reads::evict;
+use crate::files::evict;
+use crate::process::cpu_seconds;
 use crate::records::{RECORD_BYTES, check, checked, fill, numbered};
 use crate::rounds::{Figure, Goal, Outcome, Setup, interleave, interleave_for, seconds};
 
@@ -135,7 +135,7 @@ pub(crate) fn consumer(setup: &Setup) -> Outcome<Vec<Figure>> {
 fn cpu_per_append(log: &Log) -> Outcome<f64> {
     const GROUPS: u32 = 80;
     const GROUP_RECORDS: u32 = 50;
-    let ticks = cpu_ticks()?;
+    let cpu_before = cpu_seconds()?;
     for _ in 0..GROUPS {
         let first = log.appended_seq().next();
         for seq in (first.get()..).take(GROUP_RECORDS as usize) {
@@ -144,7 +144,7 @@ fn cpu_per_append(log: &Log) -> Outcome<f64> {
         let found = log.reader_from(first)?.map_while(Result::ok).map(checked);
         assert_eq!(found.count(), GROUP_RECORDS as usize);
     }
-    Ok((cpu_ticks()? - ticks) as f64 * 1e4 / f64::from(GROUPS * GROUP_RECORDS))
+    Ok((cpu_seconds()? - cpu_before) * 1e6 / f64::from(GROUPS * GROUP_RECORDS))
 }
 
 /// The CPU time per append while a stopped consumer holds at least 4,000 segments beyond the limit

@@ -2,19 +2,20 @@
 //! overwrite a zero-filled file, so no sync has to store metadata.
 
 use std::fs::File;
-use std::io::{Read, Seek, Write};
+use std::io::{Read, Write};
 use std::net::TcpStream;
 use std::path::Path;
 use std::time::{Duration, Instant};
 
 use super::network::connect;
-use super::{BULK_BYTES, RECORD_BYTES, TIME, micros};
+use super::{BULK_BYTES, LATENCY_FILE_BYTES, RECORD_BYTES, TIME, micros};
+use crate::files::prepared_file;
 use crate::records::numbered;
 use crate::rounds::{Outcome, Samples, Setup};
 
 const BLOCK_BYTES: usize = 4096;
 /// One appender stops early if it has written this many blocks.
-const BLOCKS_MAX: usize = 4096;
+const BLOCKS_MAX: usize = LATENCY_FILE_BYTES / BLOCK_BYTES;
 const BULK_WRITE_BYTES: usize = 2 << 20;
 
 /// A file that is written in units of one size, each with its own sync.
@@ -25,13 +26,9 @@ struct Disk {
 }
 
 impl Disk {
-    fn zeroed(path: &Path, unit_bytes: usize, units: usize) -> Outcome<Disk> {
-        let (mut file, zeros) = (File::create(path)?, vec![0; BULK_WRITE_BYTES]);
-        for _ in 0..(unit_bytes * units).div_ceil(zeros.len()) {
-            file.write_all(&zeros)?;
-        }
-        file.sync_all()?;
-        file.rewind()?;
+    fn zeroed(dir: &Path, name: &str, unit_bytes: usize, units: usize) -> Outcome<Disk> {
+        let path = prepared_file(dir, name, unit_bytes * units)?;
+        let file = File::options().write(true).open(&path)?;
         // Some file systems have no direct I/O.
         #[cfg(target_os = "linux")]
         let file = {
@@ -80,8 +77,8 @@ fn run(
     load: impl FnOnce(&mut Leader) -> Outcome<f64>,
 ) -> Outcome<f64> {
     let (dir, (stream, mut far)) = (setup.new_dir()?, connect(round_trip)?);
-    let disk = Disk::zeroed(&dir.path().join("leader"), unit_bytes, units)?;
-    let mut copy = Disk::zeroed(&dir.path().join("copy"), unit_bytes, units)?;
+    let disk = Disk::zeroed(dir.path(), "leader", unit_bytes, units)?;
+    let mut copy = Disk::zeroed(dir.path(), "copy", unit_bytes, units)?;
     // The follower ends with an error when the leader closes the connection.
     let follower = std::thread::spawn(move || -> Outcome<()> {
         loop {
