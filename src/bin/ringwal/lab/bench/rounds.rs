@@ -65,8 +65,8 @@ impl<'a> Bench<'a> {
         cases: &[Case],
         comparisons: Comparisons,
     ) -> Result<Bench<'a>, Failure> {
-        let mut results = Results::default();
-        results.cases = cases.iter().map(|&case| CaseResult { case, rounds: Vec::new() }).collect();
+        let cases = cases.iter().map(|&case| CaseResult { case, rounds: Vec::new() }).collect();
+        let results = Results { cases, ..Results::default() };
         let options = QueueOptions { kind: BackendKind::Std, ..QueueOptions::default() };
         let storage = Arc::new(StdStorage::new(dir));
         let backend = open_queue(storage, &options, "raw-std")?.1;
