@@ -90,10 +90,7 @@ impl Log {
         // Segments can be far smaller or larger than `segment_bytes`, so both measures must agree.
         let whole = (segments.len() as u64).min(sealed / segment_bytes);
         let unsealed: u64 = committer.unsealed_sizes(segment_bytes).sum();
-        Usage {
-            used_bytes: sealed + unsealed,
-            ahead_bytes: whole / AHEAD_PART * segment_bytes,
-        }
+        Usage { used_bytes: sealed + unsealed, ahead_bytes: whole / AHEAD_PART * segment_bytes }
     }
 
     /// The first record to keep so that the next spare fits `budget`, and whether it would still
