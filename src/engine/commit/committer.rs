@@ -6,9 +6,9 @@
 //!                      └─> appender: two blocking calls ────────────┘   publishes   wakes
 //! ```
 //!
-//! The [ring thread](crate::engine::commit::ring_thread) runs it, or a [leader](lead).
-//! Either thread holds the committer's lock from taking a batch until it has submitted or completed
-//! it. So the batch order, the watermarks and the first failure do not depend on which thread runs.
+//! The [ring thread](crate::engine::commit::ring_thread) runs it, or a [leader](lead). Either
+//! holds the committer's lock from taking a batch until it has submitted or completed it. So the
+//! batch order, the watermarks and the first failure do not depend on which thread runs.
 //!
 //! Invariants:
 //! - D1 The watermarks are published before any waiter is woken, and no lock is held during a
@@ -43,6 +43,7 @@ use crate::engine::commit::committer::in_flight::{
     BatchStats, BatchWrite, Cost, FileCounts, InFlightOp, Replacement, SegmentFile, WriteEnd,
     WriteRequest,
 };
+use crate::engine::commit::latch::Latch;
 use crate::engine::commit::notifications::Notifications;
 use crate::engine::commit::owner::Taker;
 use crate::engine::commit::pipeline::{Pipeline, Submission};
@@ -154,6 +155,8 @@ impl Deref for Shared {
 pub(crate) struct Committer {
     config: Config,
     pipeline: Pipeline,
+    /// The latch of a batch between the queue and the pipeline, so that a panic there fails it.
+    unregistered: Option<Arc<Latch>>,
     ops: Slab<InFlightOp>,
     /// Batches that completed in this round, to be returned to the queue.
     finished: Vec<Finished>,
@@ -184,6 +187,7 @@ impl Committer {
         Committer {
             config,
             pipeline,
+            unregistered: None,
             ops: Slab::new(),
             finished: Vec::new(),
             retained: Vec::new(),
@@ -218,6 +222,7 @@ impl Committer {
         by: Taker,
         joins: bool,
     ) -> (BatchWrite, WriteRequest) {
+        self.unregistered = Some(Arc::clone(&batch.latch));
         let now = now();
         if by != Taker::Leader {
             self.clock.record_step(Seq::new(batch.first_seq).prev());
@@ -255,7 +260,7 @@ impl Committer {
             joins,
             latch: Arc::clone(&batch.latch),
         });
-        // Seal only now: if this panics, the pipeline already has the latch to fail.
+        self.unregistered = None;
         format::seal(&mut batch.buf, Some(&place), &header, &batch.heads);
         shared.last_frames.offer(segment, offset, &batch.buf[..batch.end]);
         batch.buf[len..write_bytes].fill(0);

@@ -25,7 +25,7 @@
 //! | look | any | is due, and is taken | `Leader` or `Ring`, whichever took it |
 //! | | | waits for the batches in flight | `Completion` |
 //! | | | is due later | `Timer` |
-//! | | | does not exist | `Nobody` |
+//! | | | does not exist | `Nobody`, or `Timer` if one is expected |
 //! | finish | `Leader` | has a blocked appender | `Appointed` |
 //! | | | has none | `Ring` |
 //! | | | does not exist | `Nobody` |
@@ -110,7 +110,7 @@ impl Owner {
         role
     }
 
-    /// A thread has looked at the oldest batch; `due` is `None` if there is none.
+    /// A thread has looked at the oldest batch; `due` is `None` if none is queued or expected.
     pub(super) fn look(&mut self, by: Taker, due: Option<Due>) {
         *self = match (due, by) {
             (Some(Due::Now), Taker::Leader) => Owner::Leader,

@@ -29,7 +29,7 @@ fn limits() -> Limits {
         batch_delay: Duration::ZERO,
         queue_bytes: 32_768,
         delay_max: Duration::ZERO,
-        leads: true,
+        leads: false,
     }
 }
 

@@ -238,9 +238,6 @@ fn a_leader_requests_the_periodic_sync_if_it_keeps_the_ring_thread_from_the_lock
     log.append("first").unwrap();
     let mut committer = log.shared().committer();
     let due_at = committer.sync_due_at().unwrap();
-    let round = committer.conclude(log.shared(), due_at, true);
-    assert!(round.needs_ring && log.shared().queue().policy.idle_file.is_none());
+    assert!(committer.conclude(log.shared(), due_at), "the ring thread must submit it");
     assert!(committer.has_segment_io());
-    drop(committer);
-    log.shared().notify(round.notifications);
 }

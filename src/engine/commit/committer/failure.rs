@@ -16,7 +16,9 @@ impl Committer {
             return;
         }
         let cause = Arc::new(error);
-        self.notifications.failure = Some((Arc::clone(&cause), self.pipeline.abandon()));
+        let mut latches = self.pipeline.abandon();
+        latches.extend(self.unregistered.take());
+        self.notifications.failure = Some((Arc::clone(&cause), latches));
         self.failure = Some(cause);
     }
 

@@ -105,6 +105,11 @@ impl CommitDelay {
         }
     }
 
+    /// The end of the delay for a batch that is opened now.
+    pub(crate) fn ends_at(&self, now: Instant) -> Option<Instant> {
+        self.current.map(|delay| delay.until).filter(|until| now < *until)
+    }
+
     /// Records that a batch was taken, and whether its delay gathered the expected appends.
     pub(crate) fn taken(&mut self, appends: u32, opened: Instant, now: Instant) {
         let Some(delay) = self.current.take() else { return };

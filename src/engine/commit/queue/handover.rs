@@ -39,7 +39,11 @@ impl WriteQueue {
         if by == Taker::Ring && self.owner == Owner::Appointed && !is_urgent {
             return Next::Nothing;
         }
-        let due = self.oldest().map(|oldest| self.due(oldest, now));
+        let due = match self.oldest() {
+            Some(oldest) => Some(self.due(oldest, now)),
+            // A timer for the next batch saves its first append from waking the ring thread.
+            None => self.policy.delay.ends_at(now).map(Due::At),
+        };
         self.owner.look(by, due);
         let next = match due {
             Some(Due::Now) => Next::Batch(Box::new(self.pop(now))),
