@@ -10,6 +10,7 @@
 //! | `maintenance/` | checkpoint, truncate, rotate, restart, retention, statistics, scrub |
 //! | `consumer/` | named consumers and feeds, and the segments that they hold |
 //! | `read/` | readers, replay and tails; positions, and batches outside their log |
+//! | `for_facades` | what the store, the streams, the event log and state machines need of a log |
 //! | `append/` | accept records, apply backpressure, wait for durability |
 //! | `dir/` | create and check directories |
 //! | `log`, `options` | the handle and its builder |
@@ -17,7 +18,7 @@
 //! | `stepped` | runs the ring thread's rounds on the caller's thread, for a simulated disk |
 //! | `housekeeping/` | the thread that stores the watermark, checks the files and frees memory |
 //! | `catalog/`, `record` | the segments that readers see; a record and its address |
-//! | `commit/` | group commit: queue, policy, committer, ring thread |
+//! | `commit/` | group commit: queue, owner, pipeline, policy, committer, ring thread |
 //! | `supply/` | spares: when they are prepared, their size, and what a full disk refuses |
 //! | `for_readers/` | what an open log keeps in memory for its readers |
 //! | `metrics/` | counters, histograms and tracing events |
@@ -30,6 +31,7 @@ pub(crate) mod commit;
 pub(crate) mod consumer;
 pub(crate) mod copy;
 pub(crate) mod dir;
+mod for_facades;
 pub(crate) mod for_readers;
 mod helper_thread;
 mod housekeeping;

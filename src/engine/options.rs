@@ -372,13 +372,12 @@ impl Builder {
         self
     }
 
-    /// Enables the adaptive commit delay; true by default. A small batch then waits for appenders
+    /// Enables the adaptive commit delay; true by default. A batch then waits for appenders
     /// that were just acknowledged and are likely to append again, for about one flush latency and
     /// at most 20 ms. Without the delay, each batch is written as soon as possible, which costs
     /// more flushes.
     ///
-    /// The option also lets the ring thread spin for up to 80 µs after it wakes tasks, and delay
-    /// their next batch by up to 1 ms while their executor has a backlog.
+    /// The option also lets the ring thread spin for up to 80 µs after it wakes tasks.
     #[doc(alias("adaptive_delay", "commit_delay"))]
     pub fn gather(mut self, gather: bool) -> Builder {
         self.options.gather = gather;

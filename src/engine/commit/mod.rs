@@ -4,8 +4,8 @@
 //!  append ──> queue ────────> committer ──> io ──> disk
 //!             assigns seq     seals, submits        │
 //!               │  ^             │  ^               │ completion
-//!            (policy:         (pipeline: what may   │
-//!         when, by whom)       be acknowledged)     v
+//!         (owner: by whom;    (pipeline: what may   │
+//!          policy: when)       be acknowledged)     v
 //!  append <── latch <──────── watermarks <───── committer
 //!             wakes           published first
 //! ```
@@ -13,14 +13,13 @@
 //! | file | job |
 //! |---|---|
 //! | [`queue`] | assigns a record its sequence number, batch and segment offset; pure |
-//! | [`policy`] | decides when the oldest batch is written, and by which thread; pure |
-//! | [`pipeline`] | tracks batches in flight, and what may be acknowledged; pure |
+//! | [`owner`] | liveness: which thread must write the oldest batch; pure |
+//! | [`pipeline`] | safety: the batches in flight, and what may be acknowledged; pure |
+//! | [`policy`] | speed: the heuristics, which say only when |
 //! | [`committer`] | seals and writes a batch, publishes the watermarks, wakes appenders |
 //! | [`ring_thread`] | the background thread that runs the committer when no appender does |
 //! | [`latch`], [`watermarks`] | what appenders wait on |
-//! | [`yield_policy`] | decides whether contending appenders yield before they sleep |
-//! | [`backlog`] | counts woken tasks that their executor has not polled yet |
-//! | [`backoff`] | exponential backoff for optimizations that may not pay off; pure |
+//! | [`notifications`] | the wake-ups that wait until no lock is held |
 //! | [`shared_state`] | the state that any thread may lock, and the lock order |
 //!
 //! The pure parts use no clock, file or thread, so tests run them deterministically.

@@ -3,6 +3,7 @@
 //! | file | question |
 //! |---|---|
 //! | [`delay`] | when is the open batch due? |
+//! | [`joins`] | when does a batch share the write and sync of the one before? |
 //! | [`yielding`] | when does a blocked appender go to sleep? |
 //! | [`spin`] | when does the ring thread go to sleep? |
 //! | [`backoff`] | when is one of these tried again after it has not paid off? |
@@ -12,6 +13,7 @@
 
 mod backoff;
 mod delay;
+pub(super) mod joins;
 pub(super) mod spin;
 #[cfg(test)]
 mod tests;

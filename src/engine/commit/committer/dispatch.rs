@@ -5,24 +5,13 @@ use std::time::{Duration, Instant};
 use crate::engine::commit::committer::Committer;
 use crate::engine::commit::committer::in_flight::{InFlightOp, WriteEnd, WriteRequest};
 use crate::engine::commit::owner::Taker;
+use crate::engine::commit::policy::joins::OpenWrite;
 use crate::engine::commit::queue::{Next, WriteQueue};
 use crate::engine::commit::shared_state::SharedState;
 use crate::engine::supply::Supply;
 use crate::engine::supply::machine::is_deleted;
-use crate::io::{Completion, FileId, IoQueue, Op, Strategy};
+use crate::io::{Completion, IoQueue, Op, Strategy};
 use crate::sync::now;
-
-/// The limits of a joined write. A quarter of the default queue lets several be in flight.
-const JOINED_BATCHES_MAX: usize = 4;
-const JOINED_BYTES_MAX: usize = 4 << 20;
-
-/// A linked write that is still in the outbox, so that more batches can join it.
-#[derive(Clone, Copy)]
-struct OpenWrite {
-    file: FileId,
-    batches: usize,
-    bytes: usize,
-}
 
 impl Committer {
     /// Starts every operation that can start. Returns when to call again: at the end of the commit
@@ -32,14 +21,16 @@ impl Committer {
             return None;
         }
         self.sync_if_due(now);
-        let mut open = None;
+        let mut open: Option<OpenWrite> = None;
         loop {
             self.start_actions();
             let mut queue = shared.queue();
             self.wake_stalled_waiters(shared, &mut queue);
             let check_at = queue.wait_list.next_check();
             let wants_spare = self.wants_spare(&queue);
-            let joined = open.filter(|&write| self.next_joins(write, &queue));
+            let joined = open
+                .filter(|write| queue.oldest().is_some_and(|next| write.takes(next)))
+                .filter(|_| self.pipeline.may_join());
             let taken = match joined.is_some() || self.has_slot_for_next(&queue) {
                 true => queue.take(now(), Taker::Ring),
                 false => Next::Nothing,
@@ -52,12 +43,9 @@ impl Committer {
                 Next::Batch(batch) => {
                     let (pending, write) =
                         self.begin(shared, *batch, Taker::Ring, joined.is_some());
-                    let (batches, bytes) = joined.map_or((0, 0), |it| (it.batches, it.bytes));
-                    let file = write.file;
-                    let batches = batches + 1;
-                    let bytes = bytes + write.len;
-                    open = (self.config.joins && write.sync == Some(Strategy::LinkedFsync))
-                        .then_some(OpenWrite { file, batches, bytes });
+                    let may_grow = self.config.joins && write.sync == Some(Strategy::LinkedFsync);
+                    let joined = joined.unwrap_or(OpenWrite::new(write.file));
+                    open = may_grow.then_some(joined.with_batch(write.len));
                     self.submit(InFlightOp::Write(pending), write);
                 }
                 Next::NotBefore(at) => {
@@ -86,21 +74,6 @@ impl Committer {
         self.replacement.is_none()
             && self.pipeline.has_slot()
             && to_sync.is_none_or(|batch| self.pipeline.may_sync(batch.file))
-    }
-
-    /// Whether the oldest batch can join `write`.
-    ///
-    /// Full batches queue up only if the disk is the bottleneck. A sync for each of them would then
-    /// cost bandwidth: many disks, and most virtual ones, write nothing during a flush. Larger
-    /// batches would save the same syncs, but make every reader verify more at a time.
-    fn next_joins(&self, write: OpenWrite, queue: &WriteQueue) -> bool {
-        let Some(next) = queue.oldest() else { return false };
-        self.pipeline.may_join()
-            && next.file == write.file
-            && next.is_closed
-            && next.sync
-            && write.batches < JOINED_BATCHES_MAX
-            && write.bytes + next.end <= JOINED_BYTES_MAX
     }
 
     pub(super) fn submit(&mut self, pending: InFlightOp, op: impl Into<Op>) {

@@ -21,7 +21,8 @@
 //! | appenders of the batches in flight | as many appends as those have | until they complete |
 //!
 //! Only a trial shows whether appenders return within a flush, so the log [backs
-//! off](super::backoff) after a delay that times out.
+//! off](super::backoff) after a delay that times out. A group of hundreds is written in parts, so
+//! that the disk and the appenders work at the same time.
 
 use std::time::{Duration, Instant};
 

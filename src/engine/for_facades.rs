@@ -1,0 +1,56 @@
+//! What the facades need of a log, beyond its public methods.
+
+use crate::engine::Log;
+use crate::engine::append::ticket::Commit;
+use crate::engine::options::Durability;
+use crate::error::Result;
+use crate::seq::Seq;
+
+impl Log {
+    /// The watermark for `durability`.
+    pub(crate) fn watermark(&self, durability: Durability) -> Seq {
+        match durability {
+            Durability::Queued => self.appended_seq(),
+            Durability::Written => self.written_seq(),
+            Durability::Synced => self.durable_seq(),
+        }
+    }
+
+    /// The largest payload, including record headers, that one more batch in the active segment
+    /// could have.
+    pub(crate) fn segment_free_bytes(&self) -> u64 {
+        self.shared().queue().segment_free_bytes()
+    }
+
+    /// The number and the size, including headers, of the records that were appended to a sealed
+    /// segment since the log was opened.
+    pub(crate) fn appended_to(&self, segment: Seq) -> (u64, u64) {
+        let segments = self.shared().segments();
+        let at = segments.binary_search_by_key(&segment, |info| info.first_seq).ok();
+        let appended = at.map(|at| &segments[at]).and_then(|info| {
+            let bytes = info.payload_bytes?;
+            Some((info.last_seq.get() - segment.get() + 1, bytes))
+        });
+        appended.unwrap_or_default()
+    }
+
+    /// Waits for a submitted commit. Unlike [`Commit::wait`], this also works on a simulated disk.
+    pub(crate) fn wait_for(&self, commit: &Commit) -> Result<Seq> {
+        self.inner.run_until(|| !commit.is_pending());
+        commit.wait()
+    }
+
+    /// Blocks on a future that waits for the log. This also works on a simulated disk.
+    #[cfg(feature = "machine")]
+    pub(crate) fn block_on<T>(&self, future: impl Future<Output = T>) -> T {
+        let mut future = std::pin::pin!(future);
+        crate::wakers::block_on(std::future::poll_fn(|context| {
+            let polled = future.as_mut().poll(context);
+            #[cfg(any(test, feature = "sim"))]
+            if polled.is_pending() && self.step() {
+                context.waker().wake_by_ref();
+            }
+            polled
+        }))
+    }
+}
