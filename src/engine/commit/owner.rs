@@ -7,7 +7,7 @@
 //! |---|---|---|
 //! | `Nobody` | none; the queue is empty | |
 //! | `Ring` | the ring thread is awake, or is being woken | `Committer::dispatch` |
-//! | `Completion` | the ring thread looks when a batch in flight completes | `Committer::dispatch` |
+//! | `Completion` | the ring thread looks after the next completion | `Committer::dispatch` |
 //! | `Timer` | the ring thread or an appender sleeps until the batch is due | either of these |
 //! | `Appointed` | an appender has been told to lead | `Shared::lead` |
 //! | `Leader` | an appender writes the batch before, and then names an owner | `Shared::lead` |

@@ -2,6 +2,7 @@
 
 use std::fs;
 use std::path::Path;
+use std::time::UNIX_EPOCH;
 
 use ringwal::io::sim::SimClock;
 use ringwal::io::{Access, Storage};
@@ -34,12 +35,14 @@ fn stepped_log(dir: &Path, error_hours: [i64; 3]) {
 
 #[test]
 fn a_selection_by_time_is_right_or_names_the_records_in_doubt() {
+    // Halfway between the two clocks, so that no delay moves a record across it.
+    let in_an_hour = format!("@{}", UNIX_EPOCH.elapsed().unwrap().as_secs() + 3600);
     for (error_hours, args, printed, doubted) in [
         ([-2, 0, 0], &["--since", "1h"][..], "b\nc\n", "records 1 to 1 "),
         ([-2, 0, 0], &["--until", "1h"], "a\n", "records 1 to 1 "),
         ([-2, 0, 0], &["--since", "3h"], "a\nb\nc\n", ""),
         ([-2, 0, 0], &["--since", "1h", "--from", "2"], "b\nc\n", ""),
-        ([2, 2, 0], &["--until", "now"], "c\n", "records 1 to 2 "),
+        ([2, 2, 0], &["--until", &in_an_hour], "c\n", "records 1 to 2 "),
         ([0, 2, 0], &["--since", "1h", "--until", "now"], "a\nb\nc\n", ""),
         ([0, -2, 0], &["--since", "1h"], "a\nb\nc\n", ""),
     ] {

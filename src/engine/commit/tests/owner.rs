@@ -270,7 +270,6 @@ fn a_queued_append_leaves_the_timer_to_the_ring_thread() {
     let log = log_with_delay(Duration::from_secs(1));
     let mut admission = log.at(Durability::Queued).admission();
     let wakes = log.shared().ring_wakes();
-    // The store and the streams wait like this, whatever the durability.
     let attempted =
         admission.attempt(&log.payload(&"queued", Purpose::Keep).unwrap(), true).unwrap();
     let crate::Attempted::Taken(admitted) = attempted else { panic!("the queue is empty") };
