@@ -18,7 +18,7 @@ groups:
           severity: critical
         annotations:
           summary: "An I/O error has poisoned {{ $labels.log }}."
-          description: Every append returns the cause. Fix it, and reopen the log.
+          description: Every append returns the cause. Fix it, then close and reopen the log.
 
       - alert: RingwalDiskFull
         expr: increase(ringwal_spares_refused_total[5m]) > 0

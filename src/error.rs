@@ -236,6 +236,9 @@ pub enum Error {
     },
     /// An earlier write or sync failed, so the content of the disk is unknown until the log is
     /// opened again. Nothing was retried, and nothing after the failure was acknowledged.
+    ///
+    /// The failed log keeps its lock. [Close](crate::Log::close) it, or drop all its handles,
+    /// before you open it again; otherwise opening fails with [`Error::Locked`].
     Poisoned(
         /// The first failure.
         Arc<Error>,
@@ -424,7 +427,7 @@ impl fmt::Display for Error {
                 write!(f, "{} is not a log: {reason}; nothing was changed", path.display())
             }
             Error::Poisoned(cause) => {
-                write!(f, "the log has failed and must be reopened: {cause}")
+                write!(f, "the log has failed and must be closed, then reopened: {cause}")
             }
             Error::ReadOnly => write!(f, "the log was opened read-only"),
             Error::UnsupportedVersion { path, version, newest } => {

@@ -20,9 +20,9 @@
 //! # Ok::<(), Box<dyn std::error::Error>>(())
 //! ```
 //!
-//! [`Log`] stores byte records. Built on it are an event log with deduplication ([`wal`]), a
-//! key-value store ([`kv`]), [`streams`], which keep many logs in one, and
-//! [state machines](manual::machine), which make your own state durable.
+//! [`Log`] is the write-ahead log, and stores byte records. Built on it are an event log with
+//! deduplication ([`wal::WalHandle`]), a key-value store ([`kv::DataWal`]), [`streams`], which keep
+//! many logs in one, and [state machines](manual::machine), which make your own state durable.
 //!
 //! [Getting started](manual::getting_started) builds a small service. The rest of the [`manual`]
 //! covers durability, recovery and tuning, and [`format`](mod@format) specifies the files.

@@ -5,8 +5,18 @@ use std::fmt;
 /// The sequence number of a record.
 ///
 /// Records are numbered consecutively from 1. Zero is [`Seq::NONE`], the value of the watermarks of
-/// an empty log. A number is reused only after an explicit
-/// [`truncate_after`](crate::Log::truncate_after).
+/// an empty log.
+///
+/// **A number can be reused for another record.** A log continues after its last surviving record,
+/// so it assigns numbers again whenever it loses its end:
+///
+/// - after a failed commit or a crash, for the records that were not durable;
+/// - after [`truncate_after`](crate::Log::truncate_after), or when recovery discards damaged
+///   records;
+/// - after a restore from a backup or an archive, or a failover to a replica that was behind.
+///
+/// [Salvage](crate::Builder::salvage) also renumbers records. Do not deduplicate by the number
+/// alone: put an id in the record, or use its [`Position`](crate::Position).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Seq(u64);
 

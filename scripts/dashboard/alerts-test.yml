@@ -34,7 +34,7 @@ tests:
           - exp_labels: { log: /a, severity: critical }
             exp_annotations:
               summary: An I/O error has poisoned /a.
-              description: Every append returns the cause. Fix it, and reopen the log.
+              description: Every append returns the cause. Fix it, then close and reopen the log.
       - { eval_time: 35m, alertname: RingwalFailed }
       - eval_time: 45m
         alertname: RingwalFailed
@@ -42,7 +42,7 @@ tests:
           - exp_labels: { log: /b, severity: critical }
             exp_annotations:
               summary: An I/O error has poisoned /b.
-              description: Every append returns the cause. Fix it, and reopen the log.
+              description: Every append returns the cause. Fix it, then close and reopen the log.
       - { eval_time: 55m, alertname: RingwalFailed }
 
   - name: a full disk fires while spares are refused

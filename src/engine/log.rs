@@ -136,7 +136,7 @@ impl Log {
     /// # Errors
     ///
     /// [`Error::Poisoned`](crate::Error::Poisoned) if the log has failed. The lock is released
-    /// anyway.
+    /// anyway, so the log can be opened again. The old handles stay unusable.
     pub fn close(&self) -> Result<()> {
         self.may_close()?;
         self.inner.close()

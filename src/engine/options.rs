@@ -319,6 +319,7 @@ impl Builder {
     /// before the log starts a sync in the background, 10 ms to 1 h; 200 ms by default. Tails,
     /// consumers, followers and archives see only durable records, so this bounds their lag. With
     /// `None`, such records wait for a flush, a synced append, a new segment or the close.
+    /// `Written` appends continue during the sync, as far as the disk allows.
     #[doc(alias("sync_interval", "flush_interval"))]
     pub fn sync_after(mut self, delay: Option<Duration>) -> Builder {
         self.options.sync_after = delay;
@@ -483,6 +484,11 @@ impl Builder {
 
     /// The memory limit of the index that [`Log::get`] fills, 0 to 64 GiB; 16 MiB by default. A log
     /// that never calls `get` uses none of it. See [Reads](crate::manual::tuning#reads).
+    ///
+    /// The default covers 70,000 small batches, or 2.5 GiB in full ones. A full index drops every
+    /// other batch, and reads of those scan again. A scan covers more than 256 KiB in logs over
+    /// 1 GiB. In a read-only log, and in segments that a fast open skipped, it may start at the
+    /// beginning of the segment.
     pub fn index_bytes(mut self, bytes: usize) -> Builder {
         self.options.index_bytes = bytes;
         self

@@ -99,6 +99,15 @@ pub(crate) struct Link {
 /// [manual](crate::manual::replication#history). The default value is empty, and means that none
 /// is known.
 ///
+/// - The file `history` has 32 KiB. If it is missing, damaged or cannot be written, the log still
+///   opens, and begins a new history when it can; so does a salvaged or imported log. A promotion,
+///   however, fails if it cannot write the file. An unrecognizable file of that name is renamed to
+///   `history.replaced`.
+/// - A [`Position`](crate::Position) alone has no epochs. [`tail_after`](crate::Log::tail_after)
+///   finds the last common record after a cut, but reports 0 after a restore.
+/// - A virtual machine that is cloned with its memory has the same epoch as its original, so only
+///   their last records distinguish the two.
+///
 /// ```
 /// use ringwal::replication::{Comparison, EpochReason};
 /// use ringwal::{Log, Seq};

@@ -97,7 +97,9 @@ pub struct Backend {
     /// The features that were tried and are unavailable.
     pub refused: Vec<Refusal>,
     /// Known reasons why syncs do not make records durable in this directory: a file system in
-    /// memory, or a mount option such as `volatile` or `nobarrier`. Detected on Linux only.
+    /// memory, or one of the mount options `volatile`, `fsync=volatile`, `nobarrier`, `barrier=0`,
+    /// `fsync_mode=nobarrier`, `checkpoint=disable`, `journal_flush_disabled` and `nostrictsync`.
+    /// Detected only on Linux, with `/proc` mounted.
     pub warnings: Vec<String>,
     /// The median latency of a small durable write, for each strategy that was measured.
     pub measured: Vec<(Strategy, Duration)>,

@@ -123,7 +123,7 @@ impl DataWal {
     /// # Errors
     ///
     /// [`Error::Closed`] or [`Error::Poisoned`]: after a failure, the answer is unknown until the
-    /// store is reopened.
+    /// store is closed and opened again.
     pub fn contains_key(&self, key: impl AsRef<[u8]>) -> Result<bool> {
         let store = &self.store;
         store.write_gate.catch_up(&store.log)?;

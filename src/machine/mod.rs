@@ -55,6 +55,15 @@ pub use handle::Durable;
 
 /// State that changes only through commands. [`Default`] is the state before the first command, and
 /// [`Clone`] must give a copy that later commands do not change.
+///
+/// # Encoding
+///
+/// - Values are stored as MessagePack. A command has at most 64 MiB (`record_bytes_max`) and 128
+///   levels of nesting. The state has any size and 256 levels of structs and collections, each with
+///   fewer than 2^32 elements. An enum that contains itself thousands of times overflows the stack.
+/// - A string takes twice its memory while it is loaded.
+/// - Skipped fields come back as their default, and `Some(None)` and `Some(())` as `None`.
+///   [`apply`](Self::apply) gets each command as it will be replayed.
 pub trait StateMachine:
     Clone + Default + Serialize + DeserializeOwned + Send + Sync + 'static
 {

@@ -30,6 +30,14 @@
 //! assert_eq!(Log::open(dir.path().join("standby"))?.append("two")?, seq.next());
 //! # Ok::<(), Box<dyn std::error::Error>>(())
 //! ```
+//!
+//! # Limits
+//!
+//! Every message is verified by its checksum before anything is written. A request has at most
+//! 16 KiB, and a reply about 2 MiB plus one batch, up to 1.1 GiB. A follower reads 8 MiB ahead.
+//!
+//! A pause of the process, such as SIGSTOP, counts for at most an eighth of its own timeout for a
+//! message, but fully towards that of [`WalShipper::wait_for`].
 
 mod confirm;
 mod follower;

@@ -13,7 +13,8 @@ use crate::shard::ShardId;
 /// Maps a key to one of a fixed number of shards.
 ///
 /// The shard of a key is the first 8 bytes of its BLAKE3 hash, read as a little-endian number,
-/// modulo the count. This mapping never changes.
+/// modulo the count. This mapping never changes. For example, the key `abc` is in shard 4 of 8, and
+/// in shard 44 of 1,000.
 ///
 /// ```
 /// use ringwal::Log;

@@ -63,7 +63,8 @@
 //! | in a callback | `submit` or `submit_async`, and [`Commit::on_done`](crate::Commit::on_done) |
 //!
 //! After a failed write or sync, every call fails with [`Error::Poisoned`](crate::Error::Poisoned),
-//! including reads: which of the last changes survived is unknown until the log is reopened.
+//! including reads: which of the last changes survived is unknown until the log is closed and
+//! opened again.
 //!
 //! # A Raft log
 //!

@@ -81,7 +81,7 @@ impl Log {
     /// - [`Error::RecordTooLarge`], [`Error::BatchTooLarge`], [`Error::BatchEmpty`],
     ///   [`Error::NoSpace`] or [`Error::LogFull`]: nothing was written, and the log remains usable.
     /// - [`Error::Poisoned`], with the log's first failure. Whether the records are on disk is
-    ///   unknown until the log is reopened.
+    ///   unknown until the log is [closed](Self::close) and opened again.
     /// - [`Error::Closed`].
     /// - [`Error::InWaker`] inside a waker or a callback.
     /// - [`Error::Forked`] in a child of the process that opened the log.

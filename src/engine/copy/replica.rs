@@ -346,7 +346,7 @@ impl Replica {
     /// # Errors
     ///
     /// [`Error::OutOfRange`] if they do not continue the replica; this changes nothing. After
-    /// [`Error::NoSpace`] or [`Error::Io`] from any method, reopen the replica.
+    /// [`Error::NoSpace`] or [`Error::Io`] from any method, drop the replica and open it again.
     pub fn append(&mut self, batches: &Batches) -> Result<()> {
         let seq = batches.first_seq();
         let next = self.opened()?.writer.written.seq.next();

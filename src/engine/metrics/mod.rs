@@ -95,6 +95,13 @@ pub struct Metrics {
     /// Slow commits: those that took at least 1 ms and ten times the recent average.
     pub slow_batches: u64,
     /// The last 32 slow commits, oldest first.
+    ///
+    /// On Linux, `bpftrace` shows which processes use the disk meanwhile. In its output, `WS` is a
+    /// synchronous write and `FF` a flush.
+    ///
+    /// ```sh
+    /// bpftrace -e 'tracepoint:block:block_rq_issue { @[comm, args->rwbs] = count() }'
+    /// ```
     pub slow_commits: Vec<SlowCommit>,
 }
 

@@ -94,7 +94,7 @@ mod events {
     }
 
     pub(crate) fn trace_failure(dir: &Path, cause: &Error) {
-        error!(log = %dir.display(), %cause, "the log has failed; reopen it to append again");
+        error!(log = %dir.display(), %cause, "the log has failed; close and reopen it to append");
     }
 
     pub(crate) fn trace_retention_obstacle(dir: &Path, cause: &str) {

@@ -51,6 +51,10 @@ impl Retention {
     /// it is larger, and further with more than one spare. Appends wait if they outrun the thread
     /// that frees segments. Records that must be kept can exceed the limit, unless
     /// [`refuse_when_full`](Self::refuse_when_full) is set.
+    ///
+    /// Space is freed up to a 64th of the limit before it is needed. Appends also wait while a
+    /// backup suspends truncation. Records or atomic batches that are larger than a segment can
+    /// exceed the limit by about three times their size.
     pub fn bytes(self, bytes: u64) -> Retention {
         Retention { bytes: Some(bytes), ..self }
     }
@@ -75,6 +79,14 @@ impl Retention {
     /// The consumers' own limits then do not apply: no record is freed before all of them have
     /// committed it. While there is no consumer, [`beyond_checkpoint`](Self::beyond_checkpoint) has
     /// no effect. See the [manual](crate::manual::retention#refusing-appends).
+    ///
+    /// - The limit counts padding, so a record that is committed alone takes a whole block. A
+    ///   record larger than about three quarters of the limit never fits.
+    /// - Creating a consumer in a full log can exceed the limit by 12 KiB, and opening the log
+    ///   briefly by 128 KiB.
+    /// - While the log checks whether it can free a segment, [`try_submit`](crate::Log::try_submit)
+    ///   returns [`Error::QueueFull`]. The next call gets the result.
+    /// - The empty file `consumers.unlimited` makes other processes respect this option.
     ///
     /// ```
     /// use ringwal::{Error, Log, Retention};

@@ -6,9 +6,9 @@ use crate::seq::Seq;
 
 /// Identifies a record by its sequence number, the time of its batch and its checksum.
 ///
-/// A sequence number is reused after [`truncate_after`](crate::Log::truncate_after) or a restore
-/// from a backup, but a position is not. A record has the same position in every copy of the log.
-/// Positions detect accidents, not forgery.
+/// A [sequence number](Seq) can be reused, for example after a restore or a failover, but a
+/// position is not. A record has the same position in every copy of the log. Positions detect
+/// accidents, not forgery.
 ///
 /// [`Consumer::commit`](crate::Consumer::commit) stores a position next to the log. To store it in
 /// your own transaction instead, use [`to_bytes`](Self::to_bytes), and resume with

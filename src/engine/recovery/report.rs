@@ -58,8 +58,32 @@ pub enum Verdict {
 pub struct Recovery {
     /// The condition of the end of the log.
     pub verdict: Verdict,
-    /// The row of the decision table that led to the verdict, such as `R-A1`; the manual's chapter
-    /// [recovery](crate::manual::recovery#the-decision-table) lists the rows.
+    /// The rule that led to the verdict. R rules classify the end of the log, and S rules the
+    /// directory. The [manual](crate::manual::recovery#torn-or-damaged) explains the verdicts.
+    ///
+    /// | rule | finding | result |
+    /// |---|---|---|
+    /// | R-A1 | the log ends with its last batch | clean |
+    /// | R-A2 | only zeros follow the last batch | clean |
+    /// | R-A3 | the following records were removed by `truncate_after` | clean |
+    /// | R-B1 | a batch from an earlier use of a recycled file follows | stale |
+    /// | R-B2 | bytes follow that are not a batch | torn tail |
+    /// | R-B3 | valid batches follow, but they were in flight with the torn one | torn tail |
+    /// | R-C1 | a later segment proves the loss | corrupt |
+    /// | R-C2 | a later batch proves the loss | corrupt |
+    /// | R-C3 | the checkpoint proves the loss | corrupt |
+    /// | R-C4 | the watermark in `state` proves the loss | corrupt |
+    /// | R-C5 | the segment belongs to another log | corrupt |
+    /// | R-C6 | the last segment is empty | corrupt |
+    /// | R-D1 to R-D3 | R-C3, R-C4 or R-C6 with no later batch, under `TolerateTail` | tolerated |
+    /// | S-1 | `state` is valid | an R rule applies |
+    /// | S-2 | `state` is unreadable | refused |
+    /// | S-3 | the directory is empty | a new log is created |
+    /// | S-4 | there are other files and no segments | not a log |
+    /// | S-5 | segments of stand-alone batches, without `state` | adopted |
+    /// | S-6 | ordinary segments, without `state` | refused |
+    /// | S-7 | S-6 under `TolerateTail` | `state` is recreated |
+    /// | S-8 | a segment that does not start with a batch, without `state` | refused |
     pub rule: &'static str,
     /// The number of segments.
     pub segments: u64,

@@ -3,7 +3,7 @@
 //! Exactly one row matches each combination of facts, which a test checks exhaustively. The *tail*
 //! is where the valid batches end: in the last segment, or in an earlier one that the next does not
 //! continue. A loss is *proven* if a witness shows that the missing records were durable. The
-//! manual's chapter `recovery` lists the rows for users.
+//! documentation of `Recovery::rule` lists the rows for users.
 //!
 //! ```text
 //! row    end        later batch  later seg.  state proves  policy     verdict   action

@@ -214,9 +214,9 @@ impl Tail {
         self.next_until(now().checked_add(timeout), &|| false)
     }
 
-    /// Waits for the next record without blocking a thread, in any runtime. Returns `None` when the
-    /// tail has ended. Dropping the future loses no record. Once a record is durable, the call
-    /// reads it with a blocking read.
+    /// Waits for the next record, in any runtime. Returns `None` when the tail has ended. Dropping
+    /// the future loses no record. Only the wait is asynchronous: the call reads the log's files on
+    /// the thread that polls it, which blocks if they are not in the page cache.
     ///
     /// Use this in place of `next().await`, which does not compile, because `next` is also a method
     /// of [`Iterator`].
@@ -459,6 +459,10 @@ impl Builder {
     ///
     /// On Linux, a waiting tail is woken by inotify and also polls once a second. On other systems,
     /// on network file systems, and when the inotify limit is reached, it polls ten times a second.
+    ///
+    /// A rollback of the log ends the tail with an error. It can go unnoticed only if it reuses the
+    /// same inodes and, between two polls, the restored log overtakes the old one and truncates the
+    /// tail's last batch.
     ///
     /// ```
     /// use ringwal::{Log, TailFrom};

@@ -19,6 +19,15 @@ SIGINT, SIGTERM and SIGHUP end the run early, with the usual final checks. After
 store is kept. Each run overwrites soak.csv and soak.svg. If standard output fails, the run \
 continues and exits with code 1 at the end.
 
+The store is synced every 1,000 operations. The second half of the run may exceed the first \
+half's peak by 25% plus 16 MiB of memory, 50% plus 16 descriptors, and 50% plus 4 segments. That \
+check needs at least two compactions in the first half.
+
+soak.csv has a row every --progress-secs. resident_kib, descriptors and segments are peaks since \
+the previous row, and the columns that end in _us are latencies since then. elapsed_s and \
+live_keys are current values, and the others are totals. A field is empty if there was no such \
+call, or if the system has no /proc.
+
 An input file must be seekable and have at most 50,000,000 lines, with keys of up to 64 KiB and \
 payloads of up to 64 MiB.")]
 pub(crate) struct SoakArgs {
