@@ -561,10 +561,10 @@ impl From<ReplicationError> for Error {
 
 impl std::error::Error for Error {
     fn source(&self) -> Option<&(dyn std::error::Error + 'static)> {
+        // The message quotes the direct cause, so a report that walks the sources would repeat it.
         match self {
-            Error::Io { source, .. } => Some(source.as_ref()),
-            Error::NoSpace { source, .. } => Some(source.as_ref()),
-            Error::Poisoned(cause) => Some(cause.as_ref()),
+            Error::Io { source, .. } | Error::NoSpace { source, .. } => source.as_ref().source(),
+            Error::Poisoned(cause) => cause.as_ref().source(),
             _ => None,
         }
     }

@@ -1,6 +1,5 @@
 //! Converts errors to the `anyhow::Error` that datawal programs expect.
 
-use std::error::Error as _;
 use std::io;
 
 use crate::Error;
@@ -16,16 +15,13 @@ pub(crate) fn to_anyhow(error: Error) -> anyhow::Error {
 
 /// A copy of the operating system's error; an `io::Error` cannot be cloned.
 fn io_cause(error: &Error) -> Option<io::Error> {
-    let mut cause = error.source()?;
-    loop {
-        if let Some(found) = cause.downcast_ref::<io::Error>() {
-            return Some(match found.raw_os_error() {
-                Some(code) => io::Error::from_raw_os_error(code),
-                None => io::Error::new(found.kind(), found.to_string()),
-            });
-        }
-        cause = cause.source()?;
-    }
+    let (Error::Io { source, .. } | Error::NoSpace { source, .. }) = error.root_cause() else {
+        return None;
+    };
+    Some(match source.raw_os_error() {
+        Some(code) => io::Error::from_raw_os_error(code),
+        None => io::Error::new(source.kind(), source.to_string()),
+    })
 }
 
 #[cfg(test)]
@@ -34,6 +30,15 @@ mod tests {
     use std::sync::Arc;
 
     use super::*;
+
+    #[test]
+    fn anyhow_shows_the_cause_of_an_engine_error_once() {
+        let failed = Error::io("sync", Path::new("log"), io::Error::other("the disk is gone"));
+        for error in [failed.clone(), Error::Poisoned(Arc::new(failed))] {
+            let report = format!("{:#}", anyhow::Error::new(error));
+            assert_eq!(report.matches("the disk is gone").count(), 1, "{report}");
+        }
+    }
 
     #[test]
     fn both_errors_are_found_below_any_context_and_each_is_shown_once() {

@@ -7,7 +7,6 @@
 #![cfg(target_os = "linux")]
 #![allow(clippy::unwrap_used, reason = "the helpers of a test file are tests")]
 
-use std::error::Error as _;
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -98,10 +97,7 @@ fn append(log: &Log, count: u64) {
 /// Asserts that the message names the path and the cause.
 #[track_caller]
 fn assert_names(error: &Error, path: &Path, cause: &str) {
-    let message = match error.source() {
-        Some(source) => format!("{error}: {source}"),
-        None => error.to_string(),
-    };
+    let message = error.to_string();
     assert!(message.contains(path.to_str().unwrap()), "no path: {message}");
     assert!(message.contains(cause), "no {cause:?}: {message}");
 }

@@ -36,6 +36,7 @@ use crate::lab::bench::report::{json, page, table};
 use crate::lab::bench::rounds::{Bench, Comparisons};
 use crate::lab::measure::machine::cache_drop::CacheDrop;
 use crate::lab::measure::machine::cpu::BackgroundLoad;
+use crate::lab::measure::machine::cpu_steal::StealMark;
 use crate::lab::measure::machine::{Device, facts};
 use crate::lab::measure::scratch::Scratch;
 use crate::lab::measure::setting::Setting;
@@ -72,11 +73,13 @@ pub(crate) fn run(args: &BenchArgs) -> Result<ExitCode, Failure> {
     let mut bench = Bench::new(&setting, scratch.path(), &cases, comparisons)?;
     let recovered_bytes = args.recovered_bytes();
     let background = BackgroundLoad::start(args.background)?;
+    let steal = StealMark::now();
     let measured = bench
         .measure(&cases, args.rounds)
         .and_then(|()| bench.measure_ingests(&ingests, args.rounds))
         .and_then(|()| bench.measure_recoveries(&recoveries, (args.rounds, recovered_bytes)))
         .and_then(|()| bench.measure_ages(plans, args.rounds));
+    let steal = steal.since();
     drop(background);
     scratch.keep_evidence(&measured);
     measured?;
@@ -88,6 +91,7 @@ pub(crate) fn run(args: &BenchArgs) -> Result<ExitCode, Failure> {
         not_direct: not_direct.as_deref(),
         is_synced: args.engine.is_synced(),
         cache_drop,
+        steal,
     };
     let printed = print(table::Table { args, environment: &environment, results: &results });
     if json.is_some() || html.is_some() {

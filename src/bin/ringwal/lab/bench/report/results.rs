@@ -12,6 +12,7 @@ use crate::lab::measure::baseline::raw::Baseline;
 use crate::lab::measure::case::{Case, Mode};
 use crate::lab::measure::machine::Device;
 use crate::lab::measure::machine::cache_drop::CacheDrop;
+use crate::lab::measure::machine::cpu_steal::CpuSteal;
 use crate::lab::measure::sample::{Figure, Sample, median};
 
 /// The warning for a case that wrote more than was prepared.
@@ -32,6 +33,7 @@ pub(crate) struct Environment<'a> {
     pub(crate) cache_drop: CacheDrop,
     /// Whether an acknowledgement waits for a sync.
     pub(crate) is_synced: bool,
+    pub(crate) steal: CpuSteal,
 }
 
 /// A case, round by round.
@@ -222,6 +224,7 @@ impl Results {
         let mut lines = Vec::from_iter(
             environment.mount_warnings.iter().map(|why| format!("NOT DURABLE: {why}")),
         );
+        lines.extend(environment.steal.warnings("benchmark"));
         let recoveries = self.recoveries.iter().flat_map(|result| &result.rounds);
         if let Some(reason) = recoveries.flat_map(|it| &it.not_direct).last() {
             lines.push(format!("the raw read went through the page cache: {reason}"));

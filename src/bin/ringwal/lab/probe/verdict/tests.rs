@@ -105,7 +105,7 @@ pub(crate) fn disk_of(micros: f64) -> Findings {
         writes: writes_of(micros),
         left_out: Vec::new(),
         logs: LOADS.into_iter().map(load).collect(),
-        steal: CpuSteal { stolen_share: Some(0.0), throttled: Some(0) },
+        steal: CpuSteal::default(),
     }
 }
 
@@ -197,7 +197,7 @@ fn what_distorts_the_measurement_or_is_refused_is_a_warning() {
     let mut found = disk_of(400.0);
     found.io.refused = vec!["io_uring was refused: EPERM".to_owned()];
     found.io.backend = "std".to_owned();
-    found.steal = CpuSteal { stolen_share: Some(0.2), throttled: Some(7) };
+    found.steal = CpuSteal { stolen_share: Some(0.2), throttled: Some(7), others_share: None };
     found.wake_up = times(700.0);
     found.mount = mounted("overlay", &[]);
     let warnings = judge(&found).warnings;

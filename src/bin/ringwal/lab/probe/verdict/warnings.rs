@@ -1,7 +1,7 @@
 //! Warnings about the disk or the measurement. All thresholds are ringwal's own rules of thumb.
 
 use crate::lab::probe::findings::{DurableWrites, Files, Findings, Io, Method};
-use crate::lab::report::quantity::{Count, Micros};
+use crate::lab::report::quantity::Micros;
 
 /// Why a disk may lose acknowledged writes.
 pub(super) struct NotDurable {
@@ -16,8 +16,6 @@ const FASTEST_MICROS: f64 = 8.0;
 const ROTATION_MICROS_MIN: f64 = 2_000.0;
 /// Flushing a volatile cache takes longer than this.
 const FASTEST_FLUSH_MICROS: f64 = 50.0;
-/// More CPU steal than this distorts the measurements.
-const STOLEN_MAX: f64 = 0.05;
 /// A slower wake-up is noticeable in append latency.
 const WAKE_UP_MAX_MICROS: f64 = 200.0;
 /// No idle state explains a slower wake-up, so the thread must have waited for a CPU.
@@ -77,17 +75,11 @@ pub(super) fn not_durable(findings: &Findings) -> Option<NotDurable> {
 
 /// The warnings that do not affect the grades.
 pub(super) fn others(findings: &Findings) -> impl Iterator<Item = String> {
-    [
-        network(findings),
-        layered(findings),
-        protected_cache(findings),
-        refused(findings),
-        stolen(findings),
-        throttled(findings),
-        wake_up(findings),
-    ]
-    .into_iter()
-    .flatten()
+    [network(findings), layered(findings), protected_cache(findings), refused(findings)]
+        .into_iter()
+        .flatten()
+        .chain(findings.steal.warnings("probe"))
+        .chain(wake_up(findings))
 }
 
 /// The type of the file system, as `mount` names it if it is known.
@@ -136,23 +128,6 @@ fn refused(findings: &Findings) -> Option<String> {
     let Io { refused, backend, .. } = &findings.io;
     (!refused.is_empty())
         .then(|| format!("{}. The log runs on {backend} here.", refused.join("; ")))
-}
-
-fn stolen(findings: &Findings) -> Option<String> {
-    let share = findings.steal.stolen_share.filter(|share| *share > STOLEN_MAX)?;
-    Some(format!(
-        "CPU steal was {:.0} % during the probe. The measured latencies include that time.",
-        share * 100.0
-    ))
-}
-
-fn throttled(findings: &Findings) -> Option<String> {
-    let times = findings.steal.throttled.filter(|times| *times > 0)?;
-    Some(format!(
-        "The cgroup's CPU quota throttled the probe {} times. Raise the quota (cpu.max, `docker \
-         run --cpus`), or expect such pauses.",
-        Count(times as f64)
-    ))
 }
 
 fn wake_up(findings: &Findings) -> Option<String> {
