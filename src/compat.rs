@@ -16,7 +16,7 @@ use std::task::{Context, Poll, ready};
 use crate::kv::{DataWal, WriteBatch};
 use crate::wakers::may_block;
 use crate::wal::{SignalEvent, WalHandle};
-use crate::{Attempted, Batch, Commit, Durability, Error, Log, Purpose, Records, Result, Seq};
+use crate::{Batch, Commit, Durability, Error, Log, Records, Result, Seq};
 
 /// Marks each method as hidden and deprecated. The string is the deprecation note.
 macro_rules! deprecated {
@@ -158,26 +158,20 @@ impl Log {
     }
 }
 
-/// Appends, and shows the ticket to `on_admitted` before waiting. Unlike `submit` and `wait`, the
-/// thread may lead its batch, and this works on a simulated disk.
+/// Appends, and shows the ticket to `on_admitted` before waiting. Unlike `submit` and `wait`, this
+/// works on a simulated disk.
 fn append_then(
     log: &Log,
     records: impl Records,
     durability: Durability,
     on_admitted: impl FnOnce(&Commit),
 ) -> Result<Commit> {
-    let payload = log.payload(&records, Purpose::Keep)?;
     may_block()?;
-    let mut admission = log.at(durability).admission();
-    loop {
-        match admission.attempt(&payload, durability > Durability::Queued)? {
-            Attempted::Taken(admitted) => {
-                on_admitted(admitted.commit());
-                return admission.wait(admitted);
-            }
-            Attempted::NotYet(queued) => admission.block(queued)?,
-        }
-    }
+    // This thread must not lead: the callback may wait for the batch, or for a later one.
+    let commit = log.at(durability).submit(records)?;
+    on_admitted(&commit);
+    log.wait_for(&commit)?;
+    Ok(commit)
 }
 
 /// The future of `Log::ready`. It completes when `try_append` is worth another try.

@@ -381,7 +381,14 @@ impl fmt::Display for Error {
             Error::Io { op, path, source } => {
                 let is_full = source.kind() == io::ErrorKind::StorageFull;
                 let advice = if is_full { "; free some disk space" } else { "" };
-                write!(f, "{op} failed on {}: {source}{advice}", path.display())
+                let path = path.display();
+                match op.rsplit(' ').next() {
+                    // The path completes the phrase.
+                    Some("above" | "at" | "for" | "in" | "of" | "to" | "watch") => {
+                        write!(f, "failed to {op} {path}: {source}{advice}")
+                    }
+                    _ => write!(f, "{op} failed on {path}: {source}{advice}"),
+                }
             }
             Error::Forked { path } => write!(
                 f,

@@ -3,16 +3,17 @@
 //! A batch leaves the queue when a thread *looks* at it (`WriteQueue::take`) and finds it due. The
 //! [`Owner`] records which thread has promised to look next:
 //!
-//! | owner | promise | kept by |
+//! | owner | promise | kept in |
 //! |---|---|---|
 //! | `Nobody` | none; the queue is empty | |
 //! | `Ring` | the ring thread is awake, or is being woken | `Committer::dispatch` |
 //! | `Completion` | the ring thread looks after the next completion | `Committer::dispatch` |
-//! | `Timer` | the ring thread or an appender sleeps until the batch is due | either of these |
-//! | `Appointed` | an appender has been told to lead | `Shared::lead` |
+//! | `Timer` | the thread that set it sleeps until then | `RingThread::run_once`, `At::wait` |
+//! | `Appointed` | an appender has been told to lead | `At::wait` |
 //! | `Leader` | an appender writes the batch before, and then names an owner | `Shared::lead` |
 //!
-//! These are all the transitions. Each is made under the queue's lock.
+//! An appender *can lead* if its thread will block on the oldest batch, and no batch is in flight.
+//! The first owner is `Ring`. Each transition is made under the queue's lock:
 //!
 //! | event | from | the oldest batch | to |
 //! |---|---|---|---|
@@ -22,30 +23,36 @@
 //! | | any other | is due | `Ring` |
 //! | | | waits for the batches in flight | `Completion` |
 //! | | | is due later | `Timer`; `Ring` if a timer is needed and this thread cannot lead |
-//! | look | any | is due, and is taken | `Leader` or `Ring`, whichever took it |
+//! | look | `Appointed`, by the ring thread | holds up no flush or freeze | unchanged |
+//! | | any other | is due, and is taken | `Leader` or `Ring`, whichever took it |
 //! | | | waits for the batches in flight | `Completion` |
 //! | | | is due later | `Timer` |
-//! | | | does not exist | `Nobody`, or `Timer` if one is expected |
+//! | | | does not exist | `Nobody`, or `Timer` if a commit delay has begun |
 //! | finish | `Leader` | has a blocked appender | `Appointed` |
 //! | | | has none | `Ring` |
 //! | | | does not exist | `Nobody` |
 //! | | any other | | `Ring`, which has just completed a write |
 //! | decline | any but `Leader` | | `Ring` |
 //!
+//! A look needs the committer's lock, and a leader keeps that until its batch is finished. So no
+//! look replaces `Leader`.
+//!
 //! A queued batch is always written, because:
 //!
-//! - O1 A queued batch has an owner or a timer. [`Owner::assert_live`] checks that after every
-//!   transition.
-//! - O2 The thread that names an owner makes the promise itself, or delivers the wake-up. So any
-//!   thread may replace the owner, and an earlier owner that still looks does no harm.
+//! - O1 A queued batch has an owner or a timer. [`Owner::assert_live`] checks that after each of
+//!   these transitions, and the model checkers check that owners keep their promises.
+//! - O2 The thread that names an owner makes the promise itself, or delivers the wake-up before it
+//!   runs any user code. So any thread may replace the owner, and an earlier owner that still looks
+//!   does no harm.
 //! - O3 An appender owns only the batch that holds its own record, so it stays blocked until that
 //!   batch is taken. If it cannot write the batch, or stops waiting, it declines.
 //! - O4 The ring thread looks in each round, until the queue is empty or the batch is not due. It
-//!   skips the look only if its pipeline is full, and then a completion starts another round.
+//!   skips the look only if the write must wait for other I/O, whose completion starts a round.
 //! - O5 Every batch becomes due. The [`policy`](super::policy) can only name a time, or wait for
 //!   the batches in flight.
 //!
-//! If the log fails, the queue drops its batches and fails their appenders instead.
+//! If the log fails, the owner no longer matters: the queue drops its batches, and fails their
+//! appenders.
 
 use std::time::Instant;
 
@@ -88,8 +95,7 @@ pub(super) enum Owner {
 }
 
 impl Owner {
-    /// A record was appended. `can_lead` says that the thread will block on the oldest batch, and
-    /// that no other batch is in flight.
+    /// A record was appended.
     #[inline(always)]
     pub(super) fn append(&mut self, can_lead: bool, due: impl FnOnce() -> Due) -> Role {
         match self {
@@ -124,7 +130,7 @@ impl Owner {
     /// A batch has been written. `waiters` counts the blocked appenders of the next one, if there
     /// is one. A leader must then offer them the lead, or wake the ring thread.
     pub(super) fn finish(&mut self, waiters: Option<u32>) {
-        // Only the leader of the batch before makes an offer, so a batch gets at most one (L4).
+        // Only the leader of the batch before makes an offer, so a latch gets at most one.
         *self = match (*self, waiters) {
             (Owner::Leader, None) => Owner::Nobody,
             (Owner::Leader, Some(1..)) => Owner::Appointed,

@@ -124,8 +124,11 @@ impl WatermarkWriter {
                 shared.metrics().notes_refused += 1;
                 return;
             }
-            let written = shared.or_poison(written);
-            shared.metrics().notes += u64::from(written.is_ok());
+            if shared.or_poison(written).is_err() {
+                self.is_over = true;
+                return;
+            }
+            shared.metrics().notes += 1;
         }
         shared.proof.set_stored_seq(last_seq);
     }

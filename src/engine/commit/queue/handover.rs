@@ -34,7 +34,7 @@ impl WriteQueue {
 
     /// Looks at the oldest batch, and takes it for writing if it is due.
     pub(crate) fn take(&mut self, now: Instant, by: Taker) -> Next {
-        // A flush does not wait for an appointed leader, which may be running its caller's code.
+        // A flush or a freeze needs the ring thread to see the batch complete, so it takes over.
         let is_urgent = self.oldest().is_some_and(|oldest| self.is_urgent(oldest));
         if by == Taker::Ring && self.owner == Owner::Appointed && !is_urgent {
             return Next::Nothing;
@@ -98,6 +98,7 @@ impl WriteQueue {
     /// Leaves the oldest batch to the ring thread, which the caller must wake.
     pub(crate) fn decline(&mut self) {
         self.owner.decline();
+        self.assert_live();
     }
 
     /// Like [`decline`](Self::decline), for an appender that will not block after all.

@@ -94,7 +94,7 @@ impl WriteQueue {
     pub(crate) fn write_off_in_flight(&mut self) {
         self.batches_in_flight = 0;
         self.in_flight = Load::default();
-        // No owner is needed any more: the caller is about to end the queue.
+        // A leader may have died with its batch. The caller is about to end the queue.
         self.owner = Owner::Ring;
         self.pool.write_off_all_but(self.batches.iter().map(|batch| batch.buf.len()).sum());
     }

@@ -289,3 +289,11 @@ fn the_next_write_starts_before_the_last_batch_is_acknowledged() {
     log.wait_for(&first).unwrap();
     assert_eq!(told.try_recv(), Ok(true));
 }
+
+#[test]
+#[expect(deprecated, reason = "only these methods run user code inside an append")]
+fn a_callback_inside_an_append_may_wait_for_a_later_one() {
+    let log = log_with_delay(Duration::ZERO);
+    let outer = log.append_then("outer", |_| assert_eq!(log.append("inner").unwrap().get(), 3));
+    assert!(outer.unwrap().is_done());
+}
