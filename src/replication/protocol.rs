@@ -33,8 +33,29 @@ use crate::segment::name::is_consumer_name;
 use crate::seq::Seq;
 
 const VERSION: u8 = 1;
+
+// The types of requests.
+const HELLO: u8 = 1;
+const FETCH: u8 = 2;
+const PROBE: u8 = 3;
+const CLOSE: u8 = 4;
+const ABORT: u8 = 5;
 const ACKNOWLEDGE: u8 = 6;
+const LAST_ACKNOWLEDGE: u8 = 7;
+
+// The types of replies.
+const WELCOME: u8 = 129;
+const UPDATE: u8 = 130;
+const REWOUND: u8 = 131;
+const DIVERGED: u8 = 132;
+const GAP: u8 = 133;
+const REFUSED: u8 = 134;
+const PROBED: u8 = 135;
+const CLOSED: u8 = 136;
+const EXTENDED_UPDATE: u8 = 137;
+const SUPERSEDED: u8 = 138;
 const STREAMED_UPDATE: u8 = 139;
+
 const CRC_BYTES: usize = 4;
 const TEXT_BYTES_MAX: usize = 2048;
 
@@ -186,20 +207,20 @@ impl Request {
     pub(super) fn encode(&self, id: u64) -> Vec<u8> {
         match self {
             Request::Hello { name, is_known } => {
-                seal(1, id, &[&[u8::from(*is_known)], name.as_bytes()])
+                seal(HELLO, id, &[&[u8::from(*is_known)], name.as_bytes()])
             }
             Request::Fetch { after, durable, wait, replica } => {
                 let replica = replica.as_ref().map_or_else(Vec::new, Standing::encode);
                 let wait = (wait.as_millis() as u16).to_le_bytes();
-                seal(2, id, &[&wait, &durable.to_bytes(), &optional(*after), &replica])
+                seal(FETCH, id, &[&wait, &durable.to_bytes(), &optional(*after), &replica])
             }
-            Request::Probe { seq } => seal(3, id, &[&seq.get().to_le_bytes()]),
-            Request::Close { durable } => seal(4, id, &[&durable.to_bytes()]),
-            Request::Abort => seal(5, id, &[]),
+            Request::Probe { seq } => seal(PROBE, id, &[&seq.get().to_le_bytes()]),
+            Request::Close { durable } => seal(CLOSE, id, &[&durable.to_bytes()]),
+            Request::Abort => seal(ABORT, id, &[]),
             Request::Acknowledge { durable, is_complete, bytes, is_last } => {
                 let fields =
                     [&durable.to_bytes()[..], &[u8::from(*is_complete)], &bytes.to_le_bytes()];
-                seal(if *is_last { 7 } else { ACKNOWLEDGE }, id, &fields)
+                seal(if *is_last { LAST_ACKNOWLEDGE } else { ACKNOWLEDGE }, id, &fields)
             }
         }
     }
@@ -207,8 +228,8 @@ impl Request {
     pub(super) fn decode(message: &[u8]) -> Result<(u64, Request)> {
         let (kind, id, mut fields) = unseal(message, REQUEST_BYTES_MAX)?;
         let request = match kind {
-            1 => Request::Hello { is_known: fields.array()? == [1], name: fields.text() },
-            2 => {
+            HELLO => Request::Hello { is_known: fields.array()? == [1], name: fields.text() },
+            FETCH => {
                 let wait = Duration::from_millis(u16::from_le_bytes(fields.array()?).into());
                 let durable = fields.position()?;
                 let after = fields.more(Fields::position)?;
@@ -219,14 +240,14 @@ impl Request {
                     replica: fields.more(Standing::decode)?,
                 }
             }
-            3 => Request::Probe { seq: fields.seq()? },
-            4 => Request::Close { durable: fields.position()? },
-            5 => Request::Abort,
-            ACKNOWLEDGE | 7 => Request::Acknowledge {
+            PROBE => Request::Probe { seq: fields.seq()? },
+            CLOSE => Request::Close { durable: fields.position()? },
+            ABORT => Request::Abort,
+            ACKNOWLEDGE | LAST_ACKNOWLEDGE => Request::Acknowledge {
                 durable: fields.position()?,
                 is_complete: fields.array()? == [1],
                 bytes: u64::from_le_bytes(fields.array()?),
-                is_last: kind == 7,
+                is_last: kind == LAST_ACKNOWLEDGE,
             },
             _ => return Err(violation(format!("a message of type {kind} is not a request"))),
         };
@@ -241,53 +262,57 @@ impl Reply {
             Reply::Welcome { identity, is_extended, is_private, origin } => {
                 let flags = [1, u8::from(*is_private)];
                 let flags = if *is_extended { &flags[..] } else { &[] };
-                seal(129, id, &[&identity.to_bytes(), flags, origin.as_slice().as_flattened()])
+                seal(WELCOME, id, &[&identity.to_bytes(), flags, origin.as_slice().as_flattened()])
             }
             Reply::Update { start, update, news, is_streamed } => {
                 let kind = match (is_streamed, news) {
                     (true, _) => STREAMED_UPDATE,
-                    (false, Some(_)) => 137,
-                    (false, None) => 130,
+                    (false, Some(_)) => EXTENDED_UPDATE,
+                    (false, None) => UPDATE,
                 };
                 let batches = update.batches.as_ref().map_or(&[][..], Batches::as_bytes);
                 seal(kind, id, &[&encode_head(*start, update, news.as_ref()), batches])
             }
-            Reply::Rewound { seq, history } => seal(131, id, &[&number(seq), &history.to_bytes()]),
+            Reply::Rewound { seq, history } => {
+                seal(REWOUND, id, &[&number(seq), &history.to_bytes()])
+            }
             Reply::Diverged { first_seq, last_common } => {
                 let last_common = last_common.as_ref().map(number);
-                seal(132, id, &[&number(first_seq), last_common.as_slice().as_flattened()])
+                seal(DIVERGED, id, &[&number(first_seq), last_common.as_slice().as_flattened()])
             }
-            Reply::Superseded { last_common } => seal(138, id, &[&number(last_common)]),
-            Reply::Gap { first_seq } => seal(133, id, &[&number(first_seq)]),
+            Reply::Superseded { last_common } => seal(SUPERSEDED, id, &[&number(last_common)]),
+            Reply::Gap { first_seq } => seal(GAP, id, &[&number(first_seq)]),
             Reply::Refused { is_retryable, text } => {
                 let text = &text.as_bytes()[..text.floor_char_boundary(TEXT_BYTES_MAX)];
-                seal(134, id, &[&[u8::from(*is_retryable)], text])
+                seal(REFUSED, id, &[&[u8::from(*is_retryable)], text])
             }
-            Reply::Probed(position) => seal(135, id, &[&optional(*position)]),
-            Reply::Closed => seal(136, id, &[]),
+            Reply::Probed(position) => seal(PROBED, id, &[&optional(*position)]),
+            Reply::Closed => seal(CLOSED, id, &[]),
         }
     }
 
     pub(super) fn decode(message: Vec<u8>) -> Result<(u64, Reply)> {
         let (kind, id, mut fields) = unseal(&message, REPLY_BYTES_MAX)?;
         let reply = match kind {
-            129 => {
+            WELCOME => {
                 let identity = LogIdentity::from_bytes(fields.array()?);
                 let [is_extended, is_private] =
                     fields.more(Fields::array)?.unwrap_or([0; 2]).map(|byte| byte == 1);
                 let origin = fields.more(Fields::array)?;
                 Reply::Welcome { identity, is_extended, is_private, origin }
             }
-            130 | 137 | STREAMED_UPDATE => return Ok((id, decode_update(message, kind)?)),
-            131 => Reply::Rewound { seq: fields.seq()?, history: fields.history()? },
-            132 => {
+            UPDATE | EXTENDED_UPDATE | STREAMED_UPDATE => {
+                return Ok((id, decode_update(message, kind)?));
+            }
+            REWOUND => Reply::Rewound { seq: fields.seq()?, history: fields.history()? },
+            DIVERGED => {
                 Reply::Diverged { first_seq: fields.seq()?, last_common: fields.more(Fields::seq)? }
             }
-            138 => Reply::Superseded { last_common: fields.seq()? },
-            133 => Reply::Gap { first_seq: fields.seq()? },
-            134 => Reply::Refused { is_retryable: fields.array()? != [0], text: fields.text() },
-            135 => Reply::Probed(fields.more(Fields::position)?),
-            136 => Reply::Closed,
+            SUPERSEDED => Reply::Superseded { last_common: fields.seq()? },
+            GAP => Reply::Gap { first_seq: fields.seq()? },
+            REFUSED => Reply::Refused { is_retryable: fields.array()? != [0], text: fields.text() },
+            PROBED => Reply::Probed(fields.more(Fields::position)?),
+            CLOSED => Reply::Closed,
             _ => return Err(violation(format!("a message of type {kind} is not a reply"))),
         };
         fields.end().map(|()| (id, reply))
@@ -347,7 +372,7 @@ fn decode_update(mut message: Vec<u8>, kind: u8) -> Result<Reply> {
     let point = point.map(|it| RetentionPoint::from_bytes(it).ok_or_else(bad_point)).transpose()?;
     let mut written_seq = end_seq;
     let mut news = None;
-    if kind != 130 {
+    if kind != UPDATE {
         written_seq = fields.seq()?;
         let history = fields.part()?.map(|mut part| part.history()).transpose()?;
         news = Some(News { history, cursors: fields.part()?.map(decode_cursors).transpose()? });
