@@ -41,18 +41,18 @@ pub struct CutHistory {
     cuts: Vec<Cut>,
     /// See [`v1_before`](Self::v1_before). It is part of this history because a cut lowers it.
     v1_before: u64,
-    /// The id of the log's newest epoch, or 0. This field and the next belong to `State`, which
-    /// programs construct and which therefore cannot gain a field.
-    pub(crate) epoch: u64,
-    pub(crate) whole_from: WholeFrom,
+    /// This field and the next are not about cuts; use them through the methods of `State`.
+    /// Programs construct `State`, so it cannot gain a field.
+    pub(super) epoch: u64,
+    pub(super) whole_from: WholeFrom,
 }
 
 /// A compacted log that begins at `first_seq` is whole from record `seq` on. This says nothing once
 /// the log has another first record.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) struct WholeFrom {
-    pub(crate) first_seq: u64,
-    pub(crate) seq: u64,
+pub(super) struct WholeFrom {
+    pub(super) first_seq: u64,
+    pub(super) seq: u64,
 }
 
 impl CutHistory {

@@ -83,7 +83,6 @@ pub use batch::{
 };
 #[cfg(feature = "internals")]
 pub use batch::{digest, seal};
-pub(crate) use cuts::WholeFrom;
 pub use cuts::{CUTS_MAX, Cut, CutHistory};
 pub use record::RecordHead;
 pub use state::{Checkpoint, PAYLOAD_MAX, State, StateError, VOTE_MAX, newest};

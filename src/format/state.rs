@@ -40,7 +40,7 @@
 
 use std::fmt;
 
-use super::cuts::{CUTS_BYTES, CutHistory};
+use super::cuts::{CUTS_BYTES, CutHistory, WholeFrom};
 use super::{DIGEST_SIZE, VERSION, VERSION_AT, array_at, u16_at, u32_at, u64_at, v1};
 use crate::kind::{Kind, LABEL_BYTES, NO_LABEL};
 
@@ -127,6 +127,30 @@ impl State {
     /// ([`Place::log`](crate::format::Place::log)).
     pub fn log_tag(&self) -> u64 {
         u64_at(&self.log_id, 0)
+    }
+
+    /// The id of the log's newest epoch, or 0.
+    pub(crate) fn epoch(&self) -> u64 {
+        self.cuts.epoch
+    }
+
+    pub(crate) fn set_epoch(&mut self, id: u64) {
+        self.cuts.epoch = id;
+    }
+
+    /// The last record that may be a copy of one that compaction has freed, if that is known.
+    pub(crate) fn whole_from(&self) -> Option<u64> {
+        if self.first_seq == 1 || matches!(self.kind, Some(Kind::Raw | Kind::Events)) {
+            return Some(0);
+        }
+        let whole = self.cuts.whole_from;
+        // A cut or tolerated damage may have ended the log before the watermark.
+        (whole.first_seq == self.first_seq).then_some(whole.seq.min(self.last_seq))
+    }
+
+    /// Sets [`whole_from`](Self::whole_from), for as long as `first_seq` keeps its current value.
+    pub(crate) fn set_whole_from(&mut self, seq: u64) {
+        self.cuts.whole_from = WholeFrom { first_seq: self.first_seq, seq };
     }
 
     /// The version of the encoded slot: the oldest one that can hold this state.

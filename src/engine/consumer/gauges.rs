@@ -59,7 +59,7 @@ impl ConsumerGauges {
     fn check(&mut self, view: &View, name: Option<&str>, cursor: &Cursor) -> Result<()> {
         let last = self.reported.entry(name.unwrap_or_default().to_owned()).or_default();
         let cuts = view.state.cuts.count();
-        let epoch = view.state.cuts.epoch;
+        let epoch = view.state.epoch();
         let is_live = cursor.seq >= view.state.first_seq;
         match last {
             Some(last)

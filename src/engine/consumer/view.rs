@@ -67,11 +67,11 @@ fn with_history(dir: &CursorDir, read: impl Fn() -> Result<State>) -> Result<(St
     let mut state = read()?;
     loop {
         let history = history_file::load(&*dir.storage, &state)?;
-        if history.id() == state.cuts.epoch {
+        if history.id() == state.epoch() {
             return Ok((state, history));
         }
         let before = std::mem::replace(&mut state, read()?);
-        if before.cuts.epoch == state.cuts.epoch {
+        if before.epoch() == state.epoch() {
             return Ok((state, history));
         }
     }
@@ -125,7 +125,7 @@ impl View {
 
     /// Whether the log has had no cut and no new epoch since the view was created.
     pub(super) fn is_current(&self, state: &State) -> bool {
-        let mark = |state: &State| (state.cuts.count(), state.cuts.epoch);
+        let mark = |state: &State| (state.cuts.count(), state.epoch());
         mark(state) == mark(&self.state)
     }
 

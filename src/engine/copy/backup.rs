@@ -393,8 +393,7 @@ impl Copier<'_> {
             StateOnDisk::Missing | StateOnDisk::Unreadable => None,
         };
         let before = recovered.state.as_ref().map(StateFile::current);
-        let cut =
-            |state: &State| (state.log_id, state.cuts.epoch, state.cuts.count(), state.cutting);
+        let cut = |state: &State| (state.log_id, state.epoch(), state.cuts.count(), state.cutting);
         Ok(now.as_ref().map(cut) == before.map(cut))
     }
 

@@ -19,7 +19,7 @@ use crate::engine::options::{Builder, LogOptions};
 use crate::error::{Error, Result};
 use crate::format::{
     self, BatchHeader, CutHistory, EpochReason, HEADER_SIZE, History, Place, RECORD_HEAD_SIZE,
-    RecordHead, State, WholeFrom, seal,
+    RecordHead, State, seal,
 };
 use crate::io::{Access, Storage, StorageFile};
 use crate::segment::name::segment_filename;
@@ -272,7 +272,7 @@ impl Rebuild {
         self.state.generation = 1;
         self.state.last_seq = last_seq;
         self.state.clean = true;
-        self.state.cuts.whole_from = WholeFrom { first_seq, seq: last_seq };
+        self.state.set_whole_from(last_seq);
         if let Some((id, mut history)) = self.source.take() {
             let epoch = new_epoch(EpochReason::Restore, Seq::new(last_seq), Some(self.end_nanos))?;
             history.begin(epoch, id);

@@ -33,7 +33,7 @@ use crate::engine::copy::replica::writer::SegmentWriter;
 use crate::engine::dir::log_dir::make_dir;
 use crate::engine::manifest::identity::{Identity, Mode};
 use crate::engine::manifest::state_file::StateFile;
-use crate::engine::manifest::summary::{LogIdentity, RetentionPoint, whole_from};
+use crate::engine::manifest::summary::{LogIdentity, RetentionPoint};
 use crate::engine::options::{Builder, LogOptions};
 use crate::engine::read::batches::Batches;
 use crate::engine::read::position::Position;
@@ -445,14 +445,14 @@ impl Replica {
 
     /// Whether `history` is the replica's. A disk that refuses it is not an error.
     pub(crate) fn has_stored(&self, history: &History) -> bool {
-        self.open.as_ref().is_some_and(|open| open.state.current().cuts.epoch == history.id())
+        self.open.as_ref().is_some_and(|open| open.state.current().epoch() == history.id())
     }
 
     /// Takes a kind or a label that the leader has adopted since the replica was created.
     pub(crate) fn adopt(&mut self, leader: LogIdentity) -> Result<()> {
         let mut state = self.opened()?.state.current().clone();
         // If the file is lost, `state` must stop naming it, or the leader's would pass for stored.
-        state.cuts.epoch = self.consumers().history()?.id();
+        state.set_epoch(self.consumers().history()?.id());
         let label = if state.label == NO_LABEL { leader.label } else { state.label };
         self.store(State { kind: state.kind.or(leader.kind), label, ..state })
     }
@@ -499,9 +499,8 @@ impl Replica {
                 state.first_seq = segments[freed].first_seq.get();
                 state.cuts.forget_before(state.first_seq);
             }
-            if open.retained_from > Seq::NONE && whole_from(&state).is_none() {
-                let seq = open.valid_from.get();
-                state.cuts.whole_from = format::WholeFrom { first_seq: state.first_seq, seq };
+            if open.retained_from > Seq::NONE && state.whole_from().is_none() {
+                state.set_whole_from(open.valid_from.get());
             }
             state.last_seq = open.writer.durable.seq.get();
             // A demoted log was closed at an earlier record.

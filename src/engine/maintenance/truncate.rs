@@ -21,13 +21,12 @@ use crate::engine::commit::ring_thread::control::Control;
 use crate::engine::consumer::hold::{DirLock, Intent};
 use crate::engine::manifest::history_file::{new_epoch, stage_epoch};
 use crate::engine::manifest::state_file::StateFile;
-use crate::engine::manifest::summary::whole_from;
 use crate::engine::read::reader::Reader;
 use crate::engine::read::tail::Span;
 use crate::engine::recovery::SegmentInfo;
 use crate::engine::recovery::repair::{self, RepairPlan};
 use crate::error::{Corruption, CorruptionKind, Error, Result, Witness};
-use crate::format::{Epoch, EpochReason, State, WholeFrom};
+use crate::format::{Epoch, EpochReason, State};
 use crate::io::{Access, StorageFile};
 use crate::segment::name::spare_name;
 use crate::segment::reader::{Origin, Scan, SegmentScanner};
@@ -274,13 +273,12 @@ impl Log {
 
         // A writer that compacts states its kind, so without one, no record has moved since the
         // last truncation. Otherwise any durable record may be a copy of one that is freed now.
-        let unmoved = whole_from(&state).filter(|_| state.kind.is_none());
+        let unmoved = state.whole_from().filter(|_| state.kind.is_none());
         let whole = replaced_at.map(Seq::get).or(unmoved);
         state.first_seq = first_seq.get();
         state.cuts.forget_before(state.first_seq);
         state.last_seq = state.last_seq.max(self.durable_seq().get());
-        let seq = whole.unwrap_or(state.last_seq);
-        state.cuts.whole_from = WholeFrom { first_seq: state.first_seq, seq };
+        state.set_whole_from(whole.unwrap_or(state.last_seq));
         state.clean = false;
         self.write_state(file, state)?;
         assert_eq!(file.current().first_seq, first_seq.get(), "T1: `state` changes first");

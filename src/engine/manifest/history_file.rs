@@ -45,7 +45,7 @@ fn read(file: &dyn StorageFile) -> Result<Vec<u8>> {
 fn current(bytes: &[u8], state: &State) -> Option<(usize, History)> {
     let slots = bytes.chunks(SLOT_BYTES).take(2).map(History::decode).enumerate();
     let named =
-        slots.filter_map(|(slot, it)| Some((slot, it.filter(|it| it.id() == state.cuts.epoch)?)));
+        slots.filter_map(|(slot, it)| Some((slot, it.filter(|it| it.id() == state.epoch())?)));
     // After `note_time`, both slots have the same epochs.
     named.max_by_key(|(_, it)| it.time.noted.wall_nanos)
 }
@@ -53,7 +53,7 @@ fn current(bytes: &[u8], state: &State) -> Option<(usize, History)> {
 /// The history that `state` names: invariant 2. Fails only if the process is short of descriptors
 /// or memory, which says nothing about the file.
 pub(crate) fn load(storage: &dyn Storage, state: &State) -> Result<History> {
-    if state.cuts.epoch == 0 {
+    if state.epoch() == 0 {
         return Ok(History::default());
     }
     let file = storage.open(&history_name(ShardId(state.shard)), Access::Read);
@@ -67,13 +67,14 @@ pub(crate) fn load(storage: &dyn Storage, state: &State) -> Result<History> {
 /// Makes `history` durable, and names it in `state`, which the caller must then write. If the file
 /// cannot be written, `state` names no history: invariant 3. Fails as [`load`] does.
 pub(crate) fn stage(storage: &dyn Storage, state: &mut State, history: &History) -> Result<()> {
-    let is_new = history.id() != 0 && history.id() != state.cuts.epoch;
+    let is_new = history.id() != 0 && history.id() != state.epoch();
     let written = if is_new { write(storage, state, history) } else { Ok(()) };
-    state.cuts.epoch = match written.map_err(|error| error.or_no_space(storage.dir().into(), 0)) {
+    let epoch = match written.map_err(|error| error.or_no_space(storage.dir().into(), 0)) {
         Ok(()) => history.id(),
         Err(error) if error.is_shortage() => return Err(error),
         Err(_) => 0,
     };
+    state.set_epoch(epoch);
     Ok(())
 }
 
@@ -98,7 +99,7 @@ pub(crate) fn note_time(storage: &dyn Storage, state: &State, time: LogTime) -> 
     if history.id() != 0 {
         write(storage, state, &history)?;
     }
-    Ok(history.id() == state.cuts.epoch)
+    Ok(history.id() == state.epoch())
 }
 
 /// Durably takes the log time of `history`, if that is a later revision of the current history.
@@ -153,7 +154,7 @@ pub(crate) fn require(storage: &dyn Storage, file: &mut StateFile, epoch: Epoch)
     history.begin(epoch, state.log_id);
     let no_space = |error: Error| error.or_no_space(storage.dir().into(), FILE_BYTES as u64);
     write(storage, &state, &history).map_err(no_space)?;
-    state.cuts.epoch = history.id();
+    state.set_epoch(history.id());
     file.write(state).and_then(|()| file.settle())
 }
 

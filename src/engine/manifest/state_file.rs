@@ -277,7 +277,7 @@ impl StateFile {
 fn is_unsafe_fallback(current: &State, other: &State) -> bool {
     let lacks_a_cut = other.cuts.count() != current.cuts.count();
     let lacks_upgrade = other.version() == v1::VERSION && current.version() != v1::VERSION;
-    let lacks_an_epoch = other.cuts.epoch != current.cuts.epoch;
+    let lacks_an_epoch = other.epoch() != current.epoch();
     lacks_upgrade || !current.cutting && (other.cutting || lacks_a_cut || lacks_an_epoch)
 }
 

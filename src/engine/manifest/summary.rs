@@ -73,7 +73,7 @@ impl RetentionPoint {
 
     pub(crate) fn of(state: &State) -> RetentionPoint {
         // A truncation stores the durable watermark, which is after all of compaction's copies.
-        let copied = Seq::new(whole_from(state).unwrap_or(state.last_seq));
+        let copied = Seq::new(state.whole_from().unwrap_or(state.last_seq));
         let first_seq = Seq::new(state.first_seq);
         let valid_from = covered_seq(state).max(copied);
         RetentionPoint { first_seq, valid_from, checkpoint: Checkpoint::of(state) }
@@ -118,14 +118,4 @@ impl RetentionPoint {
 /// The last record that is freed, or that the checkpoint covers.
 pub(crate) fn covered_seq(state: &State) -> Seq {
     Seq::new(state.checkpoint.as_ref().map_or(0, |it| it.seq).max(state.first_seq - 1))
-}
-
-/// The last record that may be a copy of one that compaction has freed; `None` if that is unknown.
-pub(crate) fn whole_from(state: &State) -> Option<u64> {
-    if state.first_seq == 1 || matches!(state.kind, Some(Kind::Raw | Kind::Events)) {
-        return Some(0);
-    }
-    let whole = state.cuts.whole_from;
-    // A cut or tolerated damage may have ended the log before the watermark.
-    (whole.first_seq == state.first_seq).then_some(whole.seq.min(state.last_seq))
 }

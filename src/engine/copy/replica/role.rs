@@ -10,7 +10,7 @@ use std::sync::Arc;
 
 use super::Replica;
 use crate::engine::manifest::history_file::{self, new_epoch};
-use crate::engine::manifest::summary::{RetentionPoint, covered_seq, whole_from};
+use crate::engine::manifest::summary::{RetentionPoint, covered_seq};
 use crate::engine::options::Builder;
 use crate::engine::recovery::{self, Skip};
 use crate::error::{Corruption, CorruptionKind, Error, ReplicationError, Result, Witness};
@@ -41,7 +41,7 @@ impl Builder {
 
 /// The earliest record at which a replica that ends at `last_seq` is known to be whole.
 fn lowest_end(state: &State, last_seq: Seq) -> Seq {
-    whole_from(state).map_or(last_seq, |_| RetentionPoint::of(state).valid_from.min(last_seq))
+    state.whole_from().map_or(last_seq, |_| RetentionPoint::of(state).valid_from.min(last_seq))
 }
 
 impl Replica {
