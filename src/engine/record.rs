@@ -34,35 +34,35 @@ pub struct RecordRef {
     pub(crate) segment: Seq,
     pub(crate) offset: u64,
     pub(crate) bytes: u32,
-    pub(crate) epoch: CutEpoch,
+    pub(crate) cuts: CutCount,
 }
 
 /// The number of tail truncations before a segment was created, if known. Two positions of one
 /// record may differ in it, so comparisons ignore it.
 #[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct CutEpoch(pub(crate) Option<u16>);
+pub(crate) struct CutCount(pub(crate) Option<u16>);
 
-impl PartialEq for CutEpoch {
-    fn eq(&self, _other: &CutEpoch) -> bool {
+impl PartialEq for CutCount {
+    fn eq(&self, _other: &CutCount) -> bool {
         true
     }
 }
 
-impl Eq for CutEpoch {}
+impl Eq for CutCount {}
 
-impl PartialOrd for CutEpoch {
-    fn partial_cmp(&self, other: &CutEpoch) -> Option<std::cmp::Ordering> {
+impl PartialOrd for CutCount {
+    fn partial_cmp(&self, other: &CutCount) -> Option<std::cmp::Ordering> {
         Some(self.cmp(other))
     }
 }
 
-impl Ord for CutEpoch {
-    fn cmp(&self, _other: &CutEpoch) -> std::cmp::Ordering {
+impl Ord for CutCount {
+    fn cmp(&self, _other: &CutCount) -> std::cmp::Ordering {
         std::cmp::Ordering::Equal
     }
 }
 
-impl std::hash::Hash for CutEpoch {
+impl std::hash::Hash for CutCount {
     fn hash<H: std::hash::Hasher>(&self, _state: &mut H) {}
 }
 
@@ -71,7 +71,7 @@ const _: () = assert!(size_of::<RecordRef>() == 32);
 impl RecordRef {
     /// Rebuilds a position from its stored parts.
     pub fn new(seq: Seq, segment: Seq, offset: u64, bytes: u32) -> RecordRef {
-        RecordRef { seq, segment, offset, bytes, epoch: CutEpoch::default() }
+        RecordRef { seq, segment, offset, bytes, cuts: CutCount::default() }
     }
 
     /// The position of the next record in the same atomic batch, given its length.

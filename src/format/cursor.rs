@@ -31,7 +31,7 @@
 //! The first release with cursors reads and writes only the first 80 bytes. It ignores byte 5 and
 //! clears it, and the extension's fields then count as zeros.
 
-use super::history::Link;
+use super::history::EpochLink;
 use super::{u32_at, u64_at};
 
 const MAGIC: [u8; 4] = *b"RWCU";
@@ -54,25 +54,25 @@ pub(crate) const CURSOR_BYTES: usize = CURSOR_SLOT_DISTANCE + CURSOR_SLOT_BYTES;
 /// The newest epochs of a history that contained a cursor's record.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Trail {
-    links: [Link; LINKS_MAX],
+    links: [EpochLink; LINKS_MAX],
     len: usize,
 }
 
 impl Trail {
-    pub(crate) fn of(links: &[Link]) -> Trail {
+    pub(crate) fn of(links: &[EpochLink]) -> Trail {
         let mut trail = Trail { len: links.len().min(LINKS_MAX), ..Trail::default() };
         trail.links[..trail.len].copy_from_slice(&links[links.len() - trail.len..]);
         trail
     }
 
-    pub(crate) fn links(&self) -> &[Link] {
+    pub(crate) fn links(&self) -> &[EpochLink] {
         &self.links[..self.len]
     }
 }
 
 /// What a cursor's position stands for.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) enum Role {
+pub(crate) enum CursorRole {
     /// The cursor is from an earlier release.
     #[default]
     Unknown,
@@ -86,8 +86,13 @@ pub(crate) enum Role {
     Superseded,
 }
 
-const ROLES: [Role; 5] =
-    [Role::Unknown, Role::Consumer, Role::Copy, Role::Unconfirmed, Role::Superseded];
+const ROLES: [CursorRole; 5] = [
+    CursorRole::Unknown,
+    CursorRole::Consumer,
+    CursorRole::Copy,
+    CursorRole::Unconfirmed,
+    CursorRole::Superseded,
+];
 
 /// The contents of one slot.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -100,7 +105,7 @@ pub(crate) struct Cursor {
     pub(crate) committed_nanos: u64,
     pub(crate) lag_bytes_max: u64,
     pub(crate) idle_nanos_max: u64,
-    pub(crate) role: Role,
+    pub(crate) role: CursorRole,
     /// The first record that a copy was given. It is stored for every role but `Consumer`.
     pub(crate) start_seq: u64,
     /// The record at which a consumer was created or last reset. It is stored for that role only.
@@ -118,7 +123,7 @@ pub(crate) enum CursorError {
 impl Cursor {
     /// Whether the position is known to be that of a follower or an archive.
     pub(crate) fn is_of_copy(&self) -> bool {
-        !matches!(self.role, Role::Consumer | Role::Unknown)
+        !matches!(self.role, CursorRole::Consumer | CursorRole::Unknown)
     }
 
     /// Whether the position is known to be where the consumer was created or last reset.
@@ -147,7 +152,8 @@ impl Cursor {
         let extension = [EXTENSION_VERSION, self.role as u8, self.trail.len as u8];
         slot[SLOT_BYTES..][..3].copy_from_slice(&extension);
         let links = self.trail.links().iter().flat_map(|link| [link.id, link.after]);
-        let first = if self.role == Role::Consumer { self.placed_seq } else { self.start_seq };
+        let first =
+            if self.role == CursorRole::Consumer { self.placed_seq } else { self.start_seq };
         let words = [first].into_iter().chain(links);
         for (word, bytes) in words.zip(slot[TRAIL_AT - 8..].chunks_exact_mut(8)) {
             bytes.copy_from_slice(&word.to_le_bytes());
@@ -197,11 +203,12 @@ impl Cursor {
         let slot = bytes.first_chunk::<CURSOR_SLOT_BYTES>()?;
         let [EXTENSION_VERSION, role, len] = slot[SLOT_BYTES..][..3] else { return None };
         let links = slot[TRAIL_AT..EXTENSION_DIGEST_AT].get(..16 * usize::from(len))?;
-        let link = |bytes: &[u8]| Link { id: u64_at(bytes, 0), after: u64_at(bytes, 8) };
+        let link = |bytes: &[u8]| EpochLink { id: u64_at(bytes, 0), after: u64_at(bytes, 8) };
         let trail = Trail::of(&links.chunks_exact(16).map(link).collect::<Vec<_>>());
         let role = *ROLES.get(usize::from(role))?;
         let first = u64_at(slot, TRAIL_AT - 8);
-        let (start_seq, placed_seq) = if role == Role::Consumer { (0, first) } else { (first, 0) };
+        let (start_seq, placed_seq) =
+            if role == CursorRole::Consumer { (0, first) } else { (first, 0) };
         let cursor = Cursor { role, start_seq, placed_seq, trail, ..Cursor::default() };
         is_signed(slot, EXTENSION_DIGEST_AT).then_some(cursor)
     }
@@ -236,8 +243,8 @@ mod tests {
     #[test]
     fn damage_to_any_byte_of_one_slot_leaves_the_other_slot_current() {
         let plain = Cursor { generation: 3, seq: 9, crc: 7, cuts: 1, ..Cursor::default() };
-        let trail = Trail::of(&[Link { id: 5, after: 2 }; 30]);
-        let cursor = Cursor { role: Role::Copy, start_seq: 4, trail, ..plain };
+        let trail = Trail::of(&[EpochLink { id: 5, after: 2 }; 30]);
+        let cursor = Cursor { role: CursorRole::Copy, start_seq: 4, trail, ..plain };
         let file = cursor.encode_file();
         assert_eq!(file.len(), CURSOR_BYTES);
         for at in 0..CURSOR_SLOT_BYTES {

@@ -90,7 +90,7 @@ pub struct Epoch {
 
 /// What a comparison needs to know about an epoch of the copy.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Link {
+pub(crate) struct EpochLink {
     pub(crate) id: u64,
     pub(crate) after: u64,
 }
@@ -146,8 +146,8 @@ impl History {
         (self.id(), self.time.newest_start_nanos())
     }
 
-    pub(crate) fn links(&self) -> Vec<Link> {
-        self.epochs.iter().map(|it| Link { id: it.id, after: it.after.get() }).collect()
+    pub(crate) fn links(&self) -> Vec<EpochLink> {
+        self.epochs.iter().map(|it| EpochLink { id: it.id, after: it.after.get() }).collect()
     }
 
     /// Adds an epoch. An empty history takes `log_id` as its origin.

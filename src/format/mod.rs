@@ -104,9 +104,9 @@ pub(crate) use batch::{
 };
 pub(crate) use cursor::{
     CURSOR_BYTES, CURSOR_SLOT_BYTES, CURSOR_SLOT_DISTANCE, CURSOR_VERSION, Cursor, CursorError,
-    Role, Trail,
+    CursorRole, Trail,
 };
-pub(crate) use history::{Comparison, Epoch, EpochReason, History, Link, LogTime};
+pub(crate) use history::{Comparison, Epoch, EpochLink, EpochReason, History, LogTime};
 pub(crate) use state::{UPGRADED_VERSION, slot_distance};
 
 /// The first bytes of every batch.

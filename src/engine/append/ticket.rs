@@ -12,7 +12,7 @@ use crate::engine::commit::latch::{Latch, Outcome, Stage};
 use crate::engine::commit::owner::Role;
 use crate::engine::commit::queue::Placed;
 use crate::engine::options::Durability;
-use crate::engine::record::{CutEpoch, RecordRef};
+use crate::engine::record::{CutCount, RecordRef};
 use crate::error::Result;
 use crate::seq::Seq;
 use crate::sync::now;
@@ -94,8 +94,8 @@ impl Commit {
 
     /// The position of the record, or of the first record of an atomic batch.
     pub fn record_ref(&self) -> RecordRef {
-        let epoch = CutEpoch(Some(self.cuts));
-        RecordRef { epoch, ..RecordRef::new(self.first_seq, self.segment, self.offset, self.bytes) }
+        let cuts = CutCount(Some(self.cuts));
+        RecordRef { cuts, ..RecordRef::new(self.first_seq, self.segment, self.offset, self.bytes) }
     }
 
     /// Whether the record has been acknowledged. Returns false if the commit has failed.

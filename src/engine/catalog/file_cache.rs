@@ -241,8 +241,8 @@ impl FileCache {
             let (segment, last) = segments.find(seq)?;
             let is_still_live = seq <= last && seq <= segments.left_since(mark);
             // After a tail truncation, another segment may start at the same sequence number.
-            let epochs = segment.cuts.zip(record_ref.epoch.0);
-            let is_other = epochs.is_some_and(|(is, was)| is != was);
+            let counts = segment.cuts.zip(record_ref.cuts.0);
+            let is_other = counts.is_some_and(|(is, was)| is != was);
             (segment.first_seq == record_ref.segment && is_still_live && !is_other)
                 .then_some(segment)
         };

@@ -10,7 +10,7 @@ use crate::engine::for_readers::truncations::CutMark;
 use crate::engine::read::position::Position;
 use crate::engine::read::tail::TailFrom;
 use crate::error::{ConsumerError, Error, ReplicationError, Result};
-use crate::format::{Cursor, Role};
+use crate::format::{Cursor, CursorRole};
 use crate::seq::Seq;
 use crate::sync::now;
 
@@ -110,10 +110,12 @@ impl Consumers {
         let at = self.now()?;
         let Some(cursor) = self.cursor(name)? else { return Ok(None) };
         let last_seq = match cursor.role {
-            Role::Copy | Role::Unknown if cursor.seq < wanted.get() => Seq::NONE,
-            Role::Copy | Role::Unknown => self.0.view(TailFrom::First)?.last_common(&cursor),
-            Role::Consumer | Role::Unconfirmed => Seq::NONE,
-            Role::Superseded => {
+            CursorRole::Copy | CursorRole::Unknown if cursor.seq < wanted.get() => Seq::NONE,
+            CursorRole::Copy | CursorRole::Unknown => {
+                self.0.view(TailFrom::First)?.last_common(&cursor)
+            }
+            CursorRole::Consumer | CursorRole::Unconfirmed => Seq::NONE,
+            CursorRole::Superseded => {
                 return Err(ReplicationError::Superseded { last_common: None }.into());
             }
         };
@@ -126,9 +128,9 @@ impl Consumers {
     pub(crate) fn doubt(&self, name: &str, end: Option<Position>, error: &Error) -> Result<()> {
         let Ok(Some(cursor)) = self.cursor(name) else { return Ok(()) };
         let role = match error {
-            _ if cursor.role == Role::Consumer => return Ok(()),
-            Error::Replication(ReplicationError::Superseded { .. }) => Role::Superseded,
-            _ if end.map_or(0, |end| end.seq.get()) < cursor.seq => Role::Unconfirmed,
+            _ if cursor.role == CursorRole::Consumer => return Ok(()),
+            Error::Replication(ReplicationError::Superseded { .. }) => CursorRole::Superseded,
+            _ if end.map_or(0, |end| end.seq.get()) < cursor.seq => CursorRole::Unconfirmed,
             _ => return Ok(()),
         };
         match self.0.dir.lock(name, false) {

@@ -17,7 +17,7 @@ use std::time::{Duration, Instant};
 use crate::engine::consumer::cursor_file::{CursorFile, cursor_at, position_of};
 use crate::engine::consumer::options::ConsumerOptions;
 use crate::engine::consumer::registry::Consumers;
-use crate::engine::consumer::view::{Origin, View};
+use crate::engine::consumer::view::{ConsumedLog, View};
 use crate::engine::for_readers::last_frames::KeepFrames;
 use crate::engine::manifest::summary::{LogIdentity, RetentionPoint};
 use crate::engine::read::batches::Batches;
@@ -25,7 +25,7 @@ use crate::engine::read::position::Position;
 use crate::engine::read::tail::TailFrom;
 use crate::engine::record::Record;
 use crate::error::{ConsumerError, Error, ReplicationError, Result};
-use crate::format::{Comparison, Cursor, History, Role, State};
+use crate::format::{Comparison, Cursor, CursorRole, History, State};
 use crate::kind::Kind;
 use crate::segment::name::{incomplete_name, replica_name};
 use crate::segment::window::require_memory;
@@ -52,7 +52,7 @@ pub struct Update {
 /// Reads a log's durable batches, checkpoints and truncations for a copy of the log. See
 /// [`Consumers::feed`].
 pub struct Feed {
-    origin: Origin,
+    consumed: ConsumedLog,
     /// Its history contains `last`.
     view: View,
     file: CursorFile,
@@ -107,7 +107,7 @@ impl Consumers {
     ) -> Result<Feed> {
         may_block()?;
         self.require_log()?;
-        let origin = self.0.clone();
+        let consumed = self.0.clone();
         let dir = &self.0.dir;
         if dir.storage.list()?.contains(&incomplete_name(dir.shard)) {
             let path = dir.storage.dir().to_path_buf();
@@ -115,15 +115,15 @@ impl Consumers {
         }
         if let Some(after) = after.filter(|_| matches!(dir.cursor(name), Ok(None))) {
             // Before the lock, which creates a file.
-            resume(&origin, after, history, None)?;
+            resume(&consumed, after, history, None)?;
         }
         let mut file = dir.lock(name, true)?;
         let stored = file.load_or_replace()?;
-        let mut cursor = Cursor { role: Role::Unconfirmed, ..options.applied_to(stored) };
+        let mut cursor = Cursor { role: CursorRole::Unconfirmed, ..options.applied_to(stored) };
         if let Some(after) = after {
-            let view = resume(&origin, after, history, stored)?;
-            if stored.is_some_and(|it| it.role == Role::Copy && it.seq <= after.seq.get()) {
-                cursor.role = Role::Copy;
+            let view = resume(&consumed, after, history, stored)?;
+            if stored.is_some_and(|it| it.role == CursorRole::Copy && it.seq <= after.seq.get()) {
+                cursor.role = CursorRole::Copy;
             }
             file.write(cursor_at(cursor, after, view.state.cuts.count(), view.trail()))?;
             drop(self.pause_truncations());
@@ -132,7 +132,7 @@ impl Consumers {
         }
         let mut cursor = file.current();
         let last = position_of(&file.current());
-        let view = resume(&origin, last, &History::default(), Some(cursor))?;
+        let view = resume(&consumed, last, &History::default(), Some(cursor))?;
         // Compaction has carried the effects of a store's earlier records forward.
         let is_compacted = view.state.kind.is_some_and(Kind::compacts);
         if after.is_none() && last.seq > Seq::NONE && !is_compacted {
@@ -140,14 +140,14 @@ impl Consumers {
             file.write(cursor)?;
         }
         Ok(Feed {
-            origin,
+            consumed,
             view,
             file,
             last,
             held: None,
             point: None,
             waiting_point: None,
-            complete_at: (cursor.role == Role::Copy).then_some(Seq::NONE),
+            complete_at: (cursor.role == CursorRole::Copy).then_some(Seq::NONE),
             copy_first_seq: Seq::NONE,
             start_seq: Seq::new(cursor.start_seq),
             failure: None,
@@ -254,7 +254,7 @@ impl Consumers {
 /// A view whose tail continues a copy that ends at `after` and has the history `copy`: invariants 1
 /// and 4. `cursor` is the copy's consumer.
 fn resume(
-    origin: &Origin,
+    consumed: &ConsumedLog,
     after: Position,
     copy: &History,
     cursor: Option<Cursor>,
@@ -264,11 +264,11 @@ fn resume(
     // A copy without records has nothing that a cut could have replaced.
     let cuts = (!after.is_identified()).then_some(u64::MAX);
     let (mut view, comparison, state) = loop {
-        if let Some(log) = &origin.log {
+        if let Some(log) = &consumed.log {
             // Wait for a cut in progress.
             drop(log.inner.state());
         }
-        let view = origin.view(TailFrom::First)?;
+        let view = consumed.view(TailFrom::First)?;
         let comparison = match (view.compare(after, &copy.links(), cuts)?, cursor) {
             (Comparison::Unknown, Some(it)) => {
                 view.compare(after, it.trail.links(), Some(it.cuts))?
@@ -340,7 +340,7 @@ impl Feed {
             let is_cut = !self.view.is_current(&state) || self.view.tail.is_past_cut();
             if is_cut || matches!(read, Err(Error::Truncated { .. })) {
                 let known = cursor_at(Cursor::default(), self.last, self.cuts(), self.view.trail());
-                self.view = resume(&self.origin, self.last, &History::default(), Some(known))?;
+                self.view = resume(&self.consumed, self.last, &History::default(), Some(known))?;
                 self.held = None;
                 self.failure = None;
                 continue;
@@ -375,13 +375,13 @@ impl Feed {
 
     /// Makes a log of this process keep its last batches in memory.
     pub(crate) fn keep_frames(&self) -> Option<KeepFrames> {
-        self.origin.log.as_ref().map(|log| log.shared().last_frames.keep())
+        self.consumed.log.as_ref().map(|log| log.shared().last_frames.keep())
     }
 
     /// Whether a cursor that is a tenth of a second old does harm: it delays a wait in the log's
     /// own process, or makes a copy that keeps up look as if it were over its limit.
     pub(crate) fn needs_prompt_commits(&self) -> bool {
-        self.origin.log.is_none() || self.file.current().lag_bytes_max < 256 << 20
+        self.consumed.log.is_none() || self.file.current().lag_bytes_max < 256 << 20
     }
 
     /// Reads the next batches of one segment, and the log's durable watermark: invariant 5.
@@ -477,9 +477,9 @@ impl Feed {
             return Err(Error::OutOfRange { op: "commit", seq, min, max });
         }
         let role = match (is_complete, self.complete_at) {
-            (true, _) => Role::Copy,
+            (true, _) => CursorRole::Copy,
             (false, Some(_)) => stored.role,
-            (false, None) => Role::Unconfirmed,
+            (false, None) => CursorRole::Unconfirmed,
         };
         let cursor = Cursor { role, start_seq: self.start_seq.get(), ..stored };
         let cursor = cursor_at(cursor, position, self.cuts(), self.view.trail());

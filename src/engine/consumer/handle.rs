@@ -15,7 +15,7 @@ use crate::engine::read::position::Position;
 use crate::engine::read::tail::TailStopper;
 use crate::engine::record::Record;
 use crate::error::{Error, Result};
-use crate::format::{Cursor, Role, Trail};
+use crate::format::{Cursor, CursorRole, Trail};
 use crate::kind::Kind;
 use crate::seq::Seq;
 use crate::sync::plain::Mutex;
@@ -257,7 +257,7 @@ impl Consumer {
             let passed = state.cuts.iter().filter(|cut| cut.seq < seq.get());
             self.cuts = passed.map(|cut| cut.count).fold(self.cuts, u64::max);
         }
-        Ok(Cursor { cuts: state.cuts.count(), role: Role::Consumer, ..cursor })
+        Ok(Cursor { cuts: state.cuts.count(), role: CursorRole::Consumer, ..cursor })
     }
 }
 

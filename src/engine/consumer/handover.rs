@@ -15,10 +15,10 @@ use std::collections::BTreeMap;
 use crate::engine::consumer::cursor_file::{CursorDir, CursorFile};
 use crate::engine::consumer::hold::Intent;
 use crate::engine::consumer::registry::{ConsumerInfo, Consumers};
-use crate::engine::consumer::view::Origin;
+use crate::engine::consumer::view::ConsumedLog;
 use crate::engine::read::tail::{Span, TailFrom};
 use crate::error::{ConsumerError, Error, Result};
-use crate::format::{CURSOR_BYTES, Cursor, Role};
+use crate::format::{CURSOR_BYTES, Cursor, CursorRole};
 use crate::segment::name::{ConsumerFile, replica_name};
 use crate::seq::Seq;
 
@@ -48,12 +48,12 @@ impl Consumers {
     ///
     /// As [`list`](Self::list).
     pub fn list_of_leader(&self) -> Result<Vec<ConsumerInfo>> {
-        Consumers(Origin { dir: self.of_leader(), log: self.0.log.clone() }).list()
+        Consumers(ConsumedLog { dir: self.of_leader(), log: self.0.log.clone() }).list()
     }
 
     /// How many of `oldest`, the first segments of a replica, the leader's cursors do not need.
     pub(crate) fn released_by_leader(&self, oldest: &[Span]) -> Result<usize> {
-        let leader = Consumers(Origin { dir: self.of_leader(), log: None });
+        let leader = Consumers(ConsumedLog { dir: self.of_leader(), log: None });
         Ok(leader.released(oldest, Intent::Free)?.segments)
     }
 
@@ -70,7 +70,9 @@ impl Consumers {
         let all = self.0.dir.read_all()?.into_iter().chain(of_leader);
         let mut all: Cursors = all.map(|(name, read)| (name, read.ok())).collect();
         // Further up a cascade, the follower's name may be that of a consumer.
-        all.retain(|other, it| other != name || it.is_some_and(|it| it.role == Role::Consumer));
+        all.retain(|other, it| {
+            other != name || it.is_some_and(|it| it.role == CursorRole::Consumer)
+        });
         Ok(all)
     }
 

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use crate::engine::consumer::cursor_file::position_of;
 use crate::engine::consumer::options::ConsumerOptions;
-use crate::engine::consumer::view::{Origin, View, bytes_after};
+use crate::engine::consumer::view::{ConsumedLog, View, bytes_after};
 use crate::engine::read::tail::{Span, TailFrom};
 use crate::error::Result;
 use crate::format::Cursor;
@@ -44,26 +44,30 @@ impl Released {
 }
 
 /// Which of `oldest`, the first segments of the log, no consumer needs.
-pub(super) fn released(origin: &Origin, oldest: &[Span], intent: Intent) -> Result<Released> {
+pub(super) fn released(
+    consumed: &ConsumedLog,
+    oldest: &[Span],
+    intent: Intent,
+) -> Result<Released> {
     if oldest.is_empty() {
         return Ok(Released { segments: 0, held_by: None });
     }
     // Only a listing of the directory finds all cursors, and it takes longer with each segment that
     // a stopped consumer holds. If that consumer still holds the first one, no other matters.
-    if let Some((name, cursor)) = origin.last_holder() {
-        let released = released_by(&[(name, Ok(cursor))], origin, oldest, Intent::Estimate)?;
+    if let Some((name, cursor)) = consumed.last_holder() {
+        let released = released_by(&[(name, Ok(cursor))], consumed, oldest, Intent::Estimate)?;
         if released.segments == 0 {
             return Ok(released);
         }
     }
-    let released = released_by(&origin.dir.read_all()?, origin, oldest, intent)?;
-    if let Some(log) = &origin.log {
+    let released = released_by(&consumed.dir.read_all()?, consumed, oldest, intent)?;
+    if let Some(log) = &consumed.log {
         log.inner.holder.lock().clone_from(&released.held_by);
     }
     Ok(released)
 }
 
-impl Origin {
+impl ConsumedLog {
     /// The consumer that held a segment at the last truncation, if its cursor can be read.
     pub(super) fn last_holder(&self) -> Option<(String, Cursor)> {
         let name = self.log.as_ref()?.inner.holder.lock().clone()?;
@@ -74,7 +78,7 @@ impl Origin {
 /// Which of `oldest` none of `cursors` needs.
 fn released_by(
     cursors: &[(String, Result<Cursor>)],
-    origin: &Origin,
+    consumed: &ConsumedLog,
     oldest: &[Span],
     intent: Intent,
 ) -> Result<Released> {
@@ -82,10 +86,10 @@ fn released_by(
     if cursors.is_empty() {
         return Ok(released);
     }
-    let view = origin.view(TailFrom::First)?;
+    let view = consumed.view(TailFrom::First)?;
     let spans = view.tail.spans()?;
     let allowance = snapshot_allowance(&view, oldest, &spans);
-    let is_unlimited = origin.is_unlimited()?;
+    let is_unlimited = consumed.is_unlimited()?;
     let by_unreadable = if is_unlimited { 0 } else { released_by_unreadable(oldest) };
     let mut relied_on = Vec::new();
     for (name, cursor) in cursors {
@@ -104,7 +108,7 @@ fn released_by(
         }
     }
     for name in relied_on {
-        if intent == Intent::Free && released.segments > 0 && origin.dir.sync(name).is_err() {
+        if intent == Intent::Free && released.segments > 0 && consumed.dir.sync(name).is_err() {
             released.limit(by_unreadable, name);
         }
     }

@@ -8,12 +8,12 @@ use crate::engine::consumer::cursor_file::{CursorDir, CursorFile, cursor_at, pos
 use crate::engine::consumer::handle::Consumer;
 use crate::engine::consumer::hold::{self, DirLock, Intent, Released};
 use crate::engine::consumer::options::{ConsumerOptions, UNLIMITED};
-use crate::engine::consumer::view::{Origin, View, bytes_after};
+use crate::engine::consumer::view::{ConsumedLog, View, bytes_after};
 use crate::engine::options::Builder;
 use crate::engine::read::position::Position;
 use crate::engine::read::tail::{Span, Tail, TailFrom};
 use crate::error::{ConsumerError, Error, Result};
-use crate::format::{Cursor, Role, Trail};
+use crate::format::{Cursor, CursorRole, Trail};
 use crate::io::{StdStorage, Storage};
 use crate::seq::Seq;
 use crate::shard::ShardId;
@@ -42,7 +42,7 @@ const PLACEMENTS_MAX: usize = 8;
 /// # Ok::<(), Box<dyn std::error::Error>>(())
 /// ```
 #[derive(Clone, Debug)]
-pub struct Consumers(pub(super) Origin);
+pub struct Consumers(pub(super) ConsumedLog);
 
 /// The state of a consumer, as [`Consumers::list`] reports it.
 #[derive(Clone, Debug)]
@@ -75,7 +75,7 @@ pub struct ConsumerInfo {
 impl Consumers {
     /// The consumers of a log that is read through its files.
     pub(crate) fn of_files(storage: Arc<dyn Storage>, shard: ShardId) -> Consumers {
-        Consumers(Origin { dir: CursorDir::new(storage, shard), log: None })
+        Consumers(ConsumedLog { dir: CursorDir::new(storage, shard), log: None })
     }
 
     /// Opens a consumer after its committed position, or durably creates it at the first retained
@@ -105,7 +105,7 @@ impl Consumers {
         self.require_log()?;
         let mut file = self.0.dir.lock(name, true)?;
         if file.load()?.is_none() {
-            let cursor = Cursor { role: Role::Consumer, ..options.applied_to(None) };
+            let cursor = Cursor { role: CursorRole::Consumer, ..options.applied_to(None) };
             let placed = self.place(&mut file, cursor, options.start_or_first());
             if let Err(error) = placed {
                 let _removed = file.remove();
@@ -136,7 +136,8 @@ impl Consumers {
         let mut file = self.0.dir.lock(name, false)?;
         let cursor = ConsumerOptions::new().applied_to(file.load_or_replace()?);
         // No copy has acknowledged the new position.
-        let role = if cursor.role == Role::Consumer { cursor.role } else { Role::Unconfirmed };
+        let role =
+            if cursor.role == CursorRole::Consumer { cursor.role } else { CursorRole::Unconfirmed };
         self.place(&mut file, Cursor { role, ..cursor }, to.into())?;
         Ok(Seq::new(file.current().seq).next())
     }
@@ -320,7 +321,7 @@ impl Log {
     pub fn consumers(&self) -> Consumers {
         let storage = Arc::clone(&self.inner.storage);
         let shard = self.options().shard;
-        Consumers(Origin { dir: CursorDir::new(storage, shard), log: Some(self.clone()) })
+        Consumers(ConsumedLog { dir: CursorDir::new(storage, shard), log: Some(self.clone()) })
     }
 
     /// Like [`tail`](Self::tail), starting after a [`Position`] that the caller has stored. Unlike

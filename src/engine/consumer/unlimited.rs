@@ -3,7 +3,7 @@
 //! A log does not store its retention, but other processes list and truncate the log too. The file
 //! tells them that its writer refuses appends instead of freeing uncommitted records.
 
-use crate::engine::consumer::view::Origin;
+use crate::engine::consumer::view::ConsumedLog;
 use crate::engine::options::LogOptions;
 use crate::engine::recovery::snapshot::is_missing;
 use crate::error::Result;
@@ -38,7 +38,7 @@ fn exists(storage: &dyn Storage, shard: ShardId) -> Result<bool> {
     }
 }
 
-impl Origin {
+impl ConsumedLog {
     /// Whether every consumer holds its records, whatever its limits are.
     pub(super) fn is_unlimited(&self) -> Result<bool> {
         let refuses = self.log.as_ref().is_some_and(|it| it.options().retention.refuse_when_full);

@@ -13,18 +13,18 @@ use crate::engine::read::position::Position;
 use crate::engine::read::tail::{Span, Tail, TailFrom};
 use crate::engine::record::Record;
 use crate::error::{ConsumerError, Error, Result};
-use crate::format::{Comparison, Cursor, History, Link, State, Trail};
+use crate::format::{Comparison, Cursor, EpochLink, History, State, Trail};
 use crate::seq::Seq;
 
 /// A log and its cursor files.
 #[derive(Clone, Debug)]
-pub(super) struct Origin {
+pub(super) struct ConsumedLog {
     pub(super) dir: CursorDir,
     /// The log, if it is open in this process.
     pub(super) log: Option<Log>,
 }
 
-impl Origin {
+impl ConsumedLog {
     /// The log's current `state`.
     pub(super) fn state(&self) -> Result<State> {
         match StateWatch::open(&*self.dir.storage, self.dir.shard) {
@@ -158,7 +158,7 @@ impl View {
     pub(super) fn compare(
         &self,
         position: Position,
-        links: &[Link],
+        links: &[EpochLink],
         cuts: Option<u64>,
     ) -> Result<Comparison> {
         let seq = position.seq;

@@ -11,7 +11,7 @@ use crate::engine::Log;
 use crate::engine::catalog::segments::Segments;
 use crate::engine::for_readers::sparse_index::{Detail, Located, SparseIndex};
 use crate::engine::read::reader::Reader;
-use crate::engine::record::{CutEpoch, Record, RecordRef};
+use crate::engine::record::{CutCount, Record, RecordRef};
 use crate::error::{Error, Result};
 use crate::format::RECORD_HEAD_SIZE;
 use crate::segment::reader::ScannedBatch;
@@ -94,9 +94,9 @@ impl Reader {
     fn read_run(&self, seq: Seq, located: Located) -> Result<Option<Record>> {
         let Located { segment, cuts, time_nanos, run } = located;
         let segment = Seq::new(segment);
-        let epoch = CutEpoch(cuts);
+        let cuts = CutCount(cuts);
         let bytes = run.bytes - RECORD_HEAD_SIZE as u32;
-        let whole = RecordRef { seq, segment, offset: run.offset, bytes, epoch };
+        let whole = RecordRef { seq, segment, offset: run.offset, bytes, cuts };
         let read = self.files.read_live(&self.segments, whole)?.data;
         let Some((at, body)) = run.record(&read) else { return Ok(None) };
         let record_ref =

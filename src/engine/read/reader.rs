@@ -25,7 +25,7 @@ use crate::engine::catalog::state_watch::{StateWatch, Truncation};
 use crate::engine::for_readers::sparse_index::SparseIndex;
 use crate::engine::for_readers::truncations::CutMark;
 use crate::engine::options::{Durability, LogOptions};
-use crate::engine::record::{CutEpoch, Record, RecordRef};
+use crate::engine::record::{CutCount, Record, RecordRef};
 use crate::engine::recovery::{Recovered, Recovery, Verdict};
 use crate::error::{Corruption, Error, Result};
 use crate::format::{RECORD_HEAD_SIZE, Walk};
@@ -90,7 +90,7 @@ struct CurrentSegment {
 struct CurrentBatch {
     offset: u64,
     time_nanos: u64,
-    epoch: CutEpoch,
+    cuts: CutCount,
     walk: Walk,
 }
 
@@ -238,7 +238,7 @@ impl Reader {
     #[inline(always)]
     fn next_of_batch(&mut self) -> Option<Record> {
         let CurrentSegment { segment, last_seq, scanner, batch } = self.current.as_mut()?;
-        let CurrentBatch { offset, time_nanos, epoch, walk } = batch.as_mut()?;
+        let CurrentBatch { offset, time_nanos, cuts, walk } = batch.as_mut()?;
         // The batch was read before this check, and a cut is registered before it changes any file.
         let left = self.segments.left_since(self.mark).min(self.left_elsewhere);
         let seq = self.next;
@@ -254,7 +254,7 @@ impl Reader {
         self.next = seq.next();
         let segment = *segment;
         let bytes = bytes as u32;
-        let record_ref = RecordRef { seq, segment, offset, bytes, epoch: *epoch };
+        let record_ref = RecordRef { seq, segment, offset, bytes, cuts: *cuts };
         Some(Record { data, record_ref, time_nanos: *time_nanos })
     }
 
@@ -302,9 +302,9 @@ impl Reader {
                 let offset = batch.offset();
                 let header = batch.header();
                 let time_nanos = header.time_nanos;
-                let epoch = CutEpoch(batch.cuts());
+                let cuts = CutCount(batch.cuts());
                 let walk = Walk::new(header);
-                current.batch = Some(CurrentBatch { offset, time_nanos, epoch, walk });
+                current.batch = Some(CurrentBatch { offset, time_nanos, cuts, walk });
                 // Another process may have cut off records that were just read.
                 self.left_elsewhere = self.files.left_elsewhere(&self.segments)?;
                 on_batch(&batch, segment, current.last_seq);

@@ -16,7 +16,7 @@ use crate::engine::manifest::checkpoint::Checkpoint;
 use crate::engine::manifest::identity::Mode;
 use crate::engine::options::Builder;
 use crate::engine::read::reader::Reader;
-use crate::engine::record::{CutEpoch, RecordRef};
+use crate::engine::record::{CutCount, RecordRef};
 use crate::engine::recovery::live::retry_until_stable;
 use crate::engine::recovery::snapshot::DirSnapshot;
 use crate::engine::recovery::{self, OnBatch, RecoveredBatch, Recovery};
@@ -182,14 +182,14 @@ pub(crate) fn emit(
     let segment = *segment;
     let checkpoint_seq = *checkpoint_seq;
     let time_nanos = batch.header().time_nanos;
-    let epoch = CutEpoch(batch.cuts());
+    let cuts = CutCount(batch.cuts());
     for record in batch.records() {
         if counts.contains(&record.seq) {
             let offset = batch.offset() + u64::from(record.offset);
             let seq = Seq::new(record.seq);
             let data = record.bytes;
             let bytes = data.len() as u32;
-            let record_ref = RecordRef { seq, segment, offset, bytes, epoch };
+            let record_ref = RecordRef { seq, segment, offset, bytes, cuts };
             let record = Replayed { data, record_ref, time_nanos, checkpoint_seq, log_time };
             replay(Restore::Record(record))?;
         }

@@ -13,7 +13,7 @@
 //! The first row that matches applies. H2 to H4 and H6 need no record, so they still work after
 //! the log has freed the place where the two parted.
 
-use super::{EPOCHS_MAX, Epoch, EpochReason, History, Link};
+use super::{EPOCHS_MAX, Epoch, EpochLink, EpochReason, History};
 use crate::seq::Seq;
 
 /// How the records of a copy relate to those of a log; see [`History::compare`].
@@ -48,7 +48,7 @@ impl History {
     pub(crate) fn compare_links(
         &self,
         last_seq: Seq,
-        copy: &[Link],
+        copy: &[EpochLink],
         copy_seq: Seq,
         is_same_record: Option<bool>,
     ) -> Comparison {
@@ -89,7 +89,7 @@ impl History {
     }
 
     /// The epochs that follow the newest shared one, in the copy and in this history.
-    fn after_shared<'a>(&'a self, copy: &'a [Link]) -> Option<(&'a [Link], &'a [Epoch])> {
+    fn after_shared<'a>(&'a self, copy: &'a [EpochLink]) -> Option<(&'a [EpochLink], &'a [Epoch])> {
         copy.iter().enumerate().rev().find_map(|(theirs, link)| {
             let ours = self.epochs.iter().rposition(|epoch| epoch.id == link.id)?;
             Some((&copy[theirs + 1..], &self.epochs[ours + 1..]))
@@ -130,7 +130,7 @@ impl History {
 
     /// The links for a record of which only the number and the batch time are known. They are
     /// empty unless exactly one past epoch wrote that number at that time.
-    pub(crate) fn links_of_record(&self, seq: Seq, time_nanos: u64) -> Vec<Link> {
+    pub(crate) fn links_of_record(&self, seq: Seq, time_nanos: u64) -> Vec<EpochLink> {
         let wrote_it = |(_, pair): &(usize, &[Epoch])| {
             let epoch = pair[0];
             let next = pair[1];

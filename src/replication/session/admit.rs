@@ -2,7 +2,7 @@
 
 use crate::engine::read::position::Position;
 use crate::error::{Error, ReplicationError, Result};
-use crate::format::Role;
+use crate::format::CursorRole;
 use crate::replication::protocol::{Reply, Standing, violation};
 use crate::replication::session::{Open, Session};
 use crate::seq::Seq;
@@ -60,13 +60,15 @@ impl Session {
         let is_free = match cursor.role {
             // A name can be a follower's on one machine and a consumer's on the other, and a
             // promotion brings the two together. `consumers --set` alone makes an unused cursor.
-            Role::Consumer => is_own && cursor.is_unused(),
+            CursorRole::Consumer => is_own && cursor.is_unused(),
             _ if is_own => true,
             _ if after.is_some_and(|after| after.seq.get() == cursor.seq) => true,
             // An earlier release did not record whose the cursor is. A lost one is nobody's.
-            Role::Unknown => next_seq < first_seq,
+            CursorRole::Unknown => next_seq < first_seq,
             // The follower was lost, or never received a record that the log still has.
-            Role::Copy | Role::Unconfirmed | Role::Superseded => next_seq <= first_seq,
+            CursorRole::Copy | CursorRole::Unconfirmed | CursorRole::Superseded => {
+                next_seq <= first_seq
+            }
         };
         let here = if is_own { " on this leader" } else { "" };
         let reason = format!(

@@ -46,12 +46,12 @@ pub(super) struct DamagedBatch {
     pub(super) offset: u64,
     pub(super) header: BatchHeader,
     /// Its records, in order.
-    pub(super) records: Vec<Located>,
+    pub(super) records: Vec<RecordSpan>,
 }
 
 /// A record of a [`DamagedBatch`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Located {
+pub(super) struct RecordSpan {
     /// The offset of its head in the batch.
     pub(super) at: usize,
     /// The head that it was written with.
@@ -59,7 +59,7 @@ pub(super) struct Located {
     pub(super) is_intact: bool,
 }
 
-impl Located {
+impl RecordSpan {
     /// The offset of the byte after the record.
     pub(super) fn end(&self) -> usize {
         (self.at + RECORD_HEAD_SIZE).saturating_add(self.head.len as usize)

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use crate::engine::copy::salvage::Salvage;
-use crate::engine::copy::salvage::plan::{DamagedBatch, Located, Run};
+use crate::engine::copy::salvage::plan::{DamagedBatch, RecordSpan, Run};
 use crate::engine::copy::salvage::rescue::restore_one_byte;
 use crate::engine::record::RecordRef;
 use crate::error::{Corruption, CorruptionKind, Error, Result, Witness};
@@ -110,7 +110,7 @@ impl Salvage {
         let records = &batch.records[index(run.first_seq)..=index(run.last_seq)];
         let bytes = self.read(batch, records)?;
         let start = records[0].at;
-        let body = |it: &Located| &bytes[it.at + RECORD_HEAD_SIZE - start..it.end() - start];
+        let body = |it: &RecordSpan| &bytes[it.at + RECORD_HEAD_SIZE - start..it.end() - start];
         if !records.iter().all(|it| it.head.matches(body(it))) {
             return Err(self.changed(run, run.offset, run.first_seq));
         }
@@ -123,7 +123,7 @@ impl Salvage {
     }
 
     /// Reads consecutive records with their heads. Bytes past the end of the file read as zeros.
-    fn read(&self, batch: &DamagedBatch, records: &[Located]) -> Result<Vec<u8>> {
+    fn read(&self, batch: &DamagedBatch, records: &[RecordSpan]) -> Result<Vec<u8>> {
         let (Some(first), Some(last)) = (records.first(), records.last()) else {
             return Ok(Vec::new());
         };

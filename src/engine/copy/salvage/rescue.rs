@@ -14,7 +14,7 @@
 use std::ops::RangeInclusive;
 use std::sync::Arc;
 
-use crate::engine::copy::salvage::plan::{DamagedBatch, Located, Plan, Run};
+use crate::engine::copy::salvage::plan::{DamagedBatch, Plan, RecordSpan, Run};
 use crate::engine::copy::salvage::survey::Survey;
 use crate::error::Result;
 use crate::format::v1::{is_v1, parse_either};
@@ -80,7 +80,7 @@ impl Survey<'_> {
         while seq <= *lost.end() {
             let left = usize::try_from(file.bytes()?.saturating_sub(offset)).unwrap_or(usize::MAX);
             let limit = left.min(BATCH_BYTES_MAX);
-            let mut frame = Frame { file: &*file, offset, limit, bytes: Vec::new() };
+            let mut frame = UntrustedBatch { file: &*file, offset, limit, bytes: Vec::new() };
             let Some(stored) = frame.array::<HEADER_SIZE>(0)? else { break };
             let parse = |bytes: &[u8; HEADER_SIZE]| {
                 let (header, stated) = parse_either(bytes).ok()?;
@@ -121,7 +121,7 @@ struct Stated {
 }
 
 /// The untrusted bytes of a batch, read on demand.
-struct Frame<'a> {
+struct UntrustedBatch<'a> {
     file: &'a dyn StorageFile,
     offset: u64,
     /// The most that is read, in bytes.
@@ -129,21 +129,21 @@ struct Frame<'a> {
     bytes: Vec<u8>,
 }
 
-impl Frame<'_> {
+impl UntrustedBatch<'_> {
     /// Returns the header and the records if they match the digest, after at most one repair.
     fn verify(
         &mut self,
         stored: [u8; HEADER_SIZE],
         segment: u64,
         parse: impl Fn(&[u8; HEADER_SIZE]) -> Option<Stated>,
-    ) -> Result<Option<(BatchHeader, Vec<Located>)>> {
+    ) -> Result<Option<(BatchHeader, Vec<RecordSpan>)>> {
         if let Some(stated) = parse(&stored)
             && let Some(records) = self.verify_heads(&stated, segment)?
         {
             return Ok(Some((stated.header, records)));
         }
         // If the header is damaged, the records are intact and show where the batch ends.
-        let mut records: Vec<Located> = Vec::new();
+        let mut records: Vec<RecordSpan> = Vec::new();
         while let Some(next) = self.record(end_of(&records), self.limit)?.filter(|it| it.is_intact)
         {
             records.push(next);
@@ -163,7 +163,7 @@ impl Frame<'_> {
     }
 
     /// Returns the records under an intact header, with at most one head repaired.
-    fn verify_heads(&mut self, stated: &Stated, segment: u64) -> Result<Option<Vec<Located>>> {
+    fn verify_heads(&mut self, stated: &Stated, segment: u64) -> Result<Option<Vec<RecordSpan>>> {
         let header = &stated.header;
         let mut records = self.walk(header, Vec::new())?;
         if matches(stated, segment, &records) {
@@ -184,7 +184,7 @@ impl Frame<'_> {
             }
             let Some(head) = self.get(from, to)?.map(RecordHead::of) else { continue };
             if change == 0 || head.crc == stored.crc {
-                records.push(Located { at, head, is_intact: true });
+                records.push(RecordSpan { at, head, is_intact: true });
                 let repaired = self.walk(header, records)?;
                 return Ok(matches(stated, segment, &repaired).then_some(repaired));
             }
@@ -193,7 +193,11 @@ impl Frame<'_> {
     }
 
     /// Continues `records` with the stored heads, as far as they stay inside the batch.
-    fn walk(&mut self, header: &BatchHeader, mut records: Vec<Located>) -> Result<Vec<Located>> {
+    fn walk(
+        &mut self,
+        header: &BatchHeader,
+        mut records: Vec<RecordSpan>,
+    ) -> Result<Vec<RecordSpan>> {
         while records.len() < header.records as usize
             && let Some(next) = self.record(end_of(&records), end_bytes(header))?
         {
@@ -203,14 +207,14 @@ impl Frame<'_> {
     }
 
     /// The record whose head is at `at`, unless it extends past `end`.
-    fn record(&mut self, at: usize, end: usize) -> Result<Option<Located>> {
+    fn record(&mut self, at: usize, end: usize) -> Result<Option<RecordSpan>> {
         let Some(head) = self.array(at)?.map(RecordHead::from_bytes) else { return Ok(None) };
-        let record = Located { at, head, is_intact: false };
+        let record = RecordSpan { at, head, is_intact: false };
         if record.end() > end {
             return Ok(None);
         }
         let bytes = self.get(at + RECORD_HEAD_SIZE, record.end())?;
-        Ok(bytes.map(|bytes| Located { is_intact: head.matches(bytes), ..record }))
+        Ok(bytes.map(|bytes| RecordSpan { is_intact: head.matches(bytes), ..record }))
     }
 
     fn array<const N: usize>(&mut self, at: usize) -> Result<Option<[u8; N]>> {
@@ -229,7 +233,7 @@ impl Frame<'_> {
 }
 
 /// Whether these records fill the batch and match its digest.
-fn matches(Stated { header, bytes }: &Stated, segment: u64, records: &[Located]) -> bool {
+fn matches(Stated { header, bytes }: &Stated, segment: u64, records: &[RecordSpan]) -> bool {
     if records.len() != header.records as usize || end_of(records) != end_bytes(header) {
         return false;
     }
@@ -239,8 +243,8 @@ fn matches(Stated { header, bytes }: &Stated, segment: u64, records: &[Located])
 }
 
 /// The offset of the head that follows these records.
-fn end_of(records: &[Located]) -> usize {
-    records.last().map_or(HEADER_SIZE, Located::end)
+fn end_of(records: &[RecordSpan]) -> usize {
+    records.last().map_or(HEADER_SIZE, RecordSpan::end)
 }
 
 fn end_bytes(header: &BatchHeader) -> usize {
