@@ -80,6 +80,7 @@ mod filesystem;
 #[cfg(all(not(feature = "internals"), doc))]
 mod io;
 mod kind;
+mod random;
 mod segment;
 mod seq;
 mod shard;

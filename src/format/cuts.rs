@@ -127,10 +127,13 @@ impl CutHistory {
             || salt.wrapping_sub(cut.count) % CUT_COUNT_MODULUS <= span
     }
 
-    /// The smallest salt whose random bits are not all zero.
-    pub(crate) const SALT_MIN: u64 = CUT_COUNT_MODULUS;
+    /// The salt of a new segment, after `count` cuts.
+    pub(crate) fn new_salt(count: u64, random: [u8; 8]) -> u64 {
+        // Salt 0 marks a stand-alone batch, so the random bits must not all be zero.
+        CutHistory::mark(count, u64::from_le_bytes(random).max(CUT_COUNT_MODULUS))
+    }
 
-    /// The salt of a segment created after `count` cuts.
+    /// Replaces the cut count in `salt`.
     pub(crate) fn mark(count: u64, salt: u64) -> u64 {
         (salt & !(CUT_COUNT_MODULUS - 1)) | (count % CUT_COUNT_MODULUS)
     }

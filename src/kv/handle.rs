@@ -13,9 +13,10 @@ use crate::compaction::{Compact, Compactor, Mode, Retired, Space};
 use crate::kv::builder::StoreOptions;
 use crate::kv::index::Index;
 use crate::kv::snapshot::{SnapshotSource, get};
-use crate::kv::store::{Store, new_secret, replay};
+use crate::kv::store::{Store, replay};
 use crate::kv::write_gate::WriteGate;
 use crate::kv::{DataReader, DataWalBuilder, Items, Snapshot};
+use crate::random::random_bytes;
 use crate::wakers::may_block;
 use crate::{Builder, Log, RecordRef, Result};
 
@@ -78,7 +79,7 @@ impl DataWal {
         mode: Mode,
         open_log: impl FnOnce(Builder, OnRecord<'_>) -> Result<Log>,
     ) -> Result<DataWal> {
-        let mut index = Index::new(new_secret()?);
+        let mut index = Index::new(random_bytes()?);
         let dir = options.dir();
         let log =
             open_log(options.engine(), &mut |place, bytes| replay(&mut index, dir, place, bytes))?;

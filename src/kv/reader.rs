@@ -7,8 +7,9 @@ use std::sync::{Arc, OnceLock};
 use crate::kv::builder::{DataWalBuilder, StoreOptions};
 use crate::kv::index::Index;
 use crate::kv::snapshot::{SnapshotSource, get};
-use crate::kv::store::{new_secret, replay};
+use crate::kv::store::replay;
 use crate::kv::{CopyStats, Items, Snapshot, Stats};
+use crate::random::random_bytes;
 use crate::{Error, Reader, Recovery, Result, Verdict};
 
 /// A read-only view of a key-value log, as it was when the reader was opened.
@@ -52,7 +53,7 @@ impl DataReader {
     }
 
     pub(crate) fn open_with(options: StoreOptions) -> Result<DataReader> {
-        let secret = new_secret()?;
+        let secret = random_bytes()?;
         let dir = options.dir();
         let index = RefCell::new(Index::new(secret));
         // The engine may read the directory several times; each attempt begins with an empty index.

@@ -31,16 +31,6 @@ pub(crate) struct Store {
     pub(crate) closing: AtomicBool,
 }
 
-/// A random secret for the hashes of an index.
-pub(crate) fn new_secret() -> Result<[u8; 32]> {
-    let mut secret = [0; 32];
-    getrandom::fill(&mut secret).map_err(|error| {
-        let source = std::io::Error::other(error.to_string());
-        Error::io("get random bytes", "", source)
-    })?;
-    Ok(secret)
-}
-
 /// Adds a record from recovery to an index.
 pub(crate) fn replay(index: &mut Index, dir: &Path, place: RecordRef, bytes: &[u8]) -> Result<()> {
     let record = KvRecord::parse(bytes);

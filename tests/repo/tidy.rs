@@ -27,6 +27,7 @@ const LAYERS: [&[&str]; 7] = [
         "error",
         "filesystem",
         "kind",
+        "random",
         "seq",
         "shard",
         "sync",
@@ -42,8 +43,18 @@ const LAYERS: [&[&str]; 7] = [
 ];
 /// The layer of the facades: they use what the crate root exports, and these modules.
 const FACADE_LAYER: usize = 5;
-const FACADE_MAY_USE: [&str; 9] =
-    ["buf", "clock", "collections", "compaction", "error", "format", "shard", "sync", "wakers"];
+const FACADE_MAY_USE: [&str; 10] = [
+    "buf",
+    "clock",
+    "collections",
+    "compaction",
+    "error",
+    "format",
+    "random",
+    "shard",
+    "sync",
+    "wakers",
+];
 /// Exceptions: a facade, and another module that it may use.
 const FACADE_EXCEPTIONS: [(&str, &str); 3] = [
     // It re-exports segment names, which the engine does not export.

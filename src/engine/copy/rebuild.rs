@@ -22,6 +22,7 @@ use crate::format::{
     RecordHead, State, seal,
 };
 use crate::io::{Access, Storage, StorageFile};
+use crate::random::random_bytes;
 use crate::segment::name::segment_filename;
 use crate::seq::Seq;
 use crate::shard::ShardId;
@@ -111,9 +112,7 @@ impl Rebuild {
         if first_seq < min || first_seq > max {
             return Err(Error::OutOfRange { op: "rebuild", seq: first_seq, min, max });
         }
-        let mut log_id = [0; 16];
-        fill_random(&mut log_id, &*storage)?;
-        let state = State::new(log_id, options.shard.get(), first_seq.get());
+        let state = State::new(random_bytes()?, options.shard.get(), first_seq.get());
         Ok(Rebuild {
             storage,
             dir: None,
@@ -188,7 +187,7 @@ impl Rebuild {
         let name = self.name_of(self.next_seq);
         let file = self.storage.open(&name, Access::Create);
         let file = file.map_err(|error| error.or_no_space(self.storage.dir().join(&name), 0))?;
-        let salt = new_salt(&self.state, &*self.storage)?;
+        let salt = CutHistory::new_salt(self.state.cuts.count(), random_bytes()?);
         Ok(OpenSegment { file, first_seq: self.next_seq, salt, bytes: 0 })
     }
 
@@ -350,17 +349,3 @@ impl Frame {
 
 /// The largest batch, in bytes. Its lengths are stored in 32 bits.
 const BATCH_BYTES_MAX: u64 = u32::MAX as u64;
-
-/// The salt of a new segment.
-pub(super) fn new_salt(state: &State, storage: &dyn Storage) -> Result<u64> {
-    let mut salt = [0; 8];
-    fill_random(&mut salt, storage)?;
-    Ok(CutHistory::mark(state.cuts.count(), u64::from_le_bytes(salt).max(CutHistory::SALT_MIN)))
-}
-
-fn fill_random(bytes: &mut [u8], storage: &dyn Storage) -> Result<()> {
-    getrandom::fill(bytes).map_err(|error| {
-        let source = std::io::Error::other(error.to_string());
-        Error::io("get random bytes for", storage.dir(), source)
-    })
-}

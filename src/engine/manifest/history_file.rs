@@ -7,13 +7,12 @@
 //! 3. A history that cannot be written is given up. It must never prevent a log from opening, and
 //!    must never claim the records of a writer that it does not list.
 
-use std::io;
-
 use crate::clock::Clock;
 use crate::engine::manifest::state_file::StateFile;
 use crate::error::{Error, Result};
 use crate::format::{Epoch, EpochReason, History, LogTime, State};
 use crate::io::{Access, Storage, StorageFile};
+use crate::random::random_bytes;
 use crate::segment::name::{history_name, replaced_history_name};
 use crate::seq::Seq;
 use crate::shard::ShardId;
@@ -26,9 +25,7 @@ const _: () = assert!(History::BYTES_MAX <= SLOT_BYTES);
 /// An epoch that begins now and inherits the records up to `after`, which is the log's last one.
 /// `end_nanos` is the time of that record's batch; without it, no batch is later than now.
 pub(crate) fn new_epoch(reason: EpochReason, after: Seq, end_nanos: Option<u64>) -> Result<Epoch> {
-    let id = getrandom::u64().map_err(|error| {
-        Error::io("get random bytes for", "an epoch", io::Error::other(error.to_string()))
-    })?;
+    let id = u64::from_le_bytes(random_bytes()?);
     let time_nanos = Clock::start().now_nanos();
     let previous_end_nanos = end_nanos.unwrap_or(time_nanos);
     Ok(Epoch { id: id.max(1), reason, after, previous_end: after, time_nanos, previous_end_nanos })

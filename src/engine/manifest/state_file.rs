@@ -22,6 +22,7 @@ use crate::format::{
     slot_distance, slot_of, state_file, v1,
 };
 use crate::io::{Access, LockGuard, Storage, StorageFile};
+use crate::random::random_bytes;
 use crate::segment::name::{state_name, state_temp_name};
 use crate::segment::reader::Origin;
 use crate::shard::ShardId;
@@ -119,10 +120,7 @@ impl StateFile {
         first_seq: u64,
         identity: &Identity,
     ) -> Result<StateFile> {
-        let mut log_id = [0; 16];
-        getrandom::fill(&mut log_id).map_err(|error| {
-            Error::io("get random bytes", storage.dir(), io::Error::other(error.to_string()))
-        })?;
+        let mut log_id: [u8; 16] = random_bytes()?;
         if let Some(tag) = origin.and_then(|origin| origin.tag) {
             log_id[..8].copy_from_slice(&tag.to_le_bytes());
         }

@@ -9,9 +9,10 @@ use crate::engine::commit::queue::WriteQueue;
 use crate::engine::commit::shared_state::SharedState;
 use crate::engine::supply::machine::{Context, Step};
 use crate::engine::supply::{Spare, Supply};
-use crate::error::{Error, Result};
+use crate::error::Result;
 use crate::format::CutHistory;
 use crate::io::{Blocks, FileId, FileOp, IoQueue};
+use crate::random::random_bytes;
 use crate::segment::name::spare_name;
 
 impl Committer {
@@ -52,23 +53,20 @@ impl Committer {
         drop(queue);
         match step {
             Step::Nothing => {}
-            Step::Prepare { spare, blocks, op } => self.submit_prepare(shared, spare, blocks, op),
+            Step::Prepare { spare, blocks, op } => self.submit_prepare(spare, blocks, op),
             Step::Submit(op) => self.submit(InFlightOp::Emergency, op),
             Step::Discard(file) => self.discard(file),
             Step::Poison(error) => self.fail(error),
         }
     }
 
-    fn submit_prepare(&mut self, shared: &SharedState, spare: Spare, blocks: Blocks, op: FileOp) {
-        let mut salt = [0; 8];
-        if let Err(error) = getrandom::fill(&mut salt) {
-            let source = std::io::Error::other(error.to_string());
-            return self.fail(Error::io("get random bytes for", &shared.dir, source));
-        }
-        // Salt 0 marks a stand-alone batch.
-        let salt = u64::from_le_bytes(salt).max(CutHistory::SALT_MIN);
+    fn submit_prepare(&mut self, spare: Spare, blocks: Blocks, op: FileOp) {
+        let random = match random_bytes() {
+            Ok(random) => random,
+            Err(error) => return self.fail(error),
+        };
         let segment = SegmentFile {
-            salt: CutHistory::mark(self.config.cuts, salt),
+            salt: CutHistory::new_salt(self.config.cuts, random),
             bytes: spare.bytes.next_multiple_of(self.config.unit),
             blocks,
             commits: None,

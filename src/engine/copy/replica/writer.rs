@@ -13,15 +13,15 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Instant;
 
-use crate::engine::copy::rebuild::new_salt;
 use crate::engine::housekeeping::file_check::CHECK_INTERVAL;
 use crate::engine::read::batches::Batches;
 use crate::engine::read::position::Position;
 use crate::engine::read::tail::Span;
 use crate::error::{Error, Result};
 use crate::filesystem::Filesystem;
-use crate::format::{BatchHeader, HEADER_SIZE, Place, RECORD_HEAD_SIZE, State, seal};
+use crate::format::{BatchHeader, CutHistory, HEADER_SIZE, Place, RECORD_HEAD_SIZE, State, seal};
 use crate::io::{Access, Storage, StorageFile};
+use crate::random::random_bytes;
 use crate::segment::name::{segment_filename, spare_name};
 use crate::shard::ShardId;
 
@@ -163,7 +163,7 @@ impl SegmentWriter {
 
     fn begin_segment(&mut self, state: &State, unit: u64) -> Result<Active> {
         let first_seq = self.written.seq.next();
-        let salt = new_salt(state, &*self.storage)?;
+        let salt = CutHistory::new_salt(state.cuts.count(), random_bytes()?);
         let file = self.storage.open(&spare_name(self.shard, first_seq.get()), Access::Create)?;
         self.segments.push(Span { first_seq, last_seq: self.written.seq, bytes: 0 });
         let place = Place { log: Some(state.log_tag()), segment: first_seq.get() };
