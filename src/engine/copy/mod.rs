@@ -5,6 +5,7 @@
 //! | `backup` | a consistent copy of a log that may be in use |
 //! | `salvage` | copies the intact records of a damaged log, or truncates its damage away |
 //! | `rebuild` | a log from records that already have sequence numbers and times |
+//! | `replica` | a log that takes another log's batches |
 //! | `new_log` | completes and verifies the new directory |
 
 pub(crate) mod backup;

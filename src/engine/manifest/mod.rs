@@ -5,8 +5,10 @@
 //! | `state_file` | loads and atomically replaces the file |
 //! | `history_file` | loads and extends the history that `state` names |
 //! | `step_writer` | stores a step of the wall clock in both files |
+//! | `log_clock` | measures the age of a record in log time |
 //! | `checkpoint` | the user's checkpoint |
 //! | `identity` | the log's kind and label |
+//! | `summary` | what a copy takes from `state`: the log's identity and its retention point |
 
 pub(crate) mod checkpoint;
 pub(crate) mod history_file;
