@@ -4,9 +4,13 @@
 # unit that the models do not know, and for a query that is an error, gives no data, or gives two
 # lines with the same legend.
 #
-# Needs prometheus, and python3 with venv; fetches grafana-foundation-sdk from PyPI.
+# Needs python3 with venv, and fetches grafana-foundation-sdk from PyPI. If prometheus is not on the
+# PATH, unpacks Debian's package.
 set -euo pipefail
 cd "$(dirname "$0")/.."
+if ! command -v prometheus >/dev/null && dir=$(ci/debian-packages.sh prometheus prometheus); then
+    PATH=$PATH:$dir/usr/bin
+fi
 for needed in prometheus python3; do
     if ! command -v "$needed" >/dev/null; then
         echo "SKIPPED the dashboard: $needed is missing"
