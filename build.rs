@@ -2,7 +2,8 @@
 //! processors that the crate io-uring knows. `Cargo.toml` names the same ones.
 //!
 //! With `--cfg ringwal_model` it sets `ringwal_loom` or `ringwal_shuttle`, as `RINGWAL_MODEL` says:
-//! the crate is built on one of the two, and their dependencies once for both (`ci/handover.sh`).
+//! the crate is built on one of the two, and their dependencies once for both
+//! (`ci/model-check.sh`).
 
 fn main() {
     let has = |name: &str, values: &[&str]| {

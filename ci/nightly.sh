@@ -31,7 +31,7 @@ declare -A commands=(
     [kills]="scripts/kill-cycles.sh $(scaled 3000)"
     [releases]="scripts/releases.sh check"
     [spool]="env RINGWAL_SPOOL_KILLS=$(scaled 2000) cargo test --locked --all-features --example spool"
-    [handover]="env RINGWAL_SHUTTLE_ITERATIONS=$(scaled 100000) ci/handover.sh"
+    [handover]="env RINGWAL_SHUTTLE_ITERATIONS=$(scaled 100000) ci/model-check.sh"
     [raft]="ci/raft.sh $(scaled 600)"
     [soak]="ci/soak.sh $(scaled 1800)s"
     [power-cuts]="env POINTS=$(scaled 1000) scripts/power-cuts.sh"

@@ -2,7 +2,7 @@
 //!
 //! The engine imports all of them from here. With the cfg `ringwal_loom` or `ringwal_shuttle` they
 //! come from a model checker, which schedules the threads: loom tries all schedules of a few
-//! threads, and shuttle samples schedules of a whole log (`ci/handover.sh`). `Arc` always comes
+//! threads, and shuttle samples schedules of a whole log (`ci/model-check.sh`). `Arc` always comes
 //! from the standard library.
 //!
 //! In a model, time is a counter that advances on each read, and a wait with a timeout may end at

@@ -7,7 +7,7 @@
 //! - `loom`: each protocol on its own, with two or three threads, under all schedules.
 //! - `shuttle`: randomized runs of a whole log, under random schedules.
 //!
-//! `ci/handover.sh` runs both.
+//! `ci/model-check.sh` runs both.
 
 #[cfg(ringwal_loom)]
 mod loom;

@@ -2,7 +2,7 @@
 # The hand-over between appenders and the ring thread, under model checkers: each protocol under all
 # schedules of two or three threads (loom), and random lives of a whole log under random schedules
 # (shuttle). RINGWAL_SHUTTLE_ITERATIONS=100000 runs more of the latter. A failing schedule is kept in
-# a file, and the command that repeats it is printed. `ci/handover.sh loom` runs only loom.
+# a file, and the command that repeats it is printed. `ci/model-check.sh loom` runs only loom.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 target="${CARGO_TARGET_DIR:-target}"
@@ -27,6 +27,6 @@ if ! run_tests shuttle; then
     newest=$(find "$target/model/debug/deps" -name 'schedule*.txt' -printf '%T@ %p\n' |
         sort -n | tail -1 | cut -d' ' -f2-)
     echo "to repeat it, with the backtrace of each waiting thread:"
-    echo "SHUTTLE_CAPTURE_BACKTRACE=1 RINGWAL_SHUTTLE_REPLAY=$(realpath "${newest:-.}") ci/handover.sh"
+    echo "SHUTTLE_CAPTURE_BACKTRACE=1 RINGWAL_SHUTTLE_REPLAY=$(realpath "${newest:-.}") ci/model-check.sh"
     exit 1
 fi
