@@ -41,18 +41,18 @@ pub struct CutHistory {
     cuts: Vec<Cut>,
     /// See [`v1_before`](Self::v1_before). It is part of this history because a cut lowers it.
     v1_before: u64,
-    /// The id of the log's newest epoch, or 0. This field and the next belong to `State`, which
-    /// programs construct and which therefore cannot gain a field.
-    pub(crate) epoch: u64,
-    pub(crate) whole_from: WholeFrom,
+    /// This field and the next are not about cuts; use them through the methods of `State`.
+    /// Programs construct `State`, so it cannot gain a field.
+    pub(super) epoch: u64,
+    pub(super) whole_from: WholeFrom,
 }
 
 /// A compacted log that begins at `first_seq` is whole from record `seq` on. This says nothing once
 /// the log has another first record.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) struct WholeFrom {
-    pub(crate) first_seq: u64,
-    pub(crate) seq: u64,
+pub(super) struct WholeFrom {
+    pub(super) first_seq: u64,
+    pub(super) seq: u64,
 }
 
 impl CutHistory {
@@ -127,10 +127,13 @@ impl CutHistory {
             || salt.wrapping_sub(cut.count) % CUT_COUNT_MODULUS <= span
     }
 
-    /// The smallest salt whose random bits are not all zero.
-    pub(crate) const SALT_MIN: u64 = CUT_COUNT_MODULUS;
+    /// The salt of a new segment, after `count` cuts.
+    pub(crate) fn new_salt(count: u64, random: [u8; 8]) -> u64 {
+        // Salt 0 marks a stand-alone batch, so the random bits must not all be zero.
+        CutHistory::mark(count, u64::from_le_bytes(random).max(CUT_COUNT_MODULUS))
+    }
 
-    /// The salt of a segment created after `count` cuts.
+    /// Replaces the cut count in `salt`.
     pub(crate) fn mark(count: u64, salt: u64) -> u64 {
         (salt & !(CUT_COUNT_MODULUS - 1)) | (count % CUT_COUNT_MODULUS)
     }

@@ -100,7 +100,6 @@ pub use batch::{
 };
 #[cfg(feature = "internals")]
 pub use batch::{digest, seal};
-pub(crate) use cuts::WholeFrom;
 pub use cuts::{CUTS_MAX, Cut, CutHistory};
 pub use record::RecordHead;
 pub use state::{Checkpoint, PAYLOAD_MAX, State, StateError, VOTE_MAX, newest};
@@ -122,9 +121,9 @@ pub(crate) use batch::{
 };
 pub(crate) use cursor::{
     CURSOR_BYTES, CURSOR_SLOT_BYTES, CURSOR_SLOT_DISTANCE, CURSOR_VERSION, Cursor, CursorError,
-    Role, Trail,
+    CursorRole, Trail,
 };
-pub(crate) use history::{Comparison, Epoch, EpochReason, History, Link, LogTime};
+pub(crate) use history::{Comparison, Epoch, EpochLink, EpochReason, History, LogTime};
 pub(crate) use state::{UPGRADED_VERSION, slot_distance};
 
 /// The first bytes of every batch.

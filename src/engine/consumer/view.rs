@@ -13,18 +13,18 @@ use crate::engine::read::position::Position;
 use crate::engine::read::tail::{Span, Tail, TailFrom};
 use crate::engine::record::Record;
 use crate::error::{ConsumerError, Error, Result};
-use crate::format::{Comparison, Cursor, History, Link, State, Trail};
+use crate::format::{Comparison, Cursor, EpochLink, History, State, Trail};
 use crate::seq::Seq;
 
 /// A log and its cursor files.
 #[derive(Clone, Debug)]
-pub(super) struct Origin {
+pub(super) struct ConsumedLog {
     pub(super) dir: CursorDir,
     /// The log, if it is open in this process.
     pub(super) log: Option<Log>,
 }
 
-impl Origin {
+impl ConsumedLog {
     /// The log's current `state`.
     pub(super) fn state(&self) -> Result<State> {
         match StateWatch::open(&*self.dir.storage, self.dir.shard) {
@@ -67,11 +67,11 @@ fn with_history(dir: &CursorDir, read: impl Fn() -> Result<State>) -> Result<(St
     let mut state = read()?;
     loop {
         let history = history_file::load(&*dir.storage, &state)?;
-        if history.id() == state.cuts.epoch {
+        if history.id() == state.epoch() {
             return Ok((state, history));
         }
         let before = std::mem::replace(&mut state, read()?);
-        if before.cuts.epoch == state.cuts.epoch {
+        if before.epoch() == state.epoch() {
             return Ok((state, history));
         }
     }
@@ -125,7 +125,7 @@ impl View {
 
     /// Whether the log has had no cut and no new epoch since the view was created.
     pub(super) fn is_current(&self, state: &State) -> bool {
-        let mark = |state: &State| (state.cuts.count(), state.cuts.epoch);
+        let mark = |state: &State| (state.cuts.count(), state.epoch());
         mark(state) == mark(&self.state)
     }
 
@@ -158,7 +158,7 @@ impl View {
     pub(super) fn compare(
         &self,
         position: Position,
-        links: &[Link],
+        links: &[EpochLink],
         cuts: Option<u64>,
     ) -> Result<Comparison> {
         let seq = position.seq;
