@@ -196,6 +196,7 @@ impl Threads {
     fn complete(&mut self) {
         let Some((by, taken)) = self.in_flight.pop() else { return };
         if ended(&mut self.queue, taken, self.now, FLUSH) {
+            assert_eq!(by, Taker::Leader, "the ring thread could make a second offer");
             let next = Arc::clone(&self.queue.oldest().unwrap().latch);
             assert!(self.blocked.iter().any(|it| Arc::ptr_eq(it, &next)), "nobody takes the offer");
             self.leaders.push((next, self.now));
