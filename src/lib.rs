@@ -52,6 +52,18 @@ macro_rules! skipped {
     }};
 }
 
+/// Waits for a condition that nothing signals. Only a hang reaches the deadline.
+#[cfg(test)]
+macro_rules! spin_until {
+    ($condition:expr) => {{
+        let started = std::time::Instant::now();
+        while !$condition {
+            assert!(started.elapsed().as_secs() < 600, "the event did not happen");
+            std::thread::yield_now();
+        }
+    }};
+}
+
 #[cfg(feature = "datawal")]
 pub mod datawal;
 pub mod error;

@@ -25,9 +25,10 @@ use crate::engine::Log;
 use crate::engine::append::flush::Target;
 use crate::engine::options::{Builder, Durability};
 use crate::error::{Error, Result};
+use crate::filesystem::Filesystem;
 use crate::io::{
     BackendKind, Blocks, CommitFile, Completion, FileId, FileOp, IoQueue, Op, SimDisk, StdStorage,
-    Strategy, Wake, open_queue,
+    Storage, Strategy, Wake, open_queue,
 };
 use crate::seq::Seq;
 use crate::sync::plain::Mutex;
@@ -210,7 +211,8 @@ fn a_full_disk_rejects_appends_until_space_is_freed() {
     let dir = tempfile::tempdir().unwrap();
     let full =
         QueueFault { kind: "prepare", nth: 1, error: io::ErrorKind::StorageFull, for_good: true };
-    let rig = rig(dir.path(), |b| b.segment_bytes(8192).spare_segments(0), Some(full));
+    let two_units = 2 * Filesystem::of(StdStorage::new(dir.path()).dir_file()).cached_unit();
+    let rig = rig(dir.path(), |b| b.segment_bytes(two_units).spare_segments(0), Some(full));
     let record = [7_u8; 3000];
     rig.log.append(record).unwrap();
     rig.log.append(record).unwrap();
@@ -316,9 +318,7 @@ fn woken_by_100(after: Option<Duration>) -> usize {
         .unwrap();
     let (mut own, mut woke) = (0, 0);
     while own < 100 {
-        while !sleeps.load(Ordering::SeqCst) {
-            std::thread::yield_now();
-        }
+        spin_until!(sleeps.load(Ordering::SeqCst));
         let before = (log.metrics().inline_batches, wakes.load(Ordering::SeqCst));
         log.append("one").unwrap();
         if log.metrics().inline_batches > before.0 {

@@ -9,6 +9,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Output, Stdio};
 use std::sync::LazyLock;
 
+use ringwal::Log;
 use tempfile::TempDir;
 
 /// The values of `--backend` under test.
@@ -101,15 +102,17 @@ pub(crate) fn segments(dir: &Path) -> Vec<PathBuf> {
 /// Flips a bit of the middle record of a log with one batch per record. Later batches prove that
 /// the record was acknowledged. Returns the number of records before it.
 pub(crate) fn damage_the_middle(dir: &Path) -> u64 {
-    const BLOCK: usize = 4096;
-    // The batch header and the record header.
-    const HEADS: usize = 64 + 8;
+    const RECORD_HEADER_BYTES: usize = 8;
+    let reader = Log::builder(dir).kind(None).read_only().unwrap();
+    let mut places: Vec<_> = reader.map(|record| record.unwrap().record_ref()).collect();
+    let first_segment = places[0].segment();
+    places.retain(|place| place.segment() == first_segment);
+    let before = (places.len() - 1) / 2;
     let segment = segments(dir).remove(0);
     let mut bytes = fs::read(&segment).unwrap();
-    let batch = bytes.len() / 2 / BLOCK;
-    bytes[batch * BLOCK + HEADS + 1] ^= 1;
+    bytes[places[before].offset() as usize + RECORD_HEADER_BYTES + 1] ^= 1;
     fs::write(&segment, &bytes).unwrap();
-    batch as u64
+    before as u64
 }
 
 /// A running `append` with piped streams. It exits when they are closed.
@@ -172,7 +175,9 @@ pub(crate) fn signal(pid: u32, name: &str) {
 
 /// Stops a process when its log has several segments, which it may remove at any time.
 pub(crate) fn stop_with_segments(pid: u32, log: &Path) {
+    let deadline = support::Deadline::start();
     loop {
+        deadline.check();
         signal(pid, "-STOP");
         if log.exists() && segments(log).len() > 2 {
             return;

@@ -46,7 +46,10 @@ fn tail_prints_each_record_once_and_truncate_waits_for_it() {
         assert!(said.contains("consumer audit is in use"), "{said}");
         assert!(cfg!(windows) || said.contains(&follower.child.id().to_string()), "{said}");
     }
-    while json(0, "consumers", &dir)["consumers"][0]["committed_seq"] != 3 {}
+    let deadline = support::Deadline::start();
+    while json(0, "consumers", &dir)["consumers"][0]["committed_seq"] != 3 {
+        deadline.check();
+    }
     follower.child.kill().unwrap();
     follower.end();
     assert_eq!(expect(0, "tail --consumer audit", &dir).stdout, b"");

@@ -22,8 +22,9 @@ fn a_torn_tail_is_cut_and_reported() {
     // The leftovers of a write that was never acknowledged.
     let segment = segments(&dir).pop().unwrap();
     let mut bytes = fs::read(&segment).unwrap();
-    let end = bytes.iter().rposition(|&byte| byte != 0).unwrap() / 4096 * 4096 + 4096;
-    bytes.resize(bytes.len().max(end + 4096), 0);
+    let unit = support::batch_offset(&dir, 2);
+    let end = 2 * unit;
+    bytes.resize(bytes.len().max(end + unit), 0);
     bytes[end..end + 40].copy_from_slice(&[0x5a; 40]);
     fs::write(&segment, &bytes).unwrap();
     assert_exit(&run(&["verify"], &dir), 0);

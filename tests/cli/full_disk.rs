@@ -55,6 +55,10 @@ fn a_full_disk_loses_nothing_and_appends_go_on_when_there_is_room() {
     for backend in BACKENDS {
         let Some(output) = on_a_small_disk("a_full_disk", script, backend) else { return };
         assert_exit(&output, 0);
+        if stderr(&output).contains("segments are not preallocated") {
+            support::skipped!("a_full_disk, its message on {backend}: it needs preallocation");
+            continue;
+        }
         assert!(stderr(&output).contains("not enough disk space for "), "{}", stderr(&output));
         assert!(stderr(&output).contains("free some space and retry"));
     }

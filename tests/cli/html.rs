@@ -355,6 +355,9 @@ fn every_report_warns_of_a_mount_whose_syncs_are_not_durable() {
     if !dir.path().starts_with("/dev/shm") {
         return support::skipped!("every_report_warns_of_a_mount: /dev/shm is not available");
     }
+    if support::backend_in(dir.path(), ringwal::BackendKind::Std).copy_on_write {
+        return support::skipped!("every_report_warns_of_a_mount: /dev/shm is not a tmpfs");
+    }
     let (json, html) = (dir.path().join("run.json"), dir.path().join("run.html"));
     let args = "bench --secs 1ms --rounds 1 --floors false --threads 1 --size 100 --prepare 1MB";
     let mut args = Vec::from_iter(args.split(' '));

@@ -108,7 +108,9 @@ fn an_interrupted_import_leaves_nothing_and_the_next_one_removes_what_a_killed_o
             let mut entries = fs::read_dir(scratch.path()).unwrap();
             entries.any(|entry| entry.unwrap().path().join("content").exists())
         };
+        let deadline = support::Deadline::start();
         while !is_begun() {
+            deadline.check();
             std::thread::yield_now();
         }
         crate::command::signal(importer.child.id(), signal);

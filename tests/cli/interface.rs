@@ -124,7 +124,8 @@ fn make_logs(parent: &Path) {
     damage_the_middle(&parent.join("damaged"));
     let last = segments(&parent.join("torn")).remove(0);
     let mut bytes = fs::read(&last).unwrap();
-    bytes.resize(bytes.len().next_multiple_of(4096), 0);
+    let unit = support::batch_offset(&parent.join("torn"), 2);
+    bytes.resize(bytes.len().next_multiple_of(unit), 0);
     fs::write(last, [&bytes[..], b"RWAL, torn"].concat()).unwrap();
     event_log(&parent.join("events"), 3);
     for name in ["kv", "damaged-kv"] {

@@ -67,7 +67,9 @@ fn a_signal_ends_a_probe_and_leaves_nothing_behind() {
         let parent = tempfile::tempdir().unwrap();
         let mut probe = Writer::start(&["probe", "--secs", "600"], parent.path());
         let scratch = parent.path().join(format!("ringwal-probe-{}", probe.child.id()));
+        let deadline = support::Deadline::start();
         while !scratch.exists() {
+            deadline.check();
             assert_eq!(probe.child.try_wait().unwrap(), None, "it ended by itself");
             std::thread::yield_now();
         }

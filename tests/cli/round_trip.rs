@@ -4,7 +4,8 @@ use std::fs;
 use std::io::BufRead;
 
 use crate::command::{
-    BACKENDS, Writer, assert_exit, new_dir, parse_digests, run, run_with, segments, stderr,
+    BACKENDS, Writer, assert_exit, damage_the_middle, new_dir, parse_digests, run, run_with,
+    segments, stderr,
 };
 
 #[test]
@@ -157,12 +158,9 @@ fn verify_tells_clean_from_corrupt_from_no_log() {
     let report: serde_json::Value = serde_json::from_slice(&json.stdout).unwrap();
     assert_eq!((&report["verdict"], &report["records"]), (&"clean".into(), &64.into()));
 
+    damage_the_middle(&dir);
     let segment = segments(&dir).remove(0);
-    let mut bytes = fs::read(&segment).unwrap();
-    // The first record of the middle batch, after the batch header and the record head.
-    let at = bytes.len() / 2 / 4096 * 4096 + 64 + 8 + 1;
-    bytes[at] ^= 1;
-    fs::write(&segment, &bytes).unwrap();
+    let bytes = fs::read(&segment).unwrap();
     let corrupt = run(&["verify"], &dir);
     assert_exit(&corrupt, 1);
     let json = run(&["verify", "--json"], &dir);

@@ -275,7 +275,10 @@ fn a_follower_that_was_stopped_does_not_blame_its_leader() {
     follower.signal(libc::SIGCONT);
     let said = message_with(&mut follower, "next try");
     assert!(said.contains("closed it, after this process did not run for"), "{said}");
-    while !follower.read_acks(1).starts_with(b"durable up to 2,") {}
+    let deadline = support::Deadline::start();
+    while !follower.read_acks(1).starts_with(b"durable up to 2,") {
+        deadline.check();
+    }
     kill(follower);
 }
 

@@ -419,7 +419,9 @@ mod meddling {
     /// Stops a process. Returns false if it has been killed and therefore cannot stop.
     fn stops(pid: u32) -> bool {
         signal(pid, "-STOP");
+        let deadline = support::Deadline::start();
         loop {
+            deadline.check();
             let stat = fs::read_to_string(format!("/proc/{pid}/stat")).unwrap_or_default();
             match stat.rsplit(") ").next().and_then(|state| state.bytes().next()) {
                 Some(b'T') => return true,
@@ -439,8 +441,10 @@ mod meddling {
             assert_exit(&end(child, out), 0);
             return;
         }
+        let deadline = support::Deadline::start();
         // Stop the run while it has a writer, so that the kill cannot be its own.
         while {
+            deadline.check();
             assert!(stops(child.id()));
             // The run may just have killed the writer.
             writer_of(child.id()).filter(|writer| stops(*writer)).is_none_or(|writer| {

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use crate::model::{
-    BLOCK, Files, HEAD, HEADER, SECOND, SECTOR, SLOT, Shape, segment_name, segment_number,
+    Files, HEAD, HEADER, SECOND, SECTOR, SLOT, Shape, block_bytes, segment_name, segment_number,
 };
 
 /// The kinds, as the table names them.
@@ -128,6 +128,13 @@ fn segments(shape: &Shape) -> impl Iterator<Item = String> {
     shape.segments().into_iter().map(segment_name)
 }
 
+/// The distance between places in a whole file: 1 with the smallest blocks. Larger blocks make
+/// larger files, and a list of all their bytes would exceed the test's memory limit. It is odd, so
+/// that the places have every alignment.
+fn byte_stride() -> usize {
+    (block_bytes() / 4096) | 1
+}
+
 fn flips(shape: &Shape, kind: &str) -> Vec<Edit> {
     let mut places = Vec::new();
     for file in segments(shape) {
@@ -147,7 +154,7 @@ fn flips(shape: &Shape, kind: &str) -> Vec<Edit> {
             places.extend(bytes.into_iter().map(|at| (file.clone(), at)));
         }
         if kind == "bit in padding" {
-            let unused = (0..len).filter(|at| !is_used[*at]);
+            let unused = (0..len).step_by(byte_stride()).filter(|at| !is_used[*at]);
             places.extend(unused.map(|at| (file.clone(), at)));
         }
     }
@@ -159,7 +166,9 @@ fn fills(shape: &Shape, with: Fill) -> Vec<Edit> {
     let mut edits = Vec::new();
     for file in segments(shape) {
         let len = shape.files[&file].len();
-        for (step, bytes) in [(SECTOR, SECTOR), (BLOCK, BLOCK), (BLOCK, len)] {
+        for (step, bytes) in
+            [(SECTOR, SECTOR), (block_bytes(), block_bytes()), (block_bytes(), len)]
+        {
             let starts = (0..len).step_by(step);
             edits.extend(starts.map(|from| Edit::Fill { file: file.clone(), from, bytes, with }));
         }
@@ -170,7 +179,9 @@ fn fills(shape: &Shape, with: Fill) -> Vec<Edit> {
 fn moves(shape: &Shape, kind: &str) -> Vec<Edit> {
     let mut blocks = Vec::new();
     for file in segments(shape) {
-        blocks.extend((0..shape.files[&file].len()).step_by(BLOCK).map(|at| (file.clone(), at)));
+        blocks.extend(
+            (0..shape.files[&file].len()).step_by(block_bytes()).map(|at| (file.clone(), at)),
+        );
     }
     let mut edits = Vec::new();
     for (index, to) in blocks.iter().enumerate() {
@@ -195,7 +206,7 @@ fn moves(shape: &Shape, kind: &str) -> Vec<Edit> {
 fn cuts(shape: &Shape) -> Vec<Edit> {
     let with = Fill::Zeros;
     let cut = |file: String| {
-        let lengths = 0..shape.files[&file].len();
+        let lengths = (0..shape.files[&file].len()).step_by(byte_stride());
         lengths.map(move |bytes| Edit::Length { file: file.clone(), bytes, with })
     };
     segments(shape).flat_map(cut).collect()
@@ -203,8 +214,9 @@ fn cuts(shape: &Shape) -> Vec<Edit> {
 
 fn growths(shape: &Shape) -> Vec<Edit> {
     let mut edits = Vec::new();
+    let block = block_bytes();
     for file in segments(shape) {
-        for more in [1, 63, 64, SECTOR, BLOCK - 1, BLOCK, 3 * BLOCK + 100, 1 << 21] {
+        for more in [1, 63, 64, SECTOR, block - 1, block, 3 * block + 100, 1 << 21] {
             for with in [Fill::Zeros, Fill::Garbage] {
                 let bytes = shape.files[&file].len() + more;
                 edits.push(Edit::Length { file: file.clone(), bytes, with });
@@ -263,7 +275,8 @@ pub(crate) fn apply(edit: &Edit, shape: &Shape, sister: &Shape, seed: u64) -> Fi
     let mut files = shape.files.clone();
     let block = |from: &Files, (file, at): &(String, usize)| {
         let bytes = from.get(file).and_then(|bytes| bytes.get(*at..)).unwrap_or(&[]);
-        bytes[..bytes.len().min(BLOCK)].to_vec()
+        let len = if file == "state" { SLOT } else { block_bytes() };
+        bytes[..bytes.len().min(len)].to_vec()
     };
     match edit {
         Edit::Flip { file, at } => change(&mut files, file, |b| b[*at] ^= 1 << (seed % 8)),

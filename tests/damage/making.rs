@@ -14,8 +14,8 @@ use ringwal::{BackendKind, Batch, Log, Seq, Strategy};
 use tempfile::TempDir;
 
 use crate::model::{
-    BLOCK, HEAD, HEADER, Shape, SlotWrite, Unit, builder, collect, lay_out, scratch, segment_name,
-    segment_number, slots,
+    HEAD, HEADER, Shape, SlotWrite, Unit, block_bytes, builder, collect, lay_out, scratch,
+    segment_name, segment_number, slots,
 };
 
 /// A log that is being made, and its model.
@@ -118,8 +118,8 @@ impl Making {
         let last = files.keys().rfind(|name| segment_number(name).is_some()).unwrap();
         let mut bytes = files[last].to_vec();
         let end = bytes.iter().rposition(|byte| *byte != 0).unwrap() + 1;
-        let torn = end.next_multiple_of(BLOCK);
-        bytes.resize(bytes.len().max(torn + BLOCK), 0);
+        let torn = end.next_multiple_of(block_bytes());
+        bytes.resize(bytes.len().max(torn + block_bytes()), 0);
         bytes[torn..torn + 100].fill(0x77);
         fs::write(self.dir.path().join(last), bytes).unwrap();
         self.log = None;
@@ -157,7 +157,7 @@ impl Making {
                 continue;
             };
             let end = ends.entry(segment).or_default();
-            let start = end.next_multiple_of(BLOCK);
+            let start = end.next_multiple_of(block_bytes());
             let mut records = Vec::new();
             let mut at = start + HEADER;
             for len in lengths {
@@ -208,7 +208,7 @@ pub(crate) fn event_log(tag: u8) -> Shape {
     let dir = scratch();
     let config = WalConfig {
         dir: dir.path().to_path_buf(),
-        segment_size: 8192,
+        segment_size: 2 * block_bytes() as u64,
         dedup_window: Duration::from_secs(3600),
         ..WalConfig::default()
     };

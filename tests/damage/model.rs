@@ -6,18 +6,29 @@ use std::collections::BTreeMap;
 use std::fs;
 use std::ops::RangeInclusive;
 use std::path::Path;
-use std::sync::Arc;
+use std::sync::{Arc, LazyLock};
 
 use ringwal::{BackendKind, Blocks, Builder, Log, Strategy};
 use tempfile::TempDir;
 
-pub(crate) const BLOCK: usize = 4096;
 pub(crate) const SECTOR: usize = 512;
 pub(crate) const SLOT: usize = 4096;
 /// Where the second slot of `state` begins.
 pub(crate) const SECOND: usize = 64 << 10;
 pub(crate) const HEADER: usize = 64;
 pub(crate) const HEAD: usize = 8;
+
+/// The unit to which batches are padded in a [`scratch`] directory.
+pub(crate) fn block_bytes() -> usize {
+    static BYTES: LazyLock<u64> =
+        LazyLock::new(|| support::backend_in(scratch().path(), BackendKind::Std).unit_bytes);
+    *BYTES as usize
+}
+
+/// The size of a segment, unless a shape chooses another.
+pub(crate) fn segment_bytes() -> u64 {
+    8 * block_bytes() as u64
+}
 
 /// The files of a directory.
 pub(crate) type Files = BTreeMap<String, Arc<Vec<u8>>>;
@@ -106,7 +117,7 @@ pub(crate) fn builder(dir: &Path) -> Builder {
         .backend(BackendKind::Std)
         .strategy(Some(Strategy::WriteThenSync))
         .preallocate(Some(Blocks::Written))
-        .segment_bytes(32 * 1024)
+        .segment_bytes(segment_bytes())
         .spare_segments(0)
 }
 

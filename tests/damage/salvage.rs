@@ -8,7 +8,7 @@ use ringwal::{Salvage, Verdict};
 
 use crate::check::{Check, Records, builder, disk_of, ensure, is_unchanged, read};
 use crate::kinds::Edit;
-use crate::model::{BLOCK, Files, Shape, Unit, segment_number};
+use crate::model::{Files, Shape, Unit, block_bytes, segment_number};
 
 /// Checks the salvage of one damaged log. `opened` are the records that opening it shows.
 pub(crate) fn check(
@@ -79,9 +79,9 @@ fn is_whole(shape: &Shape, files: &Files, unit: &Unit) -> bool {
     let name = crate::model::segment_name(unit.segment);
     let bytes = &shape.files[&name][unit.start..unit.end];
     let segments = files.iter().filter(|(name, _)| segment_number(name).is_some());
-    segments
-        .into_iter()
-        .any(|(_, file)| (0..file.len()).step_by(BLOCK).any(|at| file[at..].starts_with(bytes)))
+    segments.into_iter().any(|(_, file)| {
+        (0..file.len()).step_by(block_bytes()).any(|at| file[at..].starts_with(bytes))
+    })
 }
 
 /// Exactly the missing records are reported, except those at the end that have no witness.

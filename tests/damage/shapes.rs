@@ -1,18 +1,18 @@
 //! Logs of several shapes.
 
 use crate::making::{Making, event_log};
-use crate::model::{BLOCK, Shape, segment_name};
+use crate::model::{Shape, block_bytes, segment_bytes, segment_name};
 
 /// All shapes. Two calls with different tags return logs of the same shapes with other records.
 pub(crate) fn all(tag: u8) -> Vec<Shape> {
     let plain = |name, segment_bytes| Making::new(name, tag, segment_bytes);
     let mut shapes = Vec::new();
 
-    let mut log = plain("one segment, crashed", 32 * 1024);
+    let mut log = plain("one segment, crashed", segment_bytes());
     log.appends(5, 40);
     shapes.push(log.finish());
 
-    let mut log = plain("one segment, closed", 32 * 1024);
+    let mut log = plain("one segment, closed", segment_bytes());
     log.appends(5, 40);
     log.close();
     shapes.push(log.finish());
@@ -26,13 +26,17 @@ pub(crate) fn all(tag: u8) -> Vec<Shape> {
     log.close();
     shapes.push(log.finish());
 
-    let mut log = plain("big batches, crashed", 32 * 1024);
-    for lengths in [&[3000, 2000, 700][..], &[40; 60], &[5000], &[9, 8, 7, 4000]] {
+    let mut log = plain("big batches, crashed", segment_bytes());
+    // All but the second of these batches end in their second block.
+    let block = block_bytes();
+    for lengths in
+        [&[block - 1096, 2000, 700][..], &[40; 60], &[block + 904], &[9, 8, 7, block - 96]]
+    {
         log.append(lengths);
     }
     shapes.push(log.finish());
 
-    let mut log = plain("several segments, crashed", 32 * 1024);
+    let mut log = plain("several segments, crashed", segment_bytes());
     for _ in 0..3 {
         log.appends(3, 50);
         log.rotate();
@@ -43,7 +47,7 @@ pub(crate) fn all(tag: u8) -> Vec<Shape> {
     shapes.push(recycled(tag));
     shapes.extend(truncated(tag));
 
-    let mut log = plain("checkpoint, crashed", 32 * 1024);
+    let mut log = plain("checkpoint, crashed", segment_bytes());
     log.appends(2, 60);
     log.checkpoint(1);
     log.appends(2, 60);
@@ -51,14 +55,14 @@ pub(crate) fn all(tag: u8) -> Vec<Shape> {
     log.appends(2, 60);
     shapes.push(log.finish());
 
-    let mut log = plain("after a torn tail", 32 * 1024);
+    let mut log = plain("after a torn tail", segment_bytes());
     log.appends(3, 60);
     log.crash_torn();
     log.open();
     log.appends(3, 60);
     shapes.push(log.finish());
 
-    let mut log = plain("many lives, closed", 32 * 1024);
+    let mut log = plain("many lives, closed", segment_bytes());
     for _ in 0..3 {
         log.appends(2, 60);
         log.close();
@@ -74,7 +78,7 @@ pub(crate) fn all(tag: u8) -> Vec<Shape> {
 
 /// A last segment in a recycled file, with stale batches after its own.
 fn recycled(tag: u8) -> Shape {
-    let mut log = Making::new("recycled, crashed", tag, 32 * 1024);
+    let mut log = Making::new("recycled, crashed", tag, segment_bytes());
     for _ in 0..2 {
         log.appends(5, 50);
         log.rotate();
@@ -88,12 +92,12 @@ fn recycled(tag: u8) -> Shape {
     }
     let shape = log.finish();
     let last = &shape.files[&segment_name(14)];
-    assert!(last[2 * BLOCK..].starts_with(b"RWAL"), "an earlier life");
+    assert!(last[2 * block_bytes()..].starts_with(b"RWAL"), "an earlier life");
     shape
 }
 
 fn truncated(tag: u8) -> Vec<Shape> {
-    let mut before = Making::new("after truncate_before", tag, 32 * 1024);
+    let mut before = Making::new("after truncate_before", tag, segment_bytes());
     for _ in 0..3 {
         before.appends(3, 50);
         before.rotate();
@@ -101,18 +105,18 @@ fn truncated(tag: u8) -> Vec<Shape> {
     before.truncate_before(7);
     before.appends(3, 50);
 
-    let mut cut = Making::new("after truncate_after", tag, 32 * 1024);
+    let mut cut = Making::new("after truncate_after", tag, segment_bytes());
     cut.appends(2, 50);
     cut.append(&[50; 4]);
     cut.truncate_after(4);
 
-    let mut cut_on = Making::new("cut and continued", tag, 32 * 1024);
+    let mut cut_on = Making::new("cut and continued", tag, segment_bytes());
     cut_on.appends(2, 50);
     cut_on.append(&[50; 4]);
     cut_on.truncate_after(4);
     cut_on.appends(4, 50);
 
-    let mut cut_twice = Making::new("cut twice, closed", tag, 32 * 1024);
+    let mut cut_twice = Making::new("cut twice, closed", tag, segment_bytes());
     cut_twice.append(&[50; 4]);
     cut_twice.truncate_after(2);
     cut_twice.append(&[50; 4]);

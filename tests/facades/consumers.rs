@@ -8,8 +8,11 @@ use ringwal::wal::{SignalEvent, WalConfig, WalHandle};
 use ringwal::{BackendKind, ConsumerOptions, Consumers, Durability, Record, Retention};
 use support::{disk_bytes, poll_until};
 
-const SEGMENT_BYTES: u64 = 32 << 10;
 const WRITES: usize = 200;
+
+fn segment_bytes() -> u64 {
+    8 * support::unit_bytes(BackendKind::Std)
+}
 
 /// Overwrites one value many times beside a consumer that reads nothing, and one that is over its
 /// limit. Then the first catches up, and the idle log shrinks. Returns the records that it read.
@@ -19,14 +22,14 @@ fn outlive_compaction(
     write: impl Fn(u8),
 ) -> Vec<Record> {
     let mut slow = consumers.open("slow").unwrap();
-    let limit = ConsumerOptions::new().lag_bytes_max(Some(SEGMENT_BYTES));
+    let limit = ConsumerOptions::new().lag_bytes_max(Some(segment_bytes()));
     drop(consumers.open_with("dead", limit).unwrap());
     (0..WRITES).for_each(|n| write(n as u8));
     assert!(disk_bytes(dir) > 4000 * WRITES as u64);
     let records: Vec<_> =
         std::iter::from_fn(|| slow.next_timeout(Duration::ZERO).unwrap()).collect();
     slow.commit(records.last().unwrap().position()).unwrap();
-    poll_until(|| disk_bytes(dir) <= 15 * SEGMENT_BYTES);
+    poll_until(|| disk_bytes(dir) <= 15 * segment_bytes());
     let has_failed = consumers.list().unwrap().into_iter().map(|info| info.error.is_some());
     assert!(has_failed.eq([true, false]));
     records
@@ -36,7 +39,7 @@ fn outlive_compaction(
 fn compaction_of_a_store_frees_nothing_that_a_consumer_needs_and_blocks_no_writer() {
     let dir = tempfile::tempdir().unwrap();
     let builder =
-        DataWal::builder(dir.path()).backend(BackendKind::Std).segment_bytes(SEGMENT_BYTES);
+        DataWal::builder(dir.path()).backend(BackendKind::Std).segment_bytes(segment_bytes());
     let store = builder.compact_above_percent(Some(50)).open().unwrap();
     let put = |n| store.at(Durability::Synced).put("key", [n; 4000]).unwrap();
     let records = outlive_compaction(dir.path(), &store.consumers(), put);
@@ -51,7 +54,7 @@ fn compaction_of_a_store_frees_nothing_that_a_consumer_needs_and_blocks_no_write
 fn compaction_of_streams_frees_nothing_that_a_consumer_needs_and_blocks_no_writer() {
     let dir = tempfile::tempdir().unwrap();
     let builder = Streams::builder(dir.path()).backend(BackendKind::Std);
-    let streams = builder.segment_bytes(SEGMENT_BYTES).open().unwrap();
+    let streams = builder.segment_bytes(segment_bytes()).open().unwrap();
     let stream = streams.stream("orders").unwrap();
     let replace = |n| {
         stream.truncate_before(stream.append([n; 4000]).unwrap()).unwrap();

@@ -370,7 +370,9 @@ fn tickets_can_be_awaited() {
         let mut seqs = BTreeSet::new();
         for n in [0, 1, 1, 2, 0] {
             let mut ticket = std::pin::pin!(wal.submit(event(n)).unwrap());
+            let deadline = support::Deadline::start();
             let seq = loop {
+                deadline.check();
                 match ticket.as_mut().poll(&mut context) {
                     std::task::Poll::Ready(seq) => break seq.unwrap(),
                     std::task::Poll::Pending => std::thread::yield_now(),

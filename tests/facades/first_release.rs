@@ -92,7 +92,9 @@ fn a_callback_may_release_a_lock_or_panic_before_its_record_is_durable() -> Resu
 #[test]
 fn tasks_that_retry_when_the_log_is_ready_all_finish() -> Result<()> {
     async fn append(log: &Log, record: &[u8]) -> Result<Commit> {
+        let deadline = support::Deadline::start();
         loop {
+            deadline.check();
             match log.try_append(record) {
                 Err(Error::QueueFull) => log.ready().await,
                 other => return other,

@@ -3,6 +3,7 @@
 use std::path::Path;
 use std::time::Duration;
 
+use ringwal::BackendKind;
 use ringwal::kv::{DataWal, WriteBatch};
 use ringwal::streams::Streams;
 use support::poll_until;
@@ -41,11 +42,18 @@ fn reopened_streams_shrink_when_the_consumer_that_held_their_garbage_is_removed(
 fn idle_streams_seal_the_active_segment_if_most_of_their_garbage_is_there() {
     let dir = tempfile::tempdir().unwrap();
     let builder = Streams::builder(dir.path()).segment_bytes(1 << 20);
+    // Without preallocation, the first segment has the full size and is freed by itself.
+    let builder = builder.preallocate(Some(ringwal::Blocks::Reserved));
     let streams = builder.first_segment_bytes(512 << 10).open().unwrap();
     let bulk = streams.stream("bulk").unwrap();
-    (0..70).for_each(|_| _ = bulk.append(VALUE).unwrap());
+    let fills_most_of_the_second_segment = (0..200).any(|_| {
+        bulk.append(VALUE).unwrap();
+        streams.stats().unwrap().segments.get(1).is_some_and(|active| active.bytes > 850 << 10)
+    });
+    assert!(fills_most_of_the_second_segment);
     bulk.delete().unwrap();
-    poll_until(|| streams.stats().unwrap().log_bytes < SEGMENT_BYTES);
+    let unit = support::unit_bytes(BackendKind::Auto);
+    poll_until(|| streams.stats().unwrap().log_bytes < SEGMENT_BYTES.max(3 * unit));
 }
 
 #[test]

@@ -106,7 +106,9 @@ type Put = Pin<Box<dyn Future<Output = Result<(), Error>>>>;
 
 /// A put that was polled once, and is not complete.
 fn begun_put(store: &Arc<DataWal>) -> Put {
+    let deadline = support::Deadline::start();
     loop {
+        deadline.check();
         let store = Arc::clone(store);
         let mut put: Put =
             Box::pin(async move { store.at(Durability::Synced).put_async("plum", "blue").await });
@@ -215,6 +217,7 @@ fn a_child_is_told_of_a_ticket_that_is_under_way(dir: &Path, backend: BackendKin
     assert!(entered.is_pending(), "{entered:?}");
     let mut permits = Vec::new();
     let ready = loop {
+        assert!(permits.len() < 1_000_000, "the queue never fills");
         let mut reserve = Box::pin(log.reserve(10));
         match reserve.as_mut().poll(&mut context) {
             Poll::Ready(permit) => permits.push(permit.unwrap()),

@@ -247,7 +247,9 @@ fn old_segments_are_recycled() {
         assert_eq!((found.corruption, found.records), (None, n - 36));
         has_old_bytes |= found.verdict == Verdict::Stale;
     }
-    assert!(has_old_bytes, "no old segment was reused");
+    assert!(log.metrics().spares_recycled > 0, "no old segment was reused");
+    // With larger units, the first batch overwrites all of an old segment.
+    assert!(has_old_bytes || log.backend().unit_bytes >= 8192, "no old bytes were seen");
     log.close().unwrap();
     assert_eq!(open().unwrap().reader().unwrap().map(Result::unwrap).count(), 13);
 }

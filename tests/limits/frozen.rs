@@ -66,8 +66,10 @@ impl Watch<'_> {
         stalled_for: impl Fn() -> Duration,
         call: impl Fn() -> ringwal::Result<()> + Sync,
     ) {
+        let deadline = support::Deadline::start();
         // Wait until the watchdog has seen the end of any earlier stall.
         while !stalled_for().is_zero() || self.gauge().is_some_and(|seconds| seconds > 0.0) {
+            deadline.check();
             std::thread::park_timeout(Duration::from_millis(5));
         }
         self.stalls.try_iter().for_each(drop);
@@ -77,6 +79,7 @@ impl Watch<'_> {
             let callers: Vec<_> = (0..threads).map(|_| scope.spawn(&call)).collect();
             // On a busy machine, there may be reports from before the freeze.
             let (stall, at) = loop {
+                deadline.check();
                 let report = self.stalls.recv_timeout(Duration::from_secs(30)).expect(name);
                 if stalled_for() >= THRESHOLD {
                     break report;
@@ -88,6 +91,7 @@ impl Watch<'_> {
             eprintln!("MEASURED {backend}, {name} ({operation}): {late:.1} ms after the threshold");
             let first = self.gauge();
             while first.is_some() && self.gauge() <= first {
+                deadline.check();
                 assert!(since.elapsed() < Duration::from_secs(30), "{name}: the gauge is stuck");
                 std::thread::park_timeout(Duration::from_millis(5));
             }

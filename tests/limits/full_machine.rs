@@ -7,7 +7,7 @@ use ringwal::machine::{Durable, StateMachine};
 use ringwal::{BackendKind, Error};
 use serde::{Deserialize, Serialize};
 
-use crate::{EXT4, fill, make_room, run_case};
+use crate::{EXT4, fill, make_room, preallocates, run_case};
 
 const SEGMENT_BYTES: usize = 512 << 10;
 const STATE_BYTES: usize = 3 << 20;
@@ -65,6 +65,9 @@ fn on_a_full_ext4_a_closed_machine_frees_the_segment_that_its_snapshot_shares() 
 }
 
 fn shares_a_segment(dir: &Path, backend: BackendKind) {
+    if !preallocates(dir) {
+        return;
+    }
     let builder = Durable::<Text>::builder(dir).backend(backend).first_segment_bytes(2 << 20);
     let (text, command) = (builder.clone().open().unwrap(), "x".to_owned());
     (0..400).for_each(|_| text.execute(&command).unwrap());
@@ -76,6 +79,9 @@ fn shares_a_segment(dir: &Path, backend: BackendKind) {
 }
 
 fn full_machine(dir: &Path, backend: BackendKind) {
+    if !preallocates(dir) {
+        return;
+    }
     let builder = Durable::<Text>::builder(dir).backend(backend);
     let builder = builder.segment_bytes(SEGMENT_BYTES as u64);
     let text = builder.clone().open().unwrap();

@@ -6,7 +6,7 @@ use ringwal::kv::{DataWal, WriteBatch};
 use ringwal::streams::Streams;
 use ringwal::{BackendKind, Durability, Error};
 
-use crate::{EXT4, fill, run_case};
+use crate::{EXT4, fill, preallocates, run_case};
 
 const SEGMENT_BYTES: u64 = 256 << 10;
 const VALUE_BYTES: usize = 10_000;
@@ -18,11 +18,15 @@ fn on_a_full_ext4_a_store_of_live_data_takes_deletes_and_compacts() {
 }
 
 fn full_store(dir: &Path, backend: BackendKind) {
+    if !preallocates(dir) {
+        return;
+    }
     let open = || DataWal::builder(dir).backend(backend).segment_bytes(SEGMENT_BYTES).open();
     let store = open().unwrap();
     let value = |n: usize| vec![n as u8; VALUE_BYTES];
     let mut keys = 0;
     let error = loop {
+        assert!(keys < 100_000, "the disk never fills");
         match store.put(format!("key {keys}"), value(keys)) {
             Ok(()) => keys += 1,
             Err(error) => break error,
@@ -98,6 +102,9 @@ fn on_a_full_ext4_the_extents_of_copies_do_not_use_up_the_emergency_segments() {
 }
 
 fn fragmented(dir: &Path, backend: BackendKind) {
+    if !preallocates(dir) {
+        return;
+    }
     let builder = Streams::builder(dir).backend(backend).segment_bytes(64 << 10);
     let streams = builder.durability(Durability::Written).open().unwrap();
     let append = |&id: &u64| streams.stream(id).unwrap().append([7; VALUE_BYTES]).is_ok();
@@ -115,6 +122,9 @@ fn on_a_small_ext4_compaction_keeps_writes_from_being_refused() {
 
 /// More than half of the disk is live, so it fills before half of the log is dead.
 fn churn(dir: &Path, backend: BackendKind) {
+    if !preallocates(dir) {
+        return;
+    }
     const RECORD: &[u8] = &[7; 50_000];
     let builder = DataWal::builder(dir).backend(backend).segment_bytes(SEGMENT_BYTES);
     let store = builder.compact_above_percent(Some(50)).open().unwrap();

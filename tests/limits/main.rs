@@ -64,6 +64,15 @@ fn skip(why: impl std::fmt::Display) {
     support::skipped!("{}: {why}", std::env::args().nth(1).unwrap());
 }
 
+/// Whether segments are preallocated on the disk of `dir`. If not, reports the case as skipped.
+fn preallocates(dir: &Path) -> bool {
+    let backend = support::backend_in(dir.parent().unwrap(), BackendKind::Std);
+    if !backend.fill {
+        skip(format!("it needs preallocation, which is off on {}", backend.filesystem));
+    }
+    backend.fill
+}
+
 // Parts of the cases.
 
 fn builder(dir: &Path, backend: BackendKind) -> Builder {
@@ -143,8 +152,9 @@ fn short_write(dir: &Path, backend: BackendKind) {
     ignore_file_size_signal();
     let log = builder(dir, backend).preallocate(Some(Blocks::AsTheyCome)).open().unwrap();
     append(&log, 3);
-    // Inside the sixth batch, which is three blocks long.
-    Limit::FileBytes.set(Some(16 * 4096));
+    // Inside the sixth batch.
+    let batch_bytes = (RECORD_BYTES as u64).next_multiple_of(log.backend().unit_bytes);
+    Limit::FileBytes.set(Some(5 * batch_bytes + 4096));
     let error = append_until_refused(&log);
     Limit::FileBytes.set(None);
     assert_eq!(log.durable_seq(), Seq::new(5));
@@ -197,7 +207,9 @@ fn directory_removed(dir: &Path, backend: BackendKind) {
 
 /// Removes a directory in which files are still being created.
 fn remove_dir(dir: &Path) {
+    let deadline = support::Deadline::start();
     while let Err(error) = fs::remove_dir_all(dir) {
+        deadline.check();
         assert_eq!(error.kind(), std::io::ErrorKind::DirectoryNotEmpty, "{error}");
     }
 }
@@ -354,6 +366,9 @@ fn on_a_full_disk_a_log_opens_reads_truncates_and_appends_when_there_is_room() {
 }
 
 fn open_on_a_full_disk(dir: &Path, backend: BackendKind) {
+    if !preallocates(dir) {
+        return;
+    }
     let log = builder(dir, backend).open().unwrap();
     append(&log, 60);
     drop(log);

@@ -106,8 +106,10 @@ pub(crate) fn take_read_lease(path: &Path) -> io::Result<JoinHandle<()>> {
         return Err(io::Error::last_os_error());
     }
     Ok(thread::spawn(move || {
+        let deadline = support::Deadline::start();
         // SAFETY: the call takes only numbers, and the descriptor is open.
         while unsafe { libc::fcntl(file.as_raw_fd(), libc::F_GETLEASE) } == libc::F_RDLCK {
+            deadline.check();
             thread::yield_now();
         }
     }))

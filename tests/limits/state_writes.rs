@@ -60,8 +60,11 @@ fn no_room_for_state(dir: &Path, backend: BackendKind) {
     // The second slot of `state` is beyond the first limit, and the other one lies inside of it.
     for limit in [48 << 10, SECOND_SLOT + 100] {
         Limit::FileBytes.set(Some(limit));
+        let deadline = support::Deadline::start();
         // Writes alternate between the slots.
-        while log.checkpoint(Seq::FIRST, b"first").is_ok() {}
+        while log.checkpoint(Seq::FIRST, b"first").is_ok() {
+            deadline.check();
+        }
         let mut reader = log.reader().unwrap();
         for change in changes {
             let seen = || (log.first_seq(), log.durable_seq(), log.last_checkpoint());

@@ -162,7 +162,9 @@ fn tickets_can_be_waited_for_timed_out_and_dropped() {
         let log = variant.builder(dir.path()).open().unwrap();
         let commits: Vec<_> = (0..500_u32).map(|n| log.submit(n.to_le_bytes()).unwrap()).collect();
         let last = commits.last().unwrap();
+        let deadline = support::Deadline::start();
         let seq = loop {
+            deadline.check();
             if let Some(seq) = last.wait_timeout(Duration::from_millis(1)).unwrap() {
                 break seq;
             }
@@ -254,15 +256,14 @@ fn whoever_waits_hears_of_the_close() {
             let writers: Vec<_> = (0..4)
                 .map(|_| {
                     scope.spawn(|| {
-                        loop {
-                            if let Err(error) = log.append("x") {
-                                return error;
-                            }
-                        }
+                        let refused = (0..100_000).find_map(|_| log.append("x").err());
+                        refused.expect("the log is never closed")
                     })
                 })
                 .collect();
+            let deadline = support::Deadline::start();
             while log.durable_seq() < Seq::new(10) {
+                deadline.check();
                 std::thread::yield_now();
             }
             log.close().unwrap();
@@ -353,7 +354,9 @@ fn the_last_handle_may_be_dropped_on_the_ring_thread() {
         drop(log);
         let _ = commit.as_mut().poll(&mut Context::from_waker(&waker));
         drop(waker);
+        let deadline = support::Deadline::start();
         let log = loop {
+            deadline.check();
             match variant.builder(dir.path()).open() {
                 Ok(log) => break log,
                 Err(Error::Locked { .. }) => std::thread::yield_now(),

@@ -18,7 +18,7 @@ fn damage(dir: &Path) {
     let segment = entries.find(|path| path.extension().is_some_and(|end| end == "seg")).unwrap();
     let mut bytes = fs::read(&segment).unwrap();
     // The heads of the batch and of the record have 72 bytes.
-    bytes[4 * 4096 + 72] ^= 1;
+    bytes[support::batch_offset(dir, DAMAGED.get()) + 72] ^= 1;
     fs::write(segment, bytes).unwrap();
 }
 

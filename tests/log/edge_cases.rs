@@ -143,7 +143,9 @@ fn a_log_that_was_closed_opens_again_while_other_processes_are_started() {
     let over = AtomicBool::new(false);
     thread::scope(|s| {
         let starts = || {
+            let deadline = support::Deadline::start();
             while !over.load(Ordering::Relaxed) {
+                deadline.check();
                 std::process::Command::new("true").status().unwrap();
             }
         };
@@ -232,7 +234,9 @@ fn a_healthy_log_is_never_called_damaged_beside_its_writer() {
     let over = AtomicBool::new(false);
     thread::scope(|s| {
         let writer = s.spawn(|| {
+            let deadline = support::Deadline::start();
             while !over.load(Ordering::Relaxed) {
+                deadline.check();
                 for _ in 0..8 {
                     log.append([7; 3000]).unwrap();
                 }
@@ -374,8 +378,10 @@ fn two_logs_may_drop_the_last_handles_of_each_other_in_their_wakers() {
             *drops[1].other.lock().unwrap() = Some(first);
             all.wait();
             for dir in &dirs {
+                let deadline = support::Deadline::start();
                 // The ring thread ends by itself; then the lock is free, and the record is durable.
                 let again = loop {
+                    deadline.check();
                     match Log::builder(dir.path()).backend(backend).open() {
                         Err(Error::Locked { .. }) => thread::yield_now(),
                         opened => break opened.unwrap(),
@@ -411,7 +417,9 @@ fn the_last_handle_may_be_dropped_in_a_waker_of_its_own_log() {
             all.wait();
             let (seq, last) = (kept.unwrap().wait().unwrap(), later.wait().unwrap());
             assert_eq!(last, seq.next());
+            let deadline = support::Deadline::start();
             let again = loop {
+                deadline.check();
                 match Log::builder(dir.path()).backend(backend).open() {
                     Err(Error::Locked { .. }) => thread::yield_now(),
                     opened => break opened.unwrap(),

@@ -29,8 +29,10 @@ fn the_byte_limit_holds_while_appends_run_at_full_speed() {
             });
         });
         log.flush().unwrap();
+        let deadline = support::Deadline::start();
         // Retention may still free a segment while it is being read.
         let records = loop {
+            deadline.check();
             match log.reader().and_then(|reader| reader.collect::<Result<Vec<_>, _>>()) {
                 Err(Error::Truncated { .. }) => {}
                 read => break read.unwrap(),

@@ -50,7 +50,9 @@ impl Subscriber for Lines {
 
 impl Lines {
     fn wait_for(&self, what: &str) {
+        let deadline = support::Deadline::start();
         while !self.0.lock().unwrap().iter().any(|line| line.contains(what)) {
+            deadline.check();
             std::thread::park_timeout(Duration::from_millis(1));
         }
     }

@@ -8,14 +8,21 @@ use std::time::{Duration, Instant};
 
 use crate::clock::Clock;
 use crate::engine::recovery::Skip;
+use crate::filesystem::Filesystem;
 use crate::io::{Access, LockGuard, SimDisk, Storage, StorageFile, open_queue};
 use crate::shard::ShardId;
 use crate::sync::plain::Mutex;
 use crate::{BackendKind, ConsumerOptions, Consumers, Error, Log, Result, Retention, Seq};
 
-const SEGMENT_BYTES: u64 = 4096;
+/// A segment has one unit of the std backend, which depends on the page size.
+fn segment_bytes() -> u64 {
+    Filesystem::of(None).cached_unit()
+}
+
 /// Fills a segment.
-const RECORD: [u8; 3000] = [7; 3000];
+fn record() -> Vec<u8> {
+    vec![7; segment_bytes() as usize * 3 / 4]
+}
 
 #[derive(Debug)]
 struct Counted {
@@ -66,9 +73,9 @@ impl Counted {
 /// A disk in memory with a closed log of so many segments.
 fn filled(segments: u64) -> SimDisk {
     let disk = SimDisk::new(1);
-    let builder = Log::builder("sim").segment_bytes(RECORD.len() as u64);
+    let builder = Log::builder("sim").segment_bytes(record().len() as u64);
     let mut rebuild = builder.rebuild_sim(Seq::FIRST, &disk).unwrap();
-    (0..segments).for_each(|_| _ = rebuild.push(Clock::start().now_nanos(), [RECORD]).unwrap());
+    (0..segments).for_each(|_| _ = rebuild.push(Clock::start().now_nanos(), [record()]).unwrap());
     rebuild.finish().unwrap();
     disk
 }
@@ -77,7 +84,7 @@ fn filled(segments: u64) -> SimDisk {
 fn open(disk: SimDisk, retention: Retention) -> (Log, Arc<Counted>) {
     let (listings, unreadable) = (AtomicU64::new(0), Mutex::new(""));
     let storage = Arc::new(Counted { disk, listings, unreadable });
-    let builder = Log::builder("sim").backend(BackendKind::Std).segment_bytes(SEGMENT_BYTES);
+    let builder = Log::builder("sim").backend(BackendKind::Std).segment_bytes(segment_bytes());
     let builder = builder.fast_open(true).retention(retention);
     let log =
         builder.skipping(Skip::Everything).open_on(storage.clone(), &mut |_| Ok(()), open_queue);
@@ -85,21 +92,26 @@ fn open(disk: SimDisk, retention: Retention) -> (Log, Arc<Counted>) {
 }
 
 fn append(log: &Log, segments: u64) {
-    (0..segments).for_each(|_| _ = log.append(RECORD).unwrap());
+    (0..segments).for_each(|_| _ = log.append(record()).unwrap());
+}
+
+/// The size of so many segments, and of the log's other files.
+fn limit_bytes(segments: u64) -> u64 {
+    segments * segment_bytes() + (100 << 10)
 }
 
 fn limit(segments: u64) -> Retention {
-    Retention::new().bytes(segments * SEGMENT_BYTES).beyond_checkpoint(true)
+    Retention::new().bytes(limit_bytes(segments)).beyond_checkpoint(true)
 }
 
 #[test]
 fn a_long_log_does_not_list_its_directory_for_each_segment() {
     let (full, hour) = (filled(400), Duration::from_hours(1));
     for (retention, is_held) in [
-        (limit(256), true),
-        (limit(256).age(hour), true),
-        (limit(256).beyond_checkpoint(false), false),
-        (limit(400), false),
+        (limit(231), true),
+        (limit(231).age(hour), true),
+        (limit(231).beyond_checkpoint(false), false),
+        (limit(375), false),
         (limit(4000), false),
         (limit(4000).refuse_when_full(true), true),
     ] {
@@ -114,14 +126,14 @@ fn a_long_log_does_not_list_its_directory_for_each_segment() {
 
 #[test]
 fn a_long_log_keeps_its_limit_and_frees_little_more_than_it_must() {
-    let (log, storage) = open(filled(260), limit(300));
+    let (log, storage) = open(filled(260), limit(275));
     for _ in 0..40 {
         append(&log, 1);
         // No file is freed during the sum, and a spare that is renamed meanwhile is left out.
         let _state = log.inner.state();
         let size = |name: &String| storage.disk.content(name).map_or(0, |it| it.len() as u64);
         let bytes: u64 = storage.disk.names().iter().map(size).sum();
-        assert!(bytes <= 300 * SEGMENT_BYTES, "{bytes} bytes");
+        assert!(bytes <= limit_bytes(275), "{bytes} bytes");
         assert!(log.segments().len() >= 250);
     }
     assert!(log.first_seq() > Seq::new(20));
@@ -129,13 +141,13 @@ fn a_long_log_keeps_its_limit_and_frees_little_more_than_it_must() {
 
 #[test]
 fn refused_appends_and_held_truncations_list_nothing_until_the_consumer_moves() {
-    let (log, storage) = open(filled(210), limit(256).refuse_when_full(true));
+    let (log, storage) = open(filled(210), limit(231).refuse_when_full(true));
     let mut stopped = log.consumer("stopped").unwrap();
-    let refused = (0..256).find_map(|_| log.append(RECORD).err()).unwrap();
+    let refused = (0..256).find_map(|_| log.append(record()).err()).unwrap();
     assert!(refused.to_string().contains("consumer stopped"), "{refused}");
     let listings = storage.listings(|| {
         for _ in 0..30 {
-            assert!(matches!(log.append(RECORD), Err(Error::LogFull { .. })));
+            assert!(matches!(log.append(record()), Err(Error::LogFull { .. })));
             assert_eq!(log.truncate_before(log.durable_seq()).unwrap().segments, 0);
         }
     });
@@ -149,7 +161,7 @@ fn refused_appends_and_held_truncations_list_nothing_until_the_consumer_moves() 
 
 #[test]
 fn a_segment_that_cannot_be_read_suspends_no_limit() {
-    let (log, storage) = open(filled(210), limit(256).age(Duration::from_hours(1)));
+    let (log, storage) = open(filled(210), limit(231).age(Duration::from_hours(1)));
     let options = ConsumerOptions::new().idle_max(Some(Duration::ZERO));
     drop(log.consumers().open_with("idle", options).unwrap());
     *storage.unreadable.lock() = "wal-00000000000000000001.seg";

@@ -55,9 +55,7 @@ fn a_permit_holder_overtakes_waiters_that_need_its_capacity() {
     let permit = permit.unwrap();
     let shared = log.shared();
     let until_waiting = |count| {
-        while shared.queue().wait_list.len() < count {
-            std::thread::yield_now();
-        }
+        spin_until!(shared.queue().wait_list.len() >= count);
     };
     std::thread::scope(|scope| {
         // As in a rotation.
@@ -107,9 +105,7 @@ fn many_unpolled_futures_do_not_stop_the_log() {
     futures.iter_mut().for_each(|future| assert!(poll(future.as_mut(), &task).is_pending()));
     let (other, done) = (log.clone(), std::sync::mpsc::channel());
     let appender = std::thread::spawn(move || done.0.send(other.append("other")).unwrap());
-    while log.shared().queue().wait_list.len() < 10 {
-        std::thread::yield_now();
-    }
+    spin_until!(log.shared().queue().wait_list.len() >= 10);
     log.shared().queue().thaw();
     drop(permit);
     // The leaving waiter wakes two others, which are not polled either.
@@ -118,9 +114,7 @@ fn many_unpolled_futures_do_not_stop_the_log() {
     assert_eq!(done.1.recv_timeout(PATIENCE).unwrap().unwrap(), Seq::new(1));
     appender.join().unwrap();
     // `try_submit` never joins the wait list.
-    while log.try_submit("at once").is_err() {
-        std::thread::yield_now();
-    }
+    spin_until!(log.try_submit("at once").is_ok());
 }
 
 #[test]

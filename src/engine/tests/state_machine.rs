@@ -126,9 +126,7 @@ fn a_restart_completes_waits_for_skipped_records() {
     let log = open(&dir);
     std::thread::scope(|scope| {
         let waits = scope.spawn(|| log.wait_durable(Seq::new(7)));
-        while log.shared().watermarks.waiting() == 0 {
-            std::thread::yield_now();
-        }
+        spin_until!(log.shared().watermarks.waiting() > 0);
         log.restart_at(Seq::new(8), "").unwrap();
         waits.join().unwrap().unwrap();
     });

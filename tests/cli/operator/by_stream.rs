@@ -69,8 +69,9 @@ fn a_stream_whose_beginning_is_lost_keeps_its_records_also_after_half_a_salvage(
     drop(streams);
     two_streams(&dir);
     // Flip two bits of the second batch's header, so that the whole batch is lost.
-    flip_bit_in(&dir, b"first", 4096 - 81 + 16);
-    flip_bit_in(&dir, b"first", 4096 - 81 + 17);
+    let second_batch = support::batch_offset(&dir, 2) as isize;
+    flip_bit_in(&dir, b"first", second_batch - 81 + 16);
+    flip_bit_in(&dir, b"first", second_batch - 81 + 17);
     let told = stdout(&run(&["verify"], &dir));
     assert!(told.contains("stream 7 lacks records 0 to 999, or their truncation"), "{told}");
     // The library call alone does not repair the streams.

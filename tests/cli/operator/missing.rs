@@ -71,10 +71,11 @@ fn a_trial_of_a_truncation_refuses_a_damaged_log_as_the_truncation_does() {
 fn each_damaged_place_is_shown_where_it_is_also_at_the_start_of_a_segment() {
     let (_parent, dir) = new_dir();
     (0..3).for_each(|_| raw_log(&dir, 4));
+    let unit = support::batch_offset(&dir, 2) as u64;
     let damage = |index: usize, batch: usize| {
         let segment = &segments(&dir)[index];
         let mut bytes = fs::read(segment).unwrap();
-        bytes[batch * 4096 + 73] ^= 1;
+        bytes[batch * unit as usize + 73] ^= 1;
         fs::write(segment, bytes).unwrap();
     };
     damage(0, 1);
@@ -90,11 +91,11 @@ fn each_damaged_place_is_shown_where_it_is_also_at_the_start_of_a_segment() {
         };
         found["places"].as_array().unwrap().iter().map(place).collect::<Vec<_>>()
     };
-    assert_eq!(places(&dir), [(0, 4096, 2), (1, 0, 5)]);
+    assert_eq!(places(&dir), [(0, unit, 2), (1, 0, 5)]);
     // The last record of a segment and the first one of the next are lost as one range.
     damage(1, 3);
     damage(2, 0);
-    assert_eq!(places(&dir), [(0, 4096, 2), (1, 0, 5), (1, 3 * 4096, 8), (2, 0, 9)]);
+    assert_eq!(places(&dir), [(0, unit, 2), (1, 0, 5), (1, 3 * unit, 8), (2, 0, 9)]);
 }
 
 #[test]

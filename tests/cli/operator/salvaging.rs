@@ -11,7 +11,7 @@ use super::{event_log, exported, json, raw_log, stdout, store};
 use crate::command::{
     assert_exit, damage_the_middle, new_dir, ringwal, run, segments, signal, stderr,
 };
-use support::snapshot;
+use support::{batch_offset, snapshot};
 
 #[test]
 fn everything_but_the_damaged_record_is_in_the_new_log() {
@@ -43,7 +43,7 @@ fn the_numbers_of_lost_last_records_are_not_given_again() {
     let segment = segments(&dir).remove(0);
     let bytes = fs::read(&segment).unwrap();
     // The last two batches are gone, but `close` recorded them in `state`.
-    fs::write(&segment, &bytes[..7 * 4096]).unwrap();
+    fs::write(&segment, &bytes[..batch_offset(&dir, 8)]).unwrap();
     let [new, old] = ["new", "old"].map(|name| parent.path().join(name));
     let done = run(&["salvage", "--to", new.to_str().unwrap()], &dir);
     assert_exit(&done, 1);
@@ -227,6 +227,7 @@ fn streams_without_their_state_file_open_after_a_salvage() {
 fn damage_is_shown_with_its_bytes_and_a_likely_cause() {
     let (_parent, dir) = new_dir();
     raw_log(&dir, 9);
+    let offset = batch_offset(&dir, 5).to_string();
     damage_the_middle(&dir);
     let shown = stdout(&run(&["inspect", "--damage"], &dir));
     for text in ["52 57 41 4c", "one flipped bit would explain it", "bytes 0 to", "1 record: 5"] {
@@ -234,7 +235,7 @@ fn damage_is_shown_with_its_bytes_and_a_likely_cause() {
     }
     let segment = segments(&dir).remove(0);
     let name = segment.file_name().unwrap().to_str().unwrap();
-    let batch = stdout(&run(&["inspect", "--segment", name, "--offset", "16384"], &dir));
+    let batch = stdout(&run(&["inspect", "--segment", name, "--offset", &offset], &dir));
     assert!(batch.contains("in the log: no: the checksum of record 0"), "{batch}");
     let whole = stdout(&run(&["inspect", "--seq", "2"], &dir));
     assert!(whole.contains("in the log: yes") && whole.contains("the tag of this log"), "{whole}");
@@ -248,7 +249,7 @@ fn a_batch_behind_damage_is_found_by_its_record() {
     // Without the fifth header, a walk over the headers cannot reach the later batches.
     let segment = segments(&dir).remove(0);
     let mut bytes = fs::read(&segment).unwrap();
-    bytes[4 * 4096..][..64].fill(0);
+    bytes[batch_offset(&dir, 5)..][..64].fill(0);
     fs::write(&segment, bytes).unwrap();
     let shown = run(&["inspect", "--seq", "7", "--json"], &dir);
     assert_exit(&shown, 0);
@@ -314,10 +315,13 @@ fn an_interrupted_backup_or_salvage_leaves_nothing() {
     for args in
         [&["backup", new.to_str().unwrap()][..], &["salvage", "--to", new.to_str().unwrap()]]
     {
+        let deadline = support::Deadline::start();
         // Retry if the copy completes before the signal arrives.
         loop {
+            deadline.check();
             let mut copying = ringwal(args, &dir).spawn().unwrap();
             loop {
+                deadline.check();
                 let ended = copying.try_wait().unwrap();
                 if names().count() > 1 {
                     break;

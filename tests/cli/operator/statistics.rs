@@ -60,7 +60,7 @@ fn records_to_which_no_header_leads_are_missing() {
     let first =
         first.filter(|path| path.extension().is_some_and(|end| end == "seg")).min().unwrap();
     let mut bytes = fs::read(&first).unwrap();
-    bytes[4 * 4096..][..64].fill(0);
+    bytes[support::batch_offset(&dir, 5)..][..64].fill(0);
     fs::write(&first, bytes).unwrap();
     let found = json(&run(&["stat", "--json"], &dir));
     assert_eq!(found["missing"], serde_json::json!([{ "first_seq": 5, "last_seq": 9 }]));

@@ -67,7 +67,7 @@ fn roles_change_on_a_full_disk_with_their_history_and_consumers() {
     let script = r#"
         add 5; add 5
         "$R" consumers "$L" --set audit
-        once; add 10; fill
+        once; add 200; fill
         code=0; once || code=$?
         test $code = 1
         for round in 1 2; do

@@ -23,11 +23,13 @@ fn open_log(dir: &Path) -> Log {
 fn code_0_of_a_torn_tail() {
     let torn = |parent: &Path| {
         let log = open_log(&parent.join("live"));
+        let unit = log.backend().unit_bytes as usize;
         copy_dir(&parent.join("live"), &parent.join("log"));
         log.close().unwrap();
         let segment = segments(&parent.join("log")).remove(0);
         let mut bytes = fs::read(&segment).unwrap();
-        bytes[4096..4136].fill(0x5a);
+        bytes.resize(bytes.len().max(2 * unit), 0);
+        bytes[unit..][..40].fill(0x5a);
         fs::write(&segment, bytes).unwrap();
     };
     run_plain(&Case::new(&["verify", "log"], 0, "torn tail"), torn);

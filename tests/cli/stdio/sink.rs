@@ -108,7 +108,9 @@ fn wait_until_it_waits(pid: u32) {
     #[cfg(not(target_arch = "x86_64"))]
     const WAITS: libc::c_long = libc::SYS_ppoll;
     let waits = format!("{WAITS} ");
+    let deadline = support::Deadline::start();
     loop {
+        deadline.check();
         let Ok(stat) = std::fs::read_to_string(format!("/proc/{pid}/stat")) else { return };
         let state = stat.rsplit_once(')').and_then(|(_, rest)| rest.trim().chars().next());
         if state.is_none_or(|state| "ZX".contains(state)) {

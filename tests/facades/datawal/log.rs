@@ -209,7 +209,9 @@ fn of_several_first_openers_each_appends_or_is_told_that_the_log_is_locked() {
         if round % 2 == 1 {
             std::fs::write(dir.path().join("notes"), "of another program").unwrap();
         }
+        let deadline = support::Deadline::start();
         let append = || loop {
+            deadline.check();
             match RecordLog::open(dir.path()) {
                 Ok(mut log) => return log.append(b"mine").and_then(|_| log.close()).unwrap(),
                 Err(error) => {

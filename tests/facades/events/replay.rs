@@ -118,7 +118,8 @@ fn make(dir: &Path, config: &WalConfig, checkpoint_seq: u64, closed: bool) {
 
 #[test]
 fn opening_finds_what_a_second_reading_would_however_the_log_ended() {
-    let config = WalConfig { segment_size: 8192, ..config(Path::new("")) };
+    let unit = support::unit_bytes(ringwal::BackendKind::Auto);
+    let config = WalConfig { segment_size: 2 * unit, ..config(Path::new("")) };
     for (closed, checkpoint_seq) in [(true, 0), (true, 7), (true, 20), (false, 0), (false, 7)] {
         let dir = tempfile::tempdir().unwrap();
         make(dir.path(), &config, checkpoint_seq, closed);
@@ -129,7 +130,7 @@ fn opening_finds_what_a_second_reading_would_however_the_log_ended() {
 
         let len = fs::metadata(last_segment(&dir.path().join("wal"))).unwrap().len();
         let mut lasts = std::collections::BTreeSet::new();
-        for bytes in (0..len).step_by(389) {
+        for bytes in (0..len).step_by(389 * unit as usize / 4096) {
             let torn = |log_dir: &Path| cut(&last_segment(log_dir), bytes);
             let found = compare(dir.path(), &config, torn).expect("a tail, which is tolerated");
             assert_eq!(found.checkpoint_seq, checkpoint_seq.min(found.last_seq));
@@ -141,7 +142,8 @@ fn opening_finds_what_a_second_reading_would_however_the_log_ended() {
 
 #[test]
 fn opening_finds_what_a_second_reading_would_whatever_is_damaged() {
-    let config = WalConfig { segment_size: 8192, ..config(Path::new("")) };
+    let unit = support::unit_bytes(ringwal::BackendKind::Auto) as usize;
+    let config = WalConfig { segment_size: 2 * unit as u64, ..config(Path::new("")) };
     let (mut opened, mut refused) = (0, 0);
     for (closed, checkpoint_seq) in [(true, 7), (true, 20), (false, 7)] {
         let dir = tempfile::tempdir().unwrap();
@@ -149,7 +151,7 @@ fn opening_finds_what_a_second_reading_would_whatever_is_damaged() {
         let names: Vec<_> = list_segments(&dir.path().join("wal")).unwrap();
         let names = names.iter().map(|(_, path)| path.file_name().unwrap());
         for name in names.chain([std::ffi::OsStr::new("state")]) {
-            for at in [3, 70, 4096 + 20, 4096 + 75] {
+            for at in [3, 70, unit + 20, unit + 75] {
                 let flip = |log_dir: &Path| {
                     let mut bytes = fs::read(log_dir.join(name)).unwrap();
                     if let Some(byte) = bytes.get_mut(at) {

@@ -14,8 +14,10 @@ fn tasks_append_each_event_once_and_in_the_order_of_its_number() {
         assert_eq!(seqs.len(), 100, "{variant:?}");
         let batch = events([98, 100, 101, 100]);
         assert_eq!(block_on(wal.append_async(&batch)).unwrap(), [0, 101, 102, 0]);
+        let deadline = support::Deadline::start();
         // While the next segment is being prepared, a dropped append is not admitted.
         while wal.dedup_entries() < 105 {
+            deadline.check();
             for polls in 0..20 {
                 poll_and_drop(wal.append_async(event(200)), polls);
                 poll_and_drop(wal.append_async(&events([201, 202])), polls);

@@ -7,6 +7,11 @@ use ringwal::{Error, Seq};
 
 use super::{Map, contents, damage, key, map_of, on_backends, stats_of};
 
+/// A segment size for tests that count segments, which hold at least 16 small batches each.
+fn sixteen_units() -> u64 {
+    16 * support::unit_bytes(ringwal::BackendKind::Std)
+}
+
 #[test]
 fn compact_to_writes_the_live_records_sorted_and_leaves_the_source() {
     on_backends("compact_to_writes_the_live_records_sorted", |path, builder| {
@@ -199,7 +204,7 @@ fn compaction_lets_go_of_the_files_that_readers_had_open() {
 #[test]
 fn a_snapshot_shows_its_moment_while_writers_go_on_and_the_log_is_compacted() {
     on_backends("a_snapshot_shows_its_moment", |_, builder| {
-        let store = builder().open().unwrap();
+        let store = builder().segment_bytes(sixteen_units()).open().unwrap();
         let mut expected = Map::new();
         for n in 0..500 {
             store.put(key(n), vec![n as u8; 300]).unwrap();
@@ -302,7 +307,7 @@ fn damage_to_dead_records_does_not_hold_up_a_compaction() {
 #[test]
 fn a_compaction_that_cannot_go_on_is_told_where_and_seals_no_more_segments() {
     on_backends("a_compaction_that_cannot_go_on", |path, builder| {
-        let store = builder().open().unwrap();
+        let store = builder().segment_bytes(sixteen_units()).open().unwrap();
         store.put("bad", "needle in the file").unwrap();
         store.put("good", "old").unwrap();
         store.fsync().unwrap();
@@ -372,13 +377,19 @@ fn a_compaction_copies_what_is_whole_beside_damage_once_and_names_the_keys_that_
 #[test]
 fn a_background_compaction_that_fails_waits_before_it_tries_again() {
     on_backends("a_background_compaction_that_fails_waits", |path, builder| {
-        let store = builder().compact_above_percent(Some(10)).open().unwrap();
+        let store = builder()
+            .segment_bytes(sixteen_units())
+            .compact_above_percent(Some(10))
+            .open()
+            .unwrap();
         store.put("bad", "needle in the file").unwrap();
         store.fsync().unwrap();
         damage(path, b"needle", b"nEEdle");
-        while store.compaction_failure().is_none() {
+        let has_failed = (0..100_000).any(|_| {
             store.put("good", [0; 4000]).unwrap();
-        }
+            store.compaction_failure().is_some()
+        });
+        assert!(has_failed, "no compaction met the damage");
         let before = store.stats();
         for _ in 0..200 {
             store.put("good", [0; 100]).unwrap();

@@ -50,7 +50,9 @@ fn every_form_of_write_is_held_to_the_space_bound() {
             1 => block_on(store.write_async(&batch)).unwrap(),
             2 => drop(store.submit(&batch).unwrap()),
             _ => {
+                let deadline = support::Deadline::start();
                 while let Err(error) = store.try_submit(&batch) {
+                    deadline.check();
                     assert!(matches!(error, Error::QueueFull), "{error}");
                     std::thread::yield_now();
                 }

@@ -178,7 +178,9 @@ fn what_was_acknowledged_survives_compaction_beside_many_writers() {
         let expected: Vec<BTreeMap<String, Option<usize>>> = std::thread::scope(|scope| {
             let compactor = scope.spawn(|| {
                 let mut runs = 0;
+                let deadline = support::Deadline::start();
                 while writers.load(Ordering::Relaxed) > 0 {
+                    deadline.check();
                     store.compact().unwrap();
                     runs += 1;
                 }

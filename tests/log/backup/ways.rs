@@ -133,7 +133,9 @@ fn every_atomic_snapshot_of_a_busy_log_opens_with_what_was_acknowledged() {
             acked.push(line.split(' ').next().unwrap().parse::<u64>().unwrap());
         }
         signal("-STOP");
+        let deadline = support::Deadline::start();
         while !has_stopped() {
+            deadline.check();
             std::thread::yield_now();
         }
         let copy = parent.path().join("copy");

@@ -9,8 +9,10 @@ pub mod subprocess;
 pub mod wire;
 
 use std::path::Path;
+use std::sync::OnceLock;
+use std::time::{Duration, Instant};
 
-use ringwal::{BackendKind, Builder, Log, Seq, Strategy};
+use ringwal::{Backend, BackendKind, Builder, Log, Seq, Strategy};
 
 /// Reports a skipped test by name. It bypasses the harness, which hides what passing tests print.
 #[macro_export]
@@ -79,6 +81,30 @@ pub fn variants(test: &str) -> Vec<Variant> {
     variants
 }
 
+/// The backend that a new log inside `parent` reports.
+pub fn backend_in(parent: &Path, kind: BackendKind) -> Backend {
+    let dir = tempfile::tempdir_in(parent).unwrap();
+    let builder = Log::builder(dir.path()).backend(kind);
+    builder.segment_bytes(64 * 1024).spare_segments(0).open().unwrap().backend().clone()
+}
+
+/// The unit to which a backend pads batches in a temporary directory: 4 to 64 KiB, depending on the
+/// page size and the file system.
+pub fn unit_bytes(kind: BackendKind) -> u64 {
+    static STD: OnceLock<u64> = OnceLock::new();
+    static OTHER: OnceLock<u64> = OnceLock::new();
+    let known = if kind == BackendKind::Std { &STD } else { &OTHER };
+    *known.get_or_init(|| backend_in(&std::env::temp_dir(), kind).unit_bytes)
+}
+
+/// The offset in its segment of the batch that begins with record `seq` of an undamaged log.
+pub fn batch_offset(dir: &Path, seq: u64) -> usize {
+    let mut reader = Log::builder(dir).kind(None).read_only().unwrap();
+    reader.seek(Seq::new(seq));
+    let record = reader.next().expect("the log has the record").unwrap();
+    record.record_ref().offset() as usize - ringwal::format::HEADER_SIZE
+}
+
 /// The content of a whole log, checked to be dense.
 pub fn contents(log: &Log) -> Vec<Vec<u8>> {
     let first = log.first_seq().get();
@@ -110,7 +136,9 @@ pub fn snapshot(dir: &Path) -> Vec<(String, Vec<u8>)> {
 /// The size of all files in a directory, which may be changing. The result is from a moment at
 /// which no file was created, renamed or removed.
 pub fn disk_bytes(dir: &Path) -> u64 {
+    let deadline = Deadline::start();
     loop {
+        deadline.check();
         let names = files(dir);
         let sizes = names.iter().map(|name| std::fs::metadata(dir.join(name)).map(|it| it.len()));
         if let Ok(bytes) = sizes.sum::<std::io::Result<u64>>()
@@ -121,13 +149,27 @@ pub fn disk_bytes(dir: &Path) -> u64 {
     }
 }
 
-/// Polls for an event that nothing signals, such as a change of files by a background thread. Only
-/// a hang reaches the deadline.
+/// The bound of a loop that waits or retries. Only a hang reaches it. A loop that fills the disk
+/// needs a bound on its rounds instead.
+pub struct Deadline(Instant);
+
+impl Deadline {
+    pub fn start() -> Deadline {
+        Deadline(Instant::now() + Duration::from_secs(600))
+    }
+
+    #[track_caller]
+    pub fn check(&self) {
+        assert!(Instant::now() < self.0, "the event did not happen");
+    }
+}
+
+/// Polls for an event that nothing signals, such as a change of files by a background thread.
 #[track_caller]
 pub fn poll_until(mut is_done: impl FnMut() -> bool) {
-    let started = std::time::Instant::now();
+    let deadline = Deadline::start();
     while !is_done() {
-        assert!(started.elapsed().as_secs() < 600, "the event did not happen");
-        std::thread::park_timeout(std::time::Duration::from_millis(2));
+        deadline.check();
+        std::thread::park_timeout(Duration::from_millis(2));
     }
 }

@@ -37,9 +37,7 @@ fn one_appender_leads_and_none_of_those_who_hold_a_ticket() {
                 }
             });
         }
-        while latch.sleepers.load(Ordering::SeqCst) < 8 {
-            std::thread::yield_now();
-        }
+        spin_until!(latch.sleepers.load(Ordering::SeqCst) >= 8);
         latch.offer_lead();
     });
     assert_eq!(leaders.load(Ordering::SeqCst), 1);

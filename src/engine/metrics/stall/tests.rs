@@ -13,7 +13,9 @@ fn set_gate(activity: &Activity, closed_for: Option<&'static str>) {
 }
 
 fn wait_until(condition: impl Fn() -> bool) {
+    let started = std::time::Instant::now();
     while !condition() {
+        assert!(started.elapsed().as_secs() < 600, "the event did not happen");
         thread::park_timeout(Duration::from_millis(1));
     }
 }

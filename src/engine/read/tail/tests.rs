@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use super::*;
 use crate::engine::options::Durability;
-use crate::io::BackendKind;
+use crate::io::{BackendKind, Blocks};
 use crate::segment::name::segment_filename;
 use crate::wakers::run_callback;
 
@@ -88,14 +88,18 @@ fn a_tail_elsewhere_shows_a_record_once_something_behind_it_proves_it() {
 fn a_tail_shows_each_record_when_it_comes_also_in_a_long_segment() {
     const READ_AT_ONCE: u64 = 1 << 20;
     let dir = tempfile::tempdir().unwrap();
-    let log = builder(dir.path()).segment_bytes(16 << 20).open().unwrap();
+    // A file system that copies on write preallocates only on request.
+    let long = builder(dir.path()).segment_bytes(16 << 20).preallocate(Some(Blocks::Reserved));
+    let log = long.open().unwrap();
     let unused = || {
         let stats = builder(dir.path()).stats().unwrap();
         stats.segments.last().map_or(0, |segment| segment.file_bytes - segment.bytes)
     };
-    while unused() < 2 * READ_AT_ONCE {
+    let is_long = (0..100).any(|_| {
         log.append(vec![0; 500_000]).unwrap();
-    }
+        unused() >= 2 * READ_AT_ONCE
+    });
+    assert!(is_long, "no segment has that much preallocated space");
     let mut here = log.tail(TailFrom::END).unwrap();
     let mut elsewhere = builder(dir.path()).tail(TailFrom::END).unwrap();
     let first = log.durable_seq().get() + 1;
@@ -293,9 +297,7 @@ fn a_tail_ends_with_a_log_whose_last_handle_a_callback_dropped() {
     let shared = Arc::clone(&log.inner.shared);
     let (done, ended) = std::sync::mpsc::channel();
     let follower = std::thread::spawn(move || done.send(tail.count()).unwrap());
-    while shared.watermarks.following() == 0 {
-        std::thread::yield_now();
-    }
+    spin_until!(shared.watermarks.following() > 0);
     run_callback(|| drop(log));
     assert_eq!(ended.recv_timeout(LONG), Ok(1));
     follower.join().unwrap();
