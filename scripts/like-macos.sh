@@ -2,10 +2,12 @@
 # Runs ci/test.sh under as many conditions of macOS as Linux can imitate, and prints SKIPPED for the
 # others. Arguments go to `cargo test`. For case-insensitive names, set TMPDIR to such a file system;
 # for bash 3.2, put it first on the PATH. This is no substitute for a Mac: the kernel is still Linux.
+#
+# PAGE_BYTES sets the page size: 16384 as on Apple Silicon, or 65536 as on some ARM servers.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 work=$(realpath -m "${CARGO_TARGET_DIR:-target}/like-macos")
-root=$(mktemp -d)
+root=$(mktemp -d -t like-macos.XXXXXX)
 trap 'rm -rf "$root"' EXIT
 rm -rf "$work/source" "$work/tools"
 mkdir -p "$work/source" "$work/tools"
@@ -38,7 +40,39 @@ else
     echo "SKIPPED tools other than GNU's: $found"
 fi
 
+# Pages are large, and every file system copies on write, as APFS does. Only the programs that are
+# built here see that: the allocator of rustc, for one, refuses a page size that it does not expect.
+cc -shared -fPIC -DPAGE_BYTES="${PAGE_BYTES:-16384}" -o "$work/tools/pages.so" -x c - -ldl <<'C'
+#define _GNU_SOURCE
+#include <dlfcn.h>
+#include <limits.h>
+#include <linux/magic.h>
+#include <string.h>
+#include <sys/vfs.h>
+#include <unistd.h>
+
+static int is_built_here;
+
+__attribute__((constructor)) static void find_program(void) {
+    char path[PATH_MAX] = "";
+    if (readlink("/proc/self/exe", path, sizeof path - 1) > 0)
+        is_built_here = strstr(path, "/like-macos") != NULL;
+}
+
+long sysconf(int name) {
+    return is_built_here && name == _SC_PAGESIZE ? PAGE_BYTES : __sysconf(name);
+}
+
+int fstatfs(int descriptor, struct statfs *found) {
+    int (*next)(int, struct statfs *) = dlsym(RTLD_NEXT, "fstatfs");
+    int status = next(descriptor, found);
+    if (is_built_here && status == 0)
+        found->f_type = BTRFS_SUPER_MAGIC;
+    return status;
+}
+C
+
 # A Mac with eight cores runs twelve tests at a time, within 256 open files.
 ulimit -Sn 256
 PATH=$work/tools:$PATH TMPDIR=$root/var/$folder/ RUST_TEST_THREADS=12 CARGO_TARGET_DIR=$work \
-    "$work/source/ci/test.sh" "$@"
+    LD_PRELOAD=$work/tools/pages.so "$work/source/ci/test.sh" "$@"

@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # Builds the library and tests for targets that this machine is not, and runs them here: static
-# programs with musl, 32 bits, big-endian under QEMU, and Windows under Wine.
+# programs with musl, 32 bits, AArch64 and big-endian under QEMU, and Windows under Wine.
 #
 #   scripts/other-targets.sh [TARGET...]     without TARGET, all of those below
 #
@@ -8,8 +8,8 @@
 # command is built with musl only: its tests start programs.
 set -uo pipefail
 cd "$(dirname "$0")/.."
-targets=(x86_64-unknown-linux-musl i686-unknown-linux-gnu s390x-unknown-linux-gnu
-    x86_64-pc-windows-gnu)
+targets=(x86_64-unknown-linux-musl i686-unknown-linux-gnu aarch64-unknown-linux-gnu
+    s390x-unknown-linux-gnu x86_64-pc-windows-gnu)
 [ $# -eq 0 ] || targets=("$@")
 read -ra tests <<<"${TESTS-lib api events kv}"
 
@@ -29,9 +29,10 @@ prepare() {
         linker=i686-linux-gnu-gcc
         needs $linker gcc-i686-linux-gnu
         ;;
-    s390x-unknown-linux-gnu)
-        needs s390x-linux-gnu-gcc gcc-s390x-linux-gnu && linker=s390x-linux-gnu-gcc
-        needs qemu-s390x qemu-user && runner=qemu-s390x
+    aarch64-unknown-linux-gnu | s390x-unknown-linux-gnu)
+        linker=${1%%-*}-linux-gnu-gcc runner=qemu-${1%%-*}
+        needs "$linker" "gcc-${1%%-*}-linux-gnu"
+        needs "$runner" qemu-user
         level=1 # or it would take an hour
         ;;
     x86_64-pc-windows-gnu)
