@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
-# Makes each file system on a loop device, runs a log and tests on it, and prints a row of the table
-# in docs/backends.md: what runs there, and whether the tests pass. Needs root.
+# Makes each file system on a loop device, runs a log and tests on it, and prints a row for each:
+# what runs there, and whether the tests pass. Needs root.
 #
 #   scripts/file-systems.sh [KIND...]     without KIND, all of them; see `make` below
 #

@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
-# Boots Debian's kernels in QEMU, with an ext4 disk, and prints a row of the table in
-# docs/backends.md for each: what `auto` chooses there, whether the tests pass, and whether a
-# machine that is killed while it writes has every record that it acknowledged.
+# Boots Debian's kernels in QEMU, with an ext4 disk, and prints a row for each: what `auto` chooses
+# there, whether the tests pass, and whether a machine that is killed while it writes has every
+# record that it acknowledged.
 #
 #   scripts/old-kernels.sh [RELEASE...]     bullseye has 5.10, bookworm 6.1, trixie 6.12;
 #                                           trixie-backports the newest one; without RELEASE, all
