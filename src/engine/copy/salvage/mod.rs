@@ -55,11 +55,12 @@ pub use report::{Island, LostRecords};
 /// let dir = tempfile::tempdir()?;
 /// let path = dir.path().join("log");
 /// let log = Log::open(&path)?;
-/// ["one", "two", "three"].into_iter().try_for_each(|it| log.append(it).map(drop))?;
+/// ["one", "damaged", "three"].into_iter().try_for_each(|it| log.append(it).map(drop))?;
 /// log.close()?;
 /// let segment = path.join("wal-00000000000000000001.seg");
 /// let mut bytes = std::fs::read(&segment)?;
-/// bytes[4096 + 72] ^= 1; // in the second batch
+/// let at = bytes.windows(7).position(|it| it == b"damaged").expect("it was appended");
+/// bytes[at] ^= 1;
 /// std::fs::write(&segment, bytes)?;
 /// assert!(Log::open(&path).is_err());
 ///
