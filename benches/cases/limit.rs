@@ -1,7 +1,7 @@
 //! Tasks that wait for each record, relative to the log of `examples/minimal_ring.rs`. That log has
 //! the same linked write and sync, but no segments, readers or heuristics.
 //!
-//! In every round, both logs get a new zero-filled file, take turns in short time slices, and are
+//! In every round, both logs get a new zero-filled file, alternate in short time slices, and are
 //! reopened and verified.
 
 #[allow(dead_code, unused_imports, reason = "only the example's log is needed here")]

@@ -9,7 +9,7 @@
 //! | `Ring` | the ring thread is awake, or is being woken | `Committer::dispatch` |
 //! | `Completion` | the ring thread looks after the next completion | `Committer::dispatch` |
 //! | `Timer` | the thread that set it sleeps until then | `RingThread::run_once`, `At::wait` |
-//! | `Appointed` | an appender has been told to lead | `At::wait` |
+//! | `Appointed` | an appender has been chosen to lead | `At::wait` |
 //! | `Leader` | an appender writes the batch before, and then names an owner | `Shared::lead` |
 //!
 //! An appender *can lead* if its thread will block on the oldest batch, and no batch is in flight.

@@ -5,7 +5,7 @@
 //! | `sparse_index` | where in its segment a record is |
 //! | `batch_cache` | the newest records of streams, including those that are not written yet |
 //! | `last_frames` | the last batches, while a follower is connected |
-//! | `proof` | how far the files prove that records are durable, and who waits for more |
+//! | `proof` | how far the files prove that records are durable, and the requests for more |
 //! | `truncations` | the cuts since a reader was created |
 
 pub(crate) mod batch_cache;

@@ -84,7 +84,7 @@ impl WriteQueue {
         if let Some(buf) = buf {
             self.pool.give_back(buf);
         }
-        // The vector of an oversized batch is not kept.
+        // Drop the vector of an oversized batch.
         if heads.len() <= self.limits.batch_records as usize * RECORD_HEAD_SIZE {
             heads.clear();
             self.heads.push(heads);
