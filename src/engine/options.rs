@@ -258,6 +258,8 @@ impl Builder {
     /// at [`segment_bytes`](Self::segment_bytes). Each further segment is four times as large, up
     /// to that cap, so a small log uses little disk space. Opening waits until the first segment is
     /// prepared; in a key-value log and in streams, the first append waits instead.
+    ///
+    /// It is ignored where segments are not preallocated, as on APFS and btrfs.
     pub fn first_segment_bytes(mut self, bytes: u64) -> Builder {
         self.options.first_segment_bytes = bytes;
         self

@@ -283,7 +283,7 @@ fn decode_cuts(slot: &[u8; SLOT_BYTES]) -> Option<CutHistory> {
         cuts.set_v1_before(u64::MAX);
         return Some(cuts);
     }
-    let mut cuts = CutHistory::decode(&slot[CUTS_AT..], slot[CUTS_LEN_AT])?;
+    let mut cuts = CutHistory::decode(&slot[CUTS_AT..VOTE_AT], slot[CUTS_LEN_AT])?;
     cuts.epoch = u64_at(slot, EPOCH_AT);
     cuts.whole_from.first_seq = u64_at(slot, EPOCH_AT + 8);
     cuts.whole_from.seq = u64_at(slot, EPOCH_AT + 16);

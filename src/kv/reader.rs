@@ -14,10 +14,12 @@ use crate::{Error, Reader, Recovery, Result, Verdict};
 
 /// A read-only view of a key-value log, as it was when the reader was opened.
 ///
-/// A reader takes no lock and changes nothing. It keeps its segments open, so a writer may write
-/// and compact concurrently. It shows every write that had reached the operating system, durable or
-/// not. On Windows, reading from a segment that the writer has freed fails with
-/// [`Error::Truncated`].
+/// A reader takes no lock and changes nothing, so a writer may write and compact concurrently. It
+/// shows every write that had reached the operating system, durable or not.
+///
+/// It keeps the oldest segments open, using up to a quarter of the process's file descriptors.
+/// Reading from any other segment that the writer has since freed fails with [`Error::Truncated`].
+/// On Windows, that holds for every freed segment.
 ///
 /// ```
 /// use ringwal::kv::{DataReader, DataWal};

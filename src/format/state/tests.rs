@@ -54,6 +54,17 @@ fn another_version_in_either_slot_is_not_overruled() {
 }
 
 #[test]
+fn the_bytes_after_the_cuts_are_not_read_as_one_more() {
+    let mut full = state(4);
+    (1..=crate::format::cuts::CUTS_MAX as u64).for_each(|seq| full.cuts.add(seq));
+    let mut slot = full.encode();
+    assert!(decode_cuts(&slot).is_some());
+    slot[VOTE_AT..][..16].fill(0xff);
+    slot[CUTS_LEN_AT] += 1;
+    assert_eq!(decode_cuts(&slot), None);
+}
+
+#[test]
 fn a_flipped_bit_in_the_version_is_damage_and_not_another_version() {
     let mut bytes = slots(&state(4), &state(5));
     bytes[SLOT_DISTANCE + 4] ^= 0x10;
