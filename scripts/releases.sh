@@ -3,10 +3,10 @@
 #
 #   scripts/releases.sh golden           writes the golden directories that tests/releases lacks
 #   scripts/releases.sh check [PART...]  runs these parts, or all of them:
-#       1, 2, 3   kills that release while it appends, then upgrades, extends and verifies its log
+#       1 to 4    kills that release while it appends, then upgrades, extends and verifies its log
 #                 with the current command; tests the lock both ways
-#       mixed     runs the third release together with the current commands: followers, consumers,
-#                 writers and the archive; and 0.1.1, which cannot stream, as follower and as leader
+#       mixed     runs releases 3 and 4 together with the current commands: followers, consumers,
+#                 writers and the archive, with release 4 also a switchover and packs
 #
 # RELEASES_DIR keeps the builds (default: target/releases). RELEASED names a directory with the
 # third release's ringwal and ringwal-archive, and RINGWAL and RINGWAL_ARCHIVE name the current
@@ -31,12 +31,16 @@ source_of() {
     fi
     # Otherwise cargo takes the release for a member of this workspace.
     grep -qxF '[workspace]' "$work/r$1/Cargo.toml" || printf '\n[workspace]\n' >>"$work/r$1/Cargo.toml"
+    # Sources with the same version share their files in the target directory, and cargo tells them
+    # apart only by their times.
+    touch "$work/r$1/src/lib.rs"
     echo "$work/r$1"
 }
 
-# build RELEASE BINARY: builds a binary of that release as $work/BINARY-rRELEASE.
+# build RELEASE BINARY: builds a binary of that release as $work/BINARY-rRELEASE, if it is missing.
 build() {
     local source package=ringwal
+    [ ! -x "$work/$2-r$1" ] || return 0
     source=$(source_of "$1")
     if [ "$1" = 3 ] && [ -n "${RELEASED:-}" ]; then
         cp "$RELEASED/$2" "$work/$2-r3"
@@ -49,28 +53,59 @@ build() {
     cp "$work/target/debug/$2" "$work/$2-r$1"
 }
 
-# program NAME SOURCE: builds scripts/releases/NAME.rs as $work/NAME, with the library in SOURCE.
+# program NAME SOURCE OPTION...: builds scripts/releases/NAME.rs with the library in SOURCE.
 program() {
     CARGO_INCREMENTAL=0 cargo build --quiet --locked --lib --no-default-features \
         --manifest-path "$2/Cargo.toml" --target-dir "$work/target"
-    rustc --edition 2024 -o "$work/$1" -L "$work/target/debug/deps" \
+    rustc --edition 2024 -o "$work/$1" -L "$work/target/debug/deps" "${@:3}" \
         --extern "ringwal=$work/target/debug/libringwal.rlib" "scripts/releases/$1.rs"
 }
 
+# packed WRITER ARCHIVER LOG: writes a log of numbers, and LOG-archive, whose first 1,024 entries
+# exist only in a pack. The last record is not archived.
+packed() {
+    local store=$3-archive number
+    echo 1 | "$1" append "$3" 2>/dev/null
+    "$2" run "$3" "file://$store" --interval 1ms >/dev/null &
+    writer=$!
+    for number in $(seq 2 10000); do
+        [ ! -e "$store/log/00000000000000001025" ] || break
+        echo "$number"
+        sleep 0.02
+    done | "$1" append "$3" --window 1 2>/dev/null
+    kill "$writer"
+    wait "$writer"
+    writer=""
+    # An original is deleted only once it is an hour old, by the time that its pack records.
+    rm -rf "$store/pack"
+    touch -d '2 hours ago' "$store"/log/*
+    for _ in 1 2; do
+        "$2" run "$3" "file://$store" --once >/dev/null
+        echo $(($("$1" dump "$3" --format digest | wc -l) + 1)) | "$1" append "$3" 2>/dev/null
+    done
+    [ ! -e "$store/log/00000000000000000512" ] || fail "$2 did not pack"
+}
+
 golden() {
-    local target=tests/releases/format-$1
-    [ "$1" != 3 ] || target=tests/releases/copies
+    local target=$PWD/tests/releases/format-$1
+    [ "$1" -lt 3 ] || target=$PWD/tests/releases/copies-$1
     [ ! -e "$target" ] || return 0
-    if [ "$1" = 3 ]; then
-        program copies "$(source_of 3)"
-        build 3 ringwal-archive
-        mkdir "$target"
-        cp -r tests/releases/format-1/sharded "$target/upgraded"
-        rm "$target"/upgraded/s00007-*
-        "$work/copies" "$target" "$work/ringwal-archive-r3"
-    else
+    if [ "$1" -lt 3 ]; then
+        rm -f "$work/golden-r$1"
         build "$1" golden
         "$work/golden-r$1" "$target"
+    else
+        program copies "$(source_of "$1")" --cfg "release_$1"
+        build "$1" ringwal-archive
+        mkdir "$target"
+        if [ "$1" = 3 ]; then
+            cp -r tests/releases/format-1/sharded "$target/upgraded"
+            rm "$target"/upgraded/s00007-*
+        else
+            build "$1" ringwal
+            packed "$work/ringwal-r$1" "$work/ringwal-archive-r$1" "$target/packed"
+        fi
+        "$work/copies" "$target" "$work/ringwal-archive-r$1"
     fi
     # A lock file holds only a process id, and a spare of zeros says nothing.
     find "$target" \( -name '*lock' -o -name '*spare-0*' \) -delete
@@ -104,7 +139,7 @@ refuses() {
 
 check() {
     local old=$work/ringwal-r$1 log=$scratch/log round missing
-    [ -x "$old" ] || build "$1" ringwal
+    build "$1" ringwal
     for round in $(seq "${KILLS:-20}"); do
         rm -rf "$log" "$scratch/acked"
         hold "$old" "$log" --threads $((1 + round % 4))
@@ -185,10 +220,10 @@ mixed_shipping() {
     done
     "$old" promote "$log-copy" >/dev/null
     append "$RINGWAL" "$log-copy" 1
-    echo "mixed: each version follows the other"
+    echo "mixed: release 3 and this one follow each other"
 }
 
-# 0.1.1 knows histories, so each version follows the other's truncation, and a switchover.
+# Release 4 knows histories, so each version follows the other's truncation, and a switchover.
 mixed_streams() {
     local log=$scratch/$3
     shipping "$1" "$2" "$log"
@@ -206,72 +241,89 @@ mixed_streams() {
 
 # The versions take turns as the writer and the consumer, while a follower stays current.
 mixed_writers() {
-    local old=$1 log=$scratch/turns command
+    local old=$work/ringwal-r$1 log=$scratch/turns-$1 command
     for command in "$RINGWAL" "$old" "$RINGWAL" "$RINGWAL" "$old" "$old" "$RINGWAL"; do
         append "$command" "$log" 10
-        "$command" tail "$log" --consumer audit >>"$scratch/consumed"
+        "$command" tail "$log" --consumer audit >>"$log-consumed"
         follow "$RINGWAL" "$RINGWAL" "$log"
         "$old" verify "$log" >/dev/null
     done
     same "$log" "$log-copy"
-    "$RINGWAL" dump "$log" | cmp - "$scratch/consumed" || fail "the consumer skipped or repeated"
-    echo "mixed: each version continues the other's log and consumer"
+    "$RINGWAL" dump "$log" | cmp - "$log-consumed" || fail "the consumer skipped or repeated"
+    echo "mixed: release $1 and this one continue each other's log and consumer"
+}
+
+# archives ARCHIVER OLD LOG: continues LOG-archive, which OLD and the current command then restore.
+archives() {
+    local url=file://$3-archive restorer
+    "$1" run "$3" "$url" --once >/dev/null
+    for restorer in "$2" "$RINGWAL_ARCHIVE"; do
+        "$restorer" verify "$url" >/dev/null
+        "$restorer" restore "$url" "$3-restored" >/dev/null
+        same "$3" "$3-restored"
+        rm -r "$3-restored"
+    done
 }
 
 mixed_archive() {
-    local old=$1 log=$scratch/archived url=file://$scratch/archive round=0 archiver restorer
+    local old=$work/ringwal-archive-r$1 log=$scratch/archived-$1 round=0 archiver
     for archiver in "$old" "$RINGWAL_ARCHIVE" "$RINGWAL_ARCHIVE" "$old" "$RINGWAL_ARCHIVE"; do
         round=$((round + 1))
         [ "$round" != 3 ] || "$work/cut" "$log" 15
         append "$RINGWAL" "$log" 10
-        "$archiver" run "$log" "$url" --once >/dev/null
-        for restorer in "$old" "$RINGWAL_ARCHIVE"; do
-            "$restorer" verify "$url" >/dev/null
-            "$restorer" restore "$url" "$log-restored" >/dev/null
-            same "$log" "$log-restored"
-            rm -r "$log-restored"
-        done
+        archives "$archiver" "$old" "$log"
     done
-    echo "mixed: each version continues and restores the other's archive"
+    echo "mixed: release $1 and this one continue and restore each other's archive"
+}
+
+mixed_packs() {
+    local old=$work/ringwal-archive-r$1
+    packed "$work/ringwal-r$1" "$old" "$scratch/old-packs"
+    archives "$RINGWAL_ARCHIVE" "$old" "$scratch/old-packs"
+    packed "$RINGWAL" "$RINGWAL_ARCHIVE" "$scratch/new-packs"
+    archives "$old" "$old" "$scratch/new-packs"
+    echo "mixed: release $1 and this one read each other's packs"
 }
 
 mixed() {
-    local appended=0
-    [ -x "$work/ringwal-r3" ] || build 3 ringwal
-    [ -x "$work/ringwal-archive-r3" ] || build 3 ringwal-archive
+    local appended=0 release
     if [ -z "${RINGWAL_ARCHIVE:-}" ]; then
         cargo build --quiet --locked --package ringwal-archive
         RINGWAL_ARCHIVE=${CARGO_TARGET_DIR:-target}/debug/ringwal-archive
     fi
     program cut .
-    mixed_writers "$work/ringwal-r3"
+    for release in 3 4; do
+        build "$release" ringwal
+        build "$release" ringwal-archive
+        mixed_writers "$release"
+        mixed_archive "$release"
+    done
     mixed_shipping "$work/ringwal-r3"
-    [ -x "$work/ringwal-r4" ] || build 4 ringwal
     mixed_streams "$work/ringwal-r4" "$RINGWAL" old-follower
     mixed_streams "$RINGWAL" "$work/ringwal-r4" new-follower
-    mixed_archive "$work/ringwal-archive-r3"
+    mixed_packs 4
 }
 
+scratch=$(mktemp -d) writer=""
+trap '[ -z "$writer" ] || kill -KILL "$writer"; rm -rf "$scratch"' EXIT
 case ${1:-} in
     golden)
-        for release in 1 2 3; do golden "$release"; done
+        for release in 1 2 3 4; do golden "$release"; done
         ;;
     check)
         shift
-        [ $# -gt 0 ] || set -- 1 2 3 mixed
-        for part in "$@"; do [[ $part =~ ^([123]|mixed)$ ]] || fail "there is no part '$part'"; done
+        [ $# -gt 0 ] || set -- 1 2 3 4 mixed
+        for part in "$@"; do [[ $part =~ ^([1-4]|mixed)$ ]] || fail "there is no part '$part'"; done
         if [ -z "${RINGWAL:-}" ]; then
             cargo build --quiet --locked --features cli
             RINGWAL=${CARGO_TARGET_DIR:-target}/debug/ringwal
         fi
-        scratch=$(mktemp -d) writer=""
-        trap '[ -z "$writer" ] || kill -KILL "$writer"; rm -rf "$scratch"' EXIT
         for part in "$@"; do
             if [ "$part" = mixed ]; then mixed; else check "$part"; fi
         done
         ;;
     *)
-        echo "usage: $0 golden | check [1|2|3|mixed]..." >&2
+        echo "usage: $0 golden | check [1|2|3|4|mixed]..." >&2
         exit 2
         ;;
 esac

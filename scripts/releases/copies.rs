@@ -1,9 +1,10 @@
 //! `copies DIR ARCHIVER` writes small logs with their consumers, replicas and archive into `DIR`.
 //!
-//! `scripts/releases.sh` compiles this file against the third release. `ARCHIVER` is that release's
-//! `ringwal-archive`. `tests/format/releases/copies.rs` describes the result.
+//! `scripts/releases.sh` compiles this file with `--cfg release_3` or `release_4`, against that
+//! release. `ARCHIVER` is its `ringwal-archive`. `tests/format/releases/copies.rs` describes the
+//! result.
 
-#![allow(clippy::unwrap_used)]
+#![allow(clippy::unwrap_used, unexpected_cfgs)]
 
 use std::fmt::Write;
 use std::fs;
@@ -125,6 +126,12 @@ fn cut(name: &str, records: u64) {
 /// The same listing as in `tests/format/releases/copies.rs`.
 fn list(name: &str) {
     let mut text = String::new();
+    #[cfg(release_4)]
+    for it in builder(name).consumers().history().unwrap().epochs() {
+        let ringwal::replication::Epoch { id, after, previous_end, time_nanos, .. } = it;
+        let reason = it.reason.name();
+        writeln!(text, "epoch {id} {reason} {after} {previous_end} {time_nanos}").unwrap();
+    }
     for info in builder(name).consumers().list().unwrap() {
         writeln!(text, "consumer {} {}", info.name, info.committed.unwrap().seq()).unwrap();
     }
@@ -159,11 +166,15 @@ fn leader(name: &str) {
     if name == "raw" {
         builder(name).open().unwrap().checkpoint(Seq::new(13), "later").unwrap();
         assert!(!follow(name, "incomplete", 2));
-    } else if name == "kv" {
+    } else if name == "kv" && cfg!(release_3) {
+        // Release 4 completes this replica with its first update.
         assert!(!follow(name, "incomplete", 2));
     }
     consume(name, "caught-up", usize::MAX);
     list(name);
+    if cfg!(release_4) {
+        list(&format!("{name}-replica"));
+    }
 }
 
 /// A log whose archive has two timelines and lacks its last record, and a standby that is behind.
@@ -190,12 +201,48 @@ fn archived(archiver: &Path, root: &Path) {
     list("archived");
 }
 
+/// A backup of a restore, which fails over to its replica before that has the last record.
+#[cfg(release_4)]
+fn failed_over(archiver: &Path, root: &Path) {
+    let url = format!("file://{}/archive", root.display());
+    assert!(Command::new(archiver).args(["restore", &url, "restored"]).status().unwrap().success());
+    builder("restored").backup_to("demoted").unwrap();
+    fs::remove_dir_all("restored").unwrap();
+    write("demoted", false, 9..=9);
+    consume("demoted", "behind", 6);
+    assert!(follow("demoted", "promoted", usize::MAX));
+    write("demoted", false, 90..=90);
+    fs::rename("demoted-promoted", "promoted").unwrap();
+    builder("promoted").replica().unwrap().promote().unwrap();
+    write("promoted", false, 10..=10);
+    builder("demoted").demote().unwrap();
+    ["demoted", "promoted"].into_iter().for_each(list);
+}
+
+/// Frees all but the last segment of the log that the script has written.
+#[cfg(release_4)]
+fn shrink_packed() {
+    let log = builder("packed").open().unwrap();
+    log.checkpoint_and_truncate(log.durable_seq().prev(), "snapshot").unwrap();
+    log.close().unwrap();
+    list("packed");
+}
+
 fn main() {
     let path = |at| fs::canonicalize(std::env::args_os().nth(at).expect("two paths")).unwrap();
     let (root, archiver) = (path(1), path(2));
     std::env::set_current_dir(&root).unwrap();
-    // The script has put a log of format 1 into `upgraded`.
-    ["raw", "events", "kv", "streams", "shard", "cut", "upgraded"].into_iter().for_each(leader);
-    assert_eq!(builder("upgraded").verify().unwrap().format_version, Some(3));
+    ["raw", "kv", "cut"].into_iter().for_each(leader);
     archived(&archiver, &root);
+    #[cfg(release_3)]
+    {
+        // The script has put a log of format 1 into `upgraded`.
+        ["events", "streams", "shard", "upgraded"].into_iter().for_each(leader);
+        assert_eq!(builder("upgraded").verify().unwrap().format_version, Some(3));
+    }
+    #[cfg(release_4)]
+    {
+        failed_over(&archiver, &root);
+        shrink_packed();
+    }
 }

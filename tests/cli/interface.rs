@@ -262,6 +262,41 @@ fn no_json_field_or_exit_code_is_gone() {
     assert_snapshot("exit-codes.txt", &codes, &Facts::new());
 }
 
+/// The steps of a switchover, in order. `RINGWAL` stands for the command itself.
+const SWITCHOVER: [&str; 14] = [
+    "consumers old --json --set billing",
+    "follow new --json --name new --once -- RINGWAL ship old",
+    "consumers old --json",
+    "consumers new --json",
+    "consumers missing --json",
+    "follow new --json --rewind-to 4",
+    "promote new --json",
+    "promote old --json",
+    "history new --json",
+    "history old new --json",
+    "history missing --json",
+    "demote old --json",
+    "demote missing --json",
+    "follow old --json --name old --once -- RINGWAL ship new",
+];
+
+#[test]
+fn no_json_field_or_exit_code_of_a_switchover_is_gone() {
+    let parent = memory_dir();
+    raw_log(&parent.path().join("old"), 8);
+    let mut fields = Fields::default();
+    for line in SWITCHOVER {
+        let ringwal = env!("CARGO_BIN_EXE_ringwal");
+        let words = line.split(' ').map(|word| if word == "RINGWAL" { ringwal } else { word });
+        let output = Command::new(ringwal).args(words).current_dir(&parent).output().unwrap();
+        fields.found.insert(format!("{line}: {}", output.status.code().unwrap()));
+        for value in serde_json::Deserializer::from_slice(&output.stdout).into_iter::<Value>() {
+            fields.add(&format!("{line}: "), &value.unwrap(), true);
+        }
+    }
+    assert_snapshot("switchover.txt", &fields.found, &Facts::new());
+}
+
 /// These reports describe the machine, so any value may be null, and only names are recorded.
 #[test]
 fn no_json_field_of_bench_or_probe_is_gone() {

@@ -1,29 +1,35 @@
-//! Consumers and replicas that the third release wrote continue, with no step by the user.
+//! Consumers and replicas that releases 3 and 4 wrote continue, with no step by the user.
 //!
-//! | in `tests/releases/copies` | state |
+//! | in `tests/releases/copies-RELEASE` | state |
 //! |---|---|
-//! | `LOG` | has freed its first records; `LOG.txt` lists its consumers and records |
+//! | `LOG` | has freed its first records; `LOG.txt` lists its epochs, consumers and records |
 //! | its consumers | `behind`, `caught-up`, and `boundary`, whose record is the last freed one |
-//! | `LOG-replica` | complete, and behind |
+//! | `LOG-replica` | complete, and behind; in release 4, it has its leader's cursors |
 //! | `raw-freed` | a replica whose last record is the last that its leader has freed |
-//! | `raw-incomplete`, `kv-incomplete` | replicas without a retention point |
+//! | `raw-incomplete`, `kv-incomplete` (release 3) | replicas without a retention point |
 //! | `cut` | was truncated; its replica has repeated that, and its consumer `removed` has not |
-//! | `upgraded` | was created in format 1 |
+//! | `upgraded` (release 3) | was created in format 1 |
+//! | `demoted` (release 4) | a backup of a restore; its replica never received its last record |
+//! | `promoted` (release 4) | that replica, which has taken its place and its consumer `behind` |
 //!
-//! The archive's own tests use `archived`, `archive` and `standby`.
+//! The archive's own tests use `archived`, `archive`, `standby`, `packed` and `packed-archive`.
 
 use std::fmt::Write;
 use std::path::Path;
 use std::time::Duration;
 
 use ringwal::kv::DataWal;
-use ringwal::replication::{Follower, InProcessTransport, ShardId, WalShipper};
+use ringwal::replication::{Epoch, Follower, InProcessTransport, ShardId, WalShipper};
 use ringwal::streams::Streams;
 use ringwal::wal::{SignalEvent, WalConfig, WalHandle};
-use ringwal::{Builder, Error, Log, Position, Seq};
+use ringwal::{Builder, Error, Log, Position, ReplicationError, Seq};
 use support::releases::copies;
 
-const LOGS: [&str; 7] = ["raw", "events", "kv", "streams", "shard", "cut", "upgraded"];
+/// The release and the name of each leader.
+fn logs() -> impl Iterator<Item = (u8, &'static str)> {
+    let third = ["raw", "events", "kv", "streams", "shard", "cut", "upgraded"].map(|it| (3, it));
+    third.into_iter().chain(["raw", "kv", "cut"].map(|it| (4, it)))
+}
 
 fn builder(root: &Path, name: &str) -> Builder {
     let dir = root.join(name).join(if name.starts_with("events") { "wal" } else { "" });
@@ -34,6 +40,11 @@ fn builder(root: &Path, name: &str) -> Builder {
 /// The same listing as in `scripts/releases/copies.rs`.
 fn listing(log: Builder) -> String {
     let mut text = String::new();
+    for it in log.clone().consumers().history().unwrap().epochs() {
+        let Epoch { id, after, previous_end, time_nanos, .. } = it;
+        let reason = it.reason.name();
+        writeln!(text, "epoch {id} {reason} {after} {previous_end} {time_nanos}").unwrap();
+    }
     for info in log.clone().consumers().list().unwrap() {
         writeln!(text, "consumer {} {}", info.name, info.committed.unwrap().seq()).unwrap();
     }
@@ -83,9 +94,9 @@ fn append(root: &Path, name: &str, number: u64) {
 /// Runs `test` on each log: with the files as they are, and after today's writer has extended it.
 /// The last argument is the number of the next record to append.
 fn each_log(test: impl Fn(&Path, &str, u64)) {
-    for (name, is_extended) in LOGS.into_iter().flat_map(|name| [(name, false), (name, true)]) {
-        println!("{name}, extended: {is_extended}");
-        let root = copies(&[name]);
+    for ((release, name), is_extended) in logs().flat_map(|log| [(log, false), (log, true)]) {
+        println!("release {release}, {name}, extended: {is_extended}");
+        let root = copies(release, &[name]);
         if is_extended {
             append(root.path(), name, 14);
         }
@@ -93,24 +104,33 @@ fn each_log(test: impl Fn(&Path, &str, u64)) {
     }
 }
 
-fn catch_up(root: &Path, log: &str, name: &str) -> Follower {
-    let (leader, copy) = (builder(root, log), builder(root, &format!("{log}-{name}")));
+fn follow(leader: Builder, copy: Builder, name: &str) -> Result<Follower, Error> {
     let mut follower = Follower::new(copy.clone().replica().unwrap(), name).unwrap();
-    let (shipper, (near, far)) =
-        (WalShipper::new(leader.clone().consumers()), InProcessTransport::pair());
+    let shipper = WalShipper::new(leader.clone().consumers());
+    let (near, far) = InProcessTransport::pair();
     std::thread::scope(|scope| {
         scope.spawn(|| shipper.serve(near));
-        follower.catch_up(far).unwrap();
-    });
-    let expected = positions(leader, Seq::NONE);
-    assert_eq!(positions(copy, expected[0].seq().prev()), expected);
-    follower
+        follower.catch_up(far)
+    })?;
+    let expected = positions(leader.clone(), Seq::NONE);
+    assert_eq!(positions(copy.clone(), expected[0].seq().prev()), expected);
+    assert_eq!(epochs(copy), epochs(leader));
+    Ok(follower)
+}
+
+fn catch_up(root: &Path, log: &str, name: &str) -> Follower {
+    follow(builder(root, log), builder(root, &format!("{log}-{name}")), name).unwrap()
+}
+
+fn epochs(log: Builder) -> Vec<Epoch> {
+    log.consumers().history().unwrap().epochs().to_vec()
 }
 
 #[test]
 fn every_log_and_cursor_is_read_as_its_release_read_it() {
-    for name in LOGS.into_iter().chain(["archived"]) {
-        let root = copies(&[name]);
+    let others = ["archived", "raw-replica", "kv-replica", "cut-replica", "demoted", "promoted"];
+    for (release, name) in logs().chain([(3, "archived")]).chain(others.map(|it| (4, it))) {
+        let root = copies(release, &[name]);
         let expected = std::fs::read_to_string(root.path().join(format!("{name}.txt"))).unwrap();
         assert_eq!(listing(builder(root.path(), name)), expected);
     }
@@ -139,14 +159,17 @@ fn every_consumer_resumes_after_its_commit() {
 
 #[test]
 fn a_consumer_of_removed_records_is_told_where_to_continue() {
-    let root = copies(&["cut"]);
-    for number in [14, 15] {
-        let opened = builder(root.path(), "cut").consumer("removed");
-        let Err(Error::Diverged { seq, last_common, .. }) = opened else { panic!("{opened:?}") };
-        assert_eq!(seq.get(), 14);
-        // The log was cut after record 12. A lower answer only repeats records.
-        assert!(last_common.get() <= 12, "{last_common}");
-        append(root.path(), "cut", number);
+    // The log was cut after record 12. Without a history, the answer may be lower, which only
+    // repeats records.
+    for (release, answers) in [(3, 0..=12), (4, 12..=12)] {
+        let root = copies(release, &["cut"]);
+        for number in [14, 15] {
+            let error = builder(root.path(), "cut").consumer("removed").unwrap_err();
+            let Error::Diverged { seq, last_common, .. } = error else { panic!("{error}") };
+            assert_eq!(seq.get(), 14);
+            assert!(answers.contains(&last_common.get()), "{last_common}");
+            append(root.path(), "cut", number);
+        }
     }
 }
 
@@ -155,7 +178,7 @@ fn every_replica_catches_up_and_can_be_promoted() {
     each_log(|root, log, number| {
         let names: &[&str] = match log {
             "raw" => &["replica", "freed", "incomplete"],
-            "kv" => &["replica", "incomplete"],
+            "kv" if root.join("kv-incomplete").exists() => &["replica", "incomplete"],
             _ => &["replica"],
         };
         for name in names {
@@ -174,19 +197,59 @@ fn every_replica_catches_up_and_can_be_promoted() {
 
 #[test]
 fn every_complete_replica_is_promoted_as_it_is() {
-    for log in LOGS {
-        let (root, name) = (copies(&[log]), format!("{log}-replica"));
-        builder(root.path(), &name).replica().unwrap().promote().unwrap();
+    for (release, log) in logs() {
+        let name = format!("{log}-replica");
+        let root = copies(release, &[log]);
+        let promoted = builder(root.path(), &name);
+        promoted.clone().replica().unwrap().promote().unwrap();
+        if release == 4 {
+            let next = |log: Builder| log.consumers().open("behind").unwrap().next_seq();
+            assert_eq!(next(promoted), next(builder(root.path(), log)));
+        }
         append(root.path(), &name, 13);
     }
 }
 
 #[test]
 fn a_replica_that_has_resumed_repeats_a_later_truncation() {
-    let root = copies(&["raw"]);
+    let root = copies(3, &["raw"]);
     append(root.path(), "raw", 14);
     catch_up(root.path(), "raw", "replica");
     builder(root.path(), "raw").open().unwrap().truncate_after(Seq::new(13)).unwrap();
     append(root.path(), "raw", 15);
     catch_up(root.path(), "raw", "replica");
+}
+
+#[test]
+fn a_replica_with_a_history_repeats_a_truncation_before_it_has_resumed() {
+    let root = copies(4, &["cut"]);
+    builder(root.path(), "cut").open().unwrap().truncate_after(Seq::new(11)).unwrap();
+    append(root.path(), "cut", 14);
+    catch_up(root.path(), "cut", "replica");
+}
+
+#[test]
+fn a_failover_is_completed_and_then_reversed() {
+    let root = copies(4, &["demoted", "promoted"]);
+    let old = || builder(root.path(), "demoted");
+    let new = || builder(root.path(), "promoted");
+    let stored = epochs(new());
+    let reasons = stored.iter().map(|it| it.reason.name()).filter(|it| *it != "open");
+    assert_eq!(Vec::from_iter(reasons), ["cut", "restore", "backup", "promote"]);
+
+    let error = follow(new(), old(), "old").unwrap_err();
+    let expected = ReplicationError::Diverged { seq: Seq::new(8), last_common: Some(Seq::new(7)) };
+    assert!(matches!(&error, Error::Replication(it) if *it == expected), "{error}");
+    old().replica().unwrap().rewind(Seq::new(7)).unwrap();
+
+    let mut consumer = new().consumer("behind").unwrap();
+    let record = consumer.next_timeout(Duration::ZERO).unwrap().unwrap();
+    assert_eq!(record.data(), b"record 9");
+    consumer.commit(record.position()).unwrap();
+    drop(consumer);
+    append(root.path(), "promoted", 11);
+    follow(new(), old(), "old").unwrap().promote().unwrap();
+    assert!(epochs(old()).starts_with(&stored));
+    let record = old().consumer("behind").unwrap().next_timeout(Duration::ZERO).unwrap().unwrap();
+    assert_eq!(record.data(), b"record 10");
 }

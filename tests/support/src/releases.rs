@@ -19,9 +19,10 @@ pub fn copy_of(format: u8, name: &str) -> (TempDir, PathBuf) {
     (parent, dir)
 }
 
-/// A copy of the third release's logs, replicas and archive whose names start with one of `names`.
-pub fn copies(names: &[&str]) -> TempDir {
-    let (all, root) = (golden(2, "../copies"), tempfile::tempdir().unwrap());
+/// A copy of the logs, replicas and archives of `release` whose names start with one of `names`.
+pub fn copies(release: u8, names: &[&str]) -> TempDir {
+    let all = golden(2, &format!("../copies-{release}"));
+    let root = tempfile::tempdir().unwrap();
     let is_wanted = |file: &String| names.iter().any(|name| file.starts_with(name));
     for file in crate::files(&all).into_iter().filter(is_wanted) {
         copy(&all.join(&file), &root.path().join(file));

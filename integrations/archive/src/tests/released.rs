@@ -1,7 +1,7 @@
-//! The archive, its log and its standby as the first release of this package wrote them.
+//! The archive, its log and its standby as releases 3 and 4 of ringwal wrote them.
 //!
 //! The log was cut after record 3, so the archive has two timelines. The standby ends at record 5,
-//! the archive at 6 and the log at 7.
+//! the archive at 6 and the log at 7. Release 4 also wrote `packed`, whose archive has a pack.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -10,16 +10,17 @@ use object_store::local::LocalFileSystem;
 use ringwal::{Log, Seq};
 use support::releases::copies;
 
-use crate::{Archive, Reason};
+use crate::{Archive, Reason, Target};
 
-fn archive(root: &Path) -> Archive {
-    Archive::new(Arc::new(LocalFileSystem::new_with_prefix(root).unwrap()), "archive")
+fn archive(root: &Path, name: &str) -> Archive {
+    Archive::new(Arc::new(LocalFileSystem::new_with_prefix(root).unwrap()), name)
 }
 
 /// The numbers in the text of a log's records.
 fn numbers(dir: &Path) -> Vec<u64> {
+    let number = |text: &str| text.trim_start_matches("record ").parse().unwrap();
     let records = Log::builder(dir).read_only().unwrap().map(|it| it.unwrap().into_data());
-    records.map(|data| str::from_utf8(&data[7..]).unwrap().parse().unwrap()).collect()
+    records.map(|data| number(str::from_utf8(&data).unwrap())).collect()
 }
 
 async fn restored(archive: &Archive, timeline: u64) -> Vec<u64> {
@@ -32,8 +33,15 @@ async fn restored(archive: &Archive, timeline: u64) -> Vec<u64> {
 
 #[tokio::test]
 async fn a_released_archive_is_restored_followed_and_continued() {
-    let root = copies(&["archive", "standby"]);
-    let (archive, dir) = (archive(root.path()), root.path().join("standby"));
+    for release in [3, 4] {
+        restore_follow_and_continue(release).await;
+    }
+}
+
+async fn restore_follow_and_continue(release: u8) {
+    let root = copies(release, &["archive", "standby"]);
+    let archive = archive(root.path(), "archive");
+    let dir = root.path().join("standby");
     let mut standby = archive.standby(Log::builder(&dir).replica().unwrap());
     assert_eq!(restored(&archive, 2).await, [1, 2, 3, 6, 7, 8]);
     assert_eq!(standby.catch_up().await.unwrap(), Seq::new(6));
@@ -61,8 +69,15 @@ async fn a_released_archive_is_restored_followed_and_continued() {
 
 #[tokio::test]
 async fn a_released_archive_is_continued_from_the_files_of_its_closed_log() {
-    let root = copies(&["archive", "standby"]);
-    let (archive, log) = (archive(root.path()), Log::builder(root.path().join("archived")));
+    for release in [3, 4] {
+        continue_from_files(release).await;
+    }
+}
+
+async fn continue_from_files(release: u8) {
+    let root = copies(release, &["archive", "standby"]);
+    let archive = archive(root.path(), "archive");
+    let log = Log::builder(root.path().join("archived"));
     let archiver = archive.archiver(log.consumers()).start().await.unwrap();
     assert_eq!(archiver.close().await.unwrap().timeline, 2);
     for name in ["standby", "new"] {
@@ -70,4 +85,27 @@ async fn a_released_archive_is_continued_from_the_files_of_its_closed_log() {
         archive.standby(Log::builder(&dir).replica().unwrap()).catch_up().await.unwrap();
         assert_eq!(numbers(&dir), [1, 2, 3, 6, 7, 8, 9]);
     }
+}
+
+#[tokio::test]
+async fn a_released_pack_is_verified_restored_and_continued() {
+    let root = copies(4, &["packed"]);
+    let archive = archive(root.path(), "packed-archive");
+    let dir = root.path().join("packed");
+    assert!(!root.path().join(format!("packed-archive/log/{:020}", 512)).exists());
+    let log = Log::open(&dir).unwrap();
+    let archiver = archive.archiver(log.consumers()).start().await.unwrap();
+    let last = log.append("0").unwrap();
+    archiver.wait_archived(last).await.unwrap();
+    archiver.close().await.unwrap();
+
+    let verified = archive.verify(|_, _| ()).await.unwrap();
+    assert_eq!((verified.records, verified.problem_count), (last.get(), 0));
+    assert!(restored(&archive, 1).await.ends_with(&[last.get() - 1, 0]));
+    let early = root.path().join("early");
+    let plan = archive.restore().to(Target::Seq(Seq::new(100))).plan().await.unwrap();
+    plan.run(&early, |_, _| ()).await.unwrap();
+    assert_eq!(numbers(&early), Vec::from_iter(1..=100));
+    let epochs = |dir| Log::builder(dir).consumers().history().unwrap().epochs().to_vec();
+    assert_eq!(epochs(&early)[..2], epochs(&dir)[..2]);
 }

@@ -18,6 +18,8 @@ use ringwal_archive::{
 
 async fn functions(store: Arc<dyn ObjectStore>, log: Consumers, replica: Replica) -> Result<()> {
     let (archive, progress) = (Archive::new(store, "prefix"), |_: u64, _: u64| ());
+    let archive: Archive = archive.retry_for(Duration::ZERO).on_notice(|_: &str| ());
+    let () = archive.pack().await?;
     let builder: ArchiverBuilder = archive.archiver(log.clone()).name(DEFAULT_NAME).take_over(true);
     let builder = builder.interval(Duration::ZERO).limits(ConsumerOptions::new());
     let archiver: Archiver = builder.start().await?;
@@ -52,7 +54,7 @@ fields! {
     ArchiverStatus {
         archived_seq: Seq, lag_records: u64, lag: Duration, timeline: u64, entries: u64, bytes: u64,
         failures: u64, gaps: u64, failure: Option<Error>, stopped: Option<Error>,
-        notices: Vec<String>
+        notices: Vec<String>, unsynced_records: u64, is_waiting: bool
     }
     Lag { is_running: bool, records: u64, age: Duration, problem: Option<String> }
     Plan {
@@ -81,6 +83,9 @@ fn errors(seq: Seq, text: &'static str, number: u64, log: ringwal::Error) -> Vec
         Error::Damaged { entry: number, problem: text },
         Error::OtherLog { is_related: true },
         Error::Fenced,
+        Error::Copy,
+        Error::Superseded,
+        Error::Memory { bytes: number },
         Error::Diverged { seq, last_common: Some(seq) },
         Error::NotArchived { seq },
         Error::NotRestorable { timeline: number, reason: text },

@@ -98,6 +98,8 @@ fn no_option_exit_code_json_field_or_metric_is_gone() {
     for file in ["run.prom", "status.prom"] {
         let text = fs::read_to_string(it.path(file)).unwrap();
         facts.extend(text.lines().filter_map(|it| it.strip_prefix("# TYPE ")).map(Into::into));
+        let labeled = text.lines().filter_map(|it| it.split_once("{archive=\""));
+        facts.extend(labeled.map(|(name, _)| format!("{name}: label archive")));
     }
 
     let path = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/command/interface.txt");
