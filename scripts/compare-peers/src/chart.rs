@@ -1,63 +1,60 @@
-//! Draws the results as a bar chart, with one group of bars for each case.
+//! Draws the throughput as SVG, with a panel of bars for each case.
+//!
+//! Each panel has its own scale, because the cases differ by a factor of more than 100.
 
-use std::path::Path;
+use crate::results::{Comparison, Row};
 
-use anyhow::Result;
-use plotters::prelude::*;
-use plotters::style::text_anchor::{HPos, Pos, VPos};
+const COLUMNS: usize = 3;
 
-use crate::load::Sample;
-use crate::{Case, Row, spread};
+/// Lengths in pixels.
+const MARGIN: usize = 14;
+const LINE: usize = 20;
+const PANEL_WIDTH: usize = 270;
+const NAME_WIDTH: usize = 84;
+const BAR_WIDTH_MAX: f64 = 124.0;
 
-/// Blue for ringwal. The three differ in lightness as well.
-const COLORS: [RGBColor; 3] =
-    [RGBColor(0, 90, 170), RGBColor(235, 160, 40), RGBColor(140, 140, 140)];
-const BAR_WIDTH: f64 = 0.27;
-
-fn thousands(row: &Row) -> f64 {
-    spread(row.rounds.iter().map(Sample::per_second))[1] / 1000.0
+pub fn svg(comparisons: &[Comparison]) -> String {
+    let mut panels = String::new();
+    let mut top = MARGIN + 2 * LINE;
+    for abreast in comparisons.chunks(COLUMNS) {
+        for (column, comparison) in abreast.iter().enumerate() {
+            panels += &panel(comparison, MARGIN + column * PANEL_WIDTH, top);
+        }
+        let bars = abreast.iter().map(|comparison| comparison.rows.len()).fold(0, usize::max);
+        top += (1 + bars) * LINE + MARGIN;
+    }
+    let width = MARGIN + COLUMNS * PANEL_WIDTH;
+    format!(
+        r#"<svg xmlns="http://www.w3.org/2000/svg" width="{width}" height="{top}"
+ viewBox="0 0 {width} {top}" font-family="sans-serif" font-size="14">
+<rect width="100%" height="100%" fill="white"/>
+<text x="{MARGIN}" y="30" font-size="18">Durable appends per second
+<tspan font-size="14">(medians; each panel has its own scale)</tspan></text>
+{panels}</svg>
+"#
+    )
 }
 
-fn label(case: Case) -> String {
-    let threads = if case.appenders == 1 { "thread" } else { "threads" };
-    let size = match case.size {
-        size if size % 1024 == 0 => format!("{} KiB", size / 1024),
-        size => format!("{size} B"),
-    };
-    let busy = if case.busy_loops > 0 { ", busy" } else { "" };
-    format!("{} {threads}, {size}{busy}", case.appenders)
-}
-
-pub fn draw(path: &Path, results: &[(Case, Vec<Row>)]) -> Result<()> {
-    let root = SVGBackend::new(path, (760, 340)).into_drawing_area();
-    root.fill(&WHITE)?;
-    let highest = results.iter().flat_map(|(_, rows)| rows).map(thousands).fold(1.0, f64::max);
-    let mut chart = ChartBuilder::on(&root)
-        .caption("Durable appends per second (median of interleaved rounds)", ("sans-serif", 20))
-        .margin(12)
-        .margin_bottom(36)
-        .build_cartesian_2d(0.0..results.len() as f64, 0.0..highest * 1.1)?;
-    let font = |side| TextStyle::from(("sans-serif", 16)).pos(Pos::new(HPos::Center, side));
-    for (nth, color) in COLORS.into_iter().enumerate() {
-        let bars = results.iter().enumerate().map(|(group, (_, rows))| {
-            (group as f64 + 0.5 + (nth as f64 - 1.5) * BAR_WIDTH, thousands(&rows[nth]))
-        });
-        let bar =
-            |(left, top)| Rectangle::new([(left, 0.0), (left + BAR_WIDTH, top)], color.filled());
-        chart
-            .draw_series(bars.clone().map(bar))?
-            .label(results[0].1[nth].name)
-            .legend(move |(x, y)| Rectangle::new([(x, y - 6), (x + 16, y + 6)], color.filled()));
-        chart.draw_series(bars.map(|(left, top)| {
-            let text = if top < 10.0 { format!("{top:.1}k") } else { format!("{top:.0}k") };
-            Text::new(text, (left + BAR_WIDTH / 2.0, top), font(VPos::Bottom))
-        }))?;
+fn panel(comparison: &Comparison, left: usize, top: usize) -> String {
+    let Comparison { case, rows } = comparison;
+    let highest = rows.iter().map(Row::per_second).fold(0.0, f64::max);
+    let mut lines = vec![
+        format!(r#"<g transform="translate({left} {top})">"#),
+        format!(r#"<text y="12" font-weight="bold">{case}</text>"#),
+    ];
+    for (nth, row) in rows.iter().enumerate() {
+        let y = (1 + nth) * LINE;
+        let baseline = y + 12;
+        let width = (row.per_second() / highest * BAR_WIDTH_MAX).round() as usize;
+        let color = if nth == 0 { "#005aaa" } else { "#a8a8a8" };
+        let after_bar = NAME_WIDTH + width + 4;
+        lines.extend([
+            format!(r#"<text y="{baseline}">{}</text>"#, row.name),
+            format!(
+                r#"<rect x="{NAME_WIDTH}" y="{y}" width="{width}" height="15" fill="{color}"/>"#
+            ),
+            format!(r#"<text x="{after_bar}" y="{baseline}">{}</text>"#, row.rate_text()),
+        ]);
     }
-    for (group, &(case, _)) in results.iter().enumerate() {
-        let (x, y) = chart.backend_coord(&(group as f64 + 0.5, 0.0));
-        root.draw_text(&label(case), &font(VPos::Top), (x, y + 8))?;
-    }
-    let mut legend = chart.configure_series_labels();
-    legend.position(SeriesLabelPosition::UpperLeft).label_font(("sans-serif", 16)).draw()?;
-    Ok(root.present()?)
+    lines.join("\n") + "\n</g>\n"
 }

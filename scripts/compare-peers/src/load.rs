@@ -1,4 +1,4 @@
-//! Runs threads against one log for one time slice.
+//! Runs threads or tasks against one log for one time slice.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU8, Ordering};
@@ -7,7 +7,9 @@ use std::time::{Duration, Instant};
 
 use anyhow::Result;
 use hdrhistogram::Histogram;
+use tokio::runtime::Runtime;
 
+use crate::case::{Case, Driver};
 use crate::logs::AnyLog;
 use crate::records::{Ledger, Source};
 
@@ -44,7 +46,7 @@ impl Sample {
     }
 }
 
-/// One thread.
+/// One thread or task.
 struct Appender {
     source: Source,
     phase: Arc<AtomicU8>,
@@ -65,35 +67,45 @@ impl Appender {
     }
 }
 
-pub fn run(
-    log: &AnyLog,
-    ledger: &mut Ledger,
-    slice: Duration,
-    busy_loops: usize,
-) -> Result<Sample> {
+pub fn run(log: &Arc<AnyLog>, ledger: &mut Ledger, case: Case, slice: Duration) -> Result<Sample> {
     let phase = Arc::new(AtomicU8::new(SETTLING));
     let appenders = ledger.acknowledged.drain(..).map(|source| {
-        let (phase, since) = (Arc::clone(&phase), Instant::now());
-        Appender { source, phase, since, micros: Vec::new() }
+        let phase = Arc::clone(&phase);
+        Appender { source, phase, since: Instant::now(), micros: Vec::new() }
     });
     let mut sample = Sample::new();
     let mut observe = || {
-        thread::sleep(SETTLE);
-        phase.store(MEASURING, Ordering::Relaxed);
-        let started = Instant::now();
-        thread::sleep(slice);
-        phase.store(OVER, Ordering::Relaxed);
-        sample.elapsed = started.elapsed();
+        thread::scope(|scope| {
+            for _ in 0..case.busy_loops {
+                scope.spawn(|| while phase.load(Ordering::Relaxed) != OVER {});
+            }
+            thread::sleep(SETTLE);
+            phase.store(MEASURING, Ordering::Relaxed);
+            let started = Instant::now();
+            thread::sleep(slice);
+            phase.store(OVER, Ordering::Relaxed);
+            sample.elapsed = started.elapsed();
+        });
     };
-    let done: Vec<Result<Appender>> = thread::scope(|scope| {
-        for _ in 0..busy_loops {
-            scope.spawn(|| while phase.load(Ordering::Relaxed) != OVER {});
+    let done: Vec<Result<Appender>> = match case.driver {
+        Driver::Threads => thread::scope(|scope| {
+            let spawn = |appender| scope.spawn(|| append(log, appender));
+            let threads: Vec<_> = appenders.map(spawn).collect();
+            observe();
+            threads.into_iter().map(|it| it.join().expect("an appender panicked")).collect()
+        }),
+        Driver::Tasks => {
+            // It has a worker thread for each CPU.
+            let runtime = Runtime::new()?;
+            let spawn = |appender| runtime.spawn(append_async(Arc::clone(log), appender));
+            let tasks: Vec<_> = appenders.map(spawn).collect();
+            observe();
+            tasks
+                .into_iter()
+                .map(|it| runtime.block_on(it).expect("an appender panicked"))
+                .collect()
         }
-        let spawn = |appender| scope.spawn(|| append(log, appender));
-        let threads: Vec<_> = appenders.map(spawn).collect();
-        observe();
-        threads.into_iter().map(|it| it.join().expect("an appender panicked")).collect()
-    });
+    };
     for appender in done {
         let Appender { source, micros, .. } = appender?;
         micros.into_iter().for_each(|micros| sample.micros += u64::from(micros));
@@ -106,6 +118,15 @@ fn append(log: &AnyLog, mut appender: Appender) -> Result<Appender> {
     let mut append = log.appender();
     loop {
         append(appender.source.record())?;
+        if !appender.acknowledged() {
+            return Ok(appender);
+        }
+    }
+}
+
+async fn append_async(log: Arc<AnyLog>, mut appender: Appender) -> Result<Appender> {
+    loop {
+        log.append_async(appender.source.record()).await?;
         if !appender.acknowledged() {
             return Ok(appender);
         }

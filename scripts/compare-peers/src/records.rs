@@ -43,6 +43,11 @@ impl Ledger {
         Ledger { acknowledged: sources.clone(), verified: sources }
     }
 
+    /// The number of acknowledged records.
+    pub fn count(&self) -> u64 {
+        self.acknowledged.iter().map(|source| stamp(&source.0).1).sum()
+    }
+
     /// Checks that `record` is the next one of its appender.
     pub fn verify(&mut self, record: &[u8]) -> Result<()> {
         let (appender, number) = stamp(record);

@@ -9,7 +9,6 @@ use okaywal::{Configuration, Entry, EntryId, LogManager, LogVoid, SegmentReader,
 
 use crate::records::Ledger;
 
-#[derive(Clone)]
 pub struct Prefilled {
     wal: WriteAheadLog,
     config: Configuration,
@@ -18,7 +17,7 @@ pub struct Prefilled {
 impl Prefilled {
     pub fn open(dir: &Path, bytes: u64) -> Result<Prefilled> {
         let config = Configuration::default_for(dir)
-            .preallocate_bytes(u32::try_from(bytes).unwrap_or(u32::MAX))
+            .preallocate_bytes(u32::try_from(bytes)?)
             .checkpoint_after_bytes(u64::MAX)
             .buffer_bytes(256 << 10);
         let prefilled = Prefilled { wal: config.clone().open(LogVoid)?, config };

@@ -1,7 +1,6 @@
 //! raft-engine with prefilled files and without compression. Each thread has its own Raft group.
 
 use std::path::Path;
-use std::sync::Arc;
 
 use anyhow::{Context, Result};
 use protobuf::well_known_types::BytesValue;
@@ -24,9 +23,8 @@ impl MessageExt for Entries {
     }
 }
 
-#[derive(Clone)]
 pub struct Prefilled {
-    engine: Arc<Engine>,
+    engine: Box<Engine>,
     config: Config,
 }
 
@@ -39,7 +37,7 @@ impl Prefilled {
             target_file_size: ReadableSize::mb(FILE_MIB),
             ..Config::default()
         };
-        let prefill_limit = Some(ReadableSize(bytes.max((2 * FILE_MIB) << 20)));
+        let prefill_limit = Some(ReadableSize(bytes.next_multiple_of(FILE_MIB << 20)));
         let engine =
             Engine::open(Config { prefill_for_recycle: true, prefill_limit, ..config.clone() })?;
         // The first file is never a prefilled one, so use it up.
@@ -48,7 +46,7 @@ impl Prefilled {
             batch.put(FILLER_GROUP, b"filler".to_vec(), vec![7; 1 << 20])?;
             engine.write(&mut batch, mib > FILE_MIB)?;
         }
-        Ok(Prefilled { engine: Arc::new(engine), config })
+        Ok(Prefilled { engine: Box::new(engine), config })
     }
 
     pub fn appender(&self) -> Append<'_> {

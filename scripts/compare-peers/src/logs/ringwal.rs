@@ -1,41 +1,45 @@
-//! ringwal with default options, truncated between slices so that it recycles its segments.
+//! ringwal with one zero-filled segment. Its other options are the defaults.
 
-use std::path::Path;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::path::{Path, PathBuf};
 
 use anyhow::Result;
-use ringwal::{Log, Seq};
+use ringwal::{Blocks, Log};
 
 use crate::records::Ledger;
 
-pub struct Recycling {
-    pub log: Log,
-    /// The last record that needs no verification any more.
-    verified: AtomicU64,
+pub struct Prefilled {
+    log: Log,
+    dir: PathBuf,
 }
 
-impl Recycling {
-    /// Opens a new log, and appends 256 MiB to take it past its initial growth.
-    pub fn open(dir: &Path) -> Result<Recycling> {
-        let log = Log::open(dir)?;
-        for _ in 0..16 {
-            for _ in 0..1024 {
-                drop(log.submit([7; 16 << 10])?);
-            }
-            log.flush()?;
-            log.truncate_before(log.durable_seq())?;
-        }
-        let verified = log.durable_seq().get().into();
-        Ok(Recycling { log, verified })
+impl Prefilled {
+    pub fn open(dir: &Path, bytes: u64) -> Result<Prefilled> {
+        let log = Log::builder(dir)
+            .preallocate(Some(Blocks::Written))
+            .segment_bytes(bytes)
+            .first_segment_bytes(bytes)
+            // A spare would be filled in the background, during the slices of the other logs.
+            .spare_segments(0)
+            .open()?;
+        // The first append waits until the segment is ready.
+        log.append([])?;
+        Ok(Prefilled { log, dir: dir.to_owned() })
     }
 
-    pub fn recycle(&self, ledger: &mut Ledger) -> Result<()> {
-        let last = self.log.durable_seq();
-        let first = self.verified.swap(last.get(), Ordering::Relaxed) + 1;
-        for record in self.log.reader_from(Seq::new(first))? {
-            ledger.verify(record?.data())?;
-        }
-        self.log.truncate_before(last.next())?;
+    pub fn append(&self, record: &[u8]) -> Result<()> {
+        self.log.append(record)?;
         Ok(())
+    }
+
+    pub async fn append_async(&self, record: &[u8]) -> Result<()> {
+        self.log.append_async(record).await?;
+        Ok(())
+    }
+
+    pub fn reopen_and_read(self, ledger: &mut Ledger) -> Result<()> {
+        self.log.close()?;
+        let log = Log::open(self.dir)?;
+        log.reader()?.skip(1).try_for_each(|record| ledger.verify(record?.data()))?;
+        Ok(log.close()?)
     }
 }
