@@ -29,7 +29,7 @@ pub fn svg(comparisons: &[Comparison]) -> String {
  viewBox="0 0 {width} {top}" font-family="sans-serif" font-size="14">
 <rect width="100%" height="100%" fill="white"/>
 <text x="{MARGIN}" y="30" font-size="18">Durable appends per second
-<tspan font-size="14">(medians; each panel has its own scale)</tspan></text>
+<tspan dx="6" font-size="14">(medians; each panel has its own scale)</tspan></text>
 {panels}</svg>
 "#
     )
