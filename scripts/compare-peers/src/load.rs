@@ -67,6 +67,7 @@ impl Appender {
     }
 }
 
+#[expect(clippy::disallowed_methods, reason = "a slice is a span of time")]
 pub fn run(log: &Arc<AnyLog>, ledger: &mut Ledger, case: Case, slice: Duration) -> Result<Sample> {
     let phase = Arc::new(AtomicU8::new(SETTLING));
     let appenders = ledger.acknowledged.drain(..).map(|source| {

@@ -25,6 +25,7 @@ fn main() -> Result<()> {
 }
 
 /// Returns the latency of each call, and how many of them the queue accepted.
+#[expect(clippy::disallowed_methods, reason = "the pause is part of the load")]
 fn measure(log: &Log) -> Result<(Vec<Duration>, usize)> {
     let (small, large) = (vec![1; 100], vec![2; 64 << 20]);
     let (mut times, mut appended) = (Vec::new(), Vec::<(Seq, &[u8])>::new());
