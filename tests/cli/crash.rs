@@ -113,6 +113,7 @@ fn a_failing_disk_ends_it_with_the_cause_and_no_false_acknowledgement() {
 #[cfg(unix)]
 #[test]
 fn sigterm_sigint_and_sighup_close_the_log() {
+    let_children_see_hangups();
     let signals = [(libc::SIGTERM, "SIGTERM"), (libc::SIGINT, "SIGINT"), (libc::SIGHUP, "SIGHUP")];
     for (signal, name) in signals {
         let (_parent, dir) = new_dir();
@@ -122,6 +123,7 @@ fn sigterm_sigint_and_sighup_close_the_log() {
         // Its input stays open (waiting for a child would close it): only the signal can end it.
         let input = writer.child.stdin.take();
         writer.signal(signal);
+        support::poll_until(|| writer.child.try_wait().unwrap().is_some());
         let status = writer.child.wait().unwrap();
         drop(input);
         let mut said = String::new();
@@ -133,6 +135,12 @@ fn sigterm_sigint_and_sighup_close_the_log() {
         assert_eq!((&report["verdict"], &report["records"]), (&"clean".into(), &3.into()));
         assert_eq!(run(&["dump", "--format", "digest"], &dir).stdout, acked);
     }
+}
+
+/// The tests may run under `nohup`. A child inherits an ignored signal, but not a handler.
+#[cfg(unix)]
+fn let_children_see_hangups() {
+    signal_hook::flag::register(libc::SIGHUP, Default::default()).unwrap();
 }
 
 /// Under `nohup`, the command must keep running.
@@ -157,6 +165,7 @@ fn a_hangup_that_is_ignored_stays_ignored() {
 #[cfg(unix)]
 #[test]
 fn a_bench_that_is_hung_up_removes_its_directory() {
+    let_children_see_hangups();
     let (_parent, dir) = new_dir();
     fs::create_dir(&dir).unwrap();
     let args = ["bench", "--secs", "60", "--threads", "1", "--size", "100", "--rounds", "1"];

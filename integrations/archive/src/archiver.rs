@@ -246,18 +246,22 @@ impl ArchiverBuilder {
                 }
             }
         });
+        let packer = tokio::spawn(keep_packing(self.archive.clone(), shared.packs.subscribe()));
         shared.end(tokio::select! {
             biased;
             () = shared.stop.notified() => Error::Stopped,
             worked = self.work(shared) => worked.err().unwrap_or(Error::Stopped),
         });
+        // The runtime's shutdown cancels file operations before it stops every task, and the packer
+        // would report that as a failure of the store.
+        packer.abort();
+        let _cancelled = packer.await;
         #[cfg(feature = "metrics")]
         export();
     }
 
     /// Uploads, waits while it is another machine's turn, and starts again after a shortage.
     async fn work(mut self, shared: &Shared) -> Result<()> {
-        tokio::spawn(keep_packing(self.archive.clone(), shared.packs.subscribe()));
         let mut pause = BACKOFF.0;
         let mut is_watching = false;
         loop {
