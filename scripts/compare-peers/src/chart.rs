@@ -1,60 +1,50 @@
-//! Draws the throughput as SVG, with a panel of bars for each case.
+//! Draws the throughput, with a panel of bars for each case.
 //!
 //! Each panel has its own scale, because the cases differ by a factor of more than 100.
+
+use std::path::Path;
+
+use anyhow::Result;
+use plotters::coord::Shift;
+use plotters::prelude::*;
+use plotters::style::text_anchor::{HPos, Pos, VPos};
 
 use crate::results::{Comparison, Row};
 
 const COLUMNS: usize = 3;
+const OWN: RGBColor = RGBColor(0, 90, 170);
+const OTHER: RGBColor = RGBColor(168, 168, 168);
 
-/// Lengths in pixels.
-const MARGIN: usize = 14;
-const LINE: usize = 20;
-const PANEL_WIDTH: usize = 270;
-const NAME_WIDTH: usize = 84;
-const BAR_WIDTH_MAX: f64 = 124.0;
-
-pub fn svg(comparisons: &[Comparison]) -> String {
-    let mut panels = String::new();
-    let mut top = MARGIN + 2 * LINE;
-    for abreast in comparisons.chunks(COLUMNS) {
-        for (column, comparison) in abreast.iter().enumerate() {
-            panels += &panel(comparison, MARGIN + column * PANEL_WIDTH, top);
-        }
-        let bars = abreast.iter().map(|comparison| comparison.rows.len()).fold(0, usize::max);
-        top += (1 + bars) * LINE + MARGIN;
+pub fn draw(path: &Path, comparisons: &[Comparison]) -> Result<()> {
+    let lines = comparisons.len().div_ceil(COLUMNS);
+    let root = SVGBackend::new(path, (840, 40 + 120 * lines as u32)).into_drawing_area();
+    root.fill(&WHITE)?;
+    let title = "Durable appends per second (medians; each panel has its own scale)";
+    let panels = root.titled(title, ("sans-serif", 22))?.split_evenly((lines, COLUMNS));
+    for (area, comparison) in panels.iter().zip(comparisons) {
+        draw_panel(area, comparison)?;
     }
-    let width = MARGIN + COLUMNS * PANEL_WIDTH;
-    format!(
-        r#"<svg xmlns="http://www.w3.org/2000/svg" width="{width}" height="{top}"
- viewBox="0 0 {width} {top}" font-family="sans-serif" font-size="14">
-<rect width="100%" height="100%" fill="white"/>
-<text x="{MARGIN}" y="30" font-size="18">Durable appends per second
-<tspan dx="6" font-size="14">(medians; each panel has its own scale)</tspan></text>
-{panels}</svg>
-"#
-    )
+    Ok(root.present()?)
 }
 
-fn panel(comparison: &Comparison, left: usize, top: usize) -> String {
-    let Comparison { case, rows } = comparison;
-    let highest = rows.iter().map(Row::per_second).fold(0.0, f64::max);
-    let mut lines = vec![
-        format!(r#"<g transform="translate({left} {top})">"#),
-        format!(r#"<text y="12" font-weight="bold">{case}</text>"#),
-    ];
-    for (nth, row) in rows.iter().enumerate() {
-        let y = (1 + nth) * LINE;
-        let baseline = y + 12;
-        let width = (row.per_second() / highest * BAR_WIDTH_MAX).round() as usize;
-        let color = if nth == 0 { "#005aaa" } else { "#a8a8a8" };
-        let after_bar = NAME_WIDTH + width + 4;
-        lines.extend([
-            format!(r#"<text y="{baseline}">{}</text>"#, row.name),
-            format!(
-                r#"<rect x="{NAME_WIDTH}" y="{y}" width="{width}" height="15" fill="{color}"/>"#
-            ),
-            format!(r#"<text x="{after_bar}" y="{baseline}">{}</text>"#, row.rate_text()),
-        ]);
+fn draw_panel(area: &DrawingArea<SVGBackend, Shift>, comparison: &Comparison) -> Result<()> {
+    let highest = comparison.rows.iter().map(Row::per_second).fold(0.0, f64::max);
+    // The names are left of 0, and the longest bar ends at 1. There is room for four bars.
+    let mut chart = ChartBuilder::on(area)
+        .caption(comparison.case.to_string(), ("sans-serif", 18, FontStyle::Bold))
+        .margin(6)
+        .build_cartesian_2d(-0.7..1.45, 4.0..0.0)?;
+    let font = |side| TextStyle::from(("sans-serif", 17)).pos(Pos::new(side, VPos::Center));
+    for (nth, row) in comparison.rows.iter().enumerate() {
+        let middle = nth as f64 + 0.5;
+        let end = row.per_second() / highest;
+        let color = if nth == 0 { OWN } else { OTHER };
+        let corners = [(0.0, middle - 0.4), (end, middle + 0.4)];
+        chart.draw_series([Rectangle::new(corners, color.filled())])?;
+        chart.draw_series([
+            Text::new(row.name.to_owned(), (-0.04, middle), font(HPos::Right)),
+            Text::new(row.rate_text(), (end + 0.04, middle), font(HPos::Left)),
+        ])?;
     }
-    lines.join("\n") + "\n</g>\n"
+    Ok(())
 }

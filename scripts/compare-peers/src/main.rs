@@ -12,7 +12,6 @@ mod records;
 mod results;
 mod tables;
 
-use std::fs;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
@@ -73,8 +72,7 @@ fn main() -> Result<()> {
     }
     print!("{}", tables::markdown(&comparisons, args.rounds));
     let Some(path) = &args.svg else { return Ok(()) };
-    let svg = chart::svg(&comparisons);
-    fs::write(path, svg).with_context(|| format!("cannot write {}", path.display()))
+    chart::draw(path, &comparisons).with_context(|| format!("cannot write {}", path.display()))
 }
 
 fn measure(args: &Args, case: Case) -> Result<Comparison> {
