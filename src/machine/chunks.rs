@@ -9,9 +9,10 @@ use crate::machine::state::Machine;
 use crate::machine::{StateMachine, codec};
 use crate::{Commit, Error, Log, MachineError, Reader, Record, Result, Seq};
 
-/// The sizes of a chunk's record. A command waits for the write and the sync of at most two.
+/// The least size of a chunk's record.
 pub(super) const CHUNK_BYTES_MIN: usize = 4 << 10;
-const CHUNK_BYTES_MAX: usize = 128 << 10;
+/// The largest batch of one chunk. A command waits for the write and the sync of at most two.
+const BATCH_BYTES_MAX: u64 = 128 << 10;
 
 /// The most chunks that the named follower may lag. Commands are confirmed in log order, so without
 /// this limit they would wait for most of a snapshot whenever the network is slower than the disk.
@@ -19,8 +20,11 @@ const UNCONFIRMED_CHUNKS_MAX: usize = 16;
 
 fn record_bytes(log: &Log) -> usize {
     let options = log.options();
-    let of_segment = usize::try_from(options.segment_bytes / 4).unwrap_or(usize::MAX);
-    options.record_bytes_max.min(of_segment).clamp(CHUNK_BYTES_MIN, CHUNK_BYTES_MAX)
+    let batch_bytes = (options.segment_bytes / 4).min(BATCH_BYTES_MAX) as usize;
+    // The headers must fit too. Otherwise each chunk would take one more unit, which makes a
+    // snapshot half as large again with 64 KiB pages.
+    let fitting = batch_bytes.saturating_sub(HEADER_SIZE + RECORD_HEAD_SIZE);
+    options.record_bytes_max.min(fitting).max(CHUNK_BYTES_MIN)
 }
 
 /// Sets aside the disk space for another snapshot of this size: a padded batch for each chunk, and

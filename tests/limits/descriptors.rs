@@ -7,8 +7,8 @@ use ringwal::{BackendKind, Error, Seq};
 
 use crate::resource::Limit;
 use crate::{
-    RECORD_BYTES, SEGMENT_BYTES, append, append_until_refused, assert_content, assert_goes_on,
-    assert_names, builder, record, run_case,
+    SEGMENT_BYTES, append, append_until_refused, assert_content, assert_goes_on, assert_names,
+    batch_bytes, builder, record, run_case,
 };
 
 #[test]
@@ -70,7 +70,7 @@ fn no_descriptors_at_rotation(dir: &Path, backend: BackendKind) {
     assert_names(&error, dir, "Too many open files");
     // Naming and sealing a segment needs no descriptor; the next spare does, and that can wait.
     assert!(matches!(error, Error::NoSpace { .. }), "{error}");
-    assert!(log.durable_seq().get() > SEGMENT_BYTES / (2 * RECORD_BYTES as u64), "none was filled");
+    assert!(log.durable_seq().get() >= SEGMENT_BYTES / batch_bytes(&log), "none was filled");
     Limit::Descriptors.set(None);
     // A spare that was being prepared may fail one more append, but no later one.
     match log.append(record(log.appended_seq().get() + 1)) {

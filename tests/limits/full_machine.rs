@@ -70,12 +70,14 @@ fn shares_a_segment(dir: &Path, backend: BackendKind) {
     }
     let builder = Durable::<Text>::builder(dir).backend(backend).first_segment_bytes(2 << 20);
     let (text, command) = (builder.clone().open().unwrap(), "x".to_owned());
-    (0..400).for_each(|_| text.execute(&command).unwrap());
+    // They take most of the first segment.
+    let commands = (1600 << 10) / support::backend_in(dir.parent().unwrap(), backend).unit_bytes;
+    (0..commands).for_each(|_| text.execute(&command).unwrap());
     text.close().unwrap();
     fill(dir);
     let text = builder.first_segment_bytes(64 << 10).open().unwrap();
     support::poll_until(|| text.execute(&command).is_ok());
-    assert!(text.consumers().state().unwrap().first_seq > 400);
+    assert!(text.consumers().state().unwrap().first_seq > commands);
 }
 
 fn full_machine(dir: &Path, backend: BackendKind) {

@@ -32,7 +32,7 @@ fn on_large_blocks(dir: &Path, backend: BackendKind) {
         let log = open().unwrap();
         let unit = log.backend().unit_bytes;
         // With direct I/O, xfs writes only the sectors of the batch.
-        assert!(log.backend().direct_io || unit == block_bytes, "{}", log.backend());
+        assert!(log.backend().direct_io || unit % block_bytes == 0, "{}", log.backend());
         append(&log, 10);
         log.rotate().unwrap();
         append(&log, 30);

@@ -84,6 +84,11 @@ fn record(seq: u64) -> Vec<u8> {
     seq.to_le_bytes().into_iter().cycle().take(RECORD_BYTES).collect()
 }
 
+/// The disk space of a batch with one such record.
+fn batch_bytes(log: &Log) -> u64 {
+    (RECORD_BYTES as u64).next_multiple_of(log.backend().unit_bytes)
+}
+
 /// Appends until it fails.
 fn append_until_refused(log: &Log) -> Error {
     for _ in 0..10_000 {
@@ -151,17 +156,16 @@ fn a_write_that_is_cut_short_ends_the_log_and_loses_nothing() {
 fn short_write(dir: &Path, backend: BackendKind) {
     ignore_file_size_signal();
     let log = builder(dir, backend).preallocate(Some(Blocks::AsTheyCome)).open().unwrap();
-    append(&log, 3);
-    // Inside the sixth batch.
-    let batch_bytes = (RECORD_BYTES as u64).next_multiple_of(log.backend().unit_bytes);
-    Limit::FileBytes.set(Some(5 * batch_bytes + 4096));
+    append(&log, 1);
+    // Inside the third batch.
+    Limit::FileBytes.set(Some(2 * batch_bytes(&log) + 4096));
     let error = append_until_refused(&log);
     Limit::FileBytes.set(None);
-    assert_eq!(log.durable_seq(), Seq::new(5));
+    assert_eq!(log.durable_seq(), Seq::new(2));
     assert_names(&error, dir, "wal-");
     // The short write is continued, which reveals the cause.
     assert_failed_for_good(&log, "too large");
-    assert_goes_on(dir, backend, Seq::new(5));
+    assert_goes_on(dir, backend, Seq::new(2));
 }
 
 #[test]
@@ -340,7 +344,8 @@ fn full_btrfs(dir: &Path, backend: BackendKind) {
     let log = builder(dir, backend).preallocate(Some(Blocks::Reserved)).open().unwrap();
     append(&log, 1);
     fill(dir);
-    (0..40).for_each(|_| assert!(log.append("small").unwrap() > Seq::FIRST));
+    let fitting = (SEGMENT_BYTES - batch_bytes(&log)) / log.backend().unit_bytes;
+    (0..fitting).for_each(|_| assert!(log.append("small").unwrap() > Seq::FIRST));
     log.close().unwrap();
 }
 

@@ -209,10 +209,10 @@ fn segment_leased(dir: &Path, backend: BackendKind) {
         Ok(holder) => holder,
         Err(error) => return skip(format!("no lease: {error}")),
     };
-    log.truncate_after(Seq::new(5)).unwrap();
+    log.truncate_after(Seq::new(2)).unwrap();
     holder.join().unwrap();
     append(&log, 1);
-    assert_content(&log, Seq::new(6));
+    assert_content(&log, Seq::new(3));
 }
 
 #[test]

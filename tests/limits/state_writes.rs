@@ -12,6 +12,9 @@ fn no_room_for_a_note(dir: &Path, backend: BackendKind) {
     ignore_file_size_signal();
     let pause = Some(Duration::from_millis(10));
     let log = builder(dir, backend).segment_bytes(32 << 10).note_after(pause).open().unwrap();
+    if !has_short_segments(&log) {
+        return;
+    }
     append(&log, 1);
     // One of the two slots of `state` lies beyond the limit, and no segment does.
     Limit::FileBytes.set(Some(48 << 10));
@@ -49,6 +52,9 @@ fn a_change_of_state_without_room_changes_nothing_and_the_log_goes_on() {
 fn no_room_for_state(dir: &Path, backend: BackendKind) {
     ignore_file_size_signal();
     let log = builder(dir, backend).segment_bytes(32 << 10).note_after(None).open().unwrap();
+    if !has_short_segments(&log) {
+        return;
+    }
     append(&log, 10);
     type Change = fn(&Log) -> Result<(), Error>;
     let changes: [Change; 4] = [
@@ -92,3 +98,13 @@ fn no_room_for_state(dir: &Path, backend: BackendKind) {
 
 /// Where the second slot of `state` begins.
 const SECOND_SLOT: u64 = 64 << 10;
+
+/// Whether a limit on the length of files can stop a write to `state` and none to a segment. If not,
+/// reports the case as skipped.
+fn has_short_segments(log: &Log) -> bool {
+    let is_short = log.backend().unit_bytes < SECOND_SLOT;
+    if !is_short {
+        skip("one batch is as long as the first slot of `state`");
+    }
+    is_short
+}
