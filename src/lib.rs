@@ -64,6 +64,22 @@ macro_rules! spin_until {
     }};
 }
 
+/// Counts from 0, for a loop that the code under test must end. Panics if that does not happen.
+#[cfg(test)]
+macro_rules! rounds {
+    () => {
+        (0_u64..).inspect(|&round| assert!(round < 100_000, "the loop does not end"))
+    };
+}
+
+/// Evaluates an expression until it is false, within the bound of `rounds!`.
+#[cfg(test)]
+macro_rules! repeat_while {
+    ($step:expr) => {{
+        rounds!().find(|_| !$step);
+    }};
+}
+
 #[cfg(feature = "datawal")]
 pub mod datawal;
 pub mod error;

@@ -164,7 +164,7 @@ fn every_way_to_poison_a_log_counts_as_one_failure_and_leaves_nothing_in_flight(
             let open = || Log::builder("sim").segment_bytes(16_384).open_sim(&disk).unwrap();
             let log = metrics::with_local_recorder(&recorder, open);
             log.append("one").and_then(|_| log.rotate()).and_then(|()| log.append("two")).unwrap();
-            while log.step() {}
+            support::repeat_while(|| log.step());
             disk.fail_at(nth, SimFault::Errno(5));
             let is_poisoned = matches!(call(&log), Err(Error::Poisoned(_)));
             poisoned += u32::from(is_poisoned);
@@ -173,7 +173,7 @@ fn every_way_to_poison_a_log_counts_as_one_failure_and_leaves_nothing_in_flight(
                 assert_eq!(value("ringwal_failures_total"), 1.0, "{name}, call {nth}");
                 assert_eq!(value("ringwal_poisoned"), 1.0, "{name}, call {nth}");
             }
-            while log.step() {}
+            support::repeat_while(|| log.step());
             assert_eq!(value("ringwal_appended_seq"), log.appended_seq().get() as f64, "{name}");
             assert_eq!(value("ringwal_durable_seq"), log.durable_seq().get() as f64, "{name}");
             assert_eq!(value("ringwal_in_flight_batches") + value("ringwal_queued_bytes"), 0.0);

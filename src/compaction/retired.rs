@@ -191,9 +191,7 @@ mod tests {
         let dropper = thread::spawn(move || drop(pin));
         let (answer, answered) = channel();
         let asker = thread::spawn(move || {
-            while !retired.segments.lock().pins.is_empty() {
-                thread::yield_now();
-            }
+            spin_until!(retired.segments.lock().pins.is_empty());
             answer.send(retired.before()).unwrap();
         });
         let outcome = answered.recv_timeout(PATIENCE);

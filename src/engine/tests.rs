@@ -235,7 +235,9 @@ fn try_submit_never_waits_and_reports_a_full_disk() {
         QueueFault { kind: "prepare", nth: 0, error: io::ErrorKind::StorageFull, for_good: true };
     let rig = rig(dir.path(), |b| b, Some(full));
     assert!(matches!(rig.log.try_submit("one"), Err(Error::QueueFull)));
+    let started = std::time::Instant::now();
     let refused = loop {
+        assert!(started.elapsed().as_secs() < 600, "the append is never refused");
         match rig.log.try_submit("one") {
             Err(Error::QueueFull) => std::thread::yield_now(),
             other => break other,
@@ -317,7 +319,10 @@ fn woken_by_100(after: Option<Duration>) -> usize {
         .open_wrapped(move |inner| Box::new(Watched { inner, sleeps: seen, wakes: counted }))
         .unwrap();
     let (mut own, mut woke) = (0, 0);
-    while own < 100 {
+    for _ in rounds!() {
+        if own == 100 {
+            break;
+        }
         spin_until!(sleeps.load(Ordering::SeqCst));
         let before = (log.metrics().inline_batches, wakes.load(Ordering::SeqCst));
         log.append("one").unwrap();
@@ -383,7 +388,7 @@ fn a_panic_in_an_inline_commit_ends_the_log_and_hangs_no_thread() {
     log.append("one").unwrap();
     let seen: Vec<_> = std::thread::scope(|scope| {
         // The ring thread may still be awake and write a few batches itself.
-        let until_it_fails = || std::iter::repeat_with(|| log.append("lost")).find_map(Result::err);
+        let until_it_fails = || rounds!().find_map(|_| log.append("lost").err());
         let appends: Vec<_> = (0..4).map(|_| scope.spawn(until_it_fails)).collect();
         appends.into_iter().filter_map(|append| append.join().unwrap()).collect()
     });

@@ -88,6 +88,7 @@ fn an_event_that_finds_no_room_leaves_no_trace_in_the_window() {
         // Other appends may use the rest of the block.
         while let Poll::Ready(permit) = poll_once(&mut Box::pin(wal.reserve(1))) {
             permits.push(permit.unwrap());
+            assert!(permits.len() < 1_000_000, "the queue never fills");
         }
         assert!(matches!(wal.try_submit(event(1)), Err(Error::QueueFull)));
         assert_eq!(wal.dedup_entries(), 0);
@@ -248,7 +249,7 @@ fn events_in_flight_exceed_the_window_and_their_duplicates_fail_with_them() {
     assert!(duplicates.iter().all(|ticket| ticket.is_duplicate() && !ticket.is_done()));
     (0..20).for_each(|nth| disk.fail_at(nth, SimFault::Errno(5)));
     wal.flush().unwrap_err();
-    while wal.step() {}
+    repeat_while!(wal.step());
     assert!(matches!(wal.at(Durability::Queued).append(event(7)), Err(Error::Poisoned(_))));
     assert!(duplicates.iter().all(|ticket| matches!(ticket.wait(), Err(Error::Poisoned(_)))));
 }

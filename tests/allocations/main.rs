@@ -158,7 +158,7 @@ fn a_record_that_joins_a_batch_allocates_nothing() {
         let allocations = OWN.get() - before;
         assert!(!warm || allocations == 0, "{allocations} allocations");
         let batches = log.metrics().batches;
-        while log.step() {}
+        support::repeat_while(|| log.step());
         assert_eq!(log.metrics().batches - batches, 1, "all of them are in one batch");
         assert!(commits.iter().all(Commit::is_done));
     }
@@ -182,7 +182,7 @@ fn a_task_that_joins_a_batch_allocates_nothing_and_its_future_is_small() {
         assert!(tasks.iter_mut().all(|task| task.as_mut().poll(context).is_pending()));
         let allocations = OWN.get() - before;
         assert!(!warm || allocations == 0, "{allocations} allocations");
-        while log.step() {}
+        support::repeat_while(|| log.step());
         for task in &mut tasks {
             assert!(matches!(task.as_mut().poll(context), Poll::Ready(Ok(_))));
         }

@@ -105,7 +105,9 @@ fn a_promoted_follower_has_what_it_acknowledged_although_both_sides_are_killed()
         }
         shipped = shipper.position("standby").unwrap().unwrap();
         // Ensure that the next round has a record to wait for.
+        let deadline = support::Deadline::start();
         while acked.last_key_value().is_none_or(|(last, _)| *last <= shipped.get() + 200) {
+            deadline.check();
             acked.extend(parse_digests(&writer.read_acks(200)));
         }
     }

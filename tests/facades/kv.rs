@@ -398,7 +398,9 @@ fn readers_open_while_a_writer_compacts_again_and_again() {
             }
         });
         let mut opened = 0;
+        let deadline = support::Deadline::start();
         while !writer.is_finished() || opened == 0 {
+            deadline.check();
             let reader = DataReader::open(dir.path()).unwrap();
             assert_eq!(reader.items().unwrap().len(), 20);
             opened += 1;

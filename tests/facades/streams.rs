@@ -256,7 +256,8 @@ mod on_a_simulated_disk {
         disk.set_capacity(Some(1 << 20));
         let streams = open(&disk).unwrap();
         let stream = |nth: u64| streams.stream(nth % 2).unwrap();
-        let count = (0..).take_while(|&nth| stream(nth).append([7; 700]).is_ok()).count();
+        let count =
+            support::rounds().take_while(|&nth| stream(nth).append([7; 700]).is_ok()).count();
         let entries = stream(1).entries(..).unwrap();
         stream(0).delete().unwrap();
         assert!(matches!(streams.compact(), Err(Error::NoSpace { .. })));
@@ -273,6 +274,7 @@ mod on_a_simulated_disk {
         let streams = open(&disk).unwrap();
         let mut count = 0_u64;
         let refused = loop {
+            assert!(count < 100_000, "the disk never fills");
             match streams.stream(count % 10).unwrap().append([7; 700]) {
                 Ok(_) => count += 1,
                 Err(refused) => break refused,

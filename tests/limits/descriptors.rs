@@ -97,6 +97,7 @@ fn no_descriptors_to_cut_the_end(dir: &Path, backend: BackendKind) {
     let cut = Seq::new(9);
     let mut refused = 0;
     for left in 0.. {
+        assert!(left < 64, "it never truncates");
         Limit::Descriptors.set(Some(left));
         let answer = log.truncate_after(cut);
         Limit::Descriptors.set(None);

@@ -40,7 +40,9 @@ fn builder(dir: &Path, backend: BackendKind) -> Builder {
 fn beside(load: &[&(dyn Fn() + Sync)], copy: impl FnOnce()) {
     let stop = AtomicBool::new(false);
     let until = |part: &(dyn Fn() + Sync)| {
+        let deadline = support::Deadline::start();
         while !stop.load(Ordering::Relaxed) {
+            deadline.check();
             part();
         }
     };

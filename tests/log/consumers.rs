@@ -228,7 +228,9 @@ fn a_consumer_that_is_created_during_truncations_starts_at_a_record_that_stays()
                 consumers.remove("new").unwrap();
             }
         });
+        let deadline = support::Deadline::start();
         while !creator.is_finished() {
+            deadline.check();
             append(&log, 1);
             log.truncate_before(log.durable_seq()).unwrap();
         }

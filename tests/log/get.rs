@@ -289,7 +289,9 @@ fn get_next_to_a_writer_never_returns_a_record_that_was_cut_off_before_the_call(
     };
     std::thread::scope(|scope| {
         let writer = scope.spawn(write);
+        let deadline = support::Deadline::start();
         while !writer.is_finished() {
+            deadline.check();
             read(&|seq| log.get(seq));
             let reader = builder.clone().read_only().unwrap();
             (0..2).for_each(|_| read(&|seq| reader.get(seq)));

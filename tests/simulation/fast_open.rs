@@ -13,7 +13,7 @@ fn records(log: &Log) -> Vec<Record> {
 
 /// Changes the log at random until the power goes out.
 fn work(log: &Log, rng: &mut Rng) -> Result<()> {
-    loop {
+    for _ in support::rounds() {
         let covered = log.last_checkpoint().map_or(0, |last| last.seq.get());
         let (low, high) = (covered.max(log.first_seq().get() - 1), log.durable_seq().get());
         let seq = Seq::new(low + rng.below(high - low + 1));
@@ -25,6 +25,7 @@ fn work(log: &Log, rng: &mut Rng) -> Result<()> {
             _ => drop(log.append(rng.below(1000).to_string())?),
         }
     }
+    Ok(())
 }
 
 #[test]

@@ -86,13 +86,7 @@ fn change(rng: &mut Rng) -> Change {
 
 /// Polls a future and steps the log, alternately.
 fn run<T>(store: &DataWal, future: impl Future<Output = T>) -> T {
-    let mut future = std::pin::pin!(future);
-    loop {
-        if let Poll::Ready(done) = future.as_mut().poll(&mut Context::from_waker(Waker::noop())) {
-            return done;
-        }
-        store.step();
-    }
+    support::executor::run_stepped(|| store.step(), future)
 }
 
 /// Applies a change with a blocking or an async call, depending on the change.
@@ -167,7 +161,7 @@ fn compaction_that_is_cut_off_at_any_call_leaves_the_same_store() {
 #[test]
 fn segments_that_could_not_be_removed_go_with_the_next_compaction() {
     let mut refused = 0;
-    for at in 0.. {
+    for at in support::rounds() {
         let (disk, store, map) = prepared(7);
         disk.fail_at(at, SimFault::Errno(libc::ENOSPC));
         let compacted = store.compact();

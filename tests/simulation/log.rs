@@ -141,6 +141,7 @@ fn assert_faults_are_told(seed: u64) {
         for for_good in [false, true] {
             let (mut at, mut came) = (0, true);
             while came {
+                assert!(at < 100_000, "the scenario never ends");
                 let run = || faults::world(seed).run_with(scenario, (at, fault, for_good));
                 came = survive(run).unwrap_or_else(|broken| {
                     let name = scenario.name;

@@ -181,7 +181,7 @@ fn an_incomplete_replica_that_begins_after_its_new_leader_stops() {
 fn a_repeated_demotion_finishes_an_interrupted_one() {
     let (builder, (disk, log, ..)) = (Log::builder("sim"), pair(1));
     log.close().unwrap();
-    for calls in 0.. {
+    for calls in support::rounds() {
         let disk = disk.fork().kill();
         disk.fail_at(calls, SimFault::PowerCut);
         let is_done = builder.clone().demote_sim(&disk).is_ok() && !disk.is_off();

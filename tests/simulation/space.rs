@@ -6,11 +6,11 @@
 mod full_disk;
 
 use std::collections::BTreeMap;
-use std::task::{Context, Poll, Waker};
 
 use ringwal::kv::{DataWal, WriteBatch};
 use ringwal::streams::{StreamBatch, Streams};
 use ringwal::{Error, Result, SimDisk};
+use support::executor::run_stepped;
 use support::rng::Rng;
 
 use crate::seeds;
@@ -42,10 +42,10 @@ impl Store {
 
     /// Runs the log until it has nothing left to do.
     fn settle(&self) {
-        while match self {
+        support::repeat_while(|| match self {
             Store::Kv(store) => store.step(),
             Store::Streams(streams) => streams.step(),
-        } {}
+        });
     }
 }
 
@@ -75,16 +75,6 @@ fn open(disk: &SimDisk, is_kv: bool) -> Store {
     }
 }
 
-fn run<T>(step: impl Fn() -> bool, future: impl Future<Output = T>) -> T {
-    let mut future = std::pin::pin!(future);
-    loop {
-        if let Poll::Ready(done) = future.as_mut().poll(&mut Context::from_waker(Waker::noop())) {
-            return done;
-        }
-        step();
-    }
-}
-
 impl World {
     fn new(disk: SimDisk, is_kv: bool) -> World {
         World { is_kv, store: open(&disk, is_kv), disk, values: BTreeMap::new(), writes: 0 }
@@ -103,7 +93,7 @@ impl World {
                 };
                 match self.writes % 3 {
                     0 => store.write(&batch)?,
-                    1 => run(|| store.step(), store.write_async(&batch))?,
+                    1 => run_stepped(|| store.step(), store.write_async(&batch))?,
                     _ => drop(store.submit(&batch)?),
                 }
             }
@@ -115,7 +105,7 @@ impl World {
                 };
                 match self.writes % 3 {
                     0 => streams.write(&batch)?,
-                    1 => drop(run(|| streams.step(), streams.submit_async(&batch))?),
+                    1 => drop(run_stepped(|| streams.step(), streams.submit_async(&batch))?),
                     _ => drop(streams.submit(&batch)?),
                 }
             }
@@ -185,7 +175,8 @@ impl World {
 
     /// Adds values until a write is refused.
     fn fill(&mut self, rng: &mut Rng) {
-        let refused = (1000..).find_map(|slot| self.set(slot, Some(rng.between(1, 6000))).err());
+        let refused =
+            (1000..100_000).find_map(|slot| self.set(slot, Some(rng.between(1, 6000))).err());
         assert!(matches!(refused, Some(Error::NoSpace { .. })), "{refused:?}");
     }
 }
@@ -198,7 +189,7 @@ fn the_log_stays_within_its_bound_and_writes_resume_after_a_full_disk() {
         // Either the documented headroom, or enough for the bound to apply first.
         let capacity = (live + 16_000) * rng.pick(&[6, 15]) / 5 + 5 * SEGMENT_BYTES;
         let mut world = World::new(disk(seed, Some(capacity + FIXED_BYTES)), seed % 2 == 0);
-        for slot in 2.. {
+        for slot in support::rounds().skip(2) {
             if world.live_bytes() + 6000 > live {
                 break;
             }
@@ -282,12 +273,14 @@ fn compaction_starts_when_a_spare_segment_is_refused_before_any_write_is() {
         let mut batch = WriteBatch::new();
         batch.put(key.min(100).to_le_bytes(), [7; 4000]).unwrap();
         // This form does not retry, so it would report a refusal for space.
+        let deadline = support::Deadline::start();
         while let Err(error) = store.try_submit(&batch) {
+            deadline.check();
             assert!(matches!(error, Error::QueueFull), "{error}");
             store.step();
         }
         store.fsync().unwrap();
-        while store.step() {}
+        support::repeat_while(|| store.step());
     }
     assert!(store.metrics().spares_refused > 0);
 }

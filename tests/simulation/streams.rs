@@ -1,7 +1,6 @@
 //! Randomized runs of streams on a simulated disk with power cuts, checked against a model.
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
-use std::task::{Context, Poll, Waker};
 
 use ringwal::streams::{Entries, StreamId, Streams};
 use ringwal::{Commit, Error, SimDisk, SimFault};
@@ -25,13 +24,7 @@ fn ids() -> Vec<StreamId> {
 
 /// Polls a future and steps the log, alternately.
 fn run<T>(streams: &Streams, future: impl Future<Output = T>) -> T {
-    let mut future = std::pin::pin!(future);
-    loop {
-        if let Poll::Ready(done) = future.as_mut().poll(&mut Context::from_waker(Waker::noop())) {
-            return done;
-        }
-        streams.step();
-    }
+    support::executor::run_stepped(|| streams.step(), future)
 }
 
 /// Applies a change with a blocking, an async or a submitting call.
@@ -248,7 +241,7 @@ fn a_life_with_changes_and_compactions_survives_a_power_cut_at_each_of_its_calls
             world.open();
             is_cut
         };
-        assert!((0..).take_while(is_cut_at).count() > 100);
+        assert!(support::rounds().take_while(is_cut_at).count() > 100);
     }
 }
 
@@ -280,7 +273,7 @@ fn what_is_truncated_in_the_middle_of_a_compaction_does_not_come_back() {
         assert!(found[&id] == after[&id] || !is_durable && found[&id] == before[&id], "call {at}");
         is_cut
     };
-    assert!((0..).take_while(is_cut_at).count() > 20);
+    assert!(support::rounds().take_while(is_cut_at).count() > 20);
 }
 
 #[test]

@@ -80,7 +80,7 @@ fn a_fault_at_any_call_of_an_upgrade_loses_nothing() {
     let mut seed = 0;
     for (name, fault, free, like_windows) in cases {
         let old = Old::read(name);
-        for at in 0.. {
+        for at in support::rounds() {
             seed += 1;
             let new_disk = if like_windows { SimDisk::like_windows } else { SimDisk::new };
             let disk = old.copy_to(new_disk(seed));
@@ -123,7 +123,7 @@ fn a_log_on_a_full_disk_is_upgraded_and_can_be_truncated() {
 #[test]
 fn a_power_cut_in_a_recycled_old_segment_is_a_torn_tail() {
     let (old, mut stale_tails) = (Old::read("killed"), 0);
-    for at in 0.. {
+    for at in support::rounds() {
         let disk = old.copy_to(SimDisk::new(at));
         let log = builder()
             .segment_bytes(1024)
@@ -147,7 +147,7 @@ fn a_power_cut_in_a_recycled_old_segment_is_a_torn_tail() {
 #[test]
 fn a_truncation_that_the_first_release_left_unfinished_is_completed() {
     let old = Old::read("raw");
-    for at in 0.. {
+    for at in support::rounds() {
         let disk = old.copy_to(SimDisk::new(at));
         let (state, slot) = newest(&disk.content("state").unwrap()).unwrap();
         let mut cutting = ringwal::format::State { last_seq: 8, clean: false, ..state }.encode();

@@ -147,7 +147,7 @@ fn a_large_waiter_is_not_overtaken_by_smaller_appends() {
     let mut queue = queue_with(limits(), segments_of(1 << 20));
     let is_full = |placed: &Result<Placed, Blocked>| matches!(placed, Err(Blocked::Capacity));
     let mut in_flight = Vec::new();
-    while push(&mut queue, 8000).is_ok() {
+    while in_flight.len() < 100 && push(&mut queue, 8000).is_ok() {
         in_flight.push(take(&mut queue).unwrap());
     }
     assert_eq!(in_flight.len(), 4, "the memory is used up");

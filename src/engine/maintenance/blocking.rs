@@ -109,9 +109,7 @@ mod tests {
         drop(dropped);
         log.save_vote_in(&mut state, b"term 8").unwrap();
         drop(state);
-        while log.inner.helper.load() != (0, 0) {
-            std::thread::yield_now();
-        }
+        spin_until!(log.inner.helper.load() == (0, 0));
         assert_eq!(log.vote(), b"term 8");
     }
 

@@ -197,9 +197,7 @@ mod tests {
                 let queue = log.shared().queue();
                 queue.supply.gate.is_closed && !committer.is_busy() && !queue.wait_list.is_empty()
             };
-            while !is_held_back() && !writer.is_finished() {
-                thread::park_timeout(SEAL_POLL);
-            }
+            spin_until!(is_held_back() || writer.is_finished());
             let appended = log.appended_seq().get();
             drop(state);
             assert!(appended * 50_000 < Retention::BYTES_MIN, "{appended} records");

@@ -92,7 +92,7 @@ mod tests {
         let long: Vec<u8> = (0..3 * PIECE_BYTES).map(|at| (at % 251) as u8).collect();
         let read = |place| log.read_appended(place).map(Record::into_data);
         let (first, second) = (log.submit("first").unwrap(), log.submit(&long).unwrap());
-        while !second.is_done() {
+        for _ in rounds!().take_while(|_| !second.is_done()) {
             assert_eq!(read(first.record_ref()).unwrap(), b"first");
             assert_eq!(read(second.record_ref()).unwrap(), long);
             log.step();
@@ -115,7 +115,9 @@ mod tests {
         log.keep_recent(0);
         for nth in 0..300_u32 {
             let commit = log.submit(nth.to_le_bytes()).unwrap();
+            let started = std::time::Instant::now();
             while !commit.is_done() {
+                assert!(started.elapsed().as_secs() < 600, "the record is never written");
                 assert_eq!(
                     log.read_appended(commit.record_ref()).unwrap().data(),
                     nth.to_le_bytes()

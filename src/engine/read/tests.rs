@@ -59,7 +59,7 @@ fn repeated_truncations_at_the_same_record_are_not_reported_as_damage() {
             log.rotate().unwrap();
             Box::new(move |point| match point {
                 Point::BeforeList => {
-                    while log.durable_seq() < Seq::new(5) {
+                    for _ in rounds!().take_while(|_| log.durable_seq() < Seq::new(5)) {
                         log.append("new").unwrap();
                     }
                     // Records the durable watermark in `state`.

@@ -69,7 +69,7 @@ fn a_replacement_needs_no_more_disk_space_than_the_deleted_spare() {
     let log = Log::builder("sim").segment_bytes(16_384).open_sim(&disk).unwrap();
     log.append("one").unwrap();
     log.rotate().unwrap();
-    while log.step() {}
+    repeat_while!(log.step());
     let names = disk.names();
     let used = names.iter().map(|name| disk.content(name).unwrap().len() as u64).sum();
     disk.set_capacity(Some(used));
@@ -85,7 +85,7 @@ fn deleted_recycled_segments_fail_neither_an_append_nor_the_close() {
         let builder = Log::builder("sim").segment_bytes(16_384).recycle_segments(4);
         let log = builder.open_sim(&disk).unwrap();
         (0..20).for_each(|n| _ = log.append(record(n)).unwrap());
-        while log.step() {}
+        repeat_while!(log.step());
         log.truncate_before(log.durable_seq()).unwrap();
         assert!(clean(&disk) > 2);
         (0..appends_after).for_each(|n| _ = log.append(record(n)).unwrap());

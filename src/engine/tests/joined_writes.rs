@@ -16,7 +16,7 @@ fn peak_in_flight(options: fn(Builder) -> Builder) -> usize {
     let log = open(&SimDisk::new(1), options);
     let commits: Vec<_> = (0..40).map(|_| log.submit([1; 3000]).unwrap()).collect();
     let mut peak = 0;
-    while !commits[39].is_done() {
+    for _ in rounds!().take_while(|_| !commits[39].is_done()) {
         log.step();
         peak = peak.max(log.shared().queue().batches_in_flight);
     }

@@ -21,7 +21,7 @@ fn spares(log: &Log) -> (u64, u64) {
 fn append_when_idle(log: &Log, count: u32, bytes: usize) -> Vec<(u64, u64)> {
     let append = |_| {
         log.append(vec![7; bytes]).unwrap();
-        while log.step() {}
+        repeat_while!(log.step());
         spares(log)
     };
     (0..count).map(append).collect()

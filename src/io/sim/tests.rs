@@ -122,7 +122,10 @@ fn a_write_by_itself_covers_no_other_and_a_full_disk_takes_no_more() {
         let mut done = Vec::new();
         let mut run = |queue: &mut SimQueue, op: Op| {
             queue.submit(7, op);
-            while queue.in_flight() > 0 {
+            for _ in rounds!() {
+                if queue.in_flight() == 0 {
+                    break;
+                }
                 queue.wait(None, &mut done).unwrap();
             }
             done.pop().unwrap().result
@@ -167,7 +170,10 @@ fn queue_of(disk: &SimDisk, strategy: Strategy) -> SimQueue {
 fn run(queue: &mut SimQueue, op: impl Into<Op>) -> (Result<()>, Option<AlignedBuf>) {
     let mut done = Vec::new();
     queue.submit(7, op.into());
-    while queue.in_flight() > 0 {
+    for _ in rounds!() {
+        if queue.in_flight() == 0 {
+            break;
+        }
         queue.wait(None, &mut done).unwrap();
     }
     let done = done.pop().unwrap();

@@ -57,11 +57,7 @@ fn a_cut_chain_ends_the_queue_and_is_never_acknowledged() {
     let renewed = queue.wake_buf.is_none() as u32;
     queue.ring.fault = Some(EnterFault::Submit(3 + renewed));
     let mut done = Vec::new();
-    let error = loop {
-        if let Err(error) = queue.wait(None, &mut done) {
-            break error;
-        }
-    };
+    let error = rounds!().find_map(|_| queue.wait(None, &mut done).err()).unwrap();
     assert!(error.to_string().contains("only a part"), "{error}");
     assert!(done.iter().all(|completion| completion.token == 2));
     assert!(matches!(queue.wait(None, &mut done), Err(Error::Poisoned(_))));

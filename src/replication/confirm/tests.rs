@@ -48,7 +48,9 @@ fn waiting_threads_read_the_cursor_once_and_then_share_one_poll() {
             scope.spawn(|| assert!(shipper.wait_for(NAME, Seq::FIRST, LONG).unwrap()));
         }
         // Long enough for several polls of each thread, if it polled for itself.
+        let started = std::time::Instant::now();
         while polls < 60 {
+            assert!(started.elapsed() < LONG, "the confirmation thread does not poll");
             let reader = readers.recv_timeout(LONG).unwrap();
             match reader.name() {
                 Some("ringwal-confirm") => polls += usize::from(reads.len() == THREADS),

@@ -13,12 +13,13 @@ fn open(disk: &SimDisk) -> Streams {
 
 fn write_as_a_task(streams: &Streams, batch: &StreamBatch) -> Result<()> {
     let mut task = std::pin::pin!(async { streams.submit_async(batch).await?.await.map(drop) });
-    loop {
+    for _ in rounds!() {
         if let Poll::Ready(written) = task.as_mut().poll(&mut Context::from_waker(Waker::noop())) {
             return written;
         }
         streams.step();
     }
+    unreachable!("the rounds end with a panic")
 }
 
 #[test]
@@ -27,7 +28,7 @@ fn on_a_full_disk_compaction_is_due_as_soon_as_it_frees_something_and_no_sooner(
     disk.set_capacity(Some(1 << 20));
     let streams = open(&disk);
     let append = |nth: u64| streams.stream(nth % 4).unwrap().append([7; 8000]);
-    assert!((0..).take_while(|&nth| append(nth).is_ok()).count() > 50);
+    assert!(rounds!().take_while(|&nth| append(nth).is_ok()).count() > 50);
     assert!(!streams.open.is_due(Pressure::LowSpace));
     assert!(streams.open.worth_compacting(Pressure::DiskFull).is_empty());
     // A quarter of garbage is enough only if disk space is short.
@@ -136,7 +137,7 @@ fn small_truncations_that_use_up_their_reserve_do_not_keep_a_disk_full() {
         disk.set_capacity(Some((1 << 20) + left_over * 4096));
         let builder = Streams::builder("sim").segment_bytes(64 << 10);
         let streams = builder.open_sim_compacting(&disk).unwrap();
-        while streams.write(&batch).is_ok() {}
+        repeat_while!(streams.write(&batch).is_ok());
         let end = streams.stream(1).unwrap().range().unwrap().end;
         for index in (1..40).chain([end / 2]) {
             let mut purge = StreamBatch::new();
@@ -162,7 +163,7 @@ fn truncations_leave_its_room_to_a_compaction_that_has_not_run_yet() {
     for nth in 0..16 {
         batch.append(nth % 2, [7; 990]).unwrap();
     }
-    while streams.write(&batch).is_ok() {}
+    repeat_while!(streams.write(&batch).is_ok());
     let stream = streams.stream(0).unwrap();
     for index in 1..stream.range().unwrap().end {
         let _most_are_refused = stream.truncate_before(index).and_then(|()| streams.flush());
@@ -182,11 +183,13 @@ fn damaged_records_that_keep_a_disk_full_can_be_removed_one_stream_after_the_oth
     let [one, other, beginning, bulk, idle] = [0, 1, 2, 3, 4].map(|id| streams.stream(id).unwrap());
     let [first, second] = [&one, &other].map(|stream| stream.submit([7; 100]).unwrap().1);
     let places = [first, second, beginning.set_meta([7; 100]).unwrap()].map(|it| it.record_ref());
-    while bulk.append([7; 8000]).is_ok() {}
+    repeat_while!(bulk.append([7; 8000]).is_ok());
     let oldest = disk.names().into_iter().filter(|name| name.starts_with("wal-")).min().unwrap();
     places.iter().for_each(|place| disk.damage(&oldest, place.offset() + 50, b"damage"));
     bulk.delete().unwrap();
-    (1..).find(|&index| idle.truncate_before(index).and_then(|()| streams.flush()).is_err());
+    rounds!()
+        .skip(1)
+        .find(|&index| idle.truncate_before(index).and_then(|()| streams.flush()).is_err());
     for damaged in [one, other] {
         assert!(matches!(streams.compact(), Err(Error::Corrupt(_))));
         damaged.delete().unwrap();
@@ -204,9 +207,9 @@ fn dead_segments_go_before_the_copy_that_needs_their_room() {
     disk.set_capacity(Some(2 << 20));
     let streams = open(&disk);
     let [large, bulk] = [0, 1].map(|id| streams.stream(id).unwrap());
-    while bulk.append([7; 8000]).unwrap() < 100 {}
+    repeat_while!(bulk.append([7; 8000]).unwrap() < 100);
     large.append(vec![7; 200 << 10]).unwrap();
-    while bulk.append([7; 8000]).is_ok() {}
+    repeat_while!(bulk.append([7; 8000]).is_ok());
     bulk.delete().unwrap();
     assert_eq!(streams.compact().unwrap().copied_records, 1);
     bulk.append([7; 8000]).unwrap();
@@ -233,7 +236,7 @@ fn a_large_record_is_copied_or_can_be_removed_if_no_space_was_reserved_for_it() 
         disk.set_capacity(Some(1 << 20));
         let streams = open(&disk);
         streams.stream(0).unwrap().append(vec![7; 300 << 10]).unwrap();
-        while streams.stream(1).unwrap().append([7; 8000]).is_ok() {}
+        repeat_while!(streams.stream(1).unwrap().append([7; 8000]).is_ok());
         streams.close().unwrap();
         if !is_reserved {
             let spares = disk.names().into_iter().filter(|name| name.starts_with("spare-"));
@@ -243,7 +246,9 @@ fn a_large_record_is_copied_or_can_be_removed_if_no_space_was_reserved_for_it() 
         let streams = open(&disk);
         let [large, bulk, idle] = [0, 1, 2].map(|id| streams.stream(id).unwrap());
         bulk.delete().unwrap();
-        (1..).find(|&index| idle.truncate_before(index).and_then(|()| streams.flush()).is_err());
+        rounds!()
+            .skip(1)
+            .find(|&index| idle.truncate_before(index).and_then(|()| streams.flush()).is_err());
         if !is_reserved {
             assert!(matches!(streams.compact(), Err(Error::NoSpace { .. })));
             large.delete().unwrap();
@@ -262,13 +267,13 @@ fn an_emptied_log_takes_appends_where_no_whole_segment_fits_beside_the_reserve()
     let stream = streams.stream(1).unwrap();
     for is_read in [false, true, false, true, false] {
         stream.append([7; 8000]).unwrap();
-        while stream.append([7; 8000]).is_ok() || stream.append("").is_ok() {}
+        repeat_while!(stream.append([7; 8000]).is_ok() || stream.append("").is_ok());
         // Then the segments go when the reader does.
         let _reader = is_read.then(|| stream.entries(..).unwrap());
         stream.delete().unwrap();
         streams.flush().unwrap();
         // Only sealed segments are compacted.
-        while streams.step() {}
+        repeat_while!(streams.step());
         streams.compact().unwrap();
     }
 }

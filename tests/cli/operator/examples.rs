@@ -221,7 +221,9 @@ fn end_after_output(mut command: Command, example: &str, root: &Path) -> Output 
             return lines.by_ref().skip_while(|line| !line.contains("records/s")).nth(1);
         }
         let reader = scope.spawn(|| lines.next());
+        let deadline = support::Deadline::start();
         while !reader.is_finished() {
+            deadline.check();
             raw_log(&root.join("var/lib/app/log"), 1);
         }
         reader.join().unwrap()

@@ -62,7 +62,7 @@ fn serve(dir: &Path, round: u64) {
             }
         });
         // Nobody waits for these, so the leader is often ahead when it is killed.
-        for number in 0.. {
+        for number in support::rounds() {
             log.append(format!("{round}-unconfirmed-{number}")).unwrap();
             std::thread::park_timeout(Duration::from_millis(1));
         }

@@ -245,7 +245,9 @@ fn readers_and_snapshots_see_a_batch_whole() {
         std::thread::scope(|scope| {
             let writer = scope.spawn(|| (1..300).for_each(write));
             let number = |value: &[u8]| u64::from_le_bytes(value.try_into().unwrap());
+            let deadline = support::Deadline::start();
             while !writer.is_finished() {
+                deadline.check();
                 let items = store.items().unwrap();
                 assert!(items.windows(2).all(|pair| pair[0].1 == pair[1].1), "{items:?}");
                 // A batch that is seen at one key is seen at every other one after that.

@@ -23,7 +23,7 @@ fn fill(store: &DataWal, value_bytes: usize) -> Map {
     let mut map = BTreeMap::new();
     // Space that is too small for a large value takes small ones.
     for bytes in [value_bytes, 1] {
-        loop {
+        for _ in support::rounds() {
             let (key, value) = (key(map.len()), vec![map.len() as u8; bytes]);
             match store.put(&key, &value) {
                 Ok(()) => drop(map.insert(key, value)),
@@ -89,7 +89,7 @@ fn deletes_cannot_take_what_is_held_back_for_compaction() {
     disk.set_capacity(Some(CAPACITY_BYTES));
     let store = open(&disk, 4096, 2);
     let mut map = fill(&store, 700);
-    for n in 0.. {
+    for n in support::rounds().map(|n| n as usize) {
         match store.delete(key(n)) {
             Ok(_) => drop(map.remove(&key(n))),
             Err(error) => {
@@ -195,7 +195,7 @@ fn compactions_that_copy_nearly_everything_do_not_eat_up_the_reserve() {
     // The file `history` has 32 KiB.
     disk.set_capacity(Some((2 << 20) + (32 << 10)));
     let store = DataWal::builder("sim").segment_bytes(64 << 10).open_sim(&disk).unwrap();
-    for first in (0..).step_by(BATCH_KEYS) {
+    for first in support::rounds().map(|round| round as usize * BATCH_KEYS) {
         let mut batch = WriteBatch::new();
         for key in first..first + BATCH_KEYS {
             batch.put(format!("{key:05}"), [0; 100]).unwrap();

@@ -14,7 +14,7 @@ fn without_descriptors_a_log_goes_on_as_far_as_it_is_prepared_and_heals() {
         };
         let log = builder().open_sim(&disk).unwrap();
         log.append([7; 1000]).unwrap();
-        while log.step() {}
+        support::repeat_while(|| log.step());
         disk.fail_from(0, SimFault::NoDescriptor);
         let mut durable = 1;
         for _ in 0..30 {

@@ -179,7 +179,10 @@ impl Events {
     }
 
     fn open(&mut self) -> Result<(), Broken> {
+        let mut attempts = 0;
         while self.wal.is_none() {
+            attempts += 1;
+            ensure!(attempts < 100, "never opened");
             self.rng = self.path.must();
             let config = WalConfig {
                 dir: "sim".into(),
@@ -455,14 +458,14 @@ fn tell_everybody(at: u64, fault: SimFault, for_good: bool) -> bool {
     let (wal, _, _) = open(&disk).unwrap();
     wal.append(event(0)).unwrap();
     // Until the next segment is prepared.
-    while wal.step() {}
+    support::repeat_while(|| wal.step());
     match for_good {
         true => disk.fail_from(at, fault),
         false => disk.fail_at(at, fault),
     }
     let tickets: Vec<_> = [1, 2, 3, 1, 0, 4, 5, 4].map(|n| wal.submit(event(n))).into();
     let blocking = [wal.append(event(6)), wal.append(event(2)), wal.checkpoint(1).map(|()| 0)];
-    while wal.step() {}
+    support::repeat_while(|| wal.step());
     let waited =
         tickets.into_iter().map(|ticket| ticket.and_then(|ticket| answer(ticket).unwrap()));
     let told: Vec<_> = waited.chain(blocking).collect();
@@ -501,7 +504,8 @@ fn tell_everybody(at: u64, fault: SimFault, for_good: bool) -> bool {
 #[test]
 fn a_failure_reaches_every_caller_of_an_event_log_with_its_root_cause() {
     for (fault, for_good) in FAULTS.into_iter().flat_map(|fault| [(fault, false), (fault, true)]) {
-        let struck = (0..).take_while(|&at| tell_everybody(at, fault, for_good)).count();
+        let struck =
+            support::rounds().take_while(|&at| tell_everybody(at, fault, for_good)).count();
         assert!(struck > 0, "{fault} never struck");
     }
 }

@@ -18,7 +18,7 @@ fn three_segments(disk: &SimDisk) -> Log {
 
 #[test]
 fn records_whose_truncation_counts_are_not_shown_after_a_power_cut() {
-    for at in 0.. {
+    for at in support::rounds() {
         let disk = SimDisk::new(at);
         let log = three_segments(&disk);
         disk.fail_at(at, SimFault::PowerCut);
@@ -62,7 +62,7 @@ fn a_log_whose_queue_failed_closes_although_it_has_a_spare() {
         let disk = SimDisk::new(at);
         let log = builder().spare_segments(2).open_sim(&disk).unwrap();
         log.append("one").unwrap();
-        while log.step() {}
+        support::repeat_while(|| log.step());
         disk.fail_at(at % 3, SimFault::Enter(libc::EBADF));
         let failed = log.append("two").and(log.append("three"));
         // It would hang, which the simulated disk reports as a panic.

@@ -207,7 +207,7 @@ pub(crate) fn try_all(seed: u64, counts: &mut [u64; 5]) -> Result<(), Broken> {
         let mut world = World::new(seed, Steps::All);
         world.prepare(*before)?;
         for (fault, for_good) in WRONG_READS.into_iter().flat_map(|f| [(f, false), (f, true)]) {
-            for index in 0.. {
+            for index in support::rounds() {
                 let seen = world.look(index, fault, for_good);
                 let seen = seen.map_err(|broken| format!("{name}, read {index}: {broken}"))?;
                 counts[seen as usize] += 1;

@@ -6,6 +6,8 @@ use std::sync::Arc;
 use std::task::{Context, Poll, Wake, Waker};
 use std::thread::{self, Thread};
 
+use crate::{Deadline, PATIENCE};
+
 struct Unpark(Thread);
 
 impl Wake for Unpark {
@@ -22,7 +24,23 @@ pub fn block_on<T>(future: impl Future<Output = T>) -> T {
         if let Poll::Ready(done) = future.as_mut().poll(&mut Context::from_waker(&waker)) {
             return done;
         }
-        thread::park();
+        // Polling again after the timeout would hide a lost wake-up, so the deadline fails first.
+        let deadline = Deadline::start();
+        thread::park_timeout(PATIENCE);
+        deadline.check();
+    }
+}
+
+/// Polls a future and steps a log on a simulated disk, alternately.
+pub fn run_stepped<T>(step: impl Fn() -> bool, future: impl Future<Output = T>) -> T {
+    let mut future = pin!(future);
+    let deadline = Deadline::start();
+    loop {
+        if let Poll::Ready(done) = future.as_mut().poll(&mut Context::from_waker(Waker::noop())) {
+            return done;
+        }
+        deadline.check();
+        step();
     }
 }
 

@@ -149,19 +149,32 @@ pub fn disk_bytes(dir: &Path) -> u64 {
     }
 }
 
+/// Far longer than any event in a test takes.
+const PATIENCE: Duration = Duration::from_secs(600);
+
 /// The bound of a loop that waits or retries. Only a hang reaches it. A loop that fills the disk
-/// needs a bound on its rounds instead.
+/// takes its bound from [`rounds`] instead.
 pub struct Deadline(Instant);
 
 impl Deadline {
     pub fn start() -> Deadline {
-        Deadline(Instant::now() + Duration::from_secs(600))
+        Deadline(Instant::now() + PATIENCE)
     }
 
     #[track_caller]
     pub fn check(&self) {
         assert!(Instant::now() < self.0, "the event did not happen");
     }
+}
+
+/// Counts from 0, for a loop that the code under test must end. Panics if that does not happen.
+pub fn rounds() -> impl Iterator<Item = u64> {
+    (0..).inspect(|&round| assert!(round < 100_000, "the loop does not end"))
+}
+
+/// Calls `step` until it returns false, within the bound of [`rounds`].
+pub fn repeat_while(mut step: impl FnMut() -> bool) {
+    rounds().find(|_| !step());
 }
 
 /// Polls for an event that nothing signals, such as a change of files by a background thread.

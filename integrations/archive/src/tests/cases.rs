@@ -28,7 +28,9 @@ pub(super) async fn start(store: &Faulty, log: &Log, name: &str) -> crate::Resul
 }
 
 pub(super) async fn upload(writer: &mut Writer) -> crate::Result<()> {
+    let deadline = support::Deadline::start();
     while writer.read(Duration::ZERO)? || writer.has_work() {
+        deadline.check();
         if writer.has_work() {
             writer.upload().await?;
         }

@@ -72,6 +72,7 @@ async fn a_crash_or_another_process_at_any_step_of_packing_loses_nothing() {
     let run = async {
         for (paused, other) in pairs {
             for steps in 0.. {
+                assert!(steps < 100_000, "the task never ends");
                 let store = it.store.fork();
                 let mut paused = task(paused, &store, &expected);
                 if advance(&mut paused, steps) {

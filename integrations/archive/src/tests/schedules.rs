@@ -129,6 +129,7 @@ async fn no_schedule_of_writing_packing_pruning_and_restoring_loses_a_record() {
 async fn a_prune_at_any_step_of_another_task_is_not_reported_as_damage() {
     for name in ["pack", "prune", "restore", "status", "verify", "follow"] {
         for steps in 0.. {
+            assert!(steps < 100_000, "the task never ends");
             let mut it = Sample::empty().await;
             it.add(3).await;
             let all = Rc::new(RefCell::new(it.records.clone()));

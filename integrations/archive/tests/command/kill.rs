@@ -136,7 +136,9 @@ fn write(server: &Server, role: &str) {
     let mut rng = Rng::of_step(2, cycle.parse().unwrap());
     let appended = Arc::clone(&log);
     let appender = std::thread::spawn(move || {
+        let deadline = support::Deadline::start();
         loop {
+            deadline.check();
             for _ in 0..rng.between(1, 8) {
                 let record = rng.next_u64().to_le_bytes().repeat(rng.between(1, 40) as usize);
                 let _commit = appended.submit(record).unwrap();

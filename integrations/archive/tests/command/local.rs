@@ -161,6 +161,7 @@ fn status_fails_for_a_gap_until_it_is_accepted() {
     let log = Log::builder(it.path("log")).segment_bytes(16 << 10).open().unwrap();
     log.consumers().remove("archive").unwrap();
     while log.first_seq().get() < 12 {
+        assert!(log.durable_seq().get() < 1000, "nothing is truncated");
         let last = log.append(vec![7; 100_000]).unwrap();
         log.checkpoint(last, "").unwrap();
         log.truncate_before(last).unwrap();

@@ -89,7 +89,7 @@ fn lead_and_crash(disk: &SimDisk, config: &Config, data: &str) -> (LogId, SimDis
         let ((logs, group), follower) = (open(disk).unwrap(), Follower::default());
         let streams = logs.streams().clone();
         let running_disk = tokio::spawn(until(move || {
-            while streams.step() {}
+            assert!((0..100_000).any(|_| !streams.step()), "the log never becomes idle");
             false
         }));
         let config = Arc::new(config.clone().validate().unwrap());

@@ -144,6 +144,7 @@ async fn cut_everywhere(seed: u64, history: &[Write]) -> u64 {
         states.push(next);
     }
     for cut in 0.. {
+        assert!(cut < 100_000, "the history never ends");
         let disk = SimDisk::new(seed);
         disk.fail_at(cut, SimFault::PowerCut);
         let context = format!("seed {seed}, power cut at I/O {cut} of {history:?}");

@@ -4,7 +4,10 @@ use super::*;
 
 /// Fills the active segment and starts the next one.
 fn begin_next(queue: &mut WriteQueue) {
-    while push(queue, 8128).unwrap().offset > HEADER_SIZE as u64 {
+    for _ in rounds!() {
+        if push(queue, 8128).unwrap().offset <= HEADER_SIZE as u64 {
+            return;
+        }
         while let Some(batch) = take(queue) {
             give_back(queue, *batch);
         }

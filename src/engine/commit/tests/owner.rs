@@ -250,7 +250,7 @@ fn log_with_delay(batch_delay: Duration) -> Log {
     let log = builder.batch_delay(batch_delay).open_sim(&SimDisk::new(1)).unwrap();
     drop(log.submit("gives the segment its name").unwrap());
     log.flush().unwrap();
-    while log.step() {}
+    repeat_while!(log.step());
     log
 }
 

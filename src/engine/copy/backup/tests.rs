@@ -128,6 +128,7 @@ fn a_truncation_at_any_moment_leaves_a_copy_from_before_it_or_from_after_it() {
     };
     let mut seen = [0, 0];
     for at in 1.. {
+        assert!(at < 100_000, "the copy never ends");
         let (happened, copy, report) = copy_while(&log, at, truncate);
         let first = report.unwrap().first_seq.get();
         assert_eq!(records(&copy), expected(first..=12), "at {at}");
@@ -150,6 +151,7 @@ fn a_cut_at_any_moment_leaves_a_copy_from_before_it_or_from_after_it() {
         memory.remove(&segment_filename(SINGLE, 9)).unwrap();
     };
     for at in 1.. {
+        assert!(at < 100_000, "the copy never ends");
         let (happened, copy, report) = copy_while(&log, at, cut);
         let last = report.unwrap().last_seq.get();
         assert_eq!(last, if happened { 8 } else { 12 });
@@ -177,6 +179,7 @@ fn removed_records_and_those_that_replace_them_are_never_mixed() {
     assert_ne!(wanted[0], wanted[1]);
     let mut seen = [0, 0];
     for at in 1.. {
+        assert!(at < 100_000, "the copy never ends");
         let after = after.clone();
         let (happened, copy, report) = copy_while(before, at, move |memory| {
             memory.names().iter().for_each(|name| memory.remove(name).unwrap());

@@ -325,7 +325,7 @@ fn a_step_that_could_not_be_stored_is_stored_at_close() {
         let mut machine = Machine::new(-3);
         let log = machine.open();
         log.append("before the step").unwrap();
-        while log.step() {}
+        repeat_while!(log.step());
         machine.set_error(0);
         machine.disk.fail_at(at, SimFault::Errno(5));
         let appended = log.append("after the step");

@@ -58,7 +58,7 @@ fn a_record_is_out_of_range_until_it_is_written() {
     for (word, durability) in [("one", Durability::Synced), ("two", Durability::Written)] {
         let seq = log.at(durability).submit(word).unwrap().seq();
         assert!(log.written_seq() < seq);
-        while log.written_seq() < seq {
+        for _ in rounds!().take_while(|_| log.written_seq() < seq) {
             let refused = log.get(seq);
             assert!(matches!(refused, Err(Error::OutOfRange { max, .. }) if max == seq.prev()));
             log.step();

@@ -351,7 +351,9 @@ impl World {
         self.machines[at].knows.maybe.insert(promotion);
         (self.machines[at].durable, self.machines[at].source) = (self.tree[last].seq, None);
         // After a power cut, the operator usually tries again.
+        let deadline = support::Deadline::start();
         while let Role::Follower(_) = self.machines[at].role {
+            deadline.check();
             let promoted = self.run(at, |world| {
                 let role = std::mem::replace(&mut world.machines[at].role, Role::Off);
                 let Role::Follower(replica) = role else { unreachable!() };
@@ -381,10 +383,12 @@ impl World {
 
     pub(super) fn demote_in_place(&mut self, at: usize) {
         note!(self, "{} is demoted", self.show(at));
+        let deadline = support::Deadline::start();
         while self.machines[at].is_writer() {
+            deadline.check();
             if let Open::Raw(log) = &self.service(at).open {
                 // Recovery must find no record that the model has not seen.
-                while log.step() {}
+                support::repeat_while(|| log.step());
             }
             self.observe(at);
             self.may_be_durable(self.machines[at].tip);

@@ -70,7 +70,9 @@ mod tests {
     fn the_time_of_a_busy_loop_is_not_that_of_the_process() {
         let (_background, enough) = (BackgroundLoad::start(1).unwrap(), Duration::from_millis(20));
         let (process, busy) = (CpuClock::of_process().unwrap(), busy()[0]);
+        let started = std::time::Instant::now();
         while busy.read().unwrap() < enough {
+            assert!(started.elapsed().as_secs() < 600, "the busy loop does not run");
             std::thread::yield_now();
         }
         assert!(cpu_time().unwrap() + enough <= process.read().unwrap());
