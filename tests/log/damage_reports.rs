@@ -105,3 +105,22 @@ fn every_reading_of_a_damaged_event_log_says_so() {
     let found = reader::recover(&dir).unwrap();
     assert_eq!((found.events.len() as u64, found.recovery.verdict), (4, Verdict::Corrupt));
 }
+
+#[test]
+fn a_damaged_length_hides_no_large_batch_from_salvage() {
+    /// The highest byte of the payload's length in a batch header.
+    const LENGTH_AT: usize = 47;
+    let dir = tempfile::tempdir().unwrap();
+    let log = Log::open(dir.path()).unwrap();
+    log.append("first").unwrap();
+    log.append(vec![7; 100_000]).unwrap();
+    log.close().unwrap();
+    let segment = dir.path().join("wal-00000000000000000001.seg");
+    let mut bytes = std::fs::read(&segment).unwrap();
+    // Salvage would repair a single bit.
+    bytes[LENGTH_AT] ^= 0b11;
+    std::fs::write(&segment, bytes).unwrap();
+    let found = Log::builder(dir.path()).salvage().unwrap();
+    assert_eq!(found.records(), 1);
+    assert_eq!(found.islands[0].first_seq.get(), 2);
+}

@@ -96,7 +96,9 @@ impl SegmentScanner {
             if is_valid {
                 search.at = (offset + header.frame_bytes()).next_multiple_of(search.step);
             } else if may_count {
-                search.wasted += header.end_bytes();
+                // Nothing is read beyond the end of the file. If a damaged length counted in full,
+                // one flipped bit would hide all later batches that are not small.
+                search.wasted += header.end_bytes().min(self.file_bytes - offset);
             }
             return Ok(Some(Candidate { offset, header, is_valid, is_v1 }));
         }
