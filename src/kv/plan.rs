@@ -9,8 +9,8 @@ use crate::compaction::GROUP_BYTES;
 use crate::kv::store::Store;
 use crate::{Segment, Seq};
 
-/// The approximate overhead of a batch: its header and padding.
-const BATCH_EXTRA_BYTES: u64 = 4 << 10;
+/// The least that is assumed for the overhead of a batch: its header and padding.
+const BATCH_EXTRA_BYTES_MIN: u64 = 4 << 10;
 /// A segment is mostly padding if it is more than this many times the size of its copy.
 const PADDING_FACTOR: u64 = 2;
 
@@ -62,6 +62,8 @@ impl CompactionPlan {
         });
         let live: HashMap<Seq, Live> = live.into_iter().collect();
         let first_seq = store.log.first_seq();
+        // With less than a unit, a small copy would itself count as padding, and be copied again.
+        let batch_extra_bytes = store.space.padded(BATCH_EXTRA_BYTES_MIN);
         let is_worth = |&(at, segment): &(usize, &Segment)| {
             let live = live.get(&segment.first_seq).copied().unwrap_or_default();
             let last_seq = segment.last_seq.unwrap_or(appended);
@@ -71,7 +73,7 @@ impl CompactionPlan {
             let garbage = bytes.saturating_sub(live.bytes);
             let is_above = |percent| garbage > 0 && garbage * 100 >= bytes * u64::from(percent);
             // The copies fill whole batches, plus a partial one at each end.
-            let copies = live.bytes + (live.bytes / GROUP_BYTES + 2) * BATCH_EXTRA_BYTES;
+            let copies = live.bytes + (live.bytes / GROUP_BYTES + 2) * batch_extra_bytes;
             // Each open starts a segment, so short runs leave files that could share a block.
             let shares_a_block = segment.last_seq.is_some()
                 && at > 0
