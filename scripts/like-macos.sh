@@ -4,7 +4,11 @@
 # for bash 3.2, put it first on the PATH. This is no substitute for a Mac: the kernel is still Linux.
 #
 # PAGE_BYTES sets the page size: 16384 as on Apple Silicon, or 65536 as on some ARM servers.
+#
+# A sync takes 4 to 20 ms on a Mac, so the script also fails if the tests make too many of them.
 set -euo pipefail
+page_bytes=${PAGE_BYTES:-16384}
+syncs_max=15000
 cd "$(dirname "$0")/.."
 work=$(realpath -m "${CARGO_TARGET_DIR:-target}/like-macos")
 root=$(mktemp -d -t like-macos.XXXXXX)
@@ -42,21 +46,53 @@ fi
 
 # Pages are large, and every file system copies on write, as APFS does. Only the programs that are
 # built here see that: the allocator of rustc, for one, refuses a page size that it does not expect.
-cc -shared -fPIC -DPAGE_BYTES="${PAGE_BYTES:-16384}" -o "$work/tools/pages.so" -x c - -ldl <<'C'
+# Each sync takes 4 ms more, or a test that runs for a fixed time would make more of them than a Mac
+# can. All processes count them in one mapped file, which takes none of their descriptors.
+head -c 8 /dev/zero >"$work/tools/syncs"
+chmod a+w "$work/tools/syncs"
+cc -shared -fPIC -DPAGE_BYTES="$page_bytes" -DSYNCS="\"$work/tools/syncs\"" \
+    -o "$work/tools/mac.so" -x c - -ldl <<'C'
 #define _GNU_SOURCE
 #include <dlfcn.h>
+#include <fcntl.h>
 #include <limits.h>
 #include <linux/magic.h>
+#include <stdint.h>
 #include <string.h>
+#include <sys/mman.h>
+#include <sys/syscall.h>
 #include <sys/vfs.h>
 #include <unistd.h>
 
 static int is_built_here;
+static _Atomic uint64_t *syncs;
 
 __attribute__((constructor)) static void find_program(void) {
     char path[PATH_MAX] = "";
     if (readlink("/proc/self/exe", path, sizeof path - 1) > 0)
         is_built_here = strstr(path, "/like-macos") != NULL;
+}
+
+__attribute__((constructor)) static void map_counter(void) {
+    int descriptor = open(SYNCS, O_RDWR);
+    syncs = mmap(NULL, sizeof *syncs, PROT_READ | PROT_WRITE, MAP_SHARED, descriptor, 0);
+    close(descriptor);
+}
+
+static int count_sync(long call, int descriptor) {
+    if (is_built_here) {
+        ++*syncs;
+        usleep(4000);
+    }
+    return syscall(call, descriptor);
+}
+
+int fsync(int descriptor) {
+    return count_sync(SYS_fsync, descriptor);
+}
+
+int fdatasync(int descriptor) {
+    return count_sync(SYS_fdatasync, descriptor);
 }
 
 long sysconf(int name) {
@@ -74,5 +110,14 @@ C
 
 # A Mac with eight cores runs twelve tests at a time, within 256 open files.
 ulimit -Sn 256
+status=0
 PATH=$work/tools:$PATH TMPDIR=$root/var/$folder/ RUST_TEST_THREADS=12 CARGO_TARGET_DIR=$work \
-    LD_PRELOAD=$work/tools/pages.so "$work/source/ci/test.sh" "$@"
+    LD_PRELOAD=$work/tools/mac.so "$work/source/ci/test.sh" "$@" || status=$?
+
+read -r syncs < <(od -An -tu8 "$work/tools/syncs")
+echo "$syncs syncs"
+if [ "$page_bytes" -eq 16384 ] && [ "$syncs" -gt "$syncs_max" ]; then
+    echo "the limit is $syncs_max syncs: use fewer rounds, larger batches or the simulated disk" >&2
+    exit 1
+fi
+exit "$status"
