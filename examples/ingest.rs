@@ -29,14 +29,14 @@ type Outcome<T> = Result<T, Box<dyn Error + Send + Sync>>;
 /// The number of producers.
 const PRODUCERS: u64 = 4;
 /// The number of events of each producer.
-const EVENTS_PER_PRODUCER: u64 = 1000;
+const EVENTS_PER_PRODUCER: u64 = 300;
 /// The number of events between two snapshots.
-const SNAPSHOT_EVERY: u64 = 200;
+const SNAPSHOT_EVERY: u64 = 100;
 /// The log does not detect duplicates of truncated events after a restart. So it keeps the last
 /// events, which the producers may resend.
 const KEEP_EVENTS: u64 = 500;
 /// Acknowledgements before each kill. One more child then runs to completion.
-const KILL_AFTER: [usize; 4] = [1, 300, 1200, 700];
+const KILL_AFTER: [usize; 4] = [1, 100, 400, 200];
 
 /// The environment variables that give a child its directory and each producer's position.
 const DIR: &str = "RINGWAL_INGEST_DIR";

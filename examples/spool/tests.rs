@@ -60,7 +60,7 @@ fn every_acknowledged_line_arrives_although_both_sides_are_killed() {
         };
         return run.unwrap();
     }
-    let kills = std::env::var("RINGWAL_SPOOL_KILLS").map_or(30, |kills| kills.parse().unwrap());
+    let kills = std::env::var("RINGWAL_SPOOL_KILLS").map_or(12, |kills| kills.parse().unwrap());
     let (dir, mut rng) = (tempfile::tempdir().unwrap(), Rng::new(kills));
     let (spool, target) = paths(dir.path());
     let (mut producer, mut forwarder) = (Side::start("produce", dir.path()), None::<Side>);

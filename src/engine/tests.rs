@@ -180,8 +180,11 @@ fn what_was_acknowledged_before_a_failure_is_there_after_reopening() {
     for kind in ["write and sync", "write", "sync", "install", "seal"] {
         for nth in 0..4 {
             let dir = tempfile::tempdir().unwrap();
-            let rig =
-                rig(dir.path(), |b| b.segment_bytes(8192), fault(kind, nth, io::ErrorKind::Other));
+            let rig = rig(
+                dir.path(),
+                |b| b.segment_bytes(2 * crate::sys::page_bytes()),
+                fault(kind, nth, io::ErrorKind::Other),
+            );
             let mut acknowledged = 0;
             for n in 0..12_u64 {
                 let level = if kind == "write" || kind == "sync" && n % 3 != 2 {

@@ -214,7 +214,9 @@ fn the_index_of_a_datawal_store_shrinks_with_deletes() {
     let (heap, dir) = (Heap::start(), tempfile::tempdir().unwrap());
     let mut open = ringwal::datawal::DataWal::open(dir.path()).unwrap();
     open.put(b"first", b"").unwrap();
-    let small = heap.bytes() / KIB + 64;
+    // The log keeps a few buffers, each of at least a unit.
+    let unit = support::unit_bytes(ringwal::BackendKind::Auto) as usize;
+    let small = (heap.bytes() + 4 * unit) / KIB + 48;
     (0..1000_u64).for_each(|key| open.put(&key.to_le_bytes(), b"").unwrap());
     (0..1000_u64).for_each(|key| open.delete(&key.to_le_bytes()).unwrap());
     heap.assert_below(small, "after the deletes");

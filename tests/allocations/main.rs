@@ -72,6 +72,8 @@ const BESIDE: u64 = 64;
 const RECORD: [u8; 100] = [7; 100];
 const RECORDS: u64 = 1600;
 const THREADS: u64 = 8;
+/// Each blocking append of a lone thread takes a sync.
+const APPENDS_PER_THREAD: u64 = 80;
 const WINDOW: usize = 400;
 
 /// Counts the allocations of `load` and its batches, after a first run to warm up.
@@ -82,7 +84,7 @@ fn assert_none_for_a_record(name: &str, log: &Log, load: impl Fn(&Log) -> u64) {
     let batches = log.metrics().batches - batches;
     let bound = EACH_BATCH_MAX * batches + BESIDE;
     assert!(allocations <= bound, "{name}: {allocations} allocations in {batches} batches");
-    println!("{name}: {allocations} allocations, {batches} batches, {RECORDS} records");
+    println!("{name}: {allocations} allocations, {batches} batches");
 }
 
 /// Blocking appends from `threads` threads, which are spawned before the measurement.
@@ -92,7 +94,7 @@ fn blocking(log: &Log, threads: u64) -> u64 {
         for _ in 0..threads {
             scope.spawn(|| {
                 begin.wait();
-                for _ in 0..RECORDS / threads {
+                for _ in 0..APPENDS_PER_THREAD {
                     log.append(RECORD).unwrap();
                 }
                 end.wait();

@@ -106,7 +106,9 @@ fn the_status_and_the_writer_warn_before_a_consumer_is_lost() {
         assert_eq!(said.contains("consumer audit"), status != "ok", "{said}");
         let audit = &json(0, "consumers", &dir)["consumers"][0];
         assert_eq!(audit["status"], status);
-        assert_eq!(audit["limit_used"], audit["lag_bytes"].as_f64().unwrap() / 1_048_576.0);
+        // serde_json may parse the last digit inexactly.
+        let used_bytes = audit["limit_used"].as_f64().unwrap() * 1_048_576.0;
+        assert_eq!(audit["lag_bytes"], used_bytes.round() as u64);
     }
     std::fs::write(dir.join("consumer-audit.cursor"), "no cursor").unwrap();
     let said = stderr(&expect(0, "append --generate 1 --retain-bytes 1MiB", &dir));

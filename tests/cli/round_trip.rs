@@ -72,7 +72,7 @@ fn acknowledgements_are_what_recovery_shows() {
                 "append",
                 "--acks",
                 "--generate",
-                "500",
+                "60",
                 "--size",
                 "100",
                 "--backend",
@@ -85,7 +85,7 @@ fn acknowledgements_are_what_recovery_shows() {
             let appended = run(&args, &dir);
             assert_exit(&appended, 0);
             let acks = parse_digests(&appended.stdout);
-            assert_eq!(acks.len(), 500, "{backend} {threads} {window}");
+            assert_eq!(acks.len(), 60, "{backend} {threads} {window}");
             let recovered = run(&["recover", "--format", "digest", "--backend", backend], &dir);
             assert_exit(&recovered, 0);
             assert_eq!(parse_digests(&recovered.stdout), acks);

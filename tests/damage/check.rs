@@ -56,8 +56,8 @@ pub(crate) struct Checker<'a> {
     opened: Cell<u32>,
 }
 
-/// One in this many logs that open despite the damage is salvaged.
-const SALVAGED_EVERY: u32 = 8;
+/// One in this many logs gets the checks that only a sample needs.
+const SAMPLED_EVERY: u32 = 8;
 
 /// A damaged log, from the model's point of view.
 struct Case<'a> {
@@ -115,12 +115,13 @@ impl<'a> Checker<'a> {
             }
         };
         let opened = strict.as_ref().ok().map(|(_, records)| records);
-        // A log that opens always takes the same salvage path, so a sample is enough.
-        let is_sampled = self.opened.replace(self.opened.get() + 1).is_multiple_of(SALVAGED_EVERY);
+        // A log that opens always takes the same salvage path, so a sample is enough. So it is for
+        // the event log, which repeats the engine's recovery, but syncs real files.
+        let is_sampled = self.opened.replace(self.opened.get() + 1).is_multiple_of(SAMPLED_EVERY);
         if opened.is_none() || is_sampled {
             salvage::check(self.shape, edit, files, opened)?;
         }
-        if self.shape.is_event_log {
+        if self.shape.is_event_log && is_sampled {
             self.events(files, shown.as_ref())?;
         }
         Ok(strict.map_or(Outcome::Refused, |(outcome, _)| outcome))

@@ -68,16 +68,20 @@ fn an_idle_log_fails_if_a_file_or_the_directory_is_deleted_or_replaced() {
     fs::rename(moved.dir(), parent.path().join("away")).unwrap();
     truncated.truncate_before(Seq::new(2)).unwrap();
     truncated.truncate_after(Seq::new(2)).unwrap();
-    let mut logs = Vec::new();
-    for (nth, accident) in accidents.into_iter().enumerate() {
-        let backend = [BackendKind::Auto, BackendKind::Std][nth % 2];
-        logs.push(three_segments(&parent.path().join(nth.to_string()), backend));
-        accident(logs[nth].dir());
-    }
-    for log in logs {
-        // This ends when the log fails, and writes nothing.
-        assert_lost(&log.wait_durable(Seq::new(4)).unwrap_err(), log.dir());
-        assert_lost(&log.append("late").unwrap_err(), log.dir());
+    // The logs of a group wait for their checks together. All of them would take many descriptors.
+    for (group, accidents) in accidents.chunks(3).enumerate() {
+        let mut logs = Vec::new();
+        for (nth, accident) in (3 * group..).zip(accidents) {
+            let backend = [BackendKind::Auto, BackendKind::Std][nth % 2];
+            let log = three_segments(&parent.path().join(nth.to_string()), backend);
+            accident(log.dir());
+            logs.push(log);
+        }
+        for log in logs {
+            // This ends when the log fails, and writes nothing.
+            assert_lost(&log.wait_durable(Seq::new(4)).unwrap_err(), log.dir());
+            assert_lost(&log.append("late").unwrap_err(), log.dir());
+        }
     }
     truncated.append("healthy").unwrap();
     if cfg!(target_os = "linux") {

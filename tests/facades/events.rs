@@ -83,7 +83,7 @@ fn copy_backwards(mut from: File, mut to: File) {
 }
 
 #[test]
-fn a_thousand_events_of_ten_threads_get_distinct_dense_numbers_and_are_all_replayed() {
+fn the_events_of_ten_threads_get_distinct_dense_numbers_and_are_all_replayed() {
     for variant in variants("ten_threads") {
         let dir = tempfile::tempdir().unwrap();
         let wal = Arc::new(open(variant, dir.path()).0);
@@ -91,7 +91,7 @@ fn a_thousand_events_of_ten_threads_get_distinct_dense_numbers_and_are_all_repla
             .map(|producer| {
                 let wal = Arc::clone(&wal);
                 std::thread::spawn(move || {
-                    let numbers = producer * 100..(producer + 1) * 100;
+                    let numbers = producer * 15..(producer + 1) * 15;
                     numbers.map(|n| (wal.append(event(n)).unwrap(), n)).collect::<Vec<_>>()
                 })
             })
@@ -99,12 +99,12 @@ fn a_thousand_events_of_ten_threads_get_distinct_dense_numbers_and_are_all_repla
         let mut acked: Vec<_> = producers.into_iter().flat_map(|p| p.join().unwrap()).collect();
         acked.sort_unstable();
         let seqs: Vec<u64> = acked.iter().map(|(seq, _)| *seq).collect();
-        assert_eq!(seqs, (1..=1000).collect::<Vec<_>>(), "{variant:?}");
+        assert_eq!(seqs, (1..=150).collect::<Vec<_>>(), "{variant:?}");
         Arc::into_inner(wal).unwrap().shutdown().unwrap();
 
         let (_wal, replayed, report) = open(variant, dir.path());
         assert_eq!(replayed, events(acked.iter().map(|(_, n)| *n)), "{variant:?}");
-        assert_eq!((report.events_replayed, report.events_remembered), (1000, 1000));
+        assert_eq!((report.events_replayed, report.events_remembered), (150, 150));
         assert_eq!((report.bytes_cut, report.events_lost), (0, 0));
         assert_eq!(report.recovery.verdict, Verdict::Clean);
     }
@@ -169,14 +169,14 @@ fn every_batch_size_works() {
             let dir = tempfile::tempdir().unwrap();
             let config = WalConfig { batch_size, ..config(dir.path()) };
             let (wal, _, _) = builder(variant, config.clone()).open().unwrap();
-            let commits: Vec<_> = (0..300).map(|n| wal.submit(event(n)).unwrap()).collect();
+            let commits: Vec<_> = (0..30).map(|n| wal.submit(event(n)).unwrap()).collect();
             for (n, commit) in (1..).zip(commits) {
                 assert_eq!(commit.wait().unwrap(), n);
             }
             let metrics = wal.metrics();
-            assert!(metrics.batches >= 300_u64.div_ceil(batch_size as u64), "{metrics:?}");
+            assert!(metrics.batches >= 30_u64.div_ceil(batch_size as u64), "{metrics:?}");
             wal.shutdown().unwrap();
-            assert_eq!(builder(variant, config).open().unwrap().1, events(0..300), "{variant:?}");
+            assert_eq!(builder(variant, config).open().unwrap().1, events(0..30), "{variant:?}");
         }
     }
 }

@@ -27,7 +27,7 @@ fn reopened_streams_shrink_when_the_consumer_that_held_their_garbage_is_removed(
     drop(streams.consumers().open("audit").unwrap());
     let (kept, bulk) = (streams.stream("kept").unwrap(), streams.stream("bulk").unwrap());
     kept.append("order").unwrap();
-    (0..40).for_each(|_| _ = bulk.append(VALUE).unwrap());
+    (0..12).for_each(|_| _ = bulk.append([7; 60_000]).unwrap());
     bulk.delete().unwrap();
     streams.close().unwrap();
 
@@ -62,7 +62,7 @@ fn a_reopened_store_shrinks_when_its_consumer_moves_on() {
     let builder = DataWal::builder(dir.path()).segment_bytes(SEGMENT_BYTES);
     let store = builder.clone().open().unwrap();
     drop(store.consumers().open("audit").unwrap());
-    (0..40).for_each(|_| store.put("key", VALUE).unwrap());
+    (0..20).for_each(|_| store.put("key", VALUE).unwrap());
     store.close().unwrap();
 
     let store = builder.compact_above_percent(Some(50)).open().unwrap();

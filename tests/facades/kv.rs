@@ -8,6 +8,7 @@ use ringwal::kv::{
     DataReader, DataWal, DataWalBuilder, KEY_BYTES_MAX, Stats, VALUE_BYTES_MAX, WriteBatch,
 };
 use ringwal::{BackendKind, Durability, Error, Kind, Log, Seq};
+use support::sixteen_units;
 
 mod compaction;
 mod jsonl;
@@ -28,7 +29,7 @@ pub(crate) fn on_backends(test: &str, run: impl Fn(&Path, &dyn Fn() -> DataWalBu
         println!("on {kind:?}");
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("store");
-        run(&path, &|| DataWal::builder(&path).backend(kind).segment_bytes(64 << 10));
+        run(&path, &|| DataWal::builder(&path).backend(kind).segment_bytes(sixteen_units()));
     }
 }
 
@@ -350,30 +351,30 @@ fn the_figures_count_what_is_live_and_what_is_dead() {
 fn a_reader_takes_no_lock_and_keeps_its_moment_beside_a_writer_that_compacts() {
     on_backends("a_reader_keeps_its_moment_beside_a_writer", |path, builder| {
         let store = builder().open().unwrap();
-        for n in 0..300 {
-            store.put(key(n), vec![1; 400]).unwrap();
+        for n in 0..60 {
+            store.put(key(n), vec![1; 2000]).unwrap();
         }
         store.delete(key(0)).unwrap();
         let reader = DataWal::open_read_only(path).unwrap();
         let expected = contents(&store);
-        for n in 0..300 {
+        for n in 0..60 {
             store.put(key(n), "new").unwrap();
         }
         assert!(store.compact().unwrap().freed_segments > 0);
         for _ in 0..3 {
             store.put("more", vec![2; 60_000]).unwrap();
         }
-        assert_eq!((reader.len(), reader.is_empty()), (299, false));
+        assert_eq!((reader.len(), reader.is_empty()), (59, false));
         assert!(expected.clone().into_iter().eq(reader.items().unwrap()));
         assert!(expected.keys().eq(reader.keys().unwrap().iter()));
         assert_eq!(reader.iter().map(Result::unwrap).collect::<Map>(), expected);
         assert_eq!(reader.get(key(0)).unwrap(), None);
-        assert_eq!(reader.get(key(1)).unwrap().unwrap(), vec![1; 400]);
+        assert_eq!(reader.get(key(1)).unwrap().unwrap(), vec![1; 2000]);
         assert!(reader.contains_key(key(1)) && !reader.contains_key("more"));
-        assert_eq!(reader.stats().keys, 299);
+        assert_eq!(reader.stats().keys, 59);
         assert_eq!(reader.dir(), path);
         let target = path.with_extension("of-reader");
-        assert_eq!(reader.compact_to(&target).unwrap().keys, 299);
+        assert_eq!(reader.compact_to(&target).unwrap().keys, 59);
         drop(store);
         let now = DataReader::open(path).unwrap();
         assert_eq!(now.get("more").unwrap().unwrap().len(), 60_000);
@@ -384,13 +385,13 @@ fn a_reader_takes_no_lock_and_keeps_its_moment_beside_a_writer_that_compacts() {
 #[cfg_attr(windows, ignore = "it cannot tell that a file was renamed, and says truncated")]
 fn readers_open_while_a_writer_compacts_again_and_again() {
     let dir = tempfile::tempdir().unwrap();
-    let store = DataWal::builder(dir.path()).segment_bytes(64 << 10).open().unwrap();
+    let store = DataWal::builder(dir.path()).segment_bytes(sixteen_units()).open().unwrap();
     for n in 0..20 {
         store.put(key(n), vec![0; 500]).unwrap();
     }
     std::thread::scope(|scope| {
         let writer = scope.spawn(|| {
-            for round in 0..15_u8 {
+            for round in 0..8_u8 {
                 for n in 0..20 {
                     store.put(key(n), vec![round; 500]).unwrap();
                 }

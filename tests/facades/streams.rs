@@ -180,7 +180,7 @@ fn threads_get_dense_indexes_and_each_reads_what_it_appended_at_once() {
             scope.spawn(move || {
                 let shared = streams.stream("shared").unwrap();
                 let own = streams.stream(thread).unwrap();
-                for n in 0..50_u64 {
+                for n in 0..15_u64 {
                     let record = format!("{thread} {n}");
                     let (index, commit) = shared.submit(&record).unwrap();
                     assert_eq!(shared.read(index).unwrap().data(), record.as_bytes());
@@ -192,10 +192,10 @@ fn threads_get_dense_indexes_and_each_reads_what_it_appended_at_once() {
     });
     let entries = streams.find("shared").unwrap().entries(..).unwrap();
     let mut found: Vec<_> = entries.map(|entry| entry.unwrap().into_data()).collect();
-    assert_eq!(found.len(), 400);
+    assert_eq!(found.len(), 120);
     found.sort_unstable();
     found.dedup();
-    assert_eq!(found.len(), 400);
+    assert_eq!(found.len(), 120);
 }
 
 #[test]

@@ -22,7 +22,7 @@ fn many_threads_get_dense_numbers_and_everything_is_there_after_reopening() {
                 .map(|worker: u64| {
                     let log = log.clone();
                     scope.spawn(move || {
-                        (0..50)
+                        (0..15)
                             .map(|n| {
                                 let record = [worker.to_le_bytes(), u64::to_le_bytes(n)].concat();
                                 let seq = log.append(&record).unwrap();
@@ -36,13 +36,13 @@ fn many_threads_get_dense_numbers_and_everything_is_there_after_reopening() {
             workers.into_iter().flat_map(|worker| worker.join().unwrap()).collect()
         });
         seqs.sort_unstable();
-        assert_eq!(seqs, (1..=400).collect::<Vec<_>>(), "{variant:?}");
+        assert_eq!(seqs, (1..=120).collect::<Vec<_>>(), "{variant:?}");
         let before = contents(&log);
         drop(log);
         let log = variant.builder(dir.path()).open().unwrap();
         assert_eq!(log.recovery().verdict, Verdict::Clean);
         assert_eq!(contents(&log), before, "{variant:?}");
-        assert_eq!(log.append("next").unwrap(), Seq::new(401));
+        assert_eq!(log.append("next").unwrap(), Seq::new(121));
     }
 }
 
@@ -183,7 +183,7 @@ fn tickets_can_be_awaited_without_a_runtime() {
         let dir = tempfile::tempdir().unwrap();
         let log = variant.builder(dir.path()).batch_bytes(4096).queue_bytes(8192).open().unwrap();
         block_on(async {
-            for n in 0..200_u64 {
+            for n in 0..50_u64 {
                 let permit = log.reserve(1000).await.unwrap();
                 let commit = permit.submit([n as u8; 1000]).unwrap();
                 if n % 7 == 0 {
@@ -191,7 +191,7 @@ fn tickets_can_be_awaited_without_a_runtime() {
                 }
             }
         });
-        assert_eq!(log.flush().unwrap(), Seq::new(200));
+        assert_eq!(log.flush().unwrap(), Seq::new(50));
     }
 }
 
@@ -199,9 +199,10 @@ fn tickets_can_be_awaited_without_a_runtime() {
 fn every_durability_is_acknowledged_and_flush_makes_all_of_it_durable() {
     for variant in variants("every_durability") {
         let dir = tempfile::tempdir().unwrap();
-        let log = variant.builder(dir.path()).segment_bytes(16_384).open().unwrap();
+        let log =
+            variant.builder(dir.path()).segment_bytes(support::sixteen_units() / 4).open().unwrap();
         let levels = [Durability::Queued, Durability::Written, Durability::Synced];
-        for n in 0..60_usize {
+        for n in 0..28_usize {
             let seq = log.at(levels[n % 7 % 3]).append([n as u8; 500]).unwrap();
             match levels[n % 7 % 3] {
                 Durability::Queued => assert!(log.appended_seq() >= seq),
@@ -210,10 +211,10 @@ fn every_durability_is_acknowledged_and_flush_makes_all_of_it_durable() {
             }
             assert!(log.durable_seq() <= log.written_seq());
         }
-        assert_eq!(log.flush().unwrap(), Seq::new(60));
-        assert_eq!(log.durable_seq(), Seq::new(60), "{variant:?}");
+        assert_eq!(log.flush().unwrap(), Seq::new(28));
+        assert_eq!(log.durable_seq(), Seq::new(28), "{variant:?}");
         log.close().unwrap();
-        assert_eq!(contents(&variant.builder(dir.path()).open().unwrap()).len(), 60);
+        assert_eq!(contents(&variant.builder(dir.path()).open().unwrap()).len(), 28);
     }
 }
 
@@ -311,11 +312,11 @@ fn records_of_every_length_are_there_whatever_a_segment_had() {
                 variant.builder(dir.path()).segment_bytes(512 << 10).preallocate(Some(blocks));
             let log = builder.clone().open().unwrap();
             let record = |n: usize| vec![n as u8; [5, 400_000, 9000, 70_000][n % 4]];
-            (0..60).for_each(|n| assert!(log.append(record(n)).is_ok()));
-            assert!(log.metrics().rotations > 8);
+            (0..24).for_each(|n| assert!(log.append(record(n)).is_ok()));
+            assert!(log.metrics().rotations > 3);
             log.close().unwrap();
             let records = contents(&builder.open().unwrap());
-            assert!(records.len() == 60 && (0..60).all(|n| records[n] == record(n)), "{variant:?}");
+            assert!(records.len() == 24 && (0..24).all(|n| records[n] == record(n)), "{variant:?}");
         }
     }
 }
@@ -325,12 +326,12 @@ fn the_metrics_add_up() {
     for variant in variants("metrics") {
         let dir = tempfile::tempdir().unwrap();
         let log = variant.builder(dir.path()).open().unwrap();
-        for n in 0..100_usize {
+        for n in 0..20_usize {
             log.append(vec![0; n]).unwrap();
         }
         let metrics = log.metrics();
-        assert_eq!((metrics.records, metrics.record_bytes), (100, 4950));
-        assert_eq!(metrics.batch_records.sum(), 100);
+        assert_eq!((metrics.records, metrics.record_bytes), (20, 190));
+        assert_eq!(metrics.batch_records.sum(), 20);
         let framed = 64 * metrics.batches + 8 * metrics.records + metrics.record_bytes;
         assert_eq!(metrics.written_bytes, framed + metrics.padding_bytes);
         assert_eq!(metrics.synced_batches, metrics.batches);

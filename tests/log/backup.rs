@@ -1,4 +1,4 @@
-//! Runs each backup method that the manual calls safe 100 times, during appends, rotations,
+//! Runs each backup method that the manual calls safe several times, during appends, rotations,
 //! truncations and recycling. Every copy must open strictly and have all records that were
 //! acknowledged before it began.
 
@@ -18,22 +18,35 @@ use ringwal::{BackendKind, Builder, Durability, Error, Log, RecoveryPolicy, Seq,
 mod btrfs;
 mod ways;
 
-/// The number of copies per method.
-const ROUNDS: usize = 100;
 const APPENDERS: u64 = 3;
 /// The number of records that a truncation keeps.
-const KEPT: u64 = 100;
-const TIDY_EVERY: u64 = 50;
+const KEPT: u64 = 20;
+const TIDY_EVERY: u64 = 10;
 /// How often a thread looks whether it is time to tidy up.
 const POLL: Duration = Duration::from_micros(200);
 
-/// A directory in memory, if possible, because 100 copies take 1,000 syncs.
+/// The number of copies per method.
+fn rounds() -> usize {
+    support::cases(6) as usize
+}
+
+/// A directory in memory, if possible, because each copy takes dozens of syncs.
 fn new_parent() -> tempfile::TempDir {
     tempfile::tempdir_in("/dev/shm").unwrap_or_else(|_| tempfile::tempdir().unwrap())
 }
 
+fn segment_bytes() -> u64 {
+    8 * support::unit_bytes(BackendKind::Std)
+}
+
+/// Whether appends must wait for the next tidying. Otherwise the log grows during a slow copy,
+/// which makes the next copy slower still.
+fn is_far_ahead(seq: u64, tidied: &AtomicU64) -> bool {
+    seq > tidied.load(Ordering::Relaxed) + TIDY_EVERY
+}
+
 fn builder(dir: &Path, backend: BackendKind) -> Builder {
-    Log::builder(dir).backend(backend).segment_bytes(32 << 10).recycle_segments(2)
+    Log::builder(dir).backend(backend).segment_bytes(segment_bytes()).recycle_segments(2)
 }
 
 /// Calls each part of a load in a loop on its own thread, until `copy` returns.
@@ -126,14 +139,19 @@ fn copies_of_a_busy_log(backend: BackendKind, rounds: usize, back_up: impl Fn(&L
 fn copies_in(parent: &Path, backend: BackendKind, rounds: usize, back_up: impl Fn(&Log, &Path)) {
     let log = builder(&parent.join("log"), backend).open().unwrap();
     let acked = Acked::default();
-    let append = || acked.append(&log);
     let mut copies = Vec::new();
     let last = AtomicU64::new(0);
+    let append = || match is_far_ahead(log.durable_seq().get(), &last) {
+        true => thread::park_timeout(POLL),
+        false => acked.append(&log),
+    };
     let tidy = || tidy_up(&log, &last);
     let mut load: Vec<&(dyn Fn() + Sync)> = vec![&tidy];
     load.extend((0..APPENDERS).map(|_| &append as &(dyn Fn() + Sync)));
     beside(&load, || {
         for round in 0..rounds {
+            // The first copy may be of an empty log. The others are of one that is being truncated.
+            support::poll_until(|| round == 0 || log.first_seq() > Seq::FIRST);
             let copy = parent.join(format!("copy-{round}"));
             let (seq, checkpoint) = (log.durable_seq(), log.last_checkpoint().map(|it| it.seq));
             back_up(&log, &copy);
@@ -141,7 +159,6 @@ fn copies_in(parent: &Path, backend: BackendKind, rounds: usize, back_up: impl F
             fs::remove_dir_all(&copy).unwrap();
         }
     });
-    assert!(log.first_seq() > Seq::FIRST, "something was truncated");
     let acked = acked.contents.into_inner().unwrap();
     for Copied(records) in copies {
         for (seq, content) in records {
@@ -156,7 +173,7 @@ fn copies_in(parent: &Path, backend: BackendKind, rounds: usize, back_up: impl F
 #[test]
 fn every_copy_that_a_busy_log_makes_of_itself_opens_with_what_was_acknowledged() {
     for backend in [BackendKind::Std, BackendKind::Auto] {
-        copies_of_a_busy_log(backend, ROUNDS / 2, |log, copy| {
+        copies_of_a_busy_log(backend, rounds().div_ceil(2), |log, copy| {
             log.backup_to(copy).unwrap();
         });
     }
@@ -164,7 +181,7 @@ fn every_copy_that_a_busy_log_makes_of_itself_opens_with_what_was_acknowledged()
 
 #[test]
 fn every_copy_of_a_busy_log_that_is_made_without_its_lock_opens_with_what_was_acknowledged() {
-    copies_of_a_busy_log(BackendKind::Auto, ROUNDS, |log, copy| {
+    copies_of_a_busy_log(BackendKind::Auto, rounds(), |log, copy| {
         let report = Log::builder(log.dir()).backup_to(copy).unwrap();
         assert!(report.last_seq >= report.first_seq.prev());
     });
@@ -173,7 +190,7 @@ fn every_copy_of_a_busy_log_that_is_made_without_its_lock_opens_with_what_was_ac
 #[cfg(feature = "cli")]
 #[test]
 fn every_copy_of_a_busy_log_that_the_command_makes_opens_with_what_was_acknowledged() {
-    copies_of_a_busy_log(BackendKind::Std, ROUNDS, |log, copy| {
+    copies_of_a_busy_log(BackendKind::Std, rounds(), |log, copy| {
         let mut command = std::process::Command::new(env!("CARGO_BIN_EXE_ringwal"));
         let output = command.arg("backup").arg(log.dir()).arg(copy).output().unwrap();
         let said = String::from_utf8_lossy(&output.stderr);
@@ -186,7 +203,7 @@ fn every_copy_of_a_busy_event_log_opens_with_what_was_acknowledged() {
     let parent = tempfile::tempdir().unwrap();
     let config = |name: &str| WalConfig {
         dir: parent.path().join(name),
-        segment_size: 32 << 10,
+        segment_size: segment_bytes(),
         ..WalConfig::default()
     };
     let (wal, _, _) = WalHandle::open(config("events")).unwrap();
@@ -196,6 +213,9 @@ fn every_copy_of_a_busy_event_log_opens_with_what_was_acknowledged() {
     let event =
         |entity_id| SignalEvent { entity_id, signal_type: 1, weight: 1.0, timestamp_nanos: 1 };
     let append = || {
+        if is_far_ahead(wal.durable_seq(), &last) {
+            return thread::park_timeout(POLL);
+        }
         let event = event(made.fetch_add(1, Ordering::Relaxed));
         let seq = wal.append(event).unwrap();
         acked.lock().unwrap().insert(seq, event);
@@ -211,7 +231,8 @@ fn every_copy_of_a_busy_event_log_opens_with_what_was_acknowledged() {
     };
     let mut copies = Vec::new();
     beside(&[&append, &append, &tidy], || {
-        for round in 0..ROUNDS {
+        support::poll_until(|| wal.durable_seq() > 2 * KEPT);
+        for round in 0..rounds() {
             let copied = config(&format!("copy-{round}"));
             let before = wal.durable_seq();
             match round % 2 {
@@ -239,13 +260,17 @@ fn every_copy_of_a_busy_store_opens_with_what_was_acknowledged() {
     let parent = new_parent();
     let dir = parent.path().join("store");
     let store = DataWal::builder(&dir)
-        .segment_bytes(16 << 10)
+        .segment_bytes(segment_bytes() / 2)
         .durability(Durability::Synced)
         .open()
         .unwrap();
     let acked: [AtomicU64; KEYS] = Default::default();
     let (made, turn) = (AtomicU64::new(0), Mutex::new(()));
+    let last = AtomicU64::new(0);
     let put = || {
+        if is_far_ahead(made.load(Ordering::Relaxed), &last) {
+            return thread::park_timeout(POLL);
+        }
         // The values of a key only grow.
         let _turn = turn.lock().unwrap();
         let value = made.fetch_add(1, Ordering::Relaxed) + 1;
@@ -253,7 +278,6 @@ fn every_copy_of_a_busy_store_opens_with_what_was_acknowledged() {
         store.put([key as u8], [&value.to_le_bytes()[..], &[7; 100]].concat()).unwrap();
         acked[key].store(value, Ordering::Release);
     };
-    let last = AtomicU64::new(0);
     let compact = || {
         let so_far = made.load(Ordering::Relaxed);
         if so_far < last.load(Ordering::Relaxed) + TIDY_EVERY {
@@ -263,7 +287,7 @@ fn every_copy_of_a_busy_store_opens_with_what_was_acknowledged() {
         store.compact().unwrap();
     };
     beside(&[&put, &compact], || {
-        for round in 0..ROUNDS {
+        for round in 0..rounds() {
             let copy = parent.path().join(format!("copy-{round}"));
             let before = acked.each_ref().map(|value| value.load(Ordering::Acquire));
             match round % 2 {

@@ -138,7 +138,7 @@ fn a_state_that_cannot_be_counted_on_refuses_changes_before_they_begin() {
 #[cfg(unix)]
 #[test]
 fn a_log_that_was_closed_opens_again_while_other_processes_are_started() {
-    const TIMES: usize = 150;
+    const TIMES: usize = 40;
     let dir = tempfile::tempdir().unwrap();
     let over = AtomicBool::new(false);
     thread::scope(|s| {

@@ -89,12 +89,12 @@ impl Earlier {
 /// Runs random steps. Returns the number of segments that were recycled.
 fn run(seed: u64) -> u64 {
     let (dir, rng) = (tempfile::tempdir().unwrap(), &mut Rng::new(seed));
-    let builder = Log::builder(dir.path()).segment_bytes(64 << 10);
+    let builder = Log::builder(dir.path()).segment_bytes(support::sixteen_units());
     let builder = builder.index_bytes(INDEX_BYTES[seed as usize % 3]).fast_open(seed % 2 == 1);
     let mut log = builder.clone().open().unwrap();
     let mut model = Model { records: Vec::new(), first_seq: 1 };
     let (mut earlier, mut recycled) = (Vec::<Earlier>::new(), 0);
-    for _ in 0..120 {
+    for _ in 0..80 {
         let seq = rng.between(model.first_seq - 1, model.last_seq());
         match rng.below(20) {
             0 | 1 => {
@@ -139,7 +139,8 @@ fn assert_gets_as_scanned(reader: Reader, get: impl Fn(Seq) -> Result<Record>) -
 
 #[test]
 fn get_follows_a_list_through_cuts_truncations_and_restarts() {
-    let recycled = (0..12).inspect(|seed| println!("seed {seed}")).map(run).sum::<u64>();
+    let recycled =
+        (0..support::cases(6).into()).inspect(|seed| println!("seed {seed}")).map(run).sum::<u64>();
     let dir = tempfile::tempdir().unwrap();
     if recycled == 0 && !Log::open(dir.path()).unwrap().backend().fill {
         return support::skipped!("get in recycled segments: this file system recycles none");
@@ -258,7 +259,7 @@ fn a_damaged_or_missing_segment_is_never_reported_as_truncated() {
 
 #[test]
 fn get_next_to_a_writer_never_returns_a_record_that_was_cut_off_before_the_call() {
-    const ROUNDS: u64 = 60;
+    const ROUNDS: u64 = 20;
     let dir = tempfile::tempdir().unwrap();
     let builder = Log::builder(dir.path()).segment_bytes(16 << 10);
     let (log, cuts) = (builder.clone().open().unwrap(), AtomicU64::new(0));

@@ -166,8 +166,8 @@ fn check(log: &Log, model: &Model) {
 #[test]
 fn the_log_behaves_like_a_list() {
     let variants = variants("the_log_behaves_like_a_list");
-    // PROPTEST_CASES asks for more or fewer.
-    let config = ProptestConfig { failure_persistence: None, ..ProptestConfig::default() };
+    let cases = support::cases(4 * variants.len() as u32);
+    let config = ProptestConfig { cases, failure_persistence: None, ..ProptestConfig::default() };
     let input = (0..variants.len(), prop::collection::vec(step(), 1..60));
     proptest!(config, |((at, steps) in input)| {
         run(variants[at], &steps);

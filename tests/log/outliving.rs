@@ -7,7 +7,11 @@ use ringwal::{BackendKind, ConsumerError, ConsumerOptions, Error, Log, Record, R
 use ringwal::{TailFrom, Verdict};
 
 fn open(dir: &Path) -> Log {
-    Log::builder(dir).backend(BackendKind::Std).segment_bytes(65_536).open().unwrap()
+    Log::builder(dir)
+        .backend(BackendKind::Std)
+        .segment_bytes(support::sixteen_units())
+        .open()
+        .unwrap()
 }
 
 /// Three segments of four records.
@@ -70,7 +74,8 @@ fn readers_report_the_records_that_the_next_writer_has_freed_and_recycled() {
     drop(log);
     let log = open(dir.path());
     assert_eq!(log.truncate_before(Seq::new(9)).unwrap().segments, 2);
-    (0..4).for_each(|_| _ = log.append([7; 40_000]).unwrap());
+    let large = vec![7; support::sixteen_units() as usize * 5 / 8];
+    (0..4).for_each(|_| _ = log.append(&large).unwrap());
 
     assert!(matches!(reader.read(freed.record_ref()), Err(Error::Truncated { .. })));
     for (_, error) in [drain(reader), drain(tail)] {

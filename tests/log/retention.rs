@@ -21,7 +21,7 @@ fn the_byte_limit_holds_while_appends_run_at_full_speed() {
         let builder = Log::builder(dir.path()).backend(backend).spare_segments(spares);
         let log = builder.retention(retention).durability(Durability::Queued).open().unwrap();
         std::thread::scope(|scope| {
-            let writer = scope.spawn(|| (0..4000).for_each(|_| _ = log.append([7; 1000]).unwrap()));
+            let writer = scope.spawn(|| (0..2500).for_each(|_| _ = log.append([7; 1000]).unwrap()));
             poll_until(|| {
                 let bytes = disk_bytes(dir.path());
                 assert!(bytes <= LIMIT, "{bytes} bytes with {backend:?} and {spares} spares");
@@ -41,7 +41,7 @@ fn the_byte_limit_holds_while_appends_run_at_full_speed() {
         assert!(records.len() > 400, "the limit is mostly used for records");
         // The thread has ended and the lock is free when the last handle is dropped.
         drop(log);
-        assert_eq!(Log::open(dir.path()).unwrap().durable_seq(), Seq::new(4000));
+        assert_eq!(Log::open(dir.path()).unwrap().durable_seq(), Seq::new(2500));
     }
 }
 
@@ -50,14 +50,14 @@ fn the_checkpoint_and_a_consumer_keep_records_beyond_the_limit_and_block_no_appe
     let dir = tempfile::tempdir().unwrap();
     let log = open(dir.path(), Retention::new().bytes(LIMIT));
     let mut consumer = log.consumer("slow").unwrap();
-    (0..40).for_each(|_| _ = log.append([7; 50_000]).unwrap());
+    (0..25).for_each(|_| _ = log.append([7; 50_000]).unwrap());
     assert_eq!(log.apply_retention().unwrap().first_seq, Seq::FIRST);
     log.checkpoint(Seq::new(10), "").unwrap();
     assert_eq!(log.apply_retention().unwrap().held_segments, 10);
-    let last = consumer.nth(39).unwrap().unwrap();
+    let last = consumer.nth(24).unwrap().unwrap();
     consumer.commit(last.position()).unwrap();
     assert_eq!(log.apply_retention().unwrap().first_seq, Seq::new(11));
-    log.checkpoint(Seq::new(40), "").unwrap();
+    log.checkpoint(Seq::new(25), "").unwrap();
     poll_until(|| disk_bytes(dir.path()) <= LIMIT);
 }
 

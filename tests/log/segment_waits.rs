@@ -10,8 +10,11 @@ use ringwal::{BackendKind, Blocks, Log};
 
 /// Far more than any burst takes: only a thread that waits for ever reaches it.
 const PATIENCE: Duration = Duration::from_secs(60);
-const BURSTS: usize = 200;
 const THREADS: usize = 4;
+
+fn bursts() -> usize {
+    support::cases(8) as usize
+}
 
 /// Bursts of records that mostly need a segment of their own; a spare is prepared only when an
 /// appender waits for it, and the first one to come gets it.
@@ -20,7 +23,7 @@ fn burst(dir: &Path, backend: BackendKind, done: &Sender<()>) {
     let log = Arc::new(
         builder.queue_bytes(1 << 20).preallocate(Some(Blocks::AsTheyCome)).open().unwrap(),
     );
-    for burst in 0..BURSTS {
+    for burst in 0..bursts() {
         let appenders: Vec<_> = (0..THREADS)
             .map(|number| {
                 let log = Arc::clone(&log);
@@ -35,7 +38,7 @@ fn burst(dir: &Path, backend: BackendKind, done: &Sender<()>) {
         appenders.into_iter().for_each(|appender| appender.join().unwrap());
         done.send(()).unwrap();
     }
-    assert_eq!(log.durable_seq().get(), (BURSTS * THREADS * 3) as u64);
+    assert_eq!(log.durable_seq().get(), (bursts() * THREADS * 3) as u64);
 }
 
 #[test]
@@ -50,7 +53,7 @@ fn nobody_waits_for_ever_for_a_segment() {
             burst(&dir, backend, &done);
             done.send(()).unwrap();
         });
-        let is_done = (0..=BURSTS).all(|_| ended.recv_timeout(PATIENCE).is_ok());
+        let is_done = (0..=bursts()).all(|_| ended.recv_timeout(PATIENCE).is_ok());
         assert!(is_done, "{backend}: it waits for ever, or it failed");
     }
 }

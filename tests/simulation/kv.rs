@@ -1,7 +1,7 @@
 //! Randomized runs of a key-value log on a simulated disk with power cuts, checked against a map.
 
 use std::collections::BTreeMap;
-use std::task::{Context, Poll, Waker};
+use std::task::{Context, Waker};
 
 use ringwal::kv::{DataWal, Snapshot, WriteBatch};
 use ringwal::{Durability, Error, SimDisk, SimFault};

@@ -93,7 +93,9 @@ impl StorageFile for Slow<Box<dyn StorageFile>> {
 
 /// A log that syncs nothing by itself.
 fn quiet(dir: &Path) -> Builder {
-    Log::builder(dir).durability(Durability::Written).sync_after(None).note_after(None)
+    // A rotation would wait for a held sync, so the first segment has room for every append.
+    let builder = Log::builder(dir).first_segment_bytes(64 * crate::sys::page_bytes());
+    builder.durability(Durability::Written).sync_after(None).note_after(None)
 }
 
 fn open_slow(builder: Builder, prefix: &'static str) -> (Log, Sender<Hold>) {

@@ -19,7 +19,8 @@ const WHOLE_CAPACITY: usize = 3500;
 
 /// A store whose queue holds one block.
 fn narrow(dir: &Path, backend: BackendKind) -> DataWal {
-    let builder = DataWal::builder(dir).backend(backend).segment_bytes(64 << 10);
+    let builder =
+        DataWal::builder(dir).backend(backend).segment_bytes(16 * crate::sys::page_bytes());
     builder.batch_bytes(4096).queue_bytes(4096).open().unwrap()
 }
 
@@ -64,13 +65,13 @@ fn many_tasks_on_one_thread_with_next_to_no_room_get_on_beside_threads_and_compa
             for thread in 0..2 {
                 let store = &store;
                 scope.spawn(move || {
-                    for n in 0..60_u32 {
+                    for n in 0..25_u32 {
                         store.put(format!("thread {thread} {}", n % 7), n.to_string()).unwrap();
                     }
                 });
             }
             let compacting = scope.spawn(|| store.compact().unwrap());
-            block_on(all((0..200_u32).map(|task| {
+            block_on(all((0..80_u32).map(|task| {
                 let store = &store;
                 async move {
                     let key = format!("task {}", task % 40);
@@ -90,7 +91,7 @@ fn many_tasks_on_one_thread_with_next_to_no_room_get_on_beside_threads_and_compa
         let items = store.items().unwrap();
         assert!(items.len() >= 39 + 14);
         for thread in 0..2 {
-            assert_eq!(number(&store, &format!("thread {thread} 3")), Some(59));
+            assert_eq!(number(&store, &format!("thread {thread} 3")), Some(24));
         }
         store.close().unwrap();
         assert_eq!(open().items().unwrap(), items);

@@ -114,7 +114,10 @@ fn a_last_file_cut_at_any_byte_imports_its_whole_records_and_tells_the_rest() {
     let whole = fs::read(old.file(3)).unwrap();
     let (first, second) = (28 + 2, 28 + 2 + 28 + 11);
     assert_eq!(whole.len(), second);
-    for cut in 0..=whole.len() {
+    // The lengths around the end of each record, and a sample of the others.
+    let edges = [1, first - 1, first, first + 1, second - 1, second];
+    let step = whole.len().div_ceil(support::cases(8) as usize);
+    for cut in (0..whole.len()).step_by(step).chain(edges) {
         fs::write(old.file(3), &whole[..cut]).unwrap();
         let imported = import(old.dir(), old.new_dir()).unwrap();
         let (records, end) = match cut {

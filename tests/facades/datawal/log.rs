@@ -204,7 +204,7 @@ fn a_second_writer_is_told_that_the_log_is_locked() {
 
 #[test]
 fn of_several_first_openers_each_appends_or_is_told_that_the_log_is_locked() {
-    for round in 0..20 {
+    for round in 0..support::cases(6) {
         let dir = tempfile::tempdir().unwrap();
         if round % 2 == 1 {
             std::fs::write(dir.path().join("notes"), "of another program").unwrap();

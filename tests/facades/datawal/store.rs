@@ -260,7 +260,7 @@ fn run(calls: &[Call]) -> Result<(), TestCaseError> {
 
 proptest! {
     #![proptest_config(ProptestConfig {
-        cases: 24,
+        cases: support::cases(8),
         failure_persistence: None,
         ..Default::default()
     })]

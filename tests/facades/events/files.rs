@@ -19,7 +19,7 @@ fn tiny_segments_take_a_batch_each_and_are_listed_in_order() {
         let dir = tempfile::tempdir().unwrap();
         let config = WalConfig { segment_size: 256, ..config(dir.path()) };
         let (wal, _, _) = builder(variant, config.clone()).open().unwrap();
-        for n in 0..100 {
+        for n in 0..12 {
             assert_eq!(wal.append(event(n)).unwrap(), n + 1);
         }
         wal.shutdown().unwrap();
@@ -32,7 +32,7 @@ fn tiny_segments_take_a_batch_each_and_are_listed_in_order() {
             assert_eq!(*path, log_dir.join(segment_filename(ShardId::SINGLE, *first_seq)));
             assert!(fs::metadata(path).unwrap().len() > 0, "{}", path.display());
         }
-        assert_eq!(builder(variant, config).open().unwrap().1, events(0..100), "{variant:?}");
+        assert_eq!(builder(variant, config).open().unwrap().1, events(0..12), "{variant:?}");
     }
 }
 

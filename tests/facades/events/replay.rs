@@ -23,7 +23,7 @@ struct Found {
 }
 
 /// No event of these tests has a higher number.
-const NUMBERS: u64 = 40;
+const NUMBERS: u64 = 24;
 
 fn by_a_second_reading(dir: &Path, window: Duration) -> Result<Found> {
     let log_dir = dir.join("wal");
@@ -130,7 +130,10 @@ fn opening_finds_what_a_second_reading_would_however_the_log_ended() {
 
         let len = fs::metadata(last_segment(&dir.path().join("wal"))).unwrap().len();
         let mut lasts = std::collections::BTreeSet::new();
-        for bytes in (0..len).step_by(389 * unit as usize / 4096) {
+        // Inside the header of each batch, inside its records, and in its padding.
+        let batches = (0..len).step_by(unit as usize);
+        let cuts = batches.flat_map(|at| [at, at + 30, at + 80, at + unit / 2]);
+        for bytes in cuts.filter(|&bytes| bytes < len) {
             let torn = |log_dir: &Path| cut(&last_segment(log_dir), bytes);
             let found = compare(dir.path(), &config, torn).expect("a tail, which is tolerated");
             assert_eq!(found.checkpoint_seq, checkpoint_seq.min(found.last_seq));

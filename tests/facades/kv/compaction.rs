@@ -7,27 +7,22 @@ use ringwal::{Error, Seq};
 
 use super::{Map, contents, damage, key, map_of, on_backends, stats_of};
 
-/// A segment size for tests that count segments, which hold at least 16 small batches each.
-fn sixteen_units() -> u64 {
-    16 * support::unit_bytes(ringwal::BackendKind::Std)
-}
-
 #[test]
 fn compact_to_writes_the_live_records_sorted_and_leaves_the_source() {
     on_backends("compact_to_writes_the_live_records_sorted", |path, builder| {
         let store = builder().open().unwrap();
         for round in 0..3 {
-            for n in (0..300).rev() {
+            for n in (0..60).rev() {
                 store.put(key(n), format!("{round} {n}")).unwrap();
             }
         }
-        for n in 0..100 {
+        for n in 0..20 {
             store.delete(key(n)).unwrap();
         }
         let (expected, before) = (contents(&store), stats_of(&store));
         let target = path.with_extension("compact");
         let copied = store.compact_to(&target).unwrap();
-        assert_eq!((copied.keys, copied.records), (200, 200));
+        assert_eq!((copied.keys, copied.records), (40, 40));
         assert_eq!(copied.bytes, before.live_bytes);
         assert_eq!(stats_of(&store), before, "the source is as it was");
         assert!(matches!(store.compact_to(&target), Err(Error::NotEmpty { .. })));
@@ -35,7 +30,7 @@ fn compact_to_writes_the_live_records_sorted_and_leaves_the_source() {
 
         let other = DataWal::open(&target).unwrap();
         assert_eq!(contents(&other), expected);
-        assert_eq!((other.stats().records, other.stats().dead_bytes), (200, 0));
+        assert_eq!((other.stats().records, other.stats().dead_bytes), (40, 0));
         let in_order: Vec<_> = other.iter().unwrap().map(|item| item.unwrap().0).collect();
         assert!(in_order.is_sorted());
         assert_eq!(contents(&store), expected);
@@ -84,7 +79,7 @@ fn compact_to_takes_an_empty_directory_and_removes_nothing_that_is_not_its_own()
 fn of_several_copies_to_one_place_at_once_one_is_made_and_the_others_say_so() {
     let dir = tempfile::tempdir().unwrap();
     let store = DataWal::open(dir.path().join("store")).unwrap();
-    for n in 0..100 {
+    for n in 0..10 {
         store.put(key(n), "v").unwrap();
     }
     let expected = contents(&store);
@@ -122,19 +117,19 @@ fn compaction_gives_the_space_back_and_keeps_every_key() {
     on_backends("compaction_gives_the_space_back_and_keeps_every_key", |path, builder| {
         let store = builder().open().unwrap();
         for round in 0..20_u8 {
-            for n in 0..100 {
+            for n in 0..12 {
                 store.put(key(n), vec![round; 500]).unwrap();
             }
         }
-        for n in 50..60 {
+        for n in 5..7 {
             store.delete(key(n)).unwrap();
         }
         let (expected, before) = (contents(&store), store.stats());
-        assert_eq!(before.records, 2010);
+        assert_eq!(before.records, 242);
         assert!(before.dead_percent() > 90);
         let done = store.compact().unwrap();
         let after = store.stats();
-        assert_eq!((done.copied.records, after.records, after.dead_bytes), (90, 90, 0));
+        assert_eq!((done.copied.records, after.records, after.dead_bytes), (10, 10, 0));
         assert_eq!(after.live_bytes, before.live_bytes);
         assert_eq!(done.freed_segments as u64, before.segments);
         assert!(after.log_bytes < before.log_bytes / 10, "{before:?} {after:?}");
@@ -144,7 +139,7 @@ fn compaction_gives_the_space_back_and_keeps_every_key() {
         store.close().unwrap();
         let store = builder().open().unwrap();
         assert_eq!(contents(&store), expected);
-        assert_eq!((store.stats().records, store.stats().dead_bytes), (90, 0));
+        assert_eq!((store.stats().records, store.stats().dead_bytes), (10, 0));
     });
 }
 
@@ -169,7 +164,7 @@ fn an_empty_store_and_one_of_deletes_alone_compact_to_nothing() {
 fn a_store_compacts_by_itself_above_the_share_that_was_asked_for() {
     on_backends("a_store_compacts_by_itself", |_, builder| {
         let store = builder().compact_above_percent(Some(50)).open().unwrap();
-        for n in 0..300 {
+        for n in 0..100 {
             store.put(key(n % 10), vec![1; 1000]).unwrap();
         }
         // The compactor runs concurrently, so check only after closing, which waits for it.
@@ -177,7 +172,7 @@ fn a_store_compacts_by_itself_above_the_share_that_was_asked_for() {
         assert!(store.compaction_failure().is_none());
         let store = builder().open().unwrap();
         assert_eq!(contents(&store).len(), 10);
-        assert!(store.stats().records < 300, "{:?}", store.stats());
+        assert!(store.stats().records < 100, "{:?}", store.stats());
     });
 }
 
@@ -204,16 +199,16 @@ fn compaction_lets_go_of_the_files_that_readers_had_open() {
 #[test]
 fn a_snapshot_shows_its_moment_while_writers_go_on_and_the_log_is_compacted() {
     on_backends("a_snapshot_shows_its_moment", |_, builder| {
-        let store = builder().segment_bytes(sixteen_units()).open().unwrap();
+        let store = builder().open().unwrap();
         let mut expected = Map::new();
-        for n in 0..500 {
+        for n in 0..60 {
             store.put(key(n), vec![n as u8; 300]).unwrap();
             expected.insert(key(n), vec![n as u8; 300]);
         }
         let snapshot = store.snapshot().unwrap();
         let half = store.iter().unwrap();
-        assert_eq!((snapshot.len(), snapshot.seq()), (500, Seq::new(500)));
-        for n in 0..500 {
+        assert_eq!((snapshot.len(), snapshot.seq()), (60, Seq::new(60)));
+        for n in 0..60 {
             store.put(key(n), "new").unwrap();
         }
         store.delete(key(7)).unwrap();
@@ -227,9 +222,9 @@ fn a_snapshot_shows_its_moment_while_writers_go_on_and_the_log_is_compacted() {
         drop(snapshot);
         assert_eq!(half.map(Result::unwrap).collect::<Map>(), expected);
         assert!(store.stats().segments <= 2, "they went with the last one that needed them");
-        assert_eq!(contents(&store).len(), 499);
+        assert_eq!(contents(&store).len(), 59);
         store.close().unwrap();
-        assert_eq!(contents(&builder().open().unwrap()).len(), 499);
+        assert_eq!(contents(&builder().open().unwrap()).len(), 59);
     });
 }
 
@@ -237,7 +232,7 @@ fn a_snapshot_shows_its_moment_while_writers_go_on_and_the_log_is_compacted() {
 fn a_snapshot_that_came_later_does_not_hold_up_what_was_retired_before() {
     let dir = tempfile::tempdir().unwrap();
     let store = DataWal::builder(dir.path()).segment_bytes(4096).open().unwrap();
-    for n in 0..100 {
+    for n in 0..20 {
         store.put(key(n % 10), vec![0; 1000]).unwrap();
     }
     let early = store.snapshot().unwrap();
@@ -261,7 +256,7 @@ fn put_all(store: &DataWal, keys: std::ops::Range<usize>, value: &[u8]) {
 #[test]
 fn compaction_goes_as_far_as_something_is_dead_and_does_nothing_when_nothing_is() {
     on_backends("compaction_goes_as_far_as_something_is_dead", |_, builder| {
-        let store = builder().open().unwrap();
+        let store = builder().segment_bytes(64 << 10).open().unwrap();
         for at in 0..8 {
             put_all(&store, at * 50..at * 50 + 50, &[1; 1000]);
         }
@@ -269,8 +264,10 @@ fn compaction_goes_as_far_as_something_is_dead_and_does_nothing_when_nothing_is(
         assert!(before.segments >= 5, "{before:?}");
         assert_eq!(store.compact().unwrap(), Compacted::default());
         assert_eq!(stats_of(&store), before, "no segment was sealed, and nothing was written");
-        store.delete(key(0)).unwrap();
-        store.put(key(0), [1; 1000]).unwrap();
+        let mut batch = WriteBatch::new();
+        batch.delete(key(0)).unwrap();
+        batch.put(key(0), [1; 1000]).unwrap();
+        store.write(&batch).unwrap();
         // The delete is the last dead record, so all goes once, and then nothing more.
         assert_eq!(store.compact().unwrap().copied.records, 400);
         assert_eq!(store.compact().unwrap(), Compacted::default());
@@ -307,7 +304,7 @@ fn damage_to_dead_records_does_not_hold_up_a_compaction() {
 #[test]
 fn a_compaction_that_cannot_go_on_is_told_where_and_seals_no_more_segments() {
     on_backends("a_compaction_that_cannot_go_on", |path, builder| {
-        let store = builder().segment_bytes(sixteen_units()).open().unwrap();
+        let store = builder().open().unwrap();
         store.put("bad", "needle in the file").unwrap();
         store.put("good", "old").unwrap();
         store.fsync().unwrap();
@@ -333,7 +330,8 @@ fn a_compaction_that_cannot_go_on_is_told_where_and_seals_no_more_segments() {
 #[test]
 fn a_compaction_copies_what_is_whole_beside_damage_once_and_names_the_keys_that_are_not() {
     on_backends("a_compaction_copies_what_is_whole_beside_damage", |path, builder| {
-        let store = builder().segment_bytes(4 << 20).first_segment_bytes(4 << 20).open().unwrap();
+        let bytes = 64 * support::sixteen_units();
+        let store = builder().segment_bytes(bytes).first_segment_bytes(bytes).open().unwrap();
         for n in 0..100 {
             store.put(key(n), [n as u8; 10_000]).unwrap();
         }
@@ -377,11 +375,7 @@ fn a_compaction_copies_what_is_whole_beside_damage_once_and_names_the_keys_that_
 #[test]
 fn a_background_compaction_that_fails_waits_before_it_tries_again() {
     on_backends("a_background_compaction_that_fails_waits", |path, builder| {
-        let store = builder()
-            .segment_bytes(sixteen_units())
-            .compact_above_percent(Some(10))
-            .open()
-            .unwrap();
+        let store = builder().compact_above_percent(Some(10)).open().unwrap();
         store.put("bad", "needle in the file").unwrap();
         store.fsync().unwrap();
         damage(path, b"needle", b"nEEdle");

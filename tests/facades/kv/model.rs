@@ -39,11 +39,13 @@ fn random_steps_and_reopenings_give_what_a_map_gives() {
         true => vec![BackendKind::Std, BackendKind::Uring],
         false => vec![BackendKind::Std],
     };
-    let config = ProptestConfig { failure_persistence: None, ..ProptestConfig::with_cases(12) };
+    let cases = support::cases(4);
+    let segment_bytes = support::sixteen_units() / 4;
+    let config = ProptestConfig { failure_persistence: None, ..ProptestConfig::with_cases(cases) };
     proptest!(config, |(steps in steps())| {
         for &kind in &kinds {
             let dir = tempfile::tempdir().unwrap();
-            let open = || DataWal::builder(dir.path()).backend(kind).segment_bytes(16 << 10);
+            let open = || DataWal::builder(dir.path()).backend(kind).segment_bytes(segment_bytes);
             let mut store = open().open().unwrap();
             let mut map = Map::new();
             for (n, step) in steps.iter().enumerate() {

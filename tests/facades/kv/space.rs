@@ -8,16 +8,18 @@ use support::executor::block_on;
 
 use super::{damage, key};
 
-const SEGMENT_BYTES: u64 = 64 << 10;
+fn segment_bytes() -> u64 {
+    (4 * support::unit_bytes(ringwal::BackendKind::Std)).max(64 << 10)
+}
 
 fn open(dir: &Path) -> DataWal {
-    let builder = DataWal::builder(dir).backend(BackendKind::Std).segment_bytes(SEGMENT_BYTES);
+    let builder = DataWal::builder(dir).backend(BackendKind::Std).segment_bytes(segment_bytes());
     builder.compact_above_percent(Some(50)).open().unwrap()
 }
 
 fn assert_bounded(store: &DataWal) {
     let stats = store.stats();
-    let bound = stats.live_bytes * 17 / 8 + 4 * SEGMENT_BYTES;
+    let bound = stats.live_bytes * 17 / 8 + 4 * segment_bytes();
     assert!(stats.log_bytes - stats.held_bytes <= bound, "{stats:?}");
 }
 
@@ -44,8 +46,8 @@ fn every_form_of_write_is_held_to_the_space_bound() {
         }
     }
     batch.put("hot", [7; 8000]).unwrap();
-    for n in 0..400 {
-        match n / 100 {
+    for n in 0..240 {
+        match n / 60 {
             0 => store.write(&batch).unwrap(),
             1 => block_on(store.write_async(&batch)).unwrap(),
             2 => drop(store.submit(&batch).unwrap()),
@@ -68,10 +70,10 @@ fn a_snapshot_does_not_block_writers() {
     let store = open(dir.path());
     store.put("k", "old").unwrap();
     let snapshot = store.snapshot().unwrap();
-    for _ in 0..150 {
+    for _ in 0..100 {
         store.put("k", "new").unwrap();
     }
-    assert!(store.stats().held_bytes > 4 * SEGMENT_BYTES);
+    assert!(store.stats().held_bytes > 4 * segment_bytes());
     assert_eq!(snapshot.items().unwrap(), [(b"k".to_vec(), b"old".to_vec())]);
 }
 

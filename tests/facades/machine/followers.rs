@@ -73,7 +73,7 @@ fn a_follower_that_starts_after_a_truncation_confirms_and_takes_over() {
     let parent = tempfile::tempdir().unwrap();
     let [leader, replica] = ["leader", "replica"].map(|name| parent.path().join(name));
     let diary = small::<Diary>(&leader).open().unwrap();
-    (0..5).for_each(|n| _ = write(&diary, n.to_string().repeat(100_000)));
+    (0..5).for_each(|n| _ = write(&diary, n.to_string().repeat(30_000)));
     diary.close().unwrap();
 
     let diary = small::<Diary>(&leader).follower(NAME, Duration::MAX).open().unwrap();
@@ -100,7 +100,8 @@ fn a_follower_and_its_own_survive_snapshots_that_are_larger_than_their_lag_limit
     let parent = tempfile::tempdir().unwrap();
     let [leader, middle, far] = ["leader", "middle", "far"].map(|name| parent.path().join(name));
     let limit = ConsumerOptions::new().lag_bytes_max(Some(512 << 10));
-    let diary = small::<Diary>(&leader).snapshot_after_bytes(u64::MAX).open().unwrap();
+    let diary = small::<Diary>(&leader).segment_bytes(512 << 10).snapshot_after_bytes(u64::MAX);
+    let diary = diary.open().unwrap();
     let mut followers = [&middle, &far].map(|dir| Follower::open(dir, NAME).unwrap());
     let catch_up_both = |[first, second]: &mut [Follower; 2]| {
         catch_up(diary.shipper().options(limit), first)?;
@@ -207,7 +208,7 @@ fn an_old_leader_is_rewound_to_the_end_of_its_snapshot_although_it_freed_records
 fn a_follower_that_is_down_does_not_prevent_a_snapshot() {
     let dir = tempfile::tempdir().unwrap();
     let diary = small::<Diary>(dir.path()).follower(NAME, Duration::ZERO).open().unwrap();
-    diary.execute(&"x".repeat(1 << 20)).unwrap_err();
+    diary.execute(&"x".repeat(256 << 10)).unwrap_err();
     diary.close().unwrap();
     let diary = Durable::<Diary>::open(dir.path()).unwrap();
     assert!(diary.recovery().first_seq.get() > 1);

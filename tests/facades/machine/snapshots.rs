@@ -16,7 +16,7 @@ fn first_seq<S: StateMachine>(durable: &Durable<S>) -> u64 {
 #[test]
 fn the_log_stays_short_without_any_call_and_across_restarts_without_a_close() {
     let dir = tempfile::tempdir().unwrap();
-    for _ in 0..40 {
+    for _ in 0..20 {
         let sum = small::<Sum>(dir.path()).open().unwrap();
         sum.execute(&vec![1; 20_000]).unwrap();
     }
@@ -27,14 +27,14 @@ fn the_log_stays_short_without_any_call_and_across_restarts_without_a_close() {
         sum.execute(&vec![1; 20_000]).unwrap();
     }
     poll_until(|| first_seq(&sum) > before + 20);
-    assert_eq!(state(&sum), Sum(80 * 20_000));
+    assert_eq!(state(&sum), Sum(60 * 20_000));
 }
 
 #[test]
 fn a_large_state_is_written_no_more_often_than_its_commands_pay_for() {
     let dir = tempfile::tempdir().unwrap();
     let diary = small::<Diary>(dir.path()).snapshot_after_bytes(1).open().unwrap();
-    write(&diary, "x".repeat(2 << 20));
+    write(&diary, "x".repeat(512 << 10));
     diary.close().unwrap();
     let last_seq = |diary: &Durable<Diary>| diary.recovery().last_seq.get();
     let diary = small::<Diary>(dir.path()).snapshot_after_bytes(1).open().unwrap();
@@ -232,7 +232,7 @@ fn every_backup_during_snapshots_has_the_commands_that_were_acknowledged_before_
                 diary.snapshot().unwrap();
             }
         });
-        for round in 0..8 {
+        for round in 0..support::cases(4) {
             let before = state(&diary);
             let target = parent.path().join(round.to_string());
             diary.backup_to(&target).unwrap();

@@ -191,14 +191,14 @@ fn a_follower_that_acknowledges_nothing_gets_one_window_and_then_a_timeout() {
 
 #[test]
 fn a_stream_follows_cuts_checkpoints_and_truncations_and_confirms_only_what_it_has() {
-    for seed in 0..4 {
+    for seed in 0..support::cases(2).into() {
         let (_parent, leader, replica) = dirs();
-        let log = Log::builder(&leader).segment_bytes(64 << 10).open().unwrap();
+        let log = Log::builder(&leader).segment_bytes(support::sixteen_units()).open().unwrap();
         let (shipper, mut rng) = (WalShipper::new(log.consumers()), Rng::new(seed));
         let (copy, mut reader) = (Log::builder(&replica).consumers(), log.consumer("it").unwrap());
         let ended = connected(&shipper, &replica, InProcessTransport::pair(), |_| {
             let mut kept = confirm(&log, &shipper, "first");
-            for _ in 0..120 {
+            for _ in 0..80 {
                 let last = log.append(rng.next_u64().to_le_bytes()).unwrap();
                 match rng.below(12) {
                     0 => {

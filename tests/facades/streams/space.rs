@@ -7,7 +7,9 @@ use support::executor::{block_on, run_all};
 use super::open;
 use crate::kv::damage;
 
-const SEGMENT_BYTES: u64 = 64 << 10;
+fn segment_bytes() -> u64 {
+    (4 * support::unit_bytes(ringwal::BackendKind::Std)).max(64 << 10)
+}
 
 #[test]
 fn a_fast_queue_cannot_outrun_the_compaction_of_many_small_records() {
@@ -18,10 +20,10 @@ fn a_fast_queue_cannot_outrun_the_compaction_of_many_small_records() {
         batch.append("idle", [7; 20]).unwrap();
     }
     (0..20).for_each(|_| streams.write(&batch).unwrap());
-    let bound = streams.stats().unwrap().live_bytes * 17 / 8 + 5 * SEGMENT_BYTES;
+    let bound = streams.stats().unwrap().live_bytes * 17 / 8 + 5 * segment_bytes();
     let queue = streams.stream("queue").unwrap();
-    for n in 0..300 {
-        let index = match n / 100 {
+    for n in 0..150 {
+        let index = match n / 50 {
             0 => queue.append([7; 16 << 10]).unwrap(),
             1 => block_on(queue.append_async([7; 16 << 10])).unwrap(),
             _ => queue.submit([7; 16 << 10]).unwrap().0,
@@ -65,7 +67,7 @@ fn throttled_threads_and_tasks_all_finish() {
 #[test]
 fn damage_that_stops_compaction_names_the_stream_and_index_and_does_not_block_writers() {
     let dir = tempfile::tempdir().unwrap();
-    let streams = Streams::builder(dir.path()).segment_bytes(SEGMENT_BYTES).cache_bytes(0);
+    let streams = Streams::builder(dir.path()).segment_bytes(segment_bytes()).cache_bytes(0);
     let streams = streams.open().unwrap();
     let (orders, busy) = (streams.stream("orders").unwrap(), streams.stream(7).unwrap());
     for record in ["intact", "a needle", "intact"] {
@@ -87,5 +89,5 @@ fn damage_that_stops_compaction_names_the_stream_and_index_and_does_not_block_wr
     assert!(message.contains("metadata of stream 8"), "{message}");
     drop(idle.set_meta("a vote").unwrap());
     streams.compact().unwrap();
-    assert!(streams.stats().unwrap().log_bytes < 3 * SEGMENT_BYTES);
+    assert!(streams.stats().unwrap().log_bytes < 3 * segment_bytes());
 }

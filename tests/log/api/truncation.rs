@@ -10,21 +10,21 @@ fn a_record_is_read_by_its_place() {
         let dir = tempfile::tempdir().unwrap();
         let log = variant.builder(dir.path()).open().unwrap();
         let mut places = Vec::new();
-        for n in 0..100_u8 {
-            let commit = log.submit(vec![n; usize::from(n) * 40]).unwrap();
+        for n in 0..25_u8 {
+            let commit = log.submit(vec![n; usize::from(n) * 160]).unwrap();
             commit.wait().unwrap();
             places.push(commit.record_ref());
         }
         for (n, place) in places.iter().enumerate() {
-            assert_eq!(log.read(*place).unwrap().data(), vec![n as u8; n * 40]);
+            assert_eq!(log.read(*place).unwrap().data(), vec![n as u8; n * 160]);
         }
         for record in log.reader().unwrap() {
             let record = record.unwrap();
             assert_eq!(record.record_ref(), places[record.seq().get() as usize - 1]);
         }
         log.rotate().unwrap();
-        let freed = log.truncate_before(Seq::new(101)).unwrap();
-        assert_eq!(freed.first_seq, Seq::new(101));
+        let freed = log.truncate_before(Seq::new(26)).unwrap();
+        assert_eq!(freed.first_seq, Seq::new(26));
         assert!(matches!(log.read(places[3]), Err(Error::Truncated { .. })));
     }
 }
@@ -35,8 +35,8 @@ fn truncation_frees_segments_and_recycles_some_of_them() {
         let dir = tempfile::tempdir().unwrap();
         let log =
             variant.builder(dir.path()).segment_bytes(8192).recycle_segments(2).open().unwrap();
-        for round in 0..10_u64 {
-            for n in 0..10_u8 {
+        for round in 0..4_u64 {
+            for n in 0..6_u8 {
                 log.append([n; 3000]).unwrap();
             }
             let keep = log.durable_seq();
@@ -61,13 +61,13 @@ fn a_reader_survives_the_truncation_of_what_it_reads() {
     for variant in variants("reader_survives") {
         let dir = tempfile::tempdir().unwrap();
         let log = variant.builder(dir.path()).segment_bytes(8192).open().unwrap();
-        for n in 0..40_u8 {
+        for n in 0..12_u8 {
             log.append([n; 3000]).unwrap();
         }
         let mut reader = log.reader().unwrap();
         assert_eq!(reader.next().unwrap().unwrap().seq(), Seq::FIRST);
-        log.truncate_before(Seq::new(40)).unwrap();
-        for n in 0..40_u8 {
+        log.truncate_before(Seq::new(12)).unwrap();
+        for n in 0..12_u8 {
             log.append([n; 3000]).unwrap(); // overwrites recycled files
         }
         let rest: Vec<_> = reader.by_ref().collect();

@@ -5,7 +5,7 @@ use std::path::Path;
 use std::process::Command;
 
 use super::ways::closed_log_is_copied_in;
-use super::{BackendKind, ROUNDS, copies_in, new_parent};
+use super::{BackendKind, copies_in, new_parent, rounds};
 use support::subprocess;
 
 fn run(program: &str, args: &[&str], paths: &[&Path]) {
@@ -29,7 +29,7 @@ fn every_btrfs_snapshot_of_a_busy_log_opens_with_what_was_acknowledged() {
     let test = "every_btrfs_snapshot_of_a_busy_log_opens_with_what_was_acknowledged";
     on_btrfs(test, |disk| {
         run("btrfs", &["subvolume", "create"], &[&disk.join("log")]);
-        copies_in(disk, BackendKind::Auto, ROUNDS, |log, copy| {
+        copies_in(disk, BackendKind::Auto, rounds(), |log, copy| {
             run("btrfs", &["subvolume", "snapshot"], &[log.dir(), copy]);
         });
     });

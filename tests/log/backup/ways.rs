@@ -64,9 +64,9 @@ fn closed_log_is_copied(copy_files: impl Fn(&Path, &Path)) {
 
 #[cfg(unix)]
 pub(crate) fn closed_log_is_copied_in(parent: &Path, copy_files: impl Fn(&Path, &Path)) {
-    use super::{BackendKind, ROUNDS, Seq, builder, open_copy};
+    use super::{BackendKind, Seq, builder, open_copy, rounds};
     let dir = parent.join("log");
-    for round in 0..ROUNDS as u64 {
+    for round in 0..rounds() as u64 {
         let log = builder(&dir, BackendKind::Std).spare_segments(0).open().unwrap();
         let commits: Vec<_> =
             (0..30).map(|n| log.submit(vec![round as u8; 40 * n + 1]).unwrap()).collect();
@@ -75,7 +75,7 @@ pub(crate) fn closed_log_is_copied_in(parent: &Path, copy_files: impl Fn(&Path, 
         }
         let seq = log.durable_seq();
         log.checkpoint(seq, seq.get().to_le_bytes()).unwrap();
-        log.truncate_before(Seq::new(seq.get().saturating_sub(100).max(1))).unwrap();
+        log.truncate_before(Seq::new(seq.get().saturating_sub(40).max(1))).unwrap();
         log.close().unwrap();
         let copy = parent.join("copy");
         copy_files(&dir, &copy);
@@ -93,7 +93,7 @@ fn every_atomic_snapshot_of_a_busy_log_opens_with_what_was_acknowledged() {
     use std::io::{BufRead, BufReader};
     use std::process::{Command, Stdio};
 
-    use super::{BackendKind, Log, ROUNDS, new_parent};
+    use super::{BackendKind, Log, new_parent, rounds};
 
     /// Kills the process, even if the test panics.
     struct Writer(std::process::Child);
@@ -125,7 +125,7 @@ fn every_atomic_snapshot_of_a_busy_log_opens_with_what_was_acknowledged() {
         })
     };
     let mut acked = Vec::new();
-    for _ in 0..ROUNDS {
+    for _ in 0..rounds() {
         // The records acknowledged since; the pipe holds back the rest.
         for _ in 0..20 {
             let mut line = String::new();

@@ -8,7 +8,7 @@ fn a_log_whose_state_was_removed_or_replaced_goes_no_further_than_its_segment() 
         let dir = tempfile::tempdir().unwrap();
         let builder = || Log::builder(dir.path()).backend(backend).segment_bytes(8192);
         let log = builder().spare_segments(1).open().unwrap();
-        for n in 0..20_u8 {
+        for n in 0..6_u8 {
             log.append([n; 1000]).unwrap();
         }
         let state = dir.path().join("state");

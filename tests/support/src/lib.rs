@@ -40,7 +40,7 @@ impl Variant {
             // The deep ones leave everything to the ring thread, at once.
             .inline(self.depth < 4)
             .gather(self.depth < 4)
-            .segment_bytes(64 * 1024)
+            .segment_bytes(sixteen_units())
     }
 }
 
@@ -95,6 +95,18 @@ pub fn unit_bytes(kind: BackendKind) -> u64 {
     static OTHER: OnceLock<u64> = OnceLock::new();
     let known = if kind == BackendKind::Std { &STD } else { &OTHER };
     *known.get_or_init(|| backend_in(&std::env::temp_dir(), kind).unit_bytes)
+}
+
+/// A segment size that holds 16 small batches, whatever the page size. With fewer, a test would
+/// spend its syncs and descriptors on segments.
+pub fn sixteen_units() -> u64 {
+    16 * unit_bytes(BackendKind::Std)
+}
+
+/// The number of rounds of a test on a real disk: `PROPTEST_CASES`, or else `usual`. Each round
+/// opens a log, which takes about ten syncs, so the usual number is small.
+pub fn cases(usual: u32) -> u32 {
+    std::env::var("PROPTEST_CASES").map_or(usual, |cases| cases.parse().unwrap())
 }
 
 /// The offset in its segment of the batch that begins with record `seq` of an undamaged log.

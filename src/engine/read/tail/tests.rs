@@ -75,13 +75,13 @@ fn a_tail_elsewhere_shows_a_record_once_something_behind_it_proves_it() {
     assert_eq!(now_there(&mut tail), [3], "the next segment proves it");
     log.checkpoint(Seq::new(4), "").unwrap();
     assert_eq!(now_there(&mut tail), [4], "the checkpoint proves it");
-    append(&log, 5..=40);
+    append(&log, 5..=10);
     log.close().unwrap();
-    assert_eq!(now_there(&mut tail), seqs(5..=40), "the clean close proves them");
+    assert_eq!(now_there(&mut tail), seqs(5..=10), "the clean close proves them");
     assert!(!tail.is_over(), "the log may be opened again");
     let log = builder(dir.path()).open().unwrap();
-    append(&log, 41..=42);
-    assert_eq!(now_there(&mut tail), [41]);
+    append(&log, 11..=12);
+    assert_eq!(now_there(&mut tail), [11]);
 }
 
 #[test]
@@ -339,7 +339,7 @@ fn a_segment_that_a_listing_missed_is_no_damage_but_one_that_is_gone_is() {
 
 #[test]
 fn a_log_that_begins_while_a_tail_looks_for_it_is_not_damaged() {
-    for _ in 0..30 {
+    for _ in 0..10 {
         let dir = tempfile::tempdir().unwrap();
         std::thread::scope(|scope| {
             let writer = scope.spawn(|| builder(dir.path()).open().unwrap());

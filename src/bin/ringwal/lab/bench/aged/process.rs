@@ -210,7 +210,7 @@ mod tests {
     fn with_segments(bytes: u64) -> (tempfile::TempDir, AgedLog) {
         let parent = tempfile::tempdir().unwrap();
         let args = ["--mode", "age", "--size", "64", "--bytes", "32KiB"];
-        let args = parse(&[&args[..], &["--segment-bytes", "4KiB", "--window", "8"]].concat());
+        let args = parse(&[&args[..], &["--segment-bytes", "4KiB", "--window", "64"]].concat());
         let dir = parent.path().join("log");
         let plan = Plan::new(&args, 64).unwrap();
         let builder = args.engine.builder(&dir).segment_bytes(bytes);
@@ -253,7 +253,7 @@ mod tests {
     #[test]
     fn other_bytes_than_were_appended_are_noticed() {
         let (_parent, mut aged_log) = young();
-        aged_log.append(1024).unwrap();
+        aged_log.append(128).unwrap();
         aged_log.reopen(CacheDrop::Advised).unwrap();
         aged_log.content = Content::new(4, 0, 64);
         let failure = aged_log.reopen(CacheDrop::Advised).unwrap_err();

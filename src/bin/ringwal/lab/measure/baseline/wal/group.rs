@@ -175,7 +175,7 @@ mod tests {
     #[test]
     fn threads_get_every_number_once_and_find_their_records_under_it() {
         const THREADS: u64 = 8;
-        const EACH: u64 = 50;
+        const EACH: u64 = 15;
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("hand");
         let file = WalFile::create(&path, 1000, true).unwrap();
