@@ -23,7 +23,8 @@ fn a_probe_ends_in_a_verdict_and_leaves_nothing_behind() {
     for what in ["for a Raft log: ", "for an OLTP log: ", "for an event store: "] {
         assert_eq!(text.matches(what).count(), 1, "{what}: {text}");
     }
-    assert!(text.lines().all(|line| line.chars().count() <= 110), "{text}");
+    // The first line is as long as the path of the directory.
+    assert!(text.lines().skip(1).all(|line| line.chars().count() <= 110), "{text}");
     assert_eq!(fs::read_dir(parent.path()).unwrap().count(), 0);
 }
 
