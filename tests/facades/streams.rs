@@ -8,7 +8,7 @@ mod space;
 
 fn open(dir: &std::path::Path) -> Streams {
     let builder = Streams::builder(dir);
-    builder.segment_bytes(64 << 10).backend(BackendKind::Std).open().unwrap()
+    builder.segment_bytes(space::segment_bytes()).backend(BackendKind::Std).open().unwrap()
 }
 
 #[test]
@@ -45,7 +45,9 @@ fn strict_entries_start_at_the_requested_index_or_fail() {
 #[test]
 fn each_bad_request_has_an_error_of_its_own_and_changes_nothing() {
     let dir = tempfile::tempdir().unwrap();
-    let streams = open(dir.path());
+    // All records fit in one segment, so no compaction adds copies of them.
+    let streams = Streams::builder(dir.path()).segment_bytes(support::sixteen_units());
+    let streams = streams.open().unwrap();
     let stream = streams.stream("orders").unwrap();
     for _ in 0..5 {
         stream.append("record").unwrap();

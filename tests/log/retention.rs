@@ -38,7 +38,9 @@ fn the_byte_limit_holds_while_appends_run_at_full_speed() {
                 read => break read.unwrap(),
             }
         };
-        assert!(records.len() > 400, "the limit is mostly used for records");
+        // Each pause of the writer ends a batch, whose padding grows with the unit.
+        let records_min = 400 * 4096 / support::unit_bytes(backend) as usize;
+        assert!(records.len() > records_min, "the limit is mostly used for records");
         // The thread has ended and the lock is free when the last handle is dropped.
         drop(log);
         assert_eq!(Log::open(dir.path()).unwrap().durable_seq(), Seq::new(2500));

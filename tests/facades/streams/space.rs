@@ -7,7 +7,7 @@ use support::executor::{block_on, run_all};
 use super::open;
 use crate::kv::damage;
 
-fn segment_bytes() -> u64 {
+pub(super) fn segment_bytes() -> u64 {
     (4 * support::unit_bytes(ringwal::BackendKind::Std)).max(64 << 10)
 }
 
@@ -67,7 +67,9 @@ fn throttled_threads_and_tasks_all_finish() {
 #[test]
 fn damage_that_stops_compaction_names_the_stream_and_index_and_does_not_block_writers() {
     let dir = tempfile::tempdir().unwrap();
-    let streams = Streams::builder(dir.path()).segment_bytes(segment_bytes()).cache_bytes(0);
+    // No compaction may begin before the records are damaged.
+    let segment_bytes = support::sixteen_units();
+    let streams = Streams::builder(dir.path()).segment_bytes(segment_bytes).cache_bytes(0);
     let streams = streams.open().unwrap();
     let (orders, busy) = (streams.stream("orders").unwrap(), streams.stream(7).unwrap());
     for record in ["intact", "a needle", "intact"] {
@@ -89,5 +91,5 @@ fn damage_that_stops_compaction_names_the_stream_and_index_and_does_not_block_wr
     assert!(message.contains("metadata of stream 8"), "{message}");
     drop(idle.set_meta("a vote").unwrap());
     streams.compact().unwrap();
-    assert!(streams.stats().unwrap().log_bytes < 3 * segment_bytes());
+    assert!(streams.stats().unwrap().log_bytes < 3 * segment_bytes);
 }
