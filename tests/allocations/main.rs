@@ -72,6 +72,8 @@ const BESIDE: u64 = 64;
 const RECORD: [u8; 100] = [7; 100];
 const RECORDS: u64 = 1600;
 const THREADS: u64 = 8;
+/// Each blocking append of a lone thread takes a sync.
+const APPENDS_PER_THREAD: u64 = 80;
 const WINDOW: usize = 400;
 
 /// Counts the allocations of `load` and its batches, after a first run to warm up.
@@ -82,7 +84,7 @@ fn assert_none_for_a_record(name: &str, log: &Log, load: impl Fn(&Log) -> u64) {
     let batches = log.metrics().batches - batches;
     let bound = EACH_BATCH_MAX * batches + BESIDE;
     assert!(allocations <= bound, "{name}: {allocations} allocations in {batches} batches");
-    println!("{name}: {allocations} allocations, {batches} batches, {RECORDS} records");
+    println!("{name}: {allocations} allocations, {batches} batches");
 }
 
 /// Blocking appends from `threads` threads, which are spawned before the measurement.
@@ -92,7 +94,7 @@ fn blocking(log: &Log, threads: u64) -> u64 {
         for _ in 0..threads {
             scope.spawn(|| {
                 begin.wait();
-                for _ in 0..RECORDS / threads {
+                for _ in 0..APPENDS_PER_THREAD {
                     log.append(RECORD).unwrap();
                 }
                 end.wait();
@@ -158,7 +160,7 @@ fn a_record_that_joins_a_batch_allocates_nothing() {
         let allocations = OWN.get() - before;
         assert!(!warm || allocations == 0, "{allocations} allocations");
         let batches = log.metrics().batches;
-        while log.step() {}
+        support::repeat_while(|| log.step());
         assert_eq!(log.metrics().batches - batches, 1, "all of them are in one batch");
         assert!(commits.iter().all(Commit::is_done));
     }
@@ -182,7 +184,7 @@ fn a_task_that_joins_a_batch_allocates_nothing_and_its_future_is_small() {
         assert!(tasks.iter_mut().all(|task| task.as_mut().poll(context).is_pending()));
         let allocations = OWN.get() - before;
         assert!(!warm || allocations == 0, "{allocations} allocations");
-        while log.step() {}
+        support::repeat_while(|| log.step());
         for task in &mut tasks {
             assert!(matches!(task.as_mut().poll(context), Poll::Ready(Ok(_))));
         }

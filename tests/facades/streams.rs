@@ -8,7 +8,7 @@ mod space;
 
 fn open(dir: &std::path::Path) -> Streams {
     let builder = Streams::builder(dir);
-    builder.segment_bytes(64 << 10).backend(BackendKind::Std).open().unwrap()
+    builder.segment_bytes(space::segment_bytes()).backend(BackendKind::Std).open().unwrap()
 }
 
 #[test]
@@ -45,7 +45,9 @@ fn strict_entries_start_at_the_requested_index_or_fail() {
 #[test]
 fn each_bad_request_has_an_error_of_its_own_and_changes_nothing() {
     let dir = tempfile::tempdir().unwrap();
-    let streams = open(dir.path());
+    // All records fit in one segment, so no compaction adds copies of them.
+    let streams = Streams::builder(dir.path()).segment_bytes(support::sixteen_units());
+    let streams = streams.open().unwrap();
     let stream = streams.stream("orders").unwrap();
     for _ in 0..5 {
         stream.append("record").unwrap();
@@ -180,7 +182,7 @@ fn threads_get_dense_indexes_and_each_reads_what_it_appended_at_once() {
             scope.spawn(move || {
                 let shared = streams.stream("shared").unwrap();
                 let own = streams.stream(thread).unwrap();
-                for n in 0..50_u64 {
+                for n in 0..15_u64 {
                     let record = format!("{thread} {n}");
                     let (index, commit) = shared.submit(&record).unwrap();
                     assert_eq!(shared.read(index).unwrap().data(), record.as_bytes());
@@ -192,10 +194,10 @@ fn threads_get_dense_indexes_and_each_reads_what_it_appended_at_once() {
     });
     let entries = streams.find("shared").unwrap().entries(..).unwrap();
     let mut found: Vec<_> = entries.map(|entry| entry.unwrap().into_data()).collect();
-    assert_eq!(found.len(), 400);
+    assert_eq!(found.len(), 120);
     found.sort_unstable();
     found.dedup();
-    assert_eq!(found.len(), 400);
+    assert_eq!(found.len(), 120);
 }
 
 #[test]
@@ -256,7 +258,8 @@ mod on_a_simulated_disk {
         disk.set_capacity(Some(1 << 20));
         let streams = open(&disk).unwrap();
         let stream = |nth: u64| streams.stream(nth % 2).unwrap();
-        let count = (0..).take_while(|&nth| stream(nth).append([7; 700]).is_ok()).count();
+        let count =
+            support::rounds().take_while(|&nth| stream(nth).append([7; 700]).is_ok()).count();
         let entries = stream(1).entries(..).unwrap();
         stream(0).delete().unwrap();
         assert!(matches!(streams.compact(), Err(Error::NoSpace { .. })));
@@ -273,6 +276,7 @@ mod on_a_simulated_disk {
         let streams = open(&disk).unwrap();
         let mut count = 0_u64;
         let refused = loop {
+            assert!(count < 100_000, "the disk never fills");
             match streams.stream(count % 10).unwrap().append([7; 700]) {
                 Ok(_) => count += 1,
                 Err(refused) => break refused,

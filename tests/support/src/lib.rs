@@ -40,7 +40,7 @@ impl Variant {
             // The deep ones leave everything to the ring thread, at once.
             .inline(self.depth < 4)
             .gather(self.depth < 4)
-            .segment_bytes(64 * 1024)
+            .segment_bytes(sixteen_units())
     }
 }
 
@@ -97,6 +97,18 @@ pub fn unit_bytes(kind: BackendKind) -> u64 {
     *known.get_or_init(|| backend_in(&std::env::temp_dir(), kind).unit_bytes)
 }
 
+/// A segment size that holds 16 small batches, whatever the page size. With fewer, a test would
+/// spend its syncs and descriptors on segments.
+pub fn sixteen_units() -> u64 {
+    16 * unit_bytes(BackendKind::Std)
+}
+
+/// The number of rounds of a test on a real disk: `PROPTEST_CASES`, or else `usual`. Each round
+/// opens a log, which takes about ten syncs, so the usual number is small.
+pub fn cases(usual: u32) -> u32 {
+    std::env::var("PROPTEST_CASES").map_or(usual, |cases| cases.parse().unwrap())
+}
+
 /// The offset in its segment of the batch that begins with record `seq` of an undamaged log.
 pub fn batch_offset(dir: &Path, seq: u64) -> usize {
     let mut reader = Log::builder(dir).kind(None).read_only().unwrap();
@@ -149,19 +161,32 @@ pub fn disk_bytes(dir: &Path) -> u64 {
     }
 }
 
+/// Far longer than any event in a test takes.
+const PATIENCE: Duration = Duration::from_secs(600);
+
 /// The bound of a loop that waits or retries. Only a hang reaches it. A loop that fills the disk
-/// needs a bound on its rounds instead.
+/// takes its bound from [`rounds`] instead.
 pub struct Deadline(Instant);
 
 impl Deadline {
     pub fn start() -> Deadline {
-        Deadline(Instant::now() + Duration::from_secs(600))
+        Deadline(Instant::now() + PATIENCE)
     }
 
     #[track_caller]
     pub fn check(&self) {
         assert!(Instant::now() < self.0, "the event did not happen");
     }
+}
+
+/// Counts from 0, for a loop that the code under test must end. Panics if that does not happen.
+pub fn rounds() -> impl Iterator<Item = u64> {
+    (0..).inspect(|&round| assert!(round < 100_000, "the loop does not end"))
+}
+
+/// Calls `step` until it returns false, within the bound of [`rounds`].
+pub fn repeat_while(mut step: impl FnMut() -> bool) {
+    rounds().find(|_| !step());
 }
 
 /// Polls for an event that nothing signals, such as a change of files by a background thread.
