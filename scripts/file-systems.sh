@@ -90,13 +90,9 @@ fi
 
 # Runs the tests with their directories on the disk; prints how many passed.
 run_tests() {
-    local test passed=0 failed=0 skip=()
-    if [ "$kind" = xfs-64k-blocks ]; then
-        skip=(--skip kv::compaction:: --skip kv::space::)
-        echo "SKIPPED $kind, kv::compaction and kv::space: a batch fills their 64 KiB segments" >&2
-    fi
+    local test passed=0 failed=0
     for test in "${programs[@]}"; do
-        TMPDIR=$disk "$test" "${tests[@]/%/::}" "${skip[@]}" >"$scratch/said" 2>&1 || failed=1
+        TMPDIR=$disk "$test" "${tests[@]/%/::}" >"$scratch/said" 2>&1 || failed=1
         passed=$((passed + $(sed -n 's/^test result: .* \([0-9]*\) passed.*/\1/p' "$scratch/said")))
         [ $failed -eq 0 ] || break
     done
