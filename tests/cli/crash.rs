@@ -140,7 +140,9 @@ fn sigterm_sigint_and_sighup_close_the_log() {
 /// The tests may run under `nohup`. A child inherits an ignored signal, but not a handler.
 #[cfg(unix)]
 fn let_children_see_hangups() {
-    signal_hook::flag::register(libc::SIGHUP, Default::default()).unwrap();
+    use std::sync::atomic::AtomicBool;
+    static UNUSED: AtomicBool = AtomicBool::new(false);
+    signal_hook::flag::register(libc::SIGHUP, &UNUSED).unwrap();
 }
 
 /// Under `nohup`, the command must keep running.
