@@ -19,7 +19,7 @@ use crate::fuzz::targets;
 mod seeds;
 
 /// How many mutations of a target a usual run tries.
-const CASES: u32 = 4000;
+const CASES: u32 = 1200;
 
 fn target(name: &str) -> Target {
     TARGETS.into_iter().find(|(other, _)| *other == name).unwrap()

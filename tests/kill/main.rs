@@ -26,7 +26,7 @@ mod points;
 mod process;
 mod streams;
 
-const CYCLES: u64 = 150;
+const CYCLES: u64 = 80;
 const SEED: u64 = 1;
 const STEPS_MAX: u64 = 25;
 

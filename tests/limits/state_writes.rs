@@ -99,8 +99,8 @@ fn no_room_for_state(dir: &Path, backend: BackendKind) {
 /// Where the second slot of `state` begins.
 const SECOND_SLOT: u64 = 64 << 10;
 
-/// Whether a limit on the length of files can stop a write to `state` and none to a segment. If not,
-/// reports the case as skipped.
+/// Whether a limit on the length of files can stop a write to `state` and none to a segment. If
+/// not, reports the case as skipped.
 fn has_short_segments(log: &Log) -> bool {
     let is_short = log.backend().unit_bytes < SECOND_SLOT;
     if !is_short {

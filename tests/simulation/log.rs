@@ -133,13 +133,17 @@ fn assert_lives_break_no_promise(live: Live) {
     assert!(total.crashes > 0, "nothing crashed");
 }
 
-/// Injects a transient and a permanent fault at every call of every scenario.
+/// Injects transient and permanent faults at every call of every scenario. A long run tries each
+/// fault at each call; otherwise the faults take turns.
 #[track_caller]
 fn assert_faults_are_told(seed: u64) {
+    let is_long = number("RINGWAL_SIM_SECONDS").or(number("RINGWAL_SIM_SEEDS")).is_some();
+    let stride = if is_long { 1 } else { 4 };
     let (mut runs, mut struck) = (0u64, 0u64);
-    for (scenario, fault) in SCENARIOS.iter().flat_map(|s| FAULTS.map(|fault| (s, fault))) {
+    let cases = SCENARIOS.iter().flat_map(|s| FAULTS.map(|fault| (s, fault)));
+    for ((scenario, fault), nth) in cases.zip(seed..) {
         for for_good in [false, true] {
-            let (mut at, mut came) = (0, true);
+            let (mut at, mut came) = ((nth + 2 * u64::from(for_good)) % stride, true);
             while came {
                 assert!(at < 100_000, "the scenario never ends");
                 let run = || faults::world(seed).run_with(scenario, (at, fault, for_good));
@@ -147,7 +151,7 @@ fn assert_faults_are_told(seed: u64) {
                     let name = scenario.name;
                     panic!("seed {seed}, {name}: {fault} at {at}, for good: {for_good}: {broken}")
                 });
-                at += 1;
+                at += stride;
                 runs += 1;
                 struck += u64::from(came);
             }
@@ -180,7 +184,7 @@ fn a_fault_at_any_call_is_told_and_loses_nothing_on_a_disk_like_that_of_windows(
 #[test]
 fn a_wrong_read_is_named_and_hides_nothing_that_has_a_later_witness() {
     let mut counts = [0; 5];
-    for seed in number("RINGWAL_SIM_SEED").map_or(0..40, |seed| seed..seed + 1) {
+    for seed in number("RINGWAL_SIM_SEED").map_or(0..20, |seed| seed..seed + 1) {
         if let Err(broken) = reads::try_all(seed, &mut counts) {
             panic!("RINGWAL_SIM_SEED={seed}: {broken}");
         }

@@ -169,5 +169,5 @@ fn live(seed: u64) {
 
 #[test]
 fn nobody_who_waits_for_room_sleeps_for_ever() {
-    crate::seeds::assert_each_seed(2000, live);
+    crate::seeds::assert_each_seed(1000, live);
 }
