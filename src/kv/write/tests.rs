@@ -136,8 +136,9 @@ fn nobody_waits_for_a_task_that_waits_for_room() {
 fn a_record_whose_future_is_dropped_is_shown_to_readers_all_the_same() {
     for backend in [BackendKind::Std, BackendKind::Auto] {
         let dir = tempfile::tempdir().unwrap();
-        // With free capacity, so that one poll queues a record.
-        let open = || DataWal::builder(dir.path()).backend(backend).open().unwrap();
+        // With free capacity in the queue and in the segment, so that one poll queues a record.
+        let builder = || DataWal::builder(dir.path()).first_segment_bytes(2 << 20);
+        let open = || builder().backend(backend).open().unwrap();
         let store = open();
         // From here on there is a segment.
         store.put("first", "0").unwrap();

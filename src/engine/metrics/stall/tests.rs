@@ -43,7 +43,10 @@ fn the_time_for_which_the_process_was_stopped_is_deducted_once() {
 #[test]
 fn each_kind_of_operation_is_reported_while_it_hangs_and_the_log_continues() {
     type Call = fn(&Log) -> Result<()>;
-    let fill: Call = |log| (0..9).try_for_each(|_| log.append([0; 8000]).map(drop));
+    let fill: Call = |log| {
+        let record = vec![0; log.options().segment_bytes as usize / 4 - 200];
+        (0..9).try_for_each(|_| log.append(&record).map(drop))
+    };
     let cases: [(&str, Call); 10] = [
         ("commit", |log| log.append("a leader").map(drop)),
         ("commit", |log| log.submit("the ring thread")?.wait().map(drop)),
