@@ -19,8 +19,7 @@ fn lines(output: &Output) -> usize {
 
 /// Creates a log of 64 records and damages the middle one. Returns the number of records before it.
 fn damaged_log(dir: &Path) -> usize {
-    let args = ["append", "--generate", "64", "--window", "1", "--backend", "std"];
-    assert_exit(&run(&args, dir), 0);
+    crate::operator::raw_log(dir, 64);
     damage_the_middle(dir) as usize
 }
 
@@ -52,7 +51,7 @@ fn a_dump_of_a_damaged_log_prints_what_is_before_the_damage_and_tells_it() {
 fn a_dump_of_a_damaged_store_or_event_log_tells_it_as_well() {
     let (_parent, dir) = new_dir();
     let store = DataWal::builder(&dir).backend(BackendKind::Std).durability(Durability::Synced);
-    let store = store.open().unwrap();
+    let store = store.first_segment_bytes(support::first_segment_bytes()).open().unwrap();
     for key in 0..64_u8 {
         store.put([key], "value").unwrap();
     }
@@ -72,7 +71,7 @@ fn a_dump_of_a_damaged_store_or_event_log_tells_it_as_well() {
     wal.shutdown().unwrap();
     let before = damage_the_middle(&dir.join("wal")) as usize;
     assert_told(&run(&["dump", "--format", "events"], &dir), before);
-    assert_told(&run(&["dump", "--format", "events", "--limit", "2"], &dir), 2);
+    assert_told(&run(&["dump", "--format", "events", "--limit", "1"], &dir), 1);
 }
 
 #[test]

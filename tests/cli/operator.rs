@@ -45,7 +45,8 @@ pub(crate) fn exported(dir: &Path, seq: u64) -> Value {
 /// Creates a log with one batch per record.
 pub(crate) fn raw_log(dir: &Path, records: u64) {
     let count = records.to_string();
-    let args = ["append", "--generate", &count, "--window", "1", "--backend", "std"];
+    let first = format!("--first-segment-bytes={}", support::first_segment_bytes());
+    let args = ["append", "--generate", &count, "--window", "1", "--backend", "std", &first];
     assert_exit(&run(&args, dir), 0);
 }
 

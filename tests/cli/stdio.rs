@@ -108,8 +108,7 @@ fn clean(dir: &Path) {
 }
 
 fn damaged(dir: &Path) {
-    let args = ["append", "--backend", "std", "--generate", "64", "--window", "1"];
-    assert_exit(&run(&args, dir), 0);
+    crate::operator::raw_log(dir, 64);
     damage_the_middle(dir);
 }
 

@@ -27,7 +27,8 @@ fn remove_dir(dir: &Path) {
 
 /// A log with a recovered segment, a sealed one and the active one, each with one record.
 fn three_segments(dir: &Path, backend: BackendKind) -> Log {
-    let open = || Log::builder(dir).backend(backend).segment_bytes(65_536).open().unwrap();
+    let builder = Log::builder(dir).backend(backend).segment_bytes(support::sixteen_units());
+    let open = || builder.clone().open().unwrap();
     open().append("recovered").unwrap();
     let log = open();
     log.append("sealed").unwrap();

@@ -33,6 +33,8 @@ fn every_form_of_append_stores_its_records_in_order() -> Result<()> {
     use Durability::{Queued, Synced, Written};
     let dir = tempfile::tempdir().unwrap();
     let builder = Log::builder(dir.path()).backend(BackendKind::Std).durability(Written);
+    // `try_append` would not wait for another segment.
+    let builder = builder.first_segment_bytes(support::first_segment_bytes());
     let log = builder.strategy(Some(Strategy::WriteThenSync)).open()?;
     let seq = Seq::new;
 

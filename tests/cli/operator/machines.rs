@@ -27,7 +27,8 @@ impl StateMachine for Orders {
 }
 
 fn place(dir: &Path, ids: impl IntoIterator<Item = u64>) -> Durable<Orders> {
-    let orders = Durable::builder(dir).backend(BackendKind::Std).open().unwrap();
+    let builder = Durable::builder(dir).first_segment_bytes(support::first_segment_bytes());
+    let orders = builder.backend(BackendKind::Std).open().unwrap();
     for id in ids {
         orders.execute(&Order::Place { id, note: format!("order{id}") }).unwrap();
     }

@@ -165,7 +165,7 @@ fn a_store_compacts_by_itself_above_the_share_that_was_asked_for() {
     on_backends("a_store_compacts_by_itself", |_, builder| {
         let store = builder().compact_above_percent(Some(50)).open().unwrap();
         for n in 0..100 {
-            store.put(key(n % 10), vec![1; 1000]).unwrap();
+            store.put(key(n % 10), vec![1; support::sixteen_units() as usize / 32]).unwrap();
         }
         // The compactor runs concurrently, so check only after closing, which waits for it.
         store.close().unwrap();

@@ -80,8 +80,9 @@ fn damage_that_stops_compaction_names_the_stream_and_index_and_does_not_block_wr
     idle.set_meta("a vote").unwrap().wait().unwrap();
     damage(dir.path(), b"needle", b"nEEdle");
     damage(dir.path(), b"a vote", b"a vOte");
+    let record = vec![7; segment_bytes as usize / 8 - 200];
     for _ in 0..100 {
-        busy.truncate_before(busy.append([7; 8000]).unwrap()).unwrap();
+        busy.truncate_before(busy.append(&record).unwrap()).unwrap();
     }
     let message = streams.compaction_failure().unwrap().to_string();
     assert!(message.contains(r#"index 1 of stream "orders""#), "{message}");

@@ -103,6 +103,11 @@ pub fn sixteen_units() -> u64 {
     16 * unit_bytes(BackendKind::Std)
 }
 
+/// A size for the first segment that holds 64 small batches, as the default does with 4 KiB pages.
+pub fn first_segment_bytes() -> u64 {
+    64 * unit_bytes(BackendKind::Std)
+}
+
 /// The number of rounds of a test on a real disk: `PROPTEST_CASES`, or else `usual`. Each round
 /// opens a log, which takes about ten syncs, so the usual number is small.
 pub fn cases(usual: u32) -> u32 {
