@@ -70,7 +70,8 @@ fn a_snapshot_does_not_block_writers() {
     let store = open(dir.path());
     store.put("k", "old").unwrap();
     let snapshot = store.snapshot().unwrap();
-    for _ in 0..100 {
+    // Ten segments, of which at most four may be waiting for the compactor.
+    for _ in 0..10 * segment_bytes() / support::unit_bytes(BackendKind::Std) {
         store.put("k", "new").unwrap();
     }
     assert!(store.stats().held_bytes > 4 * segment_bytes());
