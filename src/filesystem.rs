@@ -64,6 +64,12 @@ fn cached_unit(page_bytes: u64, block_bytes: u64) -> u64 {
     page_bytes.max(block_bytes).clamp(least, most).next_power_of_two()
 }
 
+/// The unit of a file system whose blocks are no larger than a page.
+#[cfg(test)]
+pub(crate) fn page_unit() -> u64 {
+    cached_unit(page_bytes(), 0)
+}
+
 #[cfg(target_os = "linux")]
 mod platform {
     use std::fs::File;
@@ -267,7 +273,7 @@ mod tests {
     #[cfg(target_os = "linux")]
     #[test]
     fn only_the_blocks_of_a_local_file_system_that_overwrites_enlarge_the_unit() {
-        let page = cached_unit(page_bytes(), 0);
+        let page = page_unit();
         for (magic, block_bytes, unit) in [
             (0x5846_5342, 64 << 10, 64 << 10), // xfs
             (0x2fc1_2fc1, 64 << 10, page),     // zfs

@@ -182,7 +182,7 @@ fn what_was_acknowledged_before_a_failure_is_there_after_reopening() {
             let dir = tempfile::tempdir().unwrap();
             let rig = rig(
                 dir.path(),
-                |b| b.segment_bytes(2 * crate::sys::page_bytes()),
+                |b| b.segment_bytes(2 * crate::filesystem::page_unit()),
                 fault(kind, nth, io::ErrorKind::Other),
             );
             let mut acknowledged = 0;

@@ -134,7 +134,7 @@ fn assert_lives_break_no_promise(live: Live) {
 }
 
 /// Injects transient and permanent faults at every call of every scenario. A long run tries each
-/// fault at each call; otherwise the faults take turns.
+/// fault at each call; otherwise each fault meets every fourth call.
 #[track_caller]
 fn assert_faults_are_told(seed: u64) {
     let is_long = number("RINGWAL_SIM_SECONDS").or(number("RINGWAL_SIM_SEEDS")).is_some();

@@ -29,7 +29,7 @@ pub fn draw(path: &Path, comparisons: &[Comparison]) -> Result<()> {
 
 fn draw_panel(area: &DrawingArea<SVGBackend, Shift>, comparison: &Comparison) -> Result<()> {
     let highest = comparison.rows.iter().map(Row::per_second).fold(0.0, f64::max);
-    // The names are left of 0, and the longest bar ends at 1. There is room for four bars.
+    // The names are left of 0, and the longest bar ends at 1. Four bars fit.
     let mut chart = ChartBuilder::on(area)
         .caption(comparison.case.to_string(), ("sans-serif", 18, FontStyle::Bold))
         .margin(6)

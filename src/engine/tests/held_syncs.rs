@@ -93,8 +93,8 @@ impl StorageFile for Slow<Box<dyn StorageFile>> {
 
 /// A log that syncs nothing by itself.
 fn quiet(dir: &Path) -> Builder {
-    // A rotation would wait for a held sync, so the first segment has room for every append.
-    let builder = Log::builder(dir).first_segment_bytes(64 * crate::sys::page_bytes());
+    // A rotation would wait for a held sync, so every append must fit in the first segment.
+    let builder = Log::builder(dir).first_segment_bytes(64 * crate::filesystem::page_unit());
     builder.durability(Durability::Written).sync_after(None).note_after(None)
 }
 

@@ -20,7 +20,7 @@ const WHOLE_CAPACITY: usize = 3500;
 /// A store whose queue holds one block.
 fn narrow(dir: &Path, backend: BackendKind) -> DataWal {
     let builder =
-        DataWal::builder(dir).backend(backend).segment_bytes(16 * crate::sys::page_bytes());
+        DataWal::builder(dir).backend(backend).segment_bytes(16 * crate::filesystem::page_unit());
     builder.batch_bytes(4096).queue_bytes(4096).open().unwrap()
 }
 

@@ -1,4 +1,4 @@
-//! writeahead with one zero-filled file, and a queue that has room for every task.
+//! writeahead with one zero-filled file, and a queue that holds a write of every task.
 //!
 //! It commits at most 64 writes with one sync, and no option changes that.
 

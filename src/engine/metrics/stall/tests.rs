@@ -61,8 +61,9 @@ fn each_kind_of_operation_is_reported_while_it_hangs_and_the_log_continues() {
     ];
     for backend in [BackendKind::Auto, BackendKind::Std] {
         let dir = tempfile::tempdir().unwrap();
-        let builder =
-            Log::builder(dir.path()).backend(backend).segment_bytes(8 * crate::sys::page_bytes());
+        let builder = Log::builder(dir.path())
+            .backend(backend)
+            .segment_bytes(8 * crate::filesystem::page_unit());
         let builder = builder.strategy(Some(Strategy::WriteThenSync)).recycle_segments(0);
         let (log, activity, stalls) = open(builder.preallocate(Some(Blocks::Written)));
         log.append("first").unwrap();
