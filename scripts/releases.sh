@@ -31,7 +31,7 @@ source_of() {
     fi
     # Otherwise cargo takes the release for a member of this workspace.
     grep -qxF '[workspace]' "$work/r$1/Cargo.toml" || printf '\n[workspace]\n' >>"$work/r$1/Cargo.toml"
-    # Sources with the same version share their files in the target directory, and cargo can tell them
+    # Sources with the same version share their files in the target directory, and cargo tells them
     # apart only by their times.
     touch "$work/r$1/src/lib.rs"
     echo "$work/r$1"
