@@ -184,7 +184,7 @@ fn a_fault_at_any_call_is_told_and_loses_nothing_on_a_disk_like_that_of_windows(
 #[test]
 fn a_wrong_read_is_named_and_hides_nothing_that_has_a_later_witness() {
     let mut counts = [0; 5];
-    for seed in number("RINGWAL_SIM_SEED").map_or(0..20, |seed| seed..seed + 1) {
+    for seed in number("RINGWAL_SIM_SEED").map_or(0..40, |seed| seed..seed + 1) {
         if let Err(broken) = reads::try_all(seed, &mut counts) {
             panic!("RINGWAL_SIM_SEED={seed}: {broken}");
         }
