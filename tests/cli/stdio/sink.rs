@@ -107,7 +107,8 @@ fn wait_until_it_waits(pid: u32) {
     const WAITS: libc::c_long = libc::SYS_poll;
     #[cfg(not(target_arch = "x86_64"))]
     const WAITS: libc::c_long = libc::SYS_ppoll;
-    let waits = format!("{WAITS} ");
+    // A wait that a signal has interrupted can continue under another number.
+    let waits = [WAITS, libc::SYS_restart_syscall].map(|number| format!("{number} "));
     let deadline = support::Deadline::start();
     loop {
         deadline.check();
@@ -119,7 +120,7 @@ fn wait_until_it_waits(pid: u32) {
         let Ok(tasks) = std::fs::read_dir(format!("/proc/{pid}/task")) else { return };
         for task in tasks.flatten() {
             match std::fs::read_to_string(task.path().join("syscall")) {
-                Ok(call) if call.starts_with(&waits) => return,
+                Ok(call) if waits.iter().any(|number| call.starts_with(number)) => return,
                 Err(error) if error.kind() == ErrorKind::PermissionDenied => return,
                 _ => {}
             }
