@@ -19,6 +19,7 @@
 //!
 //! Threading: a scanner has one owner; another thread may write the file concurrently.
 
+mod heads;
 mod search;
 
 use std::fmt;
@@ -27,8 +28,7 @@ use std::sync::Arc;
 use crate::error::Result;
 use crate::format::v1::{self, decode_either, is_v1, parse_either};
 use crate::format::{
-    BatchError, BatchHeader, CutHistory, DIGEST_AT, DIGEST_SIZE, HEADER_SIZE, HeadDigest,
-    LONG_RUN_BYTES, Place, PlaceKey, RECORD_HEAD_SIZE, RecordHead, Records, State, VERSION,
+    BatchError, BatchHeader, CutHistory, DIGEST_AT, HEADER_SIZE, Place, Records, State, VERSION,
     VERSION_AT, VerifiedBatch, decode_digested, log_of,
 };
 use crate::io::StorageFile;
@@ -483,40 +483,6 @@ impl SegmentScanner {
             }
         }
         Ok(false)
-    }
-
-    /// Computes a frame's digest from its batch header and record headers. The frame is untrusted,
-    /// so it is read incrementally. The bytes stay in the window, because a valid frame needs all
-    /// of them.
-    fn digest_of_heads(
-        &mut self,
-        at: u64,
-        bytes: &[u8; HEADER_SIZE],
-        header: &BatchHeader,
-        stated: &[u8; DIGEST_SIZE],
-    ) -> Result<Result<[u8; DIGEST_SIZE], BatchError>> {
-        let key = match PlaceKey::of(header, Some(&self.place()), stated) {
-            _ if is_v1(bytes) => None,
-            Ok(key) => key,
-            Err(error) => return Ok(Err(error)),
-        };
-        let mut digest = HeadDigest::<LONG_RUN_BYTES>::new(key, &bytes[..DIGEST_AT]);
-        let end = at + header.end_bytes();
-        let mut head_at = at + HEADER_SIZE as u64;
-        for _ in 0..header.records {
-            if head_at + RECORD_HEAD_SIZE as u64 > end {
-                return Ok(Err(BatchError::Length));
-            }
-            let Ok(len) = usize::try_from(head_at - at) else { return Ok(Err(BatchError::Length)) };
-            self.load(at, len + RECORD_HEAD_SIZE)?;
-            let Some(head) = self.window.after(head_at).first_chunk() else {
-                return Ok(Err(BatchError::Length));
-            };
-            digest.push(head);
-            let len = RecordHead::from_bytes(*head).len;
-            head_at += RECORD_HEAD_SIZE as u64 + u64::from(len);
-        }
-        Ok(if head_at == end { Ok(digest.finish()) } else { Err(BatchError::Length) })
     }
 
     fn load(&mut self, at: u64, len: usize) -> Result<()> {

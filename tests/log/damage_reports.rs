@@ -107,20 +107,28 @@ fn every_reading_of_a_damaged_event_log_says_so() {
 }
 
 #[test]
-fn a_damaged_length_hides_no_large_batch_from_salvage() {
-    /// The highest byte of the payload's length in a batch header.
-    const LENGTH_AT: usize = 47;
+fn damaged_lengths_hide_no_large_batch() {
+    /// The payload's length in a batch header.
+    const LENGTH_AT: usize = 44;
+    const DAMAGED: u64 = 20;
     let dir = tempfile::tempdir().unwrap();
-    let log = Log::open(dir.path()).unwrap();
-    log.append("first").unwrap();
+    let log = Log::builder(dir.path()).first_segment_bytes(4 << 20).open().unwrap();
+    let unit = log.backend().unit_bytes as usize;
+    for _ in 0..DAMAGED {
+        log.append("small").unwrap();
+    }
     log.append(vec![7; 100_000]).unwrap();
     log.close().unwrap();
     let segment = dir.path().join("wal-00000000000000000001.seg");
     let mut bytes = std::fs::read(&segment).unwrap();
-    // Salvage would repair a single bit.
-    bytes[LENGTH_AT] ^= 0b11;
-    std::fs::write(&segment, bytes).unwrap();
-    let found = Log::builder(dir.path()).salvage().unwrap();
-    assert_eq!(found.records(), 1);
-    assert_eq!(found.islands[0].first_seq.get(), 2);
+    // Each length leads to the end of the file, or far beyond it.
+    for excess in [0, 3 << 24] {
+        for at in (0..DAMAGED as usize).map(|batch| batch * unit) {
+            let length = (bytes.len() - at - 64 + excess) as u32;
+            bytes[at + LENGTH_AT..][..4].copy_from_slice(&length.to_le_bytes());
+        }
+        std::fs::write(&segment, &bytes).unwrap();
+        let found = Log::builder(dir.path()).salvage().unwrap();
+        assert_eq!(found.islands.last().unwrap().last_seq.get(), DAMAGED + 1);
+    }
 }

@@ -4,6 +4,7 @@
 use crate::error::Result;
 use crate::format::v1::{is_v1, parse_either};
 use crate::format::{BatchHeader, DIGEST_SIZE, HEADER_SIZE, MAGIC, log_of};
+use crate::segment::reader::heads::Walk;
 use crate::segment::reader::{LaterBatch, SegmentScanner, Stop};
 
 /// Once invalid candidates add up to this multiple of the file's length, the search verifies only
@@ -21,7 +22,7 @@ pub(crate) struct Search {
     after_seq: u64,
     /// The alignment of candidate offsets.
     step: u64,
-    /// The total size of invalid candidates. Forged headers may overlap, so it can exceed the
+    /// The bytes read of invalid candidates. Forged headers may overlap, so this can exceed the
     /// file's length.
     wasted: u64,
 }
@@ -92,17 +93,29 @@ impl SegmentScanner {
                 continue;
             }
             let may_count = is_v1 || self.is_current_salt(header.salt);
-            let is_valid = may_count && self.verify(offset)?.is_ok();
+            let is_valid = may_count && self.is_valid(offset, &header, search)?;
             if is_valid {
                 search.at = (offset + header.frame_bytes()).next_multiple_of(search.step);
-            } else if may_count {
-                // Nothing is read beyond the end of the file. If a damaged length counted in full,
-                // one flipped bit would hide all later batches that are not small.
-                search.wasted += header.end_bytes().min(self.file_bytes - offset);
             }
             return Ok(Some(Candidate { offset, header, is_valid, is_v1 }));
         }
         Ok(None)
+    }
+
+    /// Verifies a candidate, and charges the search for an invalid one.
+    fn is_valid(&mut self, at: u64, header: &BatchHeader, search: &mut Search) -> Result<bool> {
+        // The charge is what was read, not what the header states. Damaged batches then add up to
+        // about one length of the file, however many there are, and only forged headers reach the
+        // limit. Otherwise a few damaged lengths would hide the large batches that witness them.
+        if header.end_bytes() > self.file_bytes - at {
+            return Ok(false);
+        }
+        search.wasted += match self.walk_heads(at, header, |_| ())? {
+            Walk::Astray { read_bytes } => read_bytes,
+            Walk::Filled if self.verify(at)?.is_ok() => return Ok(true),
+            Walk::Filled => header.end_bytes(),
+        };
+        Ok(false)
     }
 
     fn has_other_salt(&self, header: &BatchHeader) -> bool {
