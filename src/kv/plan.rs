@@ -62,8 +62,8 @@ impl CompactionPlan {
         });
         let live: HashMap<Seq, Live> = live.into_iter().collect();
         let first_seq = store.log.first_seq();
-        // With less than a unit, a small copy would itself count as padding, and be copied again.
-        let batch_extra_bytes = store.space.padded(BATCH_EXTRA_BYTES_MIN);
+        let is_padding =
+            mostly_padding(&segments, &live, store.space.padded(BATCH_EXTRA_BYTES_MIN));
         let is_worth = |&(at, segment): &(usize, &Segment)| {
             let live = live.get(&segment.first_seq).copied().unwrap_or_default();
             let last_seq = segment.last_seq.unwrap_or(appended);
@@ -72,16 +72,13 @@ impl CompactionPlan {
             let bytes = store.space.padded(segment.bytes);
             let garbage = bytes.saturating_sub(live.bytes);
             let is_above = |percent| garbage > 0 && garbage * 100 >= bytes * u64::from(percent);
-            // The copies fill whole batches, plus a partial one at each end.
-            let copies = live.bytes + (live.bytes / GROUP_BYTES + 2) * batch_extra_bytes;
             // Each open starts a segment, so short runs leave files that could share a block.
             let shares_a_block = segment.last_seq.is_some()
                 && at > 0
                 && segments[at - 1].last_seq.is_some()
                 && store.space.padded(segments[at - 1].bytes + segment.bytes)
                     == store.space.padded(1);
-            let has_garbage =
-                live.records < records || segment.bytes > copies * PADDING_FACTOR || shares_a_block;
+            let has_garbage = live.records < records || is_padding[at] || shares_a_block;
             records > 0
                 && (goal.garbage_percent.is_some_and(is_above) || goal.is_thorough && has_garbage)
         };
@@ -93,4 +90,20 @@ impl CompactionPlan {
     pub(crate) fn live_bytes(&self, segment: &Segment) -> u64 {
         self.live.get(&segment.first_seq).map_or(0, |live| live.bytes)
     }
+}
+
+/// For each segment, whether it is mostly padding, alone or together with those just before it.
+fn mostly_padding(segments: &[Segment], live: &HashMap<Seq, Live>, batch_extra: u64) -> Vec<bool> {
+    // Copies fill whole batches, plus a partial one at each end. Without those two, a small copy
+    // would itself count as padding, and be copied again. But consecutive segments share them:
+    // otherwise a segment of four units or fewer would never count, however empty its batches.
+    let ends = 2 * batch_extra;
+    let mut excess = 0;
+    let judge = |segment: &Segment| {
+        let live = live[&segment.first_seq].bytes;
+        let copies = live + live / GROUP_BYTES * batch_extra;
+        excess = segment.bytes.checked_sub(copies * PADDING_FACTOR).map_or(0, |own| excess + own);
+        excess > ends * PADDING_FACTOR
+    };
+    segments.iter().map(judge).collect()
 }

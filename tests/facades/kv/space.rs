@@ -35,6 +35,21 @@ fn the_padding_of_small_puts_and_deletes_counts_as_garbage() {
 }
 
 #[test]
+fn compact_frees_the_padding_of_small_segments_once() {
+    let unit = support::unit_bytes(BackendKind::Std);
+    for units in [2, 4, 8] {
+        let dir = tempfile::tempdir().unwrap();
+        let builder = DataWal::builder(dir.path()).backend(BackendKind::Std);
+        let store = builder.segment_bytes(units * unit).open().unwrap();
+        (0..16).for_each(|n| store.put(key(n), "value").unwrap());
+        store.compact().unwrap();
+        assert!(store.stats().log_bytes <= 4 * unit, "{units}: {:?}", store.stats());
+        assert_eq!(store.compact().unwrap().copied.records, 0, "{units}");
+        assert_eq!(store.stats().keys, 16);
+    }
+}
+
+#[test]
 fn every_form_of_write_is_held_to_the_space_bound() {
     let dir = tempfile::tempdir().unwrap();
     let store = open(dir.path());
