@@ -259,6 +259,7 @@ fn a_comparison_names_the_run_and_the_case_of_each_warning() {
     let (mut outgrown, mut unexplained) = (results(1.0), results(1.0));
     outgrown["cases"][1]["rounds"][2]["outgrown"] = json!(true);
     unexplained["cases"][2]["unexplained"] = json!(true);
+    unexplained["cpu_warnings"] = json!(["The machine was busy"]);
     fs::write(&first, outgrown.to_string()).unwrap();
     fs::write(&second, unexplained.to_string()).unwrap();
     let text = String::from_utf8(compare(&first, &second, &html).stdout).unwrap();
@@ -266,6 +267,7 @@ fn a_comparison_names_the_run_and_the_case_of_each_warning() {
         for (warning, subject) in [
             ("OUTGROWN", " in the first run (blocking, 2 x 100 B, prepared): "),
             ("UNEXPLAINED", " in the second run (blocking, 3 x 100 B, prepared): "),
+            ("In the second run: ", "The machine was busy"),
         ] {
             assert_eq!(report.matches(warning).count(), 1, "{warning}");
             assert!(report.contains(&format!("{warning}{subject}")), "{warning}");

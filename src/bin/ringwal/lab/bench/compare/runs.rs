@@ -86,7 +86,9 @@ impl Run {
         let mount =
             report.unwrap_or_default().lines().filter_map(|it| it.strip_prefix("warning: "));
         let mount = mount.map(|why| format!("NOT DURABLE in the {which} run: {}", printable(why)));
-        mount.chain(flags.into_iter().filter_map(warning)).collect()
+        let cpu = self.entries("cpu_warnings").filter_map(Value::as_str);
+        let cpu = cpu.map(|warning| format!("In the {which} run: {}", printable(warning)));
+        mount.chain(cpu).chain(flags.into_iter().filter_map(warning)).collect()
     }
 
     /// A warning about the cases that `other` lacks, if there are any.

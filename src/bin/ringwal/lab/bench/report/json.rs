@@ -36,6 +36,7 @@ pub(crate) fn to_json(args: &BenchArgs, environment: &Environment<'_>, results: 
             "write_cache": device.write_cache,
             "counts_every_flush": device.counts_every_flush(),
         },
+        "cpu_warnings": environment.steal.warnings("benchmark").collect::<Vec<_>>(),
         "cold_by": environment.cache_drop.name(),
         "direct_io_of_floors": environment.not_direct.is_none(),
         "cases": results.cases.iter().map(case).collect::<Vec<_>>(),
