@@ -22,17 +22,21 @@ mod util;
 
 use std::process::ExitCode;
 
-use clap::{CommandFactory, Parser};
+use clap::{CommandFactory, FromArgMatches};
 
 use cli::Args;
 use output::stdio::say_also;
-use output::usage;
+use output::{advice, usage};
 use util::system;
 
 fn main() -> ExitCode {
     system::ignore_file_size_signal();
     system::share_heap_if_limited();
-    let result = match Args::try_parse() {
+    let parsed = Args::command().try_get_matches().and_then(|matches| {
+        advice::remember_shard(&matches);
+        Args::from_arg_matches(&matches)
+    });
+    let result = match parsed {
         Ok(args) => args.command.run(),
         Err(error) => usage::report(&error, Args::command()).map(ExitCode::from),
     };

@@ -36,6 +36,45 @@ fn everything_but_the_damaged_record_is_in_the_new_log() {
     assert_eq!(Log::open(&new).unwrap().append("more").unwrap(), Seq::new(65));
 }
 
+/// Runs the `ringwal salvage` that a report advises through a shell, with `new` as NEWDIR.
+#[cfg(unix)]
+fn obey(report: &std::process::Output, new: &std::path::Path) -> std::process::Output {
+    let report = stdout(report);
+    let (_, advice) = report.rsplit_once("ringwal salvage ").expect(&report);
+    let words = advice.split(" shows ").next().unwrap().replace("NEWDIR", "\"$1\"");
+    let mut shell = std::process::Command::new("sh");
+    shell.args(["-c", &format!("\"$0\" salvage {words}"), env!("CARGO_BIN_EXE_ringwal")]);
+    shell.arg(new).output().unwrap()
+}
+
+#[cfg(unix)]
+#[test]
+fn the_advised_salvage_keeps_the_shard_and_the_options() {
+    let (parent, _) = new_dir();
+    let [dir, new] = ["the log's dir", "new"].map(|name| parent.path().join(name));
+    for (shard, records) in [(0, ["a", "b", "c"]), (1, ["kept", "damaged", "later"])] {
+        let log = Log::builder(&dir).shard(shard.into()).open().unwrap();
+        for record in records {
+            log.append(record).unwrap();
+        }
+        log.close().unwrap();
+    }
+    let segment = dir.join(ringwal::wal::segment::segment_filename(1.into(), 1));
+    let mut bytes = fs::read(&segment).unwrap();
+    let at = bytes.windows(7).position(|bytes| bytes == b"damaged").unwrap();
+    bytes[at..at + 7].fill(0xff);
+    fs::write(segment, bytes).unwrap();
+
+    assert_exit(&obey(&run(&["inspect", "--damage", "--shard", "1"], &dir), &new), 1);
+    let report = run(&["salvage", "--shard", "1", "--up-to-damage", "--dry-run"], &dir);
+    assert_exit(&obey(&report, &new), 1);
+    assert_eq!(stdout(&run(&["dump", "--shard", "1"], &new)), "kept\n");
+
+    let file = run(&["salvage", "--to", dir.join("state").to_str().unwrap()], &dir);
+    assert_exit(&file, 2);
+    assert!(stderr(&file).contains("name a missing or empty directory"), "{file:?}");
+}
+
 #[test]
 fn the_numbers_of_lost_last_records_are_not_given_again() {
     let (parent, dir) = new_dir();

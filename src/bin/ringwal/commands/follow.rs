@@ -16,6 +16,7 @@ use serde_json::json;
 
 use crate::options::log_dir::{log_dir, require_log};
 use crate::options::parse::parse_timeout;
+use crate::output::advice::shard_option;
 use crate::output::exit::{Failure, USAGE};
 use crate::output::json::exact;
 use crate::output::relay::Relay;
@@ -201,7 +202,7 @@ fn passing_cause(
     let reason = match error.root_cause() {
         Error::Replication(ReplicationError::Connection { reason }) => reason,
         Error::NoSpace { .. } if !args.once => return Ok(Some(Failure::from(error).to_string())),
-        _ => return Err(with_commands(args, error)),
+        _ => return Err(with_commands(error)),
     };
     let program = args.command[0].display();
     let reason = match (stop.reason(), attempt.code, attempt.pause) {
@@ -224,10 +225,9 @@ fn passing_cause(
 }
 
 /// Adds the commands that carry out the advice of an error.
-fn with_commands(args: &FollowArgs, error: Error) -> Failure {
+fn with_commands(error: Error) -> Failure {
     use ReplicationError::{Diverged, Superseded};
-    // Without the shard, a command would change another log of the directory.
-    let shard = if args.shard == 0 { String::new() } else { format!(" --shard {}", args.shard) };
+    let shard = shard_option();
     let rewind = |seq| {
         format!("ringwal backup DIR COPY{shard}, then ringwal follow DIR{shard} --rewind-to {seq}")
     };

@@ -8,6 +8,7 @@ use ringwal::{ConsumerInfo, Log, Seq};
 use serde_json::json;
 
 use crate::options::log_dir::{log_dir, require_log};
+use crate::output::advice::shard_option;
 use crate::output::exit::Failure;
 use crate::output::json::exact;
 use crate::output::losses::report_other_shards;
@@ -101,9 +102,10 @@ fn report_conflict(
     let which = if used.committed == of_leader.committed { "leader's" } else { "replica's" };
     say(format_args!(
         "ringwal: consumer {name} had two cursors: the leader's was {}, and the replica's {}; the \
-         {which} is used (to move it: ringwal consumers DIR --reset {name} --from SEQ)",
+         {which} is used (to move it: ringwal consumers DIR{shard} --reset {name} --from SEQ)",
         place(of_leader),
         place(own),
         name = used.name,
+        shard = shard_option(),
     ))
 }

@@ -7,6 +7,7 @@ use ringwal::{Checkpoint, Corruption, Error, Log, LostRecords};
 use serde_json::{Value, json};
 
 use crate::options::log_dir::log_dir;
+use crate::output::advice::log_arguments;
 use crate::output::exit::Failure;
 use crate::output::stdio::say_also;
 
@@ -50,12 +51,10 @@ pub(crate) fn hint_if_covered(first: &Corruption, dir: &Path, shard: ShardId) {
     // Searching reads the whole log, so the cheap test comes first.
     let search = || Log::builder(&log).shard(shard).salvage()?.freed_before(seq.next());
     if first.first_seq <= seq && search().is_ok() {
-        let option =
-            if shard == ShardId::SINGLE { String::new() } else { format!(" --shard {shard}") };
         say_also(format_args!(
             "covered:  the checkpoint at record {seq} covers the damage, so nothing is lost. To \
-             remove it:\n          ringwal truncate {}{option} --before {} --execute",
-            dir.display(),
+             remove it:\n          ringwal truncate {} --before {} --execute",
+            log_arguments(dir),
             seq.next()
         ));
     }

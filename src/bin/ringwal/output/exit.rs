@@ -14,6 +14,7 @@ use std::path::PathBuf;
 
 use ringwal::{ConsumerError, Error, ReplicationError};
 
+use crate::output::advice::shard_option;
 use crate::util::system::{Limit, errno, has_errno, soft_limit};
 
 /// Exit code of a failure of the data or the machine.
@@ -147,10 +148,11 @@ fn fmt_error(error: &Error, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         Error::Option { name, .. } => write!(f, "{error} ({})", flag(name)),
         Error::Consumer(ConsumerError::Lost { name, .. } | ConsumerError::Damaged { name, .. })
         | Error::Diverged { consumer: Some(name), .. } => {
-            write!(f, "{error} (ringwal consumers DIR --reset {name} --from SEQ|first)")
+            let shard = shard_option();
+            write!(f, "{error} (ringwal consumers DIR{shard} --reset {name} --from SEQ|first)")
         }
         Error::Replication(ReplicationError::IsReplica { .. }) => {
-            write!(f, "{error} (ringwal promote DIR)")
+            write!(f, "{error} (ringwal promote DIR{})", shard_option())
         }
         Error::Import { .. } => write!(f, "{error} (--up-to-damage imports the records before it)"),
         Error::RecordTooLarge { .. } => {

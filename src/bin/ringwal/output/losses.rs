@@ -8,6 +8,7 @@ use ringwal::replication::ShardId;
 use ringwal::{Log, Recovery};
 
 use crate::options::log_dir::{log_dir, shard_of};
+use crate::output::advice::shard_option;
 use crate::output::exit::Failure;
 use crate::output::stdio::say;
 
@@ -26,7 +27,10 @@ pub(crate) fn report_losses(found: &Recovery) -> Result<(), Failure> {
 pub(crate) fn hint(found: &Recovery) -> Result<(), Failure> {
     match found.losses.is_empty() {
         true => Ok(()),
-        false => say("          to acknowledge them: ringwal recover --acknowledge-loss DIR"),
+        false => say(format_args!(
+            "          to acknowledge them: ringwal recover --acknowledge-loss DIR{}",
+            shard_option()
+        )),
     }
 }
 

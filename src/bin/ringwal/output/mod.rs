@@ -1,5 +1,6 @@
 //! Standard streams, record formats, JSON, progress bars and exit codes.
 
+pub(crate) mod advice;
 pub(crate) mod consumers;
 pub(crate) mod damage;
 pub(crate) mod escape;

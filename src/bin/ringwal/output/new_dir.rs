@@ -22,6 +22,11 @@ pub(crate) fn require_new(newdir: &Path) -> Result<(), Failure> {
         _ => Path::new("."),
     };
     fs::metadata(parent).map_err(|error| Failure::Raw(parent.to_path_buf(), error))?;
+    if fs::metadata(newdir).is_ok_and(|found| !found.is_dir()) {
+        let newdir = newdir.display();
+        let message = format!("{newdir} is not a directory; name a missing or empty directory");
+        return Err(Failure::Request(message));
+    }
     // Creating the directory reports any other problem.
     match fs::read_dir(newdir).ok().and_then(|mut entries| entries.next()?.ok()) {
         Some(entry) => {

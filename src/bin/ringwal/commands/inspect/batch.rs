@@ -11,8 +11,9 @@ use ringwal::{Island, Log, LostRecords, Salvage};
 
 use crate::options::log_dir::segment_number;
 use crate::options::old_kind::read_state;
+use crate::output::advice::log_arguments;
 use crate::output::exit::Failure;
-use crate::util::text::{shell_word, span};
+use crate::util::text::span;
 
 /// Maximum number of bytes to read for one batch.
 const FRAME_BYTES_MAX: u64 = 1 << 30;
@@ -172,7 +173,7 @@ impl Batch {
 fn why_absent(found: &Salvage, dir: &Path, seq: u64) -> String {
     let is_it = |lost: &&LostRecords| (lost.first_seq..=lost.last_seq).contains(&seq.into());
     if let Some(lost) = found.lost.iter().chain(&found.covered).find(is_it) {
-        let (span, dir) = (span(lost.first_seq.get(), lost.last_seq.get()), shell_word(dir));
+        let (span, dir) = (span(lost.first_seq.get(), lost.last_seq.get()), log_arguments(dir));
         return format!(
             "no batch has record {seq}: it is lost ({span}); ringwal inspect {dir} --damage shows \
              where"

@@ -19,11 +19,12 @@ use super::cause::{DamageSite, WINDOW_BYTES};
 use super::hex::Hex;
 use crate::options::log_dir::{segment_files, segment_number};
 use crate::options::old_kind::read_state;
+use crate::output::advice::log_arguments;
 use crate::output::damage::{damage_to_json, lost_to_json};
 use crate::output::exit::{FAILED, Failure};
 use crate::output::json::exact;
 use crate::output::stdio::print;
-use crate::util::text::{count, shell_word, span};
+use crate::util::text::{count, span};
 use crate::util::time;
 
 /// Number of bytes shown for each location.
@@ -147,7 +148,7 @@ impl fmt::Display for Page<'_> {
             writeln!(f, "\nand {hidden} more locations")?;
         }
         Islands(found).fmt(f)?;
-        let dir = shell_word(dir);
+        let dir = log_arguments(dir);
         writeln!(f, "next:  ringwal salvage {dir} --dry-run shows what can be recovered")
     }
 }

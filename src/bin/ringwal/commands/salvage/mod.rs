@@ -131,7 +131,7 @@ fn conclude(args: &SalvageArgs, outcome: &Outcome) -> Result<ExitCode, Failure> 
     }
     match args.json {
         true => print(to_json(outcome, target))?,
-        false => print(NextStep { outcome, dir: &args.dir, target })?,
+        false => print(NextStep { outcome, args, target })?,
     }
     report_losses(&found.recovery)?;
     report_left_out(&args.dir, ShardId::new(args.shard), CopyKind::Salvage)?;

@@ -8,8 +8,10 @@ use ringwal::streams::{CutStream, StreamId};
 use ringwal::{CorruptionKind, Island, Kind, LostRecords, Salvage, Verdict};
 use serde_json::json;
 
+use crate::commands::salvage::SalvageArgs;
 use crate::commands::salvage::effects::{Effects, LISTED_MAX, fmt_more};
 use crate::commands::salvage::machine::StateLeft;
+use crate::output::advice::log_arguments;
 use crate::output::damage::{damage_to_json, lost_to_json};
 use crate::output::json::{cut_stream_to_json, exact, stream_to_json};
 use crate::util::text::{count, span};
@@ -216,16 +218,16 @@ fn fmt_streams(outcome: &Outcome, f: &mut fmt::Formatter<'_>) -> fmt::Result {
 /// The last line of the text report.
 pub(super) struct NextStep<'a> {
     pub(super) outcome: &'a Outcome,
-    pub(super) dir: &'a Path,
+    pub(super) args: &'a SalvageArgs,
     pub(super) target: Option<&'a Path>,
 }
 
 impl fmt::Display for NextStep<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let NextStep { outcome, dir, target } = self;
+        let NextStep { outcome, args, target } = self;
         let Outcome { found, cut, machine, .. } = outcome;
         let is_mended = !cut.is_empty() || outcome.discarded() > 0;
-        let dir = dir.display();
+        let dir = args.dir.display();
         match target {
             Some(target) => writeln!(
                 f,
@@ -235,7 +237,13 @@ impl fmt::Display for NextStep<'_> {
             None if machine.as_ref().is_some_and(StateLeft::is_gone) => Ok(()),
             None if found.recovery.corruption.is_none() && !is_mended => Ok(()),
             None => {
-                writeln!(f, "next:    restore a backup, or run: ringwal salvage {dir} --to NEWDIR")
+                let mut command = format!("ringwal salvage {}", log_arguments(&args.dir));
+                command.extend(args.up_to_damage.then_some(" --up-to-damage"));
+                command.extend(args.fill_gaps.then_some(" --fill-gaps"));
+                // A limit that this loss exceeds would only refuse again.
+                let limit = args.max_loss.filter(|most| outcome.records_lost() <= *most);
+                command.extend(limit.map(|most| format!(" --max-loss {most}")));
+                writeln!(f, "next:    restore a backup, or run: {command} --to NEWDIR")
             }
         }
     }

@@ -8,9 +8,10 @@ use ringwal::{Histogram, LogStats, SegmentStats};
 use serde_json::{Value, json};
 
 use crate::options::log_dir::knows_what_it_needs;
+use crate::output::advice::log_arguments;
 use crate::output::json::{exact, kind_name};
 use crate::output::machine::MachineStats;
-use crate::util::text::{count, shell_word, span};
+use crate::util::text::{count, span};
 use crate::util::time;
 
 /// With more segments than this, only the first and last ones are listed.
@@ -55,7 +56,7 @@ impl Page<'_> {
         }
         for missing in missing {
             let span = span(missing.start().get(), missing.end().get());
-            let dir = shell_word(self.dir);
+            let dir = log_arguments(self.dir);
             writeln!(f, "missing:    {span}, no batch header found; run: ringwal verify {dir}")?;
         }
         if stats.records() == 0 {
@@ -96,7 +97,7 @@ impl Page<'_> {
     }
 
     fn fmt_state(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let (stats, dir) = (self.stats, shell_word(self.dir));
+        let (stats, dir) = (self.stats, log_arguments(self.dir));
         match &self.machine {
             Some(Ok(machine)) => writeln!(f, "snapshot:   {machine}")?,
             Some(Err(error)) => writeln!(f, "snapshot:   unknown: {error}")?,

@@ -1,0 +1,35 @@
+//! Names the log in a command that a message advises. Without the shard, such a command would read
+//! or change another log of the directory.
+
+use std::path::Path;
+use std::sync::OnceLock;
+
+use clap::ArgMatches;
+
+use crate::util::text::shell_word;
+
+/// A process works on one shard. It is kept here because errors give advice too, and most of them
+/// do not know it.
+static SHARD: OnceLock<u16> = OnceLock::new();
+
+/// Notes the `--shard` of the command line, if the command has that option.
+pub(crate) fn remember_shard(matches: &ArgMatches) {
+    if let Some((_, command)) = matches.subcommand()
+        && let Ok(Some(&shard)) = command.try_get_one::<u16>("shard")
+    {
+        SHARD.set(shard).expect("the command line is parsed once");
+    }
+}
+
+/// ` --shard N`, or nothing for the default shard.
+pub(crate) fn shard_option() -> String {
+    match SHARD.get() {
+        None | Some(0) => String::new(),
+        Some(shard) => format!(" --shard {shard}"),
+    }
+}
+
+/// The arguments that name the log in `dir`, quoted for a shell.
+pub(crate) fn log_arguments(dir: &Path) -> String {
+    shell_word(dir) + &shard_option()
+}
