@@ -17,6 +17,7 @@ use crate::commands::salvage::machine::{StateLeft, has_machine_records};
 use crate::commands::salvage::report::{NextStep, Outcome, Report, to_json};
 use crate::options::log_dir::{knows_what_it_needs, log_dir, require_log};
 use crate::options::old_kind::old_kind;
+use crate::output::advice::log_arguments;
 use crate::output::exit::{FAILED, Failure};
 use crate::output::losses::{CopyKind, report_left_out, report_losses};
 use crate::output::new_dir;
@@ -131,7 +132,9 @@ fn conclude(args: &SalvageArgs, outcome: &Outcome) -> Result<ExitCode, Failure> 
     }
     match args.json {
         true => print(to_json(outcome, target))?,
-        false => print(NextStep { outcome, args, target })?,
+        false => {
+            print(NextStep { outcome, dir: &args.dir, target, command: to_write(args, lost) })?
+        }
     }
     report_losses(&found.recovery)?;
     report_left_out(&args.dir, ShardId::new(args.shard), CopyKind::Salvage)?;
@@ -148,6 +151,17 @@ fn conclude(args: &SalvageArgs, outcome: &Outcome) -> Result<ExitCode, Failure> 
     }
     let is_whole = lost == 0 && !found.is_state_lost && found.bad_blocks.is_empty();
     Ok(if is_whole && outcome.cut.is_empty() { ExitCode::SUCCESS } else { ExitCode::from(FAILED) })
+}
+
+/// The command that writes the new log with the options of this one.
+fn to_write(args: &SalvageArgs, lost: u64) -> String {
+    let mut command = format!("ringwal salvage {}", log_arguments(&args.dir));
+    command.extend(args.up_to_damage.then_some(" --up-to-damage"));
+    command.extend(args.fill_gaps.then_some(" --fill-gaps"));
+    // A limit that the loss exceeds would only refuse again.
+    let limit = args.max_loss.filter(|most| lost <= *most);
+    command.extend(limit.map(|most| format!(" --max-loss {most}")));
+    command + " --to NEWDIR"
 }
 
 /// The log's kind. If records and the `state` file are lost, the saved records decide.

@@ -8,10 +8,8 @@ use ringwal::streams::{CutStream, StreamId};
 use ringwal::{CorruptionKind, Island, Kind, LostRecords, Salvage, Verdict};
 use serde_json::json;
 
-use crate::commands::salvage::SalvageArgs;
 use crate::commands::salvage::effects::{Effects, LISTED_MAX, fmt_more};
 use crate::commands::salvage::machine::StateLeft;
-use crate::output::advice::log_arguments;
 use crate::output::damage::{damage_to_json, lost_to_json};
 use crate::output::json::{cut_stream_to_json, exact, stream_to_json};
 use crate::util::text::{count, span};
@@ -218,16 +216,18 @@ fn fmt_streams(outcome: &Outcome, f: &mut fmt::Formatter<'_>) -> fmt::Result {
 /// The last line of the text report.
 pub(super) struct NextStep<'a> {
     pub(super) outcome: &'a Outcome,
-    pub(super) args: &'a SalvageArgs,
+    pub(super) dir: &'a Path,
     pub(super) target: Option<&'a Path>,
+    /// The command that writes what the report describes.
+    pub(super) command: String,
 }
 
 impl fmt::Display for NextStep<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let NextStep { outcome, args, target } = self;
+        let NextStep { outcome, dir, target, command } = self;
         let Outcome { found, cut, machine, .. } = outcome;
         let is_mended = !cut.is_empty() || outcome.discarded() > 0;
-        let dir = args.dir.display();
+        let dir = dir.display();
         match target {
             Some(target) => writeln!(
                 f,
@@ -237,13 +237,7 @@ impl fmt::Display for NextStep<'_> {
             None if machine.as_ref().is_some_and(StateLeft::is_gone) => Ok(()),
             None if found.recovery.corruption.is_none() && !is_mended => Ok(()),
             None => {
-                let mut command = format!("ringwal salvage {}", log_arguments(&args.dir));
-                command.extend(args.up_to_damage.then_some(" --up-to-damage"));
-                command.extend(args.fill_gaps.then_some(" --fill-gaps"));
-                // A limit that this loss exceeds would only refuse again.
-                let limit = args.max_loss.filter(|most| outcome.records_lost() <= *most);
-                command.extend(limit.map(|most| format!(" --max-loss {most}")));
-                writeln!(f, "next:    restore a backup, or run: {command} --to NEWDIR")
+                writeln!(f, "next:    restore a backup, or run: {command}")
             }
         }
     }
