@@ -216,6 +216,23 @@ fn segment_leased(dir: &Path, backend: BackendKind) {
 }
 
 #[test]
+fn a_read_only_segment_refuses_a_cut_and_the_log_goes_on() {
+    run_case("a_read_only_segment_refuses_a_cut_and_the_log_goes_on", segment_read_only, None);
+}
+
+fn segment_read_only(dir: &Path, backend: BackendKind) {
+    enter(dir);
+    become_nobody();
+    let path = Path::new("log");
+    append(&builder(path, backend).open().unwrap(), 10);
+    let log = builder(path, backend).open().unwrap();
+    set_mode(&segments(path)[0], 0o444);
+    assert_names(&log.truncate_after(Seq::new(2)).unwrap_err(), path, "Permission denied");
+    append(&log, 1);
+    assert_content(&log, Seq::new(11));
+}
+
+#[test]
 fn an_idle_log_is_not_counted_as_io_wait() {
     run_case("an_idle_log_is_not_counted_as_io_wait", idle, None);
 }
