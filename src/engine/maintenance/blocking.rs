@@ -102,15 +102,18 @@ mod tests {
     fn a_vote_whose_future_was_dropped_replaces_no_later_one() {
         let dir = tempfile::tempdir().unwrap();
         let log = Log::builder(dir.path()).backend(BackendKind::Std).open().unwrap();
-        // Hold the lock, as a truncation would.
-        let mut state = log.inner.state();
-        let mut dropped = Box::pin(log.save_vote_async("term 7"));
-        assert!(poll_once(&mut dropped).is_pending());
-        drop(dropped);
-        log.save_vote_in(&mut state, b"term 8").unwrap();
-        drop(state);
-        spin_until!(log.inner.helper.load() == (0, 0));
-        assert_eq!(log.vote(), b"term 8");
+        for has_begun in [false, true] {
+            // Hold the lock, as a truncation would.
+            let mut state = log.inner.state();
+            let mut dropped = Box::pin(log.save_vote_async("term 7"));
+            assert!(poll_once(&mut dropped).is_pending());
+            spin_until!(!has_begun || log.inner.helper.load() == (1, 0));
+            drop(dropped);
+            log.save_vote_in(&mut state, b"term 8").unwrap();
+            drop(state);
+            spin_until!(log.inner.helper.load() == (0, 0));
+            assert_eq!(log.vote(), b"term 8");
+        }
     }
 
     #[test]
