@@ -3,8 +3,7 @@
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use super::*;
-use crate::format::RECORD_HEAD_SIZE;
-use crate::format::{Place, seal};
+use crate::format::{Place, RECORD_HEAD_SIZE, seal};
 
 /// Some bytes, a hole, and perhaps some more at the end.
 #[derive(Debug)]
