@@ -5,12 +5,12 @@
 
 #![allow(unsafe_code)]
 
-use std::sync::atomic::{AtomicU32, Ordering};
 #[cfg(any(target_os = "linux", target_os = "macos"))]
 use std::{fs::File, os::fd::AsRawFd};
 
 #[cfg(target_os = "linux")]
 pub(crate) mod at;
+mod fork;
 #[cfg(target_os = "linux")]
 mod linux;
 mod streams;
@@ -18,6 +18,7 @@ mod streams;
 mod tests;
 mod uptime;
 
+pub(crate) use fork::{PerProcess, ProcessFile, forks, watch_forks};
 #[cfg(target_os = "linux")]
 pub(crate) use linux::{
     DirEvent, dir_events, drop_cache, next_data, reserve, reserve_past_end, start_writeback,
@@ -30,31 +31,6 @@ pub(crate) use linux::{direct_alignment, eventfd, write_durably};
 pub(crate) use linux::{futex_wait, futex_wake};
 pub(crate) use streams::{fill_standard_streams, open_file};
 pub(crate) use uptime::uptime;
-
-/// The number of forks since an ancestor first called [`watch_forks`]. A log records this value
-/// when it opens, to detect use in a child process.
-pub(crate) fn forks() -> u32 {
-    FORKS.load(Ordering::Relaxed)
-}
-
-/// Starts counting forks, and returns [`forks`]. A fork that bypasses the C library is not counted.
-pub(crate) fn watch_forks() -> u32 {
-    #[cfg(unix)]
-    {
-        static WATCHED: std::sync::Once = std::sync::Once::new();
-        extern "C" fn in_the_child() {
-            FORKS.fetch_add(1, Ordering::Relaxed);
-        }
-        WATCHED.call_once(|| {
-            // SAFETY: the handler is a plain function that touches one atomic and nothing else,
-            // which is allowed in the child of a process with threads.
-            let _out_of_memory = unsafe { libc::pthread_atfork(None, None, Some(in_the_child)) };
-        });
-    }
-    forks()
-}
-
-static FORKS: AtomicU32 = AtomicU32::new(0);
 
 /// The error code for too many open files.
 #[cfg(any(test, feature = "sim"))]

@@ -56,7 +56,7 @@ impl DirLock {
             }
         }
         let lock = FileLock::held(file);
-        let mut file = lock.file();
+        let mut file = lock.file()?;
         // The pid only improves error messages. A power cut may garble it, so it is written only in
         // a directory with a log, where the file cannot be mistaken for another program's.
         if has_log(dir)? {

@@ -160,6 +160,7 @@ impl Follower {
         transport: &mut dyn Transport,
         on_progress: Option<OnProgress<'_>>,
     ) -> Result<Progress> {
+        self.replica.require_own_process()?;
         may_block()?;
         let written = self.position().map(|_| self.replica.sync()).transpose()?;
         let mut link = Link::new(transport, self.timeout);

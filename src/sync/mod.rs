@@ -26,6 +26,7 @@ mod real {
 mod futex;
 mod padded;
 pub(crate) mod plain;
+mod process;
 mod ranked;
 
 #[cfg(any(ringwal_loom, ringwal_shuttle))]
@@ -38,4 +39,5 @@ pub(crate) use real::*;
 
 pub(crate) use futex::Futex;
 pub(crate) use padded::CachePadded;
+pub(crate) use process::Process;
 pub(crate) use ranked::{Rank, Ranked, RankedGuard};

@@ -187,7 +187,7 @@ fn released_by_unreadable(oldest: &[Span]) -> usize {
 
 /// An advisory lock on the log's directory, on Unix. A truncation holds it shared from before it
 /// reads the cursors until it has written `state` (C6).
-pub(crate) struct DirLock<'s>(Option<&'s File>);
+pub(crate) struct DirLock<'s>(Option<&'s dyn Storage>);
 
 impl<'s> DirLock<'s> {
     pub(crate) fn for_truncation(storage: &'s dyn Storage) -> DirLock<'s> {
@@ -207,7 +207,7 @@ impl<'s> DirLock<'s> {
     ) -> DirLock<'s> {
         for dir in storage.dir_file().into_iter().cycle().take(tries as usize) {
             match try_lock(dir) {
-                Ok(()) => return DirLock(Some(dir)),
+                Ok(()) => return DirLock(Some(storage)),
                 Err(TryLockError::WouldBlock) => {
                     std::thread::park_timeout(Duration::from_millis(1))
                 }
@@ -222,7 +222,7 @@ impl<'s> DirLock<'s> {
 impl Drop for DirLock<'_> {
     fn drop(&mut self) {
         // If unlocking fails, closing the directory releases the lock.
-        let _unlocked = self.0.map(File::unlock);
+        let _unlocked = self.0.and_then(Storage::dir_file).map(File::unlock);
     }
 }
 

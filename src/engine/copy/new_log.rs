@@ -24,7 +24,7 @@ use crate::shard::ShardId;
 /// The directory of a new log, under its temporary name.
 #[derive(Debug)]
 pub(crate) struct NewDir {
-    partial: PartialDir,
+    pub(super) partial: PartialDir,
     /// The source that determines the copy's owner and mode.
     pub(super) source: Option<PathBuf>,
 }

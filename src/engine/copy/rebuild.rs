@@ -144,6 +144,7 @@ impl Rebuild {
         time_nanos: u64,
         records: impl IntoIterator<Item = R>,
     ) -> Result<Seq> {
+        self.require_own_process()?;
         let count = self.frame.fill(records)?;
         if count > u64::MAX - self.next_seq {
             return Err(Error::SeqsUsedUp { last_seq: self.next_seq().prev() });
@@ -191,6 +192,13 @@ impl Rebuild {
         Ok(OpenSegment { file, first_seq: self.next_seq, salt, bytes: 0 })
     }
 
+    fn require_own_process(&self) -> Result<()> {
+        match &self.dir {
+            Some(dir) => dir.partial.require_own_process(),
+            None => Ok(()),
+        }
+    }
+
     fn name_of(&self, first_seq: u64) -> String {
         segment_filename(ShardId(self.state.shard), first_seq)
     }
@@ -208,6 +216,7 @@ impl Rebuild {
         time_nanos: u64,
         payload: impl AsRef<[u8]>,
     ) -> Result<()> {
+        self.require_own_process()?;
         let payload = payload.as_ref().to_vec();
         let bytes = payload.len() as u64;
         let limit = format::PAYLOAD_MAX as u64;
@@ -229,6 +238,7 @@ impl Rebuild {
     ///
     /// [`Error::RecordTooLarge`] above [`VOTE_BYTES_MAX`](crate::Log::VOTE_BYTES_MAX).
     pub fn save_vote(&mut self, vote: impl AsRef<[u8]>) -> Result<()> {
+        self.require_own_process()?;
         let bytes = vote.as_ref().len() as u64;
         let limit = format::VOTE_MAX as u64;
         if bytes > limit {
@@ -265,6 +275,7 @@ impl Rebuild {
     ///
     /// [`Error::NoSpace`], [`Error::Io`]. The unfinished log is deleted.
     pub fn finish(mut self) -> Result<BackupReport> {
+        self.require_own_process()?;
         let first_seq = self.state.first_seq;
         let last_seq = self.next_seq - 1;
         self.segment = None;

@@ -48,6 +48,7 @@ use crate::segment::name::{
 };
 use crate::seq::Seq;
 use crate::shard::ShardId;
+use crate::sync::Process;
 
 /// The writer of a replica. A [`Follower`](crate::replication::Follower) drives it from a leader;
 /// use it directly to apply a [`Feed`](crate::replication::Feed) that arrives some other way.
@@ -83,6 +84,7 @@ pub struct Replica {
     open: Option<Open>,
     failure: Option<Arc<Error>>,
     lock: Option<Box<dyn LockGuard>>,
+    process: Process,
 }
 
 #[derive(Debug)]
@@ -133,7 +135,15 @@ impl Builder {
 impl Replica {
     fn new(builder: Builder, storage: Arc<dyn Storage>, is_on_disk: bool) -> Replica {
         let options = builder.skipping(Skip::Everything).options;
-        Replica { options, storage, is_on_disk, open: None, failure: None, lock: None }
+        Replica {
+            options,
+            storage,
+            is_on_disk,
+            open: None,
+            failure: None,
+            lock: None,
+            process: Process::current(),
+        }
     }
 
     pub(crate) fn open(
@@ -233,6 +243,7 @@ impl Replica {
         first_seq: Seq,
         is_private: bool,
     ) -> Result<()> {
+        self.require_own_process()?;
         let shard = self.options.shard;
         let min = Seq::FIRST;
         let max = Seq::new(u64::MAX - 1);
@@ -317,7 +328,13 @@ impl Replica {
         Consumers::of_files(Arc::clone(&self.storage), self.options.shard)
     }
 
+    /// Fails in a forked child.
+    pub(crate) fn require_own_process(&self) -> Result<()> {
+        self.process.require_own(self.dir())
+    }
+
     fn opened(&self) -> Result<&Open> {
+        self.require_own_process()?;
         match &self.failure {
             Some(failure) => Err(Error::Poisoned(Arc::clone(failure))),
             None => self.open.as_ref().ok_or_else(|| self.not_replica()),

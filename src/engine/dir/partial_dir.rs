@@ -17,7 +17,7 @@
 //!
 //! Threading: any thread. No other lock is taken while the list of directories is locked.
 
-use std::fs::{self, File, OpenOptions, TryLockError};
+use std::fs::{self, OpenOptions, TryLockError};
 use std::io::{self, ErrorKind, Read, Write};
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU32, Ordering};
@@ -27,12 +27,14 @@ use crate::engine::dir::target_dir;
 use crate::engine::dir::target_dir::{found, parent_of, require_empty};
 use crate::error::{Error, Result};
 use crate::io::{StdStorage, Storage};
+use crate::sync::Process;
 use crate::sync::plain::Mutex;
+use crate::sys::{PerProcess, ProcessFile};
 
 /// The number in the next temporary name of this process.
 static NEXT: AtomicU32 = AtomicU32::new(0);
 /// The temporary directories of this process. One becomes its target only while it is listed.
-static UNFINISHED: Mutex<Vec<PathBuf>> = Mutex::new(Vec::new());
+static UNFINISHED: PerProcess<Mutex<Vec<PathBuf>>> = PerProcess::new();
 
 /// The most temporary names that are tried.
 const PARTIALS_MAX: u32 = 1000;
@@ -54,7 +56,8 @@ pub(crate) struct PartialDir {
     target: PathBuf,
     partial: PathBuf,
     /// The marker file, locked, until the directory is removed.
-    marker: Option<File>,
+    marker: Option<ProcessFile>,
+    process: Process,
 }
 
 impl PartialDir {
@@ -75,14 +78,25 @@ impl PartialDir {
         };
         remove_leftovers(&target);
         // Hold the lock, so that a signal handler sees either the whole directory or none.
-        let mut unfinished = UNFINISHED.lock();
+        let mut unfinished = UNFINISHED.get().lock();
         let made = with_temporary_name(&target, |partial| {
             create_private(partial)?;
             marked(partial).inspect_err(|_| drop(remove(partial, None)))
         });
         let (partial, marker) = made.map_err(failed("create the new directory"))?;
         unfinished.push(partial.clone());
-        Ok(PartialDir { given: given.to_path_buf(), target, partial, marker: Some(marker) })
+        Ok(PartialDir {
+            given: given.to_path_buf(),
+            target,
+            partial,
+            marker: Some(marker),
+            process: Process::current(),
+        })
+    }
+
+    /// Fails in a forked child.
+    pub(crate) fn require_own_process(&self) -> Result<()> {
+        self.process.require_own(&self.given)
     }
 
     /// The path at which the caller creates the content.
@@ -94,6 +108,7 @@ impl PartialDir {
     /// for a copy of `source`.
     #[cfg_attr(not(unix), allow(unused_variables, reason = "only Unix has modes"))]
     pub(crate) fn finish(self, source: Option<&Path>) -> Result<()> {
+        self.require_own_process()?;
         let given = &self.given;
         let content = self.content();
         let failed = |op| move |error| Error::io(op, given, error);
@@ -109,7 +124,7 @@ impl PartialDir {
         )
         .apply_to_dir(&content, replaced.as_ref())
         .map_err(failed("set the permissions of"))?;
-        let unfinished = UNFINISHED.lock();
+        let unfinished = UNFINISHED.get().lock();
         if !unfinished.contains(&self.partial) {
             return Err(failed("make")(io::Error::other("a signal has ended this process")));
         }
@@ -121,7 +136,11 @@ impl PartialDir {
 
 impl Drop for PartialDir {
     fn drop(&mut self) {
-        let mut unfinished = UNFINISHED.lock();
+        // The parent is still writing the directory.
+        if self.process.is_forked() {
+            return;
+        }
+        let mut unfinished = UNFINISHED.get().lock();
         // Best effort: a later attempt removes the rest.
         let _ = remove(&self.partial, self.marker.take());
         unfinished.retain(|partial| *partial != self.partial);
@@ -134,7 +153,7 @@ impl Drop for PartialDir {
 pub fn remove_unfinished() {
     /// Removal is retried, because another thread may still be creating files in the directory.
     const TRIES_MAX: u32 = 100;
-    let mut unfinished = UNFINISHED.lock();
+    let mut unfinished = UNFINISHED.get().lock();
     for partial in unfinished.drain(..) {
         let _is_gone = (0..TRIES_MAX).any(|_| remove(&partial, None).is_ok());
     }
@@ -150,15 +169,14 @@ fn create_private(dir: &Path) -> io::Result<()> {
 
 /// Creates and locks the marker of a new directory. Returns `AlreadyExists` if another attempt is
 /// removing the directory as a leftover.
-fn marked(partial: &Path) -> io::Result<File> {
+fn marked(partial: &Path) -> io::Result<ProcessFile> {
     let is_taken = || Err(ErrorKind::AlreadyExists.into());
     let path = partial.join(MARKER);
-    let mut marker = match crate::open_file(OpenOptions::new().write(true).create_new(true), &path)
-    {
+    let marker = match crate::open_file(OpenOptions::new().write(true).create_new(true), &path) {
         Err(error) if error.kind() == ErrorKind::NotFound => return is_taken(),
-        opened => opened?,
+        opened => ProcessFile::new(opened?),
     };
-    let text = match marker.try_lock() {
+    let text = match marker.get()?.try_lock() {
         Ok(()) => MARKER_TEXT,
         Err(TryLockError::WouldBlock) => return is_taken(),
         Err(TryLockError::Error(_)) => UNLOCKED_TEXT,
@@ -167,7 +185,7 @@ fn marked(partial: &Path) -> io::Result<File> {
     if !path.exists() {
         return is_taken();
     }
-    marker.write_all(text)?;
+    marker.get()?.write_all(text)?;
     Ok(marker)
 }
 
@@ -192,19 +210,19 @@ fn remove_leftover(partial: &Path) -> io::Result<()> {
     let marker = match crate::open_file(OpenOptions::new().read(true).write(true), &path) {
         // This removes an empty directory only.
         Err(error) if error.kind() == ErrorKind::NotFound => return fs::remove_dir(partial),
-        opened => opened?,
+        opened => ProcessFile::new(opened?),
     };
-    if marker.try_lock().is_err() {
+    if marker.get()?.try_lock().is_err() {
         return Ok(());
     }
     let mut text = Vec::new();
-    (&marker).take(MARKER_TEXT.len() as u64 + 1).read_to_end(&mut text)?;
+    marker.get()?.take(MARKER_TEXT.len() as u64 + 1).read_to_end(&mut text)?;
     if text.is_empty() || text == MARKER_TEXT { remove(partial, Some(marker)) } else { Ok(()) }
 }
 
 /// Removes the content and the marker of a temporary directory, unlocks the marker, and removes the
 /// directory if it is empty.
-fn remove(partial: &Path, marker: Option<File>) -> io::Result<()> {
+fn remove(partial: &Path, marker: Option<ProcessFile>) -> io::Result<()> {
     // Another attempt may be removing it too, and the marker may not exist yet.
     let gone = |removed: io::Result<()>| match removed {
         Err(error) if error.kind() == ErrorKind::NotFound => Ok(()),
@@ -214,9 +232,9 @@ fn remove(partial: &Path, marker: Option<File>) -> io::Result<()> {
     let marker = marker.filter(|_| cfg!(not(windows)));
     let removed = gone(fs::remove_dir_all(partial.join(CONTENT)))
         .and_then(|()| gone(fs::remove_file(partial.join(MARKER))));
-    // Unlock explicitly, because a forked child may share the descriptor. Close before the removal,
+    // Unlock explicitly, because a new process may share the descriptor. Close before the removal,
     // because on FUSE an open file keeps its directory.
-    let unlocked = marker.map_or(Ok(()), |marker| marker.unlock());
+    let unlocked = marker.map_or(Ok(()), |marker| marker.get()?.unlock());
     removed.and_then(|()| gone(fs::remove_dir(partial))).and(unlocked)
 }
 

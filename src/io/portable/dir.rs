@@ -13,11 +13,13 @@ use std::fs::{self, File, OpenOptions};
 use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
 
+use crate::error::Result;
 use crate::filesystem::has_mandatory_locks;
 use crate::io::portable::fs::{Entry, OpenMode};
 #[cfg(unix)]
 use crate::io::portable::fs::{FileIdentity, identity};
-use crate::sys;
+use crate::sync::Process;
+use crate::sys::{self, ProcessFile};
 
 /// An open directory, or the path of one that could not be opened.
 #[derive(Debug)]
@@ -26,7 +28,8 @@ pub(crate) struct Dir {
     shown: PathBuf,
     /// The absolute path, or `shown` if the process cannot use the absolute path.
     path: PathBuf,
-    open: Option<File>,
+    open: Option<ProcessFile>,
+    process: Process,
     #[cfg(unix)]
     location: Option<Location>,
     /// A lock on a file blocks I/O through other descriptors.
@@ -58,7 +61,8 @@ impl Dir {
             path: path.unwrap_or_else(|| shown.clone()),
             shown,
             has_mandatory_locks: open.as_ref().is_some_and(has_mandatory_locks),
-            open,
+            open: open.map(ProcessFile::new),
+            process: Process::current(),
             #[cfg(unix)]
             location: None,
         };
@@ -73,14 +77,24 @@ impl Dir {
     }
 
     pub(crate) fn file(&self) -> Option<&File> {
-        self.open.as_ref()
+        self.open.as_ref()?.get().ok()
+    }
+
+    /// Like [`file`](Self::file), but a forked child fails instead of falling back to the path.
+    fn descriptor(&self) -> io::Result<Option<&File>> {
+        self.open.as_ref().map(ProcessFile::get).transpose()
+    }
+
+    /// Fails in a forked child.
+    pub(super) fn require_own_process(&self) -> Result<()> {
+        self.process.require_own(&self.shown)
     }
 
     /// A path to the directory, for calls that take no descriptor. With `/proc` mounted, it is
     /// valid even after a rename.
     pub(crate) fn real_path(&self) -> PathBuf {
         #[cfg(target_os = "linux")]
-        if let (Some(open), Some(location)) = (&self.open, &self.location) {
+        if let (Some(open), Some(location)) = (self.file(), &self.location) {
             // `/proc/self` refers to the main thread, which may exit before the process does.
             let fd = std::os::fd::AsRawFd::as_raw_fd(open);
             let path = PathBuf::from(format!("/proc/thread-self/fd/{fd}"));
@@ -94,7 +108,7 @@ impl Dir {
     /// Opens a regular file; returns it with its length.
     pub(crate) fn open(&self, name: &str, mode: OpenMode) -> io::Result<(File, u64)> {
         #[cfg(target_os = "linux")]
-        if let Some(open) = &self.open {
+        if let Some(open) = self.descriptor()? {
             return mode.open_at(open, name);
         }
         mode.open(&self.path.join(name))
@@ -103,7 +117,7 @@ impl Dir {
     /// Describes the entry `name`, without following a symbolic link.
     pub(crate) fn entry(&self, name: impl AsRef<Path>) -> io::Result<Entry> {
         #[cfg(target_os = "linux")]
-        if let Some(open) = &self.open {
+        if let Some(open) = self.descriptor()? {
             let found = sys::at::stat(open, name)?;
             let uid = found.st_uid;
             let gid = found.st_gid;
@@ -121,7 +135,7 @@ impl Dir {
     /// that the directory is not empty.
     pub(crate) fn list(&self) -> io::Result<Vec<String>> {
         #[cfg(target_os = "linux")]
-        if let Some(open) = &self.open {
+        if let Some(open) = self.descriptor()? {
             return sys::at::list(open);
         }
         sys::fill_standard_streams();
@@ -131,7 +145,7 @@ impl Dir {
 
     pub(crate) fn rename(&self, from: &str, to: &str) -> io::Result<()> {
         #[cfg(target_os = "linux")]
-        if let Some(open) = &self.open {
+        if let Some(open) = self.descriptor()? {
             return sys::at::rename(open, from, to);
         }
         fs::rename(self.path.join(from), self.path.join(to))
@@ -139,7 +153,7 @@ impl Dir {
 
     pub(crate) fn remove(&self, name: &str) -> io::Result<()> {
         #[cfg(target_os = "linux")]
-        if let Some(open) = &self.open {
+        if let Some(open) = self.descriptor()? {
             return sys::at::remove(open, name);
         }
         fs::remove_file(self.path.join(name))
@@ -147,7 +161,7 @@ impl Dir {
 
     /// Makes creations, renames and removals in the directory durable.
     pub(crate) fn sync(&self) -> io::Result<()> {
-        match &self.open {
+        match self.descriptor()? {
             Some(open) => open.sync_all(),
             None => sync_dir(&self.path),
         }
@@ -162,7 +176,7 @@ impl Dir {
         }
         let is_denied = |error: &io::Error| error.kind() == ErrorKind::PermissionDenied;
         #[cfg(target_os = "linux")]
-        if let Some(open) = &self.open {
+        if let Some(open) = self.descriptor()? {
             let parent = sys::at::open(open, "..", libc::O_RDONLY | libc::O_DIRECTORY);
             return match parent.and_then(|parent| parent.sync_all()) {
                 Err(error) if is_denied(&error) => sys::sync_file_system(open),
@@ -179,7 +193,7 @@ impl Dir {
 #[cfg(unix)]
 impl Dir {
     fn locate(&self) -> Option<Location> {
-        let own = identity(&self.open.as_ref()?.metadata().ok()?);
+        let own = identity(&self.file()?.metadata().ok()?);
         let through_parent = |path: &Path| {
             let back = Path::new("..").join(path.file_name()?);
             let parent = self.entry("..").ok()?.identity;
@@ -199,7 +213,9 @@ impl Dir {
     /// Whether the directory is still where it was opened. Returns false if another directory has
     /// replaced it, and `NotFound` if it was moved or deleted.
     pub(crate) fn is_in_place(&self) -> io::Result<bool> {
-        let (Some(open), Some(location)) = (&self.open, &self.location) else { return Ok(true) };
+        let (Some(open), Some(location)) = (self.descriptor()?, &self.location) else {
+            return Ok(true);
+        };
         let is_at = |path: &Path| identify(path).map(|found| found == location.own);
         let by_path = is_at(&self.path);
         // A relative path stays valid when the working directory is renamed.

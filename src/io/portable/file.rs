@@ -27,10 +27,11 @@ use crate::io::{Access, portable::fs::OpenMode};
 use crate::io::{AlignedBuf, StorageFile};
 #[cfg(target_os = "linux")]
 use crate::sys;
+use crate::sys::ProcessFile;
 
 #[derive(Debug)]
 pub(super) struct StdFile {
-    file: File,
+    file: ProcessFile,
     dir: Arc<Dir>,
     name: String,
     /// The last length known to this handle.
@@ -44,7 +45,12 @@ impl StdFile {
     pub(super) fn new(file: File, dir: Arc<Dir>, name: &str, bytes: u64, is_new: bool) -> StdFile {
         let bytes = AtomicU64::new(bytes);
         let resized = AtomicBool::new(is_new);
-        StdFile { file, dir, name: name.to_owned(), bytes, resized }
+        StdFile { file: ProcessFile::new(file), dir, name: name.to_owned(), bytes, resized }
+    }
+
+    /// Fails in a forked child.
+    fn file(&self) -> Result<&File> {
+        self.file.get().map_err(|_| Error::Forked { path: self.dir.shown().to_path_buf() })
     }
 
     fn path(&self) -> PathBuf {
@@ -65,7 +71,7 @@ impl StdFile {
     #[cfg(target_os = "linux")]
     fn direct(&self, access: Access) -> Option<File> {
         let (direct, _) = self.dir.open(&self.name, OpenMode::Direct(access)).ok()?;
-        let mine = self.file.metadata().ok()?;
+        let mine = self.file().ok()?.metadata().ok()?;
         let other = direct.metadata().ok()?;
         // The name may refer to another file by now.
         (identity(&mine) == identity(&other)).then_some(direct)
@@ -126,7 +132,7 @@ impl StdFile {
         let mut at = from;
         while at < to {
             let piece = chunk(zeros, to - at);
-            write_all_at(&self.file, piece, at)?;
+            write_all_at(self.file.get()?, piece, at)?;
             at += piece.len() as u64;
         }
         Ok(())
@@ -135,26 +141,27 @@ impl StdFile {
 
 impl StorageFile for StdFile {
     fn bytes(&self) -> Result<u64> {
-        Ok(self.file.metadata().map_err(self.failed("stat"))?.len())
+        Ok(self.file()?.metadata().map_err(self.failed("stat"))?.len())
     }
 
     fn read_at(&self, buf: &mut [u8], offset: u64) -> Result<usize> {
-        read_at(&self.file, buf, offset).map_err(self.failed("read"))
+        read_at(self.file()?, buf, offset).map_err(self.failed("read"))
     }
 
     #[cfg(target_os = "linux")]
     fn next_data(&self, from: u64) -> Result<Option<u64>> {
-        sys::next_data(&self.file, from).map_err(self.failed("seek in"))
+        sys::next_data(self.file()?, from).map_err(self.failed("seek in"))
     }
 
     fn write_at(&self, data: &[u8], offset: u64) -> Result<()> {
-        let written = write_all_at(&self.file, data, offset);
+        let written = write_all_at(self.file()?, data, offset);
         // Not before the write: a sync on another thread could clear the flag too early.
         self.wrote_to(offset + data.len() as u64);
         written.map_err(self.failed("write"))
     }
 
     fn write_zeros(&self, from: u64, to: u64) -> Result<()> {
+        self.dir.require_own_process()?;
         if from >= to {
             return Ok(());
         }
@@ -172,7 +179,7 @@ impl StorageFile for StdFile {
 
     #[cfg(target_os = "linux")]
     fn reserve(&self, bytes: u64) -> Result<bool> {
-        let reserved = sys::reserve(&self.file, bytes).map_err(self.failed("reserve"))?;
+        let reserved = sys::reserve(self.file()?, bytes).map_err(self.failed("reserve"))?;
         if reserved {
             self.resized.store(true, Ordering::Release);
             self.bytes.fetch_max(bytes, Ordering::Relaxed);
@@ -182,7 +189,7 @@ impl StorageFile for StdFile {
 
     fn set_bytes(&self, bytes: u64) -> Result<()> {
         self.resized.store(true, Ordering::Release);
-        self.file.set_len(bytes).map_err(self.failed("resize"))?;
+        self.file()?.set_len(bytes).map_err(self.failed("resize"))?;
         self.bytes.store(bytes, Ordering::Relaxed);
         Ok(())
     }
@@ -194,7 +201,7 @@ impl StorageFile for StdFile {
     #[cfg(unix)]
     fn is_renamed(&self) -> Result<bool> {
         use std::os::unix::fs::MetadataExt;
-        let own = || self.file.metadata().map_err(self.failed("stat"));
+        let own = || self.file()?.metadata().map_err(self.failed("stat"));
         let before = identity(&own()?);
         let is_named = self.dir.entry(&self.name).is_ok_and(|named| named.identity == before);
         // A removed file has no links. Check them last: it may have been removed just now.
@@ -205,9 +212,9 @@ impl StorageFile for StdFile {
         // Cleared first, so that a concurrent resize reaches the next sync. A failed sync is never
         // retried, so the flag need not be restored.
         let synced = if self.resized.swap(false, Ordering::AcqRel) {
-            self.file.sync_all()
+            self.file()?.sync_all()
         } else {
-            self.file.sync_data()
+            self.file()?.sync_data()
         };
         synced.map_err(self.failed("sync"))
     }
@@ -215,8 +222,8 @@ impl StorageFile for StdFile {
     #[cfg(target_os = "linux")]
     fn read_ahead(&self) -> Option<Arc<dyn StorageFile>> {
         let direct = self.direct(Access::Read)?;
-        let file = self.file.try_clone().ok()?;
-        let bytes = self.file.metadata().ok()?.len();
+        let file = self.file().ok()?.try_clone().ok()?;
+        let bytes = self.file().ok()?.metadata().ok()?.len();
         let again = StdFile::new(file, self.dir.clone(), &self.name, bytes, false);
         Some(Arc::new(ReadAhead::new(again, &direct, bytes)?))
     }
@@ -229,14 +236,14 @@ impl StorageFile for StdFile {
         }
         let locked = || Error::Locked { pid: None, path: self.path() };
         // Duplicated, because the guard may outlive this handle.
-        let file = self.file.try_clone().map_err(self.failed("lock"))?;
+        let file = self.file()?.try_clone().map_err(self.failed("lock"))?;
         match file.try_lock() {
             Ok(()) => {}
             Err(TryLockError::WouldBlock) => return Err(locked()),
             Err(TryLockError::Error(source)) => return Err(self.failed("lock")(source)),
         }
         let lock = FileLock::held(file);
-        let mine = identity(&lock.file().metadata().map_err(self.failed("stat"))?);
+        let mine = identity(&self.file()?.metadata().map_err(self.failed("stat"))?);
         match self.dir.entry(&self.name) {
             Ok(found) if found.identity == mine => Ok(Some(Box::new(lock))),
             Err(source) if source.kind() != io::ErrorKind::NotFound => {
@@ -253,7 +260,7 @@ impl StorageFile for StdFile {
         if self.dir.has_mandatory_locks {
             return Ok(true);
         }
-        match self.file.try_lock_shared() {
+        match self.file()?.try_lock_shared() {
             Ok(()) => Ok(!self.is_renamed()?),
             Err(TryLockError::WouldBlock) => Ok(false),
             // The file system has no locks. Readers verify checksums regardless.
@@ -272,12 +279,16 @@ impl StorageFile for StdFile {
 
     fn drop_cache(&self) {
         #[cfg(target_os = "linux")]
-        sys::drop_cache(&self.file);
+        if let Ok(file) = self.file() {
+            sys::drop_cache(file);
+        }
     }
 
     #[cfg(target_os = "linux")]
     fn start_writeback(&self, offset: u64, bytes: u64) {
-        sys::start_writeback(&self.file, offset, bytes);
+        if let Ok(file) = self.file() {
+            sys::start_writeback(file, offset, bytes);
+        }
     }
 }
 

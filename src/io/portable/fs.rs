@@ -11,7 +11,7 @@ use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 
 use crate::io::{Access, LockGuard};
-use crate::sys;
+use crate::sys::{self, ProcessFile};
 
 /// How to open a file. Only regular files open: symbolic links and FIFOs are rejected.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -192,12 +192,11 @@ pub(super) fn read_at(file: &File, buf: &mut [u8], offset: u64) -> io::Result<us
 
 /// Holds the lock of an open file.
 ///
-/// The lock belongs to the open file description, which a child process shares between fork and
+/// The lock belongs to the open file description, which a spawned process shares until its
 /// exec. Closing the file may therefore not release it, so `drop` unlocks explicitly.
 #[derive(Debug)]
 pub(crate) struct FileLock {
-    file: File,
-    forks: u32,
+    file: ProcessFile,
 }
 
 impl FileLock {
@@ -209,11 +208,12 @@ impl FileLock {
 
     /// Wraps a file that is already locked.
     pub(crate) fn held(file: File) -> FileLock {
-        FileLock { file, forks: sys::watch_forks() }
+        FileLock { file: ProcessFile::new(file) }
     }
 
-    pub(crate) fn file(&self) -> &File {
-        &self.file
+    /// Fails in a forked child.
+    pub(crate) fn file(&self) -> io::Result<&File> {
+        self.file.get()
     }
 }
 
@@ -222,9 +222,9 @@ impl LockGuard for FileLock {}
 impl Drop for FileLock {
     fn drop(&mut self) {
         // In a forked child the lock is still the parent's.
-        if self.forks == sys::forks() {
+        if let Ok(file) = self.file.get() {
             // If unlocking fails, closing the file releases the lock.
-            let _unlocked = self.file.unlock();
+            let _unlocked = file.unlock();
         }
     }
 }

@@ -4,6 +4,8 @@
 //! the lock. Locks use `flock`: they belong to a file rather than a name, and do not block readers,
 //! except on Windows and SMB.
 //!
+//! In a forked child, every operation fails with [`Error::Forked`], as do those of the open files.
+//!
 //! Threading: any thread may call any method.
 
 use std::fs::{File, TryLockError};
@@ -25,6 +27,8 @@ use crate::io::portable::inotify::Inotify;
 use crate::io::portable::kept::Kept;
 use crate::io::{Access, LockGuard, Storage, StorageFile};
 use crate::sync::plain::Mutex;
+#[cfg(unix)]
+use crate::sync::plain::MutexGuard;
 
 /// A directory of the file system.
 #[derive(Debug)]
@@ -48,6 +52,13 @@ impl StdStorage {
             kept: Mutex::default(),
             first_lock: Mutex::default(),
         }
+    }
+
+    /// Fails in a forked child, where the lock may be held forever.
+    #[cfg(unix)]
+    fn kept(&self) -> Result<MutexGuard<'_, Kept>> {
+        self.dir.require_own_process()?;
+        Ok(self.kept.lock())
     }
 
     fn replaced(&self) -> Error {
@@ -81,6 +92,7 @@ impl Storage for StdStorage {
     }
 
     fn check_place(&self) -> Result<()> {
+        self.dir.require_own_process()?;
         match self.dir.is_in_place() {
             Ok(true) => self.check_kept(),
             Ok(false) => Err(self.replaced()),
@@ -90,7 +102,7 @@ impl Storage for StdStorage {
 
     #[cfg(unix)]
     fn check_present(&self, sealed_max: usize) -> Result<bool> {
-        let is_over = self.kept.lock().check_present(&self.dir, sealed_max)?;
+        let is_over = self.kept()?.check_present(&self.dir, sealed_max)?;
         // A directory that was only moved has lost nothing, and may come back.
         match self.dir.is_in_place() {
             Ok(false) => Err(self.replaced()),
@@ -100,24 +112,26 @@ impl Storage for StdStorage {
 
     #[cfg(unix)]
     fn must_keep(&self, name: &str) -> Result<()> {
-        self.kept.lock().keep_written(&self.dir, name)
+        self.kept()?.keep_written(&self.dir, name)
     }
 
     #[cfg(unix)]
     fn check_kept(&self) -> Result<()> {
-        self.kept.lock().check_written(&self.dir)
+        self.kept()?.check_written(&self.dir)
     }
 
     #[cfg(unix)]
     fn keep_sealed(&self, name: &str) -> Result<()> {
-        self.kept.lock().keep_sealed(&self.dir, name)
+        self.kept()?.keep_sealed(&self.dir, name)
     }
 
     fn list(&self) -> Result<Vec<String>> {
+        self.dir.require_own_process()?;
         self.dir.list().map_err(|source| Error::io("list", self.dir.shown(), source))
     }
 
     fn open(&self, name: &str, access: Access) -> Result<Box<dyn StorageFile>> {
+        self.dir.require_own_process()?;
         let is_new = access == Access::Create;
         let op = if is_new { "create" } else { "open" };
         let opened = self.dir.open(name, OpenMode::Buffered(access));
@@ -131,12 +145,13 @@ impl Storage for StdStorage {
 
     fn rename(&self, from: &str, to: &str) -> Result<()> {
         #[cfg(unix)]
-        self.kept.lock().forget(from);
+        self.kept()?.forget(from);
         self.dir.rename(from, to).map_err(|source| Error::io("rename", self.path(from), source))
     }
 
     #[cfg(unix)]
     fn recycle(&self, from: &str, to: &str) -> Result<bool> {
+        self.dir.require_own_process()?;
         // Readers cannot pin files there, so any file may be in use.
         if self.dir.has_mandatory_locks {
             return Ok(false);
@@ -161,7 +176,7 @@ impl Storage for StdStorage {
     #[cfg(target_os = "linux")]
     fn hold_headroom(&self, hold: bool) {
         let Some(lock) = self.first_lock.lock().upgrade() else { return };
-        let file = lock.file();
+        let Ok(file) = lock.file() else { return };
         let _best_effort = if hold {
             let reserve = |offset, bytes| crate::sys::reserve_past_end(file, offset, bytes);
             let all = crate::filesystem::rename_bytes(file);
@@ -176,16 +191,18 @@ impl Storage for StdStorage {
 
     fn remove(&self, name: &str) -> Result<()> {
         #[cfg(unix)]
-        self.kept.lock().forget(name);
+        self.kept()?.forget(name);
         self.dir.remove(name).map_err(|source| Error::io("remove", self.path(name), source))
     }
 
     fn sync_dir(&self) -> Result<()> {
+        self.dir.require_own_process()?;
         let failed = |source| Error::io("sync directory", self.dir.shown(), source);
         self.dir.sync().map_err(failed)
     }
 
     fn sync_parent(&self) -> Result<()> {
+        self.dir.require_own_process()?;
         let failed = |source| Error::io("sync the directory above", self.dir.shown(), source);
         self.dir.sync_parent().map_err(failed)
     }
@@ -206,6 +223,7 @@ impl Storage for StdStorage {
     }
 
     fn lock(&self, name: &str) -> Result<Box<dyn LockGuard>> {
+        self.dir.require_own_process()?;
         let path = self.path(name);
         let (file, bytes) = self
             .dir
@@ -243,7 +261,7 @@ struct LockFile {
 
 impl LockFile {
     fn write_pid(&self) -> Result<()> {
-        let file = self.lock.file();
+        let file = self.lock.file().map_err(|source| Error::io("write", &self.path, source))?;
         let pid = format!("{}\n", std::process::id());
         // Overwrite in place, which works even on a full disk.
         let written = write_all_at(file, pid.as_bytes(), 0)
