@@ -50,7 +50,11 @@ impl EmergencyFiles {
     pub(crate) fn lack_one(&self, storage: &dyn Storage) -> bool {
         let sizes = self.sizes.lock().clone();
         let mut held = self.names.iter().zip(sizes).filter(|(_, size)| size.bytes > 0);
-        held.any(|(name, _)| matches!(open_existing(storage, name), Ok(None)))
+        // To a watcher of the directory, closing a file that was open for writing is a change.
+        held.any(|(name, _)| match storage.open(name, Access::Read) {
+            Err(Error::Io { source, .. }) => source.kind() == ErrorKind::NotFound,
+            _ => false,
+        })
     }
 
     fn resize_with(&self, storage: &dyn Storage, cover: Cover, may_shrink: bool) -> Result<()> {
@@ -141,5 +145,25 @@ fn grow(file: &dyn StorageFile, bytes: &mut u64, to: u64) -> Result<Option<Error
         // A failed allocation can leave a part of its blocks.
         Err(error) if error.is_shortage() => file.set_bytes(*bytes).map(|()| Some(error)),
         Err(error) => Err(error),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::io::StdStorage;
+    use crate::io::hooked::Hooked;
+
+    #[test]
+    fn the_check_for_deleted_files_opens_none_for_writing() {
+        let dir = tempfile::tempdir().unwrap();
+        let storage = StdStorage::new(dir.path());
+        let files = EmergencyFiles::new(vec!["file".to_owned()], 4096);
+        files.resize(&storage, Cover::of(4096, 4096, std::iter::empty())).unwrap();
+        // This storage panics if a file is opened for writing.
+        let read_only = Hooked::new(StdStorage::new(dir.path()), |_| ());
+        assert!(!files.lack_one(&read_only));
+        storage.remove("file").unwrap();
+        assert!(files.lack_one(&read_only));
     }
 }
