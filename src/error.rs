@@ -107,10 +107,10 @@ pub enum Error {
         /// The maximum key length. The minimum is 1.
         limit: u64,
     },
-    /// The process that opened the log forked, and this is the child. Only the parent may use the
-    /// log; every call in the child fails and does nothing.
+    /// The process that opened the handle forked, and this is the child. Only the parent may use
+    /// the handle; every call in the child fails and does nothing.
     Forked {
-        /// The log's directory.
+        /// The log's directory; empty for a handle that has none, such as a transport.
         path: PathBuf,
     },
     /// A line of the file to import is invalid. Nothing was imported.
@@ -390,10 +390,13 @@ impl fmt::Display for Error {
                     _ => write!(f, "{op} failed on {path}: {source}{advice}"),
                 }
             }
+            Error::Forked { path } if path.as_os_str().is_empty() => f.write_str(
+                "the handle was created before this process was forked; create another one here",
+            ),
             Error::Forked { path } => write!(
                 f,
-                "the log in {} was opened before this process was forked; open it here after the \
-                 parent has closed it, or fork before opening a log",
+                "the log in {} was opened before this process was forked; open it again here (a \
+                 writer only after the parent has closed it), or fork before opening a log",
                 path.display()
             ),
             Error::InWaker => write!(

@@ -186,6 +186,7 @@ impl RecordLog {
     ///
     /// If the files cannot be read. Damage is an item of the iterator.
     pub fn scan_iter(&self) -> Result<RecordIter<'_>> {
+        self.require_own_process()?;
         let found = Some(self.log.recovery().clone());
         let live = match self.poisoned {
             None => self.log.flush().and_then(|_| self.log.reader()).ok(),
@@ -240,6 +241,11 @@ impl RecordLog {
                 .map_err(to_anyhow)
                 .with_context(|| format!("datawal: close {}", self.dir.display())),
         }
+    }
+
+    /// Fails in a forked child.
+    pub(crate) fn require_own_process(&self) -> Result<()> {
+        self.log.require_own_process().map_err(to_anyhow)
     }
 
     pub(crate) fn backend(&self) -> BackendKind {

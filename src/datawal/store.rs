@@ -120,6 +120,7 @@ impl DataWal {
     ///
     /// If the value is damaged or cannot be read.
     pub fn get(&mut self, key: &[u8]) -> Result<Option<Vec<u8>>> {
+        self.log.require_own_process()?;
         match self.places.get(key) {
             Some(&place) => self.value(key, place).map(Some),
             None => Ok(None),
@@ -137,6 +138,7 @@ impl DataWal {
     ///
     /// As [`get`](Self::get).
     pub fn items(&mut self) -> Result<Vec<(Vec<u8>, Vec<u8>)>> {
+        self.log.require_own_process()?;
         let mut items = Vec::with_capacity(self.len());
         for key in self.keys() {
             let value = self.live_value(&key)?;
@@ -191,6 +193,7 @@ impl DataWal {
     /// If the directory exists and is not empty, if a value is damaged, or if the disk is full.
     /// Then nothing new is left.
     pub fn compact_to(&mut self, out_dir: &Path) -> Result<CompactionStats> {
+        self.log.require_own_process()?;
         require_empty(out_dir)?;
         let failed = || format!("datawal: compact_to target {}", out_dir.display());
         let partial = PartialDir::create(out_dir).map_err(to_anyhow).with_context(failed)?;
@@ -219,6 +222,7 @@ impl DataWal {
     ///
     /// If a value is damaged or the file cannot be written. Then an existing file stays unchanged.
     pub fn export_jsonl(&mut self, out_path: &Path) -> Result<()> {
+        self.log.require_own_process()?;
         create_all(parent_of(out_path))
             .map_err(to_anyhow)
             .with_context(|| format!("datawal: create the directory of {}", out_path.display()))?;

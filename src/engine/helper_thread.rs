@@ -15,8 +15,7 @@ use std::sync::Arc;
 use std::task::{Poll, Waker};
 
 use crate::error::{Error, Result};
-use crate::sync::{Mutex, thread};
-use crate::sys;
+use crate::sync::{Mutex, Process, thread};
 use crate::wakers::run_callback;
 
 /// The helper thread of one log or one consumer.
@@ -43,13 +42,13 @@ struct Call<T> {
 struct Queued<'a> {
     jobs: &'a Mutex<Jobs>,
     number: u64,
-    forks: u32,
+    process: Process,
 }
 
 impl Drop for Queued<'_> {
     fn drop(&mut self) {
         // In a forked child the lock may be held for ever.
-        if self.forks == sys::forks() {
+        if !self.process.is_forked() {
             let job = self.jobs.lock().waiting.remove(&self.number);
             drop(job);
         }
@@ -81,8 +80,9 @@ impl HelperThread {
             run_callback(|| waker.into_iter().for_each(Waker::wake));
         };
         let queued = self.enqueue(Box::new(job));
-        let _queued = queued.map_err(|source| Error::io("start a thread", dir, source))?;
+        let queued = queued.map_err(|source| Error::io("start a thread", &dir, source))?;
         poll_fn(|context| {
+            queued.process.require_own(&dir)?;
             // Cloning a waker runs user code, so do it before taking the lock.
             let waker = context.waker().clone();
             let mut call = shared.lock();
@@ -110,7 +110,7 @@ impl HelperThread {
         jobs.count += 1;
         let number = jobs.count;
         jobs.waiting.insert(number, job);
-        Ok(Queued { jobs: &self.0, number, forks: sys::watch_forks() })
+        Ok(Queued { jobs: &self.0, number, process: Process::current() })
     }
 
     /// The number of threads, and of the calls that wait for one.

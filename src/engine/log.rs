@@ -84,6 +84,10 @@ impl Log {
 
     /// The last assigned sequence number, or [`Seq::NONE`] if there is none.
     pub fn appended_seq(&self) -> Seq {
+        // In a forked child, the queue may be locked forever, and its records are never written.
+        if self.shared().is_forked() {
+            return self.written_seq();
+        }
         Seq::new(self.shared().queue().appended_seq())
     }
 
@@ -99,6 +103,9 @@ impl Log {
 
     /// A snapshot of the counters and histograms since the log was opened.
     pub fn metrics(&self) -> Metrics {
+        if self.shared().is_forked() {
+            return Metrics::default();
+        }
         let queue = self.shared().queue();
         let queued_bytes = queue.queued_bytes();
         let in_flight = queue.batches_in_flight;

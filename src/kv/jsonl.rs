@@ -85,6 +85,7 @@ impl DataWal {
 
     /// `checked` is called between the two passes.
     fn import(&self, path: &Path, checked: impl FnOnce()) -> Result<u64> {
+        self.store.log.require_own_process()?;
         let refused = |why: &str| {
             Error::io("import", path, std::io::Error::new(ErrorKind::InvalidInput, why))
         };
@@ -144,6 +145,7 @@ impl Snapshot {
     /// As [`DataWal::export_jsonl`].
     pub fn export_jsonl(&self, path: impl AsRef<Path>) -> Result<u64> {
         let path = path.as_ref();
+        self.inner.source.require_own_process()?;
         match ExportTarget::open_for(path, self.inner.source.dir())? {
             ExportTarget::Stream(stream) => self.write_lines(stream, path)?,
             ExportTarget::File(target) => {

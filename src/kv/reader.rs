@@ -80,6 +80,7 @@ impl DataReader {
     /// [`Error::KeyLength`]; [`Error::Corrupt`], with file and offset, when the value is damaged;
     /// [`Error::Io`].
     pub fn get(&self, key: impl AsRef<[u8]>) -> Result<Option<Vec<u8>>> {
+        self.reader.require_own_process()?;
         get(&self.index, |place| self.reader.read(place), self.dir(), key.as_ref())
     }
 
@@ -104,6 +105,7 @@ impl DataReader {
     ///
     /// [`Error::Corrupt`] when a record is damaged; [`Error::Io`].
     pub fn keys(&self) -> Result<Vec<Vec<u8>>> {
+        self.reader.require_own_process()?;
         self.snapshot().keys()
     }
 
@@ -113,6 +115,7 @@ impl DataReader {
     ///
     /// As [`keys`](Self::keys).
     pub fn items(&self) -> Result<Vec<(Vec<u8>, Vec<u8>)>> {
+        self.reader.require_own_process()?;
         self.snapshot().items()
     }
 
@@ -128,6 +131,7 @@ impl DataReader {
     ///
     /// As [`DataWal::compact_to`](crate::kv::DataWal::compact_to).
     pub fn compact_to(&self, dir: impl AsRef<Path>) -> Result<CopyStats> {
+        self.reader.require_own_process()?;
         self.snapshot().compact_to(dir.as_ref(), &self.options)
     }
 

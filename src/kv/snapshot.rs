@@ -29,6 +29,14 @@ impl SnapshotSource {
         }
     }
 
+    /// Fails in a forked child.
+    pub(crate) fn require_own_process(&self) -> Result<()> {
+        match self {
+            SnapshotSource::Open(pin) => pin.log().require_own_process(),
+            SnapshotSource::ReadOnly(reader) => reader.require_own_process(),
+        }
+    }
+
     pub(crate) fn dir(&self) -> &Path {
         match self {
             SnapshotSource::Open(pin) => pin.log().dir(),

@@ -155,6 +155,7 @@ impl<'a> Wait<'a> {
         seq: Seq,
         deadline: Option<Instant>,
     ) -> Result<Wait<'a>> {
+        log.require_own_process()?;
         check_name(name)?;
         let since = log.now()?;
         // An event log returns 0 for a duplicate. Its original is among the records so far.
@@ -215,6 +216,10 @@ impl<'a> Wait<'a> {
 
 impl Drop for Wait<'_> {
     fn drop(&mut self) {
+        // In a forked child, the locks may be held forever.
+        if self.log.require_own_process().is_err() {
+            return;
+        }
         let mut state = lock(&self.all.state);
         let _wait = state.table.remove(self.name, self.key);
         state.watched -= usize::from(self.is_watched);

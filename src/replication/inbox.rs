@@ -3,6 +3,7 @@
 //! Threading: one thread receives, and any thread may deliver. The lock is a leaf.
 
 use std::collections::VecDeque;
+use std::path::Path;
 use std::sync::Arc;
 use std::task::Waker;
 use std::time::Duration;
@@ -10,7 +11,7 @@ use std::time::Duration;
 use crate::error::Result;
 use crate::replication::patience::{Patience, closed};
 use crate::sync::plain::{Condvar, Mutex, MutexGuard};
-use crate::sync::{park_timeout, thread};
+use crate::sync::{Process, park_timeout, thread};
 use crate::wakers::waker_of;
 
 /// A delivery waits while the inbox holds this much, so it never holds more than that and one
@@ -31,6 +32,7 @@ pub(super) struct Inlet(Arc<Shared>);
 struct Shared {
     queue: Mutex<Queue>,
     not_full: Condvar,
+    process: Process,
 }
 
 #[derive(Debug, Default)]
@@ -47,6 +49,10 @@ fn weight(message: &Result<Vec<u8>>) -> usize {
 
 impl Shared {
     fn close(&self) {
+        // In a forked child, the lock may be held forever.
+        if self.process.is_forked() {
+            return;
+        }
         let mut queue = self.queue.lock();
         queue.is_closed = true;
         self.not_full.notify_all();
@@ -63,6 +69,11 @@ fn wake_receiver(mut queue: MutexGuard<'_, Queue>) {
 impl Inbox {
     pub(super) fn inlet(&self) -> Inlet {
         Inlet(Arc::clone(&self.0))
+    }
+
+    /// Fails in a forked child.
+    pub(super) fn require_own_process(&self) -> Result<()> {
+        self.0.process.require_own(Path::new(""))
     }
 
     /// The number of calls of [`take`](Self::take) that would not wait. If it is 0, the next

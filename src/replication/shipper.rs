@@ -70,6 +70,7 @@ impl WalShipper {
     /// consumer. [`Error::Closed`] once the log is closed and all its
     /// records were sent. Otherwise as [`Consumers::open`]. The follower receives the error.
     pub fn serve(&self, mut transport: impl Transport) -> Result<()> {
+        self.consumers.require_own_process()?;
         may_block()?;
         let mut session = self.session();
         let served = serve::run(&mut session, &mut transport, self.timeout);

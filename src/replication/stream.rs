@@ -110,12 +110,14 @@ impl StreamTransport {
         reader: impl Read + Send + 'static,
         writer: impl Write + Send + 'static,
     ) -> Result<StreamTransport> {
-        let reading = StreamTransport::new(Halves(BufReader::new(reader), io::sink()))?;
+        let mut transport = StreamTransport::new(Halves(BufReader::new(reader), io::sink()))?;
         let half = SharedWriter(Arc::new(Mutex::new(writer)));
         let (results, written) = crossbeam_channel::unbounded();
-        let writes =
-            start_worker(Halves(io::empty(), half.clone()), reading.inbox.inlet(), results)?;
-        Ok(StreamTransport { writes, written, half: Some(half), ..reading })
+        transport.writes =
+            start_worker(Halves(io::empty(), half.clone()), transport.inbox.inlet(), results)?;
+        transport.written = written;
+        transport.half = Some(half);
+        Ok(transport)
     }
 
     fn start_reading(&mut self) {
@@ -127,8 +129,20 @@ impl StreamTransport {
     }
 }
 
+impl Drop for StreamTransport {
+    fn drop(&mut self) {
+        // A forked child must not drop the last reference to any of these. Closing a channel takes
+        // a lock, and a writer may flush into the parent's connection.
+        if self.inbox.require_own_process().is_err() {
+            std::mem::forget((self.reads.clone(), self.writes.clone(), self.written.clone()));
+            std::mem::forget(self.half.clone());
+        }
+    }
+}
+
 impl Transport for StreamTransport {
     fn send(&mut self, message: Vec<u8>, timeout: Duration) -> Result<()> {
+        self.inbox.require_own_process()?;
         if self.is_reading && self.half.is_none() {
             return Err(violation("two messages were sent without receiving one in between"));
         }
@@ -145,6 +159,7 @@ impl Transport for StreamTransport {
     }
 
     fn receive(&mut self, bytes_max: usize, timeout: Duration) -> Result<Vec<u8>> {
+        self.inbox.require_own_process()?;
         self.bytes_max = Some(bytes_max);
         self.start_reading();
         let message = self.inbox.take(timeout)?;
@@ -153,6 +168,7 @@ impl Transport for StreamTransport {
     }
 
     fn duplex(&mut self) -> Option<&mut dyn Duplex> {
+        self.inbox.require_own_process().ok()?;
         self.half.is_some().then_some(self)
     }
 }

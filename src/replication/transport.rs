@@ -114,15 +114,18 @@ impl InProcessTransport {
 
 impl Transport for InProcessTransport {
     fn send(&mut self, message: Vec<u8>, timeout: Duration) -> Result<()> {
+        self.incoming.require_own_process()?;
         self.outgoing.deliver(Ok(message), timeout)
     }
 
     fn receive(&mut self, bytes_max: usize, timeout: Duration) -> Result<Vec<u8>> {
+        self.incoming.require_own_process()?;
         let message = self.incoming.take(timeout)?;
         check_size(message.len(), bytes_max).map(|()| message)
     }
 
     fn duplex(&mut self) -> Option<&mut dyn Duplex> {
+        self.incoming.require_own_process().ok()?;
         Some(self)
     }
 }

@@ -79,8 +79,7 @@ fn set_owned(file: &File, is_owned: bool) {
 #[cfg(not(unix))]
 fn set_owned(_file: &File, _is_owned: bool) {}
 
-/// An open file that a forked child does not inherit. Wrap each file that may be locked, directly
-/// after opening it.
+/// An open file that a forked child does not inherit. Wrap each file that may be locked.
 #[derive(Debug)]
 pub(crate) struct ProcessFile {
     /// `None` only during the drop.

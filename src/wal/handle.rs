@@ -202,6 +202,7 @@ impl WalHandle {
 
     /// Checks `seq`, and limits it to the first event after the checkpoint.
     fn truncation_point(&self, seq: u64) -> Result<Seq> {
+        self.log.require_own_process()?;
         let seq = Seq::new(seq);
         let max = self.log.durable_seq().next();
         if seq > max {

@@ -6,7 +6,14 @@
 #![allow(clippy::unwrap_used, reason = "the helpers of a test file are tests")]
 #![allow(unsafe_code, reason = "the standard library cannot fork")]
 
+// On macOS, a forked child cannot park a thread, so it cannot open a log.
+#[cfg(not(target_os = "macos"))]
+mod locks;
+
+mod handles;
+
 use std::future::Future;
+use std::io::Write;
 use std::path::Path;
 use std::pin::Pin;
 use std::sync::Arc;
@@ -23,16 +30,26 @@ const PATIENCE: Duration = Duration::from_secs(60);
 /// Runs `child` in a child process, where it returns whether all checks passed. It must return.
 #[track_caller]
 fn in_a_child(child: impl FnOnce() -> bool) {
+    wait_for(fork(child));
+}
+
+fn fork(child: impl FnOnce() -> bool) -> libc::pid_t {
     // SAFETY: the child runs no code of the test runner, and ends itself below. Allocating in it
-    // is allowed by the C libraries that this runs on, and no thread that could hold a lock of a
-    // log is at work meanwhile.
+    // is allowed by the C libraries that this runs on.
     let pid = unsafe { libc::fork() };
     assert!(pid >= 0);
     if pid == 0 {
+        // The test runner would capture the message, in memory that ends with the child.
+        std::panic::set_hook(Box::new(|panic| drop(writeln!(std::io::stderr(), "{panic}"))));
         let held = std::panic::catch_unwind(std::panic::AssertUnwindSafe(child)).unwrap_or(false);
         // SAFETY: it ends this process at once, and runs no code of the parent.
         unsafe { libc::_exit(if held { 0 } else { 1 }) };
     }
+    pid
+}
+
+#[track_caller]
+fn wait_for(pid: libc::pid_t) {
     let (start, mut status) = (Instant::now(), 0);
     // SAFETY: the child is ours, and `status` is a local.
     while unsafe { libc::waitpid(pid, &raw mut status, libc::WNOHANG) } == 0 {
@@ -282,6 +299,9 @@ fn a_child_opens_records_of_its_own(dir: &Path) {
         let refused = is_forked(store.put(b"of", b"the child"))
             && is_forked(store.fsync())
             && is_forked(store.delete(b"k"))
+            && is_forked(store.get(b"missing"))
+            && is_forked(store.log().scan_iter())
+            && is_forked(store.export_jsonl(&dir.join("export")))
             && !store.log().is_poisoned()
             && store.keys() == [b"k"];
         // When the child ends, the parent's log stays intact.
@@ -309,7 +329,21 @@ fn a_child_process_leaves_the_logs_of_its_parent_alone() {
         a_child_leaves_a_log_alone(dir.path(), backend);
         let dir = tempfile::tempdir().unwrap();
         a_child_is_told_of_a_ticket_that_is_under_way(dir.path(), backend);
+        #[cfg(not(target_os = "macos"))]
+        locks::an_orphan_holds_no_lock(backend);
     }
+    #[cfg(not(target_os = "macos"))]
+    locks::a_child_keeps_its_own_files_when_it_drops_a_handle_or_forks();
+    #[cfg(target_os = "macos")]
+    support::skipped!("locks: a forked child cannot park a thread");
+    handles::a_child_that_drops_a_follower_cuts_nothing();
+    handles::a_child_leaves_readers_and_consumers_alone();
+    handles::a_child_leaves_streams_and_snapshots_alone();
+    handles::a_child_leaves_a_rebuild_alone();
+    handles::a_child_leaves_a_connection_alone();
+    handles::a_child_of_a_busy_parent_never_blocks();
+    #[cfg(target_os = "linux")]
+    handles::a_child_that_drops_a_tail_leaves_its_watch();
     let dir = tempfile::tempdir().unwrap();
     a_child_leaves_events_and_keys_alone(dir.path());
     #[cfg(feature = "machine")]

@@ -26,6 +26,7 @@ use crate::segment::reader::{Origin, Scan, SegmentScanner};
 use crate::segment::window::Slice;
 use crate::seq::Seq;
 use crate::shard::ShardId;
+use crate::sync::Process;
 use crate::sync::plain::RwLock;
 use crate::sys;
 
@@ -58,6 +59,7 @@ pub(crate) struct FileCache {
     releases: AtomicU64,
     /// The `state` with which the log was closed, and a watch that the next read opens.
     closed: OnceLock<(State, OnceLock<Arc<StateWatch>>)>,
+    pub(crate) process: Process,
 }
 
 impl FileCache {
@@ -72,6 +74,7 @@ impl FileCache {
             open: RwLock::default(),
             releases: AtomicU64::new(0),
             closed: OnceLock::new(),
+            process: Process::current(),
         }
     }
 

@@ -239,6 +239,7 @@ impl Consumers {
     ///
     /// [`ConsumerError::NotFound`], [`Error::Io`].
     pub fn is_open(&self, name: &str) -> Result<bool> {
+        self.require_own_process()?;
         match self.0.dir.lock(name, false) {
             Err(Error::Consumer(ConsumerError::InUse { .. })) => Ok(true),
             locked => locked.map(|_| false),
@@ -334,6 +335,7 @@ impl Feed {
     /// [`Tail::next_timeout`](crate::Tail::next_timeout). After an error, only
     /// [`commit`](Self::commit) may be called.
     pub fn next(&mut self, timeout: Duration) -> Result<Update> {
+        self.view.tail.require_own_process()?;
         loop {
             let read = self.failure.take().map_or_else(|| self.read(timeout), Err);
             let state = self.view.current_state()?;
@@ -468,6 +470,7 @@ impl Feed {
 
     /// [`commit`](Self::commit), for a caller that learns later than the feed what the copy has.
     pub(crate) fn commit_as(&mut self, position: Position, is_complete: bool) -> Result<()> {
+        self.view.tail.require_own_process()?;
         may_block()?;
         let stored = self.file.current();
         let seq = position.seq;

@@ -48,12 +48,12 @@ impl Consumers {
     ///
     /// As [`list`](Self::list).
     pub fn list_of_leader(&self) -> Result<Vec<ConsumerInfo>> {
-        Consumers(ConsumedLog { dir: self.of_leader(), log: self.0.log.clone() }).list()
+        Consumers(ConsumedLog { dir: self.of_leader(), ..self.0.clone() }).list()
     }
 
     /// How many of `oldest`, the first segments of a replica, the leader's cursors do not need.
     pub(crate) fn released_by_leader(&self, oldest: &[Span]) -> Result<usize> {
-        let leader = Consumers(ConsumedLog { dir: self.of_leader(), log: None });
+        let leader = Consumers(ConsumedLog { dir: self.of_leader(), log: None, ..self.0 });
         Ok(leader.released(oldest, Intent::Free)?.segments)
     }
 

@@ -17,6 +17,7 @@ use crate::format::{Cursor, CursorRole, Trail};
 use crate::io::{StdStorage, Storage};
 use crate::seq::Seq;
 use crate::shard::ShardId;
+use crate::sync::Process;
 use crate::wakers::may_block;
 
 /// The most attempts to place a cursor at the first record while truncations free that record.
@@ -75,7 +76,8 @@ pub struct ConsumerInfo {
 impl Consumers {
     /// The consumers of a log that is read through its files.
     pub(crate) fn of_files(storage: Arc<dyn Storage>, shard: ShardId) -> Consumers {
-        Consumers(ConsumedLog { dir: CursorDir::new(storage, shard), log: None })
+        let dir = CursorDir::new(storage, shard);
+        Consumers(ConsumedLog { dir, log: None, process: Process::current() })
     }
 
     /// Opens a consumer after its committed position, or durably creates it at the first retained
@@ -235,6 +237,14 @@ impl Consumers {
         self.0.dir.read_all().ok()?.into_iter().find_map(|(_, cursor)| cursor.err())
     }
 
+    /// Fails in a forked child.
+    pub(crate) fn require_own_process(&self) -> Result<()> {
+        match &self.0.log {
+            Some(log) => log.require_own_process(),
+            None => self.0.process.require_own(self.0.dir.storage.dir()),
+        }
+    }
+
     pub(super) fn require_log(&self) -> Result<()> {
         match &self.0.log {
             Some(log) => log.check(),
@@ -321,7 +331,8 @@ impl Log {
     pub fn consumers(&self) -> Consumers {
         let storage = Arc::clone(&self.inner.storage);
         let shard = self.options().shard;
-        Consumers(ConsumedLog { dir: CursorDir::new(storage, shard), log: Some(self.clone()) })
+        let dir = CursorDir::new(storage, shard);
+        Consumers(ConsumedLog { dir, log: Some(self.clone()), process: Process::current() })
     }
 
     /// Like [`tail`](Self::tail), starting after a [`Position`] that the caller has stored. Unlike

@@ -15,6 +15,7 @@ use crate::engine::record::Record;
 use crate::error::{ConsumerError, Error, Result};
 use crate::format::{Comparison, Cursor, EpochLink, History, State, Trail};
 use crate::seq::Seq;
+use crate::sync::Process;
 
 /// A log and its cursor files.
 #[derive(Clone, Debug)]
@@ -22,6 +23,7 @@ pub(super) struct ConsumedLog {
     pub(super) dir: CursorDir,
     /// The log, if it is open in this process.
     pub(super) log: Option<Log>,
+    pub(super) process: Process,
 }
 
 impl ConsumedLog {

@@ -127,8 +127,8 @@ impl OpenLog {
 }
 
 impl OpenLog {
-    /// In a forked child, leaks what belongs to the parent: the ring thread, the directory lock,
-    /// and all state that may have been locked at the fork.
+    /// In a forked child, leaks what belongs to the parent: its threads, and all state that may
+    /// have been locked at the fork. The fork has already closed the locked files.
     fn leave_to_the_parent(&mut self) {
         std::mem::forget(Arc::clone(&self.shared));
         let running = self.running.get_mut();

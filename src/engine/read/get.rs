@@ -45,6 +45,7 @@ impl Log {
     /// and [`Error::Corrupt`] if it is damaged, or if the scan meets damage in its segment.
     /// Otherwise as [`reader`](Self::reader).
     pub fn get(&self, seq: Seq) -> Result<Record> {
+        self.require_own_process()?;
         let mark = self.shared().truncations.mark();
         self.reader_at(seq, self.written_seq(), mark).get(seq)
     }
@@ -59,6 +60,7 @@ impl Reader {
     /// [`Error::Corrupt`] if damage ended the log there. The reader of a [`Log`] fails once that
     /// is closed.
     pub fn get(&self, seq: Seq) -> Result<Record> {
+        self.require_own_process()?;
         // A closed log learns nothing of the truncations by its next writer.
         if let Segments::Live(shared) = &self.segments {
             shared.check()?;

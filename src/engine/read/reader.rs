@@ -174,6 +174,11 @@ impl Reader {
         self.files.storage.dir()
     }
 
+    /// Fails in a forked child.
+    pub(crate) fn require_own_process(&self) -> Result<()> {
+        self.files.process.require_own(self.dir())
+    }
+
     /// The sequence number of the next record.
     pub fn next_seq(&self) -> Seq {
         self.next
@@ -212,6 +217,7 @@ impl Reader {
     ///
     /// As [`Log::read`]; [`Error::OutOfRange`] for a record after the reader's end.
     pub fn read(&self, record_ref: RecordRef) -> Result<Record> {
+        self.require_own_process()?;
         let seq = record_ref.seq;
         let first_seq = self.first_seq();
         if seq > self.end_seq() {
@@ -237,6 +243,9 @@ impl Reader {
     /// The next record, if the current batch has it and no cut has removed it.
     #[inline(always)]
     fn next_of_batch(&mut self) -> Option<Record> {
+        if self.files.process.is_forked() {
+            return None;
+        }
         let CurrentSegment { segment, last_seq, scanner, batch } = self.current.as_mut()?;
         let CurrentBatch { offset, time_nanos, cuts, walk } = batch.as_mut()?;
         // The batch was read before this check, and a cut is registered before it changes any file.
@@ -264,7 +273,9 @@ impl Reader {
         if self.failed {
             return Ok(false);
         }
-        let result = if self.next > self.end {
+        let result = if let Err(forked) = self.require_own_process() {
+            Err(forked)
+        } else if self.next > self.end {
             self.damage().map_or(Ok(false), Err)
         } else if self.left_in_batch() > 0 {
             // Only a cut stops a reader inside a batch. Asking again would not do: a cut can be

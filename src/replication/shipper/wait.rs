@@ -31,6 +31,7 @@ impl WalShipper {
     /// [`ReplicationError::Superseded`] if the follower has refused this log. Otherwise as
     /// [`Consumers::list`], and [`ConsumerError::Damaged`](crate::ConsumerError::Damaged).
     pub fn position(&self, name: &str) -> Result<Option<Seq>> {
+        self.consumers.require_own_process()?;
         let confirmed = self.confirmations.of(&self.consumers, name, Seq::NONE)?;
         let Some(it) = confirmed else { return Ok(None) };
         Ok(Some(it.last_seq.min(self.consumers.uncut_since(it.at)?)))
@@ -61,6 +62,7 @@ impl WalShipper {
     /// # Ok::<(), Box<dyn std::error::Error>>(())
     /// ```
     pub fn acknowledge(&self, name: &str, start_seq: Seq, last_seq: Seq, cuts: u64) -> Option<Seq> {
+        self.consumers.require_own_process().ok()?;
         let confirmed = Confirmed { start_seq, last_seq, at: Moment::Stored(cuts) };
         self.confirmations.acknowledge(&self.consumers, name, confirmed);
         self.confirmations.first_awaited(name)
@@ -139,6 +141,7 @@ impl WalShipper {
         let mut wait = Wait::begin(&self.confirmations, &self.consumers, name, seq, deadline)?;
         cooperate().await;
         poll_fn(|context| {
+            self.consumers.require_own_process()?;
             let is_simulated = self.consumers.is_simulated();
             let is_late = deadline.is_some_and(|deadline| deadline <= Instant::now());
             if is_simulated || is_late {

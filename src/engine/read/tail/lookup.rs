@@ -19,12 +19,9 @@ impl Tail {
         watch_state(storage, shard).map(drop)
     }
 
-    /// Fails in a child of the process that opened the log.
+    /// Fails in a forked child.
     pub(crate) fn require_own_process(&self) -> Result<()> {
-        match &self.source {
-            Source::InProcess { shared, .. } => shared.require_own_process(),
-            Source::Files { .. } => Ok(()),
-        }
+        self.reader.require_own_process()
     }
 
     pub(crate) fn dir(&self) -> &Path {

@@ -270,6 +270,10 @@ impl Tail {
         if self.is_over() {
             return Ok(None);
         }
+        if let Err(forked) = self.require_own_process() {
+            self.is_over = true;
+            return Err(forked);
+        }
         // A replaced log can cause any kind of error, so report the replacement instead.
         let found = self.try_read().or_else(|error| self.source.check().and(Err(error)));
         self.is_over |= found.is_err();

@@ -17,6 +17,7 @@ use crate::error::{Error, Result};
 use crate::io::{DirWatch, Storage};
 use crate::segment::name::is_spare;
 use crate::shard::ShardId;
+use crate::sync::Process;
 use crate::sync::plain::Mutex;
 use crate::wakers::run_callback;
 
@@ -30,6 +31,7 @@ pub(super) struct Sleeper {
     /// A wake-up arrived since the last poll, possibly for a waker that is no longer in use.
     was_notified: AtomicBool,
     is_stopped: AtomicBool,
+    process: Process,
 }
 
 impl Sleeper {
@@ -56,6 +58,10 @@ impl Sleeper {
     }
 
     pub(super) fn stop(&self) {
+        // The thread or task that waits is in the parent.
+        if self.process.is_forked() {
+            return;
+        }
         self.is_stopped.store(true, Ordering::Release);
         self.notify();
     }
@@ -121,6 +127,10 @@ impl DirWatcher {
 
 impl Drop for DirWatcher {
     fn drop(&mut self) {
+        // A forked child shares the watch, and would end it for its parent.
+        if self.shared.sleeper.process.is_forked() {
+            return;
+        }
         self.shared.is_over.store(true, Ordering::Release);
         if let Some(watch) = &self.shared.watch {
             watch.end();
