@@ -329,11 +329,16 @@ impl Builder {
     }
 
     /// The idle time after which the durable watermark is written to the `state` file, 10 ms to 1
-    /// h; 1 s by default, `None` for never. The stored watermark lets recovery report damage to the
-    /// last batches of a killed log, which would otherwise look like a torn write. Each watermark
-    /// write costs a one-block write and a sync. A wait for a copy that another process serves
-    /// ([`wait_for`](crate::replication::WalShipper::wait_for)) causes one at once, even with
-    /// `None`.
+    /// h; 1 s by default, `None` for never. A busy log writes it at the same interval, but at most
+    /// once a second.
+    ///
+    /// The stored watermark lets recovery report damage to the end of a killed log, which would
+    /// otherwise look like a torn write. So this time bounds
+    /// [what can be lost without a report](crate::manual::recovery#what-can-go-unreported).
+    ///
+    /// Each write costs one block and one sync, on a background thread. A wait for a copy that
+    /// another process serves ([`wait_for`](crate::replication::WalShipper::wait_for)) causes one
+    /// at once, even with `None`.
     #[doc(alias = "watermark_interval")]
     pub fn note_after(mut self, pause: Option<Duration>) -> Builder {
         self.options.note_after = pause;

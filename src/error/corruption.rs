@@ -54,6 +54,9 @@ pub enum CorruptionKind {
     StateUnreadable,
     /// The segment and the `state` file belong to different logs: one of them was copied here.
     OtherLog,
+    /// The `state` file is older than the segments, as after a restore from two backups. The
+    /// records of the [`Corruption`] are intact, but were written after that file.
+    OlderState,
 }
 
 /// The proof that records had been durable.
@@ -66,7 +69,7 @@ pub enum Witness {
     LaterSegment,
     /// A checkpoint that covers them.
     Checkpoint,
-    /// The watermark in `state`, which a clean close or an idle log stores.
+    /// The watermark in `state`, which a log stores every second and when it is closed.
     CleanClose,
     /// The damaged segment or `state` file itself, which must have been valid before.
     Itself,
@@ -80,6 +83,7 @@ impl fmt::Display for Corruption {
             CorruptionKind::SegmentMissing => "a segment is missing in",
             CorruptionKind::StateUnreadable => "the state file is missing or unreadable",
             CorruptionKind::OtherLog => "the segment and the state file belong to different logs",
+            CorruptionKind::OlderState => "the state file is older than the segments",
         };
         let witness = match self.witness {
             Witness::LaterBatch => "a later batch",
@@ -94,6 +98,15 @@ impl fmt::Display for Corruption {
             return write!(
                 f,
                 "{kind}: {path}; nothing was changed: restore the file, or salvage the records"
+            );
+        }
+        if self.kind == CorruptionKind::OlderState {
+            return write!(
+                f,
+                "{kind}: {} was written before record {}; nothing was changed: restore all files \
+                 from the same backup, or salvage the records",
+                self.path.display(),
+                self.first_seq
             );
         }
         match self.kind {

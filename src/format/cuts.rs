@@ -127,6 +127,29 @@ impl CutHistory {
             || salt.wrapping_sub(cut.count) % CUT_COUNT_MODULUS <= span
     }
 
+    /// Whether a segment whose salt has this cut count was created after a cut that the history
+    /// lacks, or after the end of the newest cut although that `is_pending`.
+    pub(crate) fn lacks(&self, segment: u64, count: u16, is_pending: bool) -> bool {
+        let finished = self.count() - u64::from(is_pending);
+        let before = self.cuts.iter().rfind(|cut| cut.seq < segment && cut.count <= finished);
+        let span = finished - before.map_or(0, |cut| cut.count);
+        // The count wraps around. If the segment cannot be that far behind, it is either ahead or
+        // a removed one of the same name, and the shorter distance decides.
+        let behind = u64::from((finished as u16).wrapping_sub(count));
+        behind > span && behind > CUT_COUNT_MODULUS / 2
+    }
+
+    /// Records cuts after the log's last record, `seq`, until a new salt would have this count.
+    pub(crate) fn catch_up(&mut self, seq: u64, count: u16) {
+        for _ in 0..count.wrapping_sub(self.count() as u16) {
+            self.add(seq);
+        }
+    }
+
+    pub(crate) fn forget_all(&mut self) {
+        self.cuts.clear();
+    }
+
     /// The salt of a new segment, after `count` cuts.
     pub(crate) fn new_salt(count: u64, random: [u8; 8]) -> u64 {
         // Salt 0 marks a stand-alone batch, so the random bits must not all be zero.
@@ -196,6 +219,16 @@ mod tests {
         assert!(!cuts.allow(11, CutHistory::mark(1, 7 << 16)));
     }
 
+    #[test]
+    fn a_segment_that_many_cuts_have_followed_is_not_taken_for_a_newer_one() {
+        let mut cuts = CutHistory::default();
+        for count in [1, 32_768, 40_000, u16::MAX, 3] {
+            cuts.catch_up(9, count);
+            assert!(!cuts.lacks(1, 0, false) && !cuts.lacks(1, 0, true), "{count}");
+            assert!(cuts.lacks(10, count.wrapping_add(1), false), "{count}");
+        }
+    }
+
     proptest! {
         /// Compared with a model of segments that are made, removed and cut.
         #[test]
@@ -228,6 +261,8 @@ mod tests {
                 let lost = cuts.iter().count() == CUTS_MAX;
                 for &(first, last, salt, end) in &live {
                     prop_assert!(cuts.allow(first, salt));
+                    prop_assert!(!cuts.lacks(first, salt as u16, false));
+                    prop_assert!(cuts.lacks(first, (cuts.count() + 1) as u16, false));
                     prop_assert!(lost || end.is_none() || cuts.end_of(first) == end);
                     prop_assert!(cuts.end_of(first).is_none_or(|end| end >= last));
                 }

@@ -7,6 +7,7 @@
 //! state, lock  state, lock                     s00007-state, s00007-lock
 //! history      history                         s00007-history
 //! lost         lost-{first}-{last}-{count}.bin s00007-lost-{first}-{last}-{count}.bin
+//! torn tail    torn-{time}-{segment}.bin       s00007-torn-{time}-{segment}.bin
 //! consumer     consumer-{name}.cursor          s00007-consumer-{name}.cursor
 //! replica      replica, replica.incomplete     s00007-replica, s00007-replica.incomplete
 //! promoted     replica.promoted                s00007-replica.promoted
@@ -166,7 +167,23 @@ impl LostName {
     }
 }
 
-/// The temporary name of a new lost file.
+/// The name of a file with the batches that recovery has cut off the end of a segment.
+pub(crate) fn torn_name(shard: ShardId, time_nanos: u64, segment: u64) -> String {
+    format!("{}torn-{time_nanos:020}-{segment:020}.bin", prefix(shard))
+}
+
+/// Whether `name` is a [`torn_name`] of this shard.
+pub(crate) fn is_torn(shard: ShardId, name: &str) -> bool {
+    parse_torn(shard, name).is_some()
+}
+
+fn parse_torn(shard: ShardId, name: &str) -> Option<(u64, u64)> {
+    let numbers = own_part(shard, name)?.strip_prefix("torn-")?.strip_suffix(".bin")?;
+    let (time_nanos, segment) = numbers.split_once('-')?;
+    Some((parse_number(time_nanos)?, parse_number(segment)?))
+}
+
+/// The temporary name of a new lost file or torn tail.
 pub(crate) fn lost_temp_name(shard: ShardId) -> String {
     format!("{}lost.tmp", prefix(shard))
 }
@@ -245,6 +262,7 @@ pub(crate) fn is_auxiliary(shard: ShardId, name: &str) -> bool {
     ];
     fixed.iter().any(|own| own(shard) == name)
         || LostName::parse(shard, name).is_some()
+        || is_torn(shard, name)
         || of_consumers.iter().any(|file| file.parse(shard, name).is_some())
 }
 

@@ -34,7 +34,7 @@ use crate::format::{
 use crate::io::StorageFile;
 use crate::segment::window::{Slice, WINDOW_BYTES, Window};
 
-pub(crate) use search::{Candidate, Search};
+pub(crate) use search::{Beyond, Candidate, Search};
 
 /// A scan skips holes only if at least this much of the file remains. Less takes under a second to
 /// read.

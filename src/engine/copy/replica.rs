@@ -26,11 +26,13 @@ mod writer;
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::time::Instant;
 
 use crate::engine::consumer::hold::{DirLock, Intent};
 use crate::engine::consumer::registry::Consumers;
 use crate::engine::copy::replica::writer::SegmentWriter;
 use crate::engine::dir::log_dir::make_dir;
+use crate::engine::housekeeping::watermark_writer::STORE_INTERVAL;
 use crate::engine::manifest::identity::{Identity, Mode};
 use crate::engine::manifest::state_file::StateFile;
 use crate::engine::manifest::summary::{LogIdentity, RetentionPoint};
@@ -100,6 +102,25 @@ struct Open {
     has_history: bool,
     /// Whether the leader's cursors arrive with the retention points, as they do for a follower.
     gets_cursors: bool,
+    /// When `state` last had the durable watermark; `None` on a simulated disk, which has no clock.
+    stored_at: Option<Instant>,
+}
+
+impl Open {
+    /// Stores the durable watermark once a second, as a leader does. A replica that is never idle
+    /// could otherwise lose its last segments without a report.
+    fn store_watermark_if_due(&mut self) -> Result<()> {
+        let last_seq = self.writer.durable.seq.get();
+        let is_due = self.stored_at.is_some_and(|at| at.elapsed() >= STORE_INTERVAL);
+        if !is_due || last_seq <= self.state.current().last_seq {
+            return Ok(());
+        }
+        self.stored_at = Some(Instant::now());
+        match self.state.write(State { last_seq, clean: false, ..self.state.current().clone() }) {
+            Err(Error::NoSpace { .. }) => Ok(()),
+            written => written,
+        }
+    }
 }
 
 impl Builder {
@@ -221,6 +242,7 @@ impl Replica {
             valid_from,
             has_history,
             gets_cursors: false,
+            stored_at: if self.is_on_disk { Some(Instant::now()) } else { None },
         });
         Ok(())
     }
@@ -377,7 +399,9 @@ impl Replica {
         let bytes = batches.as_bytes().len() as u64;
         self.change(|open, _| {
             let appended = open.writer.append(batches, open.state.current());
-            appended.map_err(|error| error.or_no_space(path, bytes))
+            appended.map_err(|error| error.or_no_space(path, bytes))?;
+            // The end of a segment makes records durable too.
+            open.store_watermark_if_due()
         })
     }
 
@@ -387,7 +411,11 @@ impl Replica {
     ///
     /// As [`append`](Self::append).
     pub fn sync(&mut self) -> Result<Position> {
-        self.change(|open, _| open.writer.sync().map(|()| open.writer.durable))
+        self.change(|open, _| {
+            open.writer.sync()?;
+            open.store_watermark_if_due()?;
+            Ok(open.writer.durable)
+        })
     }
 
     /// Syncs, and stores the durable watermark, so that tails of the replica see its last batch.
@@ -525,6 +553,9 @@ impl Replica {
             if state != *open.state.current() {
                 storage.check_kept()?;
                 open.state.write(state)?;
+            }
+            if let Some(stored_at) = &mut open.stored_at {
+                *stored_at = Instant::now();
             }
             for segment in segments.drain(..freed) {
                 storage.remove(&segment_filename(shard, segment.first_seq.get()))?;

@@ -2,21 +2,21 @@
 //!
 //! | file | job |
 //! |---|---|
-//! | [`watermark_writer`] | stores the durable watermark in `state`, after a pause or on request |
+//! | [`watermark_writer`] | stores the durable watermark in `state`, every second or on request |
 //! | [`file_check`] | notices that another program has deleted the log's files |
 //! | [`memory`] | frees the memory of a burst |
 //!
 //! 1. The thread waits neither for the committer's lock, which a leader holds for a whole flush,
 //!    nor for the `state` lock. So only its own work can delay it.
-//! 2. The commit path wakes it only as a follower of the durable watermark: once after each pause,
-//!    and while a proof is requested. An idle log wakes it once a second, for the file check.
+//! 2. The commit path wakes it only as a follower of the durable watermark: once after each write
+//!    of `state`, and while a proof is requested. It also wakes once a second for the file check.
 //! 3. It has ended before the log's lock is released.
 //!
 //! A log on a simulated disk has no such thread, and does none of this work.
 
 pub(crate) mod file_check;
 mod memory;
-mod watermark_writer;
+pub(crate) mod watermark_writer;
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;

@@ -1,13 +1,13 @@
-//! Writes the durable watermark to `state` when the log becomes idle, or a caller waits for it.
+//! Writes the durable watermark to `state`: every second, after a pause, or on request.
 //!
 //! Recovery proves that a batch was acknowledged by what was written after it. Nothing follows the
-//! last batch of a log that was not closed, so damage to it looks like a torn write. The log
-//! therefore stores the watermark after a pause, and from then on recovery detects damage to any
-//! record up to it. A tail in another process needs the same proof, so a caller that waits for a
-//! copy can request the write without the pause.
+//! last batch of a log that was not closed, and a shortened or missing file takes the later batches
+//! with it. The log therefore stores the watermark in another file, and from then on recovery
+//! detects the loss of any record up to it. A tail in another process needs the same proof, so a
+//! caller that waits for a copy can request the write at once.
 //!
-//! Each pause costs one write and one sync of one slot. The write is optional. If it fails on a
-//! full disk or a file size limit, the log continues and retries after the next pause.
+//! Each write costs one block and one sync, and no append waits for it. If it fails on a full disk
+//! or a file size limit, the log continues and tries again later.
 
 use std::sync::Arc;
 use std::task::Waker;
@@ -19,6 +19,8 @@ use crate::error::Error;
 use crate::format::State;
 use crate::sync::Mutex;
 
+/// How often a busy log or replica stores its watermark.
+pub(crate) const STORE_INTERVAL: Duration = Duration::from_secs(1);
 /// How long a due write is postponed while a batch is in flight or `state` is locked.
 const BUSY_RETRY: Duration = Duration::from_millis(100);
 /// The same for a requested write, which also waits this long for a queued batch.
@@ -34,6 +36,8 @@ pub(super) struct WatermarkWriter {
     is_over: bool,
     /// The earliest time for another attempt, if the last one stored nothing.
     retry_at: Option<Instant>,
+    /// Since when there are durable records that `state` does not cover.
+    behind_since: Option<Instant>,
 }
 
 impl WatermarkWriter {
@@ -42,7 +46,7 @@ impl WatermarkWriter {
         after: Option<Duration>,
         waker: Waker,
     ) -> WatermarkWriter {
-        WatermarkWriter { state, after, waker, is_over: false, retry_at: None }
+        WatermarkWriter { state, after, waker, is_over: false, retry_at: None, behind_since: None }
     }
 
     /// Returns when to call again. The caller must also do so after a wake-up.
@@ -69,10 +73,12 @@ impl WatermarkWriter {
     }
 
     /// When `state` should get the watermark `durable`, if no further batch is written.
-    fn due_at(&self, shared: &SharedState, durable: u64, now: Instant) -> Option<Instant> {
+    fn due_at(&mut self, shared: &SharedState, durable: u64, now: Instant) -> Option<Instant> {
         if durable <= shared.proof.stored_seq() {
+            self.behind_since = None;
             return None;
         }
+        let behind_since = *self.behind_since.get_or_insert(now);
         // Read the queue first: a batch that has left it has recorded its time and its proof.
         let queue = shared.queue();
         let is_writing = queue.batches_in_flight > 0;
@@ -81,14 +87,19 @@ impl WatermarkWriter {
         // The pause counts from the last write, not from the last sync, so that the wait for a
         // periodic sync does not add to it. Any later write would state the watermark itself.
         let written_at = shared.proof.written_at();
-        let idle_at = self.after.map(|after| match is_writing {
-            true => (written_at + after).max(now + after.min(BUSY_RETRY)),
-            false => written_at + after,
+        let timer_at = self.after.map(|after| {
+            let mut idle_at = written_at + after;
+            if is_writing {
+                idle_at = idle_at.max(now + after.min(BUSY_RETRY));
+            }
+            // A short pause is chosen for the sake of tails, which a busy log serves with its
+            // batches. So it does not make a busy log write more often.
+            idle_at.min(behind_since + after.max(STORE_INTERVAL))
         });
         if shared.proof.wanted_seq().min(durable) <= proven_seq(shared) {
-            return idle_at;
+            return timer_at;
         }
-        // The header of a later batch is proof too, so a busy log needs no write of `state`, whose
+        // The header of a later batch is proof too, so a busy log needs no further write, whose
         // sync would compete with its batches. But a commit delay may hold a batch back for long.
         let requested_at = if is_writing {
             now + REQUESTED_RETRY
@@ -97,7 +108,7 @@ impl WatermarkWriter {
         } else {
             now
         };
-        Some(idle_at.map_or(requested_at, |at| at.min(requested_at)))
+        Some(timer_at.map_or(requested_at, |at| at.min(requested_at)))
     }
 
     /// Writes the watermark, unless another thread has locked `state`.
@@ -131,6 +142,8 @@ impl WatermarkWriter {
             shared.metrics().notes += 1;
         }
         shared.proof.set_stored_seq(last_seq);
+        // Records may have become durable during the write.
+        self.behind_since = Some(now);
     }
 }
 
@@ -168,6 +181,22 @@ mod tests {
             writer.write_if_due(shared, due_at);
             assert_eq!(log.metrics().notes, round);
             assert_eq!(writer.write_if_due(shared, due_at), None);
+        }
+    }
+
+    #[test]
+    fn a_log_that_never_pauses_stores_its_watermark_once_a_second() {
+        for pause in [Duration::from_millis(10), STORE_INTERVAL] {
+            let (log, mut writer) = open(Some(pause));
+            let start = Instant::now();
+            for tenth in 0..=30 {
+                let now = start + STORE_INTERVAL * tenth / 10;
+                log.append("busy").unwrap();
+                log.shared().proof.set_written_at(now);
+                writer.write_if_due(log.shared(), now);
+                assert_eq!(log.metrics().notes, u64::from(tenth / 10));
+            }
+            assert_eq!(log.inner.state().current().last_seq, 31);
         }
     }
 

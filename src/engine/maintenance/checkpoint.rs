@@ -119,7 +119,12 @@ impl Log {
         }
         self.shared().check()?;
         file.require_generations()?;
-        let state = State { vote, ..file.current().clone() };
+        let mut state = State { vote, ..file.current().clone() };
+        // A series of votes can keep the housekeeping thread from storing the watermark.
+        if state.last_seq < self.durable_seq().get() {
+            state.last_seq = self.durable_seq().get();
+            state.clean = false;
+        }
         self.write_state(file, state)?;
         self.inner.last_vote.lock().clone_from(&file.current().vote);
         Ok(())

@@ -165,6 +165,12 @@ pub(crate) fn begin(
     let mut state = file.current().clone();
     if file.require_generations().is_ok() {
         stage_epoch(storage, &mut state, epoch, time)?;
+        // Recovery has synced the inherited records. A process that crashes again within a second
+        // would otherwise never store a watermark for them.
+        if state.last_seq < epoch.after.get() {
+            state.last_seq = epoch.after.get();
+            state.clean = false;
+        }
         // Even if it is unchanged: that tells a disk that has failed from a file that is bad.
         match file.write(state.clone()).and_then(|()| file.settle()) {
             Err(Error::NoSpace { .. }) => {}

@@ -15,7 +15,6 @@
 
 use std::io;
 
-use crate::engine::manifest::identity::Identity;
 use crate::error::{Error, Result};
 use crate::format::{
     SLOT_BYTES, SLOT_DISTANCE, STATE_BYTES, State, StateError, UPGRADED_VERSION, newest,
@@ -111,15 +110,12 @@ impl StateFile {
         }
     }
 
-    /// Durably creates the shard's `state` file, for a new log or for existing batches of `origin`.
-    /// Replaces a leftover temporary file.
-    pub(crate) fn create(
-        storage: &dyn Storage,
+    /// The first state of a new log, or of existing batches of `origin`.
+    pub(crate) fn first_state(
         shard: ShardId,
         origin: Option<Origin>,
         first_seq: u64,
-        identity: &Identity,
-    ) -> Result<StateFile> {
+    ) -> Result<State> {
         let mut log_id: [u8; 16] = random_bytes()?;
         if let Some(tag) = origin.and_then(|origin| origin.tag) {
             log_id[..8].copy_from_slice(&tag.to_le_bytes());
@@ -128,10 +124,10 @@ impl StateFile {
         let mut state =
             State { generation: 1, adopted, ..State::new(log_id, shard.get(), first_seq) };
         state.cuts.set_v1_before(origin.map_or(0, |origin| origin.v1_before));
-        StateFile::create_with(storage, identity.completed(&state))
+        Ok(state)
     }
 
-    /// Like [`create`](Self::create), with the given content.
+    /// Durably creates the shard's `state` file. Replaces a leftover temporary file.
     pub(crate) fn create_with(storage: &dyn Storage, current: State) -> Result<StateFile> {
         let shard = ShardId(current.shard);
         let name = state_name(shard);
@@ -299,6 +295,10 @@ mod tests {
     use super::*;
     use crate::io::mem::Memory;
 
+    fn create_new(storage: &dyn Storage, shard: ShardId) -> Result<StateFile> {
+        StateFile::create_with(storage, StateFile::first_state(shard, None, 1)?)
+    }
+
     fn reopen(memory: &Memory) -> StateFile {
         let names = memory.list().unwrap();
         match StateFile::open(memory, ShardId::SINGLE, &names, true).unwrap() {
@@ -310,8 +310,7 @@ mod tests {
     #[test]
     fn every_write_goes_into_the_slot_that_does_not_count() {
         let memory = Memory::default();
-        let mut file =
-            StateFile::create(&memory, ShardId::SINGLE, None, 1, &Identity::default()).unwrap();
+        let mut file = create_new(&memory, ShardId::SINGLE).unwrap();
         for last_seq in 1..6 {
             let before = memory.get("state").unwrap();
             file.write(State { last_seq, ..file.current().clone() }).unwrap();
@@ -325,8 +324,7 @@ mod tests {
     #[test]
     fn a_write_torn_anywhere_leaves_the_state_before_it() {
         let memory = Memory::default();
-        let mut file =
-            StateFile::create(&memory, ShardId::SINGLE, None, 1, &Identity::default()).unwrap();
+        let mut file = create_new(&memory, ShardId::SINGLE).unwrap();
         let before = file.current().clone();
         file.write(State { last_seq: 9, ..before.clone() }).unwrap();
         for len in [0, 1, 512, 4095] {
@@ -340,8 +338,7 @@ mod tests {
     #[test]
     fn a_torn_write_is_not_completed_by_a_later_torn_write() {
         let memory = Memory::default();
-        let mut file =
-            StateFile::create(&memory, ShardId::SINGLE, None, 1, &Identity::default()).unwrap();
+        let mut file = create_new(&memory, ShardId::SINGLE).unwrap();
         file.write(State { last_seq: 9, ..file.current().clone() }).unwrap();
         memory.edit("state", |bytes| bytes[SLOT_DISTANCE + SECTOR_BYTES..].fill(0xff));
         for settled in [false, true] {
@@ -366,8 +363,7 @@ mod tests {
     #[test]
     fn a_cut_that_was_finished_does_not_begin_again_when_the_newer_slot_goes_bad() {
         let memory = Memory::default();
-        let mut file =
-            StateFile::create(&memory, ShardId::SINGLE, None, 1, &Identity::default()).unwrap();
+        let mut file = create_new(&memory, ShardId::SINGLE).unwrap();
         let mut cutting = State { cutting: true, ..file.current().clone() };
         cutting.cuts.add(4);
         file.write(cutting.clone()).unwrap();
@@ -393,7 +389,7 @@ mod tests {
     fn the_file_gets_its_name_when_it_is_durable() {
         let memory = Memory::default();
         memory.put("state.tmp", vec![1; 100]);
-        StateFile::create(&memory, ShardId::SINGLE, None, 1, &Identity::default()).unwrap();
+        create_new(&memory, ShardId::SINGLE).unwrap();
         assert_eq!(
             memory.changes(),
             [
@@ -410,8 +406,7 @@ mod tests {
     #[test]
     fn a_state_that_cannot_be_counted_is_not_written() {
         let memory = Memory::default();
-        let mut file =
-            StateFile::create(&memory, ShardId::SINGLE, None, 1, &Identity::default()).unwrap();
+        let mut file = create_new(&memory, ShardId::SINGLE).unwrap();
         assert!(file.require_generations().is_ok());
         file.current.generation = u64::MAX - GENERATIONS_KEPT;
         file.write(file.current.clone()).unwrap();
@@ -433,7 +428,7 @@ mod tests {
         use crate::io::StdStorage;
         let dir = tempfile::tempdir().unwrap();
         let storage = StdStorage::new(dir.path());
-        let create = || StateFile::create(&storage, ShardId::SINGLE, None, 1, &Identity::default());
+        let create = || create_new(&storage, ShardId::SINGLE);
         let is_locked = |made: Result<StateFile>| matches!(made, Err(Error::Locked { .. }));
         {
             let begun = storage.open("state.tmp", Access::Create).unwrap();
@@ -455,7 +450,7 @@ mod tests {
     fn a_new_file_is_written_through_the_descriptor_that_holds_its_lock() {
         let dir = tempfile::tempdir().unwrap();
         let storage = crate::io::StdStorage::new(dir.path());
-        let new = StateFile::create(&storage, ShardId::SINGLE, None, 1, &Identity::default());
+        let new = create_new(&storage, ShardId::SINGLE);
         // Only the descriptor that holds a lock can take it again.
         assert!(new.unwrap().file.lock().unwrap().is_some());
     }
@@ -463,7 +458,7 @@ mod tests {
     #[test]
     fn the_state_of_another_shard_is_unreadable() {
         let memory = Memory::default();
-        StateFile::create(&memory, ShardId(3), None, 1, &Identity::default()).unwrap();
+        create_new(&memory, ShardId(3)).unwrap();
         memory.put("state", memory.get("s00003-state").unwrap());
         let found = StateFile::open(&memory, ShardId::SINGLE, &memory.names(), false).unwrap();
         assert!(matches!(found, StateOnDisk::Unreadable), "{found:?}");

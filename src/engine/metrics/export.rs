@@ -78,7 +78,7 @@ pub(crate) const COUNTERS: [Named<u64>; 20] = [
         "Spares that failed for lack of disk space or descriptors.",
         |r| r.metrics.spares_refused,
     ),
-    named("ringwal_notes_total", "Watermark writes after a pause or for a waiter.", |r| {
+    named("ringwal_notes_total", "Watermark writes on a timer or for a waiter.", |r| {
         r.metrics.notes
     }),
     named(

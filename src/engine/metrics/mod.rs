@@ -39,7 +39,7 @@ pub struct Metrics {
     pub inline_batches: u64,
     /// Completed batches that the ring thread submitted as a linked write and sync.
     pub linked_batches: u64,
-    /// Writes of the durable watermark to the `state` file, after a pause ([`Builder::note_after`])
+    /// Writes of the durable watermark to the `state` file, on a timer ([`Builder::note_after`])
     /// or for a caller that waits for a copy.
     ///
     /// [`Builder::note_after`]: crate::Builder::note_after

@@ -106,10 +106,6 @@ fn loss(dir: &Path, shard: ShardId, lost: LostName) -> Loss {
 /// Durably saves the bytes that are about to be cut off, unless a recovery did so before a crash.
 pub(crate) fn keep(storage: &dyn Storage, shard: ShardId, keep: &Keep) -> Result<Loss> {
     let names = storage.list()?;
-    let temp = lost_temp_name(shard);
-    if names.contains(&temp) {
-        storage.remove(&temp)?;
-    }
     let first_seq = keep.first_seq;
     let last_seq = keep.last_seq;
     for count in 0..COUNT_MAX {
@@ -122,7 +118,7 @@ pub(crate) fn keep(storage: &dyn Storage, shard: ShardId, keep: &Keep) -> Result
             return Ok(loss(storage.dir(), shard, lost));
         }
         if !is_taken && !names.contains(&seen.name(shard)) {
-            create(storage, shard, &lost.name(shard), keep)?;
+            create(storage, shard, &lost.name(shard), keep.bytes.as_ref())?;
             return Ok(loss(storage.dir(), shard, lost));
         }
     }
@@ -130,15 +126,23 @@ pub(crate) fn keep(storage: &dyn Storage, shard: ShardId, keep: &Keep) -> Result
     Err(Error::io("save the lost bytes", storage.dir(), io::Error::other(reason)))
 }
 
-fn create(storage: &dyn Storage, shard: ShardId, name: &str, keep: &Keep) -> Result<()> {
+/// Durably copies a range of a file to the new file `name`.
+pub(super) fn create(
+    storage: &dyn Storage,
+    shard: ShardId,
+    name: &str,
+    source: Option<&(String, Range<u64>)>,
+) -> Result<()> {
     let temp = lost_temp_name(shard);
-    let bytes = keep.bytes.as_ref().map_or(0, |(_, range)| range.end - range.start);
+    let bytes = source.map_or(0, |(_, range)| range.end - range.start);
     let created = (|| {
         let file = storage.open(&temp, Access::Create)?;
-        for_each_chunk(storage, keep, |chunk, at| {
+        for_each_chunk(storage, source, |chunk, at| {
             // Skip all-zero chunks, so that they use no disk space.
             if chunk.iter().any(|&byte| byte != 0) { file.write_at(chunk, at) } else { Ok(()) }
         })?;
+        // The last record may end in zeros.
+        file.set_bytes(bytes)?;
         file.sync()?;
         storage.rename(&temp, name)?;
         storage.sync_dir()
@@ -155,7 +159,7 @@ fn is_kept_in(storage: &dyn Storage, name: &str, keep: &Keep) -> Result<bool> {
     let file = storage.open(name, Access::Read)?;
     let mut same = true;
     let mut buf = Vec::new();
-    for_each_chunk(storage, keep, |chunk, at| {
+    for_each_chunk(storage, keep.bytes.as_ref(), |chunk, at| {
         buf.clear();
         buf.resize(chunk.len(), 0);
         let len = file.read_at(&mut buf, at)?;
@@ -170,10 +174,10 @@ fn is_kept_in(storage: &dyn Storage, name: &str, keep: &Keep) -> Result<bool> {
 /// Passes the bytes to save to `on_chunk`, with their offset in the new file. Skips holes.
 fn for_each_chunk(
     storage: &dyn Storage,
-    keep: &Keep,
+    source: Option<&(String, Range<u64>)>,
     mut on_chunk: impl FnMut(&[u8], u64) -> Result<()>,
 ) -> Result<()> {
-    let Some((name, Range { start: from, end: to })) = &keep.bytes else { return Ok(()) };
+    let Some((name, Range { start: from, end: to })) = source else { return Ok(()) };
     let source: Box<dyn StorageFile> = storage.open(name, Access::Read)?;
     let mut buf = vec![0; (to - from).min(CHUNK_BYTES) as usize];
     let mut at = *from;

@@ -9,7 +9,7 @@
 //!    ([`identity`](crate::engine::manifest::identity)), recovery fails and the directory is
 //!    unchanged.
 //! 3. The *repair* ([`repair`]) executes the scan's plan, and makes each step durable before the
-//!    next: save the bytes that tolerated damage removes ([`Loss`]); create a missing `state`, or
+//!    next: save the bytes that will be cut ([`Loss`], [`torn`]); create a missing `state`, or
 //!    overwrite a torn slot; remove spares and truncated segments; trim segments to their last
 //!    batch; remove a last segment without batches; record finished cuts and tolerated damage in
 //!    `state`. After a crash between steps, the next recovery produces the same log.
@@ -28,6 +28,7 @@ mod checkpoint;
 pub(crate) mod live;
 pub(crate) mod lost;
 mod lost_state;
+mod older_state;
 mod recover;
 mod recovered;
 pub(crate) mod repair;
@@ -39,11 +40,13 @@ pub(crate) mod snapshot;
 mod table;
 #[cfg(test)]
 mod tests;
+mod torn;
 
 pub use lost::Loss;
 pub use report::{Recovery, RecoveryPolicy, Verdict};
 
 pub(crate) use lost_state::lost_state;
+pub(crate) use older_state::{distrust_end, older_state};
 pub(crate) use recover::{RecoveryOptions, recover, recover_showing};
 pub(crate) use recovered::{OnBatch, Recovered, RecoveredBatch, SegmentInfo, list};
 pub(crate) use scan::known;

@@ -7,11 +7,11 @@ use crate::engine::recovery::recovered::{OnBatch, Recovered, list};
 use crate::engine::recovery::report::RecoveryPolicy;
 use crate::engine::recovery::scan::DirScan;
 use crate::engine::recovery::skip::Skip;
-use crate::engine::recovery::{lost, repair};
+use crate::engine::recovery::{lost, repair, torn};
 use crate::error::Result;
 use crate::format::{State, v1};
 use crate::io::Storage;
-use crate::segment::name::{is_emergency, is_spare};
+use crate::segment::name::{is_emergency, is_spare, lost_temp_name};
 use crate::shard::ShardId;
 
 /// Which log to recover, and how.
@@ -52,19 +52,28 @@ pub(crate) fn recover_showing(
     let (mut plan, mut recovered) = scan.run(skip, on_batch)?;
     if mode == Mode::Repair {
         assert!(recovered.report.corruption.is_none(), "refused damage is never repaired");
-        if plan.keep.is_some() || recovered.report.format_version == Some(v1::VERSION) {
+        let needs_space =
+            plan.keep.is_some() || recovered.report.format_version == Some(v1::VERSION);
+        if !needs_space {
+            plan.remove.retain(|name| !is_emergency(shard, name));
+        }
+        if needs_space || !plan.torn_tails.is_empty() {
             // Remove the spares first. On a full disk the saved bytes need their space, and so does
             // an upgrade if the file system copies on write.
-            for spare in plan.remove.extract_if(.., |name| is_spare(shard, name)) {
-                storage.remove(&spare)?;
+            let is_unused = |name: &str| is_spare(shard, name) || name == lost_temp_name(shard);
+            for name in plan.remove.extract_if(.., |name| is_unused(name)) {
+                storage.remove(&name)?;
             }
         }
-        plan.remove.retain(|name| !is_emergency(shard, name));
         if let Some(keep) = &plan.keep {
             let kept = lost::keep(storage, shard, keep)?;
             if !recovered.report.losses.contains(&kept) {
                 recovered.report.losses.push(kept);
             }
+        }
+        for tail in &plan.torn_tails {
+            torn::save(storage, shard, tail)?;
+            recovered.report.torn_tails = torn::saved_among(storage.dir(), shard, &list(storage)?);
         }
         repair::apply(storage, shard, &plan, &mut recovered.state)?;
         if let Some(state) = &recovered.state {

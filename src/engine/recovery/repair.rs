@@ -2,6 +2,7 @@
 //! steps.
 
 use super::lost::Keep;
+use super::torn::TornTail;
 use crate::engine::manifest::identity::Identity;
 use crate::engine::manifest::state_file::StateFile;
 use crate::error::{Error, Result};
@@ -16,10 +17,14 @@ use crate::shard::ShardId;
 pub(crate) struct RepairPlan {
     /// First, save these bytes of acknowledged records, which later steps cut off.
     pub(crate) keep: Option<Keep>,
+    /// Save these as well, if there is space.
+    pub(crate) torn_tails: Vec<TornTail>,
     /// Create a `state` whose first live record is this one.
     pub(crate) create_state: Option<u64>,
     /// The origin for a new `state`, taken from the batches.
     pub(crate) origin: Option<Origin>,
+    /// The cut count of the segments, if `state` has a lower one because it replaces a lost file.
+    pub(crate) cut_count: Option<u16>,
     /// The kind and label to store if `state` has none.
     pub(crate) identity: Identity,
     /// The sequence number with which the next segment will begin.
@@ -34,6 +39,20 @@ pub(crate) struct RepairPlan {
     pub(crate) end_at: Option<u64>,
 }
 
+impl RepairPlan {
+    /// Returns `state` with the kind, the label and the cut count that it lacks.
+    fn completed(&self, state: &State) -> State {
+        let mut state = self.identity.completed(state);
+        // With a lower count, the next recovery would take this `state` for an older one.
+        if let Some(count) = self.cut_count
+            && state.cuts.lacks(self.next_seq, count, false)
+        {
+            state.cuts.catch_up(self.next_seq - 1, count);
+        }
+        state
+    }
+}
+
 /// Executes the plan.
 pub(crate) fn apply(
     storage: &dyn Storage,
@@ -45,22 +64,22 @@ pub(crate) fn apply(
         let no_space = |error: Error| {
             error.or_no_space(storage.dir().join(state_name(shard)), STATE_BYTES as u64)
         };
-        let created = StateFile::create(storage, shard, plan.origin, first_seq, &plan.identity);
+        let first = StateFile::first_state(shard, plan.origin, first_seq)?;
+        let created = StateFile::create_with(storage, plan.completed(&first));
         *state = Some(created.map_err(no_space)?);
     }
     let file = state.as_mut().expect("a scan finds `state`, plans to create it, or fails");
     file.upgrade(plan.next_seq)?;
     file.settle()?;
     carry_out(storage, plan, file)?;
-    adopt(file, &plan.identity)?;
+    adopt(file, plan)?;
     // By now the spares are gone, so there may be space to move the slot.
     file.move_slot()
 }
 
-/// Stores the log's kind and label if `state` lacks them, unless its generation counter is nearly
-/// exhausted.
-fn adopt(file: &mut StateFile, identity: &Identity) -> Result<()> {
-    let completed = identity.completed(file.current());
+/// Stores what `state` lacks, unless its generation counter is nearly exhausted.
+fn adopt(file: &mut StateFile, plan: &RepairPlan) -> Result<()> {
+    let completed = plan.completed(file.current());
     if completed == *file.current() || file.require_generations().is_err() {
         return Ok(());
     }

@@ -75,7 +75,8 @@ pub struct Recovery {
     /// | R-C4 | the watermark in `state` proves the loss | corrupt |
     /// | R-C5 | the segment belongs to another log | corrupt |
     /// | R-C6 | the last segment is empty | corrupt |
-    /// | R-D1 to R-D3 | R-C3, R-C4 or R-C6 with no later batch, under `TolerateTail` | tolerated |
+    /// | R-C7 | the header of a later, damaged batch proves the loss | corrupt |
+    /// | R-D1 to R-D4 | R-C3, C4, C6 or C7 at the very end, under `TolerateTail` | tolerated |
     /// | S-1 | `state` is valid | an R rule applies |
     /// | S-2 | `state` is unreadable | refused |
     /// | S-3 | the directory is empty | a new log is created |
@@ -84,6 +85,7 @@ pub struct Recovery {
     /// | S-6 | ordinary segments, without `state` | refused |
     /// | S-7 | S-6 under `TolerateTail` | `state` is recreated |
     /// | S-8 | a segment that does not start with a batch, without `state` | refused |
+    /// | S-9 | `state` is older than the segments | refused |
     pub rule: &'static str,
     /// The number of segments.
     pub segments: u64,
@@ -109,6 +111,9 @@ pub struct Recovery {
     pub bytes_cut: u64,
     /// The segment and the offset at which the cut begins.
     pub cut_at: Option<(PathBuf, u64)>,
+    /// The files in which this or an earlier recovery saved the batches that it cut off, oldest
+    /// first. The log does not need them; see the [manual](crate::manual::recovery#saved-tails).
+    pub torn_tails: Vec<PathBuf>,
     /// The first damage to acknowledged records, for a read-only scan. A writable open fails with
     /// it instead.
     pub corruption: Option<Corruption>,
@@ -150,6 +155,10 @@ impl Recovery {
     /// The damage to acknowledged records, whether or not the policy tolerates it.
     pub(crate) fn damage(&self) -> Option<Corruption> {
         self.corruption.clone().or_else(|| self.tolerated.clone())
+    }
+
+    pub(crate) fn has_older_state(&self) -> bool {
+        self.corruption.as_ref().is_some_and(|damage| damage.kind == CorruptionKind::OlderState)
     }
 
     /// Prints the damage, the losses and a gap after the checkpoint.
@@ -223,6 +232,9 @@ impl fmt::Display for Recovery {
                 self.bytes_cut,
                 path.display()
             )?;
+        }
+        for path in &self.torn_tails {
+            writeln!(f, "saved:    a torn tail that was cut off is in {}", path.display())?;
         }
         self.fmt_damage(f)?;
         if self.state_missing {

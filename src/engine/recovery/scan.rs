@@ -14,19 +14,21 @@ use crate::segment::name::{
     count_truncated, history_name, is_expected, is_spare, lost_temp_name, segments_among,
     state_temp_name,
 };
-use crate::segment::reader::{Origin, Scan, SegmentScanner, Stop, StopKind};
+use crate::segment::reader::{Beyond, Origin, Scan, SegmentScanner, Stop, StopKind};
 use crate::seq::Seq;
 use crate::shard::ShardId;
 
 use super::live::read_state;
 use super::lost::{Keep, losses_among};
 use super::lost_state::{segments_seen, state_damage};
+use super::older_state::{distrust_end, older_state};
 use super::recovered::{OnBatch, Recovered, RecoveredBatch, SegmentInfo, list};
 use super::repair::{RepairPlan, ended_at};
 use super::report::{Recovery, RecoveryPolicy, Verdict};
 use super::segment_end::{SegmentEnd, checkpoint_seq, end_of};
 use super::skip::{Skip, unread};
 use super::table::{DirAction, DirFacts, End, SegmentsSeen, StateSeen, TailAction};
+use super::torn::saved_among;
 use crate::engine::manifest::identity::{Identity, Mode};
 
 /// How far [`Mode::ReadAgain`] searches through zeros for a batch: enough to skip one lost batch of
@@ -82,6 +84,7 @@ impl<'a> DirScan<'a> {
         let is_left = |name: &&String| is_spare(shard, name) || temps.contains(name);
         let left: Vec<_> = names.iter().filter(is_left).cloned().collect();
         let losses = losses_among(storage.dir(), shard, &names);
+        let torn_tails = saved_among(storage.dir(), shard, &names);
         let mut scan = DirScan {
             storage,
             shard,
@@ -94,7 +97,7 @@ impl<'a> DirScan<'a> {
             segments: segments_among(shard, names),
             plan: RepairPlan { remove: left, identity: *identity, ..RepairPlan::default() },
             recovered: Vec::new(),
-            report: Recovery { losses, ..Recovery::default() },
+            report: Recovery { losses, torn_tails, ..Recovery::default() },
         };
         scan.classify_dir(found, foreign)?;
         // The history is written after `state`, so it proves that a log was here.
@@ -182,14 +185,19 @@ impl<'a> DirScan<'a> {
 
     /// Classifies the directory, and sets the effective state.
     fn classify_dir(&mut self, found: StateOnDisk, foreign: Option<String>) -> Result<()> {
+        let older = match &found {
+            StateOnDisk::Valid(file) => older_state(self.storage, file.current(), &self.segments)?,
+            StateOnDisk::Missing | StateOnDisk::Unreadable => None,
+        };
         let (state, file) = match found {
+            StateOnDisk::Valid(file) if older.is_some() => (StateSeen::Older, Some(file)),
             StateOnDisk::Valid(file) => (StateSeen::Valid, Some(file)),
             StateOnDisk::Missing => (StateSeen::Missing, None),
             StateOnDisk::Unreadable => (StateSeen::Unreadable, None),
         };
         let segments = match state {
             StateSeen::Missing => segments_seen(self.storage, &self.segments)?,
-            StateSeen::Valid | StateSeen::Unreadable => SegmentsSeen::None,
+            StateSeen::Valid | StateSeen::Unreadable | StateSeen::Older => SegmentsSeen::None,
         };
         let facts = DirFacts { state, segments, foreign: foreign.is_some(), policy: self.policy };
         let first = self.segments.first().map_or(1, |(first_seq, _)| *first_seq);
@@ -203,7 +211,7 @@ impl<'a> DirScan<'a> {
                 self.plan.create_state = Some(first);
                 self.report.tolerated = Some(lost);
             }
-            DirAction::Refuse => self.refuse(lost)?,
+            DirAction::Refuse => self.refuse(older.unwrap_or(lost))?,
             DirAction::NotALog => {
                 let name = foreign.expect("rule S-4 needs a foreign file");
                 let reason = format!("it has no segments, but other files such as {name}");
@@ -218,6 +226,9 @@ impl<'a> DirScan<'a> {
             Some(file) => known(file.current()),
             None => State { last_seq: 0, ..State::new([0; 16], self.shard.get(), first) },
         };
+        if state == StateSeen::Older {
+            distrust_end(&mut self.state);
+        }
         if self.plan.create_state.is_some() {
             // Creating `state` uses this name and replaces what an earlier attempt left there.
             let temp = state_temp_name(self.shard);
@@ -274,6 +285,11 @@ impl<'a> DirScan<'a> {
                 // The name of an empty segment cannot invalidate records of the previous one.
                 tail.voided = overlap;
             }
+            if let Some(count) = tail.cuts
+                && self.state.cuts.lacks(*first_seq, count, false)
+            {
+                self.plan.cut_count = self.plan.cut_count.max(Some(count));
+            }
             overlap = tail.overlap;
             next_seq = tail.next_seq;
             if tail.has_batch {
@@ -293,6 +309,9 @@ impl<'a> DirScan<'a> {
             }
             if next != Some(next_seq) && !self.classify(&tail, next)? {
                 break;
+            }
+            if self.plan.keep.is_none() {
+                self.plan.torn_tails.extend(tail.torn_tail(*first_seq));
             }
         }
         Ok(next_seq)
@@ -325,12 +344,14 @@ impl<'a> DirScan<'a> {
                 Scan::Batch(batch) => batch,
                 Scan::End(stop) => {
                     self.examine_stop(&mut tail, &mut scanner, &stop, next.is_none())?;
-                    if self.mode == Mode::Repair || tail.later.is_none() {
+                    let has_later =
+                        tail.beyond.batch.is_some() || tail.beyond.durable_seq >= tail.next_seq;
+                    if self.mode == Mode::Repair || !has_later {
                         return Ok(tail);
                     }
                     // A live writer may have completed this batch before it wrote the later one.
                     let Scan::Batch(batch) = scanner.next_batch()? else { return Ok(tail) };
-                    tail.later = None;
+                    tail.beyond = Beyond::default();
                     batch
                 }
             };
@@ -365,8 +386,12 @@ impl<'a> DirScan<'a> {
         tail.end = End::Limit;
         if limit == self.cut(first_seq) {
             tail.overlap = None;
-        } else if let (None, Scan::Batch(batch)) = (tail.overlap, scanner.next_batch()?) {
-            tail.overlap = Some(batch.header().last_seq());
+            return Ok(tail);
+        }
+        // The name of the next segment claims these records, but no recorded cut removed them.
+        while let Scan::Batch(batch) = scanner.next_batch()? {
+            tail.overlap.get_or_insert(batch.header().last_seq());
+            tail.beyond.last = Some((batch.offset(), *batch.header()));
         }
         Ok(tail)
     }
@@ -390,7 +415,7 @@ impl<'a> DirScan<'a> {
             tail.other_log_seq = last_seq;
         }
         if is_last && matches!(tail.end, End::Damaged | End::Stale) {
-            tail.later = scanner.later_witness(stop)?;
+            tail.beyond = scanner.search_beyond(stop)?;
         }
         Ok(())
     }
@@ -450,9 +475,6 @@ impl<'a> DirScan<'a> {
             if tail.end == End::Damaged || tail.end == End::Stale {
                 self.count_cut(tail);
             }
-            // Saving the bytes uses this name, and replaces what an earlier attempt left there.
-            let temp = lost_temp_name(self.shard);
-            self.plan.remove.retain(|name| *name != temp);
             let bytes = tail.trailing_bytes();
             self.plan.keep = Some(Keep { bytes, first_seq: first, last_seq: last });
             self.report.tolerated = Some(corruption);

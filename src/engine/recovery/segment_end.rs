@@ -9,9 +9,10 @@ use std::path::{Path, PathBuf};
 use super::recovered::SegmentInfo;
 use super::report::RecoveryPolicy;
 use super::table::{End, Later, TailFacts};
+use super::torn::TornTail;
 use crate::error::{Corruption, CorruptionKind, Error, Result, Witness};
 use crate::format::{State, VERSION};
-use crate::segment::reader::{LaterBatch, Stop, StopKind};
+use crate::segment::reader::{Beyond, LaterBatch, Stop, StopKind};
 use crate::seq::Seq;
 
 /// Where the valid batches of a segment end.
@@ -31,7 +32,7 @@ pub(super) struct SegmentEnd {
     pub(super) has_batch: bool,
     /// The log's cut count when the segment was started.
     pub(super) cuts: Option<u16>,
-    pub(super) later: Option<LaterBatch>,
+    pub(super) beyond: Beyond,
     /// The last record of this segment, if the name of the next segment claims some of its records.
     pub(super) overlap: Option<u64>,
     /// The previous segment's `overlap`, if this segment has no batch to back its name.
@@ -52,7 +53,7 @@ impl SegmentEnd {
             limit: u64::MAX,
             has_batch: false,
             cuts: None,
-            later: None,
+            beyond: Beyond::default(),
             overlap: None,
             voided: None,
             other_log_seq: 0,
@@ -66,7 +67,7 @@ impl SegmentEnd {
 
     /// The later batch, if it proves that the first missing record was durable.
     fn proof(&self, state: &State) -> Option<LaterBatch> {
-        self.later.filter(|later| later.durable_seq >= self.first_missing(state))
+        self.beyond.batch.filter(|later| later.durable_seq >= self.first_missing(state))
     }
 
     /// The input of the decision table; `next` is the first record of the next segment.
@@ -79,11 +80,12 @@ impl SegmentEnd {
         let missing = self.first_missing(state);
         TailFacts {
             end: self.end,
-            later_batch: match self.later {
+            later_batch: match self.beyond.batch {
                 _ if self.proof(state).is_some() || self.voided.is_some() => Later::Proves,
                 Some(_) => Later::Unproven,
                 None => Later::None,
             },
+            header_proves: self.beyond.durable_seq >= missing,
             later_segment: next.is_some(),
             checkpoint_proves: checkpoint_seq(state) >= missing,
             close_proves: state.last_seq >= missing,
@@ -99,6 +101,7 @@ impl SegmentEnd {
             (None, None, Some(voided)) => voided.min(self.limit),
             (None, None, None) => {
                 let known = checkpoint_seq(state).max(state.last_seq);
+                let known = known.max(self.beyond.durable_seq.min(self.limit));
                 known.max(self.other_log_seq).max(self.first_missing(state))
             }
         }
@@ -128,6 +131,13 @@ impl SegmentEnd {
         };
         let range = (Seq::new(*missing.start()), Seq::new(*missing.end()));
         Corruption::new(path, offset, range, kind, witness)
+    }
+
+    /// The bytes after the valid batches of `segment`, as far as they contain further batches.
+    pub(super) fn torn_tail(&self, segment: u64) -> Option<TornTail> {
+        let (offset, header) = self.beyond.last?;
+        let end = self.file_bytes.min(offset + header.frame_bytes());
+        Some(TornTail { segment, bytes: self.offset..end, time_nanos: header.time_nanos })
     }
 
     /// The file and byte range after the valid batches, unless that range is blank.

@@ -19,10 +19,14 @@
 //! R-C4   any        not proves   no          only close    (*)        Corrupt   refuse
 //! R-C5   OtherLog   not proves   no          no            any        Corrupt   refuse
 //! R-C6   Emptied    not proves   no          no            (*)        Corrupt   refuse
+//! R-C7   any        header       no          no            (*)        Corrupt   refuse
 //! R-D1   any        none         no          checkpoint    Tolerate   Corrupt   tolerate
 //! R-D2   any        none         no          only close    Tolerate   Corrupt   tolerate
 //! R-D3   Emptied    none         no          no            Tolerate   Corrupt   tolerate
+//! R-D4   any        header       no          no            Tolerate   Corrupt   tolerate
 //!
+//! header: no valid batch proves the loss, but the header of a damaged one does. The other rows
+//!     with no proof at all apply only without such a header.
 //! (*) Strict, or there is something valid: an unproven later batch after the damage, or a
 //!     segment of another log. `any` end of R-B3 is any but OtherLog.
 //! ```
@@ -65,6 +69,8 @@ pub(crate) enum Later {
 pub(crate) struct TailFacts {
     pub(crate) end: End,
     pub(crate) later_batch: Later,
+    /// The header of a later batch, valid or not, shows the missing records as durable.
+    pub(crate) header_proves: bool,
     /// There is a later segment, and it does not continue this one.
     pub(crate) later_segment: bool,
     /// The checkpoint covers the first missing record.
@@ -109,6 +115,14 @@ impl TailFacts {
 
     /// Whether nothing proves a loss, except perhaps the end itself.
     fn only_end_proves(&self) -> bool {
+        !self.header_proves && self.nothing_intact_proves()
+    }
+
+    fn only_header_proves(&self) -> bool {
+        self.header_proves && self.nothing_intact_proves()
+    }
+
+    fn nothing_intact_proves(&self) -> bool {
         !self.later_segment && self.later_batch != Later::Proves && !self.state_proves()
     }
 
@@ -144,7 +158,7 @@ const fn row(
     TailRow { name, matches, verdict, action }
 }
 
-const TAIL_ROWS: [TailRow; 15] = [
+const TAIL_ROWS: [TailRow; 17] = [
     row("R-A1", Verdict::Clean, TailAction::Keep, |f| f.ends_last(End::OfFile)),
     row("R-A2", Verdict::Clean, TailAction::Keep, |f| f.ends_last(End::Blank)),
     row("R-A3", Verdict::Clean, TailAction::Keep, |f| f.ends_last(End::Limit)),
@@ -169,6 +183,9 @@ const TAIL_ROWS: [TailRow; 15] = [
     row("R-C6", Verdict::Corrupt, TailAction::Refuse(Witness::Itself), |f| {
         f.is_emptied() && !f.may_tolerate()
     }),
+    row("R-C7", Verdict::Corrupt, TailAction::Refuse(Witness::LaterBatch), |f| {
+        f.only_header_proves() && !f.may_tolerate()
+    }),
     row("R-D1", Verdict::Corrupt, TailAction::Tolerate(Witness::Checkpoint), |f| {
         f.is_for_state() && f.checkpoint_proves && f.may_tolerate()
     }),
@@ -178,6 +195,9 @@ const TAIL_ROWS: [TailRow; 15] = [
     row("R-D3", Verdict::Corrupt, TailAction::Tolerate(Witness::Itself), |f| {
         f.is_emptied() && f.may_tolerate()
     }),
+    row("R-D4", Verdict::Corrupt, TailAction::Tolerate(Witness::LaterBatch), |f| {
+        f.only_header_proves() && f.may_tolerate()
+    }),
 ];
 
 /// The condition of the `state` file.
@@ -186,6 +206,8 @@ pub(crate) enum StateSeen {
     Valid,
     Missing,
     Unreadable,
+    /// It is valid, but a segment is newer.
+    Older,
 }
 
 /// The segments of a directory without a `state`, by their first bytes.
@@ -242,7 +264,7 @@ impl DirFacts {
     }
 }
 
-const DIR_ROWS: [DirRow; 8] = [
+const DIR_ROWS: [DirRow; 9] = [
     ("S-1", |f| f.state == StateSeen::Valid, DirAction::Use),
     ("S-2", |f| f.state == StateSeen::Unreadable, DirAction::Refuse),
     ("S-3", |f| f.lacks_state(SegmentsSeen::None) && !f.foreign, DirAction::Begin),
@@ -259,6 +281,7 @@ const DIR_ROWS: [DirRow; 8] = [
         DirAction::Tolerate,
     ),
     ("S-8", |f| f.lacks_state(SegmentsSeen::Unknown), DirAction::Refuse),
+    ("S-9", |f| f.state == StateSeen::Older, DirAction::Refuse),
 ];
 
 #[cfg(test)]
@@ -282,13 +305,14 @@ mod tests {
         for end in ENDS {
             for later_batch in LATERS {
                 for policy in POLICIES {
-                    for bits in 0..8 {
+                    for bits in 0..16 {
                         all.push(TailFacts {
                             end,
                             later_batch,
                             later_segment: bits & 1 != 0,
                             checkpoint_proves: bits & 2 != 0,
                             close_proves: bits & 4 != 0,
+                            header_proves: bits & 8 != 0,
                             policy,
                         });
                     }
@@ -304,12 +328,13 @@ mod tests {
             || facts.later_segment
             || facts.later_batch == Later::Proves
             || facts.checkpoint_proves
+            || facts.header_proves
             || facts.close_proves
     }
 
     #[test]
     fn exactly_one_row_matches_every_tail() {
-        assert_eq!(all_tails().len(), 7 * 3 * 2 * 8);
+        assert_eq!(all_tails().len(), 7 * 3 * 2 * 16);
         for facts in all_tails() {
             let rows: Vec<_> =
                 TAIL_ROWS.iter().filter(|row| (row.matches)(&facts)).map(|r| r.name).collect();
@@ -359,7 +384,9 @@ mod tests {
                 TailAction::Keep | TailAction::Cut => continue,
                 TailAction::Tolerate(witness) | TailAction::Refuse(witness) => match witness {
                     Witness::LaterSegment => facts.later_segment,
-                    Witness::LaterBatch => facts.later_batch == Later::Proves,
+                    Witness::LaterBatch => {
+                        facts.later_batch == Later::Proves || facts.header_proves
+                    }
                     Witness::Checkpoint => facts.checkpoint_proves,
                     Witness::CleanClose => facts.close_proves,
                     Witness::Itself => matches!(facts.end, End::Emptied | End::OtherLog),
@@ -379,7 +406,8 @@ mod tests {
 
     #[test]
     fn exactly_one_row_matches_every_directory() {
-        let states = [StateSeen::Valid, StateSeen::Missing, StateSeen::Unreadable];
+        let states =
+            [StateSeen::Valid, StateSeen::Missing, StateSeen::Unreadable, StateSeen::Older];
         use SegmentsSeen::{None, Salted, StandAlone, Unknown};
         let contents = [None, StandAlone, Salted, Unknown];
         let mut used = std::collections::BTreeSet::new();

@@ -32,7 +32,7 @@ fn log(edit: impl FnOnce(&mut State), segments: &[(u64, Vec<u8>)]) -> Memory {
 }
 
 fn segment(first_seq: u64) -> SegmentBytes {
-    SegmentBytes::new(first_seq, 0x5a17 + first_seq)
+    SegmentBytes::new(first_seq, (0x5a17 + first_seq) << 16)
 }
 
 fn no_state(_: &mut State) {}

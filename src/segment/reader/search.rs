@@ -25,12 +25,14 @@ pub(crate) struct Search {
     /// The bytes read of invalid candidates. Forged headers may overlap, so this can exceed the
     /// file's length.
     wasted: u64,
+    /// The salt in the header at the start of the file, whose batch may be damaged.
+    first_salt: Option<u64>,
 }
 
 impl Search {
     /// A search for every batch in a file.
     pub(crate) fn of_all() -> Search {
-        Search { at: 0, after_seq: 0, step: 1, wasted: 0 }
+        Search { at: 0, after_seq: 0, step: 1, wasted: 0, first_salt: None }
     }
 }
 
@@ -40,20 +42,38 @@ pub(crate) struct Candidate {
     pub(crate) offset: u64,
     pub(crate) header: BatchHeader,
     pub(crate) is_valid: bool,
+    /// The log wrote this header to this segment, whatever has happened to the payload since.
+    pub(crate) is_authentic: bool,
     /// A batch of format 1 is valid with any salt, so the caller must judge the salt.
     pub(crate) is_v1: bool,
 }
 
+/// What a file holds from a stop on.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Beyond {
+    /// Of the valid batches after the missing one, that with the highest durable watermark.
+    pub(crate) batch: Option<LaterBatch>,
+    /// The highest durable watermark in an authentic header.
+    pub(crate) durable_seq: u64,
+    /// The last header that is authentic or valid, and its offset.
+    pub(crate) last: Option<(u64, BatchHeader)>,
+}
+
 impl SegmentScanner {
-    /// Searches the file after a stop for batches that were written after the missing one. Returns
-    /// the one with the highest durable watermark.
-    pub(crate) fn later_witness(&mut self, stop: &Stop) -> Result<Option<LaterBatch>> {
+    /// Searches the file from a stop on for the missing batch and those that were written after it.
+    pub(crate) fn search_beyond(&mut self, stop: &Stop) -> Result<Beyond> {
         let step = self.unit.unwrap_or(1);
-        let after_seq = stop.expected_seq;
-        let mut search = Search { at: stop.offset, after_seq, step, wasted: 0 };
-        let mut best: Option<LaterBatch> = None;
+        let after_seq = stop.expected_seq.saturating_sub(1);
+        let mut search = Search { at: stop.offset, after_seq, step, ..Search::of_all() };
+        let mut beyond = Beyond::default();
         while let Some(found) = self.next_candidate(&mut search)? {
-            let Candidate { offset, header, is_valid, is_v1 } = found;
+            let Candidate { offset, header, is_valid, is_authentic, is_v1 } = found;
+            if is_authentic {
+                beyond.durable_seq = beyond.durable_seq.max(header.durable_seq);
+            }
+            if is_authentic || is_valid {
+                beyond.last = Some((offset, header));
+            }
             let mut first_seq = header.first_seq;
             let last_seq = header.last_seq();
             // A stand-alone batch can be forged, so its watermark is not evidence.
@@ -64,12 +84,13 @@ impl SegmentScanner {
                 first_seq = last_seq.saturating_add(1);
                 durable_seq = last_seq;
             }
-            if is_valid && best.is_none_or(|best| durable_seq > best.durable_seq) {
-                best = Some(LaterBatch { offset, first_seq, last_seq, durable_seq });
+            let is_best = beyond.batch.is_none_or(|best| durable_seq > best.durable_seq);
+            if is_valid && is_best && first_seq > stop.expected_seq {
+                beyond.batch = Some(LaterBatch { offset, first_seq, last_seq, durable_seq });
             }
         }
         self.window.forget();
-        Ok(best)
+        Ok(beyond)
     }
 
     /// The next header that claims to belong to this log.
@@ -82,13 +103,10 @@ impl SegmentScanner {
                 true => self.may_be_v1() && (header.salt != 0 || self.salt == Some(0)),
                 false => self.is_ours(&header, &stated),
             };
-            let is_rival =
-                is_v1 && header.first_seq == search.after_seq && self.has_other_salt(&header);
             if header.shard != self.shard
                 || !is_ours
-                || header.first_seq <= search.after_seq && !is_rival
+                || header.first_seq <= search.after_seq
                 || !offset.is_multiple_of(header.unit())
-                || search.wasted > WASTED_MAX * self.file_bytes && header.end_bytes() > SMALL_BYTES
             {
                 continue;
             }
@@ -97,9 +115,35 @@ impl SegmentScanner {
             if is_valid {
                 search.at = (offset + header.frame_bytes()).next_multiple_of(search.step);
             }
-            return Ok(Some(Candidate { offset, header, is_valid, is_v1 }));
+            if offset == 0 && header.first_seq == self.segment {
+                search.first_salt = Some(header.salt);
+            }
+            let is_authentic = self.is_authentic(&header, is_v1, search);
+            return Ok(Some(Candidate { offset, header, is_valid, is_authentic, is_v1 }));
         }
         Ok(None)
+    }
+
+    /// Whether the log wrote a header that [is ours](Self::is_ours) to this segment.
+    fn is_authentic(&self, header: &BatchHeader, is_v1: bool, search: &Search) -> bool {
+        // The digest cannot decide this. It also covers the record heads, and in a batch of small
+        // records every sector has some. But the watermark lies between the salt and the tag, in
+        // one sector, so no torn write changes it alone. The author of a record knows neither of
+        // them.
+        let is_possible = header.durable_seq < header.first_seq && header.first_seq >= self.segment;
+        if header.salt == 0 || !is_possible {
+            return false;
+        }
+        if let Some(salt) = self.salt {
+            return header.salt == salt;
+        }
+        if is_v1 || self.origin.tag.is_none() {
+            return search.first_salt == Some(header.salt);
+        }
+        // The first batch is damaged, so the salt is unknown. The log gives these record numbers
+        // to another segment only after a cut, which shows in the salt's count.
+        self.is_current_salt(header.salt)
+            || self.cuts.lacks(self.segment, header.salt as u16, false)
     }
 
     /// Verifies a candidate, and charges the search for an invalid one.
@@ -107,6 +151,10 @@ impl SegmentScanner {
         // The charge is what was read, not what the header states. Damaged batches then add up to
         // about one length of the file, however many there are, and only forged headers reach the
         // limit. Otherwise a few damaged lengths would hide the large batches that witness them.
+        let is_exhausted = search.wasted > WASTED_MAX * self.file_bytes;
+        if is_exhausted && header.end_bytes() > SMALL_BYTES {
+            return Ok(false);
+        }
         if header.end_bytes() > self.file_bytes - at {
             return Ok(false);
         }

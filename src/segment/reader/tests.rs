@@ -218,7 +218,7 @@ fn the_later_batch_with_the_greatest_watermark_is_found() {
     let mut scanner = scanner(&bytes, 1);
     let (seqs, stop) = scan(&mut scanner);
     assert_eq!((seqs, stop.kind), (vec![1], StopKind::Damaged));
-    let later = scanner.later_witness(&stop).unwrap();
+    let later = scanner.search_beyond(&stop).unwrap().batch;
     let offset = 3 * UNIT as u64;
     let found = LaterBatch { offset, first_seq: 5, last_seq: 6, durable_seq: 3 };
     assert_eq!(later, Some(found));
@@ -244,7 +244,7 @@ fn leftovers_are_no_later_batches() {
     let bytes = [&new.bytes[..], &old.bytes[UNIT..]].concat();
     let mut scanner = scanner(&bytes, 50);
     let (_, stop) = scan(&mut scanner);
-    assert_eq!(scanner.later_witness(&stop).unwrap(), None);
+    assert_eq!(scanner.search_beyond(&stop).unwrap().batch, None);
 }
 
 /// A file that counts the bytes that are read from it.
@@ -305,7 +305,7 @@ fn a_search_reads_the_file_once_whatever_headers_users_have_stored() {
         let (mut scanner, read) = counted_scanner(bytes);
         let (_, stop) = scan(&mut scanner);
         let before = read.load(Ordering::Relaxed);
-        assert_eq!(scanner.later_witness(&stop).unwrap(), None);
+        assert_eq!(scanner.search_beyond(&stop).unwrap().batch, None);
         let searched = read.load(Ordering::Relaxed) - before;
         assert!(searched <= len, "{searched} bytes of {len} read, at steps of {unit}");
     }
@@ -323,7 +323,7 @@ fn a_later_stand_alone_batch_is_found_at_any_byte() {
     let mut scanner = scanner(&bytes, 1);
     let (seqs, stop) = scan(&mut scanner);
     assert_eq!(seqs, [1]);
-    let later = scanner.later_witness(&stop).unwrap().unwrap();
+    let later = scanner.search_beyond(&stop).unwrap().batch.unwrap();
     assert_eq!((later.offset, later.first_seq), (ends[1] as u64, 3));
 }
 
@@ -333,7 +333,7 @@ fn a_stand_alone_batch_in_a_salted_segment_is_not_a_later_batch() {
     let segment = SegmentBytes::new(1, 77).batch(1).bytes(&[0x77; UNIT]).bytes(&forged);
     let mut scanner = scanner(&segment.bytes, 1);
     let (_, stop) = scan(&mut scanner);
-    assert!(scanner.later_witness(&stop).unwrap().is_none());
+    assert!(scanner.search_beyond(&stop).unwrap().batch.is_none());
 }
 
 #[test]
@@ -385,7 +385,7 @@ proptest! {
         let mut scanner = scanner(&bytes, 1);
         let (seqs, stop) = scan(&mut scanner);
         prop_assert_eq!(seqs.len() as u64 + 1, stop.expected_seq);
-        scanner.later_witness(&stop).unwrap();
+        scanner.search_beyond(&stop).unwrap();
     }
 
     #[test]

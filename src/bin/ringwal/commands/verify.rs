@@ -201,6 +201,7 @@ fn to_json(report: &Recovery) -> serde_json::Value {
         "last_seq": report.last_seq.get(),
         "bytes_cut": report.bytes_cut,
         "cut_at": cut_at.map(|(path, offset)| json!({ "path": show(path), "offset": offset })),
+        "torn_tails": report.torn_tails.iter().map(|path| show(path)).collect::<Vec<_>>(),
         "corruption": report.corruption.as_ref().map(damage_to_json),
         "losses": report.losses.iter().map(loss_to_json).collect::<Vec<_>>(),
         "checkpoint_gap": gap,

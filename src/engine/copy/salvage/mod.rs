@@ -29,7 +29,7 @@ use std::sync::Arc;
 
 use crate::engine::copy::salvage::bad_sectors::FailingDisk;
 use crate::engine::copy::salvage::plan::{Bounds, DamagedBatch, Plan, Run};
-use crate::engine::copy::salvage::survey::{Survey, first_batch, first_header};
+use crate::engine::copy::salvage::survey::{Found, Survey, first_batch, first_header};
 use crate::engine::manifest::identity::{Identity, Mode};
 use crate::engine::manifest::state_file::StateFile;
 use crate::engine::options::{Builder, LogOptions};
@@ -169,7 +169,12 @@ impl Salvage {
             Ok(())
         })?;
         let Recovered { state, origin, report, .. } = recovered;
-        let state = state.as_ref().map(StateFile::current).map(known);
+        let mut state = state.as_ref().map(StateFile::current).map(known);
+        if let Some(state) = &mut state
+            && report.has_older_state()
+        {
+            recovery::distrust_end(state);
+        }
         Ok(Salvage {
             recovery: report,
             islands: Vec::new(),
@@ -277,16 +282,12 @@ impl Salvage {
         let shard = self.options.shard.get();
         let first = |(_, name): &(u64, String)| first_batch(storage, shard, self.origin, name);
         let firsts = files.iter().map(first).collect::<Result<Vec<_>>>()?;
-        if firsts.iter().flatten().filter_map(|it| it.cuts).any(|cuts| self.is_newer(cuts)) {
-            // `state` is older than a cut that the segments record.
-            self.cuts = CutHistory::default();
-        }
         let noted = self.state.as_ref().map_or(0, |state| state.first_seq);
         let storage = &*self.storage;
         let origin = self.origin;
         let cuts = &self.cuts;
         let survey = Survey { storage, shard, origin, cuts, first_seq: noted, files: &files };
-        let mut runs = survey.runs(&firsts)?;
+        let Found { mut runs, durable_seq, .. } = survey.runs(&firsts)?;
         let first_seq = match self.state {
             Some(_) => noted,
             None => {
@@ -294,7 +295,7 @@ impl Salvage {
                 found.or(files.first().map(|(first, _)| *first)).unwrap_or(1)
             }
         };
-        let proven_seq = self.proven_seq(damage, &files, &runs);
+        let proven_seq = self.proven_seq(damage, &files, &runs).max(durable_seq);
         let mut bounds = Bounds { first_seq, cuts, proven_seq };
         let damaged = survey.damaged_batches(&Plan::of(runs.clone(), &bounds))?;
         for batch in &damaged {
@@ -307,12 +308,6 @@ impl Salvage {
         let plan = Plan::of(runs, &bounds);
         self.damaged = damaged;
         Ok(plan)
-    }
-
-    /// Whether a segment was started after more cuts than `state` records. The count wraps around.
-    fn is_newer(&self, cuts: u16) -> bool {
-        let more = cuts.wrapping_sub(self.cuts.count() as u16);
-        self.state.is_some() && more != 0 && more < 1 << 15
     }
 
     /// The last record that a segment name or `state` proves to have been durable.

@@ -29,13 +29,23 @@ pub(super) struct Survey<'a> {
     pub(super) files: &'a [(u64, String)],
 }
 
+/// What a survey has found.
+#[derive(Default)]
+pub(super) struct Found {
+    pub(super) runs: Vec<Run>,
+    /// The runs of format 1 in the current file.
+    of_v1: Vec<Run>,
+    /// The highest durable watermark in an authentic header.
+    pub(super) durable_seq: u64,
+}
+
 impl Survey<'_> {
     /// The valid batches of all files, as runs. `firsts` has the first batch of each file.
-    pub(super) fn runs(&self, firsts: &[Option<FirstBatch>]) -> Result<Vec<Run>> {
+    pub(super) fn runs(&self, firsts: &[Option<FirstBatch>]) -> Result<Found> {
         let mut segments: BTreeSet<u64> = self.files.iter().map(|(first, _)| *first).collect();
         // A file begins with the first batch of its segment, whatever its name says.
         segments.extend(firsts.iter().flatten().map(|first| first.header.first_seq));
-        let mut runs = Vec::new();
+        let mut found = Found::default();
         for ((named, name), first) in self.files.iter().zip(firsts) {
             let file: Arc<dyn StorageFile> = Arc::from(self.storage.open(name, Access::Read)?);
             let first_v1 = first.filter(|it| it.is_v1).map(|it| it.header);
@@ -48,19 +58,18 @@ impl Survey<'_> {
             };
             let mut left = vec![own];
             let mut seen = BTreeSet::new();
-            let mut of_v1 = Vec::new();
             while let Some(segment) = left.pop() {
                 if !seen.insert(segment) {
                     continue;
                 }
                 let scanner = self.scanner(&file, segment, is_stand_alone)?;
-                let found = [&mut runs, &mut of_v1];
-                left.extend(self.search(scanner, name, segment, &segments, found)?);
+                left.extend(self.search(scanner, name, segment, &segments, &mut found)?);
             }
+            let mut of_v1 = std::mem::take(&mut found.of_v1);
             of_v1.retain(|run| run.segment == own && run.first_seq >= own);
-            runs.extend(keep_one_salt(of_v1, stated));
+            found.runs.extend(keep_one_salt(of_v1, stated));
         }
-        Ok(runs)
+        Ok(found)
     }
 
     fn scanner(
@@ -75,20 +84,20 @@ impl Survey<'_> {
         Ok(if is_stand_alone { scanner.beginning_at(0, segment, 0) } else { scanner })
     }
 
-    /// Adds the runs of one segment in one file, those of format 1 to the second list. Returns the
-    /// segments that its other headers claim.
+    /// Adds what one file has of one segment. Returns the segments that its other headers claim.
     fn search(
         &self,
         mut scanner: SegmentScanner,
         name: &str,
         segment: u64,
         segments: &BTreeSet<u64>,
-        runs: [&mut Vec<Run>; 2],
+        found: &mut Found,
     ) -> Result<BTreeSet<u64>> {
         let mut search = Search::of_all();
+        let runs = [&mut found.runs, &mut found.of_v1];
         let mut others = BTreeSet::new();
         let mut current: [Option<Run>; 2] = [None, None];
-        while let Some(Candidate { offset, header, is_valid, is_v1 }) =
+        while let Some(Candidate { offset, header, is_valid, is_authentic, is_v1 }) =
             scanner.next_candidate(&mut search)?
         {
             if header.last_seq() < self.first_seq {
@@ -96,6 +105,10 @@ impl Survey<'_> {
                 continue;
             }
             if !is_valid {
+                if is_authentic {
+                    let end = self.cuts.end_of(segment).unwrap_or(u64::MAX);
+                    found.durable_seq = found.durable_seq.max(header.durable_seq.min(end));
+                }
                 others.extend(segments.range(..=header.first_seq).next_back().filter(|_| !is_v1));
                 continue;
             }
@@ -181,8 +194,6 @@ pub(super) fn first_header(
 pub(super) struct FirstBatch {
     header: BatchHeader,
     is_v1: bool,
-    /// The number of cuts before its segment was created.
-    pub(super) cuts: Option<u16>,
 }
 
 /// The first batch of a file, if it is valid as the first one of some segment.
@@ -196,9 +207,7 @@ pub(super) fn first_batch(
     let file = Arc::from(storage.open(name, Access::Read)?);
     let mut scanner = SegmentScanner::new(file, shard, origin, stated.first_seq)?;
     Ok(match scanner.next_batch()? {
-        Scan::Batch(batch) => {
-            Some(FirstBatch { header: *batch.header(), is_v1: batch.is_v1(), cuts: batch.cuts() })
-        }
+        Scan::Batch(batch) => Some(FirstBatch { header: *batch.header(), is_v1: batch.is_v1() }),
         Scan::End(_) => None,
     })
 }

@@ -81,6 +81,9 @@ impl Salvage {
     pub fn freed_before(&self, seq: Seq) -> Result<Truncated> {
         let shard = self.options.shard;
         let Some(state) = &self.state else { return Err(self.damage()) };
+        if self.recovery.has_older_state() {
+            return Err(self.damage());
+        }
         let missing = self.covered.iter().chain(&self.lost).map(|it| it.last_seq);
         let first_damaged = self.recovery.corruption.as_ref().map(|damage| damage.first_seq);
         let last_damaged = missing.chain(first_damaged).max().unwrap_or(Seq::NONE);

@@ -5,7 +5,7 @@
 //!
 //! 1. a later batch, whose header has the durable watermark at the time it was sealed;
 //! 2. the name of a later segment, which is given only when all earlier records are durable;
-//! 3. `state`, which records the watermark when the log is idle or a caller waits for a copy, at
+//! 3. `state`, which records the watermark every second or when a caller waits for a copy, at
 //!    each checkpoint and truncation, and at close.
 //!
 //! Invariants:
@@ -33,7 +33,7 @@ use crate::engine::read::reader::Reader;
 use crate::engine::read::tail::anchor::{Anchor, BatchMark};
 use crate::engine::recovery::live::{check_same_log, replaced};
 use crate::engine::recovery::snapshot::is_missing;
-use crate::engine::recovery::{SegmentInfo, known, list, lost_state};
+use crate::engine::recovery::{SegmentInfo, known, list, lost_state, older_state};
 use crate::error::{Error, Result};
 use crate::format::State;
 use crate::io::{Access, Storage};
@@ -91,10 +91,26 @@ impl Proof {
             anchor: None,
             conflict: None,
         };
+        proof.refuse_older_state()?;
         proof.list()?;
         proof.scan(Depth::PastDamage)?;
         proof.anchor = proof.next_anchor()?;
         Ok(proof)
+    }
+
+    /// Fails if `state` is older than the segments. Its cuts would hide records from the tail.
+    fn refuse_older_state(&self) -> Result<()> {
+        let segments = segments_among(self.shard, list(&*self.storage)?);
+        let damage = match older_state(&*self.storage, &self.state, &segments) {
+            // A writer has removed the file, and no writer opens a log with an older `state`.
+            Err(error) if is_missing(&error) => None,
+            found => found?,
+        };
+        // A writer may also have finished a cut since `state` was read.
+        match damage {
+            Some(damage) if self.watch.state()?.0 == self.state => Err(Error::Corrupt(damage)),
+            _ => Ok(()),
+        }
     }
 
     /// The last record that is proven to be durable.
@@ -299,9 +315,10 @@ impl Proof {
                 Scan::End(stop) => {
                     if depth == Depth::PastDamage
                         && matches!(stop.kind, StopKind::Damaged | StopKind::Stale)
-                        && let Some(later) = scanner.later_witness(&stop)?
                     {
-                        self.durable = self.durable.max(later.durable_seq);
+                        let beyond = scanner.search_beyond(&stop)?;
+                        let of_batch = beyond.batch.map_or(0, |later| later.durable_seq);
+                        self.durable = self.durable.max(of_batch).max(beyond.durable_seq);
                     }
                     break;
                 }

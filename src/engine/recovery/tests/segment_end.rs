@@ -149,7 +149,7 @@ fn the_name_of_a_segment_without_a_batch_voids_no_records_r_c2() {
 #[test]
 fn a_first_batch_of_another_life_is_noticed_by_those_behind_it_r_c2() {
     let ours = segment(1).batch(3).batch(2).batch(1).bytes;
-    let other = SegmentBytes::new(1, 0xbad).batch(3).bytes;
+    let other = SegmentBytes::new(1, 0xbad << 16).batch(3).bytes;
     let bytes = [&other[..], &ours[UNIT as usize..]].concat();
     let memory = log(no_state, &[(1, bytes)]);
     let (_, witness, at, first, _) = strict_corruption(&memory, "R-C2");

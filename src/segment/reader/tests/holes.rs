@@ -62,7 +62,7 @@ fn a_segment_that_was_grown_to_any_length_is_not_read_through() {
                 .unwrap();
         let (seqs, stop) = scan(&mut scanner);
         assert_eq!((seqs, stop.kind), (vec![1, 2], kind));
-        assert_eq!(scanner.later_witness(&stop).unwrap(), None);
+        assert_eq!(scanner.search_beyond(&stop).unwrap().batch, None);
         let read = file.bytes_read.load(Ordering::Relaxed);
         assert!(read < 64 << 20, "{read} bytes were read");
     }
@@ -82,6 +82,6 @@ fn a_batch_behind_a_hole_is_found() {
     let mut scanner = SegmentScanner::new(Arc::new(file), 0, Origin::UNKNOWN, 1).unwrap();
     let stop = scan(&mut scanner).1;
     assert_eq!(stop.kind, StopKind::Damaged);
-    let found = scanner.later_witness(&stop).unwrap().unwrap();
+    let found = scanner.search_beyond(&stop).unwrap().batch.unwrap();
     assert_eq!((found.offset, found.first_seq), (BEHIND, 9));
 }

@@ -123,6 +123,10 @@ fn fmt_damage(outcome: &Outcome, dir: &Path, f: &mut fmt::Formatter<'_>) -> fmt:
     let (path, first_seq) = (damage.path.display(), damage.first_seq);
     match damage.kind {
         CorruptionKind::StateUnreadable => writeln!(f, "damage:  {path} cannot be read"),
+        CorruptionKind::OlderState => writeln!(
+            f,
+            "damage:  {path} is older than the segments; its checkpoint and vote may be outdated"
+        ),
         CorruptionKind::SegmentMissing => {
             writeln!(f, "damage:  the segment with record {first_seq} is missing")
         }

@@ -1,0 +1,64 @@
+//! Saves the batches that recovery cuts off although they may be valid.
+//!
+//! Damage to records without a witness looks exactly like an interrupted write. The log must open
+//! after every crash, so it cuts them, but it first copies their bytes to a file.
+//!
+//! 1. The file is durable before anything is cut. Its name follows from the batches, so a recovery
+//!    that is repeated after a crash saves nothing twice.
+//! 2. The files are limited in number and size, and the oldest are removed first.
+//! 3. A lack of space does not fail the recovery. The bytes are then cut without a copy.
+
+use std::ops::Range;
+use std::path::{Path, PathBuf};
+
+use super::lost;
+use crate::error::{Error, Result};
+use crate::io::{Access, Storage};
+use crate::segment::name::{is_torn, segment_filename, torn_name};
+use crate::shard::ShardId;
+
+/// The limits for all files of a shard together. The size is that of two default segments.
+const FILES_MAX: usize = 8;
+const BYTES_MAX: u64 = 64 << 20;
+
+/// Bytes at the end of a segment that contain batches of the log.
+#[derive(Debug)]
+pub(crate) struct TornTail {
+    pub(super) segment: u64,
+    pub(super) bytes: Range<u64>,
+    /// The time of one of the batches.
+    pub(super) time_nanos: u64,
+}
+
+/// The saved tails of a shard among the names in its directory, oldest first.
+pub(super) fn saved_among(dir: &Path, shard: ShardId, names: &[String]) -> Vec<PathBuf> {
+    let saved = names.iter().filter(|name| is_torn(shard, name));
+    let mut paths: Vec<_> = saved.map(|name| dir.join(name)).collect();
+    paths.sort_unstable();
+    paths
+}
+
+/// Durably saves a tail, if the disk has space for it.
+pub(super) fn save(storage: &dyn Storage, shard: ShardId, tail: &TornTail) -> Result<()> {
+    let name = torn_name(shard, tail.time_nanos, tail.segment);
+    let mut names = storage.list()?;
+    let mut total_bytes = (tail.bytes.end - tail.bytes.start).min(BYTES_MAX);
+    if !names.contains(&name) {
+        let bytes = tail.bytes.start..tail.bytes.start + total_bytes;
+        let source = (segment_filename(shard, tail.segment), bytes);
+        match lost::create(storage, shard, &name, Some(&source)) {
+            Err(Error::NoSpace { .. }) => return Ok(()),
+            created => created?,
+        }
+    }
+    // The new file stays even if the clock has stepped back, and makes it look like the oldest.
+    names.retain(|other| is_torn(shard, other) && *other != name);
+    names.sort_unstable();
+    for (index, older) in names.iter().rev().enumerate() {
+        total_bytes = total_bytes.saturating_add(storage.open(older, Access::Read)?.bytes()?);
+        if index + 1 >= FILES_MAX || total_bytes > BYTES_MAX {
+            storage.remove(older)?;
+        }
+    }
+    Ok(())
+}
