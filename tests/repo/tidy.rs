@@ -66,8 +66,9 @@ const FACADE_EXCEPTIONS: [(&str, &str); 3] = [
 ];
 
 /// The only files that may contain `unsafe`.
-const UNSAFE_ISLANDS: [&str; 12] = [
+const UNSAFE_ISLANDS: [&str; 13] = [
     "examples/minimal_ring.rs",
+    "integrations/archive/tests/fork.rs",
     // The command sees only the public API, so it cannot use `src/sys.rs`.
     "src/bin/ringwal/util/system.rs",
     "src/buf.rs",

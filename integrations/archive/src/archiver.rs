@@ -18,7 +18,7 @@ use tokio::time::{sleep, timeout};
 
 use crate::begin::Source;
 use crate::entry::Header;
-use crate::error::{Error, Result};
+use crate::error::{Error, Result, require_process};
 use crate::other_files::watch_other_files;
 use crate::packer::keep_packing;
 use crate::store::Archive;
@@ -60,6 +60,7 @@ pub struct ArchiverBuilder {
 pub struct Archiver {
     shared: Arc<Shared>,
     thread: Option<JoinHandle<()>>,
+    process_id: u32,
 }
 
 /// The state of an [`Archiver`].
@@ -219,7 +220,8 @@ impl ArchiverBuilder {
             }
         };
         let thread = std::thread::Builder::new().name("ringwal-archive".to_owned()).spawn(run);
-        let archiver = Archiver { shared, thread: Some(thread.map_err(no_thread)?) };
+        let thread = Some(thread.map_err(no_thread)?);
+        let archiver = Archiver { shared, thread, process_id: std::process::id() };
         archiver.shared.started().await?;
         Ok(archiver)
     }
@@ -508,6 +510,7 @@ impl Archiver {
     /// gap. [`Error::Log`] with [`ringwal::Error::Truncated`] if `truncate_after` removes the
     /// record. Otherwise the reason why the archiver has stopped.
     pub async fn wait_archived(&self, seq: Seq) -> Result<()> {
+        require_process(self.process_id)?;
         let mut wait = pin!(self.shared.waits.wait_for_async(REPORTED_AS, seq));
         let stopped = async {
             self.shared.requested.notify_one();
@@ -532,12 +535,18 @@ impl Archiver {
 
     /// The current status. This sends no request and never waits for one.
     pub fn status(&self) -> ArchiverStatus {
+        if let Err(forked) = require_process(self.process_id) {
+            return ArchiverStatus { stopped: Some(forked), ..ArchiverStatus::default() };
+        }
         self.shared.status()
     }
 
     /// Waits until the archiver stops for good, and returns the reason. That is
     /// [`Error::Stopped`] if its log was closed and every record is archived.
     pub async fn stopped(&self) -> Error {
+        if let Err(forked) = require_process(self.process_id) {
+            return forked;
+        }
         let _stopped = self.shared.has_stopped.subscribe().wait_for(|&it| it).await.map(drop);
         self.shared.progress.borrow().status.stopped.clone().unwrap_or(Error::Stopped)
     }
@@ -550,6 +559,7 @@ impl Archiver {
     ///
     /// The error that stopped the archiver, if any did.
     pub async fn close(self) -> Result<ArchiverStatus> {
+        require_process(self.process_id)?;
         self.shared.is_closing.store(true, Ordering::Release);
         self.shared.requested.notify_one();
         match self.stopped().await {
@@ -561,6 +571,10 @@ impl Archiver {
 
 impl Drop for Archiver {
     fn drop(&mut self) {
+        if require_process(self.process_id).is_err() {
+            // The thread and its runtime belong to the parent.
+            return std::mem::forget(self.thread.take());
+        }
         self.shared.stop.notify_one();
         // Wait until the consumer is released. The status already shows a panic as a stop.
         let _joined = self.thread.take().map(JoinHandle::join);

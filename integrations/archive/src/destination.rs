@@ -7,7 +7,7 @@ use std::{fs, io};
 use ringwal::Rebuild;
 use ringwal::replication::Batches;
 
-use crate::error::{Error, Result};
+use crate::error::{Error, Result, require_process};
 
 /// Batches are handed to a thread once they have this size.
 const CHUNK_BYTES: usize = 4 << 20;
@@ -22,6 +22,7 @@ pub(crate) struct Loader {
     thread: Option<JoinHandle<Result<Rebuild>>>,
     chunk: Vec<Batches>,
     chunk_bytes: usize,
+    process_id: u32,
 }
 
 fn write(mut log: Rebuild, chunk: Vec<Batches>) -> Result<Rebuild> {
@@ -35,11 +36,18 @@ fn write(mut log: Rebuild, chunk: Vec<Batches>) -> Result<Rebuild> {
 
 impl Loader {
     pub(crate) fn new(log: Rebuild) -> Loader {
-        Loader { log: Some(log), thread: None, chunk: Vec::new(), chunk_bytes: 0 }
+        Loader {
+            log: Some(log),
+            thread: None,
+            chunk: Vec::new(),
+            chunk_bytes: 0,
+            process_id: std::process::id(),
+        }
     }
 
     /// Waits for the thread, and takes the log and the next chunk.
     fn take(&mut self) -> Result<(Rebuild, Vec<Batches>)> {
+        require_process(self.process_id)?;
         let log = match self.thread.take().map(JoinHandle::join) {
             Some(joined) => joined.unwrap_or_else(|panic| std::panic::resume_unwind(panic))?,
             None => self.log.take().ok_or(Error::Stopped)?,
@@ -68,6 +76,9 @@ impl Loader {
 
 impl Drop for Loader {
     fn drop(&mut self) {
+        if require_process(self.process_id).is_err() {
+            return std::mem::forget(self.thread.take());
+        }
         let _joined = self.thread.take().map(JoinHandle::join);
     }
 }

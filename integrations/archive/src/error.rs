@@ -56,6 +56,14 @@ pub enum Error {
     Memory { bytes: u64 },
 }
 
+/// Fails in a forked child of the process `id`, which has none of that process's threads.
+pub(crate) fn require_process(id: u32) -> Result<()> {
+    if id != std::process::id() {
+        return Err(Error::Log(ringwal::Error::Forked { path: std::path::PathBuf::new() }));
+    }
+    Ok(())
+}
+
 impl Error {
     /// Whether the store failed for a passing reason, so that the same call may succeed later. Wrong
     /// credentials or a missing bucket are not such a reason.

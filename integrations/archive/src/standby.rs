@@ -7,7 +7,7 @@ use ringwal::{Position, ReplicationError, Seq};
 use tokio::time::Instant;
 
 use crate::entry::{self, Header};
-use crate::error::{Error, Result};
+use crate::error::{Error, Result, require_process};
 use crate::history::History;
 use crate::store::Archive;
 use crate::turn::is_related;
@@ -25,6 +25,7 @@ pub struct Standby {
     pub(crate) replica: Replica,
     /// The last entry that the replica has, and when an entry or a listing last arrived.
     head: Option<(Header, Instant)>,
+    process_id: u32,
 }
 
 /// How the replica's records relate to those of the archive.
@@ -41,7 +42,7 @@ enum Overlap {
 impl Archive {
     /// Returns a standby that writes `replica`. A new replica starts at the newest retention point.
     pub fn standby(&self, replica: Replica) -> Standby {
-        Standby { archive: self.clone(), replica, head: None }
+        Standby { archive: self.clone(), replica, head: None, process_id: std::process::id() }
     }
 }
 
@@ -66,6 +67,8 @@ impl Standby {
     /// [`ReplicationError::Superseded`] or [`ReplicationError::LateStart`] if the archive cannot
     /// continue the replica. Otherwise as [`Restore::plan`](crate::Restore::plan).
     pub async fn catch_up(&mut self) -> Result<Seq> {
+        // Before the first request, which would use the parent's connections.
+        require_process(self.process_id)?;
         if !self.poll().await? {
             self.head = None;
             self.search().await?;

@@ -89,6 +89,8 @@ impl RaftLogs {
     /// [`ResourceBusy`](io::ErrorKind::ResourceBusy) while a store of it exists. Any other error is
     /// the log's.
     pub fn delete(&self, id: u64) -> io::Result<()> {
+        // This fails in a forked child, which must not take the lock of the leases.
+        self.streams.stream(id).map_err(io_error)?;
         let _lease = self.lease(id)?;
         let group = self.streams.find(id).map_err(|error| match error {
             ringwal::Error::NoStream { .. } => {
@@ -116,7 +118,7 @@ impl RaftLogs {
     fn lease(&self, id: u64) -> io::Result<Lease> {
         let mut open = self.open.lock().unwrap_or_else(PoisonError::into_inner);
         match open.insert(id) {
-            true => Ok(Lease { id, open: Arc::clone(&self.open) }),
+            true => Ok(Lease { id, open: Arc::clone(&self.open), process_id: std::process::id() }),
             false => Err(io::Error::new(
                 io::ErrorKind::ResourceBusy,
                 format!("group {id} has a log store already; drop that one first"),
@@ -130,10 +132,15 @@ impl RaftLogs {
 pub(crate) struct Lease {
     id: u64,
     open: Arc<Mutex<HashSet<u64>>>,
+    process_id: u32,
 }
 
 impl Drop for Lease {
     fn drop(&mut self) {
+        // In a forked child, the lock may be held forever.
+        if self.process_id != std::process::id() {
+            return;
+        }
         self.open.lock().unwrap_or_else(PoisonError::into_inner).remove(&self.id);
     }
 }
