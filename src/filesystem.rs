@@ -45,6 +45,24 @@ pub(crate) fn has_mandatory_locks(dir: &File) -> bool {
     platform::is_smb(dir)
 }
 
+/// Whether the file system of `dir` is copy-on-write. This is much cheaper than [`Filesystem::of`].
+pub(crate) fn copies_on_write(dir: &File) -> bool {
+    platform::copies_on_write(dir)
+}
+
+/// The free disk space, if the system reports it reliably. On Linux, `statfs` does not show every
+/// quota, so only an allocation finds out.
+#[cfg(target_os = "macos")]
+pub(crate) fn free_bytes(dir: &File) -> Option<u64> {
+    let found = crate::sys::statfs(dir)?;
+    Some(found.f_bavail.saturating_mul(u64::from(found.f_bsize)))
+}
+
+#[cfg(not(target_os = "macos"))]
+pub(crate) fn free_bytes(_dir: &File) -> Option<u64> {
+    None
+}
+
 /// The free disk space that a rename needs if the directory must grow. ext4 adds up to four blocks
 /// to the directory; XFS reserves space for the worst case in advance.
 #[cfg(target_os = "linux")]
@@ -81,6 +99,10 @@ mod platform {
     pub(super) fn filesystem(dir: &File) -> Option<Filesystem> {
         let (magic, block_bytes) = magic_and_block_bytes(dir)?;
         Some(describe(magic, block_bytes, &mount_line(dir).unwrap_or_default()))
+    }
+
+    pub(super) fn copies_on_write(dir: &File) -> bool {
+        magic_and_block_bytes(dir).is_some_and(|(magic, _)| describe(magic, 0, "").copy_on_write)
     }
 
     pub(super) fn is_smb(dir: &File) -> bool {
@@ -219,6 +241,10 @@ mod platform {
         })
     }
 
+    pub(super) fn copies_on_write(dir: &File) -> bool {
+        filesystem(dir).is_some_and(|found| found.copy_on_write)
+    }
+
     pub(super) fn is_smb(dir: &File) -> bool {
         filesystem(dir).is_some_and(|found| found.name == "smbfs")
     }
@@ -232,6 +258,10 @@ mod platform {
 
     pub(super) fn filesystem(_dir: &File) -> Option<Filesystem> {
         None
+    }
+
+    pub(super) fn copies_on_write(_dir: &File) -> bool {
+        false
     }
 
     pub(super) fn is_smb(_dir: &File) -> bool {

@@ -40,7 +40,7 @@ use crate::error::{Error, Result};
 use crate::format::{Epoch, EpochReason, History, State};
 use crate::io::{
     Backend, Blocks, EmergencyFiles, IoQueue, LockGuard, QueueOptions, StdStorage, Storage,
-    Strategy, open_queue, require_set_up,
+    Strategy, ballast, open_queue, require_set_up,
 };
 #[cfg(any(test, feature = "sim"))]
 use crate::io::{SimDisk, SimQueue};
@@ -65,7 +65,7 @@ impl Builder {
     /// - [`Error::BackendRefused`] changes nothing if the ring cannot be set up. If only the test
     ///   write fails, the log has already been recovered or created.
     /// - [`Error::NoSpace`] if the disk is too full for a new log. An existing log opens on a full
-    ///   disk.
+    ///   disk, with [few exceptions](crate::manual::durability#copy-on-write-file-systems).
     /// - [`Error::Io`].
     pub fn open(self) -> Result<Log> {
         self.skipping(Skip::Everything).open_std(&mut |_| Ok(()))
@@ -129,6 +129,7 @@ impl Builder {
         );
         inner.activity = Some(activity);
         inner.resume_emergency_files()?;
+        ballast::refill(&*inner.storage);
         let housekeeping = Housekeeping {
             shared: Arc::clone(&inner.shared),
             storage: Arc::clone(&inner.storage),
@@ -325,8 +326,9 @@ fn assemble<Q: IoQueue>(
         unit: backend.unit_bytes,
         segment_bytes: options.segment_bytes,
         first_segment_bytes: match backend.blocks {
-            // Without preallocation, a large first segment costs no disk space.
-            Blocks::AsTheyCome => options.segment_bytes,
+            // Without preallocation, a large first segment costs no disk space, unless emergency
+            // segments have to match it.
+            Blocks::AsTheyCome if emergency.names().is_empty() => options.segment_bytes,
             _ => options.first_segment_bytes,
         },
         spares: options.spare_segments,

@@ -3,7 +3,8 @@
 //! 1. The first file is for compaction and the others are for deletes. Free space goes to the first
 //!    until it has what compaction needs, so deletes never take that.
 //! 2. A file takes as much of its size as the disk has. Space that the log has just freed is
-//!    therefore never left for another program, or for ordinary writes.
+//!    therefore never left for another program, or for ordinary writes. Only the slack of a
+//!    copy-on-write file system stays free (see `ballast`).
 //! 3. A file is durably renamed before anything is written to it. Under its own name it has only
 //!    zeros, so it is valid after a crash.
 //!
@@ -66,6 +67,8 @@ pub struct EmergencyFiles {
     pub(crate) copy_bytes: AtomicU64,
     /// The files have been filled since the log was opened.
     is_in_use: AtomicBool,
+    /// When they were last filled, the disk had space for many more segments.
+    has_ample_space: AtomicBool,
 }
 
 #[derive(Clone, Copy, Debug, Default)]
@@ -86,6 +89,11 @@ impl EmergencyFiles {
 
     pub(crate) fn is_in_use(&self) -> bool {
         self.is_in_use.load(Ordering::Relaxed)
+    }
+
+    /// Whether the log has such files, and the next segment could fill the disk.
+    pub(crate) fn may_be_needed(&self) -> bool {
+        !self.names.is_empty() && !self.has_ample_space.load(Ordering::Relaxed)
     }
 
     /// The number of complete files, and the size of all.

@@ -23,7 +23,7 @@ use std::thread::JoinHandle;
 use crossbeam_channel::{Receiver, Sender, unbounded};
 
 use crate::error::{Error, Result};
-use crate::io::{Access, Blocks, FileId, FileOp, Storage, StorageFile, Wake};
+use crate::io::{Access, Blocks, FileId, FileOp, Storage, StorageFile, Wake, ballast};
 use crate::sync::plain::Mutex;
 
 /// Opens a file with the flags that the backend needs for commits.
@@ -220,6 +220,7 @@ impl<F> WorkerThread<F> {
                 Err(error @ Error::Io { op: "rename", .. }) if error.is_shortage() => {
                     let _allocating = self.allocating.lock();
                     self.storage.hold_headroom(false);
+                    ballast::release_if_needed(&*self.storage)?;
                     // ext4 reuses freed blocks only after a journal commit.
                     self.storage.sync_dir()?;
                     run(op, None).inspect(|_| self.storage.hold_headroom(true))
@@ -276,7 +277,7 @@ pub(crate) fn execute<F>(
             };
             storage.keep_sealed(&name)?;
             if file.bytes()? != bytes {
-                file.set_bytes(bytes)?;
+                ballast::retry(storage, || file.set_bytes(bytes))?;
             }
             file.sync()?;
             Ok(Done::Nothing)
@@ -291,6 +292,8 @@ pub(crate) fn execute<F>(
             files.fill(storage, now, next).map(|()| Done::Nothing)
         }
         FileOp::Rename { from, to } => {
+            // The writes to this emergency segment need some free space too.
+            ballast::release_if_needed(storage)?;
             storage.rename(&from, &to)?;
             storage.sync_dir().map(|()| Done::Nothing)
         }
@@ -344,11 +347,14 @@ fn prepare<F>(
         if had > bytes {
             file.set_bytes(bytes).map_err(made)?;
         }
-        let reserve = had < bytes && blocks == Blocks::Reserved;
-        if reserve && file.reserve(bytes).map_err(made)? {
-            never_written = Some(had..bytes);
-        } else {
-            fill(&*file, had..bytes, stop).map_err(made)?;
+        let allocate = || {
+            if blocks == Blocks::Reserved && file.reserve(bytes)? {
+                return Ok(Some(had..bytes));
+            }
+            fill(&*file, had..bytes, stop).map(|()| None)
+        };
+        if had < bytes {
+            never_written = ballast::leaving_slack(storage, bytes - had, allocate).map_err(made)?;
         }
         file.sync().map_err(made)?;
         // The cached zeros will never be read.

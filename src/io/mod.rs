@@ -31,6 +31,7 @@
 // uring/        `UringQueue`, for Linux; uses `unsafe`
 // file_worker   the preallocation and metadata threads of both queues
 // emergency     the files that hold disk space for deletes and compaction
+// ballast       the file that holds disk space for opening and truncating
 // select, probe `open_queue`: chooses the backend and strategy by trying them
 // backend       the options and the report of that choice
 // sim/          a simulated disk, for tests of power failures and I/O errors
@@ -46,6 +47,7 @@ use crate::error::{Error, Result};
 
 pub use crate::buf::{AlignedBuf, BUF_ALIGN};
 pub use backend::{Backend, BackendKind, QueueOptions, Refusal};
+pub use ballast::BallastLock;
 pub use emergency::{Cover, EmergencyFiles};
 pub use op::{Blocks, Completion, FileId, FileOp, Op, Strategy};
 #[cfg(feature = "datawal")]
@@ -61,6 +63,7 @@ pub(crate) use sim::{SimQueue, SimWake};
 pub use uring::UringQueue;
 
 mod backend;
+pub(crate) mod ballast;
 mod emergency;
 mod file_worker;
 #[cfg(test)]
@@ -176,6 +179,11 @@ pub trait Storage: Send + Sync + fmt::Debug {
     /// full disk. Does nothing if the storage is not locked, or if the system refuses.
     fn hold_headroom(&self, hold: bool) {
         let _not_asked = hold;
+    }
+
+    /// The lock of the directory's ballast. Only a copy-on-write file system has one.
+    fn ballast_lock(&self) -> Option<&BallastLock> {
+        None
     }
 
     /// Removes a file. Durable only after [`sync_dir`](Self::sync_dir).

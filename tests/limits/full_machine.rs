@@ -7,7 +7,8 @@ use ringwal::machine::{Durable, StateMachine};
 use ringwal::{BackendKind, Error};
 use serde::{Deserialize, Serialize};
 
-use crate::{EXT4, fill, make_room, preallocates, run_case};
+use crate::unpreallocated::{BTRFS, take_free_space, with_and_without_quota};
+use crate::{Case, EXT4, fill, make_room, preallocates, run_case};
 
 const SEGMENT_BYTES: usize = 512 << 10;
 const STATE_BYTES: usize = 3 << 20;
@@ -43,6 +44,12 @@ fn on_a_full_ext4_a_machine_takes_a_snapshot_by_itself_and_goes_on() {
     );
 }
 
+#[test]
+fn on_btrfs_a_full_machine_takes_a_snapshot_by_itself_and_goes_on() {
+    let case: Case = |dir, backend| with_and_without_quota(dir, backend, goes_on);
+    run_case("on_btrfs_a_full_machine_takes_a_snapshot_by_itself_and_goes_on", case, Some(BTRFS));
+}
+
 fn goes_on(dir: &Path, backend: BackendKind) {
     let builder = Durable::<Text>::builder(dir).backend(backend);
     let builder = builder.segment_bytes(SEGMENT_BYTES as u64);
@@ -51,10 +58,14 @@ fn goes_on(dir: &Path, backend: BackendKind) {
     text.snapshot().unwrap();
     (0..24).for_each(|_| text.execute(&command).unwrap());
     drop(text);
-    fill(dir);
+    take_free_space(dir);
     let text = builder.open().unwrap();
     assert!(matches!(text.execute(&command), Err(Error::NoSpace { .. })));
-    support::poll_until(|| text.execute(&command).is_ok());
+    support::poll_until(|| {
+        let executed = text.execute(&command);
+        assert!(matches!(executed, Ok(()) | Err(Error::NoSpace { .. })), "{executed:?}");
+        executed.is_ok()
+    });
     assert_eq!(text.read(|text| text.commands).unwrap(), 57);
 }
 

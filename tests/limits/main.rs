@@ -29,6 +29,7 @@ mod process;
 mod renames;
 mod resource;
 mod state_writes;
+mod unpreallocated;
 
 const SEGMENT_BYTES: u64 = 256 << 10;
 const RECORD_BYTES: usize = 10_000;

@@ -23,7 +23,7 @@ use crate::error::{CONSUMER_NAME_BYTES_MAX, ConsumerError, Error, Result};
 use crate::format::{
     CURSOR_BYTES, CURSOR_SLOT_DISTANCE, CURSOR_VERSION, Cursor, CursorError, Trail,
 };
-use crate::io::{Access, LockGuard, Storage, StorageFile};
+use crate::io::{Access, LockGuard, Storage, StorageFile, ballast};
 use crate::segment::name::{ConsumerFile, is_consumer_name};
 use crate::seq::Seq;
 use crate::shard::ShardId;
@@ -262,7 +262,9 @@ impl CursorFile {
         let Some(file) = &self.file else { return self.create(cursor) };
         let bytes = cursor.encode();
         let slot = 1 - self.slot;
-        file.write_at(&bytes, (slot * CURSOR_SLOT_DISTANCE) as u64)?;
+        let offset = (slot * CURSOR_SLOT_DISTANCE) as u64;
+        // A full log can free only what its consumers have committed.
+        ballast::retry(&*self.dir.storage, || file.write_at(&bytes, offset))?;
         file.sync()?;
         self.current = Some(cursor);
         self.slot = slot;

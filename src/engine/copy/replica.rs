@@ -43,7 +43,7 @@ use crate::engine::read::tail::Span;
 use crate::engine::recovery::{self, SegmentInfo, Skip};
 use crate::error::{CONSUMER_NAME_BYTES_MAX, Error, ReplicationError, Result};
 use crate::format::{self, History, STATE_BYTES, State};
-use crate::io::{Access, LockGuard, StdStorage, Storage, StorageFile};
+use crate::io::{Access, LockGuard, StdStorage, Storage, StorageFile, ballast};
 use crate::kind::{Kind, NO_LABEL};
 use crate::segment::name::{
     EVENTS_DIR, has_log, incomplete_name, lock_name, replica_name, segment_filename, state_name,
@@ -224,6 +224,7 @@ impl Replica {
         storage.must_keep(&state_name(shard))?;
         found.segments.iter().try_for_each(|segment| storage.keep_sealed(&segment.name))?;
         self.lock.iter().try_for_each(|lock| lock.sign())?;
+        ballast::refill(storage);
         let last_seq = found.next_seq.prev();
         let last = self.consumers().position(last_seq)?.unwrap_or(Position::unidentified(last_seq));
         let span =
@@ -476,7 +477,8 @@ impl Replica {
         let shard = self.options.shard;
         self.change(|open, storage| {
             if !std::mem::replace(&mut open.is_complete, true) {
-                storage.rename(&incomplete_name(shard), &replica_name(shard))?;
+                let rename = || storage.rename(&incomplete_name(shard), &replica_name(shard));
+                ballast::retry(storage, rename)?;
                 storage.sync_dir()?;
             }
             Ok(())
@@ -552,7 +554,7 @@ impl Replica {
             state.clean &= state.last_seq == open.state.current().last_seq;
             if state != *open.state.current() {
                 storage.check_kept()?;
-                open.state.write(state)?;
+                ballast::retry(storage, || open.state.write(state.clone()))?;
             }
             if let Some(stored_at) = &mut open.stored_at {
                 *stored_at = Instant::now();
@@ -560,7 +562,11 @@ impl Replica {
             for segment in segments.drain(..freed) {
                 storage.remove(&segment_filename(shard, segment.first_seq.get()))?;
             }
-            if freed > 0 { storage.sync_dir() } else { Ok(()) }
+            if freed > 0 {
+                storage.sync_dir()?;
+                ballast::refill(storage);
+            }
+            Ok(())
         })
     }
 }

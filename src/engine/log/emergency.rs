@@ -2,7 +2,7 @@
 
 use crate::engine::log::OpenLog;
 use crate::error::Result;
-use crate::io::Cover;
+use crate::io::{Cover, ballast};
 use crate::segment::name::is_emergency;
 
 impl OpenLog {
@@ -14,7 +14,7 @@ impl OpenLog {
         }
         let files = &self.shared.emergency;
         let mut found = self.storage.list()?;
-        found.retain(|name| is_emergency(self.options.shard, name));
+        found.retain(|name| is_emergency(self.options.shard, name) && !ballast::owns(name));
         for name in found.iter().filter(|name| !files.names().contains(name)) {
             self.storage.remove(name)?;
         }
@@ -37,7 +37,9 @@ impl OpenLog {
             return Ok(());
         }
         let cover = self.cover();
-        unless_short(self.shared.emergency.resize(&*self.storage, cover))
+        unless_short(self.shared.emergency.resize(&*self.storage, cover))?;
+        ballast::refill(&*self.storage);
+        Ok(())
     }
 
     /// What the files must cover now.

@@ -7,6 +7,7 @@ use crate::engine::manifest::checkpoint::Checkpoint;
 use crate::engine::manifest::state_file::StateFile;
 use crate::error::{Error, Result};
 use crate::format::{self, State};
+use crate::io::ballast;
 use crate::segment::name::LostName;
 use crate::seq::Seq;
 use crate::sync::MutexGuard;
@@ -46,8 +47,10 @@ impl Log {
     /// Writes `state` durably. A full disk changes nothing and leaves the log usable; any other
     /// failure poisons the log.
     pub(crate) fn write_state(&self, file: &mut StateFile, state: State) -> Result<()> {
+        let storage = &*self.inner.storage;
+        let mut write = || ballast::retry(storage, || file.write(state.clone()));
         // A write to a deleted file would succeed, and no later open would see it.
-        match self.inner.storage.check_kept().and_then(|()| file.write(state)) {
+        match storage.check_kept().and_then(|()| write()) {
             Err(error @ Error::NoSpace { .. }) => Err(error),
             written => self.shared().or_poison(written),
         }

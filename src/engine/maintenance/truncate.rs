@@ -27,7 +27,7 @@ use crate::engine::recovery::SegmentInfo;
 use crate::engine::recovery::repair::{self, RepairPlan};
 use crate::error::{Corruption, CorruptionKind, Error, Result, Witness};
 use crate::format::{Epoch, EpochReason, State};
-use crate::io::{Access, StorageFile};
+use crate::io::{Access, StorageFile, ballast};
 use crate::segment::name::spare_name;
 use crate::segment::reader::{Origin, Scan, SegmentScanner};
 use crate::seq::Seq;
@@ -312,6 +312,9 @@ impl Log {
         self.shared().queue().supply.space_freed(recycled);
         // Until the emergency segments have it, another program could take the freed space.
         self.refill_reserve();
+        if self.shared().emergency.names().is_empty() {
+            ballast::refill(&**storage);
+        }
         Ok(())
     }
 
@@ -393,7 +396,8 @@ impl Log {
         let time = clock.time(state.first_seq);
         let epoch = new_epoch(EpochReason::Cut, seq, Some(time_nanos))?;
         let epoch = Epoch { previous_end: max, time_nanos, ..epoch };
-        stage_epoch(&*self.inner.storage, &mut state, epoch, time)?;
+        let storage = &*self.inner.storage;
+        ballast::lend(storage, || stage_epoch(storage, &mut state, epoch, time))?;
         let count = state.cuts.count();
         state.last_seq = seq.get();
         state.clean = false;
@@ -408,8 +412,8 @@ impl Log {
         clock.cut(seq);
         assert!(file.current().cutting, "T2: `state` names the cut before any file changes");
         drop(planned.to_trim);
-        let storage = &*self.inner.storage;
-        shared.or_poison(repair::carry_out(storage, &planned.plan, &mut file))?;
+        let finish = || repair::carry_out(storage, &planned.plan, &mut file);
+        shared.or_poison(ballast::lend(storage, finish))?;
         *shared.segments() = planned.kept;
         shared.sparse_index.forget_after(seq.get());
         self.inner.files.retain(|_| false);

@@ -10,7 +10,7 @@ use crate::engine::recovery::skip::Skip;
 use crate::engine::recovery::{lost, repair, torn};
 use crate::error::Result;
 use crate::format::{State, v1};
-use crate::io::Storage;
+use crate::io::{Storage, ballast};
 use crate::segment::name::{is_emergency, is_spare, lost_temp_name};
 use crate::shard::ShardId;
 
@@ -52,6 +52,8 @@ pub(crate) fn recover_showing(
     let (mut plan, mut recovered) = scan.run(skip, on_batch)?;
     if mode == Mode::Repair {
         assert!(recovered.report.corruption.is_none(), "refused damage is never repaired");
+        // Other shards may create and remove these files at any time.
+        plan.remove.retain(|name| !ballast::owns(name));
         let needs_space =
             plan.keep.is_some() || recovered.report.format_version == Some(v1::VERSION);
         if !needs_space {
@@ -66,7 +68,7 @@ pub(crate) fn recover_showing(
             }
         }
         if let Some(keep) = &plan.keep {
-            let kept = lost::keep(storage, shard, keep)?;
+            let kept = ballast::lend(storage, || lost::keep(storage, shard, keep))?;
             if !recovered.report.losses.contains(&kept) {
                 recovered.report.losses.push(kept);
             }
@@ -75,6 +77,8 @@ pub(crate) fn recover_showing(
             torn::save(storage, shard, tail)?;
             recovered.report.torn_tails = torn::saved_among(storage.dir(), shard, &list(storage)?);
         }
+        // Only now, so that no copy of a torn tail takes this space.
+        repair::make_space(storage, shard, &mut plan)?;
         repair::apply(storage, shard, &plan, &mut recovered.state)?;
         if let Some(state) = &recovered.state {
             recovered.report.set_identity(state.current());

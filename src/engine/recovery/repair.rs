@@ -7,8 +7,8 @@ use crate::engine::manifest::identity::Identity;
 use crate::engine::manifest::state_file::StateFile;
 use crate::error::{Error, Result};
 use crate::format::{STATE_BYTES, State};
-use crate::io::{Access, Storage};
-use crate::segment::name::state_name;
+use crate::io::{Access, Storage, ballast};
+use crate::segment::name::{is_emergency, is_spare, state_name};
 use crate::segment::reader::Origin;
 use crate::shard::ShardId;
 
@@ -53,6 +53,38 @@ impl RepairPlan {
     }
 }
 
+/// Frees disk space for the repair and the new epoch, if a copy-on-write file system has none. The
+/// caller refills the ballast once the log is open.
+///
+/// The alternative, to postpone the repair, would leave unacknowledged batches behind the end of a
+/// live log, and a truncation would still need space for `state`.
+pub(crate) fn make_space(
+    storage: &dyn Storage,
+    shard: ShardId,
+    plan: &mut RepairPlan,
+) -> Result<()> {
+    if !ballast::is_needed(storage) {
+        return Ok(());
+    }
+    let is_unused = |name: &mut String| is_spare(shard, name) && !is_emergency(shard, name);
+    for spare in plan.remove.extract_if(.., is_unused) {
+        storage.remove(&spare)?;
+    }
+    ballast::release_if_needed(storage)?;
+    // A log of an earlier release has no ballast. An emergency file gets most of its space back
+    // when the log is open. The one for compaction has the first name, and goes last.
+    let mut emergency = storage.list()?;
+    emergency.retain(|name| is_emergency(shard, name) && !ballast::owns(name));
+    emergency.sort_unstable();
+    while let Some(name) = emergency.pop()
+        && ballast::is_needed(storage)
+    {
+        storage.remove(&name)?;
+        storage.sync_dir()?;
+    }
+    Ok(())
+}
+
 /// Executes the plan.
 pub(crate) fn apply(
     storage: &dyn Storage,
@@ -71,7 +103,7 @@ pub(crate) fn apply(
     let file = state.as_mut().expect("a scan finds `state`, plans to create it, or fails");
     file.upgrade(plan.next_seq)?;
     file.settle()?;
-    carry_out(storage, plan, file)?;
+    carry_out(storage, plan, file).map_err(|error| error.or_no_space(storage.dir().into(), 0))?;
     adopt(file, plan)?;
     // By now the spares are gone, so there may be space to move the slot.
     file.move_slot()

@@ -67,8 +67,12 @@ impl Supply {
             1 => self.grown_from(self.active_bytes),
             _ => self.config.segment_bytes,
         };
+        // An attempt can take all free space for a moment. At a btrfs quota, that would fail a
+        // write to the emergency segment.
+        let may_disturb = self.config.copies_on_write && self.active_class != Purpose::Keep;
         // After a refusal, only a blocked append triggers another attempt.
         let replenishes = ahead
+            && !may_disturb
             && self.spares_of(min_bytes) < self.config.spares
             && self.refusals.cause.is_none();
         let may_start = self.state == State::Idle && !self.gate.is_closed;
@@ -163,7 +167,7 @@ impl Supply {
         if let Err(full) = self.gate.spend_quota(bytes, &self.config.dir) {
             return self.refuse(full, context);
         }
-        if !self.has_emergency_segments() {
+        if !self.has_emergency_segments() && !self.config.copies_on_write {
             return self.prepare(bytes, context);
         }
         let (added, remove) = match self.may_recycle(bytes, context) {
@@ -206,6 +210,8 @@ impl Supply {
         // install. Later spares are only preallocated, because writing zeros slows concurrent
         // flushes. `Blocks::Written` also fills those prepared while the first segment is active.
         let blocks = match (self.config.blocks, context.installed) {
+            // E4. An empty file would never be refused.
+            (Blocks::AsTheyCome, _) if self.config.emergency.may_be_needed() => Blocks::Reserved,
             (Blocks::AsTheyCome, _) => Blocks::AsTheyCome,
             (_, 0) if !self.config.copies_on_write => Blocks::Written,
             (Blocks::Written, 1) => Blocks::Written,

@@ -23,8 +23,8 @@
 //! | `Filling`, `Renaming`, `Preparing` | any other shortage | `Idle`: the spare is refused |
 //!
 //! *Begin* refuses a spare that exceeds the quota. Otherwise it leads to `Filling` in a log with
-//! emergency segments, and to `Preparing` in any other. An error that is not listed poisons the
-//! log, and no transition follows it.
+//! emergency segments or a ballast, and to `Preparing` in any other. An error that is not listed
+//! poisons the log, and no transition follows it.
 //!
 //! Invariants:
 //! - S1 At most one spare is in preparation, and at most one operation is in flight for it.
@@ -43,6 +43,9 @@
 //! - E3 The files are filled before each normal spare. An ordinary write therefore gets a segment
 //!   only while the log could copy any one segment, and delete a segment's worth of keys, without
 //!   further disk space.
+//! - E4 A log with emergency segments preallocates its spares in every mode, unless the disk is
+//!   known to have ample space. A full disk must refuse a spare, because a failed write is too late
+//!   for E1.
 //!
 //! Threading: the supply is a field of the write queue, under its lock. A transition also holds the
 //! committer's lock, so that a spare and its open file are counted together.
@@ -108,7 +111,7 @@ enum State {
     Idle,
     /// Retention tries to free space for a spare of `bytes`.
     AwaitingRetention { bytes: u64 },
-    /// The emergency files are being sized for a log with another spare of `bytes`.
+    /// The emergency files and the ballast are being sized for a log with another spare of `bytes`.
     Filling { bytes: u64 },
     /// An emergency file of `file_bytes` is getting the name of a spare.
     Renaming { spare: Spare, file_bytes: u64 },

@@ -5,8 +5,13 @@ use std::ops::RangeInclusive;
 use std::sync::atomic::Ordering;
 
 use crate::error::{Error, Result};
+use crate::filesystem::free_bytes;
 use crate::io::emergency::{Cover, EmergencyFiles, Size};
-use crate::io::{Access, Storage, StorageFile};
+use crate::io::{Access, Storage, StorageFile, ballast};
+
+/// Free space is ample if it exceeds both of these.
+const AMPLE_SEGMENTS: u64 = 8;
+const AMPLE_BYTES_MIN: u64 = 1 << 30;
 
 impl EmergencyFiles {
     /// Grows the files that were found at open to their sizes for `cover`.
@@ -17,7 +22,10 @@ impl EmergencyFiles {
             let Some(file) = open_existing(storage, name)? else { continue };
             let bytes = file.bytes()?;
             match (bytes > 0).then(|| file.reserve(bytes)) {
-                Some(Err(error)) if error.is_shortage() => file.set_bytes(0)?,
+                Some(Err(error)) if error.is_shortage() => {
+                    drop(file);
+                    storage.remove(name)?;
+                }
                 Some(Err(error)) => return Err(error),
                 Some(Ok(_)) | None => {}
             }
@@ -26,9 +34,16 @@ impl EmergencyFiles {
         self.resize_with(storage, cover, false)
     }
 
-    /// Sizes the files for `now`, and then for `next` if the disk has space for all of that. Fails
-    /// unless it has.
+    /// Sizes the files for `now`, and then for `next` if the disk has space for all of that. Then
+    /// completes the ballast. Fails unless everything fits.
     pub(crate) fn fill(&self, storage: &dyn Storage, now: Cover, next: Cover) -> Result<()> {
+        if self.names.is_empty() {
+            return ballast::require(storage);
+        }
+        // On macOS, preallocating a segment means writing it twice, so that waits until it matters.
+        let ample_bytes = (AMPLE_SEGMENTS * next.largest).max(AMPLE_BYTES_MIN);
+        let is_ample = storage.dir_file().and_then(free_bytes).is_some_and(|it| it > ample_bytes);
+        self.has_ample_space.store(is_ample, Ordering::Relaxed);
         if !self.is_in_use.swap(true, Ordering::Relaxed) {
             // Nothing was set aside when the largest segment was written, so it may never fit
             // twice. Deletes then come first, because they can make its copy unnecessary.
@@ -38,7 +53,9 @@ impl EmergencyFiles {
             self.resize(storage, now)?;
         }
         // The surplus of one file could be the space that the next one needs for `now`.
-        self.resize(storage, next).or_else(|error| self.resize(storage, now).and(Err(error)))
+        let filled =
+            self.resize(storage, next).and_then(|()| ballast::require_leaving_slack(storage));
+        filled.or_else(|error| self.resize(storage, now).and(Err(error)))
     }
 
     /// Gives each file its size for `cover`, or as much of it as the disk has.
@@ -107,17 +124,17 @@ fn resize_file(
     let had = file.bytes()?;
     let mut bytes = had.min(*allowed.end()) / unit * unit;
     if bytes != had {
-        file.set_bytes(bytes)?;
+        shorten(&*file, bytes)?;
     }
     let mut shortage = None;
     if bytes < wanted {
-        shortage = grow(&*file, &mut bytes, wanted)?;
+        shortage = grow(storage, &*file, &mut bytes, wanted)?;
     }
     // Each refused write comes here, and usually finds not even one free unit.
-    if shortage.is_some() && grow_by(&*file, &mut bytes, unit, wanted)? {
+    if shortage.is_some() && grow_by(storage, &*file, &mut bytes, unit, wanted)? {
         let mut step = (wanted - bytes).next_power_of_two() / 2;
         while step >= unit {
-            grow_by(&*file, &mut bytes, step, wanted)?;
+            grow_by(storage, &*file, &mut bytes, step, wanted)?;
             step /= 2;
         }
     }
@@ -128,22 +145,41 @@ fn resize_file(
     Ok((bytes, shortage.filter(|_| bytes < wanted)))
 }
 
+/// At a btrfs quota even this needs space. The file then keeps its surplus until the next resize.
+fn shorten(file: &dyn StorageFile, bytes: u64) -> Result<()> {
+    match file.set_bytes(bytes) {
+        Err(error) if error.is_shortage() => Ok(()),
+        shortened => shortened,
+    }
+}
+
 /// Returns whether the file has grown by `step`, which it does only up to `limit`.
-fn grow_by(file: &dyn StorageFile, bytes: &mut u64, step: u64, limit: u64) -> Result<bool> {
+fn grow_by(
+    storage: &dyn Storage,
+    file: &dyn StorageFile,
+    bytes: &mut u64,
+    step: u64,
+    limit: u64,
+) -> Result<bool> {
     let to = *bytes + step;
-    Ok(to <= limit && grow(file, bytes, to)?.is_none())
+    Ok(to <= limit && grow(storage, file, bytes, to)?.is_none())
 }
 
 /// Allocates the file up to `to`. If the disk is too full, changes nothing and returns that error.
-fn grow(file: &dyn StorageFile, bytes: &mut u64, to: u64) -> Result<Option<Error>> {
+fn grow(
+    storage: &dyn Storage,
+    file: &dyn StorageFile,
+    bytes: &mut u64,
+    to: u64,
+) -> Result<Option<Error>> {
     let write_zeros = |is_reserved| if is_reserved { Ok(()) } else { file.write_zeros(*bytes, to) };
-    match file.reserve(to).and_then(write_zeros) {
+    match ballast::leaving_slack(storage, to - *bytes, || file.reserve(to).and_then(write_zeros)) {
         Ok(()) => {
             *bytes = to;
             Ok(None)
         }
         // A failed allocation can leave a part of its blocks.
-        Err(error) if error.is_shortage() => file.set_bytes(*bytes).map(|()| Some(error)),
+        Err(error) if error.is_shortage() => shorten(file, *bytes).map(|()| Some(error)),
         Err(error) => Err(error),
     }
 }

@@ -179,6 +179,9 @@ impl StorageFile for StdFile {
 
     #[cfg(target_os = "linux")]
     fn reserve(&self, bytes: u64) -> Result<bool> {
+        if crate::filesystem::copies_on_write(self.file()?) {
+            reserve_in_pieces(self.file()?, self.bytes()?, bytes);
+        }
         let reserved = sys::reserve(self.file()?, bytes).map_err(self.failed("reserve"))?;
         if reserved {
             self.resized.store(true, Ordering::Release);
@@ -289,6 +292,24 @@ impl StorageFile for StdFile {
         if let Ok(file) = self.file() {
             sys::start_writeback(file, offset, bytes);
         }
+    }
+}
+
+/// Allocates a range as many small extents. btrfs frees an extent only as a whole, so with one
+/// large extent, shortening the file would free nothing.
+#[cfg(target_os = "linux")]
+fn reserve_in_pieces(file: &File, from: u64, to: u64) {
+    let piece_bytes_max = (to / 1024).max(64 << 10);
+    let mut at = from;
+    while at < to {
+        // A short file must not keep much more than its length.
+        let piece_bytes = (at / 64).clamp(16 << 10, piece_bytes_max).next_power_of_two();
+        let end = (at + 1).next_multiple_of(piece_bytes).min(to);
+        if sys::reserve_past_end(file, at, end - at).is_err() {
+            // The caller's request for the whole file reports the cause.
+            return;
+        }
+        at = end;
     }
 }
 

@@ -16,6 +16,7 @@ use std::sync::{Arc, Weak};
 use crate::error::{Error, Result};
 #[cfg(target_os = "linux")]
 use crate::filesystem::Filesystem;
+use crate::filesystem::copies_on_write;
 #[cfg(target_os = "linux")]
 use crate::io::DirWatch;
 use crate::io::portable::dir::Dir;
@@ -25,7 +26,7 @@ use crate::io::portable::fs::{FileLock, OpenMode, read_at, write_all_at};
 use crate::io::portable::inotify::Inotify;
 #[cfg(unix)]
 use crate::io::portable::kept::Kept;
-use crate::io::{Access, LockGuard, Storage, StorageFile};
+use crate::io::{Access, BallastLock, LockGuard, Storage, StorageFile};
 use crate::sync::plain::Mutex;
 #[cfg(unix)]
 use crate::sync::plain::MutexGuard;
@@ -39,6 +40,8 @@ pub struct StdStorage {
     kept: Mutex<Kept>,
     /// The oldest lock that is held, which is the log's. The headroom is past its file's end.
     first_lock: Mutex<Weak<FileLock>>,
+    copies_on_write: bool,
+    ballast_lock: BallastLock,
 }
 
 impl StdStorage {
@@ -46,8 +49,11 @@ impl StdStorage {
     /// descriptor from then on, even if the path is renamed or replaced. Otherwise files are
     /// accessed by absolute path.
     pub fn new(dir: impl Into<PathBuf>) -> StdStorage {
+        let dir = Arc::new(Dir::new(dir.into()));
         StdStorage {
-            dir: Arc::new(Dir::new(dir.into())),
+            copies_on_write: dir.file().is_some_and(copies_on_write),
+            ballast_lock: BallastLock::default(),
+            dir,
             #[cfg(unix)]
             kept: Mutex::default(),
             first_lock: Mutex::default(),
@@ -187,6 +193,10 @@ impl Storage for StdStorage {
         } else {
             file.metadata().and_then(|found| file.set_len(found.len()))
         };
+    }
+
+    fn ballast_lock(&self) -> Option<&BallastLock> {
+        if self.copies_on_write { Some(&self.ballast_lock) } else { None }
     }
 
     fn remove(&self, name: &str) -> Result<()> {

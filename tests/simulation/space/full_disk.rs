@@ -3,7 +3,7 @@
 
 use ringwal::kv::{DataWal, WriteBatch};
 use ringwal::streams::{StreamBatch, Streams};
-use ringwal::{Error, Result, SimDisk, SimFault};
+use ringwal::{Blocks, Error, Result, SimDisk, SimFault};
 use support::rng::Rng;
 
 use super::{BLOCK_BYTES, Store, disk};
@@ -22,16 +22,17 @@ struct Options {
     /// A store without background compaction, whose owner follows the manual.
     is_manual: bool,
     segment_bytes: u64,
+    blocks: Option<Blocks>,
 }
 
-fn open(disk: &SimDisk, Options { is_kv, is_manual, segment_bytes }: Options) -> Store {
+fn open(disk: &SimDisk, Options { is_kv, is_manual, segment_bytes, blocks }: Options) -> Store {
     if is_kv {
         let builder = DataWal::builder("sim").segment_bytes(segment_bytes);
         let builder = builder.compact_above_percent((!is_manual).then_some(50));
-        Store::Kv(builder.open_sim_compacting(disk).unwrap())
+        Store::Kv(builder.preallocate(blocks).open_sim_compacting(disk).unwrap())
     } else {
         let builder = Streams::builder("sim").segment_bytes(segment_bytes).cache_bytes(0);
-        Store::Streams(builder.open_sim_compacting(disk).unwrap())
+        Store::Streams(builder.preallocate(blocks).open_sim_compacting(disk).unwrap())
     }
 }
 
@@ -138,7 +139,8 @@ fn fill_and_empty(seed: u64) -> Vec<String> {
     let mut rng = Rng::new(seed);
     let (is_kv, segment_bytes) =
         (!seed.is_multiple_of(3), rng.pick(&[4 << 10, 32 << 10, 600 << 10]));
-    let options = Options { is_kv, is_manual: seed % 3 == 1, segment_bytes };
+    let blocks = [None, Some(Blocks::AsTheyCome)][(seed / 6 % 2) as usize];
+    let options = Options { is_kv, is_manual: seed % 3 == 1, segment_bytes, blocks };
     let disk = disk(seed, Some(rng.between(8, 12) * segment_bytes + (400 << 10)));
     let mut service = Service { store: open(&disk, options), disk, options, slots: Vec::new() };
     // Batches that are well filled leave compaction no padding to gain.
@@ -190,7 +192,7 @@ fn a_seed_determines_every_call_to_the_disk() {
 
 #[test]
 fn a_refused_truncation_starts_a_compaction_that_gains_less_than_a_tenth_or_a_segment() {
-    let options = Options { is_kv: false, is_manual: false, segment_bytes: 64 << 20 };
+    let options = Options { is_kv: false, is_manual: false, segment_bytes: 64 << 20, blocks: None };
     let disk = disk(7, None);
     let mut service = Service { store: open(&disk, options), disk, options, slots: Vec::new() };
     // Each open begins a segment, so the emergency segments stay small.

@@ -15,7 +15,7 @@ use crate::engine::options::Builder;
 use crate::engine::recovery::{self, Skip};
 use crate::error::{Corruption, CorruptionKind, Error, ReplicationError, Result, Witness};
 use crate::format::{EpochReason, History, State};
-use crate::io::{Access, StdStorage, Storage};
+use crate::io::{Access, StdStorage, Storage, ballast};
 use crate::kind::Kind;
 use crate::segment::name::{has_log, promoted_name, replica_name, segment_filename};
 use crate::segment::reader::{Origin, Scan, SegmentScanner};
@@ -58,6 +58,7 @@ impl Replica {
         replica.lock()?;
         // Before the marker, so that a log that does not open stays what it was.
         replica.recover(replica.options.skip)?;
+        ballast::release_if_needed(&*replica.storage)?;
         if !replica.is_marked(&replica.storage.list()?) {
             let name = replica_name(replica.options.shard);
             replica.change(|_, storage| {
@@ -71,6 +72,7 @@ impl Replica {
             replica.consumers().give_up_cursors()?;
             replica.restore_name()?;
         }
+        ballast::refill(&*replica.storage);
         Ok(replica)
     }
 
@@ -113,6 +115,7 @@ impl Replica {
             state = State { cutting: true, clean: false, last_seq: last_seq.get(), ..state };
         }
         self.change(|open, storage| {
+            ballast::release_if_needed(storage)?;
             history_file::stage(storage, &mut state, history)?;
             if state != *open.state.current() {
                 storage.check_kept()?;
@@ -121,6 +124,7 @@ impl Replica {
             open.state.settle()?;
             // No age depends on a step of the leader's clock, so a full disk may lose it.
             let _stored = history_file::adopt_time(storage, open.state.current(), history);
+            ballast::refill(storage);
             Ok(())
         })?;
         if last_seq < max {
@@ -214,6 +218,7 @@ impl Replica {
         let marker = replica_name(self.options.shard);
         self.consumers().check_take_over()?;
         let epoch = new_epoch(EpochReason::Promote, last.seq, Some(last.time_nanos))?;
+        ballast::release_if_needed(&*self.storage)?;
         // Without this epoch, no copy would refuse the old leader. It is the only step that needs
         // disk space, so it goes first.
         self.change(|open, storage| history_file::require(storage, &mut open.state, epoch))?;
@@ -224,6 +229,7 @@ impl Replica {
             storage.rename(&marker, &former)?;
             storage.sync_dir()
         })?;
+        ballast::refill(&*self.storage);
         Ok(last.seq)
     }
 }

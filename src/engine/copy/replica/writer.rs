@@ -20,7 +20,7 @@ use crate::engine::read::tail::Span;
 use crate::error::{Error, Result};
 use crate::filesystem::Filesystem;
 use crate::format::{BatchHeader, CutHistory, HEADER_SIZE, Place, RECORD_HEAD_SIZE, State, seal};
-use crate::io::{Access, Storage, StorageFile};
+use crate::io::{Access, Storage, StorageFile, ballast};
 use crate::random::random_bytes;
 use crate::segment::name::{segment_filename, spare_name};
 use crate::shard::ShardId;
@@ -162,6 +162,7 @@ impl SegmentWriter {
     }
 
     fn begin_segment(&mut self, state: &State, unit: u64) -> Result<Active> {
+        ballast::require(&*self.storage)?;
         let first_seq = self.written.seq.next();
         let salt = CutHistory::new_salt(state.cuts.count(), random_bytes()?);
         let file = self.storage.open(&spare_name(self.shard, first_seq.get()), Access::Create)?;

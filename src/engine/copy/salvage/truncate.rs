@@ -21,7 +21,7 @@ use crate::engine::manifest::state_file::{StateFile, StateOnDisk};
 use crate::engine::options::Builder;
 use crate::error::{Error, Result};
 use crate::format::{BatchHeader, Place, State};
-use crate::io::{Access, StdStorage, Storage};
+use crate::io::{Access, StdStorage, Storage, ballast};
 use crate::segment::name::{lock_name, segment_filename, segments_among, spare_name};
 use crate::seq::Seq;
 
@@ -57,11 +57,11 @@ impl Builder {
             let consumers = Consumers::of_files(Arc::clone(&storage) as _, shard);
             consumers.require_released(freed.first_seq, Intent::Free)?;
         }
-        found.rewrite_from(first_seq, &*storage)?;
+        ballast::lend(&*storage, || found.rewrite_from(first_seq, &*storage))?;
         let mut state = State { first_seq, ..file.current().clone() };
         state.last_seq = state.last_seq.max(first_seq - 1);
         state.cuts.forget_before(first_seq);
-        file.write(state)?;
+        ballast::retry(&*storage, || file.write(state.clone()))?;
         for (segment, name) in segments_among(shard, storage.list()?) {
             if segment < first_seq {
                 storage.remove(&name)?;

@@ -14,8 +14,8 @@ use std::time::Duration;
 use crate::engine::metrics::stall::{Activity, Operation};
 use crate::error::Result;
 use crate::io::{
-    Access, CommitFile, Completion, DirWatch, FileId, FileOp, IoQueue, LockGuard, Op, Storage,
-    StorageFile, Strategy, Wake,
+    Access, BallastLock, CommitFile, Completion, DirWatch, FileId, FileOp, IoQueue, LockGuard, Op,
+    Storage, StorageFile, Strategy, Wake,
 };
 
 #[derive(Debug)]
@@ -93,6 +93,10 @@ impl Storage for Watched<Arc<dyn Storage>> {
 
     fn recycle(&self, from: &str, to: &str) -> Result<bool> {
         self.run("rename", |storage| storage.recycle(from, to))
+    }
+
+    fn ballast_lock(&self) -> Option<&BallastLock> {
+        self.inner.ballast_lock()
     }
 
     fn hold_headroom(&self, hold: bool) {

@@ -1,0 +1,207 @@
+//! The ballast: a file that holds disk space for opening and truncating a log.
+//!
+//! On a copy-on-write file system, even an overwrite of `state` needs a free block. At a btrfs
+//! quota, so do creating, renaming and shortening a file, and only a removal still works. The space
+//! is therefore in a file of its own. On other file systems, this module does nothing.
+//!
+//! 1. Ordinary records get a new segment only while the ballast is complete.
+//! 2. It is released only for a step that finds no space, and never for the periodic watermark.
+//! 3. Preallocation leaves some space free, the *slack*: at a quota, even a write to preallocated
+//!    blocks needs space for metadata.
+//! 4. Nothing reads the file, so it is never synced and any content is valid.
+//!
+//! Threading: any thread may call, but not from within another call's closure. All shards and
+//! consumers of a directory share the file.
+
+use std::io::ErrorKind;
+use std::path::PathBuf;
+
+use crate::error::{Error, Result};
+use crate::filesystem::free_bytes;
+use crate::io::{Access, Storage, StorageFile};
+use crate::sync::plain::Mutex;
+
+/// These are names of emergency segments that no log reaches, so earlier releases accept them.
+const BALLAST_NAME: &str = "spare-04000000000000000099.tmp";
+const PROBE_NAME: &str = "spare-04000000000000000098.tmp";
+
+const BALLAST_BYTES: u64 = 1 << 20;
+const SLACK_BYTES: u64 = 512 << 10;
+/// Enough for the steps of an open or a cut. It is less than the slack, which must pass for enough.
+const STEP_BYTES: u64 = 256 << 10;
+
+/// How often a step is tried that another shard or process can get in the way of.
+const ATTEMPTS: usize = 4;
+
+/// Keeps a log's own preallocation from taking the space that was released for another thread.
+#[derive(Debug, Default)]
+pub struct BallastLock(Mutex<()>);
+
+/// Whether the file belongs to this module.
+pub(crate) fn owns(name: &str) -> bool {
+    name == BALLAST_NAME || name == PROBE_NAME
+}
+
+/// Completes the ballast. If the disk is too full, takes what is free and fails.
+pub(crate) fn require(storage: &dyn Storage) -> Result<()> {
+    let Some(lock) = storage.ballast_lock() else { return Ok(()) };
+    let _locked = lock.0.lock();
+    grow(storage)
+}
+
+/// Like [`require`], for a log that writes to preallocated blocks: invariant 3.
+pub(crate) fn require_leaving_slack(storage: &dyn Storage) -> Result<()> {
+    if storage.ballast_lock().is_none() {
+        return Ok(());
+    }
+    match BALLAST_BYTES.saturating_sub(held_bytes(storage)?) {
+        0 => Ok(()),
+        missing => leaving_slack(storage, missing, || grow(storage)),
+    }
+}
+
+/// Takes back as much of the ballast as fits, before another program can.
+pub(crate) fn refill(storage: &dyn Storage) {
+    // The next segment reports a failure: invariant 1.
+    let _incomplete = require(storage);
+}
+
+/// Runs `allocate` if the disk has `bytes` for it in addition to the slack.
+pub(crate) fn leaving_slack<T>(
+    storage: &dyn Storage,
+    bytes: u64,
+    allocate: impl FnOnce() -> Result<T>,
+) -> Result<T> {
+    let Some(lock) = storage.ballast_lock() else { return allocate() };
+    let _locked = lock.0.lock();
+    require_free(storage, bytes + SLACK_BYTES)?;
+    allocate()
+}
+
+/// Whether the disk is too full for the steps of an open or a cut.
+pub(crate) fn is_needed(storage: &dyn Storage) -> bool {
+    storage.ballast_lock().is_some() && is_full(&require_free(storage, STEP_BYTES))
+}
+
+/// Releases the ballast if it [is needed](is_needed), and returns whether it did.
+pub(crate) fn release_if_needed(storage: &dyn Storage) -> Result<bool> {
+    if is_needed(storage) { release(storage) } else { Ok(false) }
+}
+
+/// Runs steps that cannot be repeated, with the ballast's space if the disk is nearly full.
+pub(crate) fn lend<T>(storage: &dyn Storage, steps: impl FnOnce() -> Result<T>) -> Result<T> {
+    let Some(lock) = storage.ballast_lock() else { return steps() };
+    let _locked = lock.0.lock();
+    let is_released = release_if_needed(storage)?;
+    let result = steps();
+    if is_released {
+        let _incomplete = grow(storage);
+    }
+    result
+}
+
+/// Runs `step`, and repeats it with the ballast's space if the disk is full. Unlike [`lend`], this
+/// costs nothing otherwise. A failed sync is never repeated.
+pub(crate) fn retry<T>(storage: &dyn Storage, mut step: impl FnMut() -> Result<T>) -> Result<T> {
+    let may_repeat = |result: &Result<T>| {
+        is_full(result) && !matches!(result, Err(Error::Io { op: "sync" | "sync directory", .. }))
+    };
+    let mut result = step();
+    let Some(lock) = storage.ballast_lock() else { return result };
+    if !may_repeat(&result) {
+        return result;
+    }
+    let _locked = lock.0.lock();
+    // The log's own preallocation may have had the free space for a moment.
+    result = step();
+    let mut releases = 0;
+    while releases < ATTEMPTS && may_repeat(&result) && release(storage)? {
+        releases += 1;
+        result = step();
+    }
+    if releases > 0 {
+        let _incomplete = grow(storage);
+    }
+    result
+}
+
+fn is_full<T>(result: &Result<T>) -> bool {
+    let Err(error) = result else { return false };
+    matches!(error.clone().or_no_space(PathBuf::new(), 0), Error::NoSpace { .. })
+}
+
+/// Returns whether there was a ballast.
+fn release(storage: &dyn Storage) -> Result<bool> {
+    let existed = remove(storage, BALLAST_NAME)?;
+    if existed {
+        // A file system may reuse the blocks only once the removal is durable.
+        storage.sync_dir()?;
+    }
+    Ok(existed)
+}
+
+fn held_bytes(storage: &dyn Storage) -> Result<u64> {
+    match storage.open(BALLAST_NAME, Access::Read) {
+        Err(error) if has_kind(&error, ErrorKind::NotFound) => Ok(0),
+        opened => opened?.bytes(),
+    }
+}
+
+fn grow(storage: &dyn Storage) -> Result<()> {
+    if held_bytes(storage)? >= BALLAST_BYTES {
+        return Ok(());
+    }
+    let file = open_or_create(storage, BALLAST_NAME)?;
+    // Zeros would hold no space on a file system that compresses, and ZFS preallocates nothing.
+    let mut noise =
+        blake3::Hasher::new().update(&crate::random::random_bytes::<16>()?).finalize_xof();
+    // btrfs refuses a whole write if a part of it does not fit.
+    let mut piece = vec![0; 16 << 10];
+    for offset in (file.bytes()?..BALLAST_BYTES).step_by(piece.len()) {
+        noise.fill(&mut piece);
+        file.write_at(&piece, offset)?;
+    }
+    Ok(())
+}
+
+/// Fails unless the disk has `bytes` of free space.
+fn require_free(storage: &dyn Storage, bytes: u64) -> Result<()> {
+    match storage.dir_file().and_then(free_bytes) {
+        Some(free_bytes) if free_bytes >= bytes => Ok(()),
+        Some(_) => Err(Error::io("reserve", storage.dir(), ErrorKind::StorageFull.into())),
+        None => {
+            let file = open_or_create(storage, PROBE_NAME)?;
+            remove(storage, PROBE_NAME)?;
+            // With the length set, this is one request, which takes nothing if a quota refuses it.
+            file.set_bytes(bytes)?;
+            if file.reserve(bytes)? { Ok(()) } else { file.write_zeros(0, bytes) }
+        }
+    }
+}
+
+fn open_or_create(storage: &dyn Storage, name: &str) -> Result<Box<dyn StorageFile>> {
+    // A round fails only if another shard has removed the file between the two calls.
+    for _ in 0..1000 {
+        match storage.open(name, Access::Create) {
+            Err(error) if has_kind(&error, ErrorKind::AlreadyExists) => {}
+            created => return created,
+        }
+        match storage.open(name, Access::Write) {
+            Err(error) if has_kind(&error, ErrorKind::NotFound) => {}
+            opened => return opened,
+        }
+    }
+    storage.open(name, Access::Create)
+}
+
+/// Returns whether the file existed.
+fn remove(storage: &dyn Storage, name: &str) -> Result<bool> {
+    match storage.remove(name) {
+        Err(error) if has_kind(&error, ErrorKind::NotFound) => Ok(false),
+        removed => removed.map(|()| true),
+    }
+}
+
+fn has_kind(error: &Error, kind: ErrorKind) -> bool {
+    matches!(error, Error::Io { source, .. } if source.kind() == kind)
+}

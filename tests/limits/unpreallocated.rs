@@ -1,0 +1,249 @@
+//! The way out of a full disk or a quota, where the segments of a log are not preallocated.
+
+use std::fs;
+use std::io::Write;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+use std::time::Duration;
+
+use ringwal::kv::{DataWal, WriteBatch};
+use ringwal::streams::Streams;
+use ringwal::wal::{SignalEvent, WalConfig, WalHandle};
+use ringwal::{BackendKind, Blocks, ConsumerOptions, Error, Log, Seq};
+
+use crate::{Case, EXT4, append, append_until_refused, assert_content, builder, run_case};
+
+pub(crate) const BTRFS: &str = "truncate -s 120M \"$IMAGE\" && mkfs.btrfs -q \"$IMAGE\"";
+const VALUE: &[u8] = &[7; 100_000];
+
+fn btrfs(args: &[&str], path: &Path) {
+    let output = Command::new("btrfs").args(args).arg(path).output().unwrap();
+    assert!(output.status.success(), "{output:?}");
+}
+
+/// Runs `case` in a subvolume with a quota, and then on the rest of the disk.
+pub(crate) fn with_and_without_quota(dir: &Path, backend: BackendKind, case: Case) {
+    let volume = dir.with_file_name("volume");
+    btrfs(&["quota", "enable"], dir.parent().unwrap());
+    btrfs(&["subvolume", "create"], &volume);
+    btrfs(&["qgroup", "limit", "16M"], &volume);
+    eprintln!("at a quota");
+    case(&volume.join("log"), backend);
+    eprintln!("on a full disk");
+    case(dir, backend);
+}
+
+/// Another program takes all free space, including what the next commit of the file system frees.
+pub(crate) fn take_free_space(dir: &Path) {
+    let path = dir.with_extension("filler");
+    let Ok(mut filler) = fs::File::options().append(true).create(true).open(path) else { return };
+    for bytes in [256 << 10, 4096, 4096] {
+        assert!(Command::new("sync").arg("-f").arg(dir).status().unwrap().success());
+        let piece = vec![1; bytes];
+        assert!((0..100_000).any(|_| filler.write_all(&piece).is_err()), "the disk never fills");
+    }
+}
+
+fn files(dir: &Path) -> impl Iterator<Item = PathBuf> {
+    fs::read_dir(dir).unwrap().map(|entry| entry.unwrap().path())
+}
+
+#[test]
+fn a_small_store_is_small_without_preallocation() {
+    let dir = tempfile::tempdir().unwrap();
+    let store = DataWal::builder(dir.path()).preallocate(Some(Blocks::AsTheyCome)).open().unwrap();
+    store.put("colour", "green").unwrap();
+    let bytes: u64 = files(dir.path()).flat_map(fs::metadata).map(|file| file.len()).sum();
+    assert!(bytes < 8 << 20, "{bytes} bytes");
+}
+
+#[test]
+fn short_segments_give_back_their_unused_space_on_btrfs() {
+    run_case("short_segments_give_back_their_unused_space_on_btrfs", short_segments, Some(BTRFS));
+}
+
+fn short_segments(dir: &Path, backend: BackendKind) {
+    // Together, the preallocated segments are larger than the disk.
+    for key in 0..12_u8 {
+        let builder = DataWal::builder(dir).backend(backend).first_segment_bytes(4 << 20);
+        builder.segment_bytes(4 << 20).open().unwrap().put([key], "value").unwrap();
+    }
+}
+
+#[test]
+fn a_store_without_preallocation_frees_space_on_a_full_ext4() {
+    let test = "a_store_without_preallocation_frees_space_on_a_full_ext4";
+    run_case(test, store_frees_space, Some(EXT4));
+}
+
+#[test]
+fn a_store_frees_space_on_btrfs() {
+    let case: Case = |dir, backend| with_and_without_quota(dir, backend, store_frees_space);
+    run_case("a_store_frees_space_on_btrfs", case, Some(BTRFS));
+}
+
+fn store_frees_space(dir: &Path, backend: BackendKind) {
+    let builder = DataWal::builder(dir).backend(backend).preallocate(Some(Blocks::AsTheyCome));
+    let store = builder.clone().open().unwrap();
+    let keys = (0..10_000).take_while(|key| store.put(key.to_string(), VALUE).is_ok()).count();
+    let _may_be_poisoned = store.close();
+    take_free_space(dir);
+
+    let store = builder.clone().open().unwrap();
+    let mut batch = WriteBatch::new();
+    for key in keys / 4..=keys {
+        batch.delete(key.to_string()).unwrap();
+    }
+    store.write(&batch).unwrap();
+    store.compact().unwrap();
+    store.put("new", VALUE).unwrap();
+    store.close().unwrap();
+    assert_eq!(builder.open().unwrap().len().unwrap(), keys / 4 + 1);
+}
+
+#[test]
+fn streams_free_space_on_btrfs() {
+    let case: Case = |dir, backend| with_and_without_quota(dir, backend, streams_free_space);
+    run_case("streams_free_space_on_btrfs", case, Some(BTRFS));
+}
+
+fn streams_free_space(dir: &Path, backend: BackendKind) {
+    let open = || Streams::builder(dir).backend(backend).open().unwrap();
+    let streams = open();
+    let stream = streams.stream("queue").unwrap();
+    let count = (0..10_000).take_while(|_| stream.append(VALUE).is_ok()).count() as u64;
+    let _may_be_poisoned = streams.close();
+    // As an earlier release left it.
+    remove_ballast(dir);
+    take_free_space(dir);
+
+    let streams = open();
+    let stream = streams.stream("queue").unwrap();
+    stream.truncate_before(count - 1).unwrap();
+    stream.append(VALUE).unwrap();
+    assert_eq!(stream.read(count - 1).unwrap().into_data(), VALUE);
+    streams.close().unwrap();
+}
+
+fn remove_ballast(dir: &Path) {
+    fs::remove_file(dir.join("spare-04000000000000000099.tmp")).unwrap();
+}
+
+#[test]
+fn a_log_opens_and_truncates_on_btrfs() {
+    let case: Case = |dir, backend| with_and_without_quota(dir, backend, log_frees_space);
+    run_case("a_log_opens_and_truncates_on_btrfs", case, Some(BTRFS));
+}
+
+fn log_frees_space(dir: &Path, backend: BackendKind) {
+    let open = || Log::builder(dir).backend(backend).open().unwrap();
+    let log = open();
+    drop(log.consumer("reader").unwrap());
+    append(&log, 300);
+    drop(log);
+    // A service that is restarted again and again must not use up the way out.
+    let mut acked = Seq::NONE;
+    for _ in 0..4 {
+        let log = open();
+        take_free_space(dir);
+        append_until_refused(&log);
+        acked = log.durable_seq();
+    }
+    take_free_space(dir);
+    let log = open();
+    assert_content(&log, acked);
+    assert!(dir.join("history").exists());
+
+    take_free_space(dir);
+    log.truncate_after(Seq::new(299)).unwrap();
+    take_free_space(dir);
+    let mut consumer = log.consumer("reader").unwrap();
+    let last = consumer.nth(298).unwrap().unwrap();
+    consumer.commit(last.position()).unwrap();
+    drop(consumer);
+    take_free_space(dir);
+    assert_eq!(log.checkpoint_and_truncate(Seq::new(299), "").unwrap().segments, 1);
+    append(&log, 40);
+    log.close().unwrap();
+}
+
+#[test]
+fn a_log_beyond_its_quota_asks_for_space_and_opens_with_it() {
+    run_case("a_log_beyond_its_quota_asks_for_space_and_opens_with_it", beyond, Some(BTRFS));
+}
+
+fn beyond(dir: &Path, backend: BackendKind) {
+    let disk = dir.parent().unwrap();
+    append(&builder(dir, backend).open().unwrap(), 60);
+    let last = files(dir).max().unwrap();
+    fs::File::options().append(true).open(last).unwrap().write_all(VALUE).unwrap();
+    btrfs(&["quota", "enable"], disk);
+    btrfs(&["quota", "rescan", "-w"], disk);
+    btrfs(&["qgroup", "limit", "64K"], disk);
+    let error = builder(dir, backend).open().unwrap_err();
+    assert!(matches!(error, Error::NoSpace { .. }), "{error}");
+    assert_eq!(builder(dir, backend).read_only().unwrap().count(), 60);
+    btrfs(&["qgroup", "limit", "2M"], disk);
+    let log = builder(dir, backend).open().unwrap();
+    assert!(log.truncate_before(Seq::new(60)).unwrap().segments > 0);
+}
+
+#[test]
+fn an_event_log_frees_space_on_btrfs() {
+    let case: Case = |dir, backend| with_and_without_quota(dir, backend, events_free_space);
+    run_case("an_event_log_frees_space_on_btrfs", case, Some(BTRFS));
+}
+
+fn events_free_space(dir: &Path, backend: BackendKind) {
+    let config = WalConfig { dir: dir.to_path_buf(), ..WalConfig::default() };
+    let open = || WalHandle::builder(config.clone()).backend(backend).open().unwrap();
+    let event =
+        |entity_id| SignalEvent { entity_id, signal_type: 1, weight: 0.5, timestamp_nanos: 9 };
+    let (wal, ..) = open();
+    wal.append(event(0)).unwrap();
+    take_free_space(dir);
+    let acked = 1 + (1..10_000).take_while(|&id| wal.append(event(id)).is_ok()).count();
+    drop(wal);
+    take_free_space(dir);
+    let (wal, events, _) = open();
+    assert!(events.len() >= acked);
+    assert_eq!(wal.checkpoint_and_truncate(wal.durable_seq()).unwrap().segments, 1);
+}
+
+#[test]
+fn a_replica_frees_space_and_changes_roles_on_btrfs() {
+    let case: Case = |dir, backend| with_and_without_quota(dir, backend, replica_frees_space);
+    run_case("a_replica_frees_space_and_changes_roles_on_btrfs", case, Some(BTRFS));
+}
+
+fn replica_frees_space(dir: &Path, backend: BackendKind) {
+    let other_disk = tempfile::tempdir().unwrap();
+    let leader = builder(other_disk.path(), backend).open().unwrap();
+    append(&leader, 60);
+    let mut feed = leader.consumers().feed("copy", ConsumerOptions::new(), None).unwrap();
+    let mut replica = Log::builder(dir).replica().unwrap();
+    replica.create(leader.consumers().identity().unwrap(), Seq::FIRST).unwrap();
+    support::poll_until(|| {
+        let update = feed.next(Duration::ZERO).unwrap();
+        update.batches.iter().for_each(|batches| replica.append(batches).unwrap());
+        replica.sync().unwrap().seq() == Seq::new(60)
+    });
+    feed.commit(replica.sync().unwrap()).unwrap();
+    drop(replica);
+    take_free_space(dir);
+
+    let mut replica = Log::builder(dir).replica().unwrap();
+    let first_seq = leader.truncate_before(Seq::new(50)).unwrap().first_seq;
+    take_free_space(dir);
+    support::poll_until(|| {
+        let update = feed.next(Duration::ZERO).unwrap();
+        update.point.iter().for_each(|point| replica.retain(point).unwrap());
+        replica.consumers().state().unwrap().first_seq == first_seq.get()
+    });
+    take_free_space(dir);
+    replica.rewind(Seq::new(59)).unwrap();
+    take_free_space(dir);
+    assert_eq!(replica.promote().unwrap(), Seq::new(59));
+    take_free_space(dir);
+    Log::builder(dir).demote().unwrap();
+}
