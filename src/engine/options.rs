@@ -259,7 +259,8 @@ impl Builder {
     /// to that cap, so a small log uses little disk space. Opening waits until the first segment is
     /// prepared; in a key-value log and in streams, the first append waits instead.
     ///
-    /// It is ignored where segments are not preallocated, as on APFS and btrfs.
+    /// A raw log or an event log ignores it where segments are not preallocated, as on APFS and
+    /// btrfs.
     pub fn first_segment_bytes(mut self, bytes: u64) -> Builder {
         self.options.first_segment_bytes = bytes;
         self
@@ -445,7 +446,8 @@ impl Builder {
     /// How segments are preallocated. `None`, the default, chooses [`Blocks::Reserved`], or
     /// [`Blocks::AsTheyCome`] (no preallocation) on copy-on-write file systems, where preallocation
     /// does not help. Without preallocation, a full disk shows up as a failed write, which poisons
-    /// the log.
+    /// the log. Stores, streams and state machines free space by writing, so they
+    /// [preallocate regardless](crate::manual::durability#copy-on-write-file-systems).
     pub fn preallocate(mut self, preallocate: Option<Blocks>) -> Builder {
         self.options.preallocate = preallocate;
         self

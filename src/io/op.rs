@@ -29,7 +29,8 @@ pub enum Blocks {
     /// Falls back to [`Written`](Self::Written) if the file system has no `fallocate`.
     #[doc(alias = "fallocate")]
     Reserved,
-    /// No preallocation: the file grows with each write.
+    /// No preallocation: the file grows with each write. Stores, streams and state machines still
+    /// reserve the space of a segment, unless the disk is known to have plenty.
     #[doc(alias = "no_preallocation")]
     AsTheyCome,
 }

@@ -71,6 +71,25 @@ fn short_segments(dir: &Path, backend: BackendKind) {
 }
 
 #[test]
+fn the_large_extent_of_an_earlier_release_is_freed_on_btrfs() {
+    run_case("the_large_extent_of_an_earlier_release_is_freed_on_btrfs", large_extent, Some(BTRFS));
+}
+
+fn large_extent(dir: &Path, backend: BackendKind) {
+    let open = || DataWal::builder(dir).backend(backend).open().unwrap();
+    let allocate =
+        |path| Command::new("fallocate").arg("-l30M").arg(path).status().unwrap().success();
+    open().put("colour", "green").unwrap();
+    remove_ballast(dir);
+    let emergency = dir.join("spare-04000000000000000000.tmp");
+    let file = fs::File::create(&emergency).unwrap();
+    assert!(allocate(emergency));
+    file.set_len(80 << 10).unwrap();
+    open().close().unwrap();
+    assert!(allocate(dir.with_extension("filler")));
+}
+
+#[test]
 fn a_store_without_preallocation_frees_space_on_a_full_ext4() {
     let test = "a_store_without_preallocation_frees_space_on_a_full_ext4";
     run_case(test, store_frees_space, Some(EXT4));
